@@ -2,30 +2,29 @@ import { expect, test } from 'vitest'
 import { type Disk, DiskFault } from '../../src/platform/disk.ts'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 
-/** One disk under test, and a way to wait for its callbacks. */
 export interface DiskHarness {
   readonly disk: Disk
-  /** Calls `start`, and resolves with what it hands to its callback. */
+  /** Calls `start` and resolves with the argument of its callback. */
   wait<T>(start: (done: (result: T) => void) => void): Promise<T>
-  /** A new process on the same directory, after a clean end of the one before. */
+  /** Opens the same directory again, as after a clean restart. */
   reopen(): Disk
 }
 
 type Fault = DiskFault | undefined
 
-/** What every Disk does. `open` makes an empty one. */
+/** The tests that every Disk must pass. `open` creates an empty disk. */
 export function diskContract(open: () => DiskHarness): void {
   const text = (disk: Disk, name: string): string | undefined =>
     utf8Text(disk.read(name, 0, Math.max(0, disk.size(name))))
 
-  test('an empty disk lists nothing and knows no file', () => {
+  test('an empty disk has no files', () => {
     const { disk } = open()
     expect(disk.list()).toEqual([])
     expect(disk.size('a')).toBe(-1)
     expect(() => disk.read('a', 0, 1)).toThrow(DiskFault)
   })
 
-  test('appends are read back at once, before any sync', () => {
+  test('appended bytes are readable before a sync', () => {
     const { disk } = open()
     const file = disk.open('a.log')
     const bytes = utf8('one ')
@@ -37,7 +36,7 @@ export function diskContract(open: () => DiskHarness): void {
     file.close()
   })
 
-  test('a read ends with the file, and begins wherever it is told to', () => {
+  test('a read starts at its offset and stops at the end of the file', () => {
     const { disk } = open()
     const file = disk.open('a')
     file.append(utf8('0123456789'))
@@ -48,7 +47,7 @@ export function diskContract(open: () => DiskHarness): void {
     file.close()
   })
 
-  test('bytes that were read belong to the reader', () => {
+  test('a read returns a copy of the bytes', () => {
     const { disk } = open()
     const file = disk.open('a')
     file.append(utf8('kept'))
@@ -57,7 +56,7 @@ export function diskContract(open: () => DiskHarness): void {
     file.close()
   })
 
-  test('a sync calls back once, never inside the call; appends may go on meanwhile', async () => {
+  test('a sync calls back asynchronously and allows concurrent appends', async () => {
     const { disk, wait } = open()
     const file = disk.open('a')
     file.append(utf8('first'))
@@ -75,7 +74,7 @@ export function diskContract(open: () => DiskHarness): void {
     file.close()
   })
 
-  test('a file opened again goes on at its end', async () => {
+  test('a reopened file appends at its end', async () => {
     const { disk, wait, reopen } = open()
     const file = disk.open('a')
     file.append(utf8('one'))
@@ -89,7 +88,7 @@ export function diskContract(open: () => DiskHarness): void {
     second.close()
   })
 
-  test('a truncated file ends there, and the next append follows', () => {
+  test('an append after a truncation starts at the new end', () => {
     const { disk } = open()
     const file = disk.open('a')
     file.append(utf8('0123456789'))
@@ -102,7 +101,7 @@ export function diskContract(open: () => DiskHarness): void {
     again.close()
   })
 
-  test('settling a file changes nothing that it shows', () => {
+  test('settle does not change the content of a file', () => {
     const { disk, reopen } = open()
     const file = disk.open('a')
     file.append(utf8('0123456789'))
@@ -114,7 +113,7 @@ export function diskContract(open: () => DiskHarness): void {
     expect(() => again.settle('b', 0)).toThrow(DiskFault)
   })
 
-  test('a removed file is gone, and its name is free', async () => {
+  test('the name of a removed file can be reused', async () => {
     const { disk, wait } = open()
     const file = disk.open('a')
     file.append(utf8('old'))
@@ -131,7 +130,7 @@ export function diskContract(open: () => DiskHarness): void {
     expect(() => disk.remove('b')).toThrow(DiskFault)
   })
 
-  test('replace makes or replaces the whole file', () => {
+  test('replace creates or overwrites the whole file', () => {
     const { disk, reopen } = open()
     disk.replace('identity.json', utf8('first, and longer'))
     expect(text(disk, 'identity.json')).toBe('first, and longer')
@@ -140,7 +139,7 @@ export function diskContract(open: () => DiskHarness): void {
     expect(text(reopen(), 'identity.json')).toBe('second')
   })
 
-  test('it tells how much room there is', () => {
+  test('space reports the free and total bytes', () => {
     const { disk } = open()
     const { freeBytes, totalBytes } = disk.space()
     expect(freeBytes).toBeGreaterThan(0)

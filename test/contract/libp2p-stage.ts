@@ -11,22 +11,22 @@ import type { TransportFixture } from './transport-harness.ts'
 const TIMEOUT_MS = 15_000
 const POLL_MS = 2
 
-/** Resolves once `holds`; rejects with `what` after a time that only a hang explains. */
+/** Resolves when `condition` is true; rejects after TIMEOUT_MS. */
 export async function until(condition: () => boolean, description: string): Promise<void> {
   const end = performance.now() + TIMEOUT_MS
   while (!condition()) {
-    if (performance.now() > end) throw new Error(`never came: ${description}`)
+    if (performance.now() > end) throw new Error(`timed out waiting for ${description}`)
     await new Promise((resolve) => setTimeout(resolve, POLL_MS))
   }
 }
 
-/** A port of loopback that was free a moment ago. */
+/** Returns a loopback port that was free a moment ago. */
 export async function freePort(): Promise<number> {
   const server = createServer()
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const address = server.address()
   await new Promise((resolve) => server.close(resolve))
-  if (address === null || typeof address === 'string') throw new Error('no port')
+  if (address === null || typeof address === 'string') throw new Error('the server has no TCP port')
   return address.port
 }
 
@@ -34,7 +34,7 @@ export interface Libp2pFixture extends TransportFixture {
   openWith(options: Partial<Libp2pTransportOptions>): Promise<Libp2pTransport>
 }
 
-/** Transports on loopback sockets, all stopped at `close`. */
+/** Creates transports on loopback sockets. `close` stops all of them. */
 export async function libp2pFixture(): Promise<Libp2pFixture> {
   const open: Transport[] = []
   const identities = new Map<string, Uint8Array>()

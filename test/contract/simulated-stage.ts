@@ -11,7 +11,7 @@ export interface SimulatedFixture extends TransportFixture {
   processOf(peer: PeerId): Process
 }
 
-/** Transports on a simulated network, in the virtual time of `seed`. */
+/** Creates transports on a simulated network. */
 export function simulatedFixture(seed: string): SimulatedFixture {
   const sim = new Simulator(seed)
   const network = new SimulatedNetwork(sim)
@@ -20,7 +20,7 @@ export function simulatedFixture(seed: string): SimulatedFixture {
   const open = (role: 'node' | 'client', self?: PeerId): Promise<Transport> => {
     const number = ++opened
     const peer = self ?? `peer${number}`
-    const process = sim.spawn(`${peer} life ${number}`)
+    const process = sim.spawn(`${peer} incarnation ${number}`)
     processes.set(peer, process)
     const host = Number.parseInt(peer.slice('peer'.length), 10)
     const address = role === 'node' ? `/ip4/10.0.0.${host}/tcp/7101` : ''
@@ -32,13 +32,13 @@ export function simulatedFixture(seed: string): SimulatedFixture {
     open,
     processOf: (peer) => {
       const process = processes.get(peer)
-      if (process === undefined) throw new Error(`nobody is called ${peer}`)
+      if (process === undefined) throw new Error(`unknown peer ${peer}`)
       return process
     },
     until: (condition, description) =>
       sim.runWhile(sim.now + TIMEOUT_MS, condition)
         ? Promise.resolve()
-        : Promise.reject(new Error(`never came: ${description}`)),
+        : Promise.reject(new Error(`timed out waiting for ${description}`)),
     settle: () => Promise.resolve(sim.runUntil(sim.now + 10_000)),
     deadAddress: '/ip4/10.0.0.99/tcp/7101',
     close: () => Promise.resolve(sim.runUntil(sim.now + 10_000))

@@ -19,8 +19,8 @@ import { SimulatedStore } from '../../src/simulation/state-store.ts'
 import { openLevel } from '../../src/storage/leveldb.ts'
 import { scaled } from '../scale.ts'
 
-// Goal: the simulated store has the weaknesses of the real one, no more and no fewer. Method: the
-// same batches to both, the same damage to the files of the one and to the model of the other.
+// Verifies that the simulated store reacts to corruption as LevelDB does, by writing the same
+// batches to both and damaging them in the same way.
 
 const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-damage-'))
 afterAll(() => fs.rmSync(root, { recursive: true }))
@@ -36,7 +36,7 @@ function writeBatch(store: StateStore, batch: readonly StateWrite[]): Promise<vo
   })
 }
 
-/** Batch `number`, most small, some over several blocks. No byte of a value is zero. */
+/** Most batches are small; some span several blocks. Values contain no zero byte. */
 function batchOf(number: number, random: Random): StateWrite[] {
   const most = [40, 700, 9_000, 80_000][random.below(4)] as number
   const value = random.bytes(1 + random.below(most)).map((byte) => byte | 1)
@@ -71,13 +71,13 @@ const logsOf = (directory: string): string[] =>
     .sort()
     .map((name) => path.join(directory, name))
 
-/** Which of `count` batches a store still shows. */
+/** Returns the numbers of the batches that the store still contains. */
 function presentBatches(store: StateStore, count: number): number[] {
   const numbers = Array.from({ length: count }, (_, i) => i)
   return numbers.filter((number) => store.get(utf8(`batch ${number}`)) !== undefined)
 }
 
-test('a damaged log loses the batches that the model says, without a word', async () => {
+test('a damaged log silently loses the batches that the model predicts', async () => {
   for (let seed = 0; seed < scaled(4, 12); seed++) {
     const random = seededRandom(`wal ${seed}`)
     const batches = Array.from({ length: 5 + random.below(60) }, (_, i) => batchOf(i, random))
@@ -104,13 +104,13 @@ test('a damaged log loses the batches that the model says, without a word', asyn
   }
 })
 
-/** It grows with each log that becomes a table. */
+/** The manifest grows each time a log is converted to a table. */
 function manifestBytes(directory: string): number {
   const name = fs.readdirSync(directory).find((file) => file.startsWith('MANIFEST'))
   return name === undefined ? 0 : fs.statSync(path.join(directory, name)).size
 }
 
-/** Undefined: a file went while it was copied, as the older log does once it is a table. */
+/** Returns undefined if LevelDB deleted a file during the copy. */
 function copyOf(directory: string): string | undefined {
   const copy = newDirectory()
   try {
@@ -122,7 +122,7 @@ function copyOf(directory: string): string | undefined {
   }
 }
 
-/** A copy of a running store with two logs, and the batches in the older one. */
+/** Copies a running store while it has two logs. `sizes` describes the batches of the older log. */
 async function twoLogs(): Promise<{ copy: string; sizes: number[]; count: number }> {
   for (let tries = 0; tries < 50; tries++) {
     const directory = newDirectory()
@@ -147,13 +147,13 @@ async function twoLogs(): Promise<{ copy: string; sizes: number[]; count: number
     if (copy === undefined) continue
     const [first, second, third] = logsOf(copy)
     const whole = first !== undefined && fs.statSync(first).size === walBytes(sizes.slice(0, older))
-    // Else the older log became a table while it was copied, and the copy goes by that.
+    // If the older log became a table during the copy, LevelDB would ignore that log.
     const isMoved = manifestBytes(copy) !== initialManifestBytes
     if (whole && second !== undefined && third === undefined && !isMoved) {
       return { copy, sizes: sizes.slice(0, older), count: sizes.length }
     }
   }
-  throw new Error('never saw two logs')
+  throw new Error('the store never had two logs in 50 attempts')
 }
 
 test('the tail of an older log can be missing while a newer log is kept', async () => {
@@ -170,7 +170,7 @@ test('the tail of an older log can be missing while a newer log is kept', async 
   await close(opened)
 })
 
-/** What reading each key gives. */
+/** Reads every key and classifies the result. */
 function read(store: StateStore, keys: number, valueAt: (i: number) => Uint8Array): string[] {
   return Array.from({ length: keys }, (_, i) => {
     try {
@@ -186,7 +186,7 @@ function read(store: StateStore, keys: number, valueAt: (i: number) => Uint8Arra
 
 const KEYS = 300
 
-/** A store of which all is in one table. */
+/** Creates a store with all its data in one table, and returns its directory. */
 async function tableOf(valueAt: (i: number) => Uint8Array): Promise<string> {
   const directory = newDirectory()
   const store = await openLevel(directory)
@@ -213,7 +213,7 @@ async function afterFlip(original: string, at: number, valueAt: (i: number) => U
   return { seen, all }
 }
 
-test('a flipped bit in a table reads as another value, as no value, or not at all', async () => {
+test('a flipped bit in a table causes a wrong value, a missing key or an error', async () => {
   const random = (i: number): Uint8Array => seededRandom(`value ${i}`).bytes(300)
   const plain = (i: number): Uint8Array => new Uint8Array(300).fill(i)
   const seen = new Set<string>()
@@ -222,14 +222,14 @@ test('a flipped bit in a table reads as another value, as no value, or not at al
     for (let at = 0.05; at < 0.95; at += 0.1) {
       const one = await afterFlip(original, at, valueAt)
       for (const description of one.seen) seen.add(description)
-      // A block that cannot be read shows in pages as in single reads, and nothing else does.
+      // A page read fails if and only if a point read fails.
       expect(isDiskDamage(one.all)).toBe(one.seen.has('damage'))
     }
   }
   expect([...seen].sort()).toEqual(['absent', 'damage', 'right', 'wrong'])
 })
 
-test('a damaged or missing file of the store is refused by name', async () => {
+test('a damaged or missing store file is reported as damage', async () => {
   const original = await tableOf((i) => seededRandom(`value ${i}`).bytes(300))
   const corruptions: Record<string, (file: string) => void> = {
     CURRENT: (file) => fs.writeFileSync(file, 'MANIFEST,000009\n'),
@@ -246,7 +246,7 @@ test('a damaged or missing file of the store is refused by name', async () => {
   }
 })
 
-/** A simulated store, and what a damaged table of it reads as. */
+/** Creates a simulated store with KEYS keys. */
 function simulated(seed: string) {
   const sim = new Simulator(seed)
   const store = new SimulatedStore(sim, 'a')
@@ -260,7 +260,7 @@ function simulated(seed: string) {
   return { sim, store, attach, valueAt }
 }
 
-test('the simulated store does the same to what is in its tables', () => {
+test('a damaged table of the simulated store has the same effects', () => {
   const seen = new Set<string>()
   for (let seed = 0; seed < 40; seed++) {
     const { sim, store, attach, valueAt } = simulated(`table ${seed}`)
@@ -286,7 +286,7 @@ test('the simulated store does the same to what is in its tables', () => {
   expect([...seen].sort()).toEqual(['absent', 'damage', 'refused', 'right', 'wrong'])
 })
 
-test('the simulated store loses batches of damaged logs as the model says', () => {
+test('a damaged simulated log loses the batches that the model predicts', () => {
   const blockBytes = 1_024
   let runsWithTwoLogs = 0
   for (let seed = 0; seed < 60; seed++) {

@@ -9,12 +9,11 @@ import {
 } from '../../src/platform/state-store.ts'
 import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
 
-/** One store under test, and a way to wait for its callbacks. */
 export interface StoreHarness {
   readonly store: StateStore
-  /** Calls `start`, and resolves with what it hands to its callback. */
+  /** Calls `start` and resolves with the argument of its callback. */
   wait<T>(start: (done: (result: T) => void) => void): Promise<T>
-  /** Closes the store and opens what it kept. */
+  /** Closes the store and opens it again. */
   reopen(): Promise<StateStore>
 }
 
@@ -22,7 +21,7 @@ const put = (key: string, value: string): StateWrite => ({ key: utf8(key), value
 const remove = (key: string): StateWrite => ({ key: utf8(key), value: undefined })
 const ALL: KeyRange = { gte: Uint8Array.of(), lt: Uint8Array.of(0xff, 0xff) }
 
-/** What every StateStore does. `open` makes an empty one. */
+/** The tests that every StateStore must pass. `open` creates an empty store. */
 export function stateStoreContract(open: () => Promise<StoreHarness>): void {
   const text = (bytes: Uint8Array | undefined): string | undefined => bytes && utf8Text(bytes)
   const write = (harness: StoreHarness, batch: readonly StateWrite[]): Promise<unknown> =>
@@ -35,7 +34,7 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
       })
     )
 
-  test('a batch shows as a whole once it is done', async () => {
+  test('all writes of a completed batch are visible', async () => {
     const harness = await open()
     expect(harness.store.get(utf8('a'))).toBeUndefined()
     expect(await write(harness, [put('a', '1'), put('b', '2'), put('empty', '')])).toBeUndefined()
@@ -44,7 +43,7 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
     expect(harness.store.get(utf8('empty'))).toHaveLength(0)
   })
 
-  test('writes of a batch count in their order', async () => {
+  test('the writes of a batch are applied in order', async () => {
     const harness = await open()
     await write(harness, [put('a', '1'), remove('a'), put('b', '1'), put('b', '2')])
     expect(harness.store.get(utf8('a'))).toBeUndefined()
@@ -53,7 +52,7 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
     expect(harness.store.get(utf8('b'))).toBeUndefined()
   })
 
-  test('done is never called inside the call', async () => {
+  test('write calls back asynchronously', async () => {
     const harness = await open()
     let isInCall = true
     await harness.wait((done) => {
@@ -96,7 +95,7 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
     view.release()
   })
 
-  test('a view does not see what is written after it', async () => {
+  test('a view does not see later writes', async () => {
     const harness = await open()
     await write(harness, [put('a', '1'), put('b', '1')])
     const view = harness.store.view()
@@ -108,7 +107,7 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
     later.release()
   })
 
-  test('a page of large values is cut, and goes on where it was cut', async () => {
+  test('large values are split over several pages', async () => {
     const harness = await open()
     const value = new Uint8Array(400_000).fill(1)
     const keys = ['a', 'b', 'c', 'd', 'e', 'f']
@@ -134,7 +133,7 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
     view.release()
   })
 
-  test('a page that is short of both bounds is the last of its range', async () => {
+  test('a page below both the entry and byte limits is the last of its range', async () => {
     const harness = await open()
     const sizes = [0, 1, 300_000, 700_000, 90_000, 5, 1_000_000, 40_000, 8_000, 3]
     const puts = sizes.map((size, i) => ({ key: utf8(`k${i}`), value: new Uint8Array(size) }))
@@ -156,7 +155,7 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
     view.release()
   })
 
-  test('compacting changes nothing that can be read', async () => {
+  test('compaction does not change the data', async () => {
     const harness = await open()
     await write(harness, [put('a', '1'), put('b', '2'), put('c', '3')])
     await write(harness, [{ key: utf8('b'), value: undefined }])
@@ -168,13 +167,13 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
     expect(found).toEqual(['1', undefined, '3'])
   })
 
-  test('it tells how much room there is', async () => {
+  test('space reports the free and total bytes', async () => {
     const { freeBytes, totalBytes } = (await open()).store.space()
     expect(freeBytes).toBeGreaterThan(0)
     expect(totalBytes).toBeGreaterThanOrEqual(freeBytes)
   })
 
-  test('who reads while it closes is told nothing, and cannot ask for more', async () => {
+  test('closing the store drops the callbacks of pending reads', async () => {
     const harness = await open()
     await write(harness, [put('a', '1')])
     const view = harness.store.view()
@@ -184,7 +183,7 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
     expect(callbackCount).toBe(0)
   })
 
-  test('what is done is there after closing and opening', async () => {
+  test('a completed write survives a reopen', async () => {
     const harness = await open()
     await write(harness, [put('a', '1')])
     const again = await harness.reopen()

@@ -56,7 +56,7 @@ describe('classic-level', () => {
     }
   })
 
-  test('what was deleted gives its room back when it is compacted', async () => {
+  test('compaction frees the disk space of deleted keys', async () => {
     const directory = path.join(root, String(directories++))
     const store = await openLevel(directory, { writeBufferBytes: 256 * 1024 })
     opened.push(store)
@@ -76,7 +76,7 @@ describe('classic-level', () => {
     expect(bytes()).toBeLessThan(1_500_000)
   })
 
-  test('a store in use is refused by name', async () => {
+  test('opening a store that is in use throws StoreLocked', async () => {
     const directory = path.join(root, String(directories++))
     await openAt(directory)
     await expect(openLevel(directory)).rejects.toThrow(StoreLocked)
@@ -84,16 +84,16 @@ describe('classic-level', () => {
 
   const zeros = new Uint8Array(16)
   test.each<[string, (directory: string) => void]>([
-    ['CURRENT cut short', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), 'MANIF')],
-    ['CURRENT emptied', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), '')],
-    ['CURRENT zeroed', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), zeros)],
-    ['CURRENT zeroed but for its end', (at) => zeroCurrentFile(at, '\n')],
-    ['CURRENT naming nothing', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), 'MANIFEST-9\n')],
-    ['CURRENT a directory', (at) => asDirectory(path.join(at, 'CURRENT'))],
-    ['no manifest', (at) => fs.rmSync(manifest(at))],
-    ['the manifest emptied', (at) => fs.writeFileSync(manifest(at), '')],
-    ['the manifest zeroed', (at) => fs.writeFileSync(manifest(at), zeros)]
-  ])('%s is told as damage, with what to do', async (_name, corrupt) => {
+    ['a truncated CURRENT', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), 'MANIF')],
+    ['an empty CURRENT', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), '')],
+    ['a zeroed CURRENT', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), zeros)],
+    ['a CURRENT that is zeroed up to its newline', (at) => zeroCurrentFile(at, '\n')],
+    ['a CURRENT that names a missing manifest', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), 'MANIFEST-9\n')],
+    ['a directory in place of CURRENT', (at) => asDirectory(path.join(at, 'CURRENT'))],
+    ['a missing manifest', (at) => fs.rmSync(manifest(at))],
+    ['an empty manifest', (at) => fs.writeFileSync(manifest(at), '')],
+    ['a zeroed manifest', (at) => fs.writeFileSync(manifest(at), zeros)]
+  ])('%s is reported as damage, with advice', async (_name, corrupt) => {
     const directory = path.join(root, String(directories++))
     await close(await openLevel(directory))
     corrupt(directory)
@@ -102,7 +102,7 @@ describe('classic-level', () => {
     expect(error).toHaveProperty('message', expect.stringMatching(/empty data directory/))
   })
 
-  test('a table cut short is found by reading it, as damage', async () => {
+  test('reading a truncated table reports damage', async () => {
     const directory = path.join(root, String(directories++))
     const store = await openAt(directory)
     const value = new Uint8Array(1024 * 1024)
@@ -126,7 +126,7 @@ describe('classic-level', () => {
     for (const fault of faults) expect(fault).toMatchObject({ name: 'DiskFault', isDamage: true })
   })
 
-  test('a directory that may not be read is no damage', async () => {
+  test('an inaccessible directory is not reported as damage', async () => {
     const file = path.join(root, 'a-file')
     fs.writeFileSync(file, '')
     const error = await openLevel(path.join(file, 'state')).catch((reason: unknown) => reason)

@@ -2,16 +2,15 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 
 type Transform = (bytes: Buffer) => Uint8Array
 
-/** A way to a listener on loopback, by which tests break or change what passes. */
+/** A loopback proxy with which tests break connections or alter their bytes. */
 export interface TcpProxy {
   /** A multiaddr without a peer id. */
   readonly address: string
-  /** The connections that stand. */
   readonly open: ReadonlySet<Socket>
   close(): void
 }
 
-/** `passes` is asked for each connection: what goes to the listener, and what comes from it. */
+/** `createTransforms` is called per connection, for the bytes to and from the listener. */
 export async function tcpProxy(
   listener: string,
   createTransforms: () => readonly [to: Transform, from: Transform] = () => [(bytes) => bytes, (bytes) => bytes]

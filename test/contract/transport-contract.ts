@@ -4,7 +4,7 @@ import { Recorder, type TransportFixture } from './transport-harness.ts'
 
 const MIB = 1024 * 1024
 
-/** What every Transport must do. Runs on real sockets and on the simulated network. */
+/** The tests that every Transport must pass, on real sockets and on the simulated network. */
 export function transportContract(name: string, openFixture: () => Promise<TransportFixture>): void {
   describe(name, () => {
     let fixture: TransportFixture
@@ -41,7 +41,7 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       expect(b.ups[0]).toMatchObject({ role: 'node', address: undefined })
     })
 
-    test('the hello of the side that answers can depend on that of the dialler', async () => {
+    test("the listener's hello can depend on the dialler's hello", async () => {
       const [a, b] = [await open('a'), await open('b')]
       const client = await open('c', 'client')
       b.helloTo = (theirs) => `b to ${theirs}`
@@ -54,7 +54,7 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       ])
     })
 
-    test('a node knows a client for one, and a client is nowhere to be dialled', async () => {
+    test('a client links with the client role and has no listen address', async () => {
       const [client, node] = [await open('c', 'client'), await open('n')]
       expect(client.transport.addresses()).toEqual([])
       await connect(client, node)
@@ -72,7 +72,7 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       expect(a.ups[0]?.address).toBe(bare)
     })
 
-    test('frames arrive whole, once and in order, each way, joined from their parts', async () => {
+    test('frames arrive complete, once and in order in both directions', async () => {
       const [a, b] = [await open('a'), await open('b')]
       await connect(a, b)
       const sent = Array.from({ length: 500 }, (_, i) => `frame ${i}`)
@@ -86,7 +86,7 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       expect(b.texts()).toEqual(sent)
     })
 
-    test('an empty frame is a frame', async () => {
+    test('an empty frame is delivered', async () => {
       const [a, b] = [await open('a'), await open('b')]
       await connect(a, b)
       a.transport.send(b.transport.self, [])
@@ -94,7 +94,7 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       expect(b.frames[0]?.frame.length).toBe(0)
     })
 
-    test('a frame of 13 MiB arrives, by either channel, and can be kept', async () => {
+    test('frames of several MiB arrive intact on both channels', async () => {
       const [a, b] = [await open('a'), await open('b')]
       await connect(a, b)
       const big = new Uint8Array(13 * MIB)
@@ -115,12 +115,12 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       expect(node.transport.send(client.transport.self, [utf8('x')], 'bulk')).toBe(false)
     })
 
-    test('what is sent to nobody is not sent', async () => {
+    test('send returns false for a peer without a link', async () => {
       const a = await open('a')
       expect(a.transport.send('nobody', [utf8('x')])).toBe(false)
     })
 
-    test('a queue that is full takes no more, and takes again once it has drained', async () => {
+    test('a full send queue refuses frames until it has drained', async () => {
       const [a, b] = [await open('a'), await open('b')]
       await connect(a, b)
       const chunk = new Uint8Array(MIB)
@@ -131,12 +131,12 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       expect(a.transport.fill(b.transport.self)).toBeGreaterThan(0.5)
       expect(b.transport.fill(a.transport.self)).toBeLessThan(0.1)
       expect(a.transport.fill('nobody')).toBe(0)
-      await fixture.until(() => b.frames.length === acceptedCount, 'what was taken')
+      await fixture.until(() => b.frames.length === acceptedCount, 'the accepted frames')
       expect(a.transport.send(b.transport.self, [chunk])).toBe(true)
-      await fixture.until(() => b.frames.length === acceptedCount + 1, 'the one after')
+      await fixture.until(() => b.frames.length === acceptedCount + 1, 'the next frame')
     })
 
-    test('a transport that stops is down at its peer, then refuses dials', async () => {
+    test('a stopped transport closes its links and refuses dials', async () => {
       const [a, b] = [await open('a'), await open('b')]
       await connect(a, b)
       const address = b.address()
@@ -144,14 +144,14 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       b.transport.stop(() => {
         stopped = true
       })
-      await fixture.until(() => a.downs.length === 1 && stopped, 'the stop and its echo')
+      await fixture.until(() => a.downs.length === 1 && stopped, 'the stop and the end of the link')
       expect(a.transport.send(b.transport.self, [utf8('x')])).toBe(false)
       a.transport.dial(address)
       await fixture.until(() => a.failures.length === 1, 'the refusal')
       expect(a.failures).toEqual([{ address, failure: 'refused' }])
     })
 
-    test('a new life of a peer links again, and frames of the old link stay away', async () => {
+    test('a restarted peer links again and gets no frames of the old link', async () => {
       const [a, b] = [await open('a'), await open('b')]
       await connect(a, b)
       for (let i = 0; i < 50; i++) a.transport.send(b.transport.self, [utf8('old')])
@@ -159,7 +159,7 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       b.transport.stop(() => {
         stopped = true
       })
-      await fixture.until(() => stopped && a.downs.length === 1, 'the end of the first life')
+      await fixture.until(() => stopped && a.downs.length === 1, 'the first incarnation to stop')
       const again = new Recorder(await fixture.open('node', b.transport.self), 'b again')
       recorders.push(again)
       again.transport.dial(a.address())
@@ -170,34 +170,34 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       expect(again.texts()).toEqual(['new'])
     })
 
-    test('a dial where nobody listens is refused', async () => {
+    test('a dial to an address without a listener is refused', async () => {
       const a = await open('a')
       a.transport.dial(fixture.deadAddress)
       await fixture.until(() => a.failures.length === 1, 'the refusal')
       expect(a.failures).toEqual([{ address: fixture.deadAddress, failure: 'refused' }])
     })
 
-    test('a dial to oneself is told so, with and without the peer id', async () => {
+    test('a dial to the own address fails as self, with or without a peer id', async () => {
       const a = await open('a')
       const bare = a.address().replace(/\/p2p\/.*$/, '')
       a.transport.dial(a.address())
       a.transport.dial(bare)
-      await fixture.until(() => a.failures.length === 2, 'both answers')
+      await fixture.until(() => a.failures.length === 2, 'both dials to fail')
       expect(a.failures.map(({ failure }) => failure)).toEqual(['self', 'self'])
     })
 
-    test('a dial to a peer that is linked already reports who answered', async () => {
+    test('a dial to an already linked peer reports its peer id', async () => {
       const [a, b] = [await open('a'), await open('b')]
       const bare = a.address().replace(/\/p2p\/.*$/, '')
       a.transport.dial(b.address())
       await fixture.until(() => b.links.has(a.transport.self), 'a link')
       b.transport.dial(bare)
-      await fixture.until(() => b.answers.length === 1, 'who answered')
+      await fixture.until(() => b.answers.length === 1, 'the answered callback')
       expect(b.answers).toEqual([{ address: bare, peer: a.transport.self }])
       expect([a.ups.length, b.ups.length]).toEqual([1, 1])
     })
 
-    test('dials that cross make one link, by which frames go both ways', async () => {
+    test('simultaneous dials create one link that works in both directions', async () => {
       for (let round = 0; round < 8; round++) {
         const [a, b] = [await open(`a${round}`), await open(`b${round}`)]
         a.transport.dial(b.address())
@@ -215,7 +215,7 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       }
     })
 
-    test('a dial while the link stands does nothing', async () => {
+    test('a dial does not disturb an existing link', async () => {
       const [a, b] = [await open('a'), await open('b')]
       await connect(a, b)
       a.transport.dial(b.address())
@@ -227,32 +227,32 @@ export function transportContract(name: string, openFixture: () => Promise<Trans
       await fixture.until(() => b.frames.length === 1, 'a frame')
     })
 
-    test('close ends the link with its reason, never from inside the call', async () => {
+    test('close ends the link and reports the reason asynchronously', async () => {
       const [a, b] = [await open('a'), await open('b')]
       await connect(a, b)
       a.transport.close(b.transport.self, 'enough')
       expect(a.downs).toEqual([])
       expect(a.transport.send(b.transport.self, [utf8('x')])).toBe(false)
-      await fixture.until(() => a.downs.length === 1 && b.downs.length === 1, 'both downs')
+      await fixture.until(() => a.downs.length === 1 && b.downs.length === 1, 'the link to close on both sides')
       expect(a.downs).toEqual([{ peer: b.transport.self, reason: 'enough' }])
       await connect(a, b)
     })
 
-    test('nothing comes from a link that a handler closed', async () => {
+    test('no frame is delivered after a handler closes the link', async () => {
       const [a, b] = [await open('a'), await open('b')]
       await connect(a, b)
       b.onFrame = () => b.transport.close(a.transport.self, 'one is enough')
       for (let i = 0; i < 20; i++) a.transport.send(b.transport.self, [utf8(`${i}`)])
-      await fixture.until(() => b.downs.length === 1 && a.downs.length === 1, 'both downs')
+      await fixture.until(() => b.downs.length === 1 && a.downs.length === 1, 'the link to close on both sides')
       expect(b.texts()).toEqual(['0'])
     })
 
-    test('a stopped transport tells nobody anything', async () => {
+    test('a stopped transport calls no handlers', async () => {
       const [a, b] = [await open('a'), await open('b')]
       await connect(a, b)
       a.transport.dial(fixture.deadAddress)
       a.transport.stop(() => {})
-      await fixture.until(() => b.downs.length === 1, 'the echo')
+      await fixture.until(() => b.downs.length === 1, 'the link to close at the peer')
       await fixture.settle()
       expect(a.downs).toEqual([])
       expect(a.failures).toEqual([])

@@ -8,15 +8,15 @@ import type {
   TransportHandlers
 } from '../../src/transport/transport.ts'
 
-/** Where a transport suite runs: on real sockets, or in simulated time. */
+/** The environment of a transport test: real sockets or the simulated network. */
 export interface TransportFixture {
-  /** A transport that has not started; with `self` again: a new life of that peer. */
+  /** Creates a transport without starting it. Pass `self` to restart an earlier peer. */
   open(role: 'node' | 'client', self?: string): Promise<Transport>
-  /** Waits until `holds`; rejects with `what` when it takes far longer than it should. */
+  /** Resolves when `condition` is true; rejects after a generous timeout. */
   until(condition: () => boolean, description: string): Promise<void>
-  /** Lets everything happen that is under way. */
+  /** Waits long enough for all exchanges in flight to finish. */
   settle(): Promise<void>
-  /** An address where nobody listens. */
+  /** An address without a listener. */
   readonly deadAddress: string
   close(): Promise<void>
 }
@@ -27,7 +27,7 @@ export interface Received {
   readonly frame: Uint8Array
 }
 
-/** Handlers that note what they are told, and check what holds at every moment. */
+/** Transport handlers that record every event and check the order of events. */
 export class Recorder implements TransportHandlers {
   readonly transport: Transport
   readonly frames: Received[] = []
@@ -36,10 +36,10 @@ export class Recorder implements TransportHandlers {
   readonly ups: Link[] = []
   readonly answers: { readonly address: string; readonly peer: PeerId }[] = []
   readonly links = new Map<PeerId, Link>()
-  /** Breaches of the contract. */
+  /** Violations of the Transport contract. */
   readonly violations: string[] = []
   onFrame: (received: Received) => void = () => {}
-  /** What it says to a peer whose hello it answers, or to nobody it knows yet. */
+  /** Builds the hello from the peer's hello, which is 'nobody' when this side dials. */
   helloTo: (theirs: string) => string
 
   constructor(transport: Transport, hello: string) {
@@ -89,7 +89,7 @@ export class Recorder implements TransportHandlers {
 
   address(): string {
     const [address] = this.transport.addresses()
-    if (address === undefined) throw new Error('no address')
+    if (address === undefined) throw new Error('the transport has no listen address')
     return address
   }
 }

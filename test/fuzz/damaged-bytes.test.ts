@@ -7,8 +7,8 @@ import { Recorder } from '../contract/transport-harness.ts'
 import { scaled } from '../scale.ts'
 
 /**
- * One bit changes on the way between two transports, at any byte of the greeting, the handshake or
- * what follows. The connection may end, no process does, and the next dial links.
+ * Flips one bit between two transports, during or after the handshake. The connection may close,
+ * but no exception may escape and the next dial must succeed.
  */
 let fixture: Libp2pFixture
 let node: Recorder
@@ -36,7 +36,7 @@ afterEach(async () => {
   process.off('unhandledRejection', onUnexpected)
 })
 
-/** Passes bytes on, one bit of them changed if it is the turn of `direction`. */
+/** Returns a transform that flips the planned bit if the plan is for `direction`. */
 function bitFlipper(plan: typeof damage, direction: 'in' | 'out'): (bytes: Buffer) => Uint8Array {
   let passed = 0
   return (bytes) => {
@@ -48,7 +48,7 @@ function bitFlipper(plan: typeof damage, direction: 'in' | 'out'): (bytes: Buffe
   }
 }
 
-test('a changed bit ends at most its connection', async () => {
+test('a flipped bit affects only its own connection', async () => {
   const { address } = proxy
   const cases = fc.record({
     role: fc.constantFrom('node' as const, 'client' as const),
@@ -64,7 +64,7 @@ test('a changed bit ends at most its connection', async () => {
       try {
         for (let i = 0; i < 12; i++) {
           const before = node.frames.length
-          // A frame may be lost with its link, and goes again by the next one.
+          // A frame can be lost when its link closes, so send until one arrives.
           await until(() => {
             if (node.frames.length > before) return true
             peer.transport.send(node.transport.self, [utf8(`frame ${i}`)])
@@ -75,7 +75,7 @@ test('a changed bit ends at most its connection', async () => {
         clearInterval(redial)
       }
       peer.transport.stop(() => undefined)
-      await until(() => node.links.size === 0, 'the end')
+      await until(() => node.links.size === 0, 'the link to close')
     }),
     { numRuns: scaled(6, 25), seed: 14 }
   )

@@ -12,7 +12,7 @@ import { byteCorruption, edgeInteger } from './spoil.ts'
 const KEY = 'k'.charCodeAt(0)
 const SESSION = 's'.charCodeAt(0)
 
-/** All records of a small state but its meta record. */
+/** Returns all records of a small state except the meta record. */
 function validRecords(): readonly StateEntry[] {
   const runner = new Runner()
   for (const key of ['a', 'b', 'c']) runner.put(key, key.repeat(9))
@@ -44,7 +44,7 @@ function validRecords(): readonly StateEntry[] {
   return [...runner.table.records.values()].filter(([key]) => compareBytes(key, META_KEY) !== 0)
 }
 
-/** `entries`, spoiled as may be, and the meta record that makes them whole. */
+/** Recomputes the hashes of possibly corrupt `entries` and adds a matching meta record. */
 function withValidHashes(entries: readonly StateEntry[], more: Partial<Meta>): StateEntry[] {
   const data = new MultisetHash()
   const sessions = new MultisetHash()
@@ -98,8 +98,8 @@ const forgedMeta: fc.Arbitrary<Partial<Meta>> = fc.record(
 )
 
 /**
- * The records of a state that is whole by all its hashes, and of which some cannot be read, or
- * stand where they cannot: what a leader of another version, or a hostile one, might send.
+ * A state with valid hashes in which records may be missing, duplicated or undecodable, as a faulty
+ * leader or one of another version might send it.
  */
 export const forgedState: fc.Arbitrary<readonly StateEntry[]> = fc
   .record({

@@ -1,14 +1,16 @@
 import fc from 'fast-check'
 import { expect } from 'vitest'
 
-// KEYMESH_FUZZ=50 makes fifty times the runs of `npm test`, of a seed drawn by chance;
-// KEYMESH_FUZZ_SEED and KEYMESH_FUZZ_PATH replay what a failure told.
+// KEYMESH_FUZZ=50 multiplies the number of runs by 50 and uses a random seed. KEYMESH_FUZZ_SEED and
+// KEYMESH_FUZZ_PATH replay a reported failure.
 const { KEYMESH_FUZZ, KEYMESH_FUZZ_SEED, KEYMESH_FUZZ_PATH } = process.env
 
-/** One case of old is looked at: what is true of many need not be of it. */
+/**
+ * True when a failure is replayed. Assertions about the distribution of cases then do not apply.
+ */
 export const isReplay = KEYMESH_FUZZ_PATH !== undefined
 
-/** The same cases in each `npm test`: whoever broke something sees it, and nobody else. */
+/** A fixed seed, so that `npm test` fails only because of a change in the code. */
 const SEED = 20_260_801
 
 function parameters(runs: number): fc.Parameters<unknown> {
@@ -18,13 +20,13 @@ function parameters(runs: number): fc.Parameters<unknown> {
     numRuns: Math.ceil(runs * Number(KEYMESH_FUZZ ?? 1)),
     ...(seed === undefined ? {} : { seed }),
     ...(KEYMESH_FUZZ_PATH === undefined ? {} : { path: KEYMESH_FUZZ_PATH }),
-    // What was found first is told, rather than what the shortest of it is.
+    // Stop before the test times out, so that a failure is reported even if shrinking is slow.
     interruptAfterTimeLimit: 40_000 * Number(KEYMESH_FUZZ ?? 1),
     markInterruptAsFailure: false
   }
 }
 
-/** Checks `property` on `runs` cases. A failure tells how to replay it. */
+/** Checks `property` on `runs` cases. The error of a failure includes the command to replay it. */
 export async function fuzz<T>(runs: number, property: fc.IRawProperty<T>): Promise<void> {
   const details = await fc.check(property, parameters(runs) as fc.Parameters<T>)
   if (!details.failed) return

@@ -15,11 +15,10 @@ import { fuzz, isReplay } from './fuzz.ts'
 import { type FuzzedRequest, fuzzedRequest } from './http-lies.ts'
 import { byteCorruption } from './spoil.ts'
 
-// Goal: whatever comes in by HTTP, each request is answered as /openapi.json says and never by a
-// fault of ours, and the node serves on. Method: a whole node in this process, its door on a real
-// socket; requests drawn from the table of calls, nearly right; and spoiled bytes.
+// Sends almost valid requests and corrupted bytes to the HTTP server of an in-process node.
+// Responses must match /openapi.json and never have status 500, and the node must keep serving.
 
-/** Who stands in line for a lock or watches may hear nothing for long: these hang up. */
+/** Lock and watch requests can block indefinitely, so the test disconnects after this time. */
 const HANG_UP_MS = 40
 const BLOCKING_ENDPOINTS = ['lock', 'watch']
 
@@ -54,14 +53,14 @@ afterAll(async () => {
 let rounds = 0
 
 async function expectServing(): Promise<void> {
-  // A key of its own: on a slow machine the last case of one test goes on beside the next.
+  // Use a new key: on a slow machine, the last case of one test can overlap the next test.
   const key = `probe-${++rounds}`
   await node.kv.put(key, key)
   expect(JSON.parse((await sendRequest(url, `GET /v1/kv/${key}`)).text)).toBe(key)
   expect(faults).toEqual([])
 }
 
-/** What was answered last: for `$session` and so on in what is asked next. */
+/** Values from the latest responses, substituted for `$session` etc. in later requests. */
 const placeholders = new Map<string, string>()
 
 function updatePlaceholders({ headers, text }: HttpResponse): void {
@@ -76,7 +75,7 @@ function updatePlaceholders({ headers, text }: HttpResponse): void {
 const fillPlaceholders = (text: string): string =>
   text.replaceAll(/(?:\$|%24)([a-z]+)/g, (all, name) => placeholders.get(`$${name}`) ?? all)
 
-/** Its status; 0: nobody waited for it. */
+/** Sends the request and returns its status, or 0 if the test disconnected first. */
 async function statusOf({ call, method, path, headers, body }: FuzzedRequest): Promise<number> {
   const signal = BLOCKING_ENDPOINTS.includes(call) ? AbortSignal.timeout(HANG_UP_MS) : undefined
   const filled = Object.entries(headers).map(([name, text]) => [name, fillPlaceholders(text)])
@@ -91,7 +90,7 @@ async function statusOf({ call, method, path, headers, body }: FuzzedRequest): P
   }
 }
 
-test('requests that are nearly right', async () => {
+test('almost valid requests cause no internal error', async () => {
   const counts = new Map<number, number>()
   await fuzz(
     scaled(10, 150),
@@ -102,17 +101,17 @@ test('requests that are nearly right', async () => {
       await expectServing()
     })
   )
-  // Most of it is understood, and some of it done, however many requests the time was enough for.
+  // Enough requests must succeed, or the generator would exercise only the validation.
   const all = [...counts.values()].reduce((sum, count) => sum + count, 0)
   if (!isReplay) expect(counts.get(200)).toBeGreaterThan(all / 10)
 })
 
-/** All that comes back to whoever writes `bytes` and, when nothing comes any more, hangs up. */
+/** Writes `bytes`, disconnects when the socket is idle, and returns everything received. */
 async function sendRaw(bytes: Uint8Array): Promise<string> {
   const socket = connect(Number(url.port), url.hostname)
   const chunks: Buffer[] = []
   socket.on('data', (chunk: Buffer) => chunks.push(chunk))
-  // A door that refuses what is still being written may reset the connection.
+  // The server may reset the connection if it rejects a request that is still being written.
   socket.on('error', () => {})
   socket.setTimeout(HANG_UP_MS, () => socket.end())
   socket.write(bytes)
@@ -120,7 +119,7 @@ async function sendRaw(bytes: Uint8Array): Promise<string> {
   return Buffer.concat(chunks).toString('latin1')
 }
 
-test('spoiled bytes', async () => {
+test('corrupted request bytes cause no internal error', async () => {
   const requestBytes = fuzzedRequest.map(({ method, path, headers, body }) => {
     const head = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
     return utf8(rawRequest(`${method} ${path}`, head.join(''), String(body)))

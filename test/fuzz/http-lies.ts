@@ -3,7 +3,6 @@ import { API, type EndpointName } from '../../src/http/api/table.ts'
 import type { Endpoint } from '../../src/http/api/types.ts'
 import { edgeInteger } from './spoil.ts'
 
-/** A request as it is written. */
 export interface FuzzedRequest {
   readonly call: EndpointName
   readonly method: string
@@ -12,7 +11,7 @@ export interface FuzzedRequest {
   readonly body: string | Uint8Array
 }
 
-/** What of JSON Schema the table of calls uses. */
+/** The subset of JSON Schema that the API table uses. */
 interface Schema {
   readonly type?: string | readonly string[]
   readonly minimum?: number
@@ -26,7 +25,7 @@ interface Schema {
   readonly dependentRequired?: Readonly<Record<string, readonly string[]>>
 }
 
-/** Few keys, so that requests meet; and what somebody may take for one. */
+/** Mostly a few keys, so that requests conflict; occasionally an unusual string. */
 const text = fc.oneof(
   { weight: 6, arbitrary: fc.constantFrom('a', 'b', 'c', '{t}a', '{t}b', 'n') },
   {
@@ -48,7 +47,7 @@ const text = fc.oneof(
   { weight: 1, arbitrary: fc.string({ unit: 'binary', maxLength: 12 }) }
 )
 
-/** What is text to the table, and must be like that. `$…`: as it was answered last. */
+/** Plausible values for strings with a special format. `$…` is filled in from a response. */
 const LIKELY_VALUES: Readonly<Record<string, readonly string[]>> = {
   'keymesh-session': ['$session'],
   'if-match': ['"1"', '"2"', '"3"', '*'],
@@ -60,7 +59,7 @@ const LIKELY_VALUES: Readonly<Record<string, readonly string[]>> = {
   id: ['$transaction'],
   encoding: ['base64url']
 }
-/** Calls make little sense without these. */
+/** Most requests would be rejected without these parameters. */
 const USUAL_PARAMETERS: readonly string[] = ['token', 'prefix', 'keymesh-fence-token']
 
 const unexpectedValue: fc.Arbitrary<unknown> = fc.oneof(
@@ -70,7 +69,6 @@ const unexpectedValue: fc.Arbitrary<unknown> = fc.oneof(
   fc.jsonValue({ maxDepth: 3 })
 )
 
-/** What fits `schema`, most of the time. */
 function mostlyValid(schema: Schema): fc.Arbitrary<unknown> {
   return fc.oneof({ weight: 15, arbitrary: valid(schema) }, { weight: 1, arbitrary: unexpectedValue })
 }
@@ -88,7 +86,7 @@ function valid(schema: Schema): fc.Arbitrary<unknown> {
   return fc.oneof({ weight: 5, arbitrary: near }, fc.constantFrom(1, minimum, maximum))
 }
 
-/** With the names that go together, and now and then another one. */
+/** Generates objects with a valid combination of properties, and occasionally an extra one. */
 function objectOf(
   { anyOf, oneOf, required: always = [], dependentRequired = {} }: Schema,
   properties: Readonly<Record<string, Schema>>
@@ -119,7 +117,7 @@ function likely(name: string, schema: Schema): fc.Arbitrary<unknown> {
   )
 }
 
-/** Some of what `schemas` name, as text; now and then what nobody knows. */
+/** Generates some of the parameters in `schemas`, and occasionally an unexpected one. */
 function parametersOf(schemas: Readonly<Record<string, Schema>>): fc.Arbitrary<Record<string, string>> {
   const names = Object.keys(schemas).filter((name) => name !== 'encoding')
   const known = fc.subarray(names, { maxLength: Math.min(2, names.length) }).chain((some) => {
@@ -143,7 +141,7 @@ function parametersOf(schemas: Readonly<Record<string, Schema>>): fc.Arbitrary<R
   })
 }
 
-/** Requests to every call of the API: most of them make sense, or nearly. */
+/** Valid and almost valid requests to every endpoint except `cluster`. */
 export const fuzzedRequest: fc.Arbitrary<FuzzedRequest> = fc
   .constantFrom(...(Object.keys(API) as EndpointName[]).filter((x) => x !== 'cluster'))
   .chain((call) => {
@@ -173,7 +171,7 @@ export const fuzzedRequest: fc.Arbitrary<FuzzedRequest> = fc
     })
   })
 
-/** A lone half of a pair is not encodable. */
+/** `encodeURIComponent` throws on a lone surrogate. */
 const encoded = (key: string): string => encodeURIComponent(key.toWellFormed())
 
 const printable = (value: string): string => value.replace(/[^\x20-\x7e]/g, '?')

@@ -18,10 +18,10 @@ import { transactionOperations } from '../unit/protocol/transaction-arbitraries.
 import type { RecordedFrame } from './recorded.ts'
 import { edgeInteger } from './spoil.ts'
 
-// Frames that every decoder takes, and that no true node or client would send.
+// Generators of well-formed frames that no correct node or client would send.
 
 const group = fc.oneof({ weight: 6, arbitrary: fc.nat(6) }, { weight: 1, arbitrary: edgeInteger })
-/** Fifteen replicas were allotted. */
+/** The cluster has 15 replicas, so the last two ids are unknown. */
 const replica = fc.integer({ min: 1, max: 17 })
 const flag = fc.boolean()
 const shortBytes = fc.uint8Array({ maxLength: 24 })
@@ -34,7 +34,7 @@ const frame = (parts: readonly Uint8Array[]): RecordedFrame => ({
 const name = fc.constantFrom('node1', 'node2', 'node3', 'stranger1', 'nobody', '')
 const member: fc.Arbitrary<Member> = fc.record({ replica: edgeInteger, node: name, voter: flag })
 
-/** Another map of the cluster that `views` are of. */
+/** Generates altered copies of the cluster maps in `views`. */
 export function forgedMap(views: readonly ClusterView[]): fc.Arbitrary<RecordedFrame> {
   const settings = fc.record({
     partitions: fc.constantFrom(1, 2, 4, 8, 1_024, 65_536),
@@ -77,7 +77,7 @@ export function forgedMap(views: readonly ClusterView[]): fc.Arbitrary<RecordedF
   })
 }
 
-/** What nodes say of themselves, and ask each other about reads. */
+/** Status, read confirmation, staleness, digest and snapshot reply frames. */
 export const forgedStatus: fc.Arbitrary<RecordedFrame> = fc.oneof(
   fc
     .record({
@@ -177,7 +177,7 @@ const transactionName = fc.record({ session, seq: edgeInteger }).map((id) => {
   return writer.finish().slice()
 })
 
-/** Requests to groups that may be elsewhere, for times that will not come. */
+/** Generates requests with arbitrary groups, epochs, applied indexes and bodies. */
 export function forgedRequest(clusterId: string): fc.Arbitrary<RecordedFrame> {
   return fc
     .record({

@@ -8,14 +8,13 @@ import { describeLog, type ModelState, type Operation, perform } from '../unit/s
 import { fuzz, isReplay } from './fuzz.ts'
 import { byteCorruption, edgeInteger } from './spoil.ts'
 
-// Goal: whatever the files of the log hold, its reader opens it or refuses it as damaged, soon and
-// in little memory; and a log that it opens can be read, goes on, and opens again. Method: a true
-// log whose records say something else, with checksums and numbers that hold, so that what is read
-// is what they say; and files of any bytes.
+// For any file content, the log must either open or throw LogCorrupt. A log that opens must be
+// readable, accept appends and open again. The inputs are random bytes, and a valid log with
+// altered records whose checksums and sequence numbers are then repaired.
 
 const SEGMENT_BYTES = 600
 
-/** Groups that grow, are cut, compacted, reset, moved and buried. */
+/** Builds a log from random appends, truncations, compactions, resets, moves and removals. */
 function validLog(): LogHarness {
   const harness = new LogHarness('fuzz', SEGMENT_BYTES)
   const state: ModelState = []
@@ -59,7 +58,7 @@ const FILES: ReadonlyMap<string, Records> = new Map(
   })
 )
 
-/** What is done to the records of one file. */
+/** A change to the records of one file. */
 type Forgery = (records: Records) => Records
 
 const position = fc.nat(1_000)
@@ -100,7 +99,7 @@ function changeRecord(at: number, change: (record: Uint8Array) => Uint8Array): F
   }
 }
 
-/** Lengths, numbers and checksums as they must be, whatever the records say. */
+/** Recomputes the length, sequence number and checksums of every record. */
 function repairHeaders(files: ReadonlyMap<string, Records>): ReadonlyMap<string, Uint8Array> {
   let previous = 0
   let sequence: bigint | undefined
@@ -124,7 +123,7 @@ function repairHeaders(files: ReadonlyMap<string, Records>): ReadonlyMap<string,
   )
 }
 
-/** Whether `files` are opened; if so, all of it is read, and the log goes on. */
+/** Returns whether the log opens. If so, also checks reading, appending and reopening. */
 function tryOpen(files: ReadonlyMap<string, Uint8Array>): boolean {
   const harness = new LogHarness('reader', SEGMENT_BYTES)
   harness.disk.kill()
@@ -148,12 +147,12 @@ function tryOpen(files: ReadonlyMap<string, Uint8Array>): boolean {
   return true
 }
 
-test('the true log is opened', () => {
+test('the unaltered log opens', () => {
   expect(FILES.size).toBeGreaterThan(3)
   expect(tryOpen(repairHeaders(FILES))).toBe(true)
 })
 
-test('records that say something else', async () => {
+test('a log with altered records is usable or reported as corrupt', async () => {
   let acceptedCount = 0
   const forgeries = fc.array(fc.tuple(position, forgery), { minLength: 1, maxLength: 4 })
   await fuzz(
@@ -170,7 +169,7 @@ test('records that say something else', async () => {
   if (!isReplay) expect(acceptedCount).toBeGreaterThan(20)
 })
 
-test('files of any bytes', async () => {
+test('a log with random bytes is usable or reported as corrupt', async () => {
   const names = [...FILES.keys()]
   const files = fc.array(fc.tuple(fc.constantFrom(...names), fc.uint8Array({ maxLength: 300 })))
   const corruption = fc.tuple(position, byteCorruption)

@@ -12,26 +12,24 @@ import { forgedRaftMessages, forgedSnapshotChunk, forgedSnapshot } from './repli
 import { clientHello, nodeHello, FuzzTarget, type RawPeer } from './siege.ts'
 import { byteCorruption, corruptedFrame, edgeInteger } from './spoil.ts'
 
-// Goal: whatever a client or another node says, in frames that are garbled, true ones in the wrong
-// place, or well-made lies, no process ends, nothing is kept for ever, and every answer is one of
-// the protocol. After a client, whoever it was, the cluster serves as before. Method: the machines
-// of three nodes in simulated time, and strangers linked with one of them, who say things made of
-// recorded traffic.
+// Raw peers send corrupted, misdirected and forged frames to one of three simulated nodes. No node
+// may crash or leak a request, and every reply must be a valid frame. After any input from a
+// client, the cluster must still serve requests.
 
 let recording: Recording
 let view: ClusterView
 
 beforeAll(() => {
-  recording = record('siege')
+  recording = record('fuzz')
   ;[view] = viewsIn(recording.peer) as [ClusterView]
 })
 
-/** Says all of `frames`, by as many links as it takes. */
+/** Sends all `frames`, and reconnects whenever the node closes the link. */
 function sendFrames(target: FuzzTarget, frames: readonly RecordedFrame[], link: () => RawPeer): RawPeer {
   let peer = link()
   for (const { bytes, channel } of frames) {
     if (!peer.isLinked) {
-      // A mesh that dials back must have had its time.
+      // Give the node time to dial back first.
       target.run(30)
       peer = link()
     }
@@ -45,12 +43,12 @@ function sendFrames(target: FuzzTarget, frames: readonly RecordedFrame[], link: 
 function expectValidFrames({ received }: RawPeer): void {
   for (const { frame } of received) {
     const { kind, head, body } = decodeFrame(frame)
-    // Refuses codes that are none.
+    // Throws on an unknown error code.
     if (kind === FRAME.reply) decodeReply(head, body)
   }
 }
 
-test('the client door: spoiled frames and impossible requests', async () => {
+test('the cluster keeps serving after corrupted and forged client requests', async () => {
   const frame = fc.oneof(
     corruptedFrame([...recording.client, ...recording.replies]),
     forgedRequest(view.map.clusterId)
@@ -58,7 +56,7 @@ test('the client door: spoiled frames and impossible requests', async () => {
   await fuzz(
     scaled(8, 40),
     fc.property(fc.array(frame, { minLength: 1, maxLength: 60, size: 'max' }), (frames) => {
-      const target = new FuzzTarget('siege')
+      const target = new FuzzTarget('fuzz')
       const last = sendFrames(target, frames, () => target.connectPeer('client', clientHello))
       expectValidFrames(last)
       target.expectServing()
@@ -67,23 +65,23 @@ test('the client door: spoiled frames and impossible requests', async () => {
   )
 })
 
-test('the client door: what belongs to nodes is not for clients', async () => {
+test('the cluster keeps serving after a client sends node frames', async () => {
   await fuzz(
     scaled(8, 20),
     fc.property(corruptedFrame(recording.peer), (frame) => {
-      const target = new FuzzTarget('siege')
+      const target = new FuzzTarget('fuzz')
       sendFrames(target, [frame], () => target.connectPeer('client', clientHello))
       target.expectServing()
     })
   )
 })
 
-test('the peer door: spoiled frames', async () => {
+test('no node crashes on corrupted frames from a peer', async () => {
   const frame = corruptedFrame([...recording.peer, ...recording.client, ...recording.replies])
   await fuzz(
     scaled(8, 40),
     fc.property(fc.array(frame, { minLength: 1, maxLength: 80, size: 'max' }), (frames) => {
-      const target = new FuzzTarget('siege')
+      const target = new FuzzTarget('fuzz')
       expectValidFrames(sendFrames(target, frames, () => target.connectPeer('node', nodeHello)))
       target.run(4_000)
       target.expectRunning()
@@ -91,18 +89,18 @@ test('the peer door: spoiled frames', async () => {
   )
 })
 
-test.each<[of: string, frames: number, lie: () => fc.Arbitrary<RecordedFrame>]>([
-  ['logs', 60, () => forgedRaftMessages(view, 'node1', 'calm')],
-  ['terms', 8, () => forgedRaftMessages(view, 'node1', 'bold')],
+test.each<[subject: string, frames: number, forgery: () => fc.Arbitrary<RecordedFrame>]>([
+  ['logs', 60, () => forgedRaftMessages(view, 'node1', 'plausible')],
+  ['terms', 8, () => forgedRaftMessages(view, 'node1', 'extreme')],
   ['pages', 20, () => forgedSnapshotChunk(view, 'node1')],
-  ['whole states', 4, () => forgedSnapshot(view, 'node1')],
+  ['snapshots', 4, () => forgedSnapshot(view, 'node1')],
   ['maps', 8, () => forgedMap([view])],
-  ['times and digests', 60, () => forgedStatus]
-])('the peer door: lies about %s', async (_of, maxLength, forgery) => {
+  ['statuses and digests', 60, () => forgedStatus]
+])('no node crashes on forged %s from a peer', async (_subject, maxLength, forgery) => {
   await fuzz(
     scaled(8, 40),
     fc.property(fc.array(forgery(), { minLength: 1, maxLength, size: 'max' }), (frames) => {
-      const target = new FuzzTarget('siege')
+      const target = new FuzzTarget('fuzz')
       sendFrames(target, frames, () => target.connectPeer('node', nodeHello))
       target.run(4_000)
       target.expectRunning()
@@ -132,13 +130,13 @@ const forgedHello: fc.Arbitrary<Partial<Hello>> = fc.record(
   { requiredKeys: [] }
 )
 
-test('both doors: hellos', async () => {
+test('the cluster keeps serving after forged and corrupted hellos', async () => {
   const roles = fc.constantFrom<'client' | 'node'>('client', 'node')
   const corruptions = fc.array(byteCorruption, { maxLength: 2 })
   await fuzz(
     scaled(12, 60),
     fc.property(roles, forgedHello, corruptions, (role, forgery, changes) => {
-      const target = new FuzzTarget('siege')
+      const target = new FuzzTarget('fuzz')
       const own = role === 'client' ? { client: true, nodeId: '' } : {}
       target.connectPeer(role, (name) =>
         changes.reduce((bytes, change) => change(bytes), nodeHello(name, { ...own, ...forgery }))
@@ -149,9 +147,9 @@ test('both doors: hellos', async () => {
   )
 })
 
-test('a node names itself as its link does', () => {
+test('the cluster keeps serving after a peer claims the id of another node', () => {
   const { clusterId } = view.map
-  const target = new FuzzTarget('siege')
+  const target = new FuzzTarget('fuzz')
   const hello = (name: string): Uint8Array => nodeHello(name, { nodeId: 'node2', clusterId })
   target.connectPeer('node', hello)
   target.expectServing()

@@ -11,25 +11,23 @@ import { addressOf } from '../../src/simulation/node.ts'
 import type { Channel } from '../../src/transport/transport.ts'
 import { SmallCluster } from './small-cluster.ts'
 
-/** One frame of true traffic. */
 export interface RecordedFrame {
   readonly bytes: Uint8Array
   readonly channel: Channel
 }
 
-/** By who says it: clients to nodes, nodes to other nodes, nodes to clients. */
+/** Frames by direction: client to node, node to node, and node to client. */
 export interface Recording {
   readonly client: readonly RecordedFrame[]
   readonly peer: readonly RecordedFrame[]
   readonly replies: readonly RecordedFrame[]
 }
 
-/** About what the simulated clocks show. */
+/** The approximate time of the simulated wall clocks. */
 const WALL_MS = 1_700_000_060_000
-/** Of one sort; more of the same teach nothing. */
 const FRAMES_PER_CATEGORY_MAX = 5
 
-/** Frames by sort, of each a few of different lengths. */
+/** Keeps a few frames of different lengths per category. */
 class Corpus {
   readonly #byCategory = new Map<string, Map<number, RecordedFrame>>()
 
@@ -47,7 +45,7 @@ class Corpus {
   }
 }
 
-/** Its kind, and what tells requests and messages of Raft apart. */
+/** The category is the frame kind, plus the type of a request or of Raft messages. */
 function categoryOf(bytes: Uint8Array): string {
   const { kind, head, body } = decodeFrame(bytes)
   if (kind === FRAME.request) {
@@ -60,8 +58,8 @@ function categoryOf(bytes: Uint8Array): string {
 }
 
 /**
- * What is said while a cluster forms, is written to and read, loses a node and brings it back by a
- * snapshot: frames of every kind, made by the encoders of today.
+ * Records the traffic of a cluster that forms, serves writes and reads, loses a node and restores
+ * it from a snapshot. The corpus therefore always matches the current encoders.
  */
 export function record(seed: string): Recording {
   const corpora = { client: new Corpus(), peer: new Corpus(), replies: new Corpus() }
@@ -88,7 +86,7 @@ export function record(seed: string): Recording {
   third?.boot()
   cluster.settle()
   runWorkload(cluster, client, 10)
-  // Comparing of states comes every ten seconds.
+  // Replicas compare their digests every ten seconds.
   cluster.run(11_000)
   return {
     client: corpora.client.all(),
@@ -97,7 +95,7 @@ export function record(seed: string): Recording {
   }
 }
 
-/** `count` changes of every type, and reads of every consistency. */
+/** Runs `count` rounds of every write type and every read consistency. */
 function runWorkload(cluster: SmallCluster, client: SimulatedClient, count: number): void {
   let left = 0
   const done = (): void => {
@@ -125,7 +123,7 @@ function runWorkload(cluster: SmallCluster, client: SimulatedClient, count: numb
     }
     cluster.run(20)
   }
-  // Given up: its end is told to the node.
+  // Cancel a request, to record a cancel frame.
   client.call({ kind: 'get', key: utf8('a'), consistency: 'strong' }, 20_000, () => {})()
   cluster.waitFor(30_000, () => left === 0)
 }

@@ -15,21 +15,20 @@ import { forgedState } from './forged-state.ts'
 import type { RecordedFrame } from './recorded.ts'
 import { edgeInteger } from './spoil.ts'
 
-// What replicas of a group say to each other, by somebody who is none of them: every decoder takes
-// it, and no true replica would send it.
+// Generators of well-formed Raft and snapshot frames that no correct replica would send.
 
-/** How far from what a group of some twenty entries can be, and how often. */
-export type NumberRange = 'calm' | 'bold'
+/** Whether terms and indexes stay near those of the test cluster or include extreme values. */
+export type NumberRange = 'plausible' | 'extreme'
 
 interface Numbers {
   readonly index: fc.Arbitrary<number>
   readonly term: fc.Arbitrary<number>
 }
 
-/** A later term makes the earlier ones deaf: it is rare where many lies shall be heard. */
+/** After a high term a replica ignores lower terms, so long sequences need plausible numbers. */
 const NUMBERS: Readonly<Record<NumberRange, Numbers>> = {
-  calm: { index: fc.nat(24), term: fc.nat(7) },
-  bold: { index: fc.oneof(fc.nat(24), edgeInteger), term: fc.oneof(fc.nat(7), edgeInteger) }
+  plausible: { index: fc.nat(24), term: fc.nat(7) },
+  extreme: { index: fc.oneof(fc.nat(24), edgeInteger), term: fc.oneof(fc.nat(7), edgeInteger) }
 }
 const flag = fc.boolean()
 const NAMES = ['node1', 'node2', 'node3', 'stranger1', 'nobody', '']
@@ -42,7 +41,7 @@ interface Route {
   readonly to: number
 }
 
-/** From a replica to its twin on `node`; now and then from or to another one. */
+/** Generates mostly routes between existing replicas of a group, to the replica on `node`. */
 function routesTo(view: ClusterView, node: string): fc.Arbitrary<Route> {
   const existing = fc
     .tuple(fc.constantFrom(...view.map.placements), fc.nat())
@@ -114,7 +113,7 @@ function messageOf(route: Route, { index, term }: Numbers): fc.Arbitrary<Message
   )
 }
 
-/** Messages to `node` between replicas that are there, of terms and indexes that may not be. */
+/** Generates Raft messages to `node` with arbitrary terms and indexes. */
 export function forgedRaftMessages(
   view: ClusterView,
   node: string,
@@ -132,7 +131,7 @@ export function forgedRaftMessages(
   })
 }
 
-const { index, term } = NUMBERS.bold
+const { index, term } = NUMBERS.extreme
 const snapshotMetadata: fc.Arbitrary<SnapshotMetadata> = fc.record({ index, term, configuration })
 const shortBytes = fc.uint8Array({ maxLength: 24 })
 const stateEntry = fc.tuple(
@@ -145,7 +144,7 @@ const stateEntry = fc.tuple(
   shortBytes
 )
 
-/** Pages of a state that nobody has. */
+/** Generates snapshot chunks with random records. */
 export function forgedSnapshotChunk(view: ClusterView, node: string): fc.Arbitrary<RecordedFrame> {
   return fc
     .record({
@@ -164,7 +163,7 @@ export function forgedSnapshotChunk(view: ClusterView, node: string): fc.Arbitra
     })
 }
 
-/** A whole state in one page, of a leader that is none. */
+/** Generates a complete snapshot in one chunk, from a peer that is not the leader. */
 export function forgedSnapshot(view: ClusterView, node: string): fc.Arbitrary<RecordedFrame> {
   return fc
     .record({

@@ -6,15 +6,14 @@ import { addressOf } from '../../src/simulation/node.ts'
 import type { Channel, Transport } from '../../src/transport/transport.ts'
 import { SmallCluster } from './small-cluster.ts'
 
-/** One who is linked with a node and says to it whatever a test wants. */
+/** A peer through which a test sends arbitrary frames to a node. */
 export interface RawPeer {
   readonly transport: Transport
-  /** What the node answered. */
   readonly received: { readonly frame: Uint8Array; readonly channel: Channel }[]
   isLinked: boolean
 }
 
-/** A cluster that serves, a true client of it, and strangers at its door. */
+/** A running cluster with one regular client, to which raw peers can connect. */
 export class FuzzTarget {
   readonly cluster: SmallCluster
   readonly #client: SimulatedClient
@@ -32,7 +31,7 @@ export class FuzzTarget {
     this.cluster.run(ms)
   }
 
-  /** Links a new stranger with node1 by `hello`; it may not let him in. */
+  /** Dials node1 from a new raw peer. The node may reject the hello. */
   connectPeer(role: 'client' | 'node', hello: (name: string) => Uint8Array): RawPeer {
     const { sim, network } = this.cluster
     const name = `stranger${++this.#peerCount}`
@@ -57,19 +56,18 @@ export class FuzzTarget {
     return peer
   }
 
-  /** No node ended itself. */
   expectRunning(): void {
     for (const { name, server } of this.cluster.nodes) {
-      assert(server !== undefined, `${name} is gone`)
+      assert(server !== undefined, `${name} has crashed`)
     }
   }
 
-  /** Of each node, how many requests it works on. */
+  /** Returns one count per node. */
   requestsInFlight(): number[] {
     return this.cluster.nodes.map(({ server }) => server?.requestHandler.inFlight ?? 0)
   }
 
-  /** Every partition takes a change and shows it, and no node ended itself. */
+  /** Asserts that all nodes are running and that eight keys can be written and read back. */
   expectServing(): void {
     this.expectRunning()
     const round = ++this.#rounds
@@ -84,7 +82,7 @@ export class FuzzTarget {
           assert(got.ok && got.kind === 'get', 'a get failed')
           assert(
             utf8Text(got.record?.value ?? utf8('')) === `${round}`,
-            'a get shows another value'
+            'a get did not return the value just written'
           )
           left--
         })
@@ -94,10 +92,9 @@ export class FuzzTarget {
   }
 }
 
-/** How a program introduces itself that only asks. */
 export const clientHello = (): Uint8Array => encodeHello(CLIENT_HELLO)
 
-/** How a node introduces itself that belongs to no cluster yet. */
+/** The hello of a node that has not joined a cluster yet. */
 export const nodeHello = (name: string, more: Partial<Hello> = {}): Uint8Array =>
   encodeHello({
     ...CLIENT_HELLO,

@@ -4,8 +4,8 @@ import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
 import { Simulator } from '../../src/simulation/simulator.ts'
 
 /**
- * Three nodes whose logs are short, so that one who was away needs a snapshot. Nobody watches them:
- * the oracles of the swarm believe that those who speak to nodes mean well.
+ * Three nodes with short logs, so that a node that was down needs a snapshot. The simulator's
+ * invariant checks are not installed, because they assume correct peers.
  */
 export class SmallCluster {
   readonly sim: Simulator
@@ -28,7 +28,7 @@ export class SmallCluster {
             snapshotPageEntries: 4
           },
           onFatal: (_, fault) => {
-            throw new Error(`${name} ended itself: ${fault.message}`, { cause: fault })
+            throw new Error(`${name} stopped with a fatal error: ${fault.message}`, { cause: fault })
           }
         })
     )
@@ -43,7 +43,7 @@ export class SmallCluster {
     this.sim.runUntil(this.sim.now + ms)
   }
 
-  /** Until every node is up and knows a leader of each group. */
+  /** Runs until every node is ready and knows the leader of each group. */
   settle(): void {
     this.waitFor(60_000, () =>
       this.nodes.every(({ server }) => {
@@ -53,11 +53,11 @@ export class SmallCluster {
     )
   }
 
-  /** Fails when it does not hold within `ms` of virtual time. */
+  /** Throws if the condition is not met within `ms` of simulated time. */
   waitFor(ms: number, holds: () => boolean): void {
     const until = this.sim.now + ms
     while (!holds()) {
-      assert(this.sim.now < until, `waited ${ms} ms in vain`)
+      assert(this.sim.now < until, `the condition was not met within ${ms} ms`)
       this.run(10)
     }
   }

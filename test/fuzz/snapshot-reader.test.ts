@@ -21,15 +21,15 @@ import { forgedState } from './forged-state.ts'
 import { fuzz, isReplay } from './fuzz.ts'
 import { byteCorruption } from './spoil.ts'
 
-// Goal: no page makes the reader of snapshots do anything but refuse it, it keeps no more than it
-// was sent, and a state that it takes can be opened and used.
+// The snapshot receiver must accept or reject any page without crashing or allocating more than it
+// was sent. Every state that it accepts must be usable.
 
 const pages = forgedState.map((entries) => encodeStatePage(entries))
 const corruptedPage = fc
   .tuple(pages, fc.array(byteCorruption, { maxLength: 3 }))
   .map(([page, changes]) => changes.reduce((bytes, change) => change(bytes), page))
 
-/** Malformed, or what `read` gave. */
+/** Returns the result of `read`, or undefined if it throws Malformed. */
 function attempt<T>(read: () => T): T | undefined {
   try {
     return read()
@@ -39,7 +39,7 @@ function attempt<T>(read: () => T): T | undefined {
   }
 }
 
-test('pages: any bytes are entries or Malformed', async () => {
+test('decoding any page returns entries or throws Malformed', async () => {
   await fuzz(
     scaled(300, 1_500),
     fc.property(fc.oneof(corruptedPage, fc.uint8Array()), (bytes) => {
@@ -52,7 +52,7 @@ test('pages: any bytes are entries or Malformed', async () => {
   )
 })
 
-test('pages: a count without entries costs nothing', () => {
+test('a huge entry count in an empty page allocates little memory', () => {
   const before = process.memoryUsage().heapUsed
   for (let i = 0; i < 1_000; i++) {
     expect(() => decodeStatePage(Uint8Array.of(0xff, 0xff, 0xff, 0xff, 0xff, 0x7f))).toThrow(
@@ -64,7 +64,7 @@ test('pages: a count without entries costs nothing', () => {
 
 const CONFIGURATION = { members: [{ replica: 1, node: 'node1', voter: true }] }
 const METADATA = { index: 1_000, term: 1, configuration: CONFIGURATION }
-/** Late enough for all idempotency keys to be forgotten. */
+/** Late enough for all idempotency keys to have expired. */
 const LATE_MS = 1_800_000_000_000
 const LATE = encodeBody(LATE_MS, [
   encodeCommand({
@@ -76,7 +76,7 @@ const LATE = encodeBody(LATE_MS, [
   })
 ])
 
-/** Ends all transactions that `state` has anything of. */
+/** Aborts or resolves every transaction that has a record or a part in `state`. */
 function endAll(state: StateMachine): void {
   const { transactions } = state
   const records = [...transactions.records()].map(({ id }) => id)
@@ -102,7 +102,7 @@ function endAll(state: StateMachine): void {
   expect(transactions.counts).toEqual({ parts: 0, records: 0 })
 }
 
-/** Sends `bytes` as the only page; the records that were taken, if the state was. */
+/** Sends `bytes` as the only page. Returns the records if the snapshot is accepted. */
 function receivePage(bytes: Uint8Array): readonly StateEntry[] | undefined {
   let kept: readonly StateEntry[] = []
   let ended: 'complete' | 'damaged' | undefined
@@ -139,7 +139,7 @@ function receivePage(bytes: Uint8Array): readonly StateEntry[] | undefined {
   return ended === 'complete' ? kept : undefined
 }
 
-test('receiver: what it takes can be opened, read and changed', async () => {
+test('an accepted snapshot can be opened, read and written', async () => {
   let acceptedCount = 0
   await fuzz(
     800,
@@ -165,7 +165,7 @@ test('receiver: what it takes can be opened, read and changed', async () => {
   if (!isReplay) expect(acceptedCount).toBeGreaterThan(50)
 })
 
-test('a table: any records are whole or Malformed', async () => {
+test('checking and loading arbitrary records throws only Malformed', async () => {
   const entry = fc.tuple(
     fc.oneof(fc.uint8Array({ maxLength: 20 }), fc.constantFrom(...'mcskiqt').map(utf8)),
     fc.uint8Array({ maxLength: 60 })

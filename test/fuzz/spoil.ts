@@ -4,7 +4,7 @@ import { decodeFrame } from '../../src/protocol/frame.ts'
 import { packAfter } from '../../src/protocol/msgpack.ts'
 import type { RecordedFrame } from './recorded.ts'
 
-/** Whole numbers at the edges of what codecs, indexes and terms can be, and small ones. */
+/** Non-negative integers: mostly small ones and those at the boundaries of the encodings. */
 export const edgeInteger: fc.Arbitrary<number> = fc.oneof(
   { weight: 3, arbitrary: fc.nat(24) },
   {
@@ -26,7 +26,7 @@ export const edgeInteger: fc.Arbitrary<number> = fc.oneof(
   { weight: 1, arbitrary: fc.maxSafeNat() }
 )
 
-/** What msgpack can say where a decoder expects something else: extension types as well. */
+/** MessagePack values that a decoder does not expect, including extension types. */
 const unexpectedValue: fc.Arbitrary<unknown> = fc.oneof(
   edgeInteger,
   fc.constantFrom<unknown>(
@@ -80,7 +80,7 @@ type Change = (bytes: Uint8Array) => Uint8Array
 const position = fc.nat(1_000_000)
 const mask = fc.integer({ min: 1, max: 255 })
 
-/** Ways to spoil any bytes. Places are taken modulo the length. */
+/** Corruptions of any byte string. Positions are taken modulo the length. */
 export const byteCorruption: fc.Arbitrary<Change> = fc.oneof(
   labelled('flip', fc.tuple(position, mask), ([at, bits]) => (bytes) => {
     if (bytes.length === 0) return bytes
@@ -110,7 +110,7 @@ export const byteCorruption: fc.Arbitrary<Change> = fc.oneof(
     const i = at % (bytes.length + 1)
     return concatBytes([bytes.slice(0, i), bytes.slice(i + count)])
   }),
-  labelled('lengths lie', fc.tuple(position, fc.constantFrom(0xff, 0x7f, 0x80, 0)), ([at, value]) => {
+  labelled('wrong length', fc.tuple(position, fc.constantFrom(0xff, 0x7f, 0x80, 0)), ([at, value]) => {
     return (bytes) => {
       const out = bytes.slice()
       const i = at % (out.length + 1)
@@ -127,7 +127,7 @@ export const byteCorruption: fc.Arbitrary<Change> = fc.oneof(
   labelled('twice', fc.constant(0), () => (bytes) => concatBytes([bytes, bytes]))
 )
 
-/** Ways to spoil a frame, knowing how it is built. */
+/** Corruptions that use the structure of a frame. */
 function frameCorruption(corpus: readonly RecordedFrame[]): fc.Arbitrary<Change> {
   const other = fc.nat(corpus.length - 1).map((i) => (corpus[i] as RecordedFrame).bytes)
   return fc.oneof(
@@ -139,14 +139,14 @@ function frameCorruption(corpus: readonly RecordedFrame[]): fc.Arbitrary<Change>
         return head.with(i, isDeep ? inner.with(within % inner.length, value) : value)
       })
     ),
-    labelled('field more', fc.tuple(position, unexpectedValue), ([at, value]) =>
+    labelled('extra field', fc.tuple(position, unexpectedValue), ([at, value]) =>
       changeHead((head) => head.toSpliced(at % (head.length + 1), 0, value))
     ),
-    labelled('field less', position, (at) => changeHead((head) => head.toSpliced(at % head.length, 1))),
+    labelled('missing field', position, (at) => changeHead((head) => head.toSpliced(at % head.length, 1))),
     labelled('kind', fc.integer({ min: 0, max: 255 }), (kind) =>
       changeHead((head) => head.with(0, kind))
     ),
-    labelled('body of another', other, (from) => (bytes) => {
+    labelled('body of another frame', other, (from) => (bytes) => {
       const { head } = decodeFrame(bytes)
       return frameOf(head, decodeFrame(from).body)
     }),
@@ -158,7 +158,7 @@ function frameCorruption(corpus: readonly RecordedFrame[]): fc.Arbitrary<Change>
   )
 }
 
-/** Names what `change` does in a report. */
+/** Gives each generated change a readable label for failure reports. */
 function labelled<T>(
   name: string,
   arbitrary: fc.Arbitrary<T>,
@@ -177,14 +177,14 @@ function changeHead(change: (head: readonly unknown[]) => readonly unknown[]): C
   }
 }
 
-/** As `encodeFrame` makes it, of whatever there is: it asserts what a decoder must check. */
+/** Like `encodeFrame`, but without its assertions, so that the frame can be invalid. */
 export function frameOf(head: readonly unknown[], body: Uint8Array): Uint8Array {
   const packed = packAfter(4, head)
   new DataView(packed.buffer, packed.byteOffset).setUint32(0, packed.length - 4)
   return concatBytes([packed, body])
 }
 
-/** A true frame, spoiled once or a few times: it still looks like one to most of a decoder. */
+/** A recorded frame with up to three corruptions, which usually passes a decoder's first checks. */
 export function corruptedFrame(corpus: readonly RecordedFrame[]): fc.Arbitrary<RecordedFrame> {
   const change = fc.oneof(
     { weight: 3, arbitrary: frameCorruption(corpus) },
@@ -203,7 +203,7 @@ export function corruptedFrame(corpus: readonly RecordedFrame[]): fc.Arbitrary<R
     })
 }
 
-/** What is no frame any more cannot be spoiled as one. */
+/** Skips a change that needs a valid frame if `bytes` can no longer be decoded. */
 function tryChange(bytes: Uint8Array, change: Change): Uint8Array {
   try {
     return change(bytes)

@@ -25,8 +25,8 @@ import { Recorder } from '../contract/transport-harness.ts'
 import { scaled } from '../scale.ts'
 
 /**
- * A raw libp2p peer, let in by its handshake, that says whatever it likes on our streams. However
- * it behaves, its connection ends and the node goes on serving a well-behaved peer.
+ * A raw libp2p peer completes the libp2p handshake and then violates the KeyMesh protocol. Only its
+ * own connection may be affected: the node must keep serving a healthy peer.
  */
 let fixture: Libp2pFixture
 let node: Recorder
@@ -35,7 +35,7 @@ let rawPeer: Libp2p
 const unexpected: unknown[] = []
 const onUnexpected = (error: unknown): void => void unexpected.push(error)
 
-/** What it does to its own layers must not end this process either. */
+/** The raw peer needs the libp2p patches too, or its own errors would crash the test process. */
 async function plainLibp2p(): Promise<Libp2pOptions> {
   const observer = { connection: containSocket, listener: () => undefined }
   return {
@@ -65,14 +65,14 @@ beforeEach(async () => {
   node = new Recorder(await fixture.openWith({ bounds }), 'node')
   healthyPeer = new Recorder(await fixture.open('node'), 'friend')
   healthyPeer.transport.dial(node.address())
-  await until(() => healthyPeer.links.size === 1 && node.links.size === 1, 'the link of the friend')
+  await until(() => healthyPeer.links.size === 1 && node.links.size === 1, 'the link to the healthy peer')
   rawPeer = await createLibp2p(await plainLibp2p())
 })
 
 afterEach(async () => {
   const before = healthyPeer.frames.length
   node.transport.send(healthyPeer.transport.self, [utf8('still serving')])
-  await until(() => healthyPeer.frames.length > before, 'a frame to the friend')
+  await until(() => healthyPeer.frames.length > before, 'a frame to the healthy peer')
   expect(node.downs.map(({ peer }) => peer)).not.toContain(healthyPeer.transport.self)
   expect(node.violations).toEqual([])
   expect(unexpected).toEqual([])
@@ -83,7 +83,7 @@ afterEach(async () => {
 async function open(...protocols: string[]): Promise<[Stream, Stream | undefined]> {
   const connection = await rawPeer.dial(multiaddr(node.address()))
   const [first, second] = await Promise.all(protocols.map((it) => connection.newStream(it)))
-  if (first === undefined) throw new Error('no stream')
+  if (first === undefined) throw new Error('no stream was opened')
   return [first, second]
 }
 
@@ -102,11 +102,11 @@ async function linkAs(protocol: 'client' | 'node'): Promise<Stream> {
   const names = protocol === 'client' ? [PROTOCOL.client] : [PROTOCOL.main, PROTOCOL.bulk]
   const [main] = await open(...names)
   main.send(framed(encodeHello(INSTANCE, 1, utf8('stranger'))))
-  await until(() => node.links.has(rawPeer.peerId.toString()), 'the link of the stranger')
+  await until(() => node.links.has(rawPeer.peerId.toString()), 'the link to the raw peer')
   return main
 }
 
-test('random bytes in place of a hello', async () => {
+test('random bytes instead of a hello close the connection', async () => {
   await fc.assert(
     fc.asyncProperty(fc.uint8Array({ minLength: 5, maxLength: 200 }), async (bytes) => {
       const [stream] = await open(PROTOCOL.client)
@@ -118,7 +118,7 @@ test('random bytes in place of a hello', async () => {
   expect(node.ups.length).toBe(1)
 })
 
-test('a hello that is refused for what it says', async () => {
+test('an invalid hello closes the connection', async () => {
   const bad = [
     framed(Uint8Array.of(9, 9, 9)),
     framed(new Uint8Array(0)),
@@ -135,7 +135,7 @@ test('a hello that is refused for what it says', async () => {
   expect(node.ups.length).toBe(1)
 })
 
-test('a hello that never ends, or never begins', async () => {
+test('an incomplete or missing hello times out', async () => {
   for (const bytes of [new Uint8Array(0), framed(new Uint8Array(10), 100), Uint8Array.of(0, 0)]) {
     const [stream] = await open(PROTOCOL.client)
     if (bytes.length > 0) stream.send(bytes)
@@ -144,7 +144,7 @@ test('a hello that never ends, or never begins', async () => {
   expect(node.ups.length).toBe(1)
 })
 
-test('a connection without a stream, and a node without its bulk stream', async () => {
+test('a connection without its required streams times out', async () => {
   await rawPeer.dial(multiaddr(node.address()))
   await waitForDisconnect()
   const [main] = await open(PROTOCOL.main)
@@ -153,7 +153,7 @@ test('a connection without a stream, and a node without its bulk stream', async 
   expect(node.ups.length).toBe(1)
 })
 
-test('two hellos, frames before ours, and a hello on the wrong stream', async () => {
+test('a second hello or a hello on the bulk stream closes the connection', async () => {
   const hello = framed(encodeHello(INSTANCE, 1, utf8('x')))
   const [twice] = await open(PROTOCOL.main)
   twice.send(Buffer.concat([hello, hello]))
@@ -164,16 +164,16 @@ test('two hellos, frames before ours, and a hello on the wrong stream', async ()
   expect(node.ups.length).toBe(1)
 })
 
-test('streams a link does not have', async () => {
+test('extra streams on a link are closed', async () => {
   await linkAs('client')
   const [connection] = rawPeer.getConnections()
   for (const protocol of [PROTOCOL.main, PROTOCOL.bulk, PROTOCOL.client]) {
     const stream = await connection?.newStream(protocol, { maxOutboundStreams: 9 })
-    await until(() => stream?.status !== 'open', `the end of one more ${protocol}`)
+    await until(() => stream?.status !== 'open', `the extra ${protocol} stream to close`)
   }
 })
 
-test('hellos in the wrong order: an older one is refused, a newer one takes over', async () => {
+test('an older hello is refused and a newer hello replaces the link', async () => {
   await linkAs('client')
   const again = async (number: number): Promise<Stream> => {
     const connection = await rawPeer.dial(multiaddr(node.address()), { force: true })
@@ -190,7 +190,7 @@ test('hellos in the wrong order: an older one is refused, a newer one takes over
   expect(node.helloOf(rawPeer.peerId.toString())).toBe('hello 7')
 })
 
-test('a peer we dialled opens streams of its own', async () => {
+test('streams opened by the dialled peer are refused', async () => {
   const listener = await createLibp2p({
     ...(await plainLibp2p()),
     addresses: { listen: [LOOPBACK] }
@@ -215,43 +215,43 @@ test('a peer we dialled opens streams of its own', async () => {
   await listener.stop()
 })
 
-test('a length beyond every frame ends the link', async () => {
+test('a frame length above the maximum closes the link', async () => {
   for (const length of [0xffff_ffff, 0x7fff_ffff, FRAME_BYTES_MAX + 1]) {
     const stream = await linkAs('client')
     stream.send(framed(new Uint8Array(10), length))
     await waitForDisconnect()
-    await until(() => node.links.size === 1, 'the down')
+    await until(() => node.links.size === 1, 'the link to close')
   }
   expect(node.downs.at(-1)?.reason).toMatch(/the frame has \d+ bytes/)
   expect(node.frames).toEqual([])
 })
 
-test('a frame cut short by the end of the connection is never delivered', async () => {
+test('a frame truncated by the end of the connection is not delivered', async () => {
   for (const leave of ['abort', 'close'] as const) {
     const stream = await linkAs('node')
     stream.send(framed(new Uint8Array(1_000), 5_000))
     if (leave === 'abort') stream.abort(new Error('gone'))
     else await stream.close()
     await waitForDisconnect()
-    await until(() => node.links.size === 1, 'the down')
+    await until(() => node.links.size === 1, 'the link to close')
   }
   expect(node.frames).toEqual([])
 })
 
-test('random bytes after the hello: frames arrive, the rest ends the link', async () => {
+test('random bytes after the hello affect only their own link', async () => {
   await fc.assert(
     fc.asyncProperty(fc.uint8Array({ minLength: 1, maxLength: 300 }), async (bytes) => {
       const stream = await linkAs('client')
       stream.send(bytes)
       await stream.close()
       await waitForDisconnect()
-      await until(() => node.links.size === 1, 'the down')
+      await until(() => node.links.size === 1, 'the link to close')
     }),
     { numRuns: 15 }
   )
 })
 
-test('raw sockets that are no libp2p at all', async () => {
+test('TCP connections that do not speak libp2p are harmless', async () => {
   const [, port = ''] = /\/tcp\/(\d+)/.exec(node.address()) ?? []
   const sockets = await Promise.all(
     Array.from({ length: 30 }, (_, i) => raw(Number(port), i % 3 === 0 ? '' : `garbage ${i}\r\n`))
@@ -267,7 +267,7 @@ async function raw(port: number, text: string): Promise<Socket> {
   return socket
 }
 
-/** What libp2p keeps below a connection. */
+/** The internals of a libp2p connection that these tests access. */
 interface Layers {
   readonly maConn: { readonly socket: Socket }
   readonly muxer: {
@@ -280,19 +280,19 @@ interface Layers {
 
 const layersOf = (): Layers => rawPeer.getConnections()[0] as unknown as Layers
 
-test('records that noise cannot read', async () => {
+test('an invalid Noise record closes the connection', async () => {
   const records = [Uint8Array.of(0, 20, ...new Uint8Array(20)), Uint8Array.of(0, 3, 1, 2, 3)]
   for (const protocol of ['node', 'client'] as const) {
     for (const record of records) {
       await linkAs(protocol)
       layersOf().maConn.socket.write(record)
       await waitForDisconnect()
-      await until(() => node.links.size === 1, 'the down')
+      await until(() => node.links.size === 1, 'the link to close')
     }
   }
 })
 
-test('a cipher that fails, as after its last nonce, ends the connection', async () => {
+test('a cipher failure, such as nonce exhaustion, closes the connection', async () => {
   const fail = (): never => {
     throw new Error('Cipherstate has reached maximum n')
   }
@@ -300,16 +300,16 @@ test('a cipher that fails, as after its last nonce, ends the connection', async 
     for (const protocol of ['node', 'client'] as const) {
       await linkAs(protocol)
       const { handshake } = layersOf().muxer.maConn
-      // More than half a window, to which the other side answers from inside an event.
+      // The frame exceeds half a window, so the peer sends a window update from an event handler.
       handshake[direction] = fail
       node.transport.send(rawPeer.peerId.toString(), [new Uint8Array(200_000)])
       await waitForDisconnect()
-      await until(() => node.links.size === 1, 'the down')
+      await until(() => node.links.size === 1, 'the link to close')
     }
   }
 })
 
-test('frames that yamux cannot read, or did not expect', async () => {
+test('invalid or unexpected yamux frames affect only their own link', async () => {
   const frame = fc.record({
     version: fc.constantFrom(0, 0, 0, 0, 1, 255),
     type: fc.constantFrom(0, 1, 2, 3, 4, 255),
@@ -329,16 +329,16 @@ test('frames that yamux cannot read, or did not expect', async () => {
         bytes.writeUInt32BE(length, 8)
         muxer.maConn.send(Buffer.concat([bytes, data]))
       }
-      // Some are valid: then it is our own farewell that ends the link.
+      // Some sequences are valid and leave the link open, so abort it here.
       await fixture.settle()
       for (const connection of rawPeer.getConnections()) connection.abort(new Error('enough'))
-      await until(() => node.links.size === 1, 'the down')
+      await until(() => node.links.size === 1, 'the link to close')
     }),
     { numRuns: scaled(6, 25), seed: 14 }
   )
 })
 
-test('a frame of yamux that is larger than every window is not gathered', async () => {
+test('an oversized yamux frame closes the link instead of being buffered', async () => {
   await linkAs('client')
   const { muxer } = layersOf()
   const header = Buffer.alloc(12)
@@ -352,12 +352,12 @@ test('a frame of yamux that is larger than every window is not gathered', async 
     sent += chunk.length
     await new Promise((resolve) => setImmediate(resolve))
   }
-  await until(() => node.links.size === 1, 'the down')
+  await until(() => node.links.size === 1, 'the link to close')
   expect(node.downs.at(-1)?.reason).toMatch(/yamux frame exceeds the maximum/)
   expect(sent).toBeLessThan(4 * MUXER_FRAME_BYTES_MAX)
 })
 
-test('renewals of no link, or by somebody who does not end the old streams', async () => {
+test('an invalid renewal is refused; a valid one waits for the old stream', async () => {
   const stream = await linkAs('client')
   const renew = async (instance: Uint8Array, number: number): Promise<Stream> => {
     const connection = await rawPeer.dial(multiaddr(node.address()), { force: true })
@@ -371,13 +371,13 @@ test('renewals of no link, or by somebody who does not end the old streams', asy
   const next = await renew(INSTANCE, 2)
   const held = Buffer.concat(Array.from({ length: 1_000 }, () => framed(new Uint8Array(1_000))))
   for (let i = 0; i < 4; i++) next.send(held)
-  stream.send(framed(utf8('by the old one')))
-  await until(() => node.frames.length === 1, 'what the old connection still brings')
+  stream.send(framed(utf8('on the old connection')))
+  await until(() => node.frames.length === 1, 'the frame on the old connection')
   await fixture.settle()
   expect(node.frames.length).toBe(1)
   await stream.close()
-  await until(() => node.frames.length === 4_001, 'what was kept back')
+  await until(() => node.frames.length === 4_001, 'the buffered frames')
   expect([node.ups.length, node.downs.length]).toEqual([2, 0])
   next.abort(new Error('gone'))
-  await until(() => node.links.size === 1, 'the down')
+  await until(() => node.links.size === 1, 'the link to close')
 })

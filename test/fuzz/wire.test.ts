@@ -14,7 +14,6 @@ import { scaled } from '../scale.ts'
 
 const RUNS = { numRuns: scaled(1_000, 5_000) }
 
-/** Runs `decode` on hostile input: it may refuse it, and do nothing else. */
 function expectOnlyMalformed(decode: () => unknown): void {
   try {
     decode()
@@ -30,7 +29,7 @@ const decodeAll = (frame: Uint8Array): void => {
   expectOnlyMalformed(() => decodeCancel(head, body))
 }
 
-/** Bytes with many msgpack tokens and few large lengths, so that a walk gets far. */
+/** Bytes with many MessagePack tokens and few large lengths, so that decoding gets far. */
 const tokens = fc.array(
   fc.oneof(
     fc.constantFrom(0x90, 0x91, 0x93, 0xa1, 0xc0, 0xc1, 0xc4, 0xcb, 0xcf, 0xd4, 0xd9, 0xdc, 0xdd),
@@ -40,14 +39,14 @@ const tokens = fc.array(
   { maxLength: 64 }
 )
 
-test('any bytes unpack or are Malformed', () => {
+test('unpacking arbitrary bytes throws only Malformed', () => {
   fc.assert(
     fc.property(tokens, (bytes) => expectOnlyMalformed(() => unpack(Uint8Array.from(bytes), 1_024))),
     RUNS
   )
 })
 
-test('whatever unpacks, packs to something that unpacks to the same', () => {
+test('every unpacked value survives a round trip', () => {
   fc.assert(
     fc.property(tokens, (bytes) => {
       let value: unknown
@@ -62,12 +61,12 @@ test('whatever unpacks, packs to something that unpacks to the same', () => {
   )
 })
 
-test('any value of ours comes back', () => {
+test('every supported value survives a round trip', () => {
   const { value } = fc.letrec((tie) => ({
     value: fc.oneof(
       { maxDepth: 8 },
       fc.maxSafeInteger(),
-      // There is one zero on the wire.
+      // The encoding does not distinguish -0 from 0.
       fc.double({ noNaN: true }).map((number) => (number === 0 ? 0 : number)),
       fc.string({ unit: 'binary' }),
       fc.boolean(),
@@ -83,7 +82,7 @@ test('any value of ours comes back', () => {
   )
 })
 
-test('any bytes are a frame or Malformed', () => {
+test('decoding arbitrary bytes as a frame throws only Malformed', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => expectOnlyMalformed(() => decodeAll(bytes))),
     RUNS
@@ -97,7 +96,7 @@ test('any bytes are a frame or Malformed', () => {
   )
 })
 
-test('any head of values is a message or Malformed', () => {
+test('decoding an arbitrary frame head throws only Malformed', () => {
   const field = fc.oneof(
     fc.integer({ min: -2, max: 12 }),
     fc.maxSafeInteger(),
@@ -118,7 +117,7 @@ test('any head of values is a message or Malformed', () => {
   )
 })
 
-test('a true message with bytes changed is a message or Malformed', () => {
+test('decoding a corrupted message throws only Malformed', () => {
   const request = concatBytes(
     encodeRequest({
       id: 77,
@@ -162,7 +161,7 @@ test('a true message with bytes changed is a message or Malformed', () => {
   )
 })
 
-test('a large hostile head costs little memory and time', () => {
+test('a large malicious frame head allocates little memory', () => {
   const head = Buffer.alloc(262_144, 0x90)
   head.set([0xdd, 0x00, 0x01, 0xff, 0xff])
   const frame = concatBytes([Uint8Array.of(0, 4, 0, 0), head])
@@ -171,7 +170,7 @@ test('a large hostile head costs little memory and time', () => {
   expect(process.memoryUsage().heapUsed - before).toBeLessThan(64 * 1024 * 1024)
 })
 
-test('a frame is decoded from where it lies in a larger buffer', () => {
+test('a frame is decoded at an offset in a larger buffer', () => {
   const frame = concatBytes(encodeFrame([5, 'x'], [Uint8Array.of(9)]))
   const larger = new Uint8Array(frame.length + 20).fill(0xff)
   larger.set(frame, 10)

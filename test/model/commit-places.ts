@@ -25,13 +25,13 @@ import {
 
 export type Answer = Outcome | 'absent' | 'gone'
 
-/** What meets a message besides the state: a check that does not hold, a table without room. */
-export type Fault = 'good' | 'moved' | 'full'
+/** An injected reason to refuse a command: a failed check, or a full session table. */
+export type Fault = 'none' | 'check-fails' | 'full'
 
-/** What groups do with the commands of the protocol, as each is applied. */
+/** Applies the commands of the commit protocol to the groups. */
 export class GroupCommands {
   readonly #rules: Rules
-  /** Whether both requests bear one idempotency key. */
+  /** Whether both requests carry the same idempotency key. */
   readonly #isIdempotent: boolean
   readonly #isIdle: boolean
 
@@ -41,11 +41,11 @@ export class GroupCommands {
     this.#isIdle = scenario.idleAnchor === true
   }
 
-  /** One entry at the anchor: the record, and the anchor's own part. */
+  /** CREATE writes the record and prepares the anchor's part in one log entry. */
   create(state: State, c: number, fault: Fault): State {
     const name = nameOf(c)
     const record = state.records[name]?.state
-    // As with any command: first what was acknowledged, then what is known.
+    // As for any command, the acknowledgement is checked before the stored result.
     if (this.#isAcked(state, 0, name)) return this.#refuse(state, c)
     const known = record === 'C' || record === 'A' ? record : memoOf(state, 0, name)
     if (known !== '-') return this.#isPreparing(state, c) ? announceDecision(state, c, known) : state
@@ -57,7 +57,7 @@ export class GroupCommands {
     const byKey = this.#isIdempotent ? this.#refuseByKey(state, c) : undefined
     if (byKey !== undefined) return byKey
     const afterAck = this.#acknowledge(state, 0, name)
-    if (fault === 'moved' || afterAck.groups[0]?.part !== -1) {
+    if (fault === 'check-fails' || afterAck.groups[0]?.part !== -1) {
       const { createRefusedIsAborted } = this.#rules
       const aborted = createRefusedIsAborted ? storeMemo(afterAck, 0, name, 'A') : afterAck
       return this.#isPreparing(aborted, c) ? announceDecision(aborted, c, 'A') : aborted
@@ -66,7 +66,7 @@ export class GroupCommands {
     return withReply(withRecord(withPart, name, { state: 'P', term: c }), c, 0, 'o')
   }
 
-  /** CREATE whose idempotency key has an answer, or is somebody else's just now. */
+  /** Refuses CREATE if its idempotency key has an outcome, is in use or has expired. */
   #refuseByKey(state: State, c: number): State | undefined {
     const name = nameOf(c)
     const { checksStoredOutcome, checksInProgress, lateRefused, keyRefusedIsAborted } = this.#rules
@@ -79,7 +79,7 @@ export class GroupCommands {
     return isKnown ? returnStoredOutcome(next, c, next.storedOutcome) : announceDecision(next, c, 'A')
   }
 
-  /** The client saw that a condition does not hold: that is its answer if there is none yet. */
+  /** The client saw a condition fail. That becomes the key's outcome unless one is stored. */
   otherwise(state: State, name: number): State | undefined {
     const { otherwiseChecksKey, otherwiseIsStored } = this.#rules
     const respond = (next: State): State => ({
@@ -102,7 +102,7 @@ export class GroupCommands {
     if (state.groups[at]?.part === name) return withReply(state, c, at, 'o')
     if (this.#isOld(state, at, c) || fault === 'full') return withReply(state, c, at, 'r')
     const afterAck = this.#acknowledge(state, at, name)
-    if (fault === 'moved' || afterAck.groups[at]?.part !== -1) {
+    if (fault === 'check-fails' || afterAck.groups[at]?.part !== -1) {
       const { refusalMemo } = this.#rules
       return withReply(refusalMemo ? storeMemo(afterAck, at, name, 'A') : afterAck, c, at, 'r')
     }
@@ -138,7 +138,7 @@ export class GroupCommands {
     return this.#rules.goneAborts ? send(ended, `resolve ${name} A`) : ended
   }
 
-  /** Somebody who met an intent has its record aborted, and what he hears applied. */
+  /** A request blocked by an intent sends ABORT to the anchor, then RESOLVE with the result. */
   recover(state: State, name: number, fault: Fault): State {
     const knownApplied = state.coordinators[firstOf(name)]?.knownEras[0] ?? 0
     const { next, answer } = this.query(state, name, knownApplied, fault)
@@ -146,7 +146,7 @@ export class GroupCommands {
     return outcome === undefined ? next : send(next, `resolve ${name} ${outcome}`)
   }
 
-  /** ABORT: of whatever is PENDING, or not known. */
+  /** ABORT: aborts a pending or unknown transaction, and returns its status. */
   query(
     state: State,
     name: number,
@@ -168,13 +168,13 @@ export class GroupCommands {
     return { next: storeMemo(state, 0, name, 'A'), answer: 'A' }
   }
 
-  /** What an answer lets a part be resolved to. */
+  /** Returns the outcome to which a part may be resolved after this answer, if any. */
   outcomeOf(answer: Answer): Outcome | undefined {
     if (answer === 'C' || answer === 'A') return answer
     return answer === 'gone' && this.#rules.goneAborts ? 'A' : undefined
   }
 
-  /** `message` is the name and the outcome. */
+  /** `message` holds the transaction name and the outcome. */
   resolve(state: State, at: number, message: readonly [number, Outcome], fault: Fault): State {
     const [name, outcome] = message
     const { part, applied, resolved } = state.groups[at] as Group
@@ -197,13 +197,13 @@ export class GroupCommands {
       : next
   }
 
-  /** The record is decided, and with it the anchor's own part. */
+  /** Decides the record and resolves the anchor's part in the same step. */
   #end(state: State, name: number, outcome: Outcome, fault: Fault): State {
     const term = state.records[name]?.term ?? -1
     return this.resolve(withRecord(state, name, { state: outcome, term }), 0, [name, outcome], fault)
   }
 
-  /** CREATE that the session's rules refuse: whatever became of the transaction. */
+  /** The session rules refuse CREATE. This says nothing about the transaction's outcome. */
   #refuse(state: State, c: number): State {
     if (this.#rules.resolveDecided || !this.#isPreparing(state, c)) return withReply(state, c, 0, 'r')
     const name = nameOf(c)
@@ -214,7 +214,7 @@ export class GroupCommands {
     return state.coordinators[c]?.phase === 'p'
   }
 
-  /** The second request says that the first was answered, unless it is of another session. */
+  /** The second request acknowledges the first if both belong to the same session. */
   #acknowledge(state: State, at: number, name: number): State {
     return name === SECOND && !this.#isIdempotent ? acknowledge(state, at, [FIRST]) : state
   }
@@ -242,7 +242,7 @@ function memoOf(state: State, at: number, name: number): Outcome | '-' {
   return state.groups[at]?.memos[name] ?? '-'
 }
 
-/** The first one stays. */
+/** Never overwrites an existing memo. */
 function storeMemo(state: State, at: number, name: number, outcome: Outcome): State {
   const { memos } = state.groups[at] as Group
   return memos[name] === '-' ? withGroup(state, at, { memos: memos.with(name, outcome) }) : state

@@ -1,58 +1,61 @@
-/** What the protocol does; each rule can be left out, to see what it is good for. */
+/**
+ * The rules of the protocol. Tests disable each rule to show which violation it prevents. A memo is
+ * a decision stored in the client's session; a part is a group's share of a transaction.
+ */
 export interface Rules {
-  /** ABORT of what is not known leaves an ABORTED memo. */
+  /** ABORT of an unknown transaction leaves an ABORTED memo. */
   readonly tombstone: boolean
-  /** Unless its basis is too old for that: then it is gone, for CREATE would be refused, too. */
+  /** If the session may have been evicted, ABORT answers "gone" and leaves no memo. */
   readonly tombstoneFence: boolean
   /** Groups remember decisions until the client acknowledges them. */
   readonly memo: boolean
-  /** RESOLVE leaves a memo where nothing is prepared, too. */
+  /** RESOLVE leaves a memo even if nothing is prepared. */
   readonly earlyMemo: boolean
-  /** PREPARE that was refused stays refused. */
+  /** A refused PREPARE is refused again when it is resent. */
   readonly refusalMemo: boolean
   /** CREATE whose own part is refused leaves an ABORTED memo. */
   readonly createRefusedIsAborted: boolean
-  /** CREATE and PREPARE of what was acknowledged are refused. */
+  /** CREATE and PREPARE of an acknowledged request are refused. */
   readonly ackFence: boolean
-  /** CREATE and PREPARE are refused by a group that may have forgotten their session. */
+  /** A group that may have evicted the session refuses CREATE and PREPARE. */
   readonly knownAppliedFence: boolean
-  /** All copies bear the same basis. */
+  /** All copies of a request carry the same known applied indexes. */
   readonly sameKnownApplied: boolean
-  /** A session stays while it has a part or a record. */
+  /** A session is not evicted while it has a part or a record. */
   readonly pinned: boolean
-  /** "It is gone" lets an intent that is still there be removed. */
+  /** The answer "gone" allows a remaining intent to be removed. */
   readonly goneAborts: boolean
-  /** Others hear what was decided; a CREATE refused by the rules of sessions is no decision. */
+  /** RESOLVE follows only a decision. A CREATE refused by the session rules is not a decision. */
   readonly resolveDecided: boolean
   /** COMMIT changes a PENDING record only. */
   readonly commitIsCas: boolean
-  /** And only one created in the coordinator's own term. */
+  /** COMMIT changes only a record created in the coordinator's own term. */
   readonly termCas: boolean
-  /** Nothing is told aborted before ABORT was applied. */
+  /** The client receives "aborted" only after ABORT was applied. */
   readonly replyAfterAbort: boolean
-  /** FORGET of what is committed comes after every RESOLVE was applied. */
+  /** A committed record is forgotten only after every RESOLVE was applied. */
   readonly forgetLast: boolean
-  /** RESOLVE is for the part of its own transaction. */
+  /** RESOLVE affects only the part of its own transaction. */
   readonly namesDiffer: boolean
-  /** A read that meets an intent whose record is absent reads again. */
+  /** A read is retried if it finds an intent whose record is absent. */
   readonly rereadAbsent: boolean
-  /** A group with a part or a record has room for its memo. */
+  /** A group with a part or a record reserves a slot for its memo. */
   readonly memoSlotReserved: boolean
-  /** ABORT that finds no room for its memo answers nothing. */
+  /** ABORT returns no decision if it cannot store its memo. */
   readonly fullIsNoAnswer: boolean
-  /** CREATE looks whether its idempotency key has an answer. */
+  /** CREATE checks whether its idempotency key has a stored outcome. */
   readonly checksStoredOutcome: boolean
-  /** And whether another transaction with this key is under way. */
+  /** CREATE checks whether another transaction with its idempotency key is pending. */
   readonly checksInProgress: boolean
-  /** The answer of the key is kept by COMMIT itself, not later. */
+  /** COMMIT stores the outcome under the idempotency key atomically. */
   readonly answerWithCommit: boolean
   /** CREATE that is refused because of its key leaves an ABORTED memo. */
   readonly keyRefusedIsAborted: boolean
-  /** CREATE does not run after the time from which its key may be forgotten. */
+  /** CREATE is refused once its idempotency key may have expired. */
   readonly lateRefused: boolean
-  /** An answer without a write is kept only if the key has none, and nothing is under way. */
+  /** An outcome without writes is stored only if the key has no outcome and is not in use. */
   readonly otherwiseChecksKey: boolean
-  /** And is told as what the key then has. */
+  /** An outcome without writes is stored under the key before the client receives it. */
   readonly otherwiseIsStored: boolean
 }
 
@@ -86,107 +89,105 @@ export const RULES: Rules = {
   otherwiseIsStored: true
 }
 
-/** What may happen besides one coordinator at work. */
+/** The participants, faults and concurrent activity that a search includes. */
 export interface Scenario {
-  /** Participants beside the anchor. */
+  /** The number of participants other than the anchor. */
   readonly others: number
   /** The request reaches two leaders of the anchor, in either order, early or late. */
   readonly secondLeader?: boolean
-  /** The client tries again, under the next number, after it was told of an abort. */
+  /** After an abort, the client retries with the next sequence number. */
   readonly retriesAfterAbort?: boolean
   /** Sessions are evicted, once in each group. */
   readonly evictions?: boolean
-  /** A part can be refused: a check does not hold. */
+  /** A part can be refused because a check fails. */
   readonly refusals?: boolean
   /** Session tables can be full at any time. */
   readonly full?: boolean
   /**
-   * The second request is the first one again, of another session, at any time: both bear one
-   * idempotency key, whose group is the anchor. Either may also end without a write.
+   * Another session repeats the request at any time, with the same idempotency key. The key's group
+   * is the anchor. Either request may also end without a write.
    */
   readonly repeat?: boolean
   /**
-   * Clients neither give up nor acknowledge, and coordinators do not die but by doing nothing more:
-   * that is searched in other weather, and leaves room for more of this.
+   * Clients neither give up nor acknowledge, and coordinators stall instead of crashing. This
+   * shrinks the state space; other scenarios cover those steps.
    */
   readonly noGivingUp?: boolean
-  /** The anchor has the record and no key of the transaction: its part is in nobody's way. */
+  /** The anchor holds the record but no key of the transaction, so its part blocks nothing. */
   readonly idleAnchor?: boolean
-  /** The idempotency key can be forgotten, once its time is over. */
+  /** The idempotency key can expire. */
   readonly keyExpires?: boolean
-  /** Somebody reads the other participant's key, then the anchor's. */
+  /** A client reads the other participant's key, then the anchor's key. */
   readonly reader?: boolean
 }
 
 export type Outcome = 'C' | 'A'
 
-/** By name, whose transaction it is, or that nothing was written. */
+/** The name of the committed transaction, OTHERWISE if nothing was written, or NO_ANSWER. */
 export type StoredOutcome = number
 export const OTHERWISE: StoredOutcome = 2
 export const NO_ANSWER: StoredOutcome = -1
 
-/** A group, as far as the transactions of one session go. */
+/** The state of a group. Arrays are indexed by transaction name (FIRST or SECOND). */
 export interface Group {
-  /** Whose part is prepared here; -1: nobody's. */
+  /** The transaction whose part is prepared here, or -1. */
   readonly part: number
-  /** By name. */
   readonly memos: readonly (Outcome | '-')[]
-  /** By name: a RESOLVE was applied here. */
+  /** Whether a RESOLVE was applied here. */
   readonly resolved: readonly boolean[]
-  /** By name: acknowledged. */
   readonly acked: readonly boolean[]
   /**
-   * How often the session was evicted. A basis is the era it was taken in: of an earlier one, it
-   * is further back than any session that is held now was opened.
+   * How often the session was evicted. The model represents a known applied index by the era in
+   * which it was read: an index from an earlier era predates every current session.
    */
   readonly era: number
-  /** By name: how often the write took effect. */
+  /** How often the write took effect. */
   readonly applied: readonly number[]
 }
 
-/** `o`: prepared, `r`: refused, and nothing is decided by that. */
+/** `o`: prepared; `r`: refused, which is not a decision; `-`: no reply yet. */
 export type Reply = 'o' | 'r' | '-'
 
 export interface Coordinator {
-  /** idle, preparing, committing, aborting, or out: done or dead. */
+  /** Idle, preparing, committing, aborting, or (`.`) finished or crashed. */
   readonly phase: 'i' | 'p' | 'c' | 'a' | '.'
-  /** By group; the anchor's is CREATE's. */
+  /** Indexed by group. The anchor's entry is the reply to CREATE. */
   readonly replies: readonly Reply[]
-  /** By group: the basis its messages bear. */
+  /** Indexed by group: the era that the coordinator's messages carry. */
   readonly knownEras: readonly number[]
 }
 
 export interface Reader {
   readonly step: number
-  /** Begun after the client knew of the commit. */
+  /** Whether the read began after the client learned of the commit. */
   readonly late: boolean
-  /** The old value, while the record of the intent it met is asked. */
+  /** The intent whose record the reader is querying, with the key's old value. */
   readonly intent: { readonly name: number; readonly applied: number } | undefined
   readonly values: readonly number[]
 }
 
 export interface TransactionRecord {
   readonly state: '-' | 'P' | Outcome
-  /** Whose CREATE it was, which stands for the term; -1: nobody's. */
+  /** The coordinator that created the record, which represents the term; -1 if none. */
   readonly term: number
 }
 
 export interface State {
   readonly groups: readonly Group[]
-  /** At the anchor, by name. */
+  /** The anchor's records, indexed by transaction name. */
   readonly records: readonly TransactionRecord[]
   readonly coordinators: readonly Coordinator[]
-  /** Messages under way, for good: sorted names. */
+  /** All messages sent so far, sorted. Each can be delivered again at any time. */
   readonly sent: readonly string[]
   /**
-   * By name: the client waits, was told, gave up (U), or has not asked; or was told what its
-   * idempotency key has: the other's commit (K), or that nothing was written (E).
+   * The client's view of each transaction: not sent (-), waiting (w), committed (C), aborted (A),
+   * unknown (U), committed by the other request (K), or ended without a write (E).
    */
   readonly results: readonly ('-' | 'w' | Outcome | 'U' | 'K' | 'E')[]
   readonly reader: Reader
-  /** What the idempotency key is answered with. */
+  /** The outcome stored under the idempotency key. */
   readonly storedOutcome: StoredOutcome
-  /** Its time is over. */
+  /** Whether the idempotency key has expired. */
   readonly late: boolean
 }
 
@@ -194,10 +195,10 @@ export const FIRST = 0
 export const SECOND = 1
 export const NAMES: readonly number[] = [FIRST, SECOND]
 export const NO_RECORD: TransactionRecord = { state: '-', term: -1 }
-/** Coordinators 0 and 1 are two leaders of the anchor with one request, 2 has the second one. */
+/** Coordinators 0 and 1 are two leaders that run the first request; 2 runs the second. */
 export const nameOf = (c: number): number => (c === 2 ? SECOND : FIRST)
 
-/** Who stands for whoever made the copy: all copies of a name that bear the same basis. */
+/** Returns the first coordinator of a transaction, whose known eras all copies share. */
 export const firstOf = (name: number): number => (name === SECOND ? 2 : 0)
 
 export function send(state: State, ...messages: readonly string[]): State {
@@ -215,7 +216,7 @@ export function withRecord(state: State, name: number, record: TransactionRecord
 
 export function withPhase(state: State, c: number, phase: Coordinator['phase']): State {
   const before = state.coordinators[c] as Coordinator
-  // What it heard means nothing any more.
+  // Replies matter only while preparing. Clearing them merges equivalent states.
   const replies = phase === 'p' ? before.replies : before.replies.map(() => '-' as const)
   return { ...state, coordinators: state.coordinators.with(c, { ...before, phase, replies }) }
 }
@@ -227,24 +228,24 @@ export function withReply(state: State, c: number, at: number, reply: Reply): St
   return { ...state, coordinators: state.coordinators.with(c, coordinator) }
 }
 
-/** The client hears of this request, if it still waits. */
+/** Has no effect if the client is no longer waiting. */
 export function notifyClient(state: State, name: number, outcome: Outcome | 'U' | 'K' | 'E'): State {
   return state.results[name] === 'w' ? { ...state, results: state.results.with(name, outcome) } : state
 }
 
-/** A coordinator that still works hears of the decision: so do the client and the others. */
+/** The coordinator sends the decision to the client and the participants, and finishes. */
 export function announceDecision(state: State, c: number, outcome: Outcome): State {
   const name = nameOf(c)
   return send(notifyClient(withPhase(state, c, '.'), name, outcome), `resolve ${name} ${outcome}`)
 }
 
-/** What the idempotency key has, as the one who asks for `name` is told. */
+/** Returns the result that request `name` receives for a stored outcome. */
 export function resultFor(storedOutcome: StoredOutcome, name: number): Outcome | 'K' | 'E' {
   if (storedOutcome === OTHERWISE) return 'E'
   return storedOutcome === name ? 'C' : 'K'
 }
 
-/** A coordinator that still works hears of an answer of its key: its name never runs. */
+/** The coordinator returns the key's stored outcome and aborts its own transaction. */
 export function returnStoredOutcome(state: State, c: number, storedOutcome: StoredOutcome): State {
   const name = nameOf(c)
   return send(notifyClient(withPhase(state, c, '.'), name, resultFor(storedOutcome, name)), `resolve ${name} A`)

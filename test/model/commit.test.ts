@@ -4,9 +4,8 @@ import { commitModel } from './commit.ts'
 import { RULES, type Rules, type Scenario } from './commit-state.ts'
 import { type Exploration, explore } from './explore.ts'
 
-// Goal: the commit protocol is right as a whole, and it is known of each rule what goes wrong
-// without it. Method: all states it can reach, with each rule and without, under the weather that
-// shows what it is for.
+// Model-checks the commit protocol: no reachable state violates atomicity, and disabling a rule
+// causes the violation that the rule is meant to prevent.
 
 const run = (scenario: Scenario, without: Partial<Rules> = {}, stopAt?: string): Exploration =>
   explore(commitModel({ ...RULES, ...without }, scenario), { stopAt })
@@ -24,26 +23,26 @@ const REPEAT_EVICTIONS: Scenario = { ...REPEAT, evictions: true }
 const LARGE = [REPEAT_LEADERS, REPEAT_EVICTIONS]
 
 const SCENARIOS: readonly (readonly [string, Scenario, readonly string[]])[] = [
-  ['one coordinator', ALONE, ['told committed', 'told aborted', 'a tombstone', 'forgotten']],
-  ['two leaders', LEADERS, ['the second leader', 'committed, and nobody knows']],
-  ['a reader beside them', { ...LEADERS, reader: true }, ['read after the answer', 'absent']],
+  ['one coordinator', ALONE, ['commit reported', 'abort reported', 'a tombstone', 'forgotten']],
+  ['two leaders', LEADERS, ['the second leader', 'unreported commit']],
+  ['two leaders and a reader', { ...LEADERS, reader: true }, ['read after the reply', 'absent']],
   ['failed checks and full tables', { ...ALONE, refusals: true, full: true }, ['forgotten']],
-  ['three groups', { others: 2 }, ['told committed', 'forgotten']],
-  ['the next try', { others: 1, retriesAfterAbort: true, evictions: IS_LONG }, ['the second committed']],
+  ['three groups', { others: 2 }, ['commit reported', 'forgotten']],
+  ['a retry after an abort', { others: 1, retriesAfterAbort: true, evictions: IS_LONG }, ['retry committed']],
   [
     'a repeat through another node',
     REPEAT_LEADERS,
-    ['a repeat is told', 'the first is told what its repeat did', 'both are told otherwise']
+    ['repeat deduplicated', 'original deduplicated', 'both conditions failed']
   ],
-  ['a repeat, its anchor without work', REPEAT_IDLE, ['a repeat is told']],
-  ['a repeat, and its key is forgotten', { ...REPEAT, keyExpires: true }, ['the key is forgotten']],
-  ['a repeat, and sessions are', REPEAT_EVICTIONS, ['a repeat is told']],
-  ['all at once', WORST, ['a late copy', 'committed, and nobody knows', 'the second leader']]
+  ['a repeat whose anchor has no writes', REPEAT_IDLE, ['repeat deduplicated']],
+  ['a repeat whose idempotency key expires', { ...REPEAT, keyExpires: true }, ['key expired']],
+  ['a repeat with session evictions', REPEAT_EVICTIONS, ['repeat deduplicated']],
+  ['combined faults', WORST, ['a late copy', 'unreported commit', 'the second leader']]
 ]
 
 for (const [name, scenario, probes] of SCENARIOS) {
   if (!IS_LONG && LARGE.includes(scenario)) continue
-  test(`all or nothing, and never unknown for ever: ${name}`, () => {
+  test(`commits are atomic and recoverable: ${name}`, () => {
     const explored = run(scenario)
     expect([...explored.found]).toEqual([])
     for (const probe of probes) expect(explored.probes.get(probe), probe).toBeGreaterThan(0)
@@ -51,29 +50,29 @@ for (const [name, scenario, probes] of SCENARIOS) {
 }
 
 const DISABLED_RULES: readonly (readonly [Partial<Rules>, Scenario, string])[] = [
-  [{ tombstone: false }, ALONE, 'an intent for ever'],
-  [{ tombstoneFence: false }, LATE, 'told aborted, and committed'],
-  [{ memo: false }, ALONE, 'applied twice'],
-  [{ createRefusedIsAborted: false }, { ...LEADERS, refusals: true }, 'torn'],
-  [{ ackFence: false }, ALONE, 'applied twice'],
-  [{ knownAppliedFence: false }, EVICTIONS, 'applied twice'],
-  [{ sameKnownApplied: false }, LATE, 'applied twice'],
-  [{ goneAborts: false }, ALONE, 'an intent for ever'],
-  [{ resolveDecided: false }, LEADERS, 'torn'],
-  [{ commitIsCas: false }, ALONE, 'torn'],
-  [{ replyAfterAbort: false }, LEADERS, 'told aborted, and committed'],
-  [{ forgetLast: false }, ALONE, 'torn'],
-  [{ namesDiffer: false }, { others: 1, retriesAfterAbort: true }, 'torn'],
-  [{ rereadAbsent: false }, { others: 1, reader: true }, 'read old after the answer'],
-  [{ memoSlotReserved: false }, { others: 1, full: true }, 'applied twice'],
-  [{ fullIsNoAnswer: false }, { others: 1, full: true }, 'torn'],
-  [{ checksStoredOutcome: false }, REPEAT, 'done twice'],
-  [{ checksInProgress: false }, REPEAT_IDLE, 'done twice'],
-  [{ answerWithCommit: false }, REPEAT, 'done twice'],
-  [{ keyRefusedIsAborted: false }, REPEAT_LEADERS, 'torn'],
-  [{ lateRefused: false }, { ...REPEAT, keyExpires: true }, 'done twice'],
-  [{ otherwiseChecksKey: false }, REPEAT, 'told otherwise, and committed'],
-  [{ otherwiseIsStored: false }, REPEAT, 'told otherwise, and committed']
+  [{ tombstone: false }, ALONE, 'an intent is never resolved'],
+  [{ tombstoneFence: false }, LATE, 'a commit is reported as aborted'],
+  [{ memo: false }, ALONE, 'a write is applied twice'],
+  [{ createRefusedIsAborted: false }, { ...LEADERS, refusals: true }, 'a commit is partial'],
+  [{ ackFence: false }, ALONE, 'a write is applied twice'],
+  [{ knownAppliedFence: false }, EVICTIONS, 'a write is applied twice'],
+  [{ sameKnownApplied: false }, LATE, 'a write is applied twice'],
+  [{ goneAborts: false }, ALONE, 'an intent is never resolved'],
+  [{ resolveDecided: false }, LEADERS, 'a commit is partial'],
+  [{ commitIsCas: false }, ALONE, 'a commit is partial'],
+  [{ replyAfterAbort: false }, LEADERS, 'a commit is reported as aborted'],
+  [{ forgetLast: false }, ALONE, 'a commit is partial'],
+  [{ namesDiffer: false }, { others: 1, retriesAfterAbort: true }, 'a commit is partial'],
+  [{ rereadAbsent: false }, { others: 1, reader: true }, 'a read misses a reported commit'],
+  [{ memoSlotReserved: false }, { others: 1, full: true }, 'a write is applied twice'],
+  [{ fullIsNoAnswer: false }, { others: 1, full: true }, 'a commit is partial'],
+  [{ checksStoredOutcome: false }, REPEAT, 'a repeated request commits twice'],
+  [{ checksInProgress: false }, REPEAT_IDLE, 'a repeated request commits twice'],
+  [{ answerWithCommit: false }, REPEAT, 'a repeated request commits twice'],
+  [{ keyRefusedIsAborted: false }, REPEAT_LEADERS, 'a commit is partial'],
+  [{ lateRefused: false }, { ...REPEAT, keyExpires: true }, 'a repeated request commits twice'],
+  [{ otherwiseChecksKey: false }, REPEAT, 'a commit is reported as a failed condition'],
+  [{ otherwiseIsStored: false }, REPEAT, 'a commit is reported as a failed condition']
 ]
 
 for (const [without, scenario, violation] of DISABLED_RULES) {
@@ -82,7 +81,7 @@ for (const [without, scenario, violation] of DISABLED_RULES) {
   })
 }
 
-// These make less work, or guard against what another rule guards against, too.
+// These rules only save work or duplicate the protection of another rule.
 const REDUNDANT_RULES: Partial<Rules> = {
   earlyMemo: false,
   refusalMemo: false,
@@ -90,22 +89,22 @@ const REDUNDANT_RULES: Partial<Rules> = {
   pinned: false
 }
 
-test('without all spare rules nothing goes wrong', () => {
+test('the protocol is safe without the redundant rules', () => {
   expect([...run(scaled(EVICTIONS, LATE), REDUNDANT_RULES).found]).toEqual([])
 })
 
-test('every rule is left out once', () => {
+test('every rule is disabled by some test', () => {
   const left = [REDUNDANT_RULES, ...DISABLED_RULES.map(([without]) => without)].flatMap(Object.keys)
   expect(Object.keys(RULES).filter((rule) => !left.includes(rule))).toEqual([])
 })
 
-test('what is wrong comes with a shortest way there', () => {
-  expect(run(ALONE, { tombstone: false }).found.get('an intent for ever')).toEqual([
+test('a violation is reported with a shortest trace', () => {
+  expect(run(ALONE, { tombstone: false }).found.get('an intent is never resolved')).toEqual([
     'begin 0',
     'prepare 0 1'
   ])
-  // Who is told "aborted" by a tombstone that was left long after all of it was forgotten.
-  const violation = 'told aborted, and committed'
+  // A late ABORT leaves a tombstone after the commit was forgotten and the session evicted.
+  const violation = 'a commit is reported as aborted'
   expect(run(LATE, { tombstoneFence: false }, violation).found.get(violation)).toEqual([
     'begin 0',
     'time-out 0',
@@ -113,7 +112,7 @@ test('what is wrong comes with a shortest way there', () => {
     'create 1',
     'prepare 1 1',
     'decide 1',
-    'die 1',
+    'crash 1',
     'commit 1',
     'recover 0',
     'resolve 0 C at 1',
@@ -123,7 +122,7 @@ test('what is wrong comes with a shortest way there', () => {
   ])
 })
 
-test('a search that cannot be finished proves nothing', () => {
+test('a search throws if it exceeds its state limit', () => {
   expect(() => explore(commitModel(RULES, ALONE), { statesMax: 100 })).toThrow(
     'more than 100 states'
   )

@@ -23,15 +23,14 @@ import {
 import type { Model } from './explore.ts'
 
 /*
- * The commit protocol of a transaction that writes one key in each of some groups, the first of
- * which is its anchor. A group is one object whose steps are atomic: Raft is taken for granted.
- * Conditions are no more than luck here, and there are no other transactions: `isolation.ts` is
- * about those.
+ * Models the commit protocol of a transaction that writes one key in each of several groups. The
+ * first group is the anchor. Each group takes atomic steps: Raft is assumed to be correct. Checks
+ * fail nondeterministically; `isolation.ts` models concurrent transactions.
  *
- * A message once sent may arrive at any time, any number of times, or never. So it is with the
- * entries of a deposed leader, too, which is more than logs allow. Coordinators may end between any
- * two steps. Anybody may meet an intent and recover it at any time. The client may give up,
- * acknowledge, have its sessions evicted, and try again after an abort.
+ * A sent message may arrive at any time, any number of times, or never. This includes the entries
+ * of a deposed leader, which is more than Raft allows. A coordinator may crash between any two
+ * steps, and an intent may be recovered at any time. The client may give up, acknowledge, lose its
+ * sessions to eviction, and retry after an abort.
  */
 
 export function commitModel(rules: Rules, scenario: Scenario): Model<State> {
@@ -80,13 +79,13 @@ class CommitModel implements Model<State> {
   steps(state: State, to: (label: string, next: State) => void): void {
     this.#coordinate(state, to)
     for (const message of state.sent) {
-      this.#deliver(state, message, 'good', to)
-      if (this.#scenario.refusals === true) this.#deliver(state, message, 'moved', to)
+      this.#deliver(state, message, 'none', to)
+      if (this.#scenario.refusals === true) this.#deliver(state, message, 'check-fails', to)
       if (this.#scenario.full === true) this.#deliver(state, message, 'full', to)
     }
     for (const name of NAMES) {
       if (state.groups.some(({ part }) => part === name)) {
-        to(`recover ${name}`, this.#commands.recover(state, name, 'good'))
+        to(`recover ${name}`, this.#commands.recover(state, name, 'none'))
         if (this.#scenario.full === true) {
           to(`recover ${name}, full`, this.#commands.recover(state, name, 'full'))
         }
@@ -101,33 +100,33 @@ class CommitModel implements Model<State> {
   }
 
   /**
-   * Judged by what would be if everybody stopped here and whatever was left were recovered: then
-   * nothing is prepared, and either all groups took the write or none did.
+   * Checks the state that results if all activity stops and every intent is recovered: no part may
+   * remain prepared, and either all groups or none must have applied the write.
    */
   violations(state: State): readonly string[] {
     const found: string[] = []
     const recovered = this.#recoverAll(state)
-    if (recovered.groups.some(({ part }) => part >= 0)) found.push('an intent for ever')
+    if (recovered.groups.some(({ part }) => part >= 0)) found.push('an intent is never resolved')
     else {
       for (const name of NAMES) {
         const counts = recovered.groups.map(({ applied }) => applied[name] ?? 0)
-        if (new Set(counts).size > 1) found.push('torn')
-        if (state.results[name] === 'C' && counts[0] === 0) found.push('told committed, and lost')
+        if (new Set(counts).size > 1) found.push('a commit is partial')
+        if (state.results[name] === 'C' && counts[0] === 0) found.push('a reported commit is lost')
         if (state.results[name] === 'A' && counts.some((count) => count > 0)) {
-          found.push('told aborted, and committed')
+          found.push('a commit is reported as aborted')
         }
       }
     }
     if (recovered.groups.some(({ applied }) => applied.some((count) => count > 1))) {
-      found.push('applied twice')
+      found.push('a write is applied twice')
     }
     if (this.#scenario.repeat === true) found.push(...idempotencyViolations(recovered))
     const [other, anchor] = state.reader.values
-    if (other !== undefined && other > 1) found.push('read twice applied')
+    if (other !== undefined && other > 1) found.push('a read sees a duplicate write')
     if (other !== undefined && anchor !== undefined) {
-      if (other > anchor) found.push('read new, then old')
+      if (other > anchor) found.push('a read sees a partial commit')
       if (state.reader.late && (other === 0 || anchor === 0))
-        found.push('read old after the answer')
+        found.push('a read misses a reported commit')
     }
     return found
   }
@@ -135,20 +134,20 @@ class CommitModel implements Model<State> {
   probes(state: State): readonly string[] {
     const { results: known, records, reader, groups, coordinators } = state
     const probes: string[] = []
-    if (known[FIRST] === 'C') probes.push('told committed')
-    if (known[FIRST] === 'A') probes.push('told aborted')
-    if (known[SECOND] === 'C') probes.push('the second committed')
+    if (known[FIRST] === 'C') probes.push('commit reported')
+    if (known[FIRST] === 'A') probes.push('abort reported')
+    if (known[SECOND] === 'C') probes.push('retry committed')
     const isDone = records[FIRST]?.state === '-' && (groups[0]?.applied[FIRST] ?? 0) > 0
     if (isDone) probes.push('forgotten')
-    if (isDone && known[FIRST] === 'U') probes.push('committed, and nobody knows')
+    if (isDone && known[FIRST] === 'U') probes.push('unreported commit')
     if (records[FIRST]?.state === 'P' && records[FIRST].term === 1) probes.push('the second leader')
     if (isDone && groups[0]?.era === 1 && coordinators[1]?.phase === 'p') probes.push('a late copy')
     if (groups[0]?.memos[FIRST] === 'A' && !groups[0].resolved[FIRST]) probes.push('a tombstone')
-    if (known[SECOND] === 'K') probes.push('a repeat is told')
-    if (known[FIRST] === 'K') probes.push('the first is told what its repeat did')
-    if (known[FIRST] === 'E' && known[SECOND] === 'E') probes.push('both are told otherwise')
-    if (state.late && (groups[0]?.applied[FIRST] ?? 0) > 0) probes.push('the key is forgotten')
-    if (reader.late && reader.values.length === 2) probes.push('read after the answer')
+    if (known[SECOND] === 'K') probes.push('repeat deduplicated')
+    if (known[FIRST] === 'K') probes.push('original deduplicated')
+    if (known[FIRST] === 'E' && known[SECOND] === 'E') probes.push('both conditions failed')
+    if (state.late && (groups[0]?.applied[FIRST] ?? 0) > 0) probes.push('key expired')
+    if (reader.late && reader.values.length === 2) probes.push('read after the reply')
     if (reader.intent !== undefined && records[reader.intent.name]?.state === '-') probes.push('absent')
     return probes
   }
@@ -159,12 +158,12 @@ class CommitModel implements Model<State> {
       for (const name of NAMES) {
         if (!recovered.groups.some(({ part }) => part === name)) continue
         const knownApplied = recovered.coordinators[firstOf(name)]?.knownEras[0] ?? 0
-        const { next, answer } = this.#commands.query(recovered, name, knownApplied, 'good')
+        const { next, answer } = this.#commands.query(recovered, name, knownApplied, 'none')
         recovered = next
         const outcome = this.#commands.outcomeOf(answer)
         if (outcome === undefined) continue
         for (const at of recovered.groups.keys()) {
-          recovered = this.#commands.resolve(recovered, at, [name, outcome], 'good')
+          recovered = this.#commands.resolve(recovered, at, [name, outcome], 'none')
         }
       }
     }
@@ -178,20 +177,20 @@ class CommitModel implements Model<State> {
         if (replies.every((reply) => reply === 'o')) {
           to(`decide ${c}`, send(withPhase(state, c, 'c'), `commit ${c}`))
         }
-        // A refusal, or a reply that does not come.
+        // The coordinator aborts after a refusal or a timeout.
         let aborting = send(withPhase(state, c, 'a'), `abort ${c}`)
         if (!this.#rules.replyAfterAbort) aborting = notifyClient(aborting, nameOf(c), 'A')
         to(`time-out ${c}`, aborting)
       }
       if (phase === 'i' || phase === '.' || this.#scenario.noGivingUp === true) continue
-      to(`die ${c}`, withPhase(state, c, '.'))
+      to(`crash ${c}`, withPhase(state, c, '.'))
     }
   }
 
   #mayBegin(state: State, c: number): boolean {
-    // Who ended without a write asks no more.
+    // A client that already has the key's outcome does not send the request.
     if (c === 0) return state.results[FIRST] !== 'E' && state.results[FIRST] !== 'K'
-    // However late, and whatever has happened since: a deposed leader does not know.
+    // The second leader may start at any later time, because it may be deposed without knowing.
     if (c === 1) return this.#scenario.secondLeader === true && state.coordinators[0]?.phase !== 'i'
     return state.results[SECOND] === 'w'
   }
@@ -214,9 +213,9 @@ class CommitModel implements Model<State> {
     to: (label: string, next: State) => void
   ): void {
     const [kind, a = '', b = ''] = message.split(' ')
-    const label = fault === 'good' ? message : `${message}, ${fault}`
+    const label = fault === 'none' ? message : `${message}, ${fault}`
     const commands = this.#commands
-    if (fault === 'moved' && kind !== 'create' && kind !== 'prepare') return
+    if (fault === 'check-fails' && kind !== 'create' && kind !== 'prepare') return
     if (kind === 'create') to(label, commands.create(state, Number(a), fault))
     else if (kind === 'prepare') to(label, commands.prepare(state, Number(a), Number(b), fault))
     else if (kind === 'commit') to(label, commands.commit(state, Number(a), fault))
@@ -231,7 +230,7 @@ class CommitModel implements Model<State> {
   #forget(state: State, name: number): State | undefined {
     const record = state.records[name]?.state
     if (record !== 'C' && record !== 'A') return undefined
-    // Whoever asks what is not known any more is told the same: it did not happen.
+    // An aborted record can go at any time: its remaining intents are aborted without it too.
     const all = record === 'A' || state.groups.every(({ resolved }) => resolved[name])
     if (this.#rules.forgetLast && !all) return undefined
     const forgotten = withRecord(state, name, NO_RECORD)
@@ -244,7 +243,7 @@ class CommitModel implements Model<State> {
     if (this.#scenario.noGivingUp === true) return
     for (const name of NAMES) if (known[name] === 'w') to('give-up', notifyClient(state, name, 'U'))
     if (known[FIRST] === 'A' && known[SECOND] === '-' && this.#scenario.retriesAfterAbort === true) {
-      to('again', { ...state, results: known.with(SECOND, 'w') })
+      to('retry', { ...state, results: known.with(SECOND, 'w') })
     }
     for (const at of state.groups.keys()) {
       for (const names of this.#acknowledgeable(state)) {
@@ -254,7 +253,7 @@ class CommitModel implements Model<State> {
     }
   }
 
-  /** What can be acknowledged: all up to a number of one session; each session by itself. */
+  /** Returns the sets of requests that can be acknowledged: a finished prefix of each session. */
   #acknowledgeable({ results: known }: State): readonly (readonly number[])[] {
     const isOpen = (name: number): boolean => known[name] === 'w' || known[name] === '-'
     const closed = NAMES.filter((name) => !isOpen(name))
@@ -263,7 +262,7 @@ class CommitModel implements Model<State> {
     return names.length === 0 ? [] : [names]
   }
 
-  /** Whoever asks again, and whoever sees that a condition does not hold. */
+  /** The steps that involve the idempotency key: a repeat, a failed condition, and expiry. */
   #repeat(state: State, to: (label: string, next: State) => void): void {
     const { results: known, coordinators } = state
     if (known[SECOND] === '-') to('repeat', { ...state, results: known.with(SECOND, 'w') })
@@ -274,7 +273,7 @@ class CommitModel implements Model<State> {
       if (next !== undefined) to(`otherwise ${name}`, next)
     }
     if (this.#scenario.keyExpires === true && !state.late) {
-      to('forget the key', { ...state, storedOutcome: NO_ANSWER, late: true })
+      to('expire the key', { ...state, storedOutcome: NO_ANSWER, late: true })
     }
   }
 
@@ -287,7 +286,7 @@ class CommitModel implements Model<State> {
     }
   }
 
-  /** Reads the key of the first other group, then the anchor's, whose record stands beside it. */
+  /** Reads the key in group 1, then the key in the anchor, which needs no record query. */
   #read(state: State, to: (label: string, next: State) => void): void {
     const { reader, groups } = state
     const begun = reader.step === 0 ? { ...reader, late: state.results[FIRST] === 'C' } : reader
@@ -298,25 +297,25 @@ class CommitModel implements Model<State> {
       if (known === '-' && this.#rules.rereadAbsent) {
         to('reread', { ...state, reader: { ...reader, intent: undefined } })
       } else {
-        to('ask', { ...state, reader: withValueRead(reader, known === 'C' ? applied + 1 : applied) })
+        to('query', { ...state, reader: withValueRead(reader, known === 'C' ? applied + 1 : applied) })
       }
     } else if (reader.step === 0) {
       const { part, applied } = groups[1] as Group
       const value = applied[FIRST] ?? 0
       if (part < 0) to('read 1', { ...state, reader: withValueRead(begun, value) })
-      else to('meet', { ...state, reader: { ...begun, intent: { name: part, applied: value } } })
+      else to('find intent', { ...state, reader: { ...begun, intent: { name: part, applied: value } } })
     } else if (reader.step === 1) {
       to('read 0', { ...state, reader: withValueRead(reader, groups[0]?.applied[FIRST] ?? 0) })
     }
   }
 }
 
-/** Two requests that are one happen once, and both hear the same. */
+/** Two requests with one idempotency key must take effect at most once and agree on the result. */
 function idempotencyViolations({ groups, results: known }: State): readonly string[] {
   const found: string[] = []
   const [first = 0, second = 0] = groups[0]?.applied ?? []
-  if (first + second > 1) found.push('done twice')
-  if (known.includes('K') && first + second === 0) found.push('told of a commit, and lost')
-  if (known.includes('E') && first + second > 0) found.push('told otherwise, and committed')
+  if (first + second > 1) found.push('a repeated request commits twice')
+  if (known.includes('K') && first + second === 0) found.push('a stored commit is lost')
+  if (known.includes('E') && first + second > 0) found.push('a commit is reported as a failed condition')
   return found
 }

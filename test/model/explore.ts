@@ -1,21 +1,20 @@
-/** A protocol as the states it can be in. States are plain data and never change. */
+/** A protocol as a state machine. States are immutable plain data. */
 export interface Model<State> {
   readonly initial: State
-  /** Two states with one key are the same state. */
+  /** States with equal keys are treated as identical. */
   key(state: State): string
-  /** Calls `to` for each step that can be taken next, with what it is. */
+  /** Calls `to` with the label and the resulting state of each possible step. */
   steps(state: State, to: (label: string, next: State) => void): void
-  /** What is wrong with `state`; empty: nothing. */
   violations(state: State): readonly string[]
-  /** What a search that proves anything must have come across. */
+  /** Returns the coverage probes that `state` reaches, to show that a search is not vacuous. */
   probes(state: State): readonly string[]
 }
 
 export interface Exploration {
   readonly states: number
-  /** What was found wrong, each with the shortest way there. */
+  /** The violations, each with a shortest trace. */
   readonly found: ReadonlyMap<string, readonly string[]>
-  /** How many states bore each mark. */
+  /** The number of states that reached each probe. */
   readonly probes: ReadonlyMap<string, number>
 }
 
@@ -31,8 +30,8 @@ interface Edge {
 }
 
 /**
- * Every state that can be reached, breadth first, so that the way to what is wrong is a shortest
- * one. Throws beyond `statesMax`: a search that was not finished proves nothing.
+ * Explores all reachable states breadth first, so that each trace is a shortest one. Throws beyond
+ * `statesMax`, because an incomplete search proves nothing.
  */
 export function explore<State>(
   model: Model<State>,
@@ -45,7 +44,7 @@ export function explore<State>(
   const reach = (state: State, edge: Edge, into: [string, State][]): void => {
     const key = model.key(state)
     if (edges.has(key)) return
-    if (edges.size >= statesMax) throw new Error(`more than ${statesMax} states`)
+    if (edges.size >= statesMax) throw new Error(`the model has more than ${statesMax} states`)
     edges.set(key, edge)
     into.push([key, state])
     for (const probe of model.probes(state)) probes.set(probe, (probes.get(probe) ?? 0) + 1)

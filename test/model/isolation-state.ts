@@ -1,30 +1,30 @@
-/** What the protocol does; each rule can be left out, to see what it is good for. */
+/** The rules of the protocol. Tests disable each rule to show which violation it prevents. */
 export interface Rules {
-  /** A prepare refuses if what was read has another revision now. */
+  /** A prepare is refused if a key has changed its revision since it was read. */
   readonly checkRevisions: boolean
-  /** What was read stays locked against writers until the decision. */
+  /** Keys that were read stay locked against writers until the decision. */
   readonly readLocks: boolean
-  /** A read that meets an intent asks its record: committed is new, pending and aborted are old. */
+  /** A read that finds an intent queries the record, and takes the new value if committed. */
   readonly queryRecord: boolean
-  /** If the record is not known any more it reads again. */
+  /** A read is retried if the intent's record no longer exists. */
   readonly rereadAbsent: boolean
-  /** A transaction that only reads does so twice, and revisions must be the same. */
+  /** A read-only transaction reads every key twice, and the revisions must match. */
   readonly secondCollect: boolean
-  /** The second time it asks records, too; otherwise it sees what stands there and no intents. */
+  /** The second read also queries records instead of ignoring intents. */
   readonly collectQueriesRecord: boolean
-  /** A key that was absent twice holds if no key of its bucket was created since the first time. */
+  /** A key absent in both reads is unchanged only if its bucket had no creation in between. */
   readonly absentSince: boolean
   /** A transaction's keys are created when it is resolved, not when it is prepared. */
   readonly createdAtResolve: boolean
-  /** Revisions are a counter's of the whole group, and never start again with a key. */
+  /** Revisions come from one counter per group and do not restart when a key is recreated. */
   readonly revisionsNeverRepeat: boolean
   /** A plain write waits for intents. */
   readonly writesWaitForIntents: boolean
-  /** And for read locks. */
+  /** A plain write waits for read locks. */
   readonly writesWaitForLocks: boolean
-  /** What needs no record, because it is all in one group, is checked like all others. */
+  /** A single-group transaction, which has no record, also respects intents and read locks. */
   readonly oneStepChecks: boolean
-  /** A key does not expire while a part holds it, as an intent or a read lock. */
+  /** A key does not expire while it has an intent or a read lock. */
   readonly heldKeysStay: boolean
 }
 
@@ -48,14 +48,14 @@ export type Key = 'x' | 'y' | 'z'
 export const KEYS: readonly Key[] = ['x', 'y', 'z']
 
 /**
- * A transaction reads its keys, in any order and side by side, then puts its own name into others,
- * or the same, and deletes others.
+ * A transaction reads `reads` concurrently, then writes its own index to `puts` and deletes
+ * `deletes`.
  */
 export interface Plan {
   readonly reads: readonly Key[]
   readonly puts: readonly Key[]
   readonly deletes: readonly Key[]
-  /** Plain: a read or a write of a single key. Expiry: a key is deleted by its time. */
+  /** `plain` is a single-key read or write; `expiry` is a deletion by TTL. */
   readonly kind: 'transaction' | 'plain' | 'expiry'
 }
 
@@ -63,7 +63,7 @@ export interface Workload {
   readonly plans: readonly Plan[]
   /** Keys that are absent at first. */
   readonly absent: readonly Key[]
-  /** Keys of one group and bucket; each of the others has one of its own. */
+  /** Keys that share a group and a bucket. Every other key has its own. */
   readonly colocated: readonly Key[]
 }
 
@@ -71,37 +71,37 @@ export const ABSENT = -2
 const INITIAL_VALUE = -1
 
 export interface Cell {
-  /** Who wrote it last, AT_FIRST, or ABSENT. */
+  /** The index of the last writer, INITIAL_VALUE, or ABSENT. */
   readonly value: number
-  /** 0: absent. */
+  /** 0 if the key is absent. */
   readonly revision: number
-  /** Whose intent stands here; -1: nobody's. */
+  /** The transaction that has an intent on the key, or -1. */
   readonly intent: number
-  /** Who prepared a read of it and is not decided. */
+  /** The transactions that hold a read lock on the key. */
   readonly lockedBy: readonly number[]
 }
 
 export interface Observation {
   readonly value: number
   readonly revision: number
-  /** How many keys had been created in its bucket. */
+  /** The number of keys created so far in the key's bucket. */
   readonly created: number
 }
 
-/** What a read knows of a key: nothing yet, an intent whose record it asks, or all. */
+/** A read has not started, is querying the record of an intent, or is complete. */
 export type ReadProgress =
   | undefined
   | { readonly by: number; readonly before: Observation; readonly after: Observation }
   | Observation
 
 export interface TransactionState {
-  /** reading, preparing, reading again, or done. */
+  /** Reading, preparing, reading again (`l`), or done. */
   readonly phase: 'r' | 'p' | 'l' | '.'
   readonly hasBegun: boolean
-  /** By place in the plan's reads. */
+  /** Indexed like the plan's `reads`. */
   readonly first: readonly ReadProgress[]
   readonly second: readonly ReadProgress[]
-  /** Groups in which it is prepared, or resolved. */
+  /** The groups in which the transaction is prepared. */
   readonly prepared: readonly Key[]
   readonly resolved: readonly Key[]
   readonly record: 'P' | 'C' | 'A'
@@ -109,10 +109,10 @@ export interface TransactionState {
 
 export interface State {
   readonly cells: Readonly<Record<Key, Cell>>
-  /** By group. */
+  /** The number of keys created in each group. */
   readonly created: Readonly<Record<Key, number>>
   readonly running: readonly TransactionState[]
-  /** `a<b`: a had its answer before b began. */
+  /** `a<b` means that a committed before b began. */
   readonly order: readonly string[]
 }
 
@@ -134,7 +134,7 @@ export function initialState({ plans, absent }: Workload): State {
   }
 }
 
-/** A group goes by the name of its first key. */
+/** A group is named after its first key. */
 export function groupOf({ colocated }: Workload, key: Key): Key {
   return colocated.includes(key) ? (colocated[0] as Key) : key
 }
@@ -149,10 +149,9 @@ export function withTransaction(state: State, t: number, change: Partial<Transac
   return { ...state, running: state.running.with(t, one) }
 }
 
-/** Its record is decided, or, where it has none, it is over. */
 export function finish(state: State, t: number, record: 'C' | 'A'): State {
   const { first } = state.running[t] as TransactionState
-  // What it saw is judged if it committed, and means nothing to anybody else.
+  // Only the values read by committed transactions are checked. Dropping the rest merges states.
   const observations = first.map((progress) => ({ value: valueSeen(progress), revision: 0, created: 0 }))
   return withTransaction(state, t, { record, phase: '.', first: record === 'C' ? observations : [], second: [] })
 }
@@ -161,7 +160,7 @@ export function valueSeen(progress: ReadProgress): number {
   return progress !== undefined && 'value' in progress ? progress.value : ABSENT
 }
 
-/** Whatever was answered before now is before it. */
+/** Records that all transactions committed so far precede `t` in real time. */
 export function begin(state: State, t: number): State {
   if (state.running[t]?.hasBegun === true) return state
   const before = [...state.running.keys()].filter((u) => state.running[u]?.record === 'C')
@@ -169,7 +168,7 @@ export function begin(state: State, t: number): State {
   return withTransaction({ ...state, order: [...order].sort() }, t, { hasBegun: true })
 }
 
-/** Whether the committed transactions, run one after the other, read and leave what they did. */
+/** Whether serial execution in `order` yields the same reads and the same final values. */
 export function explains(workload: Workload, state: State, order: readonly number[]): boolean {
   const { cells } = initialState(workload)
   const values = { x: cells.x.value, y: cells.y.value, z: cells.z.value }

@@ -4,11 +4,10 @@ import { type Exploration, explore } from './explore.ts'
 import { IsolationModel } from './isolation.ts'
 import { type Key, type Plan, RULES, type Rules } from './isolation-state.ts'
 
-// Goal: whatever transactions do to each other, and plain reads and writes beside them, those that
-// committed can be put in one order that fits what each read and what came before what in time; and
-// no rule can be left out.
+// Model-checks that concurrent transactions and plain reads and writes are strictly serializable,
+// and that every rule is necessary.
 
-/** `xy>y-z` reads x and y, puts y and deletes z; `!` before it: a plain one; `~`: an expiry. */
+/** `xy>y-z` reads x and y, puts y and deletes z. Prefix `!`: plain operation; `~`: expiry. */
 function plan(text: string): Plan {
   const [, prefix, reads = '', puts = '', deletes = ''] =
     /^([!~]?)(\w*)>?(\w*)-?(\w*)$/.exec(text) ?? []
@@ -20,11 +19,11 @@ function plan(text: string): Plan {
 interface Scenario {
   readonly name: string
   readonly plans: string
-  /** Keys that are not there at first. */
+  /** Keys that are initially absent. */
   readonly absent?: string
-  /** Keys of one group. */
+  /** Keys that share a group. */
   readonly colocated?: string
-  /** Not all of them can commit. */
+  /** The number of plans that must commit in some execution. Defaults to all. */
   readonly commitsMax?: number
   /** Searched only by `npm run test:long`. */
   readonly isLarge?: boolean
@@ -48,11 +47,11 @@ const UPDATES = { name: 'lost updates', plans: 'x>x x>x' }
 const PLAIN_READS = { name: 'plain reads', plans: '>xy !x !y' }
 const SNAPSHOT = { name: 'a snapshot', plans: '>xy xy' }
 const LONG_FORK = { name: 'a long fork', plans: '!>x !>y xy yx' }
-const WRITE_UNDER_INTENT = { name: 'a plain write beside a snapshot', plans: '>xy !>x xy' }
-const WRITE_UNDER_LOCK = { name: 'a plain write of what was read', plans: 'x>y !>x !y' }
-const ONE_STEP = { name: 'one step beside several', plans: 'x>y >x !y' }
-const SWAPS = { name: 'one of two keys, always', plans: 'xy >x-y >y-x', absent: 'x' }
-const RECREATED = { name: 'a key made anew', plans: 'x>x !-x !>x' }
+const WRITE_UNDER_INTENT = { name: 'a plain write during a snapshot', plans: '>xy !>x xy' }
+const WRITE_UNDER_LOCK = { name: 'a plain write to a read-locked key', plans: 'x>y !>x !y' }
+const ONE_STEP = { name: 'single-group and multi-group transactions', plans: 'x>y >x !y' }
+const SWAPS = { name: 'swaps that keep exactly one of two keys', plans: 'xy >x-y >y-x', absent: 'x' }
+const RECREATED = { name: 'a recreated key', plans: 'x>x !-x !>x' }
 const EXPIRY = { name: 'a key that expires', plans: 'x>y ~-x xy' }
 
 const SCENARIOS: readonly Scenario[] = [
@@ -67,16 +66,16 @@ const SCENARIOS: readonly Scenario[] = [
   SWAPS,
   RECREATED,
   EXPIRY,
-  { name: 'write skew beside a snapshot', plans: 'x>y y>x xy' },
-  { name: 'writers of both keys beside a snapshot', plans: 'xy>xy x>xy yx', isLarge: true },
-  { name: 'keys that come and go', plans: '!>x !-x >xy xy', absent: 'xy' },
+  { name: 'write skew during a snapshot', plans: 'x>y y>x xy' },
+  { name: 'writers of both keys during a snapshot', plans: 'xy>xy x>xy yx', isLarge: true },
+  { name: 'keys that are created and deleted', plans: '!>x !-x >xy xy', absent: 'xy' },
   { name: 'swaps in one group', plans: 'xy >x-y >y-x', absent: 'x', colocated: 'xy' },
-  { name: 'swaps beside a plain write', plans: 'xy >x-y >y-x !>x', absent: 'x', isLarge: true },
+  { name: 'swaps and a plain write', plans: 'xy >x-y >y-x !>x', absent: 'x', isLarge: true },
   { name: 'two keys of one group', plans: 'x>y yz>x xz', colocated: 'yz' },
-  { name: 'a ring of three', plans: 'x>y y>z z>x' },
+  { name: 'a cycle of three transactions', plans: 'x>y y>z z>x' },
   { name: 'three keys in a snapshot', plans: 'xyz >xy >yz', isLarge: true },
   { name: 'three keys and a plain write', plans: 'xyz >xyz !>y' },
-  { name: 'write skew of three', plans: 'xyz>x xyz>y xyz>z', commitsMax: 3, isLarge: true }
+  { name: 'write skew of three transactions', plans: 'xyz>x xyz>y xyz>z', commitsMax: 3, isLarge: true }
 ]
 
 for (const scenario of SCENARIOS) {
@@ -89,12 +88,12 @@ for (const scenario of SCENARIOS) {
   })
 }
 
-test('a plain read needs no second look', () => {
+test('a plain read needs no second read', () => {
   expect([...run(PLAIN_READS, { secondCollect: false }).found]).toEqual([])
 })
 
 const UNORDERED = 'not serializable'
-const LATE = 'not in the order of real time'
+const LATE = 'real-time order is violated'
 const DISABLED_RULES: readonly (readonly [Scenario, Partial<Rules>, string])[] = [
   [SKEW, { readLocks: false }, UNORDERED],
   [UPDATES, { checkRevisions: false }, UNORDERED],
@@ -119,12 +118,12 @@ for (const [scenario, without, violation] of DISABLED_RULES) {
   })
 }
 
-test('every rule is left out once', () => {
+test('every rule is disabled by some test', () => {
   const left = DISABLED_RULES.flatMap(([, without]) => Object.keys(without))
   expect(Object.keys(RULES).filter((rule) => !left.includes(rule))).toEqual([])
 })
 
-test('looks without records show a half of what is half resolved', () => {
+test('a second read that ignores intents sees a partly resolved commit', () => {
   expect(run(SNAPSHOT, { collectQueriesRecord: false }).found.get(UNORDERED)).toEqual([
     'prepare 0 x',
     'read 1 y',
@@ -132,8 +131,8 @@ test('looks without records show a half of what is half resolved', () => {
     'commit 0',
     'resolve 0 x',
     'read 1 x',
-    'look 1 x',
-    'look 1 y',
+    'reread 1 x',
+    'reread 1 y',
     'resolve 0 y'
   ])
 })

@@ -21,10 +21,9 @@ import {
 } from './isolation-state.ts'
 
 /*
- * Transactions and plain reads and writes that run side by side, over keys that stand in groups of
- * their own or share one. A group and a record are objects whose steps are atomic; that decisions
- * arrive everywhere, once and right, is what `commit.ts` is about. Anybody may abort a transaction
- * that is not decided.
+ * Models concurrent transactions and plain reads and writes on keys in one or several groups.
+ * Groups and records take atomic steps, and an undecided transaction can be aborted at any time.
+ * `commit.ts` checks that each decision reaches every group exactly once.
  */
 
 export class IsolationModel implements Model<State> {
@@ -66,7 +65,7 @@ export class IsolationModel implements Model<State> {
         return a < 0 || b < 0 || a < b
       })
     )
-    return inTime ? [] : ['not in the order of real time']
+    return inTime ? [] : ['real-time order is violated']
   }
 
   probes(state: State): readonly string[] {
@@ -75,11 +74,11 @@ export class IsolationModel implements Model<State> {
     return [`${committed} committed`]
   }
 
-  /** One step of a read: of a key, or, where an intent stands, of its record. */
+  /** One step of a read: reads a key, or queries the record of the key's intent. */
   #read(state: State, t: number, to: (label: string, next: State) => void): void {
     const { phase, first, second } = state.running[t] as TransactionState
     const { reads } = this.#workload.plans[t] as Plan
-    const kind = phase === 'r' ? 'read' : 'look'
+    const kind = phase === 'r' ? 'read' : 'reread'
     for (const [i, progress] of (phase === 'r' ? first : second).entries()) {
       const label = `${kind} ${t} ${reads[i]}`
       if (progress === undefined) {
@@ -87,8 +86,8 @@ export class IsolationModel implements Model<State> {
       } else if ('by' in progress) {
         const { record, prepared, resolved } = state.running[progress.by] as TransactionState
         const answer = record === 'C' ? progress.after : progress.before
-        to(`ask ${t} ${reads[i]}`, this.#advanceRead(state, t, i, answer))
-        // Once it is resolved everywhere the record may be forgotten, and its memo dropped.
+        to(`query ${t} ${reads[i]}`, this.#advanceRead(state, t, i, answer))
+        // Once all groups have resolved the transaction, its record and memo may be dropped.
         if (record === 'P' || resolved.length < prepared.length) continue
         const unknown = this.#rules.rereadAbsent ? undefined : progress.before
         to(`absent ${t} ${reads[i]}`, this.#advanceRead(state, t, i, unknown))
@@ -96,7 +95,6 @@ export class IsolationModel implements Model<State> {
     }
   }
 
-  /** What stands under the key: what is known of it by that. */
   #readCell(state: State, t: number, key: Key): ReadProgress {
     const cell = state.cells[key]
     const { value, revision, intent } = cell
@@ -107,7 +105,7 @@ export class IsolationModel implements Model<State> {
     return { by: intent, before, after: { ...this.#successor(cell, intent, key), created } }
   }
 
-  /** The read of the key has got so far. */
+  /** Stores the progress of read `i`, and starts the next phase when all reads are complete. */
   #advanceRead(state: State, t: number, i: number, progress: ReadProgress): State {
     const { phase, first, second } = state.running[t] as TransactionState
     const { puts, deletes, kind } = this.#workload.plans[t] as Plan
@@ -125,7 +123,6 @@ export class IsolationModel implements Model<State> {
     return withTransaction(read, t, { phase: 'l', second: progresses.map(() => undefined) })
   }
 
-  /** Whether a key had not changed from the first read to the second. */
   #isUnchanged(first: Observation, second: Observation): boolean {
     if (first.revision !== second.revision) return false
     return second.revision > 0 || !this.#rules.absentSince || second.created === first.created
@@ -153,7 +150,7 @@ export class IsolationModel implements Model<State> {
     to(`abort ${t}`, finish(state, t, 'A'))
   }
 
-  /** All in one group: checked and done at once. */
+  /** Checks and applies a single-group plan in one step. */
   #run(state: State, t: number, group: Key): State {
     const { kind } = this.#workload.plans[t] as Plan
     if (kind === 'transaction' && this.#refuses(state, t, group)) return finish(state, t, 'A')
@@ -177,7 +174,7 @@ export class IsolationModel implements Model<State> {
     })
   }
 
-  /** What is in its way, by the rules. */
+  /** Whether intents and read locks block `t` under the enabled rules. */
   #blockedBy(t: number): { readonly intents: boolean; readonly locks: boolean } {
     const { kind } = this.#workload.plans[t] as Plan
     const rules = this.#rules
@@ -230,7 +227,7 @@ export class IsolationModel implements Model<State> {
     return { ...counted, cells: { ...counted.cells, [key]: cell } }
   }
 
-  /** If that creates the key. */
+  /** Increments the group's creation count if the write creates the key. */
   #countCreation(state: State, t: number, key: Key): State {
     const { puts } = this.#workload.plans[t] as Plan
     if (state.cells[key].value !== ABSENT || !puts.includes(key)) return state

@@ -10,7 +10,7 @@ import { STORAGE_MUTANTS } from './storage.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
 import { WATCH_MUTANTS } from './watches.ts'
 
-/** By number. */
+/** Sorted by number. */
 export const MUTANTS: readonly Mutant[] = [
   ...RAFT_MUTANTS,
   ...STORAGE_MUTANTS,

@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import type { Mutant } from './mutant.ts'
 
 /**
- * The files that `mutant` changes and what they say then, by their paths from `root`. Throws where
- * an edit does not find its text exactly once: the code moved on, and the mutant must follow.
+ * Returns the mutated content of each changed file, by its path relative to `root`. Throws if the
+ * `from` text of an edit does not occur exactly once, which means that the mutant is out of date.
  */
 export function applyMutant(root: string, { id, edits }: Mutant): Map<string, string> {
   const files = new Map<string, string>()
@@ -13,7 +13,7 @@ export function applyMutant(root: string, { id, edits }: Mutant): Map<string, st
     const parts = text.split(from)
     if (parts.length !== 2) {
       const found = parts.length - 1
-      throw new Error(`mutant ${id}: ${file} has its text ${found} times, not once:\n${from}`)
+      throw new Error(`mutant ${id}: expected this text once in ${file}, found ${found}:\n${from}`)
     }
     if (from === to) throw new Error(`mutant ${id} changes nothing in ${file}`)
     files.set(file, parts.join(to))

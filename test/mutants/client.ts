@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const CLIENT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M26',
-    description: 'the client tells of a change that may have happened as of one that did not',
+    description: 'the client reports a write with an unknown outcome as not applied',
     edits: [
       {
         file: 'src/routing/call.ts',
@@ -14,7 +14,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M26b',
-    description: 'a leader that steps down refuses what it had appended',
+    description: 'a leader that steps down rejects proposals that it has already appended',
     edits: [
       {
         file: 'src/replication/replica.ts',
@@ -25,7 +25,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M28',
-    description: 'numbers each copy of a command anew',
+    description: 'each retry of a command gets a new sequence number',
     edits: [
       {
         file: 'src/routing/dispatch.ts',

@@ -5,11 +5,10 @@ import { runSeed } from '../simulation/harness/seed.ts'
 
 await loadHash()
 
-// `node test/mutants/hunt.ts --from K --seeds N --seconds S [--locks]`: runs seeds K, K+1, … one
-// after the other, stops at the first that is broken or when the time is up, and prints one line of
-// JSON.
+// `node test/mutants/search.ts --from K --seeds N --seconds S [--locks]` runs seeds K, K+1, … until
+// one fails or the time is up, and prints one line of JSON.
 
-/** Of faults; with the calm that follows, seeds take less than ten simulated seconds on average. */
+/** How long faults are injected in each seed, in simulated time. */
 const CHAOS_MS = 4_000
 
 const { values } = parseArgs({

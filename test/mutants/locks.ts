@@ -6,7 +6,7 @@ const COMMANDS = 'src/state/state-machine.ts'
 const MUTANTS: readonly Mutant[] = [
   {
     id: 'M22',
-    description: 'a place expires however often it was renewed since',
+    description: 'a lock entry expires even if it was renewed after the expiry was proposed',
     edits: [
       {
         file: LOCKS,
@@ -17,7 +17,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M23',
-    description: 'counts the tokens of each lock, from the beginning after it came free',
+    description: 'tokens are counted per lock and restart after a release',
     edits: [
       {
         file: LOCKS,
@@ -30,7 +30,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M24',
-    description: 'a copy of an acquire takes a second place in the queue',
+    description: 'a retried acquire adds a second queue entry',
     edits: [
       {
         file: 'src/state/state-machine.ts',
@@ -41,7 +41,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M25',
-    description: 'a new leader has the queue of each lock the other way round',
+    description: 'a new leader reverses the queue of each lock',
     edits: [
       {
         file: 'src/replication/lock-waits.ts',
@@ -58,7 +58,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M25b',
-    description: 'whoever shares a lock overtakes those who wait',
+    description: 'a shared acquire overtakes the queue',
     edits: [
       {
         file: LOCKS,
@@ -69,7 +69,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M130',
-    description: 'any token will do for a fence',
+    description: 'a fence accepts any token while the lock is held',
     edits: [
       {
         file: LOCKS,
@@ -80,7 +80,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M131',
-    description: 'a lock moves on while a prepared transaction relies on it',
+    description: 'a lock is released while a prepared transaction depends on it',
     edits: [
       {
         file: COMMANDS,
@@ -103,7 +103,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M132',
-    description: 'places expire after a quarter of their ttl',
+    description: 'lock entries expire after a quarter of their TTL',
     edits: [
       {
         file: 'src/replication/lock-waits.ts',
@@ -114,7 +114,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M133',
-    description: 'a guard that was lost opens its key to whoever shows it',
+    description: 'a pessimistic lock that was lost still gives access to its key',
     edits: [
       {
         file: 'src/state/transactions.ts',
@@ -125,7 +125,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M134',
-    description: 'transactions pass by the guards of others',
+    description: 'transactions ignore the pessimistic locks of other transactions',
     edits: [
       {
         file: 'src/state/transactions.ts',

@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
-/** Of replicas that move. There is no M5 and no M6: they are about leases, and there are none. */
+/** Faults in membership changes and in the transfer of replicas. */
 export const MOVE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7',
@@ -20,7 +20,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M8',
-    description: 'a newcomer votes at once',
+    description: 'a learner is promoted before it has caught up',
     edits: [
       {
         file: 'src/placement/membership-change.ts',
@@ -31,7 +31,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M9',
-    description: 'a replica that left leaves no tombstone',
+    description: 'the tombstone of a removed replica is ignored at startup',
     edits: [
       {
         file: 'src/server/data/open-replicas.ts',
@@ -42,7 +42,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M14',
-    description: 'a snapshot brings no sessions, locks and parts of transactions',
+    description: 'a received snapshot loses its sessions, locks and transactions',
     edits: [
       {
         file: 'src/replication/snapshot-receiver.ts',
@@ -54,7 +54,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M30',
-    description: 'a node whose disk was wiped is let in under its old id',
+    description: 'a node with a wiped disk is admitted under its old id',
     edits: [
       {
         file: 'src/server/cluster/membership.ts',
@@ -75,7 +75,7 @@ export const MOVE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M34',
-    description: 'takes the pieces of a snapshot as they come, twice and in any order',
+    description: 'duplicate and out-of-order snapshot chunks are accepted',
     edits: [
       {
         file: 'src/replication/snapshot-receiver.ts',

@@ -1,17 +1,16 @@
-/** One exact replacement: `from` stands exactly once in `file`, or the mutant is out of date. */
+/** A text replacement. `from` must occur exactly once in `file`. */
 export interface Edit {
   readonly file: string
   readonly from: string
   readonly to: string
 }
 
-/** A fault planted on purpose: what keeps us from it must notice. */
+/** A deliberate bug that the simulation must detect. */
 export interface Mutant {
-  /** `M1` and so on; a letter behind it tells two of one kind apart. */
+  /** For example `M1`. A letter suffix marks a variant of the same fault. */
   readonly id: string
-  /** What the mutated store does wrong. */
   readonly description: string
   readonly edits: readonly Edit[]
-  /** It is hunted by runs of locks alone. */
+  /** Whether the search runs only the lock workload. */
   readonly usesLockWorkload?: boolean
 }

@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const NODE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M31',
-    description: 'takes a map that is older than the one it goes by',
+    description: 'a node accepts a cluster map older than its current map',
     edits: [
       {
         file: 'src/server/cluster/map-manager.ts',
@@ -14,7 +14,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M166',
-    description: 'lets the time of keys follow a clock that is set',
+    description: 'the cluster time follows a step of the wall clock',
     edits: [
       {
         file: 'src/server/cluster/cluster-clock.ts',

@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const RAFT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M1',
-    description: 'commits entries of earlier terms by counting them',
+    description: 'a leader commits entries of earlier terms by counting replicas',
     edits: [
       {
         file: 'src/raft/leader.ts',
@@ -14,7 +14,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M2',
-    description: 'answers a vote before it is durable',
+    description: 'a vote is sent before it is durable',
     edits: [
       {
         file: 'src/raft/core.ts',
@@ -36,7 +36,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M3b',
-    description: 'a leader serves reads without asking a majority',
+    description: 'a leader serves reads without confirmation by a quorum',
     edits: [
       {
         file: 'src/replication/read-index.ts',
@@ -47,7 +47,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M4',
-    description: 'counts read rounds from 1 again whenever none is open',
+    description: 'read rounds restart at 1 whenever no round is in flight',
     edits: [
       {
         file: 'src/replication/read-index.ts',
@@ -58,7 +58,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M13',
-    description: 'takes the sync of a truncated entry for that of its successor',
+    description: 'the sync of a truncated entry marks its replacement as durable',
     edits: [
       {
         file: 'src/raft/log.ts',
@@ -69,7 +69,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M32',
-    description: 'leads on, and sends heartbeats, while its disk hangs',
+    description: 'a leader keeps leading while its disk is stalled',
     edits: [
       {
         file: 'src/replication/replica-host.ts',
@@ -80,7 +80,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M163',
-    description: 'whoever answers confirms a read, also who has no vote, or not any longer',
+    description: 'learners and removed voters count toward a read quorum',
     edits: [
       {
         file: 'src/replication/read-index.ts',

@@ -11,7 +11,7 @@ import type { Mutant } from './mutant.ts'
 // mutant to a copy of the source and simulates seeds until one fails. The mutant counts as caught
 // if the same seed passes without it.
 
-/** The output of hunt.ts. */
+/** The output of search.ts. */
 interface SearchResult {
   readonly seedCount: number
   readonly failure?: { readonly seed: number; readonly message: string }

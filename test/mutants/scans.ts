@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     id: 'M140',
-    description: 'reads pages without what a flush under way writes',
+    description: 'a page omits the writes of a flush in progress',
     edits: [
       {
         file: 'src/storage/group-cache.ts',
@@ -14,7 +14,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M141',
-    description: 'takes the changes for a page when the store has answered',
+    description: 'a range read collects the cached changes after the store read, not before',
     edits: [
       {
         file: 'src/storage/range-read.ts',
@@ -31,7 +31,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M142',
-    description: 'shows the new value of a transaction that was decided after the page was read',
+    description: 'a page ignores the intents of a committed transaction',
     edits: [
       {
         file: 'src/replication/scans.ts',
@@ -42,7 +42,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M143',
-    description: 'goes on behind the key at which a page had to end',
+    description: 'a scan skips the key at which a page had to end',
     edits: [
       {
         file: 'src/replication/scans.ts',
@@ -53,7 +53,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M144',
-    description: 'shows what has come from some groups before all have come as far',
+    description: 'a scan returns keys before all groups have been read up to them',
     edits: [
       {
         file: 'src/operations/scan.ts',
@@ -64,7 +64,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M145',
-    description: 'sweeps keys whose ttl is not over',
+    description: 'the sweeper deletes keys before their TTL has elapsed',
     edits: [
       {
         file: 'src/state/keys.ts',
@@ -80,7 +80,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M146',
-    description: 'sweeps what a transaction holds',
+    description: 'the sweeper deletes keys that a transaction holds',
     edits: [
       {
         file: 'src/state/state-machine.ts',
@@ -96,7 +96,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M147',
-    description: 'never looks again once nothing was over',
+    description: 'the sweeper stops after a sweep that finds no expired key',
     edits: [
       {
         file: 'src/state/keys.ts',

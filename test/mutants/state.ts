@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const STATE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M27',
-    description: 'forgets a session by time alone, however few entries came since',
+    description: 'a session is evicted by age alone, even within the index window',
     edits: [
       {
         file: 'src/state/sessions.ts',
@@ -16,7 +16,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M35',
-    description: 'looks at the clock of the node when it applies',
+    description: 'the state machine reads the local clock when it applies an entry',
     edits: [
       {
         file: 'src/replication/replica.ts',
@@ -37,7 +37,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M36',
-    description: 'takes the index of the entry for the revision, though an entry holds many commands',
+    description: 'all commands of an entry get the entry index as their revision',
     edits: [
       {
         file: 'src/state/state-machine.ts',
@@ -48,7 +48,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M165',
-    description: 'forgets a session though a transaction of it is not over',
+    description: 'a session is evicted while it has an unfinished transaction',
     edits: [
       {
         file: 'src/state/sessions.ts',

@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M10',
-    description: 'ignores a failed sync of the log',
+    description: 'a failed sync of the log is ignored',
     edits: [
       {
         file: 'src/storage/log.ts',
@@ -20,7 +20,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M11',
-    description: 'drops the log up to what is applied, not to what is durable',
+    description: 'the log is truncated to the applied index instead of the durable index',
     edits: [
       {
         file: 'src/replication/log-truncation.ts',
@@ -31,7 +31,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M12',
-    description: 'writes the applied index in another batch than the state',
+    description: 'the applied index and the state are written in separate batches',
     edits: [
       {
         file: 'src/storage/write-back-cache.ts',
@@ -71,7 +71,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M29',
-    description: 'cuts the log at a damaged record, whatever follows it',
+    description: 'recovery truncates the log at a damaged record even if synced records follow',
     edits: [
       {
         file: 'src/storage/log-recovery.ts',
@@ -82,7 +82,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M33',
-    description: 'acknowledges what a full disk did not take',
+    description: 'a log write that fails on a full disk is acknowledged',
     edits: [
       {
         file: 'src/storage/log.ts',
@@ -98,7 +98,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M164',
-    description: 'ignores that the state could not be written',
+    description: 'a failed flush of the state is ignored',
     edits: [
       {
         file: 'src/replication/flusher.ts',

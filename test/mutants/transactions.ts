@@ -6,7 +6,7 @@ const COORDINATOR = 'src/two-phase-commit/coordinator.ts'
 export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   {
     id: 'M15',
-    description: 'a decision leaves no memo at a participant',
+    description: 'a participant does not store the decision in the session',
     edits: [
       {
         file: STATE,
@@ -18,7 +18,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M15b',
-    description: 'the answer of a committed transaction is not kept at its anchor',
+    description: 'the anchor does not store the result of a committed transaction',
     edits: [
       {
         file: STATE,
@@ -31,7 +31,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M16',
-    description: 'what a transaction only reads is not locked',
+    description: 'a transaction takes no read locks',
     edits: [
       {
         file: STATE,
@@ -42,7 +42,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M17',
-    description: 'a strong read passes by intents without asking',
+    description: 'a strong read ignores intents',
     edits: [
       {
         file: 'src/replication/leader-reads.ts',
@@ -53,7 +53,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M18',
-    description: 'takes a transaction whose record is gone for aborted',
+    description: 'a transaction whose record is gone is treated as aborted',
     edits: [
       {
         file: 'src/server/transaction-service.ts',
@@ -64,7 +64,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M19',
-    description: 'commits whatever the record says',
+    description: 'a commit ignores the state of the record',
     edits: [
       {
         file: STATE,
@@ -85,7 +85,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M19b',
-    description: 'commits a record of any term',
+    description: 'a coordinator commits a pending record of an earlier term',
     edits: [
       {
         file: STATE,
@@ -106,7 +106,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M20',
-    description: 'a snapshot is what each of its keys was when it was read',
+    description: 'a snapshot read skips its validation round',
     edits: [
       {
         file: 'src/operations/snapshot-read.ts',
@@ -117,7 +117,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M20b',
-    description: 'a key that was made and deleted between two reads did not move',
+    description: 'a key created and deleted between two reads counts as unchanged',
     edits: [
       {
         file: 'src/operations/snapshot-read.ts',
@@ -128,7 +128,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M21',
-    description: 'counts the revisions of each key, from the beginning after a delete',
+    description: 'revisions are counted per key and restart after a delete',
     edits: [
       {
         file: 'src/state/keys.ts',
@@ -144,7 +144,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M101',
-    description: 'forgets a record before its decision reached all participants',
+    description: 'a record is forgotten before all participants have the decision',
     edits: [
       {
         file: COORDINATOR,
@@ -159,7 +159,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M102',
-    description: 'a decision is applied to whatever part its session has',
+    description: 'a decision is applied to any prepared part of the same session',
     edits: [
       {
         file: STATE,
@@ -177,7 +177,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M103',
-    description: 'an abort of what is not known leaves nothing behind',
+    description: 'aborting an unknown transaction stores no decision',
     edits: [
       {
         file: STATE,
@@ -188,7 +188,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M104',
-    description: 'an abort ends a transaction that is committed',
+    description: 'an abort overrides a commit',
     edits: [
       {
         file: STATE,
@@ -199,7 +199,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M105',
-    description: 'a session read at a follower passes by intents',
+    description: 'a session read at a follower ignores intents',
     edits: [
       {
         file: 'src/replication/follower-reads.ts',
@@ -210,7 +210,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M106',
-    description: 'an eventual read at an intent claims to be as fresh as any',
+    description: 'the staleness of an eventual read ignores the age of an intent',
     edits: [
       {
         file: 'src/replication/follower-reads.ts',
@@ -232,7 +232,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M108',
-    description: 'writes do not ask for read locks',
+    description: 'writes ignore read locks',
     edits: [
       {
         file: 'src/state/intents.ts',
@@ -243,7 +243,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M109',
-    description: 'who asks after a transaction is told what others asked for before',
+    description: 'a status query shares the result of a query that was sent earlier',
     edits: [
       {
         file: 'src/two-phase-commit/resolver.ts',
@@ -254,7 +254,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M110',
-    description: 'a part is prepared on top of the intents of others',
+    description: 'the checks of a transaction ignore the intents of other transactions',
     edits: [
       {
         file: STATE,
@@ -276,7 +276,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M112',
-    description: 'a participant aborts its part by itself when nobody decides',
+    description: 'a participant aborts its part without a decision from the anchor',
     edits: [
       {
         file: 'src/two-phase-commit/resolver.ts',

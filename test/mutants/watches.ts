@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const WATCH_MUTANTS: readonly Mutant[] = [
   {
     id: 'M150',
-    description: 'a change has its revision for a position, also where a transaction is decided later',
+    description: 'a change uses its revision as its position, even if it is committed later',
     edits: [
       {
         file: 'src/state/keys.ts',
@@ -15,7 +15,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M151',
-    description: 'a history goes on over a snapshot, as if nothing had been left out',
+    description: 'the watch history continues across a snapshot and hides the gap',
     edits: [
       {
         file: 'src/replication/watches.ts',
@@ -31,7 +31,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M152',
-    description: 'a node that remembers too little tells what it has',
+    description: 'a watch from a compacted position is served from the remaining history',
     edits: [
       {
         file: 'src/replication/watches.ts',
@@ -42,7 +42,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M153',
-    description: 'a watch that goes on in the middle of a transaction is told its beginning again',
+    description: 'a watch that resumes within a transaction repeats its first changes',
     edits: [
       {
         file: 'src/operations/watcher.ts',
@@ -53,7 +53,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M154',
-    description: 'a cursor says that all of an answer was told when its first change was',
+    description: 'the cursor of the first change of a reply covers the whole reply',
     edits: [
       {
         file: 'src/operations/watcher.ts',

@@ -1,14 +1,14 @@
 import type { Transaction } from './transactions.ts'
 
 /**
- * - `G0`, `G1c`, `G-single`, `G2-item`: cycles of dependencies, of writes only, of writes and
- *   reads, with one read of what was overwritten, with several (Adya 1999). `-realtime`: only with
- *   the order in time it is a cycle: serializable, but not strictly.
- * - `G1a`: a read of what a failed transaction appended; `G1b`: of a part of what one appended.
- * - `internal`: a transaction at odds with itself.
- * - `duplicate`: an element twice in one list; `phantom`: one that nobody appended.
- * - `incompatible-order`: lists that agree on no order of their elements.
- * - `lost-append`: acknowledged, missing from a later read, and in no other.
+ * - `G0`, `G1c`, `G-single`, `G2-item`: dependency cycles (Adya 1999) with only ww edges, with ww
+ *   and wr edges, with one rw edge, and with several. The suffix `-realtime` means that the cycle
+ *   needs a real-time edge, so it violates only strict serializability.
+ * - `G1a`: a read of a failed transaction's append. `G1b`: a read of an intermediate state.
+ * - `internal`: a transaction's reads contradict its own steps.
+ * - `duplicate`: a list contains an element twice. `phantom`: an element was never appended.
+ * - `incompatible-order`: reads disagree on the order of elements.
+ * - `lost-append`: an acknowledged append is missing from a later read and appears in no read.
  */
 export type AnomalyKind =
   | Cyclic
@@ -23,14 +23,14 @@ export type AnomalyKind =
 
 export type Cyclic = 'G0' | 'G1c' | 'G-single' | 'G2-item'
 
-/** What a cycle is commonly known as. */
+/** The common name of a cycle. */
 export type Shape = 'lost update' | 'write skew' | 'long fork' | 'stale read' | 'causal reverse'
 
 export interface Anomaly {
   readonly kind: AnomalyKind
   readonly shape?: Shape
-  /** Who takes part, in the order of the cycle if it is one. */
+  /** The transactions involved; for a cycle, in cycle order. */
   readonly transactions: readonly Transaction[]
-  /** Who did what to which key, a line for each edge of a cycle. */
+  /** For a cycle, the message has one line per edge. */
   readonly message: string
 }

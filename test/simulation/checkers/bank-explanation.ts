@@ -1,22 +1,22 @@
 export interface Move {
   readonly from: string
   readonly to: string
-  /** Above zero. */
+  /** Always positive. */
   readonly amount: number
 }
 
-/** Choices looked at before giving up. */
+/** The search gives up after this many choices. */
 const STEPS_MAX = 1_000_000
 
-/** Moves that are alike: only how many of them were made matters. */
+/** A set of identical moves. Only the number of applied moves matters. */
 interface Kind extends Move {
   count: number
 }
 
 /**
- * Whether some of `moves`, each once or not at all, change the accounts by just what is `missing`.
- * A search, account by account, that remembers what led nowhere; a choice that leaves most room
- * for the rest goes first, for of many small moves almost any choice can be made good later.
+ * Decides whether a subset of `moves` changes the accounts by exactly `missing`. Backtracks account
+ * by account and memoizes dead ends. It first tries the choice that leaves the most slack, because
+ * many small moves can compensate for almost any such choice.
  */
 export function explain(
   missing: ReadonlyMap<string, number>,
@@ -28,7 +28,7 @@ export function explain(
   return search.gaveUp ? 'undecided' : 'unexplained'
 }
 
-/** What can still be brought to an account, and taken from it. */
+/** The most that the remaining moves can add to and subtract from an account. */
 interface Range {
   readonly gain: number
   readonly loss: number
@@ -40,7 +40,7 @@ class Search {
   gaveUp = false
   readonly #kinds: readonly Kind[]
   readonly #missing: Map<string, number>
-  /** By the kinds from each place on. */
+  /** `#rest[i]` holds the ranges for the kinds from index i on. */
   readonly #rest: readonly ReadonlyMap<string, Range>[]
   readonly #deadEnds = new Set<string>()
   #stepsLeft: number
@@ -57,7 +57,7 @@ class Search {
     return isInReach && this.#isExplainedFrom(0)
   }
 
-  /** Whether the kinds from `place` on explain what is missing. */
+  /** Whether the kinds from `index` on can account for the missing amounts. */
   #isExplainedFrom(index: number): boolean {
     const kind = this.#kinds[index]
     if (kind === undefined) return [...this.#missing.values()].every((by) => by === 0)
@@ -81,7 +81,7 @@ class Search {
     this.#missing.set(to, this.#at(to) - count * amount)
   }
 
-  /** How many of a kind may be made, so that what comes at `next` can do the rest. */
+  /** Returns the counts of this kind that keep the target reachable from `next`, best first. */
   #choices({ from, to, amount, count }: Kind, next: number): number[] {
     const choices: { readonly count: number; readonly deviation: number }[] = []
     for (let used = 0; used <= count; used++) {
@@ -95,7 +95,7 @@ class Search {
     return choices.sort((a, b) => a.deviation - b.deviation).map((choice) => choice.count)
   }
 
-  /** How far `missing` is from the middle of what can still be done: at most 1, or in vain. */
+  /** The relative distance of `missing` from the middle of the range. Above 1 is unreachable. */
   #deviation(account: string, missing: number, next: number): number {
     const { gain, loss } = this.#rest[next]?.get(account) ?? NOTHING
     if (gain + loss === 0) return missing === 0 ? 0 : Number.POSITIVE_INFINITY
@@ -107,7 +107,7 @@ class Search {
   }
 }
 
-/** Account by account, those with few moves first; large amounts first, small ones fill gaps. */
+/** Groups identical moves. Accounts with few moves come first, then large amounts. */
 function inOrder(moves: readonly Move[]): Kind[] {
   const kinds = new Map<string, Kind>()
   const degrees = new Map<string, number>()

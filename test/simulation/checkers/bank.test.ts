@@ -6,23 +6,21 @@ import { explain, type Move } from './bank-explanation.ts'
 import { correctBank } from './generated-bank.ts'
 import { BAD_BANKS, GOOD_BANKS, parseBank } from './planted-bank.ts'
 
-// Goal: the check of a bank names each way in which money comes, goes or moves of itself, and
-// accuses no bank that is correct.
 
 const kindsOf = (text: string): string[] => {
   const { bank, history } = parseBank(text)
   return [...new Set(checkBank(history, bank).map(({ kind }) => kind))].sort()
 }
 
-test.each(BAD_BANKS)('planted: $faults: $name', ({ history, faults }) => {
+test.each(BAD_BANKS)('reports $faults: $name', ({ history, faults }) => {
   expect(kindsOf(history)).toEqual(faults)
 })
 
-test.each(GOOD_BANKS)('innocent: $name', ({ history }) => {
+test.each(GOOD_BANKS)('allows: $name', ({ history }) => {
   expect(kindsOf(history)).toEqual([])
 })
 
-test('accuses no bank that is correct by construction', () => {
+test('accepts generated correct histories', () => {
   const count = { ok: 0, failed: 0, unknown: 0 }
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`bank-${seed}`)
@@ -42,7 +40,7 @@ test('accuses no bank that is correct by construction', () => {
 
 const ONE = { count: 1, amountMax: 3 }
 
-test('explains what can be, and nothing else', () => {
+test('the transfer search agrees with brute force', () => {
   const count = { explained: 0, unexplained: 0 }
   for (let seed = 0; seed < 3_000; seed++) {
     const random = seededRandom(`explain-${seed}`)
@@ -59,7 +57,7 @@ test('explains what can be, and nothing else', () => {
   expect(Math.min(count.explained, count.unexplained)).toBeGreaterThan(500)
 })
 
-test('says so when it gave up', () => {
+test('the transfer search returns undecided at its step limit', () => {
   const moves = Array.from({ length: 40 }, (_, i) => ({ from: 'A', to: 'B', amount: 1000 + 2 * i }))
   const missing = new Map([
     ['A', -20_001],
@@ -68,7 +66,7 @@ test('says so when it gave up', () => {
   expect(explain(missing, moves, 1_000)).toBe('undecided')
 })
 
-test('explains hundreds of unknown transfers', () => {
+test('the transfer search handles hundreds of unknown transfers', () => {
   for (const amountMax of [1, 5, 100]) {
     const random = seededRandom(`many-${amountMax}`)
     const moves = drawMoves(random, 8, { count: 600, amountMax })
@@ -91,7 +89,7 @@ function drawMoves(
   })
 }
 
-/** All ways to make some of the moves. */
+/** Returns all subsets of `moves`. */
 function choices(moves: readonly Move[]): Move[][] {
   let appliedMoves: Move[][] = [[]]
   for (const move of moves) appliedMoves = [...appliedMoves, ...appliedMoves.map((some) => [...some, move])]

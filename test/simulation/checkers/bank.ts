@@ -3,13 +3,12 @@ import { explain, type Move } from './bank-explanation.ts'
 interface BankOperation {
   readonly client: string
   readonly called: number
-  /** Undefined only if the outcome is unknown, and of no meaning then. */
+  /** Ignored, and possibly undefined, if the outcome is unknown. */
   readonly returned: number | undefined
-  /** See Outcome of linearizable.ts. */
+  /** See `Outcome` in register/linearizable.ts. */
   readonly outcome: 'ok' | 'failed' | 'unknown'
 }
 
-/** An amount moved from one account to another, or not at all. */
 export interface Transfer extends BankOperation, Move {
   readonly type: 'transfer'
 }
@@ -23,21 +22,21 @@ export interface BankRead extends BankOperation {
 export type Balances = ReadonlyMap<string, number>
 
 export interface Bank {
-  /** Before the first transfer; names all accounts. */
+  /** The balances of all accounts before the first transfer. */
   readonly opening: Balances
-  /** After everything has ended. */
+  /** The balances after all operations have ended. */
   readonly closing: Balances
-  /** Whether a transfer fails rather than leave less than nothing. */
+  /** Whether a transfer fails if it would overdraw the account. */
   readonly isGuarded: boolean
 }
 
 /**
- * - `accounts`: not all accounts are there, or others.
- * - `total`: money came or went.
- * - `overdrawn`: less than nothing, though transfers guard it.
- * - `impossible`: a balance that no choice of what may have happened by then gives.
- * - `closing`: no choice of the unknown transfers gives the closing balances.
- * - `undecided`: no choice was found in time. Counts as a fault, because nothing was shown.
+ * - `accounts`: an account is missing or unexpected.
+ * - `total`: the sum of the balances changed.
+ * - `overdrawn`: a balance is negative although transfers check for that.
+ * - `impossible`: a balance is outside the range that the transfers so far allow.
+ * - `closing`: no subset of the unknown transfers yields the closing balances.
+ * - `undecided`: the search reached its limit. This is a failure, because nothing was proved.
  */
 export type BankFaultKind =
   | 'accounts'
@@ -53,10 +52,10 @@ export interface BankFault {
 }
 
 /**
- * Whether transfers between accounts are atomic and none is lost or made twice. A read is held
- * against its sum and, account by account, against what was acknowledged before its call and what
- * may have happened before its return; the closing balances exactly. The fewer transfers are
- * unknown, the more this shows. Which of them a read saw side by side is for `checkListAppend`.
+ * Checks that transfers are atomic and are neither lost nor applied twice. Each read must have the
+ * right total, and each balance must lie within the bounds set by the transfers acknowledged before
+ * the read and those started before it returned. The closing balances must match exactly. Unknown
+ * transfers weaken the check. Ordering anomalies are left to `checkListAppend`.
  */
 export function checkBank(history: readonly (Transfer | BankRead)[], bank: Bank): BankFault[] {
   const transfers = history.filter((one) => one.type === 'transfer')
@@ -75,10 +74,10 @@ function validateTransfer(transfer: Transfer, { opening }: Bank): void {
   const { from, to, amount, outcome, called, returned } = transfer
   const isValid = amount > 0 && from !== to && opening.has(from) && opening.has(to)
   const hasTime = outcome !== 'ok' || Number(returned) >= called
-  if (!isValid || !hasTime) throw new Error(`no transfer: ${JSON.stringify(transfer)}`)
+  if (!isValid || !hasTime) throw new Error(`invalid transfer: ${JSON.stringify(transfer)}`)
 }
 
-/** What may be said of the balance of one account at any time. */
+/** Computes the bounds of one account's balance over time. */
 class Account {
   readonly name: string
   readonly #opening: number
@@ -110,7 +109,7 @@ class Account {
     )
   }
 
-  /** The least and the most that a read called and returned then can show. */
+  /** Returns the lowest and highest balance that a read in this interval may return. */
   bounds(called: number, returned: number): readonly [least: number, most: number] {
     return [
       this.#opening + this.#ackedIn.before(called) - this.#calledOut.until(returned),
@@ -119,10 +118,10 @@ class Account {
   }
 }
 
-/** Amounts by time. */
+/** Cumulative transfer amounts by time. */
 class PrefixSums {
   readonly #times: readonly number[]
-  /** `#sums[i]` is that of the first i. */
+  /** `#sums[i]` is the sum of the first i amounts. */
   readonly #sums: readonly number[]
 
   constructor(transfers: readonly Transfer[], timeOf: (transfer: Transfer) => number) {
@@ -141,7 +140,7 @@ class PrefixSums {
     return this.#sumWhere((at) => at <= time)
   }
 
-  /** Requires: true of the first ones only. */
+  /** `isEarly` must be true for a prefix of the times and false for the rest. */
   #sumWhere(isEarly: (at: number) => boolean): number {
     let low = 0
     let high = this.#times.length
@@ -157,7 +156,7 @@ class PrefixSums {
 function checkRead(read: BankRead, bank: Bank, accounts: readonly Account[]): BankFault[] {
   const { client, called, returned, balances } = read
   if (returned === undefined || returned < called) {
-    throw new Error(`an answer without a time: ${JSON.stringify(read)}`)
+    throw new Error(`invalid return time: ${JSON.stringify(read)}`)
   }
   const name = `the read of ${client} [${called}, ${returned}]`
   const faults = checkBalances(name, balances, bank)
@@ -181,11 +180,11 @@ function checkBalances(name: string, balances: Balances, bank: Bank): BankFault[
   }
   const [total, expected] = [totalOf(balances), totalOf(bank.opening)]
   if (faults.length === 0 && total !== expected) {
-    faults.push({ kind: 'total', message: `${name}: ${total} of ${expected}: ${shown}` })
+    faults.push({ kind: 'total', message: `${name}: total ${total}, expected ${expected}: ${shown}` })
   }
   for (const [account, balance] of balances) {
     if (!bank.isGuarded || balance >= 0) continue
-    faults.push({ kind: 'overdrawn', message: `${name}: ${account} at ${balance}` })
+    faults.push({ kind: 'overdrawn', message: `${name}: ${account} is overdrawn at ${balance}` })
   }
   return faults
 }
@@ -209,7 +208,7 @@ function checkClosing(transfers: readonly Transfer[], bank: Bank): BankFault[] {
   const result = explain(missing, unknown)
   if (result === 'explained') return faults
   const off = [...missing].filter(([, by]) => by !== 0).map(([name, by]) => `${name} by ${by}`)
-  const message = `the closing balances are off: ${off.join(', ')}; ${unknown.length} are unknown`
+  const message = `wrong closing balances: ${off.join(', ')} (${unknown.length} unknown transfers)`
   return [...faults, { kind: result === 'unexplained' ? 'closing' : 'undecided', message }]
 }
 

@@ -1,8 +1,6 @@
 import { expect, test } from 'vitest'
 import { type CoinEvent, checkCoin } from './coin.ts'
 
-// Goal: a coin that is seen twice, not at all, or as it was before, is told; a sound history is
-// not.
 
 const look = (called: number, returned: number, ...moves: readonly number[]): CoinEvent => {
   return { type: 'look', client: 'a', called, returned, moves }
@@ -14,7 +12,7 @@ const move = (
   outcome: 'ok' | 'failed' | 'unknown' = 'ok'
 ): CoinEvent => ({ type: 'move', client: 'b', called, returned, moves, outcome })
 
-test('a sound history passes, whatever overlaps', () => {
+test('accepts a correct history with concurrent operations', () => {
   expect(checkCoin([look(0, 0)])).toBeUndefined()
   const history = [
     look(0, 1),
@@ -31,23 +29,23 @@ test('a sound history passes, whatever overlaps', () => {
 })
 
 test.each<[string, string, readonly CoinEvent[]]>([
-  ['two coins', 'several places', [move(0, 1, 1), look(2, 3, 1, 2)]],
-  ['none', 'after move 1', [move(0, 1, 1), look(2, 3), look(4, 5, 1)]],
-  ['an old one', 'after move 2', [move(0, 1, 1), move(2, 3, 2), look(4, 5, 1), look(6, 7, 2)]],
+  ['two coins', 'several keys', [move(0, 1, 1), look(2, 3, 1, 2)]],
+  ['a missing coin', 'after move 1', [move(0, 1, 1), look(2, 3), look(4, 5, 1)]],
+  ['a stale read', 'after move 2', [move(0, 1, 1), move(2, 3, 2), look(4, 5, 1), look(6, 7, 2)]],
   [
-    'older than another saw',
+    'a read older than an earlier read',
     'after move 1',
     [move(0, 9, 1), look(1, 2, 1), look(3, 4), look(10, 11, 1)]
   ],
-  ['one move twice', 'same move', [move(0, 1, 1), move(0, 1, 1), look(2, 3, 1)]],
+  ['a duplicate move', 'same move', [move(0, 1, 1), move(0, 1, 1), look(2, 3, 1)]],
   [
-    'a move from the past',
+    'a move based on a stale read',
     'after move 2',
     [move(0, 1, 1), move(2, undefined, 2, 'unknown'), look(4, 5, 2), move(6, 7, 2), look(8, 9, 2)]
   ],
-  ['a move lost', 'were made', [move(2, 3, 1), look(3, 4)]],
-  ['a move that failed', 'were made', [move(0, 1, 1, 'failed'), look(2, 3, 1)]],
-  ['no end', 'nobody looked', [move(0, 1, 1)]]
-])('%s is told', (_, words, history) => {
+  ['a lost move', 'were acknowledged', [move(2, 3, 1), look(3, 4)]],
+  ['a failed move that took effect', 'were acknowledged', [move(0, 1, 1, 'failed'), look(2, 3, 1)]],
+  ['a missing final read', 'does not end with a read', [move(0, 1, 1)]]
+])('reports %s', (_, words, history) => {
   expect(checkCoin(history)).toContain(words)
 })

@@ -1,6 +1,6 @@
 /**
- * What somebody did with the one coin. `moves` counts how often it was moved: of a look, as each
- * place showed it that held a coin; of a move, what it made of the count.
+ * An operation on a single coin that moves between keys and counts its moves. For a read (`look`),
+ * `moves` has the count from each key that held a coin. For a move, it is the new count.
  */
 export type CoinEvent =
   | {
@@ -26,21 +26,18 @@ interface Observation {
 }
 
 /**
- * What is wrong with `events`; undefined: nothing. The last of them is a look at the end of all.
- * Moves form one chain: each names its place in it, so that everything that returned bounds from
- * below what may be seen, or made, after it.
+ * Returns the first violation, if any. The last event must be a final read. Moves are numbered
+ * consecutively, so every completed operation sets a lower bound for later operations.
  */
 export function checkCoin(events: readonly CoinEvent[]): string | undefined {
   return findDuplicateCoin(events) ?? findDuplicateMove(events) ?? findStaleEvent(events) ?? findWrongCount(events)
 }
 
-/** The coin lay in two places at once. */
 function findDuplicateCoin(events: readonly CoinEvent[]): string | undefined {
   const seen = events.find(({ type, moves }) => type === 'look' && (moves as number[]).length > 1)
-  return seen === undefined ? undefined : `${describeEvent(seen)} shows it in several places`
+  return seen === undefined ? undefined : `${describeEvent(seen)} found the coin in several keys`
 }
 
-/** Two moves took it from the same place in the chain. */
 function findDuplicateMove(events: readonly CoinEvent[]): string | undefined {
   const movesByNumber = new Map<number, CoinEvent>()
   for (const event of events) {
@@ -52,7 +49,7 @@ function findDuplicateMove(events: readonly CoinEvent[]): string | undefined {
   return undefined
 }
 
-/** Something was older than what was known when it began. */
+/** Finds an operation that saw a lower count than one that returned before it began. */
 function findStaleEvent(events: readonly CoinEvent[]): string | undefined {
   const known: Observation[] = []
   for (const event of events) {
@@ -75,20 +72,20 @@ function findStaleEvent(events: readonly CoinEvent[]): string | undefined {
   return undefined
 }
 
-/** The chain is longer than what was asked for, or shorter than what was done. */
+/** The final count must lie between the acknowledged moves and all possibly applied moves. */
 function findWrongCount(events: readonly CoinEvent[]): string | undefined {
   const last = events.at(-1)
-  if (last?.type !== 'look') return 'nobody looked in the end'
+  if (last?.type !== 'look') return 'the history does not end with a read'
   const of = (outcome: string): number =>
     events.filter((event) => event.type === 'move' && event.outcome === outcome).length
   const [ok, unknown, moves] = [of('ok'), of('unknown'), countOf(last)]
   if (moves >= ok && moves <= ok + unknown) return undefined
-  return `${describeEvent(last)} ends it, and ${ok} moves were made, ${unknown} maybe`
+  return `final read ${describeEvent(last)}: ${ok} moves were acknowledged, ${unknown} unknown`
 }
 
 const isAcknowledged = (event: CoinEvent): boolean => event.type === 'look' || event.outcome === 'ok'
 
-/** Where there is no coin it was never moved. */
+/** A missing coin counts as zero moves. */
 function countOf({ moves }: CoinEvent): number {
   return typeof moves === 'number' ? moves : Math.max(0, ...moves)
 }

@@ -3,8 +3,6 @@ import { seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
 import { checkCounter, type Increment } from './counter.ts'
 
-// Goal: the counter check names every count lost, doubled or shared, and no correct life of a
-// counter.
 
 const counted = (value: number, by = 1): Increment => ({
   client: `to-${value}`,
@@ -15,17 +13,17 @@ const unknown = (by = 1): Increment => ({ client: 'u', by, outcome: { type: 'unk
 const failed = (by = 1): Increment => ({ client: 'f', by, outcome: { type: 'failed' } })
 
 const BAD: readonly (readonly [string, readonly Increment[], number])[] = [
-  ['an acknowledged one is lost', [counted(1), counted(2)], 1],
-  ['one applied twice', [counted(1)], 2],
-  ['an unknown one applied twice', [counted(1), unknown()], 3],
-  ['a failed one applied', [counted(1), failed()], 2],
-  ['two counted to one number', [counted(1), counted(1), unknown()], 2],
-  ['an update covered another', [counted(3, 3), counted(5, 3)], 6],
-  ['a count beyond the end', [counted(1), counted(3), unknown(), unknown()], 2],
-  ['a count below its own amount', [counted(2, 3), unknown(9)], 5],
-  ['nothing asked, something there', [], 1],
+  ['an acknowledged increment is lost', [counted(1), counted(2)], 1],
+  ['an increment is applied twice', [counted(1)], 2],
+  ['an unknown increment is applied twice', [counted(1), unknown()], 3],
+  ['a failed increment is applied', [counted(1), failed()], 2],
+  ['two increments return the same value', [counted(1), counted(1), unknown()], 2],
+  ['two increments overlap', [counted(3, 3), counted(5, 3)], 6],
+  ['a result exceeds the final value', [counted(1), counted(3), unknown(), unknown()], 2],
+  ['a result is less than the amount added', [counted(2, 3), unknown(9)], 5],
+  ['the counter changes without an increment', [], 1],
   [
-    'an answer of another kind',
+    'a result has the wrong type',
     [{ client: 'a', by: 1, outcome: { type: 'ok', answer: { type: 'absent' } } }],
     1
   ]
@@ -35,7 +33,7 @@ test.each(BAD)('finds: %s', (_name, increments, final) => {
   expect(checkCounter(increments, final).length).toBeGreaterThan(0)
 })
 
-test('accuses no counter that counted right', () => {
+test('accepts generated correct histories', () => {
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`counter-${seed}`)
     const increments: Increment[] = []
@@ -56,6 +54,6 @@ test('accuses no counter that counted right', () => {
   }
 })
 
-test('an amount that cannot be told apart is refused', () => {
+test('throws on an amount that is not positive', () => {
   expect(() => checkCounter([unknown(0)], 0)).toThrow()
 })

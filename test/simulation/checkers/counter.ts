@@ -1,6 +1,6 @@
 import type { Outcome } from './linearizable.ts'
 
-/** One increment of one counter that started absent; only positive amounts tell counts apart. */
+/** An increment of a counter that started absent. `by` must be positive, so results are unique. */
 export interface Increment {
   readonly client: string
   readonly by: number
@@ -8,9 +8,9 @@ export interface Increment {
 }
 
 /**
- * Whether every increment was applied exactly once: at most once if its outcome is unknown, never
- * if it failed. `final` is the counter after everything ended. Unlike the linearizability check it
- * looks at the whole life of a counter, however long. Returns what is wrong, or nothing.
+ * Checks that each increment was applied exactly once if acknowledged, at most once if unknown, and
+ * never if it failed. `final` is the value after all operations. Unlike the linearizability check,
+ * this check scales to histories of any length.
  */
 export function checkCounter(increments: readonly Increment[], final: number): string[] {
   const violations: string[] = []
@@ -25,27 +25,27 @@ export function checkCounter(increments: readonly Increment[], final: number): s
     if (outcome.type === 'unknown') continue
     least += by
     if (outcome.answer.type !== 'counted') {
-      violations.push(`${client} was answered ${outcome.answer.type} to an increment`)
+      violations.push(`an increment of ${client} returned ${outcome.answer.type}`)
       continue
     }
     const { value } = outcome.answer
     const other = answered.get(value)
     if (other !== undefined) violations.push(`${client} and ${other.client} both counted to ${value}`)
     answered.set(value, increment)
-    if (value > final) violations.push(`${client} counted to ${value}, and the counter ends at ${final}`)
+    if (value > final) violations.push(`${client} counted to ${value}, but the final value is ${final}`)
     if (value < by) violations.push(`${client} added ${by} and counted to ${value}`)
   }
-  if (final < least) violations.push(`${least} were acknowledged, ${final} are there: some were lost`)
-  if (final > most) violations.push(`${most} were asked for, ${final} are there: some applied twice`)
+  if (final < least) violations.push(`lost increments: the final value is ${final}; the minimum is ${least}`)
+  if (final > most) violations.push(`duplicate increments: the final value is ${final}; the maximum is ${most}`)
   return [...violations, ...overlaps(answered)]
 }
 
-/** An increment by n that ends at v owns v - n + 1 … v: two that share a number lost an update. */
+/** An increment by n that returns v covers v - n + 1 … v. An overlap is a lost update. */
 function overlaps(answered: ReadonlyMap<number, Increment>): string[] {
   const violations: string[] = []
   let last = 0
   for (const [value, { by, client }] of [...answered].sort(([a], [b]) => a - b)) {
-    if (value - by < last) violations.push(`${client} counted ${by} up to ${value} over ${last}`)
+    if (value - by < last) violations.push(`${client} added ${by} and got ${value}, which overlaps the result ${last}`)
     last = value
   }
   return violations

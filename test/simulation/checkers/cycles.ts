@@ -1,11 +1,11 @@
 import { type DependencyGraph, EDGE } from './dependency-graph.ts'
 
-/** Edges looked at for the shortest cycle of one component; one search is always finished. */
+/** Limits the search for the shortest cycle of a component. Some cycle is always found. */
 const EDGES_SEARCHED_MAX = 2_000_000
 
 /**
- * Strongly connected components of more than one node, over edges of `kinds` (Tarjan 1972, with a
- * stack of its own: histories are longer than the one of calls is deep).
+ * Returns the strongly connected components with more than one node, over edges of `kinds` (Tarjan
+ * 1972). Iterative, because long histories would overflow the call stack.
  */
 export function components(graph: DependencyGraph, kinds: number): number[][] {
   const { starts, byFrom, to, nodes } = graph
@@ -13,7 +13,7 @@ export function components(graph: DependencyGraph, kinds: number): number[][] {
   const low = new Int32Array(nodes)
   const next = starts.slice(0, nodes)
   const found: number[][] = []
-  /** Entered, and in no component yet. */
+  /** Nodes that were entered but are not yet assigned to a component. */
   const open: number[] = []
   const path: number[] = []
   let count = 0
@@ -57,7 +57,7 @@ export class CycleSearch {
   readonly #graph: DependencyGraph
   readonly #inComponent: Uint8Array
   readonly #reachedIn: Int32Array
-  /** The edge by which a node was met. */
+  /** The edge by which each node was reached. */
   readonly #reachedBy: Int32Array
   #searches = 0
   #edgesLeft = 0
@@ -70,19 +70,19 @@ export class CycleSearch {
   }
 
   /**
-   * The edges of the shortest cycle in `component` over `kinds`: with just one edge of `once`, if
-   * there is one.
+   * Returns the edges of the shortest cycle in `component` over `kinds`. Prefers a cycle with
+   * exactly one edge of the kinds in `once`.
    */
   shortest(component: readonly number[], kinds: number, once: number): readonly number[] {
     for (const node of component) this.#inComponent[node] = 1
     const single = this.#shortestWith(component, kinds & ~once, once)
     const found = single ?? this.#shortestAny(component, kinds)
     for (const node of component) this.#inComponent[node] = 0
-    if (found === undefined) throw new Error('a component without a cycle')
+    if (found === undefined) throw new Error('a strongly connected component has no cycle')
     return found
   }
 
-  /** Of cycles of one edge of `once` and else of `kinds` only. */
+  /** Finds the shortest cycle with one edge of `once` and all other edges of `kinds`. */
   #shortestWith(
     component: readonly number[],
     kinds: number,
@@ -121,8 +121,8 @@ export class CycleSearch {
   }
 
   /**
-   * Breadth first; the length is that in transactions. Only edges into transactions count, so that
-   * all hubs between two of them lie on the level of the first.
+   * Breadth-first search. The length counts only transactions, so a hub belongs to the level of the
+   * transaction before it.
    */
   #path(
     from: number,
@@ -133,7 +133,7 @@ export class CycleSearch {
     let level = [from]
     for (let length = 1; level.length > 0 && length <= lengthMax; length++) {
       const below: number[] = []
-      // Grows: by hubs.
+      // Hubs are appended to `level` during the loop.
       for (const node of level) {
         for (const edge of this.#edgesFrom(node, kinds | EDGE.on)) {
           const target = this.#graph.to[edge] as number

@@ -1,36 +1,35 @@
 import type { List } from './lists.ts'
 import type { Transaction } from './transactions.ts'
 
-/** Kinds of edges, as bits, so that a search takes a set of them. */
+/** Edge kinds are bit flags, so that a search can take a set of them. */
 export const EDGE = {
-  /** Appended before. */
+  /** The source appended before the target appended. */
   ww: 1,
-  /** Appended what the other read. */
+  /** The target read an append of the source. */
   wr: 2,
-  /** Read before the other appended. */
+  /** The source read before the target appended. */
   rw: 4,
-  /** Returned before the other was called. */
+  /** The source returned before the target was called. */
   time: 8,
-  /** As ww and rw, to an append reported as lost. */
+  /** Like ww and rw, but the target's append was reported as lost. */
   wwLost: 16,
   rwLost: 32,
-  /** On from a hub: of the kind by which the hub was entered. */
+  /** An edge out of a hub. It continues the edge by which the hub was entered. */
   on: 64
 } as const
 
-/** What an edge is about. */
 export interface EdgeReason {
   readonly key: string
   /** The element that makes the edge: appended later (ww), read (wr), or not read yet (rw). */
   readonly element: string
-  /** Of ww: what stands before it. */
+  /** For ww: the preceding element. */
   readonly before?: string
 }
 
 /**
- * Who must come before whom. Nodes below `transactions` are places in the history; those above are
- * hubs, which stand for all edges from those that lead to it to those it leads to, so that there
- * are no more edges than reads and appends.
+ * The order constraints between transactions. Nodes below `transactions` are indexes into the
+ * history. The others are hubs: a hub replaces the edges from each of its predecessors to each of
+ * its successors, which keeps the graph linear in the size of the history.
  */
 export class DependencyGraph {
   readonly transactions: number
@@ -59,7 +58,7 @@ export class DependencyGraph {
     this.reasons.push(reason)
   }
 
-  /** After the last edge, before the first search. */
+  /** Builds the edge index. Must be called after the last `add` and before any search. */
   freeze(): void {
     this.starts = new Int32Array(this.nodes + 1)
     this.byFrom = new Int32Array(this.from.length)
@@ -69,7 +68,7 @@ export class DependencyGraph {
       end += this.starts[node] as number
       this.starts[node] = end
     }
-    // From ends to starts, as the places before them are filled.
+    // Each node's range is filled backwards, which turns its end offset into its start offset.
     for (const [edge, node] of this.from.entries()) {
       const index = (this.starts[node] as number) - 1
       this.starts[node] = index
@@ -78,7 +77,7 @@ export class DependencyGraph {
   }
 }
 
-/** All edges between the transactions that happened. */
+/** Builds the graph of the transactions that took effect. */
 export function dependencies(
   history: readonly Transaction[],
   happened: readonly boolean[],
@@ -94,7 +93,7 @@ export function dependencies(
   return graph
 }
 
-/** Edges of what was read: of the order of the elements, and of where in it each read stands. */
+/** Adds the edges implied by the observed element order and by the length of each read. */
 function linkSeen(graph: DependencyGraph, { key, orderedAppends, externalReads }: List): void {
   let previous = orderedAppends[0]
   for (const append of orderedAppends) {
@@ -110,13 +109,13 @@ function linkSeen(graph: DependencyGraph, { key, orderedAppends, externalReads }
     const before = last[elements.length]
     const after = next[elements.length]
     if (before !== undefined) graph.add(before.by, by, EDGE.wr, { key, element: before.element })
-    // The rest of what was read in part is told of already.
+    // A read of only some of a transaction's appends is already reported as G1b.
     if (after === undefined || after.by === by || after.by === before?.by) continue
     graph.add(by, after.by, EDGE.rw, { key, element: after.element })
   }
 }
 
-/** By length of a beginning: the last append that counts inside it, and the next one after it. */
+/** Returns, for each prefix length, the last valid append in the prefix and the first after it. */
 function neighbours(orderedAppends: List['orderedAppends']): readonly [List['orderedAppends'], List['orderedAppends']] {
   const last: List['orderedAppends'] = [undefined]
   for (const [i, append] of orderedAppends.entries()) last.push(append ?? last[i])
@@ -126,8 +125,8 @@ function neighbours(orderedAppends: List['orderedAppends']): readonly [List['ord
 }
 
 /**
- * Lists only grow: what happened and was never read came after all that was. Its order among
- * itself is unknown.
+ * Lists only grow, so committed appends that were never read follow all appends that were read.
+ * Their order among themselves is unknown.
  */
 function linkUnseen(graph: DependencyGraph, list: List, happened: readonly boolean[]): void {
   const { key, appends, externalReads, orderedAppends } = list
@@ -142,8 +141,8 @@ function linkUnseen(graph: DependencyGraph, list: List, happened: readonly boole
   const readers = new Set(
     externalReads.filter(({ elements }) => elements.length > lastAt).map(({ by }) => by)
   )
-  // Hubs to those that only append, one for each kind. Of those that read all and append, one
-  // stands against the others: two of them are a lost update already.
+  // One hub per edge kind leads to the transactions that only append. One transaction that both
+  // reads the whole list and appends represents all such, because two already form a lost update.
   const hubs = { rw: graph.addHub(), rwLost: graph.addHub() }
   const both = [...readers].find((by) => unseen.has(by))
   const known = both === undefined ? undefined : unseen.get(both)
@@ -166,8 +165,8 @@ function linkUnseen(graph: DependencyGraph, list: List, happened: readonly boole
 }
 
 /**
- * A hub for each time at which somebody returned, in a row: who returned leads to that of its
- * time, and the last one before a call to who called.
+ * Adds a chain of hubs, one per return time. A transaction has an edge to the hub of its return,
+ * and an edge from the last hub before its call.
  */
 function linkTime(
   graph: DependencyGraph,

@@ -3,9 +3,8 @@ import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
 import { checkExpiry, type TtlKey, type TtlRead } from './expiry.ts'
 
-// Goal: the check of keys with a ttl finds each kind of breach, and allows whatever clocks, lags
-// and unknown reads may make of a correct store. Method: planted histories of one key, put by
-// session a from 0 to 10 for 100 ms; each line is `SESSION CALLED-RETURNED here|gone [session]`.
+// In the handwritten histories, session a puts one key between times 0 and 10 with a TTL of 100 ms.
+// Each line is a read: `SESSION CALLED-RETURNED here|gone [session]`.
 
 const TTL_KEY: TtlKey = { key: 'k', session: 'a', ttlMs: 100, called: 0, returned: 10 }
 
@@ -15,7 +14,7 @@ function violations(history: string, hasAccurateClocks = true): string[] {
 
 function parse(line: string): TtlRead {
   const found = /^ *(\w+) (\d+)-(\d+) (here|gone)( session)?$/.exec(line)
-  if (found === null) throw new Error(`cannot read ${line}`)
+  if (found === null) throw new Error(`cannot parse ${line}`)
   const [, session = '', called, returned, shown, guarantee] = found
   return {
     key: 'k',
@@ -35,7 +34,7 @@ test.each([
     'b 20-30 here\n b 40-50 gone session\n b 60-70 here',
     /back/
   ],
-  ['is back for a strong read of who saw it go', 'a 12-20 gone session\n a 30-40 here', /back/],
+  ['is back in a strong read after a session read', 'a 12-20 gone session\n a 30-40 here', /back/],
   ['is gone at once', 'b 11-12 gone', /put at 0 for 100 ms, is gone at 12/],
   ['is gone a moment too early', 'b 90-99 gone', /is gone at 99/],
   ['outlives its ttl', 'b 113-120 here', /put by 10 for 100 ms, is there at 113/]
@@ -44,23 +43,23 @@ test.each([
 })
 
 test.each([
-  ['as long as it lives, and then no more', 'b 20-30 here\n b 99-100 gone\n b 130-140 gone'],
-  ['reads that overlap where it ends', 'b 95-120 gone\n c 110-130 here'],
-  ['a read that may have been before the put', 'b 0-9 gone\n b 11-20 here'],
-  ['a session that has not heard of it', 'b 20-30 gone session\n b 40-50 here session'],
-  ['one that lags, to others than who saw it go', 'a 120-130 gone\n b 131-140 here session'],
+  ['a key that is present until its TTL elapses', 'b 20-30 here\n b 99-100 gone\n b 130-140 gone'],
+  ['concurrent reads around the expiry', 'b 95-120 gone\n c 110-130 here'],
+  ['a read concurrent with the put', 'b 0-9 gone\n b 11-20 here'],
+  ['a session that has not seen the put yet', 'b 20-30 gone session\n b 40-50 here session'],
+  ['a stale read after another session saw the expiry', 'a 120-130 gone\n b 131-140 here session'],
   ['a session read of a replica that lags', 'b 300-310 here session']
 ])('allows %s', (_, history) => {
   expect(violations(history)).toEqual([])
 })
 
-test('holds no ttl against clocks that were wrong', () => {
+test('does not check the expiry time if clocks were inaccurate', () => {
   expect(violations('b 11-12 gone\n b 4000-4001 gone', false)).toEqual([])
   expect(violations('b 9000-9001 here', false)).toEqual([])
   expect(violations('b 11-12 gone\n b 20-21 here', false)).not.toEqual([])
 })
 
-/** Of a store in which keys end at one moment each. */
+/** Generates a history in which each key expires at a single instant. */
 function correct(random: Random): { ttlKeys: TtlKey[]; reads: TtlRead[] } {
   const ttlKeys: TtlKey[] = []
   const reads: TtlRead[] = []
@@ -85,7 +84,7 @@ function correct(random: Random): { ttlKeys: TtlKey[]; reads: TtlRead[] } {
   return { ttlKeys, reads }
 }
 
-test('accuses no store in which each key ends once', () => {
+test('accepts generated correct histories', () => {
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const { ttlKeys, reads } = correct(seededRandom(`expiry-${seed}`))
     const wrong = checkExpiry(ttlKeys, reads, true)

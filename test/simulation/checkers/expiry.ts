@@ -1,4 +1,4 @@
-/** A key that was put once, with a ttl, for sure. Times in ms, all by one clock. */
+/** A key written by exactly one acknowledged put with a TTL. Times are in ms, from one clock. */
 export interface TtlKey {
   readonly key: string
   readonly session: string
@@ -7,7 +7,7 @@ export interface TtlKey {
   readonly returned: number
 }
 
-/** A read of such a key that was answered. */
+/** A successful read of a TtlKey. */
 export interface TtlRead {
   readonly key: string
   readonly session: string
@@ -17,13 +17,12 @@ export interface TtlRead {
   readonly isPresent: boolean
 }
 
-/** Clocks show whole ms, and a group's time may come from one that was rounded the other way. */
+/** Tolerance for clocks that round to whole milliseconds in different directions. */
 const LAG_MS_MAX = 2
 
 /**
- * What is wrong, in words: keys that came back after they were gone, for everybody or for who saw
- * it; keys that were gone before their ttl was over, and keys that outlive it. `isTimeRight`: all
- * clocks went right all the time, and only then a ttl can be held against time.
+ * Reports keys that reappear after they expired, in strong reads or within a session. With
+ * `hasAccurateClocks`, also reports keys that expire too early or too late.
  */
 export function checkExpiry(
   ttlKeys: readonly TtlKey[],
@@ -44,7 +43,7 @@ function checkKey(ttlKey: TtlKey, reads: readonly TtlRead[], hasAccurateClocks: 
   const violations = findReappearances(ttlKey, strong, ttlKey.returned)
   for (const session of new Set(reads.map((read) => read.session))) {
     const own = reads.filter((read) => read.session === session)
-    // Of an end that a session saw by a clock ahead, strong reads take no notice (decision 0077).
+    // A session read may see an early expiry on a fast clock. Strong reads are not bound by it.
     const bound = hasAccurateClocks ? own : own.filter(({ consistency }) => consistency === 'session')
     violations.push(...findReappearances(ttlKey, own, knownSince(ttlKey, own, session), bound))
   }
@@ -61,7 +60,7 @@ function checkKey(ttlKey: TtlKey, reads: readonly TtlRead[], hasAccurateClocks: 
   return violations
 }
 
-/** When a session first knew that the key was there; before that it may have missed it. */
+/** Returns when the session first knew of the key. Earlier reads may miss the key. */
 function knownSince(ttlKey: TtlKey, own: readonly TtlRead[], session: string): number {
   const seen = own.filter(({ isPresent }) => isPresent).map(({ returned }) => returned)
   if (ttlKey.session === session) seen.push(ttlKey.returned)
@@ -69,8 +68,8 @@ function knownSince(ttlKey: TtlKey, own: readonly TtlRead[], session: string): n
 }
 
 /**
- * `known`: from then on the key is missing only because it has expired. `bound`: those of `reads`
- * that may not show it again.
+ * After time `known`, a missing key must have expired. The reads in `bound` must not return the key
+ * after one of `reads` has seen it expired.
  */
 function findReappearances(
   { key }: TtlKey,

@@ -11,14 +11,13 @@ export interface BankShape {
 
 type PlannedOperation = {
   readonly operation: Transfer | BankRead
-  /** When it takes effect or looks; undefined: never. */
+  /** When the operation takes effect; undefined if it never does. */
   readonly at: number | undefined
 }
 
 /**
- * A bank that is correct by construction: each transfer is made at one instant between its call
- * and its return, or at any time after its call if its outcome is unknown, or not at all; a read
- * looks at one instant. A guarded transfer that asks for too much fails then.
+ * Generates a correct history. An acknowledged operation takes effect at one instant between its
+ * call and its return. An unknown transfer takes effect at any time after its call, or never.
  */
 export function correctBank(
   random: Random,

@@ -11,18 +11,16 @@ interface PlannedOperation {
   readonly call: Call
   readonly guarantee: ReadGuarantee | undefined
   readonly status: 'ok' | 'failed' | 'unknown'
-  /** When it takes effect or looks; undefined: never. */
+  /** When the operation takes effect; undefined if it never does. */
   readonly at: number | undefined
 }
 
-/** The oldest that an eventual read of these histories may be. */
 const STALENESS_MS_MAX = 40
 
 /**
- * A history of one key with replicas that lag, correct by construction: changes take effect one
- * after the other, each at an instant between its call and its return (or later, if nobody was
- * told); a session read looks at an instant no earlier than any its session has seen, an eventual
- * one at most as long before its call as it says.
+ * Generates a correct history of one key with lagging replicas. A write takes effect between its
+ * call and its return, or later if its outcome is unknown. A session read sees a state no older
+ * than its session has seen. An eventual read sees a state within its reported staleness.
  */
 export function correctFollowerReads(random: Random, clients: number, operations: number): SessionOperation[] {
   const store = new Store(random)
@@ -50,7 +48,7 @@ function draw(
   { clients, operations }: { readonly clients: number; readonly operations: number }
 ): PlannedOperation[] {
   const free = new Array<number>(clients).fill(0)
-  /** What the session has seen is of this instant. */
+  /** The time of the newest state that each session has seen. */
   const sessionTimes = new Array<number>(clients).fill(0)
   const drawn: PlannedOperation[] = []
   for (let i = 0; i < operations; i++) {

@@ -5,7 +5,6 @@ export interface SetShape {
   readonly kind: SetKind
   readonly clients: number
   readonly operations: number
-  /** Of a hundred adds, how many end unknown, and how many fail. */
   readonly unknownPercent: number
   readonly failedPercent: number
 }
@@ -13,7 +12,7 @@ export interface SetShape {
 interface Adding {
   readonly type: 'add'
   readonly add: Add
-  /** When it takes effect; undefined: never. */
+  /** When the add takes effect; undefined if it never does. */
   readonly at: number | undefined
 }
 
@@ -25,9 +24,9 @@ interface Reading {
 }
 
 /**
- * A history of a set that is correct by construction: each add takes effect at one instant between
- * its call and its return, or at any time after its call if its outcome is unknown. A read of a
- * list looks at one instant, a read of keys at one for each.
+ * Generates a correct history. An add takes effect between its call and its return, or at any time
+ * after its call if its outcome is unknown. A list is read at one instant; separate keys are each
+ * read at their own instant.
  */
 export function correctSet(
   random: Random,
@@ -62,7 +61,7 @@ function draw(
 ): Adding {
   const status = random.below(100)
   const { called, returned } = add
-  // Never at one instant with another: which of two came first must be certain.
+  // Fractional times make ties between adds unlikely.
   const instant = (from: number, length: number): number =>
     from + (length * random.below(1_000_000)) / 1_000_000
   if (status < unknownPercent) {

@@ -6,12 +6,11 @@ export interface TransactionsShape {
   readonly transactions: number
   readonly keys: number
   readonly stepsMax: number
-  /** Of a hundred transactions, how many end unknown, and how many fail. */
   readonly unknownPercent: number
   readonly failedPercent: number
   /**
-   * What a commit looks at once more of what was read: all of it, or, as weaker stores do, only
-   * what it also appends to, or nothing.
+   * Which reads a commit validates: all, only those of keys that it appends to, or none. The last
+   * two model weaker isolation levels.
    */
   readonly checked: 'all' | 'appended' | 'nothing'
 }
@@ -19,34 +18,34 @@ export interface TransactionsShape {
 interface Running {
   readonly client: string
   readonly called: number
-  /** What it means to do; the reads have no elements yet. */
+  /** The steps to run. The reads have no elements yet. */
   readonly plan: readonly Step[]
   readonly status: 'ok' | 'failed' | 'unknown'
-  /** Whether it reads and commits at one instant, or step by step. */
+  /** Whether all steps and the commit happen at one instant. */
   readonly atOnce: boolean
-  /** Whether it commits after its client gave up, if at all. */
+  /** Whether the commit, if any, happens after the client gave up. */
   readonly isLate: boolean
   done: Step[]
-  /** How long each list was that it read. */
+  /** The length of each list when it was first read. */
   readonly found: Map<string, number>
   tries: number
   state: 'running' | 'committed' | 'refused'
 }
 
-/** A transaction that meets others this often fails. */
+/** A transaction fails after this many conflicts. */
 const TRIES_MAX = 4
 
 /**
- * A history of a store that, if it checks all that was read, is strictly serializable by
- * construction: a transaction reads as it goes, keeps its appends, and commits at one instant at
- * which all it read is still so, or begins anew. Those that end unknown commit at any time after
- * that, or never; those that fail never, and what they read may be of many instants.
+ * Generates a history of a store with optimistic concurrency control, which is strictly
+ * serializable if `checked` is 'all'. A transaction buffers its appends, and commits atomically if
+ * its reads are still valid; otherwise it retries. An unknown transaction may commit late or never.
+ * A failed transaction never commits, and its reads may be inconsistent.
  */
 export function generateTransactions(random: Random, shape: TransactionsShape): Transaction[] {
   const lists = new Lists(shape.checked)
   const history: Transaction[] = []
   const running = new Array<Running | undefined>(shape.clients).fill(undefined)
-  /** Unknown ones that have not committed yet, and may never. */
+  /** Unknown transactions that may still commit. */
   const delayed: Running[] = []
   let time = 0
   let started = 0
@@ -122,7 +121,7 @@ class Lists {
 
   read(one: Running, key: string): Step {
     const list = this.#lists.get(key) ?? []
-    // Not again: what it found first must still be so in the end.
+    // The commit validates the first read of each key.
     if (!one.found.has(key)) one.found.set(key, list.length)
     const mine = one.done.flatMap((step) =>
       step.type === 'append' && step.key === key ? [step.element] : []
@@ -130,7 +129,7 @@ class Lists {
     return { type: 'read', key, elements: [...list, ...mine] }
   }
 
-  /** After its last step. */
+  /** Commits, retries or fails the transaction after its last step. */
   end(one: Running): void {
     one.tries++
     if (one.status === 'failed' || one.isLate) one.state = 'refused'
@@ -141,7 +140,7 @@ class Lists {
     } else one.state = 'refused'
   }
 
-  /** Returns false if it does not rest on what is there. */
+  /** Returns false if a validated read is out of date. */
   commit({ found, done }: Running): boolean {
     const appended = new Set(done.filter(({ type }) => type === 'append').map(({ key }) => key))
     for (const [key, length] of found) {

@@ -5,7 +5,6 @@ import type { Answer, Call } from './register.ts'
 export interface Shape {
   readonly clients: number
   readonly operations: number
-  /** Of a hundred operations, how many end unknown, and how many fail. */
   readonly unknownPercent: number
   readonly failedPercent: number
 }
@@ -19,16 +18,15 @@ interface Running {
 }
 
 /**
- * A history of one key of a store that is correct by construction: each operation takes effect at
- * one instant between its call and its return, on one variable. Written apart from register.ts on
- * purpose.
+ * Generates a linearizable history of one key. Deliberately shares no logic with register.ts, so
+ * that the two implementations check each other.
  */
 export function correctHistory(random: Random, shape: Shape): Operation[] {
   const store = new Store(random)
   const history: Operation[] = []
-  /** What each client runs: undefined when idle. */
+  /** The current operation of each client; undefined if the client is idle. */
   const running: (Running | undefined)[] = new Array(shape.clients).fill(undefined)
-  /** Unknown operations that have not taken effect yet, and may never. */
+  /** Unknown operations that may still take effect. */
   const delayed: Call[] = []
   let time = 0
   let started = 0
@@ -74,7 +72,7 @@ function finished({ client, called, call, status, answer }: Running, returned: n
   return { client, key: 'k', called, returned, call, outcome }
 }
 
-/** One variable, and a counter that other keys move on, too. */
+/** A single key. Its revisions skip numbers, as if other keys were written too. */
 export class Store {
   readonly #random: Random
   #value: string | undefined
@@ -86,7 +84,7 @@ export class Store {
     this.#random = random
   }
 
-  /** What somebody may ask next. */
+  /** Returns a random next call. */
   choose(): Call {
     const when = this.#condition()
     const kind = this.#random.below(11)
@@ -97,7 +95,6 @@ export class Store {
     return { type: 'increment', by: this.#random.below(3) + 1, ...when }
   }
 
-  /** Takes effect now. */
   apply(call: Call): Answer {
     if (call.type !== 'get' && call.ifRevision !== undefined) {
       const revision = this.#value === undefined ? 0 : this.#revision
@@ -125,10 +122,7 @@ export class Store {
     return this.#counter
   }
 
-  /**
-   * Often a number, so that increments meet one; else a text nobody wrote before, or a repeated
-   * one.
-   */
+  /** Returns a number (so that increments can succeed), a unique string or a repeated string. */
   #fresh(): string {
     const kind = this.#random.below(4)
     if (kind === 0) return 'same'

@@ -7,15 +7,14 @@ import { parseHistory } from './notation.ts'
 import { ALLOWED, PLANTED } from './planted.ts'
 import { EMPTY, type Register, step, stepUnseen } from './register.ts'
 
-// Goal: the checker accuses every bad history and no good one. Method: planted histories; thousands
-// from a store that is correct by construction; and small ones of any kind, judged a second time by
-// trying every order there is.
+// Tests the checker on handwritten histories, on generated correct histories, and against a
+// brute-force search.
 
 test.each(PLANTED)('finds: $name', ({ history }) => {
   expect(checkLinearizable(parseHistory(history)).type).toBe('violation')
 })
 
-test('forty planted histories at least, each once', () => {
+test('there are at least 40 planted histories, all distinct', () => {
   expect(new Set(PLANTED.map(({ history }) => history)).size).toBe(PLANTED.length)
   expect(PLANTED.length).toBeGreaterThanOrEqual(40)
 })
@@ -24,7 +23,7 @@ test.each(ALLOWED)('allows: $name', ({ history }) => {
   expect(checkLinearizable(parseHistory(history)).type).toBe('linearizable')
 })
 
-test('finds a planted history among much that is good, and says where', () => {
+test('identifies the violating operation in an otherwise correct history', () => {
   const good = correctHistory(seededRandom('good'), { ...SMALL, operations: 60 })
   const bad = parseHistory('a 10-11 put x = @1\n b 20-21 get = absent', 'other')
   const verdict = checkLinearizable([...good, ...bad])
@@ -32,16 +31,16 @@ test('finds a planted history among much that is good, and says where', () => {
   if (verdict.type === 'violation') expect(verdict.operation).toBe(bad[1])
 })
 
-test('too little budget is no verdict', () => {
+test('returns undecided at the step limit', () => {
   const many = Array.from({ length: 12 }, (_, i) => `c${i} 0-99 put v${i} = @${i + 1}`)
   const history = parseHistory([...many, 'a 100-101 get = v11@12'].join('\n'))
   expect(checkLinearizable(history, { stepsMax: 20 }).type).toBe('undecided')
   expect(checkLinearizable(history).type).toBe('linearizable')
 })
 
-test('counts unseen writes that no answer names, and need not tell them apart', () => {
+test('treats unknown writes that are never read as interchangeable', () => {
   const puts = Array.from({ length: 40 }, (_, i) => `u${i} 0- put v${i} ?`)
-  // Each finds a value that somebody wrote and nobody read.
+  // Each successful delete needs one of the unknown puts.
   const deletes = (count: number): string[] =>
     Array.from({ length: count }, (_, i) => `a ${10 * i + 1}-${10 * i + 5} del = @${10 * i + 9}`)
   const verdict = (count: number): string =>
@@ -52,7 +51,7 @@ test('counts unseen writes that no answer names, and need not tell them apart', 
 
 const SMALL: Shape = { clients: 3, operations: 20, unknownPercent: 10, failedPercent: 5 }
 
-test('accuses no history of a correct store', () => {
+test('accepts generated correct histories', () => {
   const shapes: readonly Shape[] = [
     SMALL,
     { clients: 2, operations: 8, unknownPercent: 40, failedPercent: 20 },
@@ -68,14 +67,14 @@ test('accuses no history of a correct store', () => {
   }
 })
 
-test('agrees with trying every order, on small histories good and bad', () => {
+test('agrees with brute force on small histories', () => {
   const verdicts = new Map<string, number>()
   for (let seed = 0; seed < scaled(1_600, 8_000); seed++) {
     const random = seededRandom(`small-${seed}`)
     const unknownPercent = random.below(70)
     const shape = { clients: 4, operations: 7, unknownPercent, failedPercent: 5 }
     const history = correctHistory(random, shape)
-    // Answers of one operation given to another: often wrong, sometimes still right.
+    // Swapping the outcomes of two operations often, but not always, causes a violation.
     const mixed = random.below(3) === 0 ? history : exchanged(history, random.below(7))
     const verdict = checkLinearizable(mixed).type
     expect(verdict, `seed ${seed}`).toBe(everyOrder(mixed) ? 'linearizable' : 'violation')
@@ -98,7 +97,7 @@ function exchanged(history: readonly Operation[], at: number): Operation[] {
   return changed
 }
 
-/** The definition itself: is there any order of any choice of the unseen that fits? */
+/** Decides linearizability by trying every order, with every subset of the unknown operations. */
 function everyOrder(history: readonly Operation[]): boolean {
   const open = history.filter(({ outcome }) => outcome.type !== 'failed')
   return search(EMPTY, open)

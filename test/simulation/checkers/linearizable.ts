@@ -2,9 +2,10 @@ import { type Answer, type Call, EMPTY, type Register, step, stepUnseen } from '
 import { canShow, type Unexplained } from './witness.ts'
 
 /**
- * - `ok`: the client was answered.
- * - `failed`: it was told that the operation surely took no effect and never will.
- * - `unknown`: it may take effect at any time after its call, or never.
+ * - `ok`: the client received a result.
+ * - `failed`: the operation did not take effect and never will.
+ * - `unknown`: the operation may take effect at any time after its call, or never. The checker
+ *   calls such an operation "unseen".
  */
 export type Outcome =
   | { readonly type: 'ok'; readonly answer: Answer }
@@ -12,8 +13,8 @@ export type Outcome =
   | { readonly type: 'unknown' }
 
 /**
- * One operation as its client saw it. Times are of any one clock that never goes back; an operation
- * that was called at the very time another returned counts as concurrent with it.
+ * An operation as its client saw it. Times come from one monotonic clock. An operation called at
+ * the same time as another returns is concurrent with it.
  */
 export interface Operation {
   readonly client: string
@@ -29,23 +30,22 @@ export type Verdict =
   | { readonly type: 'linearizable'; readonly steps: number }
   /** No order of the operations explains this answer. */
   | { readonly type: 'violation'; readonly operation: Operation; readonly message: string }
-  /** Too hard to decide: counts as a failed check, because nothing was shown. */
+  /** The search reached its limit. This is a failure, because nothing was proved. */
   | { readonly type: 'undecided'; readonly message: string }
 
 export interface CheckOptions {
-  /** Configurations looked at before giving up, per key. */
+  /** The maximum number of search steps per key. */
   readonly stepsMax?: number
 }
 
 const STEPS_MAX = 1_000_000
 
 /**
- * Whether there is one order of all operations that fits real time and every answer. Keys are
- * independent, so each is checked alone (linearizability is local: Herlihy and Wing 1990).
+ * Checks whether some order of the operations is consistent with real time and every answer. Each
+ * key is checked separately, because linearizability is local (Herlihy and Wing 1990).
  *
- * Wing and Gong's search with Lowe's two improvements (Testing for linearizability, 2017):
- * operations take effect only when a return forces them to, and configurations met before are not
- * met again.
+ * Uses Wing and Gong's search with Lowe's two improvements (Testing for linearizability, 2017):
+ * operations take effect only when a return forces them to, and configurations are memoized.
  */
 export function checkLinearizable(
   history: readonly Operation[],
@@ -78,12 +78,12 @@ export function describeOperation({ client, called, returned, call, outcome }: O
 interface Pending {
   readonly id: number
   readonly operation: Operation
-  /** What it does, as far as any answer can tell: see `nameless`. */
+  /** The call; for an unseen operation, the result of `anonymize`. */
   readonly call: Call
   readonly answer: Answer | undefined
-  /** When it takes effect, no change may have had a later revision. */
+  /** The operation can take effect only while the register's `low` is at most this. */
   readonly lowMax: number
-  /** Unseen operations of one kind can stand in for each other. */
+  /** Unseen operations of the same kind are interchangeable. */
   readonly kind: string
 }
 
@@ -94,7 +94,7 @@ interface Configuration {
   readonly early: readonly number[]
   /** Unseen operations that took effect; ids, sorted. */
   readonly unseen: readonly number[]
-  /** The latest effect is of an unseen operation, and no answer has shown it. */
+  /** Whether the latest change is by an unseen operation and no answer has revealed it. */
   readonly hidden: boolean
 }
 
@@ -102,7 +102,7 @@ interface Edge {
   readonly at: number
   readonly isReturn: boolean
   readonly pending: Pending
-  /** The least `lowMax` of what is called after it. */
+  /** The lowest `lowMax` among the operations called after this event. */
   lowMaxLater: number
 }
 
@@ -160,7 +160,7 @@ class Search {
 
   #effect(at: Configuration, pending: Pending): Configuration | undefined {
     if (at.early.includes(pending.id) || at.unseen.includes(pending.id)) return undefined
-    // A blind write over an unseen change nobody saw: leaving that change out explains no less.
+    // Overwriting a hidden change is equivalent to omitting that change, which is tried anyway.
     const { call } = pending
     if (at.hidden && call.type === 'put' && call.ifRevision === undefined) return undefined
     this.#steps++
@@ -179,7 +179,7 @@ class Search {
     return this.#settle({ ...at, register, unseen, hidden: true })
   }
 
-  /** Whether an answer still to be explained names a revision that is past: it never will be. */
+  /** Whether the register has passed a revision that an unexplained answer requires. */
   #isTooLate({ low }: Register, early: readonly number[]): boolean {
     if (low > this.#lowMaxLater) return true
     for (const { id, lowMax } of this.#pending) if (low > lowMax && !early.includes(id)) return true
@@ -187,8 +187,8 @@ class Search {
   }
 
   /**
-   * An answer that fits what the register is now, changing and teaching nothing, may as well be
-   * given now: whatever order has it later also works with it here.
+   * Linearizes every pending operation that fits the register and leaves it unchanged. This is
+   * safe: any valid order that has such an operation later is also valid with the operation here.
    */
   #settle(configuration: Configuration): Configuration {
     let { early, hidden } = configuration
@@ -233,7 +233,7 @@ class Search {
     const message = [
       `no order explains: ${describeOperation(due.operation)}`,
       ...states.slice(0, 8).map((state) => `  the key may have been ${state}`),
-      ...others.slice(-16).map(({ operation }) => `  meanwhile ${describeOperation(operation)}`)
+      ...others.slice(-16).map(({ operation }) => `  concurrent: ${describeOperation(operation)}`)
     ].join('\n')
     return { type: 'violation', operation: due.operation, message }
   }
@@ -244,7 +244,7 @@ class Search {
   }
 }
 
-/** Calls and returns in time; at one time calls come first. What cannot take effect is left out. */
+/** Returns calls and returns by time, calls first on a tie. Omits failures and unknown reads. */
 function edgesOf(operations: readonly Operation[]): Edge[] {
   const edges: Edge[] = []
   const shown = shownValues(operations)
@@ -259,7 +259,7 @@ function edgesOf(operations: readonly Operation[]): Edge[] {
     edges.push({ at: called, isReturn: false, pending, lowMaxLater: 0 })
     if (answer === undefined) continue
     if (returned === undefined || returned < called) {
-      throw new Error(`an answer without a time: ${describeOperation(operation)}`)
+      throw new Error(`invalid return time: ${describeOperation(operation)}`)
     }
     edges.push({ at: returned, isReturn: true, pending, lowMaxLater: 0 })
   }
@@ -272,7 +272,7 @@ function edgesOf(operations: readonly Operation[]): Edge[] {
   return edges
 }
 
-/** The highest `low` of a register that `answer` can be given by. */
+/** Returns the highest `low` at which a register can give `answer`. */
 function lowMaxOf(answer: Answer): number {
   switch (answer.type) {
     case 'written':
@@ -288,7 +288,7 @@ function lowMaxOf(answer: Answer): number {
   }
 }
 
-const UNREAD_VALUE = 'a value that nobody was shown'
+const UNREAD_VALUE = 'a value that was never read'
 const NUMBER = /^(0|-?[1-9]\d*)$/
 
 function shownValues(operations: readonly Operation[]): ReadonlySet<string> {
@@ -300,9 +300,9 @@ function shownValues(operations: readonly Operation[]): ReadonlySet<string> {
 }
 
 /**
- * Unseen puts of values that no answer shows and that are no numbers are all of one kind: no answer
- * can tell which of them took effect, so that only their number matters. Without it dozens of them
- * (callers who do not wait) can be chosen from in more ways than can be tried.
+ * Gives the same value to all unseen puts whose values are never read and are not numbers. No
+ * answer can distinguish them, so only their count matters. Otherwise the search would be
+ * exponential in the number of such puts.
  */
 function anonymize(call: Call, shown: ReadonlySet<string>): Call {
   if (call.type !== 'put' || shown.has(call.value) || NUMBER.test(call.value)) return call
@@ -310,14 +310,13 @@ function anonymize(call: Call, shown: ReadonlySet<string>): Call {
 }
 
 /**
- * Configurations none of which can do all that another can. One can do all that another can if they
- * differ only in that fewer unseen operations took effect, revisions may be lower, or nothing is
- * hidden.
+ * A set of configurations in which none dominates another. A configuration dominates another if it
+ * differs only by having used fewer unseen operations, a lower `low`, or no hidden change.
  */
 class Frontier {
   readonly #groups = new Map<string, Configuration[]>()
 
-  /** False, and nothing is added, when one of these can do all that `configuration` can. */
+  /** Returns false without adding `configuration` if a member dominates it. */
   add(configuration: Configuration): boolean {
     const key = groupOf(configuration)
     const group = this.#groups.get(key) ?? []

@@ -10,23 +10,21 @@ import { hasStrictOrder } from './order-search.ts'
 import { BAD_TRANSACTIONS, GOOD_TRANSACTIONS } from './planted-transactions.ts'
 import { parseTransactions, type Transaction } from './transactions.ts'
 
-// Goal: the check of transactions names each anomaly by its class, and accuses no store that is
-// strictly serializable.
 
 const anomalyNames = (history: readonly Transaction[]): string[] =>
   checkListAppend(history)
     .map(({ kind, shape }) => (shape === undefined ? kind : `${kind}, ${shape}`))
     .sort()
 
-test.each(BAD_TRANSACTIONS)('planted: $found: $name', ({ history, found }) => {
+test.each(BAD_TRANSACTIONS)('reports $found: $name', ({ history, found }) => {
   expect(anomalyNames(parseTransactions(history))).toEqual(found)
 })
 
-test.each(GOOD_TRANSACTIONS)('innocent: $name', ({ history }) => {
+test.each(GOOD_TRANSACTIONS)('allows: $name', ({ history }) => {
   expect(checkListAppend(parseTransactions(history))).toEqual([])
 })
 
-test('accuses no store that is strictly serializable by construction', () => {
+test('accepts generated strictly serializable histories', () => {
   const count = { ok: 0, failed: 0, unknown: 0 }
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`transactions-${seed}`)
@@ -46,7 +44,7 @@ test('accuses no store that is strictly serializable by construction', () => {
   expect(Math.min(count.failed, count.unknown)).toBeGreaterThan(scaled(1_000, 20_000))
 })
 
-test('accuses just the histories that no order explains', () => {
+test('agrees with brute force on small histories', () => {
   const count = { good: 0, bad: 0 }
   const kinds = new Set<string>()
   for (let seed = 0; seed < 20_000; seed++) {
@@ -68,18 +66,18 @@ test('accuses just the histories that no order explains', () => {
     count[isGood ? 'good' : 'bad']++
   }
   expect(Math.min(count.good, count.bad)).toBeGreaterThan(5_000)
-  // Three or four of just the right steps, which chance hardly draws: planted above.
+  // Random histories rarely contain these anomalies. The planted histories cover them.
   const rare = ['G2-item, long fork', 'G-single-realtime, causal reverse']
   for (const name of rare) kinds.add(name)
   const planted = BAD_TRANSACTIONS.flatMap(({ found }) => found)
   expect(planted.filter((name) => !kinds.has(name))).toEqual([])
 })
 
-// What a commit that looks at too little lets through, and what it does not.
+// Each row lists the anomalies that a weaker validation allows, and those that it prevents.
 test.each([
   ['appended', ['G2-item', 'G2-item, write skew'], ['G0', 'G-single, lost update']],
   ['nothing', ['G-single', 'G-single, lost update', 'G2-item, write skew'], ['G0', 'G1c']]
-] as const)('finds out a store that checks %s of what was read', (checked, some, never) => {
+] as const)('detects a store whose read validation is "%s"', (checked, some, never) => {
   const kinds = new Set<string>()
   for (let seed = 0; seed < 500; seed++) {
     const random = seededRandom(`weak-${seed}`)
@@ -92,7 +90,7 @@ test.each([
   expect(never.filter((name) => kinds.has(name))).toEqual([])
 })
 
-test('finds the one fault among 100,000 transactions, by a graph that grows as they do', () => {
+test('finds one anomaly in a long history, with a graph of linear size', () => {
   const history = generateTransactions(seededRandom('long'), {
     clients: 50,
     transactions: scaled(4_000, 100_000),
@@ -116,7 +114,7 @@ test('finds the one fault among 100,000 transactions, by a graph that grows as t
   expect(anomalyNames(history.toSpliced(history.length / 2, 0, ...skew))).toEqual(['G2-item, write skew'])
 })
 
-test('the shortest cycle is told of, in whatever order they stand', () => {
+test('reports the shortest cycle regardless of the order of the history', () => {
   const [a, b, c, d] = parseTransactions(
     'a 0-9 x+1 z+1 y+5\n b 0-9 x[1] z[] w+2\n c 0-9 w[2] y[]\n d 10-11 y[5]'
   ) as [Transaction, Transaction, Transaction, Transaction]
@@ -134,7 +132,7 @@ test('the shortest cycle is told of, in whatever order they stand', () => {
   }
 })
 
-test('a report says who did what to which key', () => {
+test('a report names the transactions, keys and elements', () => {
   const history = parseTransactions('a 0-1 x+1\n b 2-3 y[] x+2 y+3\n c 4-9 x[]\n d 4-9 x[1 2]')
   expect(checkListAppend(history).map(({ message }) => message)).toEqual([
     [
@@ -145,9 +143,9 @@ test('a report says who did what to which key', () => {
   ])
 })
 
-test('a history that makes no sense is refused', () => {
+test('throws on an invalid history', () => {
   expect(() => checkListAppend(parseTransactions('a 0-1 x+1\n b 2-3 x+1'))).toThrow(/twice/)
-  expect(() => checkListAppend(parseTransactions('a 0- x+1'))).toThrow(/without a time/)
+  expect(() => checkListAppend(parseTransactions('a 0- x+1'))).toThrow(/invalid return time/)
   expect(() => parseTransactions('a 0-1 x+1 x(2)')).toThrow(/not the steps/)
   expect(() => parseTransactions('a x+1')).toThrow(/not a transaction/)
 })

@@ -4,15 +4,15 @@ import { type DependencyGraph, dependencies, EDGE, type EdgeReason } from './dep
 import { Lists } from './lists.ts'
 import { describeTransaction, type Transaction } from './transactions.ts'
 
-/** Of a store that keeps no promise a few say as much as all. */
+/** Limits the size of the report for a badly broken history. */
 const CYCLES_MAX = 50
 
 const ORDER = EDGE.ww | EDGE.wwLost
 const MISSED = EDGE.rw | EDGE.rwLost
 
 /**
- * Edges to look at, from the plainest fault to the finest. A lost append is told of apart, so in
- * time it explains nothing more.
+ * The edge sets to search, from the most basic anomaly to the most subtle. Lost appends are
+ * reported separately, so the real-time searches omit their edges.
  */
 const EDGE_SETS: readonly number[] = [
   ORDER,
@@ -23,7 +23,7 @@ const EDGE_SETS: readonly number[] = [
   EDGE.time | EDGE.ww | EDGE.wr | EDGE.rw
 ]
 
-/** One transaction before another, and why. */
+/** A dependency between two transactions. */
 interface Link {
   readonly from: number
   readonly to: number
@@ -32,13 +32,12 @@ interface Link {
 }
 
 /**
- * Whether transactions over lists are strictly serializable, after Elle (Kingsbury and Alvaro,
- * arXiv 2003.10554). Elements are unique and lists only grow, so reads show in which order they
- * came; that, what each read saw and missed, and real time say who must come before whom, and an
- * order of all exists just when that has no cycle. Linear in what was read and appended.
+ * Checks transactions on lists for strict serializability, following Elle (Kingsbury and Alvaro,
+ * arXiv 2003.10554). Elements are unique and lists only grow, so reads reveal the order of appends.
+ * That order, the reads and real time define a dependency graph, and a valid serial order exists
+ * exactly if the graph is acyclic. The cost is linear in the size of the history.
  *
- * Single keys beside transactions need no check of their own: with one step each, this is
- * linearizability, of all keys at once.
+ * Single-key operations count as one-step transactions, so their linearizability is checked too.
  */
 export function checkListAppend(history: readonly Transaction[]): Anomaly[] {
   const { anomalies, happened, byKey } = new Lists(history)
@@ -50,7 +49,7 @@ function cyclesOf(graph: DependencyGraph, history: readonly Transaction[]): Anom
   const found: Anomaly[] = []
   if (components(graph, EDGE_SETS.reduce((all, edgeSet) => all | edgeSet) | EDGE.on).length === 0) return []
   const search = new CycleSearch(graph)
-  /** What is on a cycle, and needs no finer one. */
+  /** Nodes of components that already have a reported cycle. */
   const reportedNodes = new Set<number>()
   for (const kinds of EDGE_SETS) {
     for (const component of components(graph, kinds | EDGE.on)) {
@@ -64,7 +63,7 @@ function cyclesOf(graph: DependencyGraph, history: readonly Transaction[]): Anom
   return found
 }
 
-/** Ways over hubs made one link each. */
+/** Collapses each path through hubs into one link. */
 function linksOf(graph: DependencyGraph, edges: readonly number[]): Link[] {
   const links: Link[] = []
   let first: number | undefined
@@ -105,7 +104,7 @@ function kindOf(links: readonly Link[], shape: Shape | undefined): AnomalyKind {
   const missed = count(MISSED)
   let kind: Cyclic = missed === 0 ? 'G0' : missed === 1 ? 'G-single' : 'G2-item'
   if (missed === 0 && count(EDGE.wr) > 0) kind = 'G1c'
-  // Who read the last of a list and appends to it also appends after whoever else does.
+  // In a lost update, all rw edges but one can be replaced by ww edges.
   if (shape === 'lost update') kind = 'G-single'
   return count(EDGE.time) > 0 ? `${kind}-realtime` : kind
 }
@@ -120,7 +119,7 @@ function shapeOf(links: readonly Link[]): Shape | undefined {
   return /^(trm|rmt|mtr)$/.test(pattern) ? 'causal reverse' : undefined
 }
 
-/** Written before, read, missed, or time. */
+/** `w`: ww, `r`: wr, `m`: rw (missed), `t`: real time. */
 function letterOf(kind: number): 'w' | 'r' | 'm' | 't' {
   if ((kind & ORDER) !== 0) return 'w'
   if ((kind & MISSED) !== 0) return 'm'

@@ -4,45 +4,43 @@ import { describeList, describeTransaction, type Transaction } from './transacti
 /** One element appended by one transaction. */
 export interface Append {
   readonly element: string
-  /** The place of its transaction in the history. */
+  /** The index of the transaction in the history. */
   readonly by: number
-  /** All that this transaction appends to this key, in its order, and its own place there. */
+  /** All appends of the transaction to this key, in order. `nth` is the index of this append. */
   readonly siblings: readonly Append[]
   readonly nth: number
-  /** A read that counts shows it. */
+  /** Whether a committed transaction read the element. */
   seen: boolean
-  /** Acknowledged, and a later read lacks it, though no other shows it. */
+  /** Whether the append was acknowledged, is missing from a later read, and is in no read. */
   lost: boolean
 }
 
-/** What a transaction found at a key, without what it appended itself. */
+/** The list that a transaction read at a key, without its own appends. */
 export interface ExternalRead {
   readonly by: number
   readonly elements: readonly string[]
 }
 
-/** What is known of the list at one key. */
 export interface List {
   readonly key: string
   readonly appends: Map<string, Append>
-  /** Those that show a beginning of `order`. */
+  /** The reads that returned a prefix of `order`. */
   readonly externalReads: ExternalRead[]
-  /** Those that do not. */
   readonly incompatibleReads: ExternalRead[]
-  /** The longest list that a read showed: the order in which the elements came. */
+  /** The longest list that was read, which gives the order of the appends. */
   order: readonly string[]
-  /** The append of each element of `order`; undefined where none counts. */
+  /** The append of each element of `order`; undefined for an invalid element. */
   readonly orderedAppends: (Append | undefined)[]
 }
 
 /**
- * What the reads of a history tell: which transactions took effect, the order of each list, and
- * all that is wrong without looking for cycles.
+ * Infers from the reads which transactions took effect and the order of each list. Reports all
+ * anomalies that are not cycles.
  */
 export class Lists {
   readonly byKey = new Map<string, List>()
   readonly anomalies: Anomaly[] = []
-  /** By place in the history: acknowledged, or seen. */
+  /** Whether each transaction was acknowledged or had one of its appends read. */
   readonly happened: boolean[]
   readonly #history: readonly Transaction[]
   readonly #counted: number[] = []
@@ -52,14 +50,14 @@ export class Lists {
     this.happened = history.map(({ outcome }) => outcome === 'ok')
     for (const [by, transaction] of history.entries()) this.#noteAppends(by, transaction)
     for (const [by, { outcome }] of history.entries()) if (outcome === 'ok') this.#counted.push(by)
-    // Grows: what counts can show that another one happened.
+    // The array grows during the loop: a read can prove that an unknown transaction committed.
     for (const by of this.#counted) this.#noteReads(by)
     for (const list of this.byKey.values()) this.#checkList(list)
   }
 
   #noteAppends(by: number, transaction: Transaction): void {
     if (transaction.outcome === 'ok' && !(Number(transaction.returned) >= transaction.called)) {
-      throw new Error(`an answer without a time: ${describeTransaction(transaction)}`)
+      throw new Error(`invalid return time: ${describeTransaction(transaction)}`)
     }
     const siblingsByKey = new Map<string, Append[]>()
     for (const step of transaction.steps) {
@@ -114,7 +112,7 @@ export class Lists {
     shown.add(element)
     const append = appends.get(element)
     if (append === undefined) {
-      this.#report('phantom', [externalRead.by], `${reading}, and nobody appended ${element}`)
+      this.#report('phantom', [externalRead.by], `${reading}, but ${element} was never appended`)
       return undefined
     }
     const writer = this.#history[append.by] as Transaction
@@ -150,9 +148,9 @@ export class Lists {
     }
   }
 
-  /** Whether what one transaction appends comes as one, in its order. */
+  /** Checks that the appends of one transaction become visible together and in order. */
   #checkAtomicity(list: List): void {
-    /** At each place, how much of what the transaction there appended stands up to it. */
+    /** For each index, how many appends of that element's transaction the list has up to there. */
     const parts: number[] = []
     const counts = new Map<number, number>()
     let previous: Append | undefined
@@ -189,7 +187,7 @@ export class Lists {
     this.#report('incompatible-order', [by, other.by], `reads ${list.key} as ${lists}`)
   }
 
-  /** `what` is said of the first of `who`. */
+  /** The first transaction in `indexes` is the subject of the message. */
   #report(kind: AnomalyKind, indexes: readonly number[], what: string): void {
     const transactions = indexes.map((by) => this.#history[by] as Transaction)
     const first = describeTransaction(transactions[0] as Transaction)
@@ -205,7 +203,7 @@ export class Lists {
   }
 }
 
-/** What a transaction found at each key, and where it is at odds with itself. */
+/** Returns a transaction's external read of each key, and its internal inconsistencies. */
 function externalReadsOf({ steps }: Transaction): {
   readonly externalReads: ReadonlyMap<string, readonly string[]>
   readonly violations: readonly string[]
@@ -239,7 +237,7 @@ function externalReadsOf({ steps }: Transaction): {
   return { externalReads, violations }
 }
 
-/** `elements` without `end`; undefined if they do not end so. */
+/** Removes the suffix `end`. Returns undefined if `elements` does not have that suffix. */
 function withoutEnd(
   elements: readonly string[],
   end: readonly string[]
@@ -250,7 +248,7 @@ function withoutEnd(
   return elements.slice(0, from)
 }
 
-/** How many elements both begin with. */
+/** Returns the length of the common prefix. */
 function sharedLength(a: readonly string[], b: readonly string[]): number {
   const end = Math.min(a.length, b.length)
   let at = 0

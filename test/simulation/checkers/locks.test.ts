@@ -3,9 +3,8 @@ import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
 import { type Append, checkFencedList, checkGrants, type Grant } from './locks.ts'
 
-// Goal: the checks of locks find each kind of breach, and accuse no lock that is one. Planted
-// grants are `OWNER [shared] [ticket T] token N: called C, heard H, until U[, lost L][, released
-// R]`.
+// A grant is written as:
+// `OWNER [shared] [ticket T] token N: CALLED-GRANTED until U [lost L] [released R]`.
 
 const HEAD = /^(\w+)( shared)?(?: ticket (\d+))? token (\d+): (\d+)-(\d+)/
 const END = / until (\d+)(?: lost (\d+))?(?: released (\d+))?$/
@@ -13,7 +12,7 @@ const FORM = new RegExp(HEAD.source + END.source)
 
 function grant(line: string): Grant {
   const found = FORM.exec(line.trim())
-  if (found === null) throw new Error(`cannot read ${line}`)
+  if (found === null) throw new Error(`cannot parse ${line}`)
   const [, owner = '', shared, ...numbers] = found
   const [ticket, token, called, grantedAt, until, lostAt, releasedAt] = numbers.map((text) =>
     text === undefined ? undefined : Number(text)
@@ -35,31 +34,31 @@ function grant(line: string): Grant {
 const violations = (text: string): string => checkGrants(text.split('\n').map(grant)).join('; ')
 
 test.each([
-  ['two tokens of one acquire', 'a token 1: 0-1 until 5\na token 2: 0-9 until 12', /was granted 1/],
-  ['one token of two', 'a token 1: 0-1 until 5\nb token 1: 0-9 until 12', /have one token/],
+  ['two tokens for one acquire', 'a token 1: 0-1 until 5\na token 2: 0-9 until 12', /was granted 1/],
+  ['a duplicate token', 'a token 1: 0-1 until 5\nb token 1: 0-9 until 12', /share a token/],
   [
     'a waiter that was overtaken',
     'a ticket 3 token 9: 0-30 until 40\nb ticket 5 token 7: 0-10 until 20',
-    /came behind/
+    /overtook/
   ],
-  ['a token that fell', 'a token 9: 0-1 until 5\nb token 7: 6-8 until 12', /has the lower token/],
-  ['two holders', 'a token 1: 0-1 until 10\nb token 2: 0-9 until 12', /both hold it at 9/],
+  ['a decreasing token', 'a token 9: 0-1 until 5\nb token 7: 6-8 until 12', /has the lower token/],
+  ['two holders', 'a token 1: 0-1 until 10\nb token 2: 0-9 until 12', /both hold the lock at 9/],
   [
     'a writer among readers',
     'a shared token 1: 0-1 until 10\nb token 2: 0-9 until 12',
     /both hold/
   ],
-  ['a lock that was lost too soon', 'a token 1: 0-1 until 10 lost 9', /lost at 9 what it held/]
+  ['a lock that was lost too soon', 'a token 1: 0-1 until 10 lost 9', /lost the lock at 9; its lease/]
 ])('finds %s', (_, text, wrong) => {
   expect(violations(text)).toMatch(wrong)
 })
 
 test.each([
-  ['one after the other', 'a token 1: 0-1 until 10\nb token 2: 0-11 until 12'],
-  ['readers together', 'a shared token 1: 0-1 until 10\nb shared token 2: 0-5 until 12'],
-  ['a lease that ran out', 'a token 1: 0-1 until 10 lost 11\nb token 2: 0-11 until 12'],
-  ['what was given up', 'a token 1: 0-1 until 5 lost 9 released 5\nb token 2: 0-6 until 12'],
-  ['a waiter whose place expired', 'a ticket 5 token 7: 0-10 until 20\nb token 9: 0-30 until 40']
+  ['consecutive holders', 'a token 1: 0-1 until 10\nb token 2: 0-11 until 12'],
+  ['concurrent readers', 'a shared token 1: 0-1 until 10\nb shared token 2: 0-5 until 12'],
+  ['an expired lease', 'a token 1: 0-1 until 10 lost 11\nb token 2: 0-11 until 12'],
+  ['a released lock', 'a token 1: 0-1 until 5 lost 9 released 5\nb token 2: 0-6 until 12'],
+  ['a waiter whose queue entry expired', 'a ticket 5 token 7: 0-10 until 20\nb token 9: 0-30 until 40']
 ])('allows %s', (_, text) => {
   expect(violations(text)).toBe('')
 })
@@ -70,21 +69,21 @@ const append = (element: string, token: number, outcome: Append['outcome'] = 'ok
 
 test.each([
   ['a lost element', 'a', [append('a', 1), append('b', 2)], /b was written and is lost/],
-  ['one of nobody', 'a x', [append('a', 1)], /x is of nobody/],
-  ['one that was refused', 'a b', [append('a', 1), append('b', 2, 'failed')], /was refused/],
-  ['one that is there twice', 'a a', [append('a', 1)], /a is there twice/],
-  ['a stale token', 'b a', [append('a', 1), append('b', 2)], /a, of token 1, stands behind token 2/]
-])('finds in a guarded list %s', (_, list, appends, wrong) => {
+  ['a phantom element', 'a x', [append('a', 1)], /x was never appended/],
+  ['a refused element', 'a b', [append('a', 1), append('b', 2, 'failed')], /was refused/],
+  ['a duplicate element', 'a a', [append('a', 1)], /a occurs twice/],
+  ['a stale token', 'b a', [append('a', 1), append('b', 2)], /a with token 1 follows token 2/]
+])('finds %s in a fenced list', (_, list, appends, wrong) => {
   expect(checkFencedList(list.split(' '), appends).join('; ')).toMatch(wrong)
 })
 
-test('a guarded list may have or lack what nobody knows of', () => {
+test('an unknown append may be present in a fenced list or absent', () => {
   const appends = [append('a', 1), append('b', 1, 'unknown'), append('c', 3)]
   expect(checkFencedList(['a', 'c'], appends)).toEqual([])
   expect(checkFencedList(['a', 'b', 'c'], appends)).toEqual([])
 })
 
-/** Grants of a lock that is one by construction, with whatever its holders may not know. */
+/** Generates the grants of a correct lock. */
 function correct(random: Random): Grant[] {
   const grants: Grant[] = []
   let [now, token] = [0, 0]
@@ -116,7 +115,7 @@ function correct(random: Random): Grant[] {
   return grants
 }
 
-test('accuses no lock that has one holder at a time', () => {
+test('accepts generated correct histories', () => {
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     expect(checkGrants(correct(seededRandom(`locks-${seed}`))), `seed ${seed}`).toEqual([])
   }

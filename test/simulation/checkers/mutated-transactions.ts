@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/platform/random.ts'
 import type { Step, Transaction } from './transactions.ts'
 
-/** The history with one thing changed by chance; it may still be a good one. */
+/** Makes one random change to the history. The result may still be valid. */
 export function mutate(random: Random, history: readonly Transaction[]): Transaction[] {
   const at = random.below(history.length)
   return history.map((one, i) => (i === at ? mutateOne(random, one, history) : one))

@@ -6,9 +6,8 @@ import { checkLinearizable } from './linearizable.ts'
 import { checkFollowerReads, type SessionOperation } from './near-reads.ts'
 import { parseHistory } from './notation.ts'
 
-// Goal: the check of session and eventual reads names each read that breaks its promise, and no
-// other. Lines are those of notation.ts; `~ session` and `~ 5` (eventual, claimed to be at most 5
-// ms old) mark reads of any replica. One client is one session.
+// Histories use the format of notation.ts. The suffix `~ session` marks a session read, and `~ 5`
+// an eventual read with a reported staleness of 5 ms. Each client is one session.
 
 function parse(text: string): SessionOperation[] {
   return text.split('\n').flatMap((line) => {
@@ -26,34 +25,34 @@ function parse(text: string): SessionOperation[] {
 const BAD: readonly (readonly [string, string])[] = [
   ['a value that nobody wrote', 'a 0-1 put x = @1\n b 2-3 get = y@1 ~ session'],
   ['a value of a failed write', 'a 0-1 put x !\n b 2-3 get = x@1 ~ 9'],
-  ['a value before its call', 'b 0-1 get = x@1 ~ 9\n a 2-3 put x = @1'],
-  ['not the own write', 'a 0-1 put x = @1\n a 2-3 put y = @2\n a 4-5 get = x@1 ~ session'],
-  ['not the own first write', 'a 0-1 put x = @1\n a 2-3 get = absent ~ session'],
-  ['the own delete undone', 'a 0-1 put x = @1\n a 2-3 del = @2\n a 4-5 get = x@1 ~ session'],
+  ['a value read before it was written', 'b 0-1 get = x@1 ~ 9\n a 2-3 put x = @1'],
+  ['a session misses its own write', 'a 0-1 put x = @1\n a 2-3 put y = @2\n a 4-5 get = x@1 ~ session'],
+  ['a session misses its own first write', 'a 0-1 put x = @1\n a 2-3 get = absent ~ session'],
+  ['a session misses its own delete', 'a 0-1 put x = @1\n a 2-3 del = @2\n a 4-5 get = x@1 ~ session'],
   [
-    'an absence forgotten',
+    'a deleted value reappears in a session',
     'a 0-1 put x = @1\n b 2-3 get = x@1 ~ session\n a 4-5 del = @2\n b 6-7 get = absent ~ session' +
       '\n b 8-9 get = x@1 ~ session'
   ],
   [
-    'older than an eventual read of the same session',
+    'a read older than an eventual read of the same session',
     'a 0-1 put x = @1\n a 2-3 put y = @2\n b 4-5 get = y@2 ~ 9\n b 6-7 get = x@1 ~ session'
   ],
   [
-    'older than a conflict told',
+    'a read older than the revision in a conflict',
     'a 0-1 put x = @1\n a 2-3 put y = @2\n b 4-5 put z if 1 = conflict@2' +
       '\n b 6-7 get = x@1 ~ session'
   ],
-  ['gone without a delete', 'a 0-1 put x = @1\n a 2-3 add 1 = nan\n a 4-5 get = absent ~ session'],
+  ['a key absent without a delete', 'a 0-1 put x = @1\n a 2-3 add 1 = nan\n a 4-5 get = absent ~ session'],
   [
-    'gone by a delete before what was seen',
+    'an absence older than a write of the session',
     'a 0-1 put x = @1\n a 2-3 del = @2\n a 4-5 put y = @3\n a 6-7 get = absent ~ session'
   ],
-  ['older than it claims', 'a 0-1 put x = @1\n a 2-3 put y = @2\n b 20-21 get = x@1 ~ 16'],
-  ['absent, older than it claims', 'a 0-1 put x = @1\n b 20-21 get = absent ~ 18'],
-  ['there, older than it claims', 'a 0-1 put x = @1\n a 2-3 del = @2\n b 20-21 get = x@1 ~ 16'],
+  ['a value beyond the staleness', 'a 0-1 put x = @1\n a 2-3 put y = @2\n b 20-21 get = x@1 ~ 16'],
+  ['an absence beyond the staleness', 'a 0-1 put x = @1\n b 20-21 get = absent ~ 18'],
+  ['a deleted value beyond the staleness', 'a 0-1 put x = @1\n a 2-3 del = @2\n b 20-21 get = x@1 ~ 16'],
   [
-    'older than a read of another proves',
+    "staleness disproved by another client's read",
     'a 0-1 put x = @1\n a 2- put y ?\n c 8-9 get = y@2\n b 20-21 get = x@1 ~ 10'
   ]
 ]
@@ -61,9 +60,9 @@ const BAD: readonly (readonly [string, string])[] = [
 const GOOD: readonly (readonly [string, string])[] = [
   ['a touch leaves the value', 'a 0-1 put x = @1\n a 2-3 touch = @2\n a 4-5 get = x@2 ~ session'],
   ['an unknown touch seen', 'a 0-1 put x = @1\n a 2- touch ?\n b 4-5 get = x@2 ~ session'],
-  ["another's write may be missing", 'a 0-1 put x = @1\n b 2-3 get = absent ~ session'],
-  ['an older value, honestly told', 'a 0-1 put x = @1\n a 2-3 put y = @2\n b 20-21 get = x@1 ~ 17'],
-  ['an older absence, honestly told', 'a 0-1 put x = @1\n b 20-21 get = absent ~ 19'],
+  ["a session misses another session's write", 'a 0-1 put x = @1\n b 2-3 get = absent ~ session'],
+  ['an old value within the staleness', 'a 0-1 put x = @1\n a 2-3 put y = @2\n b 20-21 get = x@1 ~ 17'],
+  ['an old absence within the staleness', 'a 0-1 put x = @1\n b 20-21 get = absent ~ 19'],
   ['an unknown write seen', 'a 0- put x ?\n b 20-21 get = x@1 ~ 0'],
   ['an unknown increment seen', 'a 0- add 1 ?\n b 20-21 get = 1@1 ~ session'],
   [
@@ -75,38 +74,38 @@ const GOOD: readonly (readonly [string, string])[] = [
     'a 0-1 put x = @1\n a 2-3 put y = @2\n b 4-5 get = y@2 ~ 9\n b 6-7 get = x@1 ~ 9'
   ],
   [
-    'a write under way, seen or not',
+    'a concurrent write is seen by only one session',
     'a 0-1 put x = @1\n a 2-9 put y = @2\n b 3-4 get = y@2 ~ session\n c 5-6 get = x@1 ~ session'
   ],
   [
-    'a delete and a new life',
+    'a deleted key is recreated',
     'a 0-1 put x = @1\n a 2-3 del = @2\n a 4-5 put y = @3\n a 6-7 get = y@3 ~ session'
   ],
   [
-    'an absence of old, then the value again',
+    'a stale absence in an eventual read, then the value',
     'a 0-1 put x = @1\n a 2-3 get = absent ~ 9\n a 4-5 get = x@1 ~ session'
   ],
   [
-    'an absence asked for before the write, and told after it',
+    'an absence read concurrently with the write',
     'a 0-9 get = absent\n a 0-5 put x = @1\n a 10-11 get = x@1 ~ session'
   ],
-  ['a failed read shows nothing', 'a 0-1 put x = @1\n a 2-3 get ! ~ session']
+  ['a failed read', 'a 0-1 put x = @1\n a 2-3 get ! ~ session']
 ]
 
-test.each(BAD)('planted: %s', (_, history) => {
+test.each(BAD)('finds: %s', (_, history) => {
   expect(checkFollowerReads(parse(history))).toHaveLength(1)
 })
 
-test.each(GOOD)('innocent: %s', (_, history) => {
+test.each(GOOD)('allows: %s', (_, history) => {
   expect(checkFollowerReads(parse(history))).toEqual([])
 })
 
-test('claims that rest on wall clocks are passed over where clocks jump', () => {
+test('does not check a staleness of stalenessMsMax or more', () => {
   const history = parse('a 0-1 put x = @1\n b 20-21 get = absent ~ 18')
   expect(checkFollowerReads(history, { stalenessMsMax: 18 })).toEqual([])
 })
 
-test('accuses no replicas that lag within what they promise', () => {
+test('accepts generated correct histories with lagging replicas', () => {
   let guarantee = 0
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`near-${seed}`)

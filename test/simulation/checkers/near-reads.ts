@@ -1,30 +1,28 @@
 import { byKey, describeOperation, type Operation } from './linearizable.ts'
 
-/** What a read asked of any replica promised. */
+/** The guarantee of a read that any replica may serve. */
 export interface ReadGuarantee {
   readonly consistency: 'session' | 'eventual'
-  /** With `eventual`: the answer was current so many ms before it was given, or later. */
+  /** For `eventual`: the maximum age of the result, as reported by the replica. */
   readonly stalenessMs: number
 }
 
 export interface SessionOperation extends Operation {
-  /** Operations of one session were seen by one reader. */
   readonly session: string
-  /** Absent: a strong read, or a change. */
+  /** Absent for strong reads and writes. */
   readonly guarantee?: ReadGuarantee
 }
 
 export interface FollowerReadOptions {
-  /** Claims of so much and more are not checked: they rest on wall clocks. */
+  /** A reported staleness of this value or more depends on wall clocks and is not checked. */
   readonly stalenessMsMax: number
 }
 
 /**
- * Checks `session` and `eventual` reads against all that clients were told. A key's changes have
- * rising revisions in the order they took effect, so whoever knows a revision knows a place in that
- * order; of an absent key only known is that some delete is the latest change. Each read must show
- * what some change left behind; a session never goes back; an eventual read was current as late as
- * it claims. Returns what is wrong, or nothing.
+ * Checks `session` and `eventual` reads, and returns the violations. Each read must return a
+ * written value, a session must never go back, and an eventual read must be within its reported
+ * staleness. Revisions order the writes of a key. An absence has no revision, so it may stem from
+ * any delete.
  */
 export function checkFollowerReads(
   history: readonly SessionOperation[],
@@ -47,10 +45,9 @@ export function checkFollowerReads(
   return violations
 }
 
-/** All that was told of one key. */
 class KeyHistory {
   readonly #operations: readonly SessionOperation[]
-  /** What each revision left behind, by the operation that made it. */
+  /** The acknowledged write that created each revision. */
   readonly #changes = new Map<number, SessionOperation>()
 
   constructor(operations: readonly SessionOperation[]) {
@@ -72,8 +69,8 @@ class KeyHistory {
     if (change !== undefined) {
       const left = valueLeftBy(change)
       if (left !== undefined && left !== shown.value)
-        return `revision ${shown.revision} is another value`
-      return change.called > returned(read) ? 'it was not written yet' : undefined
+        return `revision ${shown.revision} has a different value`
+      return change.called > returned(read) ? 'the value was not written yet' : undefined
     }
     const explains = ({ call, called, outcome }: SessionOperation): boolean => {
       if (outcome.type !== 'unknown' || called > returned(read)) return false
@@ -81,14 +78,14 @@ class KeyHistory {
       if (call.type === 'touch') return true
       return call.type === 'increment' && /^-?\d+$/.test(shown.value)
     }
-    return this.#operations.some(explains) ? undefined : 'nobody wrote that'
+    return this.#operations.some(explains) ? undefined : 'the value was never written'
   }
 
   /** A session read may show nothing older than what its session had seen when it was called. */
   checkMonotonic(read: SessionOperation): string | undefined {
     let revision = 0
     let learnt = Number.NEGATIVE_INFINITY
-    /** A change after `revision` was seen, which left nothing behind. */
+    /** Whether the session has seen the key absent at or after `revision`. */
     let gone = true
     const before = this.#operations
       .filter((one) => one.session === read.session && returned(one) < read.called)
@@ -99,21 +96,19 @@ class KeyHistory {
         revision = known
         learnt = returned(one)
         gone = isDelete(one)
-        // An absence that was asked for before may be one of before.
+        // A read that started before the session saw the revision may show an older absence.
       } else if (isAbsence(one) && one.called > learnt) gone = true
     }
     const shown = shownBy(read)
     if (shown === undefined) {
       if (gone || this.#mayBeGone(revision, returned(read))) return undefined
-      return `the session had seen revision ${revision}, and nobody deleted it`
+      return `the session had seen revision ${revision}, which was never deleted`
     }
     if (shown.revision > revision || (shown.revision === revision && !gone)) return undefined
-    return `the session had seen ${gone ? 'the end of ' : ''}revision ${revision}`
+    return `the session had seen ${gone ? 'the deletion of ' : ''}revision ${revision}`
   }
 
-  /**
-   * Whoever was told something before the claimed moment proves that the key was as far by then.
-   */
+  /** The read must reflect every revision returned more than `stalenessMs` before its call. */
   checkStaleness(read: SessionOperation, stalenessMs: number): string | undefined {
     const moment = read.called - stalenessMs
     let revision = 0
@@ -123,7 +118,7 @@ class KeyHistory {
     const shown = shownBy(read)
     const isOlder =
       shown === undefined ? !this.#mayBeGone(revision, returned(read)) : shown.revision < revision
-    return isOlder ? `revision ${revision} was known ${stalenessMs} ms before` : undefined
+    return isOlder ? `revision ${revision} was known ${stalenessMs} ms before the read` : undefined
   }
 
   /** Whether the key may have been absent after `revision` and by `time`. */
@@ -139,12 +134,12 @@ class KeyHistory {
   }
 }
 
-/** What a read showed; undefined: no such key. */
+/** Returns undefined if the read found no key. */
 function shownBy({ outcome }: SessionOperation): { value: string; revision: number } | undefined {
   return outcome.type === 'ok' && outcome.answer.type === 'value' ? outcome.answer : undefined
 }
 
-/** The place in the order of changes at or after which the answer was made. */
+/** Returns the revision that the key had reached when the operation was answered. */
 function knownRevision({ outcome }: SessionOperation): number | undefined {
   return outcome.type === 'ok' && 'revision' in outcome.answer ? outcome.answer.revision : undefined
 }
@@ -153,14 +148,14 @@ function isDelete({ outcome }: SessionOperation): boolean {
   return outcome.type === 'ok' && outcome.answer.type === 'deleted'
 }
 
-/** An eventual read tells of some absence, maybe of one before all that was seen. */
+/** Eventual reads do not count: their absence may predate everything the session has seen. */
 function isAbsence({ outcome, guarantee }: SessionOperation): boolean {
   if (outcome.type !== 'ok' || guarantee?.consistency === 'eventual') return false
   const { answer } = outcome
   return answer.type === 'absent' || (answer.type === 'conflict' && answer.revision === 0)
 }
 
-/** Undefined: what was there before, which a touch leaves as it is. */
+/** Returns undefined for a touch or a delete, which write no value. */
 function valueLeftBy({ call, outcome }: SessionOperation): string | undefined {
   if (call.type === 'put') return call.value
   const answer = outcome.type === 'ok' ? outcome.answer : undefined

@@ -1,7 +1,7 @@
 import type { Operation, Outcome } from './linearizable.ts'
 import type { Answer, Call } from './register.ts'
 
-// A history in lines, so that planted ones can be read at a glance:
+// The text format of a history, one operation per line:
 //
 //   a 0-2  put x           = @1         written at revision 1
 //   b 1-3  get             = x@1        the value and its revision; `absent` if there is none
@@ -9,12 +9,12 @@ import type { Answer, Call } from './register.ts'
 //   a 6-7  add 5           = 5@3        an increment; `nan` when there is no number
 //   a 8-9  del             = @4         `absent` if there was nothing to delete
 //   a 8-9  touch           = @4         `absent` if there was nothing to touch
-//   c 9-   put z           ?            nobody knows what became of it
-//   c 9-12 put z           !            it surely took no effect
+//   c 9-   put z           ?            the outcome is unknown
+//   c 9-12 put z           !            failed without effect
 
 const LINE = /^(\w+) (\d+)-(\d*) +(get|put|del|add|touch)( [^\s=]+)?( if \d+)? *(\?|!|= ?(\S+))$/
 
-/** Reads a history of one key. Throws on a line that is none. */
+/** Parses a history of one key. Throws on an invalid line. */
 export function parseHistory(text: string, key = 'k'): Operation[] {
   return text
     .split('\n')

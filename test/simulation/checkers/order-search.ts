@@ -1,9 +1,8 @@
 import type { Transaction } from './transactions.ts'
 
 /**
- * Whether some order of the transactions explains all reads and fits real time, by trying them
- * all: what `checkListAppend` must agree with on histories of a few transactions. Failed ones have
- * no place in it; unknown ones have one or not.
+ * Decides strict serializability by trying every order, as a reference for `checkListAppend` on
+ * small histories. Failed transactions are excluded; unknown transactions are optional.
  */
 export function hasStrictOrder(history: readonly Transaction[]): boolean {
   return extend(
@@ -30,7 +29,7 @@ function extend(lists: Lists, left: readonly Transaction[]): boolean {
   })
 }
 
-/** The lists after the transaction; undefined if it cannot have read what it did. */
+/** Returns the lists after the transaction, or undefined if its reads do not match. */
 function apply(before: Lists, { steps }: Transaction): Lists | undefined {
   const lists = new Map(before)
   for (const step of steps) {

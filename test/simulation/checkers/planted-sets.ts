@@ -1,21 +1,21 @@
 import type { Add, SetKind, SetRead, SetVerdict } from './set.ts'
 
-/** A history of a set, and what must be said of it. */
+/** A handwritten history with its expected fault. */
 export interface PlantedSet {
   readonly name: string
   readonly kind: SetKind
   readonly history: string
-  /** The one kind of fault; undefined: none. */
+  /** Undefined for a valid history. */
   readonly fault: Exclude<keyof SetVerdict, 'neverRead'> | undefined
 }
 
-// A history in lines:
+// The text format of a history:
 //
 //   a 0-1 add x           acknowledged
-//   a 0-  add x ?         nobody knows what became of it
-//   a 0-1 add x !         it surely took no effect
-//   b 2-3 read x y        all there was
-//   b 2-3 read x of x y   what there was of some
+//   a 0-  add x ?         the outcome is unknown
+//   a 0-1 add x !         failed without effect
+//   b 2-3 read x y        reads the whole set
+//   b 2-3 read x of x y   looks up x and y, and finds x
 
 const ADD = /^(\w+) (\d+)-(\d*) +add (\w+)( [?!])?$/
 const READ = /^(\w+) (\d+)-(\d+) +read([\w ]*)$/
@@ -41,7 +41,7 @@ export function parseSet(text: string): { readonly adds: Add[]; readonly reads: 
         elements: words(shown),
         ...(queried === undefined ? {} : { queried: new Set(words(queried)) })
       })
-    } else if (line !== '') throw new Error(`not a line of a set: ${line}`)
+    } else if (line !== '') throw new Error(`invalid line in a set history: ${line}`)
   }
   return { adds, reads }
 }
@@ -62,91 +62,90 @@ const bad = (fault: PlantedSet['fault']) => {
 const [lost, stale, phantom] = [bad('lost'), bad('stale'), bad('phantom')]
 const [doubled, disordered] = [bad('doubled'), bad('disordered')]
 
-/** Histories that no set which keeps its promise can have. */
 export const BAD_SETS: readonly PlantedSet[] = [
-  lost('an acknowledged element is nowhere', 'a 0-1 add x\n b 2-3 read'),
-  lost('one of many is nowhere', 'a 0-1 add x\n a 2-3 add y\n a 4-5 add z\n b 6-7 read x z'),
-  lost('it was seen, and is gone', 'a 0-1 add x\n b 2-3 read x\n b 4-5 read'),
-  lost('an unknown one was seen, and is gone', 'a 0- add x ?\n b 2-3 read x\n c 4-5 read'),
-  lost('one being added was seen, and is gone', 'a 0-9 add x\n b 2-3 read x\n c 4-5 read'),
-  lost('it comes and goes', 'a 0-1 add x\n b 2-3 read\n b 4-5 read x\n b 6-7 read'),
-  lost('one that was looked for among few', 'a 0-1 add x\n b 2-3 read of x y'),
-  lost('gone after a restart long after', 'a 0-1 add x\n b 2-3 read x\n b 900-901 read'),
-  lost('two are gone', 'a 0-1 add x\n b 0-1 add y\n c 2-3 read'),
+  lost('an acknowledged element is missing', 'a 0-1 add x\n b 2-3 read'),
+  lost('one of several elements is missing', 'a 0-1 add x\n a 2-3 add y\n a 4-5 add z\n b 6-7 read x z'),
+  lost('an element is read, then lost', 'a 0-1 add x\n b 2-3 read x\n b 4-5 read'),
+  lost('an unknown add is read, then lost', 'a 0- add x ?\n b 2-3 read x\n c 4-5 read'),
+  lost('a concurrent add is read, then lost', 'a 0-9 add x\n b 2-3 read x\n c 4-5 read'),
+  lost('an element appears late, then is lost', 'a 0-1 add x\n b 2-3 read\n b 4-5 read x\n b 6-7 read'),
+  lost('a queried element is missing', 'a 0-1 add x\n b 2-3 read of x y'),
+  lost('an element is lost much later', 'a 0-1 add x\n b 2-3 read x\n b 900-901 read'),
+  lost('two elements are lost', 'a 0-1 add x\n b 0-1 add y\n c 2-3 read'),
   lost('a list lost its end', 'a 0-1 add x\n a 2-3 add y\n b 4-5 read x', 'list'),
   lost(
-    'an update of a list covered another',
+    'a list update overwrites another',
     'a 0-1 add x\n a 2-3 add y\n b 2-3 add z\n c 4-5 read x z',
     'list'
   ),
-  lost('a second try that failed says nothing', 'a 0-1 add x\n c 0-1 add x !\n b 2-3 read'),
-  stale('one read misses it', 'a 0-1 add x\n b 2-3 read\n b 4-5 read x'),
-  stale('another replica misses it', 'a 0-1 add x\n b 2-3 read x\n c 4-5 read\n b 6-7 read x'),
-  stale('missing while another read shows it', 'a 0-1 add x\n b 2-9 read x\n c 3-4 read'),
-  stale('an unknown one flickers', 'a 0- add x ?\n b 2-3 read x\n b 4-5 read\n b 6-7 read x'),
+  lost('a lost element also has a failed add', 'a 0-1 add x\n c 0-1 add x !\n b 2-3 read'),
+  stale('one read misses an element', 'a 0-1 add x\n b 2-3 read\n b 4-5 read x'),
+  stale('another client misses an element', 'a 0-1 add x\n b 2-3 read x\n c 4-5 read\n b 6-7 read x'),
+  stale('one of two concurrent reads misses an element', 'a 0-1 add x\n b 2-9 read x\n c 3-4 read'),
+  stale('an unknown add disappears temporarily', 'a 0- add x ?\n b 2-3 read x\n b 4-5 read\n b 6-7 read x'),
   stale(
-    'a read of some misses it',
+    'a partial read misses an element',
     'a 0-1 add x\n a 2-3 add y\n b 4-5 read y of x y\n b 6-7 read x of x'
   ),
-  stale('a list of before', 'a 0-1 add x\n a 2-3 add y\n b 4-5 read x\n b 6-7 read x y', 'list'),
-  phantom('an element of nobody', 'a 0-1 read x'),
-  phantom('an element before its time', 'b 0-1 read x\n a 2-3 add x'),
+  stale('a stale list', 'a 0-1 add x\n a 2-3 add y\n b 4-5 read x\n b 6-7 read x y', 'list'),
+  phantom('an element that was never added', 'a 0-1 read x'),
+  phantom('an element read before its add', 'b 0-1 read x\n a 2-3 add x'),
   phantom('an element whose add failed', 'a 0-1 add x !\n b 2-3 read x'),
   phantom('an element whose add failed long before', 'a 0-1 add x !\n b 99-100 read x'),
-  phantom('an unknown one before its call', 'b 0-1 read x\n a 2- add x ?'),
+  phantom('an unknown add read before its call', 'b 0-1 read x\n a 2- add x ?'),
   phantom('a garbled element of a list', 'a 0-1 add x\n b 2-3 read x garbled', 'list'),
-  doubled('a list shows one twice', 'a 0-1 add x\n b 2-3 read x x', 'list'),
-  doubled('an unknown one was added twice', 'a 0- add x ?\n b 2-3 read x x', 'list'),
-  doubled('twice, with another between', 'a 0-1 add x\n a 2-3 add y\n b 4-5 read x y x', 'list'),
+  doubled('a list has a duplicate', 'a 0-1 add x\n b 2-3 read x x', 'list'),
+  doubled('an unknown add is applied twice', 'a 0- add x ?\n b 2-3 read x x', 'list'),
+  doubled('a non-adjacent duplicate', 'a 0-1 add x\n a 2-3 add y\n b 4-5 read x y x', 'list'),
   disordered(
     'two readers see two orders',
     'a 0-9 add x\n b 0-9 add y\n c 1-8 read x y\n d 1-8 read y x',
     'list'
   ),
-  disordered('a later one stands first', 'a 0-1 add x\n a 2-3 add y\n b 4-5 read y x', 'list'),
+  disordered('a later add comes first', 'a 0-1 add x\n a 2-3 add y\n b 4-5 read y x', 'list'),
   disordered(
-    'a later one stands first, with one of any time between',
+    'a later add comes first, with a concurrent add in between',
     'a 0-1 add x\n b 0-9 add y\n a 2-3 add z\n c 10-11 read z y x',
     'list'
   ),
   disordered(
-    'two that were being added, each without the other',
+    'two concurrent adds are each read without the other',
     'a 0-9 add x\n b 0-9 add y\n c 1-8 read x\n d 1-8 read y',
     'list'
   )
 ]
 
-/** The nearest good ones. */
+/** Valid histories that resemble the invalid ones. */
 export const GOOD_SETS: readonly PlantedSet[] = [
-  plant('nothing', '', undefined),
+  plant('an empty history', '', undefined),
   plant('an empty set', 'a 0-1 read', undefined),
-  plant('it is there', 'a 0-1 add x\n b 2-3 read x', undefined),
-  plant('missing while it is added', 'a 0-9 add x\n b 1-2 read', undefined),
-  plant('missing at the very time of its answer', 'a 0-2 add x\n b 2-3 read', undefined),
-  plant('there while it is added', 'a 0-9 add x\n b 1-2 read x', undefined),
-  plant('an unknown one never came', 'a 0- add x ?\n b 1-2 read\n b 99-100 read', undefined),
-  plant('an unknown one came late', 'a 0- add x ?\n b 1-2 read\n b 99-100 read x', undefined),
-  plant('a failed one is not there', 'a 0-1 add x !\n b 2-3 read', undefined),
-  plant('a failed one tried again', 'a 0-1 add x !\n a 2-3 add x\n b 4-5 read x', undefined),
-  plant('not looked for', 'a 0-1 add x\n a 2-3 add y\n b 4-5 read y of y', undefined),
+  plant('an added element is read', 'a 0-1 add x\n b 2-3 read x', undefined),
+  plant('a concurrent add is missed', 'a 0-9 add x\n b 1-2 read', undefined),
+  plant('a read starts as the add returns', 'a 0-2 add x\n b 2-3 read', undefined),
+  plant('a concurrent add is seen', 'a 0-9 add x\n b 1-2 read x', undefined),
+  plant('an unknown add is never applied', 'a 0- add x ?\n b 1-2 read\n b 99-100 read', undefined),
+  plant('an unknown add is applied late', 'a 0- add x ?\n b 1-2 read\n b 99-100 read x', undefined),
+  plant('a failed add is not applied', 'a 0-1 add x !\n b 2-3 read', undefined),
+  plant('a failed add is retried', 'a 0-1 add x !\n a 2-3 add x\n b 4-5 read x', undefined),
+  plant('an element is not queried', 'a 0-1 add x\n a 2-3 add y\n b 4-5 read y of y', undefined),
   plant(
-    'two reads at once may differ',
+    'two concurrent reads differ',
     'a 0-9 add x\n b 1-8 read x\n c 1-8 read\n d 10-11 read x',
     undefined
   ),
   plant(
-    'of many keys one read may see the later and miss the earlier',
+    'a read of separate keys sees a later add and misses an earlier add',
     'a 2-3 add x\n a 4-5 add y\n b 0-6 read y',
     undefined
   ),
   plant(
-    'lists of one order',
+    'lists agree on the order',
     'a 0-9 add x\n b 0-9 add y\n c 1-2 read y\n c 3-4 read y x\n d 10-11 read y x',
     undefined,
     'list'
   ),
   plant(
-    'an unknown one in the middle of a list',
+    'an unknown add in the middle of a list',
     'a 0-1 add x\n b 0- add y ?\n a 2-3 add z\n c 4-5 read x y z',
     undefined,
     'list'

@@ -1,4 +1,4 @@
-/** What a client asked of one key. `ifRevision` 0 means: only if there is no such key. */
+/** A request on one key. `ifRevision: 0` requires the key to be absent. */
 export type Call =
   | { readonly type: 'get' }
   | { readonly type: 'put'; readonly value: string; readonly ifRevision?: number }
@@ -7,7 +7,7 @@ export type Call =
   /** A new revision of the same value. */
   | { readonly type: 'touch'; readonly ifRevision?: number }
 
-/** What it was told. `conflict` carries the revision the key has; 0 when it is absent. */
+/** The result of a call. `conflict` carries the key's revision, or 0 if the key is absent. */
 export type Answer =
   | { readonly type: 'value'; readonly value: string; readonly revision: number }
   | { readonly type: 'absent' }
@@ -18,10 +18,9 @@ export type Answer =
   | { readonly type: 'not-a-number' }
 
 /**
- * What one key may be, by the public contract. A change whose outcome nobody learned leaves a
- * revision nobody knows yet: `revision` is then undefined until an answer tells it, and it is at
- * least `low`. An absent key has revision 0. Invariant: every change there was had a revision <=
- * `low`, if known, and the next one has a larger one.
+ * The model of one key. An absent key has revision 0. After a write with an unknown outcome,
+ * `revision` is undefined until an answer reveals it, and is at least `low`. Invariant: every known
+ * revision so far is at most `low`, and the next write has a higher revision.
  */
 export interface Register {
   readonly value: string | undefined
@@ -32,8 +31,8 @@ export interface Register {
 export const EMPTY: Register = { value: undefined, revision: 0, low: 0 }
 
 /**
- * The register after `call` took effect and was answered with `answer`; undefined when a correct
- * one could not have answered so. The very same object when nothing was changed or learned.
+ * Returns the register after `call` returned `answer`, or undefined if that answer is impossible.
+ * Returns the same object if the call neither changed nor revealed anything.
  */
 export function step(register: Register, call: Call, answer: Answer): Register | undefined {
   if (answer.type === 'conflict') {
@@ -57,7 +56,7 @@ export function step(register: Register, call: Call, answer: Answer): Register |
   }
 }
 
-/** The register after `call` took effect unseen; undefined when it would have changed nothing. */
+/** Applies a call with an unknown outcome. Returns undefined if the call would change nothing. */
 export function stepUnseen(register: Register, call: Call): Register | undefined {
   const met = condition(register, call)
   if (met === undefined) return undefined
@@ -113,14 +112,14 @@ function condition(register: Register, call: Call): Register | undefined {
   return learn(register, call.ifRevision)
 }
 
-/** The register, now known to be at `revision`; undefined when it cannot be. */
+/** Fixes the register's revision. Returns undefined if `revision` is impossible. */
 function learn(register: Register, revision: number): Register | undefined {
   if (register.value === undefined) return revision === 0 ? register : undefined
   if (register.revision !== undefined) return register.revision === revision ? register : undefined
   return revision >= register.low ? { value: register.value, revision, low: revision } : undefined
 }
 
-/** Undefined: there is no number, or the sum is not a safe integer. */
+/** Returns undefined if the value or the sum is not a safe integer. */
 function added(value: string | undefined, by: number): number | undefined {
   if (value !== undefined && !/^(0|-?[1-9]\d*)$/.test(value)) return undefined
   const before = value === undefined ? 0 : Number(value)

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { checkReplicas, type ReplicaState } from './replicas.ts'
 
-// Goal: replicas of one group that differ, lag or are missing are named; equal ones are not.
 
 const replica = (node: string, group: number, applied: number, digest: string): ReplicaState => ({
   node,
@@ -10,7 +9,7 @@ const replica = (node: string, group: number, applied: number, digest: string): 
   digest
 })
 
-test('equal replicas of several groups', () => {
+test('accepts equal replicas in several groups', () => {
   const replicas = [
     replica('a', 1, 5, 'x'),
     replica('b', 1, 5, 'x'),
@@ -21,13 +20,13 @@ test('equal replicas of several groups', () => {
 })
 
 test.each([
-  ['another state', replica('c', 1, 5, 'z')],
-  ['another index', replica('c', 1, 4, 'x')]
+  ['reports a different digest', replica('c', 1, 5, 'z')],
+  ['reports a different applied index', replica('c', 1, 4, 'x')]
 ])('%s', (_name, odd) => {
   const replicas = [replica('a', 1, 5, 'x'), replica('b', 1, 5, 'x'), odd]
   expect(checkReplicas(replicas, 3)).toHaveLength(1)
 })
 
-test('a replica is missing', () => {
+test('reports a missing replica', () => {
   expect(checkReplicas([replica('a', 1, 5, 'x')], 2)).toHaveLength(1)
 })

@@ -1,13 +1,13 @@
-/** What one replica holds after everything ended. */
+/** The state of a replica at the end of a run. */
 export interface ReplicaState {
   readonly node: string
   readonly group: number
   readonly applied: number
-  /** Of all keys, sessions and results: equal exactly when the state is. */
+  /** A hash of all keys, sessions and stored results. */
   readonly digest: string
 }
 
-/** Whether all replicas of each group came to the same state. Returns what is wrong, or nothing. */
+/** Checks that all replicas of each group converged, and returns the violations. */
 export function checkReplicas(
   replicas: readonly ReplicaState[],
   replicasPerGroup: number
@@ -21,7 +21,7 @@ export function checkReplicas(
   const violations: string[] = []
   for (const [group, members] of groups) {
     if (members.length !== replicasPerGroup) {
-      violations.push(`group ${group} has ${members.length} replicas of ${replicasPerGroup}`)
+      violations.push(`group ${group} has ${members.length} replicas; expected ${replicasPerGroup}`)
     }
     const [first, ...others] = members
     for (const other of others) if (first !== undefined) violations.push(...differences(first, other))
@@ -32,7 +32,7 @@ export function checkReplicas(
 function differences(one: ReplicaState, other: ReplicaState): string[] {
   const names = `${one.node} and ${other.node} in group ${one.group}`
   if (one.applied !== other.applied) {
-    return [`${names} have applied ${one.applied} and ${other.applied}`]
+    return [`${names} have applied indexes ${one.applied} and ${other.applied}`]
   }
   return one.digest === other.digest ? [] : [`${names} differ at index ${one.applied}`]
 }

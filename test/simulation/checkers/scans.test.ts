@@ -1,7 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { checkPage, checkScan, type SeenPage, type SeenScan, type ExpectedKey } from './scans.ts'
 
-// Goal: the checkers of scans accuse what is wrong, each kind of it, and nothing that is right.
 
 const plainKey = (key: string, revision: number): ExpectedKey => {
   return { key, revision, hasTtl: false, intended: undefined }
@@ -31,27 +30,27 @@ const WHOLE: SeenPage = {
 
 describe('a page', () => {
   test.each<[string, Partial<SeenPage>]>([
-    ['whole', {}],
+    ['that is complete', {}],
     ['that ends early', { entries: WHOLE.entries.slice(0, 2), next: 'd' }],
     ['in reverse', { reverse: true, entries: [...WHOLE.entries].reverse() }],
     ['in reverse that ends early', { reverse: true, entries: [['e', 8]], next: 'd\0' }],
     ['of one key whose transaction is committed', { from: 'd', to: 'd\0', entries: [['d', 9]] }],
     [
-      'of a session whose key is over by a clock',
+      'of a session read that omits a key with a TTL',
       { consistency: 'session', entries: WHOLE.entries.filter(([key]) => key !== 'c') }
     ]
-  ])('%s is right', (_, more) => {
+  ])('%s is accepted', (_, more) => {
     expect(checkPage({ ...WHOLE, ...more }, EXPECTED_KEYS)).toEqual([])
   })
 
   test.each<[string, Partial<SeenPage>]>([
     ['lacks a key', { entries: WHOLE.entries.slice(1) }],
     [
-      'lacks a key that is over by a clock alone',
+      'omits a key with a TTL in a strong read',
       { entries: WHOLE.entries.filter(([k]) => k !== 'c') }
     ],
-    ['shows a key that is not there', { entries: [['a', 3], ['b', 4], ...WHOLE.entries.slice(1)] }],
-    ['shows a key of nobody', { entries: [...WHOLE.entries, ['f', 1]] }],
+    ['contains an absent key', { entries: [['a', 3], ['b', 4], ...WHOLE.entries.slice(1)] }],
+    ['contains a key that was never written', { entries: [...WHOLE.entries, ['f', 1]] }],
     ['shows an older revision', { entries: [['a', 2], ...WHOLE.entries.slice(1)] }],
     [
       'shows a part of a transaction',
@@ -59,8 +58,8 @@ describe('a page', () => {
     ],
     ['is out of order', { entries: [...WHOLE.entries].reverse() }],
     ['shows a key twice', { entries: [['a', 3], ...WHOLE.entries] }],
-    ['claims more than it looked at', { entries: [['a', 3]], next: 'e' }]
-  ])('that %s is wrong', (_, more) => {
+    ['skips keys before its continuation key', { entries: [['a', 3]], next: 'e' }]
+  ])('that %s is rejected', (_, more) => {
     expect(checkPage({ ...WHOLE, ...more }, EXPECTED_KEYS)).not.toEqual([])
   })
 })
@@ -78,19 +77,19 @@ const SCAN: SeenScan = {
 }
 
 describe('a scan', () => {
-  test('of pages that follow each other is right', () => {
+  test('of contiguous pages is accepted', () => {
     expect(checkScan(SCAN)).toEqual([])
   })
 
   test.each<[string, Partial<SeenScan>]>([
     ['leaves a gap', { pages: [first, other, { ...second, from: 'd' }] }],
     ['reads a part twice', { pages: [first, other, { ...second, from: 'b' }] }],
-    ['ends before its end', { pages: [first, other], keys: ['a', 'b'] }],
+    ['ends too early', { pages: [first, other], keys: ['a', 'b'] }],
     ['leaves a group out', { pages: [first, second], keys: ['a', 'c', 'd', 'e'] }],
-    ['loses what a page had', { keys: ['a', 'b', 'c', 'd'] }],
+    ['drops a key of a page', { keys: ['a', 'b', 'c', 'd'] }],
     ['shows a key twice', { keys: ['a', 'b', 'b', 'c', 'd', 'e'] }],
     ['is out of order', { keys: ['a', 'c', 'b', 'd', 'e'] }]
-  ])('that %s is wrong', (_, more) => {
+  ])('that %s is rejected', (_, more) => {
     expect(checkScan({ ...SCAN, ...more })).not.toEqual([])
   })
 })

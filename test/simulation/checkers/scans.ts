@@ -1,29 +1,29 @@
 import type { KeySpan } from '../../../src/protocol/scan.ts'
 
-/** A key and the revision it was shown with. Keys as text whose code units are bytes. */
+/** Keys are strings with one code unit per byte. */
 export type PageEntry = readonly [key: string, revision: number]
 
-/** A page that was answered, with what was asked for. */
+/** A page request and its reply. */
 export interface SeenPage {
   readonly group: number
-  /** First key, and the one behind the last; the latter undefined: no end. */
+  /** The range is [from, to). It has no upper bound if `to` is undefined. */
   readonly from: string
   readonly to: string | undefined
   readonly reverse: boolean
   readonly entries: readonly PageEntry[]
-  /** Where it said that the next one goes on. */
+  /** The continuation key; undefined on the last page. */
   readonly next: string | undefined
   readonly applied: number
   readonly consistency: 'strong' | 'session' | 'eventual'
 }
 
-/** What truly stood in a group at one index. Revision 0: absent. */
+/** The true state of a key at one applied index. Revision 0 means absent. */
 export interface ExpectedKey {
   readonly key: string
   readonly revision: number
-  /** It has a ttl: where clocks count it may be missing. */
+  /** A session or eventual read may omit a key with a TTL, based on the replica's clock. */
   readonly hasTtl: boolean
-  /** What a transaction that was not decided there leaves, if it commits; undefined: none is. */
+  /** The revision that the key gets if its intent commits; undefined without an intent. */
   readonly intended: number | undefined
 }
 
@@ -33,13 +33,12 @@ export interface SeenScan {
   readonly from: string
   readonly to: string | undefined
   readonly reverse: boolean
-  /** In the order they were shown. */
+  /** In the order in which the scan returned them. */
   readonly keys: readonly string[]
-  /** Its pages as they came. */
+  /** In order of arrival. */
   readonly pages: readonly SeenPage[]
 }
 
-/** What of the span a page looked at. */
 export function coveredRange({ from, to, reverse, next }: SeenPage): {
   readonly from: string
   readonly to: string | undefined
@@ -52,8 +51,8 @@ const isIn = (key: string, span: { readonly from: string; readonly to: string | 
   key >= span.from && (span.to === undefined || key < span.to)
 
 /**
- * What is wrong with a page, in words, by what truly stood in its group at the index it stands on:
- * all of it and nothing else must be there, in order.
+ * Checks that a page contains, in order, exactly the keys that its group had in the covered range
+ * at the page's applied index. Returns the violations.
  */
 export function checkPage(page: SeenPage, expectedKeys: readonly ExpectedKey[]): string[] {
   const { group, applied, entries, consistency, reverse } = page
@@ -61,7 +60,7 @@ export function checkPage(page: SeenPage, expectedKeys: readonly ExpectedKey[]):
   const where = `the ${consistency} page [${span.from}, ${span.to}) of group ${group} at ${applied}`
   const violations: string[] = []
   const shown = new Map(entries)
-  // A page of one key is a read of it: it may know more than the state did.
+  // A single-key page acts as a point read, so it may return the value of a committed intent.
   const isAlone = span.to === `${span.from}\0`
   for (const { key, revision, hasTtl, intended } of expectedKeys) {
     if (!isIn(key, span)) continue
@@ -69,9 +68,9 @@ export function checkPage(page: SeenPage, expectedKeys: readonly ExpectedKey[]):
     shown.delete(key)
     if (seen === revision || (isAlone && seen === intended)) continue
     if (seen === 0 && hasTtl && consistency !== 'strong') continue
-    violations.push(`${where} shows ${key} at ${seen}, and it was at ${revision}`)
+    violations.push(`${where} has ${key} at revision ${seen}; expected ${revision}`)
   }
-  for (const [key] of shown) violations.push(`${where} shows ${key}, which is not there`)
+  for (const [key] of shown) violations.push(`${where} has the unexpected key ${key}`)
   violations.push(
     ...disorder(
       entries.map(([key]) => key),
@@ -81,15 +80,15 @@ export function checkPage(page: SeenPage, expectedKeys: readonly ExpectedKey[]):
   return violations
 }
 
-/** What is wrong with a scan that came to its end, by its pages. */
+/** Checks a completed scan against its pages, and returns the violations. */
 export function checkScan({ groups, from, to, reverse, keys, pages }: SeenScan): string[] {
   const violations = disorder(keys, reverse)
   for (const group of groups) {
-    // Each page goes on where the one before ended, from one end of the range to the other.
+    // The pages must be contiguous and cover the whole range.
     let rest: { from: string; to: string | undefined } | undefined = { from, to }
     for (const page of pages.filter((one) => one.group === group)) {
       if (rest === undefined || page.from !== rest.from || page.to !== rest.to) {
-        violations.push(`a page of group ${group} is of [${page.from}, ${page.to})`)
+        violations.push(`group ${group} has the unexpected page [${page.from}, ${page.to})`)
         break
       }
       if (page.next === undefined) rest = undefined
@@ -99,7 +98,7 @@ export function checkScan({ groups, from, to, reverse, keys, pages }: SeenScan):
   }
   const paged = pages.flatMap(({ entries }) => entries.map(([key]) => key)).sort()
   if ([...keys].sort().join() !== paged.join()) {
-    violations.push(`the scan shows ${keys.join(' ')}, its pages ${paged.join(' ')}`)
+    violations.push(`the scan returned ${keys.join(' ')}, but its pages had ${paged.join(' ')}`)
   }
   return violations
 }
@@ -112,7 +111,7 @@ function disorder(keys: readonly string[], reverse: boolean): string[] {
   })
 }
 
-/** As text whose code units are bytes. */
+/** Returns a string with one code unit per byte. */
 export const textOf = (bytes: Uint8Array): string => String.fromCharCode(...bytes)
 
 export const spanText = ({ start, end }: KeySpan) => ({

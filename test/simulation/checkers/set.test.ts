@@ -5,9 +5,6 @@ import { correctSet } from './generated-sets.ts'
 import { BAD_SETS, GOOD_SETS, parseSet } from './planted-sets.ts'
 import { checkSet, type SetVerdict, violationsOf } from './set.ts'
 
-// Goal: the set check names each element lost, stale, doubled or of nobody, and no set that kept
-// all it was given. Method: planted histories, thousands from sets that are correct by
-// construction, and those again with one read spoiled.
 
 const faultsOf = (verdict: SetVerdict): string[] =>
   Object.entries(verdict)
@@ -24,17 +21,17 @@ test.each(GOOD_SETS)('allows: $name', ({ history, kind }) => {
   expect(violationsOf(checkSet(adds, reads, kind))).toEqual([])
 })
 
-test('each planted history once', () => {
+test('the planted histories are distinct', () => {
   expect(new Set(BAD_SETS.map(({ history }) => history)).size).toBe(BAD_SETS.length)
 })
 
-test('says which elements nobody looked for since', () => {
+test('lists the elements that were not queried after their add', () => {
   const { adds, reads } = parseSet('a 0-1 add x\n a 2-3 add y\n b 0-1 read x\n b 9-10 read of z')
   const { neverRead } = checkSet(adds, reads, 'keys')
   expect(neverRead).toEqual(['y'])
 })
 
-test('accuses no set that kept all, and finds one read spoiled', () => {
+test('accepts generated histories, and detects an element dropped from a read', () => {
   let corruptedCount = 0
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const random = seededRandom(`set-${seed}`)

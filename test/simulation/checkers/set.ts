@@ -1,51 +1,51 @@
-/** One try to add an element. No element is ever removed; several may try to add the same one. */
+/** An attempt to add an element. An element can have several attempts and is never removed. */
 export interface Add {
   readonly client: string
   readonly element: string
   readonly called: number
   /** Undefined only if the outcome is unknown. */
   readonly returned: number | undefined
-  /** See Outcome of linearizable.ts. */
+  /** See `Outcome` in register/linearizable.ts. */
   readonly outcome: 'ok' | 'failed' | 'unknown'
 }
 
-/** One read of the set that was answered. */
+/** A successful read of the set. */
 export interface SetRead {
   readonly client: string
   readonly called: number
   readonly returned: number
-  /** In the order they were shown. */
+  /** In the order in which the read returned them. */
   readonly elements: readonly string[]
-  /** Which ones were looked for; undefined: all. */
+  /** The elements that the read looked up; undefined means all. */
   readonly queried?: ReadonlySet<string>
 }
 
 /**
- * How the set is kept. `keys`: a key for each element, so that a read looks at each at a moment of
- * its own. `list`: one value that holds them all in the order in which they were added.
+ * How the set is stored. `keys`: one key per element, so a read is not atomic. `list`: one value
+ * that holds all elements in insertion order.
  */
 export type SetKind = 'keys' | 'list'
 
-/** What is wrong, in words, each by its kind. */
+/** The messages for each kind of violation. */
 export interface SetVerdict {
-  /** Added for sure, or seen, and in no read any more. */
+  /** Elements that were acknowledged or read, and then disappeared permanently. */
   readonly lost: readonly string[]
-  /** Added for sure, or seen, then missing from a read, and there again. */
+  /** Elements that were acknowledged or read, and then disappeared temporarily. */
   readonly stale: readonly string[]
-  /** Shown, though nobody had tried to add it by then, or its add failed. */
+  /** Elements that were read although no add had started or every add failed. */
   readonly phantom: readonly string[]
-  /** Shown twice by one read. */
+  /** Elements that one read returned twice. */
   readonly doubled: readonly string[]
-  /** Lists that agree on no order, or on one that real time forbids. */
+  /** Lists whose order contradicts another list or real time. */
   readonly disordered: readonly string[]
-  /** Added for sure, and nobody looked since: of these elements nothing was shown. Not wrong. */
+  /** Acknowledged elements that no later read queried. This is not a violation. */
   readonly neverRead: readonly string[]
 }
 
 /**
- * Whether a set that only grows kept what was added (Jepsen's `set-full`, in our words). A read may
- * miss what was not sure to be there when it was called, and show what somebody was adding before
- * it returned; what one read showed, all later ones show.
+ * Checks a grow-only set, like Jepsen's `set-full`. A read must contain every element that was
+ * acknowledged or read before its call. It may contain any element whose add started before the
+ * read returned and did not fail.
  */
 export function checkSet(
   adds: readonly Add[],
@@ -70,7 +70,6 @@ export function checkSet(
   }
 }
 
-/** All that is wrong, in words; what was never read is not. */
 export function violationsOf({ neverRead: _, ...verdict }: SetVerdict): string[] {
   return Object.entries(verdict).flatMap(([kind, found]: [string, readonly string[]]) =>
     found.map((what) => `${kind}: ${what}`)
@@ -87,7 +86,6 @@ function attemptsByElement(adds: readonly Add[]): Map<string, Add[]> {
   return attempts
 }
 
-/** What became of one element. */
 function checkElement(
   element: string,
   adds: readonly Add[],
@@ -132,8 +130,8 @@ function doubled(read: SetRead): string[] {
 }
 
 /**
- * A list only grows at its end: of any two reads one shows the beginning of the other. And what was
- * added before another was even called stands before it.
+ * A list grows only at its end, so of any two reads one must be a prefix of the other. The order of
+ * elements must also respect real time.
  */
 function disorder(reads: readonly SetRead[], attempts: ReadonlyMap<string, readonly Add[]>): string[] {
   const violations: string[] = []
@@ -142,7 +140,7 @@ function disorder(reads: readonly SetRead[], attempts: ReadonlyMap<string, reado
     const longer = byLength[i + 1]
     const at = read.elements.findIndex((element, place) => longer?.elements[place] !== element)
     if (longer !== undefined && at >= 0) {
-      violations.push(`${describe(read)} and ${describe(longer)} differ at ${at}`)
+      violations.push(`${describe(read)} and ${describe(longer)} differ at index ${at}`)
     }
   }
   const last = byLength.at(-1)
@@ -150,7 +148,7 @@ function disorder(reads: readonly SetRead[], attempts: ReadonlyMap<string, reado
   for (const element of [...(last?.elements ?? [])].reverse()) {
     const adds = attempts.get(element) ?? []
     const called = Math.min(...adds.map((add) => add.called))
-    if (called > sooner) violations.push(`${element} stands before what was there when it was called`)
+    if (called > sooner) violations.push(`${element} precedes an element that was added earlier`)
     sooner = Math.min(sooner, ...adds.filter(({ outcome }) => outcome === 'ok').map(returnedAt))
   }
   return violations

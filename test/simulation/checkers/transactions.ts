@@ -1,30 +1,30 @@
-/** One step of a transaction: a list read whole, or one element appended to a list. */
+/** A step reads a whole list or appends one element to it. */
 export type Step =
   | { readonly type: 'read'; readonly key: string; readonly elements: readonly string[] }
   | { readonly type: 'append'; readonly key: string; readonly element: string }
 
 /**
- * One transaction as its client saw it. Keys hold lists, absent ones are empty, and no element is
- * ever appended twice to one key. A plain read or append is a transaction of one step; an append
- * by compare-and-set is one of two, the read it rests on and the append. Times are of any one
- * clock that never goes back; what was called at the very time another returned is concurrent.
+ * A transaction as its client saw it. Keys hold lists, an absent key is an empty list, and elements
+ * are unique per key. A plain read or append has one step; an append by compare-and-set has two,
+ * the read and the append. Times come from one monotonic clock. A transaction called at the same
+ * time as another returns is concurrent with it.
  */
 export interface Transaction {
   readonly client: string
   readonly called: number
-  /** Undefined only if the outcome is unknown, and of no meaning then. */
+  /** Ignored, and possibly undefined, if the outcome is unknown. */
   readonly returned: number | undefined
   /**
-   * See Outcome of linearizable.ts. What a failed one read counts for nothing: it may be why it
-   * failed. What an unknown one read counts if somebody saw what it appended, for then it
-   * committed; so its reads must be those of the attempt whose outcome is unknown, or left out.
+   * See `Outcome` in register/linearizable.ts. The reads of a failed transaction are ignored. The
+   * reads of an unknown transaction are checked if one of its appends was read, so they must come
+   * from the attempt whose outcome is unknown, or be omitted.
    */
   readonly outcome: 'ok' | 'failed' | 'unknown'
-  /** In the order in which the transaction took them: reads see the appends before them. */
+  /** In execution order. A read sees the transaction's earlier appends. */
   readonly steps: readonly Step[]
 }
 
-/** Of a list in a report, from its end. */
+/** A report shows only the end of a longer list. */
 const ELEMENTS_SHOWN_MAX = 8
 
 export const describeTransaction = ({ client, called, returned, outcome }: Transaction): string =>
@@ -35,16 +35,16 @@ export function describeList(elements: readonly string[]): string {
   return `[${shown.length < elements.length ? '… ' : ''}${shown.join(' ')}]`
 }
 
-// A history in lines, the steps in their order:
+// The text format of a history, one transaction per line:
 //
 //   a 0-1 x[] x+1 y[2 3]     reads x as empty, appends 1 to x, reads y as 2 3
-//   a 0-  x+1 ?              nobody knows what became of it
-//   a 0-1 x+1 !              it surely took no effect
+//   a 0-  x+1 ?              the outcome is unknown
+//   a 0-1 x+1 !              failed without effect
 
 const LINE = /^(\w+) (\d+)-(\d*) +(\w.*?)( [?!])?$/
 const STEP = /(\w+)(?:\+(\w+)|\[([\w ]*)\])( +|$)/y
 
-/** Throws on a line that is none. */
+/** Throws on an invalid line. */
 export function parseTransactions(text: string): Transaction[] {
   return text
     .split('\n')

@@ -3,8 +3,6 @@ import { seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
 import { checkWatch, type SeenChange, type GroupDelivery } from './watch.ts'
 
-// Goal: the check of watches accuses each way to break a promise by its name, and no watch that was
-// shown what happened. Method: planted histories, and thousands drawn by chance, right and spoiled.
 
 const change = (position: number, key: string, more: Partial<SeenChange> = {}): SeenChange => {
   return { position, ordinal: 0, key, revision: position, value: 'v', expired: false, ...more }
@@ -29,7 +27,7 @@ const without = (i: number): readonly SeenChange[] => COMMITTED.toSpliced(i, 1)
 const twice = (i: number): readonly SeenChange[] =>
   COMMITTED.toSpliced(i, 0, COMMITTED[i] as SeenChange)
 
-test('allows what happened, from anywhere, to anywhere', () => {
+test('accepts any range of the committed changes', () => {
   expect(violations({})).toEqual([])
   expect(violations({ from: 3, changes: COMMITTED.slice(2) })).toEqual([])
   expect(violations({ upTo: 6, changes: COMMITTED.slice(0, 3) })).toEqual([])
@@ -40,20 +38,20 @@ test('allows what happened, from anywhere, to anywhere', () => {
 
 test.each([
   ['a change missed in the middle', { changes: without(2) }, 'was next'],
-  ['the last one missed', { changes: without(6) }, 'missed'],
-  ['one behind the cursor', { upTo: 6, changes: COMMITTED.slice(0, 4) }, 'not to be'],
-  ['one before the beginning', { from: 3 }, 'not to be'],
-  ['a change shown twice', { changes: twice(1) }, 'shown twice'],
+  ['a missed last change', { changes: without(6) }, 'missed'],
+  ['a change after the cursor', { upTo: 6, changes: COMMITTED.slice(0, 4) }, 'unexpected change'],
+  ['a change before the start', { from: 3 }, 'unexpected change'],
+  ['a duplicate change', { changes: twice(1) }, 'delivered twice'],
   ['half of a transaction', { upTo: 7, changes: COMMITTED.slice(0, 4) }, 'missed'],
-  ['a bookmark too early', { upTo: 10, changes: COMMITTED.slice(0, 5) }, 'missed'],
-  ['what never was', { changes: [change(2, 'a', { value: 'x' })], upTo: 2 }, 'not to be'],
+  ['a cursor ahead of the delivered changes', { upTo: 10, changes: COMMITTED.slice(0, 5) }, 'missed'],
+  ['a change that was never committed', { changes: [change(2, 'a', { value: 'x' })], upTo: 2 }, 'unexpected change'],
   [
-    'an expiry told as a delete',
+    'an expiry delivered as a delete',
     { changes: COMMITTED.with(5, change(9, 'a', { value: undefined })) },
-    'not to be'
+    'unexpected change'
   ],
   [
-    'another order',
+    'reordered changes',
     { changes: [...COMMITTED.slice(0, 3), ...COMMITTED.slice(3, 5).reverse(), ...COMMITTED.slice(5)] },
     'was next'
   ]
@@ -68,7 +66,7 @@ test('finds revisions of a key that do not rise', () => {
   expect(checkWatch(run, new Map([[1, changes]])).join()).toContain('does not rise')
 })
 
-test('accuses no right watch, and finds one that is spoiled', () => {
+test('accepts generated histories, and detects a dropped or repeated change', () => {
   for (let seed = 0; seed < scaled(500, 5_000); seed++) {
     const random = seededRandom(`watch-${seed}`)
     const all: SeenChange[] = []

@@ -1,30 +1,29 @@
-/** A change as the state machines told it, or as a watcher was shown it. */
+/** A change as a state machine applied it or as a watcher received it. */
 export interface SeenChange {
   readonly position: number
   readonly ordinal: number
   readonly key: string
   readonly revision: number
-  /** Undefined: gone. */
+  /** Undefined if the key was deleted or has expired. */
   readonly value: string | undefined
   readonly expired: boolean
 }
 
-/** All changes of each group that are committed, in the order of apply. */
+/** The committed changes of each group, in apply order. */
 export type Committed = ReadonlyMap<number, readonly SeenChange[]>
 
-/** What a watcher was shown of one group. */
+/** The changes that a watcher received from one group. */
 export interface GroupDelivery {
   readonly group: number
-  /** It began behind this position. */
+  /** The watch started after this position. */
   readonly from: number
-  /** What it was shown, over all its lives. */
   readonly changes: readonly SeenChange[]
-  /** Its last cursor: all up to this position was told, and of the next so many. */
+  /** The last cursor covers all positions up to this, and `partialCount` changes of the next. */
   readonly upTo: number
   readonly partialCount: number
 }
 
-/** One watch, from its beginning to a cursor of it, resumed as often as it liked. */
+/** A watch from its start to its last cursor, including all resumptions. */
 export interface WatchRun {
   readonly name: string
   readonly watches: (key: string) => boolean
@@ -37,8 +36,8 @@ const describeChange = ({ position, ordinal, key, revision, value, expired }: Se
 }
 
 /**
- * What is wrong with a watch, in words: changes that it missed, was shown twice, in another order,
- * or that never were; revisions of a key that do not rise.
+ * Reports missed, duplicate, reordered and unexpected changes, and revisions of a key that do not
+ * increase.
  */
 export function checkWatch({ name, watches, shown }: WatchRun, committed: Committed): string[] {
   return shown.flatMap((one) => {
@@ -74,9 +73,9 @@ function faultOf(
   before: readonly SeenChange[]
 ): string {
   const text = describeChange(actual)
-  if (before.some((one) => describeChange(one) === text)) return `shown twice: ${text}`
-  if (!expectedChanges.some((one) => describeChange(one) === text)) return `shown what it was not to be: ${text}`
-  return `shown ${text} where ${expected === undefined ? 'nothing' : describeChange(expected)} was next`
+  if (before.some((one) => describeChange(one) === text)) return `delivered twice: ${text}`
+  if (!expectedChanges.some((one) => describeChange(one) === text)) return `unexpected change: ${text}`
+  return (`received ${text}, but ${expected === undefined ? 'nothing' : describeChange(expected)} ` + 'was next')
 }
 
 function checkRevisions(where: string, changes: readonly SeenChange[]): string[] {

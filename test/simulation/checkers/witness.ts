@@ -7,10 +7,9 @@ export interface Unexplained {
 }
 
 /**
- * Whether any of `answers` could show that the key, by `change`, which nobody was told of, became
- * `register`: directly, or after more of the `unseen` changes. May say yes too often, never no too
- * often. It is what keeps the search from trying every choice of unseen changes before every
- * answer.
+ * Whether any of `answers` could reveal that the unseen `change` produced `register`, directly or
+ * after further `unseen` changes. False positives are allowed; false negatives are not. This
+ * pruning saves the search from trying every subset of unseen changes before every answer.
  */
 export function canShow(
   change: Call,
@@ -18,12 +17,12 @@ export function canShow(
   answers: readonly Unexplained[],
   unseen: readonly Call[]
 ): boolean {
-  // A conditional change may stand between, if this revision can be the one it names.
+  // An unseen conditional write may depend on this revision.
   if (unseen.some((call) => meets(register, call))) return true
   return answers.some((unexplained) => {
     const { call, answer } = unexplained
     if ('revision' in answer && answer.revision > 0 && answer.revision < register.low) return false
-    // A touch leaves nothing but a revision: only what names the one the key has can tell of it.
+    // A touch changes only the revision, so only an operation that names it can reveal the touch.
     const names = answer.type === 'value' || answer.type === 'conflict' || meets(register, call)
     return (change.type !== 'touch' || names) && shows(unexplained, register, unseen)
   })
@@ -61,7 +60,7 @@ function meets(register: Register, call: Call): boolean {
   return register.value !== undefined && call.ifRevision >= register.low
 }
 
-/** A blind write shows nothing of what it covers. */
+/** An unconditional put reveals nothing about the previous state. */
 function writtenShows(
   ifRevision: number | undefined,
   register: Register,
