@@ -94,7 +94,9 @@ test('a damaged log silently loses the batches that the model predicts', async (
       damageFile(path.join(copy, path.basename(log)), damage, random)
       const opened = await openLevel(copy)
       const expected = survivingBatches(sizes, damage)
-      expect(presentBatches(opened, batches.length), `${seed}: ${JSON.stringify(damage)}`).toEqual(expected)
+      expect(presentBatches(opened, batches.length), `${seed}: ${JSON.stringify(damage)}`).toEqual(
+        expected
+      )
       const last = expected.findLast((number) => batches[number]?.[1]?.key.length === 4)
       const lastValue = opened.get(utf8('last'))
       expect(lastValue).toEqual(last === undefined ? undefined : utf8(String(last)))
@@ -322,7 +324,9 @@ test('a damaged simulated log loses the batches that the model predicts', () => 
       for (const at of survivors) expected.push(number + at)
       number += count
     }
-    expect(presentBatches(store, batches.length), `${seed}: ${JSON.stringify(damage)}`).toEqual(expected)
+    expect(presentBatches(store, batches.length), `${seed}: ${JSON.stringify(damage)}`).toEqual(
+      expected
+    )
     const last = expected.at(-1)
     expect(store.get(utf8('last'))).toEqual(last === undefined ? undefined : utf8(String(last)))
   }

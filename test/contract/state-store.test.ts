@@ -88,7 +88,10 @@ describe('classic-level', () => {
     ['an empty CURRENT', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), '')],
     ['a zeroed CURRENT', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), zeros)],
     ['a CURRENT that is zeroed up to its newline', (at) => zeroCurrentFile(at, '\n')],
-    ['a CURRENT that names a missing manifest', (at) => fs.writeFileSync(path.join(at, 'CURRENT'), 'MANIFEST-9\n')],
+    [
+      'a CURRENT that names a missing manifest',
+      (at) => fs.writeFileSync(path.join(at, 'CURRENT'), 'MANIFEST-9\n')
+    ],
     ['a directory in place of CURRENT', (at) => asDirectory(path.join(at, 'CURRENT'))],
     ['a missing manifest', (at) => fs.rmSync(manifest(at))],
     ['an empty manifest', (at) => fs.writeFileSync(manifest(at), '')],

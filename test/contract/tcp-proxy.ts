@@ -13,7 +13,10 @@ export interface TcpProxy {
 /** `createTransforms` is called per connection, for the bytes to and from the listener. */
 export async function tcpProxy(
   listener: string,
-  createTransforms: () => readonly [to: Transform, from: Transform] = () => [(bytes) => bytes, (bytes) => bytes]
+  createTransforms: () => readonly [to: Transform, from: Transform] = () => [
+    (bytes) => bytes,
+    (bytes) => bytes
+  ]
 ): Promise<TcpProxy> {
   const port = Number(/\/tcp\/(\d+)/.exec(listener)?.[1])
   const open = new Set<Socket>()

@@ -7,7 +7,7 @@ import { encodeMeta, type Meta } from '../../src/state/meta.ts'
 import { hashItem, MultisetHash } from '../../src/state/multiset-hash.ts'
 import { META_KEY } from '../../src/state/row-keys.ts'
 import { Runner } from '../unit/state/fixture.ts'
-import { byteCorruption, edgeInteger } from './spoil.ts'
+import { byteCorruption, edgeInteger } from './corruption.ts'
 
 const KEY = 'k'.charCodeAt(0)
 const SESSION = 's'.charCodeAt(0)
@@ -17,7 +17,11 @@ function validRecords(): readonly StateEntry[] {
   const runner = new Runner()
   for (const key of ['a', 'b', 'c']) runner.put(key, key.repeat(9))
   runner.put('d', 'brief', { ttlMs: 5 })
-  const idempotency = { key: Uint8Array.of(1, 2), digest: new Uint8Array(32), notAfter: runner.time }
+  const idempotency = {
+    key: Uint8Array.of(1, 2),
+    digest: new Uint8Array(32),
+    notAfter: runner.time
+  }
   runner.run({ type: 'claim', idempotency })
   const work = {
     checks: [{ type: 'exists', key: Uint8Array.of(1), exists: false }],
@@ -103,7 +107,9 @@ const forgedMeta: fc.Arbitrary<Partial<Meta>> = fc.record(
  */
 export const forgedState: fc.Arbitrary<readonly StateEntry[]> = fc
   .record({
-    changes: fc.array(fc.tuple(fc.nat(), byteCorruption, byteCorruption, fc.nat(5)), { maxLength: 2 }),
+    changes: fc.array(fc.tuple(fc.nat(), byteCorruption, byteCorruption, fc.nat(5)), {
+      maxLength: 2
+    }),
     meta: fc.oneof(fc.constant({}), forgedMeta)
   })
   .map(({ changes, meta }) => {

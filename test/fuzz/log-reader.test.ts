@@ -5,8 +5,8 @@ import { LogCorrupt } from '../../src/storage/errors.ts'
 import { checksum, HEADER_BYTES, RecordReader } from '../../src/storage/log-records.ts'
 import { entries, LogHarness } from '../unit/storage/log-harness.ts'
 import { describeLog, type ModelState, type Operation, perform } from '../unit/storage/log-model.ts'
+import { byteCorruption, edgeInteger } from './corruption.ts'
 import { fuzz, isReplay } from './fuzz.ts'
-import { byteCorruption, edgeInteger } from './spoil.ts'
 
 // For any file content, the log must either open or throw LogCorrupt. A log that opens must be
 // readable, accept appends and open again. The inputs are random bytes, and a valid log with

@@ -28,7 +28,9 @@ export class SmallCluster {
             snapshotPageEntries: 4
           },
           onFatal: (_, fault) => {
-            throw new Error(`${name} stopped with a fatal error: ${fault.message}`, { cause: fault })
+            throw new Error(`${name} stopped with a fatal error: ${fault.message}`, {
+              cause: fault
+            })
           }
         })
     )

@@ -17,9 +17,9 @@ import { StateMachine } from '../../src/state/state-machine.ts'
 import type { SnapshotWriter } from '../../src/storage/write-back-cache.ts'
 import { scaled } from '../scale.ts'
 import { MapTable } from '../unit/state/fixture.ts'
+import { byteCorruption } from './corruption.ts'
 import { forgedState } from './forged-state.ts'
 import { fuzz, isReplay } from './fuzz.ts'
-import { byteCorruption } from './spoil.ts'
 
 // The snapshot receiver must accept or reject any page without crashing or allocating more than it
 // was sent. Every state that it accepts must be usable.

@@ -41,7 +41,9 @@ const tokens = fc.array(
 
 test('unpacking arbitrary bytes throws only Malformed', () => {
   fc.assert(
-    fc.property(tokens, (bytes) => expectOnlyMalformed(() => unpack(Uint8Array.from(bytes), 1_024))),
+    fc.property(tokens, (bytes) =>
+      expectOnlyMalformed(() => unpack(Uint8Array.from(bytes), 1_024))
+    ),
     RUNS
   )
 })
@@ -84,7 +86,9 @@ test('every supported value survives a round trip', () => {
 
 test('decoding arbitrary bytes as a frame throws only Malformed', () => {
   fc.assert(
-    fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => expectOnlyMalformed(() => decodeAll(bytes))),
+    fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) =>
+      expectOnlyMalformed(() => decodeAll(bytes))
+    ),
     RUNS
   )
   fc.assert(

@@ -229,8 +229,14 @@ export function withReply(state: State, c: number, at: number, reply: Reply): St
 }
 
 /** Has no effect if the client is no longer waiting. */
-export function notifyClient(state: State, name: number, outcome: Outcome | 'U' | 'K' | 'E'): State {
-  return state.results[name] === 'w' ? { ...state, results: state.results.with(name, outcome) } : state
+export function notifyClient(
+  state: State,
+  name: number,
+  outcome: Outcome | 'U' | 'K' | 'E'
+): State {
+  return state.results[name] === 'w'
+    ? { ...state, results: state.results.with(name, outcome) }
+    : state
 }
 
 /** The coordinator sends the decision to the client and the participants, and finishes. */
@@ -248,7 +254,10 @@ export function resultFor(storedOutcome: StoredOutcome, name: number): Outcome |
 /** The coordinator returns the key's stored outcome and aborts its own transaction. */
 export function returnStoredOutcome(state: State, c: number, storedOutcome: StoredOutcome): State {
   const name = nameOf(c)
-  return send(notifyClient(withPhase(state, c, '.'), name, resultFor(storedOutcome, name)), `resolve ${name} A`)
+  return send(
+    notifyClient(withPhase(state, c, '.'), name, resultFor(storedOutcome, name)),
+    `resolve ${name} A`
+  )
 }
 
 export function withValueRead(reader: Reader, value: number): Reader {

@@ -28,7 +28,11 @@ const SCENARIOS: readonly (readonly [string, Scenario, readonly string[]])[] = [
   ['two leaders and a reader', { ...LEADERS, reader: true }, ['read after the reply', 'absent']],
   ['failed checks and full tables', { ...ALONE, refusals: true, full: true }, ['forgotten']],
   ['three groups', { others: 2 }, ['commit reported', 'forgotten']],
-  ['a retry after an abort', { others: 1, retriesAfterAbort: true, evictions: IS_LONG }, ['retry committed']],
+  [
+    'a retry after an abort',
+    { others: 1, retriesAfterAbort: true, evictions: IS_LONG },
+    ['retry committed']
+  ],
   [
     'a repeat through another node',
     REPEAT_LEADERS,

@@ -1,24 +1,24 @@
-import { acknowledge, type Fault, GroupCommands } from './commit-places.ts'
+import { acknowledge, type Fault, GroupCommands } from './commit-commands.ts'
 import {
-  withGroup,
   FIRST,
   firstOf,
+  type Group,
   keyOf,
   NAMES,
   NO_ANSWER,
   NO_RECORD,
   nameOf,
+  notifyClient,
   type Outcome,
-  type Group,
-  withPhase,
   type Rules,
-  withRecord,
+  type Scenario,
   SECOND,
   type State,
-  withValueRead,
   send,
-  notifyClient,
-  type Scenario
+  withGroup,
+  withPhase,
+  withRecord,
+  withValueRead
 } from './commit-state.ts'
 import type { Model } from './explore.ts'
 
@@ -148,7 +148,8 @@ class CommitModel implements Model<State> {
     if (known[FIRST] === 'E' && known[SECOND] === 'E') probes.push('both conditions failed')
     if (state.late && (groups[0]?.applied[FIRST] ?? 0) > 0) probes.push('key expired')
     if (reader.late && reader.values.length === 2) probes.push('read after the reply')
-    if (reader.intent !== undefined && records[reader.intent.name]?.state === '-') probes.push('absent')
+    if (reader.intent !== undefined && records[reader.intent.name]?.state === '-')
+      probes.push('absent')
     return probes
   }
 
@@ -234,7 +235,8 @@ class CommitModel implements Model<State> {
     const all = record === 'A' || state.groups.every(({ resolved }) => resolved[name])
     if (this.#rules.forgetLast && !all) return undefined
     const forgotten = withRecord(state, name, NO_RECORD)
-    const shouldStore = this.#scenario.repeat === true && !this.#rules.answerWithCommit && record === 'C'
+    const shouldStore =
+      this.#scenario.repeat === true && !this.#rules.answerWithCommit && record === 'C'
     return shouldStore && !state.late ? { ...forgotten, storedOutcome: name } : forgotten
   }
 
@@ -242,7 +244,11 @@ class CommitModel implements Model<State> {
     const { results: known } = state
     if (this.#scenario.noGivingUp === true) return
     for (const name of NAMES) if (known[name] === 'w') to('give-up', notifyClient(state, name, 'U'))
-    if (known[FIRST] === 'A' && known[SECOND] === '-' && this.#scenario.retriesAfterAbort === true) {
+    if (
+      known[FIRST] === 'A' &&
+      known[SECOND] === '-' &&
+      this.#scenario.retriesAfterAbort === true
+    ) {
       to('retry', { ...state, results: known.with(SECOND, 'w') })
     }
     for (const at of state.groups.keys()) {
@@ -297,13 +303,20 @@ class CommitModel implements Model<State> {
       if (known === '-' && this.#rules.rereadAbsent) {
         to('reread', { ...state, reader: { ...reader, intent: undefined } })
       } else {
-        to('query', { ...state, reader: withValueRead(reader, known === 'C' ? applied + 1 : applied) })
+        to('query', {
+          ...state,
+          reader: withValueRead(reader, known === 'C' ? applied + 1 : applied)
+        })
       }
     } else if (reader.step === 0) {
       const { part, applied } = groups[1] as Group
       const value = applied[FIRST] ?? 0
       if (part < 0) to('read 1', { ...state, reader: withValueRead(begun, value) })
-      else to('find intent', { ...state, reader: { ...begun, intent: { name: part, applied: value } } })
+      else
+        to('find intent', {
+          ...state,
+          reader: { ...begun, intent: { name: part, applied: value } }
+        })
     } else if (reader.step === 1) {
       to('read 0', { ...state, reader: withValueRead(reader, groups[0]?.applied[FIRST] ?? 0) })
     }
@@ -316,6 +329,7 @@ function idempotencyViolations({ groups, results: known }: State): readonly stri
   const [first = 0, second = 0] = groups[0]?.applied ?? []
   if (first + second > 1) found.push('a repeated request commits twice')
   if (known.includes('K') && first + second === 0) found.push('a stored commit is lost')
-  if (known.includes('E') && first + second > 0) found.push('a commit is reported as a failed condition')
+  if (known.includes('E') && first + second > 0)
+    found.push('a commit is reported as a failed condition')
   return found
 }

@@ -48,7 +48,8 @@ export function explore<State>(
     edges.set(key, edge)
     into.push([key, state])
     for (const probe of model.probes(state)) probes.set(probe, (probes.get(probe) ?? 0) + 1)
-    for (const violation of model.violations(state)) if (!found.has(violation)) found.set(violation, path(edges, key))
+    for (const violation of model.violations(state))
+      if (!found.has(violation)) found.set(violation, path(edges, key))
   }
   reach(model.initial, { from: undefined, label: '' }, layer)
   while (layer.length > 0) {

@@ -152,8 +152,17 @@ export function withTransaction(state: State, t: number, change: Partial<Transac
 export function finish(state: State, t: number, record: 'C' | 'A'): State {
   const { first } = state.running[t] as TransactionState
   // Only the values read by committed transactions are checked. Dropping the rest merges states.
-  const observations = first.map((progress) => ({ value: valueSeen(progress), revision: 0, created: 0 }))
-  return withTransaction(state, t, { record, phase: '.', first: record === 'C' ? observations : [], second: [] })
+  const observations = first.map((progress) => ({
+    value: valueSeen(progress),
+    revision: 0,
+    created: 0
+  }))
+  return withTransaction(state, t, {
+    record,
+    phase: '.',
+    first: record === 'C' ? observations : [],
+    second: []
+  })
 }
 
 export function valueSeen(progress: ReadProgress): number {

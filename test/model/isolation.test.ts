@@ -50,7 +50,11 @@ const LONG_FORK = { name: 'a long fork', plans: '!>x !>y xy yx' }
 const WRITE_UNDER_INTENT = { name: 'a plain write during a snapshot', plans: '>xy !>x xy' }
 const WRITE_UNDER_LOCK = { name: 'a plain write to a read-locked key', plans: 'x>y !>x !y' }
 const ONE_STEP = { name: 'single-group and multi-group transactions', plans: 'x>y >x !y' }
-const SWAPS = { name: 'swaps that keep exactly one of two keys', plans: 'xy >x-y >y-x', absent: 'x' }
+const SWAPS = {
+  name: 'swaps that keep exactly one of two keys',
+  plans: 'xy >x-y >y-x',
+  absent: 'x'
+}
 const RECREATED = { name: 'a recreated key', plans: 'x>x !-x !>x' }
 const EXPIRY = { name: 'a key that expires', plans: 'x>y ~-x xy' }
 
@@ -75,7 +79,12 @@ const SCENARIOS: readonly Scenario[] = [
   { name: 'a cycle of three transactions', plans: 'x>y y>z z>x' },
   { name: 'three keys in a snapshot', plans: 'xyz >xy >yz', isLarge: true },
   { name: 'three keys and a plain write', plans: 'xyz >xyz !>y' },
-  { name: 'write skew of three transactions', plans: 'xyz>x xyz>y xyz>z', commitsMax: 3, isLarge: true }
+  {
+    name: 'write skew of three transactions',
+    plans: 'xyz>x xyz>y xyz>z',
+    commitsMax: 3,
+    isLarge: true
+  }
 ]
 
 for (const scenario of SCENARIOS) {

@@ -3,21 +3,21 @@ import {
   ABSENT,
   begin,
   type Cell,
-  withTransaction,
-  finish,
   explains,
+  finish,
   groupOf,
   initialState,
   type Key,
   keysOf,
-  type ReadProgress,
+  type Observation,
   type Plan,
   permutations,
+  type ReadProgress,
   type Rules,
-  type TransactionState,
-  type Observation,
   type State,
-  type Workload
+  type TransactionState,
+  type Workload,
+  withTransaction
 } from './isolation-state.ts'
 
 /*
@@ -82,7 +82,10 @@ export class IsolationModel implements Model<State> {
     for (const [i, progress] of (phase === 'r' ? first : second).entries()) {
       const label = `${kind} ${t} ${reads[i]}`
       if (progress === undefined) {
-        to(label, this.#advanceRead(begin(state, t), t, i, this.#readCell(state, t, reads[i] as Key)))
+        to(
+          label,
+          this.#advanceRead(begin(state, t), t, i, this.#readCell(state, t, reads[i] as Key))
+        )
       } else if ('by' in progress) {
         const { record, prepared, resolved } = state.running[progress.by] as TransactionState
         const answer = record === 'C' ? progress.after : progress.before
@@ -112,7 +115,10 @@ export class IsolationModel implements Model<State> {
     const progresses = (phase === 'r' ? first : second).with(i, progress)
     const isComplete = progresses.every((one) => one !== undefined && !('by' in one))
     if (phase === 'l') {
-      const isSame = progress === undefined || 'by' in progress || this.#isUnchanged(first[i] as Observation, progress)
+      const isSame =
+        progress === undefined ||
+        'by' in progress ||
+        this.#isUnchanged(first[i] as Observation, progress)
       if (!isSame) return finish(state, t, 'A')
       return isComplete ? finish(state, t, 'C') : withTransaction(state, t, { second: progresses })
     }
@@ -179,7 +185,8 @@ export class IsolationModel implements Model<State> {
     const { kind } = this.#workload.plans[t] as Plan
     const rules = this.#rules
     if (kind === 'expiry') return { intents: rules.heldKeysStay, locks: rules.heldKeysStay }
-    if (kind === 'plain') return { intents: rules.writesWaitForIntents, locks: rules.writesWaitForLocks }
+    if (kind === 'plain')
+      return { intents: rules.writesWaitForIntents, locks: rules.writesWaitForLocks }
     const checks = rules.oneStepChecks || !this.#isOneStep(t)
     return { intents: checks, locks: checks }
   }
@@ -222,7 +229,8 @@ export class IsolationModel implements Model<State> {
 
   #write(state: State, t: number, key: Key): State {
     const isIntent = state.cells[key].intent === t
-    const counted = isIntent && !this.#rules.createdAtResolve ? state : this.#countCreation(state, t, key)
+    const counted =
+      isIntent && !this.#rules.createdAtResolve ? state : this.#countCreation(state, t, key)
     const cell = { ...state.cells[key], ...this.#successor(state.cells[key], t, key) }
     return { ...counted, cells: { ...counted.cells, [key]: cell } }
   }

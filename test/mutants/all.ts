@@ -1,10 +1,10 @@
-import { CLIENT_MUTANTS } from './client.ts'
 import { LOCK_MUTANTS } from './locks.ts'
-import { MOVE_MUTANTS } from './moves.ts'
 import type { Mutant } from './mutant.ts'
-import { NODE_MUTANTS } from './node.ts'
+import { PLACEMENT_MUTANTS } from './placement.ts'
 import { RAFT_MUTANTS } from './raft.ts'
+import { ROUTING_MUTANTS } from './routing.ts'
 import { SCAN_MUTANTS } from './scans.ts'
+import { SERVER_MUTANTS } from './server.ts'
 import { STATE_MUTANTS } from './state.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
@@ -16,9 +16,9 @@ export const MUTANTS: readonly Mutant[] = [
   ...STORAGE_MUTANTS,
   ...STATE_MUTANTS,
   ...SCAN_MUTANTS,
-  ...CLIENT_MUTANTS,
-  ...NODE_MUTANTS,
-  ...MOVE_MUTANTS,
+  ...ROUTING_MUTANTS,
+  ...SERVER_MUTANTS,
+  ...PLACEMENT_MUTANTS,
   ...TRANSACTION_MUTANTS,
   ...LOCK_MUTANTS,
   ...WATCH_MUTANTS

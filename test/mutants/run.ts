@@ -49,7 +49,10 @@ function testMutant(mutant: Mutant): { isCaught: boolean; line: string } {
     const result = search(copy, mutant, values.from, values.seeds)
     if (result === undefined) return { isCaught: false, line: `HANGS: ${mutant.description}` }
     if (result.failure === undefined) {
-      return { isCaught: false, line: `NOT CAUGHT by ${result.seedCount} seeds: ${mutant.description}` }
+      return {
+        isCaught: false,
+        line: `NOT CAUGHT by ${result.seedCount} seeds: ${mutant.description}`
+      }
     }
     const { seed } = result.failure
     const [violation = ''] = result.failure.message.split('\n')
@@ -83,7 +86,7 @@ function search(
 ): SearchResult | undefined {
   const args = ['--from', from, '--seeds', seeds, '--seconds', values.seconds]
   if (mutant.usesLockWorkload) args.push('--locks')
-  const child = spawnSync(process.execPath, ['--no-warnings', 'test/mutants/hunt.ts', ...args], {
+  const child = spawnSync(process.execPath, ['--no-warnings', 'test/mutants/search.ts', ...args], {
     cwd: root,
     encoding: 'utf8',
     maxBuffer: Number.POSITIVE_INFINITY,

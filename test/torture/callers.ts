@@ -1,9 +1,9 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
 import { HttpConnection, type HttpResponse } from '../../cluster/http-connection.ts'
-import type { Outcome } from '../simulation/checkers/linearizable.ts'
-import type { ReadGuarantee } from '../simulation/checkers/near-reads.ts'
-import type { Answer, Call } from '../simulation/checkers/register.ts'
+import type { ReadGuarantee } from '../simulation/checkers/register/follower-reads.ts'
+import type { Outcome } from '../simulation/checkers/register/linearizable.ts'
+import type { Answer, Call } from '../simulation/checkers/register/register.ts'
 import { errorOf } from './http-error.ts'
 import { ClientTransactor, HttpTransactor, type Transactor } from './transactors.ts'
 

@@ -12,7 +12,7 @@ import { Violation } from '../violation.ts'
 interface CommittedChange {
   readonly position: number
   /** Order among the changes with the same position. */
-  readonly place: number
+  readonly ordinal: number
   readonly key: string
   readonly revision: number
   /** Undefined for a deletion. */
@@ -138,7 +138,7 @@ function toCommittedChange(
   const value = changedRecord(change)?.value
   return {
     position,
-    place: before?.position === position ? before.place + 1 : 0,
+    ordinal: before?.position === position ? before.ordinal + 1 : 0,
     key: utf8Text(changedKey(change)) ?? '',
     revision,
     value: value === undefined ? undefined : (utf8Text(value) ?? ''),

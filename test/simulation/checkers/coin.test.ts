@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { type CoinEvent, checkCoin } from './coin.ts'
 
-
 const look = (called: number, returned: number, ...moves: readonly number[]): CoinEvent => {
   return { type: 'look', client: 'a', called, returned, moves }
 }

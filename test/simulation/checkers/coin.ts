@@ -30,7 +30,12 @@ interface Observation {
  * consecutively, so every completed operation sets a lower bound for later operations.
  */
 export function checkCoin(events: readonly CoinEvent[]): string | undefined {
-  return findDuplicateCoin(events) ?? findDuplicateMove(events) ?? findStaleEvent(events) ?? findWrongCount(events)
+  return (
+    findDuplicateCoin(events) ??
+    findDuplicateMove(events) ??
+    findStaleEvent(events) ??
+    findWrongCount(events)
+  )
 }
 
 function findDuplicateCoin(events: readonly CoinEvent[]): string | undefined {
@@ -43,7 +48,8 @@ function findDuplicateMove(events: readonly CoinEvent[]): string | undefined {
   for (const event of events) {
     if (event.type !== 'move' || event.outcome !== 'ok') continue
     const other = movesByNumber.get(event.moves)
-    if (other !== undefined) return `${describeEvent(other)} and ${describeEvent(event)} are the same move`
+    if (other !== undefined)
+      return `${describeEvent(other)} and ${describeEvent(event)} are the same move`
     movesByNumber.set(event.moves, event)
   }
   return undefined
@@ -83,7 +89,8 @@ function findWrongCount(events: readonly CoinEvent[]): string | undefined {
   return `final read ${describeEvent(last)}: ${ok} moves were acknowledged, ${unknown} unknown`
 }
 
-const isAcknowledged = (event: CoinEvent): boolean => event.type === 'look' || event.outcome === 'ok'
+const isAcknowledged = (event: CoinEvent): boolean =>
+  event.type === 'look' || event.outcome === 'ok'
 
 /** A missing coin counts as zero moves. */
 function countOf({ moves }: CoinEvent): number {

@@ -3,7 +3,6 @@ import { seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
 import { checkCounter, type Increment } from './counter.ts'
 
-
 const counted = (value: number, by = 1): Increment => ({
   client: `to-${value}`,
   by,

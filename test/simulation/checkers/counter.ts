@@ -1,4 +1,4 @@
-import type { Outcome } from './linearizable.ts'
+import type { Outcome } from './register/linearizable.ts'
 
 /** An increment of a counter that started absent. `by` must be positive, so results are unique. */
 export interface Increment {
@@ -30,13 +30,17 @@ export function checkCounter(increments: readonly Increment[], final: number): s
     }
     const { value } = outcome.answer
     const other = answered.get(value)
-    if (other !== undefined) violations.push(`${client} and ${other.client} both counted to ${value}`)
+    if (other !== undefined)
+      violations.push(`${client} and ${other.client} both counted to ${value}`)
     answered.set(value, increment)
-    if (value > final) violations.push(`${client} counted to ${value}, but the final value is ${final}`)
+    if (value > final)
+      violations.push(`${client} counted to ${value}, but the final value is ${final}`)
     if (value < by) violations.push(`${client} added ${by} and counted to ${value}`)
   }
-  if (final < least) violations.push(`lost increments: the final value is ${final}; the minimum is ${least}`)
-  if (final > most) violations.push(`duplicate increments: the final value is ${final}; the maximum is ${most}`)
+  if (final < least)
+    violations.push(`lost increments: the final value is ${final}; the minimum is ${least}`)
+  if (final > most)
+    violations.push(`duplicate increments: the final value is ${final}; the maximum is ${most}`)
   return [...violations, ...overlaps(answered)]
 }
 
@@ -45,7 +49,8 @@ function overlaps(answered: ReadonlyMap<number, Increment>): string[] {
   const violations: string[] = []
   let last = 0
   for (const [value, { by, client }] of [...answered].sort(([a], [b]) => a - b)) {
-    if (value - by < last) violations.push(`${client} added ${by} and got ${value}, which overlaps the result ${last}`)
+    if (value - by < last)
+      violations.push(`${client} added ${by} and got ${value}, which overlaps the result ${last}`)
     last = value
   }
   return violations

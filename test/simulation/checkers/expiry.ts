@@ -35,7 +35,9 @@ export function checkExpiry(
     if (known === undefined) byKey.set(read.key, [read])
     else known.push(read)
   }
-  return ttlKeys.flatMap((ttlKey) => checkKey(ttlKey, byKey.get(ttlKey.key) ?? [], hasAccurateClocks))
+  return ttlKeys.flatMap((ttlKey) =>
+    checkKey(ttlKey, byKey.get(ttlKey.key) ?? [], hasAccurateClocks)
+  )
 }
 
 function checkKey(ttlKey: TtlKey, reads: readonly TtlRead[], hasAccurateClocks: boolean): string[] {
@@ -44,7 +46,9 @@ function checkKey(ttlKey: TtlKey, reads: readonly TtlRead[], hasAccurateClocks: 
   for (const session of new Set(reads.map((read) => read.session))) {
     const own = reads.filter((read) => read.session === session)
     // A session read may see an early expiry on a fast clock. Strong reads are not bound by it.
-    const bound = hasAccurateClocks ? own : own.filter(({ consistency }) => consistency === 'session')
+    const bound = hasAccurateClocks
+      ? own
+      : own.filter(({ consistency }) => consistency === 'session')
     violations.push(...findReappearances(ttlKey, own, knownSince(ttlKey, own, session), bound))
   }
   if (!hasAccurateClocks) return violations

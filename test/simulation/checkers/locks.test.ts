@@ -34,7 +34,11 @@ function grant(line: string): Grant {
 const violations = (text: string): string => checkGrants(text.split('\n').map(grant)).join('; ')
 
 test.each([
-  ['two tokens for one acquire', 'a token 1: 0-1 until 5\na token 2: 0-9 until 12', /was granted 1/],
+  [
+    'two tokens for one acquire',
+    'a token 1: 0-1 until 5\na token 2: 0-9 until 12',
+    /was granted 1/
+  ],
   ['a duplicate token', 'a token 1: 0-1 until 5\nb token 1: 0-9 until 12', /share a token/],
   [
     'a waiter that was overtaken',
@@ -48,7 +52,11 @@ test.each([
     'a shared token 1: 0-1 until 10\nb token 2: 0-9 until 12',
     /both hold/
   ],
-  ['a lock that was lost too soon', 'a token 1: 0-1 until 10 lost 9', /lost the lock at 9; its lease/]
+  [
+    'a lock that was lost too soon',
+    'a token 1: 0-1 until 10 lost 9',
+    /lost the lock at 9; its lease/
+  ]
 ])('finds %s', (_, text, wrong) => {
   expect(violations(text)).toMatch(wrong)
 })
@@ -58,7 +66,10 @@ test.each([
   ['concurrent readers', 'a shared token 1: 0-1 until 10\nb shared token 2: 0-5 until 12'],
   ['an expired lease', 'a token 1: 0-1 until 10 lost 11\nb token 2: 0-11 until 12'],
   ['a released lock', 'a token 1: 0-1 until 5 lost 9 released 5\nb token 2: 0-6 until 12'],
-  ['a waiter whose queue entry expired', 'a ticket 5 token 7: 0-10 until 20\nb token 9: 0-30 until 40']
+  [
+    'a waiter whose queue entry expired',
+    'a ticket 5 token 7: 0-10 until 20\nb token 9: 0-30 until 40'
+  ]
 ])('allows %s', (_, text) => {
   expect(violations(text)).toBe('')
 })

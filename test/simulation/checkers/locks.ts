@@ -51,8 +51,10 @@ function findDuplicates(grants: readonly Grant[]): string[] {
     const sameOwner = byOwner.get(grant.owner)
     byToken.set(grant.token, grant)
     byOwner.set(grant.owner, grant)
-    if (sameToken !== undefined) return [`${describeGrant(sameToken)} and ${describeGrant(grant)} share a token`]
-    if (sameOwner !== undefined) return [`${describeGrant(grant)} was granted ${sameOwner.token} before`]
+    if (sameToken !== undefined)
+      return [`${describeGrant(sameToken)} and ${describeGrant(grant)} share a token`]
+    if (sameOwner !== undefined)
+      return [`${describeGrant(grant)} was granted ${sameOwner.token} before`]
     return []
   })
 }
@@ -64,9 +66,13 @@ function findMisordered(grants: readonly Grant[]): string[] {
       if (earlier.token < later.token || earlier === later) return []
       const isBehind =
         earlier.ticket !== undefined && later.ticket !== undefined && earlier.ticket < later.ticket
-      if (isBehind) return [`${describeGrant(later)} overtook ${describeGrant(earlier)} in the queue`]
+      if (isBehind)
+        return [`${describeGrant(later)} overtook ${describeGrant(earlier)} in the queue`]
       if (earlier.grantedAt < later.called) {
-        return [(`${describeGrant(later)} started after ${describeGrant(earlier)} was granted, but ` + 'has the lower token')]
+        return [
+          `${describeGrant(later)} started after ${describeGrant(earlier)} was granted, but ` +
+            'has the lower token'
+        ]
       }
       return []
     })
@@ -80,7 +86,9 @@ function findOverlaps(grants: readonly Grant[]): string[] {
       if (one.shared && other.shared) return []
       const from = Math.max(one.grantedAt, other.grantedAt)
       const until = Math.min(one.until, other.until)
-      return from < until ? [`${describeGrant(one)} and ${describeGrant(other)} both hold the lock at ${from}`] : []
+      return from < until
+        ? [`${describeGrant(one)} and ${describeGrant(other)} both hold the lock at ${from}`]
+        : []
     })
   )
 }
@@ -101,7 +109,8 @@ export function checkFencedList(elements: readonly string[], appends: readonly A
   for (const [i, element] of elements.entries()) {
     const append = byElement.get(element)
     if (append === undefined) violations.push(`${element} was never appended`)
-    else if (append.outcome === 'failed') violations.push(`${element} is present although its append was refused`)
+    else if (append.outcome === 'failed')
+      violations.push(`${element} is present although its append was refused`)
     if (elements.indexOf(element) !== i) violations.push(`${element} occurs twice`)
     const token = append?.token ?? last
     if (token < last) violations.push(`${element} with token ${token} follows token ${last}`)
@@ -109,7 +118,8 @@ export function checkFencedList(elements: readonly string[], appends: readonly A
   }
   const present = new Set(elements)
   for (const { element, outcome } of appends) {
-    if (outcome === 'ok' && !present.has(element)) violations.push(`${element} was written and is lost`)
+    if (outcome === 'ok' && !present.has(element))
+      violations.push(`${element} was written and is lost`)
   }
   return violations
 }

@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { checkReplicas, type ReplicaState } from './replicas.ts'
 
-
 const replica = (node: string, group: number, applied: number, digest: string): ReplicaState => ({
   node,
   group,

@@ -24,7 +24,8 @@ export function checkReplicas(
       violations.push(`group ${group} has ${members.length} replicas; expected ${replicasPerGroup}`)
     }
     const [first, ...others] = members
-    for (const other of others) if (first !== undefined) violations.push(...differences(first, other))
+    for (const other of others)
+      if (first !== undefined) violations.push(...differences(first, other))
   }
   return violations
 }

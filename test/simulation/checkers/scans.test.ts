@@ -1,6 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { checkPage, checkScan, type SeenPage, type SeenScan, type ExpectedKey } from './scans.ts'
-
+import { checkPage, checkScan, type ExpectedKey, type SeenPage, type SeenScan } from './scans.ts'
 
 const plainKey = (key: string, revision: number): ExpectedKey => {
   return { key, revision, hasTtl: false, intended: undefined }

@@ -94,7 +94,8 @@ export function checkScan({ groups, from, to, reverse, keys, pages }: SeenScan):
       if (page.next === undefined) rest = undefined
       else rest = reverse ? { from, to: page.next } : { from: page.next, to }
     }
-    if (rest !== undefined) violations.push(`[${rest.from}, ${rest.to}) of group ${group} was not read`)
+    if (rest !== undefined)
+      violations.push(`[${rest.from}, ${rest.to}) of group ${group} was not read`)
   }
   const paged = pages.flatMap(({ entries }) => entries.map(([key]) => key)).sort()
   if ([...keys].sort().join() !== paged.join()) {

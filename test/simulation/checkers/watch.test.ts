@@ -1,8 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
-import { checkWatch, type SeenChange, type GroupDelivery } from './watch.ts'
-
+import { checkWatch, type GroupDelivery, type SeenChange } from './watch.ts'
 
 const change = (position: number, key: string, more: Partial<SeenChange> = {}): SeenChange => {
   return { position, ordinal: 0, key, revision: position, value: 'v', expired: false, ...more }
@@ -18,7 +17,10 @@ const COMMITTED: readonly SeenChange[] = [
   change(9, 'a', { ordinal: 1, revision: 10 })
 ]
 
-const violations = (shown: Partial<GroupDelivery>, watches = (_: string): boolean => true): string[] => {
+const violations = (
+  shown: Partial<GroupDelivery>,
+  watches = (_: string): boolean => true
+): string[] => {
   const whole = { group: 1, from: 0, changes: COMMITTED, upTo: 10, partialCount: 0, ...shown }
   return checkWatch({ name: 'w', watches, shown: [whole] }, new Map([[1, COMMITTED]]))
 }
@@ -43,8 +45,16 @@ test.each([
   ['a change before the start', { from: 3 }, 'unexpected change'],
   ['a duplicate change', { changes: twice(1) }, 'delivered twice'],
   ['half of a transaction', { upTo: 7, changes: COMMITTED.slice(0, 4) }, 'missed'],
-  ['a cursor ahead of the delivered changes', { upTo: 10, changes: COMMITTED.slice(0, 5) }, 'missed'],
-  ['a change that was never committed', { changes: [change(2, 'a', { value: 'x' })], upTo: 2 }, 'unexpected change'],
+  [
+    'a cursor ahead of the delivered changes',
+    { upTo: 10, changes: COMMITTED.slice(0, 5) },
+    'missed'
+  ],
+  [
+    'a change that was never committed',
+    { changes: [change(2, 'a', { value: 'x' })], upTo: 2 },
+    'unexpected change'
+  ],
   [
     'an expiry delivered as a delete',
     { changes: COMMITTED.with(5, change(9, 'a', { value: undefined })) },
@@ -52,7 +62,9 @@ test.each([
   ],
   [
     'reordered changes',
-    { changes: [...COMMITTED.slice(0, 3), ...COMMITTED.slice(3, 5).reverse(), ...COMMITTED.slice(5)] },
+    {
+      changes: [...COMMITTED.slice(0, 3), ...COMMITTED.slice(3, 5).reverse(), ...COMMITTED.slice(5)]
+    },
     'was next'
   ]
 ])('finds %s', (_, shown, word) => {

@@ -30,7 +30,14 @@ export interface WatchRun {
   readonly shown: readonly GroupDelivery[]
 }
 
-const describeChange = ({ position, ordinal, key, revision, value, expired }: SeenChange): string => {
+const describeChange = ({
+  position,
+  ordinal,
+  key,
+  revision,
+  value,
+  expired
+}: SeenChange): string => {
   const what = value === undefined ? (expired ? 'expired' : 'deleted') : `= ${value}`
   return `${position}.${ordinal} ${key} ${what} (${revision})`
 }
@@ -59,8 +66,13 @@ function differences(
   for (let i = 0; i < Math.max(expectedChanges.length, shown.length); i++) {
     const actual = shown[i]
     const expected = expectedChanges[i]
-    if (actual === undefined && expected !== undefined) return [`${where}: missed ${describeChange(expected)}`]
-    if (actual === undefined || (expected !== undefined && describeChange(actual) === describeChange(expected))) continue
+    if (actual === undefined && expected !== undefined)
+      return [`${where}: missed ${describeChange(expected)}`]
+    if (
+      actual === undefined ||
+      (expected !== undefined && describeChange(actual) === describeChange(expected))
+    )
+      continue
     return [`${where}: ${faultOf(actual, expected, expectedChanges, shown.slice(0, i))}`]
   }
   return []
@@ -74,8 +86,12 @@ function faultOf(
 ): string {
   const text = describeChange(actual)
   if (before.some((one) => describeChange(one) === text)) return `delivered twice: ${text}`
-  if (!expectedChanges.some((one) => describeChange(one) === text)) return `unexpected change: ${text}`
-  return (`received ${text}, but ${expected === undefined ? 'nothing' : describeChange(expected)} ` + 'was next')
+  if (!expectedChanges.some((one) => describeChange(one) === text))
+    return `unexpected change: ${text}`
+  return (
+    `received ${text}, but ${expected === undefined ? 'nothing' : describeChange(expected)} ` +
+    'was next'
+  )
 }
 
 function checkRevisions(where: string, changes: readonly SeenChange[]): string[] {

@@ -3,8 +3,8 @@ import type { Consistency } from '../../../src/protocol/request.ts'
 import type { KeyResult } from '../../../src/protocol/result.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
-import type { Operation } from '../checkers/linearizable.ts'
-import type { Answer, Call } from '../checkers/register.ts'
+import type { Operation } from '../checkers/register/linearizable.ts'
+import type { Answer, Call } from '../checkers/register/register.ts'
 
 /** Converts a call of the checker's model to a client operation. */
 export function operationOf(key: string, call: Call, consistency: Consistency): CallOperation {

@@ -8,9 +8,13 @@ import { Swarm } from '../../../src/simulation/faults/swarm.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
-import { checkLinearizable, type Operation } from '../checkers/linearizable.ts'
-import { checkFollowerReads, type ReadGuarantee, type SessionOperation } from '../checkers/near-reads.ts'
-import type { Call } from '../checkers/register.ts'
+import {
+  checkFollowerReads,
+  type ReadGuarantee,
+  type SessionOperation
+} from '../checkers/register/follower-reads.ts'
+import { checkLinearizable, type Operation } from '../checkers/register/linearizable.ts'
+import type { Call } from '../checkers/register/register.ts'
 import { FollowerReadWorkload } from '../workloads/follower-reads.ts'
 import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.ts'
 import { IdempotentTransferWorkload } from '../workloads/idempotent-transfers.ts'
@@ -366,7 +370,8 @@ class SeedScenario {
       if (isLost) this.#unknown.set(key, (this.#unknown.get(key) ?? 0) + 1)
       const returned = result.type === 'unknown' ? undefined : this.#sim.now
       const seen = { client: name, session, key, called, returned, call, outcome: result }
-      const followerRead = consistency === 'strong' ? {} : { guarantee: { consistency, stalenessMs } }
+      const followerRead =
+        consistency === 'strong' ? {} : { guarantee: { consistency, stalenessMs } }
       this.#history.push({ ...seen, ...followerRead })
       this.#sim.trace(`${name} ${key} ${consistency} ${call.type} ${JSON.stringify(result)}`)
       done()

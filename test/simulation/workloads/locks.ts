@@ -174,7 +174,17 @@ export class LockWorkload implements Workload {
     const { lock, owner, shared, ticket, called } = attempt
     const none = { lostAt: undefined, releasedAt: undefined }
     const until = attempt.sent + this.#leaseMs(attempt)
-    const tenure = { lock, owner, shared, ticket, token, called, grantedAt: this.#now, until, ...none }
+    const tenure = {
+      lock,
+      owner,
+      shared,
+      ticket,
+      token,
+      called,
+      grantedAt: this.#now,
+      until,
+      ...none
+    }
     this.#tenures.push(tenure)
     this.#hold(attempt, tenure)
   }

@@ -1,5 +1,10 @@
 import type { Random } from '../../../src/platform/random.ts'
-import { type Add, checkSet, type SetRead, violationsOf } from '../../simulation/checkers/set.ts'
+import {
+  type Add,
+  checkSet,
+  type SetRead,
+  violationsOf
+} from '../../simulation/checkers/set/set.ts'
 import { type Caller, type KeyResult, sendOnce, sendUntilOk } from '../callers.ts'
 
 /** Half of the reads choose among this many newest elements. */

@@ -6,7 +6,12 @@ import { ListenError } from '../../../src/transport/errors.ts'
 import { openLibp2p } from '../../../src/transport/libp2p.ts'
 import { generateIdentity, peerIdOf, prologueOf } from '../../../src/transport/libp2p-host.ts'
 import { patchCounts } from '../../../src/transport/libp2p-patches.ts'
-import { freePort, type Libp2pFixture, libp2pFixture, until } from '../../contract/libp2p-stage.ts'
+import {
+  freePort,
+  type Libp2pFixture,
+  libp2pFixture,
+  until
+} from '../../contract/libp2p-fixture.ts'
 import { Recorder } from '../../contract/transport-harness.ts'
 
 let stage: Libp2pFixture

@@ -10,7 +10,7 @@ import { patchCounts } from '../../../src/transport/libp2p-patches.ts'
 import { encodeHello } from '../../../src/transport/link-handshake.ts'
 import { PROTOCOL } from '../../../src/transport/links.ts'
 import type { Channel } from '../../../src/transport/transport.ts'
-import { type Libp2pFixture, libp2pFixture, until } from '../../contract/libp2p-stage.ts'
+import { type Libp2pFixture, libp2pFixture, until } from '../../contract/libp2p-fixture.ts'
 import { tcpProxy } from '../../contract/tcp-proxy.ts'
 import { Recorder } from '../../contract/transport-harness.ts'
 

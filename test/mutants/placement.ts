@@ -1,0 +1,92 @@
+import type { Mutant } from './mutant.ts'
+
+/** Faults in membership changes and in the transfer of replicas. */
+export const PLACEMENT_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M7',
+    description: 'a leader changes members before it has committed in its term',
+    edits: [
+      {
+        file: 'src/raft/raft.ts',
+        from: '  if (log.term(log.commit) !== core.term) return false\n',
+        to: ''
+      },
+      {
+        file: 'src/placement/membership-change.ts',
+        from: 'if (isCommitted && raft.committedInTerm && !raft.transferring)',
+        to: 'if (isCommitted && !raft.transferring)'
+      }
+    ]
+  },
+  {
+    id: 'M8',
+    description: 'a learner is promoted before it has caught up',
+    edits: [
+      {
+        file: 'src/placement/membership-change.ts',
+        from: '!member.voter && hasCaughtUp(status, member.replica)',
+        to: '!member.voter'
+      }
+    ]
+  },
+  {
+    id: 'M9',
+    description: 'the tombstone of a removed replica is ignored at startup',
+    edits: [
+      {
+        file: 'src/server/data/open-replicas.ts',
+        from: 'groups.map((group) => [group.group, group])',
+        to: 'groups.filter(({ replica }) => replica !== 0).map((group) => [group.group, group])'
+      }
+    ]
+  },
+  {
+    id: 'M14',
+    description: 'a received snapshot loses its sessions, locks and transactions',
+    edits: [
+      {
+        file: 'src/replication/snapshot-receiver.ts',
+        from: 'this.#writer.put(entries, (fault) => {',
+        to: `const brought = entries.filter(([key]) => ![0x73, 0x6c, 0x74].includes(key[0] ?? 0))
+    this.#writer.put(brought, (fault) => {`
+      }
+    ]
+  },
+  {
+    id: 'M30',
+    description: 'a node with a wiped disk is admitted under its old id',
+    edits: [
+      {
+        file: 'src/server/cluster/membership.ts',
+        from: 'if (record !== undefined && record.storeId !== hello.storeId) {',
+        to: 'if (record !== undefined && record.storeId.length < 0) {'
+      },
+      {
+        file: 'src/server/cluster/membership.ts',
+        from: 'if (record !== undefined && record.storeId !== storeId) {',
+        to: 'if (record !== undefined && record.storeId.length < 0) {'
+      },
+      {
+        file: 'src/state/cluster.ts',
+        from: 'if (known !== undefined && known.storeId !== node.storeId) {',
+        to: 'if (known !== undefined && known.storeId.length < 0) {'
+      }
+    ]
+  },
+  {
+    id: 'M34',
+    description: 'duplicate and out-of-order snapshot chunks are accepted',
+    edits: [
+      {
+        file: 'src/replication/snapshot-receiver.ts',
+        from: 'if (chunk.sequence !== this.#receivedChunks || this.#complete) {',
+        to: 'if (this.#complete) {'
+      },
+      {
+        file: 'src/replication/snapshot-receiver.ts',
+        from: 'if (!this.#verify(entries, last)) {',
+        to: 'if (!this.#verify(entries, last) && entries.length < 0) {'
+      }
+    ]
+  }
+]

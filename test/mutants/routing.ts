@@ -1,0 +1,37 @@
+import type { Mutant } from './mutant.ts'
+
+export const ROUTING_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M26',
+    description: 'the client reports a write with an unknown outcome as not applied',
+    edits: [
+      {
+        file: 'src/routing/call.ts',
+        from: 'return isMutation(call) && (call.inDoubt || call.copies.length > 0)',
+        to: 'return isMutation(call) && call.copies.length < 0'
+      }
+    ]
+  },
+  {
+    id: 'M26b',
+    description: 'a leader that steps down rejects proposals that it has already appended',
+    edits: [
+      {
+        file: 'src/replication/replica.ts',
+        from: 'proposal.respondAll(unknown(message))',
+        to: 'proposal.respondAll(this.notLeader())'
+      }
+    ]
+  },
+  {
+    id: 'M28',
+    description: 'each retry of a command gets a new sequence number',
+    edits: [
+      {
+        file: 'src/routing/dispatch.ts',
+        from: 'call.body ??= this.#encode(call, route)',
+        to: 'if (call.ticket || !call.body) call.body = this.#encode(call, route)'
+      }
+    ]
+  }
+]

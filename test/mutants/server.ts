@@ -1,0 +1,26 @@
+import type { Mutant } from './mutant.ts'
+
+export const SERVER_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M31',
+    description: 'a node accepts a cluster map older than its current map',
+    edits: [
+      {
+        file: 'src/server/cluster/map-manager.ts',
+        from: 'if (map.epoch < known || (map.epoch === known && membership.isMember)) return',
+        to: 'if (map.epoch === known && membership.isMember) return'
+      }
+    ]
+  },
+  {
+    id: 'M166',
+    description: 'the cluster time follows a step of the wall clock',
+    edits: [
+      {
+        file: 'src/server/cluster/cluster-clock.ts',
+        from: 'if (Math.abs(step) <= CLOCK_STEP_MS) this.#offset += step',
+        to: 'if (Number.isFinite(step)) this.#offset += step'
+      }
+    ]
+  }
+]
