@@ -20,6 +20,8 @@ function parameters(runs: number): fc.Parameters<unknown> {
     numRuns: Math.ceil(runs * Number(KEYMESH_FUZZ ?? 1)),
     ...(seed === undefined ? {} : { seed }),
     ...(KEYMESH_FUZZ_PATH === undefined ? {} : { path: KEYMESH_FUZZ_PATH }),
+    // A case that hangs must fail, instead of using up the time limit below and passing.
+    timeout: 20_000,
     // Stop before the test times out, so that a failure is reported even if shrinking is slow.
     interruptAfterTimeLimit: 40_000 * Number(KEYMESH_FUZZ ?? 1),
     markInterruptAsFailure: false

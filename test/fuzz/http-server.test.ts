@@ -1,10 +1,10 @@
-import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { API } from '../../src/http/api/table.ts'
 import type { Logger } from '../../src/platform/logger.ts'
 import { concatBytes, utf8 } from '../../src/protocol/bytes.ts'
 import { createNode, type Node } from '../../src/server/index.ts'
@@ -20,7 +20,8 @@ import { type FuzzedRequest, fuzzedRequest } from './http-requests.ts'
 
 /** Lock and watch requests can block indefinitely, so the test disconnects after this time. */
 const HANG_UP_MS = 40
-const BLOCKING_ENDPOINTS = ['lock', 'watch']
+/** A watch or a lock wait survives a half-close, so a raw socket is destroyed after this time. */
+const DESTROY_MS = 200
 
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-fuzz-'))
 const faults: string[] = []
@@ -77,7 +78,9 @@ const fillPlaceholders = (text: string): string =>
 
 /** Sends the request and returns its status, or 0 if the test disconnected first. */
 async function statusOf({ call, method, path, headers, body }: FuzzedRequest): Promise<number> {
-  const signal = BLOCKING_ENDPOINTS.includes(call) ? AbortSignal.timeout(HANG_UP_MS) : undefined
+  // A fuzzed method can turn a request to any lock endpoint into an acquire.
+  const isAcquire = method === API.lock.method && API[call].path === API.lock.path
+  const signal = isAcquire || call === 'watch' ? AbortSignal.timeout(HANG_UP_MS) : undefined
   const filled = Object.entries(headers).map(([name, text]) => [name, fillPlaceholders(text)])
   const parts = { headers: Object.fromEntries(filled), body, ...(signal && { signal }) }
   try {
@@ -115,7 +118,9 @@ async function sendRaw(bytes: Uint8Array): Promise<string> {
   socket.on('error', () => {})
   socket.setTimeout(HANG_UP_MS, () => socket.end())
   socket.write(bytes)
-  await once(socket, 'close')
+  const timer = setTimeout(() => socket.destroy(), DESTROY_MS)
+  await new Promise((resolve) => socket.once('close', resolve))
+  clearTimeout(timer)
   return Buffer.concat(chunks).toString('latin1')
 }
 

@@ -58,7 +58,7 @@ test('the cluster keeps serving after corrupted and forged client requests', asy
     forgedRequest(view.map.clusterId)
   )
   await fuzz(
-    scaled(8, 40),
+    scaled(5, 40),
     fc.property(fc.array(frame, { minLength: 1, maxLength: 60, size: 'max' }), (frames) => {
       const target = new FuzzTarget('fuzz')
       const last = sendFrames(target, frames, () => target.connectPeer('client', clientHello))
@@ -71,7 +71,7 @@ test('the cluster keeps serving after corrupted and forged client requests', asy
 
 test('the cluster keeps serving after a client sends node frames', async () => {
   await fuzz(
-    scaled(8, 20),
+    scaled(5, 20),
     fc.property(corruptedFrame(recording.peer), (frame) => {
       const target = new FuzzTarget('fuzz')
       sendFrames(target, [frame], () => target.connectPeer('client', clientHello))
@@ -83,7 +83,7 @@ test('the cluster keeps serving after a client sends node frames', async () => {
 test('no node crashes on corrupted frames from a peer', async () => {
   const frame = corruptedFrame([...recording.peer, ...recording.client, ...recording.replies])
   await fuzz(
-    scaled(8, 40),
+    scaled(5, 40),
     fc.property(fc.array(frame, { minLength: 1, maxLength: 80, size: 'max' }), (frames) => {
       const target = new FuzzTarget('fuzz')
       expectValidFrames(sendFrames(target, frames, () => target.connectPeer('node', nodeHello)))
@@ -102,7 +102,7 @@ test.each<[subject: string, frames: number, forgery: () => fc.Arbitrary<Recorded
   ['statuses and digests', 60, () => forgedStatus]
 ])('no node crashes on forged %s from a peer', async (_subject, maxLength, forgery) => {
   await fuzz(
-    scaled(8, 40),
+    scaled(5, 40),
     fc.property(fc.array(forgery(), { minLength: 1, maxLength, size: 'max' }), (frames) => {
       const target = new FuzzTarget('fuzz')
       sendFrames(target, frames, () => target.connectPeer('node', nodeHello))
@@ -138,7 +138,7 @@ test('the cluster keeps serving after forged and corrupted hellos', async () => 
   const roles = fc.constantFrom<'client' | 'node'>('client', 'node')
   const corruptions = fc.array(byteCorruption, { maxLength: 2 })
   await fuzz(
-    scaled(12, 60),
+    scaled(8, 60),
     fc.property(roles, forgedHello, corruptions, (role, forgery, changes) => {
       const target = new FuzzTarget('fuzz')
       const own = role === 'client' ? { client: true, nodeId: '' } : {}

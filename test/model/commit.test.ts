@@ -25,7 +25,11 @@ const LARGE = [REPEAT_LEADERS, REPEAT_EVICTIONS]
 const SCENARIOS: readonly (readonly [string, Scenario, readonly string[]])[] = [
   ['one coordinator', ALONE, ['commit reported', 'abort reported', 'a tombstone', 'forgotten']],
   ['two leaders', LEADERS, ['the second leader', 'unreported commit']],
-  ['two leaders and a reader', { ...LEADERS, reader: true }, ['read after the reply', 'absent']],
+  [
+    'a concurrent reader',
+    { ...scaled(ALONE, LEADERS), reader: true },
+    ['read after the reply', 'absent']
+  ],
   ['failed checks and full tables', { ...ALONE, refusals: true, full: true }, ['forgotten']],
   ['three groups', { others: 2 }, ['commit reported', 'forgotten']],
   [

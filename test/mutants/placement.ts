@@ -47,8 +47,8 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/replication/snapshot-receiver.ts',
         from: 'this.#writer.put(entries, (fault) => {',
-        to: `const brought = entries.filter(([key]) => ![0x73, 0x6c, 0x74].includes(key[0] ?? 0))
-    this.#writer.put(brought, (fault) => {`
+        to: `const filtered = entries.filter(([key]) => ![0x73, 0x6c, 0x74].includes(key[0] ?? 0))
+    this.#writer.put(filtered, (fault) => {`
       }
     ]
   },

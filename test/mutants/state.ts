@@ -26,7 +26,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/state/state-machine.ts',
         from: 'term: Term, body: Uint8Array): readonly ApplyResult[] {',
-        to: 'term: Term, body: Uint8Array, now: number): readonly ApplyResult[] {'
+        to: 'term: Term, body: Uint8Array, now = 0): readonly ApplyResult[] {'
       },
       {
         file: 'src/state/state-machine.ts',

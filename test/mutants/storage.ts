@@ -36,17 +36,17 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
       {
         file: 'src/storage/write-back-cache.ts',
         from: '    for (const group of frozen) group.freeze(batch)\n',
-        to: `    const marks: StateWrite[] = []
+        to: `    const metaWrites: StateWrite[] = []
     for (const group of frozen) {
       group.freeze(batch)
-      marks.push(...batch.splice(-1))
+      metaWrites.push(...batch.splice(-1))
     }
 `
       },
       {
         file: 'src/storage/write-back-cache.ts',
         from: 'if (batch.length === 0) {',
-        to: 'if (batch.length + marks.length === 0) {'
+        to: 'if (batch.length + metaWrites.length === 0) {'
       },
       {
         file: 'src/storage/write-back-cache.ts',
@@ -60,7 +60,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
         done(first)
         return
       }
-      this.#write(marks, (fault) => {
+      this.#write(metaWrites, (fault) => {
         this.#flushing = false
         if (fault === undefined) for (const group of frozen) group.onFlushed()
         done(fault)

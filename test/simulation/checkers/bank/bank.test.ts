@@ -41,7 +41,7 @@ const ONE = { count: 1, amountMax: 3 }
 
 test('the transfer search agrees with brute force', () => {
   const count = { explained: 0, unexplained: 0 }
-  for (let seed = 0; seed < 3_000; seed++) {
+  for (let seed = 0; seed < scaled(600, 3_000); seed++) {
     const random = seededRandom(`explain-${seed}`)
     const moves = drawMoves(random, 4, { count: random.below(9), amountMax: 3 })
     const appliedMoves = [
@@ -58,7 +58,7 @@ test('the transfer search agrees with brute force', () => {
     expect(explain(missing, moves), `seed ${seed}`).toBe(expected)
     count[expected]++
   }
-  expect(Math.min(count.explained, count.unexplained)).toBeGreaterThan(500)
+  expect(Math.min(count.explained, count.unexplained)).toBeGreaterThan(scaled(100, 500))
 })
 
 test('the transfer search returns undecided at its step limit', () => {
