@@ -37,19 +37,19 @@ interface CommandSpec {
 }
 
 /** A command that connects to a cluster. */
-export interface ClientCommand extends CommandSpec {
+interface ClientCommand extends CommandSpec {
   readonly kind: 'client'
   run(invocation: Invocation): Promise<CommandResult | StreamedResult>
 }
 
 /** A command that runs a node until it is stopped, and prints its own output. */
-export interface NodeCommand extends CommandSpec {
+interface NodeCommand extends CommandSpec {
   readonly kind: 'node'
   run(values: SettingValues, sources: Sources): Promise<void>
 }
 
 /** A command that works on local files only. */
-export interface LocalCommand extends CommandSpec {
+interface LocalCommand extends CommandSpec {
   readonly kind: 'local'
   run(values: SettingValues): Promise<CommandResult>
 }

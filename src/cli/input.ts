@@ -9,7 +9,15 @@ import { errorOf, failure, KeyMeshError } from '../protocol/errors.ts'
 import { VALUE_BYTES_MAX } from '../protocol/limits.ts'
 import { InvalidOptions } from '../server/options.ts'
 
-const NO_PREFIX = new Uint8Array(0)
+export const NO_PREFIX = new Uint8Array(0)
+
+const STDIN = 0
+
+/** `subject` names the input in error messages, for example "a value". */
+interface SizeLimit {
+  readonly bytesMax: number
+  readonly subject: string
+}
 
 /** Throws InvalidOptions or KeyMeshError. */
 export function parseKey(text: string, isBase64url: boolean): Uint8Array {
@@ -41,16 +49,8 @@ function parseBase64url(text: string, name = 'KEY'): Uint8Array {
   throw new InvalidOptions(`${name}: ${JSON.stringify(text)} is not base64url without padding`)
 }
 
-const STDIN = 0
-
 export function readStdinValue(signal: AbortSignal): Promise<Uint8Array> {
   return readStdin(signal, { bytesMax: VALUE_BYTES_MAX, subject: 'a value' })
-}
-
-/** `subject` names the input in error messages, for example "a value". */
-export interface SizeLimit {
-  readonly bytesMax: number
-  readonly subject: string
 }
 
 /** Reads to the end. Rejects with `too_large` as soon as the limit is exceeded. */

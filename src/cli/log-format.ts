@@ -1,7 +1,7 @@
 import type { LogLevel } from '../platform/logger.ts'
 import { escapeControls } from './table.ts'
 
-export interface LogEntry {
+interface LogEntry {
   readonly level: LogLevel
   /** Milliseconds since the Unix epoch. */
   readonly time: number

@@ -14,7 +14,7 @@ const END_IDLE_MS = 500
 const END_MS_MAX = 3_000
 const END_POLL_MS = 10
 
-export interface LogSinkOptions {
+interface LogSinkOptions {
   /**
    * Writes without blocking and returns the number of bytes written. Throws EAGAIN while the pipe
    * is full, and other errors if the reader has exited or the disk is full.
@@ -27,6 +27,12 @@ export interface LogSinkOptions {
 
 /** `later` means EAGAIN. `refused` means any other write error, such as a full disk. */
 type FlushResult = 'all' | 'later' | 'refused'
+
+const SLEEP_CELL = new Int32Array(new SharedArrayBuffer(4))
+
+type Descriptor = 1 | 2
+
+const sinks = new Map<Descriptor, LogSink>()
 
 /**
  * Writes lines without blocking, because a node must keep running when its log is not being read.
@@ -129,12 +135,6 @@ export class LogSink {
     }, RETRY_MS)
   }
 }
-
-const SLEEP_CELL = new Int32Array(new SharedArrayBuffer(4))
-
-type Descriptor = 1 | 2
-
-const sinks = new Map<Descriptor, LogSink>()
 
 /** Returns the shared sink for standard output (1) or standard error (2). */
 export function sinkFor(descriptor: Descriptor): LogSink {

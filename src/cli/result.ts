@@ -30,11 +30,20 @@ export interface StreamedResult {
   readonly exitCode: number
 }
 
-export interface CommandFailure {
+interface CommandFailure {
   readonly exitCode: number
   readonly message: string
   /** Has the same form as an error body of the HTTP API. */
   readonly json: { readonly error: Readonly<Record<string, unknown>> }
+}
+
+export interface Invocation {
+  /** The positional arguments. */
+  readonly args: readonly string[]
+  readonly values: SettingValues
+  readonly connection: ConnectionSettings
+  /** Aborted by SIGINT, SIGTERM or SIGHUP. */
+  readonly signal: AbortSignal
 }
 
 /** Returns undefined for an unexpected error, which indicates a bug. */
@@ -79,13 +88,4 @@ function exitCodeOf({ code, outcome }: KeyMeshError): number {
     default:
       return EXIT.unavailable
   }
-}
-
-export interface Invocation {
-  /** The positional arguments. */
-  readonly args: readonly string[]
-  readonly values: SettingValues
-  readonly connection: ConnectionSettings
-  /** Aborted by SIGINT, SIGTERM or SIGHUP. */
-  readonly signal: AbortSignal
 }

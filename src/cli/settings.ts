@@ -1,9 +1,8 @@
-import fs, { existsSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { errorCode, errorMessage } from '../platform/errors.ts'
-import { utf8Text } from '../protocol/bytes.ts'
-import { findEncodingError, findJsonError, stripByteOrderMark } from '../protocol/json-syntax.ts'
 import { InvalidOptions } from '../server/options.ts'
 import { cleanPath, unquote } from '../server/setting-text.ts'
+import { decodeTextFile, parseJson, readSmallFile } from './text-files.ts'
 import { parseDuration } from './units.ts'
 
 const CONFIG_BYTES_MAX = 1024 * 1024
@@ -28,7 +27,7 @@ export interface Setting {
 }
 
 /** A `count` and a `duration` (ms) are numbers, a `switch` is a boolean, a `list` an array. */
-export type SettingValue = string | readonly string[] | boolean | number
+type SettingValue = string | readonly string[] | boolean | number
 export type SettingValues = ReadonlyMap<string, SettingValue>
 
 /** `flags` is keyed by camelCase names. */
@@ -291,61 +290,4 @@ export function flag(name: string, help: string, choices?: readonly string[]): S
 
 function fail(message: string): never {
   throw new InvalidOptions(message)
-}
-
-const PIPE_MS_MAX = 5_000
-const PIPE_POLL_MS = 20
-
-/**
- * Reads a whole file or pipe, such as `<(command)`. Throws if it exceeds `bytesMax`, or if the pipe
- * is still open after `pipeMsMax`.
- */
-export function readSmallFile(file: string, bytesMax: number, pipeMsMax = PIPE_MS_MAX): Uint8Array {
-  // Without O_NONBLOCK, opening a FIFO that has no writer would block forever.
-  const descriptor = fs.openSync(file, fs.constants.O_RDONLY | fs.constants.O_NONBLOCK)
-  try {
-    const bytes = new Uint8Array(bytesMax + 1)
-    const deadline = performance.now() + pipeMsMax
-    let length = 0
-    while (length <= bytesMax) {
-      const read = readSome(descriptor, bytes.subarray(length))
-      if (read === 0) return bytes.subarray(0, length)
-      if (read === 'later' && performance.now() >= deadline) {
-        throw new Error(`the pipe is still open after ${pipeMsMax} ms`)
-      }
-      if (read === 'later') sleepSync()
-      else length += read
-    }
-    throw new Error(`the file has more than ${bytesMax} bytes`)
-  } finally {
-    fs.closeSync(descriptor)
-  }
-}
-
-function readSome(descriptor: number, into: Uint8Array): number | 'later' {
-  try {
-    return fs.readSync(descriptor, into)
-  } catch (error) {
-    if (errorCode(error) === 'EAGAIN') return 'later'
-    throw error
-  }
-}
-
-/** Blocking is harmless here, because settings are read before anything else runs. */
-function sleepSync(): void {
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, PIPE_POLL_MS)
-}
-
-/** Decodes UTF-8 without its byte order mark. Throws InvalidOptions for other encodings. */
-export function decodeTextFile(bytes: Uint8Array, source: string): string {
-  const fault = findEncodingError(bytes)
-  if (fault !== undefined) throw new InvalidOptions(`${source} ${fault}; save it as UTF-8`)
-  return stripByteOrderMark(utf8Text(bytes) ?? '')
-}
-
-/** Throws InvalidOptions with the line and column of a syntax error. */
-export function parseJson(text: string, source: string): unknown {
-  const fault = findJsonError(text)
-  if (fault !== undefined) throw new InvalidOptions(`${source} ${fault}`)
-  return JSON.parse(text)
 }

@@ -7,6 +7,14 @@ export interface Column<R> {
 
 const GAP = '  '
 
+const ASCII = /^[\x20-\x7e]*$/
+/** Characters that take two terminal columns: East Asian scripts, full-width forms and emoji. */
+const WIDE = /[\p{sc=Han}\p{sc=Hangul}\p{sc=Hira}\p{sc=Kana}\p{EPres}\u3000-\u303f\uff01-\uff5e]/gu
+const COMBINING_MARK = /\p{Mark}/gu
+
+/** Longer keys and values are truncated in tables, but not in `--json` output. */
+const CELL_LENGTH_MAX = 60
+
 /**
  * Formats columns without borders or colours, so that `awk` can split them. Numbers are aligned to
  * the right, and empty cells are shown as a dash.
@@ -33,11 +41,6 @@ function rowLines(row: readonly (string | number)[]): string[][] {
   return Array.from({ length: height }, (_, i) => cells.map((cell) => cell[i] ?? ''))
 }
 
-const ASCII = /^[\x20-\x7e]*$/
-/** Characters that take two terminal columns: East Asian scripts, full-width forms and emoji. */
-const WIDE = /[\p{sc=Han}\p{sc=Hangul}\p{sc=Hira}\p{sc=Kana}\p{EPres}\u3000-\u303f\uff01-\uff5e]/gu
-const COMBINING_MARK = /\p{Mark}/gu
-
 /** The width of `text` in terminal columns. */
 function widthOf(text: string): number {
   if (ASCII.test(text)) return text.length
@@ -45,9 +48,6 @@ function widthOf(text: string): number {
   const marks = text.match(COMBINING_MARK)?.length ?? 0
   return [...text].length + wide - marks
 }
-
-/** Longer keys and values are truncated in tables, but not in `--json` output. */
-const CELL_LENGTH_MAX = 60
 
 /** Formats a key or value as one word, quoted if necessary. Binary data is shown by its length. */
 export function formatCell(bytes: Uint8Array): string {

@@ -16,6 +16,10 @@ const SIZES = [
 /** The index of a unit prefix is its exponent. */
 const POWERS = ['', 'k', 'm', 'g', 't']
 
+const UNIT_MS = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const
+
+const PART = /(\d{1,12}(?:\.\d{1,6})?)\s*(ms|s|m|h|d)\s*/y
+
 /**
  * Parses a size such as `64KiB`, `1.5GiB` or `32MB` (32,000,000) into bytes. Returns undefined for
  * invalid text, including the ambiguous `32M`.
@@ -57,10 +61,6 @@ function formatExact(
   const unit = units.find(([, size]) => amount >= size && amount % size === 0)
   return unit && `${amount / unit[1]}${unit[0]}`
 }
-
-const UNIT_MS = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const
-
-const PART = /(\d{1,12}(?:\.\d{1,6})?)\s*(ms|s|m|h|d)\s*/y
 
 /**
  * Parses a duration such as `500ms`, `1.5h` or `1h30m` (largest unit first) into milliseconds.

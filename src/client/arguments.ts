@@ -27,6 +27,12 @@ const NO_OPTIONS: CheckedOptions = {
   fence: undefined
 }
 
+/** A span of keys and their common prefix. */
+export interface KeyRange {
+  readonly span: KeySpan
+  readonly prefix: Uint8Array
+}
+
 /** Rejects unknown options, so that a typo such as `ifRevison` cannot drop a condition. */
 export function checkOptions(
   options: object | undefined,
@@ -82,13 +88,8 @@ export function checkCodec<V>(codec: Codec<V> | undefined): Codec<V> | undefined
 
 /** Returns `prefix` plus `key` in a new array, so that the caller may reuse its own. */
 export function checkKey(prefix: Uint8Array, key: Key): Uint8Array {
-  const fullKey = concatBytes([prefix, keyPart(key)])
+  const fullKey = prefixedKey(prefix, key)
   if (fullKey.length === 0) throw invalid('the key is empty; it must have at least one byte')
-  if (fullKey.length > KEY_BYTES_MAX) {
-    throw errorOf(
-      failure('too_large', `the key has ${fullKey.length} bytes; the maximum is ${KEY_BYTES_MAX}`)
-    )
-  }
   return fullKey
 }
 
@@ -187,31 +188,25 @@ function describeArgument(value: unknown): string {
   return typeof value === 'string' ? JSON.stringify(value) : describeValue(value)
 }
 
-/** A span of keys and their common prefix. */
-export interface KeyRange {
-  readonly span: KeySpan
-  readonly prefix: Uint8Array
-}
-
 /** Validates `range` and resolves it within the namespace `prefix`. */
 export function resolveRange(prefix: Uint8Array, range: Range): KeyRange {
-  const fullKey = checkBound(prefix, range.prefix ?? '')
+  const fullKey = prefixedKey(prefix, range.prefix ?? '').slice()
   let { start, end } = spanOfPrefix(fullKey)
   if (range.start !== undefined) {
-    const from = checkBound(prefix, range.start)
+    const from = prefixedKey(prefix, range.start).slice()
     if (compareBytes(from, start) > 0) start = from
   }
   if (range.end !== undefined) {
-    const to = checkBound(prefix, range.end)
+    const to = prefixedKey(prefix, range.end).slice()
     if (end === undefined || compareBytes(to, end) < 0) end = to
   }
   return { span: { start, end }, prefix: fullKey }
 }
 
-function checkBound(prefix: Uint8Array, key: Key): Uint8Array {
-  const bound = concatBytes([prefix, keyPart(key)])
-  if (bound.length <= KEY_BYTES_MAX) return bound.slice()
-  const message = `the key has ${bound.length} bytes; the maximum is ${KEY_BYTES_MAX}`
+function prefixedKey(prefix: Uint8Array, key: Key): Uint8Array {
+  const fullKey = concatBytes([prefix, keyPart(key)])
+  if (fullKey.length <= KEY_BYTES_MAX) return fullKey
+  const message = `the key has ${fullKey.length} bytes; the maximum is ${KEY_BYTES_MAX}`
   throw errorOf(failure('too_large', message))
 }
 

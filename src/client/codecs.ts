@@ -22,6 +22,20 @@ const JSON_FORMAT: Format = {
   }
 }
 
+const HUGE_EXPONENT = /^-?\d[\d.]*[eE]\+?\d{3,}$/
+
+/** Maximum nesting depth. Encoding enforces it, so that every stored value can be decoded. */
+export const DEPTH_MAX = 1_000
+
+export interface Format {
+  readonly name: string
+  /**
+   * Whether a value or property name decodes unchanged. Returns `converted` for a value from
+   * another realm that must be copied first, and undefined if its contents decide.
+   */
+  roundTrips(value: unknown): boolean | 'converted' | undefined
+}
+
 /**
  * Stores values as JSON. Rejects values that would not read back unchanged: bigint, NaN,
  * infinities, functions, symbols, cycles, and objects other than arrays and plain objects (Map,
@@ -58,8 +72,6 @@ export function jsonOrText<V = unknown>(): Codec<V> {
     }
   }
 }
-
-const HUGE_EXPONENT = /^-?\d[\d.]*[eE]\+?\d{3,}$/
 
 /** Ignores a leading byte order mark, as RFC 8259, section 8.1 allows. */
 function parse(stored: string): unknown {
@@ -109,18 +121,6 @@ export const bytes: Codec<Uint8Array> = {
     return array
   },
   decode: (stored) => stored
-}
-
-/** Maximum nesting depth. Encoding enforces it, so that every stored value can be decoded. */
-export const DEPTH_MAX = 1_000
-
-export interface Format {
-  readonly name: string
-  /**
-   * Whether a value or property name decodes unchanged. Returns `converted` for a value from
-   * another realm that must be copied first, and undefined if its contents decide.
-   */
-  roundTrips(value: unknown): boolean | 'converted' | undefined
 }
 
 /**

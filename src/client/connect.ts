@@ -24,6 +24,25 @@ const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
 ]
 const SEED_DEFAULT = '/ip4/127.0.0.1/tcp/7101'
 
+interface ClientConnection {
+  /** Has already received the cluster map. */
+  readonly router: RequestRouter
+  readonly defaults: Defaults
+}
+
+const WAITING_NOTICE_MS = 1_000
+
+interface ConnectObserver {
+  /** Called once, with the reason, if connecting takes longer than WAITING_NOTICE_MS. */
+  readonly onWaiting?: (situation: string) => void
+  /** Called with the addresses of nodes that can be reached only through other nodes. */
+  readonly onOutOfReach?: (addresses: readonly string[]) => void
+}
+
+const WARNING_ADDRESSES_MAX = 10
+
+const CLUSTER_KEY_BYTES = 32
+
 /**
  * Connects to a cluster. Values are stored as JSON, and stored text that is not JSON is read as a
  * string. Rejects with `unavailable` if no seed responds within `timeout`, and with
@@ -42,21 +61,6 @@ export async function connect<V>(
   const codec = checkCodec(options.codec) ?? jsonOrText<V>()
   const { router, defaults } = await openClient(options)
   return openKeyMesh(backendOf(router), defaults, codec)
-}
-
-export interface ClientConnection {
-  /** Has already received the cluster map. */
-  readonly router: RequestRouter
-  readonly defaults: Defaults
-}
-
-const WAITING_NOTICE_MS = 1_000
-
-export interface ConnectObserver {
-  /** Called once, with the reason, if connecting takes longer than WAITING_NOTICE_MS. */
-  readonly onWaiting?: (situation: string) => void
-  /** Called with the addresses of nodes that can be reached only through other nodes. */
-  readonly onOutOfReach?: (addresses: readonly string[]) => void
 }
 
 /** The part of `connect` that the command line shares, to get direct access to the router. */
@@ -91,8 +95,6 @@ export async function openClient(
   }
   return { router, defaults: { timeoutMs, consistency } }
 }
-
-const WARNING_ADDRESSES_MAX = 10
 
 /** Emits a process warning, which applications can handle or silence with --disable-warning. */
 function warnOutOfReach(addresses: readonly string[]): void {
@@ -176,8 +178,6 @@ function checkSeeds(seeds: Multiaddr | readonly Multiaddr[] | undefined): readon
   }
   return list
 }
-
-const CLUSTER_KEY_BYTES = 32
 
 function checkClusterKey(key: string | Uint8Array | undefined): Uint8Array | undefined {
   if (key === undefined) return undefined

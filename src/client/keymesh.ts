@@ -1,5 +1,4 @@
-import type { CallContext } from '../operations/call-context.ts'
-import { createCallContext } from '../operations/call-context.ts'
+import { type CallContext, createCallContext } from '../operations/call-context.ts'
 import { type FencedOutcome, writeFenced } from '../operations/fenced-write.ts'
 import type { LockManager } from '../operations/lock-manager.ts'
 import type { LockOutcome } from '../operations/lock-renewal.ts'
@@ -62,10 +61,11 @@ import {
   groupsOf,
   type OptionName
 } from './arguments.ts'
+import { closeGracefully } from './close.ts'
 import { jsonOrText } from './codecs.ts'
 import { checkLockOptions, LockHandle, lockCheck } from './locks.ts'
 import { Namespace } from './namespace.ts'
-import { closeGracefully, toPromise, unexpectedReply } from './promises.ts'
+import { toPromise, unexpectedReply } from './promises.ts'
 import { checkScan, entryDecoder, iterateScan, keyEntryDecoder } from './scan.ts'
 import { type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
 import { runCallback } from './transaction-callback.ts'
@@ -85,7 +85,7 @@ const CALLBACK_TIMEOUT_MS = 30_000
 const CLOSED = 'the client is closed; connect again'
 
 /** Provided by `connect` for a remote client, and by `createNode` for an embedded node. */
-export interface ClientBackend extends Pick<RequestRouter, 'close'> {
+interface ClientBackend extends Pick<RequestRouter, 'close'> {
   readonly context: CallContext
 }
 

@@ -13,6 +13,29 @@ import type { LockCheck } from '../protocol/transaction.ts'
 import type { Fence, Key, KeyMesh, Lock, LockOptions } from './api.ts'
 import { checkInteger, checkNames, checkSignal, checkTimeout, keyPart } from './arguments.ts'
 
+export const LOCK_TTL_MS_DEFAULT = 10_000
+export const LOCK_WAIT_MS_DEFAULT = 5_000
+
+interface CheckedLockOptions {
+  readonly signal: AbortSignal | undefined
+  readonly timeout: number | undefined
+  readonly request: Omit<LockSpec, 'key'>
+  readonly within: LockHandle | undefined
+}
+
+const CALL_OPTIONS = ['signal', 'timeout', 'within']
+const LOCK_OPTIONS = ['ttl', 'wait', 'shared', 'owner']
+
+/** The locks acquired by `lockAll`. Supports `await using`. */
+export interface Locks extends AsyncDisposable {
+  /** One lock per distinct key, in byte order of the keys. */
+  readonly all: readonly Lock[]
+  /** Aborted when any of the locks is lost. */
+  readonly signal: AbortSignal
+  /** Releases all the locks. Rejects with `lock_lost` if one was already lost. */
+  release(): Promise<void>
+}
+
 /** A lock can have several handles (see `within`), and is held until all are released. */
 export class LockHandle implements Lock {
   readonly key: Key
@@ -73,19 +96,6 @@ export class LockHandle implements Lock {
   }
 }
 
-export const LOCK_TTL_MS_DEFAULT = 10_000
-export const LOCK_WAIT_MS_DEFAULT = 5_000
-
-export interface CheckedLockOptions {
-  readonly signal: AbortSignal | undefined
-  readonly timeout: number | undefined
-  readonly request: Omit<LockSpec, 'key'>
-  readonly within: LockHandle | undefined
-}
-
-const CALL_OPTIONS = ['signal', 'timeout', 'within']
-const LOCK_OPTIONS = ['ttl', 'wait', 'shared', 'owner']
-
 /** Throws invalid_argument. */
 export function checkLockOptions(options: LockOptions = {}): CheckedLockOptions {
   checkNames(options, [...LOCK_OPTIONS, ...CALL_OPTIONS])
@@ -126,16 +136,6 @@ function checkWithin(options: LockOptions, within: unknown): LockHandle {
 export function lockCheck(namespace: { fullKey(key: Key): Uint8Array }, fence: Fence): LockCheck {
   const key = fence instanceof LockHandle ? fence.fullKey : namespace.fullKey(fence.key)
   return { type: 'lock', key, guard: false, token: fence.token }
-}
-
-/** The locks acquired by `lockAll`. Supports `await using`. */
-export interface Locks extends AsyncDisposable {
-  /** One lock per distinct key, in byte order of the keys. */
-  readonly all: readonly Lock[]
-  /** Aborted when any of the locks is lost. */
-  readonly signal: AbortSignal
-  /** Releases all the locks. Rejects with `lock_lost` if one was already lost. */
-  release(): Promise<void>
 }
 
 /**

@@ -35,6 +35,14 @@ const FORMAT: Format = {
 
 const packr = new Packr({ useRecords: false, structuredClone: false, variableMapSize: true })
 
+const UINT8 = 0xcc
+
+const TIMESTAMP = 0xff
+const DATE_MS_MAX = 8.64e15
+const scratch = new DataView(new ArrayBuffer(8))
+
+const OWN_PROPERTY = { writable: true, enumerable: true, configurable: true } as const
+
 /**
  * Stores values as standard MessagePack. In addition to the JSON types, it supports NaN,
  * infinities, 64-bit bigints, Uint8Array and Date. Rejects values that would not read back
@@ -63,8 +71,6 @@ export function msgpack<V = unknown>(): Codec<V> {
   }
 }
 
-const UINT8 = 0xcc
-
 /** In one byte, 48 to 57 would be the ASCII digits and look like a counter, so they take two. */
 const isDigit = (value: number): boolean => Number.isInteger(value) && value >= 48 && value <= 57
 
@@ -82,10 +88,6 @@ function normalize(value: unknown): unknown {
   const parts = Object.entries(value).filter(([, part]) => part !== undefined)
   return Object.fromEntries(parts.map(([name, part]) => [name, normalize(part)]))
 }
-
-const TIMESTAMP = 0xff
-const DATE_MS_MAX = 8.64e15
-const scratch = new DataView(new ArrayBuffer(8))
 
 /**
  * A strict decoder that throws Malformed. The decoder of msgpackr is unsafe for untrusted data:
@@ -243,5 +245,3 @@ class Reader {
     return new Date(ms)
   }
 }
-
-const OWN_PROPERTY = { writable: true, enumerable: true, configurable: true } as const

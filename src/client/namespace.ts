@@ -56,7 +56,7 @@ export class Namespace<V> {
 }
 
 /** Builds the entries of one key, which is given without its namespace prefix. */
-export class EntryDecoder<V> {
+class EntryDecoder<V> {
   readonly #codec: Codec<V>
   readonly #text: string
   readonly #bytes: Uint8Array

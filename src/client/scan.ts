@@ -42,7 +42,7 @@ export async function* iterateScan<V, E extends Entry<V> | KeyEntry>(
   }
 }
 
-export interface CheckedScan extends CheckedOptions {
+interface CheckedScan extends CheckedOptions {
   readonly limit: number | undefined
   readonly reverse: boolean
   readonly keysOnly: boolean

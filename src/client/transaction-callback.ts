@@ -33,10 +33,41 @@ import { lockCheck } from './locks.ts'
 import type { Namespace } from './namespace.ts'
 import { abortError, unexpectedReply } from './promises.ts'
 
-export interface CallbackOptions {
+interface CallbackOptions {
   readonly signal: AbortSignal | undefined
   /** Covers all attempts together. */
   readonly timeoutMs: number
+}
+
+type CommitResult =
+  | { readonly committed: true }
+  /** `behind`: not sent, because other transactions of this client are queued for its keys. */
+  | { readonly committed: false; readonly why: AbortReason | 'behind' }
+
+interface CommitInput {
+  readonly pending: PendingWrites
+  readonly readSet: ReadSet
+  readonly fences: readonly LockCheck[]
+}
+
+type Write = Exclude<TransactionStep, { type: 'get' }>
+
+interface PendingWrite {
+  /** The combined effect of all writes to the key. */
+  readonly write: Write
+  /**
+   * The steps that the commit sends. An increment after a put or delete stays a separate step,
+   * because only an increment marks the record as a counter.
+   */
+  readonly steps: readonly Write[]
+}
+
+/** Computes the record that a key would have after the buffered writes. */
+interface PendingValue {
+  /** True after a put or delete, when the stored record need not be read. */
+  readonly replacesStored: boolean
+  /** Throws not_a_number. */
+  applyTo(stored: ReadRecord | undefined): ReadRecord | undefined
 }
 
 /** Implements `kv.transaction`: repeats `run` until it commits with its read set unchanged. */
@@ -53,17 +84,6 @@ export async function runCallback<V, R>(
   } finally {
     callback.end()
   }
-}
-
-type CommitResult =
-  | { readonly committed: true }
-  /** `behind`: not sent, because other transactions of this client are queued for its keys. */
-  | { readonly committed: false; readonly why: AbortReason | 'behind' }
-
-interface CommitInput {
-  readonly pending: PendingWrites
-  readonly readSet: ReadSet
-  readonly fences: readonly LockCheck[]
 }
 
 class CallbackRunner {
@@ -316,7 +336,7 @@ export class Attempt {
 }
 
 /** The `tx` argument of the callback: an attempt seen through one namespace. */
-export class TxView<V> implements Tx<V> {
+class TxView<V> implements Tx<V> {
   readonly #attempt: Attempt
   readonly #namespace: Namespace<V>
 
@@ -373,28 +393,8 @@ export class TxView<V> implements Tx<V> {
   }
 }
 
-type Write = Exclude<TransactionStep, { type: 'get' }>
-
-interface PendingWrite {
-  /** The combined effect of all writes to the key. */
-  readonly write: Write
-  /**
-   * The steps that the commit sends. An increment after a put or delete stays a separate step,
-   * because only an increment marks the record as a counter.
-   */
-  readonly steps: readonly Write[]
-}
-
-/** Computes the record that a key would have after the buffered writes. */
-export interface PendingValue {
-  /** True after a put or delete, when the stored record need not be read. */
-  readonly replacesStored: boolean
-  /** Throws not_a_number. */
-  applyTo(stored: ReadRecord | undefined): ReadRecord | undefined
-}
-
 /** The write buffer of an attempt. */
-export class PendingWrites {
+class PendingWrites {
   readonly #byName = new Map<string, PendingWrite>()
 
   put(key: Uint8Array, value: Uint8Array, ttlMs: number | undefined): void {

@@ -18,6 +18,23 @@ export interface CheckedWatch extends Pick<WatchSpec, 'span' | 'groupsOf' | 'fro
   readonly signal: AbortSignal | undefined
 }
 
+const NO_VALUE = new Uint8Array(0)
+
+interface Reader<T> {
+  readonly resolve: (result: IteratorResult<T, undefined>) => void
+  readonly reject: (reason: unknown) => void
+}
+
+interface WatchIteratorOptions<T> {
+  /** An exception from this function ends the watch. */
+  readonly decode: (item: WatchItem) => T
+  readonly signal: AbortSignal | undefined
+  /** Called once when the watch ends, for any reason. */
+  readonly onEnd: () => void
+}
+
+const DONE = { done: true, value: undefined } as const
+
 export function checkWatch<V>(namespace: Namespace<V>, options: WatchOptions): CheckedWatch {
   checkNames(options, WATCH_OPTIONS)
   const { from, signal, ...target } = options
@@ -59,23 +76,6 @@ export function decodeChange<V, T extends V>(namespace: Namespace<V>, item: Watc
   const entry = decoder.lazyEntry<T>(record, (error) => error.at(cursor))
   return Object.assign(entry, { type: 'put', cursor } as const)
 }
-
-const NO_VALUE = new Uint8Array(0)
-
-interface Reader<T> {
-  readonly resolve: (result: IteratorResult<T, undefined>) => void
-  readonly reject: (reason: unknown) => void
-}
-
-export interface WatchIteratorOptions<T> {
-  /** An exception from this function ends the watch. */
-  readonly decode: (item: WatchItem) => T
-  readonly signal: AbortSignal | undefined
-  /** Called once when the watch ends, for any reason. */
-  readonly onEnd: () => void
-}
-
-const DONE = { done: true, value: undefined } as const
 
 /** The iterator returned by `kv.watch`. The watch starts at the first `next`. */
 export class WatchIterator<T> implements AsyncIterableIterator<T, undefined, undefined> {

@@ -6,7 +6,7 @@ export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
   refused: 'refused: nothing listens there',
   'timed-out': 'the connection timed out',
   'unknown-host': 'the host name is not known',
-  unreachable: 'unreachable, or the connection broke',
+  unreachable: 'the host is unreachable, or the connection broke',
   'wrong-key': 'the node has another cluster key, or none',
   'wrong-peer': 'the id of the node differs from the /p2p/ suffix',
   'not-keymesh': 'the server is not a KeyMesh node',
@@ -14,17 +14,10 @@ export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
   self: 'the address belongs to this node'
 }
 
-/**
- * Whether the dial keeps failing until an operator changes a setting. `wrong-peer` can be
- * temporary, because another node may hold the address for a while.
- */
-export const needsOperator = (failure: DialFailure): boolean =>
-  failure === 'wrong-key' || failure === 'not-keymesh' || failure === 'incompatible'
-
 /** Why a socket cannot listen on an address. */
-export type ListenProblem =
+type ListenProblem =
   | 'in-use'
-  /** No interface of this machine has the address, or not yet. */
+  /** No network interface has the address, although one may get it later. */
   | 'not-available'
   /** The host name does not resolve. */
   | 'unknown-host'
@@ -38,6 +31,23 @@ export interface ListenFailure {
   readonly message: string
 }
 
+const PROBLEMS: Readonly<Record<string, readonly [ListenProblem, message: string]>> = {
+  EADDRINUSE: ['in-use', 'the address is in use'],
+  EADDRNOTAVAIL: ['not-available', 'this machine has no such address'],
+  EAFNOSUPPORT: ['not-available', 'this machine has no addresses of this family'],
+  ENOTFOUND: ['unknown-host', 'the name is not known'],
+  EAI_AGAIN: ['unknown-host', 'the name server does not answer'],
+  EACCES: ['not-permitted', 'permission denied'],
+  EPERM: ['not-permitted', 'permission denied']
+}
+
+/**
+ * Whether the dial keeps failing until an operator changes a setting. `wrong-peer` can be
+ * temporary, because another node may hold the address for a while.
+ */
+export const needsOperator = (failure: DialFailure): boolean =>
+  failure === 'wrong-key' || failure === 'not-keymesh' || failure === 'incompatible'
+
 /** Listening failed on all configured addresses. */
 export class ListenError extends Error {
   readonly failures: readonly ListenFailure[]
@@ -50,16 +60,6 @@ export class ListenError extends Error {
   }
 }
 
-const PROBLEMS: Readonly<Record<string, readonly [ListenProblem, message: string]>> = {
-  EADDRINUSE: ['in-use', 'the address is in use'],
-  EADDRNOTAVAIL: ['not-available', 'this machine has no such address'],
-  EAFNOSUPPORT: ['not-available', 'this machine has no addresses of this family'],
-  ENOTFOUND: ['unknown-host', 'the name is not known'],
-  EAI_AGAIN: ['unknown-host', 'the name server does not answer'],
-  EACCES: ['not-permitted', 'this user may not listen there'],
-  EPERM: ['not-permitted', 'this user may not listen there']
-}
-
 /** Classifies the error of a failed `listen`, on a libp2p or HTTP socket. */
 export function listenFailureOf(address: string, error: unknown): ListenFailure {
   const code = errorCode(error)
@@ -67,9 +67,4 @@ export function listenFailureOf(address: string, error: unknown): ListenFailure 
   if (known !== undefined) return { address, problem: known[0], message: known[1] }
   const message = errorMessage(error)
   return { address, problem: 'other', message }
-}
-
-/** Whether the same attempt may succeed later, without a change of the settings. */
-export function mayListenLater({ problem }: ListenFailure): boolean {
-  return problem === 'in-use' || problem === 'not-available' || problem === 'unknown-host'
 }

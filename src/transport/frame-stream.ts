@@ -19,6 +19,12 @@ export interface FrameStreamHandlers {
 }
 
 /**
+ * A view keeps its whole chunk in memory, so a frame is copied if its chunk is more than this many
+ * times larger.
+ */
+const PINNED_RATIO_MAX = 4
+
+/**
  * Sends and receives frames over one long-lived libp2p stream. Frames sent in the same event-loop
  * turn share a write. Measured CPU cost: 500 to 2,000 µs for a new stream, 50 µs for a write, and 2
  * µs for a frame within a write.
@@ -251,17 +257,11 @@ function putU32(bytes: Uint8Array, offset: number, value: number): void {
 }
 
 /**
- * A view keeps its whole chunk in memory, so a frame is copied if its chunk is more than this many
- * times larger.
- */
-const PINNED_RATIO_MAX = 4
-
-/**
  * Splits a byte stream into frames, each prefixed with a big-endian u32 length. The length is
  * checked before the frame is buffered, so hostile input costs at most one frame of memory.
  */
 export class FrameReader {
-  /** A longer frame is Malformed. May change between frames. */
+  /** Longer frames throw Malformed. The limit may change between frames. */
   bytesMax: number
   /** Bytes of an unfinished prefix or frame, in order. */
   #parts: Uint8Array[] = []

@@ -44,6 +44,8 @@ export interface HostOptions {
   readonly encrypters: NonNullable<Libp2pOptions['connectionEncrypters']>
 }
 
+const DIALABLE = /^(ip6zone\/)?(ip4|ip6|dns|dns4|dns6)\/tcp(\/p2p)?$/
+
 /** Starts libp2p. Rejects with ListenError if listening fails on all configured addresses. */
 export async function openHost(options: HostOptions): Promise<Host> {
   const key = options.privateKey
@@ -151,8 +153,6 @@ export async function prologueOf(clusterKey: Uint8Array | undefined): Promise<Ui
   prologue.set(new Uint8Array(digest), tag.length)
   return prologue
 }
-
-const DIALABLE = /^(ip6zone\/)?(ip4|ip6|dns|dns4|dns6)\/tcp(\/p2p)?$/
 
 /** Whether `address` has an IP address or host name, a TCP port, and optionally `/p2p/ID`. */
 export function isDialable(address: string): boolean {

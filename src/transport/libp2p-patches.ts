@@ -1,16 +1,16 @@
 import { noise } from '@chainsafe/libp2p-noise'
 import { tcp } from '@libp2p/tcp'
+import type { TcpFactory } from './libp2p-tcp.ts'
 
 export type Method = (...args: never[]) => unknown
 export type NoiseFactory = ReturnType<typeof noise>
-type TcpFactory = ReturnType<typeof tcp>
 
 /**
  * Counts how often each patch was applied. The patches in this file remove per-message costs from
  * libp2p at run time, because edited packages would not reach users. A patch is skipped if the
  * internals that it replaces have changed; a unit test detects that through these counts.
  */
-export interface PatchCounts {
+interface PatchCounts {
   /** Sockets whose writes are corked. */
   sockets: number
   /** Connections whose Noise decoder was replaced. */

@@ -5,12 +5,15 @@ import { type ListenFailure, listenFailureOf } from './errors.ts'
 export type TcpFactory = ReturnType<typeof tcp>
 type Upgrader = CreateListenerOptions['upgrader']
 
-export interface TcpObserver {
+interface TcpObserver {
   /** Called for each inbound and outbound connection, before Noise and yamux are set up. */
   connection(connection: MultiaddrConnection): void
   /** Called for each listener, before it listens. */
   listener(listener: Listener): void
 }
+
+const WILDCARD = /^\/(ip4\/0\.0\.0\.0|ip6\/::)\//
+const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/)/
 
 /** Wraps the TCP transport so that `observer` gets connections and listeners before libp2p does. */
 export function observedTcp(factory: TcpFactory, observer: TcpObserver): TcpFactory {
@@ -41,9 +44,6 @@ export function observedTcp(factory: TcpFactory, observer: TcpObserver): TcpFact
     return transport
   }
 }
-
-const WILDCARD = /^\/(ip4\/0\.0\.0\.0|ip6\/::)\//
-const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/)/
 
 /** Tracks the listeners of a libp2p instance, and the addresses on which listening failed. */
 export class Listeners {

@@ -9,6 +9,25 @@ import type { Channel, Link, PeerId } from './transport.ts'
 
 export type Hello = Extract<Greeting, { readonly type: 'hello' }>
 
+/** The largest hello plus the greeting header. */
+const GREETING_BYTES_MAX = HELLO_BYTES_MAX + 32
+const INSTANCE_BYTES = 8
+const TYPE = { hello: 1, refused: 2 } as const
+
+/**
+ * The first frame that each side sends on a main stream. `instance` is a random id of the sending
+ * transport, and `number` counts its greetings, which orders them across connections.
+ */
+export type Greeting =
+  | {
+      readonly type: 'hello'
+      readonly instance: string
+      readonly number: number
+      readonly hello: Uint8Array
+    }
+  /** The peer keeps another connection to this process instead. */
+  | { readonly type: 'refused' }
+
 /**
  * An encrypted connection to a peer, which becomes a link when both sides have sent a hello. Once
  * `isClosed` is set, its frames and events are ignored.
@@ -120,25 +139,6 @@ export class PeerConnection {
     this.connection.abort(new Error('closed'))
   }
 }
-
-/** The largest hello plus the greeting header. */
-export const GREETING_BYTES_MAX = HELLO_BYTES_MAX + 32
-const INSTANCE_BYTES = 8
-const TYPE = { hello: 1, refused: 2 } as const
-
-/**
- * The first frame that each side sends on a main stream. `instance` is a random id of the sending
- * transport, and `number` counts its greetings, which orders them across connections.
- */
-export type Greeting =
-  | {
-      readonly type: 'hello'
-      readonly instance: string
-      readonly number: number
-      readonly hello: Uint8Array
-    }
-  /** The peer keeps another connection to this process instead. */
-  | { readonly type: 'refused' }
 
 /** Layout: type (u8), instance (8 bytes), number (varint), hello (the remaining bytes). */
 export function encodeHello(instance: Uint8Array, number: number, hello: Uint8Array): Uint8Array {

@@ -23,7 +23,7 @@ export interface RenewalBounds {
   readonly renewAfterRecords: number
 }
 
-export interface RenewalDeps {
+interface RenewalDeps {
   readonly host: Host
   readonly bounds: RenewalBounds
   readonly links: ReadonlyMap<PeerId, PeerConnection>

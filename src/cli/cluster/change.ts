@@ -22,6 +22,18 @@ import { shortNodeNames, statusOf } from './status.ts'
 
 type NodeChange = Extract<OperatorChange, { readonly node: NodeId }>['type']
 
+const POLL_INTERVAL_MS = 1_000
+/** Long enough for an election in the system group, whose replicas move too. */
+const POLL_TIMEOUT_MS = 30_000
+/** An estimate of the remaining time is unreliable before this much time has passed. */
+const ESTIMATE_AFTER_MS = 5_000
+
+interface WaitOptions {
+  readonly signal: AbortSignal
+  readonly showsProgress: boolean
+  readonly isDone: (placement: PlacementStatus) => boolean
+}
+
 /** `keymesh cluster drain`, `undrain` and `remove`. */
 export async function changeNode(type: NodeChange, invocation: Invocation): Promise<CommandResult> {
   const [name = ''] = invocation.args
@@ -81,7 +93,7 @@ export async function upgrade(invocation: Invocation): Promise<CommandResult> {
   }
 }
 
-export function nodeChangeResult(type: NodeChange, id: NodeId, view: ClusterView): CommandResult {
+function nodeChangeResult(type: NodeChange, id: NodeId, view: ClusterView): CommandResult {
   const status = statusOf(view)
   const node = status.nodes.find((candidate) => candidate.id === id)
   if (node === undefined)
@@ -101,22 +113,10 @@ function describeNodeChange(type: NodeChange, { state, replicas }: NodeStatus): 
     case 'remove':
       return state === 'removed' ? 'is removed' : `is being removed: ${remaining}`
     case 'undrain':
-      return 'may have replicas again'
+      return 'accepts replicas again'
     default:
       return unreachable(type)
   }
-}
-
-const POLL_INTERVAL_MS = 1_000
-/** Long enough for an election in the system group, whose replicas move too. */
-const POLL_TIMEOUT_MS = 30_000
-/** An estimate of the remaining time is unreliable before this much time has passed. */
-const ESTIMATE_AFTER_MS = 5_000
-
-interface WaitOptions {
-  readonly signal: AbortSignal
-  readonly showsProgress: boolean
-  readonly isDone: (placement: PlacementStatus) => boolean
 }
 
 /** Whether no move is running or waiting. */
@@ -134,7 +134,7 @@ export function countUnderReplicated({ view }: PlacementStatus): number {
 }
 
 /** Polls the placement status until `isDone`, and returns the last status. */
-export async function waitForMoves(
+async function waitForMoves(
   router: RequestRouter,
   first: PlacementStatus,
   { signal, showsProgress, isDone }: WaitOptions
@@ -160,7 +160,9 @@ export async function waitForMoves(
 function describeUnderReplicated(placement: PlacementStatus): string {
   const count = countUnderReplicated(placement)
   const { replicas } = placement.view.map.settings
-  return count === 0 ? '' : `${count} partitions have fewer than ${replicas} replicas: start nodes`
+  return count === 0
+    ? ''
+    : `${count} partitions have fewer than ${replicas} replicas; start more nodes`
 }
 
 /** Estimates the remaining time of the moves from the duration of the completed ones. */

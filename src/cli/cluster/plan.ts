@@ -18,6 +18,22 @@ import { resolveNodeName } from './change.ts'
 import { parseSetting } from './set.ts'
 import { shortNames } from './status.ts'
 
+interface PlannedMove {
+  /** Null for the system group. */
+  readonly partition: number | null
+  readonly from: readonly NodeId[]
+  readonly to: readonly NodeId[]
+}
+
+export interface ClusterPlan {
+  /** The partitions whose replica set changes. Leadership transfers are not listed. */
+  readonly moves: readonly PlannedMove[]
+  /** The number of partition replicas on each node, before and after the moves. */
+  readonly nodes: readonly { readonly id: NodeId; readonly now: number; readonly later: number }[]
+}
+
+type NodesByGroup = ReadonlyMap<GroupId, readonly NodeId[]>
+
 /** `keymesh cluster plan`. */
 export async function plan({ values, connection, signal }: Invocation): Promise<CommandResult> {
   const { timeoutMs } = connection
@@ -73,22 +89,6 @@ export function planResult(planned: ClusterPlan, { settings }: ClusterMap): Comm
     exitCode: EXIT.done
   }
 }
-
-export interface PlannedMove {
-  /** Null for the system group. */
-  readonly partition: number | null
-  readonly from: readonly NodeId[]
-  readonly to: readonly NodeId[]
-}
-
-export interface ClusterPlan {
-  /** The partitions whose replica set changes. Leadership transfers are not listed. */
-  readonly moves: readonly PlannedMove[]
-  /** The number of partition replicas on each node, before and after the moves. */
-  readonly nodes: readonly { readonly id: NodeId; readonly now: number; readonly later: number }[]
-}
-
-type NodesByGroup = ReadonlyMap<GroupId, readonly NodeId[]>
 
 /**
  * Computes the moves that `changes` would cause or, without changes, the unfinished moves. Returns

@@ -87,7 +87,7 @@ export function parseSetting(name: string, value: string | undefined): Partial<C
   return { [setting]: parsed }
 }
 
-export function settingsResult({ map }: ClusterView): CommandResult {
+function settingsResult({ map }: ClusterView): CommandResult {
   const { settings } = map
   return {
     json: () => ({

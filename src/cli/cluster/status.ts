@@ -4,6 +4,48 @@ import { fetchView } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
 
+type Partition = ClusterStatus['partitions'][number]
+
+/**
+ * - `healthy`: every node is up and has free disk space, and every partition has a leader and as
+ *   many replicas as the number of nodes allows.
+ * - `degraded`: not healthy, but every partition has a leader.
+ * - `unavailable`: at least one partition has no leader.
+ */
+type Health = 'healthy' | 'degraded' | 'unavailable'
+
+/** The output of `keymesh status --json`. */
+export interface Summary {
+  readonly state: Health
+  readonly clusterId: string
+  readonly epoch: number
+  /** The configured replication factor. */
+  readonly replicas: number
+  /** The newest protocol version whose formats the nodes may use. */
+  readonly clusterVersion: number
+  /** The version that `keymesh cluster upgrade` would set; absent if no upgrade is possible. */
+  readonly upgradeTo?: number
+  readonly nodes: {
+    readonly total: number
+    readonly up: number
+    readonly down: readonly string[]
+    /** Nodes whose disk level is low or full. */
+    readonly withoutRoom: readonly string[]
+  }
+  readonly partitions: {
+    readonly total: number
+    readonly withLeader: number
+    /** The number of under-replicated partitions. */
+    readonly degraded: number
+    readonly withoutLeader: readonly number[]
+  }
+  readonly moves: ClusterStatus['moves']
+  /** While the system group is unavailable, keys are served but the cluster map cannot change. */
+  readonly system: ClusterStatus['system']['state']
+}
+
+const NAME_LENGTH = 8
+
 /** `keymesh status`. */
 export async function status({ connection, signal }: Invocation): Promise<CommandResult> {
   return statusResult(summarize(statusOf(await fetchView(connection, signal))))
@@ -74,8 +116,6 @@ function pluralize(n: number, singular: string, plural: string): string {
   return `${n} ${n === 1 ? singular : plural}`
 }
 
-type Partition = ClusterStatus['partitions'][number]
-
 /** `keymesh cluster nodes`. */
 export async function nodes({ connection, signal }: Invocation): Promise<CommandResult> {
   return nodesResult(statusOf(await fetchView(connection, signal)))
@@ -145,44 +185,6 @@ function withoutPeerId(address: string): string {
   return address.replace(/\/p2p\/[^/]+$/, '')
 }
 
-/**
- * - `healthy`: every node is up and has free disk space, and every partition has a leader and as
- *   many replicas as the number of nodes allows.
- * - `degraded`: not healthy, but every partition has a leader.
- * - `unavailable`: at least one partition has no leader.
- */
-export type Health = 'healthy' | 'degraded' | 'unavailable'
-
-/** The output of `keymesh status --json`. */
-export interface Summary {
-  readonly state: Health
-  readonly clusterId: string
-  readonly epoch: number
-  /** The configured replication factor. */
-  readonly replicas: number
-  /** The newest protocol version whose formats the nodes may use. */
-  readonly clusterVersion: number
-  /** The version that `keymesh cluster upgrade` would set; absent if no upgrade is possible. */
-  readonly upgradeTo?: number
-  readonly nodes: {
-    readonly total: number
-    readonly up: number
-    readonly down: readonly string[]
-    /** Nodes whose disk level is low or full. */
-    readonly withoutRoom: readonly string[]
-  }
-  readonly partitions: {
-    readonly total: number
-    readonly withLeader: number
-    /** The number of under-replicated partitions. */
-    readonly degraded: number
-    readonly withoutLeader: readonly number[]
-  }
-  readonly moves: ClusterStatus['moves']
-  /** While the system group is unavailable, keys are served but the cluster map cannot change. */
-  readonly system: ClusterStatus['system']['state']
-}
-
 /** Builds the same status as the HTTP API, from the viewpoint of the node that sent `view`. */
 export function statusOf(view: ClusterView): ClusterStatus {
   const unreachable = new Set(view.unreachable)
@@ -223,8 +225,6 @@ export function summarize(status: ClusterStatus): Summary {
     system: system.state
   }
 }
-
-const NAME_LENGTH = 8
 
 /**
  * Returns a function that shortens an id to a suffix that is unique among `ids`. A prefix would not

@@ -7,9 +7,11 @@ import { errorOf, failure } from '../../protocol/errors.ts'
 import { TTL_MS_MAX } from '../../protocol/limits.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { withClient, withRouter } from '../connection.ts'
-import { argumentBytes, parseKey, parseKeyPart, readStdinValue } from '../input.ts'
+import { argumentBytes, NO_PREFIX, parseKey, parseKeyPart, readStdinValue } from '../input.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
+
+const STDIN = '-'
 
 /** `keymesh get KEY`. */
 export async function get({
@@ -41,8 +43,6 @@ export function getResult(name: string, entry: Entry<Uint8Array>): CommandResult
   }
 }
 
-const STDIN = '-'
-
 /** `keymesh put KEY VALUE`; a VALUE of `-` is standard input. */
 export async function put({
   args,
@@ -62,7 +62,7 @@ export async function put({
   )
 }
 
-export function putResult({ revision }: Written): CommandResult {
+function putResult({ revision }: Written): CommandResult {
   return {
     json: () => ({ revision }),
     plain: () => `written at revision ${revision}`,
@@ -125,8 +125,6 @@ async function removeAll(call: Invocation, prefix: string): Promise<CommandResul
     exitCode: count > 0 ? EXIT.done : EXIT.no
   }
 }
-
-const NO_PREFIX = new Uint8Array(0)
 
 /** `name` is the key as the user typed it. */
 export function deleteResult(name: string, deletion: Deleted): CommandResult {

@@ -20,6 +20,17 @@ export interface GroupIdentity {
   readonly envEntries: readonly string[]
 }
 
+interface ProcessEntry {
+  readonly pid: number
+  readonly parent: number
+  /** The process group id. */
+  readonly group: number
+  /** The foreground process group of the controlling terminal; below 1 without a terminal. */
+  readonly foreground: number
+  /** The session id on Linux. Elsewhere `ps` may not report it, so the group id is used. */
+  readonly session: number
+}
+
 /**
  * Starts a command with `env` added to its environment. It gets its own session only if there is no
  * terminal, because a new session would break password prompts, Ctrl-Z and `fg`. The identity is
@@ -154,19 +165,8 @@ function hasTerminal(): boolean {
 
 const ownEntry = () => listProcesses().find(({ pid }) => pid === process.pid)
 
-export interface ProcessEntry {
-  readonly pid: number
-  readonly parent: number
-  /** The process group id. */
-  readonly group: number
-  /** The foreground process group of the controlling terminal; below 1 without a terminal. */
-  readonly foreground: number
-  /** The session id on Linux. Elsewhere `ps` may not report it, so the group id is used. */
-  readonly session: number
-}
-
 /** Lists all processes except zombies. Returns an empty list on Windows. */
-export function listProcesses(): ProcessEntry[] {
+function listProcesses(): ProcessEntry[] {
   if (process.platform === 'win32') return []
   return process.platform === 'linux' ? listFromProc() : listFromPs()
 }

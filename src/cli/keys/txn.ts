@@ -19,7 +19,7 @@ import { InvalidOptions } from '../../server/options.ts'
 import { withRouter } from '../connection.ts'
 import { readInputFile, readStdin } from '../input.ts'
 import type { CommandResult, Invocation } from '../result.ts'
-import { decodeTextFile, parseJson } from '../settings.ts'
+import { decodeTextFile, parseJson } from '../text-files.ts'
 import { parseLines } from './txn-input.ts'
 import { transactionResult, transactionStateResult } from './txn-output.ts'
 

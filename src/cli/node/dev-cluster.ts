@@ -16,7 +16,7 @@ const SLOW_START_MS = 5_000
 const FAILOVER_NODES_MIN = 3
 const REPLICATED_POLL_MS = 200
 
-export interface DevOptions {
+interface DevOptions {
   readonly nodes: readonly DevNode[]
   /** The processes of all nodes but the first, spawned but not yet started. */
   readonly others: readonly DevProcess[]

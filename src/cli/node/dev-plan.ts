@@ -5,7 +5,7 @@ import { NODE_DEFAULTS } from '../../server/limits.ts'
 import { checkOptions, type HttpAddress, InvalidOptions, isLoopback } from '../../server/options.ts'
 import type { DevNode } from './dev-process.ts'
 
-export const DEV_NODES_MAX = 9
+const DEV_NODES_MAX = 9
 const HOST = '127.0.0.1'
 const P2P_PORT = 7101
 const HTTP_PORT = 8101
@@ -13,7 +13,7 @@ const HTTP_PORT = 8101
 const OWN_FILES =
   /^(\.gitignore|format|node\.key~?|log|state|recovered|(before-)?recovery-.+|node-\d+(\.log)?)$/
 
-export interface DevRequest {
+interface DevRequest {
   readonly data: string
   /** Defaults to the number of nodes that already have data. */
   readonly nodes: number | undefined

@@ -4,7 +4,7 @@ import type { RunningNode } from '../../server/start-node.ts'
 
 const SEEDS_SHOWN = 3
 
-export interface ClusterAddresses {
+interface ClusterAddresses {
   /** Undefined if the HTTP API is off. */
   readonly http: string | undefined
   readonly seeds: readonly string[]

@@ -26,7 +26,7 @@ const BACKUP_PREFIX = 'before-recovery-'
 const REPORT_FILE = 'report.json'
 
 /** A new cluster that has been built but has not replaced the old data yet. */
-export interface StagedRecovery {
+interface StagedRecovery {
   readonly recovery: Recovery
   /**
    * Replaces the old data and returns its backup directory. `report` stays on disk until then, so

@@ -83,7 +83,7 @@ export const START_SETTINGS: readonly Setting[] = [
 /** Long enough for a booting machine to get its addresses, or for a previous process to exit. */
 const START_TIMEOUT_MS = 120_000
 
-export interface StartSettings {
+interface StartSettings {
   readonly node: NodeOptions
   readonly logLevel: LogLevel
   /** The value of `--start-timeout`. */

@@ -1,7 +1,6 @@
 import process from 'node:process'
 import { setTimeout as pause } from 'node:timers/promises'
 import { isatty } from 'node:tty'
-import { pino } from 'pino'
 import { isTemporaryFault, isUnwritable } from '../../platform/disk.ts'
 import { errorMessage, isError } from '../../platform/errors.ts'
 import type { Logger, LogLevel } from '../../platform/logger.ts'
@@ -10,17 +9,16 @@ import { InvalidOptions, type NodeOptions, TemporaryFailure } from '../../server
 import { type RunningNode, startNode } from '../../server/start-node.ts'
 import { StoreLocked } from '../../storage/errors.ts'
 import { nodeIgnoresHangUp } from '../hang-up.ts'
-import { formatLogEntry } from '../log-format.ts'
-import { type LogSink, sinkFor } from '../log-sink.ts'
+import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { isMissingFile } from '../settings.ts'
+import { stderrLogger } from './logger.ts'
 import { joinHint, readyHint } from './next-steps.ts'
-import { LOG_LEVELS } from './start-settings.ts'
 
 /** If a graceful shutdown takes longer, the process exits with code 1. */
 const STOP_MS_MAX = 10_000
 
-export interface StartOptions {
+interface StartOptions {
   /** Throws InvalidOptions. Is called again while the error is a missing file. */
   readonly readNode: () => NodeOptions
   readonly logLevel: LogLevel
@@ -32,6 +30,15 @@ export interface StartOptions {
   readonly printReady?: (node: RunningNode, options: NodeOptions) => void
   /** Whether a start-up error is printed as JSON on standard output. */
   readonly json?: boolean
+}
+
+const RETRY_MS = 1_000
+
+interface RetryOptions {
+  readonly logger: Logger
+  readonly signal: AbortSignal
+  /** A time on the `performance.now()` clock. */
+  readonly deadline: number
 }
 
 /** `keymesh start`: runs a node until a signal or a fault ends the process. */
@@ -155,65 +162,21 @@ function stopOnSignals(
   }
 }
 
-/** Logs text if standard error is a terminal, otherwise JSON. */
-export function stderrLogger(level: LogLevel): Logger {
-  const lines = sinkFor(2)
-  return isatty(2) ? terminalLogger(level, lines) : jsonLogger(level, lines)
-}
-
-function jsonLogger(level: LogLevel, lines: LogSink): Logger {
-  const formatters = { level: (label: string) => ({ level: label }) }
-  const out = pino({ level, base: null, formatters }, lines)
-  return {
-    log: (entryLevel, event, fields) => out[entryLevel](fields ?? {}, event),
-    isEnabled: (entryLevel) => out.isLevelEnabled(entryLevel),
-    get linesDropped() {
-      return lines.dropped
-    }
-  }
-}
-
-function terminalLogger(level: LogLevel, lines: LogSink): Logger {
-  // `hasColors` respects NO_COLOR and FORCE_COLOR.
-  const hasColors = process.stderr.hasColors?.() === true
-  const isEnabled = (entryLevel: LogLevel): boolean =>
-    LOG_LEVELS.indexOf(entryLevel) <= LOG_LEVELS.indexOf(level)
-  return {
-    log: (entryLevel, event, fields = {}) => {
-      if (!isEnabled(entryLevel)) return
-      lines.write(formatLogEntry({ level: entryLevel, time: Date.now(), event, fields }, hasColors))
-    },
-    isEnabled,
-    get linesDropped() {
-      return lines.dropped
-    }
-  }
-}
-
-const RETRY_MS = 1_000
-
 /** A signal arrived while the start was being retried. */
-export class StartInterrupted extends Error {
+class StartInterrupted extends Error {
   override readonly name = 'StartInterrupted'
-}
-
-export interface RetryOptions {
-  readonly logger: Logger
-  readonly signal: AbortSignal
-  /** A time on the `performance.now()` clock. */
-  readonly deadline: number
 }
 
 /**
  * Whether the start may succeed later with the same settings: an address, port or file is not
  * available yet, or the previous process still holds the data directory.
  */
-export function isTemporary(error: unknown): boolean {
+function isTemporary(error: unknown): boolean {
   if (isTemporaryFault(error) || isMissingFile(error)) return true
   return error instanceof TemporaryFailure || error instanceof StoreLocked
 }
 
-export async function retryWhileTemporary<T>(
+async function retryWhileTemporary<T>(
   attempt: () => T | Promise<T>,
   { logger, signal, deadline }: RetryOptions
 ): Promise<T> {

@@ -1,0 +1,41 @@
+import { isatty } from 'node:tty'
+import { pino } from 'pino'
+import type { Logger, LogLevel } from '../../platform/logger.ts'
+import { formatLogEntry } from '../log-format.ts'
+import { type LogSink, sinkFor } from '../log-sink.ts'
+import { LOG_LEVELS } from './start-settings.ts'
+
+/** Logs text if standard error is a terminal, otherwise JSON. */
+export function stderrLogger(level: LogLevel): Logger {
+  const lines = sinkFor(2)
+  return isatty(2) ? terminalLogger(level, lines) : jsonLogger(level, lines)
+}
+
+function jsonLogger(level: LogLevel, lines: LogSink): Logger {
+  const formatters = { level: (label: string) => ({ level: label }) }
+  const out = pino({ level, base: null, formatters }, lines)
+  return {
+    log: (entryLevel, event, fields) => out[entryLevel](fields ?? {}, event),
+    isEnabled: (entryLevel) => out.isLevelEnabled(entryLevel),
+    get linesDropped() {
+      return lines.dropped
+    }
+  }
+}
+
+function terminalLogger(level: LogLevel, lines: LogSink): Logger {
+  // `hasColors` respects NO_COLOR and FORCE_COLOR.
+  const hasColors = process.stderr.hasColors?.() === true
+  const isEnabled = (entryLevel: LogLevel): boolean =>
+    LOG_LEVELS.indexOf(entryLevel) <= LOG_LEVELS.indexOf(level)
+  return {
+    log: (entryLevel, event, fields = {}) => {
+      if (!isEnabled(entryLevel)) return
+      lines.write(formatLogEntry({ level: entryLevel, time: Date.now(), event, fields }, hasColors))
+    },
+    isEnabled,
+    get linesDropped() {
+      return lines.dropped
+    }
+  }
+}

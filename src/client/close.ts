@@ -1,0 +1,39 @@
+import type { LockManager } from '../operations/lock-manager.ts'
+import type { WaitGroup } from '../platform/wait-group.ts'
+import type { Failure } from '../protocol/errors.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
+
+/** Operations still running this long after `close` are cancelled. */
+const CLOSE_GRACE_MS = 5_000
+/** The final part of the grace period, reserved for releasing locks. */
+const LOCK_RELEASE_MS = 1_000
+
+interface CloseDeps {
+  readonly context: Pick<RequestRouter, 'clock' | 'timers'>
+  readonly backend: Pick<RequestRouter, 'close'>
+  readonly pending: WaitGroup
+  readonly locks: LockManager
+}
+
+/** Waits for pending operations before it releases the locks, which they may use as fences. */
+export function closeGracefully(
+  { context, backend, pending, locks }: CloseDeps,
+  reason: Failure
+): Promise<void> {
+  const { clock, timers } = context
+  const deadline = clock.monotonic() + CLOSE_GRACE_MS
+  locks.rejectRequests(reason)
+  return new Promise((resolve) => {
+    const done = (): void => {
+      for (const cancel of cancels) cancel()
+      resolve()
+    }
+    const close = (): void => backend.close(done, Math.max(0, deadline - clock.monotonic()))
+    const releaseLocks = (): void => locks.end(reason, close)
+    const cancels = [
+      timers.after(CLOSE_GRACE_MS - LOCK_RELEASE_MS, releaseLocks),
+      timers.after(CLOSE_GRACE_MS, close)
+    ]
+    pending.wait(releaseLocks)
+  })
+}
