@@ -21,6 +21,10 @@ const suite = (name: string, include: string[], testTimeout: number, isolate = t
 const sharedSuite = (name: string, testTimeout: number) =>
   suite(name, [`test/${name}/**/*.test.ts`], testTimeout, false)
 
+const simulation = sharedSuite('simulation', 300_000)
+/** Node.js loads src/ itself: simulations take a quarter less CPU than with Vite's transform. */
+const SOURCES = /\/src\/(?!(.*\/)?test\/).*\.ts$/
+
 const processes = suite('processes', ['test/processes/**/*.test.ts'], 120_000)
 /** Real nodes can be slow on a busy machine. */
 const POLL = { timeout: 30_000 }
@@ -37,7 +41,7 @@ export default defineConfig({
       suite('contract', ['test/contract/**/*.test.ts'], 30_000),
       // KEYMESH_FUZZ multiplies the number of runs.
       suite('fuzz', ['test/fuzz/**/*.test.ts'], 60_000 * Number(process.env.KEYMESH_FUZZ ?? 1)),
-      sharedSuite('simulation', 300_000),
+      { test: { ...simulation.test, server: { deps: { external: [SOURCES] } } } },
       { test: { ...processes.test, expect: { poll: POLL } } }
     ]
   }
