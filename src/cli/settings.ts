@@ -88,13 +88,13 @@ function readVariable(environment: Sources['environment'], name: string): string
 }
 
 function trimSetting(
-  { name, isPath }: Setting,
+  { name, kind, isPath }: Setting,
   text: string,
   warn: Sources['warn'] = () => {},
   source = name
 ): string {
   if (isPath) return cleanPath(source, text, existsSync, warn)
-  const clean = unquote(text)
+  const clean = unquote(kind === 'list' ? text.replace(/\s*,\s*/g, ',') : text)
   if (/\p{Cc}/u.test(clean)) fail(`${source}: has a control character: ${JSON.stringify(clean)}`)
   return clean
 }
@@ -109,7 +109,7 @@ function parseValue(setting: Setting, value: unknown, source: string): SettingVa
       if (setting.choices?.includes(value as string)) return value as string
       return value === true || value === 'true' || value === '1'
     case 'list':
-      return parseList(String(value), source)
+      return Array.isArray(value) && value.length === 0 ? [] : parseList(String(value), source)
     case 'count':
       return parseCount(String(value), source)
     case 'duration':

@@ -146,3 +146,13 @@ test('quotes in a token file stay part of the token, with a warning', () => {
   expect(startSettings(values, sources).node.httpToken).toBe('"token"')
   expect(warnings).toEqual([expect.stringContaining('are part of the token')])
 })
+
+test('a list in the config file may be empty', () => {
+  const { node } = from({ config: config({ seed: [], announce: [] }) })
+  expect(node).toMatchObject({ seeds: [], announce: [] })
+})
+
+test('a list may have line breaks between its items, but not within one', () => {
+  expect(from({}, { KEYMESH_SEED: 'a:1,\n\tb:1\n' }).node.seeds).toEqual(['a:1', 'b:1'])
+  expect(() => from({}, { KEYMESH_SEED: 'a:1\nb:1' })).toThrow('has a control character')
+})
