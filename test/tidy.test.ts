@@ -11,8 +11,15 @@ import {
   type Page,
   unlistedPages
 } from './tidy/pages.ts'
-import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './tidy/sizes.ts'
+import {
+  folderSizeViolations,
+  layersOf,
+  mirrorViolations,
+  nameViolations,
+  sizeViolations
+} from './tidy/sizes.ts'
 import { filesUnder, layerOf, readSources, type Source } from './tidy/source.ts'
+import { vocabularyViolations } from './tidy/vocabulary.ts'
 
 // Checks the rules of CONTRIBUTING.md and the layers of docs/architecture.md on the whole checkout.
 // tidy/planted.test.ts shows that each rule can fail.
@@ -57,6 +64,18 @@ test('the client never reaches storage', () => {
 
 test('no file is dead', () => {
   expect(imports.deadFiles(src, tests)).toEqual([])
+})
+
+test('imports form no cycle', () => {
+  expect(imports.importCycles(all)).toEqual([])
+})
+
+test('no folder has too many files', () => {
+  expect(folderSizeViolations([...FOLDERS, 'docs'].flatMap(filesUnder))).toEqual([])
+})
+
+test('names use the terms of the field', () => {
+  expect(all.flatMap(vocabularyViolations)).toEqual([])
 })
 
 test('no barrels', () => {

@@ -25,6 +25,24 @@ export function layerViolations(sources: readonly Source[]): string[] {
   })
 }
 
+/** Finds import cycles between files. Imports of types and dynamic imports count. */
+export function importCycles(sources: readonly Source[]): string[] {
+  const byPath = new Map(sources.map((source) => [source.path, source]))
+  const cycles: string[] = []
+  const searched = new Set<string>()
+  const search = (path: string, importers: readonly string[]): void => {
+    const chain = [...importers, path]
+    if (importers.includes(path)) cycles.push(chain.slice(chain.indexOf(path)).join(' → '))
+    if (searched.has(path)) return
+    searched.add(path)
+    for (const { target } of byPath.get(path)?.imports ?? []) {
+      if (target !== undefined) search(target, chain)
+    }
+  }
+  for (const { path } of sources) search(path, [])
+  return cycles
+}
+
 export function pureViolations(sources: readonly Source[]): string[] {
   return eachImport(sources, (source, target) => {
     if (!isPure(source.path) || isPure(target)) return undefined

@@ -15,8 +15,9 @@ import {
   unlistedPages
 } from './pages.ts'
 import { rewrap } from './rewrap.ts'
-import { mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
+import { folderSizeViolations, mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
 import { type Source, sourceOf } from './source.ts'
+import { vocabularyViolations } from './vocabulary.ts'
 
 // Each rule must report a planted violation, and accept the most similar allowed code.
 
@@ -25,6 +26,8 @@ type Rule = (source: Source) => readonly (string | Finding)[]
 /** Title, rule, path, code to report, code to accept. */
 const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['any', languageFindings, 'src/raft/x.ts', 'let a: any', 'let any = 1'],
+  ['word', vocabularyViolations, 'src/x.ts', 'let openErrands', 'let openTasks'],
+  ['member', vocabularyViolations, 'src/x.ts', 'class A { #ill }', 'class A { #kill }'],
   ['enum', languageFindings, 'src/raft/x.ts', 'enum A { B }', 'const A = { B: 1 }'],
   ['namespace', languageFindings, 'src/raft/x.ts', 'namespace A {}', 'const namespace = 1'],
   ['default', languageFindings, 'src/raft/x.ts', 'export default 1', 'export const a = 1'],
@@ -204,6 +207,13 @@ describe('rules about imports', () => {
     expect(imports.clientReachViolations(short)).toEqual([])
   })
 
+  test('a cycle is reported, and two paths to one file are not', () => {
+    const files = { 'a.ts': ['./b.ts', './c.ts'], 'b.ts': ['./c.ts'], 'c.ts': [] }
+    expect(imports.importCycles(project(files))).toEqual([])
+    const cycle = project({ ...files, 'c.ts': ['./a.ts'] })
+    expect(imports.importCycles(cycle)).toEqual(['a.ts → b.ts → c.ts → a.ts'])
+  })
+
   test('dead files and barrels', () => {
     const files = { 'src/server/index.ts': ['./a.ts'], 'src/server/a.ts': [], 'src/raft/b.ts': [] }
     expect(imports.deadFiles(project(files), [])).toHaveLength(1)
@@ -237,6 +247,12 @@ describe('rules about names and pages', () => {
     expect(mirrorViolations(['test/unit/attic/a.test.ts'], layers)).toHaveLength(1)
     expect(mirrorViolations(['test/unit/a.test.ts'], layers)).toHaveLength(1)
     expect(mirrorViolations(['test/unit/raft/a.test.ts', 'test/fuzz/a.ts'], layers)).toEqual([])
+  })
+
+  test('folder sizes', () => {
+    const full = Array.from({ length: 25 }, (_, i) => `src/${i}.ts`)
+    expect(folderSizeViolations([...full, 'src/a/b.ts'])).toEqual([])
+    expect(folderSizeViolations([...full, 'src/a.ts'])).toHaveLength(1)
   })
 
   test('machine paths', () => {

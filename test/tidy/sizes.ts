@@ -1,9 +1,17 @@
+import { dirname } from 'node:path'
 import { layerOf, lineOf, type Source, type Syntax, walk } from './source.ts'
 
+const FOLDER_FILES_MAX = 25
 export const FILE_LINES_MAX = 600
 export const FUNCTION_LINES_MAX = 50
 export const LINE_COLUMNS_MAX = 100
 export const PARAMETERS_MAX = 4
+
+export function folderSizeViolations(paths: readonly string[]): string[] {
+  return [...Map.groupBy(paths, (path) => dirname(path))]
+    .filter(([, { length }]) => length > FOLDER_FILES_MAX)
+    .map(([name, { length }]) => `${name} has ${length} files; the maximum is ${FOLDER_FILES_MAX}`)
+}
 
 export function sizeViolations(source: Source): string[] {
   const lines = source.text.split('\n')
