@@ -221,3 +221,27 @@ test('the types compile with the settings of a new project', async () => {
   const options = { strict: true, target: 'ES2022', module: 'NodeNext', noEmit: true }
   await expect(consumer.compile('plain-settings', plain, options)).resolves.toBeUndefined()
 })
+
+test('a node runs in an ESM bundle with the documented banner', async () => {
+  await using sandbox = new NodeSandbox()
+  writeFileSync(join(consumer.directory, 'plain.cjs'), COMMONJS)
+  const banner =
+    "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);"
+  const bundle = ['--bundle', '--platform=node', '--external:classic-level', '--format=esm']
+  await consumer.check('esbuild', [
+    'plain.cjs',
+    ...bundle,
+    `--banner:js=${banner}`,
+    '--outfile=node.mjs'
+  ])
+  expect(await consumer.run('node.mjs', [join(sandbox.directory, 'node')])).toBe('1\n')
+})
+
+test('an import under the jsdom environment of Jest names the cause', async () => {
+  const program = `
+    delete globalThis.TextEncoder
+    delete globalThis.TextDecoder
+    await import('keymesh').catch((error) => console.log(error.message))`
+  writeFileSync(join(consumer.directory, 'jsdom.mjs'), program)
+  expect(await consumer.run('jsdom.mjs', [])).toContain('@jest-environment node')
+})
