@@ -37,9 +37,9 @@ async function measure(sandbox: Sandbox, options: Options): Promise<Results> {
   const machine = await machineOf(sandbox.directory)
   console.log(machineLine(machine))
   if (isInMemory(machine)) console.log('The data is on tmpfs, where syncs are free: use --dir.')
-  const asked = options.only.includes('etcd')
-  const etcd = asked ? (etcdVersion() ?? null) : null
-  if (asked && etcd === null) console.log('etcd is not on the PATH and is left out.')
+  const wantsEtcd = options.only.includes('etcd')
+  const etcd = wantsEtcd ? (etcdVersion() ?? null) : null
+  if (wantsEtcd && etcd === null) console.log('etcd is not on the PATH and is left out.')
   const subjects = await openSubjects(sandbox, options)
   const figures = await runRounds(subjects, options)
   const { nodes, partitions, keys, valueBytes, seconds, rampMs, rounds, warmUpSeconds } = options

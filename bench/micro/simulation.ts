@@ -43,9 +43,9 @@ export function simulationSections(seconds: number): Section[] {
 }
 
 function speed({ nodes, partitions, callers }: Shape, seconds: number): number[] {
-  const world = new Simulator('bench')
+  const sim = new Simulator('bench')
   const limits = { logEntriesKept: 1_000 }
-  const cluster = new SimulatedCluster(world, {
+  const cluster = new SimulatedCluster(sim, {
     nodes,
     partitions,
     replicas: 3,
@@ -59,10 +59,10 @@ function speed({ nodes, partitions, callers }: Shape, seconds: number): number[]
   )
   const answered = load(cluster, callers)
   runFor(cluster, seconds * WARM_UP)
-  const [events, from, calls] = [world.events, world.now, answered.count]
+  const [events, from, calls] = [sim.events, sim.now, answered.count]
   const cpuSeconds = runFor(cluster, seconds)
-  const simulated = (world.now - from) / 1_000
-  const rates = [(world.events - events) / cpuSeconds, simulated / cpuSeconds]
+  const simulated = (sim.now - from) / 1_000
+  const rates = [(sim.events - events) / cpuSeconds, simulated / cpuSeconds]
   return [...rates, (answered.count - calls) / simulated].map(rounded)
 }
 
@@ -81,13 +81,13 @@ function runFor(cluster: SimulatedCluster, seconds: number): number {
 function load({ sim, clients }: SimulatedCluster, callers: number): { count: number } {
   const answered = { count: 0 }
   const random = sim.random.fork('callers')
-  const life = sim.spawn('callers')
+  const simulated = sim.spawn('callers')
   const value = utf8('v'.repeat(100))
   const next = (client: SimulatedClient): void => {
     const key = utf8(`key${random.below(KEYS)}`)
     const done = (): void => {
       answered.count++
-      sim.schedule(life, random.below(PAUSE_MS), 'next call', () => next(client))
+      sim.schedule(simulated, random.below(PAUSE_MS), 'next call', () => next(client))
     }
     if (random.below(4) > 0) client.call({ kind: 'get', key, consistency: 'strong' }, 4_000, done)
     else client.call({ kind: 'mutate', operation: { type: 'put', key, value } }, 4_000, done)

@@ -127,12 +127,21 @@ function forbiddenSyntax(node: Syntax, path: string): string | undefined {
       return 'parameter property: declare the field'
     case 'ExportDefaultDeclaration':
       return path.includes('/') ? 'default export: export it by name' : undefined
+    case 'BinaryExpression':
+      return isRealmDependent(node, path) ? 'instanceof: use platform/errors.ts' : undefined
     case 'ClassDeclaration':
     case 'ClassExpression':
       return forbiddenBase(node)
     default:
       return undefined
   }
+}
+
+/** Under test runners, built-in objects may come from another realm and fail `instanceof`. */
+function isRealmDependent(node: Syntax, path: string): boolean {
+  if (!path.startsWith('src/') || path === 'src/platform/errors.ts') return false
+  const type = node.operator === 'instanceof' ? identifier(node.right as Syntax) : undefined
+  return /^(Aggregate|Range|Syntax|Type)?Error$/.test(type ?? '')
 }
 
 /** Only error classes may use inheritance. */

@@ -28,6 +28,7 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['any', languageFindings, 'src/raft/x.ts', 'let a: any', 'let any = 1'],
   ['word', vocabularyViolations, 'src/x.ts', 'let openErrands', 'let openTasks'],
   ['member', vocabularyViolations, 'src/x.ts', 'class A { #ill }', 'class A { #kill }'],
+  ['realm', languageFindings, 'src/x.ts', 'a instanceof Error', 'a instanceof Malformed'],
   ['enum', languageFindings, 'src/raft/x.ts', 'enum A { B }', 'const A = { B: 1 }'],
   ['namespace', languageFindings, 'src/raft/x.ts', 'namespace A {}', 'const namespace = 1'],
   ['default', languageFindings, 'src/raft/x.ts', 'export default 1', 'export const a = 1'],

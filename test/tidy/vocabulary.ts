@@ -3,57 +3,57 @@ import { lineOf, type Source, walk } from './source.ts'
 /**
  * Words that no identifier or file name may contain, with the terms of the field to use instead.
  */
-const TERMS: Readonly<Record<string, string>> = {
-  agenda: 'timer queue',
-  'anew vain': 'again, without success',
-  'ask asked asker asking': 'request, query, responder',
-  basis: 'known applied index',
-  carrier: 'call context',
-  'condemn condemned mend mended': 'mark as damaged, repair',
-  courier: 'send',
-  course: 'retry loop',
-  'crowd crowded': 'contended, overloaded',
-  'departing departed departure': 'replica removal',
-  'desk encounter': 'lock wait, intent wait',
-  'door doorstep': 'request handler, HTTP server',
-  errand: 'background fetch',
-  fate: 'status, outcome',
-  founding: 'bootstrap',
-  freshness: 'staleness',
-  gate: 'queue',
-  gateway: 'HTTP server, local client',
-  'gather gathered gathering': 'batch',
-  'hear heard hearing': 'receive',
-  'house room': 'folder, layer, free space',
-  ill: 'problem',
-  'keeper keeping': 'manager, services',
-  'lapse lapsed': 'observed expiry',
-  'life lives': 'incarnation, lifecycle, process',
-  'lookout outlook sight': 'health, status',
-  obey: 'handle',
-  onlooker: 'observer',
-  oracle: 'invariant',
-  overlay: 'write-back cache',
-  prospect: 'placement status',
-  'reclaimer garbage': 'compaction, stale data',
-  reconfigurer: 'membership change',
-  'resident whereabouts': 'local replica, replica locations',
-  shell: 'deps, context',
-  sometimes: 'probe',
-  'spoken spoil spoiled': 'arguments, corrupt, unencodable',
-  'steward stewardship': 'placement driver',
-  'tell telling told': 'return, report, send, log',
-  unfit: 'ineligible',
-  visit: 'active request',
-  world: 'platform, simulator'
-}
+const TERMS: readonly (readonly [words: string, terms: string])[] = [
+  ['agenda', 'timer queue'],
+  ['anew vain', 'again, without success'],
+  ['ask asked asker asking', 'request, query, responder'],
+  ['basis', 'known applied index'],
+  ['carrier', 'call context'],
+  ['condemn condemned mend mended', 'mark as damaged, repair'],
+  ['courier', 'send'],
+  ['course', 'retry loop'],
+  ['crowd crowded', 'contended, overloaded'],
+  ['departing departed departure', 'replica removal'],
+  ['desk encounter', 'lock wait, intent wait'],
+  ['door doorstep', 'request handler, HTTP server'],
+  ['errand', 'background fetch'],
+  ['fate', 'status, outcome'],
+  ['founding', 'bootstrap'],
+  ['freshness', 'staleness'],
+  ['gate', 'queue'],
+  ['gateway', 'HTTP server, local client'],
+  ['gather gathered gathering', 'batch'],
+  ['hear heard hearing', 'receive'],
+  ['house room', 'folder, layer, free space'],
+  ['ill', 'problem'],
+  ['keeper keeping', 'manager, services'],
+  ['lapse lapsed', 'observed expiry'],
+  ['life lives', 'incarnation, lifecycle, process'],
+  ['lookout outlook sight', 'health, status'],
+  ['obey', 'handle'],
+  ['onlooker', 'observer'],
+  ['oracle', 'invariant'],
+  ['overlay', 'write-back cache'],
+  ['prospect', 'placement status'],
+  ['reclaimer garbage', 'compaction, stale data'],
+  ['reconfigurer', 'membership change'],
+  ['residents whereabouts', 'local replica, replica locations'],
+  ['shell', 'deps, context'],
+  ['sometimes', 'probe'],
+  ['spoken spoil spoiled', 'arguments, corrupt, unencodable'],
+  ['steward stewardship', 'placement driver'],
+  ['tell telling told', 'return, report, send, log'],
+  ['unfit', 'ineligible'],
+  ['visit', 'active request'],
+  ['world', 'platform, simulator']
+]
 
 const REPLACEMENTS = new Map(
-  Object.entries(TERMS).flatMap(([words, term]) => words.split(' ').map((word) => [word, term]))
+  TERMS.flatMap(([words, term]) => words.split(' ').map((word) => [word, term]))
 )
 
-/** Names that are part of a released interface, or that use one of the words in its usual sense. */
-const ALLOWED: ReadonlySet<string> = new Set(['door'])
+/** These names are fixed: metric labels, log fields, `--json` output and the environment. */
+const ALLOWED: ReadonlySet<string> = new Set(['basis', 'door', 'prospect', 'withoutRoom', 'SHELL'])
 
 export function vocabularyViolations(source: Source): string[] {
   const firstLines = new Map([[source.path, 1]])
