@@ -2,7 +2,15 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { recover } from '../../../../src/cli/node/recover.ts'
+import {
+  buildReport,
+  needsConsent,
+  type Report,
+  recover,
+  recoveryResult
+} from '../../../../src/cli/node/recover.ts'
+import type { RecoveredPartition } from '../../../../src/server/data/recovery.ts'
+import { clusterMap, nodeRecord } from '../../state/cluster-maps.ts'
 
 // An invalid data directory must be rejected with the reason, and left unchanged.
 
@@ -39,4 +47,56 @@ test('a failed recovery of empty directories leaves no files behind', async () =
     /cannot be recovered: the directory is not the data directory of a node/
   )
   expect(readdirSync(data)).toEqual(['log', 'state'])
+})
+
+const NOW = 1_000_000_000
+const WHOLE: RecoveredPartition = {
+  partition: 0,
+  lost: undefined,
+  differed: false,
+  keys: 12,
+  committed: 90,
+  applied: 93,
+  time: NOW - 60_000
+}
+const NONE = { keys: 0, committed: 0, applied: 0, time: 0 }
+const EMPTY: RecoveredPartition = { ...WHOLE, ...NONE, partition: 1, lost: 'this disk has none' }
+
+function report(...partitions: readonly RecoveredPartition[]): Report {
+  const map = clusterMap([nodeRecord('n1')], [['n1'], ['n1']])
+  const transactions = { committed: 2, aborted: 1, incomplete: 0 }
+  return buildReport('/data', { before: 'old', map, partitions, transactions })
+}
+
+test('a complete directory needs no consent, and the report shows its age', () => {
+  const whole = report(WHOLE)
+  expect(needsConsent(whole)).toBe(false)
+  const answer = recoveryResult({ ...whole, kept: '/data/before-recovery-1' }, false, NOW)
+  expect(answer.exitCode).toBe(0)
+  const text = String(answer.plain())
+  expect(text).toMatch(/^ +0 +recovered +12 +90 +93 +60s$/m)
+  expect(text).toContain('after the last entry here, which is 60s old')
+  expect(text).toContain('known to be committed: 3 entries')
+  expect(text).toContain('2 committed, 1 aborted')
+  expect(text).toContain('The old data is in /data/before-recovery-1')
+})
+
+test.each([
+  ['empty', EMPTY, 'Empty, this disk has none: 1.'],
+  ['differed', { ...WHOLE, partition: 1, differed: true }, 'values may be wrong: 1.']
+])('a partition that is %s needs consent', (state, partition, line) => {
+  const partial = report(WHOLE, partition)
+  expect(needsConsent(partial)).toBe(true)
+  expect(partial.partitions[1]).toMatchObject({ partition: 1, state })
+  const refused = recoveryResult({ ...partial, recovered: false }, false, NOW)
+  expect(refused.exitCode).toBe(1)
+  expect(refused.plain()).toContain(line)
+  expect(refused.plain()).toContain('--accept-data-loss')
+  expect(recoveryResult(partial, true, NOW).exitCode).toBe(0)
+})
+
+test('the report warns about the old nodes and about a second recovery', () => {
+  const text = recoveryResult(report(WHOLE), false, NOW).plain()
+  expect(text).toContain('Stop all other nodes of the old cluster')
+  expect(text).toContain('same revisions and fencing tokens')
 })
