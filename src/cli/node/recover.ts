@@ -11,6 +11,35 @@ import { formatTable } from '../table.ts'
 import { formatRoundedDuration } from '../units.ts'
 import { readInterruptedReport, resumeRecovery, stageRecovery } from './recovery-files.ts'
 
+/** The output of `keymesh recover --json`. */
+export interface Report {
+  /** False if the directory was left unchanged. */
+  readonly recovered: boolean
+  readonly data: string
+  /** The directory that holds the old data. */
+  readonly kept?: string
+  readonly node: string
+  readonly clusterId: string
+  readonly oldClusterId: string
+  readonly replicas: number
+  readonly partitions: readonly ReportedPartition[]
+  readonly transactions: Recovery['transactions']
+}
+
+interface ReportedPartition {
+  readonly partition: number
+  readonly state: 'recovered' | 'differed' | 'empty'
+  /** Why the partition is empty. */
+  readonly reason?: string
+  readonly keys: number
+  readonly committed: number
+  readonly applied: number
+  /** The time of the last log entry in Unix milliseconds, or null without entries. */
+  readonly lastEntryAt: number | null
+}
+
+const DIFFERED = 'Found to differ from other replicas, values may be wrong'
+
 /** `keymesh recover`: builds a new single-node cluster from one data directory. */
 export async function recover(values: SettingValues): Promise<CommandResult> {
   const data = (values.get('data') as string | undefined) ?? NODE_DEFAULTS.data
@@ -48,33 +77,6 @@ function toRecoveryError(data: string, error: unknown): unknown {
   }
   if (error instanceof DiskFault) return error
   return 'syscall' in error ? new DiskFault(message, { cause: error }) : error
-}
-
-/** The output of `keymesh recover --json`. */
-export interface Report {
-  /** False if the directory was left unchanged. */
-  readonly recovered: boolean
-  readonly data: string
-  /** The directory that holds the old data. */
-  readonly kept?: string
-  readonly node: string
-  readonly clusterId: string
-  readonly oldClusterId: string
-  readonly replicas: number
-  readonly partitions: readonly ReportedPartition[]
-  readonly transactions: Recovery['transactions']
-}
-
-interface ReportedPartition {
-  readonly partition: number
-  readonly state: 'recovered' | 'differed' | 'empty'
-  /** Why the partition is empty. */
-  readonly reason?: string
-  readonly keys: number
-  readonly committed: number
-  readonly applied: number
-  /** The time of the last log entry in Unix milliseconds, or null without entries. */
-  readonly lastEntryAt: number | null
 }
 
 export function buildReport(
@@ -162,8 +164,6 @@ function formatLosses(partitions: readonly ReportedPartition[]): readonly string
   }
   return [...byReason].map(([label, numbers]) => `${label}: ${numbers.join(', ')}.`)
 }
-
-const DIFFERED = 'Found to differ from other replicas, values may be wrong'
 
 function nextSteps(report: Report, isRefused: boolean): readonly string[] {
   const { recovered, data, kept, clusterId, replicas } = report
