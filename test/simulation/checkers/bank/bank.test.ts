@@ -41,7 +41,7 @@ const ONE = { count: 1, amountMax: 3 }
 
 test('the transfer search agrees with brute force', () => {
   const count = { explained: 0, unexplained: 0 }
-  for (let seed = 0; seed < scaled(600, 3_000); seed++) {
+  for (let seed = 0; seed < scaled(1_000, 3_000); seed++) {
     const random = seededRandom(`explain-${seed}`)
     const moves = drawMoves(random, 4, { count: random.below(9), amountMax: 3 })
     const appliedMoves = [
