@@ -13,7 +13,7 @@ export function applyMutant(root: string, { id, edits }: Mutant): Map<string, st
     const parts = text.split(from)
     if (parts.length !== 2) {
       const found = parts.length - 1
-      throw new Error(`mutant ${id}: expected this text once in ${file}, found ${found}:\n${from}`)
+      throw new Error(`mutant ${id}: ${file} has this text ${found} times, not once:\n${from}`)
     }
     if (from === to) throw new Error(`mutant ${id} changes nothing in ${file}`)
     files.set(file, parts.join(to))
