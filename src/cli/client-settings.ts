@@ -14,7 +14,6 @@ import {
 
 export const JSON_OUTPUT = flag('json', 'print results and errors as JSON on standard output')
 
-/** Settings of every command that connects to a cluster. */
 export const CLIENT_SETTINGS: readonly Setting[] = [
   list('seed', 'ADDRESS', 'node to connect to, as HOST:PORT or multiaddr (default 127.0.0.1:7101)'),
   path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),

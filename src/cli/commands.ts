@@ -36,7 +36,6 @@ interface CommandSpec {
   readonly examples: readonly string[]
 }
 
-/** A command that connects to a cluster. */
 interface ClientCommand extends CommandSpec {
   readonly kind: 'client'
   run(invocation: Invocation): Promise<CommandResult | StreamedResult>
@@ -438,7 +437,6 @@ cannot be downgraded. Exits with 1 if a node is down or too old.`,
   run: async (invocation) => (await import('./cluster/change.ts')).upgrade(invocation)
 }
 
-/** The summary of each command group. */
 export const GROUPS: Readonly<Record<string, string>> = {
   cluster: 'inspect and change the cluster'
 }

@@ -24,7 +24,7 @@ class Interrupted extends Error {
   }
 }
 
-/** The state that error reporting depends on. */
+/** Determines how an error is reported. */
 interface RunState {
   /** Guessed from argv until parsing succeeds, so that usage errors can be JSON too. */
   json: boolean
@@ -107,7 +107,7 @@ function readVersion(): string {
   return version
 }
 
-/** The first signal aborts the result with Interrupted. Repeating it kills the process. */
+/** The first process signal aborts the AbortSignal with Interrupted. A repeat kills the process. */
 function abortOnSignals(): AbortSignal {
   const controller = new AbortController()
   for (const name of Object.keys(SIGNAL_EXIT_CODES) as (keyof typeof SIGNAL_EXIT_CODES)[]) {

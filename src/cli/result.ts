@@ -38,7 +38,6 @@ interface CommandFailure {
 }
 
 export interface Invocation {
-  /** The positional arguments. */
   readonly args: readonly string[]
   readonly values: SettingValues
   readonly connection: ConnectionSettings

@@ -37,7 +37,6 @@ export interface Sources {
   readonly warn?: (message: string) => void
 }
 
-/** The options that a command accepts. */
 export interface OptionSpec {
   /** May come from a flag, the environment or the configuration file. */
   readonly settings: readonly Setting[]
@@ -119,7 +118,6 @@ function parseValue(setting: Setting, value: unknown, source: string): SettingVa
   }
 }
 
-/** Returns an error message if `value` has the wrong type for the setting. */
 function findTypeProblem(setting: Setting, value: unknown): string | undefined {
   const { kind, choices, mayBeEmpty } = setting
   const isText = typeof value === 'string'

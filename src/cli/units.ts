@@ -1,5 +1,3 @@
-// Parses and formats durations and sizes.
-
 const TIMES = [
   ['d', 86_400_000],
   ['h', 3_600_000],

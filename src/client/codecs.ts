@@ -31,7 +31,7 @@ export interface Format {
   readonly name: string
   /**
    * Whether a value or property name decodes unchanged. Returns `converted` for a value from
-   * another realm that must be copied first, and undefined if its contents decide.
+   * another realm that must be copied first, and undefined if the answer depends on its contents.
    */
   roundTrips(value: unknown): boolean | 'converted' | undefined
 }
@@ -210,7 +210,6 @@ function isPlain(object: object): boolean {
   return Object.getPrototypeOf(prototype) === null && Object.hasOwn(prototype, 'isPrototypeOf')
 }
 
-/** Describes a value for an error message, for example "NaN" or "a Map". */
 export function describeValue(value: unknown): string {
   if (value === null) return 'null'
   if (typeof value === 'number') return String(value)

@@ -63,7 +63,6 @@ export async function connect<V>(
   return openKeyMesh(backendOf(router), defaults, codec)
 }
 
-/** The part of `connect` that the command line shares, to get direct access to the router. */
 export async function openClient(
   options: ConnectOptions,
   { onWaiting, onOutOfReach }: ConnectObserver = { onOutOfReach: warnOutOfReach }

@@ -109,7 +109,6 @@ export function openKeyMesh<V = unknown>(
   return new KeyMeshClient(backend.context, defaults, new Namespace(codec), shared)
 }
 
-/** State shared by a client and all its namespaces. */
 interface SharedState {
   readonly backend: ClientBackend
   isClosed: boolean

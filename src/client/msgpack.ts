@@ -71,7 +71,7 @@ export function msgpack<V = unknown>(): Codec<V> {
   }
 }
 
-/** In one byte, 48 to 57 would be the ASCII digits and look like a counter, so they take two. */
+/** The numbers 48 to 57 take two bytes: as one byte, they would look like a counter's digit. */
 const isDigit = (value: number): boolean => Number.isInteger(value) && value >= 48 && value <= 57
 
 /** Also accepts a Date from another realm. */

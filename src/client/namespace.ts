@@ -14,7 +14,6 @@ import {
 /** Decodes invalid UTF-8 to replacement characters. */
 const lenientUtf8 = new TextDecoder('utf-8', { ignoreBOM: true })
 
-/** A key prefix and the codec for the values under it. */
 export class Namespace<V> {
   readonly codec: Codec<V>
   readonly #prefix: Uint8Array
@@ -31,7 +30,6 @@ export class Namespace<V> {
     return new Namespace(checkCodec(options?.codec) ?? (this.codec as unknown as Codec<W>), fullKey)
   }
 
-  /** Validates the key and prepends the prefix. */
   fullKey(key: Key): Uint8Array {
     return checkKey(this.#prefix, key)
   }

@@ -28,7 +28,6 @@ const WRITE_FIELDS = {
 const READ_FIELDS = { get: ['get'] }
 const CHECK_FIELDS = ['revision', 'exists', 'value'] as const
 
-/** Validates and encodes the operations of a `batch` or `txn`. */
 export function parseSteps<V>(
   namespace: Namespace<V>,
   ops: readonly TxnOp<V>[],
@@ -73,7 +72,6 @@ function parseStep<V>(
   }
 }
 
-/** Validates and encodes the conditions of a `txn`. */
 export function parseChecks<V>(
   namespace: Namespace<V>,
   checks: readonly Check<V>[] | undefined

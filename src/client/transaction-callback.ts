@@ -241,7 +241,6 @@ function firstAttemptUses(readSet: ReadSet, pending: PendingWrites): KeyModes {
   return uses
 }
 
-/** The reads and writes of one run of the callback. */
 export class Attempt {
   readonly number: number
   readonly signal: AbortSignal
@@ -393,7 +392,6 @@ class TxView<V> implements Tx<V> {
   }
 }
 
-/** The write buffer of an attempt. */
 class PendingWrites {
   readonly #byName = new Map<string, PendingWrite>()
 
@@ -456,7 +454,6 @@ class PendingWrites {
     }
   }
 
-  /** Returns one combined write per key. */
   all(): readonly Write[] {
     return Array.from(this.#byName.values(), ({ write }) => write)
   }

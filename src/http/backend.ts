@@ -11,7 +11,6 @@ import type { CallOperation, CallOutcome, RequestOptions } from '../routing/type
 /** The timeout covers the whole operation, including its retries. */
 export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace'>
 
-/** The interface through which the HTTP server uses its node. */
 export interface Backend {
   call(
     operation: CallOperation,
@@ -36,8 +35,8 @@ export interface Backend {
   /** Whether requests to any node are being throttled. */
   isShedding(): boolean
   /**
-   * Returns the back-off in ms for a request to the leader of `key`. After 0, the request must be
-   * sent with `admitted` set, so that it is not throttled a second time.
+   * Returns the back-off in ms for a request to the leader of `key`. If the result is 0, send the
+   * request with `admitted` set, so that it is not throttled a second time.
    */
   shedMs(kind: 'get' | 'mutate', key: Uint8Array): number
   /** Returns undefined until the node has a cluster map. */

@@ -20,7 +20,6 @@ type Body =
 
 const EMPTY = new Uint8Array(0)
 
-/** Reads request bodies, and sends the error response if one is too large or too slow. */
 export class RequestBodies {
   readonly #reader = new BodyReader(BODIES_BYTES_MAX)
 

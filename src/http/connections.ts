@@ -52,7 +52,6 @@ function finalResponse(failed: Failure): string {
   )
 }
 
-/** Tracks the open connections, evicts idle ones, and drains them at shutdown. */
 export class Connections {
   readonly #server: Server
   readonly #pipeline: RequestPipeline
@@ -104,7 +103,6 @@ export class Connections {
     if (this.#open.delete(socket)) this.#open.add(socket)
   }
 
-  /** Closes the least recently used idle connection, if there is one. */
   #evictIdle(): void {
     let remaining = this.#open.size
     for (const socket of this.#open) {

@@ -169,7 +169,6 @@ function endOfString(text: Uint8Array, start: number): number {
   }
 }
 
-/** Counts the fields of all objects nested in `value`. */
 export function countFields(value: unknown): number {
   let fields = 0
   const stack: unknown[] = [value]

@@ -22,8 +22,8 @@ interface LoadShedderDeps {
 }
 
 /**
- * Under overload, rejects throttled requests before Fastify sees them, which takes a third of the
- * time. Requests that might need a different response take the normal path.
+ * Under overload, rejects throttled requests before they reach Fastify, which is three times
+ * faster. Requests that might need a different response take the normal path.
  */
 export class LoadShedder {
   readonly #deps: LoadShedderDeps

@@ -32,7 +32,6 @@ const RESOLUTION_MS = 10
 const NEVER_MS = 2 ** 31 - 1
 const NS_PER_SECOND = 1e9
 
-/** Event-loop delays between two scrapes, in seconds. */
 interface EventLoopDelays {
   readonly min: number
   readonly max: number
@@ -48,7 +47,6 @@ interface DelaySource {
   readonly delays: EventLoopDelays | undefined
 }
 
-/** Sets the `code` label under which `response` is counted. */
 export function recordErrorCode(response: ServerResponse, code: string): void {
   errorCodes.set(response, code)
 }
@@ -144,7 +142,6 @@ export async function sendMetrics(
   await reply.type(METRICS_TYPE).send(`${nodeText}${processText}`)
 }
 
-/** Renders `metrics` in the Prometheus text format. */
 export function metricsText<S>(metrics: readonly Metric<S>[], source: S): string {
   let text = ''
   for (const metric of metrics) {

@@ -7,7 +7,6 @@ import { authorityOf } from './url-router.ts'
 /** Returns a failure if access is denied. `url` is the raw request target. */
 export type AccessCheck = (headers: IncomingHttpHeaders, url: string) => Failure | undefined
 
-/** An error from the HTTP parser of Node.js. */
 interface ParserError extends Error {
   readonly code?: string
   readonly reason?: string

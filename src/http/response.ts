@@ -14,7 +14,6 @@ import {
   type TokenCluster
 } from './session-token.ts'
 
-/** The client's session at the start of a request. */
 export interface HttpSession {
   readonly state: SessionState
   readonly cluster: TokenCluster

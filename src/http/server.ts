@@ -183,8 +183,8 @@ function addPipelining(app: FastifyInstance, pipeline: RequestPipeline): void {
       reply,
       failure(
         'overloaded',
-        `this connection has ${QUEUED_MAX} queued requests, the maximum; wait for responses ` +
-          'before sending more'
+        `this connection has reached its limit of ${QUEUED_MAX} queued requests; wait for ` +
+          'responses before sending more'
       )
     )
   })

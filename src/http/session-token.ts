@@ -172,7 +172,7 @@ export function shortenToken(token: string, cluster: TokenCluster): string {
   return encodeToken(decodeToken(token, ''), { ...cluster, id: token.split('.')[1] ?? '' }) ?? token
 }
 
-/** Bounds a `session` read by the client's token instead of the node's shared local session. */
+/** Makes a `session` read use the client's token instead of the local client's session. */
 export function inSession(
   operation: CallOperation,
   { minApplied, omitted }: SessionState,

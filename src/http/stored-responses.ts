@@ -216,7 +216,6 @@ function decodeResponse(bytes: Uint8Array): StoredResponse {
   return { ok: true, body, groups }
 }
 
-/** Runs `change`, advances the session, and sends the response. */
 export function serveChange(
   reply: FastifyReply,
   backend: Backend,

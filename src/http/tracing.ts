@@ -31,7 +31,6 @@ export function traceOf(request: FastifyRequest): string {
   return (request.raw as TracedRequest)[TRACE] ?? ''
 }
 
-/** Returns the trace id, generating one if necessary. */
 export function ensureTrace(request: FastifyRequest, reply: FastifyReply): string {
   const existing = traceOf(request)
   if (existing !== '') return existing

@@ -40,7 +40,7 @@ function checkText(key: Uint8Array): void {
     throw new BadRequest('the key is not UTF-8; send it with encoding=base64url')
   if (text === '.' || text === '..') {
     throw new BadRequest(
-      `the key "${text}" is a relative path in a URL; send it with encoding=base64url`
+      `URL parsers treat the key "${text}" as a relative path; send it with encoding=base64url`
     )
   }
 }

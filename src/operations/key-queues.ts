@@ -68,7 +68,6 @@ export class KeyQueues {
     this.#waitingMax = waitingMax
   }
 
-  /** The number of keys with a holder or waiter. */
   get size(): number {
     return this.#queues.size
   }

@@ -116,7 +116,7 @@ export class LockRequest {
     if (!isDone) this.#acquireCall = call
   }
 
-  /** A request that has been queued outlasts cluster failures until its wait ends. */
+  /** Once a request has joined the lock's queue, it is retried until its wait time ends. */
   #scheduleRetry(failed: Failure): boolean {
     if (this.#holder === undefined || this.#remainingWaitMs <= ACQUIRE_RETRY_MS) return false
     if (!isRetryable(failed) && failed.outcome !== 'unknown') return false

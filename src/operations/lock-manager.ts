@@ -30,7 +30,6 @@ interface HeldLockDeps {
   readonly onEnd: () => void
 }
 
-/** The locks that one client holds or waits for. */
 export class LockManager {
   readonly #deps: LockDeps
   readonly #held = new Set<HeldLock>()

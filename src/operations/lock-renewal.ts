@@ -134,7 +134,6 @@ export class Renewals {
   readonly #context: BaseContext
   readonly #timerQueue = new TimerQueue<RenewedEntry>()
   readonly #byGroup = new Map<GroupId, Set<RenewedEntry>>()
-  /** Groups with a renewal in flight. */
   readonly #renewing = new Set<GroupId>()
   #timerAt = Number.POSITIVE_INFINITY
   #stopTimer: Cancel = () => {}
@@ -241,7 +240,6 @@ export class Renewals {
     })
   }
 
-  /** Sends the entries that did not fit into the last command. */
   #renewMore(group: GroupId): void {
     const now = this.#context.clock.monotonic()
     for (const entry of this.#byGroup.get(group) ?? []) {

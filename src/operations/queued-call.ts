@@ -9,7 +9,6 @@ import type { CallOperation, CallOutcome, RequestOptions } from '../routing/type
 /** Random back-off, added to the retry time that the node requests. */
 const BACK_OFF: BackOffPolicy = { firstMs: 20, maxMs: 500, jitter: 'full' }
 
-/** The part of a `CallContext` that single calls and locks need. */
 export interface BaseContext extends Pick<RequestRouter, 'call' | 'clock' | 'timers' | 'random'> {
   readonly limiter: Semaphore
 }
@@ -123,8 +122,8 @@ export class QueuedCall {
   #limitFailure(): Failure {
     const { capacity, waiting } = this.#caller.context.limiter
     const message =
-      `this client has ${capacity} transaction requests in flight, the maximum, and ${waiting} ` +
-      'more are queued'
+      `this client has reached its limit of ${capacity} transaction requests in flight, and ` +
+      `${waiting} more are queued`
     return failure('overloaded', `${message}. ${CODES.overloaded.advice}`)
   }
 }

@@ -96,7 +96,6 @@ export class RetryLoop {
     return this.#isDone
   }
 
-  /** Makes a `QueuedCall` with the remaining time as its timeout. */
   call(operation: CallOperation, done: (outcome: CallOutcome) => void): Cancel {
     const error = this.#stopReason()
     if (error !== undefined) {
@@ -130,7 +129,6 @@ export class RetryLoop {
     return { ok: false, failure: this.#contention(why) }
   }
 
-  /** Makes one attempt to commit. */
   transact(
     {
       checks,
@@ -324,7 +322,7 @@ export class RetryLoop {
   }
 
   get #timeoutText(): string {
-    return `the timeout of ${Math.round(this.options.timeoutMs)} ms is used up`
+    return `the timeout of ${Math.round(this.options.timeoutMs)} ms has passed`
   }
 }
 

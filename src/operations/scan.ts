@@ -337,7 +337,6 @@ function restAfter(
   return reverse ? { start: span.start, end: next } : { start: next, end: span.end }
 }
 
-/** Reads up to `limit` keys from the start of a span. */
 export function scanPage(
   context: ScanContext,
   query: ScanQuery & { readonly limit: number },
@@ -501,7 +500,6 @@ class PageReader {
   }
 }
 
-/** The part of `span` from `entry` on. */
 function restAt(
   entry: ScanEntry | undefined,
   span: KeySpan,

@@ -133,7 +133,7 @@ class ReadValidator {
     })
   }
 
-  /** Under constant writes, keys are rarely free of intents, but are sometimes unchanged. */
+  /** Under constant writes, a reread succeeds more often than a commit, which intents block. */
   #rereadOrTransact(first: ReadSet): void {
     this.#readAll(first, (second) => {
       if (isUnchanged(first, second)) this.#succeed(second, [], undefined)

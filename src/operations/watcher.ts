@@ -76,7 +76,6 @@ interface BufferedChange {
   readonly positionAfter: WatchPosition
 }
 
-/** The state of a watch for one group. */
 interface GroupFeed {
   readonly group: GroupId
   /** The next poll requests the changes after this position. */
@@ -116,7 +115,6 @@ export class Watcher {
   #buffer: BufferedChange[] = []
   #taken = 0
   #bufferedBytes = 0
-  /** The number of feeds with a poll in flight. */
   #inFlight = 0
   #pageCount = 0
   readonly #calls = new Set<Cancel>()
@@ -222,7 +220,6 @@ export class Watcher {
     return { type: 'progress', cursor: this.cursor }
   }
 
-  /** Reads the current position of each group from its leader. */
   #fetchPositions(groups: readonly GroupId[]): void {
     const positions = new Map<GroupId, number>()
     let next = 0
@@ -263,7 +260,6 @@ export class Watcher {
     return { holdMs: Math.floor(Math.min(shareMs, POLL_TIMES.holdMs)), graceMs }
   }
 
-  /** Polls every idle feed, unless the buffer is full. */
   #pollAll(): void {
     if (this.#isDone || this.#failure !== undefined || this.#bufferedBytes >= BUFFER_BYTES) return
     const now = this.#context.clock.monotonic()

@@ -3,7 +3,7 @@ import type { HashRing } from './hash-ring.ts'
 
 /** Nearest nodes on the ring that are considered for a partition before all others. */
 const RING_WALK_MAX = 32
-/** `spreadOverZones` stops after this many failed searches: more would hardly succeed. */
+/** `spreadOverZones` stops after this many failed searches; further ones rarely succeed. */
 const FAILED_SEARCHES_MAX = 16
 const LOAD_FACTOR_MAX = 1.1
 /** Absorbs floating-point error before rounding. */

@@ -56,7 +56,7 @@ function hashHalves(name: string): readonly [number, number] {
   return [Number(hash >> 32n) | 0, Number(hash & 0xffff_ffffn) | 0]
 }
 
-/** The i-th 39-bit position of a name. Mixing one hash is ten times faster than rehashing. */
+/** Derives a name's i-th 39-bit ring position from its hash, ten times faster than rehashing. */
 function position(high: number, low: number, i: number): number {
   const first = mix(high ^ Math.imul(i + 1, 0x9e3779b1))
   const second = mix(low ^ first)

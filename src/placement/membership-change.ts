@@ -11,7 +11,6 @@ import type { ReplicaHost } from '../replication/replica-host.ts'
 /** A learner that lags by at most this many entries counts as caught up. */
 const LAG_ENTRIES_MAX = 256
 
-/** A leader's view of its group. */
 export interface GroupStatus {
   readonly self: ReplicaId
   /** The latest configuration, which must be committed. */
@@ -23,7 +22,6 @@ export interface GroupStatus {
   readonly isDamaged: IsDamaged
 }
 
-/** Whether the group's replica on `node` has a damaged state. */
 type IsDamaged = (node: NodeId) => boolean
 
 export type MembershipStep =
@@ -62,7 +60,6 @@ export class MembershipChanger {
     }
   }
 
-  /** The local leaders whose groups do not have their desired members yet. */
   get moving(): readonly Replica[] {
     const moving: Replica[] = []
     for (const replica of this.#host.replicas()) {

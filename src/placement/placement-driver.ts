@@ -14,7 +14,6 @@ export interface ClusterHealth {
   readonly isLinked: (node: NodeId) => boolean
   /** Whether the group has the members in `map`; undefined if it has no known leader. */
   readonly isSettled: (group: GroupId) => boolean | undefined
-  /** Whether the node reports its replica of the group as damaged. */
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
 }
@@ -27,7 +26,6 @@ const OBSERVATION_GAP_MS_MAX = 2_000
  */
 const TAKEN_OVER_MS = 5_000
 
-/** The planned nodes of each group. */
 type Target = ReadonlyMap<GroupId, readonly NodeId[]>
 
 /**
@@ -87,7 +85,6 @@ export class PlacementDriver {
     return { type: 'mark-down', epoch: map.epoch, node: dead.id }
   }
 
-  /** The planned moves that have not started yet. */
   pendingMoves(map: ClusterMap): readonly PlacementTarget[] {
     const target = this.#targetOf(map)
     return map.placements.flatMap(({ group, members }) => {
@@ -150,7 +147,6 @@ function hasSameNodes(members: readonly Member[], nodes: readonly NodeId[]): boo
   return nodes.length === members.length && nodes.every((id, i) => id === members[i]?.node)
 }
 
-/** Plans the placement of all groups on `candidates`. */
 export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): Target {
   const { settings, placements } = map
   const now = new Map(placements.map(({ group, members }) => [group, members.map((m) => m.node)]))

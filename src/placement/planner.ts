@@ -103,7 +103,6 @@ export function systemReplicas(nodes: number): number {
   return nodes >= 5 ? 5 : nodes >= 3 ? 3 : 1
 }
 
-/** Chooses the nodes of the system group. */
 export function planSystem(
   nodes: readonly PlannedNode[],
   current: readonly NodeId[]

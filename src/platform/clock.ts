@@ -1,4 +1,3 @@
-/** The source of time, implemented by the real process and by the simulator. */
 export interface Clock {
   /**
    * Fractional milliseconds since an arbitrary start; never decreases. Unlike timers, this clock

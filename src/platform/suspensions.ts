@@ -15,12 +15,12 @@ const CHECK_MS = 5
 const RESYNC_MS = 10_000
 
 /**
- * Elapsed time that includes suspensions of the machine. When the wall clock jumps relative to the
- * running time, the uptime shows whether the machine was suspended or the clock was set.
+ * Measures elapsed time, including suspensions of the machine.
  *
- * In some containers the uptime can jump on its own, so a jump counts only as far as the wall clock
- * moved too. Without an uptime, every forward jump counts as a suspension: giving up a valid lock
- * is safer than using an expired one.
+ * When the wall clock jumps, either the machine was suspended or the clock was set. Only a
+ * suspension makes the uptime jump too. The smaller of the two jumps is counted, because in some
+ * containers the uptime jumps on its own. If the uptime is unavailable, every forward jump counts
+ * as a suspension: giving up a valid lock is safer than using an expired one.
  */
 export class SuspendAwareClock {
   readonly #sources: TimeSources

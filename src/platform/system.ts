@@ -23,7 +23,6 @@ export class TurnEnd {
     this.#defer = defer
   }
 
-  /** See Timers.soon. */
   soon(run: Task): void {
     this.#soon.push(run)
     this.#schedule()

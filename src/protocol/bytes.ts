@@ -230,7 +230,6 @@ export class ByteReader {
     return value
   }
 
-  /** Reads the length of a list. */
   count(max: number): number {
     const count = this.varint()
     if (count > max) throw new Malformed(`a list has ${count} items; at most ${max} are allowed`)
@@ -250,7 +249,8 @@ export class ByteReader {
 
   /** Throws unless all input has been read. */
   end(): void {
-    if (this.remaining > 0) throw new Malformed(`the input has ${this.remaining} bytes too many`)
+    if (this.remaining > 0)
+      throw new Malformed(`the input has ${this.remaining} unexpected bytes at its end`)
   }
 
   #need(length: number): void {

@@ -78,7 +78,6 @@ export interface ClusterMap {
 /** A group whose members are being changed to match the map. */
 export interface GroupMove {
   readonly group: GroupId
-  /** The current members. */
   readonly members: readonly Member[]
   /** Snapshot bytes sent so far in transfers that are still in progress. */
   readonly sentBytes: number
@@ -105,7 +104,6 @@ export interface ClusterView {
   readonly versions?: ReadonlyMap<NodeId, number> | undefined
 }
 
-/** Limits that the decoder enforces. */
 export const NODES_MAX = 10_000
 export const GROUPS_MAX = 100_001
 export const MEMBERS_MAX = 32
@@ -124,7 +122,6 @@ const STATES = new Map<number, NodeState>(
   (Object.keys(STATE) as NodeState[]).map((state) => [STATE[state], state])
 )
 
-/** Whether `node` has valid ids and fits the limits of the encoding. */
 export function isNodeRecord({ id, storeId, addresses, http, zone }: NodeRecord): boolean {
   const within = (text: string, max: number, min = 0): boolean => {
     const { length } = utf8(text)

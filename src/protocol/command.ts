@@ -132,7 +132,6 @@ export function decodeCommand(bytes: Uint8Array): Command {
   return { session, seq, ackedUpTo, knownApplied, operation }
 }
 
-/** The session of an encoded command, or undefined if `bytes` is too short. */
 export function sessionOf(bytes: Uint8Array): SessionId | undefined {
   if (bytes.length <= SESSION_BYTES) return undefined
   return readSession(new ByteReader(bytes.subarray(1, 1 + SESSION_BYTES)))

@@ -11,7 +11,6 @@ export type DataOperation =
       readonly value: Uint8Array
       readonly ttlMs?: number
       readonly ifRevision?: number
-      /** See Attributes. */
       readonly contentEncoding?: string
     }
   | { readonly type: 'delete'; readonly key: Uint8Array; readonly ifRevision?: number }

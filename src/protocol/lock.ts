@@ -106,7 +106,6 @@ export interface Lost {
   readonly type: 'lost'
 }
 
-/** The response to a `lock` request. */
 export interface LockView {
   /** The token of the latest grant, or 0 if none is stored. */
   readonly token: number

@@ -367,7 +367,6 @@ function readTuples(head: Head, size: number): readonly (readonly number[])[] {
   return tuples
 }
 
-/** One row of a state machine's table. */
 export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 
 /** Bounds the memory that decoding a page of tiny entries can take. */

@@ -17,7 +17,7 @@ export type Consistency = 'strong' | 'session' | 'eventual'
  * - `lock`: LockName → LockView.
  * - `await-grant`: LockEntryId of a waiter → Result (`granted` or `lost`) when the wait ends.
  * - `scan`: ScanRequest → ScanPage.
- * - `watch`: WatchQuery, which may cover several groups → WatchPages, from any node.
+ * - `watch`: WatchQuery, which may cover several groups → WatchPage[], from any node.
  * - `position`: nothing → the group's counter, as a strong read.
  * - `prospect`: nothing → PlacementStatus, as a strong read of the system group.
  */
@@ -196,7 +196,6 @@ export function decodeRequest(head: readonly unknown[], body: Uint8Array): Reque
   }
 }
 
-/** The code that a reader of `version` gets for `code`. */
 export function codeFor(code: AnyCode, version: number, newer = NEWER_CODES): AnyCode {
   const info = newer[code]
   return info === undefined || version >= info.since ? code : info.fallback

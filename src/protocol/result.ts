@@ -61,7 +61,6 @@ export interface StoredTransactionResult {
   readonly seq: number
   /** In any order. */
   readonly votes: readonly Vote[]
-  /** See IdempotentTransaction. */
   readonly responseData: Uint8Array
 }
 

@@ -11,7 +11,6 @@ export interface KeySpan {
   readonly end: Uint8Array | undefined
 }
 
-/** Requests one page from one group. */
 export interface ScanRequest extends KeySpan {
   readonly reverse: boolean
   readonly keysOnly: boolean
@@ -139,7 +138,6 @@ export function keyAfter(key: Uint8Array): Uint8Array {
   return next
 }
 
-/** All keys that begin with `prefix`. */
 export function spanOfPrefix(prefix: Uint8Array): KeySpan {
   let length = prefix.length
   while (length > 0 && prefix[length - 1] === 0xff) length--

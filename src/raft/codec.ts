@@ -56,7 +56,6 @@ interface EncodedMessages {
   readonly bodies: readonly Uint8Array[]
 }
 
-/** Encodes the data of a configuration entry. */
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
   const writer = new ByteWriter()
   writeConfiguration(writer, configuration)
@@ -87,7 +86,6 @@ export function decodeSnapshotMetadata(bytes: Uint8Array): SnapshotMetadata {
   return { index, term, configuration }
 }
 
-/** Encodes the messages for one peer as the contents of one frame. */
 export function encodeGroupMessages(batch: readonly GroupMessage[]): EncodedMessages {
   const writer = new ByteWriter(16 + 32 * batch.length)
   const bodies: Uint8Array[] = []
@@ -270,7 +268,6 @@ function readEntry(
   return { index: position.index, term, kind, data: bytes }
 }
 
-/** Reads a term or an index. */
 function readNumber(reader: ByteReader): number {
   const number = reader.varint()
   if (number > LOG_NUMBER_MAX) throw new Malformed(`term or index ${number} is too large`)

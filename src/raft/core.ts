@@ -41,7 +41,6 @@ export interface LeaderState {
   readonly matches: Index[]
 }
 
-/** Output that waits for the next Ready. */
 export interface Outbox {
   reset: SnapshotMetadata | undefined
   messages: Message[]
@@ -55,7 +54,6 @@ export interface Core {
   readonly self: ReplicaId
   readonly log: RaftLog
   readonly outbox: Outbox
-  /** See RaftOptions. */
   preferred: boolean
   role: Role
   term: Term

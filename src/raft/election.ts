@@ -8,7 +8,6 @@ import type { HardState, Message } from './types.ts'
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>
 type VoteReply = Extract<Message, { type: 'vote-reply' | 'pre-vote-reply' }>
 
-/** Advances the election timer of a follower or candidate. */
 export function tickElection(core: Core): void {
   core.electionElapsed++
   if (core.electionElapsed >= core.electionTimeout) campaign(core)

@@ -146,7 +146,6 @@ export class RaftLog {
     for (const write of this.#pendingWrites) write.validUpTo = Math.min(write.validUpTo, this.#last)
   }
 
-  /** Replaces the whole log with a snapshot. */
   reset(snapshot: SnapshotMetadata): void {
     assert(
       snapshot.index > this.#commit,
@@ -181,7 +180,6 @@ export class RaftLog {
     return true
   }
 
-  /** Drops the entries up to snapshot.index. */
   compact(snapshot: SnapshotMetadata): void {
     if (snapshot.index <= this.#snapshot.index) return
     assert(
@@ -263,7 +261,6 @@ export class RaftLog {
 
 export const entryBytes = (entry: Entry): number => entry.data.length + ENTRY_OVERHEAD_BYTES
 
-/** The most recent entries of the log, in memory. */
 class Tail {
   readonly #bytesMax: number
   #slots: (Entry | undefined)[] = []
@@ -309,7 +306,6 @@ class Tail {
     return bytes
   }
 
-  /** Drops `index` and everything after it. */
   truncate(index: Index): void {
     if (index <= this.#first) {
       this.clear(index)
@@ -322,7 +318,6 @@ class Tail {
     this.#slots.length = length
   }
 
-  /** Drops everything up to `index`. */
   compact(index: Index): void {
     while (this.#first <= index && this.#head < this.#slots.length) this.#drop()
     this.#shrink()
@@ -383,7 +378,6 @@ class TermRuns {
     this.#terms.push(term)
   }
 
-  /** Drops `index` and everything after it. */
   truncate(index: Index): void {
     let length = this.#starts.length
     while (length > 0 && (this.#starts[length - 1] as Index) >= index) length--
@@ -461,7 +455,6 @@ class ConfigurationHistory {
     return this.#appended[this.#appended.length - 1]?.index ?? 0
   }
 
-  /** The voters of the active configuration. */
   get voters(): readonly ReplicaId[] {
     return this.#voters
   }

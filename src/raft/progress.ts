@@ -13,7 +13,6 @@ export interface Progress {
   state: ProgressState
   /** The highest index known to be durable on the follower and to match the leader's log. */
   match: Index
-  /** The next entry to send. */
   next: Index
   /** The follower has replied since the last quorum check. */
   recentActive: boolean

@@ -22,7 +22,6 @@ export function majorityIndex(matches: Index[]): Index {
   return matches[majority(matches.length) - 1] ?? 0
 }
 
-/** Whether the voters for whom `holds` is true form a majority. */
 export function isMajority(
   voters: readonly ReplicaId[],
   holds: (replica: ReplicaId) => boolean

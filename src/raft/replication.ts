@@ -19,7 +19,6 @@ export function replicate(core: Core): void {
   }
 }
 
-/** Whether `replicate` would send anything. */
 export function mayReplicate(core: Core): boolean {
   if (core.leaderState === undefined) return false
   for (const progress of core.leaderState.progress.values()) {

@@ -119,7 +119,7 @@ export type Message = Envelope &
 export type Input =
   | { readonly type: 'tick' }
   | { readonly type: 'receive'; readonly message: Message }
-  /** Ask for pre-votes now, without waiting for the timeout. */
+  /** Starts a pre-vote now, without waiting for the election timeout. */
   | { readonly type: 'campaign' }
   /** The batch of a Ready is durable. `index` and `term` identify its last entry. */
   | {

@@ -25,7 +25,6 @@ const REJECTION_MESSAGES = {
 /** A reply before the request handler adds the request id and the map epoch. */
 export type ReplyContent = Omit<Reply, 'id' | 'epoch'>
 
-/** Sends the reply to one request. */
 export interface Responder {
   /** Only the first reply is sent, and none after the caller has cancelled. */
   respond(reply: ReplyContent): void
@@ -36,7 +35,6 @@ export interface Responder {
   isExpired(now: number): boolean
 }
 
-/** A transaction command as the client sends it. */
 export type Transact = Command & {
   readonly operation: Extract<TransactionOperation, { readonly type: 'transact' }>
 }

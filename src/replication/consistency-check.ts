@@ -25,7 +25,6 @@ const INDEXES_MAX = 8
 export class ConsistencyCheck {
   readonly #host: ReplicaHost
   readonly #options: ConsistencyCheckOptions
-  /** The digest that each node reported, by group and index. */
   readonly #claims = new Map<GroupId, Map<Index, Claims>>()
 
   constructor(host: ReplicaHost, options: ConsistencyCheckOptions) {

@@ -5,9 +5,7 @@ import type { Message } from '../raft/types.ts'
 import { type ReplyContent, rejected } from './commands.ts'
 import type { ReplicaView } from './replica-view.ts'
 
-/** The last known disk levels of this node and its peers. */
 export interface DiskSpace {
-  /** The level of this node's disk. */
   readonly level: DiskLevel
   /** Whether any node's level is not `ok`. */
   readonly isLow: boolean

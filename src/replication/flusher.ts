@@ -39,7 +39,6 @@ export class Flusher {
   /** Flush durations in ms. */
   readonly latency = new Histogram()
   readonly spans = new RecentSpans()
-  /** Total bytes flushed. */
   bytes = 0
   readonly truncator: LogTruncator
   readonly #host: ReplicaHost

@@ -34,7 +34,6 @@ const WAITS_MAX = 1_000
 const SKEW_MS = 5_000
 const UNKNOWN_AGE_MS = Number.MAX_SAFE_INTEGER
 
-/** Serves `eventual` and `session` reads from the local state of any replica. */
 export class FollowerReads {
   readonly #options: FollowerReadsOptions
   /** Ordered by `until`. */

@@ -38,7 +38,6 @@ export class GroupClock {
     this.#updatedAt = clock.monotonic()
   }
 
-  /** Takes the time of an applied entry into account. */
   observe(time: number): void {
     this.#advance()
     if (time > this.#time) this.#time = time

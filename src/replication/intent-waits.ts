@@ -71,8 +71,8 @@ export class IntentWaits {
   wait(ref: AnchoredTransaction, responder: Responder, resume: () => void): void {
     if (this.#count >= WAITING_MAX) {
       const message =
-        `${WAITING_MAX} requests already wait for transactions in ` +
-        `${groupName(this.#replica.group)}, which is the maximum`
+        `${groupName(this.#replica.group)} has reached its limit of ${WAITING_MAX} requests ` +
+        'that wait for transactions'
       responder.respond(rejected('overloaded', message, RETRY_LATER))
       return
     }
@@ -116,7 +116,6 @@ export class IntentWaits {
     return isLeader && state.transactions.part(ref) !== undefined
   }
 
-  /** Resumes the requests whose transactions are resolved. */
   onApplied(): void {
     if (this.#blocking.size === 0) return
     for (const [name, blocking] of this.#blocking) {

@@ -18,7 +18,6 @@ interface ReadSource {
   readonly absentSince: Index
 }
 
-/** Serves the strong reads of one replica. */
 export class LeaderReads {
   readonly #replica: LeaderReplica
   readonly #readIndex: ReadIndex

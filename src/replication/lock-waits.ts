@@ -225,8 +225,8 @@ export class LockWaits implements LockListener {
     }
     if (this.#count < WAITING_MAX) return false
     const message =
-      `${WAITING_MAX} requests already wait for locks in ${groupName(this.#replica.group)}, ` +
-      'which is the maximum'
+      `${groupName(this.#replica.group)} has reached its limit of ${WAITING_MAX} requests ` +
+      'that wait for locks'
     responder.respond(rejected('overloaded', message, RETRY_LATER))
     return true
   }

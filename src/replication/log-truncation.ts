@@ -23,7 +23,7 @@ const RETAINED_RATIO = 0.5
  */
 const MOVED_BYTES_MIN = 256 * 1024
 const MOVED_BYTES_MAX = 2 * 1024 * 1024
-/** A full disk must regain the space of moved entries before more are moved. */
+/** The limit per tick on a full disk, where moving entries uses space before it frees any. */
 const MOVED_BYTES_FULL = 64 * 1024
 
 /**

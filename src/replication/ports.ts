@@ -31,11 +31,9 @@ export interface ReplicaObserver {
 
 /** Counters since the node started. They live here because replicas and states get replaced. */
 export class HostCounts {
-  /** Elections that local replicas started. */
   elections = 0
   leadershipsWon = 0
   leadershipsLost = 0
-  /** Commands per proposed entry. */
   readonly entryCommands = new Histogram(BATCH_SIZES)
   entriesApplied = 0
   keysExpired = 0

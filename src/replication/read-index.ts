@@ -42,7 +42,6 @@ interface Round {
   readonly groups: Map<GroupId, GroupRound>
 }
 
-/** A read that waits until the state is known to be current. */
 export interface PendingRead {
   run(): void
   /** Called instead of `run` if this replica cannot serve the read. */
@@ -250,7 +249,6 @@ export function followsLeader({ id, raft }: ReadReplica, requested: ConfirmGroup
   return id === requested.to && raft.currentTerm === requested.term
 }
 
-/** The reads of one replica that wait for an entry to be committed or applied. */
 export class ApplyWaits {
   /** In ascending order of index. */
   #awaitingApply: ApplyWait[] = []

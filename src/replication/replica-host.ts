@@ -23,7 +23,6 @@ export interface Outbox {
   flush(): void
 }
 
-/** The node's two-phase commit service. */
 export interface TransactionDeps extends IntentResolver {
   coordinate(replica: Replica, command: Transact, responder: Responder): void
   onLeadershipChanged(replica: Replica): void
@@ -138,7 +137,6 @@ export class ReplicaHost implements ReplicaDeps {
     return oldest === undefined ? 0 : this.clock.monotonic() - oldest
   }
 
-  /** One Raft tick for every replica. */
   tick(): void {
     const stalled = this.syncAgeMs > this.#options.syncStallMs
     const now = this.clock.monotonic()
@@ -187,8 +185,6 @@ export class ReplicaHost implements ReplicaDeps {
   stop(): void {
     this.#stopped = true
   }
-
-  // The following methods implement ReplicaDeps.
 
   send(node: NodeId, group: GroupId, message: Message): void {
     this.observer?.onSend(group, message)

@@ -39,7 +39,6 @@ const NONE: readonly Message[] = []
 const CHECKPOINT_ENTRIES = 1_000
 const CHECKPOINTS_MAX = 4
 
-/** What a replica needs from its host. */
 export interface ReplicaDeps {
   readonly clock: Clock
   readonly trusted: TrustedClock
@@ -59,7 +58,7 @@ export interface ReplicaDeps {
   onApplied(replica: Replica, entries: readonly Entry[]): void
   /** Returns the reason if the cluster's version or nodes do not allow `operation` yet. */
   checkOperation(operation: Operation): string | undefined
-  /** The newest format version that all nodes support. */
+  /** The cluster version, which determines the formats that may be used. */
   clusterVersion(): number
   /** Starts the two-phase commit of a transaction whose anchor `replica` leads. */
   coordinate(replica: Replica, command: Transact, responder: Responder): void
@@ -133,7 +132,6 @@ export class Replica implements ReplicaView {
     return this.#hasSeenLeader
   }
 
-  /** The reason why this replica has stopped serving, if it has. */
   get damage(): string | undefined {
     return this.#damage
   }
@@ -144,7 +142,6 @@ export class Replica implements ReplicaView {
     this.stepDown()
   }
 
-  /** The digest of the state at `index`, if it is still known. */
   digestAt(index: Index): string | undefined {
     if (this.state.applied.index === index) return this.state.digest()
     return this.checkpoints.digestAt(index)
@@ -192,7 +189,7 @@ export class Replica implements ReplicaView {
     if (message.to !== this.id) return
     // A damaged replica must not accept a leadership transfer.
     if (this.#damage !== undefined && message.type === 'timeout-now') return
-    // To the leader this looks like a lost message; it continues if a majority has space.
+    // The leader sees a lost message, and can still commit if a majority has disk space.
     if (mustDropAppend(this, message, this.#deps.diskSpace)) return
     this.locations.record(message.from, from)
     this.raft.step({ type: 'receive', message })
@@ -257,7 +254,6 @@ export class Replica implements ReplicaView {
     if (this.#nextProposal.bytes >= ENTRY_BYTES_MAX) this.#proposeCommands()
   }
 
-  /** Retries the command once `blocker` is gone. */
   readonly #waitFor: OnBlocked = (blocker, bytes, responder) => {
     if ('lockedKey' in blocker) {
       this.lockWaits.waitForUnlock(blocker.lockedKey, { bytes, responder })
@@ -313,7 +309,6 @@ export class Replica implements ReplicaView {
     return isLeader && !transferring && this.#damage === undefined
   }
 
-  /** A `not_leader` rejection that names the leader, if known. */
   notLeader(): ReplyContent {
     const leader = this.isLeader ? '' : (this.leaderNode ?? '')
     return rejected('not_leader', `this node does not lead ${groupName(this.group)}`, { leader })
@@ -349,8 +344,7 @@ export class Replica implements ReplicaView {
     const proposal = this.#proposals[0]
     if (proposal === undefined || proposal.index > index) return
     this.#proposals.shift()
-    // Another leader's entry is applied only after a sync, and `#abandonProposals` runs before
-    // that.
+    // Another leader's entry is applied only after a sync, and so after `#abandonProposals`.
     assert(proposal.index === index && proposal.term === term, 'a pending proposal was overwritten')
     proposal.complete(results, this.#waitFor)
   }
@@ -444,7 +438,6 @@ export class Replica implements ReplicaView {
 class UnsyncedBatches {
   readonly #batches: PersistBatch[] = []
 
-  /** Returns undefined if `ready` has nothing to persist. */
   add({ reset, entries, hardState, messagesAfterPersist }: Ready): PersistBatch | undefined {
     if (reset === undefined && entries.length === 0 && hardState === undefined) return undefined
     const last = entries[entries.length - 1] ?? reset
@@ -495,7 +488,6 @@ class Checkpoints {
   }
 }
 
-/** Maps the replicas of one group to their nodes. */
 class ReplicaLocations {
   readonly #raft: Raft
   readonly #nodes = new Map<ReplicaId, NodeId>()
@@ -535,7 +527,7 @@ class ReplicaLocations {
   }
 }
 
-/** The first half of the members should win the election when the leader is lost. */
+/** The first half of the members get shorter election timeouts. */
 export function isPreferred({ members }: Placement, id: ReplicaId): boolean {
   const rank = members.findIndex((member) => member.replica === id)
   return rank >= 0 && rank < Math.ceil(members.length / 2)

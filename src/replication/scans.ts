@@ -33,7 +33,6 @@ const STATUS_QUERIES_MAX = 64
 const ENTRY_BYTES = 16
 const NO_VALUE = new Uint8Array(0)
 
-/** A request for one page. */
 export interface Scan {
   readonly replica: Replica
   readonly request: ScanRequest

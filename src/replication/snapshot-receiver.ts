@@ -14,7 +14,7 @@ interface ReceiverDeps {
   readonly onComplete: () => void
   /** Called when the snapshot fails verification. No other callback follows. */
   readonly onDamaged: () => void
-  readonly onFault: (onFault: Error) => void
+  readonly onFault: (fault: Error) => void
 }
 
 /** Writes an incoming snapshot to a new generation, next to the state in use. */
@@ -59,7 +59,6 @@ export class SnapshotReceiver {
     return same && chunk.transfer === transfer && equalBytes(chunk.metadata, metadata)
   }
 
-  /** Discards the chunks received so far. */
   abort(): void {
     this.#ended = true
     this.#writer.abort()

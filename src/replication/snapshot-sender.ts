@@ -49,7 +49,7 @@ interface SenderDeps {
   readonly limits: SnapshotLimits
   readonly isStopped: () => boolean
   /** Called if the state cannot be read. No other callback follows. */
-  readonly onFault: (onFault: Error) => void
+  readonly onFault: (fault: Error) => void
   /** Called once. `ok` is true if the follower has the whole snapshot. */
   readonly onEnd: (sender: SnapshotSender, ok: boolean) => void
 }

@@ -81,7 +81,6 @@ export class Snapshots {
     this.#limiter = new RateLimiter(options)
   }
 
-  /** Queues a snapshot for each follower in `to`. */
   request(replica: Replica, to: readonly ReplicaId[]): void {
     for (const follower of to) this.#queue.push({ replica, to: follower })
     this.#sendMore()

@@ -8,7 +8,6 @@ import { leaderCommand, type ReplyContent } from './commands.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
-/** The limits of one sweep command. */
 const KEYS_MAX = 256
 const KEY_BYTES_MAX = 64 * 1024
 /** The pause after a sweep that failed or skipped keys held by transactions. */

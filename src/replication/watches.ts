@@ -84,7 +84,6 @@ export class Watches {
   readonly #waiting = new Set<PendingWatch>()
   readonly #byGroup = new Map<GroupId, Set<PendingWatch>>()
   #watchedGroups = 0
-  /** The size of all histories. */
   #bytes = 0
 
   constructor(options: WatchesOptions) {
@@ -101,7 +100,6 @@ export class Watches {
     return { changes, bytes: this.#bytes }
   }
 
-  /** Starts recording the changes that `replica` applies. */
   onOpened(replica: Replica): void {
     const { state } = replica
     const history = new History(state.counter)
@@ -236,7 +234,7 @@ export class Watches {
     return pages
   }
 
-  /** A position is invalid if a state that was current after the request has not reached it. */
+  /** Whether `after` is beyond the replica although it was up to date when the request arrived. */
   #isAhead(group: GroupId, after: number, requestedAt: number): boolean {
     const replica = this.#options.get(group)
     if (replica === undefined || after <= replica.state.counter) return false

@@ -22,7 +22,6 @@ const HEDGE_MS = 1_000
 const READ_HEDGE_MS = 200
 export const NO_NODES: readonly NodeId[] = []
 
-/** A request that is waiting for its reply. */
 export interface SentRequest {
   readonly id: number
   readonly node: NodeId
@@ -93,7 +92,7 @@ export interface GroupRoute extends TimerEntry {
   /** The highest applied index seen. It must be known before a mutation is encoded. */
   knownApplied: number | undefined
   appliedFetch: Fetch | undefined
-  /** The highest applied index behind any result returned; session reads require at least this. */
+  /** The highest applied index of any returned result. Session reads require at least this. */
   minApplied: number
   observedExpiry: ObservedExpiry | undefined
   /** A node known to have applied `minApplied`. */
@@ -155,7 +154,6 @@ export function minAppliedOf(
     : (byGroup.get(group) ?? NO_MINIMUM)
 }
 
-/** The routing key; undefined if the operation has none. */
 export function keyOf(operation: Operation): Uint8Array | undefined {
   switch (operation.type) {
     case 'tick':

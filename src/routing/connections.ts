@@ -47,7 +47,6 @@ interface LinkHistory {
 /** `relayed`: reachable through another node. `lost`: unreachable and not being dialled. */
 export type Reachability = 'linked' | 'relayed' | 'dialling' | 'lost'
 
-/** Tracks the links to nodes, and dials with back-off. */
 export class Connections {
   readonly #links = new Set<NodeId>()
   readonly #histories = new Map<NodeId, LinkHistory>()
@@ -161,7 +160,7 @@ export class Connections {
     return this.#seeds.every((seed) => this.#dials.get(seed)?.dialling === false)
   }
 
-  /** A cheap precondition of `rejection`. */
+  /** A cheap check: while this is false, `rejection` returns undefined. */
   get isRejected(): boolean {
     return this.#isRejected && this.#links.size === 0
   }

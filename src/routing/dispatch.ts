@@ -74,7 +74,6 @@ export class Dispatcher {
     }
   }
 
-  /** Finds the group of a call and sends it. Waits for the cluster map if there is none. */
   #route(call: Call, now: number): void {
     const { map } = this.#deps.leaders
     if (map === undefined) {
@@ -139,7 +138,6 @@ export class Dispatcher {
     return copy
   }
 
-  /** Assigns the sequence number of a mutation and encodes its command. */
   #encode(call: Call, route: GroupRoute): Uint8Array {
     const { operation, plan } = call
     const ticket = this.#session.begin(plan?.map(({ group }) => group) ?? [route.group])
@@ -179,7 +177,6 @@ export class Dispatcher {
     else this.#route(call, now)
   }
 
-  /** Continues a call whose timer has fired before its deadline. */
   resume(call: Call, now: number): void {
     if (call.route === undefined) this.#route(call, now)
     else if (call.state === 'backoff') this.send(call, call.route, now)
@@ -217,7 +214,6 @@ export class Dispatcher {
     this.schedule(call)
   }
 
-  /** Sets the timer for the call's next retry, hedge or deadline. */
   schedule(call: Call): void {
     const at = call.state === 'backoff' ? call.resumeAt : call.hedgeAt
     this.#deps.timerQueue.set(call, Math.min(call.deadline, at))

@@ -1,7 +1,6 @@
 import type { NodeId } from '../protocol/ids.ts'
 import type { Call, Fetch, SentRequest } from './call.ts'
 
-/** The requests that are waiting for a reply. */
 export class InFlightRequests {
   readonly #byId = new Map<number, SentRequest>()
   readonly #counts = new Map<NodeId, number>()

@@ -7,7 +7,7 @@ const UNKNOWN: Latency = {
   recent: Number.POSITIVE_INFINITY,
   at: Number.NEGATIVE_INFINITY
 }
-/** The last node picked may have this many more requests in flight, because batches save CPU. */
+/** The last node picked is preferred until it has this many extra requests: batching saves CPU. */
 const STICKINESS = 16
 /** An older measurement is refreshed by sending one read to the node. */
 const STALE_MS = 10_000

@@ -11,7 +11,6 @@ import { planOf } from './transaction-plan.ts'
 /** The number of leader hints followed before backing off. */
 const IMMEDIATE_REDIRECTS = 2
 
-/** The cluster map and the last known leader of each group. */
 export class LeaderCache {
   readonly #random: Random
   readonly #routes = new Map<GroupId, GroupRoute>()

@@ -16,7 +16,6 @@ import type { Throttle } from './throttle.ts'
 import type { TimerQueue } from './timer-queue.ts'
 
 const FETCH_TIMEOUT_MS = 1_000
-/** The minimum time between two fetches of the map. */
 const FETCH_INTERVAL_MS = 100
 /** The next call refreshes an older map. */
 const MAP_AGE_MS_MAX = 30_000

@@ -45,7 +45,6 @@ export class NodeLinks {
   readonly #transport: RouterTransport
   readonly #local: LocalNode | undefined
   readonly #handlers: LinkHandlers
-  /** The protocol version of each linked node. */
   readonly #versions = new Map<NodeId, number>()
   /** When the first request was sent after the node's last frame. */
   readonly #silentSince = new Map<NodeId, number>()

@@ -22,7 +22,6 @@ export interface Target {
   readonly isProbe: boolean
 }
 
-/** Chooses where the next copy of a call goes. */
 export class ReplicaSelector {
   readonly #deps: RouterDeps
   readonly #self: NodeId | undefined

@@ -36,7 +36,6 @@ interface ReplyContext {
   readonly reply: Reply
 }
 
-/** Completes or retries a call when one of its requests gets a reply or is lost. */
 export class ReplyHandler {
   readonly #deps: RouterDeps
   readonly #fetcher: Fetcher

@@ -190,7 +190,6 @@ export class RequestRouter {
     return this.#deps.requests.newId()
   }
 
-  /** Whether calls to any node are being throttled. */
   get isShedding(): boolean {
     return this.#deps.throttle.isActive(this.clock.monotonic())
   }
@@ -220,7 +219,9 @@ export class RequestRouter {
     if (rejection === undefined) return undefined
     const isKey = rejection === 'wrong-key'
     const code = isKey ? 'unauthenticated' : 'wrong_cluster'
-    const reason = isKey ? 'the cluster has another key' : 'the nodes belong to another cluster'
+    const reason = isKey
+      ? 'the nodes use a different cluster key'
+      : 'the nodes belong to another cluster'
     return failure(code, `${reason}${connections.dialErrors}. ${CODES[code].advice}`)
   }
 
@@ -230,7 +231,7 @@ export class RequestRouter {
     const isFull = !queues && this.inFlight - holders - waiting >= unqueuedMax
     if (!isFull && this.inFlight < inFlightMax) return undefined
     const limit = isFull ? unqueuedMax : inFlightMax
-    const message = `${limit} calls are in flight, the maximum; retry when some have completed`
+    const message = `the limit of ${limit} calls in flight is reached; retry later`
     return { ...failure('overloaded', message), retryAfterMs: OVERLOADED_RETRY_MS }
   }
 

@@ -49,7 +49,7 @@ export class Semaphore {
 
   /** Loops instead of recursing when a callback releases its slot synchronously. */
   grantQueued(): void {
-    // Checked first, because a new iterator has to skip all deleted entries of the set.
+    // Return early: iterating is slow, because it must skip the set's deleted entries.
     if (this.#isGranting || this.#holders >= this.capacity || this.#queue.size === 0) return
     this.#isGranting = true
     try {

@@ -46,7 +46,6 @@ export class Throttle {
     this.#random = random
   }
 
-  /** Whether any node is being throttled. */
   isActive(now: number): boolean {
     return now < this.#until + RAMP_UP_MS
   }

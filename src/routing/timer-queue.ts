@@ -14,7 +14,6 @@ export class TimerQueue<T extends TimerEntry> {
     return this.#heap[0]?.at ?? Number.POSITIVE_INFINITY
   }
 
-  /** Inserts or reschedules `item`. */
   set(item: T, at: number): void {
     item.at = at
     if (item.slot < 0) {

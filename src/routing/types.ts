@@ -45,7 +45,6 @@ export type CallOperation =
       /** The caller's own state for `session` reads. Defaults to the router's session. */
       readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
     }
-  /** One page of one group. */
   | {
       readonly kind: 'scan'
       readonly group: GroupId
@@ -70,11 +69,9 @@ export type CallOperation =
     }
   /** A two-phase commit command, already encoded under the client's session. */
   | { readonly kind: 'forward'; readonly group: GroupId; readonly command: Uint8Array }
-  /** Queries the outcome of a transaction. */
   | { readonly kind: 'outcome'; readonly of: TransactionRef }
   /** All lock entries of the operation must belong to one group. */
   | { readonly kind: 'lock'; readonly operation: LockOperation }
-  /** Queries the holders of a lock. */
   | ({ readonly kind: 'lock-view' } & LockName)
   /** Long-polls until the queue entry is granted or lost. */
   | ({ readonly kind: 'await-grant' } & LockEntryId)
@@ -85,7 +82,6 @@ export type CallOperation =
       readonly group: GroupId
       readonly query: Uint8Array
     }
-  /** Queries the current watch position of a group. */
   | { readonly kind: 'position'; readonly group: GroupId }
   /** Queries the placement status; named after its request kind. */
   | { readonly kind: 'prospect' }

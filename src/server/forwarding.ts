@@ -76,7 +76,6 @@ export class Forwarder {
   readonly #clients = new Map<PeerId, Map<number, number>>()
   readonly #requests: AdmissionLimiter
   readonly #bytes: AdmissionLimiter
-  /** The number of requests forwarded since the node started. */
   sent = 0
   #expiryCheckAt = 0
   #isClosed = false

@@ -15,7 +15,7 @@ export interface NodeLimits {
   readonly flushBytes: number
   /** Writes are rejected while more than this waits to be flushed. */
   readonly unflushedBytesMax: number
-  /** TransactionTimeouts describes these four. */
+  /** The next four fields are documented in TransactionTimeouts. */
   readonly waitedForMsMax: number
   readonly partAgeMsMax: number
   readonly forgetMs: number
@@ -25,7 +25,7 @@ export interface NodeLimits {
   /** Above this log size, flushed entries are dropped even if a follower needs them. */
   readonly logBytesMax: number
   readonly segmentBytes: number
-  /** RaftOptions describes these five. */
+  /** The next five fields are documented in RaftOptions. */
   readonly appendBytesMax: number
   readonly inflightAppendsMax: number
   readonly inflightBytesMax: number

@@ -6,7 +6,6 @@ import type { Message } from '../raft/types.ts'
 import type { Outbox } from '../replication/replica-host.ts'
 import type { Transport } from '../transport/transport.ts'
 
-/** Messages that fit into one frame. */
 interface Batch {
   readonly messages: readonly GroupMessage[]
   readonly bodyBytes: number

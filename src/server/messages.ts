@@ -90,7 +90,6 @@ const DIGESTS_PER_FRAME = 1_000
 /** The sender id for client requests that node `peer` forwards. */
 const clientsOf = (peer: NodeId): PeerId => `${peer}/clients`
 
-/** The components of NodeServer that messages are dispatched to. */
 export interface NodeComponents {
   readonly diskMonitor: DiskMonitor
   readonly formation: Formation
@@ -356,7 +355,7 @@ export class MessageHandler {
     this.#node.forwarder.send({ from, node, request, respond })
   }
 
-  /** Lets a node that tests limit to an older version reject newer formats. */
+  /** Rejects newer formats when a test limits this node to an older version. */
   #requireVersion(since: number): void {
     const { own } = this.#node.versions
     if (since > own)

@@ -49,7 +49,7 @@ import { TransactionService } from './transaction-service.ts'
 const STATUS_MS = 1_000
 /** A node is shown as down after this long without a link. */
 const DOWN_AFTER_MS = 10_000
-/** Differs from the period of the quorum check, after which no follower counts as active. */
+/** Must not coincide with the quorum check, which marks all followers as inactive. */
 const BALANCE_MS = 1_100
 /** How long a stopping node waits for local calls. The whole shutdown must fit into 10 s. */
 const LOCAL_CALLS_GRACE_MS = 1_500
@@ -313,7 +313,6 @@ export class NodeServer implements NodeComponents {
     return map === undefined ? undefined : this.viewOf(map)
   }
 
-  /** Combines `map` with the current leaders, node health and moves. */
   viewOf(map: ClusterMap): ClusterView {
     const { leaders, host, diskMonitor, moveTracker } = this
     const nodes = map.nodes.map(({ id }) => id)
@@ -524,7 +523,7 @@ function leaderlessReason(replicas: Iterable<Replica>, openMs: number): string |
     else if (damage === undefined) leaderless++
   }
   if (leaderless === 0 || (led > 0 && openMs > ELECTIONS_MS_MAX)) return undefined
-  return `${leaderless} partitions have had no leader yet`
+  return `${leaderless} partitions are waiting for their first leader`
 }
 
 /**

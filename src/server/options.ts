@@ -76,7 +76,7 @@ export interface NodeOptions {
   /** Requests that take at least this long are logged; 0 disables that. Default 1,000. */
   readonly slowMs?: number
   readonly logger?: Logger
-  /** Called after a fatal error closed the node. With code 1 a restart may help; with 2 not. */
+  /** Called after a fatal error closed the node. A restart may help only if `exitCode` is 1. */
   readonly onFatal?: (fault: Error, exitCode: 1 | 2) => void
 }
 
@@ -191,7 +191,7 @@ function checkFormation(options: NodeOptions, isEphemeral: boolean): FormationOp
   }
 }
 
-/** No existing cluster can know such an address, so the node need not wait to be dialled. */
+/** No existing cluster can know an ephemeral address, so the node need not wait to be dialled. */
 function hasEphemeralAddress({
   listen,
   announce,

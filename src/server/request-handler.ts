@@ -68,7 +68,6 @@ interface RequestHandlerDeps {
   /** Returns the PlacementStatus encoded for `from`. This node must lead the system group. */
   placementStatus(from: PeerId): Uint8Array
   leaderOf(group: number): NodeId | undefined
-  /** Whether flushes cannot keep up with writes. */
   isStoreBehind(): boolean
   callerOf(peer: PeerId): Caller
   readonly requestLog: RequestLog
@@ -314,7 +313,6 @@ export class RequestHandler implements RequestTracker {
     return kind === 'mutate' && isNodeOnlyType(operationTypeOf(body))
   }
 
-  /** Admits `request`, or returns which limit it exceeds. */
   #admit(request: Request): 'bytes' | 'requests' | undefined {
     const limiter = this.#limiterOf(request)
     if (limiter === undefined) return undefined
@@ -338,7 +336,7 @@ export class RequestHandler implements RequestTracker {
     if (kind === 'get') return this.#reads
     if (kind === 'scan') return this.#scans
     if (kind !== 'mutate' || group === SYSTEM_GROUP) return undefined
-    // Transaction decisions and lock upkeep must get through an overload: they unblock others.
+    // Transaction decisions and lock maintenance bypass the limit: they unblock other requests.
     const type = operationTypeOf(body)
     return isDecisionType(type) || isLockMaintenanceType(type) ? undefined : this.#mutations
   }
@@ -406,7 +404,6 @@ export class RequestHandler implements RequestTracker {
     return session !== undefined && !state.sessions.admitsClient(session, clock.peek())
   }
 
-  /** Reads the status of a transaction from its anchor group. */
   #outcome(replica: Replica, body: Uint8Array, responder: Responder): void {
     const id = readOutcomeRequest(body)
     if (id === undefined) {
@@ -423,7 +420,6 @@ export class RequestHandler implements RequestTracker {
     this.#deps.scans.answer({ replica, request, consistency, index, responder })
   }
 
-  /** Reads the group's current watch position. */
   #position(replica: Replica, responder: Responder): void {
     replica.leaderReads.confirm(responder, () => {
       const { applied, counter } = replica.state
@@ -443,7 +439,6 @@ export class RequestHandler implements RequestTracker {
     )
   }
 
-  /** Reads a lock, or waits until the lock is granted. */
   #lock(replica: Replica, { kind, body }: Request, responder: Responder): void {
     const { lockWaits } = replica
     replica.leaderReads.confirm(responder, () =>

@@ -128,7 +128,7 @@ export class RequestLog {
     }
   }
 
-  /** Attributes to the write the first log sync that began after the write arrived. */
+  /** Assumes that the write was persisted by the first log sync that began after it arrived. */
   #writeFields(startedAt: number, now: number): Fields {
     const { syncAgeMs } = this.#host
     const sync = this.#host.counts.persistSpans.firstFrom(startedAt)

@@ -56,7 +56,6 @@ export const STOPPING: Failure = failure(
 
 const WILDCARD_HOSTS: ReadonlySet<string> = new Set(['0.0.0.0', '[::]'])
 
-/** See `Node` in index.ts for the members. */
 export interface RunningNode {
   readonly server: NodeServer
   readonly http: URL | undefined

@@ -43,7 +43,6 @@ export interface TransactionTimeouts {
   readonly stepMsMax: number
 }
 
-/** Connects the two-phase commit coordinator and resolver to this node's replicas. */
 export class TransactionService implements TransactionDeps {
   readonly coordinator: Coordinator
   readonly resolver: Resolver
@@ -121,7 +120,6 @@ export class TransactionService implements TransactionDeps {
   }
 }
 
-/** Gives the coordinator access to its anchor group through the local replica. */
 class ReplicaAnchor implements Anchor {
   readonly replica: Replica
 

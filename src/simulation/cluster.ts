@@ -42,7 +42,6 @@ export interface ClusterOptions {
   readonly slowMs?: number
 }
 
-/** A cluster and its clients in one simulator, with invariant checks attached. */
 export class SimulatedCluster {
   readonly sim: Simulator
   readonly network: SimulatedNetwork
@@ -170,7 +169,8 @@ export class SimulatedCluster {
         const digest = `${state.applied.index} ${state.digest()}`
         const other = digests.get(group)
         if (other === undefined) digests.set(group, digest)
-        else if (other !== digest) return `group ${group}: ${name} has ${digest}, not ${other}`
+        else if (other !== digest)
+          return `group ${group}: ${name} has digest ${digest}, not ${other}`
       }
     }
     return undefined
@@ -188,7 +188,6 @@ export class SimulatedCluster {
     return undefined
   }
 
-  /** Describes a node that has requests in flight, if any. */
   get pendingRequests(): string | undefined {
     for (const { name, server } of this.intactNodes) {
       const inFlight = server?.requestHandler.inFlight ?? 0
@@ -209,7 +208,6 @@ export class SimulatedCluster {
     return undefined
   }
 
-  /** Describes a node whose log exceeds `bytes`, if any. */
   oversizedLog(bytes: number): string | undefined {
     for (const { name, server } of this.intactNodes) {
       const logBytes = server?.services.log.bytes ?? 0

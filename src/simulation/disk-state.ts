@@ -18,7 +18,6 @@ import type { SimulatedNode } from './node.ts'
 
 const SEGMENT = /^log-\d+\.segment$/
 
-/** The content of identity.json. */
 interface DiskIdentity {
   readonly storeId: StoreId
   readonly clusterId: string
@@ -41,13 +40,11 @@ function identityOf(image: DiskImage): DiskIdentity | undefined {
   return JSON.parse(utf8Text(bytes) ?? '') as DiskIdentity
 }
 
-/** Whether the node's identity file names a cluster. */
 export function isMember({ disk }: SimulatedNode): boolean {
   const identity = identityOf(disk.image())
   return identity !== undefined && identity.clusterId !== ''
 }
 
-/** Returns the sequence number of the last log record. */
 function logEnd(image: DiskImage): number {
   let last = 0
   for (const bytes of segmentsOf(image).values()) {
@@ -57,9 +54,9 @@ function logEnd(image: DiskImage): number {
 }
 
 /**
- * Returns the log ranges in which the node must detect corruption. `recorded` ranges are marked as
- * durable in the store. `unrecorded` ranges are not, but precede the newest batch: corruption there
- * is detected unless a crash follows.
+ * Returns the log ranges in which the node must detect corruption.
+ * - `recorded`: the store marks these ranges as durable.
+ * - `unrecorded`: the rest, up to the newest batch. A later crash can hide corruption here.
  */
 export function verifiableRanges(node: SimulatedNode): {
   readonly recorded: readonly FileRange[]
@@ -83,7 +80,6 @@ export function verifiableRanges(node: SimulatedNode): {
   return { recorded, unrecorded }
 }
 
-/** Returns the sequence number of the first record in the newest batch. */
 function newestBatch(image: DiskImage): number {
   let newest = 0
   for (const bytes of segmentsOf(image).values()) {

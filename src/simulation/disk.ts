@@ -93,7 +93,6 @@ export class SimulatedDisk implements Disk {
     for (const start of syncs) start()
   }
 
-  /** Makes the next sync of a file or of the directory fail. */
   failNextSync(): void {
     this.#failSyncs++
   }
@@ -103,7 +102,6 @@ export class SimulatedDisk implements Disk {
     this.#failAppends++
   }
 
-  /** Cancels injected failures that have not happened yet. */
   clearFailures(): void {
     this.#failSyncs = 0
     this.#failAppends = 0
@@ -330,7 +328,6 @@ export class SimulatedDisk implements Disk {
     return bytes
   }
 
-  /** A blocking sync. */
   #syncNow(label: string): void {
     const process = this.#attached()
     if (this.syncDelayMs > 0) process.pause(this.syncDelayMs)

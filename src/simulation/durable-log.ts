@@ -56,7 +56,6 @@ export class DurableLog {
     return this.#groups.get(group)
   }
 
-  /** Reads the records synced since the last call. */
   #advance(): void {
     for (;;) {
       const bytes = this.#disk.durable(segmentName(this.#segment))
@@ -173,7 +172,6 @@ export class TermList {
     this.#baseTerm = term
   }
 
-  /** Index of the snapshot. */
   get base(): Index {
     return this.#base
   }
@@ -202,7 +200,6 @@ export class TermList {
     if (index > this.#base && index <= this.last) this.#terms[index - this.#base - 1] = term
   }
 
-  /** Drops the entries up to `base`. */
   compact(base: Index, term: Term): void {
     if (base <= this.#base) return
     this.#terms = this.#terms.slice(base - this.#base)

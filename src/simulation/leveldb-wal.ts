@@ -35,7 +35,6 @@ export function batchBytes(batch: readonly StateWrite[]): number {
   return bytes
 }
 
-/** Returns the size of a log that holds batches of the given sizes. */
 export function walBytes(sizes: readonly number[], blockBytes = BLOCK_BYTES): number {
   return layOut(sizes, blockBytes).at(-1)?.to ?? 0
 }

@@ -14,7 +14,6 @@ import type {
 import type { NetworkKnobs } from './network-knobs.ts'
 import type { Process, Simulator } from './simulator.ts'
 
-/** The part of SimulatedNetwork that links and endpoints use. */
 interface Network {
   readonly sim: Simulator
   readonly random: Random
@@ -405,7 +404,6 @@ export class SimulatedEndpoint implements Transport {
     this.#handlers?.frame(peer, frame, channel)
   }
 
-  /** Delivers an old frame again if `peer` is connected. */
   redeliver(peer: PeerId, frame: Uint8Array, channel: Channel): void {
     if (this.#links.has(peer)) this.deliver(peer, frame, channel)
   }

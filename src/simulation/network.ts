@@ -135,7 +135,6 @@ export class SimulatedNetwork {
     }
   }
 
-  /** Holds back the frames from `from` to `to` for `ms`. */
   clog(from: PeerId, to: PeerId, ms: number): void {
     const pair = `${from}>${to}`
     this.#clogs.set(pair, Math.max(this.#clogs.get(pair) ?? 0, this.sim.now + ms))

@@ -58,7 +58,6 @@ export class SimulatedNode {
   version: number | undefined
   /** The server class to run. Default: that of this build. */
   program: typeof NodeServer | undefined
-  /** The advertised URL of the HTTP API. */
   http = ''
   readonly #sim: Simulator
   readonly #network: SimulatedNetwork
@@ -104,7 +103,6 @@ export class SimulatedNode {
     return this.#goneAt
   }
 
-  /** The error with which the node last exited. */
   get fault(): Error | undefined {
     return this.#fault
   }

@@ -65,7 +65,6 @@ export class ProcessKilled extends Error {
   }
 }
 
-/** Calls `run` and handles ProcessKilled. */
 export function runInProcess(run: () => void): void {
   try {
     run()
@@ -83,7 +82,6 @@ export class Simulator {
   #sequence = 0
   #hash = 0x811c9dc5
   #events = 0
-  /** Start of the current livelock detection window. */
   #stepsSince = 0
   #steps = 0
   readonly #ranks: Random
@@ -111,7 +109,6 @@ export class Simulator {
     return (this.#hash >>> 0).toString(16).padStart(8, '0')
   }
 
-  /** Mixes `text` into the trace hash. */
   trace(text: string): void {
     this.#hash = hashText(this.#hash, text)
   }
@@ -228,7 +225,6 @@ export class Simulator {
     runInProcess(event.run)
   }
 
-  /** Runs the backlog of a slow process, one event at a time. */
   #drain(process: SimulatedProcess): void {
     const delayMs = Math.max(0, process.busyUntil - this.#now)
     this.schedule(this.#scheduler, delayMs, `resume ${process.name}`, () => {

@@ -77,7 +77,6 @@ export class SimulatedStore implements StateStore {
   readonly #blockBytes: number
   /** The keys in unreadable table blocks. */
   #unreadable = new Set<string>()
-  /** The error message if the store cannot be opened. */
   #unopenable: string | undefined
   #failWrites = 0
   #failed: Process | undefined
@@ -103,7 +102,6 @@ export class SimulatedStore implements StateStore {
     this.#failWrites++
   }
 
-  /** Cancels injected failures that have not happened yet. */
   clearFailures(): void {
     this.#failWrites = 0
   }
@@ -263,7 +261,6 @@ export class SimulatedStore implements StateStore {
     this.#isClosed = true
   }
 
-  /** Appends to the log. Rotates a full log unless a table is still being written. */
   #log(batch: readonly StateWrite[]): void {
     const [log, next] = this.#wals
     const full = walBytes(sizesOf(log ?? []), this.#blockBytes) >= this.#walBytesMax

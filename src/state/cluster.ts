@@ -53,10 +53,7 @@ const TRANSITIONS: Readonly<Record<NodeChange, { from: readonly NodeState[]; to:
   'mark-removed': { from: ['removing'], to: 'removed' }
 }
 
-/**
- * The cluster map in the system group's state. The refusal texts in this file are replicated state
- * and must not be reworded; see `refused` in protocol/result.ts.
- */
+/** The cluster map in the system group's state. */
 export class ClusterMapState {
   readonly #table: Table
   readonly #hash: MultisetHash

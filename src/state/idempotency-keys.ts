@@ -323,7 +323,6 @@ export class IdempotencyKeys {
   }
 }
 
-/** The bytes of `record` that count towards `idempotencyBytesMax`. */
 function excessBytes(record: Uint8Array | undefined): number {
   return Math.max(0, (record?.length ?? 0) - RECORD_BASE_BYTES)
 }

@@ -231,13 +231,13 @@ export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
     const holds = held.get(transactionName(id)) ?? []
     for (let i = 0; i < Math.max(head.count, holds.length); i++) {
       if (holds[i] === undefined || i >= head.count)
-        throw new Malformed('the holds of a prepared part do not match their count')
+        throw new Malformed('a prepared transaction has the wrong number of intents and locks')
     }
     count -= head.count
     const { anchor, knownApplied, time, vote } = head
     return { ref: { ...id, anchor, knownApplied }, time, vote, holds }
   })
-  if (count !== 0) throw new Malformed('a hold belongs to no prepared part')
+  if (count !== 0) throw new Malformed('an intent or lock belongs to no prepared transaction')
   checkLocks(parts)
   return parts
 }
@@ -251,7 +251,8 @@ function checkLocks(parts: readonly PreparedPart[]): void {
       const name = holdText(hold)
       const other = held.get(name)
       const isShared = type !== 'write' && other?.type === type && other.part !== part
-      if (other !== undefined && !isShared) throw new Malformed('a key has conflicting holds')
+      if (other !== undefined && !isShared)
+        throw new Malformed('a key has conflicting intents or read locks')
       held.set(name, { type, part })
     }
   }
@@ -301,7 +302,6 @@ function encodeHold(hold: Hold): Uint8Array {
   return stateSlab.copy(writer.finish())
 }
 
-/** The kind of any hold other than a put. */
 function kindOf(hold: Hold): number {
   if (hold.type === 'lock') return hold.guard ? GUARD : LOCK
   return hold.type === 'read' ? READ : DELETE

@@ -25,7 +25,6 @@ export interface KeyRecord {
   readonly attributes?: Attributes
 }
 
-/** The log index, group time and counter value at which a command runs. */
 export interface CommandPosition {
   readonly index: number
   readonly time: number
@@ -33,7 +32,6 @@ export interface CommandPosition {
 }
 
 export interface CommandContext extends CommandPosition {
-  /** See EntryBody. */
   readonly flagsCounters: boolean
   /** Takes another value from the counter. */
   nextNumber(): number
@@ -53,7 +51,6 @@ const NO_BYTES = new Uint8Array(0)
 const HASH_BYTES = 8
 const ABSENT: KeyResult = { type: 'absent' }
 const NOT_A_NUMBER: KeyResult = { type: 'not-a-number' }
-/** The state of a key before a write. */
 interface StoredKey {
   readonly rowKey: Uint8Array
   readonly stored: Uint8Array | undefined
@@ -89,9 +86,8 @@ export interface KeyChange {
 }
 
 /** Called for each change in apply order. The changes of one command are consecutive. */
-export type ChangeListener = (evaluateWrite: KeyChange) => void
+export type ChangeListener = (change: KeyChange) => void
 
-/** The user keys of one group. */
 export class Keys {
   /** Records in the table, expired ones included. */
   count: number
@@ -154,7 +150,6 @@ export class Keys {
     return stored !== undefined && unlessExpired(decodeRecord(stored), time) === undefined
   }
 
-  /** Deletes `key` if it has expired. */
   expire(key: Uint8Array, context: CommandPosition): void {
     const rowKey = dataKey(key)
     const stored = this.#table.get(rowKey)
@@ -488,7 +483,6 @@ export class ExpiryIndex {
     this.schedule(after)
   }
 
-  /** Makes the sweeper run no later than `time`. */
   schedule(time: number): void {
     if (time < this.soonest) this.soonest = time
   }

@@ -37,7 +37,6 @@ export const LOCK_LIMITS: LockLimits = {
   freeLocksMax: 1_000
 }
 
-/** A key that is blocked by a pessimistic lock. */
 export interface LockedKey {
   readonly lockedKey: Uint8Array
 }
@@ -368,7 +367,6 @@ export class Locks {
   }
 }
 
-/** Whether a request in this mode is compatible with the current holders. */
 function isGrantable({ holders }: LockRecord, shared: boolean): boolean {
   const [first] = holders
   return first === undefined || (shared && first.shared)

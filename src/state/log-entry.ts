@@ -8,7 +8,7 @@ import { COMMAND_BYTES_MAX, FRAME_BODY_BYTES_MAX } from '../protocol/limits.ts'
 export interface EntryBody {
   /** Whether increments set the counter attribute. True from cluster version 2 on. */
   readonly flagsCounters: boolean
-  /** The leader's clock, milliseconds since 1970. */
+  /** The group time at which the leader proposed the entry, in Unix ms. */
   readonly time: number
   /** Encoded commands, in the order they apply; views into the entry. */
   readonly commands: Uint8Array[]

@@ -14,7 +14,7 @@ export interface Meta {
   readonly term: Term
   /** The last value taken from the group's counter. */
   readonly counter: number
-  /** The latest entry time, milliseconds since 1970. */
+  /** The highest time of any applied entry, in Unix ms. */
   readonly time: number
   /** The current Raft configuration (opaque here) and its log index. */
   readonly configurationIndex: Index

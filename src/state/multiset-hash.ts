@@ -56,7 +56,6 @@ export function readMultisetHash(reader: ByteReader): MultisetHash {
 
 const digits = (lane: number): string => (lane >>> 0).toString(16).padStart(8, '0')
 
-/** The two lanes of one item. */
 export type ItemHash = readonly [number, number]
 
 const LANE_A = 0x243f6a88

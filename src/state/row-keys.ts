@@ -98,7 +98,6 @@ export function lockText({ guard, key }: LockName): string {
   return (guard ? '\u0101' : '\u0100') + keyText(key)
 }
 
-/** A Map key for a transaction. */
 export const transactionName = ({ session, seq }: TransactionId): string => `${session}-${seq}`
 
 export function transactionKey(

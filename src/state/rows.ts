@@ -28,7 +28,6 @@ export class DirtyRows<T> {
     this.#rowsOf = rowsOf
   }
 
-  /** Registers an item that was loaded from the table. */
   markStored(name: string, item: T): void {
     this.#written.set(
       name,
@@ -79,7 +78,6 @@ export class HashedRows<T> {
     this.#rowOf = rowOf
   }
 
-  /** Registers a row that was loaded from the table. */
   markStored(name: string, row: Row): void {
     this.#addToHash(name, row)
   }

@@ -43,7 +43,7 @@ import { type Blocked, type Blocker, Transactions } from './transactions.ts'
 export type ApplyResult =
   | { readonly type: 'result'; readonly result: Result }
   | { readonly type: 'rejected'; readonly code: Rejection; readonly applied: Index }
-  /** A transaction or pessimistic lock is in the way. Propose again once it is gone. */
+  /** A transaction or pessimistic lock blocks the command. Propose it again afterwards. */
   | { readonly type: 'blocked'; readonly by: Blocker }
 
 export interface StateMachineOptions {
@@ -133,7 +133,6 @@ export class StateMachine {
   #configuration: Uint8Array
   #configurationIndex: Index
   #flushed = true
-  /** The flag of the entry that is being applied. */
   #flagsCounters = false
   readonly #nextNumber = (): number => ++this.#counter
 
@@ -171,7 +170,6 @@ export class StateMachine {
     return this.#applied
   }
 
-  /** Receives every change of a key from now on. */
   set listener(listener: ChangeListener | undefined) {
     this.#keys.listener = listener
   }
@@ -214,7 +212,7 @@ export class StateMachine {
 
   /** Initializes an empty state at the bootstrap snapshot of its group. */
   begin(applied: AppliedEntry, configuration: Uint8Array): void {
-    assert(this.#applied.index === 0 && this.#counter === 0, 'the state has begun already')
+    assert(this.#applied.index === 0 && this.#counter === 0, 'the state is already initialized')
     this.#applied = applied
     this.setConfiguration(configuration, applied.index)
   }
@@ -276,7 +274,6 @@ export class StateMachine {
     return this.transactions.read(key, this.#time)
   }
 
-  /** See Keys.absentSince. */
   absentSince(key: Uint8Array): Index {
     return this.#keys.absentSince(key)
   }
@@ -291,7 +288,10 @@ export class StateMachine {
    */
   seedClusterMap(map: ClusterMap): void {
     assert(this.#cluster !== undefined, 'only the system group has a cluster map')
-    assert(this.#cluster.map === undefined && this.#counter === 0, 'the map is seeded already')
+    assert(
+      this.#cluster.map === undefined && this.#counter === 0,
+      'the bootstrap map can be set only on an empty state'
+    )
     this.#cluster.put(map)
     this.#flushed = false
   }

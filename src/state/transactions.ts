@@ -235,7 +235,6 @@ export class Transactions {
     return result
   }
 
-  /** Prepares the part of a participant other than the anchor. */
   prepare(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
     const part = this.#prepared.get(ref)
     if (part === undefined) return this.#preparePart(ref, work, context)

@@ -43,7 +43,6 @@ export function syncParentNow(directory: string): void {
   }
 }
 
-/** The asynchronous form of `syncDirectoryNow`. */
 export function syncDirectory(directory: string, done: (error: Error | undefined) => void): void {
   const end = (error: Error | null): void => {
     done(error === null || isUnsupported(error) ? undefined : error)

@@ -7,7 +7,6 @@ export class DiskCounts {
   readonly sync = new Histogram()
 }
 
-/** Wraps `disk` so that its file syncs are measured. */
 export function meteredDisk(disk: Disk, clock: Clock, counts: DiskCounts): Disk {
   return {
     open: (name) => meteredFile(disk.open(name), clock, counts),

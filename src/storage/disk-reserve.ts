@@ -188,7 +188,7 @@ export function releaseToStart(disk: Disk, bytesMax: number): void {
   new DiskReserve(disk, { bytesMax, randomBytes: () => new Uint8Array(0) }).ensureFree(bytesMax)
 }
 
-/** For a start that failed despite reported free space. Returns whether anything was released. */
+/** Called if a start runs out of disk space. Returns whether anything was released. */
 export function releaseAll(disk: Disk): boolean {
   const pieces = disk.list().filter((name) => NAME.test(name))
   for (const name of pieces) disk.remove(name)

@@ -2,7 +2,6 @@ export const DATA_LOST =
   'This node has lost acknowledged data, so it will not start. Remove the node from the ' +
   'cluster, and start it again with an empty data directory: it rejoins as a new node and ' +
   'copies its data from the others.'
-/** The advice for damage that a node cannot repair. */
 export const REPLACE_NODE =
   'This node cannot continue. Remove it from the cluster and start it with an empty data ' +
   'directory: it rejoins as a new node and copies its data from the others.'

@@ -69,7 +69,6 @@ export function openFiles(directory: string): Disk {
   }
 }
 
-/** Converts any error into a DiskFault that names `action`. */
 function attempt<T>(action: string, run: () => T): T {
   try {
     return run()

@@ -102,12 +102,12 @@ export class GroupIndex {
   }
 
   /** Registers a record with the entries [first, end), truncating the log from `first` on. */
-  addRecord(first: Index, end: Index, addRecord: RecordPosition): void {
+  addRecord(first: Index, end: Index, position: RecordPosition): void {
     assert(this.alive, `group ${this.group} has no replica`)
     assert(end > first, 'the record has no entries')
     assert(first > this.snapshot.index && first <= this.last + 1, `entry ${first} leaves a gap`)
     if (first <= this.last) this.#truncate(first)
-    this.#insert(this.#first.length, 0, [{ first, end, ...addRecord }])
+    this.#insert(this.#first.length, 0, [{ first, end, ...position }])
   }
 
   /** Changes only the position of the entries [first, end). */
@@ -134,7 +134,6 @@ export class GroupIndex {
     this.#movedEnd = Math.max(this.#movedEnd, end)
   }
 
-  /** Whether any live entry may have been moved. */
   get hasMoved(): boolean {
     return this.#movedEnd > this.snapshot.index + 1
   }
@@ -149,7 +148,6 @@ export class GroupIndex {
     assert(this.last === last, `entries end at ${this.last}, not at ${last}`)
   }
 
-  /** Indexes the next entry of the record from `addRecord`. */
   add(entry: Entry): void {
     assert(entry.index === this.last + 1, `entry ${entry.index} follows entry ${this.last}`)
     const run = this.#terms.at(-1)
@@ -298,7 +296,6 @@ export class GroupIndex {
     this.last = from - 1
   }
 
-  /** Replaces `count` records, starting at `at`, with `runs`. */
   #insert(at: number, count: number, runs: readonly RecordRun[]): void {
     for (const run of runs) this.#usage.retain(run.segment, run.length)
     for (let run = at; run < at + count; run++) this.#release(run)

@@ -112,7 +112,6 @@ class Replay {
     segment.bytes = offset
   }
 
-  /** Runs the checks that need the whole log. */
   finish(): void {
     for (const index of this.groups.values()) {
       if (!index.isComplete()) {

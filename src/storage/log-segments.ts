@@ -1,10 +1,8 @@
-/** One file of the log. */
 export interface Segment {
   readonly number: number
   bytes: number
 }
 
-/** Counts the live records of each segment. */
 export interface SegmentUsage {
   retain(segment: number, length: number): void
   release(segment: number, length: number): void
@@ -74,7 +72,7 @@ export class Segments implements SegmentUsage {
     return this.newest?.number ?? 0
   }
 
-  /** The first of the newest segments that together hold at least `bytes`. */
+  /** The segment from which on the log holds at least `bytes`. */
   firstOfNewest(bytes: number): number {
     let at = this.#list.length - 1
     for (let newer = 0; at > 0; at--) {

@@ -34,7 +34,6 @@ export interface RecoveredGroup {
 export interface NodeLog {
   /** The sequence of the last durable record. It never decreases and is sent in the hello. */
   readonly durableSequence: number
-  /** The size of all segments. */
   readonly bytes: number
   /** Counted since the log was opened. */
   readonly bytesWritten: number

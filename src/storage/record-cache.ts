@@ -1,6 +1,5 @@
 import { stateSlab } from '../protocol/slab.ts'
 
-/** A record of one group in memory. */
 export interface Slot {
   readonly key: Uint8Array
   /** Undefined if the key was deleted. */

@@ -16,7 +16,6 @@ export type Generation = number
 export const VERSION_KEY: Uint8Array = Uint8Array.of(0x00, 0x76)
 const POINTER = 0x70
 const STALE = 0x67
-/** The length of the prefix before a sub-key. */
 const PREFIX_BYTES = 9
 
 export interface Pointer {
@@ -61,7 +60,6 @@ export function groupOfStateKey(key: Uint8Array): GroupId | undefined {
   return ((a << 24) | (b << 16) | (c << 8) | d) >>> 0
 }
 
-/** The bounds of the state keys of all groups. */
 export const STATE_BEGIN: Uint8Array = Uint8Array.of(1)
 export const STATE_END: Uint8Array = Uint8Array.of(2)
 

@@ -25,7 +25,6 @@ import {
 } from './store-keys.ts'
 import { WriteQueue } from './write-queue.ts'
 
-/** A sub-key and its value. */
 export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 type Done = (fault: DiskFault | undefined) => void
 
@@ -317,7 +316,6 @@ export class WriteBackCache {
 
 const withSubKey = ([key, value]: StateEntry): StateEntry => [subKeyOf(key), value]
 
-/** Reads the whole range and releases the view. */
 function readAll(
   view: StateView,
   range: { readonly gte: Uint8Array; readonly lt: Uint8Array },

@@ -14,7 +14,6 @@ export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
   self: 'the address belongs to this node'
 }
 
-/** Why a socket cannot listen on an address. */
 type ListenProblem =
   | 'in-use'
   /** No network interface has the address, although one may get it later. */
@@ -60,7 +59,6 @@ export class ListenError extends Error {
   }
 }
 
-/** Classifies the error of a failed `listen`, on a libp2p or HTTP socket. */
 export function listenFailureOf(address: string, error: unknown): ListenFailure {
   const code = errorCode(error)
   const known = Object.hasOwn(PROBLEMS, code) ? PROBLEMS[code] : undefined

@@ -8,7 +8,6 @@ import type { Traffic } from './traffic.ts'
 const WRITE_BYTES = 256 * 1024
 
 export interface FrameStreamHandlers {
-  /** Counters that the stream updates. */
   readonly traffic: Traffic
   /** The handler may keep the frame. Never called synchronously from a FrameStream method. */
   onFrame(frame: Uint8Array): void

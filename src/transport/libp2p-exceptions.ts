@@ -27,7 +27,6 @@ export function containSocket(connection: object): void {
   containStream(connection, abortConnection)
 }
 
-/** Maps each layer of a connection to the function that aborts the connection. */
 const aborters = new WeakMap<object, AbortConnection>()
 
 /** Ignores exceptions while a socket is being accepted, since they affect only that socket. */

@@ -13,7 +13,6 @@ import type { PeerId } from './transport.ts'
 
 const MIB = 1024 * 1024
 
-/** The part of a libp2p instance that the transport uses. */
 export interface Host {
   readonly self: PeerId
   /** The announced addresses, or else the listen addresses, with the `/p2p` suffix. */
@@ -22,7 +21,6 @@ export interface Host {
   readonly failures: readonly ListenFailure[]
   /** Rejects with a libp2p error, which `dialFailureOf` classifies. */
   connect(address: string, signal: AbortSignal): Promise<Connection>
-  /** Calls `onStream` for each stream of `protocol` that a peer opens. */
   handle(
     protocol: string,
     onStream: (stream: Stream, connection: Connection) => void

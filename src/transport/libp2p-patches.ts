@@ -11,9 +11,7 @@ export type NoiseFactory = ReturnType<typeof noise>
  * internals that it replaces have changed; a unit test detects that through these counts.
  */
 interface PatchCounts {
-  /** Sockets whose writes are corked. */
   sockets: number
-  /** Connections whose Noise decoder was replaced. */
   decoders: number
   /** Streams whose window updates are batched. */
   windows: number
@@ -94,7 +92,6 @@ export function patchedNoise(
   }
 }
 
-/** The part of Uint8ArrayList that the decoder uses. */
 interface ByteList {
   readonly byteLength: number
   append(bytes: unknown): void

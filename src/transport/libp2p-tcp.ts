@@ -45,7 +45,6 @@ export function observedTcp(factory: TcpFactory, observer: TcpObserver): TcpFact
   }
 }
 
-/** Tracks the listeners of a libp2p instance, and the addresses on which listening failed. */
 export class Listeners {
   readonly failures: ListenFailure[] = []
   readonly #open: (readonly [listener: Pick<Listener, 'getAddrs'>, configured: string])[] = []

@@ -44,7 +44,6 @@ export interface LinkBounds {
   /** How long a closing link may take to flush its queue. */
   readonly closeTimeoutMs: number
   readonly stopTimeoutMs: number
-  /** See RenewalBounds. */
   readonly renewAfterRecords: number
 }
 
@@ -93,7 +92,6 @@ export class Links implements Transport {
   readonly #links = new Map<PeerId, PeerConnection>()
   /** Outbound connections that are waiting for the peer's hello. */
   readonly #outgoing = new Map<PeerId, PeerConnection>()
-  /** Addresses with a dial in progress. */
   readonly #dialling = new Set<string>()
   readonly #pendingDials = new Map<string, PendingDial>()
   readonly #renewals: Renewals
@@ -227,7 +225,6 @@ export class Links implements Transport {
     return this.#links.has(peer) || this.#outgoing.has(peer)
   }
 
-  /** Opens the streams of an outbound connection and sends the hello. */
   async #sendHello(conn: PeerConnection): Promise<void> {
     const { connection, peer } = conn
     this.#outgoing.set(peer, conn)
@@ -255,7 +252,6 @@ export class Links implements Transport {
     conn.main?.send([hello])
   }
 
-  /** Tracks a new connection and starts its hello timeout. */
   #register(conn: PeerConnection): void {
     const { connection } = conn
     this.#connections.set(connection, conn)
@@ -268,7 +264,6 @@ export class Links implements Transport {
     })
   }
 
-  /** Handles an inbound stream. */
   #accept(stream: Stream, connection: Connection, kind: StreamKind): void {
     const { role, channel, renewal } = kind
     const conn = this.#connections.get(connection)
@@ -401,7 +396,6 @@ export class Links implements Transport {
     this.#links.set(conn.peer, conn)
   }
 
-  /** Aborts a connection, and reports the lost link or the failed dial. */
   #fail(conn: PeerConnection, reason: string, failure: DialFailure): void {
     const { peer, dialAddress, link } = conn
     if (conn.isClosed) return

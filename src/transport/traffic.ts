@@ -13,7 +13,6 @@ export interface Traffic {
 export interface PeerTraffic extends Readonly<Traffic> {
   /** Empty for the total of all clients and of the nodes beyond PEERS_MAX. */
   readonly peer: PeerId
-  /** The number of open links. */
   readonly links: number
   /** Bytes accepted by `send` but not yet written to the connection. */
   readonly queuedBytes: number
@@ -23,7 +22,6 @@ export interface PeerTraffic extends Readonly<Traffic> {
 const PEERS_MAX = 1_000
 const OTHERS = ''
 
-/** Counts traffic for each node, and for all clients together. */
 export class TrafficStats {
   readonly #byPeer = new Map<PeerId, Traffic>()
 

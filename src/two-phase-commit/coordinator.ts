@@ -408,7 +408,6 @@ export class TransactionCounts {
   committed = 0
   /** Keyed by abort reason. */
   readonly aborted = new Map<string, number>(ABORT_REASONS.map((reason) => [reason, 0]))
-  /** Orphaned records that were adopted. */
   recovered = 0
   /** From the start to the last vote. */
   readonly preparedMs = new Histogram()

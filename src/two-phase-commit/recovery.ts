@@ -184,7 +184,6 @@ function resolve(
   }
 }
 
-/** Applies the decision as the group's next entry. */
 function applyDecision(
   state: StateMachine | undefined,
   id: TransactionId,

@@ -9,7 +9,6 @@ import {
   type OutcomeCallback
 } from './coordinator.ts'
 
-/** Reads a transaction's outcome from the leader of its anchor. */
 export interface OutcomeSource {
   outcome(ref: TransactionRef, onOutcome: OutcomeCallback): void
 }

@@ -34,7 +34,6 @@ interface WaitOptions {
   readonly isDone: (placement: PlacementStatus) => boolean
 }
 
-/** `keymesh cluster drain`, `undrain` and `remove`. */
 export async function changeNode(type: NodeChange, invocation: Invocation): Promise<CommandResult> {
   const [name = ''] = invocation.args
   let node = ''
@@ -77,7 +76,6 @@ function isBeingRemoved({ map }: ClusterView, change: OperatorChange): boolean {
   return map.nodes.some(({ id, state }) => id === change.node && state === 'removing')
 }
 
-/** `keymesh cluster upgrade`. */
 export async function upgrade(invocation: Invocation): Promise<CommandResult> {
   let previousVersion = 0
   const { view } = await applyChange(invocation, ({ map }) => {
@@ -119,7 +117,6 @@ function describeNodeChange(type: NodeChange, { state, replicas }: NodeStatus): 
   }
 }
 
-/** Whether no move is running or waiting. */
 export function isPlacementSettled({ waiting, isSettled }: PlacementStatus): boolean {
   return isSettled && waiting.length === 0
 }
@@ -133,7 +130,6 @@ export function countUnderReplicated({ view }: PlacementStatus): number {
     .length
 }
 
-/** Polls the placement status until `isDone`, and returns the last status. */
 async function waitForMoves(
   router: RequestRouter,
   first: PlacementStatus,

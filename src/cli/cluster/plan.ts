@@ -34,7 +34,6 @@ export interface ClusterPlan {
 
 type NodesByGroup = ReadonlyMap<GroupId, readonly NodeId[]>
 
-/** `keymesh cluster plan`. */
 export async function plan({ values, connection, signal }: Invocation): Promise<CommandResult> {
   const { timeoutMs } = connection
   const { placement } = await withRouter(connection, signal, (router) =>
@@ -76,7 +75,7 @@ export function planResult(planned: ClusterPlan, { settings }: ClusterMap): Comm
   const summary =
     partitionMoves.length === 0
       ? 'no partition moves'
-      : `${partitionMoves.length} of ${settings.partitions} partitions get other replicas, ` +
+      : `${partitionMoves.length} of ${settings.partitions} partitions move, ` +
         `${settings.movesMax} at a time; ${copies} copies to make`
   const columns = [
     { header: 'NODE', cell: ({ id }: (typeof nodes)[number]) => name(id) },

@@ -46,7 +46,6 @@ export interface Summary {
 
 const NAME_LENGTH = 8
 
-/** `keymesh status`. */
 export async function status({ connection, signal }: Invocation): Promise<CommandResult> {
   return statusResult(summarize(statusOf(await fetchView(connection, signal))))
 }
@@ -67,23 +66,23 @@ function formatSummary(summary: Summary): readonly string[] {
   const formatNodes = (label: string, ids: readonly string[]): string =>
     ids.length === 0 ? '' : `; ${label}: ${ids.map(name).join(', ')}`
   const nodeProblems =
-    formatNodes('down', nodes.down) + formatNodes('without room', nodes.withoutRoom)
+    formatNodes('down', nodes.down) + formatNodes('low on disk space', nodes.withoutRoom)
   const tooFewNodes =
     nodes.total < replicas
-      ? `; ${pluralize(nodes.total, 'node holds', 'nodes hold')} ${nodes.total}`
+      ? `, but the cluster has only ${pluralize(nodes.total, 'node', 'nodes')}`
       : ''
   return [
     `${state}: ${describeProblems(summary).join('; ')}`,
     `cluster     ${clusterId}, epoch ${epoch}`,
     `nodes       ${nodes.up} of ${nodes.total} up${nodeProblems}`,
     `partitions  ${partitions.withLeader} of ${partitions.total} have a leader`,
-    `replicas    ${replicas} wanted of each partition${tooFewNodes}`,
+    `replicas    ${replicas} per partition${tooFewNodes}`,
     ...(upgradeTo === undefined
       ? []
-      : [`version     ${clusterVersion}; all nodes know ${upgradeTo}: keymesh cluster upgrade`]),
+      : [`version     ${clusterVersion}; to enable ${upgradeTo}, run keymesh cluster upgrade`]),
     ...(moves.running + moves.waiting === 0
       ? []
-      : [`moves       ${moves.running} under way, ${moves.waiting} waiting`]),
+      : [`moves       ${moves.running} running, ${moves.waiting} waiting`]),
     ...(state === 'degraded' && nodes.up >= replicas ? nodes.down : []).map(
       (id) => `hint        if ${name(id)} will not return: keymesh cluster remove ${name(id)}`
     )
@@ -105,7 +104,7 @@ function describeProblems({ nodes, partitions, system }: Summary): readonly stri
   }
   if (degraded > 0) {
     problems.push(
-      `${pluralize(degraded, 'partition has', 'partitions have')} fewer replicas than wanted`
+      `${pluralize(degraded, 'partition has', 'partitions have')} fewer replicas than configured`
     )
   }
   if (system !== 'serving') problems.push(`the system group is ${system}`)
@@ -116,12 +115,10 @@ function pluralize(n: number, singular: string, plural: string): string {
   return `${n} ${n === 1 ? singular : plural}`
 }
 
-/** `keymesh cluster nodes`. */
 export async function nodes({ connection, signal }: Invocation): Promise<CommandResult> {
   return nodesResult(statusOf(await fetchView(connection, signal)))
 }
 
-/** `keymesh cluster partitions`. */
 export async function partitions({ connection, signal }: Invocation): Promise<CommandResult> {
   return partitionsResult(statusOf(await fetchView(connection, signal)))
 }

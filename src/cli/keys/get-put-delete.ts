@@ -13,7 +13,6 @@ import type { SettingValues } from '../settings.ts'
 
 const STDIN = '-'
 
-/** `keymesh get KEY`. */
 export async function get({
   args,
   values,
@@ -84,7 +83,6 @@ function parseTtl(values: SettingValues): { readonly ttl?: number } {
   throw new InvalidOptions(`--ttl: must be from 1ms to ${TTL_MS_MAX / 86_400_000}d, not ${ttl}ms`)
 }
 
-/** `keymesh delete KEY`, or `keymesh delete --prefix P`. */
 export async function remove({
   args,
   values,

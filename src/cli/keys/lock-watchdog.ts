@@ -6,6 +6,6 @@ import { type GroupIdentity, ProcessGroup } from './process-group.ts'
 const [identity = '', ttlMs] = process.argv.slice(2)
 const group = new ProcessGroup(JSON.parse(identity) as GroupIdentity, () => {})
 group.signal('SIGTERM')
-// About two thirds of the TTL or more remained when this process started.
+// At least about two thirds of the TTL remained when this process started.
 setTimeout(() => group.signal('SIGKILL'), Number(ttlMs) / 3 - performance.now()).unref()
 await group.waitForExit()

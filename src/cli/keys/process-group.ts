@@ -108,7 +108,7 @@ export class ProcessGroup {
     }
   }
 
-  /** Is repeated to cover processes that were forked while the signal was being sent. */
+  /** Runs repeatedly, to reach processes that were forked while the signal was being sent. */
   #signalNewMembers(): void {
     if (this.#lastSignal === undefined) return
     const { signal, targets } = this.#lastSignal

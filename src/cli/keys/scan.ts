@@ -62,7 +62,6 @@ async function printEntries(
   return { type: 'streamed', exitCode: EXIT.done }
 }
 
-/** Formats the whole scan as one line of JSON. */
 function jsonFormat(isBase64url: boolean): OutputFormat {
   return {
     header: '{"entries":[',

@@ -48,7 +48,6 @@ export function transactionResult(
   }
 }
 
-/** The result of `keymesh txn --id`. */
 export function transactionStateResult(id: string, state: TransactionState): CommandResult {
   return {
     json: () => ({ id, state }),
@@ -61,7 +60,8 @@ const STATE_TEXTS: Readonly<Record<TransactionState, string>> = {
   pending: 'pending: the transaction is not decided yet; check again later',
   committed: 'committed: all writes were applied',
   aborted: 'aborted: nothing was written',
-  unknown: 'unknown: the cluster has no record of the transaction; read its keys to find out'
+  unknown:
+    'unknown: the cluster has no record of the transaction; read its keys to see if it committed'
 }
 
 const STATE_EXIT_CODES: Readonly<Record<TransactionState, number>> = {

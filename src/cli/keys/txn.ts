@@ -40,7 +40,6 @@ export class UnknownTransactionError extends UnknownOutcomeError {
   }
 }
 
-/** `keymesh txn [FILE]`, or `keymesh txn --id ID`. */
 export async function txn(invocation: Invocation): Promise<CommandResult> {
   const { args, values, signal } = invocation
   const [file] = args

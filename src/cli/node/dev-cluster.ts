@@ -86,7 +86,6 @@ class DevCluster {
     }
   }
 
-  /** The `--json` output. */
   json(first: RunningNode): string {
     const nodes = this.#nodes.map((node) => {
       const { number, data, listen } = node
@@ -97,7 +96,6 @@ class DevCluster {
     return `${JSON.stringify({ http, seeds: seedsOf(this.#nodes), data, nodes })}\n`
   }
 
-  /** The start-up banner, with usage examples. */
   text(first: RunningNode): string {
     const { data } = this.#nodes[0] as DevNode
     const count = this.#nodes.length

@@ -80,7 +80,6 @@ export function seedsOf(nodes: readonly DevNode[], number = 0): readonly string[
   return nodes.filter((node) => node.number !== number).map(({ listen }) => listen)
 }
 
-/** The arguments of `keymesh start` for `node`. */
 export function startArguments(node: DevNode, nodes: readonly DevNode[]): readonly string[] {
   const { number, data, listen, http } = node
   const own = ['--data', data, '--listen', listen, '--http', http]

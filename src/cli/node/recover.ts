@@ -38,7 +38,7 @@ interface ReportedPartition {
   readonly lastEntryAt: number | null
 }
 
-const DIFFERED = 'Found to differ from other replicas, values may be wrong'
+const DIFFERED = 'Inconsistent with other replicas, so values may be wrong'
 
 /** `keymesh recover`: builds a new single-node cluster from one data directory. */
 export async function recover(values: SettingValues): Promise<CommandResult> {
@@ -103,7 +103,6 @@ function reportedPartition(recovered: RecoveredPartition): ReportedPartition {
   return { partition, state, ...reason, keys, committed, applied, lastEntryAt }
 }
 
-/** Whether the recovery requires `--accept-data-loss`. */
 export const needsConsent = ({ partitions }: Report): boolean =>
   partitions.some(({ state }) => state !== 'recovered')
 
@@ -142,10 +141,10 @@ function formatReport(report: Report, now: number): readonly string[] {
     formatTable(columns, partitions),
     '',
     newest === 0
-      ? `This disk has no entry of cluster ${oldClusterId}.`
-      : `Lost: all writes to cluster ${oldClusterId} after the last entry here, which is ` +
+      ? `This disk has no log entry of cluster ${oldClusterId}.`
+      : `Lost: all writes to cluster ${oldClusterId} after this disk's last entry, which is ` +
         `${age(newest)} old.`,
-    `Applied beyond the last entry known to be committed: ${uncommitted} entries.`,
+    `Entries applied although not known to be committed: ${uncommitted}.`,
     `Undecided transactions: ${committed} committed, ${aborted} aborted.`,
     ...(incomplete === 0
       ? []
@@ -177,7 +176,7 @@ function nextSteps(report: Report, isRefused: boolean): readonly string[] {
     'Stop all other nodes of the old cluster, and give them empty data directories to rejoin.',
     'Do not recover a second disk: that cluster would issue the same revisions and fencing tokens.',
     '  keymesh start --data DIR …                    starts this node',
-    '  keymesh start --data DIR --seed ADDRESS …     adds a node; ADDRESS is this node',
+    '  keymesh start --data DIR --seed ADDRESS …     adds a node, with this one as seed',
     `  keymesh cluster set replicas ${replicas} --wait         waits for full replication`
   ]
 }

@@ -102,7 +102,7 @@ function checkData(data: string): void {
       refuse(`${data} is not the data directory of a node: it has no ${name}`)
     else if (!stats.isDirectory() || stats.dev !== directory?.dev) {
       refuse(
-        `${part} is a link or another file system: copy all of ${data} to a single file ` +
+        `${part} is a link or a mount point: copy all of ${data} to a single file ` +
           'system, and recover the copy'
       )
     }

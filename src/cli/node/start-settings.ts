@@ -86,7 +86,6 @@ const START_TIMEOUT_MS = 120_000
 interface StartSettings {
   readonly node: NodeOptions
   readonly logLevel: LogLevel
-  /** The value of `--start-timeout`. */
   readonly timeoutMs: number
 }
 

@@ -19,7 +19,7 @@ import { joinHint, readyHint } from './next-steps.ts'
 const STOP_MS_MAX = 10_000
 
 interface StartOptions {
-  /** Throws InvalidOptions. Is called again while the error is a missing file. */
+  /** Throws InvalidOptions. The start retries this call while a file is missing. */
   readonly readNode: () => NodeOptions
   readonly logLevel: LogLevel
   /** How long to retry a start that fails for a temporary reason. */

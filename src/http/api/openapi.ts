@@ -51,7 +51,6 @@ const ERROR_HEADERS: Partial<Record<Code, readonly string[]>> = {
   conflict: ['ETag', 'keymesh-revision']
 }
 
-/** Generates the OpenAPI 3.1 document from the endpoint table. */
 export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): object {
   const paths: Record<string, Record<string, object>> = {}
   for (const [name, endpoint] of Object.entries(endpoints)) {

@@ -44,7 +44,6 @@ export const reverse = {
   description: 'Return the keys in descending order.'
 } as const
 
-/** See `JsonBytes`. */
 const bytes = {
   oneOf: [{ type: 'string' }, strictObject(['base64'], { base64: { type: 'string' } })]
 } as const

@@ -6,7 +6,6 @@ import type { BodyShape, ResponseShape } from './types.ts'
 
 const BYTES = 'a string or {"base64":"…"}'
 
-/** See `JsonBytes`. */
 const bytes = {
   title: BYTES,
   anyOf: [

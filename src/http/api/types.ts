@@ -36,13 +36,11 @@ interface BooleanSchema extends Described {
   readonly default?: boolean
 }
 
-/** The schema of a query parameter or a header. */
 export type ParameterSchema = IntegerSchema | EnumSchema | StringSchema | BooleanSchema
 
 /** Schemas by parameter name. Header names are in lower case. */
 export type Parameters = Readonly<Record<string, ParameterSchema>>
 
-/** The type of a parsed parameter. */
 type ValueOf<S> = S extends { readonly type: 'integer' }
   ? number
   : S extends { readonly type: 'boolean' }

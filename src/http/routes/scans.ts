@@ -157,7 +157,6 @@ export class ScanRoutes {
   }
 }
 
-/** Truncates the page to `PAGE_BYTES_MAX`. */
 function encodePage({ entries, rest }: Page, format: PageFormat): Buffer {
   const texts: string[] = []
   let bytes = ENVELOPE_BYTES

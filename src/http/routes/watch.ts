@@ -20,7 +20,6 @@ import { requestReader } from '../request.ts'
 import { errorResponseOf, sendError } from '../response.ts'
 import { decodeUrlKey, type Encoding } from '../url-keys.ts'
 
-/** The maximum number of open watches per node. */
 const WATCHES_MAX = 1_000
 /** Backpressure is checked after each chunk of this size. */
 const CHUNK_CHARACTERS = 64 * 1024
@@ -72,7 +71,7 @@ export class WatchRoutes {
       stream.fail(
         failure(
           'overloaded',
-          `this node has ${WATCHES_MAX} open watches, the maximum; use another node`
+          `this node has reached its limit of ${WATCHES_MAX} open watches; use another node`
         )
       )
     } else {
@@ -95,7 +94,6 @@ interface EventStreamOptions {
   readonly onEnd: () => void
 }
 
-/** Writes one watch as server-sent events, with backpressure. */
 class EventStream {
   readonly #reply: FastifyReply
   readonly #response: ServerResponse
@@ -144,7 +142,6 @@ class EventStream {
     this.#stopTimer = realTimers.after(RETRY_MS, () => this.#start())
   }
 
-  /** Writes pending events until the socket buffer is full. */
   flush(): void {
     const watcher = this.#watcher
     if (watcher === undefined || this.#isClosed || this.#isBackpressured()) return

@@ -199,7 +199,7 @@ export class ClusterClock implements TrustedClock {
     const { known, voting, plausible } = this.#others
     if (this.#isKnown) return agreedMedian(voting, this.#offset)
     if (known.length > 0) return agreedMedian(known.slice(1), known[0] as number)
-    // Nodes of version 1 do not wait for a majority, so nodes that run beside them do not either.
+    // Version 1 nodes do not wait for a majority, so no node does in a mixed cluster.
     const needsMajority = this.#beforeReboot === undefined && voting.length === 0
     return agreedMedian(plausible, this.#offset, needsMajority ? this.#nodeCount() : 0)
   }

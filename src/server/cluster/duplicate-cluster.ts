@@ -27,13 +27,15 @@ interface Claim {
 }
 
 /**
- * Whether this node's cluster must stop in favour of `other`.
+ * Whether this node's cluster is the duplicate and must stop in favour of `other`.
  *
- * The process that formed the cluster has held its address ever since, so the missing member had it
- * earlier: `other` is older, whatever the clocks show. But a single claimant may be a leftover of a
- * cluster that was rebuilt on purpose, so it stops only a cluster that was formed by one node and
- * has fewer nodes than replicas. After a restart only the timestamps in the ids remain, and these
- * are not trusted to stop more than one node.
+ * If this process formed the cluster, it has held its address ever since. The missing member had
+ * the address before that, so `other` is older, whatever the clocks show. However, a single
+ * claimant may be left over from a cluster that was rebuilt on purpose. Its claim stops only a
+ * cluster that was formed by one node and has fewer nodes than replicas.
+ *
+ * After a restart, the only evidence is the timestamps in the cluster ids. They are trusted to stop
+ * a single node, but not a larger cluster.
  */
 export function isDuplicateOf(other: ClusterId, claim: Claim): boolean {
   const { clusterId, nodes, settings } = claim.map

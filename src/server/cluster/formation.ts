@@ -25,7 +25,6 @@ interface FormationDeps {
   readonly logger: Logger
 }
 
-/** The conditions that prevent forming a cluster, as text for the operator. */
 interface Blocked {
   readonly waitsFor: readonly string[]
 }
@@ -42,7 +41,6 @@ interface Blocked {
  */
 export class Formation {
   readonly #deps: FormationDeps
-  /** The latest status of each linked node. */
   readonly #reports = new Map<PeerId, Pick<Status, 'epoch' | 'peers'>>()
   #lastTick: number | undefined
   #listenedMs = 0
@@ -95,7 +93,7 @@ export class Formation {
     return 'waitsFor' in others ? others.waitsFor : []
   }
 
-  /** Logs a reason once it has lasted for two calls. Call it once a second. */
+  /** Logs why the node waits, unless the reason has just changed. Call it once a second. */
   logWaitReason(): void {
     const { waitsFor } = this
     const text = waitsFor.join(', ')
@@ -148,7 +146,7 @@ export class Formation {
     return { waitsFor: [`node ${first.nodeId} to form the cluster`] }
   }
 
-  /** Whether `peer` is linked with all `nodes`, and only with nodes that we are linked with. */
+  /** Whether `peer` is linked to all `nodes`, and has no peer that this node lacks. */
   #hasSamePeers(peer: PeerId, nodes: ReadonlySet<PeerId>): boolean {
     const { membership, peerLinks } = this.#deps
     const linked = this.#reports.get(peer)?.peers.map(({ node }) => node)

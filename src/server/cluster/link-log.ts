@@ -28,7 +28,6 @@ export class LinkLog {
     this.#logger = logger
   }
 
-  /** Describes each current refusal by another node, for the readiness check. */
   get reasons(): readonly string[] {
     return [...this.#refusedBy].map(
       ([node, reason]) => `node ${node} refuses this node: ${explainRefusal(reason)}`

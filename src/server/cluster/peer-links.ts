@@ -21,7 +21,6 @@ interface DialState {
   answeredBy: PeerId | undefined
 }
 
-/** A node to stay linked with. */
 interface Target {
   readonly addresses: readonly string[]
   /** One per address, so that a dial that hangs does not delay the other addresses. */
@@ -140,7 +139,6 @@ export class PeerLinks {
     return this.#seeds.find(({ addresses }) => addresses.includes(address))?.addresses[0]
   }
 
-  /** Adds a node to stay linked with, or replaces its addresses. */
   addTarget({ node, addresses }: KnownPeer): void {
     for (const seed of this.#seeds) {
       if (addresses.includes(withoutPeer(seed.addresses[0] as string))) seed.peer = node

@@ -23,13 +23,11 @@ interface PlacementLoopDeps {
   readonly isLinked: (node: NodeId) => boolean
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
-  /** Bytes sent so far by the group's snapshots in progress. */
   readonly sentBytes: (group: GroupId) => number
 }
 
 /** The part of a node's status that describes the groups it leads. */
 interface LeaderReport {
-  /** The epoch of the node's cluster map. */
   readonly epoch: number
   readonly led: readonly (readonly [GroupId, Term])[]
   /** The groups whose members differ from that map. */
@@ -166,7 +164,6 @@ export class MoveTracker {
     })
   }
 
-  /** The number of groups whose move has not started. */
   get waiting(): number {
     return this.#groups.get(SYSTEM_GROUP)?.report.waiting ?? 0
   }

@@ -11,7 +11,6 @@ interface VersionsDeps {
   readonly map: () => ClusterMap | undefined
 }
 
-/** Tracks the format versions of the peers and of the cluster. */
 export class Versions {
   readonly own: number
   readonly #self: NodeId
@@ -53,7 +52,7 @@ export class Versions {
     return this.#map()?.clusterVersion ?? 1
   }
 
-  /** Returns why `operation` must not be proposed at the current versions, if so. */
+  /** Returns the reason if the current versions do not allow `operation`. */
   rejectionReason(operation: Operation): string | undefined {
     if (operation.type === 'change-cluster' && operation.change.type === 'upgrade') {
       return this.#upgradeRejectionReason(operation.change.version)

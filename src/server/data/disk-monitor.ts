@@ -21,8 +21,8 @@ interface DiskMonitorOptions {
 const LOW_EXIT_FACTOR = 1.25
 const FULL_EXIT_FACTOR = 2
 /**
- * Ticks between attempts to refill the reserve on a disk that has less space than it reports. Only
- * a successful write reveals that a quota was raised.
+ * Ticks between attempts to refill the reserve after a write has hit a quota. The reported free
+ * space ignores quotas, so only a successful write shows that one was raised.
  */
 const RETRY_TICKS = 600
 

@@ -67,7 +67,6 @@ interface ReplicaParts {
   readonly state: StateMachine
 }
 
-/** A replica to open, and the source of its initial state. */
 export type ReplicaSpec = {
   readonly placement: Placement
   readonly id: ReplicaId
@@ -234,7 +233,6 @@ function recoverReplica(
   return createReplica(deps, { placement, id, start: reset, state })
 }
 
-/** Returns the start state of a replica whose log has no entries after the snapshot. */
 function startAt(snapshot: SnapshotMetadata, hardState: HardState, stable: StableLog): RaftStart {
   const { index } = snapshot
   return {

@@ -71,7 +71,6 @@ export interface RecoveredPartition {
 
 export interface Recovery {
   readonly before: ClusterId
-  /** The first map of the new cluster. */
   readonly map: ClusterMap
   readonly partitions: readonly RecoveredPartition[]
   readonly transactions: ResolutionCounts
@@ -90,7 +89,6 @@ const NO_REPLICA = 'this disk has no replica of it'
 const NO_STATE = 'its replica on this disk had not received its state yet'
 const STATE_TOO_OLD = 'its state on this disk is older than its log'
 
-/** A group whose state survived on this disk. */
 interface Survivor {
   readonly state: StateMachine
   readonly start: RecoveredGroup['start']
@@ -128,7 +126,6 @@ class ClusterRecovery {
   readonly #logs: ReadonlyMap<GroupId, RecoveredGroup>
   #map: ClusterMap
   readonly #survivors = new Map<GroupId, Survivor>()
-  /** The new, empty states of the groups that did not survive. */
   readonly #empty = new Map<GroupId, StateMachine>()
   readonly #partitions: RecoveredPartition[] = []
   readonly #decisions = new Decisions()
@@ -230,7 +227,7 @@ class ClusterRecovery {
     this.#partitions.push({ partition: partitionOfGroup(group), differed, ...result })
   }
 
-  /** Scans all logs before applying any: one log can prove the tail of another uncommitted. */
+  /** Scans all logs first: a decision in one can prove that another has an uncommitted tail. */
   #collectDecisions(done: Done): void {
     for (const { start, committed } of this.#survivors.values()) {
       for (const { index, kind, data } of entriesAfter(start, start.snapshot.index)) {

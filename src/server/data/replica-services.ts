@@ -29,7 +29,6 @@ import { LOG_END_KEY, readRecord } from './node-records.ts'
 import { openState } from './open-replicas.ts'
 import { NodeRecords } from './rollback-detection.ts'
 
-/** The storage and the background services that all replicas of a node share. */
 export interface ReplicaServices {
   readonly log: NodeLog
   readonly cache: WriteBackCache
@@ -50,7 +49,6 @@ interface ReplicaServicesDeps {
   readonly clockRecord: ClockRecord
   readonly diskMonitor: DiskSpace & { unflushedBytes: number }
   readonly transactions: TransactionDeps
-  /** Called when a local replica becomes the leader. */
   readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
   readonly isLinked: (node: NodeId) => boolean
@@ -121,7 +119,9 @@ export function openVerifiedLog(
 ): NodeLog {
   const log = openLog(disk, { segmentBytes: limits.segmentBytes })
   if (identity.logBorn && log.groups().length === 0) {
-    throw new UnusableData('the log is missing from the data directory. Start with an empty one')
+    throw new UnusableData(
+      'the log is missing from the data directory. Start with an empty data directory'
+    )
   }
   const [logEnd = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
   if (log.durableSequence < logEnd) throw logTruncated(log.durableSequence, logEnd)

@@ -35,7 +35,6 @@ type AtRest = Exclude<
 /** Faults that a node must detect at startup. */
 const MUST_REFUSE: ReadonlySet<DiskFaultName> = new Set(['rot-log', 'cut-log'])
 
-/** Interval between two disk faults. */
 const PAUSE_MS = [200, 4_000] as const
 const FULL_MS = [200, 4_000] as const
 const DOWNTIME_MS = [50, 4_000] as const
@@ -245,7 +244,6 @@ export class DiskFaults {
     return false
   }
 
-  /** Runs `undo` after a random duration, or earlier at `stop`. */
   #later(ms: DurationRange, undo: () => void): void {
     const once = (): void => {
       if (this.#undo.delete(once)) undo()

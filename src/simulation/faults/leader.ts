@@ -3,7 +3,6 @@ import type { SimulatedNode } from '../node.ts'
 import { between, type DurationRange, type FaultContext, pick } from './fault.ts'
 import { restartIfDown } from './process.ts'
 
-/** Faults that target Raft leaders and transaction coordinators. */
 export const LEADER_FAULTS = [
   'kill-leader',
   'pause-leader',
@@ -120,9 +119,9 @@ function coordinatorTargets(node: SimulatedNode): Target[] {
 }
 
 /**
- * Kills or isolates successive leaders early in their terms, which leaves entries of several terms
- * on minorities (Raft paper, figure 8). Or does so to coordinators, which interrupts transactions
- * at every step.
+ * Kills or isolates successive leaders or coordinators. Leaders fail early in their terms, which
+ * leaves entries of several terms on minorities (Raft paper, figure 8). Coordinators fail at every
+ * step of a transaction.
  */
 function injectRepeatedly(
   context: FaultContext,

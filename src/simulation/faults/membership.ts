@@ -26,7 +26,6 @@ const TIMEOUT_MS = 3_000
 const REPLICAS_MAX = 5
 const MOVES: readonly number[] = [1, 3, 8]
 
-/** Adds, loses, drains and removes nodes and changes placement settings at random. */
 export class MembershipFaults {
   readonly counts = new Map<MembershipFault, number>()
   readonly #cluster: SimulatedCluster
@@ -114,7 +113,6 @@ export class MembershipFaults {
     return true
   }
 
-  /** Sends the change through a client and ignores the outcome. */
   #requestChange(draw: (map: ClusterMap) => OperatorChange): boolean {
     const map = newestMap(this.#cluster)
     if (map === undefined) return false

@@ -29,10 +29,8 @@ const DURATIONS: Readonly<Record<NetworkFault, DurationRange>> = {
   'reset-midway': [0, 0]
 }
 const FLAPS_MAX = 8
-/** Upper bound of the latency factor of a slow link. */
 const SLOWNESS_MAX = 50
 
-/** Draws the latency and the error rates that apply for the whole run. */
 export function drawKnobs({ cluster, random }: FaultContext): void {
   const { knobs } = cluster.network
   const share = (most: number): number =>
@@ -88,7 +86,6 @@ export function injectNetworkFault(context: FaultContext, fault: NetworkFault): 
   }
 }
 
-/** Splits nodes and clients into two random sides. */
 function split({ cluster, random }: FaultContext): [string[], string[]] {
   const { nodes, clients } = cluster
   const here: string[] = []

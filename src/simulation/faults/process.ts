@@ -41,7 +41,6 @@ const JUMPS_MS_MAX = [10_000, 7_200_000] as const
 const DRIFT_PPM_MAX = 200
 const LARGE_DRIFT = 0.1
 
-/** Draws the clock drift that applies for the whole run. */
 export function drawClocks({ cluster, random }: FaultContext): void {
   if (random.below(2) === 0) return
   for (const node of cluster.nodes) {

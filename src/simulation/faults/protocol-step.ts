@@ -30,7 +30,6 @@ const MOVE_STEPS: readonly ProtocolStep[] = [
   'members-committed',
   'leave'
 ]
-/** How long to wait for the step. */
 const ARMED_MS: DurationRange = [300, 4_000]
 const INJECTIONS_MAX = 3
 /** Delay from the step to the fault, in which the entry may be synced and sent. */

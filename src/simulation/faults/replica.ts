@@ -15,7 +15,6 @@ export const REPLICA_FAULTS = [
 ] as const
 export type ReplicaFault = (typeof REPLICA_FAULTS)[number]
 
-/** Disk delays during a snapshot race. */
 const LOG_SYNC_MS_MAX = 1_000
 const STATE_SYNC_MS_MAX = 300
 const SLOW_MS: DurationRange = [500, 3_000]
@@ -79,7 +78,6 @@ function raceSnapshots({ cluster, random, later }: FaultContext, node: Simulated
   poll()
 }
 
-/** Sends a snapshot of one group that the server leads and in which `to` lags. */
 function sendSnapshot({ host, services }: NodeServer, to: SimulatedNode): void {
   const { flusher, snapshots } = services
   if (flusher.busy || snapshots.inProgress.sending > 0) return
@@ -92,7 +90,6 @@ function sendSnapshot({ host, services }: NodeServer, to: SimulatedNode): void {
   }
 }
 
-/** Delivers a TimeoutNow message to a replica that is installing a snapshot. */
 function forceElection({ server }: SimulatedNode): boolean {
   for (const replica of server?.host.replicas() ?? []) {
     const { id: to, raft, leaderNode } = replica

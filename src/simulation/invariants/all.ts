@@ -45,17 +45,14 @@ export class Invariants {
     this.#reads = new ReadInvariants(this.#terms, this.#commits, this.#members)
   }
 
-  /** Number of committed entries in all groups. */
   get entries(): number {
     return this.#commits.entries
   }
 
-  /** Calls `listener` whenever a replica has applied entries. */
   subscribe(listener: ReplicaObserver['onApplied']): void {
     this.#listeners.push(listener)
   }
 
-  /** Returns the observer for a new process of `node`. */
   observerOf(node: NodeStorage): ReplicaObserver {
     this.#durability.onOpened(node)
     return {

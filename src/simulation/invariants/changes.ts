@@ -35,7 +35,6 @@ interface Shadow {
   reported: KeyChange[]
 }
 
-/** Records the writes to the rows of user keys. */
 class RecordingTable implements Table {
   readonly #rows = new Map<string, Uint8Array>()
   writes: RowWrite[] = []

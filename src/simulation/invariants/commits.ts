@@ -44,7 +44,6 @@ export class CommitInvariants {
     this.#terms = terms
   }
 
-  /** Number of committed entries in all groups. */
   get entries(): number {
     return this.#entries
   }

@@ -106,7 +106,6 @@ export class DurabilityInvariants {
     return this.#lost.has(node) || hasEntry(this.#logs.get(node)?.group(group), index, term)
   }
 
-  /** Throws unless a majority of the voters has the entry. */
   checkDurable({ group, index, term, configurations }: CommittedEntry): void {
     const shortfalls = configurations.map(({ members }) => {
       const voters = members.filter(({ voter }) => voter)

@@ -138,7 +138,6 @@ function count(
   counter.totals.push([index, (counter.totals.at(-1)?.[1] ?? 0) + operation.by])
 }
 
-/** Returns the single-key operation in a command, if any. */
 function changeOf({ operation }: Command): DataOperation | undefined {
   switch (operation.type) {
     case 'put':

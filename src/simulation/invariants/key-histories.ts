@@ -31,7 +31,6 @@ export class KeyHistories {
   readonly #withTtl = new Set<string>()
   #moment = 0
 
-  /** Advances the logical clock. */
   now(): number {
     return ++this.#moment
   }
@@ -62,8 +61,8 @@ export class KeyHistories {
   }
 
   /** Checks that all `reads` held together at some moment since `startedAt`. */
-  checkRead(checkRead: readonly KeyRead[], startedAt: number): void {
-    const checked = checkRead.filter(([key]) => !this.#withTtl.has(key))
+  checkRead(reads: readonly KeyRead[], startedAt: number): void {
+    const checked = reads.filter(([key]) => !this.#withTtl.has(key))
     const spans = checked.map((one) => this.#spansOf(one, startedAt))
     const starts = [startedAt, ...spans.flatMap((some) => some.map(([from]) => from))]
     const isWithin = (moment: number): boolean =>

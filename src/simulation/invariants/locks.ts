@@ -47,7 +47,6 @@ const FREE_LOCK: LockState = {
 /** An owner with this prefix acquires only once, so it must not appear twice in a lock. */
 export const UNIQUE_OWNER_PREFIX = 'once '
 
-/** Checks whether a log entry justifies the removal of a holder or waiter. */
 interface Removals {
   problemWith(slot: EntryState, of: LockState): string | undefined
 }

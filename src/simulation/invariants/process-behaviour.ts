@@ -10,7 +10,6 @@ const STEP_DOWN_MS_MAX = 500
 
 /** Checks how a node reacts to disk failures, and that its map epoch never decreases. */
 export class ProcessInvariants {
-  /** The highest map epoch seen for each store. */
   readonly #epochs = new Map<StoreId, number>()
   /** The time since which each node has been leading with a hung disk. */
   readonly #hung = new Map<NodeId, number>()

@@ -71,7 +71,6 @@ export class ReadInvariants {
     }
   }
 
-  /** Records that the replica confirmed the leader of `term`. */
   onConfirm({ group, id }: ReplicaView, { term }: ConfirmGroup): void {
     const key = `${group}/${term}`
     let confirmed = this.#confirmed.get(key)

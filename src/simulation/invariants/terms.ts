@@ -27,7 +27,6 @@ export class TermInvariants {
     return this.#newest.get(group) ?? 0
   }
 
-  /** Records that `replica` acts as the leader of `term`. */
   onLeader(group: GroupId, term: Term, replica: ReplicaId): void {
     const leaders = ofGroup(this.#leaders, group)
     const leader = leaders.get(term)
@@ -68,7 +67,6 @@ export class TermInvariants {
     }
   }
 
-  /** Whether `entry` equals the entry that its leader appended. */
   isKnown(group: GroupId, entry: Entry): boolean {
     const run = this.#runs.get(group)?.get(entry.term)
     return run !== undefined && run.hashes[entry.index - run.first] === hashOf(entry)

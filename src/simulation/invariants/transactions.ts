@@ -103,11 +103,10 @@ export class TransactionInvariants {
     return this.keys.now()
   }
 
-  checkRead(checkRead: Parameters<KeyHistories['checkRead']>[0], startedAt: number): void {
-    if (!this.#isDisabled) this.keys.checkRead(checkRead, startedAt)
+  checkRead(reads: Parameters<KeyHistories['checkRead']>[0], startedAt: number): void {
+    if (!this.#isDisabled) this.keys.checkRead(reads, startedAt)
   }
 
-  /** Checks the outcome that was returned to a caller. */
   onOutcome(id: TransactionId, decision: Decision): void {
     const txn = this.#of(id)
     if (this.#isDisabled || txn.decision === decision) return
@@ -180,7 +179,6 @@ export class TransactionInvariants {
     this.keys.record(part.changes)
   }
 
-  /** A transaction within one group. */
   #onTransact(
     { parts, command, result, before }: ExecutedCommand,
     operation: Of<'transact'>
@@ -375,7 +373,6 @@ function fail({ name }: TransactionState, what: string): never {
   throw new Violation(`transaction ${name} ${what}`)
 }
 
-/** The prepared transactions of one group. */
 class Parts {
   checkedIndex: Index = 0
   /** The revision counter at `checkedIndex`. */

@@ -43,7 +43,7 @@ test('connecting requires the cluster key, as hex digits or bytes', async () => 
     code: 'unauthenticated',
     outcome: 'not_applied',
     retryable: false,
-    message: expect.stringContaining('another key')
+    message: expect.stringContaining('different cluster key')
   }
   const others = [{}, { clusterKey: '5b'.repeat(32) }]
   await Promise.all(

@@ -25,7 +25,9 @@ test('a restarted node gets ready although some partitions have no majority', ()
   for (const node of [first, second, third]) node.kill()
   third.boot()
   cluster.run(10_000)
-  expect(third.server?.notReadyReasons.join()).toMatch(/^\d+ partitions have had no leader yet$/)
+  expect(third.server?.notReadyReasons.join()).toMatch(
+    /^\d+ partitions are waiting for their first leader$/
+  )
   const isReady = (): boolean => third.server?.notReadyReasons.length === 0
   expect(cluster.runTo(30_000, isReady)).toBe(true)
 })

@@ -56,7 +56,7 @@ function get(cluster: SimulatedCluster, key: string): string | undefined {
 function expectRefused({ cluster, victim }: Fixture, why: RegExp): void {
   expect(victim.server).toBeUndefined()
   expect(victim.fault?.message).toMatch(why)
-  expect(victim.fault?.message).toMatch(/empty data directory|empty one/)
+  expect(victim.fault?.message).toMatch(/empty data directory/)
   expect(put(cluster, 'after', 'the damage')).toBe(true)
   expect(get(cluster, 'after')).toBe('the damage')
 }

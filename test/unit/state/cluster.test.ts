@@ -117,9 +117,11 @@ test('the digest depends on the bootstrap map, which is set only once', () => {
   expect(formed().machine.digest()).toBe(formed().machine.digest())
   expect(formed({ ...MAP, epoch: 2 }).machine.digest()).not.toBe(formed().machine.digest())
   const on = formed()
-  expect(() => on.machine.seedClusterMap(MAP)).toThrow(/seeded/)
+  expect(() => on.machine.seedClusterMap(MAP)).toThrow(/only on an empty state/)
   register(on, node('b'))
-  expect(() => on.machine.begin({ index: 5, term: 1 }, Uint8Array.of())).toThrow(/begun/)
+  expect(() => on.machine.begin({ index: 5, term: 1 }, Uint8Array.of())).toThrow(
+    /already initialized/
+  )
 })
 
 test('a rejection is stored with its released text and reworded for the operator', () => {

@@ -54,14 +54,14 @@ test('status of a healthy cluster', () => {
 cluster     ${CLUSTER}, epoch 7
 nodes       3 of 3 up
 partitions  2 of 2 have a leader
-replicas    3 wanted of each partition
+replicas    3 per partition
 exit 0`)
 })
 
 test('status of a cluster that can be upgraded', () => {
   const versions = new Map([A, B, C].map((id) => [id, 2]))
   expect(statusText({ ...view([A, B, C]), versions }).split('\n')[5]).toBe(
-    'version     1; all nodes know 2: keymesh cluster upgrade'
+    'version     1; to enable 2, run keymesh cluster upgrade'
   )
 })
 
@@ -70,7 +70,7 @@ test('status with a node down is degraded and exits with 0', () => {
 cluster     ${CLUSTER}, epoch 7
 nodes       2 of 3 up; down: CCCC3333
 partitions  2 of 2 have a leader
-replicas    3 wanted of each partition
+replicas    3 per partition
 exit 0`)
 })
 
@@ -84,9 +84,9 @@ test('status with full disks is degraded and exits with 0', () => {
   const clusterView = { ...view([A, B, B]), low: [A], full: [C] }
   expect(statusText(clusterView)).toBe(`degraded: 2 disks are almost full
 cluster     ${CLUSTER}, epoch 7
-nodes       3 of 3 up; without room: AAAA1111, CCCC3333
+nodes       3 of 3 up; low on disk space: AAAA1111, CCCC3333
 partitions  2 of 2 have a leader
-replicas    3 wanted of each partition
+replicas    3 per partition
 exit 0`)
 })
 
@@ -107,10 +107,10 @@ test('status reports missing replicas and too few nodes', () => {
     return { group, members: group === 2 ? members.slice(0, 1) : members }
   })
   expect(statusText({ ...grown, map: { ...grown.map, placements } })).toMatch(
-    /^degraded: 1 partition has fewer replicas than wanted\n/
+    /^degraded: 1 partition has fewer replicas than configured\n/
   )
   expect(statusText(view([A, A, A], [], [node(A, 7101)]))).toMatch(
-    /^healthy: .*replicas {4}3 wanted of each partition; 1 node holds 1$/ms
+    /^healthy: .*replicas {4}3 per partition, but the cluster has only 1 node$/ms
   )
 })
 

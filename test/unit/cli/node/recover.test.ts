@@ -38,7 +38,7 @@ test.each([
 test('a log directory that is a symbolic link is rejected', async () => {
   mkdirSync(join(data, 'elsewhere'))
   symlinkSync(join(data, 'elsewhere'), join(data, 'log'))
-  expect(await refusal(data)).toMatch(/log is a link or another file system: copy all of/)
+  expect(await refusal(data)).toMatch(/log is a link or a mount point: copy all of/)
 })
 
 test('a failed recovery of empty directories leaves no files behind', async () => {
@@ -75,8 +75,8 @@ test('a complete directory needs no consent, and the report shows its age', () =
   expect(answer.exitCode).toBe(0)
   const text = String(answer.plain())
   expect(text).toMatch(/^ +0 +recovered +12 +90 +93 +60s$/m)
-  expect(text).toContain('after the last entry here, which is 60s old')
-  expect(text).toContain('known to be committed: 3 entries')
+  expect(text).toContain("after this disk's last entry, which is 60s old")
+  expect(text).toContain('known to be committed: 3.')
   expect(text).toContain('2 committed, 1 aborted')
   expect(text).toContain('The old data is in /data/before-recovery-1')
 })
