@@ -87,7 +87,7 @@ test('a node that bootstraps a second cluster exits when it finds the first', as
   await alone.ready(READY_MS_MAX)
   const restarted = hosts.start(1, other)
   expect(await alone.exited()).toBe(2)
-  expect(alone.log).toContain(`cluster ${cluster} is running`)
+  expect(alone.log).toContain(`the running cluster ${cluster}`)
   expect(restarted.exitStatus).toBeUndefined()
   expect(await hosts.start(0, first).exited()).toBe(2)
 })

@@ -87,15 +87,18 @@ test('a node restarts on a disk that has less free space than it reports', async
     const acknowledged = new Map<string, string>()
     let node = start()
     let url = await node.ready(READY_MS_MAX)
-    // If LevelDB hits the full disk first, the node exits, because LevelDB cannot retry.
-    if (await writeUntilFull(url, acknowledged)) {
+    const readAll = () => Promise.all([...acknowledged.keys()].map((key) => get(url, key)))
+    const hasExited = await writeUntilFull(url, acknowledged)
+    let responses = hasExited ? undefined : await readAll().catch(() => undefined)
+    // If LevelDB hits the full disk, the node exits, even after it began to reject writes.
+    if (responses === undefined) {
       expect(await node.exited()).toBe(1)
       node = start()
       url = await node.ready(READY_MS_MAX)
+      responses = await readAll()
     }
     expect(acknowledged.size).toBeGreaterThan(20)
-    for (const [key, value] of acknowledged)
-      expect(await get(url, key)).toEqual({ status: 200, text: value })
+    expect(responses).toEqual([...acknowledged.values()].map((text) => ({ status: 200, text })))
     expect(node.exitStatus).toBeUndefined()
   } finally {
     await sandbox[Symbol.asyncDispose]()

@@ -113,6 +113,7 @@ test('an interrupted torture run leaves no processes or files', async (context) 
   const parent = mkdtempSync(join(tmpdir(), 'keymesh-torture-test-'))
   const args = ['--no-warnings', TORTURE, '--nodes', '3', '--only', 'pause', '--dir', parent]
   const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
+  context.onTestFinished(() => void child.kill('SIGTERM'))
   const closed = once(child, 'close')
   expect(await readOutput(child, /r1 pause/)).toMatch(/c1: 3 nodes, \d+ partitions\nc1-r1 pause/)
   expect(processesWith(parent).length).toBeGreaterThanOrEqual(4)
