@@ -49,7 +49,7 @@ function stubCalls(): Backend {
       done({ ok: true, id: undefined, committed: true, failed: [], results: [], groups: [where] })
       return () => {}
     },
-    lock: (_wanted, _call, done) => {
+    lock: (_options, _call, done) => {
       done({ ok: false, failure: failure('unavailable', 'no locks here') })
       return () => {}
     },
@@ -65,8 +65,8 @@ function stubCalls(): Backend {
 }
 
 async function keymesh(): Promise<string> {
-  const place = { host: '127.0.0.1', port: 0 }
-  const opened = await startHttpServer({ address: place, token: undefined, logger: silentLogger })
+  const address = { host: '127.0.0.1', port: 0 }
+  const opened = await startHttpServer({ address, token: undefined, logger: silentLogger })
   opened.serve(stubCalls())
   return opened.url.href
 }

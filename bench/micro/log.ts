@@ -49,8 +49,8 @@ async function run(appenders: number, seconds: number, base: string): Promise<nu
 function openGroups(directory: string): NodeLog {
   const log = openLog(openFiles(directory))
   const members = [{ replica: 1, node: 'a', voter: true }]
-  const mark = { index: 1, term: 1, configuration: { members } }
-  for (let group = 0; group < GROUPS; group++) log.create(group, 1, mark, { term: 1, vote: 0 })
+  const snapshot = { index: 1, term: 1, configuration: { members } }
+  for (let group = 0; group < GROUPS; group++) log.create(group, 1, snapshot, { term: 1, vote: 0 })
   return log
 }
 

@@ -18,7 +18,7 @@ const OPTIONS: Omit<RaftOptions, 'self'> = {
   preferred: false
 }
 const MEMBERS = [1, 2, 3].map((replica) => ({ replica, node: `node${replica}`, voter: true }))
-const MARK: SnapshotMetadata = { index: 1, term: 1, configuration: { members: MEMBERS } }
+const SNAPSHOT: SnapshotMetadata = { index: 1, term: 1, configuration: { members: MEMBERS } }
 
 /** A replica with an in-memory log that handles each Ready synchronously. */
 class Replica {
@@ -37,7 +37,7 @@ class Replica {
       { ...OPTIONS, self },
       {
         hardState: { term: 1, vote: 0 },
-        snapshot: MARK,
+        snapshot: SNAPSHOT,
         termRuns: [],
         lastIndex: 1,
         configurations: [],
@@ -72,7 +72,10 @@ class Replica {
     if (entry === undefined) return
     this.#log = this.#log.slice(entry.index - this.#first + 1)
     this.#first = entry.index + 1
-    this.raft.step({ type: 'compact', snapshot: { ...MARK, index: entry.index, term: entry.term } })
+    this.raft.step({
+      type: 'compact',
+      snapshot: { ...SNAPSHOT, index: entry.index, term: entry.term }
+    })
   }
 }
 

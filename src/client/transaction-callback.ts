@@ -145,18 +145,18 @@ class CallbackRunner {
     }
   }
 
-  #commit(run: CommitInput, number: number): Promise<CommitResult> {
-    const { pending, readSet, fences } = run
+  #commit(input: CommitInput, number: number): Promise<CommitResult> {
+    const { pending, readSet, fences } = input
     if (pending.all().length > 0) {
       const isBehind = number === 1 && !this.#tryEnterQueues(firstAttemptUses(readSet, pending))
       if (isBehind) return Promise.resolve({ committed: false, why: 'behind' })
-      return this.#transact(run)
+      return this.#transact(input)
     }
     // Fences can be checked only by a transaction on the partition of the lock.
-    if (fences.length > 0) return this.#transact(run)
+    if (fences.length > 0) return this.#transact(input)
     // A single read is already atomic.
     if (readSet.size <= 1) return Promise.resolve({ committed: true })
-    return this.#validateReads(run)
+    return this.#validateReads(input)
   }
 
   /** Takes the queue slots of the keys if that requires no waiting. */
@@ -170,12 +170,12 @@ class CallbackRunner {
    * Validates a read-only attempt by reading its keys again. Under constant writes, this succeeds
    * more often than a commit, which needs a moment at which no key has an intent.
    */
-  async #validateReads(run: CommitInput): Promise<CommitResult> {
-    const { readSet } = run
+  async #validateReads(input: CommitInput): Promise<CommitResult> {
+    const { readSet } = input
     const current = await this.#readAgain(readSet)
     if (isUnchanged(readSet, current)) return { committed: true }
     // A key that was absent in both reads may have existed in between, so a commit must check.
-    if (hasSameRevisions(readSet, current)) return await this.#transact(run)
+    if (hasSameRevisions(readSet, current)) return await this.#transact(input)
     return { committed: false, why: 'moved' }
   }
 

@@ -21,8 +21,8 @@ const CANCELLED = failure('unavailable', 'the call was cancelled')
 
 type OnReleased = (failed: Failure | undefined) => void
 
-/** `left`: the release failed. The lock is no longer renewed; the release can be retried. */
-type LockState = 'held' | 'releasing' | 'left' | 'released' | 'lost'
+/** After a failed release the lock is no longer renewed, and the release can be retried. */
+type LockState = 'held' | 'releasing' | 'release-failed' | 'released' | 'lost'
 
 interface HeldLockDeps {
   readonly options: RequestOptions
@@ -196,7 +196,7 @@ export class HeldLock implements RenewalListener {
     const operation = { type: 'release', key, guard, token } as const
     const options = { ...this.#deps.options, admitted: true }
     this.#context.call({ kind: 'lock', operation }, options, (outcome) => {
-      if (!outcome.ok) this.#finishRelease('left', outcome.failure)
+      if (!outcome.ok) this.#finishRelease('release-failed', outcome.failure)
       else if (outcome.kind === 'lock' && outcome.result.type === 'released') {
         this.#finishRelease('released', undefined)
       } else this.#finishRelease('lost', LOCK_LOST)

@@ -166,9 +166,9 @@ export class ConflictError extends KeyMeshError {
 
   constructor(revision: number, expected: number | undefined) {
     const has = revision === 0 ? 'the key does not exist' : `the key is at revision ${revision}`
-    const wanted =
+    const expectation =
       expected === 0 ? 'but it was expected not to exist' : `but revision ${expected} was expected`
-    const message = `${has}, ${wanted}. ${CODES.conflict.advice}`
+    const message = `${has}, ${expectation}. ${CODES.conflict.advice}`
     super({ code: 'conflict', message, outcome: 'not_applied', revision })
     this.revision = revision
   }

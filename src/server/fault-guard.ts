@@ -37,10 +37,10 @@ export class FaultGuard {
   }
 
   /** Wraps timers, disk and store. Transport handlers are wrapped separately by `handlers`. */
-  ports(options: NodeDeps): NodeDeps {
-    const { timers, disk, store } = options
+  wrapDeps(deps: NodeDeps): NodeDeps {
+    const { timers, disk, store } = deps
     return {
-      ...options,
+      ...deps,
       timers: this.timers(timers),
       disk: this.disk(disk),
       store: this.store(store)

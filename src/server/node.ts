@@ -105,10 +105,10 @@ export class NodeServer implements NodeComponents {
   #consistencyCheckAt = 0
 
   /** Opens identity, log and state. Throws UnusableData, LogCorrupt, or DiskFault. */
-  constructor(ports: NodeDeps) {
+  constructor(rawDeps: NodeDeps) {
     const fatal = (fault: Error): void => this.#fail(fault)
     const faultGuard = new FaultGuard(fatal)
-    const { diskMonitor, options } = openDiskMonitor(faultGuard.ports(ports), fatal)
+    const { diskMonitor, options } = openDiskMonitor(faultGuard.wrapDeps(rawDeps), fatal)
     this.diskMonitor = diskMonitor
     const { transport, clock, timers, random, disk, formation } = options
     this.#deps = options
@@ -140,8 +140,8 @@ export class NodeServer implements NodeComponents {
       cancel: (id) => isClosed() || this.requestHandler.cancel(transport.self, id)
     })
     this.localClient = openLocalClient(this.localTransport, {
-      ...ports,
-      timers: faultGuard.clientTimers(ports.timers)
+      ...rawDeps,
+      timers: faultGuard.clientTimers(rawDeps.timers)
     })
     this.call = this.requestLog.instrument(this.localClient)
     this.forwarder = this.#createForwarder()

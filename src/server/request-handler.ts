@@ -85,15 +85,15 @@ class ActiveRequest implements Responder {
   readonly weight: number
   readonly request: Request
   readonly receivedAt: number
-  readonly #deps: RequestTracker
+  readonly #tracker: RequestTracker
   readonly #isRead: boolean
   readonly #deadline: number
   /** Undefined once the request has finished. */
   #respond: Respond | undefined
   #isCancelled = false
 
-  constructor(deps: RequestTracker, { from, request, respond, now }: Arrival) {
-    this.#deps = deps
+  constructor(tracker: RequestTracker, { from, request, respond, now }: Arrival) {
+    this.#tracker = tracker
     this.from = from
     this.id = request.id
     this.request = request
@@ -117,7 +117,7 @@ class ActiveRequest implements Responder {
     const respond = this.#respond
     if (respond === undefined) return
     this.#respond = undefined
-    this.#deps.onFinished(this, answer)
+    this.#tracker.onFinished(this, answer)
     if (!this.#isCancelled) respond(answer)
   }
 

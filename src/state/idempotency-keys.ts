@@ -197,25 +197,25 @@ export class IdempotencyKeys {
 
   /** Returns the stored result of `request`, or calls `run` and stores its result. */
   runOnce(
-    runOnce: IdempotentRequest,
+    request: IdempotentRequest,
     time: number,
     run: () => KeyResult
   ): KeyResult | StoredTransactionResult {
     this.evict(time, EVICTIONS_PER_REQUEST)
-    const known = this.#find(runOnce.key, time)
-    if (known !== undefined && !equalBytes(known.digest, runOnce.digest)) {
+    const known = this.#find(request.key, time)
+    if (known !== undefined && !equalBytes(known.digest, request.digest)) {
       probe('state: an idempotency key is used by another request')
       return { type: 'not-run', why: 'reused' }
     }
     if (known?.result !== undefined) {
       probe('state: a retried write gets its stored result')
-      if (!this.#isEarly(runOnce, time)) this.#extend(runOnce, known)
+      if (!this.#isEarly(request, time)) this.#extend(request, known)
       return known.result
     }
-    const why = this.#rejectionReason(runOnce, time)
+    const why = this.#rejectionReason(request, time)
     if (why !== undefined) return { type: 'not-run', why }
     const result = run()
-    this.#store(runOnce, result, known?.until)
+    this.#store(request, result, known?.until)
     return result
   }
 

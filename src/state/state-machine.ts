@@ -412,8 +412,9 @@ export class StateMachine {
         return this.#idempotencyKeys.claim(operation.idempotency, context.time)
       case 'once': {
         const run = (): KeyResult => this.#keys.apply(operation.operation, context)
-        const once = () => this.#idempotencyKeys.runOnce(operation.idempotency, context.time, run)
-        return this.#writeUnlessBlocked(operation.operation.key, once)
+        const runIdempotent = () =>
+          this.#idempotencyKeys.runOnce(operation.idempotency, context.time, run)
+        return this.#writeUnlessBlocked(operation.operation.key, runIdempotent)
       }
       case 'tick':
         return DONE

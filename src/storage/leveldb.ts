@@ -123,7 +123,7 @@ function isDamage(cause: unknown): boolean {
 function settle(
   work: Promise<void>,
   action: string,
-  done: (toDiskFault: DiskFault | undefined) => void
+  done: (fault: DiskFault | undefined) => void
 ): void {
   work.then(
     () => done(undefined),
@@ -138,7 +138,7 @@ function settle(
 function write(
   level: Level,
   batch: readonly StateWrite[],
-  done: (toDiskFault: DiskFault | undefined) => void
+  done: (fault: DiskFault | undefined) => void
 ): void {
   const chain = level.batch()
   const add = (from: number): void => {

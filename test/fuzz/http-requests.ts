@@ -85,8 +85,8 @@ function valid(schema: Schema): fc.Arbitrary<unknown> {
   if (items !== undefined) return fc.array(mostlyValid(items), { maxLength: 5 })
   if (type === 'boolean') return fc.boolean()
   if (type === 'string') return text
-  const near = fc.integer({ min: minimum, max: Math.min(maximum, minimum + 30) })
-  return fc.oneof({ weight: 5, arbitrary: near }, fc.constantFrom(1, minimum, maximum))
+  const nearMinimum = fc.integer({ min: minimum, max: Math.min(maximum, minimum + 30) })
+  return fc.oneof({ weight: 5, arbitrary: nearMinimum }, fc.constantFrom(1, minimum, maximum))
 }
 
 /** Generates objects with a valid combination of properties, and occasionally an extra one. */

@@ -27,8 +27,8 @@ async function main(): Promise<number> {
   const campaign = new Campaign(values['all-probes'])
   const seeds = { from: Number(values.from), count: Number(values.seeds) }
   const workers = Number(values.workers)
-  const pool = new SeedPool({ ...seeds, workers, replayEvery: REPLAY_EVERY }, (onRun) =>
-    campaign.take(onRun)
+  const pool = new SeedPool({ ...seeds, workers, replayEvery: REPLAY_EVERY }, (run) =>
+    campaign.take(run)
   )
   await pool.run()
   return campaign.end(seeds.count)

@@ -42,14 +42,14 @@ interface RetryOptions {
 }
 
 /** `keymesh start`: runs a node until a signal or a fault ends the process. */
-export async function start(request: StartOptions): Promise<void> {
+export async function start(startOptions: StartOptions): Promise<void> {
   const {
     readNode,
     logLevel,
     timeoutMs,
     open = (options: NodeOptions) => startNode(options),
     json = false
-  } = request
+  } = startOptions
   try {
     const logger = stderrLogger(logLevel)
     exitOnUncaughtException(logger)
@@ -71,7 +71,7 @@ export async function start(request: StartOptions): Promise<void> {
     const { node, options } = await starting
     logger.log('info', 'listening', { p2p: node.p2p, http: node.http?.origin ?? 'off' })
     if (isatty(1)) sinkFor(1).write(joinHint(node, options))
-    const onReady = request.printReady ?? printReady
+    const onReady = startOptions.printReady ?? printReady
     node.ready.then(
       () => onReady(node, { ...options, logger }),
       (reason: Error) =>

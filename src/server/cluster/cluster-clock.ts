@@ -228,7 +228,7 @@ function agreedMedian(others: readonly number[], own: number, nodeCount = 0): nu
   const below = others[middle - 1] ?? Number.NEGATIVE_INFINITY
   const above = others[middle] ?? Number.POSITIVE_INFINITY
   const median = Math.min(Math.max(own, below), above)
-  let near = Math.abs(own - median) <= SKEW_MS_MAX ? 1 : 0
-  for (const other of others) if (Math.abs(other - median) <= SKEW_MS_MAX) near++
-  return near * 2 > Math.max(others.length, nodeCount) ? median : undefined
+  let agreeing = Math.abs(own - median) <= SKEW_MS_MAX ? 1 : 0
+  for (const other of others) if (Math.abs(other - median) <= SKEW_MS_MAX) agreeing++
+  return agreeing * 2 > Math.max(others.length, nodeCount) ? median : undefined
 }

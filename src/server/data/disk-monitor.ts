@@ -148,11 +148,11 @@ export class DiskMonitor implements DiskSpace {
   }
 }
 
-/** Returns the monitor, and `ports` with the monitor's disk. Throws DiskFault. */
+/** Returns the monitor, and `deps` with the monitor's disk. Throws DiskFault. */
 export function openDiskMonitor(
-  ports: NodeDeps,
+  deps: NodeDeps,
   fatal: (fault: Error) => void
 ): { readonly diskMonitor: DiskMonitor; readonly options: NodeDeps } {
-  const diskMonitor = new DiskMonitor({ ...ports, self: ports.transport.self, fatal })
-  return { diskMonitor, options: { ...ports, disk: diskMonitor.disk } }
+  const diskMonitor = new DiskMonitor({ ...deps, self: deps.transport.self, fatal })
+  return { diskMonitor, options: { ...deps, disk: diskMonitor.disk } }
 }

@@ -44,7 +44,7 @@ import {
 } from './open-replicas.ts'
 import { openVerifiedLog } from './replica-services.ts'
 
-interface RecoveryPorts {
+interface RecoveryDeps {
   /** The log, identity and maps of the surviving node. They are only read. */
   readonly disk: Disk
   /** A copy of the surviving node's store; it becomes the store of the new cluster. */
@@ -106,20 +106,20 @@ type Done = (result: Recovery | Error) => void
  * The whole log is applied, because an acknowledged write may come after the last entry that this
  * node knows to be committed.
  */
-export function recoverCluster(ports: RecoveryPorts, done: Done): void {
+export function recoverCluster(deps: RecoveryDeps, done: Done): void {
   const guard = new FaultGuard(done)
   const fatal = (fault: Error): void => {
     guard.run(() => {
       throw fault
     })
   }
-  const store = guard.store(ports.store)
-  const target = guard.disk(ports.target)
-  guard.run(() => new ClusterRecovery({ ...ports, store, target }, fatal).run(done))
+  const store = guard.store(deps.store)
+  const target = guard.disk(deps.target)
+  guard.run(() => new ClusterRecovery({ ...deps, store, target }, fatal).run(done))
 }
 
 class ClusterRecovery {
-  readonly #ports: RecoveryPorts
+  readonly #deps: RecoveryDeps
   readonly #fatal: (fault: Error) => void
   readonly #identity: Identity
   readonly #cache: WriteBackCache
@@ -132,9 +132,9 @@ class ClusterRecovery {
   /** The highest version found in the logs; the map on disk may predate an upgrade. */
   #clusterVersion = 1
 
-  constructor(ports: RecoveryPorts, fatal: (fault: Error) => void) {
-    const { disk, store } = ports
-    this.#ports = ports
+  constructor(deps: RecoveryDeps, fatal: (fault: Error) => void) {
+    const { disk, store } = deps
+    this.#deps = deps
     this.#fatal = fatal
     this.#identity = readMemberIdentity(disk)
     const map = readMap(disk)
@@ -198,12 +198,12 @@ class ClusterRecovery {
   }
 
   #openState(group: GroupId, onOpened: (state: StateMachine) => void, fatal = this.#fatal): void {
-    const { stateLimits } = this.#ports
+    const { stateLimits } = this.#deps
     openState({ cache: this.#cache, stateLimits, fatal, isClosed: () => false }, group, onOpened)
   }
 
   #bootstrapMap(): ClusterMap {
-    const map = readBootstrapMap(this.#ports.disk)
+    const map = readBootstrapMap(this.#deps.disk)
     if (map === undefined)
       throw new UnusableData('log/founding-map is missing from the data directory')
     return map
@@ -282,7 +282,7 @@ class ClusterRecovery {
     // The new cluster id has no timestamp, so it never counts as a duplicate; see `isYounger`.
     const clusterVersion = Math.max(this.#map.clusterVersion, this.#clusterVersion)
     const latest = { ...this.#map, clusterVersion }
-    const map = singleNodeMap(latest, node, hex(this.#ports.random.bytes(16)))
+    const map = singleNodeMap(latest, node, hex(this.#deps.random.bytes(16)))
     this.#partitions.sort((a, b) => a.partition - b.partition)
     this.#restart(map, node, () =>
       done({ before, map, partitions: this.#partitions, transactions })
@@ -294,7 +294,7 @@ class ClusterRecovery {
     const { nodeId: id } = this.#identity
     const known = this.#map.nodes.find((node) => node.id === id)
     const { addresses = [], http = '', zone = '' } = known ?? {}
-    const storeId = hex(this.#ports.random.bytes(16))
+    const storeId = hex(this.#deps.random.bytes(16))
     return { id, storeId, addresses, http, zone, state: 'up' }
   }
 
@@ -318,7 +318,7 @@ class ClusterRecovery {
 
   /** Writes the log first: a state without a log would look like data loss. */
   #restart(map: ClusterMap, { id: nodeId, storeId }: NodeRecord, done: () => void): void {
-    const { target } = this.#ports
+    const { target } = this.#deps
     const log = openLog(target)
     const start = this.#startPosition()
     for (const { group, members } of map.placements) {

@@ -43,14 +43,14 @@ export class RollbackDetector {
   }
 
   /** Whether the peer's disk was rolled back or is one of two copies. */
-  isStale(hello: Incarnation): boolean {
-    const seen = this.#find(hello.storeId)
+  isStale(incarnation: Incarnation): boolean {
+    const seen = this.#find(incarnation.storeId)
     if (seen === undefined) return false
     return (
-      hello.bootCount < seen.bootCount ||
-      (hello.bootCount === seen.bootCount && hello.bootNonce !== seen.bootNonce) ||
+      incarnation.bootCount < seen.bootCount ||
+      (incarnation.bootCount === seen.bootCount && incarnation.bootNonce !== seen.bootNonce) ||
       // Only across restarts: within one incarnation, a status can overtake a hello.
-      (hello.bootCount > seen.bootCount && hello.durableSequence < seen.durableSequence)
+      (incarnation.bootCount > seen.bootCount && incarnation.durableSequence < seen.durableSequence)
     )
   }
 

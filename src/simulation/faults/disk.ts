@@ -245,11 +245,11 @@ export class DiskFaults {
   }
 
   #later(ms: DurationRange, undo: () => void): void {
-    const once = (): void => {
-      if (this.#undo.delete(once)) undo()
+    const undoOnce = (): void => {
+      if (this.#undo.delete(undoOnce)) undo()
     }
-    this.#undo.add(once)
-    this.#after(ms, 'end of a disk fault', once)
+    this.#undo.add(undoOnce)
+    this.#after(ms, 'end of a disk fault', undoOnce)
   }
 
   #after(duration: DurationRange, label: string, run: () => void): void {

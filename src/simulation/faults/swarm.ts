@@ -175,12 +175,12 @@ export class Swarm {
       undo()
       return
     }
-    const once = (): void => {
-      if (this.#undo.delete(once)) undo()
+    const undoOnce = (): void => {
+      if (this.#undo.delete(undoOnce)) undo()
     }
-    this.#undo.add(once)
+    this.#undo.add(undoOnce)
     const ms = between(this.#random, duration)
-    this.#cluster.sim.schedule(this.#process, ms, `end ${label}`, once)
+    this.#cluster.sim.schedule(this.#process, ms, `end ${label}`, undoOnce)
   }
 }
 

@@ -48,7 +48,7 @@ const FREE_LOCK: LockState = {
 export const UNIQUE_OWNER_PREFIX = 'once '
 
 interface Removals {
-  problemWith(slot: EntryState, of: LockState): string | undefined
+  problemWith(entry: EntryState, lock: LockState): string | undefined
 }
 
 /** The holders of each lock, keyed by lockText. */
@@ -105,7 +105,7 @@ export class LockInvariants {
 
 function copyLock(lock: LockRecord, dependent: string | undefined): LockState {
   const { token, holders, queue } = lock
-  const copies = (slots: readonly LockEntry[]) => slots.map((slot) => ({ ...slot }))
+  const copies = (slots: readonly LockEntry[]) => slots.map((entry) => ({ ...entry }))
   return { lock, token, dependent, holders: copies(holders), queue: copies(queue) }
 }
 
@@ -152,7 +152,7 @@ function stateProblem({ token, holders, queue }: LockState): string | undefined 
     return `an exclusive lock has ${holders.length} holders`
   }
   if (holders.length === 0) return `a free lock has ${queue.length} waiters`
-  const tokens = holders.map((slot) => slot.token)
+  const tokens = holders.map((entry) => entry.token)
   if (!isAscending(tokens) || tokens.some((one) => one > token)) {
     return `tokens ${tokens.join(', ')} are out of order or above the latest token ${token}`
   }
@@ -198,7 +198,7 @@ function staleFence(
     for (const { token, ...lock } of fencesOf(operation)) {
       const name = lockText(lock)
       const holders = [before, after].flatMap((at) => at.get(name)?.holders ?? [])
-      if (holders.some((slot) => slot.token === token)) continue
+      if (holders.some((entry) => entry.token === token)) continue
       return `a fence accepted the stale token ${token}`
     }
   }
@@ -226,16 +226,17 @@ function removalsIn(entry: Uint8Array): Removals {
   const commands = decodeBody(entry).commands.map(decodeCommand)
   const operations = commands.map(({ operation }) => operation)
   return {
-    problemWith: (slot, of) => {
-      const isReleased = operations.some((operation) => releases(operation, slot))
-      if (isReleased || commands.some((command) => releasesOnCommit(command, of))) return undefined
-      const number = slot.token > 0 ? slot.token : slot.ticket
+    problemWith: (entry, lock) => {
+      const isReleased = operations.some((operation) => releases(operation, entry))
+      if (isReleased || commands.some((command) => releasesOnCommit(command, lock)))
+        return undefined
+      const number = entry.token > 0 ? entry.token : entry.ticket
       const expiries = operations
         .flatMap((operation) => (operation.type === 'expire' ? operation.entries : []))
         .filter((expiry) => expiry.number === number)
       if (expiries.length === 0) return `lock entry ${number} vanished without release or expiry`
-      if (expiries.some(({ renewals }) => renewals >= slot.renewals)) return undefined
-      return `lock entry ${number} expired despite renewal ${slot.renewals}`
+      if (expiries.some(({ renewals }) => renewals >= entry.renewals)) return undefined
+      return `lock entry ${number} expired despite renewal ${entry.renewals}`
     }
   }
 }

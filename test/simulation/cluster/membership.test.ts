@@ -152,19 +152,20 @@ test('a replica that missed its removal does not block a move to its node', () =
     expect(requestChange(cluster, { type: 'undrain', node: to })).toBe('')
     expect(requestChange(cluster, { type: 'drain', node: from })).toBe('')
   }
-  const home = 'node1'
+  const candidate = 'node1'
   const away = 'node3'
-  expect(isPlacedOn(home)).toBe(true)
+  expect(isPlacedOn(candidate)).toBe(true)
   expect(requestChange(cluster, { type: 'drain', node: 'node2' })).toBe('')
-  send(away, home)
+  send(away, candidate)
   expect(cluster.runTo(20_000, () => replicas(away) === 2)).toBe(true)
-  send(home, away)
-  const isBack = (): boolean => isPlacedOn(home) && on(home)?.raft.committedInTerm === true
+  send(candidate, away)
+  const isBack = (): boolean =>
+    isPlacedOn(candidate) && on(candidate)?.raft.committedInTerm === true
   expect(cluster.runTo(20_000, isBack)).toBe(true)
-  const heal = cluster.network.partition([home], [away])
-  expect(cluster.runTo(20_000, () => replicas(home) === 1)).toBe(true)
+  const heal = cluster.network.partition([candidate], [away])
+  expect(cluster.runTo(20_000, () => replicas(candidate) === 1)).toBe(true)
   expect(replicas(away)).toBe(2)
-  send(away, home)
+  send(away, candidate)
   expect(cluster.runTo(20_000, () => isPlacedOn(away))).toBe(true)
   heal()
   cluster.run(30_000)

@@ -27,13 +27,13 @@ const SCRIPT = fileURLToPath(new URL('./seed-worker.ts', import.meta.url))
 /** Runs consecutive seeds in child processes. */
 export class SeedPool {
   readonly #seeds: Seeds
-  readonly #onRun: (onRun: SeedRun) => void
+  readonly #onRun: (run: SeedRun) => void
   readonly #workers: readonly Worker[]
   #replays: { readonly seed: string; readonly first: Worker }[] = []
   #next: number
 
   /** `onRun` is called in completion order. */
-  constructor(seeds: Seeds, onRun: (onRun: SeedRun) => void) {
+  constructor(seeds: Seeds, onRun: (run: SeedRun) => void) {
     this.#seeds = seeds
     this.#onRun = onRun
     this.#next = seeds.from

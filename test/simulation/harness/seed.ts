@@ -327,8 +327,8 @@ class SeedScenario {
       let left = this.#random.below(6) === 0 ? 2 + this.#random.below(3) : 1
       for (let i = left; i > 0; i--) {
         const call = this.#drawCall()
-        const near = call.type === 'get' ? this.#drawConsistency() : undefined
-        this.#call(caller, key, { ...call, ...near }, () => {
+        const readOptions = call.type === 'get' ? this.#drawConsistency() : undefined
+        this.#call(caller, key, { ...call, ...readOptions }, () => {
           if (--left > 0) return
           this.#sim.schedule(this.#process, this.#random.below(200), 'next call', next)
         })

@@ -44,8 +44,8 @@ class Group {
       ) => {
         const found = this.#rows.filter((row) => compareBytes(row, range.gte) >= 0)
         const entries = found.slice(0, limit).map((row) => [row, new Uint8Array(0)])
-        const cutDone = done as (fault: undefined, page: object) => void
-        cutDone(undefined, { entries, next: found[limit] })
+        const onRange = done as (fault: undefined, page: object) => void
+        onRange(undefined, { entries, next: found[limit] })
       }
     }
     const fail = (fault: Error): never => {

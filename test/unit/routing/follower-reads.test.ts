@@ -24,10 +24,10 @@ function reads(cluster: ModelCluster, kind: 'session' | 'eventual', count: numbe
 
 test('eventual reads probe all members, then stay with the nearest', () => {
   const cluster = warmCluster()
-  const [near = '', ...extraDelayMs] = others(groupOf(cluster).leader)
-  for (const node of [...extraDelayMs, groupOf(cluster).leader]) cluster.extraDelayMs.set(node, 30)
+  const [fastest = '', ...slower] = others(groupOf(cluster).leader)
+  for (const node of [...slower, groupOf(cluster).leader]) cluster.extraDelayMs.set(node, 30)
   reads(cluster, 'eventual', 5)
-  expect(new Set(reads(cluster, 'eventual', 20))).toEqual(new Set([near]))
+  expect(new Set(reads(cluster, 'eventual', 20))).toEqual(new Set([fastest]))
 })
 
 const IDLE = { randomOffset: 0, preferred: undefined, inFlightTo: () => 0 }

@@ -28,14 +28,14 @@ const MAP: ClusterMap = {
 }
 
 function formed(map = MAP): Runner {
-  const on = new Runner(0)
-  on.machine.begin({ index: 1, term: 1 }, Uint8Array.of(1, 2, 3))
-  on.machine.seedClusterMap(map)
-  return on
+  const fixture = new Runner(0)
+  fixture.machine.begin({ index: 1, term: 1 }, Uint8Array.of(1, 2, 3))
+  fixture.machine.seedClusterMap(map)
+  return fixture
 }
 
-const register = (on: Runner, record: NodeRecord) =>
-  on.run({ type: 'register-node', node: encodeNodeRecord(record) })
+const register = (fixture: Runner, record: NodeRecord) =>
+  fixture.run({ type: 'register-node', node: encodeNodeRecord(record) })
 
 const done = { type: 'result', result: { type: 'done' } }
 const refused = (reason: RegExp) => ({
@@ -44,9 +44,9 @@ const refused = (reason: RegExp) => ({
 })
 
 test('a new node is inserted in id order', () => {
-  const on = formed()
-  expect(register(on, node('c', { state: 'joining' }))).toEqual(done)
-  expect(on.machine.clusterMap()).toEqual({
+  const fixture = formed()
+  expect(register(fixture, node('c', { state: 'joining' }))).toEqual(done)
+  expect(fixture.machine.clusterMap()).toEqual({
     ...MAP,
     epoch: 2,
     nodes: [node('b'), node('c', { state: 'joining' }), node('d')]
@@ -54,45 +54,52 @@ test('a new node is inserted in id order', () => {
 })
 
 test('registering an unchanged node keeps the same map object', () => {
-  const on = formed()
-  const before = on.machine.clusterMap()
-  expect(register(on, node('b'))).toEqual(done)
-  expect(on.machine.clusterMap()).toBe(before)
-  expect(on.machine.counter).toBe(1)
+  const fixture = formed()
+  const before = fixture.machine.clusterMap()
+  expect(register(fixture, node('b'))).toEqual(done)
+  expect(fixture.machine.clusterMap()).toBe(before)
+  expect(fixture.machine.counter).toBe(1)
 })
 
 test('a known node can change its addresses but cannot end its drain', () => {
-  const on = formed({ ...MAP, nodes: [node('b', { state: 'draining' }), node('d')] })
-  register(on, node('d', { addresses: ['/x', '/y'], http: 'h:1', zone: 'z', state: 'joining' }))
-  register(on, node('b', { zone: 'z' }))
-  expect(on.machine.clusterMap()?.nodes).toEqual([
+  const fixture = formed({ ...MAP, nodes: [node('b', { state: 'draining' }), node('d')] })
+  register(
+    fixture,
+    node('d', { addresses: ['/x', '/y'], http: 'h:1', zone: 'z', state: 'joining' })
+  )
+  register(fixture, node('b', { zone: 'z' }))
+  expect(fixture.machine.clusterMap()?.nodes).toEqual([
     node('b', { state: 'draining', zone: 'z' }),
     node('d', { addresses: ['/x', '/y'], http: 'h:1', zone: 'z' })
   ])
-  expect(on.machine.clusterMap()?.epoch).toBe(3)
-  register(on, node('e', { state: 'joining' }))
-  register(on, node('e'))
-  expect(on.machine.clusterMap()?.nodes[2]?.state).toBe('up')
+  expect(fixture.machine.clusterMap()?.epoch).toBe(3)
+  register(fixture, node('e', { state: 'joining' }))
+  register(fixture, node('e'))
+  expect(fixture.machine.clusterMap()?.nodes[2]?.state).toBe('up')
 })
 
 test('a node id and its store id cannot be registered separately', () => {
-  const on = formed({ ...MAP, nodes: [node('b'), node('d', { state: 'removed' })] })
-  const before = on.machine.clusterMap()
-  expect(register(on, node('b', { storeId: store('9') }))).toEqual(refused(/^store_mismatch: /))
-  expect(register(on, node('f', { storeId: store('b') }))).toEqual(refused(/^store_duplicate: /))
-  expect(register(on, node('d'))).toEqual(refused(/^node_removed: /))
-  expect(register(on, node('f', { state: 'draining' }))).toEqual(refused(/^bad_node_record: /))
-  const strange = on.run({ type: 'register-node', node: Uint8Array.of(7) })
+  const fixture = formed({ ...MAP, nodes: [node('b'), node('d', { state: 'removed' })] })
+  const before = fixture.machine.clusterMap()
+  expect(register(fixture, node('b', { storeId: store('9') }))).toEqual(
+    refused(/^store_mismatch: /)
+  )
+  expect(register(fixture, node('f', { storeId: store('b') }))).toEqual(
+    refused(/^store_duplicate: /)
+  )
+  expect(register(fixture, node('d'))).toEqual(refused(/^node_removed: /))
+  expect(register(fixture, node('f', { state: 'draining' }))).toEqual(refused(/^bad_node_record: /))
+  const strange = fixture.run({ type: 'register-node', node: Uint8Array.of(7) })
   expect(strange).toEqual(refused(/^bad_node_record: /))
-  expect(on.machine.clusterMap()).toBe(before)
+  expect(fixture.machine.clusterMap()).toBe(before)
 })
 
 test('operations sent to the wrong kind of group are refused', () => {
-  const on = formed()
-  for (const answer of [on.put('a', '1'), on.delete('a'), on.increment('a', 1)]) {
+  const fixture = formed()
+  for (const answer of [fixture.put('a', '1'), fixture.delete('a'), fixture.increment('a', 1)]) {
     expect(answer).toEqual(refused(/^wrong_group: /))
   }
-  expect(on.run({ type: 'tick' })).toEqual(done)
+  expect(fixture.run({ type: 'tick' })).toEqual(done)
   const partition = new Runner(1)
   expect(register(partition, node('a'))).toEqual(refused(/^wrong_group: /))
   expect(partition.machine.clusterMap()).toBeUndefined()
@@ -100,36 +107,36 @@ test('operations sent to the wrong kind of group are refused', () => {
 })
 
 test('map, configuration and applied index survive a restart', () => {
-  const on = formed()
-  register(on, node('c'))
-  on.machine.setConfiguration(Uint8Array.of(9), 3)
-  on.machine.skip(3, 2)
-  on.machine.prepareFlush()
-  const again = new StateMachine({ group: 0, table: on.table }, on.table.saved())
-  expect(again.clusterMap()).toEqual(on.machine.clusterMap())
+  const fixture = formed()
+  register(fixture, node('c'))
+  fixture.machine.setConfiguration(Uint8Array.of(9), 3)
+  fixture.machine.skip(3, 2)
+  fixture.machine.prepareFlush()
+  const again = new StateMachine({ group: 0, table: fixture.table }, fixture.table.saved())
+  expect(again.clusterMap()).toEqual(fixture.machine.clusterMap())
   expect(again.applied).toEqual({ index: 3, term: 2 })
   expect([again.configuration, again.configurationIndex]).toEqual([Uint8Array.of(9), 3])
-  expect([again.counter, again.time]).toEqual([on.machine.counter, on.machine.time])
-  expect(again.digest()).toBe(on.machine.digest())
+  expect([again.counter, again.time]).toEqual([fixture.machine.counter, fixture.machine.time])
+  expect(again.digest()).toBe(fixture.machine.digest())
 })
 
 test('the digest depends on the bootstrap map, which is set only once', () => {
   expect(formed().machine.digest()).toBe(formed().machine.digest())
   expect(formed({ ...MAP, epoch: 2 }).machine.digest()).not.toBe(formed().machine.digest())
-  const on = formed()
-  expect(() => on.machine.seedClusterMap(MAP)).toThrow(/only on an empty state/)
-  register(on, node('b'))
-  expect(() => on.machine.begin({ index: 5, term: 1 }, Uint8Array.of())).toThrow(
+  const fixture = formed()
+  expect(() => fixture.machine.seedClusterMap(MAP)).toThrow(/only on an empty state/)
+  register(fixture, node('b'))
+  expect(() => fixture.machine.begin({ index: 5, term: 1 }, Uint8Array.of())).toThrow(
     /already initialized/
   )
 })
 
 test('a rejection is stored with its released text and reworded for the operator', () => {
-  const on = formed({ ...MAP, settings: { ...SETTINGS, replicas: 2 } })
+  const fixture = formed({ ...MAP, settings: { ...SETTINGS, replicas: 2 } })
   const reason =
     'too_few_nodes: without node b there are 1 to keep 2 replicas; ' +
     'add a node first, or ask for fewer replicas'
-  const applied = on.run({ type: 'change-cluster', change: { type: 'remove', node: 'b' } })
+  const applied = fixture.run({ type: 'change-cluster', change: { type: 'remove', node: 'b' } })
   expect(applied).toEqual({ type: 'result', result: { type: 'refused', reason } })
   expect(parseRejection(reason).message).toContain(
     'nodes (1) would be below the number of replicas (2)'

@@ -16,11 +16,11 @@ const WINDOW = 10 * MINUTE
 const REQUEST_TTL = MINUTE
 /** The maximum error of any sender's or partition's clock. */
 const SKEW = 10_000
-const HOME = 0
+const KEY_GROUP = 0
 
 /** The possible requests. The index of each serves as its digest. */
 const REQUESTS = [
-  { partition: HOME, counter: 'x' },
+  { partition: KEY_GROUP, counter: 'x' },
   { partition: 1, counter: 'y' },
   { partition: 1, counter: 'z' },
   { partition: 2, counter: 'y' }
@@ -116,7 +116,7 @@ class Run {
         const { key, variant, skew } = next
         const notAfter = this.now + skew + REQUEST_TTL
         const request = { key, variant, at: this.now, notAfter, claimed: false }
-        this.#send(request, HOME, { type: 'claim', idempotency: idempotencyOf(request) })
+        this.#send(request, KEY_GROUP, { type: 'claim', idempotency: idempotencyOf(request) })
         return
       }
       case 'deliver':

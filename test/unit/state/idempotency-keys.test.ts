@@ -89,167 +89,170 @@ const LATE = { type: 'not-run', why: 'late' }
 const FULL = { type: 'not-run', why: 'full' }
 
 test('a retry gets the first result without running, also after a restart', () => {
-  const on = new Fixture()
-  const first = on.count('a')
+  const fixture = new Fixture()
+  const first = fixture.count('a')
   expect(first).toEqual({ type: 'counted', value: 1, revision: 1 })
-  on.time += 5 * MINUTE
-  expect(on.count('a')).toEqual(first)
-  on.restart()
-  expect(on.count('a')).toEqual(first)
-  expect(on.count('b')).toMatchObject({ type: 'counted', value: 2 })
-  expect(on.n).toBe('2')
+  fixture.time += 5 * MINUTE
+  expect(fixture.count('a')).toEqual(first)
+  fixture.restart()
+  expect(fixture.count('a')).toEqual(first)
+  expect(fixture.count('b')).toMatchObject({ type: 'counted', value: 2 })
+  expect(fixture.n).toBe('2')
 })
 
 test('a failed condition is stored like any other result', () => {
-  const on = new Fixture()
+  const fixture = new Fixture()
   const create = (key: string): Operation => ({
     type: 'once',
-    idempotency: on.idempotency(key, 1, MINUTE),
+    idempotency: fixture.idempotency(key, 1, MINUTE),
     operation: { type: 'put', key: utf8('n'), value: utf8('x'), ifRevision: 0 }
   })
-  expect(on.run(create('a'), create('b'), create('a'), create('b'))).toEqual([
+  expect(fixture.run(create('a'), create('b'), create('a'), create('b'))).toEqual([
     { type: 'written', revision: 1 },
     { type: 'conflict', revision: 1 },
     { type: 'written', revision: 1 },
     { type: 'conflict', revision: 1 }
   ])
-  on.run({ type: 'delete', key: utf8('n') })
-  expect(on.run(create('b'))).toEqual([{ type: 'conflict', revision: 1 }])
+  fixture.run({ type: 'delete', key: utf8('n') })
+  expect(fixture.run(create('b'))).toEqual([{ type: 'conflict', revision: 1 }])
 })
 
 test('a different request is refused and does not extend the retention', () => {
-  const on = new Fixture()
-  on.count('a')
-  expect(on.count('a', 2)).toEqual(REUSED)
-  expect(on.claim('a', 2)).toEqual(REUSED)
-  on.time += 12 * MINUTE
-  expect(on.count('a', 2)).toEqual(REUSED)
-  on.time += 1
-  expect(on.count('a', 2)).toMatchObject({ type: 'counted', value: 2 })
+  const fixture = new Fixture()
+  fixture.count('a')
+  expect(fixture.count('a', 2)).toEqual(REUSED)
+  expect(fixture.claim('a', 2)).toEqual(REUSED)
+  fixture.time += 12 * MINUTE
+  expect(fixture.count('a', 2)).toEqual(REUSED)
+  fixture.time += 1
+  expect(fixture.count('a', 2)).toMatchObject({ type: 'counted', value: 2 })
 })
 
 test('a claim reserves the key without running the request', () => {
-  const on = new Fixture()
-  expect(on.claim('a')).toEqual({ type: 'done' })
-  expect(on.claim('a')).toEqual({ type: 'done' })
-  expect(on.claim('a', 2)).toEqual(REUSED)
-  expect(on.count('a', 2)).toEqual(REUSED)
-  expect(on.n).toBeUndefined()
-  const first = on.count('a')
+  const fixture = new Fixture()
+  expect(fixture.claim('a')).toEqual({ type: 'done' })
+  expect(fixture.claim('a')).toEqual({ type: 'done' })
+  expect(fixture.claim('a', 2)).toEqual(REUSED)
+  expect(fixture.count('a', 2)).toEqual(REUSED)
+  expect(fixture.n).toBeUndefined()
+  const first = fixture.count('a')
   expect(first).toMatchObject({ type: 'counted', value: 1 })
-  expect(on.claim('a')).toEqual({ type: 'done' })
-  expect(on.count('a')).toEqual(first)
-  expect(on.machine.idempotencyKeyCount).toBe(1)
+  expect(fixture.claim('a')).toEqual({ type: 'done' })
+  expect(fixture.count('a')).toEqual(first)
+  expect(fixture.machine.idempotencyKeyCount).toBe(1)
 })
 
 test('each retry extends the retention', () => {
-  const on = new Fixture()
-  const first = on.count('a')
+  const fixture = new Fixture()
+  const first = fixture.count('a')
   for (let i = 0; i < 5; i++) {
-    on.time += 12 * MINUTE
-    expect(on.count('a')).toEqual(first)
+    fixture.time += 12 * MINUTE
+    expect(fixture.count('a')).toEqual(first)
   }
-  on.time += 12 * MINUTE + 1
-  expect(on.count('a')).toMatchObject({ type: 'counted', value: 2 })
+  fixture.time += 12 * MINUTE + 1
+  expect(fixture.count('a')).toMatchObject({ type: 'counted', value: 2 })
 })
 
 test('a late request never runs, but still gets a stored result', () => {
-  const on = new Fixture()
-  const late = on.counting('a')
-  const other = on.counting('b')
-  const first = on.run(late)
-  on.time += MINUTE
-  expect(on.run(other)).toMatchObject([{ type: 'counted', value: 2 }])
-  on.time += 1
+  const fixture = new Fixture()
+  const late = fixture.counting('a')
+  const other = fixture.counting('b')
+  const first = fixture.run(late)
+  fixture.time += MINUTE
+  expect(fixture.run(other)).toMatchObject([{ type: 'counted', value: 2 }])
+  fixture.time += 1
   expect(
-    on.run(on.counting('c', 1, -1), { type: 'claim', idempotency: on.idempotency('c', 1, -1) })
+    fixture.run(fixture.counting('c', 1, -1), {
+      type: 'claim',
+      idempotency: fixture.idempotency('c', 1, -1)
+    })
   ).toEqual([LATE, LATE])
-  expect(on.run(late)).toEqual(first)
-  on.time += 30 * MINUTE
-  expect(on.run(late, other)).toEqual([LATE, LATE])
-  expect(on.n).toBe('2')
+  expect(fixture.run(late)).toEqual(first)
+  fixture.time += 30 * MINUTE
+  expect(fixture.run(late, other)).toEqual([LATE, LATE])
+  expect(fixture.n).toBe('2')
 })
 
 test('a claim does not let a request run after notAfter', () => {
-  const on = new Fixture()
-  on.claim('a')
-  expect(on.count('a', 1, -1)).toEqual(LATE)
-  expect(on.n).toBeUndefined()
+  const fixture = new Fixture()
+  fixture.claim('a')
+  expect(fixture.count('a', 1, -1)).toEqual(LATE)
+  expect(fixture.n).toBeUndefined()
 })
 
 test('a notAfter too far ahead is refused and does not extend retention', () => {
-  const on = new Fixture()
+  const fixture = new Fixture()
   const { aheadMsMax } = IDEMPOTENCY_LIMITS
-  expect(on.count('a', 1, aheadMsMax + 1)).toEqual({ type: 'not-run', why: 'early' })
-  expect(on.claim('a', 1, aheadMsMax + 1)).toEqual({ type: 'not-run', why: 'early' })
-  const first = on.count('a', 1, aheadMsMax)
-  expect(on.count('a', 1, 2 ** 50)).toEqual(first)
-  expect(on.claim('a', 1, 2 ** 50)).toEqual({ type: 'not-run', why: 'early' })
-  on.time += aheadMsMax + 11 * MINUTE + 1
-  expect(on.count('a')).toMatchObject({ type: 'counted', value: 2 })
+  expect(fixture.count('a', 1, aheadMsMax + 1)).toEqual({ type: 'not-run', why: 'early' })
+  expect(fixture.claim('a', 1, aheadMsMax + 1)).toEqual({ type: 'not-run', why: 'early' })
+  const first = fixture.count('a', 1, aheadMsMax)
+  expect(fixture.count('a', 1, 2 ** 50)).toEqual(first)
+  expect(fixture.claim('a', 1, 2 ** 50)).toEqual({ type: 'not-run', why: 'early' })
+  fixture.time += aheadMsMax + 11 * MINUTE + 1
+  expect(fixture.count('a')).toMatchObject({ type: 'counted', value: 2 })
 })
 
 test('at the limit, new keys are refused and known keys are answered', () => {
-  const on = new Fixture({ idempotencyKeysMax: 3 })
-  const first = on.count('a')
-  on.claim('b')
-  on.count('c')
-  expect([on.count('d'), on.claim('d')]).toEqual([FULL, FULL])
-  expect(on.count('a')).toEqual(first)
-  expect(on.count('b')).toMatchObject({ type: 'counted' })
-  on.time += 12 * MINUTE + 1
-  on.run({ type: 'tick' })
-  expect(on.machine.idempotencyKeyCount).toBe(0)
-  expect(on.count('d')).toMatchObject({ type: 'counted' })
+  const fixture = new Fixture({ idempotencyKeysMax: 3 })
+  const first = fixture.count('a')
+  fixture.claim('b')
+  fixture.count('c')
+  expect([fixture.count('d'), fixture.claim('d')]).toEqual([FULL, FULL])
+  expect(fixture.count('a')).toEqual(first)
+  expect(fixture.count('b')).toMatchObject({ type: 'counted' })
+  fixture.time += 12 * MINUTE + 1
+  fixture.run({ type: 'tick' })
+  expect(fixture.machine.idempotencyKeyCount).toBe(0)
+  expect(fixture.count('d')).toMatchObject({ type: 'counted' })
 })
 
 test('expired keys are evicted gradually and leave no rows', () => {
-  const on = new Fixture()
+  const fixture = new Fixture()
   const rowCount = (): number =>
-    [...on.table.records.keys()].filter((at) => /^(69|71.)/.test(at)).length
-  on.run(...Array.from({ length: 100 }, (_, i) => on.counting(`k${i}`)))
-  on.time += 6 * MINUTE
-  on.run(on.counting('k0'), on.counting('k50'))
+    [...fixture.table.records.keys()].filter((at) => /^(69|71.)/.test(at)).length
+  fixture.run(...Array.from({ length: 100 }, (_, i) => fixture.counting(`k${i}`)))
+  fixture.time += 6 * MINUTE
+  fixture.run(fixture.counting('k0'), fixture.counting('k50'))
   expect(rowCount()).toBe(200)
-  on.time += 6 * MINUTE + 1
-  const counts = [on.machine.idempotencyKeyCount]
+  fixture.time += 6 * MINUTE + 1
+  const counts = [fixture.machine.idempotencyKeyCount]
   for (let i = 0; i < 20; i++) {
-    on.run({ type: 'tick' })
-    if (i % 5 === 0) on.restart()
-    counts.push(on.machine.idempotencyKeyCount)
+    fixture.run({ type: 'tick' })
+    if (i % 5 === 0) fixture.restart()
+    counts.push(fixture.machine.idempotencyKeyCount)
   }
   expect(counts[1]).toBeGreaterThan(80)
   expect(counts.at(-1)).toBe(2)
-  on.time += 6 * MINUTE + 1
-  on.run({ type: 'tick' })
-  expect(on.machine.idempotencyKeyCount).toBe(0)
+  fixture.time += 6 * MINUTE + 1
+  fixture.run({ type: 'tick' })
+  expect(fixture.machine.idempotencyKeyCount).toBe(0)
   expect(rowCount()).toBe(0)
 })
 
 test('a burst of new keys evicts enough expired ones', () => {
-  const on = new Fixture({ idempotencyKeysMax: 500 })
-  on.run(...Array.from({ length: 500 }, (_, i) => on.counting(`old${i}`)))
-  on.time += 12 * MINUTE + 1
-  const results = on.run(...Array.from({ length: 500 }, (_, i) => on.counting(`new${i}`)))
+  const fixture = new Fixture({ idempotencyKeysMax: 500 })
+  fixture.run(...Array.from({ length: 500 }, (_, i) => fixture.counting(`old${i}`)))
+  fixture.time += 12 * MINUTE + 1
+  const results = fixture.run(...Array.from({ length: 500 }, (_, i) => fixture.counting(`new${i}`)))
   expect(results.filter(({ type }) => type !== 'counted')).toEqual([])
-  expect(on.machine.idempotencyKeyCount).toBeLessThanOrEqual(500)
+  expect(fixture.machine.idempotencyKeyCount).toBeLessThanOrEqual(500)
 })
 
 test('an expired key can be reused before it is evicted', () => {
-  const on = new Fixture()
-  on.run(...Array.from({ length: 40 }, (_, i) => on.counting(`k${i}`)))
-  on.time += 12 * MINUTE + 1
-  expect(on.count('k39', 2)).toMatchObject({ type: 'counted', value: 41 })
-  for (let i = 0; i < 10; i++) on.run({ type: 'tick' })
-  expect(on.machine.idempotencyKeyCount).toBe(1)
-  expect(on.count('k39', 2)).toMatchObject({ type: 'counted', value: 41 })
+  const fixture = new Fixture()
+  fixture.run(...Array.from({ length: 40 }, (_, i) => fixture.counting(`k${i}`)))
+  fixture.time += 12 * MINUTE + 1
+  expect(fixture.count('k39', 2)).toMatchObject({ type: 'counted', value: 41 })
+  for (let i = 0; i < 10; i++) fixture.run({ type: 'tick' })
+  expect(fixture.machine.idempotencyKeyCount).toBe(1)
+  expect(fixture.count('k39', 2)).toMatchObject({ type: 'counted', value: 41 })
 })
 
 test('the integrity check detects a missing or corrupted record', () => {
-  const on = new Fixture()
-  on.run(on.counting('a'), on.counting('b'))
-  on.machine.prepareFlush()
-  const whole = [...on.table.records.values()]
+  const fixture = new Fixture()
+  fixture.run(fixture.counting('a'), fixture.counting('b'))
+  fixture.machine.prepareFlush()
+  const whole = [...fixture.table.records.values()]
   const add = (records: typeof whole): IntegrityCheck => {
     const check = new IntegrityCheck()
     for (const [at, record] of records) check.add(at, record)

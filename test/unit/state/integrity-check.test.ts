@@ -6,12 +6,12 @@ import { META_KEY } from '../../../src/state/row-keys.ts'
 import { type MapTable, Runner } from './fixture.ts'
 
 function flushed(): MapTable {
-  const on = new Runner()
-  for (const key of ['a', 'b', 'c', 'd']) on.put(key, key.repeat(200))
-  on.delete('d')
-  on.put('b', 'short', { ttlMs: 5 })
-  on.machine.prepareFlush()
-  return on.table
+  const fixture = new Runner()
+  for (const key of ['a', 'b', 'c', 'd']) fixture.put(key, key.repeat(200))
+  fixture.delete('d')
+  fixture.put('b', 'short', { ttlMs: 5 })
+  fixture.machine.prepareFlush()
+  return fixture.table
 }
 
 function check(table: MapTable): void {
@@ -46,13 +46,17 @@ test('a missing, corrupted or foreign row is detected', () => {
 })
 
 test('a gap in the eviction queue is detected without the state hash', () => {
-  const on = new Runner()
+  const fixture = new Runner()
   for (const key of [1, 2, 3]) {
-    const idempotency = { key: Uint8Array.of(key), digest: new Uint8Array(32), notAfter: on.time }
-    on.run({ type: 'claim', idempotency })
+    const idempotency = {
+      key: Uint8Array.of(key),
+      digest: new Uint8Array(32),
+      notAfter: fixture.time
+    }
+    fixture.run({ type: 'claim', idempotency })
   }
-  on.machine.prepareFlush()
-  const records = [...on.table.records.values()]
+  fixture.machine.prepareFlush()
+  const records = [...fixture.table.records.values()]
   const queue = records.filter(([key]) => key[0] === 0x69 || key[0] === 0x71)
   expect(queue.length).toBe(7)
   const checked = (of: typeof queue): void => {

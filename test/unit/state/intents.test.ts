@@ -18,11 +18,11 @@ import {
 } from './partition-fixture.ts'
 
 test('a part stores one row per key, and none after it is resolved', () => {
-  const on = new PartitionFixture()
+  const fixture = new PartitionFixture()
   const value = 'v'.repeat(10_000)
   const keys = Array.from({ length: 50 }, (_, i) => `key${i}`)
   const writes = keys.map((key) => put(key, value))
-  on.run(
+  fixture.run(
     1,
     prepare(
       workOf(
@@ -31,22 +31,26 @@ test('a part stores one row per key, and none after it is resolved', () => {
       )
     )
   )
-  on.machine.prepareFlush()
-  const rows = [...on.table.records.values()].filter(([key]) => key[0] === TRANSACTION_PREFIX[0])
+  fixture.machine.prepareFlush()
+  const rows = [...fixture.table.records.values()].filter(
+    ([key]) => key[0] === TRANSACTION_PREFIX[0]
+  )
   expect(rows.length).toBe(51)
   const bytes = rows.reduce((sum, [key, row]) => sum + key.length + row.length, 0)
   expect(bytes).toBeLessThan(50 * 10_100)
-  on.run(1, resolve(true))
-  on.machine.prepareFlush()
-  expect([...on.table.records.values()].some(([key]) => key[0] === 0x74)).toBe(false)
+  fixture.run(1, resolve(true))
+  fixture.machine.prepareFlush()
+  expect([...fixture.table.records.values()].some(([key]) => key[0] === 0x74)).toBe(false)
 })
 
 test('missing and orphaned holds are detected', () => {
-  const on = new PartitionFixture()
-  on.run(1, prepare(workOf([add('a'), drop('b')], [exists('c', false)])))
-  on.run(2, create(workOf([add('d')])))
-  on.machine.prepareFlush()
-  const rows = [...on.table.records.values()].filter(([key]) => key[0] === TRANSACTION_PREFIX[0])
+  const fixture = new PartitionFixture()
+  fixture.run(1, prepare(workOf([add('a'), drop('b')], [exists('c', false)])))
+  fixture.run(2, create(workOf([add('d')])))
+  fixture.machine.prepareFlush()
+  const rows = [...fixture.table.records.values()].filter(
+    ([key]) => key[0] === TRANSACTION_PREFIX[0]
+  )
   const { records, others } = TransactionRecords.split(rows)
   expect([records.length, others.length]).toEqual([1, 6])
   expect(
@@ -61,10 +65,10 @@ test('missing and orphaned holds are detected', () => {
 
 test('conflicting holds are detected', () => {
   const rowsOf = (seq: number, work: Work): readonly Row[] => {
-    const on = new PartitionFixture()
-    on.run(seq, prepare(work))
-    on.machine.prepareFlush()
-    return [...on.table.records.values()].filter(([key]) => key[0] === TRANSACTION_PREFIX[0])
+    const fixture = new PartitionFixture()
+    fixture.run(seq, prepare(work))
+    fixture.machine.prepareFlush()
+    return [...fixture.table.records.values()].filter(([key]) => key[0] === TRANSACTION_PREFIX[0])
   }
   const reads = workOf([], [exists('k', false)])
   const writes = workOf([add('k')])

@@ -9,60 +9,63 @@ import { Runner } from './fixture.ts'
 // key value revision".
 
 function listening(): {
-  readonly on: Runner
+  readonly fixture: Runner
   readonly events: string[]
   readonly all: KeyChange[]
 } {
-  const on = new Runner()
+  const fixture = new Runner()
   const events: string[] = []
   const all: KeyChange[] = []
-  on.machine.listener = (change) => {
+  fixture.machine.listener = (change) => {
     all.push(change)
     const value = changedRecord(change)?.value
     const what = value === undefined ? (change.expired ? 'expired' : 'gone') : utf8Text(value)
     events.push(`${change.position} ${utf8Text(changedKey(change))} ${what} ${change.revision}`)
   }
-  return { on, events, all }
+  return { fixture, events, all }
 }
 
 test('puts, increments, touches and deletes are reported', () => {
-  const { on, events } = listening()
-  on.put('a', '1')
-  on.increment('a', 4)
-  on.touch('a', 1_000)
-  on.delete('a')
+  const { fixture, events } = listening()
+  fixture.put('a', '1')
+  fixture.increment('a', 4)
+  fixture.touch('a', 1_000)
+  fixture.delete('a')
   expect(events).toEqual(['1 a 1 1', '2 a 5 2', '3 a 5 3', '4 a gone 4'])
 })
 
 test('a command that changes nothing is not reported', () => {
-  const { on, events } = listening()
-  on.delete('a')
-  on.touch('a', 10)
-  on.put('a', 'x', { ifRevision: 9 })
-  on.put('t', 'text')
-  on.increment('t', 1)
-  on.run({ type: 'tick' })
+  const { fixture, events } = listening()
+  fixture.delete('a')
+  fixture.touch('a', 10)
+  fixture.put('a', 'x', { ifRevision: 9 })
+  fixture.put('t', 'text')
+  fixture.increment('t', 1)
+  fixture.run({ type: 'tick' })
   expect(events).toEqual(['4 t text 4'])
 })
 
 test('overwriting an expired key reports the expiry, then the write', () => {
-  const { on, events, all } = listening()
-  on.put('a', 'old', { ttlMs: 10 })
-  on.time += 10
-  expect(on.put('a', 'new')).toEqual({ type: 'result', result: { type: 'written', revision: 3 } })
+  const { fixture, events, all } = listening()
+  fixture.put('a', 'old', { ttlMs: 10 })
+  fixture.time += 10
+  expect(fixture.put('a', 'new')).toEqual({
+    type: 'result',
+    result: { type: 'written', revision: 3 }
+  })
   expect(events).toEqual(['1 a old 1', '2 a expired 2', '2 a new 3'])
   expect(all[1]?.position).toBe(all[2]?.position)
-  on.put('a', 'newer')
+  fixture.put('a', 'newer')
   expect(events.at(-1)).toBe('4 a newer 4')
 })
 
 test('deleting an expired key reports an expiry', () => {
-  const { on, events } = listening()
-  on.put('a', 'old', { ttlMs: 10 })
-  on.time += 10
-  expect(on.delete('a')).toEqual({ type: 'result', result: { type: 'absent' } })
+  const { fixture, events } = listening()
+  fixture.put('a', 'old', { ttlMs: 10 })
+  fixture.time += 10
+  expect(fixture.delete('a')).toEqual({ type: 'result', result: { type: 'absent' } })
   expect(events).toEqual(['1 a old 1', '2 a expired 2'])
-  on.delete('a')
+  fixture.delete('a')
   expect(events).toHaveLength(2)
 })
 
@@ -71,12 +74,12 @@ const put = (key: string, value: string) =>
   ({ type: 'put', key: utf8(key), value: utf8(value) }) as const
 
 test('the changes of a transaction share one position', () => {
-  const { on, events } = listening()
-  on.put('old', 'x', { ttlMs: 5 })
-  on.put('gone', 'x')
-  on.time += 5
+  const { fixture, events } = listening()
+  fixture.put('old', 'x', { ttlMs: 5 })
+  fixture.put('gone', 'x')
+  fixture.time += 5
   const writes = [put('a', '1'), put('old', '2'), gone]
-  on.run({
+  fixture.run({
     type: 'transact',
     inOrder: false,
     parts: [{ group: 1, knownApplied: 0, checks: [], writes }]
@@ -92,22 +95,22 @@ function asTransaction({ machine, time }: Runner, operation: Operation): void {
 }
 
 test('a prepared write is reported at commit, with its prepared revision', () => {
-  const { on, events } = listening()
-  on.put('gone', 'x')
+  const { fixture, events } = listening()
+  fixture.put('gone', 'x')
   const work = { checks: [], writes: [put('a', '1'), gone] }
-  asTransaction(on, { type: 'prepare', anchor: 9, anchorKnownApplied: 0, work })
-  on.put('b', 'between')
+  asTransaction(fixture, { type: 'prepare', anchor: 9, anchorKnownApplied: 0, work })
+  fixture.put('b', 'between')
   expect(events).toEqual(['1 gone x 1', '3 b between 3'])
-  asTransaction(on, { type: 'resolve', committed: true })
+  asTransaction(fixture, { type: 'resolve', committed: true })
   expect(events.slice(2)).toEqual(['4 a 1 2', '4 gone gone 2'])
-  asTransaction(on, { type: 'resolve', committed: true })
+  asTransaction(fixture, { type: 'resolve', committed: true })
   expect(events).toHaveLength(4)
 })
 
 test('an aborted write is not reported', () => {
-  const { on, events } = listening()
+  const { fixture, events } = listening()
   const work = { checks: [], writes: [put('a', '1')] }
-  asTransaction(on, { type: 'prepare', anchor: 9, anchorKnownApplied: 0, work })
-  asTransaction(on, { type: 'resolve', committed: false })
+  asTransaction(fixture, { type: 'prepare', anchor: 9, anchorKnownApplied: 0, work })
+  asTransaction(fixture, { type: 'resolve', committed: false })
   expect(events).toEqual([])
 })

@@ -13,54 +13,64 @@ import { Runner } from './fixture.ts'
 const result = (value: Result) => ({ type: 'result', result: value })
 
 test('a put gets the next revision and keeps the creation revision', () => {
-  const on = new Runner()
-  expect(on.put('a', 'one')).toEqual(result({ type: 'written', revision: 1 }))
-  expect(on.put('a', 'two')).toEqual(result({ type: 'written', revision: 2 }))
-  expect(on.read('a')).toEqual(['two', 2, 1, undefined])
-  expect(on.read('b')).toBeUndefined()
+  const fixture = new Runner()
+  expect(fixture.put('a', 'one')).toEqual(result({ type: 'written', revision: 1 }))
+  expect(fixture.put('a', 'two')).toEqual(result({ type: 'written', revision: 2 }))
+  expect(fixture.read('a')).toEqual(['two', 2, 1, undefined])
+  expect(fixture.read('b')).toBeUndefined()
 })
 
 test('revisions keep increasing after a delete', () => {
-  const on = new Runner()
-  on.put('a', 'one')
-  expect(on.delete('a')).toEqual(result({ type: 'deleted', revision: 2 }))
-  expect(on.read('a')).toBeUndefined()
-  expect(on.delete('a')).toEqual(result({ type: 'absent' }))
-  expect(on.put('a', 'two')).toEqual(result({ type: 'written', revision: 4 }))
-  expect(on.read('a')).toEqual(['two', 4, 4, undefined])
-  expect(on.machine.keyCount).toBe(1)
+  const fixture = new Runner()
+  fixture.put('a', 'one')
+  expect(fixture.delete('a')).toEqual(result({ type: 'deleted', revision: 2 }))
+  expect(fixture.read('a')).toBeUndefined()
+  expect(fixture.delete('a')).toEqual(result({ type: 'absent' }))
+  expect(fixture.put('a', 'two')).toEqual(result({ type: 'written', revision: 4 }))
+  expect(fixture.read('a')).toEqual(['two', 4, 4, undefined])
+  expect(fixture.machine.keyCount).toBe(1)
 })
 
 test('a failed condition changes nothing but advances the counter', () => {
-  const on = new Runner()
-  on.put('a', 'one')
-  expect(on.put('a', 'x', { ifRevision: 0 })).toEqual(result({ type: 'conflict', revision: 1 }))
-  expect(on.put('a', 'x', { ifRevision: 7 })).toEqual(result({ type: 'conflict', revision: 1 }))
-  expect(on.put('b', 'x', { ifRevision: 7 })).toEqual(result({ type: 'conflict', revision: 0 }))
-  expect(on.delete('a', { ifRevision: 2 })).toEqual(result({ type: 'conflict', revision: 1 }))
-  expect(on.increment('b', 1, { ifRevision: 9 })).toEqual(result({ type: 'conflict', revision: 0 }))
-  expect(on.machine.counter).toBe(6)
-  expect(on.read('a')).toEqual(['one', 1, 1, undefined])
-  expect(on.put('b', 'new', { ifRevision: 0 })).toEqual(result({ type: 'written', revision: 7 }))
-  expect(on.delete('a', { ifRevision: 1 })).toEqual(result({ type: 'deleted', revision: 8 }))
-  expect(on.delete('a', { ifRevision: 0 })).toEqual(result({ type: 'absent' }))
+  const fixture = new Runner()
+  fixture.put('a', 'one')
+  expect(fixture.put('a', 'x', { ifRevision: 0 })).toEqual(
+    result({ type: 'conflict', revision: 1 })
+  )
+  expect(fixture.put('a', 'x', { ifRevision: 7 })).toEqual(
+    result({ type: 'conflict', revision: 1 })
+  )
+  expect(fixture.put('b', 'x', { ifRevision: 7 })).toEqual(
+    result({ type: 'conflict', revision: 0 })
+  )
+  expect(fixture.delete('a', { ifRevision: 2 })).toEqual(result({ type: 'conflict', revision: 1 }))
+  expect(fixture.increment('b', 1, { ifRevision: 9 })).toEqual(
+    result({ type: 'conflict', revision: 0 })
+  )
+  expect(fixture.machine.counter).toBe(6)
+  expect(fixture.read('a')).toEqual(['one', 1, 1, undefined])
+  expect(fixture.put('b', 'new', { ifRevision: 0 })).toEqual(
+    result({ type: 'written', revision: 7 })
+  )
+  expect(fixture.delete('a', { ifRevision: 1 })).toEqual(result({ type: 'deleted', revision: 8 }))
+  expect(fixture.delete('a', { ifRevision: 0 })).toEqual(result({ type: 'absent' }))
 })
 
 test('increment counts from zero and keeps the expiry', () => {
-  const on = new Runner()
-  expect(on.increment('n', 5)).toEqual(result({ type: 'counted', value: 5, revision: 1 }))
-  expect(on.increment('n', -7)).toEqual(result({ type: 'counted', value: -2, revision: 2 }))
-  expect(on.read('n')).toEqual(['-2', 2, 1, undefined])
-  on.put('n', '10', { ttlMs: 500 })
+  const fixture = new Runner()
+  expect(fixture.increment('n', 5)).toEqual(result({ type: 'counted', value: 5, revision: 1 }))
+  expect(fixture.increment('n', -7)).toEqual(result({ type: 'counted', value: -2, revision: 2 }))
+  expect(fixture.read('n')).toEqual(['-2', 2, 1, undefined])
+  fixture.put('n', '10', { ttlMs: 500 })
   const counted = { type: 'counted', value: 11, revision: 4, expiresInMs: 500 } as const
-  expect(on.increment('n', 1)).toEqual(result(counted))
-  expect(on.read('n')).toEqual(['11', 4, 1, 1_000_500])
-  on.put('n', '1')
-  expect(on.read('n')).toEqual(['1', 5, 1, undefined])
+  expect(fixture.increment('n', 1)).toEqual(result(counted))
+  expect(fixture.read('n')).toEqual(['11', 4, 1, 1_000_500])
+  fixture.put('n', '1')
+  expect(fixture.read('n')).toEqual(['1', 5, 1, undefined])
 })
 
 test('increment requires the value and the sum to be safe integers', () => {
-  const on = new Runner()
+  const fixture = new Runner()
   const max = Number.MAX_SAFE_INTEGER
   for (const [text, by] of [
     ['x', 1],
@@ -68,12 +78,14 @@ test('increment requires the value and the sum to be safe integers', () => {
     [String(max), 1],
     [String(-max), -1]
   ] as const) {
-    on.put('n', text)
-    expect(on.increment('n', by), text).toEqual(result({ type: 'not-a-number' }))
-    expect(on.read('n')?.[0]).toBe(text)
+    fixture.put('n', text)
+    expect(fixture.increment('n', by), text).toEqual(result({ type: 'not-a-number' }))
+    expect(fixture.read('n')?.[0]).toBe(text)
   }
-  on.put('n', String(max - 1))
-  expect(on.increment('n', 1)).toMatchObject(result({ type: 'counted', value: max, revision: 10 }))
+  fixture.put('n', String(max - 1))
+  expect(fixture.increment('n', 1)).toMatchObject(
+    result({ type: 'counted', value: max, revision: 10 })
+  )
 })
 
 test('only the canonical decimal text of a safe integer is a number', () => {
@@ -85,54 +97,62 @@ test('only the canonical decimal text of a safe integer is a number', () => {
 })
 
 test('an expired key is absent for every operation', () => {
-  const on = new Runner()
-  on.put('a', '1', { ttlMs: 100 })
-  on.time += 99
-  on.run({ type: 'tick' })
-  expect(on.read('a')).toEqual(['1', 1, 1, 1_000_100])
-  on.time += 1
-  on.run({ type: 'tick' })
-  expect(on.read('a')).toBeUndefined()
-  expect(on.put('a', '2', { ifRevision: 1 })).toEqual(result({ type: 'conflict', revision: 0 }))
+  const fixture = new Runner()
+  fixture.put('a', '1', { ttlMs: 100 })
+  fixture.time += 99
+  fixture.run({ type: 'tick' })
+  expect(fixture.read('a')).toEqual(['1', 1, 1, 1_000_100])
+  fixture.time += 1
+  fixture.run({ type: 'tick' })
+  expect(fixture.read('a')).toBeUndefined()
+  expect(fixture.put('a', '2', { ifRevision: 1 })).toEqual(
+    result({ type: 'conflict', revision: 0 })
+  )
   // The expiry takes revision 5.
-  expect(on.increment('a', 4)).toEqual(result({ type: 'counted', value: 4, revision: 6 }))
-  expect(on.read('a')).toEqual(['4', 6, 6, undefined])
-  on.put('a', '2', { ttlMs: 0 })
-  expect(on.delete('a')).toEqual(result({ type: 'absent' }))
-  expect(on.machine.keyCount).toBe(0)
+  expect(fixture.increment('a', 4)).toEqual(result({ type: 'counted', value: 4, revision: 6 }))
+  expect(fixture.read('a')).toEqual(['4', 6, 6, undefined])
+  fixture.put('a', '2', { ttlMs: 0 })
+  expect(fixture.delete('a')).toEqual(result({ type: 'absent' }))
+  expect(fixture.machine.keyCount).toBe(0)
 })
 
 test('a touch sets the expiry, keeps the value, and moves the revision', () => {
-  const on = new Runner()
-  expect(on.touch('a', 100)).toEqual(result({ type: 'absent' }))
-  expect(on.read('a')).toBeUndefined()
-  on.put('a', '1')
-  expect(on.touch('a', 100)).toEqual(result({ type: 'written', revision: 3 }))
-  expect(on.read('a')).toEqual(['1', 3, 2, 1_000_100])
-  on.time += 99
-  expect(on.touch('a', 100, { ifRevision: 2 })).toEqual(result({ type: 'conflict', revision: 3 }))
-  expect(on.touch('a', 100, { ifRevision: 3 })).toEqual(result({ type: 'written', revision: 5 }))
-  expect(on.read('a')).toEqual(['1', 5, 2, 1_000_199])
-  expect(on.touch('a')).toEqual(result({ type: 'written', revision: 6 }))
-  expect(on.read('a')).toEqual(['1', 6, 2, undefined])
-  on.touch('a', 1)
-  on.time += 1
-  expect(on.touch('a')).toEqual(result({ type: 'absent' }))
-  expect(on.touch('a', 5, { ifRevision: 7 })).toEqual(result({ type: 'conflict', revision: 0 }))
-  expect(on.read('a')).toBeUndefined()
+  const fixture = new Runner()
+  expect(fixture.touch('a', 100)).toEqual(result({ type: 'absent' }))
+  expect(fixture.read('a')).toBeUndefined()
+  fixture.put('a', '1')
+  expect(fixture.touch('a', 100)).toEqual(result({ type: 'written', revision: 3 }))
+  expect(fixture.read('a')).toEqual(['1', 3, 2, 1_000_100])
+  fixture.time += 99
+  expect(fixture.touch('a', 100, { ifRevision: 2 })).toEqual(
+    result({ type: 'conflict', revision: 3 })
+  )
+  expect(fixture.touch('a', 100, { ifRevision: 3 })).toEqual(
+    result({ type: 'written', revision: 5 })
+  )
+  expect(fixture.read('a')).toEqual(['1', 5, 2, 1_000_199])
+  expect(fixture.touch('a')).toEqual(result({ type: 'written', revision: 6 }))
+  expect(fixture.read('a')).toEqual(['1', 6, 2, undefined])
+  fixture.touch('a', 1)
+  fixture.time += 1
+  expect(fixture.touch('a')).toEqual(result({ type: 'absent' }))
+  expect(fixture.touch('a', 5, { ifRevision: 7 })).toEqual(
+    result({ type: 'conflict', revision: 0 })
+  )
+  expect(fixture.read('a')).toBeUndefined()
 })
 
 test('group time never decreases, and a huge TTL is capped', () => {
-  const on = new Runner()
-  on.put('a', '1', { ttlMs: 10 })
-  on.time += 10
-  on.run({ type: 'tick' })
-  on.time -= 5
-  on.run({ type: 'tick' })
-  expect(on.machine.time).toBe(1_000_010)
-  expect(on.read('a')).toBeUndefined()
-  on.put('b', '1', { ttlMs: Number.MAX_SAFE_INTEGER })
-  expect(on.read('b')?.[3]).toBe(Number.MAX_SAFE_INTEGER)
+  const fixture = new Runner()
+  fixture.put('a', '1', { ttlMs: 10 })
+  fixture.time += 10
+  fixture.run({ type: 'tick' })
+  fixture.time -= 5
+  fixture.run({ type: 'tick' })
+  expect(fixture.machine.time).toBe(1_000_010)
+  expect(fixture.read('a')).toBeUndefined()
+  fixture.put('b', '1', { ttlMs: Number.MAX_SAFE_INTEGER })
+  expect(fixture.read('b')?.[3]).toBe(Number.MAX_SAFE_INTEGER)
 })
 
 test('the record hash covers the key and every byte', () => {

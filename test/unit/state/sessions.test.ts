@@ -64,102 +64,102 @@ const counted = (value: number, revision: number) => ({
 const rejected = (code: string, applied: number) => ({ type: 'rejected', code, applied })
 
 test('a duplicate gets the first result, also after a restart', () => {
-  const on = new Group()
-  expect(on.machine.lookup(A, 1)).toBeUndefined()
-  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
-  expect(on.send(A, 2, { knownApplied: 0 })).toEqual(counted(2, 2))
-  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
-  on.restart()
-  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
-  expect(on.machine.lookup(A, 2)).toEqual(counted(2, 2))
-  expect(on.value).toBe('2')
-  expect(on.machine.counter).toBe(4)
+  const fixture = new Group()
+  expect(fixture.machine.lookup(A, 1)).toBeUndefined()
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
+  expect(fixture.send(A, 2, { knownApplied: 0 })).toEqual(counted(2, 2))
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
+  fixture.restart()
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
+  expect(fixture.machine.lookup(A, 2)).toEqual(counted(2, 2))
+  expect(fixture.value).toBe('2')
+  expect(fixture.machine.counter).toBe(4)
 })
 
 test('commands of one session may come in any order', () => {
-  const on = new Group()
-  expect(on.send(A, 3)).toEqual(counted(1, 1))
-  expect(on.send(A, 1)).toEqual(counted(2, 2))
-  expect(on.send(A, 2)).toEqual(counted(3, 3))
+  const fixture = new Group()
+  expect(fixture.send(A, 3)).toEqual(counted(1, 1))
+  expect(fixture.send(A, 1)).toEqual(counted(2, 2))
+  expect(fixture.send(A, 2)).toEqual(counted(3, 3))
 })
 
 test('an acknowledged command is rejected as stale', () => {
-  const on = new Group()
-  on.send(A, 1)
-  on.send(A, 2)
-  on.send(A, 4, { acked: 2 })
-  expect(on.send(A, 1)).toEqual(rejected('stale_request', 4))
-  expect(on.machine.lookup(A, 2)).toEqual(rejected('stale_request', 4))
-  expect(on.machine.lookup(A, 3)).toBeUndefined()
-  expect(on.send(B, 5, { acked: 5 })).toEqual(rejected('stale_request', 5))
-  expect(on.value).toBe('3')
+  const fixture = new Group()
+  fixture.send(A, 1)
+  fixture.send(A, 2)
+  fixture.send(A, 4, { acked: 2 })
+  expect(fixture.send(A, 1)).toEqual(rejected('stale_request', 4))
+  expect(fixture.machine.lookup(A, 2)).toEqual(rejected('stale_request', 4))
+  expect(fixture.machine.lookup(A, 3)).toBeUndefined()
+  expect(fixture.send(B, 5, { acked: 5 })).toEqual(rejected('stale_request', 5))
+  expect(fixture.value).toBe('3')
 })
 
 test('an acknowledgement far ahead frees all earlier results', () => {
-  const on = new Group()
-  on.send(A, 1)
-  on.send(A, 2)
-  on.send(A, 2 ** 50 + 1, { acked: 2 ** 50 })
-  expect(on.send(A, 2 ** 50 + 2, { acked: 2 ** 50 })).toEqual(counted(4, 4))
-  expect(on.send(A, 2 ** 50 + 3, { acked: 2 ** 50 })).toEqual(counted(5, 5))
-  expect(on.send(A, 2 ** 50 + 4, { acked: 2 ** 50 })).toEqual(rejected('overloaded', 6))
+  const fixture = new Group()
+  fixture.send(A, 1)
+  fixture.send(A, 2)
+  fixture.send(A, 2 ** 50 + 1, { acked: 2 ** 50 })
+  expect(fixture.send(A, 2 ** 50 + 2, { acked: 2 ** 50 })).toEqual(counted(4, 4))
+  expect(fixture.send(A, 2 ** 50 + 3, { acked: 2 ** 50 })).toEqual(counted(5, 5))
+  expect(fixture.send(A, 2 ** 50 + 4, { acked: 2 ** 50 })).toEqual(rejected('overloaded', 6))
 })
 
 test('a session opens only if knownApplied is within the window', () => {
-  const on = new Group()
-  on.skip(10)
-  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 11))
-  expect(on.send(A, 1, { knownApplied: 2 })).toEqual(counted(1, 2))
-  expect(on.send(B, 1, { knownApplied: 14 })).toEqual(rejected('session_expired', 13))
-  expect(on.machine.sessions.count).toBe(1)
+  const fixture = new Group()
+  fixture.skip(10)
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 11))
+  expect(fixture.send(A, 1, { knownApplied: 2 })).toEqual(counted(1, 2))
+  expect(fixture.send(B, 1, { knownApplied: 14 })).toEqual(rejected('session_expired', 13))
+  expect(fixture.machine.sessions.count).toBe(1)
 })
 
 test('an open session accepts a knownApplied outside the window', () => {
-  const on = new Group()
-  on.send(A, 1, { knownApplied: 0 })
-  on.skip(100)
-  expect(on.send(A, 2, { knownApplied: 1 })).toEqual(counted(2, 2))
+  const fixture = new Group()
+  fixture.send(A, 1, { knownApplied: 0 })
+  fixture.skip(100)
+  expect(fixture.send(A, 2, { knownApplied: 1 })).toEqual(counted(2, 2))
 })
 
 test('a session expires after enough idle entries and idle time', () => {
-  const on = new Group({ ...LIMITS, sessionsMax: 3 })
-  on.send(A, 1)
-  on.send(B, 1)
-  on.skip(8)
-  on.time += 101
-  expect(on.send(C, 1)).toEqual(counted(3, 3))
-  expect(on.machine.lookup(A, 1)).toEqual(counted(1, 1))
-  expect(on.send(C, 2)).toEqual(counted(4, 4))
-  expect(on.machine.lookup(A, 1)).toBeUndefined()
-  expect(on.machine.lookup(B, 1)).toEqual(counted(2, 2))
-  on.skip(20)
-  on.time += 100
-  expect(on.send(A, 2)).toEqual(counted(5, 5))
-  expect(on.machine.lookup(B, 1)).toBeUndefined()
-  expect(on.machine.lookup(C, 1)).toEqual(counted(3, 3))
+  const fixture = new Group({ ...LIMITS, sessionsMax: 3 })
+  fixture.send(A, 1)
+  fixture.send(B, 1)
+  fixture.skip(8)
+  fixture.time += 101
+  expect(fixture.send(C, 1)).toEqual(counted(3, 3))
+  expect(fixture.machine.lookup(A, 1)).toEqual(counted(1, 1))
+  expect(fixture.send(C, 2)).toEqual(counted(4, 4))
+  expect(fixture.machine.lookup(A, 1)).toBeUndefined()
+  expect(fixture.machine.lookup(B, 1)).toEqual(counted(2, 2))
+  fixture.skip(20)
+  fixture.time += 100
+  expect(fixture.send(A, 2)).toEqual(counted(5, 5))
+  expect(fixture.machine.lookup(B, 1)).toBeUndefined()
+  expect(fixture.machine.lookup(C, 1)).toEqual(counted(3, 3))
 })
 
 test('the eviction order survives a restart, in any row order', () => {
   for (const backwards of [false, true]) {
-    const on = new Group()
-    on.send(A, 1)
-    on.skip(2)
-    on.send(B, 1)
-    on.restart(backwards)
-    on.skip(7)
-    on.time += 101
-    expect(on.send(C, 1)).toEqual(counted(3, 3))
-    expect(on.machine.lookup(A, 1)).toBeUndefined()
-    expect(on.machine.lookup(B, 1)).toEqual(counted(2, 2))
+    const fixture = new Group()
+    fixture.send(A, 1)
+    fixture.skip(2)
+    fixture.send(B, 1)
+    fixture.restart(backwards)
+    fixture.skip(7)
+    fixture.time += 101
+    expect(fixture.send(C, 1)).toEqual(counted(3, 3))
+    expect(fixture.machine.lookup(A, 1)).toBeUndefined()
+    expect(fixture.machine.lookup(B, 1)).toEqual(counted(2, 2))
   }
 })
 
 test('idle time alone or idle entries alone do not expire a session', () => {
-  const on = new Group({ ...LIMITS, sessionsMax: 3 })
-  on.send(A, 1)
-  on.time += 1_000_000
-  on.send(B, 1)
-  expect(on.machine.lookup(A, 1)).toEqual(counted(1, 1))
+  const fixture = new Group({ ...LIMITS, sessionsMax: 3 })
+  fixture.send(A, 1)
+  fixture.time += 1_000_000
+  fixture.send(B, 1)
+  expect(fixture.machine.lookup(A, 1)).toEqual(counted(1, 1))
   const slow = new Group()
   slow.send(A, 1)
   slow.send(B, 1)
@@ -168,78 +168,78 @@ test('idle time alone or idle entries alone do not expire a session', () => {
 })
 
 test('a full table evicts an idle session regardless of the index window', () => {
-  const on = new Group()
-  on.send(A, 1)
-  on.send(B, 1)
-  on.time += 100
-  expect(on.send(C, 1)).toEqual(rejected('overloaded', 3))
-  expect(on.machine.sessions.activeCount(on.machine.time)).toBe(2)
-  on.time += 1
-  expect(on.send(C, 1)).toEqual(counted(3, 4))
-  expect(on.machine.sessions.activeCount(on.machine.time)).toBe(0)
-  expect(on.machine.lookup(A, 1)).toBeUndefined()
-  expect(on.machine.lookup(B, 1)).toEqual(counted(2, 2))
-  expect(on.machine.sessions.count).toBe(2)
+  const fixture = new Group()
+  fixture.send(A, 1)
+  fixture.send(B, 1)
+  fixture.time += 100
+  expect(fixture.send(C, 1)).toEqual(rejected('overloaded', 3))
+  expect(fixture.machine.sessions.activeCount(fixture.machine.time)).toBe(2)
+  fixture.time += 1
+  expect(fixture.send(C, 1)).toEqual(counted(3, 4))
+  expect(fixture.machine.sessions.activeCount(fixture.machine.time)).toBe(0)
+  expect(fixture.machine.lookup(A, 1)).toBeUndefined()
+  expect(fixture.machine.lookup(B, 1)).toEqual(counted(2, 2))
+  expect(fixture.machine.sessions.count).toBe(2)
 })
 
 test('a duplicate never runs after its session was evicted for space', () => {
-  const on = new Group()
-  on.send(A, 1, { knownApplied: 0 })
-  on.send(B, 1)
-  on.time += 101
-  expect(on.send(C, 1)).toEqual(counted(3, 3))
-  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 4))
-  on.time += 101
-  expect(on.send(A, 2)).toEqual(counted(4, 5))
-  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 6))
-  on.restart()
-  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 7))
+  const fixture = new Group()
+  fixture.send(A, 1, { knownApplied: 0 })
+  fixture.send(B, 1)
+  fixture.time += 101
+  expect(fixture.send(C, 1)).toEqual(counted(3, 3))
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 4))
+  fixture.time += 101
+  expect(fixture.send(A, 2)).toEqual(counted(4, 5))
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 6))
+  fixture.restart()
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 7))
   // The minimum still applies when the table is no longer full.
-  on.skip(3)
-  on.time += 101
-  expect(on.send(B, 9, { acked: 8 })).toEqual(counted(5, 8))
-  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 12))
-  expect(on.value).toBe('5')
+  fixture.skip(3)
+  fixture.time += 101
+  expect(fixture.send(B, 9, { acked: 8 })).toEqual(counted(5, 8))
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 12))
+  expect(fixture.value).toBe('5')
 })
 
 test('a reopened session rejects duplicates from before its eviction', () => {
-  const on = new Group()
-  on.send(A, 1, { knownApplied: 0 })
-  on.skip(20)
-  on.time += 200
-  expect(on.send(A, 2)).toEqual(counted(2, 2))
-  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 23))
-  on.restart()
-  expect(on.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 24))
-  expect(on.value).toBe('2')
+  const fixture = new Group()
+  fixture.send(A, 1, { knownApplied: 0 })
+  fixture.skip(20)
+  fixture.time += 200
+  expect(fixture.send(A, 2)).toEqual(counted(2, 2))
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 23))
+  fixture.restart()
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 24))
+  expect(fixture.value).toBe('2')
 })
 
 test('a duplicate refreshes its session, but a rejected command does not', () => {
-  const on = new Group()
-  on.send(A, 1)
-  on.send(B, 1)
-  on.send(B, 2, { acked: 1 })
-  on.skip(8)
-  on.time += 60
-  on.send(A, 1)
-  on.send(B, 1)
-  on.skip(8)
-  on.time += 60
-  on.send(C, 1)
-  expect(on.machine.lookup(A, 1)).toEqual(counted(1, 1))
-  expect(on.machine.lookup(B, 2)).toBeUndefined()
+  const fixture = new Group()
+  fixture.send(A, 1)
+  fixture.send(B, 1)
+  fixture.send(B, 2, { acked: 1 })
+  fixture.skip(8)
+  fixture.time += 60
+  fixture.send(A, 1)
+  fixture.send(B, 1)
+  fixture.skip(8)
+  fixture.time += 60
+  fixture.send(C, 1)
+  expect(fixture.machine.lookup(A, 1)).toEqual(counted(1, 1))
+  expect(fixture.machine.lookup(B, 2)).toBeUndefined()
 })
 
 test('unacknowledged results are limited per session and in total', () => {
-  const on = new Group()
-  for (let seq = 1; seq <= 3; seq++) on.send(A, seq)
-  expect(on.send(A, 4)).toEqual(rejected('overloaded', 4))
-  for (let seq = 1; seq <= 2; seq++) on.send(B, seq)
-  expect(on.send(B, 3)).toEqual(rejected('overloaded', 7))
-  on.restart()
-  expect(on.send(B, 3)).toEqual(rejected('overloaded', 8))
-  expect(on.send(A, 4, { acked: 1 })).toEqual(counted(6, 9))
-  expect(on.value).toBe('6')
+  const fixture = new Group()
+  for (let seq = 1; seq <= 3; seq++) fixture.send(A, seq)
+  expect(fixture.send(A, 4)).toEqual(rejected('overloaded', 4))
+  for (let seq = 1; seq <= 2; seq++) fixture.send(B, seq)
+  expect(fixture.send(B, 3)).toEqual(rejected('overloaded', 7))
+  fixture.restart()
+  expect(fixture.send(B, 3)).toEqual(rejected('overloaded', 8))
+  expect(fixture.send(A, 4, { acked: 1 })).toEqual(counted(6, 9))
+  expect(fixture.value).toBe('6')
 })
 
 test('idle sessions are evicted when the result limit is reached', () => {
@@ -247,14 +247,14 @@ test('idle sessions are evicted when the result limit is reached', () => {
     [B, A],
     [C, B]
   ] as const) {
-    const on = new Group({ ...LIMITS, sessionsMax: 5 })
-    on.send(B, 1)
-    for (const old of [A, id('d')]) for (let seq = 1; seq <= 2; seq++) on.send(old, seq)
-    expect(on.send(name, 2)).toEqual(rejected('overloaded', 6))
-    on.time += 101
-    expect(on.send(name, 2)).toEqual(counted(6, 7))
+    const fixture = new Group({ ...LIMITS, sessionsMax: 5 })
+    fixture.send(B, 1)
+    for (const old of [A, id('d')]) for (let seq = 1; seq <= 2; seq++) fixture.send(old, seq)
+    expect(fixture.send(name, 2)).toEqual(rejected('overloaded', 6))
+    fixture.time += 101
+    expect(fixture.send(name, 2)).toEqual(counted(6, 7))
     // A delayed duplicate cannot reopen the evicted session.
-    expect(on.send(gone, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 8))
+    expect(fixture.send(gone, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 8))
   }
 })
 
@@ -277,40 +277,40 @@ test('the number of keys in the results of a session is limited', () => {
 })
 
 test('evicting a session deletes its row', () => {
-  const on = new Group()
-  on.send(A, 1)
-  on.machine.prepareFlush()
-  const kept = on.table.records.size
-  on.skip(20)
-  on.time += 200
-  on.send(B, 1)
-  on.machine.prepareFlush()
-  expect(on.table.records.size).toBe(kept)
-  on.skip(20)
-  on.time += 200
-  on.send(A, 2)
-  on.restart()
-  expect(on.machine.lookup(A, 1)).toBeUndefined()
-  expect(on.machine.lookup(A, 2)).toEqual(counted(3, 3))
-  expect(on.machine.sessions.count).toBe(1)
+  const fixture = new Group()
+  fixture.send(A, 1)
+  fixture.machine.prepareFlush()
+  const kept = fixture.table.records.size
+  fixture.skip(20)
+  fixture.time += 200
+  fixture.send(B, 1)
+  fixture.machine.prepareFlush()
+  expect(fixture.table.records.size).toBe(kept)
+  fixture.skip(20)
+  fixture.time += 200
+  fixture.send(A, 2)
+  fixture.restart()
+  expect(fixture.machine.lookup(A, 1)).toBeUndefined()
+  expect(fixture.machine.lookup(A, 2)).toEqual(counted(3, 3))
+  expect(fixture.machine.sessions.count).toBe(1)
 })
 
 test('the last tenth of the session slots is reserved for nodes', () => {
-  const on = new Group({ ...LIMITS, sessionsMax: 20, resultsMax: 100, indexWindow: 1_000 })
+  const fixture = new Group({ ...LIMITS, sessionsMax: 20, resultsMax: 100, indexWindow: 1_000 })
   const name = (i: number): string => i.toString(16).padStart(32, '0')
   const isOpenTo = (i: number): boolean =>
-    on.machine.sessions.admitsClient(name(i), on.machine.time)
+    fixture.machine.sessions.admitsClient(name(i), fixture.machine.time)
   for (let i = 1; i <= 20; i++) {
     expect(isOpenTo(i)).toBe(i <= 18)
-    on.send(name(i), 1)
-    on.time += 1
+    fixture.send(name(i), 1)
+    fixture.time += 1
   }
   expect(isOpenTo(1)).toBe(true)
   // Idle sessions count as free slots: the first two for nodes, further ones for clients.
-  on.time += 82
-  on.send(name(20), 2)
+  fixture.time += 82
+  fixture.send(name(20), 2)
   expect(isOpenTo(21)).toBe(false)
-  on.time += 1
-  on.send(name(20), 3)
+  fixture.time += 1
+  fixture.send(name(20), 3)
   expect(isOpenTo(21)).toBe(true)
 })

@@ -25,98 +25,109 @@ import {
 } from './partition-fixture.ts'
 
 test('create, commit and forget are idempotent at the anchor', () => {
-  const on = new PartitionFixture()
+  const fixture = new PartitionFixture()
   const work = workOf([add('n')])
   const vote = { group: 1, applied: 1, results: [{ type: 'counted', value: 1, revision: 1 }] }
   for (let i = 0; i < 2; i++) {
-    expect(on.result(1, create(work))).toEqual({ type: 'prepared', vote })
-    expect(on.outcome(1)).toEqual({ type: 'pending' })
-    expect(on.left).toEqual([1, 1])
-    on.restart()
+    expect(fixture.result(1, create(work))).toEqual({ type: 'prepared', vote })
+    expect(fixture.outcome(1)).toEqual({ type: 'pending' })
+    expect(fixture.left).toEqual([1, 1])
+    fixture.restart()
   }
-  expect(on.text('n')).toBeUndefined()
+  expect(fixture.text('n')).toBeUndefined()
   for (let i = 0; i < 2; i++) {
-    expect(on.result(1, COMMIT)).toEqual({ type: 'transacted', votes: [vote] })
-    expect([on.text('n'), on.outcome(1), on.left]).toEqual(['1', ended(true), [0, 1]])
-    on.restart()
+    expect(fixture.result(1, COMMIT)).toEqual({ type: 'transacted', votes: [vote] })
+    expect([fixture.text('n'), fixture.outcome(1), fixture.left]).toEqual([
+      '1',
+      ended(true),
+      [0, 1]
+    ])
+    fixture.restart()
   }
-  expect(on.result(1, create(work))).toEqual({ type: 'transacted', votes: [vote] })
-  expect(on.result(1, ABORT)).toEqual({ type: 'transacted', votes: [vote] })
+  expect(fixture.result(1, create(work))).toEqual({ type: 'transacted', votes: [vote] })
+  expect(fixture.result(1, ABORT)).toEqual({ type: 'transacted', votes: [vote] })
   for (let i = 0; i < 2; i++) {
-    expect(on.result(1, forget(1))).toEqual({ type: 'done' })
-    expect([on.outcome(1), on.left]).toEqual([ended(true), [0, 0]])
-    on.restart()
+    expect(fixture.result(1, forget(1))).toEqual({ type: 'done' })
+    expect([fixture.outcome(1), fixture.left]).toEqual([ended(true), [0, 0]])
+    fixture.restart()
   }
-  expect(on.result(1, create(work))).toEqual({ type: 'transacted', votes: [vote] })
+  expect(fixture.result(1, create(work))).toEqual({ type: 'transacted', votes: [vote] })
   // Once the client acknowledges the result, the outcome is dropped.
-  on.run(2, add('m'), { ackedUpTo: 1 })
-  expect(on.outcome(1)).toEqual({ type: 'gone' })
-  expect(on.result(1, ABORT)).toEqual({ type: 'gone' })
-  expect(on.run(1, create(work))).toMatchObject({ type: 'rejected', code: 'stale_request' })
-  expect([on.text('n'), on.left]).toEqual(['1', [0, 0]])
+  fixture.run(2, add('m'), { ackedUpTo: 1 })
+  expect(fixture.outcome(1)).toEqual({ type: 'gone' })
+  expect(fixture.result(1, ABORT)).toEqual({ type: 'gone' })
+  expect(fixture.run(1, create(work))).toMatchObject({ type: 'rejected', code: 'stale_request' })
+  expect([fixture.text('n'), fixture.left]).toEqual(['1', [0, 0]])
 })
 
 test('a participant stores the decision until it is acknowledged', () => {
   for (const committed of [true, false]) {
-    const on = new PartitionFixture()
+    const fixture = new PartitionFixture()
     const work = workOf([put('k', 'new')], [exists('other', false)])
-    on.run(9, put('k', 'old'))
+    fixture.run(9, put('k', 'old'))
     for (let i = 0; i < 2; i++) {
-      expect(on.result(1, prepare(work))).toMatchObject({ type: 'prepared', vote: { applied: 2 } })
-      on.restart()
+      expect(fixture.result(1, prepare(work))).toMatchObject({
+        type: 'prepared',
+        vote: { applied: 2 }
+      })
+      fixture.restart()
     }
     for (let i = 0; i < 2; i++) {
-      expect(on.result(1, resolve(committed))).toEqual(ended(committed))
-      expect([on.text('k'), on.left]).toEqual([committed ? 'new' : 'old', [0, 0]])
-      on.restart()
+      expect(fixture.result(1, resolve(committed))).toEqual(ended(committed))
+      expect([fixture.text('k'), fixture.left]).toEqual([committed ? 'new' : 'old', [0, 0]])
+      fixture.restart()
     }
-    expect(on.result(1, prepare(work))).toEqual(ended(committed))
+    expect(fixture.result(1, prepare(work))).toEqual(ended(committed))
     // The decision cannot be reversed.
-    on.run(1, resolve(!committed))
-    expect(on.result(1, prepare(work))).toEqual(ended(committed))
-    on.run(2, add('m'), { ackedUpTo: 1 })
-    expect(on.run(1, prepare(work))).toMatchObject({ code: 'stale_request' })
-    on.run(1, resolve(!committed))
-    expect([on.text('k'), on.left]).toEqual([committed ? 'new' : 'old', [0, 0]])
+    fixture.run(1, resolve(!committed))
+    expect(fixture.result(1, prepare(work))).toEqual(ended(committed))
+    fixture.run(2, add('m'), { ackedUpTo: 1 })
+    expect(fixture.run(1, prepare(work))).toMatchObject({ code: 'stale_request' })
+    fixture.run(1, resolve(!committed))
+    expect([fixture.text('k'), fixture.left]).toEqual([committed ? 'new' : 'old', [0, 0]])
   }
 })
 
 test('commit requires a pending record of the same term', () => {
-  const on = new PartitionFixture()
-  expect(on.result(1, COMMIT)).toEqual({ type: 'gone' })
-  on.run(1, create(workOf([add('n')])))
-  expect(on.result(1, { ...COMMIT, term: 2 })).toEqual({ type: 'pending' })
-  expect(on.result(1, forget(1))).toEqual({ type: 'done' })
-  expect(on.left).toEqual([1, 1])
-  expect(on.result(1, ABORT)).toEqual(ended(false))
-  expect(on.result(1, COMMIT)).toEqual(aborted('ended'))
-  expect(on.result(1, create(workOf([add('n')])))).toEqual(aborted('ended'))
-  expect([on.text('n'), on.left, on.outcome(1)]).toEqual([undefined, [0, 1], ended(false)])
+  const fixture = new PartitionFixture()
+  expect(fixture.result(1, COMMIT)).toEqual({ type: 'gone' })
+  fixture.run(1, create(workOf([add('n')])))
+  expect(fixture.result(1, { ...COMMIT, term: 2 })).toEqual({ type: 'pending' })
+  expect(fixture.result(1, forget(1))).toEqual({ type: 'done' })
+  expect(fixture.left).toEqual([1, 1])
+  expect(fixture.result(1, ABORT)).toEqual(ended(false))
+  expect(fixture.result(1, COMMIT)).toEqual(aborted('ended'))
+  expect(fixture.result(1, create(workOf([add('n')])))).toEqual(aborted('ended'))
+  expect([fixture.text('n'), fixture.left, fixture.outcome(1)]).toEqual([
+    undefined,
+    [0, 1],
+    ended(false)
+  ])
 })
 
 test('aborting an unknown transaction prevents its creation', () => {
-  const on = new PartitionFixture()
-  expect(on.result(1, ABORT)).toEqual(ended(false))
-  expect(on.result(1, ABORT)).toEqual(aborted('ended'))
-  on.restart()
-  expect(on.result(1, create(workOf([add('n')])))).toEqual(aborted('ended'))
-  on.run(2, add('m'), { ackedUpTo: 1 })
-  expect(on.result(1, ABORT)).toEqual({ type: 'gone' })
-  expect(on.machine.lookup(A, 1)).toMatchObject({ code: 'stale_request' })
+  const fixture = new PartitionFixture()
+  expect(fixture.result(1, ABORT)).toEqual(ended(false))
+  expect(fixture.result(1, ABORT)).toEqual(aborted('ended'))
+  fixture.restart()
+  expect(fixture.result(1, create(workOf([add('n')])))).toEqual(aborted('ended'))
+  fixture.run(2, add('m'), { ackedUpTo: 1 })
+  expect(fixture.result(1, ABORT)).toEqual({ type: 'gone' })
+  expect(fixture.machine.lookup(A, 1)).toMatchObject({ code: 'stale_request' })
 })
 
 test('an abort is refused if its tombstone cannot be stored', () => {
-  const on = new PartitionFixture()
-  for (const session of [B, C]) on.run(1, add('n'), { session })
-  expect(on.result(1, ABORT)).toMatchObject({ type: 'refused' })
-  expect(on.machine.sessions.count).toBe(2)
-  on.time += 101
-  expect(on.result(1, ABORT)).toEqual(ended(false))
+  const fixture = new PartitionFixture()
+  for (const session of [B, C]) fixture.run(1, add('n'), { session })
+  expect(fixture.result(1, ABORT)).toMatchObject({ type: 'refused' })
+  expect(fixture.machine.sessions.count).toBe(2)
+  fixture.time += 101
+  expect(fixture.result(1, ABORT)).toEqual(ended(false))
 })
 
 test('an aborted attempt stays aborted and holds no keys', () => {
-  const on = new PartitionFixture()
-  on.run(9, put('text', 'x'))
+  const fixture = new PartitionFixture()
+  fixture.run(9, put('text', 'x'))
   const cases: [Work, string][] = [
     [workOf([add('n')], [revision('text', 7)]), 'moved'],
     [workOf([add('n')], [exists('gone', true)]), 'moved'],
@@ -128,71 +139,76 @@ test('an aborted attempt stays aborted and holds no keys', () => {
     for (const [kind, of] of [create, prepare, transact].entries()) {
       const seq = 10 + i * 3 + kind
       const acked = { ackedUpTo: seq - 1 }
-      expect(on.result(seq, of(work), acked)).toEqual(aborted(why))
-      on.run(1_000 + seq, put('text', 'x'), acked)
-      expect(on.result(seq, of(workOf([add('n')])), acked), 'a copy').toEqual(aborted(why))
+      expect(fixture.result(seq, of(work), acked)).toEqual(aborted(why))
+      fixture.run(1_000 + seq, put('text', 'x'), acked)
+      expect(fixture.result(seq, of(workOf([add('n')])), acked), 'a copy').toEqual(aborted(why))
     }
   }
-  expect([on.text('n'), on.left]).toEqual([undefined, [0, 0]])
+  expect([fixture.text('n'), fixture.left]).toEqual([undefined, [0, 0]])
 })
 
 test('a checked key blocks writes but not other checks', () => {
-  const on = new PartitionFixture()
-  on.run(90, put('k', '1'))
+  const fixture = new PartitionFixture()
+  fixture.run(90, put('k', '1'))
   const reads = workOf([], [revision('k', 1)])
   const absent = workOf([], [exists('gone', false)])
-  expect(on.result(1, prepare(reads))).toMatchObject({ type: 'prepared' })
-  expect(on.result(2, create(reads))).toMatchObject({ type: 'prepared' })
-  expect(on.result(3, prepare(absent))).toMatchObject({ type: 'prepared' })
-  on.restart()
-  expect(on.result(4, transact(reads))).toMatchObject({ type: 'transacted' })
+  expect(fixture.result(1, prepare(reads))).toMatchObject({ type: 'prepared' })
+  expect(fixture.result(2, create(reads))).toMatchObject({ type: 'prepared' })
+  expect(fixture.result(3, prepare(absent))).toMatchObject({ type: 'prepared' })
+  fixture.restart()
+  expect(fixture.result(4, transact(reads))).toMatchObject({ type: 'transacted' })
   for (const [seq, write] of [put('k', '2'), drop('k'), touch('k'), put('gone', '')].entries()) {
-    expect(on.result(10 + seq, prepare(workOf([write])))).toEqual(aborted('blocked'))
-    expect(on.run(20 + seq, write)).toMatchObject({ type: 'blocked' })
-    expect(on.run(30 + seq, transact(workOf([write])))).toMatchObject({ type: 'blocked' })
+    expect(fixture.result(10 + seq, prepare(workOf([write])))).toEqual(aborted('blocked'))
+    expect(fixture.run(20 + seq, write)).toMatchObject({ type: 'blocked' })
+    expect(fixture.run(30 + seq, transact(workOf([write])))).toMatchObject({ type: 'blocked' })
   }
-  on.run(1, resolve(true))
-  expect(on.run(20, put('k', '2'))).toMatchObject({ type: 'blocked', by: { seq: 2, anchor: 1 } })
-  on.run(2, ABORT)
-  expect(on.result(20, put('k', '2'))).toMatchObject({ type: 'written' })
-  on.run(3, resolve(false))
-  expect(on.result(23, put('gone', ''))).toMatchObject({ type: 'written' })
+  fixture.run(1, resolve(true))
+  expect(fixture.run(20, put('k', '2'))).toMatchObject({
+    type: 'blocked',
+    by: { seq: 2, anchor: 1 }
+  })
+  fixture.run(2, ABORT)
+  expect(fixture.result(20, put('k', '2'))).toMatchObject({ type: 'written' })
+  fixture.run(3, resolve(false))
+  expect(fixture.result(23, put('gone', ''))).toMatchObject({ type: 'written' })
 })
 
 test('an intent blocks the checks of other transactions', () => {
-  const on = new PartitionFixture()
-  on.run(90, put('k', '1'))
+  const fixture = new PartitionFixture()
+  fixture.run(90, put('k', '1'))
   const both = workOf([put('k', '2')], [revision('k', 1), exists('k', true)])
-  expect(on.result(1, prepare(both))).toMatchObject({ type: 'prepared' })
-  on.restart()
-  expect(on.result(2, prepare(workOf([], [exists('k', true)])))).toEqual(aborted('blocked'))
-  expect(on.run(3, transact(workOf([], [exists('k', true)])))).toMatchObject({ type: 'blocked' })
-  expect(on.machine.transactions.intentOn(utf8('k'))?.part.ref.seq).toBe(1)
-  expect(on.text('k')).toBe('1')
-  on.run(1, resolve(true))
-  expect(on.machine.transactions.intentOn(utf8('k'))).toBeUndefined()
-  expect(on.text('k')).toBe('2')
+  expect(fixture.result(1, prepare(both))).toMatchObject({ type: 'prepared' })
+  fixture.restart()
+  expect(fixture.result(2, prepare(workOf([], [exists('k', true)])))).toEqual(aborted('blocked'))
+  expect(fixture.run(3, transact(workOf([], [exists('k', true)])))).toMatchObject({
+    type: 'blocked'
+  })
+  expect(fixture.machine.transactions.intentOn(utf8('k'))?.part.ref.seq).toBe(1)
+  expect(fixture.text('k')).toBe('1')
+  fixture.run(1, resolve(true))
+  expect(fixture.machine.transactions.intentOn(utf8('k'))).toBeUndefined()
+  expect(fixture.text('k')).toBe('2')
 })
 
 test('a blocked command can be sent again and runs once', () => {
-  const on = new PartitionFixture()
-  on.run(1, prepare(workOf([add('n', 10)])))
-  expect(on.run(2, add('n'))).toMatchObject({ type: 'blocked' })
-  expect(on.run(3, transact(workOf([add('n')])))).toMatchObject({ type: 'blocked' })
-  expect(on.machine.lookup(A, 2)).toBeUndefined()
-  on.restart()
-  on.run(1, resolve(true))
+  const fixture = new PartitionFixture()
+  fixture.run(1, prepare(workOf([add('n', 10)])))
+  expect(fixture.run(2, add('n'))).toMatchObject({ type: 'blocked' })
+  expect(fixture.run(3, transact(workOf([add('n')])))).toMatchObject({ type: 'blocked' })
+  expect(fixture.machine.lookup(A, 2)).toBeUndefined()
+  fixture.restart()
+  fixture.run(1, resolve(true))
   for (let i = 0; i < 2; i++) {
-    expect(on.result(2, add('n'))).toMatchObject({ type: 'counted', value: 11 })
-    expect(on.result(3, transact(workOf([add('n')])))).toMatchObject({ type: 'transacted' })
+    expect(fixture.result(2, add('n'))).toMatchObject({ type: 'counted', value: 11 })
+    expect(fixture.result(3, transact(workOf([add('n')])))).toMatchObject({ type: 'transacted' })
   }
-  expect(on.text('n')).toBe('12')
+  expect(fixture.text('n')).toBe('12')
 })
 
 test('several writes of one key see each other, and count as one change', () => {
   for (const of of [transact, prepare]) {
-    const on = new PartitionFixture()
-    on.run(9, put('old', '7', 500))
+    const fixture = new PartitionFixture()
+    fixture.run(9, put('old', '7', 500))
     const writes = [
       put('n', '5'),
       add('n', 2),
@@ -208,91 +224,91 @@ test('several writes of one key see each other, and count as one change', () => 
     const results = [...kinds, 'written', 'deleted'].map((type) => ({ type }))
     const vote = { group: 1, applied: 2, results }
     const isWhole = of === transact
-    expect(on.result(1, of(workOf(writes)))).toMatchObject(
+    expect(fixture.result(1, of(workOf(writes)))).toMatchObject(
       isWhole ? { type: 'transacted', votes: [vote] } : { type: 'prepared', vote }
     )
-    if (!isWhole) on.run(1, resolve(true))
-    expect(['n', 'old', 'brief', 'none'].map((key) => on.text(key))).toEqual([
+    if (!isWhole) fixture.run(1, resolve(true))
+    expect(['n', 'old', 'brief', 'none'].map((key) => fixture.text(key))).toEqual([
       '7',
       '1',
       'x',
       undefined
     ])
-    const record = on.machine.read(utf8('old'))
+    const record = fixture.machine.read(utf8('old'))
     expect([record?.revision, record?.created, record?.expiresAt]).toEqual([2, 2, undefined])
-    expect(on.machine.keyCount).toBe(3)
-    on.restart()
+    expect(fixture.machine.keyCount).toBe(3)
+    fixture.restart()
   }
 })
 
 test('a ttl counts from when its part was prepared', () => {
-  const on = new PartitionFixture()
-  on.run(1, prepare(workOf([put('k', 'v', 100)])))
-  on.time += 60
-  on.run(1, resolve(true))
-  expect(on.machine.read(utf8('k'))?.expiresAt).toBe(1_100)
-  on.time += 40
-  on.run(2, add('n'))
-  expect(on.text('k')).toBeUndefined()
+  const fixture = new PartitionFixture()
+  fixture.run(1, prepare(workOf([put('k', 'v', 100)])))
+  fixture.time += 60
+  fixture.run(1, resolve(true))
+  expect(fixture.machine.read(utf8('k'))?.expiresAt).toBe(1_100)
+  fixture.time += 40
+  fixture.run(2, add('n'))
+  expect(fixture.text('k')).toBeUndefined()
 })
 
 test('a held key does not expire, and blocks new checks after its TTL', () => {
-  const on = new PartitionFixture()
-  on.run(9, put('k', 'v', 100))
-  on.run(1, prepare(workOf([], [exists('k', true)])))
-  on.time += 110
-  on.run(8, { type: 'tick' })
-  expect(on.text('k')).toBe('v')
+  const fixture = new PartitionFixture()
+  fixture.run(9, put('k', 'v', 100))
+  fixture.run(1, prepare(workOf([], [exists('k', true)])))
+  fixture.time += 110
+  fixture.run(8, { type: 'tick' })
+  expect(fixture.text('k')).toBe('v')
   for (const is of [true, false]) {
     const late = workOf([add('n')], [exists('k', is)])
     const seq = is ? 2 : 3
-    expect(on.result(seq, prepare(late))).toEqual(aborted('blocked'))
-    expect(on.run(seq + 10, transact(late))).toMatchObject({ type: 'blocked', by: { seq: 1 } })
+    expect(fixture.result(seq, prepare(late))).toEqual(aborted('blocked'))
+    expect(fixture.run(seq + 10, transact(late))).toMatchObject({ type: 'blocked', by: { seq: 1 } })
   }
-  on.restart()
-  on.run(1, resolve(true))
-  expect(on.text('k')).toBeUndefined()
-  expect(on.result(4, prepare(workOf([], [exists('k', true)])))).toEqual(aborted('moved'))
-  expect(on.result(13, transact(workOf([add('n')], [exists('k', false)])))).toMatchObject({
+  fixture.restart()
+  fixture.run(1, resolve(true))
+  expect(fixture.text('k')).toBeUndefined()
+  expect(fixture.result(4, prepare(workOf([], [exists('k', true)])))).toEqual(aborted('moved'))
+  expect(fixture.result(13, transact(workOf([add('n')], [exists('k', false)])))).toMatchObject({
     type: 'transacted'
   })
 })
 
 test('absentSince advances when a transaction is resolved', () => {
-  const on = new PartitionFixture()
-  on.run(1, prepare(workOf([put('k', 'v')])))
-  expect(on.machine.absentSince(utf8('k'))).toBe(0)
-  on.skip(3)
-  on.run(1, resolve(true))
-  expect(on.machine.absentSince(utf8('k'))).toBe(5)
+  const fixture = new PartitionFixture()
+  fixture.run(1, prepare(workOf([put('k', 'v')])))
+  expect(fixture.machine.absentSince(utf8('k'))).toBe(0)
+  fixture.skip(3)
+  fixture.run(1, resolve(true))
+  expect(fixture.machine.absentSince(utf8('k'))).toBe(5)
 })
 
 test('a session with an unfinished transaction is never evicted', () => {
   for (const of of [create, prepare]) {
-    const on = new PartitionFixture()
-    on.run(1, of(workOf([add('n')])))
-    on.skip(20)
-    on.time += 1_000
-    on.run(1, add('m'), { session: B })
-    expect(on.machine.sessions.count).toBe(2)
-    on.restart()
-    on.time += 1_000
+    const fixture = new PartitionFixture()
+    fixture.run(1, of(workOf([add('n')])))
+    fixture.skip(20)
+    fixture.time += 1_000
+    fixture.run(1, add('m'), { session: B })
+    expect(fixture.machine.sessions.count).toBe(2)
+    fixture.restart()
+    fixture.time += 1_000
     // B is evicted although A is older.
-    expect(on.result(1, add('m'), { session: C })).toMatchObject({ type: 'counted' })
-    expect(on.machine.lookup(B, 1)).toBeUndefined()
-    on.run(2, prepare(workOf([add('o')])), { session: C })
-    on.time += 1_000
-    expect(on.run(2, add('m'), { session: B })).toMatchObject({ code: 'overloaded' })
-    expect(on.machine.sessions.activeCount(on.machine.time)).toBe(2)
-    on.run(1, of === create ? ABORT : resolve(false))
-    if (of === create) on.run(1, forget(1))
-    on.time += 1_000
-    expect(on.result(2, add('m'), { session: B })).toMatchObject({ type: 'counted' })
-    expect(on.machine.lookup(A, 1)).toBeUndefined()
+    expect(fixture.result(1, add('m'), { session: C })).toMatchObject({ type: 'counted' })
+    expect(fixture.machine.lookup(B, 1)).toBeUndefined()
+    fixture.run(2, prepare(workOf([add('o')])), { session: C })
+    fixture.time += 1_000
+    expect(fixture.run(2, add('m'), { session: B })).toMatchObject({ code: 'overloaded' })
+    expect(fixture.machine.sessions.activeCount(fixture.machine.time)).toBe(2)
+    fixture.run(1, of === create ? ABORT : resolve(false))
+    if (of === create) fixture.run(1, forget(1))
+    fixture.time += 1_000
+    expect(fixture.result(2, add('m'), { session: B })).toMatchObject({ type: 'counted' })
+    expect(fixture.machine.lookup(A, 1)).toBeUndefined()
     // After the eviction, the outcome is unknown and must not be reported as aborted.
-    expect(on.result(1, ABORT)).toEqual({ type: 'gone' })
+    expect(fixture.result(1, ABORT)).toEqual({ type: 'gone' })
     // A duplicate from the evicted session is rejected.
-    expect(on.run(1, of(workOf([add('n')])), { knownApplied: 0 })).toMatchObject({
+    expect(fixture.run(1, of(workOf([add('n')])), { knownApplied: 0 })).toMatchObject({
       type: 'rejected'
     })
   }

@@ -143,7 +143,7 @@ function disorder(
   const byLength = [...reads].sort((a, b) => a.elements.length - b.elements.length)
   for (const [i, read] of byLength.entries()) {
     const longer = byLength[i + 1]
-    const at = read.elements.findIndex((element, place) => longer?.elements[place] !== element)
+    const at = read.elements.findIndex((element, index) => longer?.elements[index] !== element)
     if (longer !== undefined && at >= 0) {
       violations.push(`${describe(read)} and ${describe(longer)} differ at index ${at}`)
     }

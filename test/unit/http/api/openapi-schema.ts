@@ -26,8 +26,8 @@ const content = {
 
 const header = closed(['schema'], { description: text, required: { type: 'boolean' }, schema })
 
-const parameterIn = (places: object, required: object): object => ({
-  properties: { in: places, required },
+const parameterIn = (locations: object, required: object): object => ({
+  properties: { in: locations, required },
   required: 'const' in required ? ['required'] : []
 })
 
