@@ -52,7 +52,7 @@ export interface Condition {
   ifRevision?: number
 }
 
-/** Options of `put`, and, except for `ttl`, of `increment` and `touch`. */
+/** Options of `put`. `increment` and `touch` accept all of them except `ttl`. */
 export interface PutOptions extends CallOptions, Condition {
   /** Milliseconds until the key expires. A `put` without `ttl` removes any previous expiry. */
   ttl?: number

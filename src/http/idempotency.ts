@@ -104,7 +104,7 @@ function claimOutcome(outcome: CallOutcome): CallOutcome {
 export function claimFailure(failed: Failure): Failure {
   if (failed.outcome === 'not_applied') return failed
   const message =
-    'the partition that stores the Idempotency-Key did not confirm it, so the write was not ' +
+    'the Idempotency-Key could not be reserved, so the write was not ' +
     'attempted; retry the request'
   return failure('unavailable', message)
 }

@@ -59,7 +59,7 @@ export class RequestPipeline {
     if (queue.onDrained !== undefined) return
     queue.onDrained = () => run(!wasAnsweredEarly(queue.last))
     if (queue.waiting.at(-1)?.request.complete === false) queue.waiting.pop()
-    // The running write is the malformed request, so waiting for it would never end.
+    // If the running write is itself the malformed request, it never completes: do not wait.
     if (queue.write?.complete === false) notifyDrained(queue)
     else startQueued(queue)
   }

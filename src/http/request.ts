@@ -237,7 +237,7 @@ function integerReader({ minimum, maximum, title }: IntegerSchema): ParameterRea
     const value = /^-?\d+$/.test(text) ? Number(text) : Number.NaN
     if (value >= minimum && value <= maximum) return value
     const problem = Number.isNaN(value)
-      ? `${quoteValue(text)} is not understood, use digits only`
+      ? `${quoteValue(text)} is not a whole number`
       : `${truncate(text)} is too ${value < minimum ? 'small' : 'large'}`
     throw new BadRequest(`${name} must be ${title}; ${problem}`)
   }

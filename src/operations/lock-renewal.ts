@@ -78,7 +78,7 @@ export interface Grant extends LockName {
   readonly since: number
 }
 
-/** `groups` contains the lock's group if that group replied. */
+/** The result of an acquire. `groups` has an entry only if the lock's group replied. */
 export type LockOutcome =
   | {
       readonly ok: true

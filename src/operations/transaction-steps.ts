@@ -183,7 +183,7 @@ export function checkRequestSize(request: TransactionRequest): Failure | undefin
   const count = Math.max(steps.length, otherwise.length)
   if (Math.max(count, conditions.length) > TRANSACTION_OPERATIONS_MAX) {
     const size = `the transaction has ${count} operations and ${conditions.length} conditions`
-    const limit = `the maximum is ${TRANSACTION_OPERATIONS_MAX} of each. Split it`
+    const limit = `the maximum is ${TRANSACTION_OPERATIONS_MAX} of each. Split the transaction`
     return failure('too_large', `${size}; ${limit}`)
   }
   let bytes = 0

@@ -34,7 +34,7 @@ const CLUSTER_ID_BYTES = 16
 /** The first 48 bits are the time, as in a UUID of version 7 (RFC 9562); the others are random. */
 const TIME_DIGITS = 12
 const VERSION_7 = /^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$/
-/** The year 2100. An id with a later time is an old, fully random one. */
+/** The year 2100. A later time means that the id has the old format, which is fully random. */
 const FORMED_AT_MS_MAX = 4_102_444_800_000
 
 export const groupOfPartition = (partition: number): GroupId => partition + 1

@@ -388,7 +388,7 @@ function readGranted(reader: ByteReader): Granted {
   return { type: 'granted', token: reader.varint(), ttlMs: reader.varint() }
 }
 
-/** Layout: ms held varint · owner with its length. */
+/** Layout: time held in ms (varint) · owner (length-prefixed). */
 function writeHolder(writer: ByteWriter, { owner, heldMs }: LockHolder): void {
   writer.varint(heldMs).text(owner)
 }

@@ -115,7 +115,7 @@ interface NewerCode {
   readonly fallback: Code
 }
 
-/** Lists every reply code added after version 1, whose clients close the link on unknown codes. */
+/** Every reply code added after version 1. A version 1 client disconnects on an unknown code. */
 const NEWER_CODES: { readonly [code in AnyCode]?: NewerCode } = {}
 
 const GROUP_MAX = 0xffff_ffff

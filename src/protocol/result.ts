@@ -279,7 +279,7 @@ function readKeyResultFields(reader: ByteReader, kind: number): KeyResult {
       return { type: 'refused', reason: reader.text() }
     case RESULT['not-run']: {
       const why = NOT_RUN_REASONS[reader.u8()]
-      if (why === undefined) throw new Malformed('unknown reason in a not-run result')
+      if (why === undefined) throw new Malformed('a result of type not-run has an unknown reason')
       return { type: 'not-run', why }
     }
     default:

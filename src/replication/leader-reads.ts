@@ -11,7 +11,7 @@ interface LeaderReplica extends ReadReplica {
   readonly intentWaits: IntentWaits
 }
 
-/** Captured when the key is read, because the state moves on during a transaction status query. */
+/** The state at the time of the read. It can change while a transaction's status is queried. */
 interface ReadSource {
   readonly key: Uint8Array
   readonly applied: Index

@@ -49,7 +49,7 @@ export interface Call extends TimerEntry {
   readonly admitted: boolean
   readonly queues: boolean
   state: CallState
-  /** Set for calls with `queues`. */
+  /** The call's slot in the concurrency limiter. Used only if `queues` is true. */
   limiterSlot: Slot | undefined
   /** Undefined until the map is known. For a transaction, the route of its anchor. */
   route: GroupRoute | undefined

@@ -56,7 +56,7 @@ interface Startup {
 export class RequestRouter {
   readonly clock: Clock
   readonly timers: Timers
-  /** For callers; independent of the router's own random numbers. */
+  /** A random source for callers, independent of the one that the router uses. */
   readonly random: Random
   readonly #options: RouterOptions
   readonly #deps: RouterDeps

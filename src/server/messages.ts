@@ -359,7 +359,7 @@ export class MessageHandler {
   #requireVersion(since: number): void {
     const { own } = this.#node.versions
     if (since > own)
-      throw new Malformed(`the format needs version ${since}; this node runs version ${own}`)
+      throw new Malformed(`the message needs version ${since}; this node runs version ${own}`)
   }
 
   #onCancel(peer: PeerId, { head, body }: Frame): void {

@@ -117,12 +117,10 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
   if (options.insecure !== true) {
     const exposed = listen.find((address) => !isLoopback(hostOf(address)))
     if (exposed !== undefined && clusterKey === undefined) {
-      refuse(
-        `listen: ${exposed} is reachable from other machines: give a cluster key, or --insecure`
-      )
+      refuse(`listen: ${exposed} is reachable from other machines: set a cluster key or --insecure`)
     }
     if (http !== undefined && !isLoopback(http.host) && httpToken === undefined) {
-      refuse(`http: ${http.host} is reachable from other machines: give a token, or --insecure`)
+      refuse(`http: ${http.host} is reachable from other machines: set an HTTP token or --insecure`)
     }
   }
   const zone = options.zone ?? ''

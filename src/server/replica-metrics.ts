@@ -159,7 +159,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
     'gauge',
     {
       name: 'keymesh_raft_follower_lag_max_entries',
-      help: 'Most log entries by which a peer lags in any Raft group that this node leads.',
+      help: 'Largest lag of a peer, in log entries, among the Raft groups that this node leads.',
       labels: ['peer']
     },
     ({ groups }) => [...groups.followerLag].map(([node, value]) => ({ labels: [node], value }))

@@ -412,9 +412,8 @@ export class StateMachine {
         return this.#idempotencyKeys.claim(operation.idempotency, context.time)
       case 'once': {
         const run = (): KeyResult => this.#keys.apply(operation.operation, context)
-        const runIdempotent = () =>
-          this.#idempotencyKeys.runOnce(operation.idempotency, context.time, run)
-        return this.#writeUnlessBlocked(operation.operation.key, runIdempotent)
+        const apply = () => this.#idempotencyKeys.runOnce(operation.idempotency, context.time, run)
+        return this.#writeUnlessBlocked(operation.operation.key, apply)
       }
       case 'tick':
         return DONE

@@ -92,7 +92,7 @@ class SegmentedLog implements NodeLog {
   readonly #disk: Disk
   readonly #segmentBytes: number
   readonly #groups: Map<GroupId, GroupIndex>
-  /** The buffered batch belongs to the newest segment. */
+  /** The records in `#buffer` will be written to the newest of these segments. */
   readonly #segments: Segments
   readonly #buffer: RecordBuffer
   /** The segment of `#file`. It is not the newest while a buffered batch starts a new segment. */

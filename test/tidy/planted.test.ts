@@ -80,7 +80,7 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['only', testFindings, 'test/x.test.ts', 'test.only("a", f)', 'test("a", f)'],
   ['skip', testFindings, 'test/x.test.ts', 'describe.skip("a", f)', 'describe("a", f)'],
   ['mock', testFindings, 'test/x.test.ts', 'vi.fn()', 'vitest.fn()'],
-  ['sleep', testFindings, 'test/x.test.ts', 'await sleep(1)', 'world.runUntil(1)'],
+  ['sleep', testFindings, 'test/x.test.ts', 'await sleep(1)', 'sim.runUntil(1)'],
   ['unseeded', testFindings, 'test/x.test.ts', 'Math.random()', 'random.below(2)'],
   ['long line', sizeViolations, 'src/x.ts', `//${'x'.repeat(99)}`, `//${'x'.repeat(98)}`],
   ['long file', sizeViolations, 'src/x.ts', '//\n'.repeat(601), '//\n'.repeat(600)],
@@ -218,8 +218,8 @@ describe('rules about imports', () => {
   test('dead files and barrels', () => {
     const files = { 'src/server/index.ts': ['./a.ts'], 'src/server/a.ts': [], 'src/raft/b.ts': [] }
     expect(imports.deadFiles(project(files), [])).toHaveLength(1)
-    const simulation = project({ 'src/simulation/world.ts': [] })
-    const user = project({ 'test/simulation/a.test.ts': ['../../src/simulation/world.ts'] })
+    const simulation = project({ 'src/simulation/simulator.ts': [] })
+    const user = project({ 'test/simulation/a.test.ts': ['../../src/simulation/simulator.ts'] })
     expect(imports.deadFiles(simulation, user)).toEqual([])
     expect(imports.deadFiles(simulation, [])).toHaveLength(1)
     const barrel = [sourceOf('src/raft/all.ts', `export { a } from './a.ts'`)]

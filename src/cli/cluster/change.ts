@@ -222,7 +222,7 @@ export function resolveNodeName(nodes: readonly NodeRecord[], name: string): Nod
     throw errorOf(failure('unknown_node', message))
   }
   if (matches.length === 1) return first
-  throw new InvalidOptions(`NODE: ${name} may be ${matches.join(' or ')}; use the full id`)
+  throw new InvalidOptions(`NODE: ${name} matches ${matches.join(' and ')}; use the full id`)
 }
 
 function matchesName({ id, addresses, state }: NodeRecord, name: string): boolean {

@@ -75,8 +75,8 @@ export function planResult(planned: ClusterPlan, { settings }: ClusterMap): Comm
   const summary =
     partitionMoves.length === 0
       ? 'no partition moves'
-      : `${partitionMoves.length} of ${settings.partitions} partitions move, ` +
-        `${settings.movesMax} at a time; ${copies} copies to make`
+      : `${partitionMoves.length} of ${settings.partitions} partitions would move, ` +
+        `${settings.movesMax} at a time; replicas to copy: ${copies}`
   const columns = [
     { header: 'NODE', cell: ({ id }: (typeof nodes)[number]) => name(id) },
     { header: 'REPLICAS', cell: ({ now }: (typeof nodes)[number]) => now },

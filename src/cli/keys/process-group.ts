@@ -56,8 +56,8 @@ export function spawnGroup(
 }
 
 /**
- * A command and its descendants, except daemons that have left the session. In a session shared
- * with other programs, descendants are recognized by their parent pid or their environment.
+ * A command and its descendants, except daemons that have left its POSIX session. If other programs
+ * share that session, descendants are recognized by their parent pid or their environment.
  */
 export class ProcessGroup {
   readonly #identity: GroupIdentity

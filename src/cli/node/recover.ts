@@ -144,7 +144,7 @@ function formatReport(report: Report, now: number): readonly string[] {
       ? `This disk has no log entry of cluster ${oldClusterId}.`
       : `Lost: all writes to cluster ${oldClusterId} after this disk's last entry, which is ` +
         `${age(newest)} old.`,
-    `Entries applied although not known to be committed: ${uncommitted}.`,
+    `Possibly uncommitted log entries that were applied: ${uncommitted}.`,
     `Undecided transactions: ${committed} committed, ${aborted} aborted.`,
     ...(incomplete === 0
       ? []

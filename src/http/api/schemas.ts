@@ -58,7 +58,8 @@ export const contentEncoding = {
   type: 'string',
   pattern: `^$|${CONTENT_ENCODING_PATTERN}`,
   title: `a list of content codings of at most ${CONTENT_ENCODING_LENGTH_MAX} characters`,
-  description: 'The coding of the body. The body is stored unchanged, and GET returns this header.'
+  description:
+    'The encoding of the body. The body is stored unchanged, and GET returns this header.'
 } as const
 
 export const idempotencyKey = {
@@ -119,7 +120,7 @@ export const RESPONSE_HEADERS = {
     schema: { type: 'integer', minimum: 0 }
   },
   'Content-Encoding': {
-    description: 'The coding of the value, if it was written with this header.',
+    description: 'The Content-Encoding that the value was written with, if any.',
     schema: { type: 'string' }
   },
   'keymesh-trace': {

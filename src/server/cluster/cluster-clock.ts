@@ -34,7 +34,7 @@ interface SortedReadings {
   readonly known: readonly number[]
   /** `known`, and the times of nodes of version 1. */
   readonly voting: readonly number[]
-  /** The times of all nodes, except unconfirmed ones that precede the stored time. */
+  /** The times of all nodes. An unconfirmed time is omitted if it is before the stored time. */
   readonly plausible: readonly number[]
 }
 

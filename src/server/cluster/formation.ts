@@ -56,8 +56,8 @@ export class Formation {
   }
 
   /**
-   * With `auto`, all reports are discarded: since its last report, a node may have received a map
-   * from a node that has now disconnected.
+   * With `bootstrap: 'auto'`, discards all reports: since its last report, a node may have received
+   * a map from a node that has now disconnected.
    */
   onLinkChange(peer: PeerId): void {
     if (this.#deps.options.bootstrap !== 'auto') this.#reports.delete(peer)

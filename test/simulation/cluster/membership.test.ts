@@ -152,20 +152,19 @@ test('a replica that missed its removal does not block a move to its node', () =
     expect(requestChange(cluster, { type: 'undrain', node: to })).toBe('')
     expect(requestChange(cluster, { type: 'drain', node: from })).toBe('')
   }
-  const candidate = 'node1'
+  const origin = 'node1'
   const away = 'node3'
-  expect(isPlacedOn(candidate)).toBe(true)
+  expect(isPlacedOn(origin)).toBe(true)
   expect(requestChange(cluster, { type: 'drain', node: 'node2' })).toBe('')
-  send(away, candidate)
+  send(away, origin)
   expect(cluster.runTo(20_000, () => replicas(away) === 2)).toBe(true)
-  send(candidate, away)
-  const isBack = (): boolean =>
-    isPlacedOn(candidate) && on(candidate)?.raft.committedInTerm === true
+  send(origin, away)
+  const isBack = (): boolean => isPlacedOn(origin) && on(origin)?.raft.committedInTerm === true
   expect(cluster.runTo(20_000, isBack)).toBe(true)
-  const heal = cluster.network.partition([candidate], [away])
-  expect(cluster.runTo(20_000, () => replicas(candidate) === 1)).toBe(true)
+  const heal = cluster.network.partition([origin], [away])
+  expect(cluster.runTo(20_000, () => replicas(origin) === 1)).toBe(true)
   expect(replicas(away)).toBe(2)
-  send(away, candidate)
+  send(away, origin)
   expect(cluster.runTo(20_000, () => isPlacedOn(away))).toBe(true)
   heal()
   cluster.run(30_000)

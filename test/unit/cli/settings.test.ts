@@ -14,7 +14,7 @@ import {
   variableOf
 } from '../../../src/cli/settings.ts'
 
-const directory = mkdtempSync(join(tmpdir(), 'keymesh-gather-'))
+const directory = mkdtempSync(join(tmpdir(), 'keymesh-settings-'))
 afterAll(() => rmSync(directory, { recursive: true }))
 
 const settings = [

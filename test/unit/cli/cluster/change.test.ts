@@ -17,7 +17,7 @@ test('a node is found by its id or a unique suffix', () => {
 })
 
 test('an ambiguous or unknown name is rejected', () => {
-  expect(() => resolveNodeName(nodes.slice(0, 2), 'XY')).toThrow(/12D3aaXY or 12D3bbXY/)
+  expect(() => resolveNodeName(nodes.slice(0, 2), 'XY')).toThrow(/12D3aaXY and 12D3bbXY/)
   expect(() => resolveNodeName(nodes, 'aa')).toThrow(/"aa"/)
   expect(() => resolveNodeName(nodes, '')).toThrow(/no node/)
 })
@@ -35,7 +35,7 @@ test('a node is found by its host name or the leading labels of it', () => {
   expect(resolveNodeName(pods, 'keymesh-2')).toBe('DDDD')
   expect(() => resolveNodeName(pods, 'keymesh')).toThrow(/no node/)
   expect(() => resolveNodeName([...pods, on('EEEE', 'keymesh-1')], 'keymesh-1')).toThrow(
-    /AAAA or EEEE/
+    /AAAA and EEEE/
   )
 })
 

@@ -76,7 +76,7 @@ test('a complete directory needs no consent, and the report shows its age', () =
   const text = String(answer.plain())
   expect(text).toMatch(/^ +0 +recovered +12 +90 +93 +60s$/m)
   expect(text).toContain("after this disk's last entry, which is 60s old")
-  expect(text).toContain('known to be committed: 3.')
+  expect(text).toContain('uncommitted log entries that were applied: 3.')
   expect(text).toContain('2 committed, 1 aborted')
   expect(text).toContain('The old data is in /data/before-recovery-1')
 })

@@ -360,13 +360,13 @@ test('every endpoint in /openapi.json is routed', async () => {
 const TTL = 'ttl must be a whole number of milliseconds from 1 to 31622400000000'
 
 test.each([
-  ['PUT /v1/kv/a?ttl=1h30m', `${TTL}; '1h30m' is not understood, use digits only`],
-  ['PUT /v1/kv/a?ttl=', `${TTL}; '' is not understood, use digits only`],
+  ['PUT /v1/kv/a?ttl=1h30m', `${TTL}; '1h30m' is not a whole number`],
+  ['PUT /v1/kv/a?ttl=', `${TTL}; '' is not a whole number`],
   ['PUT /v1/kv/a?ttl=0', `${TTL}; 0 is too small`],
   ['PUT /v1/kv/a?ttl=-5', `${TTL}; -5 is too small`],
   ['PUT /v1/kv/a?ttl=31622400000001', `${TTL}; 31622400000001 is too large`],
   ['PUT /v1/kv/a?ttl=99999999999999999999', `${TTL}; 99999999999999999999 is too large`],
-  ['GET /v1/kv/a?timeout=5s', "milliseconds from 1 to 600000; '5s' is not understood"],
+  ['GET /v1/kv/a?timeout=5s', "milliseconds from 1 to 600000; '5s' is not a whole number"],
   ['GET /v1/kv?limit=10001', 'entries from 1 to 10000; 10001 is too large'],
   ['GET /v1/kv/a?consistency=weak', "strong, session or eventual, not 'weak'"]
 ])('the error for %s names the value and what is expected', async (line, message) => {
@@ -377,7 +377,7 @@ test.each([
   ['if-match', '17', `with its double quotes (such as "17"), not '17'`],
   ['if-match', 'W/"17"', `not 'W/"17"'`],
   ['if-match', '"9999999999999999"', '"9999999999999999" is too large'],
-  ['keymesh-fence-token', 'abc', "'abc' is not understood"],
+  ['keymesh-fence-token', 'abc', "'abc' is not a whole number"],
   ['keymesh-fence-token', '0', '0 is too small'],
   ['idempotency-key', 'x'.repeat(129), `bytes of text, not '${'x'.repeat(64)}…' (129 characters)`],
   ['content-range', 'bytes 5-8/9', "Content-Range (sent as 'bytes 5-8/9')"]
