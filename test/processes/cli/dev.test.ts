@@ -140,6 +140,14 @@ longTest('a busy default port is avoided, and a busy explicit port is an error',
   other.close()
 })
 
+function isAlive({ pid }: { readonly pid: number }): boolean {
+  try {
+    return process.kill(pid, 0)
+  } catch {
+    return false
+  }
+}
+
 longTest(
   'three nodes tolerate a killed node, which can be restarted',
   async () => {
@@ -185,13 +193,6 @@ longTest(
     expect(nodes.length).toBe(3)
     // The other nodes exit even if their parent is killed.
     same.child.kill('SIGKILL')
-    const isAlive = ({ pid }: { readonly pid: number }): boolean => {
-      try {
-        return process.kill(pid, 0)
-      } catch {
-        return false
-      }
-    }
     await expect.poll(() => nodes.some(isAlive)).toBe(false)
     // Copying every partition to two nodes is slow on a busy machine.
   },
