@@ -91,8 +91,8 @@ describe.skipIf(released === undefined)('updates', () => {
     await request(before, 'POST /v1/kv/hits/increment', { by: 7 })
     await request(before, 'POST /v1/txn', {
       ops: [
-        { put: 'a', value: 1 },
-        { put: 'b', value: 2 }
+        { put: 'a', value: '1' },
+        { put: 'b', value: '2' }
       ]
     })
     await request(before, 'POST /v1/locks/held', { ttl: 600_000, owner: 'somebody' })
@@ -100,6 +100,7 @@ describe.skipIf(released === undefined)('updates', () => {
     const readAll = (url: string): Promise<unknown[]> =>
       Promise.all(keys.map((key) => request(url, `GET /v1/kv/${key}`)))
     const written = await readAll(before)
+    expect(written).toEqual(keys.map(() => [200, expect.any(String), expect.any(String)]))
     old.kill('SIGKILL')
     await old.exited()
 
