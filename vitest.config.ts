@@ -28,6 +28,8 @@ const SOURCES = /\/src\/(?!(.*\/)?test\/).*\.ts$/
 const processes = suite('processes', ['test/processes/**/*.test.ts'], 120_000)
 /** Real nodes can be slow on a busy machine. */
 const POLL = { timeout: 30_000 }
+/** Node.js loads the built package directly, as it does for users. */
+const BUILD = /\/dist\/(client|server)\/index\.js$/
 
 export default defineConfig({
   test: {
@@ -42,7 +44,9 @@ export default defineConfig({
       // KEYMESH_FUZZ multiplies the number of runs.
       suite('fuzz', ['test/fuzz/**/*.test.ts'], 60_000 * Number(process.env.KEYMESH_FUZZ ?? 1)),
       { test: { ...simulation.test, server: { deps: { external: [SOURCES] } } } },
-      { test: { ...processes.test, expect: { poll: POLL } } }
+      {
+        test: { ...processes.test, expect: { poll: POLL }, server: { deps: { external: [BUILD] } } }
+      }
     ]
   }
 })

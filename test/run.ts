@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { constants, getPriority, setPriority, tmpdir } from 'node:os'
+import { getPriority, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseChoices, parseCommandLine, parseFlags, UserError } from '../cluster/arguments.ts'
 import { FACTS_FILE, sumFacts } from './report/facts.ts'
@@ -34,6 +34,8 @@ interface CommandResult {
 
 /** A step that hangs is killed after this time, so that the run still prints its summary. */
 const STEP_MINUTES_MAX = 25
+/** About a third of the normal CPU share. A lower share would starve the step on a busy machine. */
+const BACKGROUND_NICE = 5
 const PARTS = longParts()
 const PART_NAMES = PARTS.map(({ name }) => name)
 
@@ -145,7 +147,7 @@ function runCommand(
   })
   if (step.isBackground && child.pid !== undefined) {
     // A higher number is a lower priority, and only root may raise a priority.
-    setPriority(child.pid, Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
+    setPriority(child.pid, Math.max(getPriority(), BACKGROUND_NICE))
   }
   const chunks: Buffer[] = []
   child.stdout.on('data', (chunk: Buffer) => chunks.push(chunk))

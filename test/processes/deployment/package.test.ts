@@ -4,6 +4,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as NodeModule from '../../../src/server/index.ts'
 import { Consumer } from '../consumer.ts'
 import { NodeSandbox } from '../harness.ts'
+import { longTest } from '../long-test.ts'
 
 // Tests the packed tarball from a separate project: contents, types, imports and bundling.
 
@@ -222,7 +223,7 @@ test('the types compile with the settings of a new project', async () => {
   await expect(consumer.compile('plain-settings', plain, options)).resolves.toBeUndefined()
 })
 
-test('a node runs in an ESM bundle with the documented banner', async () => {
+longTest('a node runs in an ESM bundle with the documented banner', async () => {
   await using sandbox = new NodeSandbox()
   writeFileSync(join(consumer.directory, 'plain.cjs'), COMMONJS)
   const banner =
