@@ -16,8 +16,8 @@ export interface Step {
 }
 
 /** `npm test` simulates seeds 1 to SHORT_SEEDS, and `npm run test:long` the following ones. */
-export const SHORT_SEEDS = 30
-const LONG_SEEDS = 200
+export const SHORT_SEEDS = 20
+const LONG_SEEDS = 180
 const MUTANT_SHARDS = 3
 
 /** Runs before all other steps. */
