@@ -1,14 +1,14 @@
 import { assert } from '../platform/assert.ts'
 import type { HashRing } from './hash-ring.ts'
 
-/** Nearest nodes on the ring that are considered for a partition before all others. */
+/** How many of a partition's nearest nodes on the ring are tried before all other nodes. */
 const RING_WALK_MAX = 32
 /** `spreadOverZones` stops after this many failed searches; further ones rarely succeed. */
 const FAILED_SEARCHES_MAX = 16
 const LOAD_FACTOR_MAX = 1.1
 /** Absorbs floating-point error before rounding. */
 const EPSILON = 1e-9
-/** Enough to reach full floating-point precision. */
+/** This many bisection steps reach full floating-point precision. */
 const BISECTION_STEPS = 100
 
 interface Hop {
@@ -67,7 +67,10 @@ export class RingNeighbours {
   }
 }
 
-/** Removes surplus replicas, each from the most loaded node of the fullest zones. */
+/**
+ * Removes surplus replicas. Each is taken from the most loaded node in the zones that hold the most
+ * replicas of its partition.
+ */
 export function removeSurplus(assignment: Assignment, replicas: number): void {
   for (const [partition, nodes] of assignment.replicas.entries()) {
     while (nodes.length > replicas) {
@@ -91,7 +94,7 @@ export function fillMissing(
   }
 }
 
-/** Moves replicas off nodes above their bound: to underloaded nodes, else to the emptiest. */
+/** Moves replicas off overloaded nodes, preferring underloaded targets, then the least loaded. */
 export function relieveOverloaded(
   assignment: Assignment,
   neighbours: RingNeighbours,
@@ -99,7 +102,7 @@ export function relieveOverloaded(
 ): void {
   const rankAsTarget = (node: number): number | undefined => {
     if (!assignment.hasCapacity(node)) return undefined
-    // Outweighs any excess, since a node cannot lack more than all partitions.
+    // The bonus exceeds any shortfall in load, so underloaded nodes always rank first.
     const priority = underloaded.has(node) ? assignment.replicas.length : 0
     return priority - assignment.excess(node)
   }
@@ -112,7 +115,7 @@ export function relieveOverloaded(
   }
 }
 
-/** Fills underloaded nodes up to their share with replicas from nodes above theirs. */
+/** Fills underloaded nodes up to their share, taking from nodes that exceed their own share. */
 export function fillUnderloaded(
   assignment: Assignment,
   neighbours: RingNeighbours,
@@ -129,7 +132,7 @@ export function fillUnderloaded(
   }
 }
 
-/** Moves replicas to zones that hold at least two fewer replicas of the same partition. */
+/** Moves replicas of a partition from its fullest zone to zones that have at least two fewer. */
 export function spreadOverZones(assignment: Assignment, neighbours: RingNeighbours): void {
   let failedSearches = 0
   for (const partition of assignment.replicas.keys()) {
@@ -246,10 +249,10 @@ function tryNodesByRank(
       if (tried.has(node)) continue
       const baseRank = rank(node)
       if (baseRank === undefined) continue
-      const last = failedZones.has(assignment.share(node).zone) ? baseRank - penalty : baseRank
-      if (last <= foundRank) continue
+      const nodeRank = failedZones.has(assignment.share(node).zone) ? baseRank - penalty : baseRank
+      if (nodeRank <= foundRank) continue
       found = node
-      foundRank = last
+      foundRank = nodeRank
     }
     if (found < 0) return false
     if (attempt(found)) return true
@@ -265,7 +268,7 @@ function replicasInFullestZones(assignment: Assignment, partition: number): read
   return nodes.filter((_, i) => counts[i] === max)
 }
 
-/** Ties go to the last node, so that the preferred leader stays. */
+/** On a tie, returns the last node, so that the preferred leader (listed first) is not moved. */
 function mostLoaded(assignment: Assignment, nodes: readonly number[]): number {
   return nodes.reduce((a, b) => (assignment.excess(b) >= assignment.excess(a) ? b : a))
 }
@@ -318,7 +321,7 @@ export class Assignment {
     return nodes
   }
 
-  /** Replicas of `partition` in the zone of `node`, not counting one on `except`. */
+  /** Counts the replicas of `partition` in the zone of `node`, ignoring the node `except`. */
   zoneCount(partition: number, node: number, except = -1): number {
     const { zone } = this.share(node)
     let count = 0
@@ -345,7 +348,10 @@ export class Assignment {
   }
 
   move(partition: number, from: number, to: number): void {
-    assert(this.holds(from, partition) && !this.holds(to, partition), 'the move is invalid')
+    assert(
+      this.holds(from, partition) && !this.holds(to, partition),
+      `cannot move partition ${partition} from node ${from} to node ${to}`
+    )
     this.remove(partition, from)
     this.add(partition, to)
   }
@@ -447,7 +453,7 @@ function zonesOf(nodes: readonly PlannedNode[]): readonly number[][] {
   return [...zones.values()]
 }
 
-/** The most replicas of one partition that a zone must take: 1 if there are enough zones. */
+/** The smallest per-zone limit that fits all replicas of a partition: 1 with enough zones. */
 function replicasPerZoneMax(zones: readonly number[][], replicas: number): number {
   for (let perZone = 1; ; perZone++) {
     if (sum(zones.map((members) => Math.min(members.length, perZone))) >= replicas) return perZone

@@ -15,7 +15,10 @@ export class HashRing {
 
   /** Weights must be positive. */
   constructor(nodes: readonly { readonly id: string; readonly weight?: number }[]) {
-    assert(nodes.length <= OWNERS_MAX, `${nodes.length} nodes are too many for the ring`)
+    assert(
+      nodes.length <= OWNERS_MAX,
+      `the ring has ${nodes.length} nodes; the maximum is ${OWNERS_MAX}`
+    )
     const points: number[] = []
     for (const [owner, { id, weight = 1 }] of nodes.entries()) {
       const [high, low] = hashHalves(id)

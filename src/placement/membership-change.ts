@@ -26,7 +26,7 @@ type IsDamaged = (node: NodeId) => boolean
 
 export type MembershipStep =
   | { readonly type: 'change'; readonly configuration: Configuration }
-  /** The leader is the only member left to remove. */
+  /** Transfers leadership, because the leader itself is the only member left to remove. */
   | { readonly type: 'transfer'; readonly to: ReplicaId }
 
 export interface LogPosition {
@@ -148,8 +148,9 @@ export function isSettled(
 }
 
 /**
- * If one map removes a node and the next adds it back with a new replica id, the existing voter
- * stays: copying the state again would leave the group one replica short in the meantime.
+ * The members in `placement`, except that a node keeps its existing, undamaged voter. The replica
+ * ids differ if the node was removed from the placement and then added back. Replacing that voter
+ * would leave the group one replica short while the state is copied again.
  */
 function desiredMembers(
   placement: readonly Member[],
@@ -165,7 +166,7 @@ function desiredMembers(
 const isAmong = (members: readonly Member[], { replica }: Member): boolean =>
   members.some((member) => member.replica === replica)
 
-/** Removes one of `candidates`, preferably an inactive one, unless that is unsafe now. */
+/** Removes a candidate, preferably an inactive voter. Returns undefined if that is unsafe now. */
 function removeVoter(
   status: GroupStatus,
   candidates: readonly Member[],
@@ -207,7 +208,10 @@ function transferLeadership(
   return successor === undefined ? undefined : { type: 'transfer', to: successor.replica }
 }
 
-/** A voter must have the entry that added it; `mayRemoveReplica` relies on that. */
+/**
+ * Also requires the latest configuration entry. `mayRemoveReplica` relies on every voter having the
+ * entry that added it to the group.
+ */
 function hasCaughtUp(status: GroupStatus, replica: ReplicaId): boolean {
   const view = status.progress(replica)
   if (view === undefined || !view.recentActive || view.state !== 'replicate') return false
@@ -225,9 +229,10 @@ function changeTo(members: readonly Member[], desired: readonly Member[]): Membe
 }
 
 /**
- * Whether replica `self` may be deleted, given that the configuration at `excludedAt` does not
- * contain it. A later configuration may have added it, and a voter always has that entry (see
- * `hasCaughtUp`). An entry with an earlier term but a higher index was never committed.
+ * Whether replica `self` may be deleted, given that the configuration committed at `excludedAt`
+ * does not contain it. The replica must stay if a later configuration added it. A voter would have
+ * that configuration in its own log (see `hasCaughtUp`), so checking `known` is enough. Terms are
+ * compared first, because an entry with an earlier term but a higher index was never committed.
  */
 export function mayRemoveReplica(
   self: ReplicaId,

@@ -18,11 +18,12 @@ export interface ClusterHealth {
   readonly hasDiskSpace: (node: NodeId) => boolean
 }
 
-/** After a longer gap between observations, the recorded downtimes are discarded. */
+/** If links were not observed for this long, the recorded node downtimes are discarded. */
 const OBSERVATION_GAP_MS_MAX = 2_000
 /**
- * Replaces `replaceAfterMs` for a node whose addresses another node has taken over, as after a lost
- * disk. A wrong guess only causes moves: a node that returns is marked as up again.
+ * An unreachable node is marked as down after this time, instead of `replaceAfterMs`, if another
+ * node now uses its addresses (typically after a lost disk). A wrong guess only causes needless
+ * moves, because a node that returns is marked as up again.
  */
 const TAKEN_OVER_MS = 5_000
 
@@ -104,7 +105,7 @@ export class PlacementDriver {
     const candidates = new Set(candidateNodes(map.nodes).map(({ id }) => id))
     let freeSlots = map.settings.movesMax
     for (const { group, members } of map.placements) {
-      // A move that waits for an unreachable node or for disk space does not use a slot.
+      // A move that waits for an unreachable node or for disk space is not counted in `movesMax`.
       const haveDiskSpace = this.#addedNodes.get(group)?.every(hasDiskSpace) ?? true
       const canProgress = haveDiskSpace && members.every(({ node }) => isLinked(node))
       if (isSettled(group) === false && canProgress) freeSlots--
@@ -115,7 +116,7 @@ export class PlacementDriver {
       const settled = isSettled(group)
       // A leaderless group may not have formed yet, so its initial members must stay.
       if (nodes === undefined || settled === undefined) continue
-      // A move finishes before the next starts, unless one of its nodes is no longer a candidate.
+      // Let the group finish its current move, unless a member's node may no longer hold replicas.
       if (!settled && members.every(({ node }) => candidates.has(node))) continue
       if (hasSameNodes(members, nodes)) continue
       const isNew = (id: NodeId): boolean => !members.some(({ node }) => node === id)
@@ -142,7 +143,7 @@ export class PlacementDriver {
   }
 }
 
-/** The order of the nodes counts. */
+/** Also compares the order, because the first node is the preferred leader. */
 function hasSameNodes(members: readonly Member[], nodes: readonly NodeId[]): boolean {
   return nodes.length === members.length && nodes.every((id, i) => id === members[i]?.node)
 }
@@ -159,7 +160,7 @@ export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): T
   return target
 }
 
-/** A settled group has a leader, and therefore an intact state to copy. */
+/** Replaces a replica only in a settled group, whose leader has an intact state to copy. */
 function replaceDamaged({ map, isSettled, isDamaged }: ClusterHealth): PlacementChange | undefined {
   for (const { group, members } of map.placements) {
     const damaged = members.find(({ node }) => isDamaged(node, group))

@@ -37,7 +37,7 @@ export interface Move {
   readonly remove: readonly NodeId[]
 }
 
-/** An augmenting path: `node` takes over `partition`, which frees capacity on `via.node`. */
+/** A step of an augmenting path: `node` takes the leadership of `partition` from `via.node`. */
 interface LeaderPath {
   readonly node: number
   readonly partition: number
@@ -98,7 +98,7 @@ export function initialPlacement(
   return { placements, nextReplica }
 }
 
-/** Always odd: one more member would cost another copy and tolerate no more failures. */
+/** The size of the system group. It is odd, since an even size tolerates no extra failure. */
 export function systemReplicas(nodes: number): number {
   return nodes >= 5 ? 5 : nodes >= 3 ? 3 : 1
 }

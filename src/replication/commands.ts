@@ -29,8 +29,8 @@ export interface Responder {
   /** Only the first reply is sent, and none after the caller has cancelled. */
   respond(reply: ReplyContent): void
   /**
-   * Whether the request is answered, cancelled or past its deadline. A passed deadline sends a
-   * definite rejection, so call this only while the request has had no visible effect.
+   * Whether the request is answered, cancelled or past its deadline. If the deadline has passed,
+   * this call also replies that the request had no effect, so use it only while that is true.
    */
   isExpired(now: number): boolean
 }
@@ -59,7 +59,7 @@ export function unknown(message: string): ReplyContent {
   return { outcome: 'unknown', code, message, applied: 0, leader: '', waitMs: 0, body: NO_BODY }
 }
 
-/** Rejects a malformed request and returns undefined. */
+/** Decodes `bytes`. If they are malformed, sends a rejection and returns undefined. */
 export function decodeOrReject<T>(
   bytes: Uint8Array,
   decode: (bytes: Uint8Array) => T,
@@ -121,7 +121,7 @@ export function isMultiGroup(command: Command): command is Transact {
   return command.operation.type === 'transact' && command.operation.parts.length > 1
 }
 
-/** The stored result of a retried command. Transaction decisions are always applied again. */
+/** The stored result of a retried command. Transaction decisions skip this lookup and rerun. */
 export function lookupResult(
   state: StateMachine,
   { session, seq, operation }: Command

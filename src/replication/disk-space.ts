@@ -14,7 +14,7 @@ export interface DiskSpace {
   readonly spareBytes: number
   /** Whether the store has space for a batch of this size. */
   fits(bytes: number): boolean
-  /** Whether so much unflushed state is in memory that followers must drop appends too. */
+  /** Whether so much unflushed state is in memory that this node's followers must drop appends. */
   readonly isBacklogged: boolean
 }
 
@@ -22,9 +22,9 @@ export interface DiskSpace {
 const SMALL_ENTRY_BYTES_MAX = 16
 
 /**
- * Rejects a write unless the leader and a majority have disk space. If only the leader lacks it,
- * the caller is redirected. Deletes free space, so they are accepted until the disk is full.
- * Cluster changes, transaction decisions and lock releases are always accepted.
+ * Rejects a write unless the leader and a majority of the voters have disk space. If only the
+ * leader lacks space, the reply is `not_leader`. A delete releases space, so it is accepted until
+ * the disk is full. Cluster changes, transaction decisions and lock releases are always accepted.
  */
 export function diskSpaceRejection(
   replica: ReplicaView,
@@ -53,9 +53,9 @@ export function diskSpaceRejection(
 }
 
 /**
- * Whether a follower must drop an append because its disk is full or its store is backlogged. If
- * the leader's disk is full too, the follower catches up from its reserve: that leader accepts no
- * new writes, and otherwise no replica could lead the group.
+ * Whether a follower must drop an append because its disk is full or its store is backlogged.
+ * Exception: if the leader's disk is full too, the follower uses its disk reserve to catch up.
+ * Otherwise no replica could take over. The cost is bounded, since that leader accepts no writes.
  */
 export function mustDropAppend(
   replica: ReplicaView,

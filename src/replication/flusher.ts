@@ -107,7 +107,7 @@ export class Flusher {
   }
 
   #flush(done: () => void, withNodeRecords: boolean): void {
-    // Moving log entries earlier in this turn may have failed and stopped the node.
+    // The node may have stopped earlier in this turn, if the truncator failed to write to the log.
     if (this.#host.isStopped) {
       done()
       return
@@ -125,8 +125,8 @@ export class Flusher {
     }
     this.#busy = true
     this.#touchApplied()
-    // A new group may not be durable in the log yet. Sync the log first, because at startup a state
-    // without a log looks like a lost log.
+    // A new group may not be durable in the log yet, so sync the log first. If startup finds a
+    // group in the store but not in the log, it concludes that the log was lost.
     const hasNewGroup = this.#cache.dirtyGroups.some((group) => this.durableIndex(group) === 0)
     if (!hasNewGroup) {
       this.#write(done, withNodeRecords)

@@ -27,7 +27,7 @@ interface Wait extends SessionRead {
   readonly until: number
 }
 
-/** A follower usually learns of a commit within 1 ms. After this wait it redirects the read. */
+/** How long a read waits for a follower to catch up (usually 1 ms) before it is redirected. */
 const WAIT_MS_MAX = 20
 const WAITS_MAX = 1_000
 /** The maximum clock skew between nodes; see ClusterClock. */
@@ -59,7 +59,7 @@ export class FollowerReads {
     })
   }
 
-  /** The transaction may have committed at any time since it wrote the intent. */
+  /** An intent's age counts as staleness: its transaction may have committed at any time since. */
   #intentAgeMs({ state }: Replica, key: Uint8Array): number {
     const intent = state.transactions.intentOn(key)
     if (intent === undefined) return 0
@@ -105,7 +105,10 @@ export class FollowerReads {
     for (const { serve } of done) serve()
   }
 
-  /** If a confirmed leader has not applied the index, it belongs to another cluster history. */
+  /**
+   * Confirms leadership and checks `index` again. A confirmed leader has every committed entry, so
+   * a higher index must come from another cluster or from before a restore.
+   */
   #confirmLeadership({ replica, index, responder, serve }: SessionRead): void {
     this.#options.readIndex.request(replica, {
       run: () => {
@@ -149,7 +152,7 @@ export class FollowerReads {
       return Math.ceil(this.#options.clock.monotonic() - currentAt)
     }
     probe('replication: staleness is estimated from the wall clock')
-    // No leader has reported since startup, but the state was current at its last entry's time.
+    // No leader has reported since startup, so use the age of the last applied entry instead.
     const { trusted } = this.#options
     const elapsed = trusted.now() - state.time
     // If the clock was set back, the elapsed time is unknown.

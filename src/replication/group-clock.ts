@@ -10,11 +10,11 @@ export interface TrustedClock {
   agreed(): number | undefined
   /** The best available estimate of Unix time, even if the clock is unreliable. */
   estimate(): number
-  /** Whether the downtime before this start is unknown because the clock was set back. */
+  /** True if the clock was set back, so that the node cannot know how long it was down. */
   readonly isGuess?: boolean
 }
 
-/** A group ahead of the wall clock runs at this rate, so it converges while keys still expire. */
+/** A group clock that is ahead of the wall clock runs at this rate until the two agree. */
 const AHEAD_RATE = 0.9
 
 /**

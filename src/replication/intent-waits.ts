@@ -13,7 +13,7 @@ export type TransactionStatus = 'pending' | 'committed' | 'aborted' | 'unknown'
 
 /** Determines the status of transactions that have intents on a local replica. */
 export interface IntentResolver {
-  /** How long requests wait for a transaction before it is pushed. */
+  /** How long a transaction may block requests before `push` is called to end it. */
   readonly pushAfterMs: number
   /** Reports the status as of some moment after this call. */
   queryStatus(ref: AnchoredTransaction, onStatus: (status: TransactionStatus) => void): void
@@ -38,7 +38,7 @@ interface BlockingTransaction {
   waiting: BlockedRequest[]
 }
 
-/** The limit applies per group. */
+/** The maximum number of requests per group that wait for transactions. */
 const WAITING_MAX = 10_000
 const RETRY_LATER = { waitMs: 100 } as const
 
@@ -127,7 +127,7 @@ export class IntentWaits {
     }
   }
 
-  /** Drops expired requests and pushes transactions that have blocked others for too long. */
+  /** Drops expired requests and ends transactions that have blocked requests for too long. */
   tick(): void {
     const now = this.#now()
     for (const [name, blocking] of this.#blocking) {

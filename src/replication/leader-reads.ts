@@ -11,7 +11,7 @@ interface LeaderReplica extends ReadReplica {
   readonly intentWaits: IntentWaits
 }
 
-/** The state at the time of the read. It can change while a transaction's status is queried. */
+/** Captured when the key is read, since the state can change during a transaction status query. */
 interface ReadSource {
   readonly key: Uint8Array
   readonly applied: Index
@@ -62,8 +62,9 @@ export class LeaderReads {
   }
 
   /**
-   * A key may be reported as expired only after an entry has committed that time; otherwise a
-   * leader with a slower clock could show the key again. One entry serves all reads of a turn.
+   * Returns an empty proposal that commits the current time, if reads in this turn found expired
+   * keys. The reads wait for it; otherwise a later leader with a slower clock could return a key
+   * that was already reported as expired.
    */
   takeTimeProposal(): Proposal | undefined {
     if (this.#expired.length === 0) return undefined
@@ -89,7 +90,8 @@ export class LeaderReads {
   }
 
   /**
-   * Queues the read for the next time proposal. A key cannot expire while a transaction holds it.
+   * Defers a read of an expired key until the current time is committed. If a transaction holds the
+   * key, the key cannot expire yet, so the read waits for the transaction instead.
    */
   #expire(key: Uint8Array, responder: Responder): void {
     // Leadership may have ended during a status query, and a queued read would then never finish.

@@ -27,7 +27,7 @@ import {
 import type { HostCounts } from './ports.ts'
 import type { ReplicaView } from './replica-view.ts'
 
-/** The limit applies per group. */
+/** The maximum number of requests per group that wait for locks. */
 const WAITING_MAX = 10_000
 const RETRY_LATER = { waitMs: 100 } as const
 const LOST: LockResult = { type: 'lost' }
@@ -80,7 +80,7 @@ export class LockWaits implements LockListener {
   readonly #blockedWrites = new Map<string, BlockedWrites>()
   #count = 0
   #isLeader = false
-  /** Entries with waiters that were granted or removed since the last `onApplied`. */
+  /** Lock entries granted or removed since the last `onApplied`, whose waiters need a reply. */
   #changedEntries: LockEntry[] = []
   readonly #removedEntries = new WeakSet<LockEntry>()
 
@@ -121,7 +121,7 @@ export class LockWaits implements LockListener {
     locks.listen(this)
   }
 
-  /** A new leader does not know when entries were renewed, so it gives each its full TTL. */
+  /** A new leader does not know when locks were last renewed, so it restarts every TTL. */
   onLeadershipChanged(): void {
     this.#isLeader = this.#replica.isLeader
     const now = this.#now()
@@ -156,8 +156,8 @@ export class LockWaits implements LockListener {
   }
 
   /**
-   * Takes the writes that wait for a pessimistic lock which `command` releases. Proposed right
-   * after it, they run before the next holder; otherwise a series of holders could starve them.
+   * Removes and returns the writes that wait for a pessimistic lock which `command` releases. The
+   * caller proposes them right after `command`, so that later lock holders cannot starve them.
    */
   takeUnblocked(command: Command): readonly PendingCommand[] {
     if (this.#blockedWrites.size === 0) return NO_WRITES

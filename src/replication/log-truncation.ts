@@ -15,11 +15,11 @@ export interface TruncationOptions {
 
 /** Snapshot transfers may pin the log until it reaches this multiple of its size limit. */
 const PINNED_FACTOR_MAX = 2
-/** Entries for lagging followers are kept in the newest segments, up to this part of the limit. */
+/** The fraction of the log's size limit that may be used to keep entries for lagging followers. */
 const RETAINED_RATIO = 0.5
 /**
- * Within these bounds a tick moves twice the bytes written since the last tick, so that the log
- * shrinks under any load without blocking the event loop.
+ * Each tick moves twice as many bytes as were appended since the last tick, so that the log shrinks
+ * under load. The amount is clamped to these bounds; the maximum protects the event loop.
  */
 const MOVED_BYTES_MIN = 256 * 1024
 const MOVED_BYTES_MAX = 2 * 1024 * 1024
@@ -51,7 +51,7 @@ export class LogTruncator {
     this.#options = options
   }
 
-  /** Keeps the entries after `index`, or a slow snapshot would be outdated when it arrives. */
+  /** Keeps the entries after `index`, which the follower will need once it has the snapshot. */
   pin(transfer: number, group: GroupId, index: Index): void {
     this.#pins.set(transfer, { group, index })
   }
@@ -103,9 +103,9 @@ export class LogTruncator {
   }
 
   /**
-   * Keeps the last `logEntriesKept` entries, so that a short outage needs no snapshot, but not
-   * those in old segments (up to index `old`). Entries that a connected follower lacks are kept
-   * even there, unless the log is over its limit.
+   * Drops a group's flushed entries, with two exceptions. The last `logEntriesKept` entries stay,
+   * so that a short outage needs no snapshot, unless they are in old segments (up to index `old`).
+   * Entries that a connected follower lacks stay, unless they are old and the log is too large.
    */
   #compact(replica: Replica, old: Index): boolean {
     const { raft, group } = replica

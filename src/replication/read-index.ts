@@ -5,7 +5,7 @@ import type { ConfirmGroup } from '../protocol/node-messages.ts'
 import type { Index, Term } from '../raft/types.ts'
 import type { ReplicaView } from './replica-view.ts'
 
-/** An older round is repeated, since its frames may have been lost. */
+/** A round that takes longer than this is repeated, since its frames may have been lost. */
 const ROUND_AGE_MS_MAX = 300
 /** A read fails after this many rounds, so that the caller has time to try another node. */
 const ROUNDS_MAX = 2
@@ -133,7 +133,7 @@ export class ReadIndex {
   onReply(node: NodeId, round: number, failed: ReadonlySet<GroupId>, now: number): void {
     const open = this.#inFlight.get(round)
     if (open === undefined) return
-    // Recorded before the reads are answered, because the request log looks the span up then.
+    // Record the span first, because the request log looks it up when a read is answered.
     this.spans.record(open.startedAt, now)
     for (const [group, part] of open.groups) {
       if (failed.has(group)) continue
@@ -244,7 +244,7 @@ function dropExpired(groups: Map<GroupId, GroupRound>, now: number): void {
   }
 }
 
-/** Whether the replica is the addressee and is still in the leader's term. */
+/** Whether `requested` is addressed to this replica and matches its current term. */
 export function followsLeader({ id, raft }: ReadReplica, requested: ConfirmGroup): boolean {
   return id === requested.to && raft.currentTerm === requested.term
 }

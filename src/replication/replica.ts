@@ -35,7 +35,7 @@ import { StalenessTracker } from './staleness-tracker.ts'
 /** A proposal is submitted before the end of the turn once it reaches this size. */
 const ENTRY_BYTES_MAX = 512 * 1024
 const NONE: readonly Message[] = []
-/** Digests are kept at fixed indexes, because busy replicas are rarely at the same index. */
+/** A digest is saved every this many entries, so that replicas can compare at the same index. */
 const CHECKPOINT_ENTRIES = 1_000
 const CHECKPOINTS_MAX = 4
 
@@ -56,11 +56,11 @@ export interface ReplicaDeps {
   persist(replica: Replica, batch: PersistBatch): void
   snapshotsNeeded(replica: Replica, to: readonly ReplicaId[]): void
   onApplied(replica: Replica, entries: readonly Entry[]): void
-  /** Returns the reason if the cluster's version or nodes do not allow `operation` yet. */
+  /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */
   checkOperation(operation: Operation): string | undefined
   /** The cluster version, which determines the formats that may be used. */
   clusterVersion(): number
-  /** Starts the two-phase commit of a transaction whose anchor `replica` leads. */
+  /** Starts a two-phase commit. `replica` is the leader of the transaction's anchor group. */
   coordinate(replica: Replica, command: Transact, responder: Responder): void
   /** Called when `replica` becomes leader in a new term or stops leading. */
   onLeadershipChanged(replica: Replica): void
@@ -162,7 +162,7 @@ export class Replica implements ReplicaView {
 
   tick(): void {
     if (this.#damage !== undefined) {
-      // Without ticks the replica never campaigns, but a transfer can briefly make it leader.
+      // A damaged replica gets no ticks and never campaigns, but a transfer may have elected it.
       if (this.isLeader) this.stepDown()
       return
     }
@@ -189,7 +189,7 @@ export class Replica implements ReplicaView {
     if (message.to !== this.id) return
     // A damaged replica must not accept a leadership transfer.
     if (this.#damage !== undefined && message.type === 'timeout-now') return
-    // The leader sees a lost message, and can still commit if a majority has disk space.
+    // The leader treats a dropped append as lost. It can still commit if a majority has disk space.
     if (mustDropAppend(this, message, this.#deps.diskSpace)) return
     this.locations.record(message.from, from)
     this.raft.step({ type: 'receive', message })
@@ -344,12 +344,13 @@ export class Replica implements ReplicaView {
     const proposal = this.#proposals[0]
     if (proposal === undefined || proposal.index > index) return
     this.#proposals.shift()
-    // Another leader's entry is applied only after a sync, and so after `#abandonProposals`.
+    // This entry cannot be another leader's: such an entry is applied only after a sync, and by
+    // then `#abandonProposals` has emptied the queue.
     assert(proposal.index === index && proposal.term === term, 'a pending proposal was overwritten')
     proposal.complete(results, this.#waitFor)
   }
 
-  /** A later leader may still commit the appended entries, so they must not be rejected. */
+  /** Replies `unknown` to all pending proposals, because a later leader may still commit them. */
   #abandonProposals(): void {
     if (this.#proposals.length === 0) return
     probe('replication: a leader steps down with unconfirmed writes')
@@ -527,7 +528,7 @@ class ReplicaLocations {
   }
 }
 
-/** The first half of the members get shorter election timeouts. */
+/** Whether `id` is in the first half of the placement, and so gets a shorter election timeout. */
 export function isPreferred({ members }: Placement, id: ReplicaId): boolean {
   const rank = members.findIndex((member) => member.replica === id)
   return rank >= 0 && rank < Math.ceil(members.length / 2)

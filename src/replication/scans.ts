@@ -27,7 +27,7 @@ const LARGE_PAGE_COST = 4
 /** Small pages are common: a scan over many partitions requests a few entries from each. */
 const SMALL_ENTRIES_MAX = 64
 const NO_KEYS: RangePage = { entries: [], next: undefined }
-/** The limit applies per page. */
+/** The maximum number of transactions whose status is queried for one page. */
 const STATUS_QUERIES_MAX = 64
 /** The approximate size of an entry without its key and value. */
 const ENTRY_BYTES = 16
@@ -91,7 +91,7 @@ export class Scans {
     } else this.#admit(scan)
   }
 
-  /** The consistency level is already satisfied, so any later state may be read. */
+  /** Reads now or queues the scan. A delay is safe: a newer state also meets its consistency. */
   #admit(scan: Scan): void {
     if (this.#readCost < READ_COST_MAX || isEmpty(scan)) {
       this.#read(scan)
@@ -166,8 +166,8 @@ export class Scans {
   #ageMs(replica: Replica, { heldKeys }: ReadPoint): number {
     const { followerReads } = this.#host
     const intents = heldKeys.flatMap(({ intent }) => intent ?? [])
-    const passed = intents.map(({ part }) => followerReads.msSince(part.time))
-    return Math.max(followerReads.stalenessMs(replica), ...passed)
+    const intentAges = intents.map(({ part }) => followerReads.msSince(part.time))
+    return Math.max(followerReads.stalenessMs(replica), ...intentAges)
   }
 
   /** Ends the page before the first intent whose transaction may have committed. */
@@ -207,15 +207,16 @@ export class Scans {
       if (ref !== undefined && transactions.size < STATUS_QUERIES_MAX)
         transactions.set(transactionName(ref), ref)
     }
-    const passed = new Set<string>()
+    const uncommitted = new Set<string>()
     let remaining = transactions.size
     for (const [name, ref] of transactions) {
       this.#host.resolver.queryStatus(ref, (status) => {
-        if (status === 'pending' || status === 'aborted') passed.add(name)
+        if (status === 'pending' || status === 'aborted') uncommitted.add(name)
         if (--remaining > 0) return
         done(
           conflicts.find(
-            ({ intent }) => intent !== undefined && !passed.has(transactionName(intent.part.ref))
+            ({ intent }) =>
+              intent !== undefined && !uncommitted.has(transactionName(intent.part.ref))
           )
         )
       })

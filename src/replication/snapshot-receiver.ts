@@ -69,7 +69,7 @@ export class SnapshotReceiver {
     this.#writer.finish([], done)
   }
 
-  /** An out-of-order chunk repeats the last acknowledgement. Throws Malformed for a bad page. */
+  /** Buffers a chunk, or repeats the last ack if it is out of order. Throws Malformed. */
   receive(chunk: SnapshotChunk & { readonly page: Uint8Array }): void {
     if (chunk.sequence !== this.#receivedChunks || this.#complete) {
       probe('replication: a snapshot chunk arrives out of order')

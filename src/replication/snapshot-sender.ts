@@ -25,14 +25,14 @@ const SILENCE_MS_MAX = 10_000
  * complete over an unstable link.
  */
 export const DISCONNECTED_MS_MAX = 60_000
-/** Unused rate accumulates for at most this long. */
+/** An idle rate limiter saves up at most this many milliseconds' worth of bytes. */
 const BURST_MS = 50
 /** A changed rate takes effect within this time. */
 const WAIT_MS_MAX = 100
 
 /** These limits apply only to the sender, so nodes may use different values. */
 export interface SnapshotLimits {
-  /** The maximum of unacknowledged bytes per transfer. */
+  /** The maximum number of unacknowledged bytes per transfer. */
   readonly snapshotWindowBytes: number
   /** A chunk is closed once it reaches this size. */
   readonly snapshotChunkBytes: number
@@ -92,7 +92,7 @@ export class SnapshotSender {
   #readAll = false
   #reading = false
   #lastSent = false
-  /** Also reset when a chunk is sent into an empty window. */
+  /** The start of the reply timeout: the last reply, or the first send after an idle period. */
   #lastReplyAt: number
   #sentAt: number
   #disconnectedAt: number | undefined
@@ -139,7 +139,7 @@ export class SnapshotSender {
       probe('replication: a leader steps down while it sends a snapshot')
       this.#end(false)
     } else if (this.options.metadata.index + 1 < status.firstIndex) {
-      // The entries after the snapshot are gone, so the follower would need another one.
+      // The entries after the snapshot are gone, so the follower would need a second snapshot.
       probe('replication: the log is truncated past a snapshot in transfer')
       this.#end(false)
     } else if (!this.#deps.isLinked(this.options.node)) {
@@ -250,7 +250,7 @@ export class SnapshotSender {
     )
   }
 
-  /** Damage stops this node; otherwise the follower would refuse the same snapshot forever. */
+  /** A damaged record stops this node, which would otherwise resend a bad snapshot forever. */
   #findDamage(entries: readonly StateEntry[]): DiskFault | undefined {
     if (entries.every(([key, record]) => isIntactRow(key, record))) return undefined
     const { group } = this.options.replica

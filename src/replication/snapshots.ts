@@ -118,7 +118,7 @@ export class Snapshots {
     return this.#options.isLinked(node) && match + LAG_ENTRIES_MAX < raft.status.lastIndex
   }
 
-  /** A snapshot needs space next to the state that it replaces. Returns true if space is low. */
+  /** Aborts the transfer and returns true if disk space is too low for a second state copy. */
   #abortIfDiskLow(receiver: SnapshotReceiver | undefined): boolean {
     if (this.#host.diskSpace.level === 'ok' || receiver?.isComplete) return false
     if (receiver !== undefined) {
@@ -136,7 +136,7 @@ export class Snapshots {
     return this.#receiving.delete(group) || receiver === undefined
   }
 
-  /** The sender may have crashed, or the replica may have caught up from the log. */
+  /** Aborts a transfer if its sender has gone silent or the replica has caught up from the log. */
   #abortIfObsolete(group: GroupId, receiver: SnapshotReceiver): void {
     if (receiver.isComplete) return
     const applied = this.#host.get(group)?.state.applied.index ?? 0
@@ -170,7 +170,8 @@ export class Snapshots {
       return
     }
     if (receiver !== undefined && !receiver.matches(chunk)) {
-      // Only the first chunk of a new transfer replaces a snapshot, and never during its install.
+      // Only the first chunk of a new transfer may replace the current transfer, and only while the
+      // current one is incomplete.
       if (receiver.isComplete || chunk.sequence !== 0 || chunk.term < receiver.first.term) {
         probe('replication: a chunk of another transfer is ignored')
         return
@@ -187,7 +188,7 @@ export class Snapshots {
   }
 
   #sendMore(): void {
-    // During a flush it is unknown whether a view would show the state before or after it.
+    // Wait for a running flush: until it ends, the applied index of the stored state is unknown.
     while (this.#queue.length > 0 && !this.#flusher.busy) {
       const next = this.#next()
       if (next === undefined) return
@@ -298,7 +299,7 @@ export class Snapshots {
     }
     this.#host.observer?.onEvent(replica, 'install')
     replica.beginInstall()
-    // Sync the log first, because at startup a state without a log looks like a lost log.
+    // Sync the log first: if startup finds a group only in the store, it reports the log as lost.
     this.#host.log.commit((failed) => {
       if (failed !== undefined) this.#options.fatal(failed)
       else if (!this.#host.isStopped) this.#switchState(node, replica, receiver)

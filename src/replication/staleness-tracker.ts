@@ -11,7 +11,7 @@ export class StalenessTracker {
   /** Set by reads, so that the leader is queried at the next tick. */
   needsRefresh = false
   #currentAt = Number.NEGATIVE_INFINITY
-  /** A report whose index is not applied yet. One is enough, since reports keep coming. */
+  /** A leader's report whose index is not applied here yet. Further such reports are dropped. */
   #pending: LeaderProgress | undefined
 
   /** Records that a confirmed leader, queried at `requestedAt`, had applied `index`. */
@@ -22,7 +22,7 @@ export class StalenessTracker {
     else this.#pending ??= { requestedAt, index }
   }
 
-  /** The state at `applied` has every entry committed before this time. -Infinity if unknown. */
+  /** The latest time at which the state at `applied` is known to be current, or -Infinity. */
   currentAt(applied: Index): number {
     this.#applyPending(applied)
     return this.#currentAt

@@ -21,7 +21,7 @@ export interface ProgressReport {
 
 /** The query interval for groups that are not being read. */
 const IDLE_MS = 1_000
-/** Later reports are ignored. */
+/** A report that arrives more than this long after its query is ignored. */
 const ROUND_AGE_MS_MAX = 10_000
 
 /**
@@ -46,7 +46,7 @@ export class StalenessRounds {
       if (now - requestedAt < ROUND_AGE_MS_MAX) break
       this.#inFlight.delete(round)
     }
-    // Idle groups are queried together, since the cost is mostly per frame and round.
+    // Idle groups are all queried in the same tick, so that they share frames and ReadIndex rounds.
     const isFullRound = now >= this.#nextFullRoundAt
     if (isFullRound) this.#nextFullRoundAt = now + IDLE_MS
     const groupsByLeader = new Map<NodeId, GroupId[]>()

@@ -19,7 +19,7 @@ interface ExpiredKeys {
   readonly next: number
   /** Whether expired keys were skipped because transactions hold them. */
   readonly hasHeldKeys: boolean
-  /** The first row that was not examined and may have expired too. */
+  /** The expiry row at which the next sweep continues, if this sweep stopped at a size limit. */
   readonly resumeFrom: Uint8Array | undefined
 }
 
@@ -33,7 +33,7 @@ export class TtlSweeper {
   readonly #fatal: (fault: Error) => void
   readonly #busy = new Set<Replica>()
   readonly #backoffUntil = new WeakMap<Replica, number>()
-  /** Lets a sweep get past held keys, which stay as long as their anchor is unavailable. */
+  /** Where each sweep continues, so that keys held by stuck transactions cannot block the rest. */
   readonly #resumeFrom = new WeakMap<Replica, Uint8Array>()
 
   constructor(host: ReplicaHost, cache: WriteBackCache, fatal: (fault: Error) => void) {

@@ -18,14 +18,14 @@ import type { Replica } from './replica.ts'
 import { History, type HistoryEntry } from './watch-history.ts'
 
 const WAITING_MAX = 10_000
-/** The limit applies to the sum over all pending watches. */
+/** The maximum number of watched groups, summed over all pending watches. */
 const WATCHED_GROUPS_MAX = 200_000
 const HOLD_MS_MAX = 10_000
 /** Caps the page size that a client may request. */
 const PAGE_BYTES_MAX = 256 * 1024
 /** Limits the work per request to a few milliseconds. */
 const SCANNED_CHANGES_MAX = 20_000
-/** A replica with a higher staleness may be missing changes and does not serve watches. */
+/** A replica that is staler than this may be missing changes and does not serve watches. */
 const STALE_MS = 5_000
 /** The part of a history that is evicted at a time when the node exceeds its limit. */
 const EVICTED_RATIO = 1 / 8
@@ -66,7 +66,7 @@ interface Budget {
 }
 
 export interface HistoryLimits {
-  /** The first two limits apply per group. */
+  /** `historyChangesMax` and `historyBytesMax` apply per group. */
   readonly historyChangesMax: number
   readonly historyBytesMax: number
   readonly nodeHistoryBytesMax: number
@@ -131,8 +131,8 @@ export class Watches {
     }
     for (const waiting of this.#byGroup.get(replica.group) ?? [])
       this.#checkForChanges(waiting, replica)
-    const now = this.#histories.get(replica)
-    if (now !== undefined) this.#shrink(now)
+    const current = this.#histories.get(replica)
+    if (current !== undefined) this.#shrink(current)
   }
 
   handle(body: Uint8Array, responder: Responder): void {
@@ -167,8 +167,8 @@ export class Watches {
   }
 
   /**
-   * A probe (`bytesMax` 0) only validates its positions. It must wait while a position is ahead of
-   * the replica, because either the replica lags or the position is invalid.
+   * Whether the request only validates its positions (`bytesMax` is 0) and all of them are reached.
+   * If a position is ahead of its replica, the request must wait, since the replica may just lag.
    */
   #isSatisfiedProbe({ bytesMax, positions }: WatchQuery): boolean {
     if (bytesMax > 0) return false
@@ -234,7 +234,7 @@ export class Watches {
     return pages
   }
 
-  /** Whether `after` is beyond the replica although it was up to date when the request arrived. */
+  /** Whether position `after` is invalid: the replica is up to date but has not reached it. */
   #isAhead(group: GroupId, after: number, requestedAt: number): boolean {
     const replica = this.#options.get(group)
     if (replica === undefined || after <= replica.state.counter) return false
@@ -277,13 +277,13 @@ export class Watches {
     if (replica === undefined || tracked === undefined) return emptyPage('elsewhere')
     if (!replica.isReadable) return emptyPage('elsewhere')
     const { history, state } = tracked
-    // Checked before `compacted`: another replica may have the changes and only lack a leader.
+    // `stale` takes priority over `compacted`, because another replica may still have the changes.
     if (this.#isStale(replica)) return emptyPage('stale')
     if (after < history.compactedUpTo) {
       this.counts.compacted++
       return emptyPage('compacted')
     }
-    // A probe has no budget and returns no changes.
+    // A request that only validates its positions (`bytesMax` is 0) returns no changes.
     if (isSpent(budget)) return emptyPage('ok')
     const upTo = Math.max(after, state.counter)
     const result = changesIn(history.after(after), { span, upTo, budget })

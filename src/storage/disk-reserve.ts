@@ -10,7 +10,7 @@ interface ReserveOptions {
 
 const NAME = /^reserve-\d\d$/
 const PIECES = 32
-/** Passes `missingBytes` to the next process, as decimal text. */
+/** This file stores `missingBytes` across a restart, as decimal text. */
 const MISSING_SPACE_FILE = 'missing-space'
 
 /**
@@ -58,9 +58,8 @@ export class DiskReserve {
 
   /**
    * Adds at least one piece if there is space. The reserve must not be full. Throws DiskFault.
-   *
-   * A new reserve grows twice as fast as the log. Opening LevelDB copies its write-ahead log into
-   * tables, so a node whose writes outran the reserve could not restart on a full disk.
+   * A new reserve grows twice as fast as the log, so that the node can restart on a full disk: when
+   * LevelDB opens, it needs space to copy the recent writes from its write-ahead log into tables.
    */
   fill(): void {
     const target = this.#wasFull ? 0 : Math.min(this.bytesMax, 2 * this.#appendedBytes)

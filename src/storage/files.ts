@@ -7,7 +7,7 @@ import { errorMessage } from '../platform/errors.ts'
 import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
 
 const NAME = /^[a-z0-9.-]+$/
-/** Marks the temporary file of `replace`. It does not match NAME, so `list` hides the file. */
+/** The suffix of the temporary file of `replace`. NAME excludes it, so `list` hides the file. */
 const TEMPORARY_SUFFIX = '~'
 /** Cached read descriptors. The log reads the same few segments repeatedly. */
 const READERS_MAX = 8
@@ -15,7 +15,7 @@ const UNKNOWN: DiskSpace = {
   freeBytes: Number.POSITIVE_INFINITY,
   totalBytes: Number.POSITIVE_INFINITY
 }
-/** Protects against a file system that hangs. */
+/** The timeout for the `stat` command, in case the file system hangs. */
 const STAT_MS_MAX = 5_000
 
 /** Opens a directory of the real file system as a Disk, creating it if necessary. */
@@ -107,7 +107,7 @@ function readFully(fd: number, offset: number, length: number): Uint8Array {
   return bytes
 }
 
-/** Rewrites the same bytes in place, so a partial write changes nothing. */
+/** Writes the bytes from offset `from` again and syncs them. A partial write changes nothing. */
 function rewrite(file: string, from: number): void {
   const fd = fs.openSync(file, 'r+')
   try {

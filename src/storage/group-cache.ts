@@ -17,7 +17,7 @@ import {
   statePrefix
 } from './store-keys.ts'
 
-/** A sub-key and its new value, which is undefined for a delete. */
+/** A key without its group prefix, and its new value, which is undefined for a delete. */
 export type Change = readonly [key: Uint8Array, value: Uint8Array | undefined]
 
 const NONE: readonly Slot[] = []
@@ -29,7 +29,7 @@ export interface GroupCacheDeps {
   readonly onDirty: () => void
 }
 
-/** One group's unflushed changes and cached records, on top of its generation in the store. */
+/** One group's unflushed changes and cached records, layered over its records in the store. */
 export class GroupCache implements Table {
   readonly group: GroupId
   readonly #store: StateStore
@@ -39,7 +39,7 @@ export class GroupCache implements Table {
   #generation: Generation
   #prefix: Uint8Array
   #highestGeneration: Generation
-  /** Whether the group's pointer in the store is live. */
+  /** False if the store has no state for the group: it was never flushed, or was dropped. */
   #live: boolean
   /** The changes for the next flush, whose number is `#flushNumber`. */
   #dirty: Slot[] = []
@@ -104,7 +104,7 @@ export class GroupCache implements Table {
     }
   }
 
-  /** The unflushed changes with gte <= sub-key < lt, unordered. Later writes do not alter them. */
+  /** A copy of the unflushed changes whose keys are in [gte, lt), in no particular order. */
   changesIn(gte: Uint8Array, lt: Uint8Array): readonly Change[] {
     const found: Change[] = []
     const collect = (slots: readonly Slot[], isOlder: boolean): void => {

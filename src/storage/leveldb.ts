@@ -22,8 +22,8 @@ type CallbackFilter = <Args extends unknown[]>(
 /** Adding a write to a batch takes about 1 µs; large batches yield to the event loop. */
 const WRITES_PER_TURN = 500
 /**
- * I/O errors that indicate damage: a truncated file, or a corrupt reference to another file. A
- * message that ends with a slash comes from a file name of zero bytes.
+ * I/O errors that indicate damage: a truncated file, or a corrupt reference to another file. The
+ * message ends with a slash if the referenced file name was overwritten with zeros.
  */
 const DAMAGE_IO_ERROR =
   /^IO error: .*(: (No such file or directory|Invalid argument|Is a directory|Not a directory)|\/)$/
@@ -119,7 +119,7 @@ function isDamage(cause: unknown): boolean {
   return cause.code === 'LEVEL_CORRUPTION' || DAMAGE_IO_ERROR.test(cause.message)
 }
 
-/** An exception from `done` is not a disk fault; it becomes a fatal unhandled rejection. */
+/** Passes the result of `work` to `done`. If `done` throws, the rejection is left unhandled. */
 function settle(
   work: Promise<void>,
   action: string,

@@ -30,7 +30,7 @@ export interface IndexRange {
   readonly to: Index
 }
 
-/** The arrays are compacted only after more than this many records are dead. */
+/** The index arrays are compacted only when they hold more than this many dropped records. */
 const DEAD_MAX = 1024
 
 /**
@@ -47,8 +47,8 @@ export class GroupIndex {
   configurations: (readonly [Index, Configuration])[] = []
   readonly #usage: SegmentUsage
   /**
-   * Parallel arrays with one element per record, ordered by index and without overlap. Elements
-   * before `#head` are dead. From `#movedEnd` on, the segment numbers ascend too.
+   * Parallel arrays with one element per record, sorted by entry index. Elements before `#head`
+   * were compacted away. Records from entry `#movedEnd` on are also sorted by segment number.
    */
   #first: Index[] = []
   #end: Index[] = []
@@ -57,7 +57,7 @@ export class GroupIndex {
   #length: number[] = []
   #head = 0
   #terms: [Index, Term][] = []
-  /** The index after the highest moved entry. */
+  /** One past the highest entry index that was moved out of an old segment. */
   #movedEnd: Index = 0
 
   constructor(group: GroupId, usage: SegmentUsage) {
@@ -79,8 +79,8 @@ export class GroupIndex {
   }
 
   /**
-   * Loads the oldest checkpoint. Its entries up to `last` are in deleted segments, so later records
-   * must compact or move them; `isComplete` checks that.
+   * Loads the group from the oldest checkpoint. The entries up to `summary.last` were in deleted
+   * segments, so later records must have compacted or moved them; `isComplete` checks that.
    */
   restore(summary: GroupSummary): void {
     this.replica = summary.replica
@@ -105,7 +105,10 @@ export class GroupIndex {
   addRecord(first: Index, end: Index, position: RecordPosition): void {
     assert(this.alive, `group ${this.group} has no replica`)
     assert(end > first, 'the record has no entries')
-    assert(first > this.snapshot.index && first <= this.last + 1, `entry ${first} leaves a gap`)
+    assert(
+      first > this.snapshot.index && first <= this.last + 1,
+      `cannot append at index ${first}; expected ${this.snapshot.index + 1} to ${this.last + 1}`
+    )
     if (first <= this.last) this.#truncate(first)
     this.#insert(this.#first.length, 0, [{ first, end, ...position }])
   }
@@ -125,7 +128,7 @@ export class GroupIndex {
     if (from < to) {
       const left = this.#run(from)
       const right = this.#run(to - 1)
-      // Entries up to the snapshot index are dead.
+      // Keep the part of the left record before `first` only if the snapshot does not cover it.
       const isLive = first > this.snapshot.index + 1
       if (left.first < first && isLive) runs.unshift({ ...left, end: first })
       if (right.end > end) runs.push({ ...right, first: end })
@@ -145,11 +148,11 @@ export class GroupIndex {
     this.#terms = []
     this.configurations = []
     for (const entry of entries) this.add(entry)
-    assert(this.last === last, `entries end at ${this.last}, not at ${last}`)
+    assert(this.last === last, `the rebuilt log ends at ${this.last}; expected ${last}`)
   }
 
   add(entry: Entry): void {
-    assert(entry.index === this.last + 1, `entry ${entry.index} follows entry ${this.last}`)
+    assert(entry.index === this.last + 1, `expected entry ${this.last + 1}, got ${entry.index}`)
     const run = this.#terms.at(-1)
     assert(run === undefined || run[1] <= entry.term, `term ${entry.term} follows a higher term`)
     this.last = entry.index
@@ -284,7 +287,7 @@ export class GroupIndex {
   #truncate(from: Index): void {
     let length = this.#first.length
     while (length > this.#head && (this.#first[length - 1] as Index) >= from) length--
-    // No live entry remains, even if the first record starts before the snapshot index.
+    // All entries after the snapshot go, so also drop a record that straddles the snapshot index.
     if (from === this.snapshot.index + 1) length = this.#head
     this.#dropFrom(length)
     if (length > this.#head) {

@@ -88,8 +88,8 @@ export class RecordReader {
   }
 
   /**
-   * Whether `offset` could start a record with a sequence in (after, upTo]. Recovery calls this for
-   * every byte, to avoid computing checksums.
+   * Whether `offset` could start a record with a sequence in (after, upTo]. Recovery tries every
+   * offset after a bad record, and this cheap test saves most of the checksum computations.
    */
   isPlausible(offset: number, after: number, upTo: number): boolean {
     const view = this.#view

@@ -89,7 +89,8 @@ class Replay {
   segment(segment: Segment, newest: boolean): void {
     this.#file = segmentName(segment.number)
     const bytes = this.#disk.read(this.#file, 0, segment.bytes)
-    // Older segments are deleted, and newer ones created, only after this checkpoint is durable.
+    // The checkpoint that starts a segment is synced before a newer segment is created or the last
+    // older one is deleted. So it can be torn only if neither has happened.
     const mayBeginTorn = newest && (!this.#isFirstRecord || segment.number === 1)
     if (bytes.length === 0 && !mayBeginTorn) throw this.#damaged(0, 'the file is empty')
     const reader = new RecordReader(bytes)
@@ -118,8 +119,8 @@ class Replay {
         throw segmentDamaged(this.#file, 0, `entries of ${groupName(index.group)} are missing`)
       }
       if (index.hasMoved) this.#rebuildTerms(index)
-      // A torn batch may keep entries or a snapshot but lose their hard state. Advancing to their
-      // term without a vote is safe, because a vote is sent only after its record is durable.
+      // A torn batch may keep entries or a snapshot but lose the hard state with the new term. It
+      // is safe to adopt that term without a vote, because a vote is sent only after it is durable.
       const term = Math.max(index.lastTerm, index.snapshot.term)
       if (index.alive && term > index.hardState.term) {
         probe('storage: a term is recovered without its hard state')
@@ -194,17 +195,20 @@ class Replay {
       for (const summary of summaries) this.#index(summary.group).restore(summary)
       return
     }
-    assert(summaries.length === this.groups.size, 'the checkpoint lists different groups')
+    assert(
+      summaries.length === this.groups.size,
+      'the checkpoint and the earlier records have different numbers of groups'
+    )
     for (const summary of summaries) {
       const index = this.groups.get(summary.group)
       const same = index?.replica === summary.replica && index.minReplica === summary.minReplica
       assert(
         same && index.last === summary.last,
-        `the checkpoint differs in group ${summary.group}`
+        `the checkpoint of group ${summary.group} does not match the earlier records`
       )
       assert(
         index.snapshot.index === summary.snapshot.index,
-        `the snapshot index differs in group ${summary.group}`
+        `the checkpoint has the wrong snapshot index for group ${summary.group}`
       )
       index.hardState = summary.hardState
     }
@@ -224,7 +228,7 @@ class Replay {
     index.move(first, first + count, position)
   }
 
-  /** A moved entry must equal its original if that still exists. */
+  /** Checks that the moved copies equal the original entries that are still in `run`. */
   #compare(run: RecordRun, moved: readonly Entry[]): void {
     const first = (moved[0] as Entry).index
     for (const original of this.#cursorAt(run)) {

@@ -8,7 +8,7 @@ export interface SegmentUsage {
   release(segment: number, length: number): void
 }
 
-/** Up to this ratio of live bytes, emptying old segments frees at least as much as it writes. */
+/** Old segments are emptied only if at most this fraction of their bytes must be copied. */
 const LIVE_RATIO_MAX = 0.5
 
 interface LiveRecords {
@@ -72,7 +72,7 @@ export class Segments implements SegmentUsage {
     return this.newest?.number ?? 0
   }
 
-  /** The segment from which on the log holds at least `bytes`. */
+  /** Sums segment sizes, newest first, and returns the segment at which they reach `bytes`. */
   firstOfNewest(bytes: number): number {
     let at = this.#list.length - 1
     for (let newer = 0; at > 0; at--) {
@@ -82,7 +82,10 @@ export class Segments implements SegmentUsage {
     return this.#list[at]?.number ?? 0
   }
 
-  /** The oldest live segment before `first`, unless those segments exceed LIVE_RATIO_MAX. */
+  /**
+   * The oldest segment before `first` that has live records. Returns undefined if the live fraction
+   * of all segments before `first` exceeds LIVE_RATIO_MAX.
+   */
   segmentToEmpty(first: number): number | undefined {
     let bytes = 0
     let needed = 0

@@ -32,7 +32,7 @@ export interface RecoveredGroup {
 
 /** The Raft log of all groups of a node. Changes become durable only through `commit`. */
 export interface NodeLog {
-  /** The sequence of the last durable record. It never decreases and is sent in the hello. */
+  /** The last durable record's sequence number. Never decreases; sent to peers on connecting. */
   readonly durableSequence: number
   readonly bytes: number
   /** Counted since the log was opened. */
@@ -54,9 +54,9 @@ export interface NodeLog {
    */
   oldEntries(bytes: number): ReadonlyMap<GroupId, Index>
   /**
-   * Copies about `bytesMax` of live entries from the oldest old segment (see `oldEntries`) to the
-   * end of the log, so that the segment can be deleted. Does nothing if the old segments are more
-   * than half live. Returns the size of the superseded records.
+   * Copies about `bytesMax` of live entries from the oldest segment in use to the end of the log,
+   * so that the segment can be deleted. Only old segments qualify (see `oldEntries`), and only if
+   * at most half of their bytes are live. Returns the size of the records that were replaced.
    */
   moveOldest(bytes: number, bytesMax: number): number
   /** Removes the group permanently. Replica ids below `minReplica` may not return. */
@@ -95,7 +95,7 @@ class SegmentedLog implements NodeLog {
   /** The records in `#buffer` will be written to the newest of these segments. */
   readonly #segments: Segments
   readonly #buffer: RecordBuffer
-  /** The segment of `#file`. It is not the newest while a buffered batch starts a new segment. */
+  /** The segment that `#file` writes to. After a rotation it lags until the next batch write. */
   #openSegment: Segment | undefined
   #file: AppendFile | undefined
   #durable: number
@@ -245,7 +245,7 @@ class SegmentedLog implements NodeLog {
         out.push(entry)
         at++
       }
-      assert(at === end, `entry ${at} is not in its record`)
+      assert(at === end, `entry ${at} is missing from the log record that should hold it`)
     }
     return out
   }
@@ -368,7 +368,7 @@ class SegmentedLog implements NodeLog {
     this.#written += batch.length
     this.#buffer.clear()
     const last = this.#buffer.sequence
-    // Captured now: only compactions and moves up to this batch become durable with its sync.
+    // Read before the sync: segments freed by later batches must stay until those are durable.
     const { oldestNeeded } = this.#segments
     const onSynced: Done = (fault) => {
       if (fault !== undefined) this.#fail(fault)

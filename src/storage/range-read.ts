@@ -4,7 +4,7 @@ import { compareBytes } from '../protocol/bytes.ts'
 import type { Change, GroupCache } from './group-cache.ts'
 import { rangeAfter, stateKey, subKeyOf } from './store-keys.ts'
 
-/** Part of a range at one moment, in the direction of the range. */
+/** One page of a key range, read at a single moment and sorted in the range's direction. */
 export interface RangePage {
   readonly entries: readonly (readonly [key: Uint8Array, value: Uint8Array])[]
   /** Where the range continues (inclusive; exclusive in reverse), or undefined at its end. */
@@ -16,14 +16,14 @@ export type RangeCallback = (fault: DiskFault | undefined, page: RangePage) => v
 const EMPTY_PAGE: RangePage = { entries: [], next: undefined }
 
 export interface RangeOptions {
-  /** A range of sub-keys. */
+  /** The keys do not include the group prefix. */
   readonly range: KeyRange
   readonly limit: number
   /** Copies the needed part of a stored value, so that the rest can be freed. */
   readonly project?: (value: Uint8Array) => Uint8Array
 }
 
-/** The most store pages that a read with `project` consumes. */
+/** A read with `project` fetches at most this many pages from the store. */
 const PAGES_MAX = 16
 
 /**
@@ -75,7 +75,7 @@ export function readRange(
 const ascending = (a: Uint8Array, b: Uint8Array): number => compareBytes(a, b)
 const descending = (a: Uint8Array, b: Uint8Array): number => compareBytes(b, a)
 
-/** A page below both limits is the last one; see `StateView.page`. */
+/** The range has ended if a page has fewer than `limit` entries and less than PAGE_BYTES. */
 function isLastPage(entries: RangePage['entries'], limit: number): boolean {
   if (entries.length >= limit) return false
   let bytes = 0

@@ -65,7 +65,7 @@ export class RecordMap {
     this.#cache.trim()
   }
 
-  /** Takes ownership of both arrays. Returns the slot unless it is already part of `flush`. */
+  /** Keeps `key` and `value` without copying. Returns the slot if it is new to flush `flush`. */
   set(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot | undefined {
     const slot = this.find(key)
     if (slot === undefined) {

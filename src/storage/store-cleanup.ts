@@ -33,8 +33,8 @@ interface Range {
 }
 
 /**
- * Deletes stale generations in the background. A generation's marker is deleted last, so that the
- * work resumes after a crash.
+ * Deletes stale generations (replaced, dropped or unfinished copies of a group's state) in the
+ * background. The key that marks a generation as stale goes last, so work resumes after a crash.
  */
 export class StaleDataCleaner {
   readonly #store: StateStore
@@ -52,7 +52,7 @@ export class StaleDataCleaner {
     this.#onFault = onFault
   }
 
-  /** Finds the markers left by earlier processes. Call before any new marker is written. */
+  /** Finds generations marked as stale before this start. Call before any new marker is written. */
   start(): void {
     const view = this.#store.view()
     const find = (range: KeyRange): void => {
@@ -72,7 +72,7 @@ export class StaleDataCleaner {
     find(STALE_MARKERS)
   }
 
-  /** The marker must be durable, and no write to the generation may be pending. */
+  /** Queues a generation for deletion. Its stale marker and all writes to it must be durable. */
   add(group: GroupId, generation: Generation): void {
     this.#waiting.push([group, generation])
     this.#next()
@@ -183,7 +183,7 @@ export class CompactionScheduler {
     }
   }
 
-  /** Compacts only at level `low`: a full disk has no space for the rewrite. */
+  /** Compacts only while disk space is `low`. A `full` disk has no space to rewrite files. */
   tick(now: number, level: DiskLevel): void {
     this.#quietSince ??= now
     const isQuiet = now - this.#quietSince >= QUIET_MS

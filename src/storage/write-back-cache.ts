@@ -47,7 +47,7 @@ export interface GroupTable extends Table {
 
 /** A group's durable state at one moment. Later flushes are not visible. */
 export interface GroupView {
-  /** Reads up to `limit` entries (about 1 MiB) after a sub-key. An empty page is the end. */
+  /** Reads up to `limit` entries (about 1 MiB) after the key `after`. An empty page is the end. */
   page(
     after: Uint8Array | undefined,
     limit: number,
@@ -92,7 +92,7 @@ export class WriteBackCache {
   #version: number
   #versionWritten: number
 
-  /** Throws StoreNewer. Starts deleting stale data in the background. */
+  /** Starts deleting stale data. Throws StoreNewer if the store's format is too new. */
   constructor(store: StateStore, options: WriteBackCacheOptions) {
     this.#store = store
     this.#onFault = options.onFault
@@ -160,8 +160,8 @@ export class WriteBackCache {
 
   /**
    * Writes all changes and `nodeRecords` as one synced batch. First calls `prepare` for each dirty
-   * group, whose writes join the batch. Flushes must not overlap. If there is nothing to write,
-   * `done` is called synchronously.
+   * group; any writes that `prepare` makes join the batch. Flushes must not overlap. If there is
+   * nothing to write, `done` is called synchronously.
    */
   flush(
     prepare: (group: GroupId) => void,
@@ -250,7 +250,7 @@ export class WriteBackCache {
   /** Durably empties `group`. Its records are deleted in the background. */
   drop(group: GroupId, done: Done): void {
     const from = this.#group(group)
-    assert(!from.receiving, `group ${group} is receiving a snapshot`)
+    assert(!from.receiving, `cannot drop group ${group} while it receives a snapshot`)
     this.#switch(from, { generation: from.nextGeneration(), live: false }, [], done)
   }
 

@@ -12,7 +12,7 @@ import type { TransactionRecord } from '../state/transaction-records.ts'
 /** A transaction aborts if a participant does not vote within this time. */
 const PREPARE_MS = 4_000
 const RESOLVE_MS = 4_000
-/** Orphaned records are adopted only while fewer transactions than this are active. */
+/** No transaction of an earlier coordinator is taken over while this many are active. */
 const RUNNING_MAX = 4_096
 const WRONG_ANCHOR: CommandOutcome = {
   type: 'refused',
@@ -30,7 +30,7 @@ interface ActiveTransaction {
   readonly id: TransactionId
   readonly anchor: Anchor
   readonly term: number
-  /** Taken from the client's command; 0 for an adopted record. */
+  /** Copied from the client's command, or 0 if the transaction was taken over by `#adopt`. */
   readonly knownApplied: number
   readonly others: readonly Part[]
   readonly votes: (Vote | undefined)[]
@@ -67,7 +67,7 @@ export interface Anchor {
   propose(command: Uint8Array, onOutcome: OutcomeCallback): void
 }
 
-/** Sends a command to a group's leader, with retries. It keeps its own session and number. */
+/** Sends a command to a group's leader, with retries, keeping the command's `session` and `seq`. */
 export interface CommandSender {
   send(group: GroupId, command: Uint8Array, timeoutMs: number, onOutcome: OutcomeCallback): void
 }
@@ -98,7 +98,7 @@ export class Coordinator {
     return this.#running.size
   }
 
-  /** The anchor must lead and have no stored result for `command`, which has several parts. */
+  /** Starts a multi-group transaction. `anchor` must be leader and have no stored result for it. */
   begin(anchor: Anchor, command: Transact, onOutcome: OutcomeCallback): void {
     const name = transactionName(command)
     const known = this.#running.get(name)
@@ -144,7 +144,7 @@ export class Coordinator {
     while (running.sent < others.length) this.#prepareNext(running, command)
   }
 
-  /** Abandons the transactions anchored in `group`. The next leader adopts their records. */
+  /** Abandons the transactions anchored in `group`. The group's next leader finishes them. */
   onLeadershipChanged(group: GroupId): void {
     this.#forgettable.delete(group)
     for (const running of this.#running.values()) {
@@ -155,7 +155,7 @@ export class Coordinator {
     }
   }
 
-  /** Adopts orphaned records and deletes resolved ones. Call a few times a second. */
+  /** Takes over orphaned transactions and deletes resolved records. Call a few times a second. */
   tick(anchors: Iterable<Anchor>): void {
     const now = this.#clock.monotonic()
     const isForgetDue = now >= this.#forgetAt
@@ -210,8 +210,8 @@ export class Coordinator {
     const { sent, others } = running
     if (sent < others.length) {
       if (!running.votes.every((vote, i) => i >= sent || vote !== undefined)) return
-      // Prepare in order, doubling the batch each time. One by one, the first of many parts would
-      // wait so long that its group would push the transaction.
+      // Prepare the parts in order, in batches that double in size. If they were sent one by one,
+      // the first part could block its keys for so long that its group would abort the transaction.
       const next = Math.min(others.length, Math.max(1, 2 * sent))
       while (running.sent < next && this.#isCurrent(running, 'preparing')) {
         this.#prepareNext(running, command)
@@ -260,7 +260,10 @@ export class Coordinator {
     for (const { group } of running.others) this.#resolve(running, group, decision)
   }
 
-  /** Any record left behind is adopted later, and any intents are pushed by their groups. */
+  /**
+   * Stops coordinating without a decision. A later tick takes over any record that is left, and the
+   * participants resolve any remaining intents themselves.
+   */
   #drop(running: ActiveTransaction, outcome: CommandOutcome): void {
     this.#running.delete(running.name)
     // A rejection is definite only if no part can have been prepared.
@@ -274,7 +277,7 @@ export class Coordinator {
     this.#sender.send(group, bytes, RESOLVE_MS, (outcome) => {
       if (!this.#isCurrent(running, 'resolving')) return
       if (outcome.type !== 'result' && committed) {
-        // The next tick adopts the record and retries.
+        // The next tick finds the transaction's record and sends RESOLVE again.
         this.#running.delete(running.name)
         return
       }
@@ -332,7 +335,7 @@ export class Coordinator {
     const [first] = transactions
     if (ids === undefined || first === undefined) return
     const command = decisionCommand(first, { type: 'forget', transactions })
-    // If FORGET is lost, the records are adopted and resolved again.
+    // If FORGET is lost, a later tick finds the records and resolves them again.
     anchor.propose(command, () => {
       for (const id of transactions) ids.delete(transactionName(id))
       if (ids.size >= FORGET_BATCH_MAX) this.#forget(anchor)
@@ -361,7 +364,7 @@ function abortReasonOf(outcome: CommandOutcome): AbortReason {
 }
 
 function clientOutcome(outcome: CommandOutcome): CommandOutcome {
-  // The parts of a late retry can be discarded, but the original outcome is no longer known.
+  // `gone` answers a late retry: the anchor no longer knows how the first attempt ended.
   if (outcome.type === 'result' && outcome.result.type === 'gone') return { type: 'unknown' }
   if (outcome.type !== 'result' || outcome.result.type !== 'ended') return outcome
   if (!outcome.result.committed) return { ...outcome, result: { type: 'aborted', why: 'ended' } }
@@ -382,9 +385,9 @@ export function decisionCommand(
 }
 
 /**
- * The decision implied by an anchor's result, if any. After `gone`, the client has acknowledged the
- * outcome, so a remaining part is a late duplicate. After `known` or `not-run`, the idempotency key
- * prevented this attempt from running.
+ * The decision implied by an anchor's result, if any. `gone` counts as aborted: the client has
+ * already acknowledged the outcome, so any remaining part is a late duplicate. `known` and
+ * `not-run` count as aborted because the idempotency key prevented this attempt from running.
  */
 export function decisionOf(result: Result): 'committed' | 'aborted' | undefined {
   switch (result.type) {

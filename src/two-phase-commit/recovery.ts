@@ -29,20 +29,20 @@ interface UnresolvedTransaction {
 }
 
 /**
- * The transaction decisions that the logs of one disk prove. The logs end at different moments, so
- * one may hold a decision that another lacks, and any may end with uncommitted entries.
+ * Collects the transaction decisions found in the group logs of one disk. One group's log may hold
+ * a decision that another's lacks, and any log may end with uncommitted entries.
  */
 export class Decisions {
   /** Maps a transaction name to whether it committed. */
   readonly #known = new Map<string, boolean>()
 
-  /** Call for each command entry in log order. Set `isCommitted` only if that is certain. */
+  /** Call for each command entry in log order. Set `isCommitted` if it is surely committed. */
   add(body: Uint8Array, isCommitted: boolean): void {
     const aborted = new Set<string>()
     for (const command of decisionsIn(body)) {
       const name = transactionName(command)
       const { operation } = command
-      // RESOLVE is sent only after the decision is committed, so even an uncommitted one is proof.
+      // Even an uncommitted RESOLVE proves the decision, which was committed before it was sent.
       if (operation.type === 'resolve') this.#record(name, operation.committed)
       else if (isCommitted && operation.type === 'abort') aborted.add(name)
       else if (isCommitted && operation.type === 'commit' && !aborted.has(name)) {
@@ -152,7 +152,7 @@ function outcomeOf(
   return false
 }
 
-/** Whether a participant has neither its part nor a stored result of resolving it. */
+/** Whether a participant lost its writes: it has neither a prepared part nor a stored result. */
 function isIncomplete(
   { id, anchor, record, parts }: UnresolvedTransaction,
   groups: SurvivingGroups
@@ -173,7 +173,7 @@ function resolve(
   }
   if (record?.state === 'pending') {
     const { term, others } = record
-    // The vote of a part that is already resolved is no longer known.
+    // A part that is already resolved no longer has its vote, so an empty vote stands in.
     const votes = others.map((group): Vote => {
       return parts.get(group)?.vote ?? { group, applied: 0, results: [] }
     })

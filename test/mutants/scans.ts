@@ -35,8 +35,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/scans.ts',
-        from: "if (status === 'pending' || status === 'aborted') passed.add(name)",
-        to: "if (status !== 'unknown') passed.add(name)"
+        from: "if (status === 'pending' || status === 'aborted') uncommitted.add(name)",
+        to: "if (status !== 'unknown') uncommitted.add(name)"
       }
     ]
   },
