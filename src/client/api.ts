@@ -67,8 +67,8 @@ export interface DeleteOptions extends CallOptions, Condition {
 }
 
 /**
- * Identifies one grant of a lock. A `Lock` works as a fence in any namespace. The key of a plain `{
- * key, token }` object is relative to the namespace that it is passed to.
+ * Identifies one grant of a lock. A `Lock` works as a fence in any namespace. In a plain object,
+ * `key` is relative to the namespace whose method is called.
  */
 export interface Fence {
   readonly key: Key
@@ -205,8 +205,8 @@ export interface LockOptions extends CallOptions {
   /** A label of up to 128 bytes that other clients see as `LockedError.owner`. */
   owner?: string
   /**
-   * Re-enters a lock that is already held on the same key. The lock is released with its last
-   * handle. Cannot be combined with `ttl`, `wait`, `shared` or `owner`.
+   * Re-enters this lock, which must be on the same key. The key stays locked until all its `Lock`
+   * objects are released. Cannot be combined with `ttl`, `wait`, `shared` or `owner`.
    */
   within?: Lock
 }
@@ -218,7 +218,7 @@ export interface Lock extends AsyncDisposable, Fence {
    * `release`. A paused process may notice too late, so pass the lock as `fence` to writes.
    */
   readonly signal: AbortSignal
-  /** Releases the lock. Rejects with `lock_lost` if it was already lost; disposal does not. */
+  /** Releases the lock. Unlike `await using`, rejects with `lock_lost` if it was already lost. */
   release(): Promise<void>
 }
 

@@ -86,7 +86,7 @@ export function checkCodec<V>(codec: Codec<V> | undefined): Codec<V> | undefined
   throw invalid('codec must be an object with encode and decode functions, such as json()')
 }
 
-/** Returns `prefix` plus `key` in a new array, so that the caller may reuse its own. */
+/** Returns `prefix` plus `key` in a new array, so the caller may modify `key` afterwards. */
 export function checkKey(prefix: Uint8Array, key: Key): Uint8Array {
   const fullKey = prefixedKey(prefix, key)
   if (fullKey.length === 0) throw invalid('the key is empty; it must have at least one byte')
@@ -106,7 +106,7 @@ export function keyPart(key: Key): Uint8Array {
   return utf8(key)
 }
 
-/** Encodes the value into a new array, so that the codec may reuse its own. */
+/** Encodes the value and copies the bytes, because the codec may reuse its buffer. */
 export function checkValue<V>(codec: Codec<V>, value: V): Uint8Array {
   let encoded: unknown
   try {

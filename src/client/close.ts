@@ -15,7 +15,7 @@ interface CloseDeps {
   readonly locks: LockManager
 }
 
-/** Waits for pending operations before it releases the locks, which they may use as fences. */
+/** Releases the locks only after pending operations end, because fenced writes need them. */
 export function closeGracefully(
   { context, backend, pending, locks }: CloseDeps,
   reason: Failure

@@ -30,8 +30,8 @@ export const DEPTH_MAX = 1_000
 export interface Format {
   readonly name: string
   /**
-   * Whether a value or property name decodes unchanged. Returns `converted` for a value from
-   * another realm that must be copied first, and undefined if the answer depends on its contents.
+   * Whether `value` survives encoding and decoding. Returns `converted` if it comes from another
+   * JavaScript realm and must be copied first, and undefined if its contents must be checked.
    */
   roundTrips(value: unknown): boolean | 'converted' | undefined
 }
@@ -76,13 +76,13 @@ export function jsonOrText<V = unknown>(): Codec<V> {
 /** Ignores a leading byte order mark, as RFC 8259, section 8.1 allows. */
 function parse(stored: string): unknown {
   const source = stored.startsWith('\ufeff') ? stored.slice(1) : stored
-  // A reviver is slow, and is needed only for 16 or more digits or a three-digit exponent.
+  // The reviver is slow, so use it only if a number may be too long or too large for a double.
   return /\d{16}|[eE]\+?\d{3}/.test(source)
     ? JSON.parse(source, rejectInexactNumber)
     : JSON.parse(source)
 }
 
-/** A reviver that throws if a number overflows, or if writing an integer back would change it. */
+/** A `JSON.parse` reviver that throws if a number overflows or an integer loses digits. */
 function rejectInexactNumber(
   _name: string,
   value: unknown,
@@ -124,8 +124,8 @@ export const bytes: Codec<Uint8Array> = {
 }
 
 /**
- * Throws invalid_argument, with the path, at the first part of `value` that would not decode
- * unchanged. Returns whether `value` has undefined parts or parts from another realm.
+ * Throws invalid_argument if any part of `value` would not survive encoding and decoding. Returns
+ * true if `value` contains undefined, or objects from another JavaScript realm.
  */
 export function checkEncodable(value: unknown, format: Format): boolean {
   const checker = new ValueChecker(format)
@@ -135,7 +135,7 @@ export function checkEncodable(value: unknown, format: Format): boolean {
 
 class ValueChecker {
   readonly #format: Format
-  /** Detects cycles. Nesting is usually shallow, so an array is faster than a set. */
+  /** The enclosing objects, for cycle detection. For so few, an array is faster than a set. */
   readonly #ancestors: object[] = []
   needsConversion = false
 

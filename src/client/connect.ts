@@ -25,7 +25,7 @@ const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
 const SEED_DEFAULT = '/ip4/127.0.0.1/tcp/7101'
 
 interface ClientConnection {
-  /** Has already received the cluster map. */
+  /** A started router that has received the cluster map. */
   readonly router: RequestRouter
   readonly defaults: Defaults
 }

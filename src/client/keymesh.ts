@@ -151,12 +151,12 @@ class KeyMeshClient<V> implements KeyMesh<V> {
   ): Promise<(T | undefined)[]> {
     const checked = this.#checkOptions(options, READ_OPTIONS)
     if (!Array.isArray(keys)) throw invalid('keys must be an array')
-    const decoder = keys.map((key) => this.#namespace.decoderFor(key))
+    const decoders = keys.map((key) => this.#namespace.decoderFor(key))
     const records = await this.#readMany(
       keys.map((key) => this.#namespace.fullKey(key)),
       checked
     )
-    return decoder.map((name, i) => name.entry<T>(records[i])?.value)
+    return decoders.map((decoder, i) => decoder.entry<T>(records[i])?.value)
   }
 
   async has(key: Key, options?: ReadOptions): Promise<boolean> {
@@ -300,7 +300,7 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     const keyCopy = typeof key === 'string' ? key : new Uint8Array(key)
     if (within !== undefined) {
       if (equalBytes(within.fullKey, fullKey)) return within.share()
-      throw invalid('within must be a lock on the same key')
+      throw invalid('the option "within" must be a lock on the same key')
     }
     const call = { timeoutMs: timeout ?? this.#defaults.timeoutMs }
     const { grant } = await toPromise(signal, (done: (outcome: LockOutcome) => void) =>
@@ -336,7 +336,7 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     return this.close()
   }
 
-  /** Also throws `closed`, so that calls that send no request fail after `close` too. */
+  /** Validates the options, and throws `closed` if the client has been closed. */
   #checkOptions(options: ReadOptions | undefined, names: readonly OptionName[]): CheckedOptions {
     if (this.#shared.isClosed) throw errorOf(failure('closed', CLOSED))
     return checkOptions(options, names)

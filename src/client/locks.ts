@@ -61,7 +61,7 @@ export class LockHandle implements Lock {
     return this.#lease.signal
   }
 
-  /** Returns another handle of the same lock. Throws lock_lost. */
+  /** Returns another handle of the same lock. Throws lock_lost if it is no longer held. */
   share(): LockHandle {
     if (!this.#isDetached && this.#lease.isHeld) return new LockHandle(this.key, this.#lease)
     throw errorOf(LOCK_LOST)
@@ -72,7 +72,7 @@ export class LockHandle implements Lock {
     let canRetry = false
     const released = new Promise<void>((resolve, reject) => {
       const done = (failed: Failure | undefined): void => {
-        // A failed release may be retried. This callback can run synchronously.
+        // Do not cache a failed release, so that the caller can retry it.
         canRetry = failed !== undefined && failed.code !== 'lock_lost'
         if (canRetry) this.#released = undefined
         if (failed === undefined) resolve()
@@ -96,7 +96,6 @@ export class LockHandle implements Lock {
   }
 }
 
-/** Throws invalid_argument. */
 export function checkLockOptions(options: LockOptions = {}): CheckedLockOptions {
   checkNames(options, [...LOCK_OPTIONS, ...CALL_OPTIONS])
   const { ttl, wait, shared = false, owner = '', within } = options
@@ -121,12 +120,13 @@ function checkOwner(owner: unknown): string {
   throw invalid(`owner must be valid Unicode text of at most ${LOCK_OWNER_BYTES_MAX} bytes`)
 }
 
-/** Even `within: undefined` is rejected: ignoring it would make the caller wait for itself. */
+/** Rejects even `within: undefined`; otherwise the caller could wait for a lock that it holds. */
 function checkWithin(options: LockOptions, within: unknown): LockHandle {
-  if (!(within instanceof LockHandle)) throw invalid('within must be a lock returned by kv.lock()')
+  if (!(within instanceof LockHandle))
+    throw invalid('the option "within" must be a lock returned by kv.lock()')
   const other = LOCK_OPTIONS.find((name) => name in options)
   if (other === undefined) return within
-  throw invalid(`${other} cannot be combined with within, because the lock is already held`)
+  throw invalid(`"${other}" cannot be combined with "within", because the lock is already held`)
 }
 
 /**

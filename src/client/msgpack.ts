@@ -71,7 +71,7 @@ export function msgpack<V = unknown>(): Codec<V> {
   }
 }
 
-/** The numbers 48 to 57 take two bytes: as one byte, they would look like a counter's digit. */
+/** As one byte, 48 to 57 would look like a counter's ASCII digit, so they are stored in two. */
 const isDigit = (value: number): boolean => Number.isInteger(value) && value >= 48 && value <= 57
 
 /** Also accepts a Date from another realm. */
@@ -207,7 +207,10 @@ class Reader {
     const object: Record<string, unknown> = {}
     for (let i = 0; i < length; i++) {
       const name = this.value(depth + 1)
-      if (typeof name !== 'string') throw new Malformed('a map key is not a string')
+      if (typeof name !== 'string')
+        throw new Malformed(
+          `a MessagePack map key must be a string, but has the type ${typeof name}`
+        )
       const value = this.value(depth + 1)
       if (name !== '__proto__') object[name] = value
       else Object.defineProperty(object, name, { ...OWN_PROPERTY, value })
@@ -218,7 +221,7 @@ class Reader {
   #checkContainer(parts: number, depth: number): void {
     if (depth >= DEPTH_MAX)
       throw new Malformed(`the value is nested deeper than ${DEPTH_MAX} levels`)
-    if (parts > this.#reader.remaining) throw new Malformed('the input is truncated')
+    if (parts > this.#reader.remaining) throw new Malformed('the MessagePack value is truncated')
   }
 
   /** Reads the timestamp extension in its 32-, 64- or 96-bit form. */

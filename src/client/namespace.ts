@@ -46,14 +46,14 @@ export class Namespace<V> {
 
   /** Copies `key`, because the caller may modify its array while the request is in flight. */
   decoderFor(key: Key): EntryDecoder<V> {
-    // `slice` would not copy a Buffer.
+    // Copy with the constructor, because `Buffer.slice` returns a view.
     const keyBytes = new Uint8Array(keyPart(key))
     const text = typeof key === 'string' ? key : lenientUtf8.decode(keyBytes)
     return new EntryDecoder(this.codec, text, keyBytes)
   }
 }
 
-/** Builds the entries of one key, which is given without its namespace prefix. */
+/** Converts the records of one key to public entries, which omit the namespace prefix. */
 class EntryDecoder<V> {
   readonly #codec: Codec<V>
   readonly #text: string

@@ -41,7 +41,7 @@ interface CallbackOptions {
 
 type CommitResult =
   | { readonly committed: true }
-  /** `behind`: not sent, because other transactions of this client are queued for its keys. */
+  /** `behind`: no commit was sent, because other transactions of this client use the keys. */
   | { readonly committed: false; readonly why: AbortReason | 'behind' }
 
 interface CommitInput {
@@ -148,7 +148,7 @@ class CallbackRunner {
   #commit(input: CommitInput, number: number): Promise<CommitResult> {
     const { pending, readSet, fences } = input
     if (pending.all().length > 0) {
-      const isBehind = number === 1 && !this.#tryEnterQueues(firstAttemptUses(readSet, pending))
+      const isBehind = number === 1 && !this.#tryEnterQueues(firstAttemptModes(readSet, pending))
       if (isBehind) return Promise.resolve({ committed: false, why: 'behind' })
       return this.#transact(input)
     }
@@ -159,22 +159,22 @@ class CallbackRunner {
     return this.#validateReads(input)
   }
 
-  /** Takes the queue slots of the keys if that requires no waiting. */
-  #tryEnterQueues(uses: KeyModes): boolean {
-    if (this.#retryLoop.mustQueue(() => uses)) return false
-    this.#retryLoop.acquireKeys(uses, () => {})
+  /** Acquires the keys in this client's `KeyQueues`. Returns false if it would have to wait. */
+  #tryEnterQueues(modes: KeyModes): boolean {
+    if (this.#retryLoop.mustQueue(() => modes)) return false
+    this.#retryLoop.acquireKeys(modes, () => {})
     return true
   }
 
   /**
-   * Validates a read-only attempt by reading its keys again. Under constant writes, this succeeds
-   * more often than a commit, which needs a moment at which no key has an intent.
+   * Validates a read-only attempt by reading its keys again. On busy keys this succeeds more often
+   * than a commit, which is blocked if another transaction has an intent on any of the keys.
    */
   async #validateReads(input: CommitInput): Promise<CommitResult> {
     const { readSet } = input
     const current = await this.#readAgain(readSet)
     if (isUnchanged(readSet, current)) return { committed: true }
-    // A key that was absent in both reads may have existed in between, so a commit must check.
+    // An absent key may have been created and deleted between the reads, so validate by commit.
     if (hasSameRevisions(readSet, current)) return await this.#transact(input)
     return { committed: false, why: 'moved' }
   }
@@ -207,7 +207,7 @@ class CallbackRunner {
     })
   }
 
-  #waitForRetry(why: AbortReason | 'behind', uses: KeyModes): Promise<void> {
+  #waitForRetry(why: AbortReason | 'behind', modes: KeyModes): Promise<void> {
     const permanent = why === 'behind' ? undefined : permanentFailureOf(why)
     if (permanent !== undefined) return Promise.reject(errorOf(permanent))
     return new Promise((resolve, reject) => {
@@ -215,8 +215,8 @@ class CallbackRunner {
         if (failed === undefined) resolve()
         else reject(this.#errorOf(failed))
       }
-      if (why === 'behind') this.#retryLoop.acquireKeys(uses, onSlot)
-      else this.#retryLoop.retry(why, uses, onSlot)
+      if (why === 'behind') this.#retryLoop.acquireKeys(modes, onSlot)
+      else this.#retryLoop.retry(why, modes, onSlot)
     })
   }
 
@@ -230,15 +230,15 @@ function keysOf(all: { values(): Iterable<{ readonly key: Uint8Array }> }): read
   return Array.from(all.values(), ({ key }) => key)
 }
 
-/** Only keys that are both read and written need an exclusive queue slot. */
-function firstAttemptUses(readSet: ReadSet, pending: PendingWrites): KeyModes {
-  const uses = new Map<string, LockMode>()
-  for (const name of readSet.keys()) uses.set(name, 'shared')
+/** A key is exclusive if the attempt both read and wrote it, and shared otherwise. */
+function firstAttemptModes(readSet: ReadSet, pending: PendingWrites): KeyModes {
+  const modes = new Map<string, LockMode>()
+  for (const name of readSet.keys()) modes.set(name, 'shared')
   for (const { key } of pending.all()) {
     const name = nameOfKey(key)
-    uses.set(name, uses.has(name) ? 'exclusive' : 'shared')
+    modes.set(name, modes.has(name) ? 'exclusive' : 'shared')
   }
-  return uses
+  return modes
 }
 
 export class Attempt {
@@ -357,15 +357,15 @@ class TxView<V> implements Tx<V> {
   }
 
   async getEntry<T extends V = V>(key: Key): Promise<Entry<T> | undefined> {
-    const named = this.#namespace.decoderFor(key)
+    const decoder = this.#namespace.decoderFor(key)
     const [record] = await this.#attempt.read([this.#namespace.fullKey(key)])
-    return named.entry<T>(record)
+    return decoder.entry<T>(record)
   }
 
   async getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]> {
-    const named = keys.map((key) => this.#namespace.decoderFor(key))
+    const decoders = keys.map((key) => this.#namespace.decoderFor(key))
     const records = await this.#attempt.read(keys.map((key) => this.#namespace.fullKey(key)))
-    return records.map((record, i) => named[i]?.entry<T>(record)?.value)
+    return records.map((record, i) => decoders[i]?.entry<T>(record)?.value)
   }
 
   put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void {

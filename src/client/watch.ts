@@ -39,7 +39,7 @@ export function checkWatch<V>(namespace: Namespace<V>, options: WatchOptions): C
   checkNames(options, WATCH_OPTIONS)
   const { from, signal, ...target } = options
   if ('from' in options && typeof from !== 'string') {
-    throw invalid('from must be the cursor of a change; omit it to start now')
+    throw invalid('the option "from" must be the cursor of a change; omit it to start now')
   }
   return { ...resolveTarget(namespace, target), from, signal: checkSignal(signal) }
 }

@@ -5,8 +5,8 @@ import { LockManager } from './lock-manager.ts'
 import type { BaseContext } from './queued-call.ts'
 
 /**
- * Limits calls instead of transactions: one transaction can make a thousand calls, and nested
- * transactions could deadlock on slots that are held for a whole callback.
+ * The limit counts calls, not transactions, because one transaction can make a thousand calls.
+ * Also, an outer transaction could hold the last slot while a nested transaction waits for it.
  */
 const CALLS_IN_FLIGHT_MAX = 512
 const CALLS_WAITING_MAX = 65_536

@@ -30,9 +30,9 @@ interface AdminContext {
 }
 
 /**
- * Applies an operator's change, then fetches the placement status, which includes the change.
- * Changes are idempotent. An `upgrade` fetches the status first, which every version supports: that
- * finds the leader, so that the error can name it if it is too old for the change.
+ * Applies an operator's change, which is idempotent, and returns the new placement status. An
+ * `upgrade` first finds the leader with a status request, which every version supports. If the
+ * leader is too old for the upgrade, the error can then name that node.
  */
 export function changeCluster(
   context: AdminContext,
@@ -87,7 +87,7 @@ function markRepeatable(failed: Failure): Failure {
 /** Parses a rejection by the system group, which has the form `code: message`. */
 export function parseRejection(reason: string): Failure {
   const [name = '', ...sentence] = reason.split(': ')
-  // The stored text is part of the data format, so it is reworded here.
+  // The state machine's wording is stored on disk and cannot change, so it is improved here.
   const message = sentence
     .join(': ')
     .replace(/there are (\d+) to keep (\d+) replicas.*/, TOO_FEW_NODES)

@@ -18,8 +18,8 @@ export type DeleteRangeOutcome = {
 } & ({ readonly ok: true } | { readonly ok: false; readonly failure: Failure })
 
 /**
- * Deletes, one by one, every key that exists in the span from the start of the call to its end. Not
- * atomic. `timeoutMs` covers the whole operation.
+ * Scans the span and deletes its keys one by one, not atomically. Keys that are written during the
+ * call may remain. `timeoutMs` covers the whole operation.
  */
 export function deleteRange(
   context: ScanContext,
@@ -81,7 +81,7 @@ class Deletion {
   }
 
   #end(failed: Failure | undefined): void {
-    // An empty scan also advances the session: later reads must not show the keys again.
+    // Include the indexes that the scan saw, so that session reads cannot return older data.
     for (const [group, applied] of this.#stream?.observed ?? [])
       this.#observeApplied(group, applied)
     const groups = [...this.#applied].map(([group, applied]) => ({ group, applied }))

@@ -77,7 +77,7 @@ class FencedWrite {
       case 'fenced':
         this.#readKey(
           (state) => this.#failFenced(state),
-          // The lock is lost, even if the revision cannot be read.
+          // Report `fenced` even if the key's revision cannot be read.
           () => this.#fail(FENCED)
         )
         return
@@ -105,7 +105,7 @@ class FencedWrite {
     )
   }
 
-  /** A rejected write reports the current revision of the key. */
+  /** Reads the key's current revision, which is reported when the write is rejected. */
   #readKey(onRead: (state: KeyState) => void, onError: (why: Failure) => void): void {
     const { key } = this.#change.operation
     this.#loop.call({ kind: 'get', key, consistency: 'strong' }, (outcome) => {
@@ -128,8 +128,8 @@ class FencedWrite {
   }
 
   /**
-   * The key rejected the write. If the lock is in another partition, it may not have been checked
-   * yet, and a lost lock takes precedence as the error.
+   * Checks the lock before reporting a rejected write, because `fenced` takes precedence over other
+   * errors. The aborted transaction may not have checked a lock in another partition.
    */
   #finishUnlessFenced(result: KeyResult, groups: readonly ObservedGroup[]): void {
     const { fence } = this.#change
@@ -155,7 +155,7 @@ class FencedWrite {
     this.#fail(failure('internal', `unexpected reply to a fenced write: ${kind}`, 'unknown'))
   }
 
-  /** Only reads fail with `timeout`: that code does not say whether a write was applied. */
+  /** Reports `timeout` as `unavailable`, which tells the caller that nothing was written. */
   #fail(failed: Failure): void {
     const isTimeout = failed.code === 'timeout'
     const reported = isTimeout ? failure('unavailable', failed.message) : failed

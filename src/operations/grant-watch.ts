@@ -5,7 +5,7 @@ import type { CallOutcome } from '../routing/types.ts'
 import type { BaseContext } from './queued-call.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
-/** Shared waiters polled per lock. The others learn of their grant at their next renewal. */
+/** At most this many shared waiters of a lock poll. The rest see their grant when they renew. */
 const WATCHED_MAX = 64
 /** Long polls in flight per client, so that capacity remains for other calls. */
 const POLLS_MAX = 256
@@ -31,8 +31,8 @@ class WatchedEntry {
 }
 
 /**
- * Long-polls for grants. Only this client's first waiter for each lock polls, because grants follow
- * the queue order. Polls only reduce latency: renewals report grants too.
+ * Long-polls until queued lock requests are granted. Locks are granted in queue order, so only this
+ * client's first waiter polls. A failed poll is harmless: renewals also report grants.
  */
 export class GrantWatch {
   readonly #context: BaseContext

@@ -1,6 +1,6 @@
 import { assert } from '../platform/assert.ts'
 
-/** Further transactions run without queueing; the queues only avoid aborts. */
+/** Beyond this many waiters, transactions skip the queues. That is safe, but causes aborts. */
 const WAITING_MAX = 16_384
 
 const UNQUEUED: QueueSlot = { isGranted: true, release: () => {} }
@@ -11,7 +11,7 @@ const KEYS_MAX = 1_000
 
 export type LockMode = 'exclusive' | 'shared'
 
-/** The keys of a transaction, by `nameOfKey`. */
+/** The lock mode for each key of a transaction, indexed by `nameOfKey`. */
 export type KeyModes = ReadonlyMap<string, LockMode>
 
 export interface QueueSlot {
@@ -80,7 +80,7 @@ export class KeyQueues {
     return true
   }
 
-  /** `onGranted` is called only if the slot has to wait, and never after its release. */
+  /** Queues for the keys. `onGranted` is not called if the slot is granted immediately. */
   acquire(modes: KeyModes, onGranted: () => void): QueueSlot {
     if (this.#waiting >= this.#waitingMax && !this.areFree(modes)) return UNQUEUED
     const waiter = new KeyWaiter(modes, onGranted, (released) => this.#release(released))

@@ -19,7 +19,7 @@ import type { BaseContext } from './queued-call.ts'
 import { QueuedCall } from './queued-call.ts'
 
 const ACQUIRE_RETRY_MS = 250
-/** A grant older than this share of its TTL is renewed before the caller gets it. */
+/** If this fraction of the TTL has passed when a grant arrives, it is renewed before use. */
 const FRESH_SHARE = 1 / 2
 
 export interface LockDeps {
@@ -45,7 +45,7 @@ export class LockRequest {
   /** The timeout applies to each request, not to the wait for the lock. */
   readonly #options: RequestOptions
   readonly #done: (outcome: LockOutcome) => void
-  /** On the monotonic clock. */
+  /** When the wait for the lock ends, on the monotonic clock. */
   readonly #waitDeadline: number
   #isCancelled = false
   /** Identifies the entry in the lock's queue; undefined while not queued. */
@@ -116,7 +116,7 @@ export class LockRequest {
     if (!isDone) this.#acquireCall = call
   }
 
-  /** Once a request has joined the lock's queue, it is retried until its wait time ends. */
+  /** Schedules another acquire if the request was queued before and has wait time left. */
   #scheduleRetry(failed: Failure): boolean {
     if (this.#holder === undefined || this.#remainingWaitMs <= ACQUIRE_RETRY_MS) return false
     if (!isRetryable(failed) && failed.outcome !== 'unknown') return false
@@ -283,7 +283,7 @@ export class LockRequest {
     return { ...failure('locked', message), holder: holderInfo }
   }
 
-  /** The caller of a cancelled request already has its failure. */
+  /** Reports the failure, unless `cancel` has already called `done`. */
   #fail(failed: Failure): void {
     this.#stop()
     if (!this.#isCancelled) this.#done({ ok: false, failure: failed, groups: this.#groups })

@@ -93,7 +93,6 @@ export class LockManager {
   }
 }
 
-/** A held lock, which several handles can share. */
 export class HeldLock implements RenewalListener {
   readonly grant: Grant
   readonly #context: BaseContext
@@ -146,7 +145,7 @@ export class HeldLock implements RenewalListener {
     this.release(done)
   }
 
-  /** The last handle releases the lock. */
+  /** Releases one handle, and the lock itself if no handles remain. */
   releaseHandle(done: OnReleased): void {
     if (--this.#handles > 0) done(this.isHeld ? undefined : LOCK_LOST)
     else this.release(done)

@@ -8,7 +8,7 @@ import { type TimerEntry, TimerQueue } from '../routing/timer-queue.ts'
 import type { CallOutcome, ObservedGroup } from '../routing/types.ts'
 import type { BaseContext } from './queued-call.ts'
 
-/** Retry delay and timeout of a renewal, as shares of the shortest TTL in its batch. */
+/** Retry delay and timeout of a renewal, as fractions of the shortest TTL in its batch. */
 const RETRY_SHARE = 1 / 20
 const RETRY_MS_MIN = 20
 const TIMEOUT_SHARE = 1 / 3
@@ -17,11 +17,11 @@ const CLOCK_CHECK_MS = 200
 /** A forward jump of the wall clock may be the only sign that a virtual machine was paused. */
 const CLOCK_JUMP_MS = 500
 
-/** An entry is renewed after this share of its TTL, which leaves time for retries. */
+/** A lease is renewed after this fraction of its TTL, which leaves time for retries. */
 const RENEW_SHARE = 1 / 3
-/** After this share of its TTL, an entry joins any renewal sent to its group. */
+/** After this fraction of its TTL, a lease is renewed early along with others in its group. */
 const BATCH_SHARE = 1 / 6
-/** The client ends a lease this much early, to allow for clock drift and to notify the holder. */
+/** The client treats a lease as expired this fraction of its TTL early, in case clocks drift. */
 const MARGIN_SHARE = 1 / 10
 const MARGIN_MS_MAX = 500
 
@@ -44,14 +44,13 @@ export interface RenewalListener {
 /** A holder or waiter of a lock. */
 interface LeasedEntry extends LockEntryId, Lease {
   readonly group: GroupId
-  /** Holders also expire on the client; waiters expire only on the server. */
+  /** True for a holder, false for a waiter. The client tracks expiry only for holders. */
   readonly isHeld: boolean
 }
 
 export interface Renewal {
-  /** On the monotonic clock; each successful renewal extends it. */
+  /** When the lease expires, on the monotonic clock. Each successful renewal extends it. */
   readonly expiresAt: number
-  /** Idempotent. */
   stop(): void
 }
 
@@ -172,7 +171,7 @@ export class Renewals {
     this.#timerAt = Number.POSITIVE_INFINITY
   }
 
-  /** Keeps a timer that fires too early: most locks are released before their first renewal. */
+  /** Sets the timer for the next renewal or clock check, unless it is already due earlier. */
   #armTimer(): void {
     if (this.#byGroup.size === 0 || this.#timerQueue.next >= this.#timerAt) return
     const now = this.#context.clock.monotonic()
@@ -314,7 +313,7 @@ function canJoinBatch({ since, ttlMs }: Lease, now: number): boolean {
   return now >= since + ttlMs * BATCH_SHARE
 }
 
-/** When the holder must treat the lock as lost: before the server can grant it again. */
+/** When the holder must treat the lock as lost. The lease on the server ends slightly later. */
 export function expiryTime({ since, ttlMs }: Lease): number {
   return since + ttlMs - Math.min(MARGIN_MS_MAX, ttlMs * MARGIN_SHARE)
 }

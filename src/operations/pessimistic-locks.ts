@@ -17,10 +17,10 @@ interface PessimisticLock {
 
 /**
  * Locks the keys of a transaction that keeps being aborted, so that it cannot starve. Isolation
- * does not depend on these locks. Every transaction acquires them in byte order and waits for
- * nothing else meanwhile, so there are no deadlocks.
- * Each lock costs a log sync, and conflicting transactions usually share all their keys. So one key
- * is locked first, and more only after another abort.
+ * does not depend on these locks. They cannot deadlock, because transactions acquire them in byte
+ * order and wait for nothing else meanwhile.
+ * Each lock costs a log sync, and one is usually enough, since conflicting transactions tend to use
+ * the same keys. So one key is locked first, and more only after another abort.
  */
 export class PessimisticLocks {
   readonly #context: CallContext
@@ -73,7 +73,7 @@ export class PessimisticLocks {
     })
   }
 
-  /** A commit releases the exclusive locks among its `checks` on the server. */
+  /** Call after a commit, which releases the exclusive locks in `checks` on the server. */
   markReleased(checks: readonly LockCheck[]): void {
     for (const { key } of checks) {
       const held = this.#held.get(nameOfKey(key))
@@ -109,7 +109,7 @@ export class PessimisticLocks {
   }
 }
 
-/** The first keys in byte order; key names sort like their bytes. */
+/** Returns the first PESSIMISTIC_LOCKS_MAX keys in byte order. */
 function lockableKeys(modes: KeyModes): KeyModes {
   const names = [...modes.keys()].sort().slice(0, PESSIMISTIC_LOCKS_MAX)
   return new Map(names.map((name) => [name, modes.get(name) ?? 'exclusive']))

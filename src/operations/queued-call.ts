@@ -16,15 +16,14 @@ export interface BaseContext extends Pick<RequestRouter, 'call' | 'clock' | 'tim
 export interface Caller {
   readonly context: BaseContext
   readonly options: RequestOptions
-  /** Negative after the deadline. */
   readonly remainingMs: number
   /** The result is no longer needed, so the call is not retried. */
   readonly isDone: boolean
 }
 
 /**
- * A call that waits for a slot of the client's limiter, and is retried after `overloaded`: failing
- * would waste the other calls of its transaction. `done` may be called synchronously.
+ * A call that waits for a slot in the client's limiter. It is retried after `overloaded`, so that
+ * one rejection does not fail a whole transaction. `done` may be called synchronously.
  */
 export class QueuedCall {
   readonly #caller: Caller

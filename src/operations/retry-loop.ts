@@ -31,7 +31,7 @@ const COMMIT_MS_MIN = 50
  */
 const HOLD_MS_MAX = 2_000
 
-/** The predictable outcome of a commit on contended keys without their locks. */
+/** Returned instead of sending a commit that another transaction's locks would abort. */
 const ABORTED_BY_LOCK: CallOutcome = {
   ok: true,
   kind: 'transact',
@@ -87,7 +87,6 @@ export class RetryLoop {
     this.#deadline = context.clock.monotonic() + options.timeoutMs
   }
 
-  /** Negative after the deadline. */
   get remainingMs(): number {
     return this.#deadline - this.context.clock.monotonic()
   }
@@ -121,7 +120,7 @@ export class RetryLoop {
       : this.#contention(this.#lastAbort)
   }
 
-  /** A timeout after an abort is reported as contention, which is what used up the time. */
+  /** Reports a timeout as `contention` if earlier attempts were aborted. */
   #explainTimeout(outcome: CallOutcome): CallOutcome {
     const why = this.#lastAbort
     if (outcome.ok || why === undefined || this.#isCancelled) return outcome
@@ -190,7 +189,7 @@ export class RetryLoop {
       if (error === undefined && needsLocks) this.#lockKeys(modes, { onReady, afterBackOff })
       else afterBackOff(error)
     }
-    // Queueing while holding locks could deadlock with a transaction that waits for those locks.
+    // Skip the key queues while holding locks: a transaction ahead may be waiting for them.
     if (this.#locks?.cover(modes)) next(undefined)
     // Queue before backing off, so that transactions retry in the order of their aborts.
     else this.acquireKeys(modes, next)
@@ -229,8 +228,8 @@ export class RetryLoop {
   }
 
   /**
-   * Waits until no other transaction of this client conflicts on these keys. They are held until
-   * `end`, `releaseKeys`, or an `acquireKeys` that needs more.
+   * Waits until no other transaction of this client conflicts on these keys, then holds them. `end`
+   * and `releaseKeys` release them, as does a later `acquireKeys` for additional keys.
    */
   acquireKeys(modes: KeyModes, onReady: OnReady): void {
     const error = this.#stopReason()

@@ -9,7 +9,7 @@ import { type KeySpan, keyAfter, type ScanEntry } from '../protocol/scan.ts'
 import type { CallOperation, CallOutcome, MinApplied, ObservedGroup } from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
 
-/** The buffer for all groups together; pages in flight can add as much again. */
+/** The buffer size for all groups together. Pages in flight can double the memory use. */
 const PREFETCH_BYTES = 4 * 1024 * 1024
 const PAGE_BYTES_MIN = 8 * 1024
 const PAGE_BYTES_MAX = 256 * 1024
@@ -17,9 +17,9 @@ const PAGE_BYTES_MAX = 256 * 1024
 const FIRST_PAGE_ENTRIES = 64
 const PAGE_GROWTH = 4
 
-/** Rounds to fill a short page when keys are spread unevenly over the groups. */
+/** The maximum rounds of requests to fill one page if keys are spread unevenly over groups. */
 const ROUNDS_MAX = 4
-/** Rounds without any key before an empty page is returned. */
+/** After this many rounds of requests that find no key, an empty page is returned. */
 const EMPTY_ROUNDS_MAX = 1_000
 
 export const PAGES_IN_FLIGHT_MAX = 128
@@ -38,7 +38,7 @@ export interface ScanQuery {
 }
 
 export interface StreamOptions {
-  /** Applies to each page. */
+  /** The timeout of each page request. */
   readonly timeoutMs: number
   /** The deadline of the whole scan, on the monotonic clock. */
   readonly deadline?: number
@@ -60,15 +60,15 @@ interface StreamSource {
 }
 
 interface MergeSource {
-  /** In scan order, all before `rest`. */
+  /** The entries fetched so far, in scan order. */
   readonly entries: readonly ScanEntry[]
   /** The span that remains to be read; undefined at the end. */
   readonly rest: KeySpan | undefined
 }
 
 /**
- * How far all groups have been read. `at`: up to `bound`. `end`: completely. `stuck`: some group
- * has not returned the first page of an open-ended reverse scan.
+ * How far the scan has read in every group: up to `bound` (`at`), or to the `end`. `stuck` means
+ * that no bound is known yet, because a reverse scan without an end key awaits its first pages.
  */
 type Frontier =
   | { readonly type: 'end' | 'stuck' }
@@ -103,7 +103,6 @@ interface PageSource {
 export type ScanContext = Pick<CallContext, 'call' | 'clock' | 'timers'>
 
 interface PageOptions {
-  /** On the monotonic clock. */
   readonly deadline: number
   readonly trace?: string | undefined
 }
@@ -114,8 +113,8 @@ export function pageBytesOf(groups: number): number {
 }
 
 /**
- * How many entries to request per group to get the first `limit` entries overall with high
- * probability. Keys are hashed, so a group's count varies by the square root of its share.
+ * How many entries to request from each group so that one round probably yields the first `limit`
+ * entries. Keys are hashed, so the mean plus four standard deviations is almost always enough.
  */
 export function entriesFor(limit: number, groups: number): number {
   const share = limit / Math.max(1, groups)
@@ -123,10 +122,7 @@ export function entriesFor(limit: number, groups: number): number {
   return Math.min(SCAN_ENTRIES_MAX, limit, maximum)
 }
 
-/**
- * Merges the keys of all groups in order. Prefetches at most one page per group beyond the buffered
- * one.
- */
+/** Merges the keys of all groups in order, prefetching at most one page per group. */
 export class ScanStream {
   readonly #context: ScanContext
   readonly #query: ScanQuery
@@ -186,7 +182,7 @@ export class ScanStream {
     done?.(batch)
   }
 
-  /** Removes and merges the entries before the frontier, if the consumer is waiting. */
+  /** If a `next` call is waiting, returns the entries up to the key that all groups reached. */
   #take(): readonly ScanEntry[] {
     if (this.#onBatch === undefined) return []
     const { reverse } = this.#query
@@ -216,7 +212,7 @@ export class ScanStream {
     for (const source of this.#sources) {
       if (this.#isDone || this.#inFlight >= PAGES_IN_FLIGHT_MAX) return
       if (source.rest === undefined || source.cancel !== undefined) continue
-      // Once the buffers cover the limit, fetch only from the groups at the frontier.
+      // With enough entries buffered, fetch only from the groups that are furthest behind.
       const isNeeded = isEnough
         ? isAt(boundOf(source.rest, reverse), frontier)
         : bytesOf(source.entries) < this.#pageBytes
@@ -306,7 +302,7 @@ function isFurther(one: Uint8Array, other: Uint8Array, reverse: boolean): boolea
   return reverse ? order < 0 : order > 0
 }
 
-/** An undefined `bound` lies after all entries. */
+/** Counts the entries before `bound` in scan order, or all entries if it is undefined. */
 function countBefore(
   entries: readonly ScanEntry[],
   bound: Uint8Array | undefined,
@@ -367,14 +363,14 @@ class PageReader {
   constructor(
     context: ScanContext,
     query: ScanQuery & { readonly limit: number },
-    frontier: { readonly options: StreamOptions; readonly done: (page: MergedPage) => void }
+    request: { readonly options: StreamOptions; readonly done: (page: MergedPage) => void }
   ) {
     const { groups, span, limit } = query
     this.#context = context
     this.#query = query
-    this.#options = frontier.options
-    this.#done = frontier.done
-    this.#deadline = context.clock.monotonic() + frontier.options.timeoutMs
+    this.#options = request.options
+    this.#done = request.done
+    this.#deadline = context.clock.monotonic() + request.options.timeoutMs
     this.#span = span
     const entriesMax = entriesFor(limit, groups.length)
     const empty = { entries: [], rest: span, observed: undefined, stalenessMs: 0 } as const
@@ -393,13 +389,13 @@ class PageReader {
     this.#done({ ok: false, failure: failed })
   }
 
-  /** Refetches from the start of the span, so that each group contributes one consistent page. */
+  /** Always reads from the start of the span, so a group's entries come from a single read. */
   #fetchPages(sources: readonly PageSource[]): void {
     this.#queue = [...sources].reverse()
     this.#advance()
   }
 
-  /** Limits concurrency: one request each for thousands of groups would overload the nodes. */
+  /** Fetches the queued pages with limited concurrency, and merges them when all have arrived. */
   #advance(): void {
     // Avoids recursion when a page arrives synchronously.
     if (this.#isCalling) return

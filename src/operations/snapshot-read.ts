@@ -18,7 +18,7 @@ import {
   sharedModes
 } from './transaction-steps.ts'
 
-/** After this many failed comparisons, a read-only transaction validates the reads. */
+/** If the keys change during this many rereads, a read-only transaction validates them instead. */
 const REREADS_MAX = 5
 
 const READS_IN_FLIGHT_MAX = 64
@@ -133,7 +133,7 @@ class ReadValidator {
     })
   }
 
-  /** Under constant writes, a reread succeeds more often than a commit, which intents block. */
+  /** Rereads once more before trying a commit, which intents on busy keys would often block. */
   #rereadOrTransact(first: ReadSet): void {
     this.#readAll(first, (second) => {
       if (isUnchanged(first, second)) this.#succeed(second, [], undefined)
@@ -203,8 +203,8 @@ export function groupsOf(
 }
 
 /**
- * Revisions never repeat, so equal revisions prove that a key is unchanged. A key that is absent in
- * both rounds may have existed in between; `absentSince` rules that out.
+ * Whether no key changed between two rounds of reads. Revisions never repeat, so comparing them
+ * suffices for existing keys. A missing key must have been absent since the first round.
  */
 export function isUnchanged(first: ReadSet, second: ReadSet): boolean {
   for (const [name, { record, applied }] of first) {

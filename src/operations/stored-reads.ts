@@ -20,10 +20,10 @@ const REJECTION_CODES = ['not_a_number', 'not_found'] as const
 const VERSION = 1
 const PRESENT = 1
 const EXPIRING = 2
-/** Set only for records with attributes, which exist only once all nodes can decode them. */
+/** Attributes are written only after all nodes support them, so old nodes never see this flag. */
 const HAS_ATTRIBUTES = 4
 
-/** The part of an idempotent transaction's result that the votes do not contain. */
+/** The reads of an idempotent transaction, stored so that a retry gets the same result. */
 export interface StoredReads {
   /** The transaction failed with this code. */
   readonly rejection?: RejectionCode | undefined
@@ -80,7 +80,8 @@ function writeRecord(writer: ByteWriter, record: ReadRecord | undefined): void {
 /** Throws Malformed. */
 export function decodeStoredReads(bytes: Uint8Array): DecodedReads {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== VERSION) throw new Malformed('unknown version')
+  if (reader.u8() !== VERSION)
+    throw new Malformed('the stored reads have an unknown format version')
   const code = reader.u8()
   const rejection = code === 0 ? undefined : REJECTION_CODES[code - 1]
   if (code !== 0 && rejection === undefined) throw new Malformed(`unknown rejection code ${code}`)

@@ -48,7 +48,7 @@ export type StepResult = KeyResult | GetResult
 export type TransactionOutcome =
   | {
       readonly ok: true
-      /** The committed attempt; undefined if a read-only transaction left no record. */
+      /** The id of the committed attempt. May be undefined if the transaction wrote nothing. */
       readonly id: TransactionRef | undefined
       /** Whether the conditions held, and `steps` were run. */
       readonly committed: boolean
@@ -63,7 +63,7 @@ export type TransactionOutcome =
       readonly failure: Failure
       /** If the outcome is unknown: the attempt that may have been committed. */
       readonly id: TransactionRef | undefined
-      /** The groups whose keys caused the rejection, for the caller's session. */
+      /** The applied indexes of the groups that rejected a write, for later session reads. */
       readonly groups?: readonly ObservedGroup[]
     }
 
@@ -111,7 +111,7 @@ export function writesOf(steps: readonly TransactionStep[]): readonly DataOperat
   return steps.filter((step) => step.type !== 'get')
 }
 
-/** The keys that must be read from the store: those of gets that follow no write of the key. */
+/** Returns the keys of the `get` steps, except where an earlier step has written the key. */
 export function readsOf(steps: readonly TransactionStep[]): readonly Uint8Array[] {
   const written = new Set<string>()
   const keys: Uint8Array[] = []
@@ -199,8 +199,8 @@ export function checkRequestSize(request: TransactionRequest): Failure | undefin
 }
 
 /**
- * Results can be larger than the reads, because many steps can get the same key. Requires that
- * `reads` contains `readsOf(steps)`.
+ * Checks the total size of the returned values; a key counts once for each `get` of it. `reads`
+ * must contain all keys in `readsOf(steps)`.
  */
 export function checkResultSize(
   steps: readonly TransactionStep[],

@@ -46,7 +46,7 @@ const NONE_HELD: HeldLocks = new Set()
 
 const OBSERVE_TIMEOUT_MS = 1_000
 
-/** Idempotency keys are stored for minutes, so an early retry would fail again. */
+/** The retry delay when a partition cannot store more idempotency keys, which expire slowly. */
 const FULL_RETRY_MS = 10_000
 
 type Done = (outcome: TransactionOutcome) => void
@@ -85,7 +85,7 @@ export function runTransaction(
   return () => loop.cancel()
 }
 
-/** An aborted attempt never takes effect, so it can be retried. An unknown outcome is final. */
+/** Retries aborted attempts, which have no effect, but never an attempt of unknown outcome. */
 class TransactionRunner {
   readonly #loop: RetryLoop
   readonly #request: TransactionRequest
@@ -103,7 +103,7 @@ class TransactionRunner {
     this.#keys = distinct([...keysOf(conditions), ...readsOf(steps), ...readsOf(otherwise)])
   }
 
-  /** The first attempt queues only behind conflicting transactions, and in shared mode. */
+  /** Runs the first attempt. It waits only if a local transaction needs its keys exclusively. */
   start(): void {
     const { steps } = this.#request
     const isBlind = writesOf(steps).length > 0 && readsOf(steps).length === 0
@@ -135,8 +135,8 @@ class TransactionRunner {
         this.#onCommitted(steps, NO_READS, committed)
       )
       if (aborted === undefined) return
-      // Groups are prepared in parallel, so a rejected increment in one group may hide a failed
-      // condition in another.
+      // Only one group's abort reason is reported. So after `not_a_number`, a condition in another
+      // group may have failed too.
       const mayBeCondition =
         aborted === 'moved' || aborted === 'fenced' || aborted === 'not_a_number'
       if (mayBeCondition && checks.length > 0) {
@@ -176,7 +176,7 @@ class TransactionRunner {
     })
   }
 
-  /** Looks for a stored result first, because the keys may no longer be readable. */
+  /** Checks for a stored result first, so a retry succeeds even if the keys are unavailable. */
   #claim(idempotency: IdempotentRequest): void {
     this.#loop.call({ kind: 'mutate', operation: { type: 'claim', idempotency } }, (outcome) => {
       if (outcome.ok && outcome.kind === 'stored') this.#done(replayOutcome(this.#request, outcome))
@@ -265,7 +265,7 @@ class TransactionRunner {
       if (this.#failIfTooLarge(steps, validation.reads)) return
       const results = resultsOfSteps(steps, [], validation.reads)
       const { groups } = validation
-      // A stored result without writes has no id, and duplicates must get the same result.
+      // Omit the id for an idempotent request, because a replay of its result has no id either.
       const id = this.#request.idempotency === undefined ? validation.id : undefined
       this.#finishWithoutWrites({ failed, reads: validation.reads }, () => {
         this.#done({ ok: true, id, committed: failed.length === 0, failed, results, groups })
@@ -341,7 +341,7 @@ class TransactionRunner {
     } else this.#loop.retry(why, keyModesOf(this.#keys, this.#writtenKeys), this.#orFail(run))
   }
 
-  /** A rejection reveals the state of a key, so it must advance the caller's session. */
+  /** Fails with the groups' applied indexes, so that session reads see what caused the error. */
   #reject(failed: Failure): void {
     const { steps, otherwise } = this.#request
     const updates = [...writesOf(steps), ...writesOf(otherwise)].filter(({ type }) => {
@@ -355,7 +355,7 @@ class TransactionRunner {
   #fail(failed: Failure, id?: TransactionRef): void {
     const { steps, otherwise } = this.#request
     const isReadOnly = writesOf(steps).length + writesOf(otherwise).length === 0
-    // Only reads fail with `timeout`: that code does not say whether a write was applied.
+    // Writes report `timeout` as `unavailable`, which tells the caller that nothing was written.
     const isTimeout = failed.code === 'timeout' && !isReadOnly
     const reported = isTimeout ? failure('unavailable', failed.message) : failed
     this.#done({ ok: false, failure: reported, id })

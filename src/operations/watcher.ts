@@ -22,7 +22,7 @@ import {
 
 /** A node may hold an idle poll for `holdMs`; the poll times out `graceMs` later. */
 const POLL_TIMES = { holdMs: 2_000, graceMs: 3_000 }
-/** The share of the start timeout that one node may use up. */
+/** The fraction of the timeout that a starting watch spends on one node. */
 const START_SHARE = 1 / 4
 const START_MS_MIN = 250
 /** Errors that every other node would return too. */
@@ -36,7 +36,7 @@ const COMPACTED = failure('compacted', CODES.compacted.advice)
 const PAGE_BYTES = 256 * 1024
 /** Polling pauses while this many bytes are buffered. */
 const BUFFER_BYTES = 256 * 1024
-/** Half of the documented maximum interval between progress items. */
+/** The interval between progress items: half the documented maximum, to allow for delays. */
 const PROGRESS_MS = 5_000
 /** The retry interval while no replica of a group can be polled. */
 const IDLE_RETRY_MS = 100
@@ -44,8 +44,8 @@ const POSITIONS_IN_FLIGHT_MAX = 64
 
 const MISS_RETRY_MS = 400
 /**
- * How long to wait for unavailable replicas once another has reported `compacted`. That report
- * implies a leader, and this is enough time for a healthy replica to find it.
+ * After one replica reports `compacted`, the watch waits this long for the unavailable replicas,
+ * which may still have the changes. That is enough for a healthy replica to find the leader.
  */
 const UNAVAILABLE_MS = 3_000
 
@@ -86,7 +86,7 @@ interface GroupFeed {
   buffered: number
   node: NodeId | undefined
   isInFlight: boolean
-  /** The sequence number of the last page with changes. */
+  /** The watcher's page count when this feed last received changes; used to order polls. */
   lastPage: number
   /** A replica has confirmed that it can resume from the starting position. */
   isConfirmed: boolean
@@ -253,7 +253,7 @@ export class Watcher {
     this.#notify()
   }
 
-  /** Shortened, so that an unresponsive node leaves time to try the others. */
+  /** Shorter poll times for the start, so that there is time to try several nodes. */
   get #startPollTimes(): typeof POLL_TIMES {
     const shareMs = (this.#spec.timeoutMs * START_SHARE) / 2
     const graceMs = Math.ceil(Math.min(Math.max(shareMs, START_MS_MIN), POLL_TIMES.graceMs))
@@ -272,7 +272,7 @@ export class Watcher {
     for (const { node } of this.#feeds) if (node !== undefined) serving.add(node)
     let isIdle = false
     for (const feed of this.#feeds) {
-      // Polls return immediately during the start, so polling a confirmed feed would spin.
+      // Until the watch starts, polls return immediately, so repeating one would busy-loop.
       if (feed.isInFlight || (feed.isConfirmed && !this.#isStarted)) continue
       feed.node ??= this.#choose(feed, serving, now)
       const { node } = feed
@@ -461,14 +461,14 @@ export function recordMiss(
   now: number
 ): void {
   const before = feed.misses.get(node)
-  // Only a replica with a leader reports `compacted`, so the wait for the others starts now.
+  // `compacted` proves that the group has a leader, so start the UNAVAILABLE_MS wait now.
   const isNewlyCompacted = verdict === 'compacted' && before?.verdict !== verdict
   const since = isNewlyCompacted ? now : (before?.since ?? now)
   feed.misses.set(node, { verdict, until: now + MISS_RETRY_MS, since })
   feed.node = undefined
 }
 
-/** Whether some replica has compacted the position, and all others have too or are unavailable. */
+/** Whether at least one replica has compacted the feed's position, and no other can serve it. */
 export function isCompacted(
   { misses }: GroupFeed,
   members: readonly NodeId[],

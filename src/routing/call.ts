@@ -17,7 +17,7 @@ import type { CallOperation, CallOutcome, MinApplied, RequestOptions } from './t
 const EMPTY = new Uint8Array(0)
 const NO_MINIMUM: MinApplied = { applied: 0 }
 
-/** The initial `Call.hedgeMs` of leader requests and of follower reads. */
+/** How long leader requests and follower reads wait before they also try another node. */
 const HEDGE_MS = 1_000
 const READ_HEDGE_MS = 200
 export const NO_NODES: readonly NodeId[] = []
@@ -54,17 +54,17 @@ export interface Call extends TimerEntry {
   /** Undefined until the map is known. For a transaction, the route of its anchor. */
   route: GroupRoute | undefined
   plan: Plan | undefined
-  /** Encoded once, so that all copies are identical. */
+  /** The request body. It is encoded once, so that every retry sends the same bytes. */
   body: Uint8Array | undefined
   /** Set when a mutation is first sent. */
   ticket: Ticket | undefined
   copies: SentRequest[]
-  /** A copy was lost or its outcome is unknown, so the mutation may have been applied. */
+  /** The mutation may have been applied: a request was lost or had an unknown outcome. */
   inDoubt: boolean
   attempt: number
   rejection: Reply | undefined
   resumeAt: number
-  /** After this time without a reply, a copy is also sent to another node. */
+  /** After this time without a reply, the request is also sent to another node. */
   hedgeMs: number
   hedgeAt: number
   /** Spreads follower reads over replicas with equal latency. */
@@ -77,7 +77,6 @@ export interface Call extends TimerEntry {
 export interface GroupRoute extends TimerEntry {
   readonly type: 'route'
   readonly group: GroupId
-  /** May be out of date. */
   leader: NodeId | undefined
   /** The leader is unresponsive, so hints from other nodes may replace it. */
   isSuspect: boolean
@@ -104,7 +103,7 @@ export interface GroupRoute extends TimerEntry {
   readonly unencoded: Set<Call>
 }
 
-/** A background fetch of the applied index of `route`, or of the cluster map if there is none. */
+/** A background request for the applied index of `route` or, without a route, the cluster map. */
 export interface Fetch extends TimerEntry {
   readonly type: 'fetch'
   readonly route: GroupRoute | undefined
@@ -192,7 +191,6 @@ export function mayApply(call: Call): boolean {
 
 /** `problem` describes the state of the connections, and may be empty. */
 export function deadlineFailure(call: Call, problem: string): Failure {
-  // The remaining time of a transaction is fractional.
   const within = `within ${Math.round(call.timeoutMs)} ms`
   const last = describeLastError(call, problem)
   if (mayApply(call)) return unknownOutcome(`no reply arrived ${within}${last}`)
@@ -240,7 +238,7 @@ export function throttledReply(waitMs: number): Reply {
   return localRejection('overloaded', message, waitMs)
 }
 
-/** Only reads fail with `timeout`: that code does not say whether a write was applied. */
+/** A cancelled read fails with `timeout`. A write's code says whether it may have been applied. */
 export function cancelFailure(call: Call): Failure {
   const reason = 'the call was cancelled'
   if (mayApply(call)) return unknownOutcome(reason)

@@ -52,7 +52,7 @@ export class Connections {
   readonly #histories = new Map<NodeId, LinkHistory>()
   readonly #dials = new Map<string, Dial>()
   readonly relays: Relays
-  /** A node has rejected this client since a link last came up. */
+  /** Whether a dial has failed with a wrong key or cluster since the last successful dial. */
   #isRejected = false
   /** When a link last went down, or when the first dial began. */
   #linkedAt = Number.POSITIVE_INFINITY
@@ -112,8 +112,8 @@ export class Connections {
       history.flaps = now - history.upAt < FLAP_MS ? history.flaps + 1 : 0
       history.until = history.flaps < 2 ? now : now + backOff(history.flaps, this.#random)
     }
-    // The transport silently ignores a dial to a linked node, so such dials must be failed here.
-    // Any seed may be that node.
+    // Fail pending dials to this node: the transport ignored them while the link was up. Fail seed
+    // dials too, because any seed address may belong to this node.
     for (const dial of this.#dials.values()) {
       if (!dial.dialling || (dial.node !== node && dial.node !== undefined)) continue
       this.#fail(dial, now, 'link lost')
@@ -148,7 +148,7 @@ export class Connections {
     this.#fail(dial, now, reason)
     dial.failure = failure
     this.#isRejected ||= failure === 'wrong-key' || failure === 'wrong-cluster'
-    // The node lost its disk or belongs to another cluster. Dial without the id to find out.
+    // If a different node now has this address, dial it again without the expected peer id.
     const [bare = address] = address.split('/p2p/')
     if (failure === 'wrong-peer' && dial.node !== undefined && this.#canDial(bare, now)) {
       this.#start([bare], undefined, now)
@@ -166,8 +166,8 @@ export class Connections {
   }
 
   /**
-   * Returns a rejection once every responding address has rejected this client. Unreachable
-   * addresses get `graceMs` after the last link to recover.
+   * Returns the reason if every node that responded has rejected this client. If some addresses are
+   * unreachable, this verdict is delayed until the client has had no link for `graceMs`.
    */
   rejection(now: number, graceMs: number): Rejection | undefined {
     if (!this.#isRejected || this.#links.size > 0) return undefined

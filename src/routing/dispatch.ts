@@ -30,19 +30,19 @@ import type { CallOperation, CallOutcome } from './types.ts'
 /** `Call.hedgeMs` doubles with each hedge, up to this limit. */
 const HEDGE_MS_MAX = 4_000
 /**
- * Limits how often a session is abandoned, because its groups keep its last results for a million
- * entries and ten minutes.
+ * The minimum time between abandoning sessions. Each abandoned session uses space: its groups keep
+ * its last results for at least a million log entries and ten minutes.
  */
 const RETIRE_EVERY_MS = 60_000
 
-/** A queued call with less of its timeout left is not sent: its outcome might stay unknown. */
+/** A queued call is sent only if this fraction of its timeout remains to wait for the reply. */
 const REMAINING_SHARE_MIN = 1 / 4
 const QUEUED_TOO_LONG = failure(
   'overloaded',
   `the call waited too long behind other calls of this client. ${CODES.overloaded.advice}`
 )
 
-/** Numbers, sends and completes calls; see `CallState`. */
+/** Assigns sequence numbers to calls, sends their requests and completes them. */
 export class Dispatcher {
   readonly calls = new Set<Call>()
   readonly #deps: RouterDeps
@@ -158,7 +158,7 @@ export class Dispatcher {
     }
     assert(
       operation.kind === 'transact' && plan !== undefined,
-      `a ${operation.kind} call needs no sequence number`
+      `only mutations are encoded with a sequence number, but this is a ${operation.kind} call`
     )
     const parts = plan.map(({ group, checks, writes }) => {
       return { group, knownApplied: knownAppliedOf(this.#deps.leaders.of(group)), checks, writes }
@@ -183,7 +183,7 @@ export class Dispatcher {
     else this.#hedge(call, call.route, now)
   }
 
-  /** Tries another node, and keeps waiting for the copies already in flight. */
+  /** Sends the call to another node too, without cancelling the requests in flight. */
   #hedge(call: Call, route: GroupRoute, now: number): void {
     const { leaders, connections, latencies } = this.#deps
     call.hedgeMs = Math.min(HEDGE_MS_MAX, call.hedgeMs * 2)
@@ -254,7 +254,7 @@ export class Dispatcher {
     const target = this.#selector.select(call, route, now)
     if (target === undefined) return
     if (target === 'lost') {
-      // The router fails the call with the rejection once that is confirmed.
+      // A node has rejected the cluster key or id. Wait, so that the router can report that error.
       if (this.#deps.connections.isRejected) return
       this.fail(call, failure('unavailable', 'the requested node is not reachable'), now)
       return
@@ -270,7 +270,7 @@ export class Dispatcher {
     else this.fail(call, rejectionFailure(call, call.rejection), now)
   }
 
-  /** Mutations in doubt must be resolved and nodes must register, so neither is throttled. */
+  /** Returns the throttle delay. Calls in doubt and calls to the system group are exempt. */
   #shedMs(call: Call, node: NodeId, now: number): number {
     if (call.admitted || call.inDoubt || call.copies.length > 0) return 0
     if (call.route?.group === SYSTEM_GROUP) return 0
@@ -291,7 +291,7 @@ export class Dispatcher {
   }
 
   /**
-   * Handles `session_expired`. If no copy can have been applied, the call restarts in a new
+   * Handles `session_expired`. If the mutation cannot have been applied, it is retried in a new
    * session, and its old sequence number is never sent again.
    */
   renumber(call: Call, now: number): void {
@@ -344,9 +344,9 @@ export class Dispatcher {
   }
 
   /**
-   * Lets later commands acknowledge the call's sequence number. For a transaction with an unknown
-   * outcome, the session is abandoned instead, so that the anchor keeps the result for outcome
-   * queries until the session expires.
+   * Releases the call's sequence number, so that groups may discard its result. If a transaction's
+   * outcome is unknown, the client switches to a new session instead. The anchor group then keeps
+   * the result, which can be queried until the old session expires.
    */
   #releaseTicket({ operation, ticket }: Call, outcome: CallOutcome, now: number): void {
     if (ticket === undefined) return

@@ -10,7 +10,7 @@ const REDIAL_MS_MAX = 10_000
 const PAUSE_MS = 200
 
 interface UnlinkedNode {
-  /** When the first dial since the last link began. */
+  /** When the client began trying to dial the node. */
   readonly since: number
   hasDialFailed: boolean
   redialAt: number
@@ -18,7 +18,7 @@ interface UnlinkedNode {
   relayIndex: number
   /** The number of consecutive relays without a link to the node. */
   misses: number
-  /** A relayed request has succeeded since the last miss. */
+  /** A relay has reached the node, and no relay has failed to reach it since. */
   isRelayed: boolean
   pausedUntil: number
 }

@@ -7,11 +7,14 @@ const UNKNOWN: Latency = {
   recent: Number.POSITIVE_INFINITY,
   at: Number.NEGATIVE_INFINITY
 }
-/** The last node picked is preferred until it has this many extra requests: batching saves CPU. */
+/**
+ * The previous node is reused until it has this many more requests in flight than another node,
+ * because batching requests saves CPU.
+ */
 const STICKINESS = 16
-/** An older measurement is refreshed by sending one read to the node. */
+/** If a node's latency was last measured this long ago, one read is sent to measure it again. */
 const STALE_MS = 10_000
-/** The share of a slower reply that is attributed to distance rather than load. */
+/** A slow reply raises `Latency.base` by this fraction of the difference. */
 const BASE_DRIFT = 1 / 64
 
 interface Latency {
@@ -36,8 +39,8 @@ export class LatencyTracker {
   #last: NodeId | undefined
 
   /**
-   * The fastest replies show the distance; slower ones mostly queued behind this client's own
-   * requests. The base of a node that stays slow rises gradually.
+   * Records a round-trip time. A fast reply lowers `base` immediately. A slow reply raises it only
+   * slightly, because the delay is usually caused by queueing and not by the network.
    */
   record(node: NodeId, ms: number, now: number): void {
     const latency = this.#latencies.get(node)
@@ -72,7 +75,8 @@ export class LatencyTracker {
       }
       bestRecent = Math.min(bestRecent, latency.recent)
     }
-    // Compare with recent latencies, so that a node measured once under load is not excluded.
+    // The threshold includes queueing time, because a node's `base` may have been measured under
+    // load.
     const nearest = nodes.filter((node) => this.#baseOf(node) <= bestRecent + TOLERANCE_MS)
     const { preferred, randomOffset, inFlightTo } = options
     if (preferred !== undefined && nearest.includes(preferred)) return preferred

@@ -35,8 +35,8 @@ export class LeaderCache {
   }
 
   /**
-   * Returns false for an older map or one of another cluster. The view replaces only unknown or
-   * suspect leaders, unless it comes from the local node, to which the leaders report directly.
+   * Stores the view, or returns false if its map is older or from another cluster. A view from the
+   * local node replaces all cached leaders; other views replace only missing or suspect leaders.
    */
   adopt(view: ClusterView, isLocal: boolean): boolean {
     const current = this.#view?.map
@@ -104,7 +104,7 @@ export class LeaderCache {
     return this.of(groupOfPartition(partitionOf(key, partitions)))
   }
 
-  /** Advances the session after a reply. `node` is known to have applied the index. */
+  /** Records an applied index from a reply, as the minimum for later session reads. */
   observeApplied(group: GroupId, applied: number, node: NodeId | undefined): void {
     if (applied === 0) return
     const route = this.of(group)
@@ -138,7 +138,7 @@ export class LeaderCache {
     route.leader = node
   }
 
-  /** Records first-hand evidence that `node` is the leader. */
+  /** Records that `node` itself has confirmed that it is the leader. */
   confirmLeader(route: GroupRoute, node: NodeId): void {
     route.leader = node
     route.isSuspect = false

@@ -17,7 +17,7 @@ import type { TimerQueue } from './timer-queue.ts'
 
 const FETCH_TIMEOUT_MS = 1_000
 const FETCH_INTERVAL_MS = 100
-/** The next call refreshes an older map. */
+/** A call triggers a refresh of the cluster map if the map is older than this. */
 const MAP_AGE_MS_MAX = 30_000
 const DIALS_MAX = 3
 const EMPTY = new Uint8Array(0)
@@ -45,7 +45,7 @@ export class Fetcher {
   #fetchedAt = Number.NEGATIVE_INFINITY
   /** The highest epoch in any reply. Requests based on an older map would be rejected. */
   #newestEpoch = 0
-  /** The node that reported `#newestEpoch`, until it is queried. */
+  /** The node that reported `#newestEpoch`. The next map request goes to this node. */
   #newestNode: NodeId | undefined
   /** A node has replied without a usable map. */
   hasMapFetchFailed = false
@@ -144,8 +144,8 @@ export class Fetcher {
   }
 
   /**
-   * A node behind a network partition keeps returning its old map. So a map older than the newest
-   * known epoch is accepted only after as many attempts as there are links.
+   * Rejects a map that is older than the newest known epoch, because its sender may be cut off from
+   * the cluster. After one attempt per linked node, an older map is accepted anyway.
    */
   #applyView(view: ClusterView, now: number): boolean {
     const { connections, leaders } = this.#deps

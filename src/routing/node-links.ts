@@ -34,7 +34,7 @@ export interface LinkHandlers {
   onDown(node: NodeId): void
   onDialFailed(error: DialError): void
   onReply(link: NodeId, reply: Reply): void
-  /** Called from inside `send`. Without a `rejection`, the send queue was full. */
+  /** Called by `send` if the request cannot be sent. No `rejection` means a full send queue. */
   onUnsent(sent: SentRequest, rejection?: Reply): void
   /** Called from inside `send` for each request that goes through a relay. */
   onRelayed(): void
@@ -46,7 +46,7 @@ export class NodeLinks {
   readonly #local: LocalNode | undefined
   readonly #handlers: LinkHandlers
   readonly #versions = new Map<NodeId, number>()
-  /** When the first request was sent after the node's last frame. */
+  /** For each node, since when this client has awaited a reply without receiving any frame. */
   readonly #silentSince = new Map<NodeId, number>()
 
   constructor({ transport, local }: RouterOptions, handlers: LinkHandlers) {
@@ -101,7 +101,7 @@ export class NodeLinks {
     }
   }
 
-  /** An older node would close the link on receiving a format that it does not know. */
+  /** Rejects a request that the node is too old to decode; sending it would close the link. */
   #checkVersion(node: NodeId, request: Request): Reply | undefined {
     const version = this.#versions.get(node) ?? PROTOCOL_VERSION
     const required = isOlderVersion(version) ? requestSince(request) : 1

@@ -50,7 +50,7 @@ export class ReplicaSelector {
     return undefined
   }
 
-  /** A reachable member that has no copy of the call yet. */
+  /** Returns a reachable replica to which the call has no request in flight. */
   selectHedge(call: Call, route: GroupRoute, now: number): NodeId | undefined {
     if (!needsLeader(call)) return this.#selectReplica(call, route, now)
     return this.#reachableWithoutCopy(call, this.#rotatedMembers(route), now)[0]
@@ -78,7 +78,7 @@ export class ReplicaSelector {
       }
       this.#deps.leaders.invalidate(route, leader)
     }
-    // A long poll cannot be the probe, because all other calls would wait for its reply.
+    // Do not use a long poll to find the leader: all other calls would wait for its reply.
     if (route.probe !== undefined || isLongPoll(call)) return undefined
     const node = this.#selectProbe(call, route, now)
     return node === undefined ? undefined : { node, isProbe: true }
@@ -168,7 +168,7 @@ export class ReplicaSelector {
     return connections.reachable(free, now)
   }
 
-  /** Wakes the route when a relay becomes usable, so that calls need not wait for the dial. */
+  /** Retries the waiting calls when a relay becomes usable, even if the dial is still pending. */
   #awaitRelay(node: NodeId, route: GroupRoute, now: number): void {
     const { timerQueue, connections } = this.#deps
     const at = connections.relays.availableAt(node, now)
@@ -181,7 +181,7 @@ export class ReplicaSelector {
   }
 }
 
-/** A second copy on the same live link would only add load. */
+/** Whether the call already has a request in flight to `node`. */
 function holdsCopy(call: Call, node: NodeId): boolean {
   return call.copies.some((copy) => copy.node === node)
 }

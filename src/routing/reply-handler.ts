@@ -59,7 +59,7 @@ export class ReplyHandler {
     if (sent === undefined) return
     const { node } = sent
     if (node !== link) this.#onRelayReply(node, reply, now)
-    // Ignore the epochs of other clusters. A map is checked when it is adopted.
+    // A newer epoch triggers a map refresh, unless the reply is a map or from another cluster.
     const isMap = sent.owner.type === 'fetch' && sent.owner.route === undefined
     if (reply.code !== 'wrong_cluster' && !isMap) this.#fetcher.onEpoch(reply.epoch, node, now)
     if (sent.owner.type === 'fetch') {
@@ -147,7 +147,7 @@ export class ReplyHandler {
       if (group !== route?.group) leaders.of(group).knownApplied = undefined
   }
 
-  /** The copy may have been applied. If so, a retry returns its result from the session table. */
+  /** Retries the call. If it was already applied, the group returns the stored result. */
   #onUnknown(context: ReplyContext, now: number): void {
     const { call, route, node, reply } = context
     probe('routing: a node reports an unknown outcome')
@@ -176,7 +176,7 @@ export class ReplyHandler {
     if (call.state === 'sent' && call.copies.length === 0) this.#dispatcher.send(call, route, now)
   }
 
-  /** A rejected copy has definitely not been applied. */
+  /** Handles a rejection, which guarantees that this particular request was not applied. */
   #onRejected(context: ReplyContext, now: number): void {
     const { call, reply } = context
     call.rejection = reply
@@ -203,7 +203,7 @@ export class ReplyHandler {
         this.#onOverloaded(context, now)
         return
       case 'fail':
-        // Another copy may have been applied, so retry until a reply gives the result.
+        // Another request of this call may have been applied, so retry to learn the result.
         if (mayApply(call) || call.copies.length > 0)
           this.#dispatcher.retryLater(call, now, reply.waitMs)
         else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
@@ -222,7 +222,7 @@ export class ReplyHandler {
     }
   }
 
-  /** Fails the call, unless another copy of a mutation may still get a reply. */
+  /** Fails the call, unless it is a mutation that has another request in flight. */
   #stop(call: Call, reply: Reply, now: number): void {
     if (isMutation(call) && call.copies.length > 0) {
       probe('routing: one copy is rejected while another is in flight')
@@ -255,7 +255,7 @@ export class ReplyHandler {
    * retries would add load.
    */
   #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
-    // A rejection with an applied index comes from one group; the node itself is not overloaded.
+    // If the reply has an applied index, only one group is overloaded: do not throttle the node.
     const load = loadClassOf(call.operation)
     if (reply.applied === 0) this.#deps.throttle.onRejected(node, load, reply.waitMs, now)
     if (mayApply(call) || call.copies.length > 0) {

@@ -128,7 +128,7 @@ function readScan(call: Call, route: GroupRoute, { applied, body, waitMs }: Repl
   }
 }
 
-/** A session must not see a key again that it has seen expire, even on a lagging replica. */
+/** Once a session has seen a key expire, a lagging replica must not make the key reappear. */
 function observedExpiryOf({ operation }: Call, route: GroupRoute): ObservedExpiry | undefined {
   return consistencyOf(operation) === 'session'
     ? minAppliedOf(operation, route).observedExpiry

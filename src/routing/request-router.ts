@@ -29,7 +29,7 @@ import type { CallOperation, CallOutcome, RequestOptions, RouterOptions } from '
 const CONCURRENCY_MAX = 1_024
 const IN_FLIGHT_MAX = 100_000
 const OVERLOADED_RETRY_MS = 100
-/** How long unreachable addresses may take to respond while another one rejects this client. */
+/** After a wrong-key or wrong-cluster error, how long to wait for other nodes before failing. */
 const RESTART_GRACE_MS = 3_000
 /** Replaces RESTART_GRACE_MS until the first map arrives. */
 const CONNECT_GRACE_MS = 700
@@ -99,8 +99,8 @@ export class RequestRouter {
   }
 
   /**
-   * Connects and calls `onReady` when the cluster map is known. Calls `onFailure` instead if the
-   * cluster rejects this client or, unless `waits` is set, is not running. Call only once.
+   * Connects, and calls `onReady` when the cluster map is known. Calls `onFailure` if the cluster
+   * rejects this client, or if `waits` is false and no cluster is reachable. Call only once.
    */
   start(
     onReady: () => void,
@@ -195,8 +195,8 @@ export class RequestRouter {
   }
 
   /**
-   * Checks the throttle for the leader of `key` before the caller spends work on a request.
-   * Returns the retry delay, or 0 if the call may be made now with `admitted`.
+   * Lets a caller check the throttle before it builds a request for `key`. Returns the retry delay.
+   * If that is 0, the caller should pass `admitted`, so that the call is not checked twice.
    */
   shedMs(kind: CallOperation['kind'], key: Uint8Array): number {
     const leader = this.#deps.leaders.leaderFor(key)
@@ -204,7 +204,7 @@ export class RequestRouter {
     return this.#deps.throttle.waitMs(leader, loadClassOf({ kind }), this.clock.monotonic())
   }
 
-  /** For error messages; empty if there is a link and a map. */
+  /** Describes why the client is not ready, for error messages. Empty if it is ready. */
   get connectionProblem(): string {
     const { connections, leaders } = this.#deps
     if (connections.links.length === 0) return `not connected${connections.dialErrors}`
@@ -239,7 +239,7 @@ export class RequestRouter {
     if (!this.#dispatcher.calls.has(call)) return
     const now = this.clock.monotonic()
     this.#dispatcher.cancel(call, now)
-    // Queued calls start from the timer, because the caller may cancel them next.
+    // Start queued calls from the timer, not now: the caller may be about to cancel them too.
     this.#armTimer(this.#deps.limiter.waiting > 0 ? now : this.#deps.timerQueue.next, now)
     this.#runDeferred()
   }
@@ -305,7 +305,7 @@ export class RequestRouter {
     this.#runDeferred()
   }
 
-  /** Keeps a timer that is due before `at`, because firing too early is harmless. */
+  /** Sets the timer to `at`, unless it is already due earlier. */
   #armTimer(at: number, now: number): void {
     if (at >= this.#timerAt) return
     this.#timerAt = at

@@ -1,6 +1,5 @@
 import { assert } from '../platform/assert.ts'
 
-/** Only its `Semaphore` changes a slot. */
 export interface Slot {
   readonly onGranted: () => void
   state: 'queued' | 'granted' | 'released'
@@ -49,7 +48,7 @@ export class Semaphore {
 
   /** Loops instead of recursing when a callback releases its slot synchronously. */
   grantQueued(): void {
-    // Return early: iterating is slow, because it must skip the set's deleted entries.
+    // Avoid iterating needlessly: a Set is slow to iterate after many deletions.
     if (this.#isGranting || this.#holders >= this.capacity || this.#queue.size === 0) return
     this.#isGranting = true
     try {

@@ -6,7 +6,7 @@ export interface Ticket {
   readonly session: Session
   readonly seq: number
   readonly groups: readonly GroupId[]
-  /** In `groups`, no sequence number up to this one is live. */
+  /** In `groups`, all of the session's mutations up to this sequence number have ended. */
   readonly ackedUpTo: number
 }
 
@@ -34,7 +34,7 @@ export class Session {
   #next = 1
   /** The live sequence numbers of each group, in ascending (insertion) order. */
   readonly #live = new Map<GroupId, Set<number>>()
-  /** Each command is capped by its predecessor, so the last has the lowest `knownApplied`. */
+  /** The last command of each group. Its `knownApplied` caps the next command's (invariant 2). */
   readonly #last = new Map<GroupId, LastCommand>()
 
   constructor(random: Random) {
@@ -54,8 +54,8 @@ export class Session {
   }
 
   /**
-   * Caps `latest` according to invariant 2. Requires a live ticket that includes `group`; tickets
-   * must be passed in order.
+   * Returns the `knownApplied` to send to `group`: `latest`, capped as invariant 2 requires. The
+   * ticket must be live and include `group`. Tickets must be passed in sequence order.
    */
   knownApplied({ seq }: Ticket, group: GroupId, latest: number): number {
     const last = this.#last.get(group)
@@ -65,7 +65,7 @@ export class Session {
     return knownApplied
   }
 
-  /** No copy of the mutation may be sent afterwards. */
+  /** Releases the sequence number. The mutation must not be sent again afterwards. */
   end({ seq, groups }: Ticket): void {
     for (const group of groups) this.#live.get(group)?.delete(seq)
   }

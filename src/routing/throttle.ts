@@ -5,14 +5,16 @@ import type { LoadClass } from './call.ts'
 /** Caps the wait that a node requests, because the node may recover sooner. */
 const WAIT_MS_MAX = 1_000
 const WAIT_MS_MIN = 25
-/** A node is sent this multiple of what it accepts, so that it stays busy and can speed up. */
+/**
+ * The ratio of sent to accepted calls. It is above 1, so that the rate rises as a node recovers.
+ */
 const SURPLUS = 1.1
 /**
- * After the wait, the rate doubles at this interval. A burst would overload the node again before
- * its first rejection arrives.
+ * Once a node's retry delay has passed, the send rate doubles at this interval. Resuming at the
+ * full rate would overload the node again.
  */
 const DOUBLING_MS = 200
-/** Throttling ends this long after the wait, when the rate has grown about 70-fold. */
+/** Throttling ends this long after the retry delay, when the rate has grown about 70-fold. */
 const RAMP_UP_MS = 1_200
 /** Lets the rate grow even if the node has accepted nothing. */
 const RAMP_UP_BASE = 4
@@ -50,7 +52,7 @@ export class Throttle {
     return now < this.#until + RAMP_UP_MS
   }
 
-  /** Waits a random 50 to 100% of the requested `waitMs`. */
+  /** Throttles the node for a random 50 to 100% of the `waitMs` that it requested. */
   onRejected(node: NodeId, load: LoadClass, waitMs: number, now: number): void {
     const cappedMs = Math.min(WAIT_MS_MAX, waitMs)
     const until = now + cappedMs / 2 + this.#random.below(Math.floor(cappedMs / 2) + 1)

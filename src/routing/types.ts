@@ -42,7 +42,7 @@ export type CallOperation =
       readonly kind: 'get'
       readonly key: Uint8Array
       readonly consistency: Consistency
-      /** The caller's own state for `session` reads. Defaults to the router's session. */
+      /** The minimum state that a `session` read must see. Default: what this router has seen. */
       readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
     }
   | {
@@ -83,7 +83,7 @@ export type CallOperation =
       readonly query: Uint8Array
     }
   | { readonly kind: 'position'; readonly group: GroupId }
-  /** Queries the placement status; named after its request kind. */
+  /** Queries the placement status. `prospect` is the name of this request in the protocol. */
   | { readonly kind: 'prospect' }
 
 /** `group`, `applied` and `observedExpiry` let the caller maintain its own `MinApplied`. */
@@ -194,7 +194,7 @@ export type Decision =
     }
   | { readonly type: 'aborted'; readonly why: AbortReason }
 
-/** Advances a session: later reads of the group must reflect at least `applied`. */
+/** An applied index seen in a reply. Later session reads of the group must not be older. */
 export interface ObservedGroup {
   readonly group: GroupId
   readonly applied: number
@@ -205,7 +205,7 @@ export type RouterTransport = Pick<Transport, 'start' | 'dial' | 'send' | 'close
 /** The node in which a router runs. Requests to it are passed as objects, not as frames. */
 export interface LocalNode {
   readonly self: NodeId
-  /** Never calls `onReply` synchronously. The body of the reply belongs to the router. */
+  /** Must not call `onReply` synchronously, or modify the body of the reply afterwards. */
   request(request: Request, onReply: (reply: Reply) => void): void
   cancel(id: number): void
 }
@@ -237,8 +237,8 @@ export interface RequestOptions {
   /** Bypasses the throttle, for example because the caller has checked `shedMs` already. */
   readonly admitted?: boolean
   /**
-   * Waits for a concurrency slot, and retries after `overloaded`. Not for steps of transactions or
-   * locks: the calls that hold the slots may be waiting for those steps.
+   * Makes the call wait for a concurrency slot and retry after `overloaded`. Do not set it for the
+   * requests of a transaction or lock: the calls that hold all slots may be waiting for them.
    */
   readonly queues?: boolean
 }
