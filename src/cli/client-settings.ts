@@ -29,7 +29,7 @@ export const CONSISTENCY = choice(
 )
 
 export interface ConnectionSettings {
-  /** Undefined selects the default seed of the client library. */
+  /** If undefined, the client library connects to its default seed address. */
   readonly seeds: readonly string[] | undefined
   readonly clusterKey: string | undefined
   readonly timeoutMs: number
@@ -39,7 +39,7 @@ export interface ConnectionSettings {
   readonly isQuiet: boolean
 }
 
-/** Also reads the cluster key file. Throws InvalidOptions. */
+/** Validates the connection settings and reads the cluster key file. Throws InvalidOptions. */
 export function readConnectionSettings(
   values: SettingValues,
   sources: Sources

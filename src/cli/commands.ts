@@ -24,12 +24,12 @@ import {
 } from './settings.ts'
 
 interface CommandSpec {
-  /** One word, or a group and a word, as in `cluster nodes`. */
+  /** The words that follow `keymesh`, such as `get` or `cluster nodes`. */
   readonly name: string
   /** The positional arguments. Optional ones are in brackets. */
   readonly args: readonly (readonly [name: string, help: string])[]
   readonly summary: string
-  /** Wrapped at 80 columns. Indented lines are preformatted. */
+  /** The help text, wrapped at 80 columns. Indented lines are printed unchanged. */
   readonly description: string
   readonly options: OptionSpec
   /** Shell commands, each with an optional `#` comment. */
@@ -62,7 +62,11 @@ const CONFIG_FILE_SETTINGS: readonly Setting[] = [
 ]
 
 const BASE64URL = flag('base64url', 'read keys as unpadded base64url, for binary keys')
-const IF_REVISION = count('ifRevision', 'R', 'only if the key is at revision R (0: absent)')
+const IF_REVISION = count(
+  'ifRevision',
+  'R',
+  'change the key only if it is at revision R (0 means that it must not exist)'
+)
 const PREFIX = setting('prefix', 'P', 'delete all keys that begin with P (not atomic)')
 const ANY_PREFIX = anyText('prefix', 'P', 'select keys that begin with P, which may be empty')
 const KEY = ['KEY', 'the key, 1 to 4096 bytes'] as const
@@ -177,7 +181,7 @@ const put: ClientCommand = {
   options: options(CLIENT_SETTINGS, [
     duration('ttl', 'expire the key after TIME (default: never)'),
     IF_REVISION,
-    flag('ifAbsent', 'only if the key does not exist'),
+    flag('ifAbsent', 'write only if the key does not exist'),
     BASE64URL
   ]),
   examples: [
@@ -275,7 +279,11 @@ Quote words that contain spaces: "…" supports JSON escapes, and '…' has none
 comment begins with #. Input that begins with { is read as the JSON body of POST
 /v1/txn. Exits with 1 if a condition fails.`,
   options: options(CLIENT_SETTINGS, [
-    setting('id', 'ID', 'print the state of the earlier transaction ID instead'),
+    setting(
+      'id',
+      'ID',
+      'do not run a transaction; print the state of the transaction with this ID'
+    ),
     flag('base64url', 'read and print keys as unpadded base64url')
   ]),
   examples: [
@@ -297,13 +305,13 @@ Exits with the exit code of COMMAND, or with 1 if --wait runs out.`,
   options: options(CLIENT_SETTINGS, [
     duration('ttl', 'time until the lock expires if keymesh stops renewing it (default 10s)'),
     duration('wait', 'how long to wait for the lock; 0s fails immediately (default: no limit)'),
-    flag('shared', 'take a shared lock, which excludes only exclusive holders'),
+    flag('shared', 'take a shared lock, which several clients can hold at the same time'),
     setting('owner', 'TEXT', 'label that other clients see (default: host name and pid)'),
     BASE64URL
   ]),
   examples: [
     'keymesh lock backup -- ./backup.sh            # one backup at a time',
-    'keymesh lock backup --wait 0s -- ./backup.sh  # skip if one is running'
+    'keymesh lock backup --wait 0s -- ./backup.sh  # skip if a backup is running'
   ],
   run: async (invocation) => (await import('./keys/lock.ts')).lock(invocation)
 }
@@ -441,7 +449,7 @@ export const GROUPS: Readonly<Record<string, string>> = {
   cluster: 'inspect and change the cluster'
 }
 
-/** In the order in which the help lists them. */
+/** The help lists the commands in this order. */
 export const COMMANDS: readonly CliCommand[] = [
   dev,
   start,

@@ -45,7 +45,7 @@ export async function fetchView(
 
 async function open(connection: ConnectionSettings, signal: AbortSignal) {
   const { seeds, clusterKey, timeoutMs, waits, isQuiet } = connection
-  // Loading libp2p dominates the start-up time, so usage errors are reported before it.
+  // Import the client only now: libp2p is slow to load and would delay usage errors.
   const { openClient } = await import('../client/connect.ts')
   const options = {
     ...(seeds === undefined ? {} : { seeds }),

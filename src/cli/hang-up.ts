@@ -5,22 +5,22 @@ import { isatty } from 'node:tty'
 const SIGHUP_BIT = 1n
 
 /**
- * Whether this process was started with SIGHUP ignored, as `nohup` does. Node.js resets all signal
- * dispositions at start-up, so the answer is inferred from `$_`, where shells record the program
- * they ran, and from the signals that the parent ignores. bin/keymesh.js imports this by name.
+ * Whether this process was started with SIGHUP ignored, as by `nohup`. Node.js resets all signal
+ * dispositions at start-up, so this can only be inferred. The evidence is `$_` (the program that
+ * the shell ran) and the signals that the parent ignores. Also used by bin/keymesh.js.
  */
 export function ignoresHangUp(): boolean {
   const program = process.env._ ?? ''
   if (/(^|\/)nohup$/.test(program) || parentIgnoresHangUp()) return true
   if (process.platform === 'win32' || /(^|\/)(node|npx|keymesh(\.js)?)$/.test(program)) return false
-  // dash does not set `$_`, so assume `nohup` if the output goes to a file or to /dev/null.
+  // The dash shell does not set `$_`. Assume `nohup` if the output goes to a file or /dev/null.
   const stdout = fstatSync(1)
   return !usesTerminal() && (stdout.isFile() || stdout.isCharacterDevice())
 }
 
 /**
- * A node also ignores SIGHUP if it has no terminal: some shells do not set `$_`, but `nohup` always
- * redirects the standard streams away from the terminal. bin/keymesh.js imports this by name.
+ * Whether a KeyMesh node should ignore SIGHUP. A node without a terminal always ignores it, because
+ * `ignoresHangUp` cannot detect every use of `nohup`. Also used by bin/keymesh.js.
  */
 export function nodeIgnoresHangUp(): boolean {
   return ignoresHangUp() || !usesTerminal()

@@ -19,7 +19,6 @@ interface SizeLimit {
   readonly subject: string
 }
 
-/** Throws InvalidOptions or KeyMeshError. */
 export function parseKey(text: string, isBase64url: boolean): Uint8Array {
   const bytes = isBase64url
     ? parseBase64url(text)
@@ -35,8 +34,8 @@ export function parseKeyPart(name: string, text: string, isBase64url: boolean): 
 }
 
 /**
- * Encodes an argument as UTF-8. Rejects U+FFFD, because Node.js substitutes it for invalid bytes on
- * the command line, and a different key or value would be written silently.
+ * Encodes an argument as UTF-8. Node.js replaces invalid bytes in arguments with U+FFFD, so that
+ * character is rejected. Otherwise the command could write the wrong key or value.
  */
 export function argumentBytes(name: string, text: string, advice: string): Uint8Array {
   if (!text.includes('\ufffd') && text.isWellFormed()) return utf8(text)
@@ -53,7 +52,7 @@ export function readStdinValue(signal: AbortSignal): Promise<Uint8Array> {
   return readStdin(signal, { bytesMax: VALUE_BYTES_MAX, subject: 'a value' })
 }
 
-/** Reads to the end. Rejects with `too_large` as soon as the limit is exceeded. */
+/** Reads all of standard input. Rejects with `too_large` as soon as it exceeds `limit`. */
 export async function readStdin(signal: AbortSignal, limit: SizeLimit): Promise<Uint8Array> {
   signal.throwIfAborted()
   // Node.js reads a directory as an empty file, which would silently store an empty value.
@@ -78,7 +77,6 @@ export async function readStdin(signal: AbortSignal, limit: SizeLimit): Promise<
   return concatBytes(parts)
 }
 
-/** Throws InvalidOptions or KeyMeshError. */
 export function readInputFile(file: string, limit: SizeLimit): Uint8Array {
   try {
     if (statSync(file).size <= limit.bytesMax) return readFileSync(file)

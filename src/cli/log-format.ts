@@ -9,7 +9,7 @@ interface LogEntry {
   readonly fields: Readonly<Record<string, unknown>>
 }
 
-/** SGR parameters: red, yellow, green, faint. */
+/** ANSI colour codes: 31 is red, 33 is yellow, 32 is green and 2 is faint. */
 const COLORS: Readonly<Record<LogLevel, number>> = {
   fatal: 31,
   error: 31,
@@ -19,7 +19,7 @@ const COLORS: Readonly<Record<LogLevel, number>> = {
   trace: 2
 }
 const LEVEL_COLUMNS = 5
-/** Longer durations are shown in seconds. */
+/** Durations above this value are shown in seconds instead of milliseconds. */
 const SHORT_MS_MAX = 10_000
 /** These fields hold sentences, so they are printed without their names. */
 const UNLABELLED_FIELDS: ReadonlySet<string> = new Set(['reason', 'advice'])

@@ -25,7 +25,7 @@ interface LogSinkOptions {
   readonly schedule: (run: () => void, ms: number) => void
 }
 
-/** `later` means EAGAIN. `refused` means any other write error, such as a full disk. */
+/** `all`: fully written. `later`: the pipe is full (EAGAIN). `refused`: any other write error. */
 type FlushResult = 'all' | 'later' | 'refused'
 
 const SLEEP_CELL = new Int32Array(new SharedArrayBuffer(4))
@@ -112,7 +112,7 @@ export class LogSink {
     }
   }
 
-  /** Always keeps the newest line, which may explain why the process exits. */
+  /** Drops lines until the buffer fits its limit. Keeps the newest line: it may explain a crash. */
   #dropOldest(): void {
     const first = this.#isPartial ? 1 : 0
     let count = 0
@@ -150,7 +150,7 @@ export function sinkFor(descriptor: Descriptor): LogSink {
   return sink
 }
 
-/** The notice is formatted as a log entry, since only the log can fill the buffer. */
+/** Returns a function that formats the warning about dropped lines as a log entry. */
 function dropNoticeFormatter(isTerminal: boolean): (lines: number) => string {
   const event = 'log lines were dropped'
   return (lines) => {
@@ -161,8 +161,8 @@ function dropNoticeFormatter(isTerminal: boolean): (lines: number) => string {
 }
 
 /**
- * O_NONBLOCK belongs to the open file description, which is shared with the shell and with child
- * processes. To leave them unaffected, the pipe or terminal is reopened if possible.
+ * Reopens the pipe or terminal in non-blocking mode, if possible. Setting O_NONBLOCK on the
+ * inherited descriptor would also affect the shell and the child processes that share it.
  */
 function nonBlockingWriter(descriptor: Descriptor): (bytes: Uint8Array) => number {
   if (fstatSync(descriptor).isFile() || process.platform === 'win32') {

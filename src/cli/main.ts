@@ -26,7 +26,7 @@ class Interrupted extends Error {
 
 /** Determines how an error is reported. */
 interface RunState {
-  /** Guessed from argv until parsing succeeds, so that usage errors can be JSON too. */
+  /** Whether to print JSON. It is first guessed from argv, so that it applies to usage errors. */
   json: boolean
   /** Set when a client command starts. */
   signal: AbortSignal | undefined
@@ -75,20 +75,20 @@ async function run(
 
 async function reportError(error: unknown, state: RunState): Promise<number> {
   const { json, signal, isNode } = state
-  // Commander has shown the help.
+  // The argument parser has already printed the help text.
   if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.done : EXIT.usage
   const interrupted: unknown = signal?.reason
   if (!(interrupted instanceof Interrupted)) {
     const exitCode = await printFailure(error, json)
-    // Exit code 1 lets a supervisor retry, since the file may appear later; 2 is permanent.
+    // The missing file may appear later, so exit with 1, which lets a supervisor restart the node.
     return isNode && isMissingFile(error) ? 1 : exitCode
   }
-  // Other errors are still printed: an interrupted write may have been applied.
+  // Print any error other than the interruption: it may say that a write's outcome is unknown.
   if (error !== interrupted) await printFailure(error, json)
   return interrupted.exitCode
 }
 
-/** Always false for `start`, whose standard output is reserved for the `ready:` line. */
+/** Guesses whether `--json` is set. `keymesh start` never prints JSON on standard output. */
 function wantsJson(): boolean {
   const [command, ...rest] = process.argv.slice(2)
   if (command === 'start') return false
@@ -107,7 +107,7 @@ function readVersion(): string {
   return version
 }
 
-/** The first process signal aborts the AbortSignal with Interrupted. A repeat kills the process. */
+/** The result aborts on SIGHUP, SIGINT or SIGTERM. Repeating the signal kills the process. */
 function abortOnSignals(): AbortSignal {
   const controller = new AbortController()
   for (const name of Object.keys(SIGNAL_EXIT_CODES) as (keyof typeof SIGNAL_EXIT_CODES)[]) {
@@ -121,7 +121,7 @@ function abortOnSignals(): AbortSignal {
   return controller.signal
 }
 
-/** Pending output to a stalled reader would otherwise keep the process alive. */
+/** Exits if standard output is not being read, since unwritten output keeps the process alive. */
 function exitIfStdoutStalls(exitCode: number): void {
   let previousBytes = Number.POSITIVE_INFINITY
   setInterval(() => {

@@ -93,7 +93,7 @@ function appendItem(item: string, before: readonly string[] | undefined): readon
   return [...(before ?? []), item]
 }
 
-/** Includes flags that precede the command name; flags after the name take precedence. */
+/** Merges the flags given before and after the command name. The later flags take precedence. */
 function collectFlags(command: Command): Sources['flags'] {
   const outer = command.parent === null ? {} : collectFlags(command.parent)
   return { ...outer, ...command.opts() }

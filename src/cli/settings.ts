@@ -26,7 +26,7 @@ export interface Setting {
   readonly isPath?: true
 }
 
-/** A `count` and a `duration` (ms) are numbers, a `switch` is a boolean, a `list` an array. */
+/** A parsed value. Counts and durations (in ms) are numbers, and switches are booleans. */
 type SettingValue = string | readonly string[] | boolean | number
 export type SettingValues = ReadonlyMap<string, SettingValue>
 
@@ -40,7 +40,7 @@ export interface Sources {
 export interface OptionSpec {
   /** May come from a flag, the environment or the configuration file. */
   readonly settings: readonly Setting[]
-  /** May come only from a flag, so that a forgotten variable cannot change what a write does. */
+  /** Options read only from flags, so that a stray environment variable cannot alter a write. */
   readonly flags: readonly Setting[]
   /** Everything that the configuration file may contain; all commands share one file. */
   readonly fileSettings: readonly Setting[]
@@ -80,7 +80,7 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
   return values
 }
 
-/** A blank variable counts as unset, unless a file has exactly that name. */
+/** Treats a blank environment variable as unset, unless its value names an existing file. */
 function readVariable(environment: Sources['environment'], name: string): string | undefined {
   const text = environment[variableOf(name)] ?? ''
   return unquote(text) !== '' || existsSync(text) ? text : undefined
@@ -159,7 +159,7 @@ function findJsonTypeProblem(setting: Setting, value: unknown): string | undefin
   return findTypeProblem(setting, value)
 }
 
-/** Quotes may enclose each item or the whole list, so they need not match within an item. */
+/** Splits at commas and strips quotes, so that both `"a,b"` and `"a","b"` give the same list. */
 function parseList(text: string, source: string): readonly string[] {
   const items = text.split(',').map((item) => item.replace(/^[\s"']+|[\s"']+$/g, ''))
   return items.some(Boolean) ? items.filter(Boolean) : fail(`${source}: is empty`)
@@ -197,7 +197,7 @@ function readConfigFile(
   return new Map(Object.entries(value))
 }
 
-/** Reads the key from the key file or from KEYMESH_CLUSTER_KEY. The flag takes precedence. */
+/** Reads the key from its file or KEYMESH_CLUSTER_KEY. `--cluster-key-file` takes precedence. */
 export function readClusterKey(
   values: SettingValues,
   { flags, environment }: Sources

@@ -11,7 +11,7 @@ const SIZES = [
   ['KiB', 1024]
 ] as const
 
-/** The index of a unit prefix is its exponent. */
+/** The unit prefix at index i multiplies by 1000^i, or by 1024^i in binary units. */
 const POWERS = ['', 'k', 'm', 'g', 't']
 
 const UNIT_MS = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 } as const

@@ -35,8 +35,8 @@ export interface Backend {
   /** Whether requests to any node are being throttled. */
   isShedding(): boolean
   /**
-   * Returns the back-off in ms for a request to the leader of `key`. If the result is 0, send the
-   * request with `admitted` set, so that it is not throttled a second time.
+   * Returns how many ms a request for `key` must back off because its leader is overloaded. If the
+   * result is 0, send the request with the `admitted` option, which skips a second such check.
    */
   shedMs(kind: 'get' | 'mutate', key: Uint8Array): number
   /** Returns undefined until the node has a cluster map. */
@@ -66,7 +66,7 @@ const STARTING = failure(
   'this node is still starting; retry shortly or use another node'
 )
 
-/** Serves requests until the node has started. */
+/** The backend in use while the node starts. It fails every operation with `unavailable`. */
 export const STARTING_BACKEND: Backend = {
   call: (_operation, _options, done) => {
     done({ ok: false, failure: STARTING })

@@ -21,7 +21,7 @@ export function quote(text: string): string {
   return JSON.stringify(truncate(text))
 }
 
-/** Quotes text from a URL or header. Single quotes keep the double quotes of an ETag visible. */
+/** Wraps text from a URL or header in single quotes, since an ETag contains double quotes. */
 export function quoteValue(text: string): string {
   return `'${quote(text).slice(1, -1).replaceAll('\\"', '"')}'`
 }

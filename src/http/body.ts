@@ -116,7 +116,7 @@ class BodyReader {
     const onEnd = (): void => finish({ type: 'bytes', bytes: copyChunks(chunks, length) })
     const onClose = (): void => finish({ type: 'aborted' })
     let stopTimer = (): void => clearImmediate(immediate)
-    // Most bodies arrive with their headers in one event-loop turn and need no timer.
+    // Start the timer one event-loop turn later. Most bodies are complete by then and need none.
     const immediate = setImmediate(() => {
       stopTimer = realTimers.after(timeoutMs, () => finish({ type: 'late' }))
     })
@@ -130,7 +130,7 @@ class BodyReader {
   }
 }
 
-/** Always copies: values are long-lived, and a view would retain the whole socket buffer. */
+/** Copies even a single chunk, because a stored value must not keep the socket buffer alive. */
 function copyChunks(chunks: readonly Buffer[], length: number): Uint8Array {
   const bytes = new Uint8Array(length)
   let offset = 0

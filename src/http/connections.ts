@@ -8,9 +8,9 @@ import { errorResponseOf } from './response.ts'
 /** At shutdown, connected clients get this long to send one more request. */
 const DRAIN_MS = 250
 /**
- * Lingering close: closing a socket with unread data sends a TCP reset, which can discard our last
- * response. So the socket stays open until the client has been silent for this long. Some clients
- * read the response only after they have sent the whole rejected body.
+ * A closing socket stays open until the client has been silent for this long (lingering close).
+ * Closing while the client is still sending would cause a TCP reset, and the client could lose the
+ * last response.
  */
 const LINGER_MS = 500
 const LINGER_MS_MAX = 10_000
@@ -21,7 +21,7 @@ const EVICTION_THRESHOLD = 7 / 8
 /** The default listen backlog of Node.js. */
 const BACKLOG = 511
 
-/** Sends `failed`, if given, directly on the socket, then starts a lingering close. */
+/** Writes an error response if `failed` is given, and closes once the client stops sending. */
 export function closeGracefully(socket: Socket, failed?: Failure): void {
   if (!socket.writable) {
     socket.destroy()
@@ -69,7 +69,7 @@ export class Connections {
       this.#acceptedCount++
       this.#open.add(socket)
       if (this.#open.size > server.maxConnections * EVICTION_THRESHOLD) this.#evictIdle()
-      // Node.js calls `destroySoon` after the last response, even if the client is still sending.
+      // Node.js closes with `destroySoon`. Delay that close if the client is still sending a body.
       const close = socket.destroySoon.bind(socket)
       socket.destroySoon = () =>
         pipeline.isLastRequestComplete(socket) ? close() : closeGracefully(socket)
@@ -84,7 +84,7 @@ export class Connections {
    */
   async end(graceMs: number): Promise<void> {
     await this.#acceptBacklog()
-    // `http.Server.close` would also close connections that have not sent a request yet.
+    // Close only the listener: `http.Server.close` would also drop newly accepted connections.
     const closed = new Promise((resolve) => Listener.prototype.close.call(this.#server, resolve))
     const timer = setTimeout(() => this.#destroyAll(), graceMs)
     this.#server.prependListener('request', (_request, response) => {
@@ -92,7 +92,7 @@ export class Connections {
     })
     await new Promise((resolve) => setTimeout(resolve, Math.min(DRAIN_MS, graceMs)))
     this.#closeIdle()
-    // Requests that were already running get keep-alive responses, so check again.
+    // Busy connections become idle when their requests finish, so keep closing idle connections.
     const idleTimer = setInterval(() => this.#closeIdle(), DRAIN_MS)
     await closed
     clearInterval(idleTimer)
@@ -123,13 +123,13 @@ export class Connections {
   }
 
   /**
-   * Node.js accepts one connection per event-loop turn. Connections that are still in the kernel's
-   * backlog when the listener closes are reset.
+   * Accepts the connections in the kernel's backlog, which closing the listener would reset. This
+   * takes several event-loop turns, because Node.js accepts one connection per turn.
    */
   async #acceptBacklog(): Promise<void> {
     for (let turns = 0, previous = -1; turns < BACKLOG && this.#acceptedCount > previous; turns++) {
       previous = this.#acceptedCount
-      // The first immediate may run before the poll phase; the second runs after it.
+      // Wait twice, to be sure that the event loop has polled for new connections in between.
       await nextTurn()
       await nextTurn()
     }

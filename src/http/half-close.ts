@@ -2,9 +2,9 @@ import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { RequestPipeline } from './pipeline.ts'
 
-// A client may half-close the connection after its last request and still wait for responses (RFC
-// 9112, 9.6). A client that has exited looks the same until a write causes a TCP reset. So long
-// requests are probed with interim responses, which HTTP/1.1 clients ignore (RFC 9110, 15.2).
+// A client may half-close its connection and still wait for responses (RFC 9112, 9.6). The server
+// can distinguish it from a client that has exited only by writing: an exited client causes a TCP
+// reset. So the server probes with 1xx responses, which clients ignore (RFC 9110, 15.2).
 
 /** The delay before a half-closed connection is probed. Most responses are sent sooner. */
 const FIRST_PROBE_MS = 250
@@ -31,7 +31,7 @@ export function sendInterim(response: ServerResponse): void {
   if (response.req.httpVersion !== '1.0') response.writeProcessing()
 }
 
-/** Calls `callback` once a probe has had time to detect that a half-closed client is gone. */
+/** Calls `callback`. If the client has half-closed, first probes it and waits for a TCP reset. */
 export function afterProbe(response: ServerResponse, callback: () => void): void {
   if (!isHalfClosed(response) || response.destroyed) {
     callback()

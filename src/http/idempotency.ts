@@ -37,16 +37,16 @@ export interface IdempotentTransaction {
   readonly digest: Uint8Array
 }
 
-/** No encoded operation starts with these tags, so different kinds of requests hash differently. */
+/** The first byte of the hash input. It keeps different kinds of requests from sharing a digest. */
 const TRANSACTION_TAG = 0xff
 const ENDPOINT_TAG = 0xfe
 const GET_TAG = 0
 
 /**
- * Applies a write at most once per idempotency key. First it claims the idempotency key in that
- * key's own partition, which detects reuse by a write to any other partition. Then it sends the
- * write, whose partition stores the result in the same log entry. A failure describes this request
- * only, not an earlier one with the same idempotency key.
+ * Applies a write at most once per idempotency key, in two steps:
+ * 1. Claim the idempotency key in the partition that it hashes to. This detects reuse of the key.
+ * 2. Send the write. Its partition applies it and stores its result in one log entry.
+ * If this request fails, an earlier request with the same key may still have been applied.
  */
 export function runIdempotent(
   backend: Pick<Backend, 'call'>,
@@ -55,8 +55,8 @@ export function runIdempotent(
   done: (outcome: CallOutcome) => void
 ): Cancel {
   const idempotency: IdempotentRequest = { ...idempotencyKey, digest }
-  // The write cannot run after this limit, and a later reply could come from a second execution,
-  // made after the idempotency key had expired.
+  // Cap the timeout at the lifetime of the request. If the wait outlasted the idempotency key, the
+  // reply could come from a second execution of the write.
   const timeoutMs = Math.min(request.timeoutMs, IDEMPOTENT_REQUEST_TTL_MS)
   const startedAt = clock.monotonic()
   let cancelWrite: Cancel | undefined
@@ -76,8 +76,8 @@ export function runIdempotent(
 }
 
 /**
- * Needs no separate claim: the partition of the idempotency key anchors the transaction, so one log
- * entry holds both the decision and the stored response.
+ * Runs a transaction at most once per idempotency key. The partition of that key coordinates the
+ * transaction, and stores the commit decision and the response in one log entry.
  */
 export function transactIdempotent(
   backend: Pick<Backend, 'transact'>,
@@ -100,7 +100,7 @@ function claimOutcome(outcome: CallOutcome): CallOutcome {
   return outcome.ok ? outcome : { ok: false, failure: claimFailure(outcome.failure) }
 }
 
-/** A claim has no visible effect, so even if its outcome is unknown, the write was not applied. */
+/** The write is sent only after its idempotency key is claimed, so report it as not applied. */
 export function claimFailure(failed: Failure): Failure {
   if (failed.outcome === 'not_applied') return failed
   const message =
@@ -120,7 +120,7 @@ export function markRepeatable(failed: Failure): Failure {
   return { ...failed, message, repeatable: true }
 }
 
-/** Node.js decodes headers as Latin-1. `time` is the cluster time in ms. */
+/** `text` is the header value, which Node.js decodes as Latin-1. `time` is cluster time in ms. */
 export function idempotencyKeyOf(text: string, time: number): IdempotencyKey {
   return { key: Buffer.from(text, 'latin1'), notAfter: time + IDEMPOTENT_REQUEST_TTL_MS }
 }
@@ -142,8 +142,8 @@ export function digestOf(operation: DataOperation): Uint8Array {
 }
 
 /**
- * Omits the content encoding, which is dropped before a cluster upgrade: a retry after the upgrade
- * must have the same digest.
+ * Leaves the content encoding out of the digest. Older cluster versions ignore that header, and a
+ * request must keep its digest when it is retried after an upgrade.
  */
 function digestInput(operation: DataOperation): Uint8Array {
   if (operation.type !== 'put') return encodeOperation(operation)
@@ -151,7 +151,7 @@ function digestInput(operation: DataOperation): Uint8Array {
   return encodeOperation(put)
 }
 
-/** Identifies a request that takes several commands; see `runChange`. */
+/** Adds a digest of the request to its idempotency key, for use with `runChange`. */
 export function idempotentRequestOf(
   idempotencyKey: IdempotencyKey | undefined,
   endpoint: EndpointName,

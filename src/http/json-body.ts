@@ -5,10 +5,10 @@ import { BadRequest, quote } from './bad-request.ts'
 
 /** Limits every JSON body except that of a transaction. */
 export const JSON_BYTES_MAX = 64 * 1024
-/** Bounds the memory that `JSON.parse` allocates. The largest transaction needs under half. */
+/** Bounds the memory use of `JSON.parse`. A valid transaction has under half as many delimiters. */
 const DELIMITERS_MAX = 65_536
 
-/** See typebox/error. */
+/** The fields that this file uses from a TypeBox validation error. */
 interface ValidationError {
   readonly keyword: string
   readonly schemaPath: string
@@ -63,7 +63,7 @@ function parseJson(body: Uint8Array): unknown {
   } catch {
     throw invalidBody(findEncodingError(body) ?? findJsonError(json))
   }
-  // `JSON.parse` silently drops a duplicate field, which might have been a condition.
+  // Reject duplicate fields: `JSON.parse` keeps only the last, which could drop a condition.
   if (countFields(value) !== fields) throw invalidBody(findJsonError(json))
   return value
 }
@@ -158,7 +158,7 @@ export function countParts(text: Uint8Array): JsonParts {
   return { fields, delimiters: fields + others }
 }
 
-/** Returns the index of the closing quote, or the length of an unterminated text. */
+/** Returns the index of the closing quote, or `text.length` if the string is not closed. */
 function endOfString(text: Uint8Array, start: number): number {
   for (let i = start + 1; ; i++) {
     i = text.indexOf(QUOTE, i)

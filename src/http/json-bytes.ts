@@ -10,7 +10,7 @@ export function jsonBytes(bytes: Uint8Array): JsonBytes {
   return utf8Text(bytes) ?? { base64: Buffer.from(bytes).toString('base64') }
 }
 
-/** Throws BadRequest. The schema must already have ensured that `json` is present. */
+/** Decodes a key or value that the schema requires. Throws BadRequest if it is badly encoded. */
 export function bytesOf(json: JsonBytes | undefined, location: string): Uint8Array {
   assert(json !== undefined, `${location} is missing although the schema requires it`)
   if (typeof json === 'string') {

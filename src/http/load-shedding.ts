@@ -22,8 +22,8 @@ interface LoadShedderDeps {
 }
 
 /**
- * Under overload, rejects throttled requests before they reach Fastify, which is three times
- * faster. Requests that might need a different response take the normal path.
+ * Sends 429 responses under overload without going through Fastify, which makes a rejection three
+ * times cheaper. Requests for which this fixed response might be wrong are left to Fastify.
  */
 export class LoadShedder {
   readonly #deps: LoadShedderDeps
@@ -56,14 +56,14 @@ export class LoadShedder {
   }
 }
 
-/** Throttling is random, so checking an admitted request again would reject too many. */
+/** Whether the request has passed the random throttle. It must not be throttled a second time. */
 export function isAdmitted(request: IncomingMessage): boolean {
   return (request as AdmittedRequest)[ADMITTED] === true
 }
 
 /**
- * An idempotent request may have a stored response, and a session token must be echoed. The
- * prebuilt rejection can do neither.
+ * Whether the prebuilt 429 response suits a request with these headers. For example, it cannot echo
+ * a session token or return the stored response for an idempotency key.
  */
 function isPlain(headers: IncomingHttpHeaders): boolean {
   return (

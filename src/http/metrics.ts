@@ -52,7 +52,7 @@ export function recordErrorCode(response: ServerResponse, code: string): void {
 }
 
 export class HttpMetrics {
-  /** Keyed by internal path. An outcome is `STATUS` or `STATUS CODE`. */
+  /** Request counts by `internalPath` and by outcome, such as `200` or `404 not_found`. */
   readonly requests = new OperationMetrics()
   inFlight = 0
   readonly #verbose: boolean
@@ -212,8 +212,8 @@ function delayGauge(name: keyof EventLoopDelays, help: string): Metric<DelaySour
 }
 
 /**
- * Reads and resets `histogram`. Returns `previous` if it is empty, because an empty histogram
- * reports a minimum of 292 years and a mean of NaN.
+ * Reads and resets `histogram`. Returns `previous` if there are no new samples, because an empty
+ * histogram reports meaningless values.
  */
 export function takeDelays(
   histogram: IntervalHistogram,

@@ -16,12 +16,12 @@ interface QueuedExchange extends Exchange {
 interface ConnectionQueue {
   readonly active: Set<ServerResponse>
   reads: number
-  /** A write never runs together with another request. */
+  /** The running write, if any. No other request on the connection runs at the same time. */
   write: IncomingMessage | undefined
   readonly waiting: QueuedExchange[]
   /** The most recently received request. */
   last: Exchange | undefined
-  /** Set once no more requests can be parsed; runs after the last response. */
+  /** Called after the last response is sent. Set when the connection can take no more requests. */
   onDrained: (() => void) | undefined
 }
 
@@ -50,9 +50,9 @@ export class RequestPipeline {
   }
 
   /**
-   * Handles unparsable input on `socket`. Calls `run` once, after the responses to all complete
-   * requests: the client would mistake an earlier error for one of those responses. `needsResponse`
-   * is true if the malformed request has no response yet.
+   * Handles unparsable input on `socket`. Calls `run` after all earlier requests have been
+   * answered, because the client matches responses to requests by their order. `needsResponse` is
+   * true if the malformed request has no response yet.
    */
   end(socket: Socket, run: (needsResponse: boolean) => void): void {
     const queue = this.#queueOf(socket)
@@ -98,7 +98,7 @@ export class RequestPipeline {
   }
 }
 
-/** A request can be answered from its headers alone, before its body turns out malformed. */
+/** Whether the response was sent before the request body had been fully received. */
 function wasAnsweredEarly(exchange: Exchange | undefined): boolean {
   return exchange?.request.complete === false && exchange.response.writableEnded
 }

@@ -16,7 +16,6 @@ const NO_PREFIX = new Uint8Array(0)
 const VERSION = 1
 const HEAD_BYTES = 2
 
-/** Throws BadRequest. */
 export function rangeOf(
   query: { readonly prefix?: string; readonly start?: string; readonly end?: string },
   encoding: Encoding
@@ -37,7 +36,7 @@ function decodeBound(text: string, name: string, encoding: Encoding): Uint8Array
   throw new BadRequest(message, 'too_large')
 }
 
-/** In a reverse scan, `rest` must have an end. */
+/** `rest` is the range that remains to be scanned. In a reverse scan, `rest.end` must be set. */
 export function encodeCursor(rest: KeySpan, reverse: boolean): string {
   const bound = (reverse ? rest.end : rest.start) ?? new Uint8Array(0)
   const bytes = concatBytes([Uint8Array.of(VERSION, reverse ? 1 : 0), bound])

@@ -12,7 +12,7 @@ interface ParserError extends Error {
   readonly reason?: string
 }
 
-/** Without a token, every client is allowed except web pages of other origins. */
+/** Requires `token` if it is set. Otherwise allows all clients except cross-origin web pages. */
 export function createAccessCheck(listenHost: string, token: string | undefined): AccessCheck {
   if (token === undefined) return createOriginCheck(listenHost)
   const expectedDigest = digest(token)
@@ -23,15 +23,15 @@ export function createAccessCheck(listenHost: string, token: string | undefined)
         'this node requires a token; send "Authorization: Bearer TOKEN"'
       )
     const bearerToken = /^Bearer +([^ ]+) *$/i.exec(authorization)?.[1] ?? ''
-    // Digests have equal lengths, so the timing reveals nothing about the token.
+    // Compare fixed-length digests, so that the timing does not reveal even the token's length.
     if (timingSafeEqual(digest(bearerToken), expectedDigest)) return undefined
     return failure('unauthenticated', 'the bearer token does not match the token of this node')
   }
 }
 
 /**
- * Browsers identify cross-origin requests with `Origin` or `Sec-Fetch-Site`. DNS rebinding makes a
- * page same-origin, but its requests still carry the page's own name in `Host`.
+ * Rejects cross-origin browser requests, recognized by `Origin` or `Sec-Fetch-Site`. Also checks
+ * `Host`, because a page that uses DNS rebinding appears same-origin but sends its own host name.
  */
 function createOriginCheck(listenHost: string): AccessCheck {
   const listenName = parseUrl(
@@ -156,7 +156,7 @@ export function parserFailure({ code, reason }: ParserError, headerBytesMax: num
 }
 
 function malformed(cause: string): Failure {
-  // Lower the parser's initial capital, unless it starts a header name.
+  // Start the parser's message in lower case, unless it begins with a name like Content-Length.
   const text = /^[A-Z][a-z]+ /.test(cause) ? cause.charAt(0).toLowerCase() + cause.slice(1) : cause
   return failure('invalid_argument', `malformed HTTP request: ${text}`)
 }

@@ -44,7 +44,7 @@ const IGNORABLE_HEADERS: readonly string[] = Object.keys(SESSION_HEADERS)
 
 const IDEMPOTENCY_HEADER = 'idempotency-key'
 
-/** These headers change the meaning of a request, so endpoints must support or reject them. */
+/** These headers change what a request does, so an endpoint rejects any that it cannot honour. */
 const SEMANTIC_HEADERS: readonly string[] = [
   ...new Set([
     ...Object.values<Endpoint>(API).flatMap(({ headers }) => Object.keys(headers)),
@@ -55,8 +55,8 @@ const SEMANTIC_HEADERS: readonly string[] = [
 ].filter((name) => !IGNORABLE_HEADERS.includes(name))
 
 /**
- * Ignoring these would store a partial body as the whole value (RFC 9110, 14.5) or skip a
- * condition. Keys have no modification time.
+ * Writes with these headers are rejected. Ignoring Content-Range would store a fragment as the
+ * whole value (RFC 9110, 14.5). If-Unmodified-Since needs a modification time, which keys lack.
  */
 const UNSUPPORTED_WRITE_HEADERS: readonly string[] = ['content-range', 'if-unmodified-since']
 
@@ -64,7 +64,7 @@ interface EncodingParameter {
   readonly encoding: { readonly type: 'string'; readonly enum: readonly ['base64url'] }
 }
 
-/** Throws BadRequest. */
+/** Parses the value of a query parameter or header. Throws BadRequest if it is invalid. */
 type ParameterReader = (name: string, text: string) => unknown
 
 type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
@@ -95,7 +95,7 @@ export function pathParameterOf(request: FastifyRequest): string {
   return (request.raw as RoutedRequest)[TARGET]?.key ?? ''
 }
 
-/** Returns undefined for other requests, and if the query would have to be parsed. */
+/** Recognizes a `LeaderRequest` cheaply. Skips URLs that set `consistency` or `encoding`. */
 export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undefined {
   const { method = '', url = '' } = request
   if (url.includes('consistency=') || url.includes('encoding=')) return undefined

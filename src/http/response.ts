@@ -61,13 +61,13 @@ export function sendBadRequest(reply: FastifyReply, error: BadRequest): void {
   sendError(reply, failure(error.code, error.message))
 }
 
-/** Errors echo the token, because clients replace theirs with that of the latest response. */
+/** Copies the request's session token to the response, so that the session survives an error. */
 export function echoSessionToken(reply: FastifyReply): void {
   const token = reply.request.headers['keymesh-session']?.toString()
   if (token !== undefined && isToken(token)) reply.header('keymesh-session', token)
 }
 
-/** Throws BadRequest. */
+/** Decodes the request's session token. Throws BadRequest if the token is invalid. */
 export function readSession(reply: FastifyReply, backend: Backend): HttpSession {
   const token = reply.request.headers['keymesh-session']?.toString()
   const cluster = clusterOf(backend)
@@ -80,7 +80,7 @@ export function clusterOf(backend: Backend): TokenCluster {
   return { id: backend.clusterId(), map: () => backend.map() }
 }
 
-/** Sets the response's session token to include `groups`; see `stateAfter`. */
+/** Adds the applied indexes in `groups` to the session, and sets the new token on the response. */
 export function advanceSession(
   reply: FastifyReply,
   { state, cluster }: HttpSession,
@@ -109,7 +109,7 @@ export function runCancellable<O>(
   })
 }
 
-/** The id of `transaction` lets the client query an unknown outcome. */
+/** If `transaction` is given, the body has its id, so that the client can look up the outcome. */
 export function errorResponseOf(failed: Failure, transaction?: TransactionRef): ErrorResponse {
   const { code, message, outcome, revision } = failed
   const headers: Record<string, string> = {}

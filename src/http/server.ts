@@ -99,8 +99,8 @@ export async function startHttpServer({
   )
   addErrorHandlers(app, logger)
   app.server.maxConnections = connectionLimit(openFilesMax())
-  // Limit headers by size only: some Node.js versions silently drop headers beyond the count, which
-  // could include a condition.
+  // Disable the limit on the number of headers. Some Node.js versions silently drop the excess
+  // headers, which could include a condition such as If-Match.
   app.server.maxHeadersCount = 0
   await app.listen({ host: address.host, port: address.port })
   const bound = app.server.address()
@@ -142,7 +142,7 @@ function createApp(
     clientErrorHandler: (error, socket) => {
       logger.log('debug', 'cannot parse HTTP request', { reason: error.code ?? error.message })
       if (error.code === 'ECONNRESET') socket.destroy()
-      // The client sent nothing, so it would mistake an error for the response to its next request.
+      // No request has arrived. Send no error, which the client would take for its first response.
       else if (socket.bytesRead === 0) closeGracefully(socket)
       else
         pipeline.end(socket, (needsResponse) =>
@@ -190,7 +190,7 @@ function addPipelining(app: FastifyInstance, pipeline: RequestPipeline): void {
   })
 }
 
-/** Responses echo the token, and a long one would exceed the header limits of proxies. */
+/** Shortens long session tokens on arrival: echoing them could exceed a proxy's header limit. */
 function shortenSessionTokens(app: FastifyInstance, backend: () => Backend): void {
   app.addHook('onRequest', ({ raw: { headers } }, _reply, next) => {
     const token = headers['keymesh-session']?.toString() ?? ''
@@ -201,7 +201,7 @@ function shortenSessionTokens(app: FastifyInstance, backend: () => Backend): voi
   })
 }
 
-/** Without a listener, Node.js closes the connection after CONNECT and sends no response. */
+/** Answers CONNECT with an error. By default, Node.js closes the connection without a response. */
 function rejectTunnels(app: FastifyInstance, pipeline: RequestPipeline): void {
   app.server.on('connect', (_request, socket: Socket) => {
     // Node.js has removed its own listeners from this socket.

@@ -24,9 +24,7 @@ const PARTS = `${PART}(_${PART})*`
 const ID = '[0-9a-f]{16}'
 export const TOKEN_PATTERN = `^(1\\.${ID}|2\\.${ID}\\.([0-9a-z]+-[0-9a-z]+)?)\\.${PARTS}$`
 
-/**
- * By default, nginx returns 502 if the response headers exceed 4 KiB, even for an applied write.
- */
+/** Keeps response headers under 4 KiB. Above that, nginx by default turns a response into a 502. */
 export const TOKEN_LENGTH_MAX = 3_072
 /** Reserved for the part of the token before the groups. */
 const HEAD_LENGTH_MAX = 64
@@ -40,7 +38,7 @@ type MinAppliedByGroup = ReadonlyMap<GroupId, MinApplied>
 
 export interface SessionState {
   readonly minApplied: MinAppliedByGroup
-  /** Set if groups were omitted from the token; holds their merged expiry. */
+  /** Set if some groups did not fit into the token. Combines the expiries observed in them. */
   readonly omitted?: { readonly observedExpiry: ObservedExpiry | undefined } | undefined
 }
 
@@ -64,7 +62,7 @@ type Read = Extract<CallOperation, { readonly kind: 'get' }>
 
 interface SessionCall {
   readonly operation: CallOperation
-  /** Identifies records that the client has seen expire but the reply may still contain. */
+  /** Used to hide a returned record if the client has already seen that record expire. */
   readonly observedExpiry: ObservedExpiry | undefined
 }
 
@@ -115,7 +113,7 @@ function decodeExpiry([revision, time]: readonly string[]): ObservedExpiry | und
   return { revision: decodeNumber(revision), expiresAt: decodeNumber(time) }
 }
 
-/** Merges `groups` into the session. With `isEventual`, they may be older than the session. */
+/** Merges `groups` into the session. Set `isEventual` if they come from a possibly stale read. */
 export function stateAfter(
   { minApplied, omitted }: SessionState,
   groups: readonly GroupProgress[],
@@ -126,7 +124,7 @@ export function stateAfter(
   for (const { group, applied, observedExpiry } of groups) {
     const previous = latest.get(group) ?? minApplied.get(group)
     const merged = mergeExpiries(previous?.observedExpiry, observedExpiry)
-    // The client may have seen a later index of an omitted group, so the group must stay omitted.
+    // Do not add an omitted group after an eventual read: the client may have seen a later index.
     if (previous === undefined && omitted !== undefined && isEventual)
       omittedExpiry = mergeExpiries(omittedExpiry, merged)
     else
@@ -172,7 +170,7 @@ export function shortenToken(token: string, cluster: TokenCluster): string {
   return encodeToken(decodeToken(token, ''), { ...cluster, id: token.split('.')[1] ?? '' }) ?? token
 }
 
-/** Makes a `session` read use the client's token instead of the local client's session. */
+/** Makes a `session` read at least as recent as the state in the HTTP client's session token. */
 export function inSession(
   operation: CallOperation,
   { minApplied, omitted }: SessionState,
@@ -207,7 +205,7 @@ export function hideExpired(
     : outcome
 }
 
-/** Like `inSession`, for a scan. One omitted group makes the whole scan strong. */
+/** Like `inSession`, for a scan. If the token omits any of `groups`, the scan uses strong reads. */
 export function scanInSession(
   { minApplied, omitted }: SessionState,
   groups: readonly GroupId[]

@@ -34,11 +34,9 @@ export interface Change {
   readonly run: (finish: (outcome: ChangeOutcome) => void) => Cancel
 }
 
-/**
- * Once a change is applied, storing its response gets at least this long, even past the timeout.
- */
+/** The minimum time allowed for storing a response, even if the request's timeout has passed. */
 const STORE_TIMEOUT_MS_MIN = 1_000
-/** Retries wait up to this long if the first request's node crashes. */
+/** If a node crashes while it has locked an idempotency key, retries wait at most this long. */
 const LOCK_TTL_MS = 10_000
 const [LOCK_PREFIX, LOCK_SUFFIX] = [utf8('idempotency key {'), utf8('}')]
 
@@ -135,12 +133,12 @@ class IdempotentChange {
     )
   }
 
-  /** This step cannot be cancelled, because a retry needs the response. */
+  /** Stores the response for retries. This continues even if the client has disconnected. */
   #store(response: StoredResponse): void {
     const { backend, clock } = this.#deps
     const { timeoutMs, trace = '' } = this.#options
     const remainingMs = Math.floor(timeoutMs - (clock.monotonic() - this.#startedAt))
-    // The original `notAfter` may have passed while the request waited for a lock.
+    // Set a new deadline, since the original may have passed while the request waited for a lock.
     const idempotency = {
       ...this.#change.idempotency,
       notAfter: backend.time() + IDEMPOTENT_REQUEST_TTL_MS
@@ -165,7 +163,7 @@ class IdempotentChange {
     )
   }
 
-  /** `begin` may finish synchronously and start the next step, whose cancel function must stay. */
+  /** Runs a step and saves its cancel function, unless a later step has started in the meantime. */
   #step(begin: () => Cancel): void {
     const step = ++this.#steps
     const cancel = begin()
@@ -183,15 +181,15 @@ class IdempotentChange {
 }
 
 /**
- * Makes concurrent retries wait for the first request. The lock is a pessimistic lock, which users
- * cannot see. Its hash tag puts it in the partition of the idempotency key.
+ * Describes the lock that makes concurrent retries wait for the first request. `guard` hides it
+ * from the lock API. The braces in its name put it in the same partition as the idempotency key.
  */
 function lockSpecOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
   const name = concatBytes([LOCK_PREFIX, key, LOCK_SUFFIX])
   return { key: name, guard: true, shared: false, ttlMs: LOCK_TTL_MS, waitMs, owner: '' }
 }
 
-/** Returns the stored response or the rejection of the idempotency key, if there is either. */
+/** Returns the stored response, a failure if the idempotency key was rejected, or undefined. */
 function storedOutcomeOf(outcome: CallOutcome): ChangeOutcome | undefined {
   if (!outcome.ok || (outcome.kind !== 'mutate' && outcome.kind !== 'stored')) return undefined
   const { result } = outcome
@@ -199,14 +197,14 @@ function storedOutcomeOf(outcome: CallOutcome): ChangeOutcome | undefined {
   return result.type === 'known' ? decodeResponse(result.responseData) : undefined
 }
 
-/** Layout: group count · (group · applied index)* as varints, then the JSON body. */
+/** Writes varints (the group count, then each group's id and applied index), then the JSON body. */
 function encodeResponse({ body, groups }: StoredResponse): Uint8Array {
   const writer = new ByteWriter(256).varint(groups.length)
   for (const { group, applied } of groups) writer.varint(group).varint(applied)
   return writer.raw(utf8(JSON.stringify(body))).finish()
 }
 
-/** The digests matched, so `bytes` came from `encodeResponse`. */
+/** The inverse of `encodeResponse`. */
 function decodeResponse(bytes: Uint8Array): StoredResponse {
   const reader = new ByteReader(bytes)
   const groups = Array.from({ length: reader.varint() }, () => {

@@ -44,7 +44,7 @@ function setTrace(request: FastifyRequest, reply: FastifyReply, trace: string): 
   return trace
 }
 
-/** Returns the trace id of `traceparent`, else `x-request-id`, else ''. Ignores invalid values. */
+/** Returns the first valid trace id in `traceparent` or `x-request-id`, or '' if none is valid. */
 export function parseTraceId(headers: Headers): string {
   const { traceparent, 'x-request-id': id } = headers
   if (typeof traceparent === 'string') {

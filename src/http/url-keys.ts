@@ -8,7 +8,6 @@ export type Encoding = 'base64url' | undefined
 /** Printable ASCII without `%` and without a leading dot. */
 const PLAIN = /^[\x20-\x24\x26-\x2d\x2f-\x7e][\x20-\x24\x26-\x7e]*$/
 
-/** Throws BadRequest. */
 export function decodeUrlKey(text: string, encoding: Encoding): Uint8Array {
   // Fast path: most keys need no decoding and have one byte per character.
   if (encoding === undefined && PLAIN.test(text) && text.length <= KEY_BYTES_MAX) return utf8(text)
@@ -26,7 +25,6 @@ export function decodeUrlKey(text: string, encoding: Encoding): Uint8Array {
   return key
 }
 
-/** Throws BadRequest. */
 export function decodeHeaderKey(name: string, text: string): Uint8Array {
   const key = percentDecode(text)
   if (key.length > 0 && key.length <= KEY_BYTES_MAX) return key
@@ -45,7 +43,7 @@ function checkText(key: Uint8Array): void {
   }
 }
 
-/** Node.js delivers request lines and headers with one character per byte. */
+/** Each character of `text` stands for one byte, because Node.js decodes requests as Latin-1. */
 function percentDecode(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length)
   let length = 0

@@ -21,8 +21,8 @@ interface PrefixRoutes<Name extends string> {
 }
 
 /**
- * Keys may contain `/`, so only the method decides whether `/v1/kv/a/increment` increments the key
- * `a` or names the key `a/increment`.
+ * Keys may contain `/`, so the HTTP method decides what a path means. For `/v1/kv/a/increment`,
+ * POST increments the key `a`, while GET reads the key `a/increment`.
  */
 export function createRouter<Name extends string>(
   endpoints: Readonly<Record<Name, Endpoint>>
@@ -44,7 +44,7 @@ export function createRouter<Name extends string>(
       if (!path.startsWith(prefix)) continue
       for (const { suffix, endpoint } of byMethod.get(method) ?? []) {
         const end = path.length - suffix.length
-        // The prefix and the suffix must not share a slash.
+        // Skip the route if its prefix and suffix overlap in the path, as in `/v1/kv/increment`.
         if (end < prefix.length || !path.endsWith(suffix)) continue
         return { endpoint, key: path.slice(prefix.length, end) }
       }

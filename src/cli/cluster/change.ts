@@ -23,7 +23,7 @@ import { shortNodeNames, statusOf } from './status.ts'
 type NodeChange = Extract<OperatorChange, { readonly node: NodeId }>['type']
 
 const POLL_INTERVAL_MS = 1_000
-/** Long enough for an election in the system group, whose replicas move too. */
+/** Allows time for a leader election in the system group, which a replica move can cause. */
 const POLL_TIMEOUT_MS = 30_000
 /** An estimate of the remaining time is unreliable before this much time has passed. */
 const ESTIMATE_AFTER_MS = 5_000
@@ -152,7 +152,7 @@ async function waitForMoves(
   return placement
 }
 
-/** Explains why `--wait` continues although nothing moves. */
+/** Returns the progress line for when no replica is moving but more nodes are needed, or ''. */
 function describeUnderReplicated(placement: PlacementStatus): string {
   const count = countUnderReplicated(placement)
   const { replicas } = placement.view.map.settings
@@ -227,7 +227,7 @@ export function resolveNodeName(nodes: readonly NodeRecord[], name: string): Nod
 
 function matchesName({ id, addresses, state }: NodeRecord, name: string): boolean {
   if (id.endsWith(name)) return true
-  // The replacement of a removed node often has the same host name.
+  // Never match a removed node by host name: its replacement often has the same name.
   if (state === 'removed') return false
   const hosts = addresses.map((address) => /^\/dns[46]?\/([^/]+)/.exec(address)?.[1] ?? '')
   return hosts.some((host) => `${host}.`.startsWith(`${name}.`))

@@ -57,7 +57,7 @@ function parseChanges(
     })
   const replicas = values.get('replicas')
   const settings = replicas === undefined ? [] : [parseSetting('replicas', String(replicas))]
-  // Settings go first: a removal may be possible only with a lower replication factor.
+  // Apply settings first, because removing a node may require a lower replication factor.
   return [
     ...settings.map((setting) => ({ type: 'set', settings: setting }) as const),
     ...nodeChanges('drain'),
@@ -90,8 +90,8 @@ export function planResult(planned: ClusterPlan, { settings }: ClusterMap): Comm
 }
 
 /**
- * Computes the moves that `changes` would cause or, without changes, the unfinished moves. Returns
- * a Failure if the cluster would reject a change.
+ * Computes the replica moves that `changes` would cause. If `changes` is empty, returns the moves
+ * that are running or waiting. Returns a Failure if the cluster would reject a change.
  */
 export function computePlan(
   { view, waiting }: PlacementStatus,

@@ -62,7 +62,6 @@ export async function set(invocation: Invocation): Promise<CommandResult> {
   return settingsResult(view)
 }
 
-/** Throws InvalidOptions. */
 export function parseSetting(name: string, value: string | undefined): Partial<ClusterSettings> {
   const definition = SETTINGS[name]
   if (definition === undefined) {

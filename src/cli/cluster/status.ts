@@ -177,7 +177,6 @@ export function partitionsResult(status: ClusterStatus): CommandResult {
   }
 }
 
-/** The peer id has its own column. */
 function withoutPeerId(address: string): string {
   return address.replace(/\/p2p\/[^/]+$/, '')
 }
@@ -234,7 +233,7 @@ export function shortNames(ids: Iterable<string>): (id: string) => string {
   return (id) => id.slice(-length)
 }
 
-/** Also covers replicas whose node is no longer in the cluster map. */
+/** Like `shortNames`, for the ids of all nodes that are in the cluster map or hold a replica. */
 export function shortNodeNames({ nodes, partitions }: ClusterStatus): (id: string) => string {
   const members = partitions.flatMap((partition) => partition.replicas.map(({ node }) => node))
   return shortNames([...nodes.map(({ id }) => id), ...members])

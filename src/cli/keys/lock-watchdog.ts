@@ -1,11 +1,11 @@
 import process from 'node:process'
 import { type GroupIdentity, ProcessGroup } from './process-group.ts'
 
-// Runs after `keymesh lock` was killed, and terminates its command before the lock expires.
+// This script runs if `keymesh lock` is killed. It stops the command before the lock expires.
 
 const [identity = '', ttlMs] = process.argv.slice(2)
 const group = new ProcessGroup(JSON.parse(identity) as GroupIdentity, () => {})
 group.signal('SIGTERM')
-// At least about two thirds of the TTL remained when this process started.
+// About two thirds of the lock's TTL remain, so a SIGKILL after one third precedes the expiry.
 setTimeout(() => group.signal('SIGKILL'), Number(ttlMs) / 3 - performance.now()).unref()
 await group.waitForExit()

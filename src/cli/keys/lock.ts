@@ -20,7 +20,7 @@ const FORWARDED_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
 const EXIT_NOT_FOUND = 127
 const EXIT_NOT_EXECUTABLE = 126
 const EXIT_SIGNAL_BASE = 128
-/** After a signalled command exits, its descendants have this long before they get SIGTERM. */
+/** How long child processes may outlive an interrupted command before they get SIGTERM. */
 const DESCENDANT_GRACE_MS = 2_000
 
 /** `keymesh lock KEY -- COMMAND…`. Exits with the exit code of COMMAND. */
@@ -76,7 +76,7 @@ async function runUnderLock(
     isSignalled = true
     group?.signal(signal)
   }
-  // The command may run as another user. It then keeps running, so the lock stays held.
+  // Signalling fails if the command runs as another user. The lock stays held until it exits.
   const onError = ({ message }: Error): void => printMessage(`cannot signal ${file}: ${message}`)
   const onLost = (): void => {
     printMessage(`the lock is lost; sending SIGTERM to ${file}`)
@@ -91,11 +91,11 @@ async function runUnderLock(
   if (heldLock.signal.aborted) onLost()
   try {
     const code = await waitForExit(child, file)
-    // Descendants may still do protected work, so the lock is held until they exit.
+    // The command's child processes may still rely on the lock, so hold it until they exit.
     if (isSignalled || child.signalCode !== null) {
       const graceTimer = setTimeout(() => {
         printMessage(`processes started by ${file} are still running; sending SIGTERM to them`)
-        // Background jobs of a shell ignore SIGINT.
+        // Use SIGTERM, because the background jobs of a shell ignore SIGINT.
         forward('SIGTERM')
       }, DESCENDANT_GRACE_MS)
       await group?.waitForExit()
@@ -115,7 +115,8 @@ async function runUnderLock(
  */
 function startWatchdog(identity: GroupIdentity | undefined, ttlMs: number): () => void {
   if (identity === undefined || process.platform === 'win32') return () => {}
-  // A waiting shell is cheaper than Node.js. `read` fails when the pipe closes without a line.
+  // A shell does the waiting, since it needs less memory than Node.js. If this process dies, the
+  // pipe closes, `read` fails, and the shell runs the watchdog script.
   const script = 'read -r line || exec "$@"'
   const command = [process.execPath, WATCHDOG_SCRIPT, JSON.stringify(identity), String(ttlMs)]
   const watchdog = spawn('sh', ['-c', script, 'sh', ...command], {

@@ -14,7 +14,7 @@ const KEYBOARD_SIGNALS: readonly NodeJS.Signals[] = ['SIGINT', 'SIGQUIT']
 /** Identifies the processes of a command. The watchdog receives it as JSON. */
 export interface GroupIdentity {
   readonly pid: number
-  /** Equals `pid` if the command has its own session. */
+  /** The POSIX session id. It equals `pid` if the command has its own session. */
   readonly session: number
   /** `NAME=VALUE` entries that the descendants inherit. */
   readonly envEntries: readonly string[]
@@ -40,7 +40,7 @@ export function spawnGroup(
   [file = '', ...args]: readonly string[],
   env: Readonly<Record<string, string>>
 ): [ChildProcess, GroupIdentity | undefined] {
-  // Node.js resets the signal dispositions of a child, so a shell has to ignore SIGHUP again.
+  // Node.js resets a child's signal dispositions. To keep SIGHUP ignored, start it through `sh`.
   const ignoreHangUp = ['-c', 'trap "" HUP; exec "$@"', 'sh', file, ...args]
   const [program, argv] = ignoresHangUp() ? ['sh', ignoreHangUp] : [file, args]
   const detached = process.platform !== 'win32' && !hasTerminal()
@@ -63,7 +63,7 @@ export class ProcessGroup {
   readonly #identity: GroupIdentity
   readonly #onError: (error: Error) => void
   readonly #hasOwnSession: boolean
-  /** All descendants found so far in a shared session. */
+  /** The command and its descendants found so far. Used only if it has no session of its own. */
   readonly #knownPids: Set<number>
   #lastSignal: { readonly signal: NodeJS.Signals; readonly targets: Set<number> } | undefined
 
@@ -94,7 +94,7 @@ export class ProcessGroup {
       await pause(POLL_MS)
       this.#signalNewMembers()
     }
-    // `kill -0` still finds a zombie until its parent, possibly a slow init, reaps it.
+    // Also wait until the processes are reaped: to `kill -0`, a zombie still looks alive.
     for (let waited = 0; waited < REAPED_MS_MAX && this.#exists(); waited += POLL_MS) {
       await pause(POLL_MS)
     }
@@ -108,12 +108,12 @@ export class ProcessGroup {
     }
   }
 
-  /** Runs repeatedly, to reach processes that were forked while the signal was being sent. */
+  /** Sends the last signal to processes that have not received it, such as newly forked ones. */
   #signalNewMembers(): void {
     if (this.#lastSignal === undefined) return
     const { signal, targets } = this.#lastSignal
     for (const { pid, group } of this.#members()) {
-      // A session can have several process groups; `timeout`, for example, creates one.
+      // Signal every process group in the session: programs such as `timeout` create their own.
       const target = this.#hasOwnSession ? -group : pid
       if (targets.has(target)) continue
       targets.add(target)
@@ -141,7 +141,7 @@ export class ProcessGroup {
     return candidates.filter(({ pid }) => this.#knownPids.has(pid))
   }
 
-  /** Recognizes a descendant whose parent has exited. Works only on Linux. */
+  /** Whether `pid` inherited the command's environment. Finds orphaned descendants on Linux. */
   #hasCommandEnv(pid: number): boolean {
     if (process.platform !== 'linux' || this.#knownPids.has(pid)) return false
     try {

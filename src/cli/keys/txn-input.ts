@@ -170,7 +170,7 @@ class LineParser {
 /** Matches white space, a comment, a quoted word or a bare word. */
 const TOKEN = /\s+|#.*|"(?:[^"\\]|\\.)*"|'[^']*'|[^\s"']+/sy
 
-/** `"…"` supports JSON escapes and `'…'` none. A `#` at the start of a word begins a comment. */
+/** Splits a line into words, up to a `#` comment. Only double-quoted words support escapes. */
 function splitWords(line: string, location: string): readonly string[] {
   const words: string[] = []
   let isSeparated = true
@@ -194,7 +194,9 @@ function splitWords(line: string, location: string): readonly string[] {
     const [lineBreak] = /^["']/.test(token) ? [] : (/[\r\v\f\x85\u2028\u2029]/.exec(token) ?? [])
     if (lineBreak !== undefined) {
       const code = lineBreak.charCodeAt(0).toString(16).toUpperCase().padStart(4, '0')
-      throw new InvalidOptions(`${location}: has the line break U+${code}; end all lines with LF`)
+      throw new InvalidOptions(
+        `${location}: the line break U+${code} is not supported; end all lines with LF`
+      )
     }
     if (token.startsWith('#')) return words
     if (/^[\u2018\u201c\u201e]/.test(token)) {

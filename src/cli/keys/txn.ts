@@ -27,7 +27,7 @@ const STDIN = '-'
 const INPUT_LIMIT = { bytesMax: TRANSACTION_BODY_BYTES_MAX, subject: 'a transaction' } as const
 const JSON_START = '{'
 
-/** The transaction may have committed; `keymesh txn --id` looks up its state by `id`. */
+/** Thrown if a transaction's outcome is unknown. Pass `id` to `keymesh txn --id` to look it up. */
 export class UnknownTransactionError extends UnknownOutcomeError {
   readonly id: string
 

@@ -18,7 +18,7 @@ const REPLICATED_POLL_MS = 200
 
 interface DevOptions {
   readonly nodes: readonly DevNode[]
-  /** The processes of all nodes but the first, spawned but not yet started. */
+  /** The child processes for nodes 2 and up. Each waits for `start()` before it runs its node. */
   readonly others: readonly DevProcess[]
   readonly logLevel: LogLevel
   readonly json: boolean
@@ -46,7 +46,7 @@ class DevCluster {
   readonly #nodes: readonly DevNode[]
   readonly #others: readonly DevProcess[]
   readonly #json: boolean
-  /** Ctrl-C also reaches the other nodes, which may exit before `stop` is called. */
+  /** Aborted when the shutdown begins. From then on, the exit of a node is not reported. */
   #stopping: AbortSignal | undefined
 
   constructor(nodes: readonly DevNode[], others: readonly DevProcess[], json: boolean) {
@@ -55,7 +55,7 @@ class DevCluster {
     this.#json = json
   }
 
-  /** Starts the first node, then the others. `ready` and `stop` of the result cover all nodes. */
+  /** Starts all nodes and returns node 1, whose `ready` and `stop` then apply to all of them. */
   async open(options: NodeOptions, stopping: AbortSignal): Promise<RunningNode> {
     this.#stopping = stopping
     const first = await this.#openFirst(options)
@@ -137,7 +137,7 @@ class DevCluster {
   #onExit(first: RunningNode, { node, lastError }: DevProcess, reason: number | string): void {
     if (this.#stopping?.aborted) return
     const cause = lastError ?? `its exit status is ${reason}`
-    // The bootstrap waits for all nodes, so the cluster would never form.
+    // The cluster forms only when all nodes have started, so an exit before that is fatal.
     if (!first.server.membership.isMember) {
       exitWithError(new Error(`node ${node.number} did not start: ${cause}`), this.#json)
     }
@@ -161,6 +161,6 @@ function isReplicated({ server }: RunningNode): boolean {
 
 function httpOf({ number, http }: DevNode, first: RunningNode): string | null {
   if (http === 'off') return null
-  // The first node may have been configured with port 0.
+  // Use the address that node 1 actually bound, because its configured port may be 0.
   return number === 1 ? (first.http?.origin ?? null) : `http://${http}`
 }

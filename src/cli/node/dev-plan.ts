@@ -58,7 +58,10 @@ export async function planDev(request: DevRequest): Promise<readonly DevNode[]> 
   }
 }
 
-/** Rejects a directory with unrelated files, to keep the private key out of a project's sources. */
+/**
+ * Rejects a directory with unrelated files, so that the node's private key is not written into a
+ * source tree by mistake.
+ */
 function checkDirectory(data: string): void {
   if (!existsSync(data) || existsSync(join(data, 'format'))) return
   let other: string | undefined
@@ -115,7 +118,7 @@ function countNodes(data: string): number {
   return count
 }
 
-/** A start that was interrupted leaves nodes that belong to no cluster yet. */
+/** Whether the node has joined a cluster. After an interrupted first start, it may not have. */
 function isMember(directory: string): boolean {
   const file = join(directory, 'log', 'identity.json')
   return existsSync(file) && !readFileSync(file, 'utf8').includes('"clusterId": ""')
@@ -138,7 +141,7 @@ class FreePorts {
   #listen(host: string, port: number): Promise<number | undefined> {
     const server = createServer()
     return new Promise((resolve) => {
-      // The caller falls back to another port. If that fails too, the node reports the error.
+      // `reserve` then tries any free port. A persistent error is reported when the node starts.
       server.once('error', () => resolve(undefined))
       server.listen({ host, port, exclusive: true }, () => {
         this.#servers.push(server)

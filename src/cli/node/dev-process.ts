@@ -62,7 +62,7 @@ export class DevProcess {
     })
     const ready = new Promise<void>((resolve) => stdout?.once('data', () => resolve()))
     this.#child.send('begin', () => {
-      // Sending fails if the process has exited, which `exited` reports.
+      // Ignore the error: sending fails only if the process has exited, and `exited` reports that.
     })
     await Promise.race([ready, this.exited])
   }

@@ -15,7 +15,7 @@ export async function dev(values: SettingValues): Promise<void> {
     http: values.get('http') as string | undefined,
     listen: values.get('listen') as string | undefined
   })
-  // Spawn before importing: loading modules dominates the start-up time and can run in parallel.
+  // Spawn the other nodes before this slow import, so that all processes load code in parallel.
   const others = nodes.slice(1).map((node) => new DevProcess(node, nodes))
   const { runDev } = await import('./dev-cluster.ts')
   await runDev({

@@ -15,7 +15,7 @@ interface ClusterAddresses {
  * they can be pasted into any shell.
  */
 export function usageExamples({ http, seeds }: ClusterAddresses): string {
-  // One reachable seed is enough, so three tolerate two failures.
+  // The example lists only a few seeds, because a client needs just one reachable seed.
   const literals = seeds.slice(0, SEEDS_SHOWN).map((seed) => `'${hostAndPort(seed)}'`)
   const list = literals.length === 1 ? literals.join() : `[${literals.join(', ')}]`
   const curl =

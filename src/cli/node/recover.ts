@@ -67,7 +67,10 @@ export async function recover(values: SettingValues): Promise<CommandResult> {
   }
 }
 
-/** Strips the advice to replace the node, which applies only while its cluster is running. */
+/**
+ * Converts an error for the user. Removes the advice to replace the node, because replacing a node
+ * requires a working cluster.
+ */
 function toRecoveryError(data: string, error: unknown): unknown {
   if (!isError(error) || error instanceof InvalidOptions) return error
   const message = error.message.replace(DATA_LOST, '').replace(REPLACE_NODE, '').trim()
@@ -174,7 +177,8 @@ function nextSteps(report: Report, isRefused: boolean): readonly string[] {
     '',
     `${data} is now cluster ${clusterId}, with one node. The old data is in ${kept}.`,
     'Stop all other nodes of the old cluster, and give them empty data directories to rejoin.',
-    'Do not recover a second disk: that cluster would issue the same revisions and fencing tokens.',
+    'Do not recover a second disk: the two clusters would issue the same revisions and ' +
+      'fencing tokens.',
     '  keymesh start --data DIR …                    starts this node',
     '  keymesh start --data DIR --seed ADDRESS …     adds a node, with this one as seed',
     `  keymesh cluster set replicas ${replicas} --wait         waits for full replication`

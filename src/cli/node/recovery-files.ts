@@ -29,8 +29,8 @@ const REPORT_FILE = 'report.json'
 interface StagedRecovery {
   readonly recovery: Recovery
   /**
-   * Replaces the old data and returns its backup directory. `report` stays on disk until then, so
-   * that the next run can resume after a crash.
+   * Moves the new cluster into place and returns the directory that now holds the old data.
+   * `report` is saved first, so that the next run can finish the recovery after a crash.
    */
   commit(report: string): Promise<string>
   /** Deletes the new cluster and leaves the old data unchanged. */
@@ -140,7 +140,7 @@ function link(original: string, name: string): void {
   }
 }
 
-/** LevelDB table files are immutable, so they are hard-linked to save time and space. */
+/** Copies a LevelDB directory. Its table files never change, so they are hard-linked instead. */
 function copyState(from: string, to: string): void {
   fs.mkdirSync(to)
   for (const name of fs.readdirSync(from)) {
@@ -174,8 +174,8 @@ async function buildCluster(data: string, work: string): Promise<Recovery> {
 }
 
 /**
- * Every step can be repeated after a crash. `log` is moved out first and moved in last, so no node
- * can start on a mix of old and new data.
+ * Replaces the old `log` and `state` directories; safe to run again after a crash. `log` is moved
+ * out first and moved in last, so no node can start on a mix of old and new data.
  */
 async function swapDirectories(data: string, lock: StateStore | undefined): Promise<string> {
   const from = path.join(data, RECOVERED_DIRECTORY)
@@ -226,7 +226,7 @@ function syncTree(directory: string): void {
   syncDirectoryNow(directory)
 }
 
-/** The recovery may run as root although the node runs as another user. */
+/** If running as root, gives the new files to the owner of the old data, who runs the node. */
 function chownTree(directory: string, { uid, gid }: fs.Stats): void {
   if (process.getuid?.() !== 0 || uid === 0) return
   fs.chownSync(directory, uid, gid)

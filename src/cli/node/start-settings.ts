@@ -46,11 +46,15 @@ export const START_SETTINGS: readonly Setting[] = [
   list('seed', 'ADDRESS', 'node of the cluster to join, as HOST:PORT or multiaddr'),
   flag(
     'bootstrap',
-    'form a new cluster: pass it to exactly one node, or pass --bootstrap auto and the same ' +
-      'seeds to all nodes; ignored once the node is a member',
+    'form a new cluster (ignored once the node is a member). Pass --bootstrap to exactly one ' +
+      'node, or pass --bootstrap auto and the same seeds to all nodes',
     ['auto']
   ),
-  count('expect', 'N', 'with plain --bootstrap, wait for N nodes, this one included (default 1)'),
+  count(
+    'expect',
+    'N',
+    'with --bootstrap (not auto), form the cluster once it has N nodes (default 1)'
+  ),
   count(
     'replicas',
     'N',
@@ -89,7 +93,7 @@ interface StartSettings {
   readonly timeoutMs: number
 }
 
-/** Returns the settings that need no file, and so are known while a secret file is missing. */
+/** Returns the log level and start timeout. Unlike `startSettings`, it reads no secret files. */
 export function processSettings(values: SettingValues): Omit<StartSettings, 'node'> {
   return {
     logLevel: (values.get('logLevel') as LogLevel | undefined) ?? 'info',
@@ -97,14 +101,14 @@ export function processSettings(values: SettingValues): Omit<StartSettings, 'nod
   }
 }
 
-/** Also reads the key and token files. Throws InvalidOptions. */
+/** Builds the options of the node, and reads its key and token files. Throws InvalidOptions. */
 export function startSettings(values: SettingValues, sources: Sources): StartSettings {
   const text = (name: string): string | undefined => values.get(name) as string | undefined
   const items = (name: string) => values.get(name) as readonly string[] | undefined
   const number = (name: string) => values.get(name) as number | undefined
   const tokenFile = text('httpTokenFile')
   const token = tokenFile === undefined ? undefined : readSecret('http-token-file', tokenFile)
-  // Removing the quotes would lock out the clients that already send them.
+  // Warn about a quoted token, but keep the quotes: existing clients may be sending them.
   if (/^(["']).*\1$/.test(token ?? '')) {
     sources.warn?.(`http-token-file: the quotes in ${tokenFile} are part of the token`)
   }

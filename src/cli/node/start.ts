@@ -19,7 +19,7 @@ import { joinHint, readyHint } from './next-steps.ts'
 const STOP_MS_MAX = 10_000
 
 interface StartOptions {
-  /** Throws InvalidOptions. The start retries this call while a file is missing. */
+  /** Returns the node's options. It is called again while it fails because a file is missing. */
   readonly readNode: () => NodeOptions
   readonly logLevel: LogLevel
   /** How long to retry a start that fails for a temporary reason. */
@@ -57,9 +57,9 @@ export async function start(startOptions: StartOptions): Promise<void> {
     const stopping = new AbortController()
     const deadline = performance.now() + timeoutMs
     const wait = { logger, signal: stopping.signal, deadline }
-    // Deferred, so that the signal handlers below are installed first.
+    // Start in a microtask, so that `stopOnSignals` below installs its handlers first.
     const starting = Promise.resolve().then(async () => {
-      // Read the options outside the second retry loop, because a pipe can be read only once.
+      // Do not reread the options for each `open`: a secret from a pipe can be read only once.
       const options = await retryWhileTemporary(readNode, wait)
       const node = await retryWhileTemporary(
         () => open({ ...options, logger, onFatal: exitOnFatal }, stopping.signal),
@@ -107,7 +107,7 @@ function needsOperator(error: unknown): boolean {
   if (!isError(error) || isTemporary(error)) return false
   return error instanceof InvalidOptions || isPermanentFault(error) || isUnwritable(error)
 }
-/** The node has already logged the fault. */
+/** Exits after a fault that the node has logged. Also prints it if an operator must act. */
 function exitOnFatal(fault: Error, exitCode: 1 | 2): never {
   if (exitCode === 2) printMessage(fault.message)
   process.exit(exitCode)
@@ -121,7 +121,7 @@ function exitOnUncaughtException(logger: Logger): void {
   })
 }
 
-/** The default handler of Node.js blocks when standard error is not being read. */
+/** Logs Node.js warnings. The default handler would block if standard error is not being read. */
 function logWarnings(logger: Logger): void {
   process.removeAllListeners('warning')
   process.on('warning', ({ name, message }) => {
@@ -154,8 +154,8 @@ function stopOnSignals(
     }, exitWithError)
   }
   for (const signal of ['SIGTERM', 'SIGINT', ...(nodeIgnoresHangUp() ? [] : ['SIGHUP'])]) {
-    // Replace the listeners of bin/keymesh.js, which exit immediately. Add before removing, because
-    // Node.js drops a pending signal when its last listener is removed.
+    // Replace the listeners of bin/keymesh.js, which exit immediately. Add the new listener first,
+    // because Node.js drops a pending signal when its last listener is removed.
     const earlyListeners = process.listeners(signal as 'SIGTERM')
     process.on(signal, stop)
     for (const listener of earlyListeners) process.off(signal, listener)

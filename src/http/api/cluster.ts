@@ -72,13 +72,16 @@ const NODE = strictObject(
     },
     disk: {
       enum: DISK_LEVELS,
-      description: 'With `low`, the only writes accepted are deletes; with `full`, none are.'
+      description:
+        'The free disk space. At `low`, the node rejects all writes except deletes. At `full`, ' +
+        'it rejects all writes.'
     },
     leads: { ...count, description: 'The number of partitions that the node leads.' },
     replicas: { ...count, description: 'The number of partitions with a replica on the node.' },
     version: {
       type: 'integer',
-      description: 'The highest cluster version that the node supports; absent if unreachable.'
+      description:
+        'The highest cluster version that the node supports; absent if the node is unreachable.'
     }
   }
 )
@@ -103,7 +106,7 @@ const group = {
     required: ['to', 'sentBytes'],
     additionalProperties: false,
     properties: {
-      to: { type: 'array', items: node, description: 'The nodes that will hold it.' },
+      to: { type: 'array', items: node, description: 'The destination nodes of the move.' },
       sentBytes: { ...count, description: 'The snapshot bytes sent so far to the new replicas.' }
     }
   }

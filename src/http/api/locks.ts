@@ -19,7 +19,9 @@ export const fenceKey = {
   type: 'string',
   pattern: '^.+$',
   title: 'the percent-encoded key of a lock',
-  description: 'Write only if the lock with this key is held with `keymesh-fence-token`.'
+  description:
+    'The key of a lock. The write applies only if that lock is held with the token in ' +
+    '`keymesh-fence-token`.'
 } as const
 
 export const fenceToken = {
@@ -32,7 +34,7 @@ const ttl = {
   minimum: LOCK_TTL_MS_MIN,
   maximum: LOCK_TTL_MS_MAX,
   title: `a whole number of milliseconds from ${LOCK_TTL_MS_MIN} to ${LOCK_TTL_MS_MAX}`,
-  description: 'How long the lock is held unless renewed, in ms from when the request was sent.'
+  description: 'The lock expires this many ms after the request was sent, unless it is renewed.'
 } as const
 
 export const LOCK_BODY = {
@@ -81,7 +83,8 @@ export const RENEW_BODY = {
 const HEADERS = ['keymesh-session'] as const
 
 export const ACQUIRE_RESPONSE = {
-  description: 'The lock is held with this token for `ttl` ms from when the request was sent.',
+  description:
+    'The lock was acquired. It is held for `ttl` ms, counted from when the request was sent.',
   content: json(strictObject(['token', 'ttl'], { token, ttl })),
   headers: HEADERS
 } as const satisfies ResponseShape

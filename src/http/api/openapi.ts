@@ -27,7 +27,7 @@ const ID_PARAMETER = {
   schema: { type: 'string', minLength: 1 }
 }
 
-/** These headers are not in the endpoint table because invalid values are ignored. */
+/** Invalid trace headers are ignored, so they are not in the endpoint table, which validates. */
 const TRACE_PARAMETERS = [
   {
     name: 'traceparent',
@@ -71,7 +71,7 @@ export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): 
         'health probes and /metrics, which ignore the query.'
     },
     servers: [{ url: '/' }],
-    // The empty alternative stands for a node that was started without a token.
+    // In OpenAPI, `{}` makes authentication optional: a node may run without a token.
     security: [{ token: [] }, {}],
     paths,
     components: {
@@ -144,7 +144,7 @@ function headerReferences(names: readonly string[]): object {
   return Object.fromEntries(names.map((name) => [name, { $ref: `#/components/headers/${name}` }]))
 }
 
-/** Groups error codes by status, and skips statuses that the endpoint describes itself. */
+/** Describes one error response per HTTP status, except for statuses already in `responses`. */
 function describeErrors(
   codes: readonly Code[],
   { responses, headers }: Endpoint

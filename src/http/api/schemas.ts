@@ -112,7 +112,9 @@ export const RESPONSE_HEADERS = {
     schema: { type: 'integer', minimum: 0 }
   },
   'keymesh-session': {
-    description: 'An opaque token of what the client has seen. Send it with the next request.',
+    description:
+      'An opaque token that records what the client has read and written. Send it with the ' +
+      'next request.',
     schema: { type: 'string', pattern: TOKEN_PATTERN }
   },
   'keymesh-staleness-ms': {
@@ -159,10 +161,13 @@ export const PROBLEM = strictObject(['error'], {
       type: 'boolean',
       description: 'Whether a retry may succeed without applying the request twice.'
     },
-    owner: { type: 'string', description: 'With `locked`, the owner label of the holder.' },
+    owner: {
+      type: 'string',
+      description: 'For the error `locked`: the `owner` label of the client that holds the lock.'
+    },
     since: {
       type: 'integer',
-      description: 'With `locked`, when the lock was granted, in ms since the Unix epoch.'
+      description: 'For the error `locked`: when the lock was granted, in ms since the Unix epoch.'
     },
     id: {
       type: 'string',

@@ -50,7 +50,7 @@ import {
 } from './transactions.ts'
 import type { Endpoint } from './types.ts'
 
-/** Probes ignore the query, because monitoring tools add parameters to bypass caches. */
+/** Health probes ignore the query string, because monitoring tools add cache-busting parameters. */
 const PROBE = {
   method: 'GET',
   head: true,

@@ -109,7 +109,7 @@ export class ClusterRoutes {
           return
         }
         const { view } = outcome.placement
-        // The next request to this node must not see the old map.
+        // Adopt the new map before responding, so that the client's next request sees its change.
         backend.updateMap(view.map)
         finish({ ok: true, body: bodyOf(view), groups: [] })
       })

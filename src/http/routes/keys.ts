@@ -89,7 +89,7 @@ interface KeyWrite extends WriteOptions {
 interface KeyCall {
   readonly operation: CallOperation
   readonly timeoutMs: number
-  /** Replaces the default, which is a single `backend.call`. */
+  /** If set, this function runs the operation instead of `backend.call`. */
   readonly start?: ((finish: OnDone) => Cancel) | undefined
 }
 
@@ -103,7 +103,7 @@ interface FenceHeaders {
   readonly 'keymesh-fence-token'?: number
 }
 
-/** The calls on single keys: `/v1/kv/{key}` and its actions. */
+/** Handles the single-key endpoints under `/v1/kv/{key}`. */
 export class KeyRoutes {
   readonly #backend: () => Backend
   readonly #bodies: RequestBodies
@@ -132,14 +132,14 @@ export class KeyRoutes {
       ...(ttl === undefined ? {} : { ttlMs: ttl }),
       ...this.#contentEncodingOf(headers)
     }
-    const mode = this.#writeOptionsOf(request, headers)
+    const writeOptions = this.#writeOptionsOf(request, headers)
     this.#bodies.read(
       request,
       reply,
       { bytesMax: VALUE_BYTES_MAX, timeoutMs },
       (value, remainingMs) => {
         const operation = { type: 'put', key, value, ...condition } as const
-        this.#mutate(reply, { operation, timeoutMs: remainingMs, ...mode })
+        this.#mutate(reply, { operation, timeoutMs: remainingMs, ...writeOptions })
       }
     )
   }
@@ -147,14 +147,14 @@ export class KeyRoutes {
   delete(request: FastifyRequest, reply: FastifyReply): void {
     const { key, headers, timeoutMs } = READERS.delete(request)
     const operation = { type: 'delete', key, ...conditionOf(headers) } as const
-    const mode = this.#writeOptionsOf(request, headers)
-    this.#mutate(reply, { operation, timeoutMs, ...mode })
+    const writeOptions = this.#writeOptionsOf(request, headers)
+    this.#mutate(reply, { operation, timeoutMs, ...writeOptions })
   }
 
   increment(request: FastifyRequest, reply: FastifyReply): void {
     const { key, headers, timeoutMs } = READERS.increment(request)
     const condition = conditionOf(headers)
-    const mode = this.#writeOptionsOf(request, headers)
+    const writeOptions = this.#writeOptionsOf(request, headers)
     this.#bodies.read(
       request,
       reply,
@@ -162,7 +162,7 @@ export class KeyRoutes {
       (body, remainingMs) => {
         const { by = 1 } = readIncrement(body)
         const operation = { type: 'increment', key, by, ...condition } as const
-        this.#mutate(reply, { operation, timeoutMs: remainingMs, ...mode })
+        this.#mutate(reply, { operation, timeoutMs: remainingMs, ...writeOptions })
       }
     )
   }
@@ -170,7 +170,7 @@ export class KeyRoutes {
   touch(request: FastifyRequest, reply: FastifyReply): void {
     const { key, headers, timeoutMs } = READERS.touch(request)
     const condition = conditionOf(headers)
-    const mode = this.#writeOptionsOf(request, headers)
+    const writeOptions = this.#writeOptionsOf(request, headers)
     this.#bodies.read(
       request,
       reply,
@@ -179,18 +179,18 @@ export class KeyRoutes {
         const { ttl } = readTouch(body)
         const expiry = ttl === null ? {} : { ttlMs: ttl }
         const operation = { type: 'touch', key, ...condition, ...expiry } as const
-        this.#mutate(reply, { operation, timeoutMs: remainingMs, ...mode })
+        this.#mutate(reply, { operation, timeoutMs: remainingMs, ...writeOptions })
       }
     )
   }
 
-  /** Drops the header until the cluster version lets records store it. */
+  /** Ignores Content-Encoding if the cluster version is too old to store it with the value. */
   #contentEncodingOf({ 'content-encoding': contentEncoding = '' }: EncodingHeaders) {
     const { clusterVersion = 1 } = this.#backend().map() ?? {}
     return contentEncoding === '' || clusterVersion < ATTRIBUTES_SINCE ? {} : { contentEncoding }
   }
 
-  /** Runs before the body is read, because `notAfter` counts from the request headers. */
+  /** Call this before reading the body: the idempotency deadline starts when the headers arrive. */
   #writeOptionsOf({ raw }: FastifyRequest, headers: WriteHeaders): WriteOptions {
     const key = headers['idempotency-key']
     const fence = fenceOf(headers)
@@ -249,12 +249,12 @@ export class KeyRoutes {
     const session = readSession(reply, backend)
     const { request } = reply
     const options = { timeoutMs, trace: traceOf(request), admitted: isAdmitted(request.raw) }
-    const mode = inSession(operation, session.state, session.cluster)
+    const sessionCall = inSession(operation, session.state, session.cluster)
     const begin = (finish: OnDone): Cancel =>
-      start?.(finish) ?? backend.call(mode.operation, options, finish)
+      start?.(finish) ?? backend.call(sessionCall.operation, options, finish)
     runCancellable(reply, begin, (outcome) => {
       reply.headers(sessionHeaders(operation, outcome, session))
-      done(hideExpired(outcome, mode.observedExpiry))
+      done(hideExpired(outcome, sessionCall.observedExpiry))
     })
   }
 }
@@ -335,8 +335,9 @@ function sendWriteResult(reply: FastifyReply, operation: DataOperation, result: 
 }
 
 /**
- * Runs a fenced write as an idempotent transaction, whose else branch reads the current revision. A
- * touch is not a transaction step but is harmless to repeat, so only its response is stored.
+ * Runs a fenced write as an idempotent transaction. If a condition fails, the transaction reads the
+ * key's revision for the error response. Transactions cannot contain a touch, so a touch uses
+ * `runChange` instead, which may harmlessly run it twice.
  */
 function writeFencedIdempotent(
   backend: Backend,
@@ -381,7 +382,7 @@ function touchFencedIdempotent(
       finish(outcome.ok ? { ...outcome, body: outcome.result } : outcome)
     })
   return runChange({ backend, clock: realClock }, { idempotency, run }, options, (outcome) => {
-    // The body was produced by `run`, in this request or the first one.
+    // The cast is safe: even a stored body was originally produced by `run` above.
     done(outcome.ok ? { ...outcome, result: outcome.body as KeyResult } : outcome)
   })
 }
@@ -423,7 +424,6 @@ export function conditionOf(headers: ConditionHeaders): { readonly ifRevision?: 
   )
 }
 
-/** Throws BadRequest. */
 function fenceOf(headers: FenceHeaders): LockCheck | undefined {
   const key = headers['keymesh-fence-key']
   const token = headers['keymesh-fence-token']

@@ -133,7 +133,7 @@ export class LockRoutes {
   }
 }
 
-/** If the client disconnects, leaves the queue or releases the undelivered grant. */
+/** Acquires a lock. If the client disconnects first, stops waiting or releases the lock again. */
 function acquireWhileConnected(
   { raw }: FastifyReply,
   backend: Backend,
@@ -141,7 +141,7 @@ function acquireWhileConnected(
   finish: Parameters<Change['run']>[0]
 ): Cancel {
   probeOnHalfClose(raw, () => {
-    // HTTP/1.0 has no interim responses to probe with, so assume that the client is gone.
+    // An HTTP/1.0 client cannot be probed with a 1xx response, so treat it as disconnected.
     if (raw.req.httpVersion === '1.0') raw.destroy()
     else sendInterim(raw)
   })
@@ -159,8 +159,8 @@ function acquireWhileConnected(
 }
 
 /**
- * Runs `callback` after the next poll phase, when earlier disconnects have been noticed. A single
- * immediate could run before that phase.
+ * Runs `callback` after the event loop has polled for I/O, and so has noticed closed connections. A
+ * single `setImmediate` could fire before that poll.
  */
 function afterPoll(callback: () => void): void {
   setImmediate(() => setImmediate(callback))

@@ -1,8 +1,8 @@
 import type { Cancel, Clock, Timers } from '../../platform/clock.ts'
 
 /**
- * One wide scan already sends as many requests as a node always admits. The requests of a second
- * scan would be rejected and back off, leaving the node idle.
+ * A single scan over many partitions can use up a node's guaranteed request quota. The requests of
+ * a second scan would only be rejected and back off.
  */
 const ACTIVE_MAX = 1
 
@@ -10,8 +10,8 @@ const ACTIVE_MAX = 1
 type StartScan = (timeoutMs: number, done: () => void) => Cancel
 
 /**
- * A FIFO queue for wide scans, which cover so many groups that they take seconds. Run concurrently,
- * they would slow each other down until all of them timed out.
+ * A FIFO queue for wide scans, which cover so many partitions that they take seconds. If they ran
+ * concurrently, they would slow each other down until all of them timed out.
  */
 export class ScanSlots {
   readonly #clock: Clock
@@ -24,7 +24,7 @@ export class ScanSlots {
     this.#timers = timers
   }
 
-  /** Calls `start` with the remaining time once a slot is free, or else `onTimeout`. */
+  /** Calls `start` when a slot is free, or `onTimeout` if none is free within `timeoutMs`. */
   acquire(timeoutMs: number, start: StartScan, onTimeout: () => void): Cancel {
     const deadline = this.#clock.monotonic() + timeoutMs
     let cancel: Cancel

@@ -25,9 +25,9 @@ import { traceOf } from '../tracing.ts'
 import type { Encoding } from '../url-keys.ts'
 import { ScanSlots } from './scan-slots.ts'
 
-/** Limits the JSON of a page. The first entry is included whatever its size. */
+/** The maximum size of a page as JSON. The first entry is included even if it is larger. */
 const PAGE_BYTES_MAX = 4 * 1024 * 1024
-/** Reserved for the brackets and the cursor. */
+/** The part of PAGE_BYTES_MAX that is reserved for the enclosing JSON object and the cursor. */
 const ENVELOPE_BYTES = 8 * 1024
 
 const READERS = {
@@ -36,8 +36,8 @@ const READERS = {
 } as const
 const BUSY = failure(
   'overloaded',
-  'the scan timed out waiting for other wide scans on this node; retry later or with a longer ' +
-    'timeout'
+  'the scan timed out waiting for other large scans on this node; retry later or with a ' +
+    'longer timeout'
 )
 
 /** Reading a page from one group takes under 1 ms on an idle node, and longer under load. */
@@ -107,7 +107,7 @@ export class ScanRoutes {
   delete(request: FastifyRequest, reply: FastifyReply): void {
     const { query, headers, timeoutMs } = READERS.deleteRange(request)
     const { prefix = '', encoding } = query
-    // An unset variable in a script must not delete all keys.
+    // Reject an empty prefix, or an unset variable in a user's script would delete all keys.
     if (prefix === '')
       throw new BadRequest('prefix is missing or empty; give the prefix of the keys to delete')
     const backend = this.#backend()
@@ -166,7 +166,7 @@ function encodePage({ entries, rest }: Page, format: PageFormat): Buffer {
     bytes += Buffer.byteLength(text) + 1
     if (bytes > PAGE_BYTES_MAX && texts.length > 0) {
       const { key } = entry
-      // The cursor encodes only one of these bounds, depending on the direction.
+      // The next page begins at `key`. A forward cursor uses `start`, and a reverse cursor `end`.
       remaining = { start: key, end: keyAfter(key) }
       break
     }

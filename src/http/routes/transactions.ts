@@ -46,7 +46,7 @@ export class TransactionRoutes {
 
   run(request: FastifyRequest, reply: FastifyReply): void {
     const { query, headers, timeoutMs } = READERS.txn(request)
-    // `notAfter` counts from the request headers, so set it before the body is read.
+    // Read the key before the body: the idempotency deadline starts when the headers arrive.
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
     const limits = { bytesMax: TRANSACTION_BODY_BYTES_MAX, timeoutMs }
     this.#bodies.read(request, reply, limits, (body, remainingMs) => {

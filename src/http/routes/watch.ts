@@ -114,7 +114,7 @@ class EventStream {
   begin(): void {
     this.#response.on('close', () => this.#close())
     this.#response.on('drain', () => this.flush())
-    // The socket timeout counts from the last byte sent, not from the last `write` call.
+    // The timeout fires only if no bytes are sent, so a slow but active reader stays connected.
     this.#response.on('timeout', () => {
       if (this.#isStalled) this.#response.destroy()
     })
@@ -134,7 +134,7 @@ class EventStream {
     }
   }
 
-  /** The SSE comment shows the client that the stream is alive while the cluster is unavailable. */
+  /** Schedules a new attempt to start the watch, and sends an SSE comment as a keep-alive. */
   #retryLater(): void {
     this.#watcher?.close()
     this.#watcher = undefined
@@ -161,7 +161,7 @@ class EventStream {
     else this.fail(failed)
   }
 
-  /** Sends an error response if possible and the failure is permanent, else an error event. */
+  /** Sends an `error` event. A permanent failure before the stream starts gets an HTTP error. */
   fail(failed: Failure): void {
     if (this.#isClosed) return
     if (!this.#headersSent && !TRANSIENT_CODES.has(failed.code)) {
@@ -221,7 +221,6 @@ function pendingHeaders(reply: FastifyReply): Readonly<Record<string, string>> {
   return Object.fromEntries(Object.entries(reply.getHeaders()).map(([k, v]) => [k, String(v)]))
 }
 
-/** Throws BadRequest. */
 function watchTarget(
   { key, prefix }: { readonly key?: string; readonly prefix?: string },
   encoding: Encoding

@@ -57,7 +57,7 @@ get k`)
     for (const end of ['\r\n', '\r']) {
       expect(read(`${first}${end}${second}${end}`)).toEqual(expected)
     }
-    expect(() => read(`${first}\r${second}\n`)).toThrow('line 1: has the line break U+000D')
+    expect(() => read(`${first}\r${second}\n`)).toThrow('line 1: the line break U+000D')
     expect(() => read(`put from 0\r${second}\n`)).toThrow('line 1')
     expect(() => read('put a \u201cx\u201d')).toThrow('typographic quote')
   })
@@ -94,9 +94,9 @@ get k`)
 })
 
 test.each([
-  ['put a 1\rput b 2\n', 'line 1: has the line break U+000D'],
-  ['get a # note\x85put b 2\x85', 'line 1: has the line break U+0085'],
-  ['get a # note\u2028put b 2', 'line 1: has the line break U+2028'],
+  ['put a 1\rput b 2\n', 'line 1: the line break U+000D'],
+  ['get a # note\x85put b 2\x85', 'line 1: the line break U+0085'],
+  ['get a # note\u2028put b 2', 'line 1: the line break U+2028'],
   ['gte a', /^line 1: unknown operation "gte"; expected if, put/],
   ['get', 'line 1: KEY is missing'],
   ['get ""', 'line 1: the key is empty; it must have at least 1 byte'],
