@@ -4,10 +4,7 @@ export interface Clock {
    * keeps counting while the machine is suspended.
    */
   monotonic(): number
-  /**
-   * Unix time in whole milliseconds. It can jump in either direction, so safety must not rely on
-   * it.
-   */
+  /** Unix time in whole ms. It can jump in either direction, so safety must not rely on it. */
   wall(): number
 }
 

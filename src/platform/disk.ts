@@ -65,9 +65,9 @@ export interface Disk {
   /** Blocks until the new size is durable, so use it only at startup. */
   truncate(name: string, size: number): void
   /**
-   * Blocks until `name` and its directory entry are durable; only for startup. After a failed sync
-   * in an earlier process, the page cache can hold bytes that no later sync would write. The bytes
-   * from offset `from` on are therefore rewritten first.
+   * Blocks until the file and its directory entry are durable, so use it only at startup. First
+   * rewrites the bytes from offset `from` on: if a sync failed in an earlier process, the kernel
+   * may have marked those pages as clean, and another sync would skip them.
    */
   settle(name: string, from: number): void
   /** Removes `name`. Durable after `syncDirectory`. */
@@ -86,7 +86,7 @@ export interface AppendFile {
    * may reuse `bytes` afterwards.
    */
   append(bytes: Uint8Array): void
-  /** Calls `done` once all bytes appended before this call are durable. One at a time per file. */
+  /** Calls `done` once all earlier appends are durable. Syncs of a file must not overlap. */
   sync(done: (fault: DiskFault | undefined) => void): void
   close(): void
 }

@@ -45,7 +45,7 @@ interface Span {
   readonly ended: number
 }
 
-/** Covers about a second under full load. */
+/** Enough spans for about one second under full load. */
 const SPANS_MAX = 4_096
 
 /** `read` returns undefined while the value is unknown. */
@@ -93,7 +93,7 @@ function singleSample<S>(
   }
 }
 
-/** `observe` does not allocate, and takes 7 ns where prom-client takes 290 ns. */
+/** Replaces prom-client's histogram for speed: `observe` takes 7 ns instead of 290 ns. */
 export class Histogram {
   /** Inclusive upper bounds, ascending. The last bucket has no bound. */
   readonly bounds: readonly number[]

@@ -13,7 +13,7 @@ export interface KeyRange {
   readonly reverse?: boolean
 }
 
-/** The approximate size limit of one page of a view. */
+/** The approximate maximum size of a page returned by `StateView.page`. */
 export const PAGE_BYTES: number = 1024 * 1024
 
 /** The durable ordered key-value store: LevelDB, or its simulation. It has a single owner. */
@@ -32,8 +32,8 @@ export interface StateStore {
   /** Throws DiskFault. */
   space(): DiskSpace
   /**
-   * Suppresses all pending callbacks, because a reader's callback would request its next page. No
-   * method may be called afterwards.
+   * Closes the store; no method may be called afterwards. Pending callbacks are dropped, because a
+   * scan would otherwise request its next page from the closed store.
    */
   close(done: () => void): void
 }

@@ -11,7 +11,7 @@ interface TimeSources {
 const STEP_MS = 500
 /** How often the wall clock is read. Reading it on every call would double the cost. */
 const CHECK_MS = 5
-/** How often the uptime is read (20 us) without a jump, to notice a change of its origin. */
+/** The uptime is also read at this interval, because it can jump on its own in containers. */
 const RESYNC_MS = 10_000
 
 /**
@@ -25,7 +25,7 @@ const RESYNC_MS = 10_000
 export class SuspendAwareClock {
   readonly #sources: TimeSources
   #suspendedMs = 0
-  /** Both offsets are relative to the running time, as of the last resync. */
+  /** The wall clock and the uptime, each minus the running time, as of the last resync. */
   #wallOffset: number
   #uptimeOffset: number
   #resyncAt: number
@@ -62,7 +62,7 @@ export class SuspendAwareClock {
     this.#resyncAt = running + RESYNC_MS
   }
 
-  /** Returns the uptime offset. A failed read keeps the previous offset. */
+  /** Returns the uptime minus the running time, or the previous value if the read fails. */
   #readUptime(running: number): number {
     try {
       return (this.#sources.uptime?.() ?? 0) - running

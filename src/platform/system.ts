@@ -138,7 +138,7 @@ export function systemRandom(): Random {
 
 /** The unit of times in /proc/PID/stat on every architecture that runs Node.js. */
 const TICK_MS = 10
-/** Counted from the end of the process name, which may contain spaces. */
+/** The index of `starttime` among the fields that follow the process name in /proc/PID/stat. */
 const START_TIME_FIELD = 19
 const ID_DIGITS = 12
 

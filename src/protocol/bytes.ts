@@ -5,7 +5,7 @@ export const JSDOM_ADVICE =
   'run this test file in the environment "node" ' +
   '(// @vitest-environment node, or @jest-environment node)'
 
-// This is the first module to use a global that Jest's jsdom environment removes.
+// Jest's jsdom environment removes TextEncoder. Fail with a clear message before its first use.
 if (typeof TextEncoder === 'undefined') {
   throw new Error(`KeyMesh needs TextEncoder, which jsdom does not provide; ${JSDOM_ADVICE}`)
 }
@@ -219,7 +219,7 @@ export class ByteReader {
 
   text(maxLength = this.remaining): string {
     const text = utf8Text(this.bytes(maxLength))
-    if (text === undefined) throw new Malformed('text is not UTF-8')
+    if (text === undefined) throw new Malformed('a text field is not UTF-8')
     return text
   }
 
@@ -239,7 +239,7 @@ export class ByteReader {
   /** Reads a byte in which only the bits of `allowed` may be set. */
   flags(allowed: number): number {
     const flags = this.u8()
-    if (flags & ~allowed) throw new Malformed(`unknown flags ${flags}`)
+    if (flags & ~allowed) throw new Malformed(`the flags byte ${flags} has unknown bits set`)
     return flags
   }
 

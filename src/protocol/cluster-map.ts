@@ -63,7 +63,7 @@ export interface ClusterMap {
   readonly clusterId: ClusterId
   /** Grows with every change of the map. */
   readonly epoch: number
-  /** A format may be used only once this reaches the version that introduced the format. */
+  /** The protocol version in use. Nodes must not write formats of any later version. */
   readonly clusterVersion: number
   readonly settings: ClusterSettings
   /** Sorted by id. */
@@ -83,7 +83,7 @@ export interface GroupMove {
   readonly sentBytes: number
 }
 
-/** The map plus one node's view of the current status. Everything but the map is only a hint. */
+/** The cluster map and the cluster's status as one node sees it. The status may be outdated. */
 export interface ClusterView {
   readonly map: ClusterMap
   /** Indexed by group. An empty id means that no leader is known. */
@@ -185,7 +185,7 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   const writer = new ByteWriter(1024)
   writer.u8(VIEW_VERSION)
   const nodeIndexes = writeMap(writer, view.map)
-  assert(view.leaders.length <= GROUPS_MAX, 'too many leaders')
+  assert(view.leaders.length <= GROUPS_MAX, `the view lists more than ${GROUPS_MAX} leaders`)
   writer.varint(view.leaders.length)
   for (const leader of view.leaders) {
     // A leader that is not in the map has no known address, so it is sent as unknown.
@@ -201,7 +201,7 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
     writer.varint(known.length)
     for (const index of known) writer.varint(index)
   }
-  // A group's leader may have a newer map, with nodes that are missing from this one.
+  // Omit moves to nodes that are not in this map yet; their leader may have a newer map.
   const moving = view.moving.filter(({ members }) =>
     members.every(({ node }) => nodeIndexes.has(node))
   )
@@ -220,7 +220,7 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
 /** Throws Malformed. */
 export function decodeClusterView(bytes: Uint8Array): ClusterView {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== VIEW_VERSION) throw new Malformed('unknown view version')
+  if (reader.u8() !== VIEW_VERSION) throw new Malformed('unknown cluster view version')
   const { map, names } = readMap(reader)
   const count = reader.count(GROUPS_MAX)
   const leaders: NodeId[] = []
@@ -249,7 +249,10 @@ function readVersions(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, 
 }
 
 function writeNode(writer: ByteWriter, node: NodeRecord): void {
-  assert(node.addresses.length <= ADDRESSES_MAX, 'too many addresses')
+  assert(
+    node.addresses.length <= ADDRESSES_MAX,
+    `the node has too many addresses; the maximum is ${ADDRESSES_MAX}`
+  )
   writer.u8(NODE_VERSION)
   writeText(writer, node.id, ID_BYTES_MAX)
   writeText(writer, node.storeId, ID_BYTES_MAX)
@@ -277,7 +280,10 @@ function readNode(reader: ByteReader): NodeRecord {
 /** Returns the index of each node id in the encoded map. */
 function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, number> {
   const { nodes, placements, settings } = map
-  assert(nodes.length <= NODES_MAX && placements.length <= GROUPS_MAX, 'cluster map too large')
+  assert(
+    nodes.length <= NODES_MAX && placements.length <= GROUPS_MAX,
+    'the cluster map has too many nodes or groups'
+  )
   writer.u8(MAP_VERSION).text(map.clusterId).varint(map.epoch).varint(map.clusterVersion)
   writer.varint(settings.partitions).varint(settings.replicas)
   writer.varint(settings.replaceAfterMs).varint(settings.movesMax)
@@ -302,7 +308,7 @@ function writePlacement(
   { group, members }: Placement,
   nodeIndexes: ReadonlyMap<NodeId, number>
 ): void {
-  assert(members.length <= MEMBERS_MAX, 'too many members')
+  assert(members.length <= MEMBERS_MAX, `group ${group} has more than ${MEMBERS_MAX} members`)
   writer.varint(group).varint(members.length)
   for (const { replica, node, voter } of members) {
     writer.varint(replica).varint((nodeIndexes.get(node) ?? 0) * 2 + (voter ? 1 : 0))
@@ -373,7 +379,7 @@ function readSettings(reader: ByteReader): ClusterSettings {
   const replaceAfterMs = reader.varint()
   const movesMax = reader.varint()
   const moveBytesPerSecond = reader.varint()
-  if (reader.u8() !== HASH['xxh64-0']) throw new Malformed('unknown key hash')
+  if (reader.u8() !== HASH['xxh64-0']) throw new Malformed('the cluster uses an unknown key hash')
   const moves = { replaceAfterMs, movesMax, moveBytesPerSecond }
   return { partitions, replicas, ...moves, hash: 'xxh64-0' }
 }

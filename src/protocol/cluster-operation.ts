@@ -31,7 +31,7 @@ export type OperatorChange =
 /** A decision of the placement driver. It is refused unless the map is still at `epoch`. */
 export type PlacementChange = { readonly epoch: number } & (
   | { readonly type: 'place'; readonly targets: readonly PlacementTarget[] }
-  /** `mark-down`: the node was unreachable for too long. `mark-removed`: it has been emptied. */
+  /** Marks a node as down after a long outage, or as removed once it has no replicas. */
   | { readonly type: 'mark-down' | 'mark-removed'; readonly node: NodeId }
   /** Replaces the damaged replica of `group` with a new one on the same node. */
   | { readonly type: 'renew'; readonly node: NodeId; readonly group: GroupId }

@@ -70,7 +70,7 @@ export type Operation =
       readonly idempotency: IdempotentRequest
       readonly operation: DataOperation
     }
-  /** Only advances the group's time to that of the log entry. */
+  /** Changes no data, but advances the group's time to the time of its log entry. */
   | { readonly type: 'tick' }
   /** System group only: admits a node, or changes its addresses. Body: an encoded NodeRecord. */
   | { readonly type: 'register-node'; readonly node: Uint8Array }
@@ -146,8 +146,8 @@ export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefine
 }
 
 /**
- * Whether clients are forbidden to send this operation. A stray two-phase commit step could break
- * another client's transaction, and `expire` could take away its locks.
+ * Whether only nodes may send this operation. Otherwise, a client could break another client's
+ * transaction with a two-phase commit step, or take away its locks with `expire`.
  */
 export function isNodeOnlyType(type: Operation['type'] | undefined): boolean {
   return type === 'create' || type === 'prepare' || type === 'expire' || isDecisionType(type)

@@ -9,7 +9,7 @@ interface CodeInfo {
   readonly status: number
   /** A retry may succeed and cannot apply the request twice. */
   readonly retryable: boolean
-  /** Follows the description of what happened in a message, and appears in the API reference. */
+  /** What the user should do next. Shown in error messages and in the API reference. */
   readonly advice: string
 }
 
@@ -110,7 +110,7 @@ export type RoutingCode =
   | 'not_leader'
   /** The router's map is out of date and must be fetched again. */
   | 'wrong_epoch'
-  /** The command is too old to open its session. The sender must start a new session. */
+  /** The session may have been evicted since the first attempt. A new session is needed. */
   | 'session_expired'
   /** The sender has already acknowledged the result of this command. */
   | 'stale_request'
@@ -190,7 +190,7 @@ export class LockedError extends KeyMeshError {
   }
 }
 
-/** The write may have been applied, or may still be. After an abort, `cause` is the reason. */
+/** The write may or may not take effect. If the call was aborted, `cause` is the abort reason. */
 export class UnknownOutcomeError extends KeyMeshError {
   override readonly name = 'UnknownOutcomeError'
 }
@@ -238,7 +238,7 @@ export class UndecodableError extends KeyMeshError {
     return new UndecodableError(this.#key, { ...this, cursor }, this.cause)
   }
 
-  /** Returns a copy for a call that has already written, and so must not report `not_applied`. */
+  /** Returns a copy with the outcome `unknown`, for a call whose writes were already applied. */
   afterWrites(): UndecodableError {
     return new UndecodableError(this.#key, this, this.cause, { written: true })
   }

@@ -44,7 +44,7 @@ const COMMANDS: Since<Operation['type']> = {
 
 const CHECKS: Since<Work['checks'][number]['type']> = { revision: 1, exists: 1, value: 1, lock: 1 }
 
-/** `upgrade` raises the version itself, so the leader accepts it once all nodes support it. */
+/** `upgrade` is an exception: it is accepted as soon as all nodes support its version. */
 const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   drain: 1,
   undrain: 1,
@@ -96,7 +96,7 @@ const FRAMES: Since<keyof typeof FRAME> = {
 /** The first version in which nodes forward client requests to other nodes. */
 export const RELAYS_SINCE = FRAMES.relay
 
-/** The first version in which records have attributes and increments mark counters. */
+/** The first version in which records have attributes (counter flag and content encoding). */
 export const ATTRIBUTES_SINCE = 2
 
 /** The first version in which an HTTP session token may omit partitions. */

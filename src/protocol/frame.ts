@@ -3,7 +3,7 @@ import { Malformed } from './bytes.ts'
 import { FRAME_BODY_BYTES_MAX, FRAME_BYTES_MAX, FRAME_HEAD_BYTES_MAX } from './limits.ts'
 import { asArray, asInteger, packAfter, unpack } from './msgpack.ts'
 
-/** The first element of every head. Numbers are never reused. */
+/** The frame kinds, sent as the first element of a frame head. Numbers are never reused. */
 export const FRAME = {
   request: 1,
   reply: 2,

@@ -14,11 +14,11 @@ export interface Hello {
   readonly clusterId: ClusterId
   readonly nodeId: NodeId
   readonly storeId: StoreId
-  /** How often the data directory was opened. With `bootNonce`, it identifies an incarnation. */
+  /** How often the node has started. With `bootNonce`, this identifies the running process. */
   readonly bootCount: number
   /** Random for each start, to distinguish processes that run on copies of one disk. */
   readonly bootNonce: number
-  /** The sequence number of the last durable log record. A decrease reveals a restored disk. */
+  /** The number of the last synced log record. It decreases only if the disk lost data. */
   readonly durableSequence: number
   /** The epoch of the sender's cluster map, or 0 if it has none. */
   readonly epoch: number

@@ -34,7 +34,7 @@ export function writeIdempotentRequest(
   writer.bytes(key).raw(digest).varint(notAfter)
 }
 
-/** Throws Malformed. Key and digest are views. */
+/** Throws Malformed. The key and the digest are views into the input. */
 export function readIdempotentRequest(reader: ByteReader): IdempotentRequest {
   const key = reader.bytes(IDEMPOTENCY_KEY_BYTES_MAX)
   if (key.length === 0) throw new Malformed('empty idempotency key')

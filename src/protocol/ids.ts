@@ -26,21 +26,21 @@ interface CachedSession {
   readonly session: SessionId
 }
 
-/** Recent session ids are cached: converting one to hex costs as much as decoding a command. */
+/** Session ids are cached because hex conversion costs as much as decoding a whole command. */
 const SESSION_CACHE_SIZE = 256
 const sessionCache = new Array<CachedSession | undefined>(SESSION_CACHE_SIZE).fill(undefined)
 
 const CLUSTER_ID_BYTES = 16
-/** The first 48 bits are the time, as in a UUID of version 7 (RFC 9562); the others are random. */
+/** A cluster id is a version 7 UUID (RFC 9562): its first 12 hex digits are a timestamp. */
 const TIME_DIGITS = 12
 const VERSION_7 = /^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$/
-/** The year 2100. A later time means that the id has the old format, which is fully random. */
+/** The year 2100. An id with a later timestamp must be an old, fully random cluster id. */
 const FORMED_AT_MS_MAX = 4_102_444_800_000
 
 export const groupOfPartition = (partition: number): GroupId => partition + 1
 export const partitionOfGroup = (group: GroupId): number => group - 1
 
-/** Names a group in messages, where users know partitions rather than groups. */
+/** Returns the name of a group as shown to users, such as "partition 3". */
 export function groupName(group: GroupId): string {
   return group === SYSTEM_GROUP ? 'the system group' : `partition ${partitionOfGroup(group)}`
 }

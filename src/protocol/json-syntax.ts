@@ -4,7 +4,7 @@ import { utf8, utf8Text } from './bytes.ts'
 // name of the input ("FILE is UTF-16"). This is slower than JSON.parse.
 
 const BYTE_ORDER_MARK = '\ufeff'
-/** Far deeper than any valid request or file. */
+/** The nesting limit, far above the depth of any valid request or file. */
 const LEVELS_MAX = 500
 
 /** RFC 8259, section 8.1, allows a parser to ignore a byte order mark. */
@@ -95,7 +95,7 @@ function matchEnd(pattern: RegExp, text: string, offset: number): number | strin
   return /^\/[/*]/.test(text.slice(offset, offset + 2)) ? 'invalid comment token' : 'invalid symbol'
 }
 
-/** Like `matchEnd`, for a string. A regular expression could overflow the stack on a long one. */
+/** Finds the end of a string token. A regular expression could overflow the stack here. */
 function stringEnd(text: string, from: number): number | string {
   for (let offset = from + 1; offset < text.length; offset++) {
     if (text[offset] === '"') return offset + 1

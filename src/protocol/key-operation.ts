@@ -30,7 +30,7 @@ export type DataOperation =
 
 /** Wire tags; they must never change. */
 export const DATA_OPERATION = { put: 1, delete: 2, increment: 3, touch: 6 } as const
-/** The tag of a put with a content encoding. The encoding precedes the fields of a plain put. */
+/** The tag of a put with a Content-Encoding, which is written before the usual put fields. */
 export const ENCODED_PUT = 34
 
 const HAS_CONDITION = 1
@@ -87,7 +87,7 @@ export function writeDataOperation(writer: ByteWriter, operation: DataOperation)
   }
 }
 
-/** Reads the fields after the tag `kind`. Throws Malformed. Keys and values are views. */
+/** Reads the fields after the tag `kind`, without copying keys or values. Throws Malformed. */
 export function readDataOperation(reader: ByteReader, kind: number): DataOperation {
   switch (kind) {
     case ENCODED_PUT: {
@@ -139,7 +139,7 @@ export function writeSweepOperation(writer: ByteWriter, { keys }: SweepOperation
   for (const key of keys) writer.bytes(key)
 }
 
-/** Reads the fields after the tag. Throws Malformed. Keys are views. */
+/** Reads the fields after the tag, without copying the keys. Throws Malformed. */
 export function readSweepOperation(reader: ByteReader): SweepOperation {
   const count = reader.varint()
   if (count > SWEEP_BATCH_MAX)

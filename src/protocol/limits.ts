@@ -11,15 +11,15 @@ export const FRAME_BYTES_MAX = 4 + FRAME_HEAD_BYTES_MAX + FRAME_BODY_BYTES_MAX
 export const REPLICAS_MAX = 9
 export const IDEMPOTENCY_KEY_BYTES_MAX = 128
 /**
- * A request with an idempotency key runs within this time of its arrival, or never. The retention
- * time in IDEMPOTENCY_LIMITS depends on this.
+ * A request with an idempotency key is refused if it has not run within this time of its arrival.
+ * IDEMPOTENCY_LIMITS relies on this bound.
  */
 export const IDEMPOTENT_REQUEST_TTL_MS = 60_000
 /** Applies separately to the conditions and to the operations of a transaction. */
 export const TRANSACTION_OPERATIONS_MAX = 1_024
 /** Keys and values together: 8 MiB of values, plus an allowance for their keys. */
 export const TRANSACTION_BYTES_MAX = 8 * 1024 * 1024 + 64 * 1024
-/** One group for each condition and operation, plus one for the idempotency key. */
+/** Each condition, each operation and the idempotency key may be in a different group. */
 export const TRANSACTION_GROUPS_MAX = 2 * TRANSACTION_OPERATIONS_MAX + 1
 /** Transaction records per `forget` command. */
 export const FORGET_BATCH_MAX = 1_024
@@ -41,13 +41,13 @@ export const COMMAND_BYTES_MAX =
 export const SWEEP_BATCH_MAX = 1_024
 /** Entries in one page of a scan. */
 export const SCAN_ENTRIES_MAX = 4_096
-/** A page of a scan exceeds this only if it consists of one larger entry. */
+/** The size limit of a scan page. A page with a single entry may exceed it. */
 export const SCAN_BYTES_MAX = 1024 * 1024
 export const TIMEOUT_MS_DEFAULT = 5_000
 export const TIMEOUT_MS_MAX = 600_000
 /** A thousand years, so that expiry times remain safe integers. */
 export const TTL_MS_MAX = 1_000 * 366 * 24 * 3_600 * 1_000
-/** A command can open a session only within this many entries after its `knownApplied`. */
+/** A command whose `knownApplied` is more than this many entries old cannot open a session. */
 export const SESSION_INDEX_WINDOW = 1_000_000
 /**
  * The highest term, index or sequence number accepted from a peer. It is unreachable in practice,

@@ -3,7 +3,7 @@ import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { readKey } from './key-operation.ts'
 import { LOCK_BATCH_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX, LOCK_TTL_MS_MIN } from './limits.ts'
 
-/** User locks, pessimistic locks and values have separate namespaces. */
+/** Names a lock. A user lock, a pessimistic lock and a value may all use the same key. */
 export interface LockName {
   readonly key: Uint8Array
   /** True for a transaction's pessimistic lock, which blocks other writers of the key. */
@@ -11,8 +11,8 @@ export interface LockName {
 }
 
 /**
- * Identifies a holder by its token, or a waiter by its ticket. Both come from the group's counter,
- * so they are unique, and a later grant has a higher token.
+ * Identifies a lock holder by its fencing token, or a waiter by its ticket. Tokens and tickets are
+ * taken from the group's revision counter, so they are unique and increasing.
  */
 export interface LockEntryId extends LockName {
   readonly number: number
@@ -24,7 +24,7 @@ export interface Renewal extends LockEntryId {
 }
 
 export interface LockExpiry extends LockEntryId {
-  /** The renewal count that the leader saw. If it has changed since, the entry does not expire. */
+  /** The renewal count when the TTL ran out. If it has changed, the expiry is ignored. */
   readonly renewals: number
 }
 
@@ -38,10 +38,10 @@ export type LockOperation =
       /** A name that is shown to other clients. */
       readonly owner: string
     })
-  /** Restarts the TTL of each entry and returns its status. All must be in one group. */
+  /** Restarts the TTL of each holder or waiter. All their locks must be in the same group. */
   | { readonly type: 'renew'; readonly entries: readonly Renewal[] }
   | (LockName & { readonly type: 'release'; readonly token: number })
-  /** Leaves the queue. If the lock was granted meanwhile, the result is that grant. */
+  /** Leaves the wait queue. Returns `granted` instead if the waiter has already got the lock. */
   | (LockName & { readonly type: 'leave'; readonly ticket: number })
   /** Proposed by the leader for entries that were not renewed within their TTL. */
   | { readonly type: 'expire'; readonly entries: readonly LockExpiry[] }
@@ -63,7 +63,7 @@ const HAS_TTL = 2
 /** For a shared lock, this describes the earliest of the current holders. */
 export interface LockHolder {
   readonly owner: string
-  /** Measured in group time. */
+  /** How long the lock has been held, measured in group time. */
   readonly heldMs: number
 }
 
@@ -113,7 +113,7 @@ export interface LockView {
   readonly holders: number
   /** Absent if the lock is free. */
   readonly held?: LockHolder & {
-    /** The token of this holder. For a shared lock it may not be the latest one. */
+    /** The holder's fencing token. Other holders of a shared lock may have higher tokens. */
     readonly token: number
     readonly shared: boolean
     /** The remaining TTL on the leader's clock. */
@@ -194,7 +194,7 @@ export function writeLockOperation(writer: ByteWriter, operation: LockOperation)
   }
 }
 
-/** Reads the fields after the tag `kind`. Throws Malformed. Keys are views. */
+/** Reads the fields after the tag `kind`, without copying the keys. Throws Malformed. */
 export function readLockOperation(reader: ByteReader, kind: number): LockOperation {
   switch (kind) {
     case LOCK_OPERATION.acquire: {
@@ -230,7 +230,7 @@ export function writeLockName(writer: ByteWriter, { guard, key }: LockName): voi
   writer.u8(guard ? GUARD : 0).bytes(key)
 }
 
-/** Throws Malformed. The key is a view. */
+/** Throws Malformed. The key is a view into the input. */
 export function readLockName(reader: ByteReader): LockName {
   return { guard: reader.flags(GUARD) === GUARD, key: readKey(reader) }
 }
@@ -241,7 +241,7 @@ export function writeLockEntryId(writer: ByteWriter, entry: LockEntryId): void {
   writer.varint(entry.number)
 }
 
-/** Throws Malformed. The key is a view. */
+/** Throws Malformed. The key is a view into the input. */
 export function readLockEntryId(reader: ByteReader): LockEntryId {
   return { ...readLockName(reader), number: reader.varint() }
 }
@@ -300,7 +300,7 @@ export function writeLockResult(writer: ByteWriter, result: LockResult): void {
   }
 }
 
-/** Reads the fields after the tag. Returns undefined for other tags. Throws Malformed. */
+/** Reads the fields after the tag `kind`, or returns undefined if it is not a lock result. */
 export function readLockResult(reader: ByteReader, kind: number): LockResult | undefined {
   switch (kind) {
     case LOCK_RESULT.granted:
@@ -332,8 +332,8 @@ export function readLockResult(reader: ByteReader, kind: number): LockResult | u
 }
 
 /**
- * Layout: token, waiters, holders varints; if there are holders: the first one's token, ms left
- * varints · shared u8 · holder.
+ * Layout: token, waiters, holders varints. If the lock is held, its first holder follows: token,
+ * expiresInMs varints · shared u8 · LockHolder.
  */
 export function encodeLockView({ token, waiters, holders, held }: LockView): Uint8Array {
   const writer = new ByteWriter(64)

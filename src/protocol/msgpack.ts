@@ -4,8 +4,8 @@ import { Malformed, utf8Text } from './bytes.ts'
 /** The deepest KeyMesh format has five levels of arrays. */
 const DEPTH_MAX = 16
 /**
- * Counts the elements of all arrays in a value. One input byte (an empty array) can take 64 bytes
- * of heap, so the input size alone does not bound memory well enough.
+ * Limits the total number of array elements in a value. A limit on the input size is not enough,
+ * because a single input byte (an empty array) can take 64 bytes of heap.
  */
 const ELEMENTS_MAX = 131_072
 
@@ -44,8 +44,8 @@ function toPlainBytes(bytes: Uint8Array): Uint8Array {
  * Decodes the output of `pack`, and throws Malformed on anything else. Byte strings in the result
  * are views into `bytes`.
  *
- * msgpackr is unsafe for untrusted input: it always accepts record definitions (which it compiles),
- * RegExp, Error, Set, Date and bigint. Decoding here is also faster than validating first.
+ * msgpackr's decoder is not used because it is unsafe for untrusted input: it compiles record
+ * definitions and creates objects such as RegExp. Validating its input first would be slower.
  */
 export function unpack(bytes: Uint8Array, bytesMax: number): unknown {
   if (bytes.length > bytesMax) {
@@ -108,7 +108,7 @@ class Unpacker {
     }
   }
 
-  /** Also rejects the remaining tokens: extensions, maps and the unused 0xc1. */
+  /** Decodes a number. Throws on all other type bytes: extensions, maps and the unused 0xc1. */
   #number(token: number): number {
     switch (token) {
       case 0xcc:
@@ -118,7 +118,7 @@ class Unpacker {
       case 0xce:
         return this.#uint(4)
       case 0xcf:
-        // A value above 2^53 is rounded, but stays unsafe, so `asInteger` rejects it.
+        // A value above 2^53 loses precision here, but `asInteger` rejects such values anyway.
         return this.#uint(4) * 0x1_0000_0000 + this.#uint(4)
       case 0xd0:
         return (this.#uint(1) << 24) >> 24
@@ -145,7 +145,7 @@ class Unpacker {
       throw new Malformed(`arrays are nested more than ${DEPTH_MAX} levels deep`)
     this.#elements += length
     if (this.#elements > ELEMENTS_MAX)
-      throw new Malformed(`more than ${ELEMENTS_MAX} array elements`)
+      throw new Malformed(`the value has more than ${ELEMENTS_MAX} array elements`)
     if (length > this.#bytes.length - this.#offset) throw new Malformed('input ends early')
     const out: unknown[] = []
     for (let i = 0; i < length; i++) out.push(this.#value(depth + 1))
@@ -196,7 +196,7 @@ export function textAt(bytes: Uint8Array, start: number, length: number): string
     if (i === end) return String.fromCharCode(...units)
   }
   const text = utf8Text(bytes.subarray(start, end))
-  if (text === undefined) throw new Malformed('text is not UTF-8')
+  if (text === undefined) throw new Malformed('a text field is not UTF-8')
   return text
 }
 
@@ -216,7 +216,7 @@ export function asTuple(value: unknown, length: number): readonly unknown[] {
   return asArray(value, length, length)
 }
 
-/** A safe integer in [min, max]; minus zero is refused, so that equal integers have equal bytes. */
+/** Validates a safe integer in [min, max]. Rejects -0, a second representation of 0. */
 export function asInteger(value: unknown, min = 0, max = Number.MAX_SAFE_INTEGER): number {
   if (!Number.isSafeInteger(value) || Object.is(value, -0))
     throw new Malformed('expected an integer')
@@ -236,7 +236,7 @@ export function asText(value: unknown, lengthMax: number, lengthMin = 0): string
   return value
 }
 
-/** The text form of 16 bytes: cluster, store and session ids. */
+/** Validates a cluster, store or session id: 32 hex digits. */
 export function asHexId(value: unknown): string {
   if (value === lastId) return lastId
   if (typeof value !== 'string' || !HEX_ID.test(value)) throw new Malformed('expected a hex id')

@@ -16,7 +16,7 @@ type Head = readonly unknown[]
 
 const GROUPS_MAX = 8_192
 const PEERS_MAX = 1_024
-/** With the longest node ids, this many moves fill a fifth of a frame head. */
+/** Replica moves reported per status message. They take at most a fifth of a frame head. */
 export const STATUS_MOVES_MAX = 32
 
 /** Asks replica `to` to confirm that `from` is still its leader in `term` (ReadIndex). */
@@ -95,7 +95,7 @@ export function decodeStalenessQuery(head: Head): StalenessQuery {
   }
 }
 
-/** Lists only groups with confirmed leadership. Head: [kind, nonce, round, [group, index, …]] */
+/** Head: [kind, nonce, round, [group, index, …]], for groups that the sender still leads. */
 interface StalenessReply {
   readonly nonce: number
   readonly round: number
@@ -112,7 +112,7 @@ export function decodeStalenessReply(head: Head): StalenessReply {
   return { nonce: asInteger(nonce), round: asInteger(round), indexes: asPairs(flat) }
 }
 
-/** [group, number, group, number, …] */
+/** Decodes a flat list of pairs: [group, number, group, number, …]. */
 function asPairs(value: unknown): [GroupId, number][] {
   const numbers = asArray(value, GROUPS_MAX * 2)
   if (numbers.length % 2 !== 0) throw new Malformed('a list of pairs has an odd length')
@@ -140,14 +140,14 @@ export interface Status {
   readonly led: readonly (readonly [GroupId, number])[]
   /** The groups that the sender cannot lead because its replica is damaged. */
   readonly ineligible: readonly GroupId[]
-  /** The groups in `led` whose members differ from the map of `epoch`. */
+  /** The groups that the sender leads and whose members do not match its cluster map yet. */
   readonly moving: readonly GroupId[]
   /** Details on up to STATUS_MOVES_MAX of the `moving` groups, for operators. */
   readonly moves: readonly GroupMove[]
   /** The number of moves that have not started; 0 unless the sender leads the system group. */
   readonly waiting: number
   readonly disk: DiskLevel
-  /** The sender's peers. This lets nodes that share only a seed find each other. */
+  /** The sender's peers, so that nodes that joined through the same seed find each other. */
   readonly peers: readonly KnownPeer[]
 }
 
@@ -308,7 +308,7 @@ export function decodeDigests(head: Head): DigestClaim[] {
   return claims
 }
 
-/** The last frame on a rejected link. `bootNonce` identifies the rejected peer's incarnation. */
+/** Explains why a link is being closed. `bootNonce` identifies the peer's process. */
 export const encodeRefused = (reason: string, bootNonce: number): Parts =>
   encodeFrame([FRAME.refused, reason, bootNonce])
 

@@ -36,7 +36,7 @@ export function hashedPart(key: Uint8Array): Uint8Array {
   return close > open + 1 ? key.subarray(open + 1, close) : key
 }
 
-/** The partition of all keys with `prefix`, or undefined if it has no complete hash tag. */
+/** The partition that holds all keys with `prefix`; undefined if the prefix has no hash tag. */
 export function partitionOfPrefix(prefix: Uint8Array, partitions: number): number | undefined {
   const isTagged = hashedPart(prefix).length < prefix.length
   return isTagged ? partitionOf(prefix, partitions) : undefined
@@ -48,7 +48,7 @@ export function partitionOf(key: Uint8Array, partitions: number): number {
     partitions >= 1 && (partitions & (partitions - 1)) === 0,
     `the number of partitions must be a power of two, got ${partitions}`
   )
-  // Shifting by 32 would not shift at all.
+  // A special case, because JavaScript treats a shift by 32 bits as a shift by 0.
   if (partitions === 1) return 0
   const top = Number(hash64(hashedPart(key)) >> 32n)
   return top >>> (1 + Math.clz32(partitions))

@@ -7,25 +7,25 @@ export interface ReadRecord {
   readonly revision: number
   /** The remaining TTL at the time of the response. */
   readonly expiresInMs?: number
-  /** In group time. */
+  /** The expiry time in Unix ms, on the group's clock. */
   readonly expiresAt?: number
   readonly attributes?: Attributes
 }
 
 /**
- * A record that has expired by the clock of the answering replica, but not yet in the log. A
- * replica with a slower clock would still return it.
+ * Identifies a record that has expired by the answering replica's clock, although no log entry
+ * confirms the expiry yet. A replica with a slower clock would still return the record.
  */
 export interface ObservedExpiry {
   readonly revision: number
   readonly expiresAt: number
 }
 
-/** Without `record` and `observedExpiry`, the key is absent according to the log. */
+/** If both `record` and `observedExpiry` are missing, the key does not exist. */
 interface ReadResponse {
   readonly record?: ReadRecord
   readonly observedExpiry?: ObservedExpiry
-  /** Only for an absent key: the key was not created at any log index after this one. */
+  /** Set only for an absent key: an upper bound of the log index of its last creation. */
   readonly absentSince?: number
 }
 
@@ -112,7 +112,7 @@ export function decodeRead(bytes: Uint8Array): ReadResponse {
   }
 }
 
-/** Returns an observed expiry that covers every record that `a` or `b` covers. */
+/** Merges two observations: a record that is expired by either is expired by the result. */
 export function mergeExpiries(
   a: ObservedExpiry | undefined,
   b: ObservedExpiry | undefined
@@ -131,6 +131,7 @@ export function isKnownExpired(record: ReadRecord, observedExpiry: ObservedExpir
 }
 
 function readValue(reader: ByteReader): Uint8Array {
-  if (reader.remaining > VALUE_BYTES_MAX) throw new Malformed('value too large')
+  if (reader.remaining > VALUE_BYTES_MAX)
+    throw new Malformed(`the value has more than ${VALUE_BYTES_MAX} bytes`)
   return reader.raw(reader.remaining)
 }

@@ -70,15 +70,15 @@ export interface Reply {
   readonly code: Code | RoutingCode | ''
   readonly message: string
   /**
-   * The answering replica's applied index, which includes the request's effect, or 0. With
-   * `overloaded`, 0 means that the request was rejected before it reached a replica.
+   * The replica's applied index after it handled the request, or 0 if unknown. In an `overloaded`
+   * reply, 0 means that the request was rejected before it reached a replica.
    */
   readonly applied: number
   /** With `not_leader`: the leader, if known. Otherwise empty. */
   readonly leader: NodeId
   /** The epoch of the answering node's cluster map. */
   readonly epoch: number
-  /** With `overloaded`: milliseconds to wait before the next try; with a read: its staleness. */
+  /** For `overloaded`, the delay before a retry. For a read, how stale the result may be. */
   readonly waitMs: number
   readonly body: Uint8Array
 }
@@ -115,7 +115,7 @@ interface NewerCode {
   readonly fallback: Code
 }
 
-/** Every reply code added after version 1. A version 1 client disconnects on an unknown code. */
+/** List codes added after version 1 here, because old clients disconnect on unknown codes. */
 const NEWER_CODES: { readonly [code in AnyCode]?: NewerCode } = {}
 
 const GROUP_MAX = 0xffff_ffff
@@ -139,8 +139,8 @@ export function encodeRequest(request: Request): readonly Uint8Array[] {
 }
 
 /**
- * Head: [19, node, id, kind, …], continuing like a request. The receiver forwards the request to
- * `node` and relays the reply. Between nodes, `node` is the receiver, so there is only one hop.
+ * Asks the receiver to forward a request to `node` and return the reply. A request is forwarded at
+ * most once. Head: [19, node, id, kind, …], with the same fields as a request after `node`.
  */
 export function encodeRelay(node: NodeId, request: Request): readonly Uint8Array[] {
   const [, ...fields] = headOf(request)
@@ -203,7 +203,7 @@ export function codeFor(code: AnyCode, version: number, newer = NEWER_CODES): An
 
 /**
  * Head: [2, id, outcome, code, message, applied, leader, epoch, waitMs]. `version` is the
- * receiver's. Add new fields at the end, and only for versions that can read them.
+ * receiver's protocol version. Append new fields only for versions that can read them.
  */
 export function encodeReply(reply: Reply, version: number): readonly Uint8Array[] {
   const head = [

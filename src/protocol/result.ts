@@ -7,7 +7,7 @@ import {
 } from './limits.ts'
 import { LOCK_RESULT, type LockResult, readLockResult, writeLockResult } from './lock.ts'
 
-/** The result of applying a command. Its session stores it until the client acknowledges it. */
+/** The result of a command. The session stores the result until the client acknowledges it. */
 export type Result = KeyResult | TransactionResult | LockResult
 
 /** The result of a command that affects at most one key. */
@@ -23,7 +23,7 @@ export type KeyResult =
       /** The key's remaining TTL at the time of the log entry, if it has a TTL. */
       readonly expiresInMs?: number
     }
-  /** Revision 0: there is no such key. */
+  /** `ifRevision` did not match. `revision` is the key's revision, or 0 if the key is absent. */
   | { readonly type: 'conflict'; readonly revision: number }
   | { readonly type: 'not-a-number' }
   | { readonly type: 'done' }
@@ -67,7 +67,7 @@ export interface StoredTransactionResult {
 /** A participant's yes vote in two-phase commit. */
 export interface Vote {
   readonly group: GroupId
-  /** The log index at which the part was prepared. */
+  /** The log index at which the participant prepared the transaction. */
   readonly applied: number
   /** One result for each write, in order. */
   readonly results: readonly KeyResult[]
@@ -252,7 +252,7 @@ export function readResult(reader: ByteReader): Result {
   }
 }
 
-/** Throws Malformed on any other type of result, so that votes cannot nest. */
+/** Accepts only single-key results, so that a vote cannot contain further votes. */
 function readKeyResult(reader: ByteReader): KeyResult {
   return readKeyResultFields(reader, reader.u8())
 }

@@ -27,13 +27,13 @@ export interface ScanEntry extends ReadRecord {
 /** A consistent read of the first part of the span, in key order. */
 export interface ScanPage {
   readonly entries: readonly ScanEntry[]
-  /** The `start` of the next page, or its `end` in reverse. Undefined after the last page. */
+  /** The next page's `start` (its `end` in a reverse scan). Undefined on the last page. */
   readonly next: Uint8Array | undefined
-  /** Covers the keys that were skipped because they have expired by the replica's clock. */
+  /** The highest revision and expiry time among the keys that were skipped as expired. */
   readonly observedExpiry?: ObservedExpiry | undefined
 }
 
-/** `keyAfter` makes a key one byte longer. */
+/** A range bound can be one byte longer than a key, because `keyAfter` appends a byte. */
 const BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
 const HAS_END = 1
 const REVERSE = 2
@@ -41,12 +41,10 @@ const KEYS_ONLY = 4
 const HAS_NEXT = 1
 const HAS_OBSERVED_EXPIRY = 2
 const EXPIRES = 1
-/** Only for readers from version 2 on. */
+/** Sent only to receivers with protocol version 2 or later. */
 const HAS_ATTRIBUTES = 2
 
-/**
- * Layout: flags u8 · entriesMax, bytesMax varints · start, and end if there is one, with lengths.
- */
+/** Layout: flags u8 · entriesMax, bytesMax varints · start, optional end (length-prefixed). */
 export function encodeScan(scan: ScanRequest): Uint8Array {
   const { start, end, reverse, keysOnly, entriesMax, bytesMax } = scan
   const writer = new ByteWriter(start.length + (end?.length ?? 0) + 32)

@@ -24,8 +24,8 @@ class Slab {
 
   /** Shortens an allocation to `length`. The slab may reuse the rest. */
   shrink(bytes: Uint8Array, length: number): Uint8Array {
-    const isLast = bytes.buffer === this.#block.buffer
-    if (isLast && bytes.byteOffset + bytes.length === this.#used)
+    const isInBlock = bytes.buffer === this.#block.buffer
+    if (isInBlock && bytes.byteOffset + bytes.length === this.#used)
       this.#used -= bytes.length - length
     return bytes.subarray(0, length)
   }

@@ -36,9 +36,9 @@ export interface TransactionRef extends TransactionId {
   readonly anchor: GroupId
 }
 
-/** A transaction as its participants know it. */
+/** The reference to a transaction that each participant stores. */
 export interface AnchoredTransaction extends TransactionRef {
-  /** Taken from `create`. It lets the anchor determine whether it may have evicted the outcome. */
+  /** Copied from the `create` command. Shows whether the outcome may have been evicted. */
   readonly knownApplied: number
 }
 
@@ -60,7 +60,7 @@ export interface Work {
   readonly writes: readonly DataOperation[]
 }
 
-/** `knownApplied` has the same meaning as in Command, for this part's group. */
+/** The part of a transaction that runs in `group`. See Command for `knownApplied`. */
 export interface Part extends Work {
   readonly group: GroupId
   readonly knownApplied: number
@@ -72,9 +72,9 @@ export interface Part extends Work {
  */
 export type TransactionOperation =
   /**
-   * The client's request. The anchor's part comes first, then the others by ascending group. A
-   * single part commits in one phase; otherwise the anchor's leader coordinates. With `idempotent`,
-   * the anchor is the idempotency key's group, and its part may be empty.
+   * The client's request, with the anchor's part first and the others ordered by group. A single
+   * part commits in one phase; for several, the anchor's leader runs two-phase commit. If there is
+   * an idempotency key, that key's group is the anchor, even if it has no checks or writes.
    */
   | {
       readonly type: 'transact'
@@ -90,7 +90,7 @@ export type TransactionOperation =
       readonly work: Work
       readonly idempotent?: IdempotentTransaction
     }
-  /** At every other participant. `anchorKnownApplied` is the `knownApplied` of `create`. */
+  /** Prepares a participant other than the anchor. `anchorKnownApplied` comes from `create`. */
   | {
       readonly type: 'prepare'
       readonly anchor: GroupId
@@ -103,13 +103,13 @@ export type TransactionOperation =
    */
   | { readonly type: 'commit'; readonly term: number; readonly votes: readonly Vote[] }
   /**
-   * At the anchor: aborts a pending transaction, or prevents an unknown one from being created.
-   * `knownApplied` is that of `create`, or 0 if the sender has seen the record.
+   * Aborts a pending transaction at its anchor, or rejects its `create` if that arrives later.
+   * `knownApplied` is copied from `create`; it is 0 if the sender knows that the record existed.
    */
   | { readonly type: 'abort'; readonly why: AbortReason; readonly knownApplied: number }
   /** At a participant: applies the decision. */
   | { readonly type: 'resolve'; readonly committed: boolean }
-  /** At the anchor: deletes aborted records, and committed ones that are resolved everywhere. */
+  /** Deletes the anchor's records of transactions that are aborted or fully resolved. */
   | { readonly type: 'forget'; readonly transactions: readonly TransactionId[] }
 
 /** Wire tags; they must never change. */
@@ -207,7 +207,7 @@ export function writeTransactionOperation(
   }
 }
 
-/** Reads the fields after the tag `kind`. Throws Malformed. Keys and values are views. */
+/** Reads the fields after the tag `kind`, without copying keys or values. Throws Malformed. */
 export function readTransactionOperation(reader: ByteReader, kind: number): TransactionOperation {
   switch (kind) {
     case TRANSACTION_OPERATION.transact:
@@ -270,7 +270,7 @@ function readTransact(
   })
   const [first] = parts
   if (first === undefined) throw new Malformed('the transaction has no parts')
-  // The group of an idempotency key comes first regardless of its id.
+  // Parts are ordered by group, except that the idempotency key's group always comes first.
   let last = idempotent === undefined ? first.group : 0
   for (const { group } of parts.slice(1)) {
     if (group <= last || group === first.group) {

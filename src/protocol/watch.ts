@@ -13,7 +13,7 @@ export interface GroupPosition {
 /** Requests the changes in `span` after the given positions. */
 export interface WatchQuery {
   readonly span: KeySpan
-  /** A soft limit on the response size. With 0, the response only shows which groups are served. */
+  /** A soft limit on the response size. Use 0 to query only which groups the node serves. */
   readonly bytesMax: number
   /** How long the node may wait for a change before it responds (long polling). */
   readonly holdMs: number
@@ -21,7 +21,7 @@ export interface WatchQuery {
 }
 
 export interface WatchedChange {
-  /** The counter value of the command that applied the change. */
+  /** The group's revision counter at the command that made the change. */
   readonly position: number
   /** The index of this change among all changes of that command, watched or not. */
   readonly ordinal: number
@@ -49,19 +49,19 @@ export interface WatchPage {
   readonly verdict: WatchVerdict
   /** With `ok`: the page is complete up to this position. */
   readonly upTo: number
-  /** A log index that includes these changes, or 0 if there are none. */
+  /** A log index at which all these changes had been applied, or 0 if there are no changes. */
   readonly applied: number
   /** In apply order. The changes of one position are never split across pages. */
   readonly changes: readonly WatchedChange[]
 }
 
 export const WATCH_GROUPS_MAX = 8_192
-/** `keyAfter` makes a key one byte longer. */
+/** A range bound can be one byte longer than a key, because `keyAfter` appends a byte. */
 const BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
 const DELETED = 0
 const EXPIRED = 1
 const PUT = 2
-/** Only for readers from version 2 on. */
+/** Sent only to receivers with protocol version 2 or later. */
 const PUT_WITH_ATTRIBUTES = 3
 const VERSION = 1
 
@@ -79,7 +79,7 @@ export function encodeWatchQuery(query: WatchQuery): Uint8Array {
   return writer.finish()
 }
 
-/** Throws Malformed. The span is a view. */
+/** Throws Malformed. The bounds of `span` are views into `bytes`. */
 export function decodeWatchQuery(bytes: Uint8Array): WatchQuery {
   const reader = new ByteReader(bytes)
   if (reader.u8() !== VERSION) throw new Malformed('unknown watch query version')
@@ -120,7 +120,7 @@ function writeChange(writer: ByteWriter, change: WatchedChange): void {
   if (value !== undefined) writer.bytes(value)
 }
 
-/** Throws Malformed, also if changes are out of order or past `upTo`. Keys and values are views. */
+/** Throws Malformed if the changes are invalid or out of order. Returns views into `bytes`. */
 export function decodeWatchResponse(bytes: Uint8Array): readonly WatchPage[] {
   if (bytes.length > FRAME_BODY_BYTES_MAX) throw new Malformed('the watch response is too large')
   const reader = new ByteReader(bytes)
@@ -150,7 +150,8 @@ function readPage(reader: ByteReader): WatchPage {
       last === undefined ||
       position > last.position ||
       (position === last.position && ordinal > last.ordinal)
-    if (!isInOrder || position > upTo) throw new Malformed('changes out of order')
+    if (!isInOrder || position > upTo)
+      throw new Malformed('a watch page has its changes out of order')
     changes.push(change)
     last = change
   }

@@ -62,7 +62,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
   return writer.finish()
 }
 
-/** Throws Malformed, also if there is no voter or a replica appears twice. */
+/** Throws Malformed if the encoding is invalid, there is no voter or a replica appears twice. */
 export function decodeConfiguration(bytes: Uint8Array): Configuration {
   const reader = new ByteReader(bytes)
   const configuration = readConfiguration(reader)
@@ -98,7 +98,7 @@ export function encodeGroupMessages(batch: readonly GroupMessage[]): EncodedMess
   return { head: writer.finish(), bodies }
 }
 
-/** Throws Malformed, also on entries that no leader could have sent. Entry data views `body`. */
+/** Throws Malformed on invalid messages or entries. The entries' data are views into `body`. */
 export function decodeGroupMessages(head: Uint8Array, body: Uint8Array): GroupMessage[] {
   const reader = new ByteReader(head)
   const data = new ByteReader(body)
@@ -113,7 +113,7 @@ export function decodeGroupMessages(head: Uint8Array, body: Uint8Array): GroupMe
   return batch
 }
 
-/** An upper bound of the size of `message` in a head. Entry data goes into the body. */
+/** The most bytes that `message` takes in a frame head, which excludes the entries' data. */
 export function headBytesMax(message: Message): number {
   const entries = message.type === 'append' ? message.entries.length : 0
   return FIELDS_BYTES_MAX + entries * ENTRY_HEAD_BYTES_MAX

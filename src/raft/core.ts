@@ -61,7 +61,7 @@ export interface Core {
   vote: ReplicaId
   /** 0 if no leader is known. */
   leader: ReplicaId
-  /** Ticks since the last leader message or granted vote; on a leader, since the quorum check. */
+  /** Ticks since the last leader message or granted vote. A leader resets it at quorum checks. */
   electionElapsed: number
   /** A voter campaigns when `electionElapsed` reaches this value. */
   electionTimeout: number
@@ -79,8 +79,8 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
   assert(options.heartbeatTicks >= 1, 'heartbeatTicks must be at least 1')
   assert(options.self >= 1, 'replica ids start at 1')
   const log = new RaftLog(start, options.tailBytesMax)
-  // After a crash, the log may start at a snapshot whose term is above the stored hard state. This
-  // replica cannot have voted in that term, because votes are sent only once durable.
+  // After a crash, the snapshot's term may be higher than the stored term. Adopting it with no vote
+  // is safe: had this replica voted in that term, it would have stored the term first.
   const { term, vote } = start.hardState
   const isBehind = log.lastTerm > term
   const core: Core = {
@@ -102,8 +102,8 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
   }
   randomizeTimeout(core)
   const { voters } = log.configurations
-  // Only a single node campaigns immediately. Other nodes first need time to compare clocks, or
-  // keys could outlive their TTL.
+  // Campaign immediately only in a single-node cluster. In a larger cluster, the node must first
+  // compare its clock with its peers: a leader with a slow clock would let keys outlive their TTL.
   const isAlone = options.isOnlyNode === true && voters.length === 1 && voters[0] === core.self
   if (isAlone) core.electionTimeout = 1
   return core

@@ -15,7 +15,7 @@ export function tickElection(core: Core): void {
 
 /**
  * Starts a pre-vote (Ongaro's thesis 9.6), so that a replica that cannot win does not raise the
- * term. Term and vote stay unchanged; the leader and earlier replies are cleared (raft-rs#83).
+ * term. Keeps the term and vote, but forgets the leader and earlier vote replies (raft-rs#83).
  */
 export function campaign(core: Core): void {
   if (core.role === 'leader' || !mayCampaign(core)) return

@@ -5,7 +5,7 @@ import { startElection } from './election.ts'
 import type { Entry, Index, Message, SnapshotMetadata, Term } from './types.ts'
 
 type Append = Extract<Message, { type: 'append' }>
-/** After this many attempts the normal timeout applies, since there may be no quorum left. */
+/** Campaigns with a short timeout after a leader exits. Limited because the quorum may be lost. */
 const FAST_CAMPAIGNS = 3
 
 type Heartbeat = Extract<Message, { type: 'heartbeat' }>
@@ -115,9 +115,9 @@ export function handleLeaderGone(core: Core): void {
 }
 
 /**
- * Called after the driver has installed a snapshot. A log that contains the snapshot's last entry
- * is kept, because later entries may have been acknowledged (etcd#1763). Otherwise no later entry
- * can be committed, and the log is reset.
+ * Called after a snapshot has been installed. If the log contains the snapshot's last entry, the
+ * log is kept, because its later entries may have been acknowledged (etcd#1763). Otherwise the log
+ * is behind the snapshot or conflicts with it, and is discarded.
  */
 export function handleSnapshot(
   core: Core,
@@ -133,7 +133,7 @@ export function handleSnapshot(
       probe('raft: a snapshot matches an entry in the log')
       log.skipTo(snapshot.index)
     } else {
-      // The campaign advertised a log that is now being discarded.
+      // Stop campaigning, because the vote requests described the log that is being discarded.
       if (core.role !== 'follower') {
         probe('raft: a snapshot ends a campaign')
         becomeFollower(core, core.term, 0)

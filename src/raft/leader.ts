@@ -17,7 +17,7 @@ type AppendReply = Extract<Message, { type: 'append-reply' }>
 
 const NO_DATA = new Uint8Array(0)
 
-/** Appends an empty entry, whose commit also commits those of earlier terms (paper 5.4.2, 8). */
+/** Appends an empty entry so that entries of earlier terms can commit (paper 5.4.2 and 8). */
 export function becomeLeader(core: Core): void {
   changeRole(core, 'leader', core.term)
   core.leader = core.self
@@ -88,7 +88,7 @@ export function tickLeader(core: Core): void {
   if (due) leaderState.heartbeatElapsed = 0
   for (const [to, progress] of leaderState.progress) {
     const commit = Math.min(core.log.commit, progress.match)
-    // Between heartbeats, send one only to followers that lack the latest commit index.
+    // Send an early heartbeat only if the follower lacks the latest commit index.
     if (!due && progress.sentCommit >= commit) continue
     progress.sentCommit = Math.max(progress.sentCommit, commit)
     send(core, { type: 'heartbeat', from: core.self, to, term: core.term, commit })
@@ -136,7 +136,7 @@ export function handleHeartbeatReply(core: Core, from: ReplicaId): void {
   if (progress === undefined) return
   progress.recentActive = true
   progress.paused = false
-  // Unacknowledged appends may have been lost. The reply to one more append reveals that.
+  // Earlier appends may have been lost. Send another, which the follower rejects in that case.
   if (progress.match < core.log.last || progress.state === 'probe') progress.forceAppend = true
   maybeSendTimeoutNow(core, leaderState, from)
 }
@@ -169,8 +169,8 @@ export function advanceCommit(core: Core): void {
 }
 
 /**
- * Sends the new commit index in an empty append, at most once per tick. A busy group skips this,
- * which saves an eighth of its messages: the next append or tick carries the index.
+ * Sends the new commit index in an empty append, at most once per tick. A busy group leaves this to
+ * its next append or heartbeat, which saves an eighth of its messages.
  */
 function announceCommit(leaderState: LeaderState): void {
   if (leaderState.commitAnnounced || leaderState.wasBusy) return

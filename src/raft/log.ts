@@ -12,14 +12,14 @@ import type {
   Term
 } from './types.ts'
 
-/** Entries per message, so that the headers of many small entries still fit a frame head. */
+/** Limits the entries per message, so that their headers fit into one frame head. */
 const ENTRIES_MAX = 4_096
 
 /** A batch that was submitted for persisting, identified by its last entry. */
 interface PendingWrite {
   readonly index: Index
   readonly term: Term
-  /** Lower than `index` if the log was truncated after the batch was submitted. */
+  /** The last index of the batch that has not been truncated since it was submitted. */
   validUpTo: Index
 }
 
@@ -196,7 +196,7 @@ export class RaftLog {
     this.configurations.compact(snapshot)
   }
 
-  /** Returns the first entries of [from, to): up to `bytesMax`, but at least one. */
+  /** Reads entries in [from, to), stopping at `bytesMax`. Always returns at least one entry. */
   entries(from: Index, to: Index, bytesMax: number): readonly Entry[] {
     const recent = this.#tail.first
     const end = Math.min(to, from + ENTRIES_MAX)
@@ -225,9 +225,9 @@ export class RaftLog {
   }
 
   /**
-   * Marks the batch that ends in (index, term), and all earlier batches, as durable. A batch counts
-   * only up to where the log was truncated since: the same entry may have been appended again in a
-   * batch that is still pending (the ABA problem). Returns whether `persisted` advanced.
+   * Marks the batch that ends at (index, term), and all earlier batches, as durable. Entries that
+   * were truncated after submission do not count. Even if such an entry was appended again, its new
+   * write may still be pending (the ABA problem). Returns whether `persisted` advanced.
    */
   persist(index: Index, term: Term): boolean {
     const before = this.#persisted
@@ -283,7 +283,7 @@ class Tail {
     this.#bytes += entryBytes(entry)
   }
 
-  /** Returns the first entries of [from, to): up to `bytesMax`, but at least one. */
+  /** Reads entries in [from, to), stopping at `bytesMax`. Always returns at least one entry. */
   slice(from: Index, to: Index, bytesMax: number): readonly Entry[] {
     const begin = this.#head + from - this.#first
     const end = Math.min(this.#head + to - this.#first, this.#slots.length)
@@ -323,7 +323,7 @@ class Tail {
     this.#shrink()
   }
 
-  /** Drops the oldest entries while there are too many bytes, but none after `delivered`. */
+  /** Drops the oldest entries until the size limit is met. Entries after `delivered` stay. */
   evict(delivered: Index): void {
     if (this.#bytes <= this.#bytesMax) return
     while (this.#bytes > this.#bytesMax && this.#first <= delivered) this.#drop()

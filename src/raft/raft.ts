@@ -397,10 +397,9 @@ function dispatch(core: Core, message: Message): void {
  * Single-server changes are safe only one at a time, and only after the leader has committed an
  * entry in its term (Ongaro, raft-dev 2015). Any number of learners may change at once.
  *
- * The last configuration in a voter's log must list it as a voter, so a leader cannot remove itself
- * and no voter is demoted. A replica that holds its own demotion neither campaigns nor votes for a
- * shorter log; in a group of two, that could prevent any election. A removed voter never receives
- * the entry that removes it.
+ * A leader cannot remove itself, and no voter is demoted. A replica with such an uncommitted entry
+ * would stop campaigning, yet refuse to vote for peers that lack the entry. A group of two could
+ * then never elect a leader. Removing a follower is safe because it never receives that entry.
  */
 function mayChangeTo(core: Core, next: Configuration): boolean {
   const { log } = core

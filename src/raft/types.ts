@@ -36,7 +36,7 @@ export interface SnapshotMetadata {
 
 /** The durable log of one group, as Raft reads it. Synchronous; storage implements it. */
 export interface StableLog {
-  /** Returns the first entries of [from, to): up to `bytesMax`, but at least one. */
+  /** Reads entries in [from, to), stopping at `bytesMax`. Always returns at least one entry. */
   entries(from: Index, to: Index, bytesMax: number): readonly Entry[]
 }
 
@@ -61,7 +61,7 @@ export interface RaftOptions {
   /** Election timeouts are random in [electionTicks + 1, 2 * electionTicks]. */
   readonly electionTicks: number
   readonly heartbeatTicks: number
-  /** Entry bytes per append message. A single entry may exceed this. */
+  /** The size limit of the entries in one append message. A single entry may exceed it. */
   readonly appendBytesMax: number
   /** Unacknowledged append messages per follower. */
   readonly inflightAppendsMax: number
@@ -163,7 +163,7 @@ export interface Ready {
   /** Discard all entries and continue the log after this snapshot. */
   readonly reset: SnapshotMetadata | undefined
   readonly hardState: HardState | undefined
-  /** These replace any stored entries from the index of the first one on. */
+  /** Entries to persist. Stored entries at or after `entries[0].index` must be discarded. */
   readonly entries: readonly Entry[]
   readonly messages: readonly Message[]
   readonly messagesAfterPersist: readonly Message[]

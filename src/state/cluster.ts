@@ -61,7 +61,7 @@ export class ClusterMapState {
   /** The map's current contribution to the state hash. */
   #mapHash: ItemHash | undefined
 
-  /** `hash` must already include the rows in `table`. */
+  /** `hash` is the state hash, and must already cover the rows in `table`. */
   constructor(table: Table, hash: MultisetHash) {
     this.#table = table
     this.#hash = hash

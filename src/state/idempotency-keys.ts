@@ -23,21 +23,21 @@ import {
 } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
-/** See StateLimits. */
+/** All replicas must use the same limits; see StateLimits. */
 export interface IdempotencyLimits {
   /** At this limit, new keys are refused until an old one expires. */
   readonly idempotencyKeysMax: number
-  /** How long a key is stored after its latest `notAfter`, in group time. */
+  /** How long a key is stored after the deadline (`notAfter`) of its latest request. */
   readonly retentionMs: number
   /** How far `notAfter` may be ahead of group time. This bounds how long a key is stored. */
   readonly aheadMsMax: number
-  /** The total size of stored transaction responses at which new ones are refused. */
+  /** The limit on the total size of stored transaction responses. */
   readonly idempotencyBytesMax: number
 }
 
 /**
- * Retries are deduplicated for ten minutes; the eleventh minute allows for clock skew between
- * nodes. For a single-key write, a record takes at most 220 bytes and its queue slot 160.
+ * Retries are deduplicated for ten minutes, plus one minute for clock skew between nodes. The
+ * idempotency key of a single-key write takes at most 380 bytes, including its queue slot.
  */
 export const IDEMPOTENCY_LIMITS: IdempotencyLimits = {
   idempotencyKeysMax: 50_000,
@@ -58,7 +58,7 @@ interface IdempotencyRecord {
 
 /** An entry in the eviction queue. */
 interface Slot {
-  /** When to examine the record. A retry may have extended it since it was queued. */
+  /** The record's expiry time when it was queued. A retry may have extended the record since. */
   readonly due: number
   readonly key: Uint8Array
 }
@@ -106,10 +106,10 @@ export class IdempotencyKeys {
   #next = 0
   /** The sum of `excessBytes` over all records. */
   #bytes = 0
-  /** Caches the due time of the first slot, so that most entries need no table read. */
+  /** Caches the first slot's due time, so that `evict` rarely has to read the table. */
   #due = Number.POSITIVE_INFINITY
 
-  /** `hash` must already include the rows in `table`. */
+  /** `hash` is the state hash, and must already cover the rows in `table`. */
   constructor(table: Table, hash: MultisetHash, limits: IdempotencyLimits) {
     this.#table = table
     this.#hash = hash
@@ -135,7 +135,7 @@ export class IdempotencyKeys {
     this.#writeBounds()
   }
 
-  /** Reserves the key for `request`. Returns the stored result if its transaction has committed. */
+  /** Reserves the key for `request`. A transaction that already committed gets its result. */
   claim(request: IdempotentRequest, time: number): KeyResult | StoredTransactionResult {
     this.evict(time, EVICTIONS_PER_REQUEST)
     const known = this.#find(request.key, time)
@@ -149,7 +149,7 @@ export class IdempotencyKeys {
       probe('state: an idempotency key is claimed by another request')
       return { type: 'not-run', why: 'reused' }
     }
-    // The request may run in another partition until `notAfter`, so the claim must be extended.
+    // Extend the claim, because this retry may run in another partition until its `notAfter`.
     if (this.#isEarly(request, time)) return { type: 'not-run', why: 'early' }
     this.#extend(request, known)
     if (known.result?.type !== 'known') return DONE
@@ -327,7 +327,7 @@ function excessBytes(record: Uint8Array | undefined): number {
   return Math.max(0, (record?.length ?? 0) - RECORD_BASE_BYTES)
 }
 
-/** Layout: first, next varints · bytes varint, unless 0. Throws Malformed. */
+/** Layout: `first`, `next` and `bytes` as varints; `bytes` is omitted if 0. Throws Malformed. */
 export function decodeBounds(encoded: Uint8Array): QueueBounds {
   const reader = new ByteReader(encoded)
   const queue = { first: reader.varint(), next: reader.varint() }

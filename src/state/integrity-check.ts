@@ -43,7 +43,7 @@ export class IntegrityCheck {
   #meta: Meta | undefined
   #hasClusterMap = false
 
-  /** The caller must check this for the system group. */
+  /** The state of the system group is invalid without a map; the caller must check for that. */
   get hasClusterMap(): boolean {
     return this.#hasClusterMap
   }
@@ -128,7 +128,7 @@ export class QueueCheck {
   #slots = 0
   #lowest = Number.POSITIVE_INFINITY
   #highest = Number.NEGATIVE_INFINITY
-  /** Slots add their key and records remove it, so the hash must end up empty. */
+  /** Each slot adds its key and each record removes its key. The hash is zero if they match. */
   readonly #keys = new MultisetHash()
 
   /** Throws Malformed. Each row must be added only once. */
@@ -149,8 +149,8 @@ export class QueueCheck {
   /** Throws Malformed. */
   finish(): void {
     const { first, next } = this.#bounds
-    const isFull = this.#slots === 0 || (this.#lowest === first && this.#highest === next - 1)
-    if (this.#slots !== next - first || !isFull || !this.#keys.equals(new MultisetHash())) {
+    const isInBounds = this.#slots === 0 || (this.#lowest === first && this.#highest === next - 1)
+    if (this.#slots !== next - first || !isInBounds || !this.#keys.equals(new MultisetHash())) {
       throw new Malformed('the eviction queue does not match the stored idempotency keys')
     }
   }

@@ -26,28 +26,28 @@ export interface Intent {
   readonly next: KeyRecord | undefined
 }
 
-/** A key that is locked by at least one prepared part. */
+/** A key that is locked by at least one prepared transaction. */
 export interface HeldKey {
   readonly key: Uint8Array
-  /** When the key was first locked. Its TTL is evaluated at this time until the decision. */
+  /** When the key was locked. Expiry is checked against this time while the lock is held. */
   readonly since: number
   readonly intent: Intent | undefined
 }
 
-/** The holders of one key or lock. A lock has only readers. */
+/** The transactions that hold a key, or that rely on a named lock (always as `readers`). */
 interface Lock {
   intent: Intent | undefined
   readonly readers: Set<PreparedPart>
 }
 
-/** A prepared part holds read locks, write intents, and locks that must not change hands. */
+/** A read lock, a write intent, or a named lock that must stay held until the decision. */
 export type Hold =
   | { readonly type: 'read'; readonly key: Uint8Array }
   | ({ readonly type: 'lock' } & LockName)
   /** `next` is undefined for a delete. */
   | { readonly type: 'write'; readonly key: Uint8Array; readonly next: KeyRecord | undefined }
 
-/** A part that waits for its transaction's decision. */
+/** This group's part of a transaction, prepared and waiting for the commit or abort decision. */
 export interface PreparedPart {
   readonly ref: AnchoredTransaction
   /** The time of the log entry that prepared the part. */
@@ -56,7 +56,7 @@ export interface PreparedPart {
   readonly holds: readonly Hold[]
 }
 
-/** The row of a part, without its holds. */
+/** The main row of a prepared part. Its `count` intents and locks have separate rows. */
 interface PartHead {
   readonly anchor: number
   readonly knownApplied: number
@@ -111,8 +111,8 @@ export class PreparedParts {
   }
 
   /**
-   * The earliest part that holds `key`. A held key does not expire, because expiry would amount to
-   * a write that bypasses the lock.
+   * The earliest prepared transaction that holds `key`. A held key does not expire, because that
+   * would change the key while the transaction has it locked.
    */
   holderOf(key: Uint8Array): PreparedPart | undefined {
     if (this.#locks.size === 0) return undefined
@@ -139,7 +139,7 @@ export class PreparedParts {
     return [...held.values()]
   }
 
-  /** A part that must be resolved before `key` can be checked (`read`) or written. */
+  /** A prepared transaction that blocks the given kind of access to `key`, if there is any. */
   blockerOf(key: Uint8Array, access: 'read' | 'write'): PreparedPart | undefined {
     if (this.#locks.size === 0) return undefined
     const lock = this.#locks.get(keyText(key))
@@ -149,16 +149,16 @@ export class PreparedParts {
     return undefined
   }
 
-  /** A part that must be resolved before `lock` can be released or expire. */
+  /** A prepared transaction that must be resolved before `lock` can be released or expire. */
   partRelyingOn(lock: LockName): PreparedPart | undefined {
     if (this.#locks.size === 0) return undefined
     for (const reader of this.#locks.get(lockText(lock))?.readers ?? []) return reader
     return undefined
   }
 
-  /** The holds of `part` must be distinct and must not conflict with other parts. */
+  /** The part's intents and locks must be distinct and must not conflict with other parts. */
   add(part: PreparedPart): void {
-    // Copy the holds, because they are views into a log entry.
+    // Copy the keys and values, because views would keep the whole log entry in memory.
     const copy = { ...part, holds: part.holds.map(copyHold) }
     this.#index(copy)
     this.#rows.markChanged(transactionName(part.ref), copy)
@@ -212,7 +212,7 @@ function rowsOf(part: PreparedPart): readonly Row[] {
   return [head, ...held]
 }
 
-/** Throws Malformed if a hold is missing, orphaned or in conflict with another. */
+/** Throws Malformed if an intent or lock is missing, orphaned or in conflict with another. */
 export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
   const heads: { readonly id: TransactionId; readonly head: PartHead }[] = []
   const held = new Map<string, Hold[]>()
@@ -273,7 +273,7 @@ function encodePartHead({ ref, time, vote, holds }: PreparedPart): Uint8Array {
 /** Throws Malformed. */
 function decodePartHead(bytes: Uint8Array): PartHead {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== VERSION) throw new Malformed('unknown version of a prepared part')
+  if (reader.u8() !== VERSION) throw new Malformed('unknown version of a prepared transaction')
   const anchor = reader.varint()
   const knownApplied = reader.varint()
   const time = reader.varint()
@@ -315,7 +315,7 @@ function copyHold(hold: Hold): Hold {
   return { type: 'write', key, next: { ...next, value: stateSlab.copy(next.value) } }
 }
 
-/** Throws Malformed. Key and value are views. */
+/** Throws Malformed. The key and the value are views into `bytes`. */
 function decodeHold(bytes: Uint8Array): Hold {
   const reader = new ByteReader(bytes)
   const kind = reader.u8()
@@ -327,7 +327,7 @@ function decodeHold(bytes: Uint8Array): Hold {
     return { type: 'lock', guard: kind === GUARD, key }
   }
   const put = kind & ~HAS_ATTRIBUTES
-  if (put !== PUT && put !== PUT_EXPIRING) throw new Malformed('unknown kind of hold')
+  if (put !== PUT && put !== PUT_EXPIRING) throw new Malformed(`unknown intent type ${kind}`)
   const head = { revision: reader.varint(), created: reader.varint() }
   const expiry = put === PUT_EXPIRING ? { expiresAt: reader.varint() } : {}
   const more = kind & HAS_ATTRIBUTES ? { attributes: readAttributes(reader) } : {}

@@ -16,9 +16,9 @@ import type { Table } from './rows.ts'
 export interface KeyRecord {
   /** A view into the stored record; must not be modified. */
   readonly value: Uint8Array
-  /** The counter value of the last write. */
+  /** The revision of the last write, taken from the group's counter. */
   readonly revision: number
-  /** The counter value of the write that created the key. */
+  /** The revision at which the key was created. */
   readonly created: number
   /** The group time (Unix ms) from which the key counts as absent. */
   readonly expiresAt?: number
@@ -33,7 +33,7 @@ export interface CommandPosition {
 
 export interface CommandContext extends CommandPosition {
   readonly flagsCounters: boolean
-  /** Takes another value from the counter. */
+  /** Increments the group's revision counter and returns the new value. */
   nextNumber(): number
 }
 
@@ -73,8 +73,8 @@ interface Content {
 /** A change of one key. Listeners may keep its arrays, which are never modified. */
 export interface KeyChange {
   /**
-   * The command's counter value. It is equal on all replicas, so a watch can resume on any.
-   * Revisions are not in apply order, because a transaction takes its revision when it prepares.
+   * The group's counter at the command that made the change; equal on all replicas. Watches resume
+   * from positions because revisions are assigned at prepare time, and so are not in apply order.
    */
   readonly position: number
   readonly rowKey: Uint8Array
@@ -89,7 +89,7 @@ export interface KeyChange {
 export type ChangeListener = (change: KeyChange) => void
 
 export class Keys {
-  /** Records in the table, expired ones included. */
+  /** The number of stored keys, including expired keys that have not been swept yet. */
   count: number
   listener: ChangeListener | undefined
   readonly expiries: ExpiryIndex
@@ -118,8 +118,8 @@ export class Keys {
   }
 
   /**
-   * A log index after which `key` was not created. The bound is conservative: keys share buckets,
-   * and all buckets start at the index at which the state was opened.
+   * An upper bound of the log index at which `key` was last created. It is not exact, because it is
+   * tracked per hash bucket and starts at the applied index when the state is opened.
    */
   absentSince(key: Uint8Array): number {
     return this.#createdAt[bucketOf(key)] as number
@@ -156,7 +156,7 @@ export class Keys {
     if (stored === undefined) return
     const current = unlessExpired(decodeRecord(stored), context.time)
     if (current !== undefined) {
-      // The sweeper's clock was ahead of this entry's time, so it must check the key again.
+      // The sweeper proposed this key before it had expired in group time, so sweep it again later.
       this.expiries.schedule(current.expiresAt ?? Number.POSITIVE_INFINITY)
       return
     }
@@ -366,8 +366,8 @@ export function evaluateWrite(
 }
 
 /**
- * Overwriting an expired key is two changes, the expiry and the write. The write takes a second
- * counter value, so that each change has a higher revision.
+ * Overwriting an expired key produces two changes: the expiry and the write. The write takes an
+ * extra value from the counter, so that its revision is higher than the revision of the expiry.
  */
 function contextAfterExpiry({ type }: DataOperation, context: CommandContext): CommandContext {
   return type === 'put' || type === 'increment'
@@ -415,7 +415,7 @@ function sum(current: KeyRecord | undefined, by: number): number | undefined {
   return Number.isSafeInteger(after) ? after : undefined
 }
 
-/** The value as an integer. A value with a content encoding never counts as one. */
+/** Parses the value as an integer. Returns undefined if it has a content encoding. */
 export function integerIn({ value, attributes }: Content): number | undefined {
   return attributes?.contentEncoding === undefined ? canonicalInteger(value) : undefined
 }
@@ -450,7 +450,6 @@ export function changedKey({ rowKey }: KeyChange): Uint8Array {
   return rowKey.subarray(1)
 }
 
-/** The value of the returned record is a view. */
 export function changedRecord({ record }: KeyChange): KeyRecord | undefined {
   return record === undefined ? undefined : decodeRecord(record)
 }

@@ -21,11 +21,11 @@ import { HashedRows, type Row, type Table } from './rows.ts'
 
 type Acquire = Extract<LockOperation, { readonly type: 'acquire' }>
 
-/** See StateLimits. */
+/** All replicas must use the same limits; see StateLimits. */
 export interface LockLimits {
-  /** Holders and waiters of one lock. */
+  /** The maximum number of holders and waiters of one lock. */
   readonly entriesPerLockMax: number
-  /** Holders and waiters of all locks in the group. */
+  /** The maximum number of holders and waiters of all locks in the group. */
   readonly lockEntriesMax: number
   /** How many free locks are retained, so that their last token can still be read. */
   readonly freeLocksMax: number
@@ -43,7 +43,7 @@ export interface LockedKey {
 
 /** Lets the leader run TTL timers and answer waiting requests. */
 export interface LockListener {
-  /** The entry was queued or renewed, or already existed when the listener was set. */
+  /** Called when an entry is queued or renewed. `listen` also calls it for existing entries. */
   onTtlStart(lock: LockName, entry: LockEntry): void
   /** A grant also restarts the TTL. */
   onGrant(lock: LockName, entry: LockEntry): void
@@ -54,9 +54,9 @@ const LOST = { type: 'lost' } as const
 const QUEUE_FULL: LockResult = { type: 'full' }
 const RELEASED: LockResult = { type: 'released' }
 
-/** A holder or waiter. The object keeps its identity from the acquire until it is removed. */
+/** A holder or waiter of a lock. A waiter keeps the same object when it becomes a holder. */
 export interface LockEntry {
-  /** The counter value of the acquire command. */
+  /** Identifies the waiter: the group's counter value at its `acquire` command. */
   readonly ticket: number
   /** The fencing token, or 0 while waiting. */
   token: number
@@ -64,12 +64,12 @@ export interface LockEntry {
   readonly owner: string
   ttlMs: number
   renewals: number
-  /** The group time of the grant, or of the acquire while waiting. */
+  /** When the lock was granted or, for a waiter, requested (group time). */
   since: number
 }
 
 export interface LockRecord extends LockName {
-  /** The result of `lockText`. */
+  /** The lock's Map key, from `lockText`. */
   readonly name: string
   /** The token of the latest grant, or 0 before the first. */
   token: number
@@ -102,9 +102,9 @@ export class Locks {
   readonly #free = new Map<string, LockRecord>()
   readonly #rows = new HashedRows<LockRecord>(lockRow)
   #listener: LockListener | undefined
-  /** The number of held pessimistic locks. It is usually 0, so that writes can skip the lookup. */
+  /** The number of held pessimistic locks. While it is 0, writes skip the lock lookup. */
   #pessimisticLocks = 0
-  /** Higher tokens were granted by the log entry that is being applied. */
+  /** The counter before the current log entry. Any higher token was granted in that entry. */
   #lastToken = Number.POSITIVE_INFINITY
   #holders = 0
   #waiters = 0
@@ -150,9 +150,9 @@ export class Locks {
   }
 
   /**
-   * Wraps the application of one log entry; `counter` is the value before it. A pessimistic lock
-   * granted in the entry takes effect only with the next entry, so that blocked writes can run
-   * between two holders.
+   * Applies one log entry by calling `run`. `counter` is the group's counter before the entry. A
+   * pessimistic lock granted in this entry blocks writes only from the next entry on. This lets
+   * waiting writes run when the lock passes from one holder to the next.
    */
   duringEntry<T>(counter: number, run: () => T): T {
     this.#lastToken = counter
@@ -245,7 +245,7 @@ export class Locks {
     return { type: 'left', holder }
   }
 
-  /** Removes the entry unless it was renewed. No prepared transaction may rely on the lock. */
+  /** Removes a holder or waiter unless it was renewed. Has the same precondition as `release`. */
   expire(expiry: LockExpiry, { time }: CommandPosition): void {
     const lock = this.#find(expiry)
     const { number, renewals } = expiry
@@ -423,7 +423,7 @@ export function decodeLock(key: Uint8Array, value: Uint8Array): LockRecord {
 /** Checks the invariants of a lock. Throws Malformed. */
 function checkLock({ token, freed, holders, queue }: LockRecord): void {
   if (holders.length === 0 ? freed === 0 || queue.length > 0 : freed !== 0) {
-    throw new Malformed('the free marker of a lock contradicts its holders or waiters')
+    throw new Malformed('the "freed" field of a lock contradicts its holders or waiters')
   }
   if (holders.length > 1 && !holders.every(({ shared }) => shared)) {
     throw new Malformed('an exclusive lock has several holders')

@@ -18,8 +18,8 @@ const PLAIN = 1
 const FLAGS_COUNTERS = 2
 
 /**
- * Layout: version u8 · time, count varints · each command with its length. The version records
- * `clusterVersion`, so that the commands have the same effect on every replica and replay.
+ * Layout: version u8 · time, count varints · each command with its length. The version byte is
+ * derived from `clusterVersion`, so that every replica applies the entry by the same rules.
  */
 export function encodeBody(
   time: number,
@@ -38,7 +38,8 @@ export function encodeBody(
 
 /** Throws Malformed. The commands are views into `bytes`. */
 export function decodeBody(bytes: Uint8Array): EntryBody {
-  if (bytes.length > FRAME_BODY_BYTES_MAX) throw new Malformed('entry too large')
+  if (bytes.length > FRAME_BODY_BYTES_MAX)
+    throw new Malformed(`the log entry is too large: ${bytes.length} bytes`)
   const reader = new ByteReader(bytes)
   const version = reader.u8()
   if (version !== PLAIN && version !== FLAGS_COUNTERS)
@@ -56,7 +57,7 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
 export const clusterVersionIn = (bytes: Uint8Array): number =>
   bytes[0] === FLAGS_COUNTERS ? ATTRIBUTES_SINCE : 1
 
-/** Throws Malformed if a node of `version` could not apply the entry. Call before appending it. */
+/** Checks an entry before it is appended. Throws Malformed if `version` cannot apply it. */
 export function checkEntry(bytes: Uint8Array, version = PROTOCOL_VERSION): void {
   const { flagsCounters, commands } = decodeBody(bytes)
   if (flagsCounters && version < ATTRIBUTES_SINCE)

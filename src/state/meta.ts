@@ -19,7 +19,7 @@ export interface Meta {
   /** The current Raft configuration (opaque here) and its log index. */
   readonly configurationIndex: Index
   readonly configuration: Uint8Array
-  /** Key records, expired ones included. */
+  /** The number of stored keys, including expired keys that have not been swept yet. */
   readonly keys: number
   readonly sessions: number
   /** See Sessions.minKnownApplied. */
@@ -41,7 +41,7 @@ export const NO_ROWS: StoredRows = { sessions: [], transactions: [], locks: [] }
 export interface SavedState {
   /** Undefined before the first flush. */
   readonly meta: Meta | undefined
-  /** Covers all rows except sessions, transactions and locks. The state machine mutates it. */
+  /** The hash of all rows except sessions, transactions and locks. It is updated in place. */
   readonly dataHash: MultisetHash
   readonly sessions: readonly Session[]
   readonly transactions: readonly Row[]
@@ -97,8 +97,8 @@ export function decodeMeta(bytes: Uint8Array): Meta {
 }
 
 /**
- * `meta` is the row under META_KEY; the other rows may be in any order. Throws Malformed if they
- * are inconsistent, in which case the replica must be rebuilt from the others.
+ * `meta` is the row under META_KEY; the other rows may be in any order. Throws Malformed if the
+ * rows are inconsistent. The replica must then be rebuilt from another replica.
  */
 export function loadSavedState(
   meta: Uint8Array | undefined,

@@ -34,7 +34,7 @@ export const DATA_PREFIX: Uint8Array = Uint8Array.of(0x6b)
 const DATA_END: Uint8Array = Uint8Array.of(0x6c)
 
 export const IDEMPOTENCY_PREFIX: Uint8Array = Uint8Array.of(0x69)
-/** Also the prefix of the queue's slots. */
+/** The row key of the eviction queue's bounds, and the key prefix of its slots. */
 export const IDEMPOTENCY_QUEUE_KEY: Uint8Array = Uint8Array.of(0x71)
 
 export const TRANSACTION_PREFIX: Uint8Array = Uint8Array.of(0x74)
@@ -54,7 +54,7 @@ export function expiryKey(expiresAt: number, key: Uint8Array): Uint8Array {
   return stateSlab.copy(writer.raw(key).finish())
 }
 
-/** The returned key is a view. Throws Malformed. */
+/** The returned key is a view into `row`. Throws Malformed. */
 export function readExpiryKey(row: Uint8Array): {
   readonly expiresAt: number
   readonly key: Uint8Array
@@ -116,7 +116,7 @@ export function transactionKey(
 /** Throws Malformed. */
 export function readTransactionKey(key: Uint8Array): TransactionId & {
   readonly kind: number
-  /** The index of a hold; 0 for other kinds of rows. */
+  /** The index of an intent or lock within its transaction; 0 for other kinds of rows. */
   readonly index: number
 } {
   const reader = new ByteReader(key)

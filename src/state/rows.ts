@@ -5,7 +5,7 @@ import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
  * Writes become durable at the next flush, atomically with the applied index.
  */
 export interface Table {
-  /** `key` must not change afterwards. */
+  /** The table may keep `key`, so the caller must not modify it afterwards. */
   get(key: Uint8Array): Uint8Array | undefined
   /**
    * An undefined `value` deletes the row. The table keeps both arrays, so they must not be modified

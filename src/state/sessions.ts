@@ -12,15 +12,15 @@ import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
 import { SESSION_PREFIX } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
-/** See StateLimits. */
+/** All replicas must use the same limits; see StateLimits. */
 export interface SessionLimits {
-  /** At this limit, a new session replaces one that was idle for `unusedMsMin`, or is refused. */
+  /** At this limit, a new session is refused unless an idle session can be evicted. */
   readonly sessionsMax: number
-  /** Unacknowledged results one session may have. */
+  /** The maximum number of unacknowledged results per session. */
   readonly sessionResultsMax: number
-  /** Keys in the unacknowledged results of one session, whose record must fit into a frame. */
+  /** Limits the keys in a session's stored results, so that its row fits into a frame. */
   readonly sessionKeysMax: number
-  /** Unacknowledged results of all sessions together. */
+  /** The maximum number of unacknowledged results in all sessions together. */
   readonly resultsMax: number
   /** A session expires once it has been idle for this many entries and for `unusedMsMin`. */
   readonly indexWindow: number
@@ -43,7 +43,7 @@ const SHARE_RESERVED_FOR_NODES = 0.1
 
 export interface Session {
   readonly id: SessionId
-  /** Commands with a lower `knownApplied` are refused: they may have run before an eviction. */
+  /** Commands with a lower `knownApplied` are refused, as their results may have been evicted. */
   readonly minKnownApplied: number
   ackedUpTo: number
   lastUsed: CommandPosition
@@ -77,9 +77,9 @@ export class Sessions {
   #mostRecent: Session | undefined
   readonly #hash = new MultisetHash()
   #results = 0
-  /** The highest index at which any session evicted for space was last used. */
+  /** The highest `lastUsed.index` among the sessions that were evicted to free space. */
   #minKnownApplied: number
-  /** Changed since they were last encoded. */
+  /** The sessions that have changed since they were last encoded. */
   readonly #changed = new Set<Session>()
   /** Encoded sessions that are not in the table yet. Undefined marks a deletion. */
   readonly #unwritten = new Map<SessionId, Uint8Array | undefined>()
@@ -99,13 +99,13 @@ export class Sessions {
     return this.#sessions.size
   }
 
-  /** The number of sessions, or 0 if at least one could be evicted for space at `time`. */
+  /** The number of sessions, or 0 if an idle session could be evicted to admit a new client. */
   activeCount(time: number): number {
     const oldest = this.#oldestUnpinned()
     return oldest !== undefined && this.#isUnused(oldest, time) ? 0 : this.#sessions.size
   }
 
-  /** Whether only the slots reserved for nodes are left. */
+  /** Whether the session table is full except for the share that is reserved for nodes. */
   get isNearlyFull(): boolean {
     return this.#sessions.size >= this.#limits.sessionsMax * (1 - SHARE_RESERVED_FOR_NODES)
   }
@@ -156,7 +156,7 @@ export class Sessions {
   ): Session | Rejection {
     const { seq, ackedUpTo } = command
     if (seq <= ackedUpTo) return 'stale_request'
-    // No sender can have known an index that the group had not reached.
+    // A valid `knownApplied` is never ahead of the group's log.
     if (command.knownApplied > context.index) return 'session_expired'
     const minKnownApplied = session?.minKnownApplied ?? this.#minKnownAppliedAt(context.index)
     if (command.knownApplied < minKnownApplied) return 'session_expired'
@@ -196,9 +196,7 @@ export class Sessions {
     return seq <= (this.#sessions.get(session)?.ackedUpTo ?? 0)
   }
 
-  /**
-   * Whether a command with this `knownApplied` may have run in a session that was evicted since.
-   */
+  /** Whether the command may have run in a session that has since been evicted. */
   mayBeEvicted(
     { session }: TransactionId,
     { knownApplied, index }: { readonly knownApplied: number; readonly index: number }
@@ -222,7 +220,7 @@ export class Sessions {
     session.pins--
   }
 
-  /** Drops all sessions, none of which may be pinned, and sets the minimum for new ones. */
+  /** Drops all sessions and sets `minKnownApplied` for future ones. No session may be pinned. */
   clear(minKnownApplied: number): void {
     for (const session of this.#sessions.values()) {
       assert(session.pins === 0, `cannot drop the pinned session ${session.id}`)
@@ -253,14 +251,14 @@ export class Sessions {
     this.#changed.clear()
   }
 
-  /** Evicts for space, because a partition with few writes takes years to pass `indexWindow`. */
+  /** Evicts idle sessions if the table is full: in a quiet partition, expiry can take years. */
   #open(id: SessionId, minKnownApplied: number, context: CommandPosition): Session | Rejection {
     return this.#evictForSpace(context) ? newSession(id, minKnownApplied, context) : 'overloaded'
   }
 
   /**
-   * Evicts idle sessions until one more result fits, and also one more session unless `session` is
-   * given. Returns false if too few sessions are idle.
+   * Evicts idle sessions until there is space for another result of `session`. Without `session`,
+   * it also makes space for a new session. Returns false if too few sessions are idle.
    */
   #evictForSpace(context: CommandPosition, session?: Session): boolean {
     const { sessionsMax, resultsMax } = this.#limits
@@ -313,7 +311,7 @@ export class Sessions {
     return results < session.results.size || this.#evictForSpace(context, session)
   }
 
-  /** Marks the session as most recently used and dirty. Must accompany every change to it. */
+  /** Marks the session as most recently used and dirty. Call this whenever a session changes. */
   touch(session: Session, context: CommandPosition): void {
     session.lastUsed = context
     this.#changed.add(session)
@@ -422,7 +420,7 @@ export function loadSessions(
   records: readonly (readonly [Uint8Array, Uint8Array])[]
 ): readonly Session[] {
   const sessions = records.map(([key, value]) => decodeSession(key, value))
-  // The counter gives each command a number of its own, so this order is total.
+  // There are no ties, because each command has a unique counter value.
   return sessions.sort((a, b) => a.lastUsed.number - b.lastUsed.number)
 }
 

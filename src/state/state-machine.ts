@@ -43,7 +43,7 @@ import { type Blocked, type Blocker, Transactions } from './transactions.ts'
 export type ApplyResult =
   | { readonly type: 'result'; readonly result: Result }
   | { readonly type: 'rejected'; readonly code: Rejection; readonly applied: Index }
-  /** A transaction or pessimistic lock blocks the command. Propose it again afterwards. */
+  /** A transaction or pessimistic lock blocks the command. Retry when the blocker has ended. */
   | { readonly type: 'blocked'; readonly by: Blocker }
 
 export interface StateMachineOptions {
@@ -81,7 +81,10 @@ const NOT_A_PARTITION = wrongGroup('the system group holds no keys')
 const NOT_SYSTEM = wrongGroup('only the system group knows the nodes')
 const NOT_SINGLE_GROUP = wrongGroup('a transaction of other groups, or of several')
 const DONE: Result = { type: 'done' }
-/** Stored in the session instead of a `known` result. A duplicate then retries under a new seq. */
+/**
+ * The session stores this instead of a result that is already stored under an idempotency key. A
+ * client that receives it retries with a new `seq`, and then gets the real result.
+ */
 const ANSWERED_BY_IDEMPOTENCY_KEY: Result = { type: 'aborted', why: 'ended' }
 const NO_BYTES = new Uint8Array(0)
 
@@ -283,9 +286,7 @@ export class StateMachine {
     return this.#cluster?.map
   }
 
-  /**
-   * Sets the bootstrap map before any entry is applied. All initial members must use the same map.
-   */
+  /** Sets the bootstrap map, which must be equal on all members, before any entry is applied. */
   seedClusterMap(map: ClusterMap): void {
     assert(this.#cluster !== undefined, 'only the system group has a cluster map')
     assert(
@@ -362,7 +363,7 @@ export class StateMachine {
     if (typeof admitted === 'string') return this.#rejected(admitted)
     const result = this.#execute(command, operation, context)
     if ('by' in result) return { type: 'blocked', by: result.by }
-    // An undecided transaction has no final result yet. Its prepared part detects duplicates.
+    // Store only final results. Until the decision, the prepared transaction detects duplicates.
     if (result.type !== 'prepared' && result.type !== 'pending') {
       this.#sessions.storeResult(
         admitted,
@@ -505,7 +506,7 @@ function runLock(
   }
 }
 
-/** Skips locks that a prepared transaction relies on. The leader proposes them again later. */
+/** Skips locks that a prepared transaction relies on. The leader retries their expiry later. */
 function expireLocks(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
   operation: Extract<LockOperation, { readonly type: 'expire' }>,

@@ -18,7 +18,7 @@ const STATES = ['pending', 'committed', 'aborted'] as const
  */
 export interface TransactionRecord {
   readonly id: TransactionId
-  /** The result of `transactionName`. */
+  /** The record's Map key, from `transactionName`. */
   readonly name: string
   /** The term in which the record was created. Only the leader of that term may commit. */
   readonly term: number

@@ -44,7 +44,7 @@ import type { Row, Table } from './rows.ts'
 import type { Sessions } from './sessions.ts'
 import { type TransactionRecord, TransactionRecords } from './transaction-records.ts'
 
-/** The results and holds that a part would have. Nothing is applied yet. */
+/** The outcome of a dry run: the results of the writes, and the intents and locks they need. */
 interface Evaluation {
   readonly results: readonly KeyResult[]
   readonly holds: readonly Hold[]
@@ -124,7 +124,7 @@ export class Transactions {
     return { parts: this.#prepared.count, records: this.#records.count }
   }
 
-  /** If false, no write can be blocked. */
+  /** Whether there is any prepared transaction or pessimistic lock that could block a write. */
   get holdsAny(): boolean {
     return this.#prepared.count > 0 || this.#locks.hasPessimisticLocks
   }
@@ -145,7 +145,7 @@ export class Transactions {
     return this.#records.get(id)
   }
 
-  /** Reads `key` at `time` or, while a part holds the key, at the time of the prepare. */
+  /** Reads `key`. Expiry is checked at `time`, or at the prepare time if the key is locked. */
   read(key: Uint8Array, time: number): KeyRecord | undefined {
     return this.#keys.read(key, this.#prepared.holderOf(key)?.time ?? time)
   }
@@ -168,7 +168,7 @@ export class Transactions {
     return this.#prepared.blockerOf(key, 'write')?.ref ?? this.#locks.pessimisticLockOn(key)
   }
 
-  /** Ignores pessimistic locks: they abort a transaction, which may then queue for them. */
+  /** The prepared transaction that blocks this work. Pessimistic locks are checked separately. */
   blockerOfWork({ checks, writes }: Work): AnchoredTransaction | undefined {
     const keyChecks = checks.filter(isKeyCheck)
     return (this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref
@@ -294,7 +294,8 @@ export class Transactions {
     if (part !== undefined) this.#resolvePart(part, committed, context)
     else probe('state: a decision finds nothing prepared')
     const decision = committed ? COMMITTED : ABORTED
-    // If there is no space for the session, a delayed `prepare` cannot open it either.
+    // Store the decision so that a delayed `prepare` does not run. If the session table is full,
+    // this fails, but a full table also rejects that `prepare`.
     this.#sessions.storeDecision(id, decision, context)
     return decision
   }
@@ -351,7 +352,7 @@ export class Transactions {
     return { by: part.ref }
   }
 
-  /** Prefers the result in the session, which includes the votes or the abort reason. */
+  /** Looks in the session first: unlike the record, it has the votes or the abort reason. */
   #decision(id: TransactionId): Result {
     const stored = this.#sessions.find(id.session)?.results.get(id.seq)
     if (stored !== undefined) return stored
@@ -395,7 +396,7 @@ export class Transactions {
   #evaluate({ checks, writes }: Work, context: CommandContext): Evaluation | Blocked | AbortReason {
     const required = checks.filter(isLockCheck).filter(({ guard }) => !guard)
     const keyChecks = checks.filter(isKeyCheck)
-    // A lost lock is final, so report it before any conflict that the caller would wait for.
+    // Check fencing tokens first: if a lock is lost, waiting for other transactions is pointless.
     if (!required.every((check) => this.#locks.isHeld(check, check.token))) return 'fenced'
     const ownLocks = heldPessimisticLocks(this.#locks, { checks, writes })
     if (isLockedByOthers(this.#locks, { checks, writes }, ownLocks)) return 'guarded'
@@ -406,7 +407,7 @@ export class Transactions {
       if (!isSatisfied(check, this.read(check.key, context.time))) return 'moved'
     }
     const overwritesExpired = writes.some(({ key }) => this.#keys.isExpired(key, context.time))
-    // As for a single write, overwriting an expired key takes a second counter value.
+    // Overwriting an expired key takes two revisions: one for the expiry and one for the write.
     const own = overwritesExpired ? { ...context, number: context.nextNumber() } : context
     const tentative = dryRun(writes, (key) => this.read(key, context.time), own)
     if (typeof tentative === 'string') return tentative
@@ -423,8 +424,8 @@ export class Transactions {
   }
 
   /**
-   * Finds a transaction that keeps a checked key alive past its TTL. A new part must wait for it,
-   * because the key expires as soon as that transaction is resolved.
+   * Finds a prepared transaction that holds a checked key whose TTL has run out. The check must
+   * wait for that transaction, because the key may expire as soon as it is released.
    */
   #holderOfExpiredKey(checks: readonly KeyCheck[], time: number): AnchoredTransaction | undefined {
     for (const { key } of checks) {
@@ -478,8 +479,8 @@ export class IdempotentTransactions {
   }
 
   /**
-   * Claims the key. Returns undefined if the transaction may run, a result to answer with, or the
-   * id of the pending attempt to wait for.
+   * Claims the idempotency key. Returns undefined if the transaction may run. Otherwise returns
+   * either the result for the client, or the id of an earlier attempt that is still pending.
    */
   claim(
     idempotent: IdempotentTransaction,
@@ -545,7 +546,7 @@ function dryRun(
   return { results, written }
 }
 
-/** An earlier write with a TTL of 0 has already expired. */
+/** Hides a record that the same transaction wrote with a TTL of 0, since it expires at once. */
 function visibleRecord(next: KeyRecord | undefined, time: number): KeyRecord | undefined {
   return next === undefined ? undefined : unlessExpired(next, time)
 }
@@ -566,13 +567,13 @@ function isSatisfied(check: KeyCheck, record: KeyRecord | undefined): boolean {
   }
 }
 
-/** The pessimistic locks that the work presents and still holds. Losing one is not an error. */
+/** The pessimistic locks that the transaction still holds. A lost lock does not abort it. */
 function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
   if (!locks.hasPessimisticLocks) return NONE
   return checks.filter(isLockCheck).filter((one) => one.guard && locks.isHeld(one, one.token))
 }
 
-/** Whether a key of the work has a pessimistic lock that is not in `own`. */
+/** Whether another transaction has a pessimistic lock on any of the checked or written keys. */
 function isLockedByOthers(
   locks: Locks,
   { checks, writes }: Work,

@@ -16,7 +16,7 @@ export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
 
 type ListenProblem =
   | 'in-use'
-  /** No network interface has the address, although one may get it later. */
+  /** No network interface has this address at the moment. */
   | 'not-available'
   /** The host name does not resolve. */
   | 'unknown-host'
@@ -41,8 +41,8 @@ const PROBLEMS: Readonly<Record<string, readonly [ListenProblem, message: string
 }
 
 /**
- * Whether the dial keeps failing until an operator changes a setting. `wrong-peer` can be
- * temporary, because another node may hold the address for a while.
+ * Whether the dial keeps failing until an operator changes a setting. `wrong-peer` is excluded,
+ * because the address may be assigned to another node only temporarily.
  */
 export const needsOperator = (failure: DialFailure): boolean =>
   failure === 'wrong-key' || failure === 'not-keymesh' || failure === 'incompatible'

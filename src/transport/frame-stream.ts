@@ -13,13 +13,13 @@ export interface FrameStreamHandlers {
   onFrame(frame: Uint8Array): void
   /** The peer has closed its write side. Returning false aborts the stream. */
   onRemoteEnd(): boolean
-  /** Called once. `complete` is true if both sides sent all their frames for a renewal. */
+  /** Called once. `complete` is true if a link renewal closed the stream with no frame lost. */
   onEnd(reason: string, complete: boolean): void
 }
 
 /**
- * A view keeps its whole chunk in memory, so a frame is copied if its chunk is more than this many
- * times larger.
+ * A frame is copied if the received chunk that contains it is more than this many times larger.
+ * Otherwise a small frame would keep a large chunk in memory.
  */
 const PINNED_RATIO_MAX = 4
 
@@ -195,7 +195,7 @@ export class FrameStream {
     }
   }
 
-  /** Whether both sides have sent their last frame for a renewal. */
+  /** Whether both sides have finished sending because the link moved to a new connection. */
   get #isRetired(): boolean {
     return this.#hasRemoteEnded && this.#retiring && this.queuedBytes === 0
   }
@@ -212,8 +212,8 @@ export class FrameStream {
 let hasCrashed = false
 
 /**
- * Runs KeyMesh code inside a libp2p event. libp2p swallows some exceptions, so an exception is
- * rethrown from a microtask, where it crashes the process. No further handler runs until then.
+ * Runs KeyMesh code in a libp2p event handler. libp2p swallows some exceptions, so they are
+ * rethrown from a microtask to crash the process. After an exception, later calls do nothing.
  */
 export function runOrCrash(run: () => void): void {
   if (hasCrashed) return
@@ -327,9 +327,7 @@ export class FrameReader {
   }
 }
 
-/**
- * Builds a plain Uint8Array first, because a chunk may be a Buffer, whose `slice` does not copy.
- */
+/** Avoids calling `slice` on the chunk itself: it may be a Buffer, whose `slice` does not copy. */
 function sliceFrame({ buffer, byteOffset }: Uint8Array, start: number, end: number): Uint8Array {
   const view = new Uint8Array(buffer, byteOffset + start, end - start)
   return view.length * PINNED_RATIO_MAX < buffer.byteLength ? view.slice() : view

@@ -58,7 +58,7 @@ function containSecured<T extends { readonly connection: object }>(
   return secured
 }
 
-/** Wraps yamux so that each stream is contained before any listener is added to it. */
+/** Wraps yamux so that an exception in a stream aborts the connection, not the process. */
 export function containedMuxer<F extends StreamMuxerFactory>(factory: () => F): () => F {
   return () => {
     const muxers = factory()
@@ -77,8 +77,8 @@ export function containedMuxer<F extends StreamMuxerFactory>(factory: () => F): 
 export const MUXER_FRAME_BYTES_MAX = 4 * 1024 * 1024 + 12
 
 /**
- * A frame header may claim 4 GiB, and yamux buffers the whole frame before it checks the window.
- * yamux handles the exception thrown here like any other invalid frame.
+ * Limits the size of yamux frames. yamux buffers a whole frame, up to 4 GiB, before it checks the
+ * size. It treats the exception thrown here as an invalid frame.
  */
 function limitFrameSize(muxer: object): void {
   const internals = muxer as Record<string, unknown>
@@ -116,7 +116,7 @@ function containStream(stream: object, abortConnection: AbortConnection): void {
   containCalls(stream, ['abort', 'dispatchReadBuffer'], abortConnection)
 }
 
-/** Wraps methods that timers and microtasks call. After an exception, they return undefined. */
+/** Wraps the named methods so that they abort the connection instead of throwing. */
 function containCalls(
   object: object,
   names: readonly string[],
@@ -129,14 +129,14 @@ function containCalls(
   }
 }
 
-/** Covers all listeners of a Node.js EventEmitter, including existing ones. */
+/** Aborts the connection if any listener of the EventEmitter throws. */
 function containEmitter(emitter: unknown, abortConnection: AbortConnection): void {
   const emit = boundMethod(emitter, 'emit')
   if (emit !== undefined)
     (emitter as Record<string, unknown>).emit = contained(emit, abortConnection)
 }
 
-/** Covers the listeners that are added to an EventTarget from now on. */
+/** Aborts the connection if a listener that is later added to the EventTarget throws. */
 function containListeners(target: object, abortConnection: AbortConnection): void {
   const add = boundMethod(target, 'addEventListener')
   const remove = boundMethod(target, 'removeEventListener')

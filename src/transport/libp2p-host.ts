@@ -77,7 +77,7 @@ export async function openHost(options: HostOptions): Promise<Host> {
       inboundUpgradeTimeout: options.dialTimeoutMs,
       reconnectRetries: 0
     },
-    // The monitor opens a stream every ten seconds, and KeyMesh has its own heartbeats.
+    // KeyMesh has its own heartbeats, and the monitor would open a stream every ten seconds.
     connectionMonitor: { enabled: false }
   })
   if (options.listen.length > 0 && listeners.addresses.length === 0) {
@@ -139,8 +139,8 @@ function createHost(libp2p: Libp2p, listeners: Listeners, announce: readonly str
 
 /**
  * Derives the Noise prologue from the cluster key. The handshake fails unless both sides have the
- * same prologue, so the key costs nothing per byte. The key must be fully random, because one
- * handshake is enough to test a guess.
+ * same prologue, so no second layer of encryption is needed. The key must be random rather than a
+ * password, because one handshake lets an attacker test guesses.
  */
 export async function prologueOf(clusterKey: Uint8Array | undefined): Promise<Uint8Array> {
   const tag = utf8('keymesh/1/')

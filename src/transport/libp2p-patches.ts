@@ -6,9 +6,9 @@ export type Method = (...args: never[]) => unknown
 export type NoiseFactory = ReturnType<typeof noise>
 
 /**
- * Counts how often each patch was applied. The patches in this file remove per-message costs from
- * libp2p at run time, because edited packages would not reach users. A patch is skipped if the
- * internals that it replaces have changed; a unit test detects that through these counts.
+ * Counts how often each patch was applied. The patches make libp2p faster, and are applied at run
+ * time because users install the unmodified packages. A patch is skipped if the libp2p internals
+ * that it replaces have changed; a unit test detects that through these counts.
  */
 interface PatchCounts {
   sockets: number
@@ -23,8 +23,8 @@ interface PatchCounts {
 export const patchCounts: PatchCounts = { sockets: 0, decoders: 0, windows: 0, events: 0 }
 
 /**
- * Corks sockets so that each tick makes one `writev`. Noise writes the length and the record
- * separately, and with one message in flight these system calls take 36% of the CPU time.
+ * Corks sockets so that all writes of a tick share one system call. Noise writes each record and
+ * its length separately, which takes 36% of the CPU time when messages are sent one at a time.
  */
 export function corkedTcp(init: Parameters<typeof tcp>[0], patchCounts: PatchCounts): TcpFactory {
   return (components) => {
@@ -76,7 +76,7 @@ function cork(socket: unknown, patchCounts: PatchCounts): void {
 
 /**
  * Replaces the Noise record decoder, which throws and catches a RangeError at the end of every
- * chunk. With one message in flight, that takes half of the CPU time left after corking.
+ * chunk. Those exceptions take half of the CPU time when messages are sent one at a time.
  */
 export function patchedNoise(
   init: Parameters<typeof noise>[0],
@@ -157,7 +157,7 @@ export function batchWindowUpdates(stream: unknown): void {
   patchCounts.windows++
 }
 
-/** Skips events without listeners; three layers dispatch one after every message. */
+/** Skips events that have no listeners. libp2p would dispatch three of them per message. */
 export function skipUnobservedEvents(stream: unknown): void {
   const dispatch = boundMethod(stream, 'safeDispatchEvent')
   const count = boundMethod(stream, 'listenerCount') as ((type: unknown) => number) | undefined

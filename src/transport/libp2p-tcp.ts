@@ -63,18 +63,18 @@ export class Listeners {
   }
 
   /**
-   * The addresses to advertise. A wildcard expands to all current addresses of the machine, but to
-   * loopback only if there is no other: a remote peer that dials loopback would reach the wrong
-   * process, or be refused and conclude that this node is down.
+   * The addresses to advertise. A wildcard expands to all current addresses of the machine. Its
+   * loopback addresses are omitted unless there are no others, because a remote peer would dial its
+   * own machine and could conclude that this node is down.
    */
   get addresses(): readonly string[] {
     const all = this.#open.flatMap(([listener, configured]) =>
       listener.getAddrs().map((address) => {
         const text = address.toString()
-        return { text, isSpare: WILDCARD.test(configured) && LOOPBACK.test(text) }
+        return { text, isFallback: WILDCARD.test(configured) && LOOPBACK.test(text) }
       })
     )
-    const announced = all.filter(({ isSpare: isFallback }) => !isFallback)
+    const announced = all.filter(({ isFallback }) => !isFallback)
     return [...new Set((announced.length > 0 ? announced : all).map(({ text }) => text))]
   }
 }

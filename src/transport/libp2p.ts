@@ -75,7 +75,7 @@ function checkRuntime(): void {
   if (version !== undefined && (major < 22 || (major === 22 && minor < 12))) {
     throw new Error(`KeyMesh needs Node.js 22.12 or newer; this is ${version}`)
   }
-  // If a Buffer fails its `instanceof Uint8Array` checks, libp2p sends corrupt data.
+  // libp2p sends corrupt data if a Buffer is not an instance of the global Uint8Array.
   if (globalThis.Buffer === undefined || Buffer.alloc(0) instanceof Uint8Array) return
   throw new Error(
     `this environment replaces the global Uint8Array of Node.js, as jsdom does; ${JSDOM_ADVICE}`

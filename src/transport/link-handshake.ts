@@ -16,7 +16,7 @@ const TYPE = { hello: 1, refused: 2 } as const
 
 /**
  * The first frame that each side sends on a main stream. `instance` is a random id of the sending
- * transport, and `number` counts its greetings, which orders them across connections.
+ * transport. `number` increases with each greeting, so the receiver knows which one is newer.
  */
 export type Greeting =
   | {
@@ -25,7 +25,7 @@ export type Greeting =
       readonly number: number
       readonly hello: Uint8Array
     }
-  /** The peer keeps another connection to this process instead. */
+  /** The peer rejects this connection in favour of another one between the same processes. */
   | { readonly type: 'refused' }
 
 /**
@@ -48,7 +48,7 @@ export class PeerConnection {
   isClosed = false
   /** Opened to take over the link of another connection (see Renewals). */
   isRenewal = false
-  /** The connection that this one replaces, until all its frames have arrived. */
+  /** The connection being replaced. Cleared once its remaining frames have arrived. */
   previous: PeerConnection | undefined
   /** The link is moving, or has moved, to another connection. */
   isRenewing = false

@@ -17,8 +17,8 @@ export interface RenewalBounds {
   readonly helloTimeoutMs: number
   readonly closeTimeoutMs: number
   /**
-   * The number of Noise records in one direction after which a link is renewed. If renewal fails,
-   * the link is closed by 1.5 times this number, which must therefore be below RECORDS_MAX.
+   * A link moves to a new connection after this many Noise records in one direction. If that fails,
+   * the link may last for 1.5 times as many records, which must be below RECORDS_MAX.
    */
   readonly renewAfterRecords: number
 }
@@ -34,7 +34,7 @@ interface RenewalDeps {
   readonly register: (next: PeerConnection) => boolean
   readonly attach: (next: PeerConnection, stream: Stream, channel: Channel) => void
   readonly fail: (conn: PeerConnection, reason: string) => void
-  /** `next` carries the link of `old` from now on. */
+  /** Moves the link from connection `old` to connection `next`. */
   readonly replace: (old: PeerConnection, next: PeerConnection) => void
   readonly onFrame: (conn: PeerConnection, frame: Uint8Array, channel: Channel) => void
   readonly close: (peer: PeerId, reason: string) => void
@@ -55,7 +55,7 @@ const IDLE_MS = 20
  */
 export class Renewals {
   readonly #deps: RenewalDeps
-  /** Maps each unanswered outbound renewal to the connection that it is to replace. */
+  /** Maps each new connection that awaits the peer's reply to the connection it will replace. */
   readonly #attempts = new Map<PeerConnection, PeerConnection>()
 
   constructor(deps: RenewalDeps) {
@@ -73,7 +73,7 @@ export class Renewals {
   async #renew(old: PeerConnection): Promise<void> {
     const { host, bounds, register, fail } = this.#deps
     if (!this.#isCurrent(old) || old.dialAddress === undefined) return
-    // The last renewal is still draining; `onStreamEnd` schedules this one again.
+    // The previous renewal has not finished. When it does, `onStreamEnd` triggers a new attempt.
     if (old.previous !== undefined) return
     const suffix = `/p2p/${old.peer}`
     const address = old.dialAddress.endsWith(suffix) ? old.dialAddress : old.dialAddress + suffix
@@ -156,7 +156,7 @@ export class Renewals {
     this.watch(next)
   }
 
-  /** The peer has half-closed a stream. Returns false if no renewal explains that. */
+  /** Called when the peer half-closes a stream. Returns false unless a renewal is in progress. */
   onRemoteEnd(old: PeerConnection, channel: Channel): boolean {
     if (!old.isRenewing || old.isClosed) return false
     old.drained.add(channel)
@@ -178,7 +178,7 @@ export class Renewals {
       this.watch(next)
     }
     const { closeTimeoutMs } = this.#deps.bounds
-    // The peer may still have to read the end of its streams.
+    // Delay closing the connection, because the peer may not have read the last frames yet.
     old.startTimer(closeTimeoutMs, () => void old.close(closeTimeoutMs))
   }
 
@@ -186,7 +186,7 @@ export class Renewals {
     return !link.isClosed && this.#deps.links.get(link.peer) === link
   }
 
-  /** Retries after some more records, or gives up when too few nonces remain. */
+  /** Retries the renewal after more traffic, or closes the link if too few nonces remain. */
   #retryLater(old: PeerConnection): void {
     const { records } = old
     if (records === undefined || !this.#isCurrent(old)) return

@@ -430,7 +430,7 @@ export class Links implements Transport {
     if (dialAddress !== undefined) this.#awaitOtherConnection(dialAddress, peer)
   }
 
-  /** The dial counts as answered if another connection to `peer` becomes a link in time. */
+  /** Reports the dial as successful if another connection to `peer` completes its handshake. */
   #awaitOtherConnection(address: string, peer: PeerId): void {
     if (this.#stopped || this.#links.has(peer)) {
       this.#reportAnswered(address, peer)
@@ -448,7 +448,7 @@ export class Links implements Transport {
     void conn.close(this.#bounds.closeTimeoutMs)
   }
 
-  /** Deferred to a microtask, so that `up` is reported first. */
+  /** Calls the `answered` handler in a microtask, so that the `up` handler runs first. */
   #reportAnswered(address: string, peer: PeerId): void {
     this.#dialling.delete(address)
     queueMicrotask(() => this.#notify((handlers) => handlers.answered?.(address, peer)))

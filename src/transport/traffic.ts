@@ -11,7 +11,7 @@ export interface Traffic {
 }
 
 export interface PeerTraffic extends Readonly<Traffic> {
-  /** Empty for the total of all clients and of the nodes beyond PEERS_MAX. */
+  /** Empty in the entry that sums up all clients, and any nodes beyond the first PEERS_MAX. */
   readonly peer: PeerId
   readonly links: number
   /** Bytes accepted by `send` but not yet written to the connection. */

@@ -36,10 +36,7 @@ export interface Link {
 
 /** Never called synchronously from a Transport method. An exception crashes the process. */
 export interface TransportHandlers {
-  /**
-   * Returns this side's hello (at most 64 KiB) for a new connection. `peerHello` is set if the peer
-   * dialled.
-   */
+  /** Returns this side's hello (at most 64 KiB). `peerHello` is set for inbound connections. */
   hello(peerHello?: Uint8Array): Uint8Array
   /** Both sides have sent a hello. Frames are delivered only between `up` and `down`. */
   up(link: Link): void
