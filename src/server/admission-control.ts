@@ -1,14 +1,14 @@
 import { COMMAND_BYTES_MAX } from '../protocol/limits.ts'
 
-/** Shorter windows measure the timing of disk syncs rather than the load. */
+/** The shortest window for measuring throughput. Disk syncs would distort a shorter window. */
 const WINDOW_MS_MIN = 50
 const MIB = 1024 * 1024
 
 /**
- * Waiting 600 ms is better for the caller than a rejection and a retry, and costs the node less.
- * The minimum prevents a downward spiral: when a slow disk or a busy CPU delays every request, a
- * lower limit would only lower the throughput. The initial limit equals the maximum that one client
- * has in flight.
+ * Bounds for the number of requests in flight. A wait of 600 ms costs caller and node less than a
+ * rejection and a retry. There is a minimum because, when a slow disk or a busy CPU delays every
+ * request, a lower limit would only reduce the throughput further. The initial limit is the largest
+ * number of requests that one client sends at a time.
  */
 export const REQUEST_BOUNDS: AdmissionBounds = {
   targetLatencySeconds: 0.6,
@@ -25,9 +25,7 @@ export const SCAN_PAGE_BOUNDS: AdmissionBounds = {
   max: 2_000
 }
 
-/**
- * Bounds for the total size of request bodies. The minimum admits several of the largest values.
- */
+/** Bounds for the request bytes in flight. `min` is enough for several maximum-size values. */
 export const BYTE_BOUNDS: AdmissionBounds = {
   targetLatencySeconds: 0.6,
   min: 4 * MIB,
@@ -36,8 +34,8 @@ export const BYTE_BOUNDS: AdmissionBounds = {
 }
 
 /**
- * Prepare requests may exceed the byte limit by this much, enough for the largest transaction and
- * all its parts. Rejecting one part would waste the work done for the other parts.
+ * Prepare requests may exceed the byte limit by this much, because rejecting one prepare wastes the
+ * work that other partitions did for the transaction. The amount fits the largest transaction.
  */
 export const PREPARE_EXTRA_BYTES = 2 * COMMAND_BYTES_MAX
 
@@ -46,9 +44,9 @@ const FALL_WEIGHT = 0.3
 /** On an idle node the measured rate becomes outdated and decays to the initial rate. */
 const IDLE_DECAY_WEIGHT = 0.1
 
-/** Below this, too few requests share the fixed cost of an event-loop turn. */
+/** With fewer concurrent requests, the fixed cost of each event-loop turn lowers throughput. */
 export const CONCURRENCY_MIN = 160
-/** Long turns also delay rejections: one turn to read the request, another to answer it. */
+/** Above this event-loop lag the concurrency is reduced, because lag delays every reply. */
 const LAG_MS_HIGH = 16
 const LAG_MS_LOW = 8
 /** A longer lag means that the process was paused, not that it is overloaded. */
@@ -106,9 +104,9 @@ export class AdmissionLimiter {
   }
 
   /**
-   * Returns whether `cost` is admitted; if so, the caller must `release` it once. A request needs
-   * at most half of the limit to be free, or large requests would starve while the limit is low.
-   * `extra` raises the limit for this request only.
+   * Returns whether a request of size `cost` is admitted; if so, the caller must call `release`
+   * once. A large request is admitted as soon as half of the limit is free, so that it cannot
+   * starve. `extra` raises the limit for this request only.
    */
   admit(cost: number, extra = 0): boolean {
     if (this.#inFlight + Math.min(cost, this.#limit / 2) > this.#limit + extra) {
@@ -119,7 +117,7 @@ export class AdmissionLimiter {
     return true
   }
 
-  /** `isCompleted` is true if the request waited and succeeded; only those count for the rate. */
+  /** `isCompleted` means that the request succeeded asynchronously and counts as throughput. */
   release(cost: number, isCompleted: boolean): void {
     this.#inFlight -= cost
     if (isCompleted) this.#completed += cost
@@ -131,7 +129,7 @@ export class AdmissionLimiter {
     if (elapsedMs < WINDOW_MS_MIN) return
     const { targetLatencySeconds, min, initial, max } = this.#bounds
     const rate = (this.#completed * 1_000) / elapsedMs
-    // Unless the node is busy, the rate measures the demand and not the capacity.
+    // A low rate indicates low capacity only if the node is busy; otherwise demand is just low.
     const isBusy = this.#rejected > 0 || this.#inFlight > rate * targetLatencySeconds
     if (rate > this.#rate) this.#rate += (rate - this.#rate) * RISE_WEIGHT
     else if (isBusy) this.#rate += (rate - this.#rate) * FALL_WEIGHT
@@ -176,7 +174,7 @@ export class RequestQueue<T extends Weighted> {
     else this.#start(request)
   }
 
-  /** Removes a running or queued request. Only `startQueued` reuses the freed capacity. */
+  /** Removes a running or queued request. Call `startQueued` to start the next requests. */
   release(request: T): void {
     if (this.#running.delete(request)) this.#runningWeight -= request.weight
     else this.#waiting.delete(request)

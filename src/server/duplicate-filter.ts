@@ -1,6 +1,6 @@
 import type { PeerId } from '../transport/transport.ts'
 
-/** The maximum distance by which request ids on one link may be reordered. */
+/** The number of recent request ids that are remembered per link. */
 const WINDOW = 1_024
 
 /**
@@ -10,7 +10,6 @@ const WINDOW = 1_024
 export class DuplicateFilter {
   readonly #seen = new Map<PeerId, Float64Array>()
 
-  /** Request ids on a link increase from an arbitrary start. */
   open(peer: PeerId): void {
     this.#seen.set(peer, new Float64Array(WINDOW).fill(-1))
   }

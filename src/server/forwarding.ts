@@ -19,7 +19,7 @@ import type { PeerId, Transport } from '../transport/transport.ts'
 import { AdmissionLimiter, BYTE_BOUNDS, REQUEST_BOUNDS } from './admission-control.ts'
 import { mayForward } from './local-client.ts'
 
-/** The only limit on long polls such as watches, which bypass admission control. */
+/** The limit on forwarded requests in flight, including long polls such as watches. */
 const PENDING_MAX = 20_000
 /** A reply counts as lost this long after the request's deadline. */
 const REPLY_GRACE_MS = 1_000
@@ -27,9 +27,9 @@ const EXPIRY_CHECK_MS = 1_000
 const OVERLOAD_RETRY = { waitMs: 250 } as const
 const QUEUE_FULL_RETRY = { waitMs: 20 } as const
 
-/** A request that arrives sooner after a redirect may have been sent before it. */
+/** A request counts as a retry only if it arrives at least this long after the redirect. */
 const RETRY_MS_MIN = 300
-/** A request that arrives later than this is not treated as a retry. */
+/** A request counts as a retry only if it arrives within this time after the redirect. */
 const REDIRECT_TTL_MS = 10_000
 /** After this time the client is redirected again, in case it can now reach the leader. */
 const UNREACHABLE_TTL_MS = 60_000

@@ -6,10 +6,10 @@ import type { NodeServer } from './node.ts'
 export const HEALTH_CHECK_MS = 1_000
 /** A tick that is this late means that the process was paused. */
 const PAUSE_MS = 500
-/** Half of `syncStallMs`, at which leaders step down. */
+/** Warns early: leaders step down when a sync takes twice this long (`syncStallMs`). */
 const SLOW_SYNC_MS = 500
 const SLOW_FLUSH_MS = 2_000
-/** Well above the 2 s that an election can take. */
+/** A group is reported as leaderless after this time. A normal election takes up to 2 s. */
 const LEADERLESS_MS = 5_000
 /** With more skew than this, the logs of different nodes are hard to correlate. */
 const CLOCK_SKEW_MS = 1_000
@@ -98,7 +98,9 @@ export class HealthLog {
     this.#logger.log('info', 'cluster map updated', { epoch: map.epoch, nodes: map.nodes.length })
   }
 
-  /** Also called just before the node becomes ready, so that these lines precede `ready`. */
+  /**
+   * Logs map and leadership changes. It also runs just before the node reports that it is ready.
+   */
   checkGroups(now = this.#clock.monotonic()): void {
     this.#checkMap()
     const led = new Set<GroupId>()

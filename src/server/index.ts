@@ -32,7 +32,7 @@ export async function createNode<V = unknown>(
   options: NodeOptions & { readonly codec?: Codec<V> }
 ): Promise<Node<V>> {
   const { server, http, p2p, ready, stop } = await startNode(options)
-  // Separate from the HTTP API's queues, so that closing `kv` does not affect them.
+  // `kv` has its own locks and transaction queues, so closing it leaves those of HTTP intact.
   const context = createLocalContext(server)
   const stopNode = (): Promise<void> => {
     context.locks.end(STOPPING, () => {})

@@ -46,7 +46,6 @@ export class Lifecycle {
     this.#pollReady()
   }
 
-  /** `server` must already be started. */
   attach(server: NodeServer): void {
     this.#server = server
     const { logger, clock, timers } = this.#options

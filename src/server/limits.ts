@@ -9,11 +9,11 @@ export interface NodeLimits {
   /** The longest interval between flushes of changed state. */
   readonly flushMs: number
   /**
-   * This amount of changes triggers a flush. With 100-byte values, flushing 2 MiB blocks the event
-   * loop for 14 to 36 ms, and 8 MiB for 59 to 92 ms.
+   * A flush starts when this many bytes have changed. With 100-byte values, flushing 2 MiB blocks
+   * the event loop for 14 to 36 ms, and flushing 8 MiB for 59 to 92 ms.
    */
   readonly flushBytes: number
-  /** Writes are rejected while more than this waits to be flushed. */
+  /** Writes are rejected while more than this many bytes are waiting to be flushed. */
   readonly unflushedBytesMax: number
   /** The next four fields are documented in TransactionTimeouts. */
   readonly waitedForMsMax: number
@@ -36,7 +36,7 @@ export interface NodeLimits {
   readonly snapshotChunkBytes: number
   /** The number of entries that a snapshot reads from the store at a time. */
   readonly snapshotPageEntries: number
-  /** These three limit the in-memory change history for watches, per group and per node. */
+  /** The next three fields limit the in-memory change history for watches. */
   readonly historyChangesMax: number
   readonly historyBytesMax: number
   readonly nodeHistoryBytesMax: number
@@ -90,7 +90,7 @@ export const NODE_LIMITS: NodeLimits = {
   writeBufferBytes: 16 * MIB
 }
 
-/** A LevelDB compaction rewrites about a dozen 2 MiB files, however small the disk is. */
+/** Even a small disk needs this much free space for a LevelDB compaction. */
 const LOW_BYTES_MIN = 32 * MIB
 
 /** Scales `limits` down for disks smaller than 8 GiB. */
@@ -104,8 +104,8 @@ export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMI
   const logBytesMax = share(8, limits.logBytesMax)
   const writeBufferBytes = share(64, limits.writeBufferBytes)
   const flushOverheadBytes = Math.min(limits.flushOverheadBytes, writeBufferBytes)
-  // A follower buffers up to twice this limit, and a flush needs twice the buffered size on disk.
-  // That must fit while the disk is not low, or flushes would stall forever.
+  // A flush can need four times this limit on disk: a follower buffers up to twice the limit, and
+  // writing needs twice the buffered size. That must fit in `diskLowBytes`, or flushes could stall.
   const unflushedBytesMax = Math.floor((diskLowBytes - flushOverheadBytes) / 5)
   return {
     ...limits,

@@ -9,8 +9,8 @@ import type { LocalNode, RouterTransport } from '../routing/types.ts'
 import type { Link, PeerId, Transport, TransportHandlers } from '../transport/transport.ts'
 
 /**
- * Large requests are forwarded only while the link's queue is at most this full, because they delay
- * Raft messages. At ten times this value, late heartbeats cause elections.
+ * Large requests delay Raft messages, so they are forwarded only while the link's send queue is at
+ * most this full. A ten times higher threshold delays heartbeats enough to cause elections.
  */
 const FORWARD_FILL_MAX = 1 / 16
 /** Smaller frames are always forwarded. */
@@ -57,12 +57,12 @@ export class LocalTransport implements RouterTransport, LocalNode {
   }
 
   request(request: Request, onReply: (reply: Reply) => void): void {
-    // The body of a get is the caller's key, which the caller may reuse after a timeout. Other
-    // bodies are encoded once and never modified, so they can be shared.
+    // Copy the key of a get, because the caller may reuse its buffer after a timeout. The bodies of
+    // other requests are never modified and need no copy.
     const own =
       request.kind === 'get' ? { ...request, body: new Uint8Array(request.body) } : request
     const respond = (reply: Reply): void => {
-      // Callers get views into the body, which must not alias a cache or a shared slab.
+      // Copy the body, so that the caller cannot modify the node's cache or shared buffers.
       const copy = { ...reply, body: new Uint8Array(reply.body) }
       this.#defer(this.#replies, () => onReply(copy))
     }

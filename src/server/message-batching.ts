@@ -20,12 +20,12 @@ interface PeerBuffer {
   deferredBytes: number
 }
 
-/** A frame is sent at this size. The limits in protocol/limits.ts allow for one more message. */
+/** A frame is sent once it reaches this size. Its last message may take it beyond this size. */
 const BODY_FILL_BYTES = 2 * 1024 * 1024
 const HEAD_FILL_BYTES = 96 * 1024
 /** Appends are deferred while the link's queue is fuller than this. */
 const APPENDS_FILL_MAX = 1 / 8
-/** More than all groups normally have in flight to one peer. */
+/** Further appends to a peer are dropped when this many bytes are already deferred. */
 const DEFERRED_BYTES_MAX = 32 * 1024 * 1024
 
 /**

@@ -84,7 +84,6 @@ const SILENCE_MS_MAX = 5_000
 /** A refused link stays open at least this long, so that the peer can read the reason. */
 const REFUSAL_LINGER_MS = 500
 
-/** Stays well below the size limit of a frame head. */
 const DIGESTS_PER_FRAME = 1_000
 
 /** The sender id for client requests that node `peer` forwards. */
@@ -151,7 +150,7 @@ export class MessageHandler {
     }
   }
 
-  /** Clients accept only nodes of an adjacent version, so older clients get their own version. */
+  /** Reports an older client's own version to it, because clients refuse much newer nodes. */
   hello(location: NodeLocation, peerHello: Uint8Array | undefined): Uint8Array {
     const own = this.ownHello(location)
     const peer = peerHello === undefined ? undefined : readHello(peerHello)
@@ -240,7 +239,7 @@ export class MessageHandler {
     }
   }
 
-  /** Nodes of different clusters refuse each other; only the peer's own refusal is processed. */
+  /** Ignores all frames from a refused peer, except a refusal with LOST_MEMBER_ADDRESS. */
   #onRefusedPeerFrame(peer: PeerId, clusterId: ClusterId, { kind, head }: Frame): void {
     if (kind !== FRAME.refused) return
     const { reason, nonce } = decodeRefused(head)
@@ -255,10 +254,10 @@ export class MessageHandler {
     })
   }
 
-  /** Also closes refused and silent links. */
+  /** Sends this node's status to all peers, and closes refused and silent links. */
   broadcastStatus(): void {
     const now = this.#node.host.clock.monotonic()
-    // This process was paused, so the peers' frames may still be waiting in the sockets.
+    // After a pause of this process, peers only appear silent: their frames are not read yet.
     if (now - this.#statusSentAt > SILENCE_MS_MAX / 2) {
       probe('server: wakes from a long pause')
       for (const peer of this.#lastReceivedAt.keys()) this.#lastReceivedAt.set(peer, now)
@@ -370,7 +369,7 @@ export class MessageHandler {
     forwarder.cancel(peer, id)
   }
 
-  /** Clients may send operator changes to the system group; only nodes may send other writes. */
+  /** In the system group, clients may make only operator changes, such as draining a node. */
   #isAuthorized(peer: PeerId, { kind, group, body }: Request): boolean {
     if (kind !== 'mutate' || group !== SYSTEM_GROUP) return true
     const { operation } = decodeCommand(body)
@@ -389,7 +388,7 @@ export class MessageHandler {
     return encodeReply(this.#toReply(version, request, answer), version)
   }
 
-  /** Uses the formats of `version`. A forwarded reply keeps its original epoch. */
+  /** Builds the reply in the format of `version`. A forwarded reply keeps its map epoch. */
   #toReply(
     version: number,
     { id, kind }: Request,
@@ -518,7 +517,7 @@ export class MessageHandler {
     this.#resendMapIfStale(peer, epoch)
   }
 
-  /** Waits for a second outdated status, because the first may have crossed a map broadcast. */
+  /** Resends the map only after two outdated statuses, because the map may still be in transit. */
   #resendMapIfStale(peer: PeerId, epoch: number): void {
     const hello = this.#node.membership.hello(peer)
     if (epoch >= this.#epoch) this.#stalePeers.delete(peer)
@@ -559,7 +558,6 @@ export class MessageHandler {
     this.#transport.send(peer, push)
   }
 
-  /** Returns undefined unless this node is a member. */
   #mapPush(): readonly Uint8Array[] | undefined {
     const { map, isMember } = this.#node.membership
     if (map === undefined || !isMember) return undefined

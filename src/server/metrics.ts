@@ -58,7 +58,8 @@ const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   gauge(
     'keymesh_group_lock_places_max',
-    'Most lock holders and waiters in any partition that this node leads; the limit is 20,000.',
+    'Highest number of lock holders and waiters in one partition that this node leads; the ' +
+      'limit is 20,000.',
     ({ groups }) => groups.locks.entriesMax
   ),
   gauge(
@@ -291,7 +292,7 @@ const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
     'counter',
     {
       name: 'keymesh_requests_total',
-      help: 'Requests that this node answered, by origin (label door), kind and result code.',
+      help: 'Requests that this node answered, by origin (the "door" label), kind and result code.',
       labels: ['door', 'kind', 'code']
     },
     ({ server }) => requestCounts(server.requestLog)

@@ -49,13 +49,13 @@ import { TransactionService } from './transaction-service.ts'
 const STATUS_MS = 1_000
 /** A node is shown as down after this long without a link. */
 const DOWN_AFTER_MS = 10_000
-/** Must not coincide with the quorum check, which marks all followers as inactive. */
+/** Differs from the check-quorum period, because all followers look inactive after that check. */
 const BALANCE_MS = 1_100
 /** How long a stopping node waits for local calls. The whole shutdown must fit into 10 s. */
 const LOCAL_CALLS_GRACE_MS = 1_500
 const CONSISTENCY_CHECK_MS = 10_000
 
-/** Allows for many nodes starting at once; a single election takes up to 2 s. */
+/** How long readiness waits for the first elections, which are slow if many nodes start at once. */
 const ELECTIONS_MS_MAX = 30_000
 
 /**
@@ -97,7 +97,7 @@ export class NodeServer implements NodeComponents {
   #stopping = false
   #publishedEpoch = 0
   #isClosed = false
-  /** The monotonic time at which the replicas were first open. */
+  /** The monotonic time at which the node finished opening its replicas. */
   #openAt = Number.POSITIVE_INFINITY
   #tickDue = Number.POSITIVE_INFINITY
   #statusAt = 0
@@ -281,8 +281,8 @@ export class NodeServer implements NodeComponents {
   }
 
   /**
-   * Empty if the node is ready. A full disk or a damaged replica is not a reason: the node still
-   * serves some requests, and if all nodes were affected, a load balancer would have no target.
+   * Empty if the node is ready. A node with a full disk or a damaged replica counts as ready,
+   * because it still serves some requests. Otherwise a load balancer could be left with no node.
    */
   get notReadyReasons(): readonly string[] {
     const reasons: string[] = []
@@ -393,8 +393,8 @@ export class NodeServer implements NodeComponents {
 
   #refuse(link: Link, refusal: LinkRefusal): void {
     const { identity, map } = this.membership
-    // Another cluster at a seed is a configuration error. The exception is a younger cluster: one
-    // of our members may have formed it after losing its disk, and our cluster has the data.
+    // A seed in another cluster is a fatal configuration error, unless that cluster is younger than
+    // ours. A younger cluster may have been formed by one of our members after it lost its disk.
     const seed = this.peerLinks.seedAt(link.address)
     const isOther = refusal.reason === 'wrong_cluster' && seed !== undefined && !this.#wasReady
     const hasOthers = (map?.nodes.length ?? 0) > 1
@@ -414,7 +414,7 @@ export class NodeServer implements NodeComponents {
     this.forwarder.tick(now)
     this.requestHandler.tick(now, now - this.#tickDue)
     this.#tickDue = now + limits.tickMs
-    // This order matters: snapshots start only between flushes, and every tick can start a flush.
+    // Run snapshots before the flusher, because a snapshot cannot start during a flush.
     if (!this.#isClosed) this.services.tick(now)
     if (!this.#stopping) this.services.flusher.tick()
     // A disk fault above may have closed the node.
@@ -527,8 +527,8 @@ function leaderlessReason(replicas: Iterable<Replica>, openMs: number): string |
 }
 
 /**
- * The reasons for which /readyz fails. Draining is one of them, so that load balancers move away,
- * although a draining node still serves requests.
+ * The reasons for which /readyz fails. A draining node still serves requests, but it fails the
+ * check so that load balancers stop using it.
  */
 export function readinessProblems({ notReadyReasons, membership }: NodeServer): readonly string[] {
   const state = membership.record?.state

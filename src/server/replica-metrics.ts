@@ -94,13 +94,13 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   }),
   statsGauge(
     'keymesh_group_sessions_max',
-    'Most client sessions in any replica on this node; the limit is 10,000.',
+    'Highest number of client sessions in one replica on this node; the limit is 10,000.',
     (stats) => stats.sessions.max
   ),
   statsGauge(
     'keymesh_group_sessions_kept_max',
-    'Most client sessions in any replica whose sessions were all used in the last ten ' +
-      'minutes, so that none can be evicted.',
+    'Highest number of client sessions in one replica, counting only replicas that cannot ' +
+      'evict a session because all were used in the last ten minutes.',
     (stats) => stats.activeSessions.max
   ),
   statsGauge(
@@ -110,7 +110,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   statsGauge(
     'keymesh_group_idempotency_keys_max',
-    'Most idempotency keys in any replica on this node; the limit is 50,000.',
+    'Highest number of idempotency keys in one replica on this node; the limit is 50,000.',
     (stats) => stats.idempotencyKeys.max
   ),
   statsGauge(
@@ -142,7 +142,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   statsGauge(
     'keymesh_raft_commit_lag_max_entries',
-    'Most uncommitted log entries in any replica on this node.',
+    'Highest number of uncommitted log entries in one replica on this node.',
     (stats) => stats.commitLag.max
   ),
   statsGauge(
@@ -152,7 +152,7 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   statsGauge(
     'keymesh_raft_apply_lag_max_entries',
-    'Most committed but unapplied log entries in any replica on this node.',
+    'Highest number of committed but unapplied log entries in one replica on this node.',
     (stats) => stats.applyLag.max
   ),
   labelled(

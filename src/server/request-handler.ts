@@ -36,10 +36,10 @@ const BYTES_PER_WEIGHT = 16 * 1024
 /** A request that has been queued for this share of its timeout is unlikely to finish in time. */
 const QUEUE_TIME_SHARE_MAX = 0.7
 
-/** Requests are not queued if the expected latency exceeds this share of their timeout. */
+/** While a queue exists, a request is rejected if it would need over this share of its timeout. */
 const LATENCY_SHARE_MAX = 0.6
 
-/** Shorter than the target latency, so that retries arrive before the node runs idle. */
+/** The retry delay is below the target latency, so that retries arrive before the node is idle. */
 const OVERLOAD_RETRY = { waitMs: 250 } as const
 export const NODES_ONLY = 'only nodes may send this command'
 
@@ -149,7 +149,7 @@ class ActiveRequest implements Responder {
     return true
   }
 
-  /** A read ends at once. A write is dropped before it is proposed, or else runs to completion. */
+  /** Cancels a read immediately. A write is cancelled only if it has not been proposed yet. */
   cancel(now: number): void {
     this.#isCancelled = true
     if (this.#isRead) this.isExpired(now)
@@ -463,7 +463,7 @@ export class RequestHandler implements RequestTracker {
   }
 }
 
-/** Setting `applied` makes the client back off from this partition only, not from the node. */
+/** The reply includes `applied`, so the client backs off from this partition, not the node. */
 function tooManySessions({ state }: Replica): ReplyContent {
   const message =
     'too many clients wrote to this partition within ten minutes (the limit is 10,000 ' +

@@ -76,7 +76,6 @@ export class RequestLog {
     }
   }
 
-  /** Wraps `localClient.call` to count and log its calls. */
   instrument(localClient: RequestRouter): RequestRouter['call'] {
     return (operation, call, done) => {
       const startedAt = this.#clock.monotonic()
@@ -174,7 +173,6 @@ function keyOfCall(operation: CallOperation): Uint8Array | undefined {
   return 'operation' in operation ? keyOf(operation.operation) : undefined
 }
 
-/** Long polls are slow by design and are not logged as slow. */
 function isLongPoll({ kind }: { readonly kind: string }): boolean {
   return kind === 'watch' || kind === 'await-grant'
 }
@@ -233,7 +231,6 @@ export class ThrottledLog {
     this.#refilledAt = clock.monotonic()
   }
 
-  /** Calls `fields` only if the line is written. */
   log(level: LogLevel, event: string, fields: () => Readonly<Record<string, unknown>>): void {
     const now = this.#clock.monotonic()
     this.#tokens = Math.min(BURST, this.#tokens + (now - this.#refilledAt) / REFILL_MS)

@@ -1,6 +1,6 @@
 import { InvalidOptions } from './options.ts'
 
-/** Signs that a path was not meant literally. Such a path would silently start an empty store. */
+/** Patterns that indicate a mistyped path, under which the node would start without its data. */
 const PATH_PROBLEMS: readonly (readonly [pattern: RegExp, problem: string])[] = [
   [/^["'\u2018-\u201f]|["'\u2018-\u201f]$/, 'begins or ends with a quote'],
   [/\s#/, 'seems to end with a comment'],
@@ -18,8 +18,8 @@ export function unquote(text: string): string {
 }
 
 /**
- * Unquotes the path of the setting `source`, and throws InvalidOptions if it still looks like a
- * mistake. A path that exists under its literal name is used instead, with a warning.
+ * Removes quotes from a path, and throws InvalidOptions if it still looks mistyped. An existing
+ * path is accepted even then, with a warning. `source` names the setting in messages.
  */
 export function cleanPath(
   source: string,

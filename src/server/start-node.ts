@@ -48,7 +48,7 @@ import { collectReplicaStats, type MetricsSource } from './replica-metrics.ts'
 
 const KEY_FILE = 'node.key'
 
-/** The failure for locks that are held or awaited through a stopping node. */
+/** The error that lock holders and waiters receive when this node stops. */
 export const STOPPING: Failure = failure(
   'unavailable',
   'this node is stopping; retry on another node'

@@ -35,7 +35,7 @@ const ORPHAN_CHECK_MS_MAX = 1_000
 export interface TransactionTimeouts {
   /** A transaction that blocks a request for this long is forced to a decision. */
   readonly waitedForMsMax: number
-  /** A part that stays prepared for this long is assumed to have lost its coordinator. */
+  /** A transaction that stays prepared for this long is assumed to have lost its coordinator. */
   readonly partAgeMsMax: number
   /** The interval at which the records of finished transactions are deleted. */
   readonly forgetMs: number
@@ -104,7 +104,7 @@ export class TransactionService implements TransactionDeps {
   #resolveOrphans(replica: Replica): void {
     const { group, state, clock } = replica
     for (const { ref, time: since } of state.transactions.parts()) {
-      // Transactions anchored in this group are recovered from their records instead.
+      // Skip transactions that this group coordinates; the coordinator recovers those itself.
       const isOld = ref.anchor !== group && clock.peek() - since > this.#partAgeMsMax
       if (isOld) this.resolver.push(ref, group)
     }

@@ -32,7 +32,6 @@ export class SimulatedClient {
     return this.#router.inFlight
   }
 
-  /** Replaced by every restart. */
   get router(): RequestRouter {
     return this.#router
   }

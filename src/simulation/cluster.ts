@@ -21,7 +21,7 @@ import { Violation } from './violation.ts'
 
 export interface ClusterOptions {
   readonly nodes: number
-  /** How many of `nodes` are not started by `boot`. They come last and join when booted. */
+  /** The number of nodes, at the end of the list, that `boot` skips so that they can join later. */
   readonly spares?: number
   /** Number of failure domains. Default: none. */
   readonly zones?: number
@@ -73,7 +73,7 @@ export class SimulatedCluster {
         zone: options.zones === undefined ? '' : `zone${(i % options.zones) + 1}`,
         seeds: i === 0 ? [] : i < expect ? [addressOf('node1')] : neighbours,
         replacementSeeds: neighbours,
-        // No older cluster exists in this simulator, so there is no need to listen for one.
+        // `listenMs` is 0 because no existing cluster could dial the node.
         formation: { bootstrap: i === 0, expect, partitions, replicas, moves, listenMs: 0 },
         limits: options.limits,
         stateLimits: options.stateLimits,
@@ -125,7 +125,7 @@ export class SimulatedCluster {
     })
   }
 
-  /** Describes a group whose intact members do not all follow its current leader, if any. */
+  /** Describes a healthy replica that does not follow its group's leader, if there is one. */
   get leadershipProblem(): string | undefined {
     const leaders = new Map<GroupId, Replica>()
     // A node with a damaged disk may lead until it detects the damage.
@@ -202,7 +202,10 @@ export class SimulatedCluster {
       for (const { group, state } of server?.host.replicas() ?? []) {
         const { parts, records } = state.transactions.counts
         if (parts + records > 0)
-          return `group ${group} on ${name}: ${parts} parts, ${records} records`
+          return (
+            `group ${group} on ${name} has ${parts} prepared transactions and ${records} ` +
+            'transaction records'
+          )
       }
     }
     return undefined
@@ -211,7 +214,7 @@ export class SimulatedCluster {
   oversizedLog(bytes: number): string | undefined {
     for (const { name, server } of this.intactNodes) {
       const logBytes = server?.services.log.bytes ?? 0
-      if (logBytes > bytes) return `${name}: ${logBytes} bytes`
+      if (logBytes > bytes) return `the log of ${name} has ${logBytes} bytes`
     }
     return undefined
   }
@@ -248,7 +251,7 @@ export class SimulatedCluster {
     }
   }
 
-  /** Uses the maps of the running nodes, or the maps on disk if no node runs. */
+  /** Whether a cluster map lists the node as removed. Reads the maps on disk if no node runs. */
   #isRemoved({ name }: SimulatedNode): boolean {
     const alive = this.nodes.map(({ server }) => server?.membership.map)
     const written = (): typeof alive => {

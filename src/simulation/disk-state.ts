@@ -54,9 +54,9 @@ function logEnd(image: DiskImage): number {
 }
 
 /**
- * Returns the log ranges in which the node must detect corruption.
- * - `recorded`: the store marks these ranges as durable.
- * - `unrecorded`: the rest, up to the newest batch. A later crash can hide corruption here.
+ * Returns the byte ranges of the log in which the node must detect corruption.
+ * - `recorded`: ranges that the state store lists as durable.
+ * - `unrecorded`: later ranges, except the newest batch. A further crash can hide corruption there.
  */
 export function verifiableRanges(node: SimulatedNode): {
   readonly recorded: readonly FileRange[]
@@ -153,7 +153,8 @@ export function storeProblem({ name, server, store }: SimulatedNode): string | u
   if (left !== undefined) return `${name} has data of group ${left} but no replica`
   for (const { group } of host.replicas()) {
     const [stored, expected] = [found.get(group) ?? 0, flusher.durableIndex(group)]
-    if (stored !== expected) return `${name}, group ${group}: index ${stored}, not ${expected}`
+    if (stored !== expected)
+      return `${name} stores group ${group} at index ${stored}; expected ${expected}`
   }
   const all = store.all(prefixRange(Uint8Array.of(1))).length
   return all === entries ? undefined : `${name}: ${all - entries} entries belong to no group`

@@ -51,7 +51,7 @@ export class SimulatedDisk implements Disk {
   syncDelayMs = 0
   /** Capacity. An append that exceeds it fails and writes nothing. */
   bytesMax = Number.POSITIVE_INFINITY
-  /** `space` reports this many more free bytes than there are. */
+  /** The number of bytes by which `space` overstates the free space. */
   overreportedBytes = 0
   readonly #sim: Simulator
   readonly #name: string
@@ -62,7 +62,7 @@ export class SimulatedDisk implements Disk {
   #process: Process | undefined
   #directoryVersion = 0
   #durableVersion = 0
-  /** Undefined unless the disk hangs. */
+  /** The syncs that are waiting while the disk hangs; undefined if it does not hang. */
   #hungSyncs: (() => void)[] | undefined
   #failSyncs = 0
   #failAppends = 0
@@ -146,7 +146,10 @@ export class SimulatedDisk implements Disk {
 
   /** Replaces the contents with `image`. No process may be attached. */
   restore(image: DiskImage): void {
-    assert(this.#process === undefined, `the disk of ${this.#name} is in use`)
+    assert(
+      this.#process === undefined,
+      `cannot restore the disk of ${this.#name} while it is in use`
+    )
     this.#files = new Map([...image].map(([name, content]) => [name, durableFile(content)]))
     this.#durableFiles = new Map(this.#files)
   }
@@ -176,7 +179,7 @@ export class SimulatedDisk implements Disk {
     this.#durableFiles = new Map(files)
   }
 
-  /** Returns a view of the file's prefix that survives any crash. A failed sync ends the prefix. */
+  /** Returns the prefix of the file that survives any crash. It ends at the first failed sync. */
   durable(name: string): Uint8Array {
     const file = this.#durableFiles.get(name)
     if (file === undefined) return NO_BYTES
@@ -376,7 +379,6 @@ export function appendTo(file: SimulatedFile, bytes: Uint8Array): void {
   file.bytes.set(bytes, file.lastAppend)
 }
 
-/** Added bytes are zero. */
 function resize(file: SimulatedFile, length: number): void {
   if (length > file.bytes.length) {
     const grown = new Uint8Array(Math.max(file.bytes.length * 2, length))

@@ -31,10 +31,10 @@ const NAME = /^log-(\d{12})\.segment$/
 export class DurableLog {
   readonly #disk: SimulatedDisk
   readonly #onCompact: (group: GroupId, snapshot: SnapshotMetadata) => void
-  /** Compactions not yet reported. A later tombstone cancels the report for its group. */
+  /** Compactions that have not been passed to `onCompact` yet. */
   readonly #snapshots = new Map<GroupId, SnapshotMetadata>()
   #groups = new Map<GroupId, DurableGroup>()
-  /** 0 until a segment is found. */
+  /** The number of the segment being read, or 0 if none has been found. */
   #segment = 0
   #offset = 0
   /** Sequence number of the last record read, or 0. */
@@ -131,7 +131,7 @@ export class DurableLog {
     }
   }
 
-  /** Creates the groups that are not known yet. Their entries may be in deleted segments. */
+  /** Adds the groups that only the checkpoint lists, because their older segments were deleted. */
   #checkpoint(payload: Uint8Array): void {
     for (const { group, replica, hardState, snapshot, last } of decodeCheckpoint(payload)) {
       if (replica === 0) continue
@@ -189,13 +189,12 @@ export class TermList {
     return index === this.#base ? this.#baseTerm : this.#terms[index - this.#base - 1]
   }
 
-  /** Drops the entries from `index` on and appends one. Requires base < index <= last + 1. */
+  /** Sets the term at `index` and drops all later entries. Requires base < index <= last + 1. */
   put(index: Index, term: Term): void {
     this.#terms.length = index - this.#base - 1
     this.#terms.push(term)
   }
 
-  /** Ignores indexes outside the list. */
   setTerm(index: Index, term: Term): void {
     if (index > this.#base && index <= this.last) this.#terms[index - this.#base - 1] = term
   }

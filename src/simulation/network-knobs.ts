@@ -15,7 +15,7 @@ export interface NetworkKnobs {
   reorderMs: number
   /** Time until a link across a network partition breaks. */
   linkTimeoutMs: readonly [number, number]
-  /** Delay of a late close after a process is killed. */
+  /** The range of delays with which a peer may see a killed process's link close. */
   lateCloseMs: readonly [number, number]
   dialTimeoutMs: number
   /** Limit of undelivered bytes per link, direction and channel. */

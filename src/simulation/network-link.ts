@@ -31,7 +31,7 @@ interface Network {
   onKilled(process: Process): void
 }
 
-/** A `pending` end waits for the hello reply. An `over` end is closed. */
+/** The state of one end of a link: waiting for the hello reply, open, or closed. */
 type EndState = 'pending' | 'up' | 'over'
 
 interface End {
@@ -129,7 +129,7 @@ export class SimulatedLink {
     return Math.min(1, (queuedBytes + stuckBytes) / this.#network.knobs.queuedBytesMax)
   }
 
-  /** Runs `run` at `to` after the queued main frames, unless a network partition drops it. */
+  /** Schedules `run` at end `to`, behind the queued frames. A network partition may drop it. */
   call(to: End, label: string, run: () => void): void {
     const network = this.#network
     if (network.isBlocked(this.other(to).endpoint.self, to.endpoint.self)) {
@@ -163,7 +163,7 @@ export class SimulatedLink {
     else this.#closeLate(this.other(dead))
   }
 
-  /** Delivers a prefix of the next frames to each end. Call `break` afterwards. */
+  /** Delivers only the first few of the queued frames to each end. Call `break` afterwards. */
   deliverPartially(): void {
     const { random, sim } = this.#network
     for (const to of this.ends) {
@@ -389,7 +389,6 @@ export class SimulatedEndpoint implements Transport {
     this.process.timers.soon(done)
   }
 
-  /** Call when the process has been killed. */
   die(): void {
     this.#stopped = true
     for (const { link, end } of this.#links.values()) link.die(end)

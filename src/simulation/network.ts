@@ -9,7 +9,7 @@ import { DEFAULT_KNOBS, drawDelay, type NetworkKnobs } from './network-knobs.ts'
 import { SimulatedEndpoint, type SimulatedLink } from './network-link.ts'
 import type { Process, Simulator } from './simulator.ts'
 
-/** Long enough for processes to restart in between. */
+/** The delay before a frame is replayed. It is long enough for a process to restart meanwhile. */
 const REPLAY_DELAY_MS = [200, 20_000] as const
 
 /**
@@ -34,7 +34,7 @@ const LATE_ID = 2 ** 40
 
 interface LateCopy {
   readonly frame: Uint8Array
-  /** False for frames between replicas, because replayed heartbeats would delay elections. */
+  /** Whether the frame may be replayed after faults end. Old heartbeats would delay elections. */
   readonly isSafeAfterFaults: boolean
 }
 
@@ -51,7 +51,7 @@ export class SimulatedNetwork {
   readonly sent = { frames: 0, bytes: 0 }
   /** Links closed for a malformed frame. Each is a bug: this network never corrupts frames. */
   readonly malformed: string[] = []
-  /** Owns the events of the network itself. */
+  /** The pseudo-process on which link timeouts and replays are scheduled. */
   readonly #process: Process
   readonly #byAddress = new Map<string, SimulatedEndpoint>()
   #endpoints: SimulatedEndpoint[] = []
@@ -96,7 +96,7 @@ export class SimulatedNetwork {
 
   /**
    * Blocks traffic from `from` to `to`, by default in both directions. Returns an idempotent
-   * function that heals this network partition. Overlapping ones heal independently.
+   * function that heals this network partition without affecting overlapping partitions.
    */
   partition(
     from: readonly PeerId[],

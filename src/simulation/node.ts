@@ -28,7 +28,7 @@ interface SimulatedNodeOptions {
   readonly keepsFlags?: boolean
   readonly limits: Partial<NodeLimits>
   readonly stateLimits?: Partial<StateLimits> | undefined
-  /** Called at every start. */
+  /** Creates the observer each time the node starts. */
   readonly observer?: (node: SimulatedNode) => ReplicaObserver
   readonly logger?: Logger | undefined
   readonly slowMs?: number | undefined
@@ -52,11 +52,11 @@ export const addressOf = (name: string): string => `/sim/${name}`
 export class SimulatedNode {
   readonly disk: SimulatedDisk
   readonly store: SimulatedStore
-  /** Clock speed relative to virtual time. Like the next three fields, it is read at boot. */
+  /** Clock speed relative to virtual time. A change takes effect at the next boot. */
   clockRate = 1
   /** The highest supported protocol version. Default: the latest. */
   version: number | undefined
-  /** The server class to run. Default: that of this build. */
+  /** The server class to run. Default: the NodeServer of this build. */
   program: typeof NodeServer | undefined
   http = ''
   readonly #sim: Simulator
@@ -121,8 +121,8 @@ export class SimulatedNode {
   }
 
   /**
-   * Empties the disk. The node restarts without the bootstrap flag, which could create a second
-   * cluster. The node must be down.
+   * Empties the disk; the node must be down. By default the node then restarts without the
+   * bootstrap flag, so that it does not form a second cluster.
    */
   wipe(): void {
     this.#hasOriginalDisk = false
@@ -141,7 +141,6 @@ export class SimulatedNode {
     this.#absence = undefined
   }
 
-  /** The failure domain, or an empty string. */
   get zone(): string {
     return this.#options.zone ?? ''
   }

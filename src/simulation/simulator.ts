@@ -45,8 +45,8 @@ export interface Process {
 }
 
 /**
- * More events and frames than this within LIVELOCK_MS indicate a livelock. A loaded cluster has a
- * few hundred, and about 12,000 under tenfold overload.
+ * More events and frames than this within LIVELOCK_MS indicate a livelock. For comparison, a busy
+ * cluster takes a few hundred such steps, and about 12,000 under tenfold overload.
  */
 const LIVELOCK_STEPS = 100_000
 const LIVELOCK_MS = 100
@@ -85,7 +85,7 @@ export class Simulator {
   #stepsSince = 0
   #steps = 0
   readonly #ranks: Random
-  /** Owns the events that resume slow processes. */
+  /** The pseudo-process on which slow processes are scheduled to resume. */
   readonly #scheduler: Process
   readonly #queue = new TinyQueue<Event>([], compareEvents)
 

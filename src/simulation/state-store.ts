@@ -23,7 +23,7 @@ interface SimulatedStoreOptions {
 type Done = (fault: DiskFault | undefined) => void
 type Entry = readonly [key: Uint8Array, value: Uint8Array]
 
-/** Shared with views and copied on write. */
+/** The store's data. Views share it, so it is copied before the next write. */
 interface Content {
   readonly values: Map<string, Uint8Array>
   /** The sorted keys, computed on demand. */
@@ -43,7 +43,7 @@ type TableDamage = (typeof TABLE_DAMAGE)[number]
 
 export type StoreImage = ReadonlyMap<string, Uint8Array>
 
-/** Time to write a full log to a table. The log is deleted afterwards. */
+/** The time needed to convert a full write-ahead log into a table file. */
 const TABLE_MS = 20
 
 const UNLIMITED: DiskSpace = {
@@ -131,7 +131,7 @@ export class SimulatedStore implements StateStore {
 
   /** Damages the write-ahead log with index `log`. No process may be attached. */
   damageLog(log: number, damage: WalDamage): void {
-    assert(this.#process === undefined, 'the store is open')
+    assert(this.#process === undefined, 'cannot damage the write-ahead log of an open store')
     const logs = this.#wals
     const kept = logs.map((batches, i) => {
       if (i !== log) return batches
@@ -184,7 +184,7 @@ export class SimulatedStore implements StateStore {
 
   /** Replaces the contents with `image`. No process may be attached. */
   restore(image: StoreImage): void {
-    assert(this.#process === undefined, 'the store is open')
+    assert(this.#process === undefined, 'cannot restore an image into an open store')
     this.#content = { values: new Map(image), order: undefined }
     this.#shared = false
     this.#wals = [[]]
@@ -240,7 +240,7 @@ export class SimulatedStore implements StateStore {
     })
   }
 
-  /** Only takes time, because deleted keys use no space here. */
+  /** Simulates only the delay, because deleted keys use no space in this store. */
   compact(_first: Uint8Array, _last: Uint8Array, done: Done): void {
     this.#later(this.#delay() + this.delayMs, 'compact state', () => {
       if (!this.#isClosed) done(undefined)
@@ -342,7 +342,7 @@ function lowerBound(order: readonly string[], text: string): number {
   return low
 }
 
-const unreadable = (): DiskFault => diskDamage('the state store cannot be read: simulated')
+const unreadable = (): DiskFault => diskDamage('cannot read the state store: simulated fault')
 const sizesOf = (log: readonly WalBatch[]): number[] => log.map(({ bytes }) => bytes)
 const keyTextOf = ({ key }: StateWrite): string => textOf(key)
 

@@ -5,11 +5,14 @@ import type { TrustedClock } from '../../replication/group-clock.ts'
 
 /** A node whose time is further than this from the median is not made a leader. */
 const SKEW_MS_MAX = 5_000
-/** A larger jump against the monotonic clock means that the wall clock was stepped, not slewed. */
+/** A larger change of the wall clock relative to the monotonic clock counts as a clock jump. */
 export const CLOCK_STEP_MS = 500
-/** Nodes send one status per tick. A reading expires after this many ticks without one. */
+/** A peer's clock reading is discarded after this many ticks without a status from the peer. */
 const SILENT_TICKS_MAX = 5
-/** Delays a correction, because the first statuses read after a process pause are outdated. */
+/**
+ * Skew must last this many ticks before it is corrected. After a process pause, outdated status
+ * messages briefly look like skew.
+ */
 const CORRECTION_DELAY_TICKS = 3
 
 /** The clocks of another node, as offsets from the local monotonic clock. */
@@ -32,9 +35,9 @@ interface SortedReadings {
   readonly wall: readonly number[]
   /** The times of nodes that know the cluster time. */
   readonly known: readonly number[]
-  /** `known`, and the times of nodes of version 1. */
+  /** The times of nodes that know the cluster time or run version 1. */
   readonly voting: readonly number[]
-  /** The times of all nodes. An unconfirmed time is omitted if it is before the stored time. */
+  /** The times of all nodes, except unconfirmed times earlier than this node's stored time. */
   readonly plausible: readonly number[]
 }
 
@@ -47,7 +50,7 @@ export interface InitialTime {
   readonly isGuess?: boolean
   /** The disk has no stored cluster time, and `time` is taken from the wall clock. */
   readonly isNew?: boolean
-  /** The stored cluster time. Set only after a reboot, when `time` depends on the wall clock. */
+  /** The cluster time that was stored before the machine rebooted; unset without a reboot. */
   readonly beforeReboot?: number
 }
 
@@ -96,7 +99,7 @@ export class ClusterClock implements TrustedClock {
     return this.#isGuess
   }
 
-  /** Whether this node has learned the cluster time, or agreed on one with others. */
+  /** Whether this node's cluster time is confirmed, and not just taken from its wall clock. */
   get isKnown(): boolean {
     return this.#isKnown
   }
@@ -199,7 +202,7 @@ export class ClusterClock implements TrustedClock {
     const { known, voting, plausible } = this.#others
     if (this.#isKnown) return agreedMedian(voting, this.#offset)
     if (known.length > 0) return agreedMedian(known.slice(1), known[0] as number)
-    // Version 1 nodes do not wait for a majority, so no node does in a mixed cluster.
+    // A new node waits for a majority of clocks, unless a peer runs version 1, which never waits.
     const needsMajority = this.#beforeReboot === undefined && voting.length === 0
     return agreedMedian(plausible, this.#offset, needsMajority ? this.#nodeCount() : 0)
   }
@@ -219,9 +222,9 @@ export class ClusterClock implements TrustedClock {
 }
 
 /**
- * Returns the median of `others` (ascending) and `own`, provided that at least half of the values,
- * and more than half of `nodeCount`, are close to it. Of two middle values the lower one wins: a
- * slow clock keeps keys too long, but a fast clock deletes them early.
+ * Returns the median of `others` (ascending) and `own`, or undefined if too few values are close to
+ * the median. At least half of the values, and more than half of `nodeCount`, must be close. With
+ * an even count the lower middle value is used, because expiring keys late is safer than early.
  */
 function agreedMedian(others: readonly number[], own: number, nodeCount = 0): number | undefined {
   const middle = others.length >> 1

@@ -5,19 +5,19 @@ import { type ClusterId, isYounger } from '../../protocol/ids.ts'
 import { UnusableData } from '../data/identity.ts'
 
 /*
- * A member that loses its disk and restarts with --bootstrap forms a second, empty cluster unless
- * another member dials it in time. Members of the first cluster later find it at the address of the
- * lost member and refuse the link with that reason. The duplicate must then stop serving, also
- * after a restart.
+ * A member that loses its disk and restarts with --bootstrap may form a second, empty cluster: a
+ * duplicate. When members of the original cluster dial the lost member's address, they reach the
+ * duplicate and refuse the link with LOST_MEMBER_ADDRESS. This refusal is called a claim. The
+ * duplicate must then stop serving and stay stopped after a restart.
  */
 
 /** Contains the id of the older cluster. The node does not start while this file exists. */
 const FILE = 'superseded-by'
 
-/** A refusal reason, followed by the older cluster's id, that stops a member of the duplicate. */
+/** The prefix of the refusal that stops a duplicate cluster. The older cluster's id follows. */
 export const SUPERSEDED_BY = 'superseded_by '
 
-/** What a node knows when another cluster claims its address for a missing member. */
+/** The evidence when another cluster reports that this node has a missing member's address. */
 interface Claim {
   readonly map: ClusterMap
   readonly bootstrapMap: ClusterMap | undefined
@@ -46,7 +46,7 @@ export function isDuplicateOf(other: ClusterId, claim: Claim): boolean {
   return claim.hasSecondClaimant || (isFormedAlone && nodes.length < Math.max(2, settings.replicas))
 }
 
-/** The marker is durable when this function returns. */
+/** Durably records that cluster `other` replaces this node's cluster. */
 export function markSuperseded(disk: Disk, other: ClusterId): void {
   disk.replace(FILE, utf8(other))
 }

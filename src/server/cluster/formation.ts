@@ -12,9 +12,9 @@ import {
 } from './membership.ts'
 import type { PeerLinks } from './peer-links.ts'
 
-/** Members dial a missing node at least this often; see peer-links.ts. */
+/** How long an empty node waits for an existing cluster to dial it; see peer-links.ts. */
 export const LISTEN_MS = 1_000
-/** Caps the time counted per tick, because a paused process does not accept connections. */
+/** A tick adds at most this much listening time, because a paused process cannot be dialled. */
 const STEP_MS_MAX = 200
 
 interface FormationDeps {
@@ -56,8 +56,8 @@ export class Formation {
   }
 
   /**
-   * With `bootstrap: 'auto'`, discards all reports: since its last report, a node may have received
-   * a map from a node that has now disconnected.
+   * With `bootstrap: 'auto'`, discards the reports of all peers. They may be outdated, because
+   * `peer` may have sent a cluster map to the other peers just before it disconnected.
    */
   onLinkChange(peer: PeerId): void {
     if (this.#deps.options.bootstrap !== 'auto') this.#reports.delete(peer)
@@ -93,7 +93,7 @@ export class Formation {
     return 'waitsFor' in others ? others.waitsFor : []
   }
 
-  /** Logs why the node waits, unless the reason has just changed. Call it once a second. */
+  /** Logs what the node waits for, once the reason is stable. Call it once a second. */
   logWaitReason(): void {
     const { waitsFor } = this
     const text = waitsFor.join(', ')
@@ -146,7 +146,7 @@ export class Formation {
     return { waitsFor: [`node ${first.nodeId} to form the cluster`] }
   }
 
-  /** Whether `peer` is linked to all `nodes`, and has no peer that this node lacks. */
+  /** Whether `peer` is linked to all `nodes`, and this node is linked to all peers of `peer`. */
   #hasSamePeers(peer: PeerId, nodes: ReadonlySet<PeerId>): boolean {
     const { membership, peerLinks } = this.#deps
     const linked = this.#reports.get(peer)?.peers.map(({ node }) => node)

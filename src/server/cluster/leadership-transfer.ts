@@ -7,7 +7,7 @@ import type { PeerLinks } from './peer-links.ts'
 
 /** A preferred leader must be linked for this long before leadership returns to it. */
 const STABLE_LINK_MS = 3_000
-/** Transfers started per tick. During a transfer, a group rejects writes for a few ms. */
+/** The limit on transfers started per tick, since each transfer briefly rejects writes. */
 const TRANSFERS_MAX = 8
 
 const HANDOVER_MS_MAX = 2_000
@@ -45,7 +45,7 @@ export class LeaderBalancer {
     if (!replica.isLeader) return false
     const { raft, locations } = replica
     const [first] = locations.placement.members
-    // Match by node: the map may have a newer replica id (see placement/membership-change.ts).
+    // Compare node ids, because the map and the Raft configuration may differ in the replica id.
     const preferred = raft.configuration.members.find(({ node }) => node === first?.node)
     if (preferred === undefined || preferred.replica === replica.id) return false
     if (!this.#peerLinks.mayLead(preferred.node, replica.group)) return false
@@ -62,7 +62,7 @@ export class LeaderBalancer {
   }
 }
 
-/** A new leader would have to restart the snapshot. */
+/** Leadership is not transferred during a snapshot, which the new leader would have to resend. */
 function isSendingSnapshot({ raft }: Replica): boolean {
   return raft.configuration.members.some(({ replica }) => {
     const progress = raft.progress(replica)
@@ -88,7 +88,7 @@ export class LeaderEvictor {
     this.#timers = timers
   }
 
-  /** Calls `done` when no leadership is left that can be transferred, or after 2 s. */
+  /** Transfers leadership where possible. Calls `done` when finished, or after at most 2 s. */
   run(done: () => void): void {
     const deadline = this.#clock.monotonic() + HANDOVER_MS_MAX
     const step = (): void => {

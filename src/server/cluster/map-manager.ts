@@ -52,7 +52,7 @@ export class MapManager {
     return this.#isOpen
   }
 
-  /** Undefined unless this node is an initial member. */
+  /** The cluster's first map; undefined unless this node is an initial member. */
   get bootstrapMap(): ClusterMap | undefined {
     return readBootstrapMap(this.#deps.disk)
   }
@@ -97,8 +97,8 @@ export class MapManager {
   }
 
   /**
-   * A process tries to join only one cluster, because its components keep state about it. If
-   * another cluster replaces that one, the node fails and must be restarted.
+   * Returns whether the map belongs to the cluster that this process first tried to join. Switching
+   * to another cluster requires a restart, because components keep state about the first cluster.
    */
   #checkJoiningCluster({ clusterId }: ClusterMap): boolean {
     const { membership, logger, fatal } = this.#deps
@@ -134,7 +134,7 @@ export class MapManager {
     if (isDuplicateOf(cluster, claim)) this.stopAsDuplicateOf(cluster)
   }
 
-  /** Also stops the linked members. The stop is graceful, so that the message reaches them. */
+  /** Stops this node and notifies its peers. The stop is graceful so that the notice is sent. */
   stopAsDuplicateOf(other: ClusterId): void {
     const { membership, disk, broadcastRefusal, onRemoved } = this.#deps
     if (this.#isRemoved || !membership.isMember) return
@@ -153,7 +153,7 @@ export class MapManager {
     })
   }
 
-  /** The mark persists across restarts. */
+  /** Records on disk that the local replica of `group` is damaged. */
   markDamaged(group: GroupId): void {
     this.updateIdentity(({ damaged }) => ({ damaged: [...damaged, group] }))
   }

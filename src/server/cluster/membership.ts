@@ -24,7 +24,7 @@ import type { Identity } from '../data/identity.ts'
 import type { RollbackDetector } from '../data/rollback-detection.ts'
 import { MOVE_DEFAULTS } from '../limits.ts'
 
-/** The refusal reason for a node of another cluster at the address of a missing member. */
+/** The refusal reason used when a missing member's address is answered by another cluster. */
 export const LOST_MEMBER_ADDRESS = 'lost_member_address'
 
 const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/|dns[46]?\/localhost\/)/
@@ -105,7 +105,7 @@ export class Membership {
     }
   ) {
     this.#identity = identity
-    // A map without a cluster id in the identity is left by a crash while joining: ignore it.
+    // Ignore the stored map if the node crashed while joining, before it saved the cluster id.
     this.#map = identity.clusterId === '' ? undefined : deps.map
     if (this.#map !== deps.map) probe('server: restarts after an incomplete join')
     this.#formation = deps.formation
@@ -163,7 +163,8 @@ export class Membership {
       const versions = `version ${hello.version}; the other side runs version ${this.version}`
       return refuse(`protocol version: the refused peer runs ${versions}`, hello)
     }
-    if (hello.client !== (link.role === 'client')) return refuse('the hello has the wrong role')
+    if (hello.client !== (link.role === 'client'))
+      return refuse('the role in the hello (client or node) differs from the role of the link')
     if (hello.client) return this.#checkClient(hello)
     if (hello.nodeId !== link.peer)
       return refuse('the node id in the hello differs from the peer id')
@@ -317,8 +318,8 @@ export function createBootstrapMap(
 }
 
 /**
- * Sends `register-node` to the system group until the map has this node's current addresses. That
- * needs a working majority, so nodes whose addresses can all change at once must use DNS names.
+ * Sends `register-node` to the system group until the map has this node's current addresses. This
+ * needs a reachable majority. If all IP addresses can change at once, nodes must use DNS names.
  */
 export class Registration {
   readonly #localClient: RequestRouter

@@ -23,7 +23,7 @@ interface DialState {
 
 interface Target {
   readonly addresses: readonly string[]
-  /** One per address, so that a dial that hangs does not delay the other addresses. */
+  /** Each address has its own dial state, so that a hanging dial does not delay the others. */
   readonly dials: readonly DialState[]
   /** The link has just closed, so a refused connection means that the process has exited. */
   isSuspect: boolean
@@ -31,7 +31,7 @@ interface Target {
   isAccepted: boolean
 }
 
-/** `node` is undefined unless a linked node, or this node, answered at `address`. */
+/** `node` is the node that answered at `address`, provided it is linked or is this node. */
 interface SeedState {
   readonly address: string
   readonly node: PeerId | undefined
@@ -41,13 +41,13 @@ const BACKOFF_MS_MIN = 100
 /** The longest back-off for a peer that closes every link immediately. */
 const BACKOFF_MS_MAX = 2_000
 /**
- * The longest back-off for an address that does not answer. Including jitter and delay, a missing
- * member must be dialled within LISTEN_MS, or an empty node at its address may form a new cluster.
+ * The longest back-off for an address that does not answer. It must be well below LISTEN_MS, so
+ * that a member that lost its disk is dialled before it can form a new cluster.
  */
 const UNREACHABLE_BACKOFF_MS_MAX = 400
 /** The node with the higher id waits this much longer, so that both rarely dial at once. */
 const HIGHER_ID_DELAY_MS = 300
-/** A dial without a result is abandoned after this time, e.g. when a link already existed. */
+/** A dial is abandoned if the transport reports neither success nor failure within this time. */
 const DIAL_MS_MAX = 10_000
 
 /**
@@ -206,7 +206,7 @@ export class PeerLinks {
     const target = this.#targets.get(peer)
     if (target === undefined) return
     target.isSuspect = true
-    // Start with one address: another one, such as loopback, may refuse although the peer runs.
+    // Redial only the last used address now. Others, such as loopback, may refuse for a live peer.
     const first = target.dials.find(({ addresses }) => addresses[0] === address) ?? target.dials[0]
     for (const dial of target.dials) {
       if (target.isAccepted && dial === first) this.#dial(dial, now)
@@ -219,7 +219,7 @@ export class PeerLinks {
       if (seed.pending !== address) continue
       this.#backOff(seed, now, UNREACHABLE_BACKOFF_MS_MAX)
       seed.answeredBy = undefined
-      // A machine may be unable to reach its own public address.
+      // A seed with this node's address counts as reached, even if the machine cannot dial itself.
       if (failure !== 'self' && !this.#isOwn(address)) continue
       seed.peer = this.#transport.self
       seed.answeredBy = this.#transport.self
@@ -256,7 +256,7 @@ export class PeerLinks {
     return peer === this.#transport.self || this.#links.has(peer)
   }
 
-  /** The transport skips an address that has the id of a linked peer; count that as answered. */
+  /** The transport never dials an already linked peer id, so such a seed counts as reached. */
   #dialSeed(seed: DialState, now: number): void {
     const [address = ''] = seed.addresses
     const [, peer = ''] = address.split('/p2p/')

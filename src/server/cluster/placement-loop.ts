@@ -30,7 +30,7 @@ interface PlacementLoopDeps {
 interface LeaderReport {
   readonly epoch: number
   readonly led: readonly (readonly [GroupId, Term])[]
-  /** The groups whose members differ from that map. */
+  /** The groups whose Raft configuration differs from the cluster map of `epoch`. */
   readonly moving: readonly GroupId[]
   readonly moves: readonly GroupMove[]
   readonly waiting: number

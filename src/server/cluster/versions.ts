@@ -15,7 +15,7 @@ export class Versions {
   readonly own: number
   readonly #self: NodeId
   readonly #map: VersionsDeps['map']
-  /** Includes clients. */
+  /** The protocol version of each linked node or client. */
   readonly #peers = new Map<PeerId, number>()
 
   constructor({ self, own, map }: VersionsDeps) {

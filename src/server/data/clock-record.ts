@@ -37,9 +37,9 @@ export class ClockRecord {
     return { time: now.wall, stepMs: 0, isNew: true }
   }
 
-  /** Whether a restart from the stored record would yield a time that differs from `time`. */
+  /** Whether the record must be rewritten because a restart would compute a wrong time from it. */
   isStale(time: ClusterClock): boolean {
-    // Never store an unconfirmed time: after a restart it would count as known.
+    // Never store an unconfirmed time, because the node would trust it after a restart.
     if (!time.isKnown) return false
     const now = this.#sample(time.now())
     const stored = this.#stored

@@ -19,7 +19,7 @@ export function cleanDataPath(data: string, logger: Logger): string {
   })
 }
 
-/** Shared by all copies of this module in the process. */
+/** The global key of the set of directories in use, shared by all copies of this module. */
 const CLAIMED = Symbol.for('keymesh.claimedDataDirectories')
 
 /**

@@ -21,14 +21,14 @@ interface DiskMonitorOptions {
 const LOW_EXIT_FACTOR = 1.25
 const FULL_EXIT_FACTOR = 2
 /**
- * Ticks between attempts to refill the reserve after a write has hit a quota. The reported free
- * space ignores quotas, so only a successful write shows that one was raised.
+ * Ticks between attempts to refill the disk reserve after a write has exceeded a quota. The
+ * reported free space ignores quotas, so only a trial write can detect that the quota was raised.
  */
 const RETRY_TICKS = 600
 
 /**
- * Tracks the disk level of this node and its peers, and maintains the reserve. A failed log write
- * is fatal and LevelDB needs space to free space, so writes stop well before the disk fills up.
+ * Tracks free disk space on this node and its peers, and maintains the reserve. Writes stop well
+ * before the disk is full, because a failed log write is fatal and LevelDB needs space to compact.
  */
 export class DiskMonitor implements DiskSpace {
   /** The log's disk, wrapped so that writes can draw on the reserve. */
@@ -72,7 +72,7 @@ export class DiskMonitor implements DiskSpace {
     return this.level !== 'ok' || this.#peerLevels.size > 0
   }
 
-  /** Excludes half of the reserve, which is kept for votes and transaction decisions. */
+  /** The space that log entries may use. Half of the reserve is kept for votes and decisions. */
   get spareBytes(): number {
     return Math.max(0, this.usableBytes + this.reserve.bytesMax / 2)
   }
@@ -113,7 +113,7 @@ export class DiskMonitor implements DiskSpace {
       const { reservedBytes, bytesMax, missingBytes, ranOutOfSpace } = this.reserve
       const isRetry = missingBytes > 0 && !ranOutOfSpace && ++this.#ticksSinceRetry >= RETRY_TICKS
       if ((hasSpace || isRetry) && reservedBytes < bytesMax) this.reserve.fill()
-      // Only a failed attempt restarts the wait; after a success the next tick continues.
+      // If the reserve did not grow, wait RETRY_TICKS again; otherwise continue at the next tick.
       if (isRetry && this.reserve.reservedBytes === reservedBytes) this.#ticksSinceRetry = 0
     } catch (error) {
       if (!(error instanceof DiskFault)) throw error
@@ -128,7 +128,7 @@ export class DiskMonitor implements DiskSpace {
     return hasChanged
   }
 
-  /** Assumes that the store shares a disk, and thus any hidden quota, with the log. */
+  /** Assumes that a quota detected on the log's disk also applies to the state store. */
   #storeFreeBytes(): number {
     return Math.max(0, this.#options.store.space().freeBytes - this.reserve.missingBytes)
   }

@@ -168,7 +168,7 @@ export class LocalReplicas {
     return locations.placement.members.some(({ replica }) => replica === id)
   }
 
-  /** Queries all nodes: the group may be on nodes that neither the map nor the replica lists. */
+  /** Queries all nodes, because the group's current members may be unknown to this node. */
   #sendRemovalQueries(): void {
     const queries: RemovalQuery[] = []
     for (const replica of this.#host.replicas()) {
@@ -208,7 +208,7 @@ export class LocalReplicas {
     if (!replica.installing && this.#deps.services.snapshots.forget(group)) this.#remove(replica)
   }
 
-  /** Writes the tombstone first: after a crash, a log without a state would look like data loss. */
+  /** Writes the tombstone before deleting the state, so that a crash cannot look like data loss. */
   #remove(replica: Replica): void {
     const { services, fatal, maps } = this.#deps
     const { log, host, flusher, cache } = services

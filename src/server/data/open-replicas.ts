@@ -41,7 +41,7 @@ import { UnusableData } from './identity.ts'
 
 /** All initial members start a group at this position, so their logs match from the start. */
 export const INITIAL_POSITION = { index: 1, term: 1 } as const
-/** Bounds memory: verifying a state holds a page of up to 1 MiB. */
+/** Limits memory use, because each replica being opened holds up to 1 MiB of its state. */
 const CONCURRENT_OPENS_MAX = 8
 const INITIAL_HARD_STATE: HardState = { term: 1, vote: 0 }
 
@@ -314,8 +314,8 @@ export function replicasToOpen(
 
 /**
  * Reads the whole stored state of `group` and compares it with the counts and hashes of its last
- * flush. LevelDB silently skips damaged blocks of its write-ahead log, and checksums per record
- * cannot detect missing keys. The check takes about 3 µs per record.
+ * flush. This detects missing keys, which occur because LevelDB silently skips damaged blocks of
+ * its write-ahead log. The check takes about 3 µs per record.
  */
 export function verifyState(
   cache: WriteBackCache,

@@ -85,7 +85,7 @@ export const NUMBERS_PER_CLUSTER: number = 2 ** 40
 const UNFLUSHED_BYTES_MAX = 32 * 1024 * 1024
 const READ_BYTES = 1024 * 1024
 
-const NO_REPLICA = 'this disk has no replica of it'
+const NO_REPLICA = 'this disk has no replica of the partition'
 const NO_STATE = 'its replica on this disk had not received its state yet'
 const STATE_TOO_OLD = 'its state on this disk is older than its log'
 
@@ -176,7 +176,7 @@ class ClusterRecovery {
     onLost: (reason: string) => void,
     done: () => void
   ): void {
-    // A damaged state loses only this group; a read error aborts the recovery.
+    // If the state is damaged, only this group is lost. A read error aborts the whole recovery.
     const onFault = (fault: Error): void => {
       if (fault instanceof UnusableData) onLost(reasonOf(fault))
       else this.#fatal(fault)
@@ -227,7 +227,10 @@ class ClusterRecovery {
     this.#partitions.push({ partition: partitionOfGroup(group), differed, ...result })
   }
 
-  /** Scans all logs first: a decision in one can prove that another has an uncommitted tail. */
+  /**
+   * Collects the transaction decisions of all groups before applying entries. A decision in one
+   * group's log can prove that the last entries of another group's log were never committed.
+   */
   #collectDecisions(done: Done): void {
     for (const { start, committed } of this.#survivors.values()) {
       for (const { index, kind, data } of entriesAfter(start, start.snapshot.index)) {
@@ -310,13 +313,13 @@ class ClusterRecovery {
     const next = (Math.floor(index / NUMBERS_PER_CLUSTER) + 1) * NUMBERS_PER_CLUSTER
     if (next >= LOG_NUMBER_MAX) {
       throw new UnusableData(
-        'the cluster was recovered so often that its revision numbers are exhausted'
+        'cannot recover the cluster again: earlier recoveries have used up its revision numbers'
       )
     }
     return { index: next, term: term + 1 }
   }
 
-  /** Writes the log first: a state without a log would look like data loss. */
+  /** Writes the new log before the state, because a state without a log looks like data loss. */
   #restart(map: ClusterMap, { id: nodeId, storeId }: NodeRecord, done: () => void): void {
     const { target } = this.#deps
     const log = openLog(target)

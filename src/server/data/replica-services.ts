@@ -38,7 +38,6 @@ export interface ReplicaServices {
   readonly scans: Scans
   readonly consistencyCheck: ConsistencyCheck
   readonly staleness: StalenessRounds
-  /** Runs the periodic work. `now` is monotonic. */
   readonly tick: (now: number) => void
 }
 
@@ -53,10 +52,9 @@ interface ReplicaServicesDeps {
   readonly versions: Versions
   readonly isLinked: (node: NodeId) => boolean
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
-  /** Must persist that the replica is damaged. */
+  /** The callback must record on disk that the replica is damaged. */
   readonly onDamage: (group: GroupId) => void
   readonly fatal: (fault: Error) => void
-  /** Starts queued requests and returns whether there were any. */
   readonly startQueued: () => boolean
   readonly map: () => ClusterMap | undefined
   readonly isClosed: () => boolean

@@ -8,7 +8,7 @@ import type { ClusterClock } from '../cluster/cluster-clock.ts'
 import type { ClockRecord } from './clock-record.ts'
 import { incarnationKey, LOG_END_KEY, readRecord, recordWrite } from './node-records.ts'
 
-/** If no flush happens for this long, the records trigger one. */
+/** After this long without a flush, a flush is started just to save the node records. */
 const WAIT_MS_MAX = 10_000
 
 interface SeenIncarnation {
@@ -49,12 +49,12 @@ export class RollbackDetector {
     return (
       incarnation.bootCount < seen.bootCount ||
       (incarnation.bootCount === seen.bootCount && incarnation.bootNonce !== seen.bootNonce) ||
-      // Only across restarts: within one incarnation, a status can overtake a hello.
+      // Compare sequence numbers only after a restart: a hello may be older than the last status.
       (incarnation.bootCount > seen.bootCount && incarnation.durableSequence < seen.durableSequence)
     )
   }
 
-  /** The incarnation must not be stale. */
+  /** Records a peer's incarnation. The caller must first check that `isStale` is false. */
   observe({ storeId, bootCount, bootNonce, durableSequence }: Incarnation): void {
     const seen = this.#find(storeId)
     if (seen?.bootCount === bootCount) this.advance(storeId, durableSequence)
@@ -72,7 +72,7 @@ export class RollbackDetector {
     this.#seen.delete(storeId)
   }
 
-  /** Returns the unsaved records of members only, which bounds the number of stored records. */
+  /** Returns the unsaved records. Non-members are skipped, so that the store stays bounded. */
   takeWrites(isKnown: (storeId: StoreId) => boolean): StateWrite[] {
     const writes: StateWrite[] = []
     for (const [storeId, incarnation] of this.#seen) {
@@ -97,8 +97,8 @@ export class RollbackDetector {
 }
 
 /**
- * Adds the node records to each flush: the end of the durable log (a log truncated at a record
- * boundary looks intact), the incarnations of peers, and the cluster time.
+ * Adds the node records to each flush: the incarnations of peers, the cluster time, and the end of
+ * the durable log. The stored end lets the next start detect a truncated log.
  */
 export class NodeRecords implements NodeRecordSource {
   readonly #deps: NodeRecordsDeps

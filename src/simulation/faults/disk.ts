@@ -102,7 +102,7 @@ export class DiskFaults {
           this.#corruptLog(node, verifiableRanges(node).recorded)
         )
       case 'rot-store-awake':
-        // Keys are not corrupted here: a node detects that only at startup.
+        // Corrupt only values, because a running node cannot detect a corrupted key.
         return this.#damage(node, name, () =>
           node.store.damageTable(this.#random, ['value', 'unreadable'], isRecordOfKey)
         )

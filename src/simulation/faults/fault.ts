@@ -5,7 +5,7 @@ import type { SimulatedCluster } from '../cluster.ts'
 import { isMember } from '../disk-state.ts'
 import type { SimulatedNode } from '../node.ts'
 
-/** In virtual milliseconds. */
+/** A range of durations in virtual milliseconds. */
 export type DurationRange = readonly [shortest: number, longest: number]
 
 export interface FaultContext {
@@ -16,11 +16,11 @@ export interface FaultContext {
 }
 
 /**
- * A leader may base membership changes on a dead node for this long. Losing two nodes within this
- * time could leave a group without a majority.
+ * For this long after a node dies, a leader may still count on it in membership changes. Losing a
+ * second node within this time could leave a group without a majority.
  */
 const DETECTION_MS = 6_000
-/** With fewer replicas, a group depends on single nodes during membership changes. */
+/** With fewer replicas, losing one node during a membership change can cost the majority. */
 const REPLICAS_MIN = 3
 
 interface Group {

@@ -24,14 +24,14 @@ const DURATIONS: Readonly<Record<LeaderFault, DurationRange>> = {
 /** Time from the end of the network partition until the hung disk resumes. */
 const RECONNECTED_MS: DurationRange = [50, 800]
 const SLOW_MS: DurationRange = [100, 1_000]
-/** Short enough to find a new leader at the start of its term. */
+/** The polling interval is short, so that new leaders are found at the start of their term. */
 const POLL_MS = 4
 /** Maximum time from finding a target to injecting the fault. */
 const DELAY_MS_MAX = 40
 
 interface Target {
   readonly node: SimulatedNode
-  /** Unique per term or transaction. */
+  /** Identifies the leader's term or the coordinator's transaction, so each is targeted once. */
   readonly id: string
 }
 
@@ -77,7 +77,7 @@ function kill({ random, later }: FaultContext, node: SimulatedNode): void {
   later(DURATIONS['kill-leader'], 'kill-leader', () => restartIfDown(node))
 }
 
-/** Isolates `node` and some clients, which may still take it for the leader. */
+/** Isolates `node` together with some clients, which may still treat it as the leader. */
 function isolate({ cluster, random, later }: FaultContext, node: SimulatedNode): void {
   const others = cluster.nodes.filter((other) => other !== node)
   const sameSide = cluster.clients.filter(() => random.below(2) === 0)
@@ -119,9 +119,9 @@ function coordinatorTargets(node: SimulatedNode): Target[] {
 }
 
 /**
- * Kills or isolates successive leaders or coordinators. Leaders fail early in their terms, which
- * leaves entries of several terms on minorities (Raft paper, figure 8). Coordinators fail at every
- * step of a transaction.
+ * Kills or isolates one new leader or coordinator after another. Failing leaders early in their
+ * terms leaves uncommitted entries of several terms in the logs (Raft paper, figure 8).
+ * Coordinators are interrupted at random steps of their transactions.
  */
 function injectRepeatedly(
   context: FaultContext,

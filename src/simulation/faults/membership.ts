@@ -101,7 +101,7 @@ export class MembershipFaults {
     return true
   }
 
-  /** Requires enough remaining nodes to take over the lost replicas. */
+  /** Kills a node permanently, provided that enough nodes remain to take over its replicas. */
   #lose(): boolean {
     const node = pick(this.#random, this.#cluster.intactNodes)
     const map = newestMap(this.#cluster)

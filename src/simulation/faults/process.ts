@@ -34,7 +34,7 @@ const DURATIONS: Readonly<Record<ProcessFault, DurationRange>> = {
 }
 /** Maximum time that a slow process spends on one event. */
 const EVENT_MS_MAX = 10
-/** Time synchronization makes smaller corrections than this. */
+/** The smallest injected clock jump. It exceeds the normal corrections of time synchronization. */
 const JUMP_MS_MIN = 1_000
 const JUMPS_MS_MAX = [10_000, 7_200_000] as const
 /** Normal clock drift in parts per million. One clock per run may have LARGE_DRIFT instead. */
@@ -130,7 +130,7 @@ function end(
 export function restartIfDown(node: SimulatedNode): void {
   if (node.server === undefined && node.shouldRun) node.boot()
 }
-/** Peers detect only these faults. A node that still sends or receives is not replaced. */
+/** The faults after which the cluster replaces a node, because it neither sends nor receives. */
 const DETECTABLE: readonly PermanentFault[] = ['dead', 'paused', 'cut-off']
 
 /** Makes random nodes permanently unavailable, while every group keeps a majority. */
@@ -152,7 +152,7 @@ function begin(
 ): void {
   const { name } = node
   const others = nodes.filter((other) => other !== node).map((other) => other.name)
-  // The other clients still reach the node and must fail over by themselves.
+  // Only these clients lose contact with the node. The others must fail over by themselves.
   const outside = clients.filter(() => random.below(2) === 0).map((client) => client.name)
   switch (absence) {
     case 'dead':

@@ -4,7 +4,7 @@ import type { NodeServer } from '../../server/node.ts'
 import type { SimulatedNode } from '../node.ts'
 import { type DurationRange, type FaultContext, pick } from './fault.ts'
 
-/** Normal operations, triggered at arbitrary times. */
+/** These faults are normal replica operations that are triggered at unexpected times. */
 export const REPLICA_FAULTS = [
   'flush',
   'snapshot',

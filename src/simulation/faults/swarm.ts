@@ -58,7 +58,7 @@ const KINDS: readonly Kind[] = [
 ]
 
 const IO_FAULT_MS: DurationRange = [200, 5_000]
-/** When faults stop, a process with a longer remaining pause is restarted. */
+/** When fault injection ends, a process that would stay paused longer than this is restarted. */
 const PAUSE_MS_MAX = 5_000
 
 /**

@@ -55,7 +55,7 @@ export class Upgrades {
     this.#stopped = true
   }
 
-  /** Prefers the new version, so that at times all nodes run it. */
+  /** Restarts a random node, usually with the new version and otherwise with the old version. */
   #replace(): void {
     // Wait for bootstrap: updated nodes would form the cluster at the new version.
     if (newestMap(this.#cluster) === undefined) return

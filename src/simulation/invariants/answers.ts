@@ -50,7 +50,7 @@ export class AnswerInvariants {
     this.#commits = commits
   }
 
-  /** Call before the caller can send its next request. */
+  /** Must be called before the client that received the answer sends its next request. */
   onAnswer(
     { session, kind, consistency, group, applied, called }: ReturnedAnswer,
     now: number

@@ -122,7 +122,10 @@ export class ChangeInvariants {
     for (const change of reported) {
       const last = changes.at(-1)
       if (last !== undefined && change.position < last.position) {
-        throw new Violation(`group ${group}: position ${change.position} after ${last.position}`)
+        throw new Violation(
+          `group ${group}: the change position went back from ${last.position} to ` +
+            `${change.position}`
+        )
       }
       changes.push(toCommittedChange(change, last))
     }

@@ -12,7 +12,7 @@ const FIRST = { index: 1, term: 1 } as const
 /** The committed log of a group, taken from the first replica that commits each entry. */
 interface Committed {
   readonly terms: TermList
-  /** By index: an upper bound of the term in which the entry was committed. */
+  /** For each log index, the latest term in which the entry can have been committed. */
   readonly commitTerms: Term[]
 }
 
@@ -156,8 +156,8 @@ export class CommitInvariants {
     const committed = this.of(group).terms.at(index)
     if (committed === term) return
     throw new Violation(
-      `group ${group}: replica ${id} has a snapshot at ${index} of term ${term}, where term ` +
-        `${committed} was committed`
+      `group ${group}: replica ${id} has a snapshot at ${index} of term ${term}, but the ` +
+        `committed entry at that index has term ${committed}`
     )
   }
 

@@ -29,14 +29,14 @@ interface CommittedEntry {
   readonly group: GroupId
   readonly index: Index
   readonly term: Term
-  /** During a membership change, a majority of any one of these is enough. */
+  /** The entry must be durable on a majority of at least one of these configurations. */
   readonly configurations: readonly Configuration[]
 }
 
 /**
- * Checks against synced data only: votes and acknowledgements are durable before they are sent,
- * committed entries are durable on a majority, and compacted entries are in the store. A replica
- * votes once per term, even across restarts.
+ * Checks that votes and acknowledged entries are synced before the message is sent, that committed
+ * entries are synced on a majority, and that compacted entries are in the store. Also checks that a
+ * replica votes only once per term, even across restarts.
  */
 export class DurabilityInvariants {
   readonly #logs = new Map<NodeId, DurableLog>()
@@ -147,8 +147,8 @@ export class DurabilityInvariants {
     const { index } = message
     const durable = this.#logs.get(name)?.group(group)
     if (hasEntry(durable, index, term)) return
-    // The replica is durably in a later term, whose leader overwrote the entry. A majority without
-    // the entry elected that leader, so this reply can no longer commit the entry.
+    // The reply is harmless if the leader of a later term overwrote the entry. That leader was
+    // elected by a majority that lacks the entry, so the reply can no longer commit it.
     if (durable !== undefined && durable.hardState.term > message.term) return
     throw new Violation(
       `group ${group}: ${name} acknowledges entry ${index} of term ${term}, but its disk has ` +
@@ -173,8 +173,8 @@ function checkCompaction(
   const stored = storedIndex(store, group)
   if (stored >= snapshot.index) return
   throw new Violation(
-    `group ${group}: ${name} compacted its log to ${snapshot.index}, but its store is at ` +
-      `${stored}`
+    `group ${group}: ${name} compacted its log to ${snapshot.index}, but its store is ` +
+      `flushed only up to index ${stored}`
   )
 }
 

@@ -44,7 +44,7 @@ const FREE_LOCK: LockState = {
   holders: [],
   queue: []
 }
-/** An owner with this prefix acquires only once, so it must not appear twice in a lock. */
+/** Owners with this name prefix request a lock only once, so a second entry is a duplicate. */
 export const UNIQUE_OWNER_PREFIX = 'once '
 
 interface Removals {
@@ -124,7 +124,6 @@ function findProblem(
     const problem = stateProblem(lock)
     if (problem !== undefined) return problem
   }
-  // There is no earlier state to compare with.
   if (before === undefined) return undefined
   let removals: Removals | undefined
   for (const name of new Set([...before.keys(), ...after.keys()])) {
@@ -218,7 +217,7 @@ function fencesOf(operation: Operation): readonly LockCheck[] {
 }
 
 function locksOf(work: Work | undefined): readonly LockCheck[] {
-  // A pessimistic lock is not a fence: a stale token passes if the lock is free.
+  // Skip pessimistic locks, because their check accepts a stale token if the lock is free.
   return (work?.checks ?? []).filter((check) => check.type === 'lock').filter((one) => !one.guard)
 }
 
@@ -243,7 +242,7 @@ function removalsIn(entry: Uint8Array): Removals {
 
 function releases(operation: Operation, { ticket, token }: EntryState): boolean {
   if (operation.type === 'leave') return operation.ticket === ticket
-  // A waiter may be granted and released in one log entry, so its token is unknown here.
+  // A waiter has no token yet, but may get the lock and release it within one log entry.
   return operation.type === 'release' && (operation.token === token || token === 0)
 }
 
@@ -265,7 +264,7 @@ function isAscending(numbers: readonly number[]): boolean {
   return numbers.every((number, i) => i === 0 || number > (numbers[i - 1] as number))
 }
 
-/** Finds an access to a key whose pessimistic lock another owner held throughout the entry. */
+/** Finds a command that accessed a key while another owner held the key's pessimistic lock. */
 function lockBypass(before: Holders, after: Holders, execution: Execution): string | undefined {
   const { commands } = decodeBody(execution.data)
   for (const [i, answer] of execution.answers.entries()) {
@@ -284,7 +283,7 @@ function lockBypass(before: Holders, after: Holders, execution: Execution): stri
   return undefined
 }
 
-/** Returns nothing for a duplicate, which only repeats an earlier result. */
+/** Returns the keys that the operation accessed. A duplicate command accesses no keys. */
 function accessesOf(
   operation: Operation,
   result: Result,

@@ -99,7 +99,7 @@ export class MembershipInvariants {
       if (isCommitted && one.index > latest.index) latest = one
     }
     if (latest === first) return
-    // A later entry with an earlier term can never be committed.
+    // An entry after `latest` with a lower term than `latest` can never be committed.
     const isOpen = (one: Appended): boolean => one.index > latest.index && one.term >= latest.term
     this.#groups.set(group, [latest, ...later.filter(isOpen)])
   }

@@ -23,7 +23,7 @@ export function placementProblem(cluster: SimulatedCluster): string | undefined 
   if (missing !== undefined && cluster.isElastic && candidates.length > map.settings.replicas) {
     return `${missing.id} is missing and has not been replaced`
   }
-  // A removal may wait for a missing node that has to take over replicas.
+  // A node may stay in state `removing` while the node that should get its replicas is missing.
   const stuck = map.nodes.find(
     ({ id, state }) =>
       runningIds.has(id) && (state === 'down' || (state === 'removing' && missing === undefined))
@@ -47,7 +47,7 @@ function misplaced(
   runningIds: ReadonlySet<NodeId>
 ): string | undefined {
   const target = members.map(({ node }) => node).sort()
-  // The group waits for a missing node that cannot be replaced.
+  // Skip the group if its placement includes a node that is not running.
   if (!target.every((node) => runningIds.has(node))) return undefined
   const holders: NodeId[] = []
   for (const { name, server } of running) {
@@ -70,7 +70,8 @@ function unplanned(map: ClusterMap): string | undefined {
   for (const { group, members } of map.placements) {
     const placed = members.map(({ node }) => node).join(' ')
     const planned = target.get(group)?.join(' ')
-    if (placed !== planned) return `group ${group} is placed on ${placed}, planned for ${planned}`
+    if (placed !== planned)
+      return `group ${group} is placed on ${placed}, but the planner chose ${planned}`
   }
   return undefined
 }

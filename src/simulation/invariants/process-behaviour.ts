@@ -3,7 +3,7 @@ import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { SimulatedNode } from '../node.ts'
 import { Violation } from '../violation.ts'
 
-/** A sync counts as hung after this time, which is twice the node's own limit. */
+/** A sync counts as hung after this time, which is twice the node's `syncStallMs`. */
 const HUNG_MS = 2_000
 /** A leader, even a new one, must detect a hung disk within a few ticks. */
 const STEP_DOWN_MS_MAX = 500
@@ -21,7 +21,7 @@ export class ProcessInvariants {
     this.#checkMap(node)
   }
 
-  /** A leader with a hung disk cannot commit but suppresses elections (hashicorp/raft#503). */
+  /** A leader with a hung disk must step down, or it blocks its group (hashicorp/raft#503). */
   #checkHungDisk({ name, process, server }: SimulatedNode, now: number): void {
     const isAwake = process !== undefined && !process.paused && !process.busy
     const leads = isAwake && server !== undefined && ledOnHungDisk(server.host)

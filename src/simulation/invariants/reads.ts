@@ -11,16 +11,16 @@ import type { TermInvariants } from './terms.ts'
 
 interface ServedRead {
   readonly term: Term
-  /** Logical time. */
+  /** The logical time at which the read arrived. */
   readonly arrivedAt: number
   /** The group's configurations since the read arrived. */
   readonly configurations: readonly Configuration[]
 }
 
 /**
- * Checks ReadIndex. A strong read reflects every entry committed before it arrived, and no later
- * term had a leader by then. After the arrival, a majority of an active configuration confirmed the
- * leader. This detects a possible stale read even if no write exposes it.
+ * Checks ReadIndex: a strong read reflects every entry committed before the read arrived, no newer
+ * leader existed at that time, and a majority confirmed the leader afterwards. These checks detect
+ * an unsafe read even if it happens to return the current value.
  */
 export class ReadInvariants {
   readonly #terms: TermInvariants
@@ -28,7 +28,6 @@ export class ReadInvariants {
   readonly #members: MembershipInvariants
   /** By group and term: when each replica last confirmed the leader. */
   readonly #confirmed = new Map<string, Map<ReplicaId, number>>()
-  /** Logical clock. */
   #moment = 0
 
   constructor(terms: TermInvariants, commits: CommitInvariants, members: MembershipInvariants) {

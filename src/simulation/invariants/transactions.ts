@@ -21,7 +21,7 @@ type Decision = 'committed' | 'aborted'
 interface TransactionState {
   readonly name: string
   decision: Decision | undefined
-  /** The anchor answered `gone`, so it must never create the transaction. */
+  /** The anchor group reported the transaction as `gone` and must not create it afterwards. */
   isGone: boolean
   anchor: GroupId | undefined
   others: readonly GroupId[]
@@ -40,7 +40,7 @@ interface ExecutedCommand {
   readonly result: Result
   /** The revision counter before the entry. New changes have higher revisions. */
   readonly before: number
-  /** Whether later commands in the entry belong to other sessions, which may evict this one. */
+  /** Whether the entry has later commands of other sessions, which may evict this session. */
   readonly isFollowed: boolean
 }
 
@@ -255,7 +255,7 @@ export class TransactionInvariants {
     const { replica, parts, command } = step
     const txn = this.#of(command)
     const isDecided = committed ? txn.decision === 'committed' : txn.decision === 'aborted'
-    // After the anchor has forgotten the transaction, only late duplicates remain.
+    // A duplicate abort may still arrive after the anchor group has forgotten the transaction.
     const isLate = !committed && txn.isGone && parts.get(txn.name) === undefined
     const isUnknown = !committed && txn.isGone && txn.decision === undefined
     if (!(isDecided || isLate || isUnknown)) {
@@ -336,8 +336,8 @@ function checkStatus(
 }
 
 /**
- * Retries and late duplicates must find the outcome. Only the deciding entry is checked: later
- * entries may evict the session, and then its duplicates are rejected.
+ * Checks that the session stores the transaction's outcome, so that retries can find it. The check
+ * runs only at the deciding entry, because later entries may evict the session.
  */
 function checkOutcomeStored(
   { replica, command, isFollowed }: ExecutedCommand,
@@ -355,7 +355,7 @@ function decisionIn(result: Result): Decision | undefined {
     case 'transacted':
       return 'committed'
     case 'aborted':
-    // The idempotency key has another answer, so nothing runs under this transaction id.
+    // The idempotency key was already used, so this transaction does not run.
     case 'known':
     case 'not-run':
       return 'aborted'
@@ -420,7 +420,6 @@ const isHeld = ({ checks, written }: Part, key: string): boolean =>
 export const keyNameOf = (key: Uint8Array): string =>
   Buffer.prototype.latin1Slice.call(key, 0, key.length)
 
-/** `results` has one element per write. */
 function partOf({ checks, writes }: Work, results: readonly KeyResult[]): Part {
   const changes = new Map<string, KeyChange>()
   writes.forEach((operation, i) => {

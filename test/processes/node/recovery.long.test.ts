@@ -171,7 +171,7 @@ test(
     const args = ['recover', '--data', join(sandbox.directory, 'half')]
     const refused = await runCommand(args)
     const message = expect.stringMatching(
-      /Empty, this disk has no replica of it: \d.*--accept-data-loss/s
+      /Empty, this disk has no replica of the partition: \d.*--accept-data-loss/s
     )
     expect([refused.code, refused.stdout.toString()]).toEqual([1, message])
     expect((await runCommand([...args, '--accept-data-loss'])).code).toBe(0)

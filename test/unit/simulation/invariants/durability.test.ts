@@ -135,7 +135,9 @@ test('detects a compaction before the state is in the store', () => {
   fixture.log.append(1, [entry(2), entry(3)])
   fixture.log.compact(1, { index: 2, term: 1, configuration })
   fixture.sync()
-  expect(acknowledged(fixture, 3)).toThrow(/a compacted its log to 2, but its store is at 0/)
+  expect(acknowledged(fixture, 3)).toThrow(
+    /a compacted its log to 2, but its store is flushed only up to index 0/
+  )
 })
 
 test('detects a committed entry on a minority', () => {
