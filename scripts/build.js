@@ -1,7 +1,15 @@
 // `npm run build`. npm also runs this after `npm ci`, before `npm pack` and for an installation
 // from git. It is plain JavaScript, because the installing Node.js may not support TypeScript.
 import { execFileSync } from 'node:child_process'
-import { cpSync, existsSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  cpSync,
+  existsSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
@@ -26,8 +34,8 @@ function buildInTempDirectory() {
     manifest.devDependencies = Object.fromEntries(needed)
     writeFileSync(join(directory, 'package.json'), JSON.stringify(manifest))
     npm(['install', '--include=dev', ...INSTALL_FLAGS], directory)
-compile(directory)
-cpSync(join(directory, STAGING), STAGING, { recursive: true })
+    compile(directory)
+    cpSync(join(directory, STAGING), STAGING, { recursive: true })
   } finally {
     rmSync(directory, { recursive: true, force: true })
   }

@@ -42,8 +42,6 @@ test('reports an absent leader and an oversized log', () => {
       if (group === 1 && isLeader) node.markAbsent('paused')
     }
   }
-  expect(cluster.leadershipProblem).toMatch(
-    /^group [01]: node. follows node., not undefined$/
-  )
+  expect(cluster.leadershipProblem).toMatch(/^group [01]: node. follows node., not undefined$/)
   expect(() => awaitQuiescence(startCluster(), 1)).toThrow('a log is too large')
 })
