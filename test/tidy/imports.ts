@@ -108,7 +108,7 @@ export function deadFiles(sources: readonly Source[], tests: readonly Source[]):
 }
 
 export function barrelViolations(sources: readonly Source[]): string[] {
-  const allowed = new Set(['src/client/index.ts', 'src/server/index.ts'])
+  const allowed = new Set(['src/client/index.ts', 'src/node/index.ts'])
   return sources
     .filter(({ path, tree }) => {
       if (allowed.has(path)) return false

@@ -11,7 +11,7 @@ export const LAYERS: readonly (readonly string[])[] = [
   ['client', 'placement'],
   ['http'],
   ['server'],
-  ['cli', 'simulation']
+  ['cli', 'node', 'simulation']
 ]
 
 /** These folders are synchronous and import only each other and the interfaces of `platform`. */
@@ -29,7 +29,7 @@ export const PURE_FILES: ReadonlySet<string> = new Set([
 /** The files that the package exports or runs as a process. */
 export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
-  'src/server/index.ts',
+  'src/node/index.ts',
   'src/cli/main.ts',
   'src/cli/keys/lock-watchdog.ts',
   'src/cli/node/dev-member.ts'

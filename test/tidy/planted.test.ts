@@ -216,7 +216,7 @@ describe('rules about imports', () => {
   })
 
   test('dead files and barrels', () => {
-    const files = { 'src/server/index.ts': ['./a.ts'], 'src/server/a.ts': [], 'src/raft/b.ts': [] }
+    const files = { 'src/node/index.ts': ['./a.ts'], 'src/node/a.ts': [], 'src/raft/b.ts': [] }
     expect(imports.deadFiles(project(files), [])).toHaveLength(1)
     const simulation = project({ 'src/simulation/simulator.ts': [] })
     const user = project({ 'test/simulation/a.test.ts': ['../../src/simulation/simulator.ts'] })

@@ -31,7 +31,7 @@ test('a clone without node_modules builds the complete package', async () => {
   }
   // npm runs this script before `npm pack` and when it installs from git.
   await run('npm', ['run', 'prepare'], { cwd: clone })
-  for (const file of ['client/index.js', 'client/index.d.ts', 'server/index.js', 'cli/main.js']) {
+  for (const file of ['client/index.js', 'client/index.d.ts', 'node/index.js', 'cli/main.js']) {
     expect(existsSync(join(clone, 'dist', file)), file).toBe(true)
   }
   expect(existsSync(join(clone, 'node_modules'))).toBe(false)

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import type * as NodeModule from '../../../src/server/index.ts'
+import type * as NodeModule from '../../../src/node/index.ts'
 import { Consumer } from '../consumer.ts'
 import { NodeSandbox } from '../harness.ts'
 import { longTest } from '../long-test.ts'
@@ -36,7 +36,7 @@ test('publint and attw report no problems', async () => {
   )
   expect(found.map(([name, file]) => [name, file?.replace('/node_modules/keymesh/', '')])).toEqual([
     ['.', 'dist/client/index.d.ts'],
-    ['./node', 'dist/server/index.d.ts'],
+    ['./node', 'dist/node/index.d.ts'],
     ['./package.json', 'package.json']
   ])
 })
@@ -158,7 +158,7 @@ await kv.close()
 `
 
 const { createNode } = (await import(
-  new URL('../../../dist/server/index.js', import.meta.url).href
+  new URL('../../../dist/node/index.js', import.meta.url).href
 )) as typeof NodeModule
 
 test('a strict TypeScript program compiles, runs and exits', async () => {

@@ -1,13 +1,13 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../../src/client/index.ts'
-import type * as NodeModule from '../../../src/server/index.ts'
+import type * as NodeModule from '../../../src/node/index.ts'
 import { NodeSandbox } from '../harness.ts'
 import { longTest } from '../long-test.ts'
 
 // Tests authentication, cancellation and validation of the built client against a real node.
 
 const dist = (file: string): string => new URL(`../../../dist/${file}`, import.meta.url).href
-const { createNode } = (await import(dist('server/index.js'))) as typeof NodeModule
+const { createNode } = (await import(dist('node/index.js'))) as typeof NodeModule
 const { connect } = (await import(dist('client/index.js'))) as typeof ClientModule
 
 const KEY = '5a'.repeat(32)

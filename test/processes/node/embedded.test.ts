@@ -2,12 +2,12 @@ import { once } from 'node:events'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import type * as NodeModule from '../../../src/node/index.ts'
 import type { Logger } from '../../../src/platform/logger.ts'
-import type * as NodeModule from '../../../src/server/index.ts'
 import { get, NodeSandbox } from '../harness.ts'
 
 const { createNode } = (await import(
-  new URL('../../../dist/server/index.js', import.meta.url).href
+  new URL('../../../dist/node/index.js', import.meta.url).href
 )) as typeof NodeModule
 
 const FREE = { listen: ['/ip4/127.0.0.1/tcp/0'], http: '127.0.0.1:0' }

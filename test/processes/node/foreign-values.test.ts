@@ -1,13 +1,13 @@
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../../src/client/index.ts'
-import type * as NodeModule from '../../../src/server/index.ts'
+import type * as NodeModule from '../../../src/node/index.ts'
 import { NodeSandbox } from '../harness.ts'
 
 // The client reads values that were stored over HTTP. An undecodable value affects only its key.
 
 const dist = (file: string): string => new URL(`../../../dist/${file}`, import.meta.url).href
-const { createNode } = (await import(dist('server/index.js'))) as typeof NodeModule
+const { createNode } = (await import(dist('node/index.js'))) as typeof NodeModule
 const { bytes, connect, json, msgpack } = (await import(
   dist('client/index.js')
 )) as typeof ClientModule

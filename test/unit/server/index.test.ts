@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import * as keymeshNode from '../../../src/server/index.ts'
+import * as keymeshNode from '../../../src/node/index.ts'
 
 test('keymesh/node exports only createNode', () => {
   expect(Object.keys(keymeshNode)).toEqual(['createNode'])

@@ -2,7 +2,7 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { createNode } from '../../../src/server/index.ts'
+import { createNode } from '../../../src/node/index.ts'
 import { checkOptions } from '../../../src/server/options.ts'
 
 test('createNode cleans or rejects the data path as the command line does', async () => {

@@ -1,4 +1,12 @@
-import { createLocalContext } from './local-client.ts'
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import type { Codec, KeyMesh } from '../client/api.ts'
+import { jsonOrText } from '../client/codecs.ts'
+import { openKeyMesh } from '../client/keymesh.ts'
+import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
+import { createLocalContext } from '../server/local-client.ts'
+import type { NodeOptions } from '../server/options.ts'
+import { STOPPING, startNode } from '../server/start-node.ts'
 
 export type { NodeOptions }
 
@@ -15,14 +23,6 @@ export interface Node<V = unknown> extends AsyncDisposable {
   /** Transfers leadership, finishes requests in progress and closes the node. Idempotent. */
   stop(): Promise<void>
 }
-
-/// <reference lib="esnext.disposable" preserve="true" />
-import type { Codec, KeyMesh } from '../client/api.ts'
-import { jsonOrText } from '../client/codecs.ts'
-import { openKeyMesh } from '../client/keymesh.ts'
-import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
-import type { NodeOptions } from './options.ts'
-import { STOPPING, startNode } from './start-node.ts'
 
 /**
  * Starts a node in this process and resolves once it listens. Invalid options reject with an Error
