@@ -446,7 +446,7 @@ function decodeOutcome(
   const writeResults = writes.map(({ key }): KeyResult => {
     const next = remaining.get(groupOf(key, partitions))?.next()
     if (next === undefined || next.done)
-      throw new Malformed('the stored votes do not match the writes')
+      throw new Malformed('the stored outcome lacks the result of a write')
     return next.value
   })
   return {

@@ -279,7 +279,7 @@ function readKeyResultFields(reader: ByteReader, kind: number): KeyResult {
       return { type: 'refused', reason: reader.text() }
     case RESULT['not-run']: {
       const why = NOT_RUN_REASONS[reader.u8()]
-      if (why === undefined) throw new Malformed('a result of type not-run has an unknown reason')
+      if (why === undefined) throw new Malformed('unknown reason code in a "not-run" result')
       return { type: 'not-run', why }
     }
     default:
