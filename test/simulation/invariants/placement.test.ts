@@ -27,7 +27,7 @@ test('reports each kind of placement problem until it is resolved', () => {
   const isSettled = (): boolean => {
     const problem = placementProblem(cluster)
     if (problem !== undefined)
-      problems.add(/planned|members|missing|removing/.exec(problem)?.[0] ?? problem)
+      problems.add(/planner|members|missing|removing/.exec(problem)?.[0] ?? problem)
     return problem === undefined
   }
   const settles = (): void => {
@@ -44,7 +44,7 @@ test('reports each kind of placement problem until it is resolved', () => {
   dead?.markAbsent('dead')
   dead?.kill()
   settles()
-  expect([...problems].sort()).toEqual(['members', 'missing', 'planned', 'removing'])
+  expect([...problems].sort()).toEqual(['members', 'missing', 'planner', 'removing'])
 })
 
 test('placement converges after every kind of membership fault', () => {
