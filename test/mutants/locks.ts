@@ -114,6 +114,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M133',
+    detectedBy: 'test/unit/state/locks.test.ts',
     description: 'a pessimistic lock that was lost still gives access to its key',
     edits: [
       {

@@ -5,7 +5,7 @@ export interface Edit {
   readonly to: string
 }
 
-/** A deliberate bug that the simulation must detect. */
+/** A deliberate bug that the tests must detect. */
 export interface Mutant {
   /** For example `M1`. A letter suffix marks a variant of the same fault. */
   readonly id: string
@@ -13,4 +13,9 @@ export interface Mutant {
   readonly edits: readonly Edit[]
   /** Whether the search runs only the lock workload. */
   readonly usesLockWorkload?: boolean
+  /**
+   * The test file that detects the mutant, in place of a search over seeds. It is for faults that
+   * need a sequence of events that random runs rarely produce.
+   */
+  readonly detectedBy?: string
 }

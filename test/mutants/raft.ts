@@ -58,6 +58,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M13',
+    detectedBy: 'test/unit/raft/log.test.ts',
     description: 'the sync of a truncated entry marks its replacement as durable',
     edits: [
       {

@@ -17,6 +17,11 @@ interface SearchResult {
   readonly failure?: { readonly seed: number; readonly message: string }
 }
 
+interface Verdict {
+  readonly isCaught: boolean
+  readonly line: string
+}
+
 /** A search that exceeds its time by this much is killed; its mutant does not count as caught. */
 const GRACE_SECONDS = 120
 /** A mutant that uses a name that does not exist fails every seed, and proves nothing. */
@@ -43,9 +48,10 @@ function selectMutants(): Mutant[] {
   return MUTANTS.filter(({ id }, i) => (ids?.includes(id) ?? true) && i % shards === shard - 1)
 }
 
-function testMutant(mutant: Mutant): { isCaught: boolean; line: string } {
+function testMutant(mutant: Mutant): Verdict {
   const copy = copyWithMutant(process.cwd(), mutant)
   try {
+    if (mutant.detectedBy !== undefined) return runTestFile(copy, mutant.detectedBy)
     const result = search(copy, mutant, values.from, values.seeds)
     if (result === undefined) return { isCaught: false, line: `HANGS: ${mutant.description}` }
     if (result.failure === undefined) {
@@ -67,9 +73,24 @@ function testMutant(mutant: Mutant): { isCaught: boolean; line: string } {
   }
 }
 
+function runTestFile(copy: string, file: string): Verdict {
+  const args = ['node_modules/vitest/vitest.mjs', 'run', '--bail=1', file]
+  const run = (cwd: string) => spawnSync(process.execPath, args, { cwd, encoding: 'utf8' })
+  const { status, stderr } = run(copy)
+  if (status === 0) return { isCaught: false, line: `NOT CAUGHT by ${file}` }
+  if (!stderr.includes('Failed Tests') || UNKNOWN_NAME.test(stderr)) {
+    return { isCaught: false, line: `OUTDATED: ${stderr}` }
+  }
+  const isCaught = run(process.cwd()).status === 0
+  return {
+    isCaught,
+    line: isCaught ? `caught by ${file}` : `${file} also fails without the mutant`
+  }
+}
+
 function copyWithMutant(root: string, mutant: Mutant): string {
   const copy = mkdtempSync(join(tmpdir(), 'keymesh-mutant-'))
-  for (const part of ['src', 'test', 'package.json']) {
+  for (const part of ['src', 'test', 'package.json', 'vitest.config.ts']) {
     cpSync(join(root, part), join(copy, part), { recursive: true })
   }
   symlinkSync(join(root, 'node_modules'), join(copy, 'node_modules'))

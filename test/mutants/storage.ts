@@ -71,6 +71,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M29',
+    detectedBy: 'test/unit/storage/log-crash.test.ts',
     description: 'recovery truncates the log at a damaged record even if synced records follow',
     edits: [
       {

@@ -117,6 +117,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M20b',
+    detectedBy: 'test/unit/operations/snapshot-read.test.ts',
     description: 'a key created and deleted between two reads counts as unchanged',
     edits: [
       {
