@@ -23,7 +23,7 @@ const EMPTY = new Uint8Array(0)
 export class RequestBodies {
   readonly #reader = new BodyReader(BODIES_BYTES_MAX)
 
-  /** The body counts toward `BODIES_BYTES_MAX` until the response closes. */
+  /** Reads the body, which then counts toward `BODIES_BYTES_MAX` until the response closes. */
   read(
     request: FastifyRequest,
     reply: FastifyReply,
@@ -130,7 +130,7 @@ class BodyReader {
   }
 }
 
-/** Copies even a single chunk, because a stored value must not keep the socket buffer alive. */
+/** Joins the chunks. Even one chunk is copied, so that the socket buffer can be freed. */
 function copyChunks(chunks: readonly Buffer[], length: number): Uint8Array {
   const bytes = new Uint8Array(length)
   let offset = 0

@@ -36,7 +36,6 @@ export function closeGracefully(socket: Socket, failed?: Failure): void {
     if (isSilent || lingeredMs >= LINGER_MS_MAX) socket.destroy()
   }, LINGER_MS)
   socket.on('close', () => clearInterval(timer))
-  // Discard further input.
   socket.resume()
   if (failed === undefined) socket.end()
   else socket.end(finalResponse(failed))

@@ -100,7 +100,7 @@ function claimOutcome(outcome: CallOutcome): CallOutcome {
   return outcome.ok ? outcome : { ok: false, failure: claimFailure(outcome.failure) }
 }
 
-/** The write is sent only after its idempotency key is claimed, so report it as not applied. */
+/** Reports a failure to claim the idempotency key as `not_applied`: the write was never sent. */
 export function claimFailure(failed: Failure): Failure {
   if (failed.outcome === 'not_applied') return failed
   const message =
@@ -113,7 +113,7 @@ function writeOutcome(outcome: CallOutcome): CallOutcome {
   return outcome.ok ? outcome : { ok: false, failure: markRepeatable(outcome.failure) }
 }
 
-/** With an idempotency key, a write with an unknown outcome is safe to retry. */
+/** Marks a write with an unknown outcome as safe to retry, since it has an idempotency key. */
 export function markRepeatable(failed: Failure): Failure {
   if (failed.outcome === 'not_applied') return failed
   const message = 'the write may have been applied; retry with the same Idempotency-Key to find out'
@@ -142,8 +142,8 @@ export function digestOf(operation: DataOperation): Uint8Array {
 }
 
 /**
- * Leaves the content encoding out of the digest. Older cluster versions ignore that header, and a
- * request must keep its digest when it is retried after an upgrade.
+ * Encodes a write for hashing, without its content encoding. Older cluster versions ignore that
+ * header, and a request must keep its digest when it is retried after an upgrade.
  */
 function digestInput(operation: DataOperation): Uint8Array {
   if (operation.type !== 'put') return encodeOperation(operation)
@@ -183,7 +183,7 @@ function encodeChecks(checks: readonly Check[]): Uint8Array {
   return writer.finish()
 }
 
-/** The length prefix keeps the boundaries between steps unambiguous. */
+/** Encodes a step for hashing, with a length prefix that separates it from the next step. */
 function encodeStep(step: TransactionStep): Uint8Array {
   const encoded =
     step.type === 'get'

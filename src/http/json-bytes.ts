@@ -25,7 +25,6 @@ export function bytesOf(json: JsonBytes | undefined, location: string): Uint8Arr
   throw new BadRequest(`${location}.base64 must be base64 with padding, in canonical form`)
 }
 
-/** Returns `bytes`, or throws BadRequest. */
 export function checkSize(bytes: Uint8Array, kind: 'key' | 'value', location: string): Uint8Array {
   const { length } = bytes
   const bytesMax = kind === 'key' ? KEY_BYTES_MAX : VALUE_BYTES_MAX

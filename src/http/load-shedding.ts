@@ -56,7 +56,7 @@ export class LoadShedder {
   }
 }
 
-/** Whether the request has passed the random throttle. It must not be throttled a second time. */
+/** Whether `LoadShedder` has let the request through, so that it must not be throttled again. */
 export function isAdmitted(request: IncomingMessage): boolean {
   return (request as AdmittedRequest)[ADMITTED] === true
 }

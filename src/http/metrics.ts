@@ -42,7 +42,6 @@ interface EventLoopDelays {
   readonly p99: number
 }
 
-/** `delays` is undefined until the first sample. */
 interface DelaySource {
   readonly delays: EventLoopDelays | undefined
 }

@@ -19,7 +19,6 @@ interface ConnectionQueue {
   /** The running write, if any. No other request on the connection runs at the same time. */
   write: IncomingMessage | undefined
   readonly waiting: QueuedExchange[]
-  /** The most recently received request. */
   last: Exchange | undefined
   /** Called after the last response is sent. Set when the connection can take no more requests. */
   onDrained: (() => void) | undefined

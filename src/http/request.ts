@@ -95,7 +95,10 @@ export function pathParameterOf(request: FastifyRequest): string {
   return (request.raw as RoutedRequest)[TARGET]?.key ?? ''
 }
 
-/** Recognizes a `LeaderRequest` cheaply. Skips URLs that set `consistency` or `encoding`. */
+/**
+ * Parses just enough of a request for load shedding. Returns undefined if it is not a
+ * `LeaderRequest`, or if its URL sets `consistency` or `encoding`.
+ */
 export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undefined {
   const { method = '', url = '' } = request
   if (url.includes('consistency=') || url.includes('encoding=')) return undefined
@@ -168,7 +171,7 @@ export function queryReader<P extends Parameters>(parameters: P): (url: string) 
   }
 }
 
-/** `URLSearchParams` would keep `%zz` and turn `%ff` into U+FFFD, silently changing a key. */
+/** Rejects invalid escapes such as `%zz` or `%ff`, which `URLSearchParams` silently accepts. */
 function checkPercentEncoding(query: string): void {
   if (!query.includes('%')) return
   try {
@@ -249,7 +252,6 @@ function invalidValue(name: string, expected: string, text: string): BadRequest 
   return new BadRequest(`${name} must be ${expected}, not ${quoted}${size}`)
 }
 
-/** Turns `if-match` into `If-Match`. */
 function headerDisplayName(name: string): string {
   return name.startsWith('keymesh-') ? name : name.replace(/(^|-)[a-z]/g, (a) => a.toUpperCase())
 }

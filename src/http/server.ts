@@ -38,7 +38,6 @@ import { ensureTrace } from './tracing.ts'
 
 interface HttpOptions {
   readonly address: { readonly host: string; readonly port: number }
-  /** The bearer token that clients must send, if any. */
   readonly token: string | undefined
   readonly logger: Logger
 }
@@ -57,8 +56,8 @@ const HEADERS_TIMEOUT_MS = 10_000
 /** Allows for a 1 MiB body on a slow network. */
 const REQUEST_TIMEOUT_MS = 60_000
 /**
- * Exceeds the idle timeouts of load balancers (Google 600 s, AWS and nginx 60 s). If the server
- * closed first, a request could race with the close and be lost.
+ * The idle timeout of a connection. It exceeds that of load balancers (Google 600 s, AWS and nginx
+ * 60 s): if the server closed first, a request could race with the close and be lost.
  */
 const KEEP_ALIVE_MS = 620_000
 const TIMEOUT_CHECK_MS = 2_000
@@ -320,7 +319,7 @@ function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
   })
 }
 
-/** Keeps HTTP from using all file descriptors: the node stops if its store cannot open a file. */
+/** The HTTP connection limit. It reserves file descriptors, without which the store would fail. */
 export function connectionLimit(filesMax: number): number {
   const remaining = Math.max(filesMax - RESERVED_FILES, Math.floor(filesMax * FILE_SHARE_MIN))
   return Math.min(CONNECTIONS_MAX, remaining)

@@ -188,7 +188,7 @@ export function inSession(
   }
 }
 
-/** Returns 0, which no partition uses, if the node has no cluster map. */
+/** The group of the read's key. Without a cluster map, returns 0, which is no partition's group. */
 function groupOf({ key }: Read, { map }: TokenCluster): GroupId {
   const partitions = map()?.settings.partitions
   return partitions === undefined ? 0 : groupOfPartition(partitionOf(key, partitions))

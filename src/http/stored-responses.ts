@@ -189,7 +189,10 @@ function lockSpecOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
   return { key: name, guard: true, shared: false, ttlMs: LOCK_TTL_MS, waitMs, owner: '' }
 }
 
-/** Returns the stored response, a failure if the idempotency key was rejected, or undefined. */
+/**
+ * Returns the stored response of an earlier request with the same idempotency key, if any. Returns
+ * a failure if the key was rejected.
+ */
 function storedOutcomeOf(outcome: CallOutcome): ChangeOutcome | undefined {
   if (!outcome.ok || (outcome.kind !== 'mutate' && outcome.kind !== 'stored')) return undefined
   const { result } = outcome
@@ -204,7 +207,6 @@ function encodeResponse({ body, groups }: StoredResponse): Uint8Array {
   return writer.raw(utf8(JSON.stringify(body))).finish()
 }
 
-/** The inverse of `encodeResponse`. */
 function decodeResponse(bytes: Uint8Array): StoredResponse {
   const reader = new ByteReader(bytes)
   const groups = Array.from({ length: reader.varint() }, () => {

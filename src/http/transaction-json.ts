@@ -81,7 +81,6 @@ function asValue(json: JsonBytes | undefined, location: string): Uint8Array {
   return checkSize(bytesOf(json, location), 'value', location)
 }
 
-/** Returns undefined if a result has an unexpected type. */
 export function jsonOutcome(outcome: TransactionOutcome & { ok: true }): object | undefined {
   const { id, committed, failed } = outcome
   const results = outcome.results.map(jsonResult)
@@ -90,7 +89,6 @@ export function jsonOutcome(outcome: TransactionOutcome & { ok: true }): object 
   return { id: idText, committed, ...(committed ? {} : { failed }), results }
 }
 
-/** Returns undefined if `result` is not a transaction status. */
 export function stateOf(result: Result): TransactionState | undefined {
   switch (result.type) {
     case 'pending':

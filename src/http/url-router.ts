@@ -21,8 +21,8 @@ interface PrefixRoutes<Name extends string> {
 }
 
 /**
- * Keys may contain `/`, so the HTTP method decides what a path means. For `/v1/kv/a/increment`,
- * POST increments the key `a`, while GET reads the key `a/increment`.
+ * Creates the function that maps a method and URL to an endpoint. Keys may contain `/`, so the
+ * method matters: for `/v1/kv/a/increment`, POST increments `a`, while GET reads `a/increment`.
  */
 export function createRouter<Name extends string>(
   endpoints: Readonly<Record<Name, Endpoint>>

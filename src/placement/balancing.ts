@@ -391,7 +391,7 @@ function freeCapacity(
   return undefined
 }
 
-/** A partition may move only once per chain, since costs are computed before any move. */
+/** Whether the chain already moves `partition`. A second move would use outdated zone costs. */
 function isInChain(hop: Hop, partition: number): boolean {
   for (let at: Hop | undefined = hop; at !== undefined; at = at.previous) {
     if (at.partition === partition) return true

@@ -3,7 +3,7 @@ import { utf8 } from '../protocol/bytes.ts'
 import { hash64 } from '../protocol/partitioning.ts'
 
 const POINTS_PER_WEIGHT = 128
-/** A point packs a 39-bit position above a 14-bit node index, so points sort numerically. */
+/** The node limit. Each ring point is one sortable number: position * OWNERS_MAX + node index. */
 const OWNERS_MAX = 2 ** 14
 
 /**

@@ -201,7 +201,7 @@ function transferLeadership(
   status: GroupStatus,
   voters: readonly Member[]
 ): MembershipStep | undefined {
-  // A damaged replica refuses the transfer, and the group serves nothing during the attempt.
+  // Skip damaged replicas: they refuse the transfer, and the group serves nothing meanwhile.
   const successor = voters.find(({ replica, node }) => {
     return !status.isDamaged(node) && hasCaughtUp(status, replica)
   })
@@ -209,8 +209,8 @@ function transferLeadership(
 }
 
 /**
- * Also requires the latest configuration entry. `mayRemoveReplica` relies on every voter having the
- * entry that added it to the group.
+ * Whether a follower is active, lags only slightly and has the latest configuration entry.
+ * `mayRemoveReplica` relies on every voter having the entry that added it to the group.
  */
 function hasCaughtUp(status: GroupStatus, replica: ReplicaId): boolean {
   const view = status.progress(replica)

@@ -67,7 +67,7 @@ export class PlacementDriver {
     }
   }
 
-  /** A node is marked as down only if enough other nodes remain to take over its replicas. */
+  /** Proposes to mark a dead node as down, if enough other nodes remain to take its replicas. */
   #markDown({ map, now, isLinked }: ClusterHealth): PlacementChange | undefined {
     const { replaceAfterMs, replicas } = map.settings
     const candidates = candidateNodes(map.nodes)
@@ -129,7 +129,7 @@ export class PlacementDriver {
     return moves.length === 0 ? undefined : { type: 'place', epoch: map.epoch, targets: moves }
   }
 
-  /** Replans only when nodes or settings change, so that a plan is stable while it is executed. */
+  /** The planned nodes of each group. The plan stays fixed until nodes or settings change. */
   #targetOf(map: ClusterMap): Target {
     const candidates = candidateNodes(map.nodes)
     const cacheKey = JSON.stringify([
@@ -143,7 +143,7 @@ export class PlacementDriver {
   }
 }
 
-/** Also compares the order, because the first node is the preferred leader. */
+/** Whether the nodes match, in the same order: the first node is the preferred leader. */
 function hasSameNodes(members: readonly Member[], nodes: readonly NodeId[]): boolean {
   return nodes.length === members.length && nodes.every((id, i) => id === members[i]?.node)
 }
@@ -160,7 +160,7 @@ export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): T
   return target
 }
 
-/** Replaces a replica only in a settled group, whose leader has an intact state to copy. */
+/** Replaces a damaged replica once its group is settled and so has a leader to copy from. */
 function replaceDamaged({ map, isSettled, isDamaged }: ClusterHealth): PlacementChange | undefined {
   for (const { group, members } of map.placements) {
     const damaged = members.find(({ node }) => isDamaged(node, group))
@@ -172,8 +172,8 @@ function replaceDamaged({ map, isSettled, isDamaged }: ClusterHealth): Placement
 }
 
 /**
- * A removed node receives no more messages. So all groups must be settled first: a moving or
- * leaderless group may still have the node as a voter.
+ * Proposes to mark a `removing` node as removed, after which it gets no messages. All groups must
+ * be settled first, because a moving or leaderless group may still have the node as a voter.
  */
 function finishRemoval({ map, isSettled }: ClusterHealth): PlacementChange | undefined {
   const { epoch, nodes, placements } = map

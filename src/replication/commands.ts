@@ -121,7 +121,10 @@ export function isMultiGroup(command: Command): command is Transact {
   return command.operation.type === 'transact' && command.operation.parts.length > 1
 }
 
-/** The stored result of a retried command. Transaction decisions skip this lookup and rerun. */
+/**
+ * The stored result of a retried command, if any. Returns undefined for a transaction decision,
+ * which is idempotent and runs again.
+ */
 export function lookupResult(
   state: StateMachine,
   { session, seq, operation }: Command

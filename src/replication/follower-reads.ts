@@ -59,7 +59,10 @@ export class FollowerReads {
     })
   }
 
-  /** An intent's age counts as staleness: its transaction may have committed at any time since. */
+  /**
+   * The age of the intent on `key`, or 0 if there is none. It counts as staleness, because the
+   * transaction may have committed at any time since it wrote the intent.
+   */
   #intentAgeMs({ state }: Replica, key: Uint8Array): number {
     const intent = state.transactions.intentOn(key)
     if (intent === undefined) return 0
@@ -163,8 +166,8 @@ export class FollowerReads {
 }
 
 /**
- * A session that saw a key expire must never see it again. So if a key has expired by the clock but
- * not by the time in the state, the leader first commits the current time.
+ * Serves a `session` read. If the key has expired by the clock but not by the time in the state,
+ * the leader first commits the current time, so that the session can never see the key again.
  */
 function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responder): void {
   if (!replica.isReadable) {

@@ -11,7 +11,7 @@ interface LeaderReplica extends ReadReplica {
   readonly intentWaits: IntentWaits
 }
 
-/** Captured when the key is read, since the state can change during a transaction status query. */
+/** The state's indexes when `key` was read. They may advance during a transaction status query. */
 interface ReadSource {
   readonly key: Uint8Array
   readonly applied: Index

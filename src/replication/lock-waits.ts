@@ -215,7 +215,6 @@ export class LockWaits implements LockListener {
     this.#count++
   }
 
-  /** Returns true if the request was rejected. */
   #rejectIfCannotWait(responder: Responder): boolean {
     // Leadership may have changed while the request waited for something else.
     if (!this.#isLeader) {

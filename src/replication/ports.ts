@@ -29,7 +29,7 @@ export interface ReplicaObserver {
   onApplied(replica: ReplicaView, entries: readonly Entry[]): void
 }
 
-/** Counters since the node started. They live here because replicas and states get replaced. */
+/** Counters since the node started. They survive the replacement of a replica or its state. */
 export class HostCounts {
   elections = 0
   leadershipsWon = 0

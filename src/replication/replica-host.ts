@@ -170,7 +170,7 @@ export class ReplicaHost implements ReplicaDeps {
     this.#scheduleTurn()
   }
 
-  /** The process of `node` has exited, so its groups need not wait for the election timeout. */
+  /** Called when the process of `node` exits. The groups that it led start an election early. */
   leaderGone(node: NodeId): void {
     for (const replica of this.#replicas.values()) {
       if (replica.leaderNode === node) replica.leaderGone()

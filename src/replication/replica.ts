@@ -344,8 +344,8 @@ export class Replica implements ReplicaView {
     const proposal = this.#proposals[0]
     if (proposal === undefined || proposal.index > index) return
     this.#proposals.shift()
-    // This entry cannot be another leader's: such an entry is applied only after a sync, and by
-    // then `#abandonProposals` has emptied the queue.
+    // A new leader may overwrite a proposal's entry. But the new entry is applied only after a
+    // sync, and by then `#abandonProposals` has emptied the queue.
     assert(proposal.index === index && proposal.term === term, 'a pending proposal was overwritten')
     proposal.complete(results, this.#waitFor)
   }

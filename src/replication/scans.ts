@@ -21,10 +21,10 @@ import { redirectToLeader } from './follower-reads.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
-/** Allows 4 large or 16 small concurrent reads. Each uses a store thread and up to 1 MiB. */
+/** Limits concurrent page reads to 4 large or 16 small. Each uses a thread and up to 1 MiB. */
 const READ_COST_MAX = 16
 const LARGE_PAGE_COST = 4
-/** Small pages are common: a scan over many partitions requests a few entries from each. */
+/** The largest page that counts as small. A scan over many partitions requests small pages. */
 const SMALL_ENTRIES_MAX = 64
 const NO_KEYS: RangePage = { entries: [], next: undefined }
 /** The maximum number of transactions whose status is queried for one page. */
@@ -91,7 +91,7 @@ export class Scans {
     } else this.#admit(scan)
   }
 
-  /** Reads now or queues the scan. A delay is safe: a newer state also meets its consistency. */
+  /** Reads the page, or queues the scan if the store is busy. Reading a newer state is safe. */
   #admit(scan: Scan): void {
     if (this.#readCost < READ_COST_MAX || isEmpty(scan)) {
       this.#read(scan)
@@ -246,7 +246,7 @@ export class Scans {
   }
 }
 
-/** Empty groups need no store read. They are common in a cluster with many partitions. */
+/** Whether the group has no keys, so that the store need not be read. */
 function isEmpty({ replica }: Scan): boolean {
   return replica.state.keyCount === 0
 }
@@ -273,8 +273,9 @@ function singleKeyPage(answer: ReplyContent, key: Uint8Array, request: ScanReque
 }
 
 /**
- * Filters out expired keys and applies the page limits. If a key has expired by the clock but no
- * entry has recorded that time yet, an `eventual` scan skips it and other scans end before it.
+ * Filters out expired keys and applies the page limits. A key may have expired by the clock before
+ * any log entry records that time. An `eventual` scan skips such a key. Other scans end the page
+ * before it.
  */
 function visiblePage(
   rows: RangePage,
@@ -326,7 +327,7 @@ function boundAfter(key: Uint8Array, request: ScanRequest): Uint8Array | undefin
   return restFrom(request.reverse ? key : keyAfter(key), request)
 }
 
-/** Returns undefined if `next` is at the end of the span. */
+/** Returns `next` if part of the requested span remains to be scanned, otherwise undefined. */
 function restFrom(
   next: Uint8Array | undefined,
   { start, end, reverse }: ScanRequest

@@ -250,7 +250,7 @@ export class SnapshotSender {
     )
   }
 
-  /** A damaged record stops this node, which would otherwise resend a bad snapshot forever. */
+  /** Returns a fault for a damaged record, so that the node stops rather than resend it. */
   #findDamage(entries: readonly StateEntry[]): DiskFault | undefined {
     if (entries.every(([key, record]) => isIntactRow(key, record))) return undefined
     const { group } = this.options.replica

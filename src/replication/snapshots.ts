@@ -197,8 +197,8 @@ export class Snapshots {
   }
 
   /**
-   * Transfers to disconnected or unresponsive nodes do not count towards SENDING_MAX, so they
-   * cannot block the others. An unresponsive node gets no further transfer.
+   * Dequeues the next transfer that may start, skipping unresponsive nodes. Transfers to
+   * disconnected or unresponsive nodes do not count towards SENDING_MAX, so they block no others.
    */
   #next(): { readonly replica: Replica; readonly to: ReplicaId } | undefined {
     const stuck = new Set<NodeId | undefined>()

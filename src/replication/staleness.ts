@@ -107,7 +107,7 @@ export class StalenessRounds {
     this.#confirm(replica, onConfirmed)
   }
 
-  /** A failed confirmation needs no reply, since queries are repeated. */
+  /** Calls `run` once leadership is confirmed. Ignores failure, since queries are repeated. */
   #confirm(replica: Replica, run: () => void): void {
     const { host } = this.#deps
     const until = host.clock.monotonic() + ROUND_AGE_MS_MAX
@@ -115,7 +115,6 @@ export class StalenessRounds {
   }
 }
 
-/** Returns false if the leader is unknown. */
 function addToQuery(replica: Replica, groupsByLeader: Map<NodeId, GroupId[]>): boolean {
   const leader = replica.leaderNode
   if (leader === undefined) return false

@@ -56,7 +56,7 @@ export class TtlSweeper {
   #sweep(replica: Replica): void {
     const { state } = replica
     this.#busy.add(replica)
-    // A key that gets a TTL during the read lowers `soonest` again.
+    // Reset `soonest` before the read, so that a TTL that is set during the read is not missed.
     state.expiries.soonest = Number.POSITIVE_INFINITY
     const from = this.#resumeFrom.get(replica)
     const range = { ...EXPIRY_SPAN, gte: from ?? EXPIRY_SPAN.gte }

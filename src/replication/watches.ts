@@ -120,7 +120,7 @@ export class Watches {
     }
   }
 
-  /** Also called after a snapshot has replaced the state. */
+  /** Checks the pending watches for changes. Called after entries or a snapshot are applied. */
   onApplied(replica: Replica): void {
     const tracked = this.#histories.get(replica)
     if (tracked === undefined) return
@@ -167,8 +167,8 @@ export class Watches {
   }
 
   /**
-   * Whether the request only validates its positions (`bytesMax` is 0) and all of them are reached.
-   * If a position is ahead of its replica, the request must wait, since the replica may just lag.
+   * Whether a probe can be answered now. A probe (`bytesMax` is 0) only validates its positions. It
+   * must wait if a position is ahead of the local replica, which may just be lagging.
    */
   #isSatisfiedProbe({ bytesMax, positions }: WatchQuery): boolean {
     if (bytesMax > 0) return false

@@ -14,9 +14,9 @@ const PIECES = 32
 const MISSING_SPACE_FILE = 'missing-space'
 
 /**
- * Ballast files that are deleted when the disk fills up, so that essential writes still succeed.
- * They are released one by one, just before a write, because another process may take the freed
- * space. Their contents are meaningless: they are never synced and are safe to delete.
+ * Ballast files ("pieces") that are deleted when the disk fills up, so that essential writes still
+ * succeed. They are released one by one, just before a write, because another process may take the
+ * freed space. Their contents are meaningless: they are never synced and are safe to delete.
  */
 export class DiskReserve {
   onRelease: () => void = () => {}

@@ -48,7 +48,7 @@ export class GroupCache implements Table {
   /** The changes of the flush in progress. */
   #flushing: readonly Slot[] | undefined
   #touched = false
-  /** Whether this generation is being replaced. */
+  /** Whether the group's stored state is being replaced or dropped. */
   #switching = false
   receiving = false
 

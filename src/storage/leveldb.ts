@@ -96,13 +96,13 @@ function toOpenError(directory: string, error: unknown): Error {
   return toDiskFault(`open ${directory}`, cause ?? error)
 }
 
-/** LevelDB tracks the directories that this process has open, across all threads. */
+/** Describes who has the store open, based on LevelDB's lock error. */
 function lockHolder({ message }: Error): string {
   const isOwn = message.includes('already held by process')
   return isOwn ? 'another node of this process' : 'another process'
 }
 
-/** LevelDB returns Buffers, and `Buffer.slice`, unlike `Uint8Array.slice`, does not copy. */
+/** Views a Buffer as a plain Uint8Array, so that `slice` copies. `Buffer.slice` does not. */
 function toUint8Array(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 }
@@ -132,8 +132,8 @@ function settle(
 }
 
 /**
- * A chained batch uses less main-thread time than an array batch. Every write is synced, because
- * after a power failure an unsynced LevelDB may not even hold a prefix of its writes.
+ * Writes a synced batch: after a power failure, an unsynced LevelDB may not even hold a prefix of
+ * its writes. Uses a chained batch, which takes less main-thread time than an array batch.
  */
 function write(
   level: Level,

@@ -120,7 +120,6 @@ export class RecordBuffer {
     this.#crc = crc
   }
 
-  /** The sequence of the last finished record. */
   get sequence(): number {
     return this.#sequence
   }

@@ -130,8 +130,9 @@ class Replay {
   }
 
   /**
-   * A crash can tear only the newest batch. A batch is written after the previous one is synced, so
-   * any record of a later batch proves that the bad record was durable and is now damaged.
+   * Throws LogCorrupt unless the bad record at `offset` can be a torn write. A batch is written
+   * only after the previous one is synced, so any record of a later batch proves that the bad
+   * record was durable and is now damaged.
    */
   #checkTorn(reader: RecordReader, offset: number, mayBeTorn: boolean): void {
     const bad = this.sequence + 1
@@ -150,7 +151,7 @@ class Replay {
     }
   }
 
-  /** After a crash, an unwritten sector can show old contents, including a valid older record. */
+  /** Whether the record is old data, which an unwritten sector can expose after a crash. */
   #isStale({ sequence }: RecordHeader): boolean {
     return !this.#isFirstRecord && sequence <= this.sequence
   }

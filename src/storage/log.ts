@@ -429,7 +429,7 @@ class SegmentedLog implements NodeLog {
     return cursorOf(bytes, run)
   }
 
-  /** After a failed write or sync the disk contents are unknown (fsyncgate), so writing stops. */
+  /** Fails all pending and later commits: after an I/O error, the disk contents are unknown. */
   #fail(fault: DiskFault): void {
     if (this.#fault !== undefined) return
     this.#fault = fault

@@ -31,7 +31,7 @@ export class RecordMap {
   #young = new Map<string, Slot>()
   #old = new Map<string, Slot>()
   #cleanBytes = 0
-  /** The last durable flush. Slots up to this number are clean. */
+  /** The number of the last durable flush. A slot is clean if its `flush` is at most this. */
   #durable = 0
   /** Memoizes the last lookup, since most keys are read and then set with the same array. */
   #lastKey: Uint8Array | undefined
@@ -43,7 +43,6 @@ export class RecordMap {
     cache.register(this)
   }
 
-  /** Returns undefined on a cache miss. */
   find(key: Uint8Array): Slot | undefined {
     if (key === this.#lastKey) return this.#lastSlot
     const text = keyText(key)
@@ -65,7 +64,10 @@ export class RecordMap {
     this.#cache.trim()
   }
 
-  /** Keeps `key` and `value` without copying. Returns the slot if it is new to flush `flush`. */
+  /**
+   * Stores a change, without copying, for the flush with the number `flush`. If this is the key's
+   * first change for that flush, returns its cache entry, which the caller adds to its dirty list.
+   */
   set(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot | undefined {
     const slot = this.find(key)
     if (slot === undefined) {

@@ -111,7 +111,7 @@ export class StaleDataCleaner {
     })
   }
 
-  /** A corrupt marker or pointer must not cause the current state to be deleted. */
+  /** Whether the generation is the group's current state, which a bad marker must not delete. */
   #isInUse(group: GroupId, generation: Generation): boolean {
     const stored = this.#store.get(pointerKey(group))
     return (stored === undefined ? 0 : decodePointer(stored).generation) === generation
@@ -159,7 +159,7 @@ export class CompactionScheduler {
   readonly #onFault: (fault: DiskFault) => void
   /** Each group's range of keys deleted since its last compaction. */
   readonly #deleted = new Map<GroupId, Range>()
-  /** Deletes before the restart are unknown, so the whole store is compacted once. */
+  /** The first compaction covers all groups, because deletes before the restart are unknown. */
   #initialRange: Range | undefined = { first: STATE_BEGIN, last: STATE_END }
   #busy = false
   /** The time of the first tick after the last delete. */

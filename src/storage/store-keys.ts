@@ -53,7 +53,6 @@ export function decodePointer(bytes: Uint8Array): Pointer {
 export const statePrefix = (group: GroupId, generation: Generation): Uint8Array =>
   new ByteWriter(PREFIX_BYTES).u8(1).u32(group).u32(generation).finish()
 
-/** Returns undefined for keys that are not part of a group's state. */
 export function groupOfStateKey(key: Uint8Array): GroupId | undefined {
   if (key[0] !== 1 || key.length < PREFIX_BYTES) return undefined
   const [, a = 0, b = 0, c = 0, d = 0] = key

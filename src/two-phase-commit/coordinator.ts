@@ -12,7 +12,7 @@ import type { TransactionRecord } from '../state/transaction-records.ts'
 /** A transaction aborts if a participant does not vote within this time. */
 const PREPARE_MS = 4_000
 const RESOLVE_MS = 4_000
-/** No transaction of an earlier coordinator is taken over while this many are active. */
+/** While this many transactions are active, the coordinator takes over no orphaned ones. */
 const RUNNING_MAX = 4_096
 const WRONG_ANCHOR: CommandOutcome = {
   type: 'refused',
@@ -364,7 +364,7 @@ function abortReasonOf(outcome: CommandOutcome): AbortReason {
 }
 
 function clientOutcome(outcome: CommandOutcome): CommandOutcome {
-  // `gone` answers a late retry: the anchor no longer knows how the first attempt ended.
+  // `gone` means that this is a late retry, and the anchor has forgotten the original outcome.
   if (outcome.type === 'result' && outcome.result.type === 'gone') return { type: 'unknown' }
   if (outcome.type !== 'result' || outcome.result.type !== 'ended') return outcome
   if (!outcome.result.committed) return { ...outcome, result: { type: 'aborted', why: 'ended' } }
@@ -409,7 +409,6 @@ export function decisionOf(result: Result): 'committed' | 'aborted' | undefined 
 export class TransactionCounts {
   started = 0
   committed = 0
-  /** Keyed by abort reason. */
   readonly aborted = new Map<string, number>(ABORT_REASONS.map((reason) => [reason, 0]))
   recovered = 0
   /** From the start to the last vote. */

@@ -15,7 +15,7 @@ export interface OutcomeSource {
 
 const PUSH_MS = 4_000
 
-/** The callers that share the query in flight, and those that arrived after it was sent. */
+/** A status query in flight. `current` callers get its result; `next` callers need a new query. */
 interface Query {
   readonly current: OutcomeCallback[]
   readonly next: OutcomeCallback[]

@@ -27,7 +27,7 @@ const ID_PARAMETER = {
   schema: { type: 'string', minLength: 1 }
 }
 
-/** Invalid trace headers are ignored, so they are not in the endpoint table, which validates. */
+/** The trace headers. They are not in the endpoint table, which would reject invalid values. */
 const TRACE_PARAMETERS = [
   {
     name: 'traceparent',

@@ -146,7 +146,6 @@ const KEY_RESPONSE_HEADERS = [
   'keymesh-session'
 ] as const
 
-/** The body of every error response. */
 export const PROBLEM = strictObject(['error'], {
   error: strictObject(['code', 'message', 'outcome', 'retryable'], {
     code: { type: 'string', description: 'A stable error code; see docs/errors.md.' },

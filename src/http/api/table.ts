@@ -50,7 +50,7 @@ import {
 } from './transactions.ts'
 import type { Endpoint } from './types.ts'
 
-/** Health probes ignore the query string, because monitoring tools add cache-busting parameters. */
+/** Shared by the health probes. They ignore the query, where monitoring tools add cache busters. */
 const PROBE = {
   method: 'GET',
   head: true,

@@ -2,8 +2,6 @@ import { TRANSACTION_OPERATIONS_MAX } from '../../protocol/limits.ts'
 import { json, revision, strictObject, ttl } from './schemas.ts'
 import type { BodyShape, ResponseShape } from './types.ts'
 
-// `keymesh txn` accepts the same JSON as the HTTP API.
-
 const BYTES = 'a string or {"base64":"…"}'
 
 const bytes = {

@@ -53,7 +53,7 @@ const READERS = {
 const readIncrement = jsonReader(API.increment.body.schema)
 const readTouch = jsonReader(API.touch.body.schema)
 
-/** Node.js joins repeated headers with commas, which would change these values. */
+/** Headers that must not be repeated, because Node.js would join their values with commas. */
 const SINGLE_VALUE_HEADERS = [
   'idempotency-key',
   'keymesh-fence-key',
@@ -103,7 +103,6 @@ interface FenceHeaders {
   readonly 'keymesh-fence-token'?: number
 }
 
-/** Handles the single-key endpoints under `/v1/kv/{key}`. */
 export class KeyRoutes {
   readonly #backend: () => Backend
   readonly #bodies: RequestBodies
@@ -280,7 +279,7 @@ function sendRecord(
   reply.type('application/octet-stream').send(toBuffer(value))
 }
 
-/** Fastify sends a Buffer without copying or serializing it. */
+/** Wraps `bytes` in a Buffer, which Fastify sends without copying or serializing it. */
 function toBuffer(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
 }

@@ -1,8 +1,8 @@
 import type { Cancel, Clock, Timers } from '../../platform/clock.ts'
 
 /**
- * A single scan over many partitions can use up a node's guaranteed request quota. The requests of
- * a second scan would only be rejected and back off.
+ * How many wide scans run at once. One can use up a node's guaranteed request quota, so the
+ * requests of a second would only be rejected and back off.
  */
 const ACTIVE_MAX = 1
 

@@ -40,7 +40,7 @@ const BUSY = failure(
     'longer timeout'
 )
 
-/** Reading a page from one group takes under 1 ms on an idle node, and longer under load. */
+/** A scan's default timeout per group. An idle node reads a group's page in under 1 ms. */
 const TIMEOUT_MS_PER_GROUP = 5
 
 function defaultTimeoutMs(groups: number): number {

@@ -28,8 +28,8 @@ const STALLED_MS_MAX = 30_000
 /** The delay before retrying a watch that failed to start. */
 const RETRY_MS = 1_000
 /**
- * A browser's EventSource reconnects only after status 200, so transient failures must not produce
- * an error status.
+ * Failures that must not produce an HTTP error status. They are temporary, and a browser's
+ * EventSource reconnects only after status 200.
  */
 const TRANSIENT_CODES: ReadonlySet<string> = new Set(['unavailable', 'timeout', 'overloaded'])
 const HEADERS = {
