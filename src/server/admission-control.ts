@@ -41,10 +41,10 @@ export const PREPARE_EXTRA_BYTES = 2 * COMMAND_BYTES_MAX
 
 const RISE_WEIGHT = 0.5
 const FALL_WEIGHT = 0.3
-/** On an idle node the measured rate becomes outdated and decays to the initial rate. */
+/** How fast the measured rate decays to the initial rate while the node is not busy. */
 const IDLE_DECAY_WEIGHT = 0.1
 
-/** With fewer concurrent requests, the fixed cost of each event-loop turn lowers throughput. */
+/** The lowest concurrency. Below it, the fixed cost of event-loop turns reduces throughput. */
 export const CONCURRENCY_MIN = 160
 /** Above this event-loop lag the concurrency is reduced, because lag delays every reply. */
 const LAG_MS_HIGH = 16
@@ -117,7 +117,7 @@ export class AdmissionLimiter {
     return true
   }
 
-  /** `isCompleted` means that the request succeeded asynchronously and counts as throughput. */
+  /** Ends a request. Pass `isCompleted` if it succeeded asynchronously, to count it in the rate. */
   release(cost: number, isCompleted: boolean): void {
     this.#inFlight -= cost
     if (isCompleted) this.#completed += cost

@@ -27,17 +27,16 @@ const EXPIRY_CHECK_MS = 1_000
 const OVERLOAD_RETRY = { waitMs: 250 } as const
 const QUEUE_FULL_RETRY = { waitMs: 20 } as const
 
-/** A request counts as a retry only if it arrives at least this long after the redirect. */
+/** A client that is back this long after a redirect is assumed unable to reach the leader. */
 const RETRY_MS_MIN = 300
-/** A request counts as a retry only if it arrives within this time after the redirect. */
+/** How long a redirect is remembered. */
 const REDIRECT_TTL_MS = 10_000
-/** After this time the client is redirected again, in case it can now reach the leader. */
+/** How long a client's requests are forwarded before it is redirected to the leader again. */
 const UNREACHABLE_TTL_MS = 60_000
 
 interface ForwarderDeps {
   readonly transport: Pick<Transport, 'send' | 'fill'>
   now(): number
-  /** Returns undefined if the node is not linked. */
   versionOf(node: NodeId): number | undefined
   /** Ids must be unique among all requests that this node sends; see DuplicateFilter. */
   newRequestId(): number

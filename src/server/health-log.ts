@@ -6,14 +6,14 @@ import type { NodeServer } from './node.ts'
 export const HEALTH_CHECK_MS = 1_000
 /** A tick that is this late means that the process was paused. */
 const PAUSE_MS = 500
-/** Warns early: leaders step down when a sync takes twice this long (`syncStallMs`). */
+/** A longer sync is logged as slow. Leaders step down at twice this time (`syncStallMs`). */
 const SLOW_SYNC_MS = 500
 const SLOW_FLUSH_MS = 2_000
 /** A group is reported as leaderless after this time. A normal election takes up to 2 s. */
 const LEADERLESS_MS = 5_000
-/** With more skew than this, the logs of different nodes are hard to correlate. */
+/** More clock skew than this causes a warning, because it makes logs hard to correlate. */
 const CLOCK_SKEW_MS = 1_000
-/** Ignores brief skew, which a delayed status message can cause. */
+/** How long skew must last before the warning. A delayed status message looks like brief skew. */
 const CLOCK_SKEW_DELAY_MS = 5_000
 /** 80% of the session limit of a partition. */
 const SESSIONS_WARNING = 8_000

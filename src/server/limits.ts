@@ -51,7 +51,6 @@ export interface NodeLimits {
   readonly diskReserveBytes: number
   /** Extra space that a flush may need when LevelDB writes out its write buffer. */
   readonly flushOverheadBytes: number
-  /** The size of LevelDB's write buffer. */
   readonly writeBufferBytes: number
 }
 

@@ -9,8 +9,8 @@ import type { LocalNode, RouterTransport } from '../routing/types.ts'
 import type { Link, PeerId, Transport, TransportHandlers } from '../transport/transport.ts'
 
 /**
- * Large requests delay Raft messages, so they are forwarded only while the link's send queue is at
- * most this full. A ten times higher threshold delays heartbeats enough to cause elections.
+ * Large requests are forwarded only while the link's send queue is at most this full, because they
+ * delay Raft messages. A ten times higher threshold causes elections.
  */
 const FORWARD_FILL_MAX = 1 / 16
 /** Smaller frames are always forwarded. */
@@ -143,7 +143,7 @@ export function openLocalClient(
   return new RequestRouter({ ...platform, ...options })
 }
 
-/** Each context has its own transaction queues and locks. */
+/** Creates a call context for the local client, with its own transaction queues and locks. */
 export function createLocalContext(server: {
   readonly localClient: RequestRouter
   readonly call: RequestRouter['call']

@@ -150,7 +150,10 @@ export class MessageHandler {
     }
   }
 
-  /** Reports an older client's own version to it, because clients refuse much newer nodes. */
+  /**
+   * Encodes this node's hello. Clients refuse much newer nodes, so the hello for an older client
+   * states that client's version.
+   */
   hello(location: NodeLocation, peerHello: Uint8Array | undefined): Uint8Array {
     const own = this.ownHello(location)
     const peer = peerHello === undefined ? undefined : readHello(peerHello)
@@ -473,8 +476,8 @@ export class MessageHandler {
   }
 
   /**
-   * A single `stale_disk` refusal is fatal: this node has lost votes and entries, and members that
-   * have not noticed would still count it towards a quorum.
+   * Handles a peer's refusal of this node. One `stale_disk` refusal is fatal: this node has lost
+   * votes and entries, but members that have not noticed would still count it towards a quorum.
    */
   #onRefused(peer: PeerId, { reason, nonce }: ReturnType<typeof decodeRefused>): void {
     this.#node.linkLog.onRefusedBy(peer, reason)
@@ -547,7 +550,7 @@ export class MessageHandler {
     this.#transport.send(peer, encodeStatus(status))
   }
 
-  /** An initial member that has not joined yet gets the bootstrap map first. */
+  /** Sends the map. An initial member that has not joined yet gets the bootstrap map first. */
   #sendMap(peer: PeerId, hello: Hello, push = this.#mapPush()): void {
     if (push === undefined) return
     const bootstrapMap = hello.clusterId === '' ? this.#node.maps.bootstrapMap : undefined

@@ -49,7 +49,10 @@ import { TransactionService } from './transaction-service.ts'
 const STATUS_MS = 1_000
 /** A node is shown as down after this long without a link. */
 const DOWN_AFTER_MS = 10_000
-/** Differs from the check-quorum period, because all followers look inactive after that check. */
+/**
+ * The interval of leader balancing. It must differ from the check-quorum period, or balancing could
+ * always run just after that check, when all followers look inactive.
+ */
 const BALANCE_MS = 1_100
 /** How long a stopping node waits for local calls. The whole shutdown must fit into 10 s. */
 const LOCAL_CALLS_GRACE_MS = 1_500
@@ -153,7 +156,7 @@ export class NodeServer implements NodeComponents {
     this.localReplicas = this.#createLocalReplicas()
   }
 
-  /** Infinite until there is a map, so that no set of nodes counts as a majority. */
+  /** The number of members. It is infinite without a map, so that no set of nodes is a majority. */
   get #memberCount(): number {
     const { nodes } = this.membership.map ?? {}
     return nodes?.filter(({ state }) => state !== 'removed').length ?? Number.POSITIVE_INFINITY
@@ -281,8 +284,8 @@ export class NodeServer implements NodeComponents {
   }
 
   /**
-   * Empty if the node is ready. A node with a full disk or a damaged replica counts as ready,
-   * because it still serves some requests. Otherwise a load balancer could be left with no node.
+   * Why the node is not ready; empty if it is. A full disk or a damaged replica is no reason: the
+   * node still serves some requests, and a load balancer could otherwise be left with no node.
    */
   get notReadyReasons(): readonly string[] {
     const reasons: string[] = []
@@ -465,7 +468,7 @@ export class NodeServer implements NodeComponents {
       this.#publish(map)
   }
 
-  /** Receivers do not rebroadcast the map; with 100 nodes that would make 10,000 copies. */
+  /** Adopts `map` and sends it to all peers. They do not relay it, which would take n² messages. */
   #publish(map: ClusterMap): void {
     this.#publishedEpoch = map.epoch
     this.maps.learn(map)

@@ -4,7 +4,7 @@ import { multiaddrOf } from '../transport/transport.ts'
 import type { FormationOptions } from './cluster/membership.ts'
 import { NODE_DEFAULTS } from './limits.ts'
 
-/** Includes `codec`, which `createNode` accepts in the same object. */
+/** The valid option names, including `codec`, which `createNode` accepts in the same object. */
 const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   data: true,
   listen: true,
@@ -189,7 +189,10 @@ function checkFormation(options: NodeOptions, isEphemeral: boolean): FormationOp
   }
 }
 
-/** No existing cluster can know an ephemeral address, so the node need not wait to be dialled. */
+/**
+ * Whether the node listens only on port 0 and has no seeds or announced addresses. No existing
+ * cluster can know such a node, so it need not wait to be dialled before it forms a cluster.
+ */
 function hasEphemeralAddress({
   listen,
   announce,

@@ -36,7 +36,7 @@ interface TransactionStats {
   readonly readLocks: number
   /** Requests blocked by an intent or a read lock. */
   readonly waiting: number
-  /** The age of the oldest prepared part or transaction record. */
+  /** The age of the oldest transaction that is still prepared or recorded on this node. */
   readonly oldestMs: number
 }
 

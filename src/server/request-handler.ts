@@ -36,10 +36,10 @@ const BYTES_PER_WEIGHT = 16 * 1024
 /** A request that has been queued for this share of its timeout is unlikely to finish in time. */
 const QUEUE_TIME_SHARE_MAX = 0.7
 
-/** While a queue exists, a request is rejected if it would need over this share of its timeout. */
+/** While requests queue, a new one is rejected if it would take over this share of its timeout. */
 const LATENCY_SHARE_MAX = 0.6
 
-/** The retry delay is below the target latency, so that retries arrive before the node is idle. */
+/** The retry delay after overload. It is below the target latency, so the node does not go idle. */
 const OVERLOAD_RETRY = { waitMs: 250 } as const
 export const NODES_ONLY = 'only nodes may send this command'
 
@@ -331,7 +331,7 @@ export class RequestHandler implements RequestTracker {
     return 'bytes'
   }
 
-  /** Returns undefined for requests that bypass admission control, such as map queries. */
+  /** Returns the request's limiter, or undefined if it bypasses admission, as map queries do. */
   #limiterOf({ kind, group, body }: Request): AdmissionLimiter | undefined {
     if (kind === 'get') return this.#reads
     if (kind === 'scan') return this.#scans
@@ -347,7 +347,7 @@ export class RequestHandler implements RequestTracker {
     })
   }
 
-  /** Only writes and strong reads on a leader are queued. */
+  /** Returns the request's queue, if any. Only writes and strong reads on a leader are queued. */
   #queueOf(request: Request): RequestQueue<ActiveRequest> | undefined {
     const { kind, group, consistency } = request
     if (this.#limiterOf(request) === undefined || !this.#deps.host.get(group)?.isLeader) {
@@ -463,7 +463,7 @@ export class RequestHandler implements RequestTracker {
   }
 }
 
-/** The reply includes `applied`, so the client backs off from this partition, not the node. */
+/** Rejects a new session. With `applied` set, the client backs off from this partition only. */
 function tooManySessions({ state }: Replica): ReplyContent {
   const message =
     'too many clients wrote to this partition within ten minutes (the limit is 10,000 ' +

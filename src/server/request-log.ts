@@ -127,7 +127,10 @@ export class RequestLog {
     }
   }
 
-  /** Assumes that the write was persisted by the first log sync that began after it arrived. */
+  /**
+   * Splits the latency of a write into the time before, during and after its log sync. That sync is
+   * assumed to be the first one that began after the write arrived.
+   */
   #writeFields(startedAt: number, now: number): Fields {
     const { syncAgeMs } = this.#host
     const sync = this.#host.counts.persistSpans.firstFrom(startedAt)
@@ -177,7 +180,7 @@ function isLongPoll({ kind }: { readonly kind: string }): boolean {
   return kind === 'watch' || kind === 'await-grant'
 }
 
-/** For a transaction, `group` is its anchor group. */
+/** Returns the log fields for a call's group. A transaction is logged under its anchor group. */
 function groupFields(operation: CallOperation, outcome: CallOutcome): Fields {
   const sizes =
     operation.kind === 'transact'
@@ -207,7 +210,7 @@ function keyOfRequest({ kind, body }: Request): Uint8Array | undefined {
   }
 }
 
-/** The hash correlates log lines without revealing the key. */
+/** Returns log fields that identify a key by its hash, without revealing the key. */
 function keyFields(key: Uint8Array | undefined): Fields {
   if (key === undefined) return {}
   return { keyHash: hash64(key).toString(16).padStart(16, '0'), keyBytes: key.length }

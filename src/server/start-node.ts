@@ -157,7 +157,7 @@ function logIgnoredSettings(options: NodeOptions, settings: ClusterSettings, log
   logger.log('warn', 'settings ignored', { ...fields, advice })
 }
 
-/** Only libp2p can validate the peer id after `/p2p/`. */
+/** Validates `address` with libp2p, because `checkOptions` cannot validate a peer id. */
 function checkDialable(name: string, address: string): void {
   if (!isDialable(address)) throw new InvalidOptions(invalidAddressMessage(name, address))
 }
@@ -197,7 +197,7 @@ function renderMetrics(source: Omit<MetricsSource, 'groups'>): string {
 
 const logDirectory = (data: string): string => path.join(data, 'log')
 
-/** If one resource fails to open, the ones already open are closed. */
+/** Opens the store, the transport and the HTTP listener. If one fails, closes the others. */
 async function openResources(
   checked: CheckedOptions,
   limits: NodeLimits,

@@ -12,7 +12,6 @@ type Done = (fault: DiskFault | undefined) => void
 
 const NO_BYTES = new Uint8Array(0)
 
-/** The contents of all files of a disk at one moment. */
 export type DiskImage = ReadonlyMap<string, Uint8Array>
 
 interface SimulatedFile {
@@ -24,7 +23,6 @@ interface SimulatedFile {
   lastAppend: number
   /** Ranges whose sync failed: readable from the cache but never written (fsyncgate). */
   holes: (readonly [from: number, to: number])[]
-  /** Bad sectors. */
   unreadable?: (readonly [from: number, to: number])[]
 }
 
@@ -118,7 +116,6 @@ export class SimulatedDisk implements Disk {
     this.#onKilled = onKilled
   }
 
-  /** Flips one bit of the file, whether synced or not. */
   flipBit(name: string, bit: number): void {
     const file = this.#file(name)
     assert(bit >> 3 < file.length, `bit ${bit} is beyond the end of ${name}`)
@@ -437,7 +434,7 @@ function loseUnsynced(file: SimulatedFile, random: Random, outcome: PowerLossOut
   }
 }
 
-/** Sectors are written in any order, so any subset of the unsynced ones may be lost. */
+/** Corrupts a random subset of the unsynced sectors, since a disk writes them in any order. */
 function corruptSectors(
   file: SimulatedFile,
   random: Random,

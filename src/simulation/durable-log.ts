@@ -37,7 +37,6 @@ export class DurableLog {
   /** The number of the segment being read, or 0 if none has been found. */
   #segment = 0
   #offset = 0
-  /** Sequence number of the last record read, or 0. */
   #sequence = 0
 
   /** `onCompact` is called when a snapshot has replaced log entries. */

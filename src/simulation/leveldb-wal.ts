@@ -98,7 +98,6 @@ function isHit(damage: WalDamage, from: number, to: number): boolean {
   }
 }
 
-/** Returns the size of a byte string with its varint length prefix. */
 function textBytes(length: number): number {
   let bytes = 1 + length
   for (let rest = length; rest >= 0x80; rest = Math.floor(rest / 0x80)) bytes++

@@ -407,7 +407,7 @@ export class SimulatedEndpoint implements Transport {
     if (this.#links.has(peer)) this.deliver(peer, frame, channel)
   }
 
-  /** `reason` is undefined if the link was never reported as up. */
+  /** Forgets the link and reports it as down. `reason` is undefined if it was never up. */
   onLinkClosed(link: SimulatedLink, end: End, reason: string | undefined): void {
     const peer = link.other(end).endpoint.self
     if (this.#links.get(peer)?.link === link) this.#links.delete(peer)

@@ -24,7 +24,7 @@ const REPLAYABLE_FRAMES: ReadonlySet<number> = new Set([
   FRAME.stalenessReply,
   FRAME.snapshot
 ])
-/** Two-phase commit must tolerate these requests at any time. Replays get unused request ids. */
+/** Operations that two-phase commit must tolerate at any time. Replays get unused request ids. */
 const REPLAYABLE_OPERATIONS: ReadonlySet<string | undefined> = new Set([
   'prepare',
   'resolve',

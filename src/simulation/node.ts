@@ -37,7 +37,7 @@ interface SimulatedNodeOptions {
   readonly onFatal: (node: SimulatedNode, fault: Error) => void
 }
 
-/** An unlimited disk needs no reserve, which would only cost memory. */
+/** Limits for a disk of unlimited size. It needs no reserve, which would only cost memory. */
 const UNLIMITED_DISK = { diskReserveBytes: 0, flushOverheadBytes: 0 } as const
 
 type Absence = PermanentFault | 'removed'
@@ -107,14 +107,14 @@ export class SimulatedNode {
     return this.#fault
   }
 
-  /** From now on the node may refuse to start or be rejected by its peers. */
+  /** Records disk damage. From now on the node may refuse to start or be rejected by its peers. */
   markDiskLost(reason: string): void {
     this.#diskLoss ??= reason
     this.#goneAt = this.#sim.now
     this.#options.onDiskLost?.(this)
   }
 
-  /** From now on the cluster must make progress without this node. */
+  /** Records that the node is permanently unavailable. The cluster must progress without it. */
   markAbsent(absence: Absence): void {
     this.#absence = absence
     if (absence !== 'removed') this.#goneAt = this.#sim.now
@@ -154,7 +154,6 @@ export class SimulatedNode {
     return this.#absence === undefined && (this.#boots > 0 || !this.#hasOriginalDisk)
   }
 
-  /** Undefined while the node is down. */
   get server(): NodeServer | undefined {
     return this.#server
   }
@@ -178,7 +177,6 @@ export class SimulatedNode {
     runInProcess(() => this.#boot())
   }
 
-  /** Shuts the node down gracefully, like SIGTERM. */
   stop(): void {
     const server = this.#server
     runInProcess(() =>
@@ -188,7 +186,6 @@ export class SimulatedNode {
     )
   }
 
-  /** Kills the node after `count` more changes to its disk. */
   killAfterChange(count: number, powerLoss: boolean, onKilled: () => void): void {
     this.disk.dieAfter(count, () => {
       this.kill(powerLoss)

@@ -124,7 +124,7 @@ export class Simulator {
     throw new Violation(`livelock: ${this.#steps} steps from ${time}, last: ${name} ${label}`)
   }
 
-  /** `label` goes into the trace when the event runs. */
+  /** Schedules `run` on `process`. `label` goes into the trace when the event runs. */
   schedule(process: Process, delayMs: number, label: string, run: () => void): Cancel {
     return this.#schedule(process, delayMs, { label, run, suspendedMs: undefined })
   }

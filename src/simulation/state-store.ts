@@ -26,7 +26,6 @@ type Entry = readonly [key: Uint8Array, value: Uint8Array]
 /** The store's data. Views share it, so it is copied before the next write. */
 interface Content {
   readonly values: Map<string, Uint8Array>
-  /** The sorted keys, computed on demand. */
   order: string[] | undefined
 }
 
@@ -75,7 +74,6 @@ export class SimulatedStore implements StateStore {
   #wals: WalBatch[][] = [[]]
   readonly #walBytesMax: number
   readonly #blockBytes: number
-  /** The keys in unreadable table blocks. */
   #unreadable = new Set<string>()
   #unopenable: string | undefined
   #failWrites = 0

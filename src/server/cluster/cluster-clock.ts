@@ -20,7 +20,7 @@ interface Reading {
   readonly time: number
   readonly wall: number
   readonly isKnown: boolean
-  /** A node of version 1 has no cluster time and uses its wall clock. */
+  /** Whether the node runs version 1, which uses its wall clock instead of cluster time. */
   readonly isVersion1: boolean
   silentTicks: number
 }
@@ -35,9 +35,9 @@ interface SortedReadings {
   readonly wall: readonly number[]
   /** The times of nodes that know the cluster time. */
   readonly known: readonly number[]
-  /** The times of nodes that know the cluster time or run version 1. */
+  /** The times in `known`, plus the wall clocks of version 1 nodes. */
   readonly voting: readonly number[]
-  /** The times of all nodes, except unconfirmed times earlier than this node's stored time. */
+  /** All times, except unconfirmed ones before the time that this node stored before a reboot. */
   readonly plausible: readonly number[]
 }
 
@@ -104,7 +104,7 @@ export class ClusterClock implements TrustedClock {
     return this.#isKnown
   }
 
-  /** `reported` is undefined for a node of version 1. */
+  /** Records the clocks of `node`. A version 1 node sends no cluster time (`reported`). */
   onReport(node: NodeId, wall: number, reported?: ReportedTime): void {
     const monotonic = this.#clock.monotonic()
     this.#readings.set(node, {

@@ -46,7 +46,6 @@ export function isDuplicateOf(other: ClusterId, claim: Claim): boolean {
   return claim.hasSecondClaimant || (isFormedAlone && nodes.length < Math.max(2, settings.replicas))
 }
 
-/** Durably records that cluster `other` replaces this node's cluster. */
 export function markSuperseded(disk: Disk, other: ClusterId): void {
   disk.replace(FILE, utf8(other))
 }

@@ -56,8 +56,8 @@ export class Formation {
   }
 
   /**
-   * With `bootstrap: 'auto'`, discards the reports of all peers. They may be outdated, because
-   * `peer` may have sent a cluster map to the other peers just before it disconnected.
+   * Discards the report of `peer`. With `bootstrap: 'auto'`, discards all reports and restarts the
+   * wait, because `peer` may have sent a map to the others just before it disconnected.
    */
   onLinkChange(peer: PeerId): void {
     if (this.#deps.options.bootstrap !== 'auto') this.#reports.delete(peer)
@@ -157,12 +157,12 @@ export class Formation {
     return linked.every((node) => node === self || peerLinks.link(node) !== undefined)
   }
 
-  /** The status is checked too, because the peer may have joined a cluster since its hello. */
+  /** Whether the peer knows of a cluster, according to its hello or its latest status. */
   #knowsCluster({ nodeId, clusterId, epoch }: Hello): boolean {
     return clusterId !== '' || (this.#reports.get(nodeId)?.epoch ?? epoch) > 0
   }
 
-  /** If two nodes would each form a single-node cluster, the lower id has priority. */
+  /** Whether to let the peer form a cluster alone. If both nodes could, the lower id wins. */
   #hasPriority({ nodeId, bootstrap, expect }: Hello): boolean {
     if (!bootstrap || expect > 1) return false
     return this.#deps.options.expect > 1 || nodeId < this.#deps.membership.identity.nodeId

@@ -21,7 +21,7 @@ export class LeaderTable {
     for (const [group, entry] of this.#leaders) if (entry.node === node) this.#leaders.delete(group)
   }
 
-  /** The local replica, if it knows a leader, takes precedence over status messages. */
+  /** Returns the leader known to the local replica, or else the one from status messages. */
   leaderOf(group: GroupId, replica: Replica | undefined): NodeId | undefined {
     const entry = this.#leaders.get(group)
     if (replica === undefined) return entry?.node

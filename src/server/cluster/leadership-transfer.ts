@@ -62,7 +62,7 @@ export class LeaderBalancer {
   }
 }
 
-/** Leadership is not transferred during a snapshot, which the new leader would have to resend. */
+/** Whether a snapshot is being sent. After a transfer, the new leader would have to resend it. */
 function isSendingSnapshot({ raft }: Replica): boolean {
   return raft.configuration.members.some(({ replica }) => {
     const progress = raft.progress(replica)

@@ -153,7 +153,6 @@ export class MapManager {
     })
   }
 
-  /** Records on disk that the local replica of `group` is damaged. */
   markDamaged(group: GroupId): void {
     this.updateIdentity(({ damaged }) => ({ damaged: [...damaged, group] }))
   }

@@ -54,7 +54,7 @@ export interface NodeLocation {
   readonly zone: string
 }
 
-/** `bootNonce` identifies the incarnation of the peer to which the refusal applies. */
+/** A decision to refuse a link. It applies only to the peer's process with this `bootNonce`. */
 export interface LinkRefusal {
   readonly type: 'refuse'
   readonly reason: string
@@ -149,7 +149,7 @@ export class Membership {
     this.#identity = identity
   }
 
-  /** A node that is not a member yet drops the map when the link to `from` closes. */
+  /** Sets the map. Until this node is a member, it drops the map if the link to `from` closes. */
   setMap(map: ClusterMap, from?: PeerId): void {
     this.#map = map
     this.#mapFrom = from
@@ -280,7 +280,6 @@ function refuse(reason: string, hello?: Hello): LinkRefusal {
   return { type: 'refuse', reason, bootNonce, clusterId }
 }
 
-/** Returns undefined if the hello is malformed. */
 export function readHello(bytes: Uint8Array): Hello | undefined {
   try {
     return decodeHello(bytes)
@@ -360,7 +359,7 @@ export class Registration {
   }
 }
 
-/** A node that the cluster has marked as down registers again to be marked as up. */
+/** Whether `record` is up to date. A `down` record is not, so that the node registers again. */
 function isCurrent(record: NodeRecord, location: NodeLocation): boolean {
   if (record.state === 'down') return false
   const same = record.http === location.http && record.zone === location.zone

@@ -31,7 +31,7 @@ interface Target {
   isAccepted: boolean
 }
 
-/** `node` is the node that answered at `address`, provided it is linked or is this node. */
+/** A seed address and the node that answered there, if that node is linked or is this node. */
 interface SeedState {
   readonly address: string
   readonly node: PeerId | undefined
@@ -256,7 +256,10 @@ export class PeerLinks {
     return peer === this.#transport.self || this.#links.has(peer)
   }
 
-  /** The transport never dials an already linked peer id, so such a seed counts as reached. */
+  /**
+   * Dials a seed. If the peer id in its address is already linked, the transport skips the dial, so
+   * the seed is marked as reached here.
+   */
   #dialSeed(seed: DialState, now: number): void {
     const [address = ''] = seed.addresses
     const [, peer = ''] = address.split('/p2p/')

@@ -82,7 +82,7 @@ export class PlacementLoop {
     }
   }
 
-  /** This node must lead the system group, and `map` must be that group's current map. */
+  /** Returns the progress of moves. Call it on the system group's leader, with its current map. */
   placementStatus(map: ClusterMap): Omit<PlacementStatus, 'view'> {
     const { self, moveTracker } = this.#deps
     moveTracker.onReport(self, this.report)
@@ -119,7 +119,7 @@ export class PlacementLoop {
     if (change !== undefined) this.#propose(change)
   }
 
-  /** A failed change needs no retry: the driver decides again from the unchanged map. */
+  /** Proposes `change` once. After a failure, the driver decides again from the unchanged map. */
   #propose(change: PlacementChange): void {
     this.#isProposing = true
     const operation = { type: 'change-cluster', change } as const

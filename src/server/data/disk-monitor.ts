@@ -17,7 +17,7 @@ interface DiskMonitorOptions {
   readonly fatal: (fault: Error) => void
 }
 
-/** Hysteresis: a level ends only when the usable space reaches its threshold times this factor. */
+/** Hysteresis: a disk stays `low` or `full` until it has this multiple of the threshold free. */
 const LOW_EXIT_FACTOR = 1.25
 const FULL_EXIT_FACTOR = 2
 /**
@@ -40,7 +40,7 @@ export class DiskMonitor implements DiskSpace {
   /** The size of the write-back cache. The replica services update it at each tick. */
   unflushedBytes = 0
   readonly #options: DiskMonitorOptions
-  /** Omits peers whose level is `ok`. */
+  /** The disk levels of the peers that are short of space. */
   readonly #peerLevels = new Map<NodeId, DiskLevel>()
   #ticksSinceRetry = 0
   #reportedLevel: DiskLevel = 'ok'
@@ -121,14 +121,13 @@ export class DiskMonitor implements DiskSpace {
     }
   }
 
-  /** Returns whether the level has changed since the last call. */
   takeLevelChange(): boolean {
     const hasChanged = this.level !== this.#reportedLevel
     this.#reportedLevel = this.level
     return hasChanged
   }
 
-  /** Assumes that a quota detected on the log's disk also applies to the state store. */
+  /** The store's free space, assuming that a quota detected on the log's disk applies to it too. */
   #storeFreeBytes(): number {
     return Math.max(0, this.#options.store.space().freeBytes - this.reserve.missingBytes)
   }

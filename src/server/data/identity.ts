@@ -111,7 +111,7 @@ export function readIdentity(disk: Disk): Identity | undefined {
   return identity
 }
 
-/** Without a checksum, a flipped bit could yield a valid identity with a lower boot count. */
+/** The checksum in identity.json. Without it, a flipped bit could lower the boot count. */
 function identityChecksum({
   nodeId,
   storeId,
@@ -159,7 +159,7 @@ export function saveBootstrapMap(disk: Disk, map: ClusterMap): void {
   disk.replace(BOOTSTRAP_MAP_FILE, addChecksum(encodeClusterMap(map)))
 }
 
-/** Without a checksum, a flipped bit could yield a valid map with different members. */
+/** Prepends the format and a checksum, so that a flipped bit cannot change the members. */
 function addChecksum(map: Uint8Array): Uint8Array {
   return new ByteWriter(MAP_HEADER_BYTES + map.length)
     .u8(MAP_FORMAT)

@@ -91,7 +91,7 @@ export class LocalReplicas {
     this.#open(() => {})
   }
 
-  /** Repeats until no replica is missing, because the map can change in the meantime. */
+  /** Opens the missing replicas, then checks again, because the map can change in the meantime. */
   #open(done: () => void): void {
     const { services, maps, fatal } = this.#deps
     const limits = limitsPerGroup(this.#map?.settings.partitions ?? 1, this.#deps.limits)
@@ -168,7 +168,10 @@ export class LocalReplicas {
     return locations.placement.members.some(({ replica }) => replica === id)
   }
 
-  /** Queries all nodes, because the group's current members may be unknown to this node. */
+  /**
+   * Checks whether local replicas that the map omits were removed from their groups. The query goes
+   * to all nodes, because this node may not know the groups' current members.
+   */
   #sendRemovalQueries(): void {
     const queries: RemovalQuery[] = []
     for (const replica of this.#host.replicas()) {

@@ -41,7 +41,7 @@ import { UnusableData } from './identity.ts'
 
 /** All initial members start a group at this position, so their logs match from the start. */
 export const INITIAL_POSITION = { index: 1, term: 1 } as const
-/** Limits memory use, because each replica being opened holds up to 1 MiB of its state. */
+/** How many replicas are opened at once. Each holds up to 1 MiB of its state in memory. */
 const CONCURRENT_OPENS_MAX = 8
 const INITIAL_HARD_STATE: HardState = { term: 1, vote: 0 }
 
@@ -184,7 +184,7 @@ function openReplica(deps: OpenDeps, spec: ReplicaSpec, state: StateMachine): Re
   return createReplica(deps, { placement, id, start: startAt(snapshot, hardState, stable), state })
 }
 
-/** Uses the members in the bootstrap map, even if the group has moved since. */
+/** Returns the group's first snapshot. Its members always come from the bootstrap map. */
 function initialSnapshot({ bootstrapMap }: OpenDeps, group: GroupId): SnapshotMetadata {
   const placement = bootstrapMap().placements.find((candidate) => candidate.group === group)
   return { ...INITIAL_POSITION, configuration: { members: placement?.members ?? [] } }
@@ -342,7 +342,7 @@ export function verifyState(
   read(undefined)
 }
 
-/** An empty page marks the end and triggers the final comparison. */
+/** Adds a page to `check`, and returns the damage found, if any. An empty page ends the check. */
 function checkPage(
   check: IntegrityCheck,
   entries: readonly StateEntry[],

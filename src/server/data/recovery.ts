@@ -292,7 +292,7 @@ class ClusterRecovery {
     )
   }
 
-  /** Keeps the node id but draws a new store id, so that copies of the old disk are refused. */
+  /** Returns this node's record with a new store id, so that copies of the old disk are refused. */
   #newNode(): NodeRecord {
     const { nodeId: id } = this.#identity
     const known = this.#map.nodes.find((node) => node.id === id)
@@ -398,7 +398,7 @@ function* entriesAfter({ stable, lastIndex }: Survivor['start'], index: Index): 
   }
 }
 
-/** Omits the advice to rejoin the cluster, which does not apply during a recovery. */
+/** Describes why a group is lost, without the usual advice to rejoin the cluster. */
 function reasonOf({ message, cause }: UnusableData): string {
   return cause instanceof Malformed
     ? `its state on this disk is damaged (${cause.message})`

@@ -12,7 +12,7 @@ import { between, canLose, type DurationRange, pick } from './fault.ts'
 import { restartIfDown } from './process.ts'
 
 const TRANSIENT = ['full-disk'] as const
-/** A node cannot recover from these faults, so they affect at most a minority of each group. */
+/** Faults from which a node cannot recover. They affect at most a minority of each group. */
 const PERMANENT = [
   'rot-log',
   'rot-log-awake',
@@ -81,7 +81,6 @@ export class DiskFaults {
     })
   }
 
-  /** Stops injecting, frees disk space and restarts the nodes that a fault stopped. */
   stop(): void {
     this.#stopped = true
     for (const undo of [...this.#undo]) undo()
@@ -118,7 +117,7 @@ export class DiskFaults {
     }
   }
 
-  /** The node must be down. */
+  /** Damages the disk of a node that is down. Returns whether it did. */
   #damageDown(node: SimulatedNode, name: AtRest): boolean {
     switch (name) {
       case 'rot-log':

@@ -20,7 +20,7 @@ export interface FaultContext {
  * second node within this time could leave a group without a majority.
  */
 const DETECTION_MS = 6_000
-/** With fewer replicas, losing one node during a membership change can cost the majority. */
+/** The fewest replicas with which a group survives losing a node during a membership change. */
 const REPLICAS_MIN = 3
 
 interface Group {

@@ -24,7 +24,7 @@ const DURATIONS: Readonly<Record<LeaderFault, DurationRange>> = {
 /** Time from the end of the network partition until the hung disk resumes. */
 const RECONNECTED_MS: DurationRange = [50, 800]
 const SLOW_MS: DurationRange = [100, 1_000]
-/** The polling interval is short, so that new leaders are found at the start of their term. */
+/** How often to look for targets: often enough to find new leaders at the start of their term. */
 const POLL_MS = 4
 /** Maximum time from finding a target to injecting the fault. */
 const DELAY_MS_MAX = 40

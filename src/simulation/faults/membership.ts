@@ -11,7 +11,6 @@ import { between, canLose, type DurationRange, pick } from './fault.ts'
 const NAMES = [
   /** Starts a spare node, or replaces an absent node with a new one on an empty disk. */
   'join',
-  /** Kills a node permanently. */
   'lose',
   'drain',
   'undrain',

@@ -130,7 +130,7 @@ function end(
 export function restartIfDown(node: SimulatedNode): void {
   if (node.server === undefined && node.shouldRun) node.boot()
 }
-/** The faults after which the cluster replaces a node, because it neither sends nor receives. */
+/** Faults that the cluster detects and repairs, because the node neither sends nor receives. */
 const DETECTABLE: readonly PermanentFault[] = ['dead', 'paused', 'cut-off']
 
 /** Makes random nodes permanently unavailable, while every group keeps a majority. */

@@ -20,7 +20,6 @@ const STEPS: readonly ProtocolStep[] = [
   'forget',
   'term'
 ]
-/** The steps of a replica move, starting with the map change. */
 const MOVE_STEPS: readonly ProtocolStep[] = [
   'change-cluster',
   'blank',

@@ -184,7 +184,7 @@ export class Swarm {
   }
 }
 
-/** A node must exit after a failed write or sync. It is restarted when the fault ends. */
+/** Slows, hangs or fails a node's I/O. If the node exits, it is restarted when the fault ends. */
 function injectIoFault(context: FaultContext, fault: IoFault): void {
   const { cluster, random } = context
   const node = pick(random, cluster.nodes)

@@ -6,13 +6,13 @@ import { TermList } from '../durable-log.ts'
 import { Violation } from '../violation.ts'
 import type { TermInvariants } from './terms.ts'
 
-/** The initial snapshot of every group; see open-replicas.ts. */
+/** The position of every group's initial snapshot; see open-replicas.ts. */
 const FIRST = { index: 1, term: 1 } as const
 
 /** The committed log of a group, taken from the first replica that commits each entry. */
 interface Committed {
   readonly terms: TermList
-  /** For each log index, the latest term in which the entry can have been committed. */
+  /** For each log index, an upper bound on the term in which the entry was committed. */
   readonly commitTerms: Term[]
 }
 
@@ -109,7 +109,7 @@ export class CommitInvariants {
     return this.#recordCommits(replica, view)
   }
 
-  /** The state digest is compared only if `isIntact`. */
+  /** Checks that committed entries are applied in order. If `isIntact`, also compares digests. */
   onApplied(replica: ReplicaView, entries: readonly Entry[], isIntact: boolean): void {
     const view = this.#viewOf(replica)
     const { group, id, state } = replica
@@ -149,7 +149,7 @@ export class CommitInvariants {
     return view
   }
 
-  /** A snapshot must end at a committed entry. */
+  /** Checks that a snapshot ends at a committed entry. */
   #checkSnapshot({ group, id }: ReplicaView, index: Index, term: Term): void {
     // A joining replica has no snapshot yet.
     if (index === 0 && term === 0) return
@@ -226,7 +226,7 @@ export class CommitInvariants {
   }
 }
 
-/** A leader commits by counting replicas only in its own term (Raft paper, section 5.4.2). */
+/** Checks that a leader counts replicas only for entries of its own term (Raft paper, 5.4.2). */
 function checkCommitTerm(
   { group, id, raft, state }: ReplicaView,
   { commitAtElection, leaderTerm }: View

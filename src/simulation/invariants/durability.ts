@@ -72,7 +72,7 @@ export class DurabilityInvariants {
     }
   }
 
-  /** Applied entries must be durable, or the flushed state could get ahead of the log. */
+  /** Checks that an applied entry is durable, so that a flush cannot get ahead of the log. */
   checkApply(name: NodeId, group: GroupId, { index, term }: Entry): void {
     if (this.#lost.has(name)) return
     const durable = this.#logs.get(name)?.group(group)
@@ -101,7 +101,10 @@ export class DurabilityInvariants {
     }
   }
 
-  /** Whether the entry is durable on `node`, in the log or a snapshot. True for a lost disk. */
+  /**
+   * Whether the entry is durable on `node`, in the log or a snapshot. A node that lost its disk is
+   * exempt, and counts as having every entry.
+   */
   has(node: NodeId, group: GroupId, { index, term }: Pick<Entry, 'index' | 'term'>): boolean {
     return this.#lost.has(node) || hasEntry(this.#logs.get(node)?.group(group), index, term)
   }
@@ -163,7 +166,7 @@ function hasEntry(durable: DurableGroup | undefined, index: Index, term: Term): 
   return index < log.base || log.at(index) === term
 }
 
-/** The log may be compacted only up to the index that the store has. */
+/** Checks that the log is not compacted beyond the index that was flushed to the store. */
 function checkCompaction(
   name: NodeId,
   store: SimulatedStore,
@@ -178,7 +181,6 @@ function checkCompaction(
   )
 }
 
-/** Returns the applied index of `group` in the store, or 0. */
 function storedIndex(store: SimulatedStore, group: GroupId): Index {
   const pointer = store.get(pointerKey(group))
   if (pointer === undefined) return 0

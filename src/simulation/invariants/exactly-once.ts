@@ -24,7 +24,7 @@ interface Counter {
 interface GroupEffects {
   applied: Index
   readonly sessions: Map<SessionId, SessionModel>
-  /** The value is undefined if another kind of operation has changed the key. */
+  /** The counters by key. A key maps to undefined once another kind of operation has changed it. */
   readonly counters: Map<string, Counter | undefined>
 }
 

@@ -246,7 +246,7 @@ function releases(operation: Operation, { ticket, token }: EntryState): boolean 
   return operation.type === 'release' && (operation.token === token || token === 0)
 }
 
-/** An exclusive pessimistic lock is released when its transaction commits. */
+/** Whether `command` releases an exclusive pessimistic lock by committing its transaction. */
 function releasesOnCommit(command: Command, { lock, dependent, holders }: LockState): boolean {
   if (lock?.guard !== true || holders[0]?.shared !== false) return false
   const { operation } = command

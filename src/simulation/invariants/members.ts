@@ -44,7 +44,7 @@ export class MembershipInvariants {
     return this.#appended.get(group)?.length ?? 0
   }
 
-  /** `isIntact` is false if the disk was damaged or replaced. */
+  /** Checks that a replica stays on one node and, if its disk is intact, has not lost its term. */
   onOpened(node: NodeId, { group, id, raft }: ReplicaView, isIntact: boolean): void {
     const key = `${group}/${id}`
     const firstNode = this.#nodes.get(key) ?? node

@@ -36,7 +36,7 @@ export function placementProblem(cluster: SimulatedCluster): string | undefined 
   return missing === undefined ? (unplanned(map) ?? overloaded(running, map)) : undefined
 }
 
-/** Includes nodes that have not yet detected the damage to their disk. */
+/** Returns the running members, including those that have not yet detected disk damage. */
 function runningMembers({ nodes }: SimulatedCluster): readonly SimulatedNode[] {
   return nodes.filter(({ absence, server }) => absence === undefined && server?.membership.isMember)
 }
@@ -76,7 +76,7 @@ function unplanned(map: ClusterMap): string | undefined {
   return undefined
 }
 
-/** Counts partitions only, because the system group is not balanced. */
+/** Describes a node with too many partitions, if any. The system group does not count. */
 function overloaded(
   running: readonly SimulatedNode[],
   { settings, nodes }: ClusterMap

@@ -5,7 +5,7 @@ import { Violation } from '../violation.ts'
 
 /** A sync counts as hung after this time, which is twice the node's `syncStallMs`. */
 const HUNG_MS = 2_000
-/** A leader, even a new one, must detect a hung disk within a few ticks. */
+/** How long a node may still lead after its disk counts as hung. */
 const STEP_DOWN_MS_MAX = 500
 
 /** Checks how a node reacts to disk failures, and that its map epoch never decreases. */
@@ -21,7 +21,7 @@ export class ProcessInvariants {
     this.#checkMap(node)
   }
 
-  /** A leader with a hung disk must step down, or it blocks its group (hashicorp/raft#503). */
+  /** Checks that a leader with a hung disk steps down (hashicorp/raft#503). */
   #checkHungDisk({ name, process, server }: SimulatedNode, now: number): void {
     const isAwake = process !== undefined && !process.paused && !process.busy
     const leads = isAwake && server !== undefined && ledOnHungDisk(server.host)
@@ -50,7 +50,7 @@ export class ProcessInvariants {
   }
 }
 
-/** After a failed write or sync the disk's contents are unknown, so the process must exit. */
+/** Checks that a process exits after a failed write or sync, as the disk's state is unknown. */
 function checkDisk({ name, process, server, disk, store }: SimulatedNode): void {
   if (process === undefined || server?.stopping) return
   if (disk.failedProcess === process || store.failedProcess === process) {

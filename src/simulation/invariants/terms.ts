@@ -40,7 +40,7 @@ export class TermInvariants {
     }
   }
 
-  /** `before` is the term of the preceding entry in the replica's log. */
+  /** Checks Log Matching for `entry`. `before` is the term of the replica's preceding entry. */
   onAppended({ group, id }: ReplicaView, entry: Entry, before: Term): void {
     const { index, term } = entry
     const runs = ofGroup(this.#runs, group)

@@ -75,7 +75,7 @@ export class TransactionInvariants {
   /** Set when a corrupted replica executes an entry first, because its results may be wrong. */
   #isDisabled = false
 
-  /** `isIntact` is false if the replica's state was corrupted on purpose. */
+  /** Checks an entry's commands. `isIntact` is false if the replica was corrupted on purpose. */
   onExecuted(
     replica: ReplicaState,
     { index, kind, data }: Entry,
@@ -435,7 +435,6 @@ function partOf({ checks, writes }: Work, results: readonly KeyResult[]): Part {
   }
 }
 
-/** Returns undefined if the key did not change. */
 function changeOf(operation: DataOperation, result: KeyResult): KeyChange | undefined {
   const key = keyNameOf(operation.key)
   switch (result.type) {
