@@ -9,7 +9,7 @@ export interface Clock {
 }
 
 export interface MachineBoot {
-  /** Changes with every reboot. */
+  /** Identifies the current boot of the machine. */
   readonly id: number
   /** The machine's uptime when the monotonic clock of this process was 0. */
   readonly uptimeAtStartMs: number

@@ -1,4 +1,4 @@
-/** Undefined unless a test is recording. */
+/** The names of the probes reached so far. Undefined unless a test is recording. */
 let hits: Set<string> | undefined
 
 /**

@@ -74,7 +74,7 @@ export interface Disk {
   remove(name: string): void
   /** Replaces the whole content of `name`, atomically and durably, before it returns. */
   replace(name: string, bytes: Uint8Array): void
-  /** Cheap enough (2 us) to call before every write. Throws DiskFault. */
+  /** Returns the disk space. Cheap enough (2 us) to call before every write. Throws DiskFault. */
   space(): DiskSpace
   /** Makes creations and removals so far durable. */
   syncDirectory(done: (fault: DiskFault | undefined) => void): void

@@ -74,7 +74,6 @@ export function timing<S>(name: string, help: string, read: (source: S) => Histo
   return { ...histogram(name, help, read), divisor: MS_PER_SECOND }
 }
 
-/** `read` returns one sample for each combination of label values. */
 export function labelled<S>(
   type: Metric<S>['type'] | 'timing',
   description: Pick<Metric<S>, 'name' | 'help' | 'labels'>,
@@ -93,13 +92,13 @@ function singleSample<S>(
   }
 }
 
-/** Replaces prom-client's histogram for speed: `observe` takes 7 ns instead of 290 ns. */
+/** A histogram with fixed buckets. `observe` takes 7 ns, compared with 290 ns in prom-client. */
 export class Histogram {
   /** Inclusive upper bounds, ascending. The last bucket has no bound. */
   readonly bounds: readonly number[]
   /** The count of each bucket; not cumulative. */
   readonly counts: Float64Array
-  /** A typed array, so that updating the sum does not allocate a heap number. */
+  /** The sum of all observations. It is a typed array so that updates do not allocate. */
   readonly #sum = new Float64Array(1)
 
   constructor(bounds: readonly number[] = LATENCY_MS) {

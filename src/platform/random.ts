@@ -1,4 +1,4 @@
-/** Each component forks its own stream, so that its draws do not affect other components. */
+/** A random number stream. Each component forks its own, so that its draws affect no other. */
 export interface Random {
   /** A whole number, uniform in [0, bound). Requires: 1 <= bound <= 2^32. */
   below(bound: number): number

@@ -65,7 +65,7 @@ export const realClock: Clock = {
   wall: () => Date.now()
 }
 
-/** Returns undefined where `node:os` is not available, as in browsers. */
+/** Returns a function that reads the uptime in ms, or undefined if `node:os` is unavailable. */
 function systemUptime(): (() => number) | undefined {
   // Bundlers replace `process` with a stub or with undefined.
   const { process }: { readonly process?: Partial<NodeJS.Process> } = globalThis
@@ -73,7 +73,7 @@ function systemUptime(): (() => number) | undefined {
   return os === undefined ? undefined : () => os.uptime() * 1_000
 }
 
-/** With a longer delay, setTimeout fires immediately. */
+/** The longest delay that setTimeout supports. With a longer one, it fires immediately. */
 const DELAY_MS_MAX = 0x7fff_ffff
 
 /** setImmediate runs after pending I/O events. In browsers, a message channel does the same. */
@@ -143,8 +143,8 @@ const START_TIME_FIELD = 19
 const ID_DIGITS = 12
 
 /**
- * Returns undefined unless Linux's /proc is readable. /proc/uptime is not used because some
- * containers count it from their own start.
+ * Reads the boot id and this process's start time from Linux's /proc; undefined if that fails.
+ * /proc/uptime is not used because some containers count it from their own start.
  */
 export function machineBoot(): MachineBoot | undefined {
   try {

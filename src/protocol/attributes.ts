@@ -31,7 +31,6 @@ export function encodeAttributes({ isCounter, contentEncoding }: Attributes): Ui
   return writer.text(contentEncoding).finish()
 }
 
-/** Throws Malformed. */
 export function readAttributes(reader: ByteReader): Attributes {
   const flags = reader.u8()
   if (flags === IS_COUNTER) return COUNTER
@@ -39,7 +38,6 @@ export function readAttributes(reader: ByteReader): Attributes {
   return { contentEncoding: readContentEncoding(reader) }
 }
 
-/** Throws Malformed. */
 export function readContentEncoding(reader: ByteReader): string {
   const text = reader.text(CONTENT_ENCODING_LENGTH_MAX)
   if (!CONTENT_ENCODING.test(text))

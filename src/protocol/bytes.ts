@@ -67,7 +67,7 @@ export class ByteWriter {
 
   u32(value: number): this {
     this.#reserve(4)
-    // Creating a DataView would cost more than encoding a whole short record.
+    // Write byte by byte: creating a DataView costs more than encoding a whole short record.
     this.#buffer[this.#length++] = value >>> 24
     this.#buffer[this.#length++] = value >>> 16
     this.#buffer[this.#length++] = value >>> 8

@@ -146,7 +146,6 @@ export function encodeNodeRecord(node: NodeRecord): Uint8Array {
   return writer.finish()
 }
 
-/** Throws Malformed. */
 export function decodeNodeRecord(bytes: Uint8Array): NodeRecord {
   const reader = new ByteReader(bytes)
   const node = readNode(reader)
@@ -167,7 +166,6 @@ export function encodeClusterMap(map: ClusterMap): Uint8Array {
   return writer.finish()
 }
 
-/** Throws Malformed. */
 export function decodeClusterMap(bytes: Uint8Array): ClusterMap {
   const reader = new ByteReader(bytes)
   const { map } = readMap(reader)
@@ -217,7 +215,6 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   return writer.finish()
 }
 
-/** Throws Malformed. */
 export function decodeClusterView(bytes: Uint8Array): ClusterView {
   const reader = new ByteReader(bytes)
   if (reader.u8() !== VIEW_VERSION) throw new Malformed('unknown cluster view version')
@@ -420,7 +417,7 @@ export function checkMembers(members: readonly Member[]): void {
   if (!members.some((member) => member.voter)) throw new Malformed('a placement has no voter')
 }
 
-/** Asserts the decoder's limit, because a map that exceeds it could never be read back. */
+/** Writes `text` and asserts the decoder's size limit, so that the map can be read back. */
 function writeText(writer: ByteWriter, text: string, bytesMax: number): void {
   const bytes = utf8(text)
   assert(bytes.length <= bytesMax, `a field has ${bytes.length} bytes; the maximum is ${bytesMax}`)

@@ -183,7 +183,6 @@ export function encodePlacementStatus(
   return writer.finish()
 }
 
-/** Throws Malformed. */
 export function decodePlacementStatus(bytes: Uint8Array): PlacementStatus {
   const reader = new ByteReader(bytes)
   const isSettled = reader.u8() === 1

@@ -92,7 +92,6 @@ const OPERATION = {
   claim: 7,
   once: 8
 } as const
-/** Indexed by tag. */
 const OPERATION_TYPES: readonly (Operation['type'] | undefined)[] = [
   ...Object.entries(OPERATION),
   ...Object.entries(IDEMPOTENT_OPERATION),

@@ -252,7 +252,7 @@ export function errorOf(failed: Failure, options?: ErrorOptions): KeyMeshError {
     : new KeyMeshError(failed, options)
 }
 
-/** Under overload, capturing a stack trace would cost more than rejecting the call. */
+/** Calls `make` without stack traces, which under overload cost more than rejecting the call. */
 function withoutStack<T>(make: () => T): T {
   const { stackTraceLimit } = Error
   // Reflect.set does not throw if Error is frozen.

@@ -44,7 +44,7 @@ const COMMANDS: Since<Operation['type']> = {
 
 const CHECKS: Since<Work['checks'][number]['type']> = { revision: 1, exists: 1, value: 1, lock: 1 }
 
-/** `upgrade` is an exception: it is accepted as soon as all nodes support its version. */
+/** The version that each change requires. `upgrade` only needs all nodes to support its version. */
 const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   drain: 1,
   undrain: 1,

@@ -18,7 +18,7 @@ export const SYSTEM_GROUP: GroupId = 0
 
 const HEX = Array.from({ length: 256 }, (_, i) => i.toString(16).padStart(2, '0'))
 
-/** A one-entry cache, because a sender encodes the same session id in every command. */
+/** Caches the last encoded session id, because a sender uses the same id in every command. */
 let lastEncoded = { session: '', bytes: new Uint8Array(0) }
 
 interface CachedSession {

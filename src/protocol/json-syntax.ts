@@ -29,7 +29,7 @@ export function findEncodingError(bytes: Uint8Array): string | undefined {
 
 const PLAIN = /[ \t\r\n]+|[{}[\],:]|-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y
 const ESCAPE = /\\(?:["\\/bfnrt]|u[\dA-Fa-f]{4})/y
-/** These values appear in messages. */
+/** What the parser expects next, worded as in its error messages. */
 type ExpectedToken = 'value' | 'property name' | 'colon' | 'comma' | 'end of file'
 
 /**

@@ -3,7 +3,7 @@ import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { readKey } from './key-operation.ts'
 import { LOCK_BATCH_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX, LOCK_TTL_MS_MIN } from './limits.ts'
 
-/** Names a lock. A user lock, a pessimistic lock and a value may all use the same key. */
+/** Identifies a lock. A key's user lock, pessimistic lock and value are stored separately. */
 export interface LockName {
   readonly key: Uint8Array
   /** True for a transaction's pessimistic lock, which blocks other writers of the key. */
@@ -24,7 +24,7 @@ export interface Renewal extends LockEntryId {
 }
 
 export interface LockExpiry extends LockEntryId {
-  /** The renewal count when the TTL ran out. If it has changed, the expiry is ignored. */
+  /** The entry's renewal count when its TTL ran out. A later renewal cancels the expiry. */
   readonly renewals: number
 }
 
@@ -60,7 +60,7 @@ const SHARED = 2
 const WAIT = 4
 const HAS_TTL = 2
 
-/** For a shared lock, this describes the earliest of the current holders. */
+/** The holder of a lock. If the lock is shared, this is the one that has held it longest. */
 export interface LockHolder {
   readonly owner: string
   /** How long the lock has been held, measured in group time. */
@@ -138,7 +138,7 @@ export function isLockKind(kind: number): boolean {
   return kind >= LOCK_OPERATION.acquire && kind <= LOCK_OPERATION.expire
 }
 
-/** Operations that must not be shed under load, or locks would be lost or held for too long. */
+/** Whether the operation renews or gives up a lock, and so must not be shed under load. */
 export function isLockMaintenanceType(type: string | undefined): boolean {
   return type === 'renew' || type === 'release' || type === 'leave' || type === 'expire'
 }
@@ -348,7 +348,6 @@ export function encodeLockView({ token, waiters, holders, held }: LockView): Uin
   return writer.finish()
 }
 
-/** Throws Malformed. */
 export function decodeLockView(bytes: Uint8Array): LockView {
   const reader = new ByteReader(bytes)
   const view = { token: reader.varint(), waiters: reader.varint(), holders: reader.varint() }

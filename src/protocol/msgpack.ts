@@ -1,7 +1,7 @@
 import { Packr, RESERVE_START_SPACE } from 'msgpackr/pack'
 import { Malformed, utf8Text } from './bytes.ts'
 
-/** The deepest KeyMesh format has five levels of arrays. */
+/** The nesting limit for arrays. The deepest KeyMesh format has five levels. */
 const DEPTH_MAX = 16
 /**
  * Limits the total number of array elements in a value. A limit on the input size is not enough,
@@ -35,7 +35,7 @@ export function packAfter(reserved: number, value: unknown): Uint8Array {
   return toPlainBytes(packr.pack(value, RESERVE_START_SPACE | reserved))
 }
 
-/** Avoids returning a Buffer, whose `slice` does not copy. */
+/** Converts a Buffer to a plain Uint8Array, because a Buffer's `slice` does not copy. */
 function toPlainBytes(bytes: Uint8Array): Uint8Array {
   return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 }

@@ -325,7 +325,7 @@ export interface RemovalQuery {
   readonly replica: ReplicaId
 }
 
-/** Confirms that the configuration at this committed entry does not contain the replica. */
+/** Confirms the removal: the replica is not a member as of the committed entry at `index`. */
 export interface RemovalReply extends RemovalQuery {
   readonly term: number
   readonly index: number
@@ -339,7 +339,6 @@ export function encodeRemovalQueries(queries: readonly RemovalQuery[]): Parts {
   ])
 }
 
-/** Throws Malformed. */
 export function decodeRemovalQueries(head: Head): readonly RemovalQuery[] {
   return readTuples(head, 2).map(([group = 0, replica = 0]) => ({ group, replica }))
 }
@@ -350,7 +349,6 @@ export function encodeRemovalReplies(replies: readonly RemovalReply[]): Parts {
   return encodeFrame([FRAME.removalReply, flat])
 }
 
-/** Throws Malformed. */
 export function decodeRemovalReplies(head: Head): readonly RemovalReply[] {
   return readTuples(head, 4).map(([group = 0, replica = 0, term = 0, index = 0]) => {
     return { group, replica, term, index }

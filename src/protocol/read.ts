@@ -25,7 +25,10 @@ export interface ObservedExpiry {
 interface ReadResponse {
   readonly record?: ReadRecord
   readonly observedExpiry?: ObservedExpiry
-  /** Set only for an absent key: an upper bound of the log index of its last creation. */
+  /**
+   * Set only for an absent key, which has not been created after this log index. Snapshot reads use
+   * it to detect a key that was created and deleted again between two reads.
+   */
   readonly absentSince?: number
 }
 
@@ -112,7 +115,7 @@ export function decodeRead(bytes: Uint8Array): ReadResponse {
   }
 }
 
-/** Merges two observations: a record that is expired by either is expired by the result. */
+/** Combines two observed expiries into one that covers every record that either covers. */
 export function mergeExpiries(
   a: ObservedExpiry | undefined,
   b: ObservedExpiry | undefined

@@ -78,7 +78,10 @@ export interface Reply {
   readonly leader: NodeId
   /** The epoch of the answering node's cluster map. */
   readonly epoch: number
-  /** For `overloaded`, the delay before a retry. For a read, how stale the result may be. */
+  /**
+   * In an `overloaded` reply, this is how long to wait before a retry.
+   * In the reply to a read, it is how stale the result may be.
+   */
   readonly waitMs: number
   readonly body: Uint8Array
 }
@@ -109,7 +112,7 @@ const ROUTING_CODES: Readonly<Record<RoutingCode, true>> = {
 
 type AnyCode = Code | RoutingCode | ''
 
-/** Receivers older than version `since` get `fallback` instead. */
+/** An error code added in version `since`. Older receivers get `fallback` instead. */
 interface NewerCode {
   readonly since: number
   readonly fallback: Code
@@ -126,7 +129,7 @@ const TRACE_LENGTH_MAX = 128
 const NODE_ID_LENGTH_MAX = 128
 
 const REQUEST_FIELDS = 11
-/** Version 1 accepts exactly this many fields. */
+/** The number of fields in a reply head. Version 1 rejects any other number. */
 const REPLY_FIELDS = 9
 const REPLY_FIELDS_MAX = 64
 
@@ -148,7 +151,6 @@ export function encodeRelay(node: NodeId, request: Request): readonly Uint8Array
   return encodeFrame(head, request.body.length === 0 ? [] : [request.body])
 }
 
-/** Throws Malformed. */
 export function decodeRelay(
   head: readonly unknown[],
   body: Uint8Array

@@ -186,7 +186,6 @@ export function writeVote(writer: ByteWriter, { group, applied, results }: Vote)
   for (const result of results) writeResult(writer, result)
 }
 
-/** Throws Malformed. */
 export function readVote(reader: ByteReader): Vote {
   const group = reader.varint()
   const applied = reader.varint()
@@ -229,7 +228,6 @@ export function readAbortReason(reader: ByteReader): AbortReason {
   return why
 }
 
-/** Throws Malformed. */
 export function readResult(reader: ByteReader): Result {
   const kind = reader.u8()
   switch (kind) {

@@ -31,14 +31,14 @@ export interface TransactionId {
   readonly seq: number
 }
 
-/** `anchor` is the group that stores the transaction record. */
+/** A transaction id with its anchor: the group that stores the transaction record. */
 export interface TransactionRef extends TransactionId {
   readonly anchor: GroupId
 }
 
 /** The reference to a transaction that each participant stores. */
 export interface AnchoredTransaction extends TransactionRef {
-  /** Copied from the `create` command. Shows whether the outcome may have been evicted. */
+  /** From the `create` command. Lets the anchor detect that it may have evicted the outcome. */
   readonly knownApplied: number
 }
 
@@ -250,7 +250,6 @@ export function writeTransactionId(writer: ByteWriter, { session, seq }: Transac
   writer.varint(seq)
 }
 
-/** Throws Malformed. */
 export function readTransactionId(reader: ByteReader): TransactionId {
   const session = readSession(reader)
   return { session, seq: reader.varint() }

@@ -179,7 +179,6 @@ export function encodePosition(position: number): Uint8Array {
   return new ByteWriter(8).varint(position).finish()
 }
 
-/** Throws Malformed. */
 export function decodePosition(bytes: Uint8Array): number {
   const reader = new ByteReader(bytes)
   const position = reader.varint()

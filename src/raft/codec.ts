@@ -76,7 +76,6 @@ export function encodeSnapshotMetadata(snapshot: SnapshotMetadata): Uint8Array {
   return writer.finish()
 }
 
-/** Throws Malformed. */
 export function decodeSnapshotMetadata(bytes: Uint8Array): SnapshotMetadata {
   const reader = new ByteReader(bytes)
   const index = readNumber(reader)

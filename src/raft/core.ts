@@ -65,7 +65,7 @@ export interface Core {
   electionElapsed: number
   /** A voter campaigns when `electionElapsed` reaches this value. */
   electionTimeout: number
-  /** How many more campaigns use a short timeout; see `handleLeaderGone`. */
+  /** The number of remaining campaigns that use a short timeout; see `handleLeaderGone`. */
   fastCampaignsLeft: number
   /** The votes or pre-votes received in the current campaign. */
   readonly votes: Map<ReplicaId, boolean>
@@ -110,9 +110,10 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
 }
 
 /**
- * Unlike in etcd, vote requests also wait for the disk. Otherwise a crash could lose the new term
- * along with unsynced entries that the request advertised. The replica could then campaign in the
- * same term again, and win with the old votes but a shorter log.
+ * Queues `message` for the next Ready. Replies to appends and vote requests wait for the disk.
+ * Unlike in etcd, vote requests wait too. Otherwise a crash could lose the new term along with
+ * unsynced entries that the request advertised. The replica could then campaign in the same term
+ * again, and win with the old votes but a shorter log.
  */
 export function send(core: Core, message: Message): void {
   switch (message.type) {
@@ -162,7 +163,7 @@ function randomizeTimeout(core: Core): void {
   core.electionTimeout = electionTicks + 1 + random.below(range)
 }
 
-/** While this is true, vote requests are ignored (leader stickiness, Ongaro's thesis 4.2.3). */
+/** Whether a leader was seen recently. If so, vote requests are ignored (Ongaro's thesis 4.2.3). */
 export function hasActiveLeader(core: Core): boolean {
   return core.leader !== 0 && core.electionElapsed < core.options.electionTicks
 }

@@ -26,7 +26,7 @@ export function campaign(core: Core): void {
   tallyVotes(core)
 }
 
-/** `transfer` marks an election requested by the leader, which overrides leader stickiness. */
+/** Becomes a candidate. `transfer` marks a leadership transfer, which overrides stickiness. */
 export function startElection(core: Core, transfer: boolean): void {
   if (!mayCampaign(core)) return
   changeRole(core, 'candidate', core.term + 1)
@@ -47,8 +47,9 @@ export function countOwnVote(core: Core, hardState: HardState): void {
 }
 
 /**
- * Learners vote too, because they may have been promoted without knowing it yet. A grant echoes the
- * requested term; a rejection carries the local term, so that a stale pre-candidate catches up.
+ * Grants or rejects a vote or pre-vote. Learners vote too, because they may have been promoted
+ * without knowing it yet. A grant echoes the requested term. A rejection carries the local term, so
+ * that a stale pre-candidate catches up.
  */
 export function handleVoteRequest(core: Core, request: VoteRequest): void {
   const preVote = request.type === 'pre-vote'

@@ -5,7 +5,7 @@ import { startElection } from './election.ts'
 import type { Entry, Index, Message, SnapshotMetadata, Term } from './types.ts'
 
 type Append = Extract<Message, { type: 'append' }>
-/** Campaigns with a short timeout after a leader exits. Limited because the quorum may be lost. */
+/** The number of short-timeout campaigns after a leader exits; few, as the quorum may be lost. */
 const FAST_CAMPAIGNS = 3
 
 type Heartbeat = Extract<Message, { type: 'heartbeat' }>
@@ -43,7 +43,7 @@ export function handleAppend(core: Core, append: Append): void {
   acknowledge(core, append, end)
 }
 
-/** Skips entries that already match, because a reordered append must not truncate the log. */
+/** Appends only the entries that the log lacks, so that a delayed append cannot truncate it. */
 function appendEntries(core: Core, entries: readonly Entry[]): void {
   const { log } = core
   for (const entry of entries) {
@@ -70,7 +70,7 @@ function acknowledge(core: Core, append: Append, index: Index): void {
   })
 }
 
-/** The hint lets the leader skip all entries with a term above `previousTerm` (paper 5.3). */
+/** Rejects with a hint of where the logs may match, so the leader backtracks fast (paper 5.3). */
 function rejectAppend(core: Core, append: Append): void {
   const { log } = core
   const found = log.lastWithTermAtMost(append.previousIndex, append.previousTerm)
@@ -87,13 +87,13 @@ function rejectAppend(core: Core, append: Append): void {
   })
 }
 
-/** The leader caps `commit` at this follower's match index, so no log check is needed. */
+/** Adopts the commit index, which the leader has capped at this follower's match index. */
 export function handleHeartbeat(core: Core, heartbeat: Heartbeat): void {
   core.log.commitTo(heartbeat.commit)
   send(core, { type: 'heartbeat-reply', from: core.self, to: heartbeat.from, term: core.term })
 }
 
-/** Leadership transfer skips the pre-vote (Ongaro's thesis 3.10). */
+/** Starts the election of a leadership transfer, without a pre-vote (Ongaro's thesis 3.10). */
 export function handleTimeoutNow(core: Core): void {
   if (core.role === 'follower') startElection(core, true)
   else probe('raft: a non-follower receives timeout-now')

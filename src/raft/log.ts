@@ -19,7 +19,7 @@ const ENTRIES_MAX = 4_096
 interface PendingWrite {
   readonly index: Index
   readonly term: Term
-  /** The last index of the batch that has not been truncated since it was submitted. */
+  /** The batch still matches the log up to this index. Truncating the log lowers it. */
   validUpTo: Index
 }
 
@@ -330,7 +330,6 @@ class Tail {
     this.#shrink()
   }
 
-  /** `first` is the index of the next entry. */
   clear(first: Index): void {
     this.#slots = []
     this.#head = 0

@@ -31,7 +31,7 @@ export function isMajority(
   return count >= majority(voters.length)
 }
 
-/** Ignores the votes of replicas that are not in `voters`. */
+/** Tallies an election, ignoring the votes of replicas that are not in `voters`. */
 export function voteOutcome(
   voters: readonly ReplicaId[],
   votes: ReadonlyMap<ReplicaId, boolean>

@@ -209,7 +209,7 @@ export class Raft {
     return Math.max(log.configurations.activeIndex, log.firstIndex - 1)
   }
 
-  /** Takes effect with the next election timeout. See RaftOptions. */
+  /** Sets `RaftOptions.preferred`. The change applies from the next election timeout on. */
   set preferred(preferred: boolean) {
     this.#core.preferred = preferred
   }
@@ -307,7 +307,7 @@ const hasCommittedInTerm = ({ leaderState, log }: Core): boolean =>
 const isTransferring = ({ leaderState }: Core): boolean =>
   leaderState !== undefined && leaderState.transferTo !== 0
 
-/** Messages may be delayed, duplicated, reordered, or sent before their sender restarted. */
+/** Handles a message. It may be late, duplicated, reordered or from before a peer's restart. */
 function receive(core: Core, message: Message): void {
   if (message.to !== core.self || message.from === core.self) return
   if (message.term > core.term && !handleHigherTerm(core, message)) return
@@ -316,7 +316,7 @@ function receive(core: Core, message: Message): void {
   else dispatch(core, message)
 }
 
-/** Returns false if the message must be ignored. */
+/** Adopts the message's term where Raft requires it. Returns false to drop the message. */
 function handleHigherTerm(core: Core, message: Message): boolean {
   switch (message.type) {
     case 'vote':
@@ -394,9 +394,9 @@ function dispatch(core: Core, message: Message): void {
 }
 
 /**
- * Single-server changes are safe only one at a time, and only after the leader has committed an
- * entry in its term (Ongaro, raft-dev 2015). Any number of learners may change at once.
- *
+ * Whether the leader may propose the configuration `next`. Single-server changes are safe only one
+ * at a time, and only after the leader has committed an entry in its term (Ongaro, raft-dev 2015).
+ * Any number of learners may change at once.
  * A leader cannot remove itself, and no voter is demoted. A replica with such an uncommitted entry
  * would stop campaigning, yet refuse to vote for peers that lack the entry. A group of two could
  * then never elect a leader. Removing a follower is safe because it never receives that entry.

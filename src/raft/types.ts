@@ -98,7 +98,10 @@ export type Message = Envelope &
     | {
         readonly type: 'append-reply'
         readonly rejected: boolean
-        /** The last durable matching index, or the `previousIndex` that was rejected. */
+        /**
+         * On success, the last index that matches the leader's log and is durable.
+         * On rejection, the `previousIndex` of the rejected append.
+         */
         readonly index: Index
         readonly hintIndex: Index
         readonly hintTerm: Term

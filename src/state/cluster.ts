@@ -44,7 +44,7 @@ export const SETTING_BOUNDS: Readonly<Record<SettingName, readonly [number, numb
 
 type NodeChange = Exclude<ClusterChange['type'], 'place' | 'renew' | 'set' | 'upgrade'>
 
-/** A change is a no-op if the node is not in one of the `from` states. */
+/** The state that each change moves a node to. A node not in a `from` state is left unchanged. */
 const TRANSITIONS: Readonly<Record<NodeChange, { from: readonly NodeState[]; to: NodeState }>> = {
   drain: { from: ['joining', 'up', 'down', 'removing'], to: 'draining' },
   undrain: { from: ['draining', 'removing'], to: 'up' },
@@ -158,7 +158,7 @@ function readNode(body: Uint8Array): NodeRecord | undefined {
   }
 }
 
-/** Registering cannot override an operator's decision: a draining node keeps draining. */
+/** A node's state after it registers again. Registering never cancels a drain or a removal. */
 function stateAfterRegister(known: NodeRecord, reported: NodeRecord): NodeRecord['state'] {
   const mayChange = known.state === 'joining' || known.state === 'down'
   return mayChange && (reported.state === 'up' || reported.state === 'joining')

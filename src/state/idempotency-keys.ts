@@ -67,7 +67,7 @@ interface Slot {
 const EVICTIONS_PER_ENTRY = 8
 const EVICTIONS_PER_REQUEST = 2
 const RECORD_VERSION = 1
-/** Marks the record of a pending transaction. */
+/** The version byte of a record whose transaction is pending. */
 const PENDING_VERSION = 2
 /** Only the bytes of a record beyond this size count towards `idempotencyBytesMax`. */
 const RECORD_BASE_BYTES = 256
@@ -104,9 +104,8 @@ export class IdempotencyKeys {
   readonly #limits: IdempotencyLimits
   #first = 0
   #next = 0
-  /** The sum of `excessBytes` over all records. */
   #bytes = 0
-  /** Caches the first slot's due time, so that `evict` rarely has to read the table. */
+  /** The expiry time at the head of the queue, cached so that `evict` rarely reads the table. */
   #due = Number.POSITIVE_INFINITY
 
   /** `hash` is the state hash, and must already cover the rows in `table`. */
@@ -135,7 +134,7 @@ export class IdempotencyKeys {
     this.#writeBounds()
   }
 
-  /** Reserves the key for `request`. A transaction that already committed gets its result. */
+  /** Reserves the key for `request`. Returns the stored result if its transaction committed. */
   claim(request: IdempotentRequest, time: number): KeyResult | StoredTransactionResult {
     this.evict(time, EVICTIONS_PER_REQUEST)
     const known = this.#find(request.key, time)
@@ -158,8 +157,8 @@ export class IdempotencyKeys {
   }
 
   /**
-   * Returns undefined if the transaction may run now. The caller must check whether another attempt
-   * with this key is pending.
+   * Claims the key, and returns undefined if the transaction may run now. The caller must check
+   * whether another attempt with this key is pending.
    */
   claimForTransaction(
     { idempotency: request, responseData }: IdempotentTransaction,
@@ -190,7 +189,7 @@ export class IdempotencyKeys {
     })
   }
 
-  /** The key stays claimed after an abort, and a retry may run. */
+  /** Clears the key's pending state. The key stays claimed, and a retry may run. */
   abort(name: IdempotencyId): void {
     this.#update(name, ({ responseData: _, ...known }) => known)
   }
@@ -241,7 +240,7 @@ export class IdempotencyKeys {
     return Math.min(notAfter + this.#limits.retentionMs, Number.MAX_SAFE_INTEGER)
   }
 
-  /** An existing record, even an expired one, is overwritten and keeps its queue slot. */
+  /** Writes the key's record, and adds the key to the eviction queue unless it is there already. */
   #store(request: IdempotentRequest, result: KeyResult | undefined, minUntil = 0): void {
     const rowKey = idempotencyRowKey(request.key)
     const before = this.#table.get(rowKey)
@@ -252,7 +251,7 @@ export class IdempotencyKeys {
     this.#writeBounds()
   }
 
-  /** Retention counts from the latest retry, because the caller may retry again. */
+  /** Extends the record's lifetime after a retry, because the caller may retry again. */
   #extend(request: IdempotentRequest, known: IdempotencyRecord): void {
     const until = this.#until(request)
     if (until <= known.until) return
@@ -272,7 +271,10 @@ export class IdempotencyKeys {
     this.#set(rowKey, before, encodeIdempotencyRecord(change(known)))
   }
 
-  /** Evicts the record of the first slot, or requeues it if it was extended. */
+  /**
+   * Deletes the idempotency key at the head of the eviction queue. If a retry has extended its
+   * lifetime and it is still valid, the key moves to the back of the queue instead.
+   */
   #evictFirst(time: number): void {
     const slotKey = queueSlotKey(this.#first)
     const slot = this.#mustGet(slotKey)
@@ -357,7 +359,6 @@ function encodeIdempotencyRecord({
   return stateSlab.copy(writer.finish())
 }
 
-/** Throws Malformed. */
 export function decodeIdempotencyRecord(bytes: Uint8Array): IdempotencyRecord {
   const reader = new ByteReader(bytes)
   const version = reader.u8()
@@ -380,7 +381,6 @@ function encodeSlot({ due, key }: Slot): Uint8Array {
   return stateSlab.copy(new ByteWriter(16 + key.length).varint(due).raw(key).finish())
 }
 
-/** Throws Malformed. */
 export function decodeSlot(bytes: Uint8Array): Slot {
   const reader = new ByteReader(bytes)
   const due = reader.varint()

@@ -43,7 +43,7 @@ export class IntegrityCheck {
   #meta: Meta | undefined
   #hasClusterMap = false
 
-  /** The state of the system group is invalid without a map; the caller must check for that. */
+  /** Whether a row held the cluster map. The caller must require this for the system group. */
   get hasClusterMap(): boolean {
     return this.#hasClusterMap
   }
@@ -128,7 +128,7 @@ export class QueueCheck {
   #slots = 0
   #lowest = Number.POSITIVE_INFINITY
   #highest = Number.NEGATIVE_INFINITY
-  /** Each slot adds its key and each record removes its key. The hash is zero if they match. */
+  /** The keys in the queue minus the keys with a record. The hash is zero if both sets match. */
   readonly #keys = new MultisetHash()
 
   /** Throws Malformed. Each row must be added only once. */
@@ -146,7 +146,6 @@ export class QueueCheck {
     }
   }
 
-  /** Throws Malformed. */
   finish(): void {
     const { first, next } = this.#bounds
     const isInBounds = this.#slots === 0 || (this.#lowest === first && this.#highest === next - 1)

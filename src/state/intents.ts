@@ -34,13 +34,20 @@ export interface HeldKey {
   readonly intent: Intent | undefined
 }
 
-/** The transactions that hold a key, or that rely on a named lock (always as `readers`). */
+/**
+ * An entry of the lock table, which is used to find conflicts with prepared transactions.
+ * For a key, it has either one writer's `intent` or the transactions that read the key.
+ * For a lock from locks.ts, `readers` are the transactions that need the lock to stay held.
+ */
 interface Lock {
   intent: Intent | undefined
   readonly readers: Set<PreparedPart>
 }
 
-/** A read lock, a write intent, or a named lock that must stay held until the decision. */
+/**
+ * What a prepared transaction reserves until its decision: a key that it read (`read`), a key that
+ * it will write (`write`), or a lock whose fencing token it checked (`lock`).
+ */
 export type Hold =
   | { readonly type: 'read'; readonly key: Uint8Array }
   | ({ readonly type: 'lock' } & LockName)
@@ -270,7 +277,6 @@ function encodePartHead({ ref, time, vote, holds }: PreparedPart): Uint8Array {
   return stateSlab.copy(writer.finish())
 }
 
-/** Throws Malformed. */
 function decodePartHead(bytes: Uint8Array): PartHead {
   const reader = new ByteReader(bytes)
   if (reader.u8() !== VERSION) throw new Malformed('unknown version of a prepared transaction')

@@ -37,7 +37,7 @@ export interface CommandContext extends CommandPosition {
   nextNumber(): number
 }
 
-/** `next` is the new record, undefined for a delete, or 'same' if nothing changes. */
+/** A write's result and new record. `next` is undefined for a delete and 'same' for a no-op. */
 interface WriteEffect {
   readonly result: KeyResult
   readonly next: KeyRecord | undefined | 'same'
@@ -185,7 +185,7 @@ export class Keys {
     )
   }
 
-  /** Every change of a key goes through this method. */
+  /** Stores `next`, or deletes the key if it is undefined. All key changes go through here. */
   #replace(
     key: Uint8Array,
     previous: StoredKey,
@@ -445,7 +445,6 @@ function encodeInteger(value: number): Uint8Array {
   return bytes
 }
 
-/** Returns a view of the user key. */
 export function changedKey({ rowKey }: KeyChange): Uint8Array {
   return rowKey.subarray(1)
 }
@@ -486,7 +485,7 @@ export class ExpiryIndex {
     if (time < this.soonest) this.soonest = time
   }
 
-  /** The row may be missing in a state that was written before this index existed. */
+  /** Deletes an expiry row, if present. States written before this index existed have none. */
   #remove(rowKey: Uint8Array): void {
     if (this.#table.get(rowKey) === undefined) return
     this.#hash.remove(hashItem(rowKey, NO_BYTES, 0))
@@ -494,7 +493,6 @@ export class ExpiryIndex {
   }
 }
 
-/** Throws Malformed. */
 export function checkExpiryRow(key: Uint8Array, value: Uint8Array): void {
   readExpiryKey(key)
   if (value.length > 0) throw new Malformed('an expiry row must have an empty value')

@@ -175,7 +175,7 @@ export class Locks {
     return holderOf(found, number) ?? found.queue.find(({ ticket }) => ticket === number)
   }
 
-  /** `remainingMs` returns the remaining TTL of an entry. */
+  /** Describes the lock for a client. `remainingMs` must return the remaining TTL of an entry. */
   view(lock: LockName, time: number, remainingMs: (entry: LockEntry) => number): LockView {
     const found = this.#find(lock)
     if (found === undefined) return { token: 0, waiters: 0, holders: 0 }
@@ -372,7 +372,7 @@ function isGrantable({ holders }: LockRecord, shared: boolean): boolean {
   return first === undefined || (shared && first.shared)
 }
 
-/** A new request must not overtake waiters. */
+/** Whether a new request gets the lock immediately. It must not overtake waiters. */
 function canAcquireNow(lock: LockRecord, shared: boolean): boolean {
   return lock.queue.length === 0 && isGrantable(lock, shared)
 }
@@ -384,7 +384,7 @@ function holderOf({ holders }: LockRecord, number: number): LockEntry | undefine
 
 const grantOf = ({ token, ttlMs }: LockEntry): Granted => ({ type: 'granted', token, ttlMs })
 
-/** The lock must be held. */
+/** Describes the earliest holder. Requires: the lock is held. */
 function firstHolder({ holders }: LockRecord, time: number): LockHolder {
   const { owner, since } = holders[0] as LockEntry
   return { owner, heldMs: Math.max(0, time - since) }
@@ -403,7 +403,6 @@ function lockRow(lock: LockRecord): Row {
   return [lockKey(lock), stateSlab.copy(writer.finish())]
 }
 
-/** Throws Malformed. */
 export function decodeLock(key: Uint8Array, value: Uint8Array): LockRecord {
   const name = lockNameOf(key)
   const reader = new ByteReader(value)

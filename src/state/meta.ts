@@ -67,7 +67,6 @@ export function encodeMeta(meta: Meta): Uint8Array {
   return stateSlab.copy(writer.finish())
 }
 
-/** Throws Malformed. */
 export function decodeMeta(bytes: Uint8Array): Meta {
   const reader = new ByteReader(bytes)
   if (reader.u8() !== META_VERSION) throw new Malformed('unknown meta version')

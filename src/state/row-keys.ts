@@ -113,7 +113,6 @@ export function transactionKey(
   return stateSlab.copy(writer.finish())
 }
 
-/** Throws Malformed. */
 export function readTransactionKey(key: Uint8Array): TransactionId & {
   readonly kind: number
   /** The index of an intent or lock within its transaction; 0 for other kinds of rows. */

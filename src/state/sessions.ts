@@ -99,7 +99,10 @@ export class Sessions {
     return this.#sessions.size
   }
 
-  /** The number of sessions, or 0 if an idle session could be evicted to admit a new client. */
+  /**
+   * Measures how close the group is to refusing new sessions, for monitoring. Normally this is the
+   * number of sessions. It is 0 while an idle session can be evicted, because a new one then fits.
+   */
   activeCount(time: number): number {
     const oldest = this.#oldestUnpinned()
     return oldest !== undefined && this.#isUnused(oldest, time) ? 0 : this.#sessions.size
@@ -251,7 +254,10 @@ export class Sessions {
     this.#changed.clear()
   }
 
-  /** Evicts idle sessions if the table is full: in a quiet partition, expiry can take years. */
+  /**
+   * Creates a session. If the table is full, idle sessions are evicted first: expiry is counted in
+   * log entries, so it can take years in a quiet partition.
+   */
   #open(id: SessionId, minKnownApplied: number, context: CommandPosition): Session | Rejection {
     return this.#evictForSpace(context) ? newSession(id, minKnownApplied, context) : 'overloaded'
   }
@@ -341,7 +347,7 @@ export class Sessions {
   }
 }
 
-/** Returns `stale_request` if the client has already acknowledged `seq`. */
+/** The stored result of command `seq`, or `stale_request` if the client has acknowledged it. */
 export function storedResult(session: Session, seq: number): Result | 'stale_request' | undefined {
   if (seq > session.ackedUpTo) return session.results.get(seq)
   probe('state: a duplicate arrives after its acknowledgement')
@@ -383,7 +389,6 @@ function encodeSession(session: Session): Uint8Array {
   return stateSlab.copy(writer.finish())
 }
 
-/** Throws Malformed. */
 export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
   if (key.length !== 17 || key[0] !== SESSION_PREFIX[0]) throw new Malformed('invalid session key')
   const reader = new ByteReader(value)

@@ -75,14 +75,14 @@ interface GroupStart {
   readonly map?: ClusterMap
 }
 
-/** These texts are stored in sessions and must be identical in all versions. */
+/** Builds a refusal. Sessions store its text, which must therefore be equal in all versions. */
 const wrongGroup = (why: string): Result => ({ type: 'refused', reason: `wrong_group: ${why}` })
 const NOT_A_PARTITION = wrongGroup('the system group holds no keys')
 const NOT_SYSTEM = wrongGroup('only the system group knows the nodes')
 const NOT_SINGLE_GROUP = wrongGroup('a transaction of other groups, or of several')
 const DONE: Result = { type: 'done' }
 /**
- * The session stores this instead of a result that is already stored under an idempotency key. A
+ * A placeholder that the session stores when the real result is stored under an idempotency key. A
  * client that receives it retries with a new `seq`, and then gets the real result.
  */
 const ANSWERED_BY_IDEMPOTENCY_KEY: Result = { type: 'aborted', why: 'ended' }
@@ -380,7 +380,7 @@ export class StateMachine {
     return before === 'stale_request' ? this.#rejected(before) : { type: 'result', result: before }
   }
 
-  /** Decisions are idempotent and may come from any node, so they bypass deduplication. */
+  /** Ends a transaction. This is idempotent and open to any node, so it skips deduplication. */
   #decide(id: Command, operation: DecisionOperation, context: CommandContext): Result {
     if (this.#system) return NOT_A_PARTITION
     switch (operation.type) {
@@ -484,7 +484,7 @@ function sweepKeys(
   }
 }
 
-/** A release is blocked while a prepared transaction relies on the lock. */
+/** Applies a lock operation. A release is blocked while a prepared transaction needs the lock. */
 function runLock(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
   operation: ClientLockOperation,
@@ -506,7 +506,7 @@ function runLock(
   }
 }
 
-/** Skips locks that a prepared transaction relies on. The leader retries their expiry later. */
+/** Expires lock entries. Locks that a prepared transaction needs are left for a later attempt. */
 function expireLocks(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
   operation: Extract<LockOperation, { readonly type: 'expire' }>,

@@ -37,7 +37,6 @@ export class TransactionRecords {
   readonly #records = new Map<string, TransactionRecord>()
   readonly #rows = new DirtyRows<TransactionRecord>((record) => [rowOf(record)])
 
-  /** Throws Malformed. */
   constructor(rows: readonly Row[]) {
     for (const [key, value] of rows) {
       const record = decodeTransactionRecord(key, value)
@@ -105,7 +104,6 @@ function encodeTransactionRecord(record: TransactionRecord): Uint8Array {
   return stateSlab.copy(writer.finish())
 }
 
-/** Throws Malformed. */
 export function decodeTransactionRecord(key: Uint8Array, value: Uint8Array): TransactionRecord {
   const { session, seq } = readTransactionKey(key)
   const reader = new ByteReader(value)

@@ -50,7 +50,7 @@ interface Evaluation {
   readonly holds: readonly Hold[]
 }
 
-/** `idempotent` is set only in the group of the idempotency key. */
+/** This group's part of a transaction. Only the idempotency key's group gets `idempotent`. */
 interface LocalWork {
   readonly work: Work
   readonly idempotent?: IdempotentTransaction
@@ -66,7 +66,7 @@ const COMMITTED: Result = { type: 'ended', committed: true }
 const ABORTED: Result = { type: 'ended', committed: false }
 const GONE: Result = { type: 'gone' }
 const PENDING: Result = { type: 'pending' }
-/** Like StateLimits, these limits must be equal on all replicas and versions. */
+/** Per-group limits on records and prepared parts. All replicas and versions must agree on them. */
 const RECORDS_MAX = 10_000
 const PARTS_MAX = 10_000
 const BLOCKED: Result = { type: 'aborted', why: 'blocked' }
@@ -76,7 +76,7 @@ const SESSIONS_FULL: Result = {
   reason: 'overloaded: the table of sessions is full'
 }
 
-/** `written` is indexed by `keyText`. */
+/** The results of a dry run, and the write that it would make to each key (by `keyText`). */
 interface TentativeWrites {
   readonly results: readonly KeyResult[]
   readonly written: ReadonlyMap<string, Hold & { readonly type: 'write' }>
@@ -352,7 +352,7 @@ export class Transactions {
     return { by: part.ref }
   }
 
-  /** Looks in the session first: unlike the record, it has the votes or the abort reason. */
+  /** Finds the outcome, preferably in the session, which also has the votes or abort reason. */
   #decision(id: TransactionId): Result {
     const stored = this.#sessions.find(id.session)?.results.get(id.seq)
     if (stored !== undefined) return stored
@@ -448,7 +448,7 @@ export class Transactions {
   }
 }
 
-/** All writes of a part share one revision. Returns undefined if the part changes nothing. */
+/** The revision that all writes of a part share, or undefined if the part changes nothing. */
 function revisionIn({ results }: Vote): number | undefined {
   for (const result of results) if ('revision' in result) return result.revision
   return undefined
@@ -493,7 +493,7 @@ export class IdempotentTransactions {
     return other
   }
 
-  /** Requires a successful `claim` in the same log entry. */
+  /** Marks the transaction as pending. Requires a successful `claim` in the same log entry. */
   begin(id: TransactionId, idempotent: IdempotentTransaction): IdempotencyId {
     const { key, digest } = idempotent.idempotency
     this.#pending.set(keyText(key), id)
@@ -513,7 +513,7 @@ export class IdempotentTransactions {
     this.#idempotencyKeys.abort(idempotent)
   }
 
-  /** Requires a successful `claim` in the same log entry. */
+  /** Stores a one-phase commit's result. Requires a successful `claim` in the same log entry. */
   commitOnePhase(
     id: TransactionId,
     idempotent: IdempotentTransaction,
@@ -567,7 +567,7 @@ function isSatisfied(check: KeyCheck, record: KeyRecord | undefined): boolean {
   }
 }
 
-/** The pessimistic locks that the transaction still holds. A lost lock does not abort it. */
+/** The pessimistic locks that the transaction still holds. Losing one does not cause an abort. */
 function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
   if (!locks.hasPessimisticLocks) return NONE
   return checks.filter(isLockCheck).filter((one) => one.guard && locks.isHeld(one, one.token))
