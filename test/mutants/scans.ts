@@ -31,6 +31,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M142',
+    detectedBy: 'test/simulation/requests/unresolved-intents.test.ts',
     description: 'a page ignores the intents of a committed transaction',
     edits: [
       {
@@ -80,6 +81,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M146',
+    detectedBy: 'test/unit/state/expiries.test.ts',
     description: 'the sweeper deletes keys that a transaction holds',
     edits: [
       {

@@ -1,0 +1,63 @@
+import { assert, expect, test } from 'vitest'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import { type GroupId, groupOfPartition } from '../../../src/protocol/ids.ts'
+import { partitionOf } from '../../../src/protocol/partitioning.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { awaitResult, startCluster } from '../harness/cluster.ts'
+
+// Goal: reads keep their guarantees after a commit is acknowledged and before its intents are
+// resolved. Method: slow log syncs delay the resolution. A single replica never lags, so any
+// staleness comes from the intent.
+
+const PARTITIONS = 8
+const SYNC_MS = 500
+/** Two keys in different partitions. */
+const KEYS = [utf8('a'), utf8('b')]
+
+const groupOf = (key: Uint8Array): GroupId => groupOfPartition(partitionOf(key, PARTITIONS))
+
+function call(cluster: SimulatedCluster, operation: CallOperation): CallOutcome {
+  return awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
+}
+
+function commit(cluster: SimulatedCluster, value: string): void {
+  const writes = KEYS.map((key) => ({ type: 'put', key, value: utf8(value) }) as const)
+  const outcome = call(cluster, { kind: 'transact', checks: [], writes, inOrder: false })
+  expect(outcome).toMatchObject({ decision: { type: 'committed' } })
+}
+
+/** Returns a key that stores `old` and has the intent of a committed write of `new`. */
+function startWithIntent(): { cluster: SimulatedCluster; key: Uint8Array } {
+  const cluster = startCluster('unresolved intent', 1, 0, { replicas: 1, partitions: PARTITIONS })
+  const [node] = cluster.nodes
+  assert(node !== undefined)
+  commit(cluster, 'old')
+  cluster.run(2_000)
+  node.disk.syncDelayMs = SYNC_MS
+  commit(cluster, 'new')
+  const key = KEYS.find((key) =>
+    node.server?.host.get(groupOf(key))?.state.transactions.intentOn(key)
+  )
+  assert(key !== undefined, 'no key has an intent')
+  return { cluster, key }
+}
+
+test('the staleness of an eventual read covers a commit that it misses', () => {
+  const { cluster, key } = startWithIntent()
+  const sinceCommitMs = SYNC_MS / 2
+  cluster.run(sinceCommitMs)
+  const outcome = call(cluster, { kind: 'get', key, consistency: 'eventual' })
+  assert(outcome.ok && outcome.kind === 'get' && outcome.record !== undefined)
+  expect(utf8Text(outcome.record.value)).toBe('old')
+  expect(outcome.stalenessMs).toBeGreaterThanOrEqual(sinceCommitMs)
+})
+
+test('a strong scan returns the value of an acknowledged commit', () => {
+  const { cluster, key } = startWithIntent()
+  const limits = { entriesMax: 10, bytesMax: 1_000 }
+  const scan = { start: key, end: undefined, reverse: false, keysOnly: false, ...limits }
+  const outcome = call(cluster, { kind: 'scan', group: groupOf(key), scan, consistency: 'strong' })
+  assert(outcome.ok && outcome.kind === 'scan')
+  expect(outcome.page.entries.map(({ value }) => utf8Text(value))).toEqual(['new'])
+})
