@@ -15,6 +15,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M151',
+    detectedBy: 'test/simulation/requests/watch.test.ts',
     description: 'the watch history continues across a snapshot and hides the gap',
     edits: [
       {

@@ -226,6 +226,22 @@ test('a watch moves to a node that has the history', () => {
   expect(changesOf(fixture.drain(6_000))).toHaveLength(8)
 })
 
+test('a watch does not skip the changes that a node received in a snapshot', () => {
+  const limits = { segmentBytes: 4_096, flushMs: 50, logBytesMax: 50_000, logEntriesKept: 0 }
+  const fixture = new WatchFixture('snapshot', limits)
+  const from = cursorAfter(fixture.drain(100))
+  fixture.watcher.close()
+  const [lagging] = fixture.cluster.nodes as [SimulatedNode]
+  lagging.kill()
+  for (let i = 0; i < 20; i++) fixture.put('a', 'x'.repeat(5_000))
+  fixture.cluster.run(1_000)
+  lagging.boot()
+  fixture.cluster.run(3_000)
+  expect(lagging.server?.services.snapshots.counts.received).toBeGreaterThan(0)
+  fixture.watch({ from, preferredNode: lagging.name })
+  expect(changesOf(fixture.drain())).toHaveLength(20)
+})
+
 /** Sets up three nodes of which only the last runs and has the history since `from`. */
 function historyOnLastNode(name: string) {
   const fixture = new WatchFixture(name)
