@@ -47,7 +47,6 @@ interface NodeCommand extends CommandSpec {
   run(values: SettingValues, sources: Sources): Promise<void>
 }
 
-/** A command that works on local files only. */
 interface LocalCommand extends CommandSpec {
   readonly kind: 'local'
   run(values: SettingValues): Promise<CommandResult>

@@ -52,7 +52,6 @@ export class LogSink {
     this.#options = options
   }
 
-  /** Lines dropped since the start. */
   get dropped(): number {
     return this.#dropped
   }
@@ -181,7 +180,7 @@ function nonBlockingWriter(descriptor: Descriptor): (bytes: Uint8Array) => numbe
   }
 }
 
-/** Returns undefined for sockets, for files of another user, and on systems without /proc. */
+/** Opens the descriptor again through /proc. Returns undefined if that fails, as for a socket. */
 function reopen(descriptor: Descriptor): number | undefined {
   const { O_WRONLY, O_NONBLOCK, O_NOCTTY } = constants
   try {
@@ -191,7 +190,7 @@ function reopen(descriptor: Descriptor): number | undefined {
   }
 }
 
-/** The libuv handle is the only way to change the blocking mode of a descriptor in Node.js. */
+/** Returns the stream with its libuv handle, which alone can change the blocking mode. */
 function streamOf(descriptor: Descriptor): {
   readonly _handle?: { setBlocking?(on: boolean): number } | null
 } {

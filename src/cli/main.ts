@@ -24,7 +24,6 @@ class Interrupted extends Error {
   }
 }
 
-/** Determines how an error is reported. */
 interface RunState {
   /** Whether to print JSON. It is first guessed from argv, so that it applies to usage errors. */
   json: boolean
@@ -107,7 +106,7 @@ function readVersion(): string {
   return version
 }
 
-/** The result aborts on SIGHUP, SIGINT or SIGTERM. Repeating the signal kills the process. */
+/** Returns a signal that aborts on SIGHUP, SIGINT or SIGTERM. A repeat kills the process. */
 function abortOnSignals(): AbortSignal {
   const controller = new AbortController()
   for (const name of Object.keys(SIGNAL_EXIT_CODES) as (keyof typeof SIGNAL_EXIT_CODES)[]) {

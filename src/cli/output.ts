@@ -57,7 +57,6 @@ export class OutputError extends Error {
   override readonly name = 'Unwritable'
 }
 
-/** Prints `keymesh: MESSAGE` as one line on standard error. */
 export function printMessage(message: string): void {
   sinkFor(2).write(`keymesh: ${escapeControls(message.replace(/\s*\n\s*/g, ' '))}\n`)
 }

@@ -6,7 +6,7 @@ import { decodeTextFile, parseJson, readSmallFile } from './text-files.ts'
 import { parseDuration } from './units.ts'
 
 const CONFIG_BYTES_MAX = 1024 * 1024
-/** A bearer token must fit into an HTTP header. */
+/** The size limit of a key or token file. A bearer token must fit into an HTTP header. */
 const SECRET_BYTES_MAX = 16 * 1024
 
 export const CONFIG = path('config', 'FILE', 'JSON file with settings, named in camelCase')
@@ -148,7 +148,7 @@ function findTypeProblem(setting: Setting, value: unknown): string | undefined {
   }
 }
 
-/** In a JSON file, numbers and booleans must not be quoted. */
+/** Like `findTypeProblem`, but also rejects quoted numbers and booleans, for the JSON file. */
 function findJsonTypeProblem(setting: Setting, value: unknown): string | undefined {
   if (typeof value === 'string') {
     if (setting.kind === 'count') return 'must be a number'
@@ -179,7 +179,6 @@ function parseTime(text: string, source: string): number {
   )
 }
 
-/** Rejects unknown names and values of the wrong type. */
 function readConfigFile(
   file: string,
   fileSettings: readonly Setting[]

@@ -41,7 +41,6 @@ function rowLines(row: readonly (string | number)[]): string[][] {
   return Array.from({ length: height }, (_, i) => cells.map((cell) => cell[i] ?? ''))
 }
 
-/** The width of `text` in terminal columns. */
 function widthOf(text: string): number {
   if (ASCII.test(text)) return text.length
   const wide = text.match(WIDE)?.length ?? 0
@@ -64,7 +63,7 @@ export function formatBytes(bytes: Uint8Array): string {
   return /^[^"\p{Cc}\p{Cf}\u2028\u2029]*$/u.test(text) ? text : quote(text)
 }
 
-/** `JSON.stringify` alone leaves some control characters unescaped. */
+/** Quotes text as JSON, and escapes the control characters that `JSON.stringify` leaves. */
 const quote = (text: string): string => escapeControls(JSON.stringify(text))
 
 /** Escapes line breaks and all characters that a terminal would interpret. */

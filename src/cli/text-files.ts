@@ -42,7 +42,7 @@ function readSome(descriptor: number, into: Uint8Array): number | 'later' {
   }
 }
 
-/** Blocking is harmless here, because settings are read before anything else runs. */
+/** Blocks the thread briefly. That is harmless: settings are read before anything else runs. */
 function sleepSync(): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, PIPE_POLL_MS)
 }

@@ -68,7 +68,6 @@ export function checkFence(fence: unknown): Fence {
   return fence as Fence
 }
 
-/** Throws invalid_argument unless `options` is an object with only `allowed` properties. */
 export function checkNames(options: unknown, allowed: readonly string[]): void {
   if (typeof options !== 'object' || options === null)
     throw invalid(`options must be an object, not ${describeArgument(options)}`)

@@ -36,7 +36,7 @@ export interface Locks extends AsyncDisposable {
   release(): Promise<void>
 }
 
-/** A lock can have several handles (see `within`), and is held until all are released. */
+/** One handle of a lock. `within` creates more; the lock is held until all are released. */
 export class LockHandle implements Lock {
   readonly key: Key
   readonly token: number
@@ -120,7 +120,10 @@ function checkOwner(owner: unknown): string {
   throw invalid(`owner must be valid Unicode text of at most ${LOCK_OWNER_BYTES_MAX} bytes`)
 }
 
-/** Rejects even `within: undefined`; otherwise the caller could wait for a lock that it holds. */
+/**
+ * Validates the `within` option. An explicit `undefined` is rejected: ignoring it could make the
+ * caller wait for a lock that it already holds.
+ */
 function checkWithin(options: LockOptions, within: unknown): LockHandle {
   if (!(within instanceof LockHandle))
     throw invalid('the option "within" must be a lock returned by kv.lock()')

@@ -71,7 +71,10 @@ export function msgpack<V = unknown>(): Codec<V> {
   }
 }
 
-/** As one byte, 48 to 57 would look like a counter's ASCII digit, so they are stored in two. */
+/**
+ * Whether `value` is the code of an ASCII digit. Such numbers are stored in two bytes, because
+ * their one-byte form would be mistaken for a counter.
+ */
 const isDigit = (value: number): boolean => Number.isInteger(value) && value >= 48 && value <= 57
 
 /** Also accepts a Date from another realm. */

@@ -38,13 +38,13 @@ export class Namespace<V> {
     return resolveRange(this.#prefix, range)
   }
 
-  /** `key` is a full key from the cluster, and must begin with the prefix. */
+  /** Returns the decoder for a key read from the cluster, which must begin with the prefix. */
   decoderForStored(key: Uint8Array): EntryDecoder<V> {
     const keyBytes = key.slice(this.#prefix.length)
     return new EntryDecoder(this.codec, lenientUtf8.decode(keyBytes), keyBytes)
   }
 
-  /** Copies `key`, because the caller may modify its array while the request is in flight. */
+  /** Returns the decoder for `key`. Copies the key, because the caller may modify it later. */
   decoderFor(key: Key): EntryDecoder<V> {
     // Copy with the constructor, because `Buffer.slice` returns a view.
     const keyBytes = new Uint8Array(keyPart(key))

@@ -23,7 +23,7 @@ export function toPromise<T extends Outcome>(
   })
 }
 
-/** An aborted call rejects with `signal.reason`, unless it may have been applied. */
+/** The error of an aborted call: `signal.reason`, unless the call may have been applied. */
 export function abortError(failed: Failure, signal: AbortSignal): unknown {
   if (failed.outcome === 'not_applied') return signal.reason
   return errorOf(failed, { cause: signal.reason })

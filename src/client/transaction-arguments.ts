@@ -120,7 +120,7 @@ function parseCheck<V>(namespace: Namespace<V>, check: unknown): Condition {
   }
 }
 
-/** Compares decoded values, since counters and older codec versions encode numbers differently. */
+/** Whether `record` decodes to `value`. Equal numbers can differ in bytes, as with counters. */
 function decodesTo<V>(namespace: Namespace<V>, record: ReadRecord, value: unknown): boolean {
   try {
     return namespace.decoderFor('').entry(record)?.value === value

@@ -230,7 +230,7 @@ function keysOf(all: { values(): Iterable<{ readonly key: Uint8Array }> }): read
   return Array.from(all.values(), ({ key }) => key)
 }
 
-/** A key is exclusive if the attempt both read and wrote it, and shared otherwise. */
+/** The modes for the key queues: exclusive for a key both read and written, otherwise shared. */
 function firstAttemptModes(readSet: ReadSet, pending: PendingWrites): KeyModes {
   const modes = new Map<string, LockMode>()
   for (const name of readSet.keys()) modes.set(name, 'shared')
@@ -279,7 +279,6 @@ export class Attempt {
     return this.#writes
   }
 
-  /** Rejects further reads and writes, and returns the buffered writes. */
   end(): PendingWrites {
     this.#isEnded = true
     return this.#writes

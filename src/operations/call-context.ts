@@ -5,8 +5,8 @@ import { LockManager } from './lock-manager.ts'
 import type { BaseContext } from './queued-call.ts'
 
 /**
- * The limit counts calls, not transactions, because one transaction can make a thousand calls.
- * Also, an outer transaction could hold the last slot while a nested transaction waits for it.
+ * The limit of concurrent calls made for transactions. A limit on transactions would not work: one
+ * can make a thousand calls, and a nested one could wait for the slot held by its caller.
  */
 const CALLS_IN_FLIGHT_MAX = 512
 const CALLS_WAITING_MAX = 65_536

@@ -68,7 +68,6 @@ export function changeCluster(
   return () => cancel()
 }
 
-/** Queries the leader of the system group. */
 export function fetchPlacementStatus(
   context: Pick<AdminContext, 'call'>,
   options: RequestOptions,
@@ -87,7 +86,7 @@ function markRepeatable(failed: Failure): Failure {
 /** Parses a rejection by the system group, which has the form `code: message`. */
 export function parseRejection(reason: string): Failure {
   const [name = '', ...sentence] = reason.split(': ')
-  // The state machine's wording is stored on disk and cannot change, so it is improved here.
+  // Reword the message here, because the state machine stores its text and cannot change it.
   const message = sentence
     .join(': ')
     .replace(/there are (\d+) to keep (\d+) replicas.*/, TOO_FEW_NODES)

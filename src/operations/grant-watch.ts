@@ -5,7 +5,7 @@ import type { CallOutcome } from '../routing/types.ts'
 import type { BaseContext } from './queued-call.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
-/** At most this many shared waiters of a lock poll. The rest see their grant when they renew. */
+/** How many shared waiters of one lock may poll. The others learn of their grant at renewal. */
 const WATCHED_MAX = 64
 /** Long polls in flight per client, so that capacity remains for other calls. */
 const POLLS_MAX = 256
@@ -71,7 +71,10 @@ export class GrantWatch {
     else this.#pollHead(queue)
   }
 
-  /** Consecutive shared waiters at the head are granted together, so each of them polls. */
+  /**
+   * Polls for the first waiter. If it is shared, also polls for the shared waiters directly behind
+   * it, because they are granted together.
+   */
   #pollHead(queue: readonly WatchedEntry[]): void {
     for (let i = 0; i < Math.min(queue.length, WATCHED_MAX); i++) {
       const watched = queue[i] as WatchedEntry

@@ -132,7 +132,7 @@ export class KeyQueues {
     }
   }
 
-  /** Loops instead of recursing when a callback releases its slot synchronously. */
+  /** Runs the pending `onGranted` callbacks. Does not recurse if one releases its slot. */
   #notify(): void {
     if (this.#isNotifying) return
     this.#isNotifying = true

@@ -171,7 +171,7 @@ export class HeldLock implements RenewalListener {
     releaseGrant(this.#context, this.grant, this.#deps.options)
   }
 
-  /** Reads the clock, because after a process pause the expiry timer may not have fired yet. */
+  /** Checks the lease against the clock: after a process pause, the expiry timer may be late. */
   #checkExpiry(): void {
     if (this.#state !== 'held' || this.#context.clock.monotonic() < this.#renewal.expiresAt) return
     this.#renewal.stop()

@@ -12,9 +12,9 @@ import type { BaseContext } from './queued-call.ts'
 const RETRY_SHARE = 1 / 20
 const RETRY_MS_MIN = 20
 const TIMEOUT_SHARE = 1 / 3
-/** Timers stop while the host is suspended, so the clock is checked at this interval. */
+/** How often leases are checked against the clock, because timers stop on a suspended host. */
 const CLOCK_CHECK_MS = 200
-/** A forward jump of the wall clock may be the only sign that a virtual machine was paused. */
+/** A larger forward jump of the wall clock triggers renewals: the machine may have been paused. */
 const CLOCK_JUMP_MS = 500
 
 /** A lease is renewed after this fraction of its TTL, which leaves time for retries. */

@@ -23,7 +23,7 @@ const BACK_OFF: BackOffPolicy = { firstMs: 5, maxMs: 500, jitter: 'full' }
 const IN_ORDER_FROM = 3
 /** After this many conflicts, a transaction locks its keys. */
 const PESSIMISTIC_AFTER = 3
-/** A commit sent with less time left would probably end with an unknown outcome. */
+/** A retry needs this much time left to commit; with less, its outcome would likely be unknown. */
 const COMMIT_MS_MIN = 50
 /**
  * A transaction releases its keys after this time, because its callback may be slow, or may be
@@ -285,7 +285,7 @@ export class RetryLoop {
     this.#stopHoldTimer()
     this.#stopHoldTimer = this.context.timers.after(HOLD_MS_MAX, () => {
       probe('operations: a slow transaction releases its keys')
-      // A transaction that waits for a pessimistic lock stays in that lock's queue.
+      // While waiting for a pessimistic lock, leave only the client's key queues.
       if (this.#locks?.isWaiting) this.#releaseQueueSlot()
       else this.releaseKeys()
     })

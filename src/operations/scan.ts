@@ -17,7 +17,7 @@ const PAGE_BYTES_MAX = 256 * 1024
 const FIRST_PAGE_ENTRIES = 64
 const PAGE_GROWTH = 4
 
-/** The maximum rounds of requests to fill one page if keys are spread unevenly over groups. */
+/** The limit on rounds of requests per page. Unevenly spread keys can require several rounds. */
 const ROUNDS_MAX = 4
 /** After this many rounds of requests that find no key, an empty page is returned. */
 const EMPTY_ROUNDS_MAX = 1_000
@@ -67,8 +67,10 @@ interface MergeSource {
 }
 
 /**
- * How far the scan has read in every group: up to `bound` (`at`), or to the `end`. `stuck` means
- * that no bound is known yet, because a reverse scan without an end key awaits its first pages.
+ * How far the scan has read in all groups.
+ * - `at`: every group has been read up to `bound`.
+ * - `end`: every group has been read completely.
+ * - `stuck`: not known yet, because a reverse scan without an end key awaits its first pages.
  */
 type Frontier =
   | { readonly type: 'end' | 'stuck' }
@@ -150,13 +152,12 @@ export class ScanStream {
     })
   }
 
-  /** Requires that the previous call has completed. */
+  /** Passes the next batch to `done`. The previous call must have completed. */
   next(done: (batch: ScanBatch) => void): void {
     this.#onBatch = done
     this.#advance()
   }
 
-  /** Cancels the requests in flight. Idempotent. */
   stop(): void {
     this.#isDone = true
     for (const source of this.#sources) {
@@ -182,7 +183,7 @@ export class ScanStream {
     done?.(batch)
   }
 
-  /** If a `next` call is waiting, returns the entries up to the key that all groups reached. */
+  /** Takes the entries up to the frontier from the buffers. Takes none unless `next` is waiting. */
   #take(): readonly ScanEntry[] {
     if (this.#onBatch === undefined) return []
     const { reverse } = this.#query
@@ -389,7 +390,7 @@ class PageReader {
     this.#done({ ok: false, failure: failed })
   }
 
-  /** Always reads from the start of the span, so a group's entries come from a single read. */
+  /** Fetches each source from the start of the span, so that its entries come from one read. */
   #fetchPages(sources: readonly PageSource[]): void {
     this.#queue = [...sources].reverse()
     this.#advance()

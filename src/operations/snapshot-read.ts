@@ -214,7 +214,7 @@ export function isUnchanged(first: ReadSet, second: ReadSet): boolean {
   return hasSameRevisions(first, second)
 }
 
-/** Unlike `isUnchanged`, misses a key that was created and deleted in between. */
+/** Compares revisions only. Unlike `isUnchanged`, misses a key created and deleted in between. */
 export function hasSameRevisions(first: ReadSet, second: ReadSet): boolean {
   return [...first].every(([name, { record }]) => {
     const now = second.get(name)
@@ -222,7 +222,7 @@ export function hasSameRevisions(first: ReadSet, second: ReadSet): boolean {
   })
 }
 
-/** A read changes nothing, so its outcome is never unknown. */
+/** Converts a failure for a read, which changes nothing and so never has an unknown outcome. */
 export function asReadFailure(failed: Failure): Failure {
   return failed.outcome === 'unknown' ? failure('timeout', failed.message) : failed
 }

@@ -20,7 +20,7 @@ const REJECTION_CODES = ['not_a_number', 'not_found'] as const
 const VERSION = 1
 const PRESENT = 1
 const EXPIRING = 2
-/** Attributes are written only after all nodes support them, so old nodes never see this flag. */
+/** A flag in a record's kind byte. It is set only once all nodes support attributes. */
 const HAS_ATTRIBUTES = 4
 
 /** The reads of an idempotent transaction, stored so that a retry gets the same result. */

@@ -87,7 +87,6 @@ export function nameOfKey(key: Uint8Array): string {
   return String.fromCharCode.apply(null, key as unknown as number[])
 }
 
-/** Removes duplicates, preserving the order. */
 export function distinct(keys: readonly Uint8Array[]): readonly Uint8Array[] {
   const byName = new Map<string, Uint8Array>()
   for (const key of keys) {

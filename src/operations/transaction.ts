@@ -160,8 +160,8 @@ class TransactionRunner {
   }
 
   /**
-   * With an idempotency key, the result is stored before it is returned, so that concurrent
-   * duplicates get the same result.
+   * Ends a transaction that writes nothing. If it has an idempotency key, the result is stored
+   * first, so that concurrent duplicates get the same result.
    */
   #finishWithoutWrites(stored: StoredReads, end: () => void): void {
     if (this.#request.idempotency === undefined) {
@@ -176,7 +176,10 @@ class TransactionRunner {
     })
   }
 
-  /** Checks for a stored result first, so a retry succeeds even if the keys are unavailable. */
+  /**
+   * Claims the idempotency key, or replays its stored result. This precedes the reads, so that a
+   * retry succeeds even if the transaction's keys are unavailable.
+   */
   #claim(idempotency: IdempotentRequest): void {
     this.#loop.call({ kind: 'mutate', operation: { type: 'claim', idempotency } }, (outcome) => {
       if (outcome.ok && outcome.kind === 'stored') this.#done(replayOutcome(this.#request, outcome))
@@ -230,7 +233,7 @@ class TransactionRunner {
     })
   }
 
-  /** The reads are not a snapshot, so the commit checks that their revisions are unchanged. */
+  /** Chooses the branch. The reads are not a snapshot, so the commit checks their revisions. */
   #decide(reads: ReadSet, held: HeldLocks): void {
     const { failed, steps } = this.#chooseBranch(reads, held)
     if (this.#failIfTooLarge(steps, reads)) return
@@ -362,7 +365,7 @@ class TransactionRunner {
   }
 }
 
-/** Returns undefined if a retry can succeed. */
+/** Returns the error for an abort that no retry can fix, otherwise undefined. */
 export function permanentFailureOf(why: AbortReason): Failure | undefined {
   const code = why === 'fenced' ? why : rejectionCodeOf(why)
   return code === undefined ? undefined : failure(code, CODES[code].advice)
@@ -394,7 +397,7 @@ export function idempotencyOf(
   return { idempotency, responseData: encodeStoredReads(steps, stored) }
 }
 
-/** The stored reads are part of the command, so they count towards its size limit. */
+/** Checks the size limit, including the reads that are stored under the idempotency key. */
 function checkIdempotentSize(
   { checks, writes }: Work,
   { responseData }: IdempotentTransaction

@@ -86,7 +86,7 @@ interface GroupFeed {
   buffered: number
   node: NodeId | undefined
   isInFlight: boolean
-  /** The watcher's page count when this feed last received changes; used to order polls. */
+  /** The number of the last page with changes for this feed. Lower numbers are polled first. */
   lastPage: number
   /** A replica has confirmed that it can resume from the starting position. */
   isConfirmed: boolean
@@ -177,7 +177,6 @@ export class Watcher {
     this.#pollAll()
   }
 
-  /** Returns undefined if no item is available yet. */
   take(): WatchItem | undefined {
     if (this.#isProgressDue) return this.#progress()
     const next = this.#buffer[this.#taken]
@@ -253,7 +252,10 @@ export class Watcher {
     this.#notify()
   }
 
-  /** Shorter poll times for the start, so that there is time to try several nodes. */
+  /**
+   * The poll times used until the watch has started. They are shortened to a fraction of the
+   * timeout, so that there is time to try several nodes.
+   */
   get #startPollTimes(): typeof POLL_TIMES {
     const shareMs = (this.#spec.timeoutMs * START_SHARE) / 2
     const graceMs = Math.ceil(Math.min(Math.max(shareMs, START_MS_MIN), POLL_TIMES.graceMs))
@@ -468,7 +470,11 @@ export function recordMiss(
   feed.node = undefined
 }
 
-/** Whether at least one replica has compacted the feed's position, and no other can serve it. */
+/**
+ * Whether the feed's next changes are gone, so that the watch must fail with `compacted`. That is
+ * so if every replica has reported `compacted`. If only some have, the rest must have stayed
+ * unavailable for `unavailableMs`, because they might still have the changes.
+ */
 export function isCompacted(
   { misses }: GroupFeed,
   members: readonly NodeId[],
@@ -499,7 +505,7 @@ class NodePicker {
     this.#offset = random.below(0x1_0000)
   }
 
-  /** Prefers nodes that are `serving` other feeds. Returns undefined if all failed recently. */
+  /** Picks a replica that has not failed recently, preferably one already `serving` other feeds. */
   choose(
     { misses }: GroupFeed,
     members: readonly NodeId[],

@@ -179,7 +179,7 @@ export function keyOf(operation: Operation): Uint8Array | undefined {
   }
 }
 
-/** A long poll may stay unanswered for any time, even on a healthy node. */
+/** Whether the call waits for a lock grant, which can take any time even on a healthy node. */
 export function isLongPoll({ operation }: Call): boolean {
   return operation.kind === 'await-grant'
 }
@@ -189,7 +189,7 @@ export function mayApply(call: Call): boolean {
   return isMutation(call) && (call.inDoubt || call.copies.length > 0)
 }
 
-/** `problem` describes the state of the connections, and may be empty. */
+/** The error of a call that has timed out. `problem` describes any connection problem. */
 export function deadlineFailure(call: Call, problem: string): Failure {
   const within = `within ${Math.round(call.timeoutMs)} ms`
   const last = describeLastError(call, problem)
@@ -238,7 +238,7 @@ export function throttledReply(waitMs: number): Reply {
   return localRejection('overloaded', message, waitMs)
 }
 
-/** A cancelled read fails with `timeout`. A write's code says whether it may have been applied. */
+/** The error of a cancelled call. For a write, it says whether the write may have been applied. */
 export function cancelFailure(call: Call): Failure {
   const reason = 'the call was cancelled'
   if (mayApply(call)) return unknownOutcome(reason)

@@ -5,7 +5,7 @@ import type { DialFailure } from '../transport/transport.ts'
 import { Relays } from './forwarding.ts'
 import { backOff } from './retry.ts'
 
-/** Longer than the dial timeout of any transport. */
+/** A dial without a result fails after this time, which exceeds every transport's own timeout. */
 const DIAL_TIMEOUT_MS = 10_000
 const SEED_DIALS_MAX = 3
 /** After this time, a pending dial no longer counts towards SEED_DIALS_MAX. */
@@ -19,7 +19,7 @@ interface Dial {
   /** Undefined for a seed, whose node id is unknown until the link is up. */
   readonly node: NodeId | undefined
   failures: number
-  /** While dialling: the timeout. Otherwise: the end of the back-off. */
+  /** When the dial in progress times out. After a failed dial, when the next one may start. */
   until: number
   dialling: boolean
   /** Why the last dial failed, for error messages. */
@@ -54,7 +54,7 @@ export class Connections {
   readonly relays: Relays
   /** Whether a dial has failed with a wrong key or cluster since the last successful dial. */
   #isRejected = false
-  /** When a link last went down, or when the first dial began. */
+  /** The start of the grace period in `rejection`: the last link loss, or else the first dial. */
   #linkedAt = Number.POSITIVE_INFINITY
   readonly #seeds: readonly string[]
   readonly #random: Random
@@ -102,7 +102,7 @@ export class Connections {
     }
   }
 
-  /** A flapping link is redialled with back-off, a stable one immediately. */
+  /** Records a lost link. If the link keeps flapping, delays the next dial with back-off. */
   onLinkDown(node: NodeId, now: number): void {
     this.#links.delete(node)
     this.#linkedAt = now
@@ -208,7 +208,7 @@ export class Connections {
     return 'lost'
   }
 
-  /** Starts at a random seed, to spread clients over the nodes. */
+  /** Dials a few seeds, starting at a random one to spread clients over the nodes. */
   dialSeeds(now: number): void {
     const free = this.#seeds.filter((seed) => this.#canDial(seed, now))
     const dialling = this.#seeds.filter((seed) => {

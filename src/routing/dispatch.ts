@@ -232,7 +232,7 @@ export class Dispatcher {
     }
   }
 
-  /** Returns false and starts fetches if a group of the mutation has no known applied index. */
+  /** Whether the applied index of each group of the mutation is known. Fetches the missing ones. */
   #ensureKnownApplied(call: Call, route: GroupRoute, now: number): boolean {
     if (call.plan === undefined) {
       if (route.knownApplied === undefined) this.#fetcher.fetchApplied(route, now)

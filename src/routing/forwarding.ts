@@ -81,7 +81,7 @@ export class Relays {
     return this.#linked[state.relayIndex % this.#linked.length]
   }
 
-  /** The future time at which `relayFor` starts to return a relay, if there is one. */
+  /** When a relay to `node` becomes usable. Undefined if one already is, or if there is none. */
   availableAt(node: NodeId, now: number): number | undefined {
     const state = this.#unlinked.get(node)
     if (state === undefined || this.#linked.length === 0) return undefined

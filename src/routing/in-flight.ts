@@ -6,7 +6,7 @@ export class InFlightRequests {
   readonly #counts = new Map<NodeId, number>()
   #lastId = 0
 
-  /** Ids increase across all links, so that a node can detect duplicate frames. */
+  /** Returns a request id. Ids increase across all links, so that nodes can detect duplicates. */
   newId(): number {
     return ++this.#lastId
   }
@@ -30,7 +30,6 @@ export class InFlightRequests {
     return sent
   }
 
-  /** Removes and returns all requests on `link`, oldest first. */
   takeAll(link: NodeId): SentRequest[] {
     const lost = [...this.#byId.values()].filter((sent) => sent.link === link)
     for (const sent of lost) this.forget(sent)

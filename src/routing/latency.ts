@@ -75,8 +75,8 @@ export class LatencyTracker {
       }
       bestRecent = Math.min(bestRecent, latency.recent)
     }
-    // The threshold includes queueing time, because a node's `base` may have been measured under
-    // load.
+    // Compare with the best `recent` latency, which includes queueing, because a node's `base` may
+    // also have been measured under load.
     const nearest = nodes.filter((node) => this.#baseOf(node) <= bestRecent + TOLERANCE_MS)
     const { preferred, randomOffset, inFlightTo } = options
     if (preferred !== undefined && nearest.includes(preferred)) return preferred

@@ -194,7 +194,10 @@ export class Fetcher {
     return undefined
   }
 
-  /** Prefers the leader: the index of a lagging replica could be too old to open a session. */
+  /**
+   * Picks the node to query for the applied index. Tries the leader first, because the index of a
+   * lagging replica could be too old to open a session.
+   */
   #pickReplica(route: GroupRoute, now: number): NodeId | undefined {
     const { connections, leaders } = this.#deps
     const members = leaders.members(route)

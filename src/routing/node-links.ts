@@ -34,7 +34,7 @@ export interface LinkHandlers {
   onDown(node: NodeId): void
   onDialFailed(error: DialError): void
   onReply(link: NodeId, reply: Reply): void
-  /** Called by `send` if the request cannot be sent. No `rejection` means a full send queue. */
+  /** Called if `send` cannot send a request. `rejection` is absent if the send queue is full. */
   onUnsent(sent: SentRequest, rejection?: Reply): void
   /** Called from inside `send` for each request that goes through a relay. */
   onRelayed(): void

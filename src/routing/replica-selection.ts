@@ -32,8 +32,8 @@ export class ReplicaSelector {
   }
 
   /**
-   * Returns undefined if the call must wait for a link, a reply or the route's timer, and `lost` if
-   * the call names a node that is unreachable.
+   * Chooses the node for a call. Returns undefined if the call must wait for a link, a reply or the
+   * route's timer. Returns `lost` for a watch poll whose node is unreachable.
    */
   select(call: Call, route: GroupRoute, now: number): Target | 'lost' | undefined {
     if (call.operation.kind === 'watch') return this.#selectNamed(call.operation.node, route, now)
@@ -56,7 +56,6 @@ export class ReplicaSelector {
     return this.#reachableWithoutCopy(call, this.#rotatedMembers(route), now)[0]
   }
 
-  /** Whether a follower read has a reachable replica left to try. */
   hasReplica(call: Call, route: GroupRoute, now: number): boolean {
     return this.#candidates(call, route, now).length > 0
   }
@@ -141,14 +140,14 @@ export class ReplicaSelector {
     return this.#reachableWithoutCopy(call, untried, now)
   }
 
-  /** Returns all nodes if all are overloaded. */
+  /** Filters out overloaded nodes, unless that would leave none. */
   #withoutOverloaded(nodes: readonly NodeId[], load: LoadClass, now: number): readonly NodeId[] {
     const { throttle } = this.#deps
     const accepting = nodes.filter((node) => !throttle.isShedding(node, load, now))
     return accepting.length > 0 ? accepting : nodes
   }
 
-  /** Finding the nearest replica requires links to all of them. */
+  /** Dials all members of the group, so that their latencies can be compared. */
   #connectAll(route: GroupRoute, now: number): void {
     if (now - route.dialledAt < DIAL_INTERVAL_MS) return
     route.dialledAt = now

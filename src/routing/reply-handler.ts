@@ -24,7 +24,7 @@ import { decodeOutcome } from './reply.ts'
 import { retryActionOf } from './retry.ts'
 import type { CallOutcome } from './types.ts'
 
-/** The wait is short, because a send queue usually drains within two event-loop turns. */
+/** The rejection for a full send queue. Its retry delay is short, because queues drain quickly. */
 const QUEUE_FULL = localRejection('overloaded', 'the send queue to the node is full', 20)
 
 type TransactOutcome = CallOutcome & { readonly ok: true; readonly kind: 'transact' }
@@ -251,8 +251,8 @@ export class ReplyHandler {
   }
 
   /**
-   * Calls with `queues` are retried until their deadline. Other calls fail immediately, because
-   * retries would add load.
+   * Retries a call that has `queues`, may have been applied, or can use another replica. Other
+   * calls fail immediately, because retries would add load.
    */
   #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
     // If the reply has an applied index, only one group is overloaded: do not throttle the node.

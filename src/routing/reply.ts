@@ -128,7 +128,7 @@ function readScan(call: Call, route: GroupRoute, { applied, body, waitMs }: Repl
   }
 }
 
-/** Once a session has seen a key expire, a lagging replica must not make the key reappear. */
+/** The expiries that a session has seen, so that a lagging replica cannot bring those keys back. */
 function observedExpiryOf({ operation }: Call, route: GroupRoute): ObservedExpiry | undefined {
   return consistencyOf(operation) === 'session'
     ? minAppliedOf(operation, route).observedExpiry

@@ -25,7 +25,7 @@ import { Throttle } from './throttle.ts'
 import { TimerQueue } from './timer-queue.ts'
 import type { CallOperation, CallOutcome, RequestOptions, RouterOptions } from './types.ts'
 
-/** More concurrent calls would only queue on the nodes. */
+/** The default limit of concurrent calls. More would only queue on the nodes. */
 const CONCURRENCY_MAX = 1_024
 const IN_FLIGHT_MAX = 100_000
 const OVERLOADED_RETRY_MS = 100
@@ -316,7 +316,7 @@ export class RequestRouter {
     })
   }
 
-  /** Callbacks never nest: those added by a running callback run after it returns. */
+  /** Runs the deferred callbacks one at a time, including those that a callback adds. */
   #runDeferred(): void {
     if (this.#isRunningDeferred) return
     this.#isRunningDeferred = true

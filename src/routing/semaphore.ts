@@ -5,7 +5,6 @@ export interface Slot {
   state: 'queued' | 'granted' | 'released'
 }
 
-/** Limits concurrent calls; the others wait in a FIFO queue. */
 export class Semaphore {
   readonly capacity: number
   readonly #waitingMax: number
@@ -38,7 +37,7 @@ export class Semaphore {
     return slot
   }
 
-  /** Runs no callback: call `grantQueued` when it is safe to start other calls. */
+  /** Frees the slot but starts no queued call. Call `grantQueued` for that when it is safe. */
   release(slot: Slot): void {
     assert(slot.state !== 'released', 'a slot is released only once')
     if (slot.state === 'granted') this.#holders--
@@ -46,7 +45,7 @@ export class Semaphore {
     slot.state = 'released'
   }
 
-  /** Loops instead of recursing when a callback releases its slot synchronously. */
+  /** Grants free slots to queued calls. Does not recurse if a callback releases its slot. */
   grantQueued(): void {
     // Avoid iterating needlessly: a Set is slow to iterate after many deletions.
     if (this.#isGranting || this.#holders >= this.capacity || this.#queue.size === 0) return

@@ -16,7 +16,7 @@ const SURPLUS = 1.1
 const DOUBLING_MS = 200
 /** Throttling ends this long after the retry delay, when the rate has grown about 70-fold. */
 const RAMP_UP_MS = 1_200
-/** Lets the rate grow even if the node has accepted nothing. */
+/** Added to the count of accepted calls during ramp-up, so that the rate can grow from zero. */
 const RAMP_UP_BASE = 4
 const HALVING_MS = 500
 const RANDOM_RANGE = 1_024

@@ -35,7 +35,6 @@ export class TimerQueue<T extends TimerEntry> {
     this.#siftDown(last)
   }
 
-  /** Removes and returns the earliest item if it is due. */
   take(now: number): T | undefined {
     const first = this.#heap[0]
     if (first === undefined || first.at > now) return undefined

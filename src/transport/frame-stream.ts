@@ -327,7 +327,7 @@ export class FrameReader {
   }
 }
 
-/** Avoids calling `slice` on the chunk itself: it may be a Buffer, whose `slice` does not copy. */
+/** Returns a view of the frame, or a copy if the chunk is much larger; see PINNED_RATIO_MAX. */
 function sliceFrame({ buffer, byteOffset }: Uint8Array, start: number, end: number): Uint8Array {
   const view = new Uint8Array(buffer, byteOffset + start, end - start)
   return view.length * PINNED_RATIO_MAX < buffer.byteLength ? view.slice() : view

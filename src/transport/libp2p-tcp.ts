@@ -8,7 +8,6 @@ type Upgrader = CreateListenerOptions['upgrader']
 interface TcpObserver {
   /** Called for each inbound and outbound connection, before Noise and yamux are set up. */
   connection(connection: MultiaddrConnection): void
-  /** Called for each listener, before it listens. */
   listener(listener: Listener): void
 }
 

@@ -81,7 +81,6 @@ export class PeerConnection {
     this.#held[channel].push(frame)
   }
 
-  /** Removes and returns the buffered frames, in order. */
   release(channel: Channel): readonly Uint8Array[] {
     return this.#held[channel].splice(0)
   }

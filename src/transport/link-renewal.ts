@@ -124,7 +124,6 @@ export class Renewals {
     } else this.#takeOver(old, next)
   }
 
-  /** Handles the greeting on an inbound renewal connection. */
   onRequest(next: PeerConnection, peerHello: Hello): void {
     const old = this.#deps.links.get(next.peer)
     const isValid =

@@ -18,7 +18,7 @@ export interface PeerTraffic extends Readonly<Traffic> {
   readonly queuedBytes: number
 }
 
-/** Bounds memory use, since a peer can connect under any number of ids. */
+/** How many nodes get their own counters. Bounded, because a peer can use any number of ids. */
 const PEERS_MAX = 1_000
 const OTHERS = ''
 

@@ -23,9 +23,9 @@ import { shortNodeNames, statusOf } from './status.ts'
 type NodeChange = Extract<OperatorChange, { readonly node: NodeId }>['type']
 
 const POLL_INTERVAL_MS = 1_000
-/** Allows time for a leader election in the system group, which a replica move can cause. */
+/** The timeout of one status poll. It allows for an election, which a replica move can cause. */
 const POLL_TIMEOUT_MS = 30_000
-/** An estimate of the remaining time is unreliable before this much time has passed. */
+/** The remaining time is shown only after this delay, because earlier estimates are unreliable. */
 const ESTIMATE_AFTER_MS = 5_000
 
 interface WaitOptions {
@@ -70,7 +70,7 @@ export async function applyChange(
 const setsReplicas = (change: OperatorChange): boolean =>
   change.type === 'set' && change.settings.replicas !== undefined
 
-/** A node stays in the state `removing` for a moment after its last replica has moved. */
+/** Whether the removed node is still `removing`, as it is briefly after its last replica moves. */
 function isBeingRemoved({ map }: ClusterView, change: OperatorChange): boolean {
   if (change.type !== 'remove') return false
   return map.nodes.some(({ id, state }) => id === change.node && state === 'removing')
@@ -152,7 +152,7 @@ async function waitForMoves(
   return placement
 }
 
-/** Returns the progress line for when no replica is moving but more nodes are needed, or ''. */
+/** Returns the advice to start more nodes, or '' if every partition has enough replicas. */
 function describeUnderReplicated(placement: PlacementStatus): string {
   const count = countUnderReplicated(placement)
   const { replicas } = placement.view.map.settings

@@ -40,7 +40,7 @@ export interface Summary {
     readonly withoutLeader: readonly number[]
   }
   readonly moves: ClusterStatus['moves']
-  /** While the system group is unavailable, keys are served but the cluster map cannot change. */
+  /** The system group's state. If it is unavailable, keys are served but the map cannot change. */
   readonly system: ClusterStatus['system']['state']
 }
 

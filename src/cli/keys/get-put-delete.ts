@@ -29,7 +29,6 @@ export async function get({
   throw errorOf(failure('not_found', `there is no key ${JSON.stringify(name)}`))
 }
 
-/** `name` is the key as the user typed it. */
 export function getResult(name: string, entry: Entry<Uint8Array>): CommandResult {
   const { value, revision, expiresIn } = entry
   return {
@@ -124,7 +123,6 @@ async function removeAll(call: Invocation, prefix: string): Promise<CommandResul
   }
 }
 
-/** `name` is the key as the user typed it. */
 export function deleteResult(name: string, deletion: Deleted): CommandResult {
   return {
     json: () => deletion,

@@ -6,6 +6,7 @@ import { type GroupIdentity, ProcessGroup } from './process-group.ts'
 const [identity = '', ttlMs] = process.argv.slice(2)
 const group = new ProcessGroup(JSON.parse(identity) as GroupIdentity, () => {})
 group.signal('SIGTERM')
-// About two thirds of the lock's TTL remain, so a SIGKILL after one third precedes the expiry.
+// Send SIGKILL after a third of the TTL. The lock is still held then, because about two thirds of
+// its TTL remained when `keymesh lock` died.
 setTimeout(() => group.signal('SIGKILL'), Number(ttlMs) / 3 - performance.now()).unref()
 await group.waitForExit()

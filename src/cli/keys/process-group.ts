@@ -88,7 +88,6 @@ export class ProcessGroup {
     this.#signalNewMembers()
   }
 
-  /** Resolves when the command and all its descendants have exited. */
   async waitForExit(): Promise<void> {
     while (this.#members().length > 0) {
       await pause(POLL_MS)

@@ -75,7 +75,6 @@ export class DevProcess {
 
 export const logFileOf = ({ data }: DevNode): string => `${data}.log`
 
-/** Returns the addresses of all nodes except node `number`. */
 export function seedsOf(nodes: readonly DevNode[], number = 0): readonly string[] {
   return nodes.filter((node) => node.number !== number).map(({ listen }) => listen)
 }

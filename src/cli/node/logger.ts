@@ -5,7 +5,6 @@ import { formatLogEntry } from '../log-format.ts'
 import { type LogSink, sinkFor } from '../log-sink.ts'
 import { LOG_LEVELS } from './start-settings.ts'
 
-/** Logs text if standard error is a terminal, otherwise JSON. */
 export function stderrLogger(level: LogLevel): Logger {
   const lines = sinkFor(2)
   return isatty(2) ? terminalLogger(level, lines) : jsonLogger(level, lines)

@@ -33,7 +33,6 @@ interface StagedRecovery {
    * `report` is saved first, so that the next run can finish the recovery after a crash.
    */
   commit(report: string): Promise<string>
-  /** Deletes the new cluster and leaves the old data unchanged. */
   discard(): Promise<void>
 }
 

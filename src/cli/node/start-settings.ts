@@ -84,7 +84,7 @@ export const START_SETTINGS: readonly Setting[] = [
   LOG_LEVEL
 ]
 
-/** Long enough for a booting machine to get its addresses, or for a previous process to exit. */
+/** How long a start is retried by default, for example while a booting machine has no address. */
 const START_TIMEOUT_MS = 120_000
 
 interface StartSettings {

@@ -113,7 +113,7 @@ function exitOnFatal(fault: Error, exitCode: 1 | 2): never {
   process.exit(exitCode)
 }
 
-/** After a failed assertion or an unexpected exception, the state in memory cannot be trusted. */
+/** Logs an uncaught exception and exits, because the state in memory can no longer be trusted. */
 function exitOnUncaughtException(logger: Logger): void {
   process.on('uncaughtException', (error: Error) => {
     logger.log('fatal', 'fault', { reason: error.message, stack: error.stack })
@@ -129,7 +129,7 @@ function logWarnings(logger: Logger): void {
   })
 }
 
-/** If a signal arrives while the node is opening, the node is stopped as soon as it is open. */
+/** Stops the node on a signal. If the node is still opening, waits for that to finish first. */
 function stopOnSignals(
   starting: Promise<{ readonly node: RunningNode }>,
   waiting: AbortController,
