@@ -32,6 +32,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M152',
+    detectedBy: 'test/simulation/requests/watch.test.ts',
     description: 'a watch from a compacted position is served from the remaining history',
     edits: [
       {
@@ -43,6 +44,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M153',
+    detectedBy: 'test/simulation/requests/watch.test.ts',
     description: 'a watch that resumes within a transaction repeats its first changes',
     edits: [
       {
