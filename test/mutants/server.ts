@@ -14,6 +14,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M166',
+    detectedBy: 'test/unit/server/cluster/cluster-clock.test.ts',
     description: 'the cluster time follows a step of the wall clock',
     edits: [
       {
