@@ -68,7 +68,8 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
         : variable !== undefined
           ? [variable, variableOf(name)]
           : [fromFile.get(name), `${name} in ${path}`]
-    // Flag-only values are not trimmed, because they may be part of a key.
+    // Do not trim options that exist only as flags: their spaces may belong to a key, as in
+    // --prefix.
     const isText = typeof value === 'string' && !isFlagOnly
     const parsed = parseValue(
       setting,

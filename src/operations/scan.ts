@@ -390,7 +390,10 @@ class PageReader {
     this.#done({ ok: false, failure: failed })
   }
 
-  /** Fetches each source from the start of the span, so that its entries come from one read. */
+  /**
+   * Reads each group from the start of the key range instead of continuing its last page, so that
+   * all entries of a group come from one read.
+   */
   #fetchPages(sources: readonly PageSource[]): void {
     this.#queue = [...sources].reverse()
     this.#advance()

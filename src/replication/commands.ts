@@ -19,7 +19,7 @@ const NO_BODY = new Uint8Array(0)
 const REJECTION_MESSAGES = {
   session_expired: 'the partition no longer knows this session; the client must start a new one',
   stale_request: 'the client has already acknowledged this request, so its result is gone',
-  overloaded: 'the partition cannot store more sessions or unacknowledged results'
+  overloaded: 'the partition has reached its limit of sessions or stored results'
 } as const
 
 /** A reply before the request handler adds the request id and the map epoch. */

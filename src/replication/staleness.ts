@@ -40,7 +40,10 @@ export class StalenessRounds {
     this.#deps = deps
   }
 
-  /** Groups that are being read are queried at every tick. `now` is monotonic. */
+  /**
+   * Queries the leaders: at every tick for groups with recent reads, otherwise every IDLE_MS. `now`
+   * is monotonic.
+   */
   tick(now: number): void {
     for (const [round, requestedAt] of this.#inFlight) {
       if (now - requestedAt < ROUND_AGE_MS_MAX) break

@@ -223,7 +223,7 @@ export interface RouterOptions {
   readonly local?: LocalNode
   /** The limit of unfinished calls; further calls fail with `overloaded`. Default 100,000. */
   readonly inFlightMax?: number
-  /** How many calls with `queues` run concurrently. Default 1,024. */
+  /** The concurrency limit for calls that set `queues`; further ones wait. Default 1,024. */
   readonly concurrencyMax?: number
   /** The limit of unfinished calls without `queues`. Unlimited by default. */
   readonly unqueuedMax?: number

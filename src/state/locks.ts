@@ -104,7 +104,10 @@ export class Locks {
   #listener: LockListener | undefined
   /** The number of held pessimistic locks. While it is 0, writes skip the lock lookup. */
   #pessimisticLocks = 0
-  /** The counter before the current log entry. Any higher token was granted in that entry. */
+  /**
+   * The value of the group's counter before the log entry now being applied. Higher tokens were
+   * granted by this entry.
+   */
   #lastToken = Number.POSITIVE_INFINITY
   #holders = 0
   #waiters = 0

@@ -128,7 +128,7 @@ export class GroupIndex {
     if (from < to) {
       const left = this.#run(from)
       const right = this.#run(to - 1)
-      // Keep the part of the left record before `first` only if the snapshot does not cover it.
+      // `left` may also hold entries before `first`. Keep them unless the snapshot covers them all.
       const isLive = first > this.snapshot.index + 1
       if (left.first < first && isLive) runs.unshift({ ...left, end: first })
       if (right.end > end) runs.push({ ...right, first: end })

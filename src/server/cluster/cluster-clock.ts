@@ -33,7 +33,7 @@ export interface ReportedTime {
 /** The offsets of the other nodes, each list in ascending order. */
 interface SortedReadings {
   readonly wall: readonly number[]
-  /** The times of nodes that know the cluster time. */
+  /** The reported cluster times, from reports with `isKnown` set. */
   readonly known: readonly number[]
   /** The times in `known`, plus the wall clocks of version 1 nodes. */
   readonly voting: readonly number[]

@@ -359,7 +359,10 @@ export class Registration {
   }
 }
 
-/** Whether `record` is up to date. A `down` record is not, so that the node registers again. */
+/**
+ * Whether `record` matches `location`. Returns false for a node marked `down`, which makes it
+ * register again.
+ */
 function isCurrent(record: NodeRecord, location: NodeLocation): boolean {
   if (record.state === 'down') return false
   const same = record.http === location.http && record.zone === location.zone
