@@ -190,7 +190,10 @@ function reopen(descriptor: Descriptor): number | undefined {
   }
 }
 
-/** Returns the stream with its libuv handle, which alone can change the blocking mode. */
+/**
+ * Returns stdout or stderr, typed to expose its libuv handle. The blocking mode can be changed only
+ * through that handle.
+ */
 function streamOf(descriptor: Descriptor): {
   readonly _handle?: { setBlocking?(on: boolean): number } | null
 } {

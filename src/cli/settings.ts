@@ -68,8 +68,7 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
         : variable !== undefined
           ? [variable, variableOf(name)]
           : [fromFile.get(name), `${name} in ${path}`]
-    // Do not trim options that exist only as flags: their spaces may belong to a key, as in
-    // --prefix.
+    // Do not trim flag-only options such as --prefix, because the spaces may be part of a key.
     const isText = typeof value === 'string' && !isFlagOnly
     const parsed = parseValue(
       setting,
@@ -211,7 +210,10 @@ export function readClusterKey(
   return file === undefined ? undefined : unquote(readSecret('cluster-key-file', file))
 }
 
-/** The `cause` of InvalidOptions for a missing or empty file, which may be written later. */
+/**
+ * Marks an InvalidOptions error as caused by a missing or empty file. Such an error may be
+ * temporary, since the file may be written later.
+ */
 class MissingFile extends Error {
   override readonly name = 'MissingFile'
 }

@@ -30,8 +30,8 @@ export const DEPTH_MAX = 1_000
 export interface Format {
   readonly name: string
   /**
-   * Whether `value` survives encoding and decoding. Returns `converted` if it comes from another
-   * JavaScript realm and must be copied first, and undefined if its contents must be checked.
+   * Whether `value` survives encoding and decoding. `converted` means that it is from another
+   * JavaScript realm and must be copied first. Undefined means that it depends on the contents.
    */
   roundTrips(value: unknown): boolean | 'converted' | undefined
 }
@@ -165,7 +165,7 @@ class ValueChecker {
     if (!isPlainArray(array)) throw this.#notEncodable(path, describeValue(array))
     for (let i = 0; i < array.length; i++) {
       if (array[i] === undefined) this.needsConversion = true
-      // Checking first avoids building a path string for each primitive item.
+      // Call `roundTrips` first, to avoid building a path string for each primitive item.
       else if (this.#format.roundTrips(array[i]) !== true) this.value(array[i], `${path}[${i}]`)
     }
     // `Object.keys` lists named properties after the indexes.

@@ -72,15 +72,18 @@ export function msgpack<V = unknown>(): Codec<V> {
 }
 
 /**
- * Whether `value` is the code of an ASCII digit. Such numbers are stored in two bytes, because
- * their one-byte form would be mistaken for a counter.
+ * Whether `value` is 48 to 57. These numbers are stored in two bytes: their one-byte encoding is an
+ * ASCII digit, which would be mistaken for a counter.
  */
 const isDigit = (value: number): boolean => Number.isInteger(value) && value >= 48 && value <= 57
 
 /** Also accepts a Date from another realm. */
 const msOf = (date: object): number => (date as { getTime(): number }).getTime()
 
-/** Copies a value, replacing parts from another realm and dropping undefined properties. */
+/**
+ * Deep-copies a value and drops undefined properties. Objects from another JavaScript realm (such
+ * as a `vm` context) become objects of this realm.
+ */
 function normalize(value: unknown): unknown {
   if (value === undefined) return null
   if (typeof value !== 'object' || value === null) return value

@@ -120,7 +120,10 @@ function parseCheck<V>(namespace: Namespace<V>, check: unknown): Condition {
   }
 }
 
-/** Whether `record` decodes to `value`. Equal numbers can differ in bytes, as with counters. */
+/**
+ * Whether `record` decodes to `value`. Comparing bytes is not enough, because the same number can
+ * be encoded differently, for example as a counter.
+ */
 function decodesTo<V>(namespace: Namespace<V>, record: ReadRecord, value: unknown): boolean {
   try {
     return namespace.decoderFor('').entry(record)?.value === value

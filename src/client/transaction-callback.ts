@@ -66,7 +66,7 @@ interface PendingWrite {
 interface PendingValue {
   /** True after a put or delete, when the stored record need not be read. */
   readonly replacesStored: boolean
-  /** Throws not_a_number. */
+  /** Returns `stored` with the buffered writes applied. Throws not_a_number. */
   applyTo(stored: ReadRecord | undefined): ReadRecord | undefined
 }
 
@@ -152,7 +152,8 @@ class CallbackRunner {
       if (isBehind) return Promise.resolve({ committed: false, why: 'behind' })
       return this.#transact(input)
     }
-    // Fences can be checked only by a transaction on the partition of the lock.
+    // With fences, commit even though nothing was written: only a commit checks that the locks are
+    // still held.
     if (fences.length > 0) return this.#transact(input)
     // A single read is already atomic.
     if (readSet.size <= 1) return Promise.resolve({ committed: true })
@@ -174,7 +175,8 @@ class CallbackRunner {
     const { readSet } = input
     const current = await this.#readAgain(readSet)
     if (isUnchanged(readSet, current)) return { committed: true }
-    // An absent key may have been created and deleted between the reads, so validate by commit.
+    // The revisions match, but an absent key may have been created and deleted between the two
+    // reads. Commit the transaction to check all keys atomically.
     if (hasSameRevisions(readSet, current)) return await this.#transact(input)
     return { committed: false, why: 'moved' }
   }
@@ -333,7 +335,10 @@ export class Attempt {
   }
 }
 
-/** The `tx` argument of the callback: an attempt seen through one namespace. */
+/**
+ * The `tx` argument of the callback. It reads and writes the keys of one namespace, as part of one
+ * attempt.
+ */
 class TxView<V> implements Tx<V> {
   readonly #attempt: Attempt
   readonly #namespace: Namespace<V>

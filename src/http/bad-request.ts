@@ -21,7 +21,10 @@ export function quote(text: string): string {
   return JSON.stringify(truncate(text))
 }
 
-/** Wraps text from a URL or header in single quotes, since an ETag contains double quotes. */
+/**
+ * Quotes text from a URL or header for an error message. Uses single quotes, because the text may
+ * be an ETag, which contains double quotes.
+ */
 export function quoteValue(text: string): string {
   return `'${quote(text).slice(1, -1).replaceAll('\\"', '"')}'`
 }

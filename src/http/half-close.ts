@@ -31,7 +31,10 @@ export function sendInterim(response: ServerResponse): void {
   if (response.req.httpVersion !== '1.0') response.writeProcessing()
 }
 
-/** Calls `callback`. If the client has half-closed, first probes it and waits for a TCP reset. */
+/**
+ * Calls `callback`. If the client has half-closed the connection, first sends 102 Processing and
+ * waits RESET_WAIT_MS. A client that has exited causes a TCP reset in that time.
+ */
 export function afterProbe(response: ServerResponse, callback: () => void): void {
   if (!isHalfClosed(response) || response.destroyed) {
     callback()

@@ -55,8 +55,8 @@ export function runIdempotent(
   done: (outcome: CallOutcome) => void
 ): Cancel {
   const idempotency: IdempotentRequest = { ...idempotencyKey, digest }
-  // Cap the timeout at the lifetime of the request. If the wait outlasted the idempotency key, the
-  // reply could come from a second execution of the write.
+  // Time out before the idempotency key can expire. After it expires, a retry could run the write a
+  // second time.
   const timeoutMs = Math.min(request.timeoutMs, IDEMPOTENT_REQUEST_TTL_MS)
   const startedAt = clock.monotonic()
   let cancelWrite: Cancel | undefined

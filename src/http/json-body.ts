@@ -5,7 +5,10 @@ import { BadRequest, quote } from './bad-request.ts'
 
 /** Limits every JSON body except that of a transaction. */
 export const JSON_BYTES_MAX = 64 * 1024
-/** Bounds the memory use of `JSON.parse`. A valid transaction has under half as many delimiters. */
+/**
+ * The maximum number of JSON delimiters in a body, which limits the memory use of `JSON.parse`. A
+ * valid transaction needs fewer than half of this.
+ */
 const DELIMITERS_MAX = 65_536
 
 /** The fields that this file uses from a TypeBox validation error. */

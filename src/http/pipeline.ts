@@ -40,7 +40,7 @@ export class RequestPipeline {
     const queue = this.#queueOf(request.socket)
     const exchange = { request, response, run }
     queue.last = exchange
-    // A request whose response can no longer be sent must not run.
+    // Skip the request if its response can no longer be sent.
     if (!request.socket.writable) return true
     if (queue.waiting.length === 0 && canStart(queue, request)) start(queue, exchange)
     else if (queue.waiting.length < QUEUED_MAX) queue.waiting.push(exchange)
@@ -58,7 +58,8 @@ export class RequestPipeline {
     if (queue.onDrained !== undefined) return
     queue.onDrained = () => run(!wasAnsweredEarly(queue.last))
     if (queue.waiting.at(-1)?.request.complete === false) queue.waiting.pop()
-    // If the running write is itself the malformed request, it never completes: do not wait.
+    // Do not wait for the running write if it is the malformed request, because its body will never
+    // be complete.
     if (queue.write?.complete === false) notifyDrained(queue)
     else startQueued(queue)
   }

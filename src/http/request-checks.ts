@@ -37,7 +37,8 @@ function createOriginCheck(listenHost: string): AccessCheck {
   const listenName = parseUrl(
     `http://${listenHost.includes(':') ? `[${listenHost}]` : listenHost}`
   )?.hostname
-  // On a non-loopback address (--insecure), any host name may refer to this machine.
+  // Accept any Host header when listening on a non-loopback address (--insecure), because any name
+  // could refer to this machine.
   const allowsAnyHost = !isLoopback(listenName ?? '')
   let lastAllowedHost: string | undefined
   return (headers, url) => {

@@ -39,7 +39,10 @@ interface ParsedKeyRequest<C extends Endpoint> extends ParsedRequest<C> {
   readonly key: Uint8Array
 }
 
-/** Clients may send their session token to any endpoint. */
+/**
+ * Headers that are accepted even by endpoints that do not use them, so that a client can send its
+ * session token with every request.
+ */
 const IGNORABLE_HEADERS: readonly string[] = Object.keys(SESSION_HEADERS)
 
 const IDEMPOTENCY_HEADER = 'idempotency-key'
@@ -96,8 +99,8 @@ export function pathParameterOf(request: FastifyRequest): string {
 }
 
 /**
- * Parses just enough of a request for load shedding. Returns undefined if it is not a
- * `LeaderRequest`, or if its URL sets `consistency` or `encoding`.
+ * Parses only what load shedding needs. Returns undefined unless this is a single-key request for
+ * the leader, with neither `consistency` nor `encoding` in its URL.
  */
 export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undefined {
   const { method = '', url = '' } = request

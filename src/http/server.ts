@@ -136,7 +136,8 @@ function createApp(
       compilersFactory: { buildValidator: noCompiler, buildSerializer: noCompiler }
     },
     forceCloseConnections: 'idle',
-    // Fastify's 503 lacks our error format, and the node can still serve requests while closing.
+    // Keep serving requests while closing. Fastify would otherwise send a 503 that is not in our
+    // error format.
     return503OnClosing: false,
     clientErrorHandler: (error, socket) => {
       logger.log('debug', 'cannot parse HTTP request', { reason: error.code ?? error.message })
@@ -203,7 +204,7 @@ function shortenSessionTokens(app: FastifyInstance, backend: () => Backend): voi
 /** Answers CONNECT with an error. By default, Node.js closes the connection without a response. */
 function rejectTunnels(app: FastifyInstance, pipeline: RequestPipeline): void {
   app.server.on('connect', (_request, socket: Socket) => {
-    // Node.js has removed its own listeners from this socket.
+    // Handle errors here, because Node.js has removed its own listeners from this socket.
     socket.on('error', () => socket.destroy())
     pipeline.end(socket, () => {
       closeGracefully(
@@ -319,7 +320,10 @@ function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
   })
 }
 
-/** The HTTP connection limit. It reserves file descriptors, without which the store would fail. */
+/**
+ * Returns the maximum number of HTTP connections. The limit leaves file descriptors free, because
+ * the store fails if they run out.
+ */
 export function connectionLimit(filesMax: number): number {
   const remaining = Math.max(filesMax - RESERVED_FILES, Math.floor(filesMax * FILE_SHARE_MIN))
   return Math.min(CONNECTIONS_MAX, remaining)
@@ -327,7 +331,8 @@ export function connectionLimit(filesMax: number): number {
 
 /** Returns the soft limit on open files, or Infinity if it is unlimited or unknown. */
 export function openFilesMax(): number {
-  // Without this untyped option, the report does a reverse DNS lookup for every socket.
+  // `excludeNetwork` avoids a reverse DNS lookup for every socket. The Node.js types do not declare
+  // it.
   const report = Object.assign(process.report, { excludeNetwork: true })
   const { userLimits } = report.getReport() as {
     readonly userLimits?: { readonly open_files?: { readonly soft?: unknown } }

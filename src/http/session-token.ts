@@ -113,7 +113,10 @@ function decodeExpiry([revision, time]: readonly string[]): ObservedExpiry | und
   return { revision: decodeNumber(revision), expiresAt: decodeNumber(time) }
 }
 
-/** Merges `groups` into the session. Set `isEventual` if they come from a possibly stale read. */
+/**
+ * Returns the session state updated with the applied indexes and expiries in `groups`. Set
+ * `isEventual` if `groups` comes from a read that may be stale.
+ */
 export function stateAfter(
   { minApplied, omitted }: SessionState,
   groups: readonly GroupProgress[],
@@ -124,7 +127,8 @@ export function stateAfter(
   for (const { group, applied, observedExpiry } of groups) {
     const previous = latest.get(group) ?? minApplied.get(group)
     const merged = mergeExpiries(previous?.observedExpiry, observedExpiry)
-    // Do not add an omitted group after an eventual read: the client may have seen a later index.
+    // If the token omits some groups, an eventual read adds no new group to it. The client may
+    // already have seen a later index of that group.
     if (previous === undefined && omitted !== undefined && isEventual)
       omittedExpiry = mergeExpiries(omittedExpiry, merged)
     else
@@ -205,7 +209,10 @@ export function hideExpired(
     : outcome
 }
 
-/** Like `inSession`, for a scan. If the token omits any of `groups`, the scan uses strong reads. */
+/**
+ * Chooses the read options for a scan in a session. Uses strong reads if the session token was
+ * truncated and lacks one of `groups`.
+ */
 export function scanInSession(
   { minApplied, omitted }: SessionState,
   groups: readonly GroupId[]

@@ -163,7 +163,10 @@ class IdempotentChange {
     )
   }
 
-  /** Runs a step and saves its cancel function, unless a later step has started in the meantime. */
+  /**
+   * Runs `begin` and saves the cancel function that it returns. If `begin` synchronously starts the
+   * next step, that step's cancel function is kept instead.
+   */
   #step(begin: () => Cancel): void {
     const step = ++this.#steps
     const cancel = begin()

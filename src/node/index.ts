@@ -32,7 +32,8 @@ export async function createNode<V = unknown>(
   options: NodeOptions & { readonly codec?: Codec<V> }
 ): Promise<Node<V>> {
   const { server, http, p2p, ready, stop } = await startNode(options)
-  // `kv` has its own locks and transaction queues, so closing it leaves those of HTTP intact.
+  // Give `kv` its own locks and transaction queues, so that closing `kv` does not affect the HTTP
+  // API.
   const context = createLocalContext(server)
   const stopNode = (): Promise<void> => {
     context.locks.end(STOPPING, () => {})

@@ -5,8 +5,8 @@ import { LockManager } from './lock-manager.ts'
 import type { BaseContext } from './queued-call.ts'
 
 /**
- * The limit of concurrent calls made for transactions. A limit on transactions would not work: one
- * can make a thousand calls, and a nested one could wait for the slot held by its caller.
+ * Limits the concurrent calls of all transactions. Limiting transactions instead would not work: a
+ * transaction can make a thousand calls, and a nested one could wait for its parent's slot.
  */
 const CALLS_IN_FLIGHT_MAX = 512
 const CALLS_WAITING_MAX = 65_536

@@ -86,7 +86,8 @@ function markRepeatable(failed: Failure): Failure {
 /** Parses a rejection by the system group, which has the form `code: message`. */
 export function parseRejection(reason: string): Failure {
   const [name = '', ...sentence] = reason.split(': ')
-  // Reword the message here, because the state machine stores its text and cannot change it.
+  // Reword the message for the user. The state machine's own wording cannot change, because it is
+  // part of the replicated state.
   const message = sentence
     .join(': ')
     .replace(/there are (\d+) to keep (\d+) replicas.*/, TOO_FEW_NODES)

@@ -5,9 +5,14 @@ import type { CallOutcome } from '../routing/types.ts'
 import type { BaseContext } from './queued-call.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
-/** How many shared waiters of one lock may poll. The others learn of their grant at renewal. */
+/**
+ * How many waiters for one shared lock may long-poll. The others learn that they hold the lock when
+ * they next renew their queue entry.
+ */
 const WATCHED_MAX = 64
-/** Long polls in flight per client, so that capacity remains for other calls. */
+/**
+ * The maximum number of long polls in flight per client. The limit leaves capacity for other calls.
+ */
 const POLLS_MAX = 256
 const POLL_RETRY_MS = 200
 
@@ -72,8 +77,8 @@ export class GrantWatch {
   }
 
   /**
-   * Polls for the first waiter. If it is shared, also polls for the shared waiters directly behind
-   * it, because they are granted together.
+   * Polls for the first waiter's grant. If that waiter wants a shared lock, also polls for the
+   * shared waiters directly behind it, because they all get the lock together.
    */
   #pollHead(queue: readonly WatchedEntry[]): void {
     for (let i = 0; i < Math.min(queue.length, WATCHED_MAX); i++) {

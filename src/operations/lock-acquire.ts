@@ -19,7 +19,7 @@ import type { BaseContext } from './queued-call.ts'
 import { QueuedCall } from './queued-call.ts'
 
 const ACQUIRE_RETRY_MS = 250
-/** If this fraction of the TTL has passed when a grant arrives, it is renewed before use. */
+/** A newly granted lock is renewed before use if this fraction of its TTL has already passed. */
 const FRESH_SHARE = 1 / 2
 
 export interface LockDeps {
@@ -83,7 +83,8 @@ export class LockRequest {
     this.#deps.cleanups.begin()
     this.#inFlight++
     this.#stop()
-    // An acquire in flight is not cancelled: its reply says what has to be released.
+    // Let an acquire request in flight finish: its reply tells whether there is a lock to release
+    // or a queue to leave.
     if (this.#acquireCall?.isInFlight === false) this.#acquireCall.cancel()
     else if (this.#ticket !== undefined) this.#leave(this.#ticket)
     this.#done({ ok: false, failure: why, groups: this.#groups })
@@ -116,7 +117,10 @@ export class LockRequest {
     if (!isDone) this.#acquireCall = call
   }
 
-  /** Schedules another acquire if the request was queued before and has wait time left. */
+  /**
+   * Schedules another attempt after a temporary failure, if the request has joined the lock's queue
+   * and has wait time left. Returns whether it did.
+   */
   #scheduleRetry(failed: Failure): boolean {
     if (this.#holder === undefined || this.#remainingWaitMs <= ACQUIRE_RETRY_MS) return false
     if (!isRetryable(failed) && failed.outcome !== 'unknown') return false
@@ -230,7 +234,7 @@ export class LockRequest {
     }
   }
 
-  /** Renews an old grant to check that it has not expired. */
+  /** Renews a lock whose grant arrived late, to check that the lock has not expired meanwhile. */
   #confirm(grant: Grant): void {
     probe('operations: a grant arrives late')
     const { key, guard, token } = grant
@@ -252,7 +256,8 @@ export class LockRequest {
     const isNeeded = (): boolean => operation.type !== 'acquire' || !this.#isCancelled
     const caller = {
       context,
-      // Only acquires are throttled: overload must not block renewing or leaving.
+      // Only `acquire` is throttled. Even under overload, a client must be able to renew or to
+      // leave the lock's queue.
       options: { ...this.#options, admitted: operation.type !== 'acquire' },
       get remainingMs(): number {
         return since + timeoutMs - context.clock.monotonic()

@@ -8,20 +8,32 @@ import { type TimerEntry, TimerQueue } from '../routing/timer-queue.ts'
 import type { CallOutcome, ObservedGroup } from '../routing/types.ts'
 import type { BaseContext } from './queued-call.ts'
 
-/** Retry delay and timeout of a renewal, as fractions of the shortest TTL in its batch. */
+/**
+ * A renewal's retry delay (RETRY_SHARE) and timeout (TIMEOUT_SHARE) are fractions of the shortest
+ * TTL among the locks that are renewed together.
+ */
 const RETRY_SHARE = 1 / 20
 const RETRY_MS_MIN = 20
 const TIMEOUT_SHARE = 1 / 3
 /** How often leases are checked against the clock, because timers stop on a suspended host. */
 const CLOCK_CHECK_MS = 200
-/** A larger forward jump of the wall clock triggers renewals: the machine may have been paused. */
+/**
+ * Leases are renewed when the wall clock jumps forward by more than this, because the machine may
+ * have been paused.
+ */
 const CLOCK_JUMP_MS = 500
 
 /** A lease is renewed after this fraction of its TTL, which leaves time for retries. */
 const RENEW_SHARE = 1 / 3
-/** After this fraction of its TTL, a lease is renewed early along with others in its group. */
+/**
+ * Once this fraction of its TTL has passed, a lease may be renewed early, in one batch with another
+ * lease of the same group.
+ */
 const BATCH_SHARE = 1 / 6
-/** The client treats a lease as expired this fraction of its TTL early, in case clocks drift. */
+/**
+ * A safety margin for clock drift, as a fraction of the TTL. The client treats a lease as expired
+ * this much earlier.
+ */
 const MARGIN_SHARE = 1 / 10
 const MARGIN_MS_MAX = 500
 
@@ -166,7 +178,7 @@ export class Renewals {
     if (entries?.delete(entry) !== true || entries.size > 0) return
     this.#byGroup.delete(entry.group)
     if (this.#byGroup.size > 0) return
-    // An idle timer would keep the process from exiting.
+    // Nothing is left to renew. Stop the timer so that the process can exit.
     this.#stopTimer()
     this.#timerAt = Number.POSITIVE_INFINITY
   }

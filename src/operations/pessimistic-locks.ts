@@ -41,7 +41,10 @@ export class PessimisticLocks {
     return this.#isWaiting
   }
 
-  /** Whether these locks match `modes`, and none has been lost. */
+  /**
+   * Whether every lock that `modes` needs was requested in the same mode, and no acquired lock has
+   * been lost.
+   */
   cover(modes: KeyModes): boolean {
     const needed = lockableKeys(modes)
     const isSame = [...needed].every(([name, mode]) => this.#modes.get(name) === mode)
@@ -49,8 +52,8 @@ export class PessimisticLocks {
   }
 
   /**
-   * Doubles the number of held locks, stopping at the first failure. `done` may be called
-   * synchronously, and is not called after `release`.
+   * Acquires as many more locks as are already held, or one if none is. Stops at the first failure.
+   * `done` may be called synchronously, and is not called after `release`.
    */
   acquireMore(options: RequestOptions, done: (hasMore: boolean) => void): void {
     const before = this.#held.size
@@ -73,7 +76,10 @@ export class PessimisticLocks {
     })
   }
 
-  /** Call after a commit, which releases the exclusive locks in `checks` on the server. */
+  /**
+   * Marks the exclusive locks in `checks` as released. Call after a commit, because the commit has
+   * already released them on the server.
+   */
   markReleased(checks: readonly LockCheck[]): void {
     for (const { key } of checks) {
       const held = this.#held.get(nameOfKey(key))

@@ -31,7 +31,10 @@ const COMMIT_MS_MIN = 50
  */
 const HOLD_MS_MAX = 2_000
 
-/** Returned instead of sending a commit that another transaction's locks would abort. */
+/**
+ * A locally generated abort. It is returned without sending the commit if another transaction's
+ * locks would make the commit fail.
+ */
 const ABORTED_BY_LOCK: CallOutcome = {
   ok: true,
   kind: 'transact',
@@ -191,11 +194,15 @@ export class RetryLoop {
     }
     // Skip the key queues while holding locks: a transaction ahead may be waiting for them.
     if (this.#locks?.cover(modes)) next(undefined)
-    // Queue before backing off, so that transactions retry in the order of their aborts.
+    // Join the key queues before the back-off, so that transactions retry in the order in which
+    // they were aborted.
     else this.acquireKeys(modes, next)
   }
 
-  /** Retries immediately if more locks were acquired, otherwise after the back-off. */
+  /**
+   * Tries to lock the keys. If it gains at least one lock, the transaction retries immediately.
+   * Otherwise it retries after the back-off.
+   */
   #lockKeys(
     modes: KeyModes,
     { onReady, afterBackOff }: { readonly onReady: OnReady; readonly afterBackOff: OnReady }
@@ -228,8 +235,8 @@ export class RetryLoop {
   }
 
   /**
-   * Waits until no other transaction of this client conflicts on these keys, then holds them. `end`
-   * and `releaseKeys` release them, as does a later `acquireKeys` for additional keys.
+   * Reserves the keys, waiting for conflicting transactions of this client. The keys are released
+   * by `end`, by `releaseKeys`, or by a later call that needs more keys.
    */
   acquireKeys(modes: KeyModes, onReady: OnReady): void {
     const error = this.#stopReason()
@@ -273,7 +280,7 @@ export class RetryLoop {
     this.releaseKeys()
   }
 
-  /** Fails all pending calls and waits immediately. */
+  /** Immediately cancels all pending calls and ends any wait in progress. */
   cancel(): void {
     this.#isCancelled = true
     for (const call of [...this.#calls]) if (this.#calls.has(call)) call.cancel()
@@ -285,7 +292,8 @@ export class RetryLoop {
     this.#stopHoldTimer()
     this.#stopHoldTimer = this.context.timers.after(HOLD_MS_MAX, () => {
       probe('operations: a slow transaction releases its keys')
-      // While waiting for a pessimistic lock, leave only the client's key queues.
+      // If the transaction is waiting for a pessimistic lock, it keeps the locks that it has, and
+      // gives up only its place in this client's key queues.
       if (this.#locks?.isWaiting) this.#releaseQueueSlot()
       else this.releaseKeys()
     })

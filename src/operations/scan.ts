@@ -183,7 +183,10 @@ export class ScanStream {
     done?.(batch)
   }
 
-  /** Takes the entries up to the frontier from the buffers. Takes none unless `next` is waiting. */
+  /**
+   * Removes and returns the buffered entries up to the key that all groups have reached. Returns no
+   * entries if no call of `next` is pending.
+   */
   #take(): readonly ScanEntry[] {
     if (this.#onBatch === undefined) return []
     const { reverse } = this.#query
@@ -278,7 +281,10 @@ function bytesOf(entries: readonly ScanEntry[]): number {
   return bytes
 }
 
-/** Where `rest` begins in scan order; undefined for the open end of a reverse scan. */
+/**
+ * The bound at which the scan of `rest` begins. Undefined for a reverse scan without an upper
+ * bound.
+ */
 function boundOf(rest: KeySpan, reverse: boolean): Uint8Array | undefined {
   return reverse ? rest.end : rest.start
 }
@@ -303,7 +309,7 @@ function isFurther(one: Uint8Array, other: Uint8Array, reverse: boolean): boolea
   return reverse ? order < 0 : order > 0
 }
 
-/** Counts the entries before `bound` in scan order, or all entries if it is undefined. */
+/** Counts the entries before `bound` in scan order. Without a `bound`, counts all entries. */
 function countBefore(
   entries: readonly ScanEntry[],
   bound: Uint8Array | undefined,
@@ -391,8 +397,8 @@ class PageReader {
   }
 
   /**
-   * Reads each group from the start of the key range instead of continuing its last page, so that
-   * all entries of a group come from one read.
+   * Fetches a page from each source's group. A repeated fetch starts again at the beginning of the
+   * range, so that all entries of a group come from one read.
    */
   #fetchPages(sources: readonly PageSource[]): void {
     this.#queue = [...sources].reverse()
@@ -475,11 +481,14 @@ class PageReader {
     return restAfter(this.#span, bound, this.#query.reverse) ?? this.#span
   }
 
-  /** Starts another round; returns false if that would not help. */
+  /**
+   * Fetches more pages from the groups. Returns false if the limit on rounds is reached, or if
+   * fetching again would not help.
+   */
   #fetchMore(bound: Uint8Array | undefined, count: number): boolean {
     const { reverse, limit } = this.#query
     if (count === 0) {
-      // No group has a key before the bound, so the span can start there.
+      // No group has a key before `bound`, so start the next round there.
       if (++this.#emptyRounds > EMPTY_ROUNDS_MAX) return false
       this.#span = this.#restFrom(bound) ?? this.#span
       this.#fetchPages(this.#sources)
@@ -490,7 +499,7 @@ class PageReader {
     const lagging = this.#sources.filter((source) => {
       const at = source.rest === undefined ? undefined : boundOf(source.rest, reverse)
       const isLast = at !== undefined && bound !== undefined && equalBytes(at, bound)
-      // A larger request helps only if the page was limited by `entriesMax`.
+      // Asking for more entries helps only if the previous page stopped at `entriesMax`.
       return isLast && source.entries.length >= source.entriesMax && source.entriesMax < maximum
     })
     if (lagging.length === 0) return false

@@ -18,7 +18,10 @@ import {
   sharedModes
 } from './transaction-steps.ts'
 
-/** If the keys change during this many rereads, a read-only transaction validates them instead. */
+/**
+ * The maximum number of rereads. If the keys are still changing after that, a read-only transaction
+ * validates the reads instead.
+ */
 const REREADS_MAX = 5
 
 const READS_IN_FLIGHT_MAX = 64
@@ -125,7 +128,9 @@ class ReadValidator {
     })
   }
 
-  /** Validates while this client's own transactions on the keys are held back. */
+  /**
+   * Validates `reads` after `acquire` has blocked this client's own transactions on the same keys.
+   */
   #validateQueued(reads: ReadSet, acquire: (proceed: OnReady) => void): void {
     acquire((error) => {
       if (error !== undefined) this.#done({ ok: false, failure: error })
@@ -133,7 +138,10 @@ class ReadValidator {
     })
   }
 
-  /** Rereads once more before trying a commit, which intents on busy keys would often block. */
+  /**
+   * Reads the keys once more. If they changed, validates them with a transaction. That is the last
+   * resort, because intents on busy keys often block it.
+   */
   #rereadOrTransact(first: ReadSet): void {
     this.#readAll(first, (second) => {
       if (isUnchanged(first, second)) this.#succeed(second, [], undefined)
@@ -214,7 +222,10 @@ export function isUnchanged(first: ReadSet, second: ReadSet): boolean {
   return hasSameRevisions(first, second)
 }
 
-/** Compares revisions only. Unlike `isUnchanged`, misses a key created and deleted in between. */
+/**
+ * Whether each key has the same revision in both read sets. Unlike `isUnchanged`, does not detect a
+ * key that was created and deleted between the reads.
+ */
 export function hasSameRevisions(first: ReadSet, second: ReadSet): boolean {
   return [...first].every(([name, { record }]) => {
     const now = second.get(name)

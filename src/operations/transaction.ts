@@ -92,7 +92,7 @@ class TransactionRunner {
   readonly #done: Done
   /** The keys of the conditions and of the gets in both branches. */
   readonly #keys: readonly Uint8Array[]
-  /** The idempotency key is known to have no stored result. */
+  /** True once the idempotency key has been claimed and no stored result was found for it. */
   #isClaimed = false
 
   constructor(loop: RetryLoop, request: TransactionRequest, done: Done) {
@@ -103,7 +103,10 @@ class TransactionRunner {
     this.#keys = distinct([...keysOf(conditions), ...readsOf(steps), ...readsOf(otherwise)])
   }
 
-  /** Runs the first attempt. It waits only if a local transaction needs its keys exclusively. */
+  /**
+   * Runs the first attempt. If another transaction of this client needs one of the keys
+   * exclusively, the attempt queues first.
+   */
   start(): void {
     const { steps } = this.#request
     const isBlind = writesOf(steps).length > 0 && readsOf(steps).length === 0
@@ -135,12 +138,13 @@ class TransactionRunner {
         this.#onCommitted(steps, NO_READS, committed)
       )
       if (aborted === undefined) return
-      // Only one group's abort reason is reported. So after `not_a_number`, a condition in another
-      // group may have failed too.
+      // `not_a_number` may hide a failed condition in another group, because only one group's abort
+      // reason is reported.
       const mayBeCondition =
         aborted === 'moved' || aborted === 'fenced' || aborted === 'not_a_number'
       if (mayBeCondition && checks.length > 0) {
-        // A condition probably failed, so do not block other transactions while reading.
+        // Release the keys before reading them. A condition probably failed, so other transactions
+        // need not wait for this one.
         this.#loop.releaseKeys()
         this.#readKeys()
       } else this.#retry(aborted, () => this.#commitBlind())
@@ -212,8 +216,8 @@ class TransactionRunner {
   }
 
   /**
-   * Checks each lock condition with a transaction of its own. An invalid token never becomes valid
-   * again, so a failed condition needs no validation at commit.
+   * Checks each lock condition in a separate transaction. A failed condition is not checked again
+   * at commit, because an invalid lock token never becomes valid again.
    */
   #checkLocks(
     [lock, ...others]: readonly LockCheck[],
@@ -233,7 +237,10 @@ class TransactionRunner {
     })
   }
 
-  /** Chooses the branch. The reads are not a snapshot, so the commit checks their revisions. */
+  /**
+   * Chooses between `steps` and `otherwise`. The keys were read at different times, so the commit
+   * checks that their revisions are unchanged.
+   */
   #decide(reads: ReadSet, held: HeldLocks): void {
     const { failed, steps } = this.#chooseBranch(reads, held)
     if (this.#failIfTooLarge(steps, reads)) return
@@ -253,7 +260,10 @@ class TransactionRunner {
     })
   }
 
-  /** Validates the reads; if they have changed, the other branch may have to run. */
+  /**
+   * Finishes a transaction whose chosen branch has no writes. Validates the reads and chooses the
+   * branch again, since the keys may have changed.
+   */
   #finishReadOnly(reads: ReadSet): void {
     validateReads(this.#loop, reads, (validation) => {
       if (!validation.ok) {
@@ -268,7 +278,8 @@ class TransactionRunner {
       if (this.#failIfTooLarge(steps, validation.reads)) return
       const results = resultsOfSteps(steps, [], validation.reads)
       const { groups } = validation
-      // Omit the id for an idempotent request, because a replay of its result has no id either.
+      // Omit the transaction id if the request has an idempotency key. A retry gets the stored
+      // result, which has no id, and both replies should match.
       const id = this.#request.idempotency === undefined ? validation.id : undefined
       this.#finishWithoutWrites({ failed, reads: validation.reads }, () => {
         this.#done({ ok: true, id, committed: failed.length === 0, failed, results, groups })
@@ -344,7 +355,10 @@ class TransactionRunner {
     } else this.#loop.retry(why, keyModesOf(this.#keys, this.#writtenKeys), this.#orFail(run))
   }
 
-  /** Fails with the groups' applied indexes, so that session reads see what caused the error. */
+  /**
+   * Reports the failure together with the groups' applied indexes, so that later session reads see
+   * the state that caused it.
+   */
   #reject(failed: Failure): void {
     const { steps, otherwise } = this.#request
     const updates = [...writesOf(steps), ...writesOf(otherwise)].filter(({ type }) => {
@@ -431,7 +445,7 @@ function replayOutcome(request: TransactionRequest, outcome: StoredOutcome): Tra
   }
 }
 
-/** Throws Malformed. */
+/** Rebuilds a transaction's outcome from its stored result. Throws Malformed. */
 function decodeOutcome(
   request: TransactionRequest,
   { group, applied, partitions }: StoredOutcome,
@@ -471,8 +485,8 @@ function failedOutcome(why: Failure): TransactionOutcome {
 }
 
 /**
- * Reads the applied indexes of the groups of `keys`. Slow groups are omitted, so that they do not
- * delay a rejection that is already certain.
+ * Reads the applied index of each key's group. Omits groups that do not reply within
+ * OBSERVE_TIMEOUT_MS, because the transaction is rejected either way.
  */
 function observeGroups(
   loop: RetryLoop,

@@ -80,13 +80,19 @@ interface GroupFeed {
   readonly group: GroupId
   /** The next poll requests the changes after this position. */
   after: number
-  /** The number of changes at `after + 1` that an earlier watch has delivered. */
+  /**
+   * How many changes at position `after + 1` to skip, because an earlier watch already delivered
+   * them.
+   */
   skip: number
   cursorPart: string
   buffered: number
   node: NodeId | undefined
   isInFlight: boolean
-  /** The number of the last page with changes for this feed. Lower numbers are polled first. */
+  /**
+   * The value of the watcher's page counter when this feed last received changes. The feed with the
+   * lowest value is polled first.
+   */
   lastPage: number
   /** A replica has confirmed that it can resume from the starting position. */
   isConfirmed: boolean
@@ -142,7 +148,10 @@ export class Watcher {
     return this.#taken < this.#buffer.length ? undefined : this.#failure
   }
 
-  /** The position after the last item taken. Requires that an item was taken. */
+  /**
+   * The cursor that resumes the watch after the last item that `take` returned. Not valid before
+   * the first item.
+   */
   get cursor(): string {
     const scope = this.#scope
     if (scope === undefined) return ''
@@ -274,7 +283,8 @@ export class Watcher {
     for (const { node } of this.#feeds) if (node !== undefined) serving.add(node)
     let isIdle = false
     for (const feed of this.#feeds) {
-      // Until the watch starts, polls return immediately, so repeating one would busy-loop.
+      // Do not poll a confirmed feed again before the watch starts. Such polls return immediately,
+      // which would cause a busy loop.
       if (feed.isInFlight || (feed.isConfirmed && !this.#isStarted)) continue
       feed.node ??= this.#choose(feed, serving, now)
       const { node } = feed
@@ -463,7 +473,8 @@ export function recordMiss(
   now: number
 ): void {
   const before = feed.misses.get(node)
-  // `compacted` proves that the group has a leader, so start the UNAVAILABLE_MS wait now.
+  // Restart the UNAVAILABLE_MS wait when a node first replies `compacted`, because that reply
+  // proves that the group has a leader.
   const isNewlyCompacted = verdict === 'compacted' && before?.verdict !== verdict
   const since = isNewlyCompacted ? now : (before?.since ?? now)
   feed.misses.set(node, { verdict, until: now + MISS_RETRY_MS, since })
@@ -505,7 +516,10 @@ class NodePicker {
     this.#offset = random.below(0x1_0000)
   }
 
-  /** Picks a replica that has not failed recently, preferably one already `serving` other feeds. */
+  /**
+   * Picks a node that has not recently failed for this group. Prefers the nodes in `serving`, which
+   * this watch already polls for other groups.
+   */
   choose(
     { misses }: GroupFeed,
     members: readonly NodeId[],

@@ -1,7 +1,10 @@
 import { assert } from '../platform/assert.ts'
 import type { HashRing } from './hash-ring.ts'
 
-/** How many of a partition's nearest nodes on the ring are tried before all other nodes. */
+/**
+ * How many nodes are tried first for a partition, in order of their distance from it on the hash
+ * ring.
+ */
 const RING_WALK_MAX = 32
 /** `spreadOverZones` stops after this many failed searches; further ones rarely succeed. */
 const FAILED_SEARCHES_MAX = 16
@@ -12,7 +15,7 @@ const EPSILON = 1e-9
 const BISECTION_STEPS = 100
 
 interface Hop {
-  /** Undefined at the start of a chain. */
+  /** The preceding hop in a chain of replica moves; undefined for the first hop. */
   readonly previous: Hop | undefined
   readonly node: number
   /** The partition that moves from `previous.node` to `node`. */
@@ -102,7 +105,8 @@ export function relieveOverloaded(
 ): void {
   const rankAsTarget = (node: number): number | undefined => {
     if (!assignment.hasCapacity(node)) return undefined
-    // The bonus exceeds any shortfall in load, so underloaded nodes always rank first.
+    // Rank the nodes in `underloaded` first, by giving them a priority that outweighs any other
+    // node's shortfall in load.
     const priority = underloaded.has(node) ? assignment.replicas.length : 0
     return priority - assignment.excess(node)
   }
@@ -231,8 +235,8 @@ function moveOneReplica(
 }
 
 /**
- * Tries nodes by descending rank until an attempt succeeds, skipping nodes without a rank. After a
- * failure, the other nodes of that zone come last, because they usually fail too.
+ * Calls `attempt` on each ranked node, highest rank first, until one succeeds. When a node fails,
+ * the others in its zone are tried last, because they usually fail too.
  */
 function tryNodesByRank(
   assignment: Assignment,
@@ -391,7 +395,10 @@ function freeCapacity(
   return undefined
 }
 
-/** Whether the chain already moves `partition`. A second move would use outdated zone costs. */
+/**
+ * Whether the chain of moves up to `hop` already moves `partition`. A chain may move a partition
+ * only once, because each move is checked against the zones from before the chain.
+ */
 function isInChain(hop: Hop, partition: number): boolean {
   for (let at: Hop | undefined = hop; at !== undefined; at = at.previous) {
     if (at.partition === partition) return true
@@ -453,14 +460,20 @@ function zonesOf(nodes: readonly PlannedNode[]): readonly number[][] {
   return [...zones.values()]
 }
 
-/** The smallest per-zone limit that fits all replicas of a partition: 1 with enough zones. */
+/**
+ * The most replicas of a partition in any one zone, when they are spread as evenly as possible. It
+ * is 1 if there are enough zones.
+ */
 function replicasPerZoneMax(zones: readonly number[][], replicas: number): number {
   for (let perZone = 1; ; perZone++) {
     if (sum(zones.map((members) => Math.min(members.length, perZone))) >= replicas) return perZone
   }
 }
 
-/** Distributes `total` by weight within each bucket's bounds, which must allow a solution. */
+/**
+ * Splits `total` among the buckets by weight, keeping each share between its `min` and `max`.
+ * Requires: sum of `min` <= `total` <= sum of `max`.
+ */
 function distribute(total: number, buckets: readonly Bucket[]): readonly number[] {
   const at = (level: number): readonly number[] =>
     buckets.map(({ weight, min, max }) => Math.min(max, Math.max(min, level * weight)))

@@ -129,7 +129,8 @@ export function nextStep(
     const voting = members.map((one) => (one === ready ? { ...one, voter: true } : one))
     return changeTo(voting, desired)
   }
-  // The replacement for a damaged replica can start only after that replica has left the node.
+  // Find surplus replicas on nodes that should get a new replica. A damaged replica must leave its
+  // node before its replacement can start there.
   const blocking = surplus.filter(({ node }) => desired.some((one) => one.node === node))
   if (voters.length < desired.length || blocking.length === 0) return undefined
   return removeVoter(status, blocking, desired)
@@ -148,9 +149,9 @@ export function isSettled(
 }
 
 /**
- * The members in `placement`, except that a node keeps its existing, undamaged voter. The replica
- * ids differ if the node was removed from the placement and then added back. Replacing that voter
- * would leave the group one replica short while the state is copied again.
+ * Returns the members in `placement`. If a node already has an undamaged voter, that voter is kept,
+ * even if `placement` has a new replica id because the node was removed and added back. Replacing
+ * it would leave the group a replica short during the copy.
  */
 function desiredMembers(
   placement: readonly Member[],
@@ -178,8 +179,8 @@ function removeVoter(
   const voters = remaining.filter(({ voter }) => voter).map(({ replica }) => replica)
   // The remaining voters must have an active majority.
   if (!isMajority(voters, (one) => isActive(status, one))) return undefined
-  // With one voter inactive, five voters tolerate another failure but four do not. So a shrinking
-  // group waits until the inactive voter returns or is replaced.
+  // Delay shrinking if an inactive voter would leave the group unable to survive another failure.
+  // For example, with one voter inactive, five voters survive another failure but four do not.
   const areAllActive = voters.every((one) => isActive(status, one))
   const isWorse =
     failureTolerance(status, remaining) < Math.min(1, failureTolerance(status, members))
@@ -201,7 +202,8 @@ function transferLeadership(
   status: GroupStatus,
   voters: readonly Member[]
 ): MembershipStep | undefined {
-  // Skip damaged replicas: they refuse the transfer, and the group serves nothing meanwhile.
+  // Skip damaged replicas. They would refuse leadership, and the group serves no requests while a
+  // transfer is pending.
   const successor = voters.find(({ replica, node }) => {
     return !status.isDamaged(node) && hasCaughtUp(status, replica)
   })

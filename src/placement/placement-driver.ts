@@ -18,7 +18,10 @@ export interface ClusterHealth {
   readonly hasDiskSpace: (node: NodeId) => boolean
 }
 
-/** If links were not observed for this long, the recorded node downtimes are discarded. */
+/**
+ * If two calls of `observeLinks` are further apart than this, the downtime of every node is counted
+ * from zero again.
+ */
 const OBSERVATION_GAP_MS_MAX = 2_000
 /**
  * An unreachable node is marked as down after this time, instead of `replaceAfterMs`, if another
@@ -114,9 +117,11 @@ export class PlacementDriver {
       const nodes = target.get(group)
       if (freeSlots <= 0) break
       const settled = isSettled(group)
-      // A leaderless group may not have formed yet, so its initial members must stay.
+      // Do not move a group without a known leader: it may be new and still need its initial
+      // members to form.
       if (nodes === undefined || settled === undefined) continue
-      // Let the group finish its current move, unless a member's node may no longer hold replicas.
+      // Let the group finish its current move first, unless one of its members is on a node that is
+      // no longer allowed to hold replicas.
       if (!settled && members.every(({ node }) => candidates.has(node))) continue
       if (hasSameNodes(members, nodes)) continue
       const isNew = (id: NodeId): boolean => !members.some(({ node }) => node === id)
@@ -160,7 +165,10 @@ export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): T
   return target
 }
 
-/** Replaces a damaged replica once its group is settled and so has a leader to copy from. */
+/**
+ * Proposes to replace a damaged replica. Waits until the group has its assigned members and a
+ * leader to copy from.
+ */
 function replaceDamaged({ map, isSettled, isDamaged }: ClusterHealth): PlacementChange | undefined {
   for (const { group, members } of map.placements) {
     const damaged = members.find(({ node }) => isDamaged(node, group))

@@ -11,7 +11,10 @@ interface TimeSources {
 const STEP_MS = 500
 /** How often the wall clock is read. Reading it on every call would double the cost. */
 const CHECK_MS = 5
-/** The uptime is also read at this interval, because it can jump on its own in containers. */
+/**
+ * How often the uptime is read while the wall clock does not jump. In containers, the uptime can
+ * jump without a suspension.
+ */
 const RESYNC_MS = 10_000
 
 /**
@@ -25,7 +28,7 @@ const RESYNC_MS = 10_000
 export class SuspendAwareClock {
   readonly #sources: TimeSources
   #suspendedMs = 0
-  /** The wall clock and the uptime, each minus the running time, as of the last resync. */
+  /** How far the wall clock and the uptime were ahead of `running()` at the last resync. */
   #wallOffset: number
   #uptimeOffset: number
   #resyncAt: number
@@ -62,7 +65,10 @@ export class SuspendAwareClock {
     this.#resyncAt = running + RESYNC_MS
   }
 
-  /** Returns the uptime minus the running time, or the previous value if the read fails. */
+  /**
+   * Returns the system uptime minus `running`. If the uptime cannot be read, returns the previous
+   * difference.
+   */
   #readUptime(running: number): number {
     try {
       return (this.#sources.uptime?.() ?? 0) - running

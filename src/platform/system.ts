@@ -28,7 +28,7 @@ export class TurnEnd {
     this.#schedule()
   }
 
-  /** Calls `run` once no `soon` task is left. */
+  /** Schedules `run` after all tasks that were queued with `soon`. */
   last(run: Task): void {
     this.#last.push(run)
     this.#schedule()

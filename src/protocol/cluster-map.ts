@@ -93,7 +93,7 @@ export interface ClusterView {
   /** Nodes that last reported the disk level `low` or `full`. */
   readonly low: readonly NodeId[]
   readonly full: readonly NodeId[]
-  /** As last reported by the leaders of the groups. */
+  /** The moves in progress, as last reported by the leaders of the groups. */
   readonly moving: readonly GroupMove[]
   /** The number of moves that have not started, as reported by the system group's leader. */
   readonly waiting: number
@@ -199,7 +199,8 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
     writer.varint(known.length)
     for (const index of known) writer.varint(index)
   }
-  // Omit moves to nodes that are not in this map yet; their leader may have a newer map.
+  // Omit moves to nodes that this map does not list. The group leader that reported such a move may
+  // have a newer map.
   const moving = view.moving.filter(({ members }) =>
     members.every(({ node }) => nodeIndexes.has(node))
   )

@@ -248,8 +248,8 @@ function readOperation(reader: ByteReader): Operation {
 }
 
 /**
- * Whether the operation ends a transaction. Such operations are idempotent: their session and seq
- * identify the transaction, not the sender.
+ * Whether the operation ends a transaction. Such operations are idempotent. Their `session` and
+ * `seq` identify the transaction, not the sender.
  */
 export function isDecisionType(type: Operation['type'] | undefined): type is DecisionType {
   return type === 'commit' || type === 'abort' || type === 'resolve' || type === 'forget'

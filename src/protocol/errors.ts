@@ -202,7 +202,10 @@ export class UndecodableError extends KeyMeshError {
   /** The value as it is stored. */
   readonly bytes: Uint8Array
   readonly revision: number
-  /** Set by a watch. Pass it as `from` to resume after this change. */
+  /**
+   * Set if the error comes from a watch. Pass it as `from` to resume the watch after the
+   * undecodable change.
+   */
   readonly cursor: string | undefined
 
   readonly #key: string
@@ -252,7 +255,10 @@ export function errorOf(failed: Failure, options?: ErrorOptions): KeyMeshError {
     : new KeyMeshError(failed, options)
 }
 
-/** Calls `make` without stack traces, which under overload cost more than rejecting the call. */
+/**
+ * Calls `make` with stack traces turned off. Under overload, capturing a trace costs more than all
+ * other work of rejecting a call.
+ */
 function withoutStack<T>(make: () => T): T {
   const { stackTraceLimit } = Error
   // Reflect.set does not throw if Error is frozen.

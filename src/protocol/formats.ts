@@ -44,7 +44,10 @@ const COMMANDS: Since<Operation['type']> = {
 
 const CHECKS: Since<Work['checks'][number]['type']> = { revision: 1, exists: 1, value: 1, lock: 1 }
 
-/** The version that each change requires. `upgrade` only needs all nodes to support its version. */
+/**
+ * The cluster version that each change requires. `upgrade` is an exception: it is enough that all
+ * nodes support the version listed here.
+ */
 const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   drain: 1,
   undrain: 1,

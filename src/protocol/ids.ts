@@ -34,7 +34,10 @@ const CLUSTER_ID_BYTES = 16
 /** A cluster id is a version 7 UUID (RFC 9562): its first 12 hex digits are a timestamp. */
 const TIME_DIGITS = 12
 const VERSION_7 = /^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$/
-/** The year 2100. An id with a later timestamp must be an old, fully random cluster id. */
+/**
+ * The start of the year 2100. A cluster id that seems to have a later timestamp is in the old
+ * format, which is fully random.
+ */
 const FORMED_AT_MS_MAX = 4_102_444_800_000
 
 export const groupOfPartition = (partition: number): GroupId => partition + 1

@@ -24,7 +24,10 @@ export interface Renewal extends LockEntryId {
 }
 
 export interface LockExpiry extends LockEntryId {
-  /** The entry's renewal count when its TTL ran out. A later renewal cancels the expiry. */
+  /**
+   * How often the holder or waiter had renewed when its TTL ran out. If it has renewed again since,
+   * it does not expire.
+   */
   readonly renewals: number
 }
 
@@ -43,7 +46,9 @@ export type LockOperation =
   | (LockName & { readonly type: 'release'; readonly token: number })
   /** Leaves the wait queue. Returns `granted` instead if the waiter has already got the lock. */
   | (LockName & { readonly type: 'leave'; readonly ticket: number })
-  /** Proposed by the leader for entries that were not renewed within their TTL. */
+  /**
+   * Removes lock holders and waiters that did not renew within their TTL. Proposed by the leader.
+   */
   | { readonly type: 'expire'; readonly entries: readonly LockExpiry[] }
 
 /** Wire tags; they must never change. */

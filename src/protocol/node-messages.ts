@@ -16,7 +16,10 @@ type Head = readonly unknown[]
 
 const GROUPS_MAX = 8_192
 const PEERS_MAX = 1_024
-/** Replica moves reported per status message. They take at most a fifth of a frame head. */
+/**
+ * The maximum number of replica moves in one status message. That many fill at most a fifth of a
+ * frame head.
+ */
 export const STATUS_MOVES_MAX = 32
 
 /** Asks replica `to` to confirm that `from` is still its leader in `term` (ReadIndex). */
@@ -308,7 +311,10 @@ export function decodeDigests(head: Head): DigestClaim[] {
   return claims
 }
 
-/** Explains why a link is being closed. `bootNonce` identifies the peer's process. */
+/**
+ * Tells the receiver why its link is being closed. `bootNonce` is the receiver's own, so it can
+ * ignore a refusal that was sent before it restarted.
+ */
 export const encodeRefused = (reason: string, bootNonce: number): Parts =>
   encodeFrame([FRAME.refused, reason, bootNonce])
 
@@ -319,7 +325,10 @@ export function decodeRefused(head: Head): { readonly reason: string; readonly n
 
 export const REMOVALS_PER_FRAME_MAX = 1_024
 
-/** A replica that is no longer in the cluster map asks whether it is still in its group. */
+/**
+ * The query by which a replica that is no longer in the cluster map asks whether it is still a
+ * member of its group.
+ */
 export interface RemovalQuery {
   readonly group: GroupId
   readonly replica: ReplicaId

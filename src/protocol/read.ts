@@ -26,8 +26,8 @@ interface ReadResponse {
   readonly record?: ReadRecord
   readonly observedExpiry?: ObservedExpiry
   /**
-   * Set only for an absent key, which has not been created after this log index. Snapshot reads use
-   * it to detect a key that was created and deleted again between two reads.
+   * Set only for an absent key: it has been absent at least since this log index. Snapshot reads
+   * use this to detect a key that was created and deleted between two reads.
    */
   readonly absentSince?: number
 }
@@ -115,7 +115,10 @@ export function decodeRead(bytes: Uint8Array): ReadResponse {
   }
 }
 
-/** Combines two observed expiries into one that covers every record that either covers. */
+/**
+ * Merges two observed expiries. A record that counts as expired under `a` or `b` also counts as
+ * expired under the result.
+ */
 export function mergeExpiries(
   a: ObservedExpiry | undefined,
   b: ObservedExpiry | undefined

@@ -38,7 +38,10 @@ export interface TransactionRef extends TransactionId {
 
 /** The reference to a transaction that each participant stores. */
 export interface AnchoredTransaction extends TransactionRef {
-  /** From the `create` command. Lets the anchor detect that it may have evicted the outcome. */
+  /**
+   * The `knownApplied` of the transaction's `create` command. The anchor uses it to tell whether
+   * the outcome may have been evicted.
+   */
   readonly knownApplied: number
 }
 
@@ -90,7 +93,10 @@ export type TransactionOperation =
       readonly work: Work
       readonly idempotent?: IdempotentTransaction
     }
-  /** Prepares a participant other than the anchor. `anchorKnownApplied` comes from `create`. */
+  /**
+   * Prepares a participant other than the anchor. `anchorKnownApplied` is the `knownApplied` of the
+   * transaction's `create` command.
+   */
   | {
       readonly type: 'prepare'
       readonly anchor: GroupId
@@ -103,8 +109,9 @@ export type TransactionOperation =
    */
   | { readonly type: 'commit'; readonly term: number; readonly votes: readonly Vote[] }
   /**
-   * Aborts a pending transaction at its anchor, or rejects its `create` if that arrives later.
-   * `knownApplied` is copied from `create`; it is 0 if the sender knows that the record existed.
+   * At the anchor: aborts a pending transaction. A `create` that arrives after the abort is
+   * rejected. `knownApplied` is copied from `create`, or is 0 if the record is known to have
+   * existed.
    */
   | { readonly type: 'abort'; readonly why: AbortReason; readonly knownApplied: number }
   /** At a participant: applies the decision. */

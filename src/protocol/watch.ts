@@ -23,7 +23,10 @@ export interface WatchQuery {
 export interface WatchedChange {
   /** The group's revision counter at the command that made the change. */
   readonly position: number
-  /** The index of this change among all changes of that command, watched or not. */
+  /**
+   * The index of this change among all changes made by the same command, including changes to
+   * unwatched keys.
+   */
   readonly ordinal: number
   readonly key: Uint8Array
   readonly revision: number
@@ -47,7 +50,7 @@ export type WatchVerdict = (typeof WATCH_VERDICTS)[number]
 export interface WatchPage {
   readonly group: GroupId
   readonly verdict: WatchVerdict
-  /** With `ok`: the page is complete up to this position. */
+  /** If `verdict` is `ok`, no change up to this position is missing from the page. */
   readonly upTo: number
   /** A log index at which all these changes had been applied, or 0 if there are no changes. */
   readonly applied: number

@@ -259,7 +259,7 @@ function readEntry(
 ): Entry {
   const kind = KINDS[reader.u8()]
   if (kind === undefined) throw new Malformed('unknown entry kind')
-  // `readAppend` checks that this does not exceed the term of the message.
+  // `readAppend` checks that the entry's term does not exceed the message's term.
   const term = position.previousTerm + reader.varint()
   const bytes = data.raw(reader.varint())
   // Validate now, because Raft decodes the configuration on append and must not throw there.

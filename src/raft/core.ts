@@ -32,7 +32,10 @@ export interface LeaderState {
   /** The target of a leadership transfer in progress, or 0. */
   transferTo: ReplicaId
   transferElapsed: number
-  /** Whether entries were appended during the current tick (`busy`) and the previous one. */
+  /**
+   * `busy`: entries were appended during the current tick. `wasBusy`: entries were appended during
+   * the previous tick.
+   */
   busy: boolean
   wasBusy: boolean
   /** Whether `announceCommit` has sent an empty append during the current tick. */

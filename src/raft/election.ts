@@ -26,7 +26,10 @@ export function campaign(core: Core): void {
   tallyVotes(core)
 }
 
-/** Becomes a candidate. `transfer` marks a leadership transfer, which overrides stickiness. */
+/**
+ * Becomes a candidate. `transfer` is true for a leadership transfer: voters may then vote even if
+ * they have recently heard from a leader.
+ */
 export function startElection(core: Core, transfer: boolean): void {
   if (!mayCampaign(core)) return
   changeRole(core, 'candidate', core.term + 1)

@@ -5,7 +5,10 @@ import { startElection } from './election.ts'
 import type { Entry, Index, Message, SnapshotMetadata, Term } from './types.ts'
 
 type Append = Extract<Message, { type: 'append' }>
-/** The number of short-timeout campaigns after a leader exits; few, as the quorum may be lost. */
+/**
+ * How many times a voter campaigns with a short timeout after the leader exits. The number is small
+ * because the group may have lost its quorum.
+ */
 const FAST_CAMPAIGNS = 3
 
 type Heartbeat = Extract<Message, { type: 'heartbeat' }>

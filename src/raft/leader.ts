@@ -136,7 +136,8 @@ export function handleHeartbeatReply(core: Core, from: ReplicaId): void {
   if (progress === undefined) return
   progress.recentActive = true
   progress.paused = false
-  // Earlier appends may have been lost. Send another, which the follower rejects in that case.
+  // Send another append, since earlier ones may have been lost. If they were, the follower rejects
+  // this one and the leader resends them.
   if (progress.match < core.log.last || progress.state === 'probe') progress.forceAppend = true
   maybeSendTimeoutNow(core, leaderState, from)
 }

@@ -390,7 +390,7 @@ class TermRuns {
     this.#starts.splice(0, run)
     this.#terms.splice(0, run)
     this.#starts[0] = index + 1
-    // If the run ended at `index`, it is now empty.
+    // Drop the first term too if `index` was its last entry.
     if (this.#starts[1] === index + 1) {
       this.#starts.shift()
       this.#terms.shift()

@@ -311,7 +311,8 @@ const isTransferring = ({ leaderState }: Core): boolean =>
 function receive(core: Core, message: Message): void {
   if (message.to !== core.self || message.from === core.self) return
   if (message.term > core.term && !handleHigherTerm(core, message)) return
-  // The term can still be higher here, because pre-votes do not change the local term.
+  // `message.term` can still be above the local term here, because pre-votes do not change the
+  // local term.
   if (message.term < core.term) handleLowerTerm(core, message)
   else dispatch(core, message)
 }

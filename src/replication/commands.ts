@@ -29,8 +29,8 @@ export interface Responder {
   /** Only the first reply is sent, and none after the caller has cancelled. */
   respond(reply: ReplyContent): void
   /**
-   * Whether the request is answered, cancelled or past its deadline. If the deadline has passed,
-   * this call also replies that the request had no effect, so use it only while that is true.
+   * Whether the request is answered, cancelled or past its deadline. Past the deadline, this also
+   * replies that the request had no effect. So do not call it once the request may take effect.
    */
   isExpired(now: number): boolean
 }

@@ -10,7 +10,7 @@ export interface DiskSpace {
   /** Whether any node's level is not `ok`. */
   readonly isLow: boolean
   levelOf(node: NodeId): DiskLevel
-  /** The bytes that a full disk can still take from its reserve. */
+  /** The reserved bytes that the node can still use when its disk is full. */
   readonly spareBytes: number
   /** Whether the store has space for a batch of this size. */
   fits(bytes: number): boolean
@@ -18,7 +18,10 @@ export interface DiskSpace {
   readonly isBacklogged: boolean
 }
 
-/** A full disk still accepts entries this small: a new leader's empty entry and time updates. */
+/**
+ * Entries up to this size are accepted even when the disk is `full`. This covers time updates and a
+ * new leader's empty entry.
+ */
 const SMALL_ENTRY_BYTES_MAX = 16
 
 /**
@@ -53,9 +56,9 @@ export function diskSpaceRejection(
 }
 
 /**
- * Whether a follower must drop an append because its disk is full or its store is backlogged.
- * Exception: if the leader's disk is full too, the follower uses its disk reserve to catch up.
- * Otherwise no replica could take over. The cost is bounded, since that leader accepts no writes.
+ * Whether a follower must drop an append because its disk is full or its store is backlogged. If
+ * the leader's disk is full too, the follower catches up using its disk reserve, so that it can
+ * become leader. This takes limited space, because a leader with a full disk accepts no writes.
  */
 export function mustDropAppend(
   replica: ReplicaView,

@@ -99,8 +99,8 @@ export class Flusher {
   }
 
   /**
-   * Flushes everything applied so far, after any flush in progress. Also calls `done`, without
-   * writing, if the node has stopped or the disk has no space; the log then keeps the entries.
+   * Flushes everything applied so far, after any flush in progress. If the node has stopped or the
+   * disk is full, calls `done` without writing, and the entries stay in the log.
    */
   flush(done: () => void): void {
     this.#flush(done, true)
@@ -182,7 +182,8 @@ export class Flusher {
    */
   #touchApplied(): void {
     for (const { group, state, raft, installing } of this.#host.replicas()) {
-      // During a snapshot install, the old state must not be written to the new table.
+      // Skip a group that is installing a snapshot, because a flush would write its old state into
+      // the new table.
       if (installing || state.applied.index <= this.durableIndex(group)) continue
       if (state.applied.index >= raft.status.firstIndex) this.#cache.table(group).touch()
     }

@@ -109,8 +109,9 @@ export class FollowerReads {
   }
 
   /**
-   * Confirms leadership and checks `index` again. A confirmed leader has every committed entry, so
-   * a higher index must come from another cluster or from before a restore.
+   * Confirms leadership, then serves the read if `index` is applied. Otherwise rejects it: a
+   * confirmed leader has all committed entries, so `index` is from another cluster or predates a
+   * restore.
    */
   #confirmLeadership({ replica, index, responder, serve }: SessionRead): void {
     this.#options.readIndex.request(replica, {
@@ -166,8 +167,8 @@ export class FollowerReads {
 }
 
 /**
- * Serves a `session` read. If the key has expired by the clock but not by the time in the state,
- * the leader first commits the current time, so that the session can never see the key again.
+ * Serves a `session` read. A key that has expired only by the clock is left to the leader. The
+ * leader commits the current time before it answers, so the session never sees the key again.
  */
 function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responder): void {
   if (!replica.isReadable) {
@@ -176,7 +177,8 @@ function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responde
   }
   const { state } = replica
   if (state.transactions.intentOn(key) !== undefined) {
-    // The value depends on the transaction record, which only the leader queries.
+    // The key has an intent, so its value depends on the transaction's outcome. Only the leader
+    // asks the anchor for that outcome.
     if (replica.isLeader) replica.leaderReads.get(key, responder)
     else responder.respond(redirectToLeader(replica))
     return

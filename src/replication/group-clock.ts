@@ -4,9 +4,15 @@ import type { Clock } from '../platform/clock.ts'
 export interface TrustedClock {
   /** Unix time in whole ms. Not monotonic. */
   now(): number
-  /** Whether `now` can be trusted, even after a jump. */
+  /**
+   * Whether `now()` is close to the time that the nodes agree on. If so, it can be trusted even if
+   * the clock has jumped.
+   */
   readonly isReliable: boolean
-  /** `now` if it is reliable, otherwise the time that the other nodes agree on, if any. */
+  /**
+   * Returns `now()` if `isReliable`. Otherwise returns the time that the other nodes agree on, or
+   * undefined if there is none.
+   */
   agreed(): number | undefined
   /** The best available estimate of Unix time, even if the clock is unreliable. */
   estimate(): number
@@ -50,7 +56,7 @@ export class GroupClock {
     return Math.floor(this.#time)
   }
 
-  /** Like `now`, but later calls may return an earlier time. */
+  /** Like `now`, but does not remember the result, so a later call may return an earlier time. */
   peek(): number {
     this.#advance()
     return Math.floor(this.#latest())

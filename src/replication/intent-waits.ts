@@ -110,7 +110,10 @@ export class IntentWaits {
     })
   }
 
-  /** The replica may have lost leadership or been removed during the status query. */
+  /**
+   * Whether this replica is still the leader and the transaction is still prepared here. Either can
+   * change while the anchor is queried.
+   */
   #canWaitFor(ref: AnchoredTransaction): boolean {
     const { isLeader, state } = this.#replica
     return isLeader && state.transactions.part(ref) !== undefined

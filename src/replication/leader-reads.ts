@@ -11,7 +11,10 @@ interface LeaderReplica extends ReadReplica {
   readonly intentWaits: IntentWaits
 }
 
-/** The state's indexes when `key` was read. They may advance during a transaction status query. */
+/**
+ * The values of `applied` and `absentSince` when `key` was read. They are saved because the state
+ * may advance while the read waits for a transaction's status.
+ */
 interface ReadSource {
   readonly key: Uint8Array
   readonly applied: Index
@@ -94,7 +97,8 @@ export class LeaderReads {
    * key, the key cannot expire yet, so the read waits for the transaction instead.
    */
   #expire(key: Uint8Array, responder: Responder): void {
-    // Leadership may have ended during a status query, and a queued read would then never finish.
+    // This replica may have lost leadership while it queried a transaction's status. Reply now,
+    // because a read queued on a follower would never finish.
     if (!this.#replica.isLeader) {
       responder.respond(this.#replica.notLeader())
       return

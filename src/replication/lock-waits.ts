@@ -63,7 +63,7 @@ type LockCounts = Pick<HostCounts, 'lockGrants' | 'lockExpirations'>
 
 interface Timer {
   readonly lock: LockName
-  /** Monotonic ms. */
+  /** When the timer is due, in ms on the monotonic clock. */
   dueAt: number
 }
 
@@ -133,7 +133,10 @@ export class LockWaits implements LockListener {
     }
   }
 
-  /** Drops expired requests and proposes the expiry of entries that were not renewed. */
+  /**
+   * Drops expired requests. Proposes to expire the lock holders and waiters that were not renewed
+   * in time.
+   */
   tick(): void {
     const now = this.#now()
     if (this.#count > 0) this.#dropExpired(now)
@@ -168,7 +171,10 @@ export class LockWaits implements LockListener {
     return writes
   }
 
-  /** Retries unblocked writes and replies to waiters whose entries were granted or removed. */
+  /**
+   * Retries the writes whose keys are no longer locked. Then replies to the waiters that got their
+   * lock or were removed from its queue.
+   */
   onApplied(): void {
     for (const [name, { key }] of this.#blockedWrites) {
       if (this.#replica.state.locks.pessimisticLockOn(key) !== undefined) continue
@@ -301,7 +307,10 @@ export class LockTimers {
     return Math.max(0, Math.ceil(dueAt - now))
   }
 
-  /** Returns as many expired entries as fit into one command. Call at every tick. */
+  /**
+   * Returns the lock holders and waiters whose TTL has run out, as many as fit into one command.
+   * Call at every tick.
+   */
   takeDue(now: number): readonly LockExpiry[] {
     this.#skipGap(now)
     if (now < this.#earliest) return []

@@ -13,7 +13,10 @@ export interface TruncationOptions {
   readonly logBytesMax: number
 }
 
-/** Snapshot transfers may pin the log until it reaches this multiple of its size limit. */
+/**
+ * Entries that snapshot transfers need are kept until the log reaches this multiple of its size
+ * limit.
+ */
 const PINNED_FACTOR_MAX = 2
 /** The fraction of the log's size limit that may be used to keep entries for lagging followers. */
 const RETAINED_RATIO = 0.5
@@ -23,7 +26,10 @@ const RETAINED_RATIO = 0.5
  */
 const MOVED_BYTES_MIN = 256 * 1024
 const MOVED_BYTES_MAX = 2 * 1024 * 1024
-/** The limit per tick on a full disk, where moving entries uses space before it frees any. */
+/**
+ * The bytes of log entries to move per tick when the disk is full. The limit is low because moving
+ * uses space before it frees any.
+ */
 const MOVED_BYTES_FULL = 64 * 1024
 
 /**
@@ -70,11 +76,15 @@ export class LogTruncator {
     for (const replica of this.#host.replicas()) {
       if (this.#compact(replica, old.get(replica.group) ?? 0)) dropped = true
     }
-    // Segments are deleted only after a sync, which might never come on an idle node.
+    // Sync the log now. Segments are deleted only after a sync, and an idle node might never sync
+    // otherwise.
     if (dropped) this.#commit(log)
   }
 
-  /** Moves some of the entries that could not be dropped. Call a few times a second. */
+  /**
+   * If the log is too large, copies some entries that are still needed out of the oldest segments,
+   * so that those segments can be deleted. Call a few times a second.
+   */
   tick(): void {
     const { log } = this.#host
     const incomingBytes = log.bytesWritten - this.#bytesAtLastTick
@@ -88,7 +98,7 @@ export class LogTruncator {
     if (moved === 0) return
     probe('replication: entries are moved out of an old segment')
     this.movedBytes += moved
-    // Moved bytes must not count as incoming at the next tick.
+    // Exclude the moved bytes from the next tick's `incomingBytes`.
     this.#bytesAtLastTick += moved
     this.#commit(log)
   }
@@ -103,9 +113,9 @@ export class LogTruncator {
   }
 
   /**
-   * Drops a group's flushed entries, with two exceptions. The last `logEntriesKept` entries stay,
-   * so that a short outage needs no snapshot, unless they are in old segments (up to index `old`).
-   * Entries that a connected follower lacks stay, unless they are old and the log is too large.
+   * Drops a group's flushed entries. Entries up to index `old` are in old segments. Keeps the last
+   * `logEntriesKept` entries unless they are old, so that a short outage needs no snapshot. Keeps
+   * entries that a connected follower lacks, unless they are old and the log is too large.
    */
   #compact(replica: Replica, old: Index): boolean {
     const { raft, group } = replica

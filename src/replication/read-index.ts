@@ -133,7 +133,8 @@ export class ReadIndex {
   onReply(node: NodeId, round: number, failed: ReadonlySet<GroupId>, now: number): void {
     const open = this.#inFlight.get(round)
     if (open === undefined) return
-    // Record the span first, because the request log looks it up when a read is answered.
+    // Record the round's start and end before answering its reads, because the request log needs
+    // these times.
     this.spans.record(open.startedAt, now)
     for (const [group, part] of open.groups) {
       if (failed.has(group)) continue
@@ -289,7 +290,10 @@ export class ApplyWaits {
     for (const { read } of this.#awaitingApply.splice(0)) read.fail()
   }
 
-  /** Runs the reads if the leader has committed in its term, and fails them otherwise. */
+  /**
+   * Ends the reads' wait for the leader's first commit in its term. Runs them if `inTerm` is true,
+   * and fails them otherwise.
+   */
   releaseCommitWaiters(inTerm: boolean): void {
     if (this.#awaitingCommit.length === 0) return
     const reads = this.#awaitingCommit

@@ -162,7 +162,8 @@ export class Replica implements ReplicaView {
 
   tick(): void {
     if (this.#damage !== undefined) {
-      // A damaged replica gets no ticks and never campaigns, but a transfer may have elected it.
+      // A damaged replica must not lead. It starts no elections on its own, but a leadership
+      // transfer may have made it the leader.
       if (this.isLeader) this.stepDown()
       return
     }
@@ -189,7 +190,8 @@ export class Replica implements ReplicaView {
     if (message.to !== this.id) return
     // A damaged replica must not accept a leadership transfer.
     if (this.#damage !== undefined && message.type === 'timeout-now') return
-    // The leader treats a dropped append as lost. It can still commit if a majority has disk space.
+    // To the leader, a dropped append looks like a lost message. The entries can still commit if a
+    // majority has disk space.
     if (mustDropAppend(this, message, this.#deps.diskSpace)) return
     this.locations.record(message.from, from)
     this.raft.step({ type: 'receive', message })
@@ -344,8 +346,8 @@ export class Replica implements ReplicaView {
     const proposal = this.#proposals[0]
     if (proposal === undefined || proposal.index > index) return
     this.#proposals.shift()
-    // A new leader may overwrite a proposal's entry. But the new entry is applied only after a
-    // sync, and by then `#abandonProposals` has emptied the queue.
+    // This holds even if a new leader overwrites the proposal's entry: the replacement is applied
+    // only after a sync, and by then `#abandonProposals` has emptied `#proposals`.
     assert(proposal.index === index && proposal.term === term, 'a pending proposal was overwritten')
     proposal.complete(results, this.#waitFor)
   }
@@ -511,7 +513,10 @@ class ReplicaLocations {
     this.#recordMembers(placement)
   }
 
-  /** Records the sender of a message, which the local configuration may not contain yet. */
+  /**
+   * Records that `replica` is on `node`, as learned from a message. The local configuration may not
+   * list that replica yet.
+   */
   record(replica: ReplicaId, node: NodeId): void {
     if (this.#nodes.get(replica) !== node) this.#nodes.set(replica, node)
   }

@@ -91,7 +91,10 @@ export class Scans {
     } else this.#admit(scan)
   }
 
-  /** Reads the page, or queues the scan if the store is busy. Reading a newer state is safe. */
+  /**
+   * Reads the page, or queues the scan if the store is busy. A queued scan may see a newer state,
+   * which is safe.
+   */
   #admit(scan: Scan): void {
     if (this.#readCost < READ_COST_MAX || isEmpty(scan)) {
       this.#read(scan)
@@ -193,9 +196,8 @@ export class Scans {
   }
 
   /**
-   * Finds the first key whose transaction is not known to be pending or aborted. A pending or
-   * aborted transaction was also uncommitted when the page was read, whereas a committed one may
-   * have committed before or after that moment.
+   * Finds the first key whose transaction may have committed before the page was read. Only a
+   * transaction that is now known to be pending or aborted is ruled out.
    */
   #findUncertain(
     conflicts: readonly HeldKey[],
@@ -237,7 +239,7 @@ export class Scans {
     }
     probe('replication: a scan reads a single key')
     const { reverse, start, end } = request
-    // In a reverse scan, `end` is the key followed by a zero byte.
+    // In a reverse scan, `end` is the key to read plus a trailing zero byte, so drop that byte.
     const key = reverse ? (end?.subarray(0, -1) ?? start) : start
     replica.leaderReads.get(key, {
       respond: (answer) => responder.respond(singleKeyPage(answer, key, request)),
@@ -317,12 +319,15 @@ function visiblePage(
   return { entries, next: restFrom(next, request), observedExpiry }
 }
 
-/** The continuation bound for a next page that starts with `key`. */
+/** The range bound that makes the next page start with `key`. */
 function boundAt(key: Uint8Array, { reverse }: ScanRequest): Uint8Array {
   return reverse ? keyAfter(key) : key
 }
 
-/** The continuation bound for a next page that starts after `key`. */
+/**
+ * Returns the bound at which a scan resumes after `key`, or undefined if nothing of the requested
+ * span remains.
+ */
 function boundAfter(key: Uint8Array, request: ScanRequest): Uint8Array | undefined {
   return restFrom(request.reverse ? key : keyAfter(key), request)
 }
@@ -339,7 +344,10 @@ function restFrom(
   return isRest ? next : undefined
 }
 
-/** The span covered by a page whose continuation bound is `next`. */
+/**
+ * Returns the key span that a page covers. `next` is where the following page starts, or undefined
+ * for the last page.
+ */
 function spanUpTo(next: Uint8Array | undefined, { start, end, reverse }: ScanRequest): KeySpan {
   if (next === undefined) return { start, end }
   return reverse ? { start: next, end } : { start, end: next }

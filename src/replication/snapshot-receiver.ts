@@ -17,7 +17,10 @@ interface ReceiverDeps {
   readonly onFault: (fault: Error) => void
 }
 
-/** Writes an incoming snapshot to a new generation, next to the state in use. */
+/**
+ * Writes an incoming snapshot to the store as a separate copy of the group's state (a new
+ * generation). The state in use is not touched.
+ */
 export class SnapshotReceiver {
   readonly first: SnapshotChunk
   readonly metadata: SnapshotMetadata

@@ -27,7 +27,10 @@ const SILENCE_MS_MAX = 10_000
 export const DISCONNECTED_MS_MAX = 60_000
 /** An idle rate limiter saves up at most this many milliseconds' worth of bytes. */
 const BURST_MS = 50
-/** A changed rate takes effect within this time. */
+/**
+ * The longest sleep before the rate limit is checked again, so that a new limit takes effect
+ * quickly.
+ */
 const WAIT_MS_MAX = 100
 
 /** These limits apply only to the sender, so nodes may use different values. */

@@ -60,7 +60,10 @@ export class Snapshots {
   readonly #options: SnapshotOptions
   readonly #limiter: RateLimiter
   readonly #sending = new Map<number, SnapshotSender>()
-  /** Followers that have their snapshot but still need the pinned entries, by transfer id. */
+  /**
+   * Followers that have received a snapshot and still need the log entries after it, by transfer
+   * id. Log truncation keeps those entries.
+   */
   readonly #catchingUp = new Map<number, Follower>()
   #queue: { readonly replica: Replica; readonly to: ReplicaId }[] = []
   readonly #receiving = new Map<GroupId, SnapshotReceiver>()
@@ -170,8 +173,8 @@ export class Snapshots {
       return
     }
     if (receiver !== undefined && !receiver.matches(chunk)) {
-      // Only the first chunk of a new transfer may replace the current transfer, and only while the
-      // current one is incomplete.
+      // Ignore a chunk of another transfer, unless it is that transfer's first chunk, its term is
+      // not older, and the current transfer is incomplete.
       if (receiver.isComplete || chunk.sequence !== 0 || chunk.term < receiver.first.term) {
         probe('replication: a chunk of another transfer is ignored')
         return

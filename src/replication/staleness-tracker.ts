@@ -11,10 +11,16 @@ export class StalenessTracker {
   /** Set by reads, so that the leader is queried at the next tick. */
   needsRefresh = false
   #currentAt = Number.NEGATIVE_INFINITY
-  /** A leader's report whose index is not applied here yet. Further such reports are dropped. */
+  /**
+   * A leader's report of an index that this replica has not applied yet. While this is set, other
+   * reports of unapplied indexes are dropped.
+   */
   #pending: LeaderProgress | undefined
 
-  /** Records that a confirmed leader, queried at `requestedAt`, had applied `index`. */
+  /**
+   * Records that the leader had applied `index` when it answered a query sent at `requestedAt`. Its
+   * leadership must be confirmed. `applied` is the local applied index.
+   */
   record(requestedAt: number, index: Index, applied: Index): void {
     this.#applyPending(applied)
     if (requestedAt <= this.#currentAt) return

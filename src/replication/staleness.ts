@@ -21,7 +21,7 @@ export interface ProgressReport {
 
 /** The query interval for groups that are not being read. */
 const IDLE_MS = 1_000
-/** A report that arrives more than this long after its query is ignored. */
+/** The maximum time between a query and the leader's report. Later reports are ignored. */
 const ROUND_AGE_MS_MAX = 10_000
 
 /**
@@ -66,7 +66,10 @@ export class StalenessRounds {
     }
   }
 
-  /** The leader's side. Groups that are confirmed in the same turn share one report. */
+  /**
+   * Answers a follower's query, on the leader. Groups whose leadership is confirmed in the same
+   * turn are answered in one report.
+   */
   onQuery(
     node: NodeId,
     query: {

@@ -27,7 +27,10 @@ const PAGE_BYTES_MAX = 256 * 1024
 const SCANNED_CHANGES_MAX = 20_000
 /** A replica that is staler than this may be missing changes and does not serve watches. */
 const STALE_MS = 5_000
-/** The part of a history that is evicted at a time when the node exceeds its limit. */
+/**
+ * The fraction of a group's watch history that is evicted in one step when all histories together
+ * exceed `nodeHistoryBytesMax`.
+ */
 const EVICTED_RATIO = 1 / 8
 const NONE: readonly WatchedChange[] = []
 const RETRY_MS = 500
@@ -39,7 +42,10 @@ interface WatchesOptions {
 }
 
 interface WatchedGroup extends GroupPosition {
-  /** The range has no changes between `after` and this position. */
+  /**
+   * The position up to which the history has been searched, starting at `after`, without finding a
+   * change to a watched key.
+   */
   upTo: number
 }
 
@@ -77,7 +83,10 @@ export interface HistoryLimits {
  * state between requests, and a lost or repeated reply does no harm.
  */
 export class Watches {
-  /** Changes delivered, and positions rejected because they are no longer in the history. */
+  /**
+   * `delivered` counts the changes sent to watchers. `compacted` counts the requested positions
+   * that were no longer in the history.
+   */
   readonly counts = { delivered: 0, compacted: 0 }
   readonly #options: WatchesOptions
   readonly #histories = new Map<Replica, ReplicaHistory>()
@@ -167,8 +176,8 @@ export class Watches {
   }
 
   /**
-   * Whether a probe can be answered now. A probe (`bytesMax` is 0) only validates its positions. It
-   * must wait if a position is ahead of the local replica, which may just be lagging.
+   * Whether the query only validates its positions (`bytesMax` is 0) and can be answered now. It
+   * must wait if a position is ahead of the local replica, which may be lagging.
    */
   #isSatisfiedProbe({ bytesMax, positions }: WatchQuery): boolean {
     if (bytesMax > 0) return false
@@ -234,7 +243,10 @@ export class Watches {
     return pages
   }
 
-  /** Whether position `after` is invalid: the replica is up to date but has not reached it. */
+  /**
+   * Whether position `after` does not exist yet: the replica is up to date, but its counter is
+   * still below `after`.
+   */
   #isAhead(group: GroupId, after: number, requestedAt: number): boolean {
     const replica = this.#options.get(group)
     if (replica === undefined || after <= replica.state.counter) return false
@@ -297,7 +309,7 @@ export class Watches {
     if (now - currentAt <= STALE_MS) return false
     staleness.needsRefresh = true
     const { status } = raft
-    // A sole voter is always current.
+    // A group's only voter is never stale once it has committed an entry in its term.
     return !(status.committedInTerm && raft.isQuorum(() => false))
   }
 
@@ -309,7 +321,8 @@ export class Watches {
     const targetBytes = nodeHistoryBytesMax * (1 - EVICTED_RATIO)
     for (let before = 0; this.#bytes > targetBytes && before !== this.#bytes; ) {
       before = this.#bytes
-      // A history always keeps its last command, so a pass may free nothing.
+      // Shrink the largest histories first. This may free nothing, because each history always
+      // keeps the changes of its last command.
       for (const one of [...this.#histories.values()].sort(
         (a, b) => b.countedBytes - a.countedBytes
       )) {

@@ -17,7 +17,10 @@ import type { CallOperation, CallOutcome, MinApplied, RequestOptions } from './t
 const EMPTY = new Uint8Array(0)
 const NO_MINIMUM: MinApplied = { applied: 0 }
 
-/** How long leader requests and follower reads wait before they also try another node. */
+/**
+ * How long a request to the leader waits before it is also sent to another node. Follower reads use
+ * READ_HEDGE_MS.
+ */
 const HEDGE_MS = 1_000
 const READ_HEDGE_MS = 200
 export const NO_NODES: readonly NodeId[] = []
@@ -78,7 +81,7 @@ export interface GroupRoute extends TimerEntry {
   readonly type: 'route'
   readonly group: GroupId
   leader: NodeId | undefined
-  /** The leader is unresponsive, so hints from other nodes may replace it. */
+  /** The cached leader is not responding, so a leader named by another node may be used instead. */
   isSuspect: boolean
   /** While the leader is unknown, only this request is sent; other calls wait for its reply. */
   probe: SentRequest | undefined
@@ -103,7 +106,10 @@ export interface GroupRoute extends TimerEntry {
   readonly unencoded: Set<Call>
 }
 
-/** A background request for the applied index of `route` or, without a route, the cluster map. */
+/**
+ * A background request. With `route`, it fetches that group's applied index. Without `route`, it
+ * fetches the cluster map.
+ */
 export interface Fetch extends TimerEntry {
   readonly type: 'fetch'
   readonly route: GroupRoute | undefined

@@ -54,7 +54,10 @@ export class Connections {
   readonly relays: Relays
   /** Whether a dial has failed with a wrong key or cluster since the last successful dial. */
   #isRejected = false
-  /** The start of the grace period in `rejection`: the last link loss, or else the first dial. */
+  /**
+   * When a link was last lost or, if none was, when the first dial began. `rejection` measures its
+   * grace period from this time.
+   */
   #linkedAt = Number.POSITIVE_INFINITY
   readonly #seeds: readonly string[]
   readonly #random: Random
@@ -160,14 +163,14 @@ export class Connections {
     return this.#seeds.every((seed) => this.#dials.get(seed)?.dialling === false)
   }
 
-  /** A cheap check: while this is false, `rejection` returns undefined. */
+  /** Whether `rejection` may return a reason. This check is cheaper than calling it. */
   get isRejected(): boolean {
     return this.#isRejected && this.#links.size === 0
   }
 
   /**
-   * Returns the reason if every node that responded has rejected this client. If some addresses are
-   * unreachable, this verdict is delayed until the client has had no link for `graceMs`.
+   * If every node that responded has rejected this client, returns the reason. If some addresses
+   * are unreachable, returns undefined until the client has had no link for `graceMs`.
    */
   rejection(now: number, graceMs: number): Rejection | undefined {
     if (!this.#isRejected || this.#links.size > 0) return undefined

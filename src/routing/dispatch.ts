@@ -50,7 +50,7 @@ export class Dispatcher {
   readonly #selector: ReplicaSelector
   readonly #unrouted = new Set<Call>()
   #session: Session
-  /** The session is not abandoned before this time. */
+  /** The earliest time at which `#releaseTicket` may switch to a new session again. */
   #retireFrom = Number.NEGATIVE_INFINITY
 
   constructor(deps: RouterDeps, fetcher: Fetcher, selector: ReplicaSelector) {
@@ -232,7 +232,10 @@ export class Dispatcher {
     }
   }
 
-  /** Whether the applied index of each group of the mutation is known. Fetches the missing ones. */
+  /**
+   * Whether `knownApplied` is set for every group that the mutation involves. Starts fetching it
+   * where it is missing.
+   */
   #ensureKnownApplied(call: Call, route: GroupRoute, now: number): boolean {
     if (call.plan === undefined) {
       if (route.knownApplied === undefined) this.#fetcher.fetchApplied(route, now)
@@ -254,7 +257,8 @@ export class Dispatcher {
     const target = this.#selector.select(call, route, now)
     if (target === undefined) return
     if (target === 'lost') {
-      // A node has rejected the cluster key or id. Wait, so that the router can report that error.
+      // Do not fail the call yet if a node has rejected the cluster key or id. The router will
+      // report that more specific error.
       if (this.#deps.connections.isRejected) return
       this.fail(call, failure('unavailable', 'the requested node is not reachable'), now)
       return
@@ -270,7 +274,10 @@ export class Dispatcher {
     else this.fail(call, rejectionFailure(call, call.rejection), now)
   }
 
-  /** Returns the throttle delay. Calls in doubt and calls to the system group are exempt. */
+  /**
+   * Returns how long the throttle delays `call`. Calls that may already have been applied, and
+   * calls to the system group, are never delayed.
+   */
   #shedMs(call: Call, node: NodeId, now: number): number {
     if (call.admitted || call.inDoubt || call.copies.length > 0) return 0
     if (call.route?.group === SYSTEM_GROUP) return 0
@@ -291,11 +298,12 @@ export class Dispatcher {
   }
 
   /**
-   * Handles `session_expired`. If the mutation cannot have been applied, it is retried in a new
-   * session, and its old sequence number is never sent again.
+   * Handles `session_expired`. Retries the mutation in a new session, but only if it was certainly
+   * not applied. Its old sequence number is never sent again.
    */
   renumber(call: Call, now: number): void {
-    // The indexes known for the other groups are probably too old as well.
+    // Forget the applied index of every group. This group's index was too old, so the others
+    // probably are too.
     for (const route of this.#deps.leaders.all()) route.knownApplied = undefined
     if (call.copies.length > 0) {
       this.schedule(call)

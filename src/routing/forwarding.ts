@@ -16,7 +16,7 @@ interface UnlinkedNode {
   redialAt: number
   redialMs: number
   relayIndex: number
-  /** The number of consecutive relays without a link to the node. */
+  /** How many relays in a row were tried and had no link to the node. */
   misses: number
   /** A relay has reached the node, and no relay has failed to reach it since. */
   isRelayed: boolean
@@ -81,7 +81,10 @@ export class Relays {
     return this.#linked[state.relayIndex % this.#linked.length]
   }
 
-  /** When a relay to `node` becomes usable. Undefined if one already is, or if there is none. */
+  /**
+   * The time at which a relay to `node` becomes usable. Undefined if a relay is usable now, or if
+   * there is no relay.
+   */
   availableAt(node: NodeId, now: number): number | undefined {
     const state = this.#unlinked.get(node)
     if (state === undefined || this.#linked.length === 0) return undefined

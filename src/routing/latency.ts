@@ -8,13 +8,16 @@ const UNKNOWN: Latency = {
   at: Number.NEGATIVE_INFINITY
 }
 /**
- * The previous node is reused until it has this many more requests in flight than another node,
- * because batching requests saves CPU.
+ * Reads stay with the last chosen node, because batching saves CPU. They switch once that node has
+ * this many more requests in flight than another.
  */
 const STICKINESS = 16
 /** If a node's latency was last measured this long ago, one read is sent to measure it again. */
 const STALE_MS = 10_000
-/** A slow reply raises `Latency.base` by this fraction of the difference. */
+/**
+ * When a reply takes longer than `Latency.base`, `base` moves this fraction of the way towards the
+ * reply's latency.
+ */
 const BASE_DRIFT = 1 / 64
 
 interface Latency {
@@ -61,22 +64,23 @@ export class LatencyTracker {
   }
 
   /**
-   * Picks a node without a recent measurement first. Among the nearest nodes, picks the preferred
-   * one, or else the least loaded one, with a bias towards the previous pick.
+   * Picks a node without a recent measurement, if any. Otherwise picks among the nearest nodes: the
+   * preferred node, or else the least loaded. The previous pick counts as less loaded.
    */
   pick(nodes: readonly NodeId[], now: number, options: PickOptions): NodeId | undefined {
     let bestRecent = Number.POSITIVE_INFINITY
     for (const node of nodes) {
       const latency = this.#latencies.get(node)
       if (latency === undefined || now - latency.at > STALE_MS) {
-        // Updating `at` ensures that only this one read probes the node.
+        // Mark the node as just measured, so that only one read is sent there to measure its
+        // latency.
         this.#latencies.set(node, { ...(latency ?? UNKNOWN), at: now })
         return node
       }
       bestRecent = Math.min(bestRecent, latency.recent)
     }
-    // Compare with the best `recent` latency, which includes queueing, because a node's `base` may
-    // also have been measured under load.
+    // Keep the nodes whose `base` latency is at most slightly above the best `recent` one. The best
+    // `base` would be too strict a limit, since some nodes may have been measured under load.
     const nearest = nodes.filter((node) => this.#baseOf(node) <= bestRecent + TOLERANCE_MS)
     const { preferred, randomOffset, inFlightTo } = options
     if (preferred !== undefined && nearest.includes(preferred)) return preferred

@@ -162,7 +162,10 @@ export class LeaderCache {
     if (excess >= 0) route.notBefore = now + backOff(excess, this.#random)
   }
 
-  /** Forgets `node` as the leader, and moves the probe on to the next member. */
+  /**
+   * Forgets the cached leader if it is `node`. The search for the leader then tries the next
+   * member.
+   */
   invalidate(route: GroupRoute, node: NodeId): void {
     if (route.leader === node) route.leader = undefined
     route.cursor++

@@ -73,7 +73,9 @@ export class Fetcher {
     this.refreshMap(now)
   }
 
-  /** Ends the map fetch, unless a newer epoch is known to exist. */
+  /**
+   * Called when a map arrives. Ends the map fetch, unless a node has reported an even newer epoch.
+   */
   onMap(now: number): void {
     this.#fetchedAt = now
     if (this.#deps.leaders.epoch >= this.#newestEpoch) this.#finish(this.#mapFetch)

@@ -46,7 +46,10 @@ export class NodeLinks {
   readonly #local: LocalNode | undefined
   readonly #handlers: LinkHandlers
   readonly #versions = new Map<NodeId, number>()
-  /** For each node, since when this client has awaited a reply without receiving any frame. */
+  /**
+   * For each node, when this client began waiting for a reply. Any frame from the node clears the
+   * entry.
+   */
   readonly #silentSince = new Map<NodeId, number>()
 
   constructor({ transport, local }: RouterOptions, handlers: LinkHandlers) {

@@ -83,7 +83,10 @@ export class ReplicaSelector {
     return node === undefined ? undefined : { node, isProbe: true }
   }
 
-  /** The next reachable member, preferably a linked one. Dials the members that it skips. */
+  /**
+   * Chooses the next group member to try, preferring a direct link to a relay. Dials the unlinked
+   * members that it skips.
+   */
   #selectProbe(call: Call, route: GroupRoute, now: number): NodeId | undefined {
     let dialling = false
     let relayed: NodeId | undefined
@@ -167,7 +170,10 @@ export class ReplicaSelector {
     return connections.reachable(free, now)
   }
 
-  /** Retries the waiting calls when a relay becomes usable, even if the dial is still pending. */
+  /**
+   * Schedules a retry of the waiting calls for the time when a relay to `node` may be used, so that
+   * they need not wait for a slow dial.
+   */
   #awaitRelay(node: NodeId, route: GroupRoute, now: number): void {
     const { timerQueue, connections } = this.#deps
     const at = connections.relays.availableAt(node, now)

@@ -59,7 +59,8 @@ export class ReplyHandler {
     if (sent === undefined) return
     const { node } = sent
     if (node !== link) this.#onRelayReply(node, reply, now)
-    // A newer epoch triggers a map refresh, unless the reply is a map or from another cluster.
+    // Refresh the map if the reply has a newer epoch. Skip replies to a map request, and replies
+    // from another cluster.
     const isMap = sent.owner.type === 'fetch' && sent.owner.route === undefined
     if (reply.code !== 'wrong_cluster' && !isMap) this.#fetcher.onEpoch(reply.epoch, node, now)
     if (sent.owner.type === 'fetch') {
@@ -142,7 +143,8 @@ export class ReplyHandler {
       if (group !== route?.group) leaders.observeApplied(group, applied, undefined)
     }
     if (decision.type !== 'aborted' || decision.why !== 'ended') return
-    // A participant's `knownApplied` may have been too old to open the session, so refetch it.
+    // Clear `knownApplied` for the participants other than the anchor, so that it is fetched again.
+    // It may have been too old to open a session there.
     for (const { group } of plan)
       if (group !== route?.group) leaders.of(group).knownApplied = undefined
   }
@@ -251,11 +253,12 @@ export class ReplyHandler {
   }
 
   /**
-   * Retries a call that has `queues`, may have been applied, or can use another replica. Other
-   * calls fail immediately, because retries would add load.
+   * Retries the call if its `queues` option is set, if it may already have been applied, or if
+   * another replica can serve it. Otherwise fails the call, because a retry would add load.
    */
   #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
-    // If the reply has an applied index, only one group is overloaded: do not throttle the node.
+    // Throttle the node only if it is overloaded as a whole. A reply with an applied index means
+    // that just one group is overloaded.
     const load = loadClassOf(call.operation)
     if (reply.applied === 0) this.#deps.throttle.onRejected(node, load, reply.waitMs, now)
     if (mayApply(call) || call.copies.length > 0) {
@@ -269,7 +272,7 @@ export class ReplyHandler {
         return
       }
     }
-    // The node did not say whether it is the leader, so probe another member next.
+    // If the leader is still unknown, ask another member next. This reply does not say who leads.
     if (route.leader === undefined) this.#deps.leaders.invalidate(route, node)
     if (call.queues) {
       call.rejectedBy = NO_NODES

@@ -29,12 +29,17 @@ import type { CallOperation, CallOutcome, RequestOptions, RouterOptions } from '
 const CONCURRENCY_MAX = 1_024
 const IN_FLIGHT_MAX = 100_000
 const OVERLOADED_RETRY_MS = 100
-/** After a wrong-key or wrong-cluster error, how long to wait for other nodes before failing. */
+/**
+ * How long to wait for other nodes before failing, after one node turns out to have a different
+ * cluster key or cluster id.
+ */
 const RESTART_GRACE_MS = 3_000
-/** Replaces RESTART_GRACE_MS until the first map arrives. */
+/** The same wait as RESTART_GRACE_MS, for a client that has not received a cluster map yet. */
 const CONNECT_GRACE_MS = 700
 const CLOSE_GRACE_MS = 5_000
-/** The delay of `onOutOfReach`, which gives pending dials time to complete. */
+/**
+ * How long to let pending dials finish before reporting unreachable addresses to `onOutOfReach`.
+ */
 const OUT_OF_REACH_MS = 3_500
 
 interface Startup {
@@ -195,8 +200,8 @@ export class RequestRouter {
   }
 
   /**
-   * Lets a caller check the throttle before it builds a request for `key`. Returns the retry delay.
-   * If that is 0, the caller should pass `admitted`, so that the call is not checked twice.
+   * Returns the throttle's delay for a request on `key`, before the request is built. If the delay
+   * is 0, start the call with `admitted` to skip a second check.
    */
   shedMs(kind: CallOperation['kind'], key: Uint8Array): number {
     const leader = this.#deps.leaders.leaderFor(key)
@@ -324,7 +329,8 @@ export class RequestRouter {
     try {
       while (count < this.#deferred.length) this.#deferred[count++]?.()
     } catch (error) {
-      // The remaining callbacks and a pending `close` must still complete.
+      // A callback threw. Schedule another run, so that the remaining callbacks and a pending
+      // `close` still complete.
       this.timers.soon(() => this.#runDeferred())
       throw error
     } finally {

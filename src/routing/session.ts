@@ -6,7 +6,10 @@ export interface Ticket {
   readonly session: Session
   readonly seq: number
   readonly groups: readonly GroupId[]
-  /** In `groups`, all of the session's mutations up to this sequence number have ended. */
+  /**
+   * Every mutation of this session that involves one of `groups` has ended, up to this sequence
+   * number.
+   */
   readonly ackedUpTo: number
 }
 
@@ -32,7 +35,7 @@ interface LastCommand {
 export class Session {
   readonly id: SessionId
   #next = 1
-  /** The live sequence numbers of each group, in ascending (insertion) order. */
+  /** For each group, the sequence numbers of the unfinished mutations, in ascending order. */
   readonly #live = new Map<GroupId, Set<number>>()
   /** The last command of each group. Its `knownApplied` caps the next command's (invariant 2). */
   readonly #last = new Map<GroupId, LastCommand>()

@@ -6,7 +6,8 @@ import type { LoadClass } from './call.ts'
 const WAIT_MS_MAX = 1_000
 const WAIT_MS_MIN = 25
 /**
- * The ratio of sent to accepted calls. It is above 1, so that the rate rises as a node recovers.
+ * How many calls may be sent for each call that the node accepts. It is above 1, so that the send
+ * rate rises as the node recovers.
  */
 const SURPLUS = 1.1
 /**
@@ -21,7 +22,10 @@ const RAMP_UP_BASE = 4
 const HALVING_MS = 500
 const RANDOM_RANGE = 1_024
 
-/** Decaying counts of calls since the node began to reject them. */
+/**
+ * Counts the calls to an overloaded node, and how many of them it accepted. Both counts are halved
+ * periodically.
+ */
 interface OverloadState {
   until: number
   halvedAt: number

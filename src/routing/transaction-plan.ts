@@ -21,8 +21,8 @@ interface PartBuilder {
 }
 
 /**
- * Splits work by group. The anchor is the group of `anchorKey`, even if it has no work, or else the
- * lowest group. Requires work or an `anchorKey`.
+ * Splits checks and writes by group. With `anchorKey`, that key's group is the anchor, even if its
+ * part is empty. Otherwise the lowest group is, so there must be a check or write.
  */
 export function planOf({ checks, writes }: Work, partitions: number, anchorKey?: Uint8Array): Plan {
   const byGroup = new Map<GroupId, PartBuilder>()

@@ -132,7 +132,10 @@ export type CallOutcome =
       readonly result: StoredTransactionResult | NotRunResult
       readonly group: GroupId
       readonly applied: number
-      /** Needed to match the stored votes to the writes. */
+      /**
+       * The cluster's partition count, which is needed to match each group's stored vote to its
+       * writes.
+       */
       readonly partitions: number
     }
   | {
@@ -225,7 +228,10 @@ export interface RouterOptions {
   readonly inFlightMax?: number
   /** The concurrency limit for calls that set `queues`; further ones wait. Default 1,024. */
   readonly concurrencyMax?: number
-  /** The limit of unfinished calls without `queues`. Unlimited by default. */
+  /**
+   * The maximum number of unfinished calls that do not set the `queues` option. Further ones fail
+   * with `overloaded`. Unlimited by default.
+   */
   readonly unqueuedMax?: number
   /** Called at most once, if requests are relayed because these addresses cannot be dialled. */
   readonly onOutOfReach?: (addresses: readonly string[]) => void

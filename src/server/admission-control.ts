@@ -5,10 +5,9 @@ const WINDOW_MS_MIN = 50
 const MIB = 1024 * 1024
 
 /**
- * Bounds for the number of requests in flight. A wait of 600 ms costs caller and node less than a
- * rejection and a retry. There is a minimum because, when a slow disk or a busy CPU delays every
- * request, a lower limit would only reduce the throughput further. The initial limit is the largest
- * number of requests that one client sends at a time.
+ * Bounds for the limit on requests in flight. The target latency is 600 ms, because such a wait is
+ * cheaper than a rejection and a retry. `min` protects throughput when a slow disk or a busy CPU
+ * delays every request. `initial` is the most that one client sends at a time.
  */
 export const REQUEST_BOUNDS: AdmissionBounds = {
   targetLatencySeconds: 0.6,
@@ -49,14 +48,17 @@ export const CONCURRENCY_MIN = 160
 /** Above this event-loop lag the concurrency is reduced, because lag delays every reply. */
 const LAG_MS_HIGH = 16
 const LAG_MS_LOW = 8
-/** A longer lag means that the process was paused, not that it is overloaded. */
+/**
+ * Lag measurements are capped at this value, because a longer lag indicates a paused process rather
+ * than overload.
+ */
 const LAG_MS_MAX = 100
 const SMOOTHING = 0.3
 const GROWTH_FACTOR = 1.25
 const SHRINK_FACTOR = 0.8
 
 interface AdmissionBounds {
-  /** The limit is the amount of work that completes in this time. */
+  /** The concurrency limit is set to the amount of work that the node completes in this time. */
   readonly targetLatencySeconds: number
   readonly min: number
   /** The limit before the first measurement. */
@@ -117,7 +119,10 @@ export class AdmissionLimiter {
     return true
   }
 
-  /** Ends a request. Pass `isCompleted` if it succeeded asynchronously, to count it in the rate. */
+  /**
+   * Ends a request. Set `isCompleted` if the request succeeded asynchronously; only such requests
+   * count towards the measured throughput.
+   */
   release(cost: number, isCompleted: boolean): void {
     this.#inFlight -= cost
     if (isCompleted) this.#completed += cost

@@ -27,7 +27,10 @@ const EXPIRY_CHECK_MS = 1_000
 const OVERLOAD_RETRY = { waitMs: 250 } as const
 const QUEUE_FULL_RETRY = { waitMs: 20 } as const
 
-/** A client that is back this long after a redirect is assumed unable to reach the leader. */
+/**
+ * If a redirected client asks this node again after at least this time, assume that the client
+ * cannot reach the leader.
+ */
 const RETRY_MS_MIN = 300
 /** How long a redirect is remembered. */
 const REDIRECT_TTL_MS = 10_000
@@ -202,8 +205,8 @@ export class Forwarder {
 }
 
 /**
- * Detects clients that cannot reach the leader they were redirected to. Clients of version 1 cannot
- * request forwarding; they just retry on the same follower.
+ * Detects clients that cannot reach the leader they were redirected to. A client with protocol
+ * version 1 cannot ask for forwarding, so it keeps retrying on the same follower.
  */
 export class RedirectTracker {
   readonly #clients = new Map<PeerId, Map<NodeId, Redirect>>()
@@ -212,7 +215,10 @@ export class RedirectTracker {
     this.#clients.delete(client)
   }
 
-  /** Records a redirect to `leader`. Returns true if the request should be forwarded instead. */
+  /**
+   * Records that `client` is redirected to `leader`. Returns true if repeated redirects suggest
+   * that the client cannot reach the leader; the request should then be forwarded.
+   */
   isUnreachable(client: PeerId, leader: NodeId, group: GroupId, now: number): boolean {
     let leaders = this.#clients.get(client)
     if (leaders === undefined) {

@@ -13,7 +13,7 @@ import type { Link, PeerId, Transport, TransportHandlers } from '../transport/tr
  * delay Raft messages. A ten times higher threshold causes elections.
  */
 const FORWARD_FILL_MAX = 1 / 16
-/** Smaller frames are always forwarded. */
+/** A frame below this size may be forwarded regardless of how full the peer's send queue is. */
 const LARGE_BYTES = 16 * 1024
 /**
  * The limit on calls in flight for the HTTP API and the node itself. Calls of `createNode().kv` are

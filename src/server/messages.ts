@@ -151,8 +151,8 @@ export class MessageHandler {
   }
 
   /**
-   * Encodes this node's hello. Clients refuse much newer nodes, so the hello for an older client
-   * states that client's version.
+   * Encodes this node's hello. For an older client, it reports the client's protocol version
+   * instead of the node's, because clients refuse much newer nodes.
    */
   hello(location: NodeLocation, peerHello: Uint8Array | undefined): Uint8Array {
     const own = this.ownHello(location)
@@ -201,7 +201,8 @@ export class MessageHandler {
     this.#redirects.onLinkDown(peer)
     this.#node.linkLog.onLinkDown(peer, reason, wasLinked)
     if (!wasLinked) return
-    // Only node links count: reconnecting clients must not keep resetting the formation.
+    // Report only links to nodes. Otherwise reconnecting clients would keep restarting cluster
+    // formation.
     formation.onLinkChange(peer)
     this.#lastReceivedAt.delete(peer)
     this.#stalePeers.delete(peer)
@@ -242,7 +243,10 @@ export class MessageHandler {
     }
   }
 
-  /** Ignores all frames from a refused peer, except a refusal with LOST_MEMBER_ADDRESS. */
+  /**
+   * Handles a frame from a peer that this node has refused. Ignores it unless it says that this
+   * node has the address of a missing member of the peer's cluster.
+   */
   #onRefusedPeerFrame(peer: PeerId, clusterId: ClusterId, { kind, head }: Frame): void {
     if (kind !== FRAME.refused) return
     const { reason, nonce } = decodeRefused(head)
@@ -257,10 +261,14 @@ export class MessageHandler {
     })
   }
 
-  /** Sends this node's status to all peers, and closes refused and silent links. */
+  /**
+   * Sends this node's status to all peers. Also closes the links to peers that were refused or have
+   * been silent for too long.
+   */
   broadcastStatus(): void {
     const now = this.#node.host.clock.monotonic()
-    // After a pause of this process, peers only appear silent: their frames are not read yet.
+    // Reset the silence timeouts if this process was paused. The peers may have sent frames that it
+    // has not read yet.
     if (now - this.#statusSentAt > SILENCE_MS_MAX / 2) {
       probe('server: wakes from a long pause')
       for (const peer of this.#lastReceivedAt.keys()) this.#lastReceivedAt.set(peer, now)
@@ -391,7 +399,10 @@ export class MessageHandler {
     return encodeReply(this.#toReply(version, request, answer), version)
   }
 
-  /** Builds the reply in the format of `version`. A forwarded reply keeps its map epoch. */
+  /**
+   * Builds the reply in the format of `version`. A reply forwarded from another node keeps that
+   * node's map epoch.
+   */
   #toReply(
     version: number,
     { id, kind }: Request,
@@ -520,7 +531,10 @@ export class MessageHandler {
     this.#resendMapIfStale(peer, epoch)
   }
 
-  /** Resends the map only after two outdated statuses, because the map may still be in transit. */
+  /**
+   * Resends the map once the peer has reported an old epoch twice in a row. At the first report,
+   * the map may still be in transit.
+   */
   #resendMapIfStale(peer: PeerId, epoch: number): void {
     const hello = this.#node.membership.hello(peer)
     if (epoch >= this.#epoch) this.#stalePeers.delete(peer)

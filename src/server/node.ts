@@ -156,7 +156,10 @@ export class NodeServer implements NodeComponents {
     this.localReplicas = this.#createLocalReplicas()
   }
 
-  /** The number of members. It is infinite without a map, so that no set of nodes is a majority. */
+  /**
+   * The number of nodes in the cluster. Infinity while there is no cluster map, so that no set of
+   * nodes counts as a majority.
+   */
   get #memberCount(): number {
     const { nodes } = this.membership.map ?? {}
     return nodes?.filter(({ state }) => state !== 'removed').length ?? Number.POSITIVE_INFINITY
@@ -277,15 +280,16 @@ export class NodeServer implements NodeComponents {
       this.maps.open(map, () => this.#connect())
       return
     }
-    // A stored bootstrap map means that the cluster exists, even if a crash interrupted the join.
+    // Resume a join that a crash interrupted. If the cluster's first map (`bootstrapMap`) is
+    // stored, the cluster already exists.
     const { bootstrapMap } = this.maps
     if (bootstrapMap !== undefined) this.maps.learn(bootstrapMap)
     this.#connect()
   }
 
   /**
-   * Why the node is not ready; empty if it is. A full disk or a damaged replica is no reason: the
-   * node still serves some requests, and a load balancer could otherwise be left with no node.
+   * Why the node is not ready; empty when ready. A node with a full disk or damaged replica stays
+   * ready: it still serves some requests, and a load balancer could otherwise run out of nodes.
    */
   get notReadyReasons(): readonly string[] {
     const reasons: string[] = []
@@ -495,7 +499,8 @@ export class NodeServer implements NodeComponents {
   }
 
   #encodedPlacementStatus(from: PeerId): Uint8Array {
-    // Publish the map now: the caller may use it with any node as soon as it has the reply.
+    // Publish the latest map now. Once the caller has the reply, it may send any node a request
+    // that relies on this map.
     this.#deps.timers.soon(() => {
       if (!this.#isClosed) this.#learnFromSystemGroup()
     })
@@ -515,8 +520,8 @@ export class NodeServer implements NodeComponents {
 }
 
 /**
- * Returns a reason while replicas wait for their first leader. Partitions that are still leaderless
- * after ELECTIONS_MS_MAX have lost their majority; the node then becomes ready to serve the others.
+ * Returns a not-ready reason while some replicas have never seen a leader. After ELECTIONS_MS_MAX,
+ * one replica that has seen a leader is enough: the other groups have probably lost their majority.
  */
 function leaderlessReason(replicas: Iterable<Replica>, openMs: number): string | undefined {
   let led = 0

@@ -30,7 +30,10 @@ export interface NodeDeps {
   readonly zone: string
   readonly slowMs: number
   readonly observer?: ReplicaObserver | undefined
-  /** Called once if the node is removed or its cluster is a duplicate. It must stop the node. */
+  /**
+   * Called once if the node is removed, or if its cluster turns out to duplicate an older cluster.
+   * The callback must stop the node.
+   */
   readonly onRemoved: (reason: Error) => void
   /** Called once on a fatal error. The code is 1 if a restart may help, and 2 otherwise. */
   readonly fatal: (fault: Error, exitCode: 1 | 2) => void

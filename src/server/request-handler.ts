@@ -36,10 +36,16 @@ const BYTES_PER_WEIGHT = 16 * 1024
 /** A request that has been queued for this share of its timeout is unlikely to finish in time. */
 const QUEUE_TIME_SHARE_MAX = 0.7
 
-/** While requests queue, a new one is rejected if it would take over this share of its timeout. */
+/**
+ * If requests are waiting, a new request is rejected when the expected latency exceeds this
+ * fraction of its timeout.
+ */
 const LATENCY_SHARE_MAX = 0.6
 
-/** The retry delay after overload. It is below the target latency, so the node does not go idle. */
+/**
+ * How long a rejected caller should wait under overload. This is less than the target latency, so
+ * retries arrive before the node runs out of work.
+ */
 const OVERLOAD_RETRY = { waitMs: 250 } as const
 export const NODES_ONLY = 'only nodes may send this command'
 
@@ -262,7 +268,8 @@ export class RequestHandler implements RequestTracker {
     this.#inFlight--
     this.#inFlightBytes -= active.bytes
     const requests = this.#active.get(active.from)
-    // A restarted sender may have reused the id.
+    // Check that the id still belongs to this request: a restarted sender may have reused the id
+    // for a new one.
     const hadWaited = requests?.get(active.id) === active
     if (hadWaited) requests?.delete(active.id)
     const isCompleted = hadWaited && code === ''
@@ -317,7 +324,7 @@ export class RequestHandler implements RequestTracker {
     const limiter = this.#limiterOf(request)
     if (limiter === undefined) return undefined
     const isMutation = request.kind === 'mutate'
-    // A rejection now is better than a timeout later, which leaves the outcome unknown.
+    // Reject a request that would probably time out, because a timeout leaves its outcome unknown.
     const queue = isMutation ? this.#queues.mutate : this.#queues.get
     const isLate =
       queue.waiting > 0 && limiter.expectedLatencyMs > LATENCY_SHARE_MAX * request.timeoutMs
@@ -463,7 +470,10 @@ export class RequestHandler implements RequestTracker {
   }
 }
 
-/** Rejects a new session. With `applied` set, the client backs off from this partition only. */
+/**
+ * Rejects a new session. The reply includes `applied`, which tells the client to back off from this
+ * partition and not from the whole node.
+ */
 function tooManySessions({ state }: Replica): ReplyContent {
   const message =
     'too many clients wrote to this partition within ten minutes (the limit is 10,000 ' +
@@ -484,7 +494,8 @@ function validate(request: Request, map: ClusterMap | undefined): ReplyContent |
   }
   // The sender's newer map may contain a cluster upgrade that this node has not seen yet.
   const isAhead = request.epoch > map.epoch && isOlderVersion(map.clusterVersion)
-  // The replica checks the version of a write when it decodes the command.
+  // Writes normally skip this version check, because the replica does it when it decodes the
+  // command.
   const since = request.kind === 'mutate' && !isAhead ? 1 : requestSince(request)
   if (since > map.clusterVersion) {
     if (isAhead) {

@@ -86,7 +86,7 @@ export class RequestLog {
     }
   }
 
-  /** Wraps `localClient.shedMs` to count its rejections. */
+  /** Calls `localClient.shedMs`, and counts the request as rejected if the result is above 0. */
   shedMs(localClient: RequestRouter, kind: CallOperation['kind'], key: Uint8Array): number {
     const waitMs = localClient.shedMs(kind, key)
     if (waitMs > 0) this.shed++

@@ -18,8 +18,8 @@ export function unquote(text: string): string {
 }
 
 /**
- * Removes quotes from a path, and throws InvalidOptions if it still looks mistyped. An existing
- * path is accepted even then, with a warning. `source` names the setting in messages.
+ * Unquotes a path and checks it for likely typos. A suspicious path causes a warning if it exists,
+ * and InvalidOptions if it does not. `source` names the setting in messages.
  */
 export function cleanPath(
   source: string,
@@ -29,7 +29,7 @@ export function cleanPath(
 ): string {
   const path = exists(text) ? text : unquote(text)
   if (path === '') throw new InvalidOptions(`${source}: is empty`)
-  // The names of existing parent directories are not checked.
+  // Check only the part of the path after the deepest parent directory that exists.
   const parent = [...path.matchAll(/[/\\](?=.)/gs)].findLast(({ index }) =>
     exists(path.slice(0, index + 1))
   )

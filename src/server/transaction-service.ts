@@ -162,7 +162,7 @@ function createCommandSender(call: RequestRouter['call'], stepMsMax: number): Co
   return {
     send: (group, command, requestedMs, done) => {
       const timeoutMs = Math.min(requestedMs, stepMsMax)
-      // Decisions free resources, so they bypass throttling.
+      // Commit, abort, resolve and forget commands bypass throttling, because they free resources.
       const admitted = isDecisionType(operationTypeOf(command))
       call({ kind: 'forward', group, command }, { timeoutMs, admitted }, (outcome) => {
         done(outcomeOfCall(outcome))

@@ -73,7 +73,8 @@ export class SimulatedCluster {
         zone: options.zones === undefined ? '' : `zone${(i % options.zones) + 1}`,
         seeds: i === 0 ? [] : i < expect ? [addressOf('node1')] : neighbours,
         replacementSeeds: neighbours,
-        // `listenMs` is 0 because no existing cluster could dial the node.
+        // `listenMs: 0` skips the wait for an existing cluster to dial this node, because none
+        // exists.
         formation: { bootstrap: i === 0, expect, partitions, replicas, moves, listenMs: 0 },
         limits: options.limits,
         stateLimits: options.stateLimits,
@@ -128,7 +129,8 @@ export class SimulatedCluster {
   /** Describes a healthy replica that does not follow its group's leader, if there is one. */
   get leadershipProblem(): string | undefined {
     const leaders = new Map<GroupId, Replica>()
-    // A node with a damaged disk may lead until it detects the damage.
+    // Also look for leaders on nodes with damaged disks: such a node may lead until it detects the
+    // damage.
     for (const { name, server, process, absence } of this.nodes) {
       if (absence !== undefined || process?.paused) continue
       for (const replica of server?.host.replicas() ?? []) {
@@ -176,7 +178,10 @@ export class SimulatedCluster {
     return undefined
   }
 
-  /** Describes a node with a different map epoch or an outdated entry in the map, if any. */
+  /**
+   * Describes the first node whose map epoch differs from the others, or whose HTTP address in the
+   * map is wrong. Undefined if there is none.
+   */
   get mapMismatch(): string | undefined {
     let epoch: number | undefined
     for (const { name, server, http } of this.intactNodes) {
@@ -264,7 +269,7 @@ export class SimulatedCluster {
   }
 
   #fatal(node: SimulatedNode, fault: Error): void {
-    // A node must exit when its disk fails. The fault injector restarts the node.
+    // Exiting after a disk fault is correct behaviour. The fault injector will restart the node.
     if (fault instanceof DiskFault && !isPermanentFault(fault)) return
     if (node.diskLoss !== undefined && isPermanentFault(fault)) return
     if (this.#isRemoved(node)) {

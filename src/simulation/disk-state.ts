@@ -31,7 +31,7 @@ export interface FileRange {
   readonly to: number
 }
 
-/** An expired key must be deleted within this time. Half of the time allows for clock skew. */
+/** An expired key must be deleted within this time, half of which is a margin for clock skew. */
 const EXPIRY_DELAY_MS_MAX = 10_000
 
 function identityOf(image: DiskImage): DiskIdentity | undefined {

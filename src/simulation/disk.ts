@@ -128,7 +128,7 @@ export class SimulatedDisk implements Disk {
     file.unreadable = [...(file.unreadable ?? []), [from, to]]
   }
 
-  /** Shortens the file from outside the process. */
+  /** Simulates another program truncating the file. */
   truncateAtRest(name: string, length: number): void {
     const file = this.#file(name)
     assert(length <= file.length, `cannot truncate ${name} beyond its end`)
@@ -176,7 +176,10 @@ export class SimulatedDisk implements Disk {
     this.#durableFiles = new Map(files)
   }
 
-  /** Returns the prefix of the file that survives any crash. It ends at the first failed sync. */
+  /**
+   * Returns the prefix of the file that survives any crash. The prefix ends before the first bytes
+   * whose sync failed.
+   */
   durable(name: string): Uint8Array {
     const file = this.#durableFiles.get(name)
     if (file === undefined) return NO_BYTES

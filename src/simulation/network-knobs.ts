@@ -44,7 +44,10 @@ type Distribution = (typeof DISTRIBUTIONS)[number]
 
 export const DISTRIBUTIONS = ['even', 'tail', 'spikes'] as const
 
-/** The latency range divided by the mean of the `tail` distribution. */
+/**
+ * The `tail` distribution adds an exponential delay whose mean is the latency range divided by this
+ * number.
+ */
 const TAIL_MEANS = 8
 const SPIKE_ONE_IN = 20
 const STEPS = 1_000_000

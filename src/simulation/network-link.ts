@@ -260,7 +260,8 @@ export class SimulatedLink {
   }
 
   #onCallDropped(to: End): void {
-    // A hello reply is never resent, so the link would stay half-open without a timeout.
+    // If `to` is still waiting for the hello reply, force the link to time out. The reply is never
+    // resent, so the link would otherwise stay half-open.
     if (to.state === 'pending') this.mustTimeOut = true
     this.#network.startTimeout(this)
   }

@@ -24,7 +24,10 @@ const REPLAYABLE_FRAMES: ReadonlySet<number> = new Set([
   FRAME.stalenessReply,
   FRAME.snapshot
 ])
-/** Operations that two-phase commit must tolerate at any time. Replays get unused request ids. */
+/**
+ * Operations that the network may replay at any time, because two-phase commit must tolerate that.
+ * Each replay gets a new request id.
+ */
 const REPLAYABLE_OPERATIONS: ReadonlySet<string | undefined> = new Set([
   'prepare',
   'resolve',

@@ -149,7 +149,9 @@ export class SimulatedNode {
     return this.#boots
   }
 
-  /** False for an absent node and for a spare that was never started. */
+  /**
+   * False if the node was removed, has failed permanently, or is a spare that was never started.
+   */
   get shouldRun(): boolean {
     return this.#absence === undefined && (this.#boots > 0 || !this.#hasOriginalDisk)
   }

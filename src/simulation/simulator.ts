@@ -85,7 +85,7 @@ export class Simulator {
   #stepsSince = 0
   #steps = 0
   readonly #ranks: Random
-  /** The pseudo-process on which slow processes are scheduled to resume. */
+  /** A dummy process that runs the events that resume slow processes. */
   readonly #scheduler: Process
   readonly #queue = new TinyQueue<Event>([], compareEvents)
 
@@ -228,7 +228,7 @@ export class Simulator {
   #drain(process: SimulatedProcess): void {
     const delayMs = Math.max(0, process.busyUntil - this.#now)
     this.schedule(this.#scheduler, delayMs, `resume ${process.name}`, () => {
-      // A pause also delays the backlog.
+      // Queued events must also wait until the process is no longer paused.
       process.busyUntil = Math.max(process.busyUntil, process.pausedUntil)
       if (process.busyUntil <= this.#now) {
         const event = process.backlog.shift()

@@ -70,7 +70,10 @@ export class SimulatedStore implements StateStore {
   #content: Content = { values: new Map(), order: [] }
   #shared = false
   #writing: readonly StateWrite[] | undefined
-  /** The batches not yet in a table. There are two logs while a table is being written. */
+  /**
+   * The write-ahead logs, which hold the batches not yet in a table file. A second log exists while
+   * a table file is being written.
+   */
   #wals: WalBatch[][] = [[]]
   readonly #walBytesMax: number
   readonly #blockBytes: number

@@ -29,7 +29,10 @@ export interface IdempotencyLimits {
   readonly idempotencyKeysMax: number
   /** How long a key is stored after the deadline (`notAfter`) of its latest request. */
   readonly retentionMs: number
-  /** How far `notAfter` may be ahead of group time. This bounds how long a key is stored. */
+  /**
+   * How far a request's deadline (`notAfter`) may be ahead of the group's clock. This bounds how
+   * long an idempotency key is stored.
+   */
   readonly aheadMsMax: number
   /** The limit on the total size of stored transaction responses. */
   readonly idempotencyBytesMax: number
@@ -63,7 +66,9 @@ interface Slot {
   readonly key: Uint8Array
 }
 
-/** Bounds the eviction work per log entry, and per request that may add a key. */
+/**
+ * The most expired keys to evict before each log entry, and before each request that may add a key.
+ */
 const EVICTIONS_PER_ENTRY = 8
 const EVICTIONS_PER_REQUEST = 2
 const RECORD_VERSION = 1
@@ -81,7 +86,7 @@ const NO_BYTES = new Uint8Array(0)
 interface QueueBounds {
   readonly first: number
   readonly next: number
-  /** The sum of `excessBytes` over all records. */
+  /** The total number of bytes by which records exceed RECORD_BASE_BYTES. */
   readonly bytes: number
 }
 
@@ -134,7 +139,10 @@ export class IdempotencyKeys {
     this.#writeBounds()
   }
 
-  /** Reserves the key for `request`. Returns the stored result if its transaction committed. */
+  /**
+   * Reserves the idempotency key for `request`. If the same request has already committed, returns
+   * the stored result.
+   */
   claim(request: IdempotentRequest, time: number): KeyResult | StoredTransactionResult {
     this.evict(time, EVICTIONS_PER_REQUEST)
     const known = this.#find(request.key, time)
@@ -148,7 +156,8 @@ export class IdempotencyKeys {
       probe('state: an idempotency key is claimed by another request')
       return { type: 'not-run', why: 'reused' }
     }
-    // Extend the claim, because this retry may run in another partition until its `notAfter`.
+    // Keep the key claimed for longer: this retry may still run in another partition, up to its
+    // `notAfter` deadline.
     if (this.#isEarly(request, time)) return { type: 'not-run', why: 'early' }
     this.#extend(request, known)
     if (known.result?.type !== 'known') return DONE
@@ -157,8 +166,8 @@ export class IdempotencyKeys {
   }
 
   /**
-   * Claims the key, and returns undefined if the transaction may run now. The caller must check
-   * whether another attempt with this key is pending.
+   * Claims the idempotency key. Returns undefined if the transaction may run now, otherwise the
+   * result to reply with. The caller must check for a pending attempt with the same key.
    */
   claimForTransaction(
     { idempotency: request, responseData }: IdempotentTransaction,
@@ -224,7 +233,9 @@ export class IdempotencyKeys {
     return record === undefined || time > record.until ? undefined : record
   }
 
-  /** Why a request that has not run yet cannot run now, or undefined if it can. */
+  /**
+   * Returns the reason to reject a request that has not run yet, or undefined if it may run now.
+   */
   #rejectionReason(request: IdempotentRequest, time: number): NotRunReason | undefined {
     if (time > request.notAfter) return 'late'
     if (this.#isEarly(request, time)) return 'early'

@@ -122,16 +122,25 @@ export class IntegrityCheck {
   }
 }
 
-/** Verifies the invariant of IdempotencyKeys: one slot per key, and no gaps in the queue. */
+/**
+ * Checks the eviction queue of IdempotencyKeys: each key must appear exactly once, and the slot
+ * numbers must have no gaps.
+ */
 export class QueueCheck {
   #bounds = NO_BOUNDS
   #slots = 0
   #lowest = Number.POSITIVE_INFINITY
   #highest = Number.NEGATIVE_INFINITY
-  /** The keys in the queue minus the keys with a record. The hash is zero if both sets match. */
+  /**
+   * Each queue slot adds its key to this hash, and each record removes its key. The hash ends at
+   * zero if slots and records have the same keys.
+   */
   readonly #keys = new MultisetHash()
 
-  /** Throws Malformed. Each row must be added only once. */
+  /**
+   * Adds an idempotency record or a row of the eviction queue to the check. Each row must be added
+   * only once. Throws Malformed.
+   */
   add(key: Uint8Array, value: Uint8Array): void {
     if (key[0] === IDEMPOTENCY_PREFIX[0]) {
       decodeIdempotencyRecord(value)

@@ -93,7 +93,10 @@ export class PreparedParts {
   readonly #locks = new Map<string, Lock>()
   readonly #rows = new DirtyRows<PreparedPart>(rowsOf)
 
-  /** Throws Malformed if the rows of the parts and their holds are inconsistent. */
+  /**
+   * Loads the prepared transactions and the keys that they lock. Throws Malformed if `rows` are
+   * inconsistent.
+   */
   constructor(rows: readonly Row[]) {
     for (const part of loadParts(rows)) {
       this.#index(part)

@@ -156,7 +156,7 @@ export class Keys {
     if (stored === undefined) return
     const current = unlessExpired(decodeRecord(stored), context.time)
     if (current !== undefined) {
-      // The sweeper proposed this key before it had expired in group time, so sweep it again later.
+      // The key has not expired yet by the group's clock, so schedule another sweep.
       this.expiries.schedule(current.expiresAt ?? Number.POSITIVE_INFINITY)
       return
     }
@@ -165,8 +165,8 @@ export class Keys {
   }
 
   /**
-   * Applies a write of a committed transaction; an undefined `next` deletes the key. Expiry of the
-   * old record is evaluated at the time of the prepare.
+   * Applies a write of a committed transaction. If `next` is undefined, the key is deleted. The old
+   * record counts as expired only if it had expired by `prepared.time`.
    */
   applyIntent(
     key: Uint8Array,
@@ -366,8 +366,8 @@ export function evaluateWrite(
 }
 
 /**
- * Overwriting an expired key produces two changes: the expiry and the write. The write takes an
- * extra value from the counter, so that its revision is higher than the revision of the expiry.
+ * Gives a write over an expired key the next revision from the group's counter. The expiry and the
+ * write are two changes, and the write must have the higher revision.
  */
 function contextAfterExpiry({ type }: DataOperation, context: CommandContext): CommandContext {
   return type === 'put' || type === 'increment'

@@ -45,7 +45,7 @@ export interface LockedKey {
 export interface LockListener {
   /** Called when an entry is queued or renewed. `listen` also calls it for existing entries. */
   onTtlStart(lock: LockName, entry: LockEntry): void
-  /** A grant also restarts the TTL. */
+  /** Called when `entry` gets the lock. The grant restarts the entry's TTL. */
   onGrant(lock: LockName, entry: LockEntry): void
   onEnd(entry: LockEntry, why: 'released' | 'expired'): void
 }
@@ -248,7 +248,10 @@ export class Locks {
     return { type: 'left', holder }
   }
 
-  /** Removes a holder or waiter unless it was renewed. Has the same precondition as `release`. */
+  /**
+   * Removes a holder or waiter unless it was renewed. The caller must ensure that no prepared
+   * transaction relies on the lock.
+   */
   expire(expiry: LockExpiry, { time }: CommandPosition): void {
     const lock = this.#find(expiry)
     const { number, renewals } = expiry
@@ -380,7 +383,7 @@ function canAcquireNow(lock: LockRecord, shared: boolean): boolean {
   return lock.queue.length === 0 && isGrantable(lock, shared)
 }
 
-/** Finds a holder by its token or its original ticket. */
+/** Finds a holder by its fencing token, or by the ticket that it got when it requested the lock. */
 function holderOf({ holders }: LockRecord, number: number): LockEntry | undefined {
   return holders.find(({ token, ticket }) => token === number || ticket === number)
 }

@@ -6,7 +6,10 @@ import { COMMAND_BYTES_MAX, FRAME_BODY_BYTES_MAX } from '../protocol/limits.ts'
 
 /** The data of a command entry: one batch of proposals. */
 export interface EntryBody {
-  /** Whether increments set the counter attribute. True from cluster version 2 on. */
+  /**
+   * Whether an increment marks the key's value as a counter in its attributes. True from cluster
+   * version 2 on.
+   */
   readonly flagsCounters: boolean
   /** The group time at which the leader proposed the entry, in Unix ms. */
   readonly time: number

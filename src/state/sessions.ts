@@ -49,11 +49,14 @@ export interface Session {
   lastUsed: CommandPosition
   /** Unacknowledged results by seq, in apply order. */
   readonly results: Map<number, Result>
-  /** The sum of `keysIn` over `results`. */
+  /** The approximate number of keys in `results`, as a measure of their size. */
   keys: number
   /** The session's current contribution to the hash. */
   recordHash: ItemHash | undefined
-  /** The number of prepared parts and transaction records that prevent eviction. */
+  /**
+   * The number of this session's prepared parts and transaction records. The session cannot be
+   * evicted while it has any.
+   */
   pins: number
 }
 
@@ -100,8 +103,8 @@ export class Sessions {
   }
 
   /**
-   * Measures how close the group is to refusing new sessions, for monitoring. Normally this is the
-   * number of sessions. It is 0 while an idle session can be evicted, because a new one then fits.
+   * The number of sessions, or 0 if an idle session can be evicted to make room. Monitoring uses it
+   * to show how close the group is to refusing new sessions.
    */
   activeCount(time: number): number {
     const oldest = this.#oldestUnpinned()
@@ -223,7 +226,10 @@ export class Sessions {
     session.pins--
   }
 
-  /** Drops all sessions and sets `minKnownApplied` for future ones. No session may be pinned. */
+  /**
+   * Drops all sessions and sets `minKnownApplied` for future sessions. Requires that no session is
+   * pinned.
+   */
   clear(minKnownApplied: number): void {
     for (const session of this.#sessions.values()) {
       assert(session.pins === 0, `cannot drop the pinned session ${session.id}`)
@@ -255,8 +261,8 @@ export class Sessions {
   }
 
   /**
-   * Creates a session. If the table is full, idle sessions are evicted first: expiry is counted in
-   * log entries, so it can take years in a quiet partition.
+   * Creates a session, first evicting idle sessions if the table is full. Waiting for them to
+   * expire could take years in a quiet partition, because expiry is counted in log entries.
    */
   #open(id: SessionId, minKnownApplied: number, context: CommandPosition): Session | Rejection {
     return this.#evictForSpace(context) ? newSession(id, minKnownApplied, context) : 'overloaded'

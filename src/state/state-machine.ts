@@ -177,7 +177,7 @@ export class StateMachine {
     this.#keys.listener = listener
   }
 
-  /** The last value taken from the counter, and so an upper bound of all watch positions. */
+  /** The latest value of the group's revision counter. No watch position is higher. */
   get counter(): number {
     return this.#counter
   }
@@ -363,7 +363,8 @@ export class StateMachine {
     if (typeof admitted === 'string') return this.#rejected(admitted)
     const result = this.#execute(command, operation, context)
     if ('by' in result) return { type: 'blocked', by: result.by }
-    // Store only final results. Until the decision, the prepared transaction detects duplicates.
+    // Store only final results. A retry of an undecided transaction is recognized by its prepared
+    // state instead.
     if (result.type !== 'prepared' && result.type !== 'pending') {
       this.#sessions.storeResult(
         admitted,
@@ -380,7 +381,10 @@ export class StateMachine {
     return before === 'stale_request' ? this.#rejected(before) : { type: 'result', result: before }
   }
 
-  /** Ends a transaction. This is idempotent and open to any node, so it skips deduplication. */
+  /**
+   * Applies a command that ends a transaction. Such commands skip deduplication, because they are
+   * idempotent and any node may send them.
+   */
   #decide(id: Command, operation: DecisionOperation, context: CommandContext): Result {
     if (this.#system) return NOT_A_PARTITION
     switch (operation.type) {

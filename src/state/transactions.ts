@@ -50,7 +50,10 @@ interface Evaluation {
   readonly holds: readonly Hold[]
 }
 
-/** This group's part of a transaction. Only the idempotency key's group gets `idempotent`. */
+/**
+ * This group's part of a transaction. `idempotent` is set only in the group that stores the
+ * idempotency key.
+ */
 interface LocalWork {
   readonly work: Work
   readonly idempotent?: IdempotentTransaction
@@ -145,7 +148,10 @@ export class Transactions {
     return this.#records.get(id)
   }
 
-  /** Reads `key`. Expiry is checked at `time`, or at the prepare time if the key is locked. */
+  /**
+   * Reads `key`, checking its expiry at `time`. If a prepared transaction holds the key, the time
+   * of that prepare is used instead.
+   */
   read(key: Uint8Array, time: number): KeyRecord | undefined {
     return this.#keys.read(key, this.#prepared.holderOf(key)?.time ?? time)
   }
@@ -242,7 +248,10 @@ export class Transactions {
     return { type: 'prepared', vote: part.vote }
   }
 
-  /** Commits the pending record if it was created in `term`, and stores the client's result. */
+  /**
+   * Commits the transaction and stores the result for the client. Changes nothing unless the
+   * transaction's record is pending and was created in `term`.
+   */
   commit(
     id: TransactionId,
     { term, votes }: { readonly term: number; readonly votes: readonly Vote[] },
@@ -279,7 +288,8 @@ export class Transactions {
     }
     const decision = this.#decision(id)
     if (decision !== GONE || this.#sessions.isAcknowledged(id)) return decision
-    // The transaction may have committed in a session that was evicted since.
+    // Do not record an abort if the session may have been evicted: the transaction may have
+    // committed before the eviction.
     if (this.#sessions.mayBeEvicted(id, { knownApplied, index: context.index })) return decision
     // Store a tombstone, because a delayed `create` may still arrive.
     probe('state: a transaction is aborted before it is known')
@@ -294,8 +304,8 @@ export class Transactions {
     if (part !== undefined) this.#resolvePart(part, committed, context)
     else probe('state: a decision finds nothing prepared')
     const decision = committed ? COMMITTED : ABORTED
-    // Store the decision so that a delayed `prepare` does not run. If the session table is full,
-    // this fails, but a full table also rejects that `prepare`.
+    // Store the decision so that a delayed `prepare` does not run. Storing fails if the session
+    // table is full. That is safe, because the `prepare` is then rejected too.
     this.#sessions.storeDecision(id, decision, context)
     return decision
   }
@@ -352,7 +362,10 @@ export class Transactions {
     return { by: part.ref }
   }
 
-  /** Finds the outcome, preferably in the session, which also has the votes or abort reason. */
+  /**
+   * Returns the transaction's outcome. Looks in the session before the transaction record, because
+   * the session also has the votes or the abort reason.
+   */
   #decision(id: TransactionId): Result {
     const stored = this.#sessions.find(id.session)?.results.get(id.seq)
     if (stored !== undefined) return stored
@@ -467,7 +480,10 @@ function decisionOf({ state }: TransactionRecord): Result {
  */
 export class IdempotentTransactions {
   readonly #idempotencyKeys: IdempotencyKeys
-  /** Indexed by `keyText`, and rebuilt from the records at startup. */
+  /**
+   * The pending transaction of each idempotency key, indexed by `keyText`. Rebuilt from the
+   * transaction records at startup.
+   */
   readonly #pending = new Map<string, TransactionId>()
 
   constructor(idempotencyKeys: IdempotencyKeys, records: Iterable<TransactionRecord>) {

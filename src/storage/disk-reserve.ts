@@ -84,7 +84,8 @@ export class DiskReserve {
     }
     file.close()
     this.#addPiece(name, length)
-    // The whole reserve fits again, so the quota may have been raised.
+    // Once the whole reserve fits again, trust the free space that the disk reports: the quota may
+    // have been raised.
     if (this.#reservedBytes >= this.bytesMax) this.#clearMissing()
     return true
   }
@@ -105,7 +106,10 @@ export class DiskReserve {
     if (this.#disk.size(MISSING_SPACE_FILE) >= 0) this.#disk.remove(MISSING_SPACE_FILE)
   }
 
-  /** Releases pieces until `bytes` plus one piece are free or the reserve is empty. */
+  /**
+   * Releases the reserve piece by piece, until the free space is at least `bytes` plus the size of
+   * one piece. Stops early if the reserve runs out.
+   */
   ensureFree(bytes: number): void {
     const needed = bytes + this.#pieceBytes
     if (this.#reservedBytes === 0 || this.#freeBytes() >= needed) return
@@ -118,7 +122,10 @@ export class DiskReserve {
     return Math.max(0, this.#disk.space().freeBytes - this.#missingBytes)
   }
 
-  /** `write` must have no effect when it fails for lack of space. */
+  /**
+   * Runs `write`. While it fails for lack of space, frees a piece of the reserve and retries. Such
+   * a failed `write` must have no effect.
+   */
   #retryWithReserve(write: () => void): void {
     for (;;) {
       try {
@@ -187,7 +194,10 @@ export function releaseToStart(disk: Disk, bytesMax: number): void {
   new DiskReserve(disk, { bytesMax, randomBytes: () => new Uint8Array(0) }).ensureFree(bytesMax)
 }
 
-/** Called if a start runs out of disk space. Returns whether anything was released. */
+/**
+ * Deletes all reserve files, and returns whether there were any. Called if the node runs out of
+ * disk space during startup.
+ */
 export function releaseAll(disk: Disk): boolean {
   const pieces = disk.list().filter((name) => NAME.test(name))
   for (const name of pieces) disk.remove(name)

@@ -107,7 +107,10 @@ function readFully(fd: number, offset: number, length: number): Uint8Array {
   return bytes
 }
 
-/** Writes the bytes from offset `from` again and syncs them. A partial write changes nothing. */
+/**
+ * Rewrites the file from offset `from` with the same bytes, and syncs it. An interrupted rewrite is
+ * harmless, because the content does not change.
+ */
 function rewrite(file: string, from: number): void {
   const fd = fs.openSync(file, 'r+')
   try {

@@ -109,7 +109,8 @@ export class GroupCache implements Table {
     const found: Change[] = []
     const collect = (slots: readonly Slot[], isOlder: boolean): void => {
       for (const { key, value, flush } of slots) {
-        // The slot was set again, so it is also in `#dirty`.
+        // Skip a key that changed again after the running flush began. It is collected from
+        // `#dirty` instead.
         if (isOlder && flush === this.#flushNumber) continue
         if (compareBytes(key, gte) >= 0 && compareBytes(key, lt) < 0) found.push([key, value])
       }

@@ -128,7 +128,7 @@ export class GroupIndex {
     if (from < to) {
       const left = this.#run(from)
       const right = this.#run(to - 1)
-      // `left` may also hold entries before `first`. Keep them unless the snapshot covers them all.
+      // Keep the part of `left` before `first`, unless the snapshot covers all of that part.
       const isLive = first > this.snapshot.index + 1
       if (left.first < first && isLive) runs.unshift({ ...left, end: first })
       if (right.end > end) runs.push({ ...right, first: end })
@@ -141,7 +141,10 @@ export class GroupIndex {
     return this.#movedEnd > this.snapshot.index + 1
   }
 
-  /** Rebuilds terms and configurations, because recovery sees moved entries out of order. */
+  /**
+   * Rebuilds the terms and configurations from `entries` in index order. Recovery needs this
+   * because it reads entries that were moved between segments out of order.
+   */
   rebuildTerms(entries: Iterable<Entry>): void {
     const { last } = this
     this.last = this.snapshot.index
@@ -248,7 +251,7 @@ export class GroupIndex {
     return run
   }
 
-  /** The known records that overlap [first, end). */
+  /** The indexed log records that hold entries in [first, end). */
   runsOf(first: Index, end: Index): RecordRun[] {
     const runs: RecordRun[] = []
     for (let run = this.#search(first); (this.#first[run] ?? end) < end; run++) {
@@ -287,7 +290,8 @@ export class GroupIndex {
   #truncate(from: Index): void {
     let length = this.#first.length
     while (length > this.#head && (this.#first[length - 1] as Index) >= from) length--
-    // All entries after the snapshot go, so also drop a record that straddles the snapshot index.
+    // If all entries after the snapshot are truncated, drop every record, even one that begins at
+    // or before the snapshot index.
     if (from === this.snapshot.index + 1) length = this.#head
     this.#dropFrom(length)
     if (length > this.#head) {

@@ -33,7 +33,9 @@ export const RecordKind = {
   reset: 5,
   compact: 6,
   tombstone: 7,
-  /** A copy of earlier entries. Only their position changes. */
+  /**
+   * Entries copied unchanged from an earlier record. They are read from this record from now on.
+   */
   moved: 8
 } as const
 
@@ -104,7 +106,10 @@ export class RecordReader {
 /** The buffer shrinks to this size after a larger batch. */
 const RETAINED_BYTES_MAX = 4 * 1024 * 1024
 
-/** Encodes the records of one batch into a reused buffer, numbering and chaining them. */
+/**
+ * Encodes the records of one batch into a reused buffer. Each record gets the next sequence number
+ * and includes the CRC of the previous record.
+ */
 export class RecordBuffer {
   #bytes = new Uint8Array(64 * 1024)
   #view = new DataView(this.#bytes.buffer)

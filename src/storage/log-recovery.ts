@@ -89,8 +89,8 @@ class Replay {
   segment(segment: Segment, newest: boolean): void {
     this.#file = segmentName(segment.number)
     const bytes = this.#disk.read(this.#file, 0, segment.bytes)
-    // The checkpoint that starts a segment is synced before a newer segment is created or the last
-    // older one is deleted. So it can be torn only if neither has happened.
+    // A segment's first record, the checkpoint, is synced before the next segment is created, and
+    // before the previous one is deleted. It can be torn only if neither has happened.
     const mayBeginTorn = newest && (!this.#isFirstRecord || segment.number === 1)
     if (bytes.length === 0 && !mayBeginTorn) throw this.#damaged(0, 'the file is empty')
     const reader = new RecordReader(bytes)
@@ -151,12 +151,18 @@ class Replay {
     }
   }
 
-  /** Whether the record is old data, which an unwritten sector can expose after a crash. */
+  /**
+   * Whether the record is left over from an earlier write. After a crash, a sector that was not yet
+   * overwritten can still hold such a record.
+   */
   #isStale({ sequence }: RecordHeader): boolean {
     return !this.#isFirstRecord && sequence <= this.sequence
   }
 
-  /** Sequences, batches and checksums must chain, and a segment must start with a checkpoint. */
+  /**
+   * Throws unless the record's `sequence`, `batch` and `previous` fields follow from the record
+   * before it. Also throws if a segment does not start with a checkpoint.
+   */
   #checkChain(header: RecordHeader, offset: number): void {
     const { sequence, batch, previous, kind, version, crc } = header
     if (version !== RECORD_VERSION) throw segmentTooNew(this.#file, version)

@@ -8,7 +8,10 @@ export interface SegmentUsage {
   release(segment: number, length: number): void
 }
 
-/** Old segments are emptied only if at most this fraction of their bytes must be copied. */
+/**
+ * Entries are moved out of old segments only if at most this fraction of the segments' bytes is
+ * still needed.
+ */
 const LIVE_RATIO_MAX = 0.5
 
 interface LiveRecords {
@@ -72,7 +75,10 @@ export class Segments implements SegmentUsage {
     return this.newest?.number ?? 0
   }
 
-  /** Sums segment sizes, newest first, and returns the segment at which they reach `bytes`. */
+  /**
+   * Adds up segment sizes, newest first, and returns the number of the segment that brings the
+   * total to `bytes`. Returns the oldest if the log is smaller.
+   */
   firstOfNewest(bytes: number): number {
     let at = this.#list.length - 1
     for (let newer = 0; at > 0; at--) {
@@ -83,8 +89,8 @@ export class Segments implements SegmentUsage {
   }
 
   /**
-   * The oldest segment before `first` that has live records. Returns undefined if the live fraction
-   * of all segments before `first` exceeds LIVE_RATIO_MAX.
+   * Returns the oldest segment before `first` with records that are still needed. Returns undefined
+   * if such records fill more than LIVE_RATIO_MAX of all segments before `first`.
    */
   segmentToEmpty(first: number): number | undefined {
     let bytes = 0

@@ -49,8 +49,8 @@ export interface NodeLog {
   /** Drops the entries up to `snapshot.index`. The state at that index must be durable. */
   compact(group: GroupId, snapshot: SnapshotMetadata): void
   /**
-   * Returns each group's last entry in an old segment. A segment is old if the newer ones hold at
-   * least `bytes`; the newest segment is never old.
+   * Returns, for each group, the highest entry index in the old segments. A segment is old if the
+   * segments after it total at least `bytes`. The newest segment is never old.
    */
   oldEntries(bytes: number): ReadonlyMap<GroupId, Index>
   /**
@@ -95,7 +95,10 @@ class SegmentedLog implements NodeLog {
   /** The records in `#buffer` will be written to the newest of these segments. */
   readonly #segments: Segments
   readonly #buffer: RecordBuffer
-  /** The segment that `#file` writes to. After a rotation it lags until the next batch write. */
+  /**
+   * The segment that `#file` writes to. When a new segment is started, this remains the previous
+   * one until the next batch is written.
+   */
   #openSegment: Segment | undefined
   #file: AppendFile | undefined
   #durable: number
@@ -289,7 +292,10 @@ class SegmentedLog implements NodeLog {
     return next + count
   }
 
-  /** Moves one record's worth of entries. Returns the size of the superseded records. */
+  /**
+   * Rewrites as many entries as fit in one record at the end of the log. Returns the size of the
+   * records that held them before.
+   */
   #moveSome(index: GroupIndex, { from, to }: IndexRange): number {
     const batch = this.entries(index.group, from, to, RECORD_DATA_BYTES)
     const end = from + batch.length
@@ -368,7 +374,8 @@ class SegmentedLog implements NodeLog {
     this.#written += batch.length
     this.#buffer.clear()
     const last = this.#buffer.sequence
-    // Read before the sync: segments freed by later batches must stay until those are durable.
+    // Read `oldestNeeded` before the sync. A later batch may free more segments, which must not be
+    // deleted until that batch is durable.
     const { oldestNeeded } = this.#segments
     const onSynced: Done = (fault) => {
       if (fault !== undefined) this.#fail(fault)
@@ -387,7 +394,8 @@ class SegmentedLog implements NodeLog {
     this.#durable = last
     // Start the next write first, so that the disk works while the callbacks run.
     if (this.#waiting.length > 0) this.#writeBatch()
-    // If that write failed, the node has stopped, and the callbacks must not start new work.
+    // Pass on any fault from the write just started, so that the callbacks start no new work on a
+    // stopped node.
     for (const done of inFlight) done(this.#fault)
     this.#removeBelow(oldestNeeded)
     if (this.#inFlight === undefined && !this.#removing && this.#onClosed !== undefined)

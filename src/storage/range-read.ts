@@ -7,7 +7,10 @@ import { rangeAfter, stateKey, subKeyOf } from './store-keys.ts'
 /** One page of a key range, read at a single moment and sorted in the range's direction. */
 export interface RangePage {
   readonly entries: readonly (readonly [key: Uint8Array, value: Uint8Array])[]
-  /** Where the range continues (inclusive; exclusive in reverse), or undefined at its end. */
+  /**
+   * The bound of the next page: its inclusive start, or its exclusive end in a reverse read.
+   * Undefined if this is the last page.
+   */
   readonly next: Uint8Array | undefined
 }
 
@@ -27,8 +30,8 @@ export interface RangeOptions {
 const PAGES_MAX = 16
 
 /**
- * Reads the start of `range` as of this call, by capturing the unflushed changes and a store view.
- * Reads at most `limit` entries from the store, and about PAGE_BYTES per store page.
+ * Reads the first page of `range` as it is at this call, including unflushed changes. Takes at most
+ * `limit` entries from the store, in reads of about PAGE_BYTES each.
  */
 export function readRange(
   store: StateStore,

@@ -95,7 +95,10 @@ export class RecordMap {
     this.#cache.trim()
   }
 
-  /** Evicts the clean records of the old map and makes the young map the old one. */
+  /**
+   * Turns `#young` into `#old`. Records of the previous `#old` are evicted if they are durable; the
+   * others move to the new `#young`.
+   */
   rotate(): void {
     const dropped = this.#old
     this.#old = this.#young
@@ -170,7 +173,7 @@ export class RecordCache {
   }
 
   trim(): void {
-    // Two rotations of every map evict all clean records.
+    // Rotate each map at most twice, which is enough to evict all its flushed records.
     for (let steps = 2 * this.#maps.length; this.#bytes > this.#bytesMax && steps > 0; steps--) {
       this.#maps[this.#next]?.rotate()
       this.#next = (this.#next + 1) % this.#maps.length

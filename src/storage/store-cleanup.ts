@@ -72,7 +72,10 @@ export class StaleDataCleaner {
     find(STALE_MARKERS)
   }
 
-  /** Queues a generation for deletion. Its stale marker and all writes to it must be durable. */
+  /**
+   * Queues an old copy of a group's state for deletion. All writes to the copy, and the record that
+   * marks it as stale, must already be durable.
+   */
   add(group: GroupId, generation: Generation): void {
     this.#waiting.push([group, generation])
     this.#next()
@@ -111,7 +114,10 @@ export class StaleDataCleaner {
     })
   }
 
-  /** Whether the generation is the group's current state, which a bad marker must not delete. */
+  /**
+   * Whether `generation` holds the group's current state. If so, it must not be deleted, even if it
+   * is wrongly marked as stale.
+   */
   #isInUse(group: GroupId, generation: Generation): boolean {
     const stored = this.#store.get(pointerKey(group))
     return (stored === undefined ? 0 : decodePointer(stored).generation) === generation

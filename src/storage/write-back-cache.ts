@@ -66,7 +66,7 @@ export interface SnapshotWriter {
    * must not be changed until `done` is called.
    */
   finish(extra: readonly StateEntry[], done: Done): void
-  /** The written entries are deleted in the background. */
+  /** Abandons the replacement. The entries written so far are deleted in the background. */
   abort(): void
 }
 
@@ -238,7 +238,8 @@ export class WriteBackCache {
         ended = true
         target.receiving = false
         probe('storage: a partial snapshot is discarded')
-        // This write is queued after all puts, so cleanup starts only when they are done.
+        // Start the cleanup after this write. Writes run in order, so all of the snapshot's puts
+        // have finished by then.
         this.#write([marker], (fault) => {
           if (fault === undefined) this.#cleaner.add(group, generation)
           else this.#onFault(fault)

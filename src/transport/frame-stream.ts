@@ -11,7 +11,7 @@ export interface FrameStreamHandlers {
   readonly traffic: Traffic
   /** The handler may keep the frame. Never called synchronously from a FrameStream method. */
   onFrame(frame: Uint8Array): void
-  /** The peer has closed its write side. Returning false aborts the stream. */
+  /** Called when the peer has closed its write side. Return false to abort the stream. */
   onRemoteEnd(): boolean
   /** Called once. `complete` is true if a link renewal closed the stream with no frame lost. */
   onEnd(reason: string, complete: boolean): void

@@ -62,7 +62,8 @@ export async function openHost(options: HostOptions): Promise<Host> {
     ...(key === undefined ? {} : { privateKey: privateKeyFromProtobuf(key) }),
     addresses: { listen: [...options.listen] },
     transports: [transport],
-    // Listen errors are collected in `listeners.failures` instead.
+    // Do not throw if listening on an address fails. Such errors are collected in
+    // `listeners.failures`.
     transportManager: { faultTolerance: FaultTolerance.NO_FATAL },
     connectionEncrypters: options.encrypters,
     streamMuxers: [containedMuxer(createMuxer())],

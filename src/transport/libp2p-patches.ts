@@ -15,7 +15,7 @@ interface PatchCounts {
   decoders: number
   /** Streams whose window updates are batched. */
   windows: number
-  /** Streams and connections that skip events without listeners. */
+  /** Streams and connections that were patched to dispatch an event only if it has a listener. */
   events: number
 }
 

@@ -12,7 +12,7 @@ import type { Link, Transport } from './transport.ts'
 export interface Libp2pTransportOptions {
   /** A key from `generateIdentity`. Clients pass undefined to get a temporary identity. */
   readonly privateKey: Uint8Array | undefined
-  /** Multiaddrs; port 0 takes a free one. Empty for a client. */
+  /** The multiaddrs to listen on; empty for a client. Port 0 selects a free port. */
   readonly listen: readonly string[]
   /** Addresses to advertise. If empty, the listen addresses are advertised. */
   readonly announce: readonly string[]

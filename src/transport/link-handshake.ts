@@ -52,13 +52,18 @@ export class PeerConnection {
   previous: PeerConnection | undefined
   /** The link is moving, or has moved, to another connection. */
   isRenewing = false
-  /** The link has moved, and no new frames are sent on this connection. */
+  /** The link now uses another connection, and no new frames are sent on this one. */
   isRetired = false
   /** Channels whose stream the peer has half-closed for a renewal. */
   readonly drained = new Set<Channel>()
-  /** Channels whose stream both sides have closed for a renewal. */
+  /**
+   * Channels whose stream both sides have closed because the link is moving to another connection.
+   */
   readonly finished = new Set<Channel>()
-  /** Undefined if the counter could not be attached to libp2p. */
+  /**
+   * Counts the connection's Noise records. Undefined if the counter could not be attached to
+   * libp2p.
+   */
   readonly records: NonceCounter | undefined
   readonly #held: Record<Channel, Uint8Array[]> = { main: [], bulk: [] }
   #timer: ReturnType<typeof setTimeout> | undefined

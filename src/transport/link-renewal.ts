@@ -27,7 +27,10 @@ interface RenewalDeps {
   readonly host: Host
   readonly bounds: RenewalBounds
   readonly links: ReadonlyMap<PeerId, PeerConnection>
-  /** Encodes a greeting with the next number and an empty hello. */
+  /**
+   * Encodes the handshake message for a renewal. It has the next `Greeting.number` and an empty
+   * payload.
+   */
   readonly greeting: () => Uint8Array
   readonly refuse: (next: PeerConnection) => void
   /** Returns false if the libp2p connection is already registered. */

@@ -203,7 +203,8 @@ export class Links implements Transport {
       const signal = AbortSignal.timeout(this.#bounds.dialTimeoutMs)
       connection = await this.#host.connect(address, signal)
     } catch (error) {
-      // libp2p merges concurrent dials to a peer, so another dial may have got the connection.
+      // If a link to the peer is already being set up, wait for it. libp2p merges concurrent dials
+      // to a peer, so another dial may have received the connection.
       const expected = peerIdIn(address)
       if (expected !== undefined && this.#isLinking(expected))
         this.#awaitOtherConnection(address, expected)

@@ -45,7 +45,7 @@ export class NonceCounter {
 /** Keyed by the TCP connection underneath Noise. */
 const counters = new WeakMap<object, NonceCounter>()
 
-/** Wraps Noise to count records through its metrics hooks. */
+/** Wraps Noise to count the encrypted messages of each connection, using Noise's metrics hooks. */
 export function countedNoise(factory: NoiseFactory): NoiseFactory {
   return (components) => {
     const encrypter = factory(components)

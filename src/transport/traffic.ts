@@ -11,7 +11,9 @@ export interface Traffic {
 }
 
 export interface PeerTraffic extends Readonly<Traffic> {
-  /** Empty in the entry that sums up all clients, and any nodes beyond the first PEERS_MAX. */
+  /**
+   * Empty in the summary entry, which covers all clients and any nodes beyond the first PEERS_MAX.
+   */
   readonly peer: PeerId
   readonly links: number
   /** Bytes accepted by `send` but not yet written to the connection. */

@@ -40,7 +40,9 @@ export interface TransportHandlers {
   hello(peerHello?: Uint8Array): Uint8Array
   /** Both sides have sent a hello. Frames are delivered only between `up` and `down`. */
   up(link: Link): void
-  /** The handler may keep the frame, which retains at most four times its size in memory. */
+  /**
+   * The handler may keep the frame. It is a view into a buffer that is at most four times its size.
+   */
   frame(peer: PeerId, frame: Uint8Array, channel: Channel): void
   /** The link has ended. Frames in flight may be lost. */
   down(peer: PeerId, reason: string): void

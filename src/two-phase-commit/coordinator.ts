@@ -104,7 +104,8 @@ export class Coordinator {
     const known = this.#running.get(name)
     if (known !== undefined) {
       probe('two-phase-commit: a retry arrives while the transaction is active')
-      // The transaction is decided, but the state holds no result for this retry.
+      // Reply `unknown` if the transaction is already decided: the anchor has no stored result to
+      // return.
       if (known.phase === 'resolving') onOutcome({ type: 'unknown' })
       else known.callbacks.push(onOutcome)
       return
@@ -197,11 +198,12 @@ export class Coordinator {
     } else if (outcome.type === 'result' && decisionOf(outcome.result) !== undefined) {
       this.#onDecided(running, outcome)
     } else if (outcome.type === 'result') {
-      // The record is from an earlier term, and only that term's coordinator could commit it.
+      // Abort, because the transaction's record was created in an earlier term. Only the
+      // coordinator of that term was allowed to commit it.
       this.#abort(running, 'ended')
     } else if (outcome.type === 'refused' && running.sent === 0) this.#drop(running, outcome)
-    // A failed CREATE is not a decision, since an earlier attempt may have committed. The result of
-    // ABORT shows the real outcome.
+    // Send ABORT, whose result shows the real outcome. Although this CREATE failed, an earlier
+    // attempt may have committed the transaction.
     else this.#abort(running, outcome.type === 'refused' ? abortReasonOf(outcome) : 'ended')
   }
 
@@ -266,7 +268,8 @@ export class Coordinator {
    */
   #drop(running: ActiveTransaction, outcome: CommandOutcome): void {
     this.#running.delete(running.name)
-    // A rejection is definite only if no part can have been prepared.
+    // Report a rejection only if no group can have prepared the transaction. Otherwise the outcome
+    // is unknown.
     const isDefinite = outcome.type === 'refused' && running.sent === 0 && !running.created
     notify(running, isDefinite ? outcome : { type: 'unknown' })
   }
@@ -281,8 +284,9 @@ export class Coordinator {
         this.#running.delete(running.name)
         return
       }
-      // Presumed abort: an abort need not reach every participant, because a missing record means
-      // aborted. Otherwise one unavailable group would fill the record tables of all anchors.
+      // Count an abort as delivered even if sending failed: a missing transaction record means
+      // aborted (presumed abort). Otherwise one unavailable group would make records pile up at all
+      // anchors.
       running.unresolved--
       if (running.unresolved > 0) return
       this.counts.resolvedMs.observe(this.#endPhase(running))

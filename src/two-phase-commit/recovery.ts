@@ -42,7 +42,8 @@ export class Decisions {
     for (const command of decisionsIn(body)) {
       const name = transactionName(command)
       const { operation } = command
-      // Even an uncommitted RESOLVE proves the decision, which was committed before it was sent.
+      // A RESOLVE counts even if its entry is uncommitted, because RESOLVE is sent only after the
+      // anchor has committed the decision.
       if (operation.type === 'resolve') this.#record(name, operation.committed)
       else if (isCommitted && operation.type === 'abort') aborted.add(name)
       else if (isCommitted && operation.type === 'commit' && !aborted.has(name)) {
@@ -173,7 +174,8 @@ function resolve(
   }
   if (record?.state === 'pending') {
     const { term, others } = record
-    // A part that is already resolved no longer has its vote, so an empty vote stands in.
+    // Use an empty vote for a participant that has already applied the decision, because its vote
+    // is no longer stored.
     const votes = others.map((group): Vote => {
       return parts.get(group)?.vote ?? { group, applied: 0, results: [] }
     })

@@ -15,7 +15,10 @@ export interface OutcomeSource {
 
 const PUSH_MS = 4_000
 
-/** A status query in flight. `current` callers get its result; `next` callers need a new query. */
+/**
+ * A status query in flight. The callers in `current` get its result. The callers in `next` arrived
+ * after it was sent, and wait for the next query.
+ */
 interface Query {
   readonly current: OutcomeCallback[]
   readonly next: OutcomeCallback[]

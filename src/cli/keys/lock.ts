@@ -76,7 +76,8 @@ async function runUnderLock(
     isSignalled = true
     group?.signal(signal)
   }
-  // Signalling fails if the command runs as another user. The lock stays held until it exits.
+  // Sending a signal fails if the command runs as another user. The lock is still held until the
+  // command exits.
   const onError = ({ message }: Error): void => printMessage(`cannot signal ${file}: ${message}`)
   const onLost = (): void => {
     printMessage(`the lock is lost; sending SIGTERM to ${file}`)
@@ -110,8 +111,8 @@ async function runUnderLock(
 }
 
 /**
- * Starts a process that terminates the command before the lock expires, in case this process is
- * killed and stops renewing the lock. Returns a function that stops the watchdog.
+ * Starts a watchdog process and returns a function that stops it. If the CLI is killed, the
+ * watchdog terminates the command before the lock expires.
  */
 function startWatchdog(identity: GroupIdentity | undefined, ttlMs: number): () => void {
   if (identity === undefined || process.platform === 'win32') return () => {}

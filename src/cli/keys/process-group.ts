@@ -27,7 +27,10 @@ interface ProcessEntry {
   readonly group: number
   /** The foreground process group of the controlling terminal; below 1 without a terminal. */
   readonly foreground: number
-  /** The session id on Linux. Elsewhere `ps` may not report it, so the group id is used. */
+  /**
+   * The session id on Linux. On other systems, the process group id, because their `ps` may not
+   * report sessions.
+   */
   readonly session: number
 }
 

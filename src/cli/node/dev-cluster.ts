@@ -55,7 +55,10 @@ class DevCluster {
     this.#json = json
   }
 
-  /** Starts all nodes and returns node 1, whose `ready` and `stop` then apply to all of them. */
+  /**
+   * Starts all nodes and returns a handle for node 1. The handle's `ready` waits for all nodes, and
+   * its `stop` stops them all.
+   */
   async open(options: NodeOptions, stopping: AbortSignal): Promise<RunningNode> {
     this.#stopping = stopping
     const first = await this.#openFirst(options)

@@ -141,7 +141,8 @@ class FreePorts {
   #listen(host: string, port: number): Promise<number | undefined> {
     const server = createServer()
     return new Promise((resolve) => {
-      // `reserve` then tries any free port. A persistent error is reported when the node starts.
+      // On an error, `reserve` falls back to any free port. If the error persists, the node reports
+      // it at startup.
       server.once('error', () => resolve(undefined))
       server.listen({ host, port, exclusive: true }, () => {
         this.#servers.push(server)

@@ -219,7 +219,8 @@ function syncTree(directory: string): void {
   for (const entry of fs.readdirSync(directory, { withFileTypes: true })) {
     const file = path.join(directory, entry.name)
     if (entry.isDirectory()) syncTree(file)
-    // Closing any descriptor of the LOCK file would release the POSIX lock.
+    // Skip the LOCK file: `sync` opens and closes a file, and closing it would release the POSIX
+    // lock.
     else if (entry.name !== 'LOCK') sync(file)
   }
   syncDirectoryNow(directory)

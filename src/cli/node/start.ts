@@ -19,7 +19,7 @@ import { joinHint, readyHint } from './next-steps.ts'
 const STOP_MS_MAX = 10_000
 
 interface StartOptions {
-  /** Returns the node's options. It is called again while it fails because a file is missing. */
+  /** Returns the node's options. If it throws because a file is missing, the call is retried. */
   readonly readNode: () => NodeOptions
   readonly logLevel: LogLevel
   /** How long to retry a start that fails for a temporary reason. */
@@ -107,7 +107,10 @@ function needsOperator(error: unknown): boolean {
   if (!isError(error) || isTemporary(error)) return false
   return error instanceof InvalidOptions || isPermanentFault(error) || isUnwritable(error)
 }
-/** Exits after a fault that the node has logged. Also prints it if an operator must act. */
+/**
+ * Exits after a fault that the node has already logged. With exit code 2, also prints the fault,
+ * because an operator must act.
+ */
 function exitOnFatal(fault: Error, exitCode: 1 | 2): never {
   if (exitCode === 2) printMessage(fault.message)
   process.exit(exitCode)

@@ -27,7 +27,10 @@ const ID_PARAMETER = {
   schema: { type: 'string', minLength: 1 }
 }
 
-/** The trace headers. They are not in the endpoint table, which would reject invalid values. */
+/**
+ * The trace headers. They are kept out of the endpoint table, because an invalid trace header must
+ * not fail the request.
+ */
 const TRACE_PARAMETERS = [
   {
     name: 'traceparent',

@@ -50,7 +50,10 @@ import {
 } from './transactions.ts'
 import type { Endpoint } from './types.ts'
 
-/** Shared by the health probes. They ignore the query, where monitoring tools add cache busters. */
+/**
+ * Shared by the health probes. They ignore the query string, because monitoring tools add
+ * parameters to bypass caches.
+ */
 const PROBE = {
   method: 'GET',
   head: true,

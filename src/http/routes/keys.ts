@@ -404,7 +404,7 @@ function fencedOutcome(outcome: TransactionOutcome): FencedOutcome {
     }
   }
   const revision = result.record?.revision ?? 0
-  // The lock is the first condition.
+  // Condition 0 checks that the lock is still held.
   if (failed.includes(0)) return { ok: false, failure: { ...FENCED, revision }, groups }
   return { ok: true, result: { type: 'conflict', revision }, groups }
 }

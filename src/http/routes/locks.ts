@@ -141,7 +141,8 @@ function acquireWhileConnected(
   finish: Parameters<Change['run']>[0]
 ): Cancel {
   probeOnHalfClose(raw, () => {
-    // An HTTP/1.0 client cannot be probed with a 1xx response, so treat it as disconnected.
+    // Send a 1xx response to test whether the client is still connected. HTTP/1.0 has no 1xx
+    // responses, so treat such a client as disconnected.
     if (raw.req.httpVersion === '1.0') raw.destroy()
     else sendInterim(raw)
   })

@@ -1,8 +1,8 @@
 import type { Cancel, Clock, Timers } from '../../platform/clock.ts'
 
 /**
- * How many wide scans run at once. One can use up a node's guaranteed request quota, so the
- * requests of a second would only be rejected and back off.
+ * How many scans over many partitions run at once. One such scan can use up a node's guaranteed
+ * request quota, so another scan's requests would only be rejected.
  */
 const ACTIVE_MAX = 1
 

@@ -107,7 +107,7 @@ export class ScanRoutes {
   delete(request: FastifyRequest, reply: FastifyReply): void {
     const { query, headers, timeoutMs } = READERS.deleteRange(request)
     const { prefix = '', encoding } = query
-    // Reject an empty prefix, or an unset variable in a user's script would delete all keys.
+    // Reject an empty prefix. Otherwise an unset variable in a user's script would delete all keys.
     if (prefix === '')
       throw new BadRequest('prefix is missing or empty; give the prefix of the keys to delete')
     const backend = this.#backend()

@@ -46,7 +46,8 @@ export class TransactionRoutes {
 
   run(request: FastifyRequest, reply: FastifyReply): void {
     const { query, headers, timeoutMs } = READERS.txn(request)
-    // Read the key before the body: the idempotency deadline starts when the headers arrive.
+    // Parse the idempotency key before reading the body, so that its deadline counts from the
+    // arrival of the headers.
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
     const limits = { bytesMax: TRANSACTION_BODY_BYTES_MAX, timeoutMs }
     this.#bodies.read(request, reply, limits, (body, remainingMs) => {

@@ -5,7 +5,10 @@ import type { TrustedClock } from '../../replication/group-clock.ts'
 
 /** A node whose time is further than this from the median is not made a leader. */
 const SKEW_MS_MAX = 5_000
-/** A larger change of the wall clock relative to the monotonic clock counts as a clock jump. */
+/**
+ * If the wall clock shifts by more than this relative to the monotonic clock, the shift counts as a
+ * clock jump.
+ */
 export const CLOCK_STEP_MS = 500
 /** A peer's clock reading is discarded after this many ticks without a status from the peer. */
 const SILENT_TICKS_MAX = 5
@@ -30,14 +33,23 @@ export interface ReportedTime {
   readonly isKnown: boolean
 }
 
-/** The offsets of the other nodes, each list in ascending order. */
+/**
+ * The clocks of the other nodes, as offsets from the local monotonic clock. Each list is in
+ * ascending order.
+ */
 interface SortedReadings {
   readonly wall: readonly number[]
   /** The reported cluster times, from reports with `isKnown` set. */
   readonly known: readonly number[]
-  /** The times in `known`, plus the wall clocks of version 1 nodes. */
+  /**
+   * The times in `known`, plus the wall clocks of nodes on protocol version 1, which send no
+   * cluster time.
+   */
   readonly voting: readonly number[]
-  /** All times, except unconfirmed ones before the time that this node stored before a reboot. */
+  /**
+   * The times in `known`, plus the other reported times, unless they are more than SKEW_MS_MAX
+   * before the time that this node stored before its reboot.
+   */
   readonly plausible: readonly number[]
 }
 
@@ -104,7 +116,10 @@ export class ClusterClock implements TrustedClock {
     return this.#isKnown
   }
 
-  /** Records the clocks of `node`. A version 1 node sends no cluster time (`reported`). */
+  /**
+   * Records the wall clock and the cluster time that `node` sent. `reported` is undefined if the
+   * node uses protocol version 1.
+   */
   onReport(node: NodeId, wall: number, reported?: ReportedTime): void {
     const monotonic = this.#clock.monotonic()
     this.#readings.set(node, {
@@ -134,7 +149,10 @@ export class ClusterClock implements TrustedClock {
     return median !== undefined && Math.abs(this.#offset - median) <= SKEW_MS_MAX
   }
 
-  /** Returns the local time if it is in sync, else the median; undefined if nodes disagree. */
+  /**
+   * Returns this node's cluster time if it is within SKEW_MS_MAX of the nodes' median, and
+   * otherwise the median. Returns undefined if the nodes do not agree on a time.
+   */
   agreed(): number | undefined {
     const now = this.now()
     const median = this.#agreedTime()
@@ -157,7 +175,10 @@ export class ClusterClock implements TrustedClock {
     return median === undefined ? undefined : own - median
   }
 
-  /** Returns false only if `node` is known to be far from the median. */
+  /**
+   * Whether the clock of `node` is within SKEW_MS_MAX of the cluster's median time. Also true if
+   * either time is unknown.
+   */
   isPeerInSync(node: NodeId): boolean {
     const reading = this.#readings.get(node)
     if (reading === undefined) return true
@@ -187,7 +208,10 @@ export class ClusterClock implements TrustedClock {
     this.#skewedTicks = 0
   }
 
-  /** Returns and resets the sums of wall clock steps and of corrections to the median. */
+  /**
+   * Returns two totals since the last call: how far the wall clock has jumped, and how far this
+   * clock was corrected towards the median time of the nodes.
+   */
   takeAdjustments(): { readonly stepMs: number; readonly correctionMs: number } {
     const adjustments = {
       stepMs: Math.round(this.#stepMs),

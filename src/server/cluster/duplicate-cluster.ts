@@ -14,28 +14,35 @@ import { UnusableData } from '../data/identity.ts'
 /** Contains the id of the older cluster. The node does not start while this file exists. */
 const FILE = 'superseded-by'
 
-/** The prefix of the refusal that stops a duplicate cluster. The older cluster's id follows. */
+/**
+ * A link refusal with this prefix tells a duplicate cluster to stop. The prefix is followed by the
+ * id of the older cluster.
+ */
 export const SUPERSEDED_BY = 'superseded_by '
 
-/** The evidence when another cluster reports that this node has a missing member's address. */
+/**
+ * The input of `isDuplicateOf`. It is gathered when another cluster claims that this node's address
+ * belongs to one of that cluster's missing members.
+ */
 interface Claim {
   readonly map: ClusterMap
   readonly bootstrapMap: ClusterMap | undefined
   readonly isFormedByThisProcess: boolean
-  /** At least two nodes of the other cluster have made the claim. */
+  /**
+   * Whether at least two nodes of the other cluster have reported that this node has a missing
+   * member's address.
+   */
   readonly hasSecondClaimant: boolean
 }
 
 /**
- * Whether this node's cluster is the duplicate and must stop in favour of `other`.
- *
- * If this process formed the cluster, it has held its address ever since. The missing member had
- * the address before that, so `other` is older, whatever the clocks show. However, a single
- * claimant may be left over from a cluster that was rebuilt on purpose. Its claim stops only a
- * cluster that was formed by one node and has fewer nodes than replicas.
- *
- * After a restart, the only evidence is the timestamps in the cluster ids. They are trusted to stop
- * a single node, but not a larger cluster.
+ * Whether this node's cluster is a duplicate of `other` and must stop. If this process formed the
+ * cluster, `other` is older, because its missing member had this address first. Claims from two
+ * nodes then always stop the cluster. A single claim may come from a leftover node of a cluster
+ * that was rebuilt on purpose. It therefore stops only a cluster that one node formed and that
+ * still has one node, or fewer nodes than replicas. If this process did not form the cluster, the
+ * timestamps in the cluster ids decide which is older. They may be wrong, so they stop only a
+ * single-node cluster.
  */
 export function isDuplicateOf(other: ClusterId, claim: Claim): boolean {
   const { clusterId, nodes, settings } = claim.map

@@ -12,9 +12,15 @@ import {
 } from './membership.ts'
 import type { PeerLinks } from './peer-links.ts'
 
-/** How long an empty node waits for an existing cluster to dial it; see peer-links.ts. */
+/**
+ * How long a node without data waits before forming a cluster, so that an existing cluster has time
+ * to dial it; see peer-links.ts.
+ */
 export const LISTEN_MS = 1_000
-/** A tick adds at most this much listening time, because a paused process cannot be dialled. */
+/**
+ * The most that one tick adds to `#listenedMs`. A longer gap means that the process was paused and
+ * could not accept connections.
+ */
 const STEP_MS_MAX = 200
 
 interface FormationDeps {
@@ -162,7 +168,10 @@ export class Formation {
     return clusterId !== '' || (this.#reports.get(nodeId)?.epoch ?? epoch) > 0
   }
 
-  /** Whether to let the peer form a cluster alone. If both nodes could, the lower id wins. */
+  /**
+   * Whether the peer should form the cluster instead of this node. The peer must be set to
+   * bootstrap alone. If this node is too, the lower node id wins.
+   */
   #hasPriority({ nodeId, bootstrap, expect }: Hello): boolean {
     if (!bootstrap || expect > 1) return false
     return this.#deps.options.expect > 1 || nodeId < this.#deps.membership.identity.nodeId

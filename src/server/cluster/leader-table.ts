@@ -5,7 +5,10 @@ import type { Replica } from '../../replication/replica.ts'
 export class LeaderTable {
   readonly #leaders = new Map<GroupId, { readonly node: NodeId; readonly term: number }>()
 
-  /** Records the groups and terms that `node` leads. Returns the groups whose term is new. */
+  /**
+   * Records `node` as the leader of each group in `led`, unless an equal or higher term is already
+   * known. Returns the updated groups.
+   */
   update(node: NodeId, led: readonly (readonly [GroupId, number])[]): readonly GroupId[] {
     const changed: GroupId[] = []
     for (const [group, term] of led) {

@@ -45,7 +45,8 @@ export class LeaderBalancer {
     if (!replica.isLeader) return false
     const { raft, locations } = replica
     const [first] = locations.placement.members
-    // Compare node ids, because the map and the Raft configuration may differ in the replica id.
+    // Match by node id, because the map and the Raft configuration may have different replica ids
+    // for the same node.
     const preferred = raft.configuration.members.find(({ node }) => node === first?.node)
     if (preferred === undefined || preferred.replica === replica.id) return false
     if (!this.#peerLinks.mayLead(preferred.node, replica.group)) return false
@@ -62,7 +63,10 @@ export class LeaderBalancer {
   }
 }
 
-/** Whether a snapshot is being sent. After a transfer, the new leader would have to resend it. */
+/**
+ * Whether the leader is sending a snapshot. After a leadership transfer, the new leader would have
+ * to send it again.
+ */
 function isSendingSnapshot({ raft }: Replica): boolean {
   return raft.configuration.members.some(({ replica }) => {
     const progress = raft.progress(replica)

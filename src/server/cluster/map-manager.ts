@@ -116,7 +116,10 @@ export class MapManager {
     this.#isRemoved = true
   }
 
-  /** Node `by` of another `cluster` reports that this node has the address of a missing member. */
+  /**
+   * Called when node `by`, of a different cluster, reports that a missing member of that cluster
+   * had this node's address.
+   */
   onAddressClaimed(cluster: ClusterId, by: PeerId): void {
     const { map, isMember } = this.#deps.membership
     if (map === undefined || !isMember) return
@@ -134,7 +137,10 @@ export class MapManager {
     if (isDuplicateOf(cluster, claim)) this.stopAsDuplicateOf(cluster)
   }
 
-  /** Stops this node and notifies its peers. The stop is graceful so that the notice is sent. */
+  /**
+   * Stops this node because its cluster duplicates the older cluster `other`. The stop is graceful,
+   * so that peers are notified first.
+   */
   stopAsDuplicateOf(other: ClusterId): void {
     const { membership, disk, broadcastRefusal, onRemoved } = this.#deps
     if (this.#isRemoved || !membership.isMember) return

@@ -24,7 +24,10 @@ import type { Identity } from '../data/identity.ts'
 import type { RollbackDetector } from '../data/rollback-detection.ts'
 import { MOVE_DEFAULTS } from '../limits.ts'
 
-/** The refusal reason used when a missing member's address is answered by another cluster. */
+/**
+ * The reason for refusing a link when this node dials a disconnected member and a node of another
+ * cluster answers.
+ */
 export const LOST_MEMBER_ADDRESS = 'lost_member_address'
 
 const LOOPBACK = /^\/(ip4\/127\.|ip6\/::1\/|dns[46]?\/localhost\/)/
@@ -149,7 +152,10 @@ export class Membership {
     this.#identity = identity
   }
 
-  /** Sets the map. Until this node is a member, it drops the map if the link to `from` closes. */
+  /**
+   * Sets the map, received from peer `from`. If the link to that peer closes before this node is a
+   * member, the map is dropped.
+   */
   setMap(map: ClusterMap, from?: PeerId): void {
     this.#map = map
     this.#mapFrom = from
@@ -258,8 +264,8 @@ export class Membership {
   }
 
   /**
-   * Whether the dialled `address` belongs to a member without a link. A loopback address does not
-   * count if the member also has other addresses, since it may run on another machine.
+   * Whether `address` belongs to a member to which this node has no link. A loopback address counts
+   * only if all of the member's addresses are loopback; otherwise the member may be remote.
    */
   #isLostMemberAddress(address: string | undefined): boolean {
     if (address === undefined) return false

@@ -25,13 +25,19 @@ interface Target {
   readonly addresses: readonly string[]
   /** Each address has its own dial state, so that a hanging dial does not delay the others. */
   readonly dials: readonly DialState[]
-  /** The link has just closed, so a refused connection means that the process has exited. */
+  /**
+   * Set when the link closes. If a dial is then refused, the peer's process is assumed to have
+   * exited.
+   */
   isSuspect: boolean
   /** The peer accepted the last link, so it is redialled without back-off when the link closes. */
   isAccepted: boolean
 }
 
-/** A seed address and the node that answered there, if that node is linked or is this node. */
+/**
+ * A seed address and the node that answered there. `node` is set only for a currently linked peer
+ * or for the local node.
+ */
 interface SeedState {
   readonly address: string
   readonly node: PeerId | undefined
@@ -41,8 +47,8 @@ const BACKOFF_MS_MIN = 100
 /** The longest back-off for a peer that closes every link immediately. */
 const BACKOFF_MS_MAX = 2_000
 /**
- * The longest back-off for an address that does not answer. It must be well below LISTEN_MS, so
- * that a member that lost its disk is dialled before it can form a new cluster.
+ * The longest back-off for an address that does not answer. Keep it well below LISTEN_MS: a member
+ * that lost its disk may form a new cluster if nobody dials it within that time.
  */
 const UNREACHABLE_BACKOFF_MS_MAX = 400
 /** The node with the higher id waits this much longer, so that both rarely dial at once. */
@@ -75,7 +81,10 @@ export class PeerLinks {
       readonly onProcessExit: (peer: PeerId) => void
       /** Whether the peer's clock and disk space allow it to lead. */
       readonly isEligible: (peer: PeerId) => boolean
-      /** Whether a seed is dialled even if a linked node announces that address. */
+      /**
+       * If true, a seed address counts as reached only after it answers a dial. It is not enough
+       * that a linked node announces the address.
+       */
       readonly verifiesSeeds: () => boolean
     }
   ) {
@@ -172,7 +181,8 @@ export class PeerLinks {
     for (const state of [...this.#seeds, ...dials]) {
       if (link.address === undefined || state.pending !== link.address) continue
       state.pending = undefined
-      // Keep backing off until `markAccepted`: the peer may close the link immediately.
+      // Increase the back-off even though the dial succeeded: until `markAccepted`, the peer may
+      // still refuse the link.
       state.backoffMs = Math.min(state.backoffMs * 2, BACKOFF_MS_MAX)
       state.peer = link.peer
       state.answeredBy = link.peer
@@ -206,7 +216,8 @@ export class PeerLinks {
     const target = this.#targets.get(peer)
     if (target === undefined) return
     target.isSuspect = true
-    // Redial only the last used address now. Others, such as loopback, may refuse for a live peer.
+    // Redial only the last used address now. Another address, such as loopback, may refuse the
+    // connection even though the peer is running.
     const first = target.dials.find(({ addresses }) => addresses[0] === address) ?? target.dials[0]
     for (const dial of target.dials) {
       if (target.isAccepted && dial === first) this.#dial(dial, now)

@@ -63,8 +63,8 @@ export class Versions {
   }
 
   /**
-   * Runs on the leader of the system group. If a node is downgraded after this check, the other
-   * nodes refuse it once they have the new map.
+   * Returns why the cluster cannot upgrade to `version`, or undefined. Runs on the system group's
+   * leader. A node downgraded after this check is refused by peers that have the new map.
    */
   #upgradeRejectionReason(version: number): string | undefined {
     const { nodes = [] } = this.#map() ?? {}

@@ -8,7 +8,7 @@ interface ClockSample {
   /** Cluster time. */
   readonly time: number
   readonly wall: number
-  /** The boot id of the machine, or 0 if unknown. `bootMs` is its uptime. */
+  /** The boot id of the machine, or 0 if unknown. `bootMs` is the machine's uptime. */
   readonly boot: number
   readonly bootMs: number
 }
@@ -69,7 +69,8 @@ export class ClockRecord {
 function extrapolate(stored: ClockSample, now: ClockSample): InitialTime {
   const byWall = stored.time + now.wall - stored.wall
   const isSameBoot = stored.boot !== 0 && stored.boot === now.boot && now.bootMs >= stored.bootMs
-  // The cluster has already reached the stored time, so never start before it.
+  // After a reboot, estimate the time from the wall clock. Never go below the stored time, which
+  // the cluster has already reached.
   if (!isSameBoot) {
     const time = Math.max(stored.time, byWall)
     return { time, stepMs: 0, isGuess: byWall < stored.time, beforeReboot: stored.time }

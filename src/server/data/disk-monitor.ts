@@ -17,7 +17,10 @@ interface DiskMonitorOptions {
   readonly fatal: (fault: Error) => void
 }
 
-/** Hysteresis: a disk stays `low` or `full` until it has this multiple of the threshold free. */
+/**
+ * To leave the `low` or `full` state, the free space must reach that state's threshold times this
+ * factor. This prevents flapping.
+ */
 const LOW_EXIT_FACTOR = 1.25
 const FULL_EXIT_FACTOR = 2
 /**
@@ -113,7 +116,8 @@ export class DiskMonitor implements DiskSpace {
       const { reservedBytes, bytesMax, missingBytes, ranOutOfSpace } = this.reserve
       const isRetry = missingBytes > 0 && !ranOutOfSpace && ++this.#ticksSinceRetry >= RETRY_TICKS
       if ((hasSpace || isRetry) && reservedBytes < bytesMax) this.reserve.fill()
-      // If the reserve did not grow, wait RETRY_TICKS again; otherwise continue at the next tick.
+      // If the retry did not grow the reserve, wait another RETRY_TICKS. After a successful retry,
+      // the next tick keeps filling the reserve.
       if (isRetry && this.reserve.reservedBytes === reservedBytes) this.#ticksSinceRetry = 0
     } catch (error) {
       if (!(error instanceof DiskFault)) throw error
@@ -127,7 +131,10 @@ export class DiskMonitor implements DiskSpace {
     return hasChanged
   }
 
-  /** The store's free space, assuming that a quota detected on the log's disk applies to it too. */
+  /**
+   * The free space on the store's disk. If the log's disk has less space than it reports, as under
+   * a quota, the same shortfall is subtracted here.
+   */
   #storeFreeBytes(): number {
     return Math.max(0, this.#options.store.space().freeBytes - this.reserve.missingBytes)
   }
@@ -147,7 +154,10 @@ export class DiskMonitor implements DiskSpace {
   }
 }
 
-/** Returns the monitor, and `deps` with the monitor's disk. Throws DiskFault. */
+/**
+ * Creates the monitor. Also returns a copy of `deps` whose `disk` is the monitored one. Throws
+ * DiskFault.
+ */
 export function openDiskMonitor(
   deps: NodeDeps,
   fatal: (fault: Error) => void

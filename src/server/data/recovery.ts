@@ -77,8 +77,8 @@ export interface Recovery {
 }
 
 /**
- * Revisions, lock tokens, watch positions and log indexes of a recovered cluster start at the next
- * multiple of this, above any number that the old cluster can have issued.
+ * A recovered cluster starts its revisions, lock tokens, watch positions and log indexes at the
+ * next multiple of this number. They then exceed all that the old cluster can have issued.
  */
 export const NUMBERS_PER_CLUSTER: number = 2 ** 40
 
@@ -245,7 +245,8 @@ class ClusterRecovery {
   #apply(groups: (readonly [GroupId, Survivor])[], done: () => void): void {
     for (let next = groups.shift(); next !== undefined; next = groups.shift()) {
       const [group, { state, start, committed }] = next
-      // If the terms differ, the log predates an installed snapshot and is skipped.
+      // Apply the log only if its term at `committed` matches the state. Otherwise the log is left
+      // over from before a snapshot was installed.
       if (termAt(start, committed) === state.applied.term) this.#applyLog(group, state, start)
       const { keyCount: keys, time, applied } = state
       this.#addResult(group, { lost: undefined, keys, committed, applied: applied.index, time })
@@ -282,7 +283,8 @@ class ClusterRecovery {
     if (known !== undefined && known.epoch > this.#map.epoch) this.#map = known
     const before = this.#identity.clusterId
     const node = this.#newNode()
-    // The new cluster id has no timestamp, so it never counts as a duplicate; see `isYounger`.
+    // The new cluster id has no timestamp, so the recovered cluster is never taken for a younger
+    // duplicate of another cluster; see `isYounger`.
     const clusterVersion = Math.max(this.#map.clusterVersion, this.#clusterVersion)
     const latest = { ...this.#map, clusterVersion }
     const map = singleNodeMap(latest, node, hex(this.#deps.random.bytes(16)))

@@ -49,7 +49,8 @@ export class RollbackDetector {
     return (
       incarnation.bootCount < seen.bootCount ||
       (incarnation.bootCount === seen.bootCount && incarnation.bootNonce !== seen.bootNonce) ||
-      // Compare sequence numbers only after a restart: a hello may be older than the last status.
+      // Compare sequence numbers only if the peer has restarted. Otherwise a lower number may just
+      // mean that its hello was sent before its latest status.
       (incarnation.bootCount > seen.bootCount && incarnation.durableSequence < seen.durableSequence)
     )
   }
@@ -72,7 +73,10 @@ export class RollbackDetector {
     this.#seen.delete(storeId)
   }
 
-  /** Returns the unsaved records. Non-members are skipped, so that the store stays bounded. */
+  /**
+   * Returns the writes for unsaved records and marks those records as stored. Nodes outside the
+   * cluster are skipped, so that the store stays bounded.
+   */
   takeWrites(isKnown: (storeId: StoreId) => boolean): StateWrite[] {
     const writes: StateWrite[] = []
     for (const [storeId, incarnation] of this.#seen) {

@@ -217,8 +217,8 @@ export class DiskFaults {
   }
 
   /**
-   * Copies the log and the store at different times, and restores the copy later. The rollback
-   * happens only if all peers have durably seen a newer state; otherwise it is undetectable.
+   * Copies the log and the store at different times, and later restores both copies. Skips the
+   * restore unless all peers have durably recorded a newer state, and so can detect the rollback.
    */
   #scheduleRollback(node: SimulatedNode): boolean {
     let store: StoreImage = node.store.image()

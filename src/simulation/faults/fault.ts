@@ -54,7 +54,8 @@ export function shuffled<T>(random: Random, from: readonly T[]): T[] {
  */
 export function canLose(cluster: SimulatedCluster, node: SimulatedNode): boolean {
   const { intactNodes, nodes, sim, isElastic } = cluster
-  // The configurations of a node that is down cannot be inspected.
+  // Return false if an intact node is down or is not a member, because its Raft configurations
+  // cannot be inspected.
   if (!intactNodes.every((each) => isMember(each) && each.server !== undefined)) return false
   if (isElastic && nodes.some(({ goneAt }) => sim.now - goneAt < DETECTION_MS)) return false
   const left = new Set(intactNodes.filter((each) => each !== node).map(({ name }) => name))
@@ -68,7 +69,8 @@ export function canLose(cluster: SimulatedCluster, node: SimulatedNode): boolean
     }
     // A group that does not exist yet will start with its target members.
     for (const { members } of configurations.length === 0 ? [target] : configurations) {
-      // A leader that has not detected the loss may still promote the node.
+      // Count `node` as a voter even if it is a learner: the leader may promote it before noticing
+      // that it is lost.
       const voters = members.filter((member) => member.voter || member.node === node.name)
       const survivors = voters.filter((member) => left.has(member.node))
       if (voters.length > 0 && survivors.length < majority(voters.length)) return false

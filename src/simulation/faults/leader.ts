@@ -31,7 +31,10 @@ const DELAY_MS_MAX = 40
 
 interface Target {
   readonly node: SimulatedNode
-  /** Identifies the leader's term or the coordinator's transaction, so each is targeted once. */
+  /**
+   * The leader's term or the coordinator's transaction, as a unique name. Each name is targeted
+   * only once.
+   */
   readonly id: string
 }
 
@@ -133,7 +136,7 @@ function injectRepeatedly(
   const newTargets = (): Target[] =>
     cluster.nodes.flatMap(find).filter(({ id }) => !seen.has(id) && seen.add(id))
   const seen = new Set<string>()
-  // Skip the targets that already exist.
+  // Mark the existing targets as seen, so that only later ones get a fault.
   newTargets()
   let over = false
   const poll = (): void => {

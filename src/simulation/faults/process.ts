@@ -81,7 +81,8 @@ export function injectProcessFault(
     }
     case 'clock-jump': {
       const drawn = pick(random, JUMPS_MS_MAX)
-      // Old versions follow the wall clock, so a jump of hours would expire idempotency keys.
+      // Keep the jump small if a node runs an old version: such a node uses the wall clock, so a
+      // jump of hours would expire idempotency keys.
       const isMixed = cluster.nodes.some(({ version }) => version !== undefined)
       const ms = JUMP_MS_MIN + random.below(isMixed ? JUMPS_MS_MAX[0] : drawn)
       const isForward = random.below(2) === 0
@@ -130,7 +131,10 @@ function end(
 export function restartIfDown(node: SimulatedNode): void {
   if (node.server === undefined && node.shouldRun) node.boot()
 }
-/** Faults that the cluster detects and repairs, because the node neither sends nor receives. */
+/**
+ * Faults in which the node neither sends nor receives. The cluster can detect these faults and
+ * repair itself.
+ */
 const DETECTABLE: readonly PermanentFault[] = ['dead', 'paused', 'cut-off']
 
 /** Makes random nodes permanently unavailable, while every group keeps a majority. */
@@ -152,7 +156,8 @@ function begin(
 ): void {
   const { name } = node
   const others = nodes.filter((other) => other !== node).map((other) => other.name)
-  // Only these clients lose contact with the node. The others must fail over by themselves.
+  // A network fault affects only these clients. The other clients still reach the node, and must
+  // detect that it cannot serve them.
   const outside = clients.filter(() => random.below(2) === 0).map((client) => client.name)
   switch (absence) {
     case 'dead':

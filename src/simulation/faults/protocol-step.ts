@@ -46,7 +46,7 @@ export function injectStepFault(context: FaultContext, fault: StepFault): void {
   const disarm = cluster.steps.subscribe(pick(random, isOfMove ? MOVE_STEPS : STEPS), (node) => {
     if (--left <= 0) disarm()
     const { process } = node
-    // Half of the faults happen before the step can be durable.
+    // Inject half of the faults immediately, before the step can become durable.
     const after: DurationRange = random.below(2) === 0 ? [0, 0] : AFTER_MS
     later(after, fault, () => {
       if (node.process === process) inject(context, fault, node)

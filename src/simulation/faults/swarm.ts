@@ -123,7 +123,7 @@ export class Swarm {
         this.#inject(kind)
       )
     }
-    // Joining writes a few small files. Kill the node after any of these writes.
+    // Kill some nodes at one of the file writes that they make while joining.
     for (const node of this.#cluster.nodes) {
       if (this.#random.below(4) > 0) continue
       this.#count++
@@ -141,8 +141,8 @@ export class Swarm {
   }
 
   /**
-   * Ends all faults and restarts the nodes. Without `keepAllNodes`, a minority then becomes
-   * permanently unavailable.
+   * Ends all faults and restarts the nodes that are down. If `keepAllNodes` is false, it then makes
+   * a minority of nodes permanently unavailable.
    */
   stop(keepAllNodes = true): void {
     this.#stopped = true

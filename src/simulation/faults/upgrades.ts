@@ -68,7 +68,8 @@ export class Upgrades {
 
   #upgrade(): void {
     const { clients, nodes, sim } = this.#cluster
-    // No node may restart with a version below the new cluster version.
+    // Wait until all nodes have the new version, so that none restarts with an older one after the
+    // upgrade.
     if (!nodes.every(({ version }) => version === PROTOCOL_VERSION)) return
     const operation = {
       type: 'change-cluster',

@@ -101,7 +101,7 @@ export class ChangeInvariants {
     const { writes } = table
     table.writes = []
     shadow.reported = []
-    // Overwriting an expired key reports two changes but writes only once.
+    // Overwriting an expired key is one write but two reported changes, so leave out the expiry.
     const written = reported.filter((one, i) => {
       const next = reported[i + 1]
       return !(

@@ -175,7 +175,7 @@ export class CommitInvariants {
     const { terms, commitTerms } = this.of(group)
     for (let i = log.base; i <= terms.last; i++) {
       if ((commitTerms[i] as Term) >= leaderTerm || raft.term(i) === terms.at(i)) continue
-      // Raft has compacted the entry, but `log` still has its term.
+      // If Raft has compacted the entry, check the term recorded in `log` instead.
       if (i < raft.status.firstIndex && log.at(i) === terms.at(i)) continue
       throw new Violation(
         `group ${group}: replica ${id} leads term ${leaderTerm} without the committed entry ${i}`
@@ -226,7 +226,10 @@ export class CommitInvariants {
   }
 }
 
-/** Checks that a leader counts replicas only for entries of its own term (Raft paper, 5.4.2). */
+/**
+ * Checks that a leader advances its commit index only to an entry of its own term (Raft paper,
+ * 5.4.2).
+ */
 function checkCommitTerm(
   { group, id, raft, state }: ReplicaView,
   { commitAtElection, leaderTerm }: View

@@ -62,7 +62,10 @@ export class DurabilityInvariants {
     return this.#lost.has(name)
   }
 
-  /** Records the pending acknowledgements. `termAt` reads the replica's own log. */
+  /**
+   * Records the term of the entry that each successful append reply acknowledges. `termAt` reads
+   * the replica's own log.
+   */
   onReady({ messages, messagesAfterPersist }: Ready, termAt: (index: Index) => Term): void {
     for (const list of [messages, messagesAfterPersist]) {
       for (const message of list) {

@@ -76,7 +76,10 @@ export class ExactlyOnceInvariants {
     return found
   }
 
-  /** Updates the model if the entry is new, and adds the entry's keys to `touched`. */
+  /**
+   * Applies the entry to the model, unless the model already includes it. Always adds the entry's
+   * keys to `touched`.
+   */
   #run(
     effects: GroupEffects,
     { index, data }: Entry,

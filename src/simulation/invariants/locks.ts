@@ -242,7 +242,8 @@ function removalsIn(entry: Uint8Array): Removals {
 
 function releases(operation: Operation, { ticket, token }: EntryState): boolean {
   if (operation.type === 'leave') return operation.ticket === ticket
-  // A waiter has no token yet, but may get the lock and release it within one log entry.
+  // Any release matches a waiter (token 0), because a waiter can get the lock and release it within
+  // one log entry.
   return operation.type === 'release' && (operation.token === token || token === 0)
 }
 

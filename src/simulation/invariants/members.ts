@@ -44,7 +44,10 @@ export class MembershipInvariants {
     return this.#appended.get(group)?.length ?? 0
   }
 
-  /** Checks that a replica stays on one node and, if its disk is intact, has not lost its term. */
+  /**
+   * Checks that a replica always opens on the same node. If its disk is intact, also checks that
+   * its term has not decreased.
+   */
   onOpened(node: NodeId, { group, id, raft }: ReplicaView, isIntact: boolean): void {
     const key = `${group}/${id}`
     const firstNode = this.#nodes.get(key) ?? node

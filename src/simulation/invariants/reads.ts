@@ -39,7 +39,8 @@ export class ReadInvariants {
   /** Call when `read` arrives. The returned read runs the checks before it is served. */
   wrapRead(replica: ReplicaView, read: PendingRead): PendingRead {
     const { group } = replica
-    // A confirmed read may be served after the leader has stepped down.
+    // Record the term on arrival, because the leader may step down between confirming the read and
+    // serving it.
     const term = replica.raft.currentTerm
     const newest = this.#terms.newest(group)
     const committed = this.#commits.of(group).terms.last

@@ -428,7 +428,7 @@ function partOf({ checks, writes }: Work, results: readonly KeyResult[]): Part {
     if (change !== undefined) changes.set(change.key, change)
   })
   return {
-    // locks.ts checks the lock conditions.
+    // Omit lock conditions, which are verified in locks.ts.
     checks: checks.filter(({ type }) => type !== 'lock').map(checkOf),
     changes: [...changes.values()],
     written: new Set(writes.map(({ key }) => keyNameOf(key)))
