@@ -70,7 +70,6 @@ const PREFIX = setting('prefix', 'P', 'delete all keys that begin with P (not at
 const ANY_PREFIX = anyText('prefix', 'P', 'select keys that begin with P, which may be empty')
 const KEY = ['KEY', 'the key, 1 to 4096 bytes'] as const
 
-/** Returns undefined if `read` fails because a file does not exist yet. */
 function unlessMissing<T>(read: () => T): T | undefined {
   try {
     return read()

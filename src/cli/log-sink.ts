@@ -149,7 +149,6 @@ export function sinkFor(descriptor: Descriptor): LogSink {
   return sink
 }
 
-/** Returns a function that formats the warning about dropped lines as a log entry. */
 function dropNoticeFormatter(isTerminal: boolean): (lines: number) => string {
   const event = 'log lines were dropped'
   return (lines) => {

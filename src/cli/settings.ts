@@ -262,7 +262,6 @@ export function setting(name: string, value: string, help: string): Setting {
   return { name, kind: 'text', value, help }
 }
 
-/** A text setting that may be empty, such as a key prefix. */
 export function anyText(name: string, value: string, help: string): Setting {
   return { ...setting(name, value, help), mayBeEmpty: true }
 }

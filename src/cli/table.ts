@@ -34,7 +34,6 @@ export function formatTable<R>(columns: readonly Column<R>[], rows: readonly R[]
   return lines.map((line) => line.map(pad).join(GAP).trimEnd()).join('\n')
 }
 
-/** Splits a row with multi-line cells into output lines. */
 function rowLines(row: readonly (string | number)[]): string[][] {
   const cells = row.map((cell) => (cell === '' ? '-' : String(cell)).split('\n'))
   const height = Math.max(...cells.map(({ length }) => length))

@@ -187,7 +187,6 @@ function describeArgument(value: unknown): string {
   return typeof value === 'string' ? JSON.stringify(value) : describeValue(value)
 }
 
-/** Validates `range` and resolves it within the namespace `prefix`. */
 export function resolveRange(prefix: Uint8Array, range: Range): KeyRange {
   const fullKey = prefixedKey(prefix, range.prefix ?? '').slice()
   let { start, end } = spanOfPrefix(fullKey)

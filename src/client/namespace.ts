@@ -45,7 +45,7 @@ export class Namespace<V> {
     return new EntryDecoder(this.codec, lenientUtf8.decode(keyBytes), keyBytes)
   }
 
-  /** Returns the decoder for `key`. Copies the key, because the caller may modify it later. */
+  /** Copies the key, because the caller may modify it later. */
   decoderFor(key: Key): EntryDecoder<V> {
     // Copy with the constructor, because `Buffer.slice` returns a view.
     const keyBytes = new Uint8Array(keyPart(key))

@@ -16,7 +16,6 @@ export class BadRequest extends Error {
   }
 }
 
-/** Quotes a name or a JSON string for an error message. */
 export function quote(text: string): string {
   return JSON.stringify(truncate(text))
 }

@@ -130,7 +130,7 @@ class BodyReader {
   }
 }
 
-/** Joins the chunks. Even one chunk is copied, so that the socket buffer can be freed. */
+/** Even one chunk is copied, so that the socket buffer can be freed. */
 function copyChunks(chunks: readonly Buffer[], length: number): Uint8Array {
   const bytes = new Uint8Array(length)
   let offset = 0

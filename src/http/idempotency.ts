@@ -151,7 +151,6 @@ function digestInput(operation: DataOperation): Uint8Array {
   return encodeOperation(put)
 }
 
-/** Adds a digest of the request to its idempotency key, for use with `runChange`. */
 export function idempotentRequestOf(
   idempotencyKey: IdempotencyKey | undefined,
   endpoint: EndpointName,

@@ -26,7 +26,6 @@ const errorCodes = new WeakMap<ServerResponse, string>()
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
-/** The sampling interval for event-loop delays. */
 const RESOLUTION_MS = 10
 /** The longest interval that Node.js accepts; it effectively disables sampling. */
 const NEVER_MS = 2 ** 31 - 1

@@ -40,7 +40,6 @@ export class RequestPipeline {
     const queue = this.#queueOf(request.socket)
     const exchange = { request, response, run }
     queue.last = exchange
-    // Skip the request if its response can no longer be sent.
     if (!request.socket.writable) return true
     if (queue.waiting.length === 0 && canStart(queue, request)) start(queue, exchange)
     else if (queue.waiting.length < QUEUED_MAX) queue.waiting.push(exchange)

@@ -67,7 +67,7 @@ export function echoSessionToken(reply: FastifyReply): void {
   if (token !== undefined && isToken(token)) reply.header('keymesh-session', token)
 }
 
-/** Decodes the request's session token. Throws BadRequest if the token is invalid. */
+/** Throws BadRequest if the token is invalid. */
 export function readSession(reply: FastifyReply, backend: Backend): HttpSession {
   const token = reply.request.headers['keymesh-session']?.toString()
   const cluster = clusterOf(backend)
@@ -91,7 +91,7 @@ export function advanceSession(
   if (token !== undefined) reply.header('keymesh-session', token)
 }
 
-/** Runs `start`. If the client disconnects, cancels the work and does not call `done`. */
+/** If the client disconnects, cancels the work and does not call `done`. */
 export function runCancellable<O>(
   reply: FastifyReply,
   start: (finish: (outcome: O) => void) => Cancel,

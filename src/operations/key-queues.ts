@@ -80,7 +80,7 @@ export class KeyQueues {
     return true
   }
 
-  /** Queues for the keys. `onGranted` is not called if the slot is granted immediately. */
+  /** `onGranted` is not called if the slot is granted immediately. */
   acquire(modes: KeyModes, onGranted: () => void): QueueSlot {
     if (this.#waiting >= this.#waitingMax && !this.areFree(modes)) return UNQUEUED
     const waiter = new KeyWaiter(modes, onGranted, (released) => this.#release(released))

@@ -115,7 +115,6 @@ export class PessimisticLocks {
   }
 }
 
-/** Returns the first PESSIMISTIC_LOCKS_MAX keys in byte order. */
 function lockableKeys(modes: KeyModes): KeyModes {
   const names = [...modes.keys()].sort().slice(0, PESSIMISTIC_LOCKS_MAX)
   return new Map(names.map((name) => [name, modes.get(name) ?? 'exclusive']))

@@ -169,7 +169,6 @@ export class RetryLoop {
     return contendedKeys.hasAny(names, clock.monotonic())
   }
 
-  /** Backs off after an abort, queues for the keys, then calls `onReady`. */
   retry(why: AbortReason, modes: KeyModes, onReady: OnReady): void {
     const delayMs = backOff(this.#backOffs++, this.context.random, BACK_OFF)
     const resumeAt = this.context.clock.monotonic() + delayMs

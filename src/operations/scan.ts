@@ -152,7 +152,7 @@ export class ScanStream {
     })
   }
 
-  /** Passes the next batch to `done`. The previous call must have completed. */
+  /** The previous call must have completed. */
   next(done: (batch: ScanBatch) => void): void {
     this.#onBatch = done
     this.#advance()
@@ -481,10 +481,7 @@ class PageReader {
     return restAfter(this.#span, bound, this.#query.reverse) ?? this.#span
   }
 
-  /**
-   * Fetches more pages from the groups. Returns false if the limit on rounds is reached, or if
-   * fetching again would not help.
-   */
+  /** Returns false if the limit on rounds is reached, or if fetching again would not help. */
   #fetchMore(bound: Uint8Array | undefined, count: number): boolean {
     const { reverse, limit } = this.#query
     if (count === 0) {

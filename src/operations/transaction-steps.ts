@@ -169,7 +169,6 @@ export function holds(
   }
 }
 
-/** Checks that each key still has the revision that was read. */
 export function revisionChecks(keys: readonly Uint8Array[], reads: ReadSet): readonly KeyCheck[] {
   return distinct(keys).map((key) => {
     const revision = reads.get(nameOfKey(key))?.record?.revision ?? 0

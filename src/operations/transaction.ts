@@ -445,7 +445,7 @@ function replayOutcome(request: TransactionRequest, outcome: StoredOutcome): Tra
   }
 }
 
-/** Rebuilds a transaction's outcome from its stored result. Throws Malformed. */
+/** Throws Malformed. */
 function decodeOutcome(
   request: TransactionRequest,
   { group, applied, partitions }: StoredOutcome,

@@ -9,7 +9,6 @@ export interface Clock {
 }
 
 export interface MachineBoot {
-  /** Identifies the current boot of the machine. */
   readonly id: number
   /** The machine's uptime when the monotonic clock of this process was 0. */
   readonly uptimeAtStartMs: number

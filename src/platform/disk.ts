@@ -70,11 +70,11 @@ export interface Disk {
    * may have marked those pages as clean, and another sync would skip them.
    */
   settle(name: string, from: number): void
-  /** Removes `name`. Durable after `syncDirectory`. */
+  /** Durable after `syncDirectory`. */
   remove(name: string): void
   /** Replaces the whole content of `name`, atomically and durably, before it returns. */
   replace(name: string, bytes: Uint8Array): void
-  /** Returns the disk space. Cheap enough (2 us) to call before every write. Throws DiskFault. */
+  /** Cheap enough (2 us) to call before every write. Throws DiskFault. */
   space(): DiskSpace
   /** Makes creations and removals so far durable. */
   syncDirectory(done: (fault: DiskFault | undefined) => void): void

@@ -28,7 +28,6 @@ export class TurnEnd {
     this.#schedule()
   }
 
-  /** Schedules `run` after all tasks that were queued with `soon`. */
   last(run: Task): void {
     this.#last.push(run)
     this.#schedule()

@@ -247,7 +247,6 @@ export class ByteReader {
     return this.flags(1) === 1
   }
 
-  /** Throws unless all input has been read. */
   end(): void {
     if (this.remaining > 0)
       throw new Malformed(`the input has ${this.remaining} unexpected bytes at its end`)

@@ -313,7 +313,6 @@ function writePlacement(
   }
 }
 
-/** Adds the nodes that appear only in placements to `nodeIndexes`, and returns their ids. */
 function indexUnlistedNodes(
   nodeIndexes: Map<NodeId, number>,
   placements: readonly Placement[]

@@ -43,7 +43,6 @@ const FORMED_AT_MS_MAX = 4_102_444_800_000
 export const groupOfPartition = (partition: number): GroupId => partition + 1
 export const partitionOfGroup = (group: GroupId): number => group - 1
 
-/** Returns the name of a group as shown to users, such as "partition 3". */
 export function groupName(group: GroupId): string {
   return group === SYSTEM_GROUP ? 'the system group' : `partition ${partitionOfGroup(group)}`
 }

@@ -39,7 +39,6 @@ export const COMMAND_BYTES_MAX =
   TRANSACTION_BYTES_MAX + PESSIMISTIC_LOCKS_MAX * KEY_BYTES_MAX + 256 * 1024
 /** Keys per `sweep` command. */
 export const SWEEP_BATCH_MAX = 1_024
-/** Entries in one page of a scan. */
 export const SCAN_ENTRIES_MAX = 4_096
 /** The size limit of a scan page. A page with a single entry may exceed it. */
 export const SCAN_BYTES_MAX = 1024 * 1024

@@ -197,7 +197,7 @@ export function readVote(reader: ByteReader): Vote {
   return { group, applied, results }
 }
 
-/** Reads the result stored under an idempotency key. Throws Malformed. */
+/** Throws Malformed. */
 export function readStoredResult(reader: ByteReader): KeyResult | StoredTransactionResult {
   const kind = reader.u8()
   return kind === RESULT.known ? readStoredTransaction(reader) : readKeyResultFields(reader, kind)

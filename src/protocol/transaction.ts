@@ -53,7 +53,6 @@ export type KeyCheck =
   | { readonly type: 'exists'; readonly key: Uint8Array; readonly exists: boolean }
   | { readonly type: 'value'; readonly key: Uint8Array; readonly value: Uint8Array }
 
-/** Requires that the lock is held with this token. */
 export type LockCheck = LockName & { readonly type: 'lock'; readonly token: number }
 
 /** A transaction's work in one group. All checks run first, then the writes in order. */

@@ -10,7 +10,6 @@ export interface GroupPosition {
   readonly after: number
 }
 
-/** Requests the changes in `span` after the given positions. */
 export interface WatchQuery {
   readonly span: KeySpan
   /** A soft limit on the response size. Use 0 to query only which groups the node serves. */

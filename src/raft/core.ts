@@ -66,11 +66,9 @@ export interface Core {
   leader: ReplicaId
   /** Ticks since the last leader message or granted vote. A leader resets it at quorum checks. */
   electionElapsed: number
-  /** A voter campaigns when `electionElapsed` reaches this value. */
   electionTimeout: number
   /** The number of remaining campaigns that use a short timeout; see `handleLeaderGone`. */
   fastCampaignsLeft: number
-  /** The votes or pre-votes received in the current campaign. */
   readonly votes: Map<ReplicaId, boolean>
   leaderState: LeaderState | undefined
   /** The hard state most recently included in a Ready. */
@@ -171,7 +169,6 @@ export function hasActiveLeader(core: Core): boolean {
   return core.leader !== 0 && core.electionElapsed < core.options.electionTicks
 }
 
-/** Only voters campaign, and only while the term can still be incremented. */
 export function mayCampaign(core: Core): boolean {
   return core.log.configurations.isVoter(core.self) && core.term < LOG_NUMBER_MAX
 }

@@ -20,7 +20,6 @@ export interface Progress {
   paused: boolean
   /** Send one append even if there are no new entries. */
   forceAppend: boolean
-  /** The highest commit index sent to the follower. */
   sentCommit: Index
   readonly inflight: Inflight
 }

@@ -228,7 +228,6 @@ export class Raft {
     return this.#status
   }
 
-  /** Whether this replica and those for which `acks` is true form a majority of the voters. */
   isQuorum(acks: (replica: ReplicaId) => boolean): boolean {
     const { self, log } = this.#core
     return isMajority(log.configurations.voters, (replica) => replica === self || acks(replica))

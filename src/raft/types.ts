@@ -137,7 +137,6 @@ export type Input =
   | { readonly type: 'transfer'; readonly to: ReplicaId }
   /** Gives up leadership, for example because the disk hangs or the process was paused. */
   | { readonly type: 'step-down' }
-  /** The snapshot transfer to `to` has succeeded or failed. */
   | {
       readonly type: 'snapshot-sent'
       readonly to: ReplicaId

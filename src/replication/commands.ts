@@ -59,7 +59,6 @@ export function unknown(message: string): ReplyContent {
   return { outcome: 'unknown', code, message, applied: 0, leader: '', waitMs: 0, body: NO_BODY }
 }
 
-/** Decodes `bytes`. If they are malformed, sends a rejection and returns undefined. */
 export function decodeOrReject<T>(
   bytes: Uint8Array,
   decode: (bytes: Uint8Array) => T,

@@ -12,7 +12,6 @@ export interface DiskSpace {
   levelOf(node: NodeId): DiskLevel
   /** The reserved bytes that the node can still use when its disk is full. */
   readonly spareBytes: number
-  /** Whether the store has space for a batch of this size. */
   fits(bytes: number): boolean
   /** Whether so much unflushed state is in memory that this node's followers must drop appends. */
   readonly isBacklogged: boolean

@@ -48,7 +48,6 @@ interface PendingCommand {
   readonly responder: Responder
 }
 
-/** Writes that wait for the pessimistic lock on `key`. */
 interface BlockedWrites {
   readonly key: Uint8Array
   waiting: PendingCommand[]
@@ -148,7 +147,6 @@ export class LockWaits implements LockListener {
     }
   }
 
-  /** Holds `write` until the current pessimistic lock on `key` is released. */
   waitForUnlock(key: Uint8Array, write: PendingCommand): void {
     if (this.#rejectIfCannotWait(write.responder)) return
     const name = keyText(key)

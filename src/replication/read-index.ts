@@ -245,7 +245,6 @@ function dropExpired(groups: Map<GroupId, GroupRound>, now: number): void {
   }
 }
 
-/** Whether `requested` is addressed to this replica and matches its current term. */
 export function followsLeader({ id, raft }: ReadReplica, requested: ConfirmGroup): boolean {
   return id === requested.to && raft.currentTerm === requested.term
 }

@@ -58,7 +58,6 @@ export interface ReplicaDeps {
   onApplied(replica: Replica, entries: readonly Entry[]): void
   /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */
   checkOperation(operation: Operation): string | undefined
-  /** The cluster version, which determines the formats that may be used. */
   clusterVersion(): number
   /** Starts a two-phase commit. `replica` is the leader of the transaction's anchor group. */
   coordinate(replica: Replica, command: Transact, responder: Responder): void
@@ -407,12 +406,10 @@ export class Replica implements ReplicaView {
     this.waits.onApplied(this.state.applied.index)
   }
 
-  /** The current term if this replica leads, otherwise 0. */
   get #leaderTerm(): Term {
     return this.raft.isLeader ? this.raft.currentTerm : 0
   }
 
-  /** Schedules `advance` only if the last Raft input left work to do. */
   #afterStep(): void {
     const hasChanged =
       this.#leaderTerm !== this.#lastLeaderTerm || (!this.#hasSeenLeader && this.raft.leader !== 0)

@@ -78,7 +78,6 @@ export class History {
     }
   }
 
-  /** The index of the first entry after `position`. */
   #find(position: number): number {
     let low = this.#first
     let high = this.#entries.length

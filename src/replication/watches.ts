@@ -65,7 +65,6 @@ interface ReplicaHistory {
   countedBytes: number
 }
 
-/** How many more bytes a reply may contain, and how many more changes it may scan. */
 interface Budget {
   bytes: number
   changes: number
@@ -129,7 +128,7 @@ export class Watches {
     }
   }
 
-  /** Checks the pending watches for changes. Called after entries or a snapshot are applied. */
+  /** Called after entries or a snapshot are applied. */
   onApplied(replica: Replica): void {
     const tracked = this.#histories.get(replica)
     if (tracked === undefined) return
@@ -167,7 +166,7 @@ export class Watches {
     this.#wait(request, responder, pages)
   }
 
-  /** Ends the polls that have timed out. Call a few times a second; `now` is monotonic. */
+  /** Call a few times a second; `now` is monotonic. */
   tick(now: number): void {
     for (const waiting of this.#waiting) {
       if (waiting.responder.isExpired(now)) this.#remove(waiting)
@@ -321,8 +320,7 @@ export class Watches {
     const targetBytes = nodeHistoryBytesMax * (1 - EVICTED_RATIO)
     for (let before = 0; this.#bytes > targetBytes && before !== this.#bytes; ) {
       before = this.#bytes
-      // Shrink the largest histories first. This may free nothing, because each history always
-      // keeps the changes of its last command.
+      // This may free nothing, because each history always keeps the changes of its last command.
       for (const one of [...this.#histories.values()].sort(
         (a, b) => b.countedBytes - a.countedBytes
       )) {

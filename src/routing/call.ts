@@ -57,7 +57,7 @@ export interface Call extends TimerEntry {
   /** Undefined until the map is known. For a transaction, the route of its anchor. */
   route: GroupRoute | undefined
   plan: Plan | undefined
-  /** The request body. It is encoded once, so that every retry sends the same bytes. */
+  /** Encoded once, so that every retry sends the same bytes. */
   body: Uint8Array | undefined
   /** Set when a mutation is first sent. */
   ticket: Ticket | undefined
@@ -190,12 +190,10 @@ export function isLongPoll({ operation }: Call): boolean {
   return operation.kind === 'await-grant'
 }
 
-/** Whether a mutation may have been applied, or may still be. */
 export function mayApply(call: Call): boolean {
   return isMutation(call) && (call.inDoubt || call.copies.length > 0)
 }
 
-/** The error of a call that has timed out. `problem` describes any connection problem. */
 export function deadlineFailure(call: Call, problem: string): Failure {
   const within = `within ${Math.round(call.timeoutMs)} ms`
   const last = describeLastError(call, problem)
@@ -244,7 +242,7 @@ export function throttledReply(waitMs: number): Reply {
   return localRejection('overloaded', message, waitMs)
 }
 
-/** The error of a cancelled call. For a write, it says whether the write may have been applied. */
+/** For a write, the error says whether the write may have been applied. */
 export function cancelFailure(call: Call): Failure {
   const reason = 'the call was cancelled'
   if (mayApply(call)) return unknownOutcome(reason)

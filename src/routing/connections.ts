@@ -83,12 +83,10 @@ export class Connections {
     return this.#links.has(node)
   }
 
-  /** The next hop for `node`: the node itself, or a relay. */
   linkTo(node: NodeId, now: number): NodeId {
     return this.#links.has(node) ? node : (this.relays.relayFor(node, now) ?? node)
   }
 
-  /** The linked nodes among `nodes`; if there are none, those reachable through a relay. */
   reachable(nodes: readonly NodeId[], now: number): readonly NodeId[] {
     const linked = nodes.filter((node) => this.#links.has(node))
     if (linked.length > 0 || this.#dial === undefined) return linked
@@ -105,7 +103,7 @@ export class Connections {
     }
   }
 
-  /** Records a lost link. If the link keeps flapping, delays the next dial with back-off. */
+  /** If the link keeps flapping, delays the next dial with back-off. */
   onLinkDown(node: NodeId, now: number): void {
     this.#links.delete(node)
     this.#linkedAt = now
@@ -133,7 +131,6 @@ export class Connections {
       .join('')
   }
 
-  /** The addresses that could not be dialled, each with its error. */
   unreachableAddresses(downNodes: readonly NodeId[]): readonly string[] {
     const addresses: string[] = []
     if (this.#links.size === 0) return addresses

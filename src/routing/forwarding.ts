@@ -3,7 +3,6 @@ import type { NodeId } from '../protocol/ids.ts'
 
 /** Requests use a relay once a dial has been pending for this time. */
 const DIRECT_WAIT_MS = 250
-/** Back-off for redialling a node that is reached through a relay. */
 const REDIAL_MS_MIN = 1_000
 const REDIAL_MS_MAX = 10_000
 /** Relaying to a node pauses for this time after all relays have failed to reach it. */

@@ -6,7 +6,7 @@ export class InFlightRequests {
   readonly #counts = new Map<NodeId, number>()
   #lastId = 0
 
-  /** Returns a request id. Ids increase across all links, so that nodes can detect duplicates. */
+  /** Ids increase across all links, so that nodes can detect duplicates. */
   newId(): number {
     return ++this.#lastId
   }
@@ -22,7 +22,6 @@ export class InFlightRequests {
     return this.#counts.get(node) ?? 0
   }
 
-  /** Removes and returns the request, if it is in flight on `link`. */
   take(link: NodeId, id: number): SentRequest | undefined {
     const sent = this.#byId.get(id)
     if (sent === undefined || sent.link !== link) return undefined

@@ -42,8 +42,8 @@ export class LatencyTracker {
   #last: NodeId | undefined
 
   /**
-   * Records a round-trip time. A fast reply lowers `base` immediately. A slow reply raises it only
-   * slightly, because the delay is usually caused by queueing and not by the network.
+   * A fast reply lowers `base` immediately. A slow reply raises it only slightly, because the delay
+   * is usually caused by queueing and not by the network.
    */
   record(node: NodeId, ms: number, now: number): void {
     const latency = this.#latencies.get(node)
@@ -56,7 +56,6 @@ export class LatencyTracker {
     })
   }
 
-  /** Records that a request has had no reply for `ms`. */
   recordSilence(node: NodeId, ms: number, now: number): void {
     const { base } = this.#latencies.get(node) ?? UNKNOWN
     const latencyMs = base === Number.POSITIVE_INFINITY ? ms : Math.max(base, ms)

@@ -8,7 +8,6 @@ import { type Call, type GroupRoute, keyOf } from './call.ts'
 import { backOff } from './retry.ts'
 import { planOf } from './transaction-plan.ts'
 
-/** The number of leader hints followed before backing off. */
 const IMMEDIATE_REDIRECTS = 2
 
 export class LeaderCache {

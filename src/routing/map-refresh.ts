@@ -17,7 +17,6 @@ import type { TimerQueue } from './timer-queue.ts'
 
 const FETCH_TIMEOUT_MS = 1_000
 const FETCH_INTERVAL_MS = 100
-/** A call triggers a refresh of the cluster map if the map is older than this. */
 const MAP_AGE_MS_MAX = 30_000
 const DIALS_MAX = 3
 const EMPTY = new Uint8Array(0)
@@ -73,9 +72,7 @@ export class Fetcher {
     this.refreshMap(now)
   }
 
-  /**
-   * Called when a map arrives. Ends the map fetch, unless a node has reported an even newer epoch.
-   */
+  /** Ends the map fetch, unless a node has reported an even newer epoch. */
   onMap(now: number): void {
     this.#fetchedAt = now
     if (this.#deps.leaders.epoch >= this.#newestEpoch) this.#finish(this.#mapFetch)

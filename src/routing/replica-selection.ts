@@ -186,7 +186,6 @@ export class ReplicaSelector {
   }
 }
 
-/** Whether the call already has a request in flight to `node`. */
 function holdsCopy(call: Call, node: NodeId): boolean {
   return call.copies.some((copy) => copy.node === node)
 }

@@ -24,7 +24,7 @@ import { decodeOutcome } from './reply.ts'
 import { retryActionOf } from './retry.ts'
 import type { CallOutcome } from './types.ts'
 
-/** The rejection for a full send queue. Its retry delay is short, because queues drain quickly. */
+/** The retry delay is short, because queues drain quickly. */
 const QUEUE_FULL = localRejection('overloaded', 'the send queue to the node is full', 20)
 
 type TransactOutcome = CallOutcome & { readonly ok: true; readonly kind: 'transact' }
@@ -59,8 +59,6 @@ export class ReplyHandler {
     if (sent === undefined) return
     const { node } = sent
     if (node !== link) this.#onRelayReply(node, reply, now)
-    // Refresh the map if the reply has a newer epoch. Skip replies to a map request, and replies
-    // from another cluster.
     const isMap = sent.owner.type === 'fetch' && sent.owner.route === undefined
     if (reply.code !== 'wrong_cluster' && !isMap) this.#fetcher.onEpoch(reply.epoch, node, now)
     if (sent.owner.type === 'fetch') {

@@ -310,7 +310,6 @@ export class RequestRouter {
     this.#runDeferred()
   }
 
-  /** Sets the timer to `at`, unless it is already due earlier. */
   #armTimer(at: number, now: number): void {
     if (at >= this.#timerAt) return
     this.#timerAt = at

@@ -43,7 +43,7 @@ const FALL_WEIGHT = 0.3
 /** How fast the measured rate decays to the initial rate while the node is not busy. */
 const IDLE_DECAY_WEIGHT = 0.1
 
-/** The lowest concurrency. Below it, the fixed cost of event-loop turns reduces throughput. */
+/** Below this concurrency, the fixed cost of event-loop turns reduces throughput. */
 export const CONCURRENCY_MIN = 160
 /** Above this event-loop lag the concurrency is reduced, because lag delays every reply. */
 const LAG_MS_HIGH = 16
@@ -120,8 +120,8 @@ export class AdmissionLimiter {
   }
 
   /**
-   * Ends a request. Set `isCompleted` if the request succeeded asynchronously; only such requests
-   * count towards the measured throughput.
+   * Set `isCompleted` if the request succeeded asynchronously; only such requests count towards the
+   * measured throughput.
    */
   release(cost: number, isCompleted: boolean): void {
     this.#inFlight -= cost
@@ -201,7 +201,7 @@ export class RequestQueue<T extends Weighted> {
     return this.#waiting
   }
 
-  /** Adapts the concurrency to the event-loop lag. Call it at each tick. */
+  /** Call it at each tick. */
   tick(lagMs: number, admissionLimit: number): void {
     this.#lagMs += (Math.min(LAG_MS_MAX, Math.max(0, lagMs)) - this.#lagMs) * SMOOTHING
     if (this.#lagMs > LAG_MS_HIGH) {

@@ -32,7 +32,6 @@ const QUEUE_FULL_RETRY = { waitMs: 20 } as const
  * cannot reach the leader.
  */
 const RETRY_MS_MIN = 300
-/** How long a redirect is remembered. */
 const REDIRECT_TTL_MS = 10_000
 /** How long a client's requests are forwarded before it is redirected to the leader again. */
 const UNREACHABLE_TTL_MS = 60_000

@@ -34,7 +34,6 @@ export interface NodeLimits {
   /** The limit on unacknowledged snapshot bytes per follower. */
   readonly snapshotWindowBytes: number
   readonly snapshotChunkBytes: number
-  /** The number of entries that a snapshot reads from the store at a time. */
   readonly snapshotPageEntries: number
   /** The next three fields limit the in-memory change history for watches. */
   readonly historyChangesMax: number

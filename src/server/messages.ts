@@ -151,8 +151,8 @@ export class MessageHandler {
   }
 
   /**
-   * Encodes this node's hello. For an older client, it reports the client's protocol version
-   * instead of the node's, because clients refuse much newer nodes.
+   * For an older client, reports the client's protocol version instead of the node's, because
+   * clients refuse much newer nodes.
    */
   hello(location: NodeLocation, peerHello: Uint8Array | undefined): Uint8Array {
     const own = this.ownHello(location)
@@ -244,8 +244,8 @@ export class MessageHandler {
   }
 
   /**
-   * Handles a frame from a peer that this node has refused. Ignores it unless it says that this
-   * node has the address of a missing member of the peer's cluster.
+   * Ignores the frame unless it says that this node has the address of a missing member of the
+   * peer's cluster.
    */
   #onRefusedPeerFrame(peer: PeerId, clusterId: ClusterId, { kind, head }: Frame): void {
     if (kind !== FRAME.refused) return
@@ -261,10 +261,7 @@ export class MessageHandler {
     })
   }
 
-  /**
-   * Sends this node's status to all peers. Also closes the links to peers that were refused or have
-   * been silent for too long.
-   */
+  /** Also closes the links to peers that were refused or have been silent for too long. */
   broadcastStatus(): void {
     const now = this.#node.host.clock.monotonic()
     // Reset the silence timeouts if this process was paused. The peers may have sent frames that it
@@ -399,10 +396,7 @@ export class MessageHandler {
     return encodeReply(this.#toReply(version, request, answer), version)
   }
 
-  /**
-   * Builds the reply in the format of `version`. A reply forwarded from another node keeps that
-   * node's map epoch.
-   */
+  /** A reply forwarded from another node keeps that node's map epoch. */
   #toReply(
     version: number,
     { id, kind }: Request,
@@ -487,8 +481,8 @@ export class MessageHandler {
   }
 
   /**
-   * Handles a peer's refusal of this node. One `stale_disk` refusal is fatal: this node has lost
-   * votes and entries, but members that have not noticed would still count it towards a quorum.
+   * One `stale_disk` refusal is fatal: this node has lost votes and entries, but members that have
+   * not noticed would still count it towards a quorum.
    */
   #onRefused(peer: PeerId, { reason, nonce }: ReturnType<typeof decodeRefused>): void {
     this.#node.linkLog.onRefusedBy(peer, reason)
@@ -564,7 +558,7 @@ export class MessageHandler {
     this.#transport.send(peer, encodeStatus(status))
   }
 
-  /** Sends the map. An initial member that has not joined yet gets the bootstrap map first. */
+  /** An initial member that has not joined yet gets the bootstrap map first. */
   #sendMap(peer: PeerId, hello: Hello, push = this.#mapPush()): void {
     if (push === undefined) return
     const bootstrapMap = hello.clusterId === '' ? this.#node.maps.bootstrapMap : undefined

@@ -156,10 +156,7 @@ export class NodeServer implements NodeComponents {
     this.localReplicas = this.#createLocalReplicas()
   }
 
-  /**
-   * The number of nodes in the cluster. Infinity while there is no cluster map, so that no set of
-   * nodes counts as a majority.
-   */
+  /** Infinity while there is no cluster map, so that no set of nodes counts as a majority. */
   get #memberCount(): number {
     const { nodes } = this.membership.map ?? {}
     return nodes?.filter(({ state }) => state !== 'removed').length ?? Number.POSITIVE_INFINITY

@@ -354,7 +354,7 @@ export class RequestHandler implements RequestTracker {
     })
   }
 
-  /** Returns the request's queue, if any. Only writes and strong reads on a leader are queued. */
+  /** Only writes and strong reads on a leader are queued. */
   #queueOf(request: Request): RequestQueue<ActiveRequest> | undefined {
     const { kind, group, consistency } = request
     if (this.#limiterOf(request) === undefined || !this.#deps.host.get(group)?.isLeader) {
@@ -471,8 +471,8 @@ export class RequestHandler implements RequestTracker {
 }
 
 /**
- * Rejects a new session. The reply includes `applied`, which tells the client to back off from this
- * partition and not from the whole node.
+ * The reply includes `applied`, which tells the client to back off from this partition and not from
+ * the whole node.
  */
 function tooManySessions({ state }: Replica): ReplyContent {
   const message =

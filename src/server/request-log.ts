@@ -86,7 +86,6 @@ export class RequestLog {
     }
   }
 
-  /** Calls `localClient.shedMs`, and counts the request as rejected if the result is above 0. */
   shedMs(localClient: RequestRouter, kind: CallOperation['kind'], key: Uint8Array): number {
     const waitMs = localClient.shedMs(kind, key)
     if (waitMs > 0) this.shed++
@@ -180,7 +179,7 @@ function isLongPoll({ kind }: { readonly kind: string }): boolean {
   return kind === 'watch' || kind === 'await-grant'
 }
 
-/** Returns the log fields for a call's group. A transaction is logged under its anchor group. */
+/** A transaction is logged under its anchor group. */
 function groupFields(operation: CallOperation, outcome: CallOutcome): Fields {
   const sizes =
     operation.kind === 'transact'
@@ -192,7 +191,6 @@ function groupFields(operation: CallOperation, outcome: CallOutcome): Fields {
   return { group: outcome.id.anchor, groups: outcome.groups.length, ...sizes }
 }
 
-/** The `kind` label: writes are split by operation type, and gets by consistency level. */
 function kindOf({ kind, consistency, body }: Request): string {
   if (kind === 'mutate') return operationTypeOf(body) ?? 'garbled'
   if (kind !== 'get' || consistency === 'strong') return kind

@@ -316,8 +316,8 @@ function withDiskFault<T>(action: string, run: () => T): T {
 }
 
 /**
- * Returns the HTTP URL to advertise. A wildcard host is replaced by a host from the node's
- * multiaddrs; the result is empty if they contain no usable host.
+ * A wildcard host is replaced by a host from the node's multiaddrs; the result is empty if they
+ * contain no usable host.
  */
 export function announcedHttp(url: URL, addresses: readonly string[]): string {
   if (!WILDCARD_HOSTS.has(url.hostname)) return url.origin

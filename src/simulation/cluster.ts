@@ -119,7 +119,7 @@ export class SimulatedCluster {
     return true
   }
 
-  /** The nodes that must make progress: started, not absent, and with an undamaged disk. */
+  /** The nodes that must make progress. */
   get intactNodes(): readonly SimulatedNode[] {
     return this.nodes.filter(({ diskLoss, absence, boots }) => {
       return boots > 0 && diskLoss === undefined && absence === undefined
@@ -152,7 +152,6 @@ export class SimulatedCluster {
     return undefined
   }
 
-  /** Whether every intact node runs without a problem and knows the leaders of all its groups. */
   get isHealthy(): boolean {
     return this.intactNodes.every(({ server, process }) => {
       if (server === undefined || process?.paused || problemOf(server) !== undefined) return false
@@ -280,7 +279,6 @@ export class SimulatedCluster {
   }
 }
 
-/** Returns the first problem of a node: not ready, short of disk space, or a damaged replica. */
 export function problemOf({ notReadyReasons, diskMonitor, host }: NodeServer): string | undefined {
   if (notReadyReasons.length > 0) return notReadyReasons[0]
   if (diskMonitor.level !== 'ok') return `its disk is ${diskMonitor.level}`

@@ -75,7 +75,7 @@ export class SimulatedDisk implements Disk {
     this.#syncMs = options.syncMs ?? [0.1, 2]
   }
 
-  /** Binds the disk to `process`. Pending completions are dropped when the process ends. */
+  /** Pending completions are dropped when the process ends. */
   attach(process: Process): void {
     this.#process = process
   }
@@ -141,7 +141,7 @@ export class SimulatedDisk implements Disk {
     return new Map([...this.#files].map(([name, file]) => [name, contentOf(file)]))
   }
 
-  /** Replaces the contents with `image`. No process may be attached. */
+  /** No process may be attached. */
   restore(image: DiskImage): void {
     assert(
       this.#process === undefined,

@@ -39,7 +39,6 @@ export function walBytes(sizes: readonly number[], blockBytes = BLOCK_BYTES): nu
   return layOut(sizes, blockBytes).at(-1)?.to ?? 0
 }
 
-/** Returns the indexes of the batches that recovery finds after `damage`. */
 export function survivingBatches(
   sizes: readonly number[],
   damage: WalDamage,

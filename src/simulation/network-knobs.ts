@@ -11,7 +11,6 @@ export interface NetworkKnobs {
   reorder: number
   /** Probability that a frame is replayed seconds later, possibly after either side restarted. */
   replay: number
-  /** Maximum extra delay of a reordered frame. */
   reorderMs: number
   /** Time until a link across a network partition breaks. */
   linkTimeoutMs: readonly [number, number]

@@ -159,7 +159,6 @@ export class Simulator {
     }
   }
 
-  /** Runs events until virtual time `until`, or until none is left. */
   runUntil(until: number): void {
     while (this.#queue.length > 0) {
       const event = this.#queue.peek()

@@ -130,7 +130,7 @@ export class SimulatedStore implements StateStore {
     return this.#wals.map((log) => walBytes(sizesOf(log), this.#blockBytes))
   }
 
-  /** Damages the write-ahead log with index `log`. No process may be attached. */
+  /** No process may be attached. */
   damageLog(log: number, damage: WalDamage): void {
     assert(this.#process === undefined, 'cannot damage the write-ahead log of an open store')
     const logs = this.#wals
@@ -183,7 +183,7 @@ export class SimulatedStore implements StateStore {
     return new Map(this.#content.values)
   }
 
-  /** Replaces the contents with `image`. No process may be attached. */
+  /** No process may be attached. */
   restore(image: StoreImage): void {
     assert(this.#process === undefined, 'cannot restore an image into an open store')
     this.#content = { values: new Map(image), order: undefined }

@@ -137,10 +137,7 @@ export class QueueCheck {
    */
   readonly #keys = new MultisetHash()
 
-  /**
-   * Adds an idempotency record or a row of the eviction queue to the check. Each row must be added
-   * only once. Throws Malformed.
-   */
+  /** Each row must be added only once. Throws Malformed. */
   add(key: Uint8Array, value: Uint8Array): void {
     if (key[0] === IDEMPOTENCY_PREFIX[0]) {
       decodeIdempotencyRecord(value)

@@ -93,10 +93,7 @@ export class PreparedParts {
   readonly #locks = new Map<string, Lock>()
   readonly #rows = new DirtyRows<PreparedPart>(rowsOf)
 
-  /**
-   * Loads the prepared transactions and the keys that they lock. Throws Malformed if `rows` are
-   * inconsistent.
-   */
+  /** Throws Malformed if `rows` are inconsistent. */
   constructor(rows: readonly Row[]) {
     for (const part of loadParts(rows)) {
       this.#index(part)

@@ -18,7 +18,6 @@ export interface KeyRecord {
   readonly value: Uint8Array
   /** The revision of the last write, taken from the group's counter. */
   readonly revision: number
-  /** The revision at which the key was created. */
   readonly created: number
   /** The group time (Unix ms) from which the key counts as absent. */
   readonly expiresAt?: number
@@ -62,7 +61,6 @@ interface StoredKey {
 
 /** The longest safe integer as text: -9007199254740991. */
 const DIGITS_MAX = 17
-/** The number of hash buckets that `absentSince` tracks. */
 const BUCKETS = 1_024
 
 interface Content {
@@ -271,7 +269,6 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
   return { value: reader.raw(reader.remaining), revision, created, ...expiry, ...more }
 }
 
-/** Returns a copy of a stored record with an empty value. */
 export function withoutValue(stored: Uint8Array): Uint8Array {
   return stored.slice(0, stored.length - decodeRecord(stored).value.length)
 }
@@ -470,7 +467,7 @@ export class ExpiryIndex {
     this.#hash = hash
   }
 
-  /** Changes the expiry time of `key` from `before` to `after`. Undefined means no TTL. */
+  /** Undefined means no TTL. */
   update(key: Uint8Array, before: number | undefined, after: number | undefined): void {
     if (before === after) return
     if (before !== undefined) this.#remove(expiryKey(before, key))

@@ -131,7 +131,6 @@ export class Locks {
     return { holders: this.#holders, waiters: this.#waiters }
   }
 
-  /** Replaces the listener, and calls its `onTtlStart` for every existing entry. */
   listen(listener: LockListener): void {
     this.#listener = listener
     for (const [lock, entry] of this.entries()) listener.onTtlStart(lock, entry)
@@ -334,7 +333,6 @@ export class Locks {
     return grantOf(entry)
   }
 
-  /** Removes the entry, then grants the lock to as many waiters as possible. */
   #end(lock: LockRecord, entry: LockEntry, time: number, why: 'released' | 'expired'): void {
     if (entry.token > 0) {
       lock.holders.splice(lock.holders.indexOf(entry), 1)
@@ -390,7 +388,7 @@ function holderOf({ holders }: LockRecord, number: number): LockEntry | undefine
 
 const grantOf = ({ token, ttlMs }: LockEntry): Granted => ({ type: 'granted', token, ttlMs })
 
-/** Describes the earliest holder. Requires: the lock is held. */
+/** Requires: the lock is held. */
 function firstHolder({ holders }: LockRecord, time: number): LockHolder {
   const { owner, since } = holders[0] as LockEntry
   return { owner, heldMs: Math.max(0, time - since) }
@@ -425,7 +423,7 @@ export function decodeLock(key: Uint8Array, value: Uint8Array): LockRecord {
   return lock
 }
 
-/** Checks the invariants of a lock. Throws Malformed. */
+/** Throws Malformed. */
 function checkLock({ token, freed, holders, queue }: LockRecord): void {
   if (holders.length === 0 ? freed === 0 || queue.length > 0 : freed !== 0) {
     throw new Malformed('the "freed" field of a lock contradicts its holders or waiters')

@@ -373,7 +373,6 @@ function newSession(id: SessionId, minKnownApplied: number, context: CommandPosi
   }
 }
 
-/** The approximate number of keys in a result, as a measure of its size. */
 function keysIn(result: Result): number {
   if (result.type !== 'transacted') return 1
   return result.votes.reduce((sum, { results }) => sum + results.length + 1, 1)

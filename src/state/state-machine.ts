@@ -488,7 +488,7 @@ function sweepKeys(
   }
 }
 
-/** Applies a lock operation. A release is blocked while a prepared transaction needs the lock. */
+/** A release is blocked while a prepared transaction needs the lock. */
 function runLock(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
   operation: ClientLockOperation,
@@ -510,7 +510,7 @@ function runLock(
   }
 }
 
-/** Expires lock entries. Locks that a prepared transaction needs are left for a later attempt. */
+/** Locks that a prepared transaction needs are left for a later attempt. */
 function expireLocks(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
   operation: Extract<LockOperation, { readonly type: 'expire' }>,

@@ -310,7 +310,6 @@ export class Transactions {
     return decision
   }
 
-  /** Drops the given records unless they are still pending. */
   forget(transactions: readonly TransactionId[]): Result {
     for (const id of transactions) {
       const record = this.#records.get(id)
@@ -321,7 +320,7 @@ export class Transactions {
     return { type: 'done' }
   }
 
-  /** Drops all records. Requires: none is pending, and no part is prepared. */
+  /** Requires: none is pending, and no part is prepared. */
   clear(): void {
     assert(this.#prepared.count === 0, 'a part of a transaction is not resolved')
     for (const record of [...this.#records.all()]) {
@@ -350,7 +349,7 @@ export class Transactions {
     return decision.type === 'aborted' || decision.type === 'not-run' ? ABORTED : decision
   }
 
-  /** Claims the idempotency key. Returns undefined if the transaction may run. */
+  /** Returns undefined if the transaction may run. */
   #claim(
     idempotent: IdempotentTransaction,
     { time }: CommandPosition
@@ -363,8 +362,8 @@ export class Transactions {
   }
 
   /**
-   * Returns the transaction's outcome. Looks in the session before the transaction record, because
-   * the session also has the votes or the abort reason.
+   * Looks in the session before the transaction record, because the session also has the votes or
+   * the abort reason.
    */
   #decision(id: TransactionId): Result {
     const stored = this.#sessions.find(id.session)?.results.get(id.seq)
@@ -405,7 +404,6 @@ export class Transactions {
     return { group: this.#group, applied: index, results }
   }
 
-  /** Runs the checks, then the writes as a dry run. */
   #evaluate({ checks, writes }: Work, context: CommandContext): Evaluation | Blocked | AbortReason {
     const required = checks.filter(isLockCheck).filter(({ guard }) => !guard)
     const keyChecks = checks.filter(isKeyCheck)
@@ -495,8 +493,8 @@ export class IdempotentTransactions {
   }
 
   /**
-   * Claims the idempotency key. Returns undefined if the transaction may run. Otherwise returns
-   * either the result for the client, or the id of an earlier attempt that is still pending.
+   * Returns undefined if the transaction may run. Otherwise returns either the result for the
+   * client, or the id of an earlier attempt that is still pending.
    */
   claim(
     idempotent: IdempotentTransaction,
@@ -589,7 +587,6 @@ function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockChec
   return checks.filter(isLockCheck).filter((one) => one.guard && locks.isHeld(one, one.token))
 }
 
-/** Whether another transaction has a pessimistic lock on any of the checked or written keys. */
 function isLockedByOthers(
   locks: Locks,
   { checks, writes }: Work,

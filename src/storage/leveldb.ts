@@ -96,7 +96,6 @@ function toOpenError(directory: string, error: unknown): Error {
   return toDiskFault(`open ${directory}`, cause ?? error)
 }
 
-/** Describes who has the store open, based on LevelDB's lock error. */
 function lockHolder({ message }: Error): string {
   const isOwn = message.includes('already held by process')
   return isOwn ? 'another node of this process' : 'another process'

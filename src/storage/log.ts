@@ -305,7 +305,7 @@ class SegmentedLog implements NodeLog {
     return bytes
   }
 
-  /** Writes one record. `entries` must not be empty. */
+  /** `entries` must not be empty. */
   #writeEntries(kind: RecordKind, group: GroupId, entries: readonly Entry[]): RecordPosition {
     const buffer = this.#buffer
     const at = this.#begin(kind, group)
@@ -331,7 +331,6 @@ class SegmentedLog implements NodeLog {
     return at
   }
 
-  /** Starts a new segment, with a checkpoint, if the current one is full. */
   #rotateIfFull(): void {
     const last = this.#segments.newest
     const full = last === undefined || last.bytes >= this.#segmentBytes
@@ -426,7 +425,6 @@ class SegmentedLog implements NodeLog {
     })
   }
 
-  /** Reads a record from the disk, or from the buffer if it is not written yet. */
   #read(run: RecordRun): EntryCursor {
     const target = this.#target()
     const pending = run.segment === target.number && run.offset >= target.bytes

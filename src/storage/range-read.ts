@@ -78,7 +78,6 @@ export function readRange(
 const ascending = (a: Uint8Array, b: Uint8Array): number => compareBytes(a, b)
 const descending = (a: Uint8Array, b: Uint8Array): number => compareBytes(b, a)
 
-/** The range has ended if a page has fewer than `limit` entries and less than PAGE_BYTES. */
 function isLastPage(entries: RangePage['entries'], limit: number): boolean {
   if (entries.length >= limit) return false
   let bytes = 0

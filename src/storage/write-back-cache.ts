@@ -66,7 +66,7 @@ export interface SnapshotWriter {
    * must not be changed until `done` is called.
    */
   finish(extra: readonly StateEntry[], done: Done): void
-  /** Abandons the replacement. The entries written so far are deleted in the background. */
+  /** The entries written so far are deleted in the background. */
   abort(): void
 }
 
@@ -264,7 +264,6 @@ export class WriteBackCache {
     this.#compactions.tick(now, level)
   }
 
-  /** Stops the background work, waits for pending writes and closes the store. */
   close(done: () => void): void {
     this.#cleaner.stop()
     this.#queue.drain(() => this.#store.close(done))

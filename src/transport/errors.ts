@@ -18,7 +18,6 @@ type ListenProblem =
   | 'in-use'
   /** No network interface has this address at the moment. */
   | 'not-available'
-  /** The host name does not resolve. */
   | 'unknown-host'
   | 'not-permitted'
   | 'other'

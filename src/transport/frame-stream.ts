@@ -102,7 +102,6 @@ export class FrameStream {
     return this.#queuedBytes + this.#stream.writeBufferLength
   }
 
-  /** `queuedBytes` as a fraction of its limit. */
   get fill(): number {
     return Math.min(1, this.queuedBytes / this.#queuedBytesMax)
   }
@@ -327,7 +326,6 @@ export class FrameReader {
   }
 }
 
-/** Returns a view of the frame, or a copy if the chunk is much larger; see PINNED_RATIO_MAX. */
 function sliceFrame({ buffer, byteOffset }: Uint8Array, start: number, end: number): Uint8Array {
   const view = new Uint8Array(buffer, byteOffset + start, end - start)
   return view.length * PINNED_RATIO_MAX < buffer.byteLength ? view.slice() : view

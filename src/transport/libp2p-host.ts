@@ -17,7 +17,6 @@ export interface Host {
   readonly self: PeerId
   /** The announced addresses, or else the listen addresses, with the `/p2p` suffix. */
   addresses(): readonly string[]
-  /** The configured addresses on which listening failed. */
   readonly failures: readonly ListenFailure[]
   /** Rejects with a libp2p error, which `dialFailureOf` classifies. */
   connect(address: string, signal: AbortSignal): Promise<Connection>

@@ -13,7 +13,6 @@ export type NoiseFactory = ReturnType<typeof noise>
 interface PatchCounts {
   sockets: number
   decoders: number
-  /** Streams whose window updates are batched. */
   windows: number
   /** Streams and connections that were patched to dispatch an event only if it has a listener. */
   events: number

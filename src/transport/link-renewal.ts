@@ -37,7 +37,6 @@ interface RenewalDeps {
   readonly register: (next: PeerConnection) => boolean
   readonly attach: (next: PeerConnection, stream: Stream, channel: Channel) => void
   readonly fail: (conn: PeerConnection, reason: string) => void
-  /** Moves the link from connection `old` to connection `next`. */
   readonly replace: (old: PeerConnection, next: PeerConnection) => void
   readonly onFrame: (conn: PeerConnection, frame: Uint8Array, channel: Channel) => void
   readonly close: (peer: PeerId, reason: string) => void

@@ -164,7 +164,6 @@ function describeUnderReplicated(placement: PlacementStatus): string {
 /** Estimates the remaining time of the moves from the duration of the completed ones. */
 export class MoveProgress {
   readonly #startedAt: number
-  /** The highest number of unfinished moves seen so far. */
   #peakMoves = 0
 
   constructor(now: number) {

@@ -52,7 +52,7 @@ const SETTINGS: Readonly<
   }
 }
 
-/** `keymesh cluster set`. Without arguments, lists the current settings. */
+/** Without arguments, lists the current settings. */
 export async function set(invocation: Invocation): Promise<CommandResult> {
   const [name, value] = invocation.args
   if (name === undefined)

@@ -23,7 +23,7 @@ const EXIT_SIGNAL_BASE = 128
 /** How long child processes may outlive an interrupted command before they get SIGTERM. */
 const DESCENDANT_GRACE_MS = 2_000
 
-/** `keymesh lock KEY -- COMMAND…`. Exits with the exit code of COMMAND. */
+/** Exits with the exit code of COMMAND. */
 export async function lock({
   args,
   values,

@@ -19,7 +19,7 @@ interface OutputFormat {
 /** Output is written in chunks of this size. The scan waits for each write (backpressure). */
 const CHUNK_CHARACTERS = 64 * 1024
 
-/** `keymesh scan`. Prints entries as they arrive. */
+/** Prints entries as they arrive. */
 export async function scan({ values, connection, signal }: Invocation): Promise<StreamedResult> {
   const isBase64url = values.get('base64url') === true
   const range = parseRange(values, isBase64url)

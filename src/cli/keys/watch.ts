@@ -8,7 +8,7 @@ import { writeStdout } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { formatBytes } from '../table.ts'
 
-/** `keymesh watch`. Runs until a signal arrives or standard output is closed. */
+/** Runs until a signal arrives or standard output is closed. */
 export async function watch(invocation: Invocation): Promise<StreamedResult> {
   const { values, connection, signal } = invocation
   const isBase64url = values.get('base64url') === true

@@ -133,7 +133,7 @@ export class LockRoutes {
   }
 }
 
-/** Acquires a lock. If the client disconnects first, stops waiting or releases the lock again. */
+/** If the client disconnects first, stops waiting or releases the lock again. */
 function acquireWhileConnected(
   { raw }: FastifyReply,
   backend: Backend,

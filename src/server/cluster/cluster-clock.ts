@@ -53,7 +53,6 @@ interface SortedReadings {
   readonly plausible: readonly number[]
 }
 
-/** The cluster time with which a process starts. */
 export interface InitialTime {
   readonly time: number
   /** How far the wall clock was stepped while the node was down; 0 if unknown. */
@@ -116,10 +115,7 @@ export class ClusterClock implements TrustedClock {
     return this.#isKnown
   }
 
-  /**
-   * Records the wall clock and the cluster time that `node` sent. `reported` is undefined if the
-   * node uses protocol version 1.
-   */
+  /** `reported` is undefined if the node uses protocol version 1. */
   onReport(node: NodeId, wall: number, reported?: ReportedTime): void {
     const monotonic = this.#clock.monotonic()
     this.#readings.set(node, {

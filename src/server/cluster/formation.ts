@@ -163,7 +163,6 @@ export class Formation {
     return linked.every((node) => node === self || peerLinks.link(node) !== undefined)
   }
 
-  /** Whether the peer knows of a cluster, according to its hello or its latest status. */
   #knowsCluster({ nodeId, clusterId, epoch }: Hello): boolean {
     return clusterId !== '' || (this.#reports.get(nodeId)?.epoch ?? epoch) > 0
   }

@@ -24,7 +24,6 @@ export class LeaderTable {
     for (const [group, entry] of this.#leaders) if (entry.node === node) this.#leaders.delete(group)
   }
 
-  /** Returns the leader known to the local replica, or else the one from status messages. */
   leaderOf(group: GroupId, replica: Replica | undefined): NodeId | undefined {
     const entry = this.#leaders.get(group)
     if (replica === undefined) return entry?.node

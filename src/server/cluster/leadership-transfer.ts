@@ -104,7 +104,7 @@ export class LeaderEvictor {
     step()
   }
 
-  /** Starts the transfers. Returns whether any transfer is in progress. */
+  /** Returns whether any transfer is in progress. */
   transferAll(): boolean {
     let isPending = false
     for (const replica of this.#host.replicas()) {

@@ -13,7 +13,7 @@ const REFUSAL_EXPLANATIONS: Readonly<Record<string, string>> = {
   wrong_cluster: 'the node belongs to another cluster'
 }
 
-/** The number of peers to remember. It bounds memory, since peers can use any number of ids. */
+/** Bounds memory, since peers can use any number of ids. */
 const LOGGED_PEERS_MAX = 1_000
 
 /** Logs link events. A repeated failure is logged again only when its reason changes. */

@@ -137,10 +137,7 @@ export class MapManager {
     if (isDuplicateOf(cluster, claim)) this.stopAsDuplicateOf(cluster)
   }
 
-  /**
-   * Stops this node because its cluster duplicates the older cluster `other`. The stop is graceful,
-   * so that peers are notified first.
-   */
+  /** The stop is graceful, so that peers are notified first. */
   stopAsDuplicateOf(other: ClusterId): void {
     const { membership, disk, broadcastRefusal, onRemoved } = this.#deps
     if (this.#isRemoved || !membership.isMember) return

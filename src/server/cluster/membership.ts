@@ -365,10 +365,7 @@ export class Registration {
   }
 }
 
-/**
- * Whether `record` matches `location`. Returns false for a node marked `down`, which makes it
- * register again.
- */
+/** Returns false for a node marked `down`, which makes it register again. */
 function isCurrent(record: NodeRecord, location: NodeLocation): boolean {
   if (record.state === 'down') return false
   const same = record.http === location.http && record.zone === location.zone

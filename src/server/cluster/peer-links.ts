@@ -108,7 +108,6 @@ export class PeerLinks {
     return this.#links.has(peer) ? 'peer' : 'client'
   }
 
-  /** Whether `peer` is linked, or was within the last `ms`. */
   isReachable(peer: PeerId, ms: number, now: number): boolean {
     return (
       this.#isLinkedOrSelf(peer) || now - (this.#lostAt.get(peer) ?? Number.NEGATIVE_INFINITY) < ms
@@ -268,8 +267,8 @@ export class PeerLinks {
   }
 
   /**
-   * Dials a seed. If the peer id in its address is already linked, the transport skips the dial, so
-   * the seed is marked as reached here.
+   * If the peer id in the seed's address is already linked, the transport skips the dial, so the
+   * seed is marked as reached here.
    */
   #dialSeed(seed: DialState, now: number): void {
     const [address = ''] = seed.addresses

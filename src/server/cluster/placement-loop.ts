@@ -82,7 +82,7 @@ export class PlacementLoop {
     }
   }
 
-  /** Returns the progress of moves. Call it on the system group's leader, with its current map. */
+  /** Call it on the system group's leader, with its current map. */
   placementStatus(map: ClusterMap): Omit<PlacementStatus, 'view'> {
     const { self, moveTracker } = this.#deps
     moveTracker.onReport(self, this.report)

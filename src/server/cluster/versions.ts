@@ -52,7 +52,6 @@ export class Versions {
     return this.#map()?.clusterVersion ?? 1
   }
 
-  /** Returns the reason if the current versions do not allow `operation`. */
   rejectionReason(operation: Operation): string | undefined {
     if (operation.type === 'change-cluster' && operation.change.type === 'upgrade') {
       return this.#upgradeRejectionReason(operation.change.version)

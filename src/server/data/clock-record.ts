@@ -51,7 +51,7 @@ export class ClockRecord {
     )
   }
 
-  /** Returns the write that stores the current clock readings. Requires `time.isKnown`. */
+  /** Requires `time.isKnown`. */
   write(time: ClusterClock): StateWrite {
     const stored = this.#sample(time.now())
     this.#stored = stored

@@ -107,7 +107,7 @@ export class DiskMonitor implements DiskSpace {
     return this.#storeFreeBytes() >= needed
   }
 
-  /** Measures the free space and refills the reserve. Call it a few times a second. */
+  /** Call it a few times a second. */
   tick(): void {
     try {
       this.#measure()
@@ -154,10 +154,7 @@ export class DiskMonitor implements DiskSpace {
   }
 }
 
-/**
- * Creates the monitor. Also returns a copy of `deps` whose `disk` is the monitored one. Throws
- * DiskFault.
- */
+/** Also returns a copy of `deps` whose `disk` is the monitored one. Throws DiskFault. */
 export function openDiskMonitor(
   deps: NodeDeps,
   fatal: (fault: Error) => void

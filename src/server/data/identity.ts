@@ -111,7 +111,7 @@ export function readIdentity(disk: Disk): Identity | undefined {
   return identity
 }
 
-/** The checksum in identity.json. Without it, a flipped bit could lower the boot count. */
+/** Without the checksum, a flipped bit could lower the boot count. */
 function identityChecksum({
   nodeId,
   storeId,

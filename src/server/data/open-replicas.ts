@@ -184,7 +184,7 @@ function openReplica(deps: OpenDeps, spec: ReplicaSpec, state: StateMachine): Re
   return createReplica(deps, { placement, id, start: startAt(snapshot, hardState, stable), state })
 }
 
-/** Returns the group's first snapshot. Its members always come from the bootstrap map. */
+/** The members always come from the bootstrap map. */
 function initialSnapshot({ bootstrapMap }: OpenDeps, group: GroupId): SnapshotMetadata {
   const placement = bootstrapMap().placements.find((candidate) => candidate.group === group)
   return { ...INITIAL_POSITION, configuration: { members: placement?.members ?? [] } }
@@ -287,8 +287,8 @@ function createReplica(deps: OpenDeps, { placement, id, start, state }: ReplicaP
 }
 
 /**
- * Returns the replicas that this node must run. A replica in the log is included even if `map`
- * omits it, because its group may still need it for a quorum.
+ * A replica in the log is included even if `map` omits it, because its group may still need it for
+ * a quorum.
  */
 export function replicasToOpen(
   map: ClusterMap,

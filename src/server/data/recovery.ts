@@ -92,7 +92,6 @@ const STATE_TOO_OLD = 'its state on this disk is older than its log'
 interface Survivor {
   readonly state: StateMachine
   readonly start: RecoveredGroup['start']
-  /** The last entry known to be committed. */
   readonly committed: Index
 }
 

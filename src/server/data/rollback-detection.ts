@@ -55,7 +55,7 @@ export class RollbackDetector {
     )
   }
 
-  /** Records a peer's incarnation. The caller must first check that `isStale` is false. */
+  /** The caller must first check that `isStale` is false. */
   observe({ storeId, bootCount, bootNonce, durableSequence }: Incarnation): void {
     const seen = this.#find(storeId)
     if (seen?.bootCount === bootCount) this.advance(storeId, durableSequence)

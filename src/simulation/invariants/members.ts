@@ -35,7 +35,6 @@ export class MembershipInvariants {
     return this.#of(group).map(({ configuration }) => configuration)
   }
 
-  /** Returns the configurations appended after the first `count`. */
   since(group: GroupId, count: number): readonly Configuration[] {
     return this.#appended.get(group)?.slice(count) ?? []
   }

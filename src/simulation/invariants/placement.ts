@@ -47,7 +47,6 @@ function misplaced(
   runningIds: ReadonlySet<NodeId>
 ): string | undefined {
   const target = members.map(({ node }) => node).sort()
-  // Skip the group if its placement includes a node that is not running.
   if (!target.every((node) => runningIds.has(node))) return undefined
   const holders: NodeId[] = []
   for (const { name, server } of running) {
