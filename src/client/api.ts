@@ -67,8 +67,8 @@ export interface DeleteOptions extends CallOptions, Condition {
 }
 
 /**
- * Identifies one grant of a lock. A `Lock` works as a fence in any namespace. In a plain object,
- * `key` is relative to the namespace whose method is called.
+ * Identifies one grant of a lock. A `Lock` works as a fence in any namespace. If you pass a plain
+ * `{ key, token }`, the namespace that you pass it to adds its prefix to `key`.
  */
 export interface Fence {
   readonly key: Key

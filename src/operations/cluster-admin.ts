@@ -15,7 +15,7 @@ const STATUS_UNKNOWN = markRepeatable(
 
 const TOO_FEW_NODES =
   'the number of nodes ($1) would be below the number of replicas ($2); ' +
-  'add a node first, or lower the number with "keymesh cluster set replicas N"'
+  'add a node first, or use fewer replicas with "keymesh cluster set replicas N"'
 
 /** Rejection codes of the system group that are also public error codes. */
 const PUBLIC_CODES: readonly Code[] = ['unknown_node', 'too_few_nodes']

@@ -81,7 +81,7 @@ class Deletion {
   }
 
   #end(failed: Failure | undefined): void {
-    // Include the indexes that the scan saw, so that session reads cannot return older data.
+    // Report each scanned group's applied index, so that later session reads see nothing older.
     for (const [group, applied] of this.#stream?.observed ?? [])
       this.#observeApplied(group, applied)
     const groups = [...this.#applied].map(([group, applied]) => ({ group, applied }))

@@ -25,7 +25,10 @@ export type TransactionStep =
   | { readonly type: 'get'; readonly key: Uint8Array }
 
 export type Condition = Check & {
-  /** For a `value` condition: whether a record with different bytes decodes to an equal value. */
+  /**
+   * Called when the stored bytes do not match a `value` condition. Returns true if they still
+   * decode to the expected value.
+   */
   readonly accepts?: (record: ReadRecord) => boolean
 }
 

@@ -283,8 +283,8 @@ export class Watcher {
     for (const { node } of this.#feeds) if (node !== undefined) serving.add(node)
     let isIdle = false
     for (const feed of this.#feeds) {
-      // Do not poll a confirmed feed again before the watch starts. Such polls return immediately,
-      // which would cause a busy loop.
+      // Until the watch starts, a poll only confirms the feed's starting position. Repeating it
+      // would return immediately and cause a busy loop.
       if (feed.isInFlight || (feed.isConfirmed && !this.#isStarted)) continue
       feed.node ??= this.#choose(feed, serving, now)
       const { node } = feed

@@ -49,7 +49,7 @@ export type WatchVerdict = (typeof WATCH_VERDICTS)[number]
 export interface WatchPage {
   readonly group: GroupId
   readonly verdict: WatchVerdict
-  /** If `verdict` is `ok`, no change up to this position is missing from the page. */
+  /** If `verdict` is `ok`, the page has all requested changes up to this position. */
   readonly upTo: number
   /** A log index at which all these changes had been applied, or 0 if there are no changes. */
   readonly applied: number

@@ -21,8 +21,9 @@ const PINNED_FACTOR_MAX = 2
 /** The fraction of the log's size limit that may be used to keep entries for lagging followers. */
 const RETAINED_RATIO = 0.5
 /**
- * Each tick moves twice as many bytes as were appended since the last tick, so that the log shrinks
- * under load. The amount is clamped to these bounds; the maximum protects the event loop.
+ * While the log is too large, each tick copies live entries out of the oldest segments: twice as
+ * many bytes as were appended since the last tick, so that the log shrinks under load. The amount
+ * is clamped to these bounds; the maximum protects the event loop.
  */
 const MOVED_BYTES_MIN = 256 * 1024
 const MOVED_BYTES_MAX = 2 * 1024 * 1024

@@ -35,7 +35,7 @@ import { StalenessTracker } from './staleness-tracker.ts'
 /** A proposal is submitted before the end of the turn once it reaches this size. */
 const ENTRY_BYTES_MAX = 512 * 1024
 const NONE: readonly Message[] = []
-/** A digest is saved every this many entries, so that replicas can compare at the same index. */
+/** The number of entries between saved digests. All replicas save them at the same indexes. */
 const CHECKPOINT_ENTRIES = 1_000
 const CHECKPOINTS_MAX = 4
 

@@ -21,8 +21,9 @@ const PLAIN = 1
 const FLAGS_COUNTERS = 2
 
 /**
- * Layout: version u8 · time, count varints · each command with its length. The version byte is
- * derived from `clusterVersion`, so that every replica applies the entry by the same rules.
+ * Layout: version (u8), time (varint), count (varint), then each command after its length. The
+ * version byte is derived from `clusterVersion`, so that every replica applies the entry by the
+ * same rules.
  */
 export function encodeBody(
   time: number,

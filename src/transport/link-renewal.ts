@@ -168,7 +168,7 @@ export class Renewals {
     return true
   }
 
-  /** Both sides have closed a stream of `old` after their last frame. */
+  /** Called when both sides have finished sending on a stream of the old connection. */
   onStreamEnd(old: PeerConnection, channel: Channel): void {
     old.finished.add(channel)
     if (old.finished.size < (old.bulk === undefined ? 1 : 2)) return

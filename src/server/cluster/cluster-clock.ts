@@ -72,8 +72,8 @@ export interface InitialTime {
  *
  * After a reboot or on a new disk, a node has only its wall clock and does not know the cluster
  * time. It learns the time from a node that knows it. If there is none, a rebooted node compares
- * its clock with at least one other, and a new node needs a majority. Otherwise new nodes would
- * copy a single wrong clock and then outvote the correct ones.
+ * its clock with at least one other, and a new node needs a majority. Without these rules, new
+ * nodes would copy a single wrong clock and then outvote the correct ones.
  */
 export class ClusterClock implements TrustedClock {
   readonly #clock: Clock
