@@ -18,6 +18,7 @@ export interface KeyRecord {
   readonly value: Uint8Array
   /** The revision of the last write, taken from the group's counter. */
   readonly revision: number
+  /** The revision at which the key was created. */
   readonly created: number
   /** The group time (Unix ms) from which the key counts as absent. */
   readonly expiresAt?: number

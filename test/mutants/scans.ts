@@ -69,8 +69,8 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/keys.ts',
-        from: '    if (current !== undefined) {\n      // The sweeper',
-        to: '    if (current !== undefined && context.time < 0) {\n      // The sweeper'
+        from: '    if (current !== undefined) {\n      // The key has not',
+        to: '    if (current !== undefined && context.time < 0) {\n      // The key has not'
       },
       {
         file: 'src/replication/ttl-sweeper.ts',

@@ -81,8 +81,7 @@ export function injectProcessFault(
     }
     case 'clock-jump': {
       const drawn = pick(random, JUMPS_MS_MAX)
-      // Keep the jump small if a node runs an old version: such a node uses the wall clock, so a
-      // jump of hours would expire idempotency keys.
+      // Old versions use the wall clock, where a jump of hours would expire idempotency keys.
       const isMixed = cluster.nodes.some(({ version }) => version !== undefined)
       const ms = JUMP_MS_MIN + random.below(isMixed ? JUMPS_MS_MAX[0] : drawn)
       const isForward = random.below(2) === 0
