@@ -38,7 +38,8 @@ async function onTerminal(
 ): Promise<readonly [before: string, after: string]> {
   const words = [process.execPath, BIN, 'start', '--data', join(sandbox.directory, data)]
   const line = [...words, ...FREE, ...args].map((word) => `'${word}'`).join(' ')
-  const { NO_COLOR: _, FORCE_COLOR: __, ...own } = process.env
+  // Node.js also turns colours off if CI is set.
+  const { NO_COLOR: _, FORCE_COLOR: __, CI: ___, ...own } = process.env
   const child = spawn('script', ['-qec', `exec ${line}`, '/dev/null'], {
     env: { ...own, TERM: 'xterm-256color', ...environment },
     stdio: 'pipe'
