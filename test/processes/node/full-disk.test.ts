@@ -31,9 +31,22 @@ function openSandbox(
   return { disk, sandbox }
 }
 
-const request = async (url: string, path: string, init?: RequestInit): Promise<TextResponse> => {
-  const response = await fetch(`${url}${path}`, init)
-  return { status: response.status, text: await response.text() }
+type TimedResponse = TextResponse & { readonly tookMs: number }
+
+/**
+ * Repeats a request that is answered with 429. On a small disk the write-back cache holds only a
+ * few MiB, so even one writer can fill it before a flush ends.
+ */
+async function request(url: string, path: string, init?: RequestInit): Promise<TimedResponse> {
+  let last: TimedResponse = { status: 0, text: '', tookMs: 0 }
+  await until(`the node admits ${path}`, async () => {
+    const startedAt = performance.now()
+    const response = await fetch(`${url}${path}`, init)
+    const text = await response.text()
+    last = { status: response.status, text, tookMs: performance.now() - startedAt }
+    return last.status !== 429
+  })
+  return last
 }
 
 /** Polls `holds` every 100 ms for up to 20 s. */
@@ -61,8 +74,10 @@ async function writeUntilRefused(url: string): Promise<Map<string, string>> {
   const acknowledged = new Map<string, string>()
   for (let i = 0; i < 400; i++) {
     const value = randomBytes(150_000).toString('hex')
-    const startedAt = performance.now()
-    const { status, text } = await request(url, `/v1/kv/k${i}`, { method: 'PUT', body: value })
+    const { status, text, tookMs } = await request(url, `/v1/kv/k${i}`, {
+      method: 'PUT',
+      body: value
+    })
     if (status === 200) {
       acknowledged.set(`k${i}`, value)
       continue
@@ -70,7 +85,7 @@ async function writeUntilRefused(url: string): Promise<Map<string, string>> {
     // A leadership transfer can leave the outcome of a write unknown.
     if (status === 504) continue
     expect([status, JSON.parse(text)]).toMatchObject([503, { error: REFUSED }])
-    expect(performance.now() - startedAt).toBeLessThan(4_000)
+    expect(tookMs).toBeLessThan(4_000)
     return acknowledged
   }
   throw new Error('the small disk accepted 400 values of 300 KB')
