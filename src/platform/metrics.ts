@@ -83,6 +83,11 @@ export function labelled<S>(
   return { ...description, type, divisor: 1, read }
 }
 
+/** The samples of a metric with one label; the property names are the label values. */
+export function samplesOf(values: Readonly<Record<string, Sample['value']>>): Sample[] {
+  return Object.entries(values).map(([label, value]) => ({ labels: [label], value }))
+}
+
 function singleSample<S>(
   read: (source: S) => number | Histogram | undefined
 ): (source: S) => readonly Sample[] {

@@ -1,9 +1,18 @@
-import { counter, gauge, labelled, type Metric, type Sample, timing } from '../platform/metrics.ts'
+import {
+  counter,
+  gauge,
+  labelled,
+  type Metric,
+  type Sample,
+  samplesOf,
+  timing
+} from '../platform/metrics.ts'
 import { DISK_LEVELS } from '../protocol/limits.ts'
+import type { Replica } from '../replication/replica.ts'
 import type { PeerTraffic } from '../transport/traffic.ts'
 import type { Caller } from './cluster/peer-links.ts'
 import { readinessProblems } from './node.ts'
-import { GROUP_METRICS, type MetricsSource } from './replica-metrics.ts'
+import { GROUP_METRICS, type MetricsSource, replicaMax, replicaSum } from './replica-metrics.ts'
 import type { RequestLog } from './request-log.ts'
 
 const MS_PER_SECOND = 1_000
@@ -36,36 +45,33 @@ const CLUSTER_METRICS: readonly Metric<MetricsSource>[] = [
     },
     ({ server }) => {
       const { moving, waiting } = server.placementLoop.report
-      return [
-        { labels: ['running'], value: moving.length },
-        { labels: ['waiting'], value: waiting }
-      ]
+      return samplesOf({ running: moving.length, waiting })
     }
   )
 ]
 
 /** Only leaders report locks, so the sum over all nodes counts each lock once. */
 const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
-  gauge(
+  replicaSum(
     'keymesh_lock_holders',
     'Lock holders in partitions that this node leads; a shared lock counts once per holder.',
-    ({ groups }) => groups.locks.holders
+    (replica) => ledLocks(replica).holders
   ),
-  gauge(
+  replicaSum(
     'keymesh_lock_waiters',
     'Queued lock waiters in partitions that this node leads.',
-    ({ groups }) => groups.locks.waiters
+    (replica) => ledLocks(replica).waiters
   ),
-  gauge(
+  replicaMax(
     'keymesh_group_lock_places_max',
     'Highest number of lock holders and waiters in one partition that this node leads; the ' +
       'limit is 20,000.',
-    ({ groups }) => groups.locks.entriesMax
+    (replica) => ledLocks(replica).holders + ledLocks(replica).waiters
   ),
-  gauge(
+  replicaSum(
     'keymesh_lock_waiting',
     'Requests on this node that are waiting for a lock to be granted.',
-    ({ groups }) => groups.locks.waiting
+    ({ lockWaits }) => lockWaits.count
   ),
   counter(
     'keymesh_lock_grants_total',
@@ -154,11 +160,7 @@ const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
       help: 'Multi-partition transactions that this node aborted as coordinator, by reason.',
       labels: ['reason']
     },
-    ({ server }) =>
-      [...server.transactions.coordinator.counts.aborted].map(([reason, value]) => ({
-        labels: [reason],
-        value
-      }))
+    ({ server }) => samplesOf(Object.fromEntries(server.transactions.coordinator.counts.aborted))
   ),
   counter(
     'keymesh_transactions_recovered_total',
@@ -184,37 +186,33 @@ const TRANSACTION_METRICS: readonly Metric<MetricsSource>[] = [
     },
     ({ server }) => {
       const { preparedMs, decidedMs, resolvedMs } = server.transactions.coordinator.counts
-      return [
-        { labels: ['prepare'], value: preparedMs },
-        { labels: ['decide'], value: decidedMs },
-        { labels: ['resolve'], value: resolvedMs }
-      ]
+      return samplesOf({ prepare: preparedMs, decide: decidedMs, resolve: resolvedMs })
     }
   ),
-  gauge(
+  replicaSum(
     'keymesh_transaction_records',
     'Transaction records in the replicas on this node.',
-    ({ groups }) => groups.transactions.records
+    ({ state }) => [...state.transactions.records()].length
   ),
-  gauge(
+  replicaSum(
     'keymesh_transaction_intents',
     'Keys on this node with a pending write of an undecided transaction.',
-    ({ groups }) => groups.transactions.intents
+    (replica) => holdsOf(replica).filter(({ type }) => type === 'write').length
   ),
-  gauge(
+  replicaSum(
     'keymesh_transaction_read_locks',
     'Keys on this node that an undecided transaction has locked for reading.',
-    ({ groups }) => groups.transactions.readLocks
+    (replica) => holdsOf(replica).filter(({ type }) => type !== 'write').length
   ),
-  gauge(
+  replicaSum(
     'keymesh_transaction_waiting',
     'Requests on this node that are blocked by an undecided transaction.',
-    ({ groups }) => groups.transactions.waiting
+    ({ intentWaits }) => intentWaits.count
   ),
-  gauge(
+  replicaMax(
     'keymesh_transaction_oldest_age_seconds',
     'Age of the oldest prepared transaction or transaction record on this node.',
-    ({ groups }) => groups.transactions.oldestMs / 1_000
+    (replica) => oldestTransactionMs(replica) / 1_000
   )
 ]
 
@@ -328,11 +326,7 @@ const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
       help: 'Current adaptive limit on requests in progress, for reads and for mutations.',
       labels: ['class']
     },
-    ({ server }) =>
-      Object.entries(server.requestHandler.limits).map(([name, value]) => ({
-        labels: [name],
-        value
-      }))
+    ({ server }) => samplesOf(server.requestHandler.limits)
   ),
   gauge(
     'keymesh_requests_limit_bytes',
@@ -392,6 +386,18 @@ export const NODE_METRICS: readonly Metric<MetricsSource>[] = [
   ...WATCH_METRICS,
   ...LINK_METRICS
 ]
+
+const ledLocks = ({ isLeader, state }: Replica) =>
+  isLeader ? state.locks.counts : { holders: 0, waiters: 0 }
+
+const holdsOf = ({ state }: Replica) =>
+  [...state.transactions.parts()].flatMap(({ holds }) => holds)
+
+function oldestTransactionMs({ state: { transactions }, clock }: Replica): number {
+  const now = clock.peek()
+  const open = [...transactions.records(), ...transactions.parts()]
+  return open.reduce((oldest, { time }) => Math.max(oldest, now - time), 0)
+}
 
 function requestCounts({ stats }: RequestLog): Sample[] {
   return CALLERS.flatMap((caller) =>

@@ -44,7 +44,6 @@ import {
   type NodeOptions,
   TemporaryFailure
 } from './options.ts'
-import { collectReplicaStats, type MetricsSource } from './replica-metrics.ts'
 
 const KEY_FILE = 'node.key'
 
@@ -120,7 +119,12 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
   logOpened(server, options, logger)
   const metrics = (): string => {
     const logLinesDropped = logger.linesDropped ?? 0
-    return renderMetrics({ server, traffic: transport.traffic(), disk, logLinesDropped })
+    return metricsText(NODE_METRICS, {
+      server,
+      traffic: transport.traffic(),
+      disk,
+      logLinesDropped
+    })
   }
   http?.serve(createHttpBackend(server, metrics))
   const p2p = transport.addresses()[0] ?? `/p2p/${transport.self}`
@@ -189,10 +193,6 @@ function createHttpBackend(server: NodeServer, metrics: () => string): Backend {
     isReachable: (node) => server.isReachable(node),
     metrics
   }
-}
-
-function renderMetrics(source: Omit<MetricsSource, 'groups'>): string {
-  return metricsText(NODE_METRICS, { ...source, groups: collectReplicaStats(source.server.host) })
 }
 
 const logDirectory = (data: string): string => path.join(data, 'log')

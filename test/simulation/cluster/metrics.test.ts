@@ -3,7 +3,6 @@ import { metricsText } from '../../../src/http/metrics.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { CallOperation } from '../../../src/routing/types.ts'
 import { NODE_METRICS } from '../../../src/server/metrics.ts'
-import { collectReplicaStats } from '../../../src/server/replica-metrics.ts'
 import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { DiskCounts } from '../../../src/storage/disk-metrics.ts'
 import {
@@ -54,9 +53,8 @@ class Scraper {
   scrape(): string[] {
     return this.#cluster.nodes.flatMap(({ name, server }) => {
       if (server === undefined) return []
-      const groups = collectReplicaStats(server.host)
       const own = { disk: new DiskCounts(), logLinesDropped: 0 }
-      const source = { server, groups, traffic: [], ...own }
+      const source = { server, traffic: [], ...own }
       const next = parseMetrics(metricsText(NODE_METRICS, source))
       const before = this.#last.get(server)
       this.#last.set(server, next)

@@ -4,7 +4,6 @@ import { HTTP_METRICS, metricsText } from '../../../src/http/metrics.ts'
 import type { Metric } from '../../../src/platform/metrics.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { NODE_METRICS } from '../../../src/server/metrics.ts'
-import { collectReplicaStats } from '../../../src/server/replica-metrics.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { DiskCounts } from '../../../src/storage/disk-metrics.ts'
@@ -61,7 +60,6 @@ function scrapes(puts: number, gets: number): Scrape[] {
     if (server === undefined) throw new Error('a node is down')
     const source = {
       server,
-      groups: collectReplicaStats(server.host),
       traffic: [],
       logLinesDropped: 0,
       disk: new DiskCounts()
