@@ -1,6 +1,6 @@
 import type { StreamMuxerFactory } from '@libp2p/interface'
 import { isError } from '../platform/errors.ts'
-import { boundMethod, type Method, type NoiseFactory } from './libp2p-patches.ts'
+import { boundMethod, type Method, type NoiseFactory, withHandshakeHook } from './libp2p-patches.ts'
 
 /** Aborts a connection at its socket. Idempotent, and never throws. */
 type AbortConnection = (error: Error) => void
@@ -35,27 +35,12 @@ export function containListener(listener: object): void {
 }
 
 export function containedNoise(factory: NoiseFactory): NoiseFactory {
-  return (components) => {
-    const encrypter = factory(components)
-    const inbound = encrypter.secureInbound.bind(encrypter)
-    const outbound = encrypter.secureOutbound.bind(encrypter)
-    encrypter.secureInbound = async (underlying, options) =>
-      containSecured(underlying, await inbound(underlying, options))
-    encrypter.secureOutbound = async (underlying, options) =>
-      containSecured(underlying, await outbound(underlying, options))
-    return encrypter
-  }
-}
-
-function containSecured<T extends { readonly connection: object }>(
-  underlying: object,
-  secured: T
-): T {
-  const abortConnection = aborters.get(underlying)
-  if (abortConnection === undefined) return secured
-  aborters.set(secured.connection, abortConnection)
-  containStream(secured.connection, abortConnection)
-  return secured
+  return withHandshakeHook(factory, (underlying, connection) => {
+    const abortConnection = aborters.get(underlying)
+    if (abortConnection === undefined) return
+    aborters.set(connection, abortConnection)
+    containStream(connection, abortConnection)
+  })
 }
 
 /** Wraps yamux so that an exception in a stream aborts the connection, not the process. */

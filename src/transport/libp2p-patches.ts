@@ -81,12 +81,24 @@ export function patchedNoise(
   init: Parameters<typeof noise>[0],
   patchCounts: PatchCounts
 ): NoiseFactory {
+  return withHandshakeHook(noise(init), (_, connection) => patchDecoder(connection, patchCounts))
+}
+
+/** Calls `onSecured` after each Noise handshake, with the TCP and the encrypted connection. */
+export function withHandshakeHook(
+  factory: NoiseFactory,
+  onSecured: (underlying: object, connection: object) => void
+): NoiseFactory {
   return (components) => {
-    const encrypter = noise(init)(components)
-    const inbound = encrypter.secureInbound.bind(encrypter)
-    const outbound = encrypter.secureOutbound.bind(encrypter)
-    encrypter.secureInbound = async (...args) => patchDecoder(await inbound(...args), patchCounts)
-    encrypter.secureOutbound = async (...args) => patchDecoder(await outbound(...args), patchCounts)
+    const encrypter = factory(components)
+    for (const name of ['secureInbound', 'secureOutbound'] as const) {
+      const secure = encrypter[name].bind(encrypter)
+      encrypter[name] = async (underlying, options) => {
+        const secured = await secure(underlying, options)
+        onSecured(underlying, secured.connection)
+        return secured
+      }
+    }
     return encrypter
   }
 }
@@ -99,25 +111,20 @@ interface ByteList {
   consume(bytes: number): void
 }
 
-function patchDecoder<T extends { readonly connection: unknown }>(
-  secured: T,
-  patchCounts: PatchCounts
-): T {
-  const { connection } = secured
+function patchDecoder(connection: object, patchCounts: PatchCounts): void {
   skipUnobservedEvents(connection)
   skipUnobservedEvents((connection as Record<string, unknown>).stream)
-  const decoder = (secured.connection as Record<string, unknown>).decoder
-  if (boundMethod(decoder, 'decode') === undefined) return secured
+  const decoder = (connection as Record<string, unknown>).decoder
+  if (boundMethod(decoder, 'decode') === undefined) return
   const internals = decoder as Record<string, unknown>
   const { buffer, maxBufferSize } = internals
   const complete = ['append', 'get', 'sublist', 'consume'].every(
     (name) => boundMethod(buffer, name) !== undefined
   )
-  if (!complete || typeof maxBufferSize !== 'number') return secured
+  if (!complete || typeof maxBufferSize !== 'number') return
   const list = buffer as ByteList
   internals.decode = (bytes: unknown) => splitRecords(list, bytes, maxBufferSize)
   patchCounts.decoders++
-  return secured
 }
 
 /** Appends `bytes` to `list` and yields the complete Noise records (u16 length, ciphertext). */

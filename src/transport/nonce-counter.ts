@@ -1,5 +1,5 @@
 import type { Connection } from '@libp2p/interface'
-import type { NoiseFactory } from './libp2p-patches.ts'
+import { type NoiseFactory, withHandshakeHook } from './libp2p-patches.ts'
 
 /** The Noise library has a 32-bit nonce per direction, and fails when it runs out. */
 export const RECORDS_MAX = 2 ** 32
@@ -47,32 +47,17 @@ const counters = new WeakMap<object, NonceCounter>()
 
 /** Wraps Noise to count the encrypted messages of each connection, using Noise's metrics hooks. */
 export function countedNoise(factory: NoiseFactory): NoiseFactory {
-  return (components) => {
-    const encrypter = factory(components)
-    const inbound = encrypter.secureInbound.bind(encrypter)
-    const outbound = encrypter.secureOutbound.bind(encrypter)
-    encrypter.secureInbound = async (underlying, options) =>
-      attachCounter(underlying, await inbound(underlying, options))
-    encrypter.secureOutbound = async (underlying, options) =>
-      attachCounter(underlying, await outbound(underlying, options))
-    return encrypter
-  }
-}
-
-function attachCounter<T extends { readonly connection: object }>(
-  underlying: object,
-  secured: T
-): T {
-  const internals = secured.connection as Record<string, unknown>
-  if (!('metrics' in internals)) return secured
-  const count = new NonceCounter()
-  counters.set(underlying, count)
-  internals.metrics = {
-    encryptedPackets: { increment: () => count.countSent() },
-    decryptedPackets: { increment: () => count.countReceived() },
-    decryptErrors: { increment: () => undefined }
-  }
-  return secured
+  return withHandshakeHook(factory, (underlying, connection) => {
+    const internals = connection as Record<string, unknown>
+    if (!('metrics' in internals)) return
+    const count = new NonceCounter()
+    counters.set(underlying, count)
+    internals.metrics = {
+      encryptedPackets: { increment: () => count.countSent() },
+      decryptedPackets: { increment: () => count.countReceived() },
+      decryptErrors: { increment: () => undefined }
+    }
+  })
 }
 
 /** Returns undefined if the internals of libp2p have changed, which a test detects. */
