@@ -105,7 +105,7 @@ function usageErrorHandler(command: Command): (error: CommanderError) => never {
     const problem = error.message.replace(/^error: /, '').replace(/\.?\s*$/, '')
     const dashes =
       error.code === 'commander.unknownOption' && command.registeredArguments.length > 0
-        ? 'put -- before arguments that begin with -, or '
+        ? 'write "--" before an argument that begins with "-", or '
         : ''
     throw new InvalidOptions(`${problem}; ${dashes}see ${fullName(command)} --help`)
   }

@@ -157,7 +157,7 @@ function logIgnoredSettings(options: NodeOptions, settings: ClusterSettings, log
   })
   if (ignored.length === 0) return
   const fields = Object.fromEntries(ignored.map((name) => [name, settings[name]]))
-  const advice = `${ignored.join(' and ')} can be set at startup only when the cluster is formed`
+  const advice = `${ignored.join(' and ')} can be given only for a new cluster`
   logger.log('warn', 'settings ignored', { ...fields, advice })
 }
 

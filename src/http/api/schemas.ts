@@ -50,7 +50,7 @@ export const ifMatch = {
 export const writeIfNoneMatch = {
   type: 'string',
   pattern: '^\\*$',
-  title: '* in a write request',
+  title: '"*" in a write request',
   description: 'With `*`, write only if the key does not exist.'
 } as const
 

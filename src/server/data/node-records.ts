@@ -47,7 +47,7 @@ export function readRecord(
     return numbers
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
-    throw diskDamage(`a node record in the state store is damaged. ${REPLACE_NODE}`, {
+    throw diskDamage(`this node's metadata in the state store is damaged. ${REPLACE_NODE}`, {
       cause: error
     })
   }

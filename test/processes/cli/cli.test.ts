@@ -142,7 +142,7 @@ test('invalid usage prints a one-line message and exits with 2', async () => {
     [['get', 'a', 'b'], /^keymesh: too many arguments for 'get'.*see keymesh get --help\n$/],
     [
       ['put', 'a', '-x'],
-      /^keymesh: unknown option '-x'; put -- before arguments that begin with -,.*\n$/
+      /^keymesh: unknown option '-x'; write "--" before an argument that begins with "-",.*\n$/
     ],
     [
       ['put', 'a', 'b', '--ttl', '10'],

@@ -60,7 +60,7 @@ test('changed bootstrap settings are ignored with a warning', async () => {
     await node.ready
     await node.stop()
   }
-  const advice = 'partitions can be set at startup only when the cluster is formed'
+  const advice = 'partitions can be given only for a new cluster'
   expect(lines).toEqual([['settings ignored', { partitions: 4, advice }]])
 })
 

@@ -404,7 +404,7 @@ test.each(['17', '*', '"01"', '"00"', 'W/"17"', '"1", "2"', '"x"', '"99999999999
 
 test.each(['"17"', '', '**', '*, "1"'])('a write rejects If-None-Match: %s', (header) => {
   expect(() => read({ 'if-none-match': header })).toThrow(
-    'If-None-Match must be * in a write request'
+    'If-None-Match must be "*" in a write request'
   )
 })
 
