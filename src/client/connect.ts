@@ -1,13 +1,12 @@
 import { errorMessage } from '../platform/errors.ts'
 import { realClock, realTimers, systemRandom } from '../platform/system.ts'
-import { toUint8Array } from '../protocol/bytes.ts'
 import { errorOf, failure, invalid } from '../protocol/errors.ts'
 import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
 import { loadHash } from '../protocol/partitioning.ts'
 import { RequestRouter } from '../routing/request-router.ts'
 import { openLibp2p } from '../transport/libp2p.ts'
 import { isDialable } from '../transport/libp2p-host.ts'
-import { multiaddrOf, type Transport } from '../transport/transport.ts'
+import { multiaddrOf, parseClusterKey, type Transport } from '../transport/transport.ts'
 import type { Codec, ConnectOptions, KeyMesh, Multiaddr } from './api.ts'
 import { checkCodec, checkConsistency, checkNames, checkSignal, checkTimeout } from './arguments.ts'
 import { jsonOrText } from './codecs.ts'
@@ -40,8 +39,6 @@ interface ConnectObserver {
 }
 
 const WARNING_ADDRESSES_MAX = 10
-
-const CLUSTER_KEY_BYTES = 32
 
 /**
  * Connects to a cluster. Values are stored as JSON, and stored text that is not JSON is read as a
@@ -179,13 +176,7 @@ function checkSeeds(seeds: Multiaddr | readonly Multiaddr[] | undefined): readon
 }
 
 function checkClusterKey(key: string | Uint8Array | undefined): Uint8Array | undefined {
-  if (key === undefined) return undefined
-  const hex = typeof key === 'string' ? key.trim() : ''
-  if (/^[0-9a-fA-F]{64}$/.test(hex)) {
-    const pair = (i: number): number => Number.parseInt(hex.slice(2 * i, 2 * i + 2), 16)
-    return Uint8Array.from({ length: CLUSTER_KEY_BYTES }, (_, i) => pair(i))
-  }
-  const bytes = toUint8Array(key)
-  if (bytes?.length === CLUSTER_KEY_BYTES) return new Uint8Array(bytes)
+  const bytes = parseClusterKey(key)
+  if (key === undefined || bytes !== undefined) return bytes
   throw invalid('clusterKey must be 64 hex digits or 32 bytes')
 }

@@ -79,7 +79,7 @@ function parseUrl(url: string): URL | undefined {
 }
 
 /** `host` must be normalized, as `URL.hostname` is. */
-function isLoopback(host: string): boolean {
+export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '[::1]' || /^127\.\d+\.\d+\.\d+$/.test(host)
 }
 

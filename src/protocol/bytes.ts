@@ -67,11 +67,8 @@ export class ByteWriter {
 
   u32(value: number): this {
     this.#reserve(4)
-    // Write byte by byte: creating a DataView costs more than encoding a whole short record.
-    this.#buffer[this.#length++] = value >>> 24
-    this.#buffer[this.#length++] = value >>> 16
-    this.#buffer[this.#length++] = value >>> 8
-    this.#buffer[this.#length++] = value
+    putU32(this.#buffer, this.#length, value)
+    this.#length += 4
     return this
   }
 
@@ -284,4 +281,12 @@ export function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
     offset += part.length
   }
   return out
+}
+
+/** Writes byte by byte: creating a DataView costs more than encoding a whole short record. */
+export function putU32(bytes: Uint8Array, offset: number, value: number): void {
+  bytes[offset] = value >>> 24
+  bytes[offset + 1] = value >>> 16
+  bytes[offset + 2] = value >>> 8
+  bytes[offset + 3] = value
 }

@@ -1,5 +1,5 @@
 import { assert } from '../platform/assert.ts'
-import { Malformed } from './bytes.ts'
+import { Malformed, putU32 } from './bytes.ts'
 import { FRAME_BODY_BYTES_MAX, FRAME_BYTES_MAX, FRAME_HEAD_BYTES_MAX } from './limits.ts'
 import { asArray, asInteger, packAfter, unpack } from './msgpack.ts'
 
@@ -49,10 +49,7 @@ export function encodeFrame(
   const packed = packAfter(4, head)
   const length = packed.length - 4
   assert(length <= FRAME_HEAD_BYTES_MAX, `the frame head is too large: ${length} bytes`)
-  packed[0] = length >>> 24
-  packed[1] = length >>> 16
-  packed[2] = length >>> 8
-  packed[3] = length
+  putU32(packed, 0, length)
   if (bodies.length === 0) return [packed]
   let bodyLength = 0
   for (const body of bodies) bodyLength += body.length

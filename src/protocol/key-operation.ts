@@ -148,7 +148,3 @@ export function readSweepOperation(reader: ByteReader): SweepOperation {
   for (let i = 0; i < count; i++) keys.push(readKey(reader))
   return { type: 'sweep', keys }
 }
-
-export function isDataOperation(operation: { readonly type: string }): operation is DataOperation {
-  return Object.hasOwn(DATA_OPERATION, operation.type)
-}

@@ -10,6 +10,7 @@ import {
   type ScanRequest
 } from '../protocol/scan.ts'
 import type { AnchoredTransaction } from '../protocol/transaction.ts'
+import { isWithin } from '../protocol/watch.ts'
 import type { Index } from '../raft/types.ts'
 import type { HeldKey } from '../state/intents.ts'
 import { decodeRecord, withoutValue } from '../state/keys.ts'
@@ -351,10 +352,6 @@ function restFrom(
 function spanUpTo(next: Uint8Array | undefined, { start, end, reverse }: ScanRequest): KeySpan {
   if (next === undefined) return { start, end }
   return reverse ? { start: next, end } : { start, end: next }
-}
-
-export function isWithin(key: Uint8Array, { start, end }: KeySpan): boolean {
-  return compareBytes(key, start) >= 0 && (end === undefined || compareBytes(key, end) < 0)
 }
 
 function madeNoProgress(next: Uint8Array | undefined, request: ScanRequest): boolean {

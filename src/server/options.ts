@@ -1,6 +1,6 @@
 import type { Logger } from '../platform/logger.ts'
 import { REPLICAS_MAX, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
-import { multiaddrOf } from '../transport/transport.ts'
+import { multiaddrOf, parseClusterKey } from '../transport/transport.ts'
 import type { FormationOptions } from './cluster/membership.ts'
 import { NODE_DEFAULTS } from './limits.ts'
 
@@ -33,7 +33,6 @@ const PORT_MAX = 65_535
 const PARTITIONS_MAX = 4_096
 const EXPECT_MAX = 1_000
 const ZONE_BYTES_MAX = 256
-const KEY_BYTES = 32
 
 /** Options for starting a node; see docs/operations.md. Only `data` is required. */
 export interface NodeOptions {
@@ -276,18 +275,8 @@ export function isLoopback(host: string): boolean {
 
 function checkClusterKey(key: string | Uint8Array | undefined): Uint8Array | undefined {
   if (key === undefined) return undefined
-  const bytes = typeof key === 'string' ? hexBytes(key.trim()) : key
-  if (bytes?.length !== KEY_BYTES) {
-    refuse('cluster key: must be 64 hex digits; generate one with `openssl rand -hex 32`')
-  }
-  return bytes
-}
-
-function hexBytes(text: string): Uint8Array | undefined {
-  if (!/^([0-9A-Fa-f]{2})*$/.test(text)) return undefined
-  return Uint8Array.from({ length: text.length / 2 }, (_, i) =>
-    Number.parseInt(text.slice(2 * i, 2 * i + 2), 16)
-  )
+  const advice = 'generate one with `openssl rand -hex 32`'
+  return parseClusterKey(key) ?? refuse(`cluster key: must be 64 hex digits; ${advice}`)
 }
 
 function checkToken(token: string | undefined): string | undefined {

@@ -2,6 +2,7 @@ import fs from 'node:fs'
 import path from 'node:path'
 import type { Backend } from '../http/backend.ts'
 import { metricsText } from '../http/metrics.ts'
+import { isLoopback } from '../http/request-checks.ts'
 import { type HttpServer, startHttpServer } from '../http/server.ts'
 import { writeFenced } from '../operations/fenced-write.ts'
 import { runTransaction } from '../operations/transaction.ts'
@@ -332,8 +333,4 @@ function hostIn(address: string): string | undefined {
   if (host === undefined) return undefined
   const urlHost = kind === 'ip6' ? `[${host}]` : host
   return WILDCARD_HOSTS.has(urlHost) ? undefined : urlHost
-}
-
-function isLoopback(host: string): boolean {
-  return host === 'localhost' || host === '[::1]' || host.startsWith('127.')
 }

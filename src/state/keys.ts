@@ -5,7 +5,7 @@ import {
   encodeAttributes,
   readAttributes
 } from '../protocol/attributes.ts'
-import { ByteReader, Malformed } from '../protocol/bytes.ts'
+import { ByteReader, Malformed, putU32 } from '../protocol/bytes.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { KeyResult } from '../protocol/result.ts'
 import { stateSlab } from '../protocol/slab.ts'
@@ -302,13 +302,6 @@ function u32At(bytes: Uint8Array, offset: number): number {
     ((bytes[offset + 2] as number) << 8) |
     (bytes[offset + 3] as number)
   )
-}
-
-function putU32(bytes: Uint8Array, offset: number, value: number): void {
-  bytes[offset] = value >>> 24
-  bytes[offset + 1] = value >>> 16
-  bytes[offset + 2] = value >>> 8
-  bytes[offset + 3] = value
 }
 
 /** Encodes like `ByteWriter.varint`, directly into `bytes`. Returns the next offset. */

@@ -1,7 +1,7 @@
 import type { Stream } from '@libp2p/interface'
 import { errorMessage } from '../platform/errors.ts'
 import { turnEnd } from '../platform/system.ts'
-import { Malformed } from '../protocol/bytes.ts'
+import { Malformed, putU32 } from '../protocol/bytes.ts'
 import type { Traffic } from './traffic.ts'
 
 /** Frames queued in one event-loop turn are joined into writes of about this size. */
@@ -246,13 +246,6 @@ function join(queue: readonly (number | Uint8Array)[], from: number): [Uint8Arra
 }
 
 const sizeOf = (part: number | Uint8Array): number => (typeof part === 'number' ? 4 : part.length)
-
-function putU32(bytes: Uint8Array, offset: number, value: number): void {
-  bytes[offset] = value >>> 24
-  bytes[offset + 1] = value >>> 16
-  bytes[offset + 2] = value >>> 8
-  bytes[offset + 3] = value
-}
 
 /**
  * Splits a byte stream into frames, each prefixed with a big-endian u32 length. The length is

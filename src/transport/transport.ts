@@ -1,3 +1,5 @@
+import { toUint8Array } from '../protocol/bytes.ts'
+
 /** A libp2p PeerId in text form. Nodes and clients each have one; a node's never changes. */
 export type PeerId = string
 
@@ -95,4 +97,13 @@ export function multiaddrOf(address: string): string {
   if (port === undefined) return address
   if (ip6 !== undefined) return `/ip6/${ip6}/tcp/${port}`
   return `/${IP4.test(name) ? 'ip4' : 'dns'}/${name}/tcp/${port}`
+}
+
+export const withoutPeerId = (address: string): string => address.replace(/\/p2p\/[^/]+$/, '')
+
+/** Accepts 32 bytes or 64 hex digits, and returns undefined for anything else. */
+export function parseClusterKey(key: unknown): Uint8Array | undefined {
+  const pairs = typeof key === 'string' && /^\s*[0-9a-f]{64}\s*$/i.test(key) && key.match(/\w\w/g)
+  const bytes = pairs ? pairs.map((pair) => Number.parseInt(pair, 16)) : toUint8Array(key)
+  return bytes?.length === 32 ? Uint8Array.from(bytes) : undefined
 }

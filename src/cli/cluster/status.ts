@@ -1,5 +1,6 @@
 import { type ClusterStatus, clusterStatus } from '../../http/cluster-status.ts'
 import type { ClusterView } from '../../protocol/cluster-map.ts'
+import { withoutPeerId } from '../../transport/transport.ts'
 import { fetchView } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
@@ -175,10 +176,6 @@ export function partitionsResult(status: ClusterStatus): CommandResult {
       ),
     exitCode: EXIT.done
   }
-}
-
-function withoutPeerId(address: string): string {
-  return address.replace(/\/p2p\/[^/]+$/, '')
 }
 
 /** Builds the same status as the HTTP API, from the viewpoint of the node that sent `view`. */

@@ -1,6 +1,7 @@
 import process from 'node:process'
 import type { NodeOptions } from '../../server/options.ts'
 import type { RunningNode } from '../../server/start-node.ts'
+import { withoutPeerId } from '../../transport/transport.ts'
 
 const SEEDS_SHOWN = 3
 
@@ -57,8 +58,6 @@ Look at the cluster:
   keymesh status --seed ${seed}${key}
 `
 }
-
-const withoutPeerId = (p2p: string): string => p2p.replace(/\/p2p\/.*$/, '')
 
 /** Shortens an IPv4 multiaddr to `HOST:PORT`, and leaves other addresses unchanged. */
 const hostAndPort = (address: string): string => address.replace(/^\/ip4\/([^/]+)\/tcp\//, '$1:')

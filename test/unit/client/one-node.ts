@@ -9,7 +9,6 @@ import {
   PROTOCOL_VERSION
 } from '../../../src/protocol/handshake.ts'
 import { hex } from '../../../src/protocol/ids.ts'
-import { isDataOperation } from '../../../src/protocol/key-operation.ts'
 import { encodeRead } from '../../../src/protocol/read.ts'
 import {
   decodeRequest,
@@ -22,6 +21,7 @@ import { RequestRouter } from '../../../src/routing/request-router.ts'
 import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import type { Transport, TransportHandlers } from '../../../src/transport/transport.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
+import { isDataOperation } from '../state/model.ts'
 
 const NODE = 'node1'
 const ID = 'a'.repeat(32)

@@ -21,7 +21,6 @@ import type { ClusterChange } from '../../../src/protocol/cluster-operation.ts'
 import type { Operation } from '../../../src/protocol/command.ts'
 import { type Failure, failure } from '../../../src/protocol/errors.ts'
 import { groupOfPartition } from '../../../src/protocol/ids.ts'
-import { isDataOperation } from '../../../src/protocol/key-operation.ts'
 import { partitionOf } from '../../../src/protocol/partitioning.ts'
 import type { ReadRecord } from '../../../src/protocol/read.ts'
 import type {
@@ -44,6 +43,7 @@ import { MultisetHash } from '../../../src/state/multiset-hash.ts'
 import { ModelLocks } from '../client/model-locks.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
 import { MapTable } from '../state/fixture.ts'
+import { isDataOperation } from '../state/model.ts'
 
 /** The id of every transaction that writes. */
 export const TRANSACTION: TransactionRef = {

@@ -1,7 +1,7 @@
 import type { Command } from '../../../src/protocol/command.ts'
 import type { IdempotentRequest } from '../../../src/protocol/idempotency.ts'
 import { hex } from '../../../src/protocol/ids.ts'
-import { type DataOperation, isDataOperation } from '../../../src/protocol/key-operation.ts'
+import { DATA_OPERATION, type DataOperation } from '../../../src/protocol/key-operation.ts'
 import type { KeyResult, Result } from '../../../src/protocol/result.ts'
 import type { TransactionId } from '../../../src/protocol/transaction.ts'
 import type { IdempotencyLimits } from '../../../src/state/idempotency-keys.ts'
@@ -281,4 +281,8 @@ export class Model {
       expiry.expiresAt === undefined ? {} : { expiresInMs: expiry.expiresAt - this.#time }
     return { type: 'counted', value: sum, revision: this.#counter, ...left }
   }
+}
+
+export function isDataOperation(operation: { readonly type: string }): operation is DataOperation {
+  return Object.hasOwn(DATA_OPERATION, operation.type)
 }
