@@ -120,12 +120,8 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
   logOpened(server, options, logger)
   const metrics = (): string => {
     const logLinesDropped = logger.linesDropped ?? 0
-    return metricsText(NODE_METRICS, {
-      server,
-      traffic: transport.traffic(),
-      disk,
-      logLinesDropped
-    })
+    const traffic = transport.traffic()
+    return metricsText(NODE_METRICS, { server, traffic, disk, logLinesDropped })
   }
   http?.serve(createHttpBackend(server, metrics))
   const p2p = transport.addresses()[0] ?? `/p2p/${transport.self}`
