@@ -371,7 +371,10 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
 export interface ConnectOptions {
   /** Nodes to connect to first; one reachable node is enough. Default: `127.0.0.1:7101`. */
   seeds?: Multiaddr | readonly Multiaddr[]
-  /** The cluster's pre-shared key: 64 hex digits or 32 bytes. */
+  /**
+   * The cluster's pre-shared key: 64 hex digits or 32 bytes. While the key is being changed, pass
+   * both keys as `'NEW,OLD'`.
+   */
   clusterKey?: string | Uint8Array
   /** Time limit in milliseconds for `connect` and, by default, for each call. Default: 5,000. */
   timeout?: number

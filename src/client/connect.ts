@@ -6,7 +6,12 @@ import { loadHash } from '../protocol/partitioning.ts'
 import { RequestRouter } from '../routing/request-router.ts'
 import { openLibp2p } from '../transport/libp2p.ts'
 import { isDialable } from '../transport/libp2p-host.ts'
-import { multiaddrOf, parseClusterKey, type Transport } from '../transport/transport.ts'
+import {
+  type ClusterKeys,
+  multiaddrOf,
+  parseClusterKeys,
+  type Transport
+} from '../transport/transport.ts'
 import type { Codec, ConnectOptions, KeyMesh, Multiaddr } from './api.ts'
 import { checkCodec, checkConsistency, checkNames, checkSignal, checkTimeout } from './arguments.ts'
 import { jsonOrText } from './codecs.ts'
@@ -65,14 +70,15 @@ export async function openClient(
   { onWaiting, onOutOfReach }: ConnectObserver = { onOutOfReach: warnOutOfReach }
 ): Promise<ClientConnection> {
   const seeds = checkSeeds(options.seeds)
-  const clusterKey = checkClusterKey(options.clusterKey)
+  const keys = parseClusterKeys(options.clusterKey)
+  if (keys === undefined) throw invalid('clusterKey must be 64 hex digits or 32 bytes')
   const timeoutMs = checkTimeout(options.timeout) ?? TIMEOUT_MS_DEFAULT
   const consistency = checkConsistency(options.consistency) ?? 'strong'
   const waits = checkWait(options.wait)
   const signal = checkSignal(options.signal)
   signal?.throwIfAborted()
   await loadHash()
-  const transport = await openTransport(clusterKey)
+  const transport = await openTransport(keys)
   const router = new RequestRouter({
     random: systemRandom(),
     seeds,
@@ -106,10 +112,10 @@ function warnOutOfReach(addresses: readonly string[]): void {
   globalThis.process?.emitWarning(message, { type: 'KeyMeshWarning', code: 'KEYMESH_OUT_OF_REACH' })
 }
 
-async function openTransport(clusterKey: Uint8Array | undefined): Promise<Transport> {
+async function openTransport(keys: ClusterKeys): Promise<Transport> {
   const role = 'client' as const
   try {
-    return await openLibp2p({ privateKey: undefined, listen: [], announce: [], clusterKey, role })
+    return await openLibp2p({ privateKey: undefined, listen: [], announce: [], ...keys, role })
   } catch (cause) {
     const reason = errorMessage(cause)
     const message = `the libp2p transport could not be opened: ${reason}`
@@ -173,10 +179,4 @@ function checkSeeds(seeds: Multiaddr | readonly Multiaddr[] | undefined): readon
     }
   }
   return list
-}
-
-function checkClusterKey(key: string | Uint8Array | undefined): Uint8Array | undefined {
-  const bytes = parseClusterKey(key)
-  if (key === undefined || bytes !== undefined) return bytes
-  throw invalid('clusterKey must be 64 hex digits or 32 bytes')
 }

@@ -1,5 +1,6 @@
 import { type Server, STATUS_CODES } from 'node:http'
 import { Server as Listener, type Socket } from 'node:net'
+import { Server as TlsServer } from 'node:tls'
 import type { Failure } from '../protocol/errors.ts'
 import { watchHalfClosed } from './half-close.ts'
 import type { RequestPipeline } from './pipeline.ts'
@@ -41,7 +42,7 @@ export function closeGracefully(socket: Socket, failed?: Failure): void {
   else socket.end(finalResponse(failed))
 }
 
-function finalResponse(failed: Failure): string {
+export function finalResponse(failed: Failure): string {
   const { status, body } = errorResponseOf(failed)
   const text = JSON.stringify(body)
   return (
@@ -56,6 +57,8 @@ export class Connections {
   readonly #pipeline: RequestPipeline
   /** Ordered from least to most recently used. */
   readonly #open = new Set<Socket>()
+  /** The TCP sockets, including those that have not completed the TLS handshake. */
+  readonly #accepted = new Set<Socket>()
   #acceptedCount = 0
 
   constructor(server: Server, pipeline: RequestPipeline) {
@@ -64,8 +67,12 @@ export class Connections {
     // Without this untyped option, Node.js treats a half-closed connection as disconnected.
     Object.assign(server, { httpAllowHalfOpen: true })
     server.on('connection', (socket) => {
-      watchHalfClosed(socket, pipeline)
       this.#acceptedCount++
+      this.#accepted.add(socket)
+      socket.on('close', () => this.#accepted.delete(socket))
+    })
+    server.on(server instanceof TlsServer ? 'secureConnection' : 'connection', (socket: Socket) => {
+      watchHalfClosed(socket, pipeline)
       this.#open.add(socket)
       if (this.#open.size > server.maxConnections * EVICTION_THRESHOLD) this.#evictIdle()
       // Node.js closes with `destroySoon`. Delay that close if the client is still sending a body.
@@ -135,7 +142,7 @@ export class Connections {
   }
 
   #destroyAll(): void {
-    for (const socket of this.#open) socket.destroy()
+    for (const socket of this.#accepted) socket.destroy()
   }
 }
 

@@ -1,4 +1,5 @@
 import { createServer, type RequestListener, type Server } from 'node:http'
+import { createServer as createHttpsServer } from 'node:https'
 import type { Socket } from 'node:net'
 import process from 'node:process'
 import Fastify, {
@@ -9,13 +10,14 @@ import Fastify, {
 } from 'fastify'
 import type { Logger } from '../platform/logger.ts'
 import { failure } from '../protocol/errors.ts'
+import type { Certificates } from '../tls/certificates.ts'
 import { openApiDocument } from './api/openapi.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
 import { type Backend, STARTING_BACKEND } from './backend.ts'
 import { BadRequest, quoteValue } from './bad-request.ts'
 import { RequestBodies } from './body.ts'
-import { Connections, closeGracefully } from './connections.ts'
+import { Connections, closeGracefully, finalResponse } from './connections.ts'
 import { LoadShedder } from './load-shedding.ts'
 import { HttpMetrics, sendMetrics } from './metrics.ts'
 import { QUEUED_MAX, RequestPipeline } from './pipeline.ts'
@@ -39,6 +41,7 @@ import { ensureTrace } from './tracing.ts'
 interface HttpOptions {
   readonly address: { readonly host: string; readonly port: number }
   readonly token: string | undefined
+  readonly certificates?: Certificates | undefined
   readonly logger: Logger
 }
 
@@ -72,11 +75,8 @@ const RESERVED_FILES = 3_500
 const FILE_SHARE_MIN = 1 / 4
 
 /** Rejects if it cannot listen on `address`. */
-export async function startHttpServer({
-  address,
-  token,
-  logger
-}: HttpOptions): Promise<HttpServer> {
+export async function startHttpServer(options: HttpOptions): Promise<HttpServer> {
+  const { address, token, certificates, logger } = options
   let backend = STARTING_BACKEND
   const pipeline = new RequestPipeline()
   const metrics = new HttpMetrics(logger)
@@ -84,7 +84,7 @@ export async function startHttpServer({
   const onRejected = (endpoint: EndpointName): void =>
     metrics.recordRejection(internalPath(endpoint), 'overloaded')
   const shedder = new LoadShedder({ backend: () => backend, checkAccess, onRejected })
-  const app = createApp(pipeline, shedder, logger)
+  const app = createApp(pipeline, shedder, options)
   const connections = new Connections(app.server, pipeline)
   metrics.attach(app)
   addPipelining(app, pipeline)
@@ -106,7 +106,7 @@ export async function startHttpServer({
   const port = typeof bound === 'object' && bound !== null ? bound.port : address.port
   const host = address.host.includes(':') ? `[${address.host}]` : address.host
   return {
-    url: new URL(`http://${host}:${port}`),
+    url: new URL(`${certificates === undefined ? 'http' : 'https'}://${host}:${port}`),
     serve: (nodeBackend) => {
       backend = nodeBackend
     },
@@ -122,11 +122,11 @@ export async function startHttpServer({
 function createApp(
   pipeline: RequestPipeline,
   shedder: LoadShedder,
-  logger: Logger
+  { certificates, logger }: HttpOptions
 ): FastifyInstance {
   return Fastify({
     serverFactory: (handler) =>
-      openServer((request, response) => {
+      openServer(certificates, (request, response) => {
         if (shedder.tryReject(request, response)) pipeline.markAnswered(request, response)
         else handler(request, response)
       }),
@@ -155,18 +155,20 @@ function createApp(
   })
 }
 
-function openServer(listener: RequestListener): Server {
-  return createServer(
-    {
-      maxHeaderSize: HEADER_BYTES_MAX,
-      headersTimeout: HEADERS_TIMEOUT_MS,
-      requestTimeout: REQUEST_TIMEOUT_MS,
-      keepAliveTimeout: KEEP_ALIVE_MS,
-      connectionsCheckingInterval: TIMEOUT_CHECK_MS,
-      // `checkFraming` checks the Host header and responds in our error format.
-      requireHostHeader: false
-    },
-    listener
+function openServer(certificates: Certificates | undefined, listener: RequestListener): Server {
+  const options = {
+    maxHeaderSize: HEADER_BYTES_MAX,
+    headersTimeout: HEADERS_TIMEOUT_MS,
+    requestTimeout: REQUEST_TIMEOUT_MS,
+    keepAliveTimeout: KEEP_ALIVE_MS,
+    connectionsCheckingInterval: TIMEOUT_CHECK_MS,
+    // `checkFraming` checks the Host header and responds in our error format.
+    requireHostHeader: false
+  }
+  if (certificates === undefined) return createServer(options, listener)
+  return certificates.attach(
+    createHttpsServer({ ...options, ...certificates.serverOptions, allowHalfOpen: true }, listener),
+    finalResponse(failure('invalid_argument', 'this address requires TLS; use https://'))
   )
 }
 

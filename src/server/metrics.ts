@@ -273,6 +273,16 @@ const GENERAL_METRICS: readonly Metric<MetricsSource>[] = [
       return ms === undefined ? undefined : ms / MS_PER_SECOND
     }
   ),
+  gauge(
+    'keymesh_tls_certificate_expiry_days',
+    'Days until the TLS certificate in use expires.',
+    ({ certificates }) => certificates?.daysLeft
+  ),
+  gauge(
+    'keymesh_tls_reload_failed',
+    'Whether the last attempt to reload the TLS files failed (1) or not (0).',
+    ({ certificates }) => certificates && Number(certificates.hasReloadFailed)
+  ),
   counter(
     'keymesh_peers_refused_total',
     'Links to nodes or clients that this node refused.',

@@ -1,6 +1,6 @@
 import type { Logger } from '../platform/logger.ts'
 import { REPLICAS_MAX, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
-import { multiaddrOf, parseClusterKey } from '../transport/transport.ts'
+import { type ClusterKeys, multiaddrOf, parseClusterKeys } from '../transport/transport.ts'
 import type { FormationOptions } from './cluster/membership.ts'
 import { NODE_DEFAULTS } from './limits.ts'
 
@@ -16,6 +16,9 @@ const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   replicas: true,
   http: true,
   httpToken: true,
+  tlsCert: true,
+  tlsKey: true,
+  tlsClientCa: true,
   zone: true,
   clusterKey: true,
   insecure: true,
@@ -63,11 +66,21 @@ export interface NodeOptions {
   readonly http?: string | number
   /** The bearer token that HTTP callers must send. Required unless `http` is a loopback address. */
   readonly httpToken?: string
+  /**
+   * The path of a PEM file with the certificate chain. With it, all listeners except libp2p require
+   * TLS. The node reloads the three TLS files when they change.
+   */
+  readonly tlsCert?: string
+  /** The path of a PEM file with the private key of `tlsCert`. */
+  readonly tlsKey?: string
+  /** The path of a PEM file with CA certificates. TLS clients need a certificate signed by one. */
+  readonly tlsClientCa?: string
   /** The node's failure domain. The replicas of a partition are spread over zones. */
   readonly zone?: string
   /**
    * The secret shared by nodes and libp2p clients: 32 bytes or 64 hex digits. Required unless all
-   * `listen` addresses are loopback addresses.
+   * `listen` addresses are loopback addresses. While the key is being changed, pass both keys as
+   * `'NEW,OLD'`.
    */
   readonly clusterKey?: string | Uint8Array
   /** Allows non-loopback addresses without a key or token. Anyone can then read and write. */
@@ -84,7 +97,7 @@ export interface HttpAddress {
   readonly port: number
 }
 
-export interface CheckedOptions {
+export interface CheckedOptions extends ClusterKeys {
   readonly data: string
   readonly listen: readonly string[]
   readonly announce: readonly string[]
@@ -94,7 +107,9 @@ export interface CheckedOptions {
   readonly httpToken: string | undefined
   readonly zone: string
   readonly slowMs: number
-  readonly clusterKey: Uint8Array | undefined
+  readonly tls:
+    | { readonly cert: string; readonly key: string; readonly clientCa: string | undefined }
+    | undefined
 }
 
 export class InvalidOptions extends Error {
@@ -106,7 +121,7 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
   checkNames(options)
   if (typeof options.data !== 'string' || options.data === '')
     refuse('data: must be the path of a directory')
-  const clusterKey = checkClusterKey(options.clusterKey)
+  const keys = checkClusterKeys(options.clusterKey)
   const httpToken = checkToken(options.httpToken)
   const listen = checkAddresses('listen', options.listen ?? NODE_DEFAULTS.listen, 0)
   const http = checkHttp(options.http ?? NODE_DEFAULTS.http)
@@ -115,19 +130,13 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
   const seeds = checkAddresses('seed', options.seeds ?? [], 1)
   if (options.insecure !== true) {
     const exposed = listen.find((address) => !isLoopback(hostOf(address)))
-    if (exposed !== undefined && clusterKey === undefined) {
+    if (exposed !== undefined && keys.clusterKey === undefined) {
       refuse(`listen: ${exposed} is reachable from other machines: set a cluster key or --insecure`)
     }
     if (http !== undefined && !isLoopback(http.host) && httpToken === undefined) {
       refuse(`http: ${http.host} is reachable from other machines: set an HTTP token or --insecure`)
     }
   }
-  const zone = options.zone ?? ''
-  const zoneBytes = new TextEncoder().encode(zone).length
-  if (zoneBytes > ZONE_BYTES_MAX) {
-    refuse(`zone: has ${zoneBytes} bytes; the maximum is ${ZONE_BYTES_MAX}`)
-  }
-  if (/\p{Cc}/u.test(zone)) refuse('zone: must be one line of text')
   return {
     data: options.data,
     listen,
@@ -136,9 +145,10 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     formation: checkFormation(options, hasEphemeralAddress({ listen, announce, seeds })),
     http,
     httpToken,
-    zone,
+    zone: checkZone(options.zone ?? ''),
     slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
-    clusterKey
+    tls: checkTls(options),
+    ...keys
   }
 }
 
@@ -273,10 +283,32 @@ export function isLoopback(host: string): boolean {
   return host === 'localhost' || /^(0{0,4}:){2,7}0{0,3}1$/.test(host)
 }
 
-function checkClusterKey(key: string | Uint8Array | undefined): Uint8Array | undefined {
-  if (key === undefined) return undefined
+function checkZone(zone: string): string {
+  const zoneBytes = new TextEncoder().encode(zone).length
+  if (zoneBytes > ZONE_BYTES_MAX) {
+    refuse(`zone: has ${zoneBytes} bytes; the maximum is ${ZONE_BYTES_MAX}`)
+  }
+  if (/\p{Cc}/u.test(zone)) refuse('zone: must be one line of text')
+  return zone
+}
+
+function checkTls({
+  tlsCert: cert,
+  tlsKey: key,
+  tlsClientCa: clientCa
+}: NodeOptions): CheckedOptions['tls'] {
+  const given = [cert, key, clientCa].filter((file) => file !== undefined)
+  if (given.length === 0) return undefined
+  if (cert === undefined || key === undefined) refuse('TLS needs both --tls-cert and --tls-key')
+  if (given.some((file) => typeof file !== 'string' || file.includes('-----BEGIN'))) {
+    refuse('the TLS options must be the paths of PEM files, not their contents')
+  }
+  return { cert, key, clientCa }
+}
+
+function checkClusterKeys(key: NodeOptions['clusterKey']): ClusterKeys {
   const advice = 'generate one with `openssl rand -hex 32`'
-  return parseClusterKey(key) ?? refuse(`cluster key: must be 64 hex digits; ${advice}`)
+  return parseClusterKeys(key) ?? refuse(`cluster key: must be 64 hex digits; ${advice}`)
 }
 
 function checkToken(token: string | undefined): string | undefined {

@@ -20,6 +20,9 @@ export interface MetricsSource {
   readonly traffic: readonly PeerTraffic[]
   readonly disk: DiskCounts
   readonly logLinesDropped: number
+  readonly certificates?:
+    | { readonly daysLeft: number; readonly hasReloadFailed: boolean }
+    | undefined
 }
 
 type ReadReplica = (replica: Replica) => number

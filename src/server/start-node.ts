@@ -8,7 +8,7 @@ import { writeFenced } from '../operations/fenced-write.ts'
 import { runTransaction } from '../operations/transaction.ts'
 import { Watcher } from '../operations/watcher.ts'
 import { DiskFault, isOutOfSpace, isTemporaryFault } from '../platform/disk.ts'
-import { errorMessage } from '../platform/errors.ts'
+import { errorCode, errorMessage } from '../platform/errors.ts'
 import { type Logger, silentLogger } from '../platform/logger.ts'
 import type { StateStore } from '../platform/state-store.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../platform/system.ts'
@@ -20,6 +20,8 @@ import { DiskCounts, meteredDisk } from '../storage/disk-metrics.ts'
 import { releaseAll, releaseToStart } from '../storage/disk-reserve.ts'
 import { openFiles, spaceUnder } from '../storage/files.ts'
 import { openLevel } from '../storage/leveldb.ts'
+import { InvalidCertificate } from '../tls/certificate-files.ts'
+import { Certificates } from '../tls/certificates.ts'
 import { ListenError, listenFailureOf } from '../transport/errors.ts'
 import { type Libp2pTransport, openLibp2p } from '../transport/libp2p.ts'
 import { generateIdentity, isDialable, peerIdOf } from '../transport/libp2p-host.ts'
@@ -67,6 +69,7 @@ export interface RunningNode {
 interface OpenedNode extends NodeResources {
   readonly transport: Libp2pTransport
   readonly http: HttpServer | undefined
+  readonly certificates: Certificates | undefined
 }
 
 /**
@@ -79,12 +82,7 @@ interface OpenedNode extends NodeResources {
  */
 export async function startNode(options: NodeOptions, listenMs?: number): Promise<RunningNode> {
   const logger = options.logger ?? silentLogger
-  const checked = { ...checkOptions(options), data: cleanDataPath(options.data, logger) }
-  for (const seed of checked.seeds) checkDialable('seed', seed)
-  for (const address of checked.announce) checkDialable('announce', address)
-  await loadHash()
-  checkDataDirectory(checked.data)
-  createDataDirectory(checked.data)
+  const checked = await prepareStart(options, logger)
   const limits = limitsForDisk(spaceUnder(checked.data).totalBytes)
   const resources = await openResources(checked, limits, logger)
   const { transport, http } = resources
@@ -118,14 +116,21 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
   }
   lifecycle.attach(server)
   logOpened(server, options, logger)
-  const metrics = (): string => {
-    const logLinesDropped = logger.linesDropped ?? 0
-    const traffic = transport.traffic()
-    return metricsText(NODE_METRICS, { server, traffic, disk, logLinesDropped })
-  }
+  const metrics = (): string => renderMetrics(server, resources, disk, logger)
   http?.serve(createHttpBackend(server, metrics))
   const p2p = transport.addresses()[0] ?? `/p2p/${transport.self}`
   return { server, http: http?.url, p2p, ready: lifecycle.ready, stop: () => lifecycle.stop() }
+}
+
+/** Validates the options and creates the data directory. */
+async function prepareStart(options: NodeOptions, logger: Logger): Promise<CheckedOptions> {
+  const checked = { ...checkOptions(options), data: cleanDataPath(options.data, logger) }
+  for (const seed of checked.seeds) checkDialable('seed', seed)
+  for (const address of checked.announce) checkDialable('announce', address)
+  await loadHash()
+  checkDataDirectory(checked.data)
+  createDataDirectory(checked.data)
+  return checked
 }
 
 function logOpened(
@@ -192,6 +197,16 @@ function createHttpBackend(server: NodeServer, metrics: () => string): Backend {
   }
 }
 
+function renderMetrics(
+  server: NodeServer,
+  { transport, certificates }: OpenedNode,
+  disk: DiskCounts,
+  { linesDropped: logLinesDropped = 0 }: Logger
+): string {
+  const traffic = transport.traffic()
+  return metricsText(NODE_METRICS, { server, traffic, disk, logLinesDropped, certificates })
+}
+
 const logDirectory = (data: string): string => path.join(data, 'log')
 
 /** Opens the store, the transport and the HTTP listener. If one fails, closes the others. */
@@ -200,29 +215,43 @@ async function openResources(
   limits: NodeLimits,
   logger: Logger
 ): Promise<OpenedNode> {
+  const certificates = await openCertificates(checked, logger)
   const store = await openStore(checked.data, limits)
   let transport: Libp2pTransport | undefined
   try {
     const privateKey = await loadNodeKey(path.join(checked.data, KEY_FILE))
-    const { listen, announce, clusterKey } = checked
+    const { listen, announce, clusterKey, oldClusterKey } = checked
     transport = await awaitListening(
       listen.join(', '),
-      openLibp2p({ privateKey, listen, announce, clusterKey, role: 'node' })
+      openLibp2p({ privateKey, listen, announce, clusterKey, oldClusterKey, role: 'node' })
     )
     for (const { address, message } of transport.listenFailures) {
       logger.log('warn', 'cannot listen on an address', { address, reason: message })
     }
     const { http: address, httpToken: token } = checked
-    if (address === undefined) return { store, transport, http: undefined }
+    if (address === undefined) return { store, transport, http: undefined, certificates }
     const http = await awaitListening(
       `${address.host}:${address.port}`,
-      startHttpServer({ address, token, logger })
+      startHttpServer({ address, token, certificates, logger })
     )
-    return { store, transport, http }
+    return { store, transport, http, certificates }
   } catch (error) {
     if (transport !== undefined) await stopTransport(transport)
     await closeStore(store)
     throw error
+  }
+}
+
+async function openCertificates(
+  { tls }: CheckedOptions,
+  logger: Logger
+): Promise<Certificates | undefined> {
+  try {
+    return tls && (await Certificates.open(tls, logger))
+  } catch (cause) {
+    if (!(cause instanceof InvalidCertificate)) throw cause
+    const ErrorClass = errorCode(cause.cause) === 'ENOENT' ? TemporaryFailure : InvalidOptions
+    throw new ErrorClass(cause.message, { cause })
   }
 }
 
@@ -321,7 +350,7 @@ export function announcedHttp(url: URL, addresses: readonly string[]): string {
   const hosts = addresses.flatMap((address) => hostIn(address) ?? [])
   const host = hosts.find((candidate) => !isLoopback(candidate)) ?? hosts[0]
   if (host === undefined) return ''
-  return `${url.protocol}//${host}:${url.port || '80'}`
+  return `${url.protocol}//${host}:${url.port || (url.protocol === 'https:' ? 443 : 80)}`
 }
 
 function hostIn(address: string): string | undefined {

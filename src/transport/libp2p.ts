@@ -1,23 +1,21 @@
-import { JSDOM_ADVICE } from '../protocol/bytes.ts'
+import { JSDOM_ADVICE, utf8 } from '../protocol/bytes.ts'
 import type { ListenFailure } from './errors.ts'
 import { withHandshakeErrors } from './libp2p-errors.ts'
 import { containedNoise } from './libp2p-exceptions.ts'
 import { openHost, prologueOf } from './libp2p-host.ts'
-import { corkedTcp, patchCounts, patchedNoise } from './libp2p-patches.ts'
+import { corkedTcp, type NoiseFactory, patchCounts, patchedNoise } from './libp2p-patches.ts'
 import { type LinkBounds, Links } from './links.ts'
 import { countedNoise, RECORDS_MAX } from './nonce-counter.ts'
 import type { PeerTraffic } from './traffic.ts'
-import type { Link, Transport } from './transport.ts'
+import type { ClusterKeys, Link, Transport } from './transport.ts'
 
-export interface Libp2pTransportOptions {
+export interface Libp2pTransportOptions extends ClusterKeys {
   /** A key from `generateIdentity`. Clients pass undefined to get a temporary identity. */
   readonly privateKey: Uint8Array | undefined
   /** The multiaddrs to listen on; empty for a client. Port 0 selects a free port. */
   readonly listen: readonly string[]
   /** Addresses to advertise. If empty, the listen addresses are advertised. */
   readonly announce: readonly string[]
-  /** 32 random bytes. Only peers with the same key can connect. */
-  readonly clusterKey: Uint8Array | undefined
   /** A client dials nodes and accepts no connections. */
   readonly role: Link['role']
   readonly bounds?: Partial<LinkBounds>
@@ -25,6 +23,7 @@ export interface Libp2pTransportOptions {
 
 /** Connections reserved for nodes, so that clients cannot cut a node off from its quorum. */
 const NODES_MAX = 1_024
+const KEY_ID_TAG = utf8('keymesh/key-id/')
 const BOUNDS: LinkBounds = {
   helloTimeoutMs: 5_000,
   dialTimeoutMs: 3_000,
@@ -49,7 +48,6 @@ export interface Libp2pTransport extends Transport {
 export async function openLibp2p(options: Libp2pTransportOptions): Promise<Libp2pTransport> {
   checkRuntime()
   const bounds = { ...BOUNDS, ...options.bounds }
-  const prologueBytes = await prologueOf(options.clusterKey)
   const host = await openHost({
     privateKey: options.privateKey,
     listen: options.listen,
@@ -57,15 +55,33 @@ export async function openLibp2p(options: Libp2pTransportOptions): Promise<Libp2
     connectionsMax: bounds.clientsMax + NODES_MAX,
     dialTimeoutMs: bounds.dialTimeoutMs,
     tcp: corkedTcp({}, patchCounts),
-    encrypters: [
-      withHandshakeErrors(
-        containedNoise(countedNoise(patchedNoise({ prologueBytes }, patchCounts)))
-      )
-    ]
+    encrypters: await encryptersOf(options)
   })
   const links = new Links(host, options.role, bounds)
   if (options.role === 'node') await links.listen()
   return links
+}
+
+/**
+ * Returns the Noise protocols in the order in which a dialler proposes them. A listener must know
+ * the key before the handshake begins, so each key has a protocol name of its own. Peers of version
+ * 1 know only `/noise`, which comes last and uses the old key if there is one.
+ */
+async function encryptersOf({ clusterKey, oldClusterKey }: ClusterKeys): Promise<NoiseFactory[]> {
+  const keys = [clusterKey, oldClusterKey].filter((key) => key !== undefined)
+  const named = keys.map(async (key): Promise<NoiseFactory> => {
+    const prologue = await prologueOf(key)
+    const digest = await crypto.subtle.digest('SHA-256', Buffer.concat([KEY_ID_TAG, key]))
+    const protocol = `/keymesh/noise/${Buffer.from(digest, 0, 8).toString('hex')}`
+    return (components) => Object.assign(noiseWith(prologue)(components), { protocol })
+  })
+  return [...(await Promise.all(named)), noiseWith(await prologueOf(keys.at(-1)))]
+}
+
+function noiseWith(prologueBytes: Uint8Array): NoiseFactory {
+  return withHandshakeErrors(
+    containedNoise(countedNoise(patchedNoise({ prologueBytes }, patchCounts)))
+  )
 }
 
 /** Rejects old Node.js versions and jsdom, where libp2p loads but every handshake fails. */

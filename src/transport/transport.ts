@@ -101,8 +101,27 @@ export function multiaddrOf(address: string): string {
 
 export const withoutPeerId = (address: string): string => address.replace(/\/p2p\/[^/]+$/, '')
 
-/** Accepts 32 bytes or 64 hex digits, and returns undefined for anything else. */
-export function parseClusterKey(key: unknown): Uint8Array | undefined {
+export interface ClusterKeys {
+  /** 32 random bytes. Only peers with a key in common can connect. */
+  readonly clusterKey: Uint8Array | undefined
+  /** Also accepted while the cluster key is being changed. */
+  readonly oldClusterKey?: Uint8Array | undefined
+}
+
+/**
+ * Accepts one key, or the new and the old key in one text. Returns undefined for
+ * invalid input.
+ */
+export function parseClusterKeys(input: unknown): ClusterKeys | undefined {
+  if (input === undefined) return { clusterKey: undefined }
+  const list = typeof input === 'string' ? input.trim().split(/[\s,]+/) : [input]
+  const keys = list.map(parseClusterKey)
+  if (keys.length > 2 || keys.includes(undefined)) return undefined
+  return { clusterKey: keys[0], oldClusterKey: keys[1] }
+}
+
+/** A key is 32 bytes or 64 hex digits. */
+function parseClusterKey(key: unknown): Uint8Array | undefined {
   const pairs = typeof key === 'string' && /^\s*[0-9a-f]{64}\s*$/i.test(key) && key.match(/\w\w/g)
   const bytes = pairs ? pairs.map((pair) => Number.parseInt(pair, 16)) : toUint8Array(key)
   return bytes?.length === 32 ? Uint8Array.from(bytes) : undefined

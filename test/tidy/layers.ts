@@ -4,7 +4,7 @@
 export const LAYERS: readonly (readonly string[])[] = [
   ['platform'],
   ['protocol'],
-  ['raft', 'transport'],
+  ['raft', 'tls', 'transport'],
   ['state'],
   ['routing', 'storage'],
   ['operations', 'replication', 'two-phase-commit'],
@@ -40,7 +40,7 @@ export const ENTRIES: readonly string[] = [
  * Only COMPOSERS and other adapters import one, so that all other code runs in the simulator.
  */
 export const ADAPTER_PATHS: readonly RegExp[] = [
-  /^src\/(platform|storage|http|cli)\//,
+  /^src\/(platform|storage|tls|http|cli)\//,
   /^src\/transport\/(?!(transport|traffic|errors)\.ts$)/
 ]
 
