@@ -1,4 +1,5 @@
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import { type PageSet, readPageSet, writePageSet } from './evaluation/pages.ts'
 import { CONTENT_ENCODING_LENGTH_MAX } from './limits.ts'
 
 /** Optional metadata of a value. A put replaces the attributes along with the value. */
@@ -7,12 +8,15 @@ export interface Attributes {
   readonly isCounter?: true
   /** As in the header Content-Encoding (RFC 9110, section 8.4). */
   readonly contentEncoding?: string
+  /** The value is the root of a Redis collection, or of a long string, that has these pages. */
+  readonly pageSet?: PageSet
 }
 
 export const COUNTER: Attributes = Object.freeze({ isCounter: true })
 
 const IS_COUNTER = 1
 const HAS_CONTENT_ENCODING = 2
+const HAS_PAGE_SET = 4
 const COUNTER_BYTES = Uint8Array.of(IS_COUNTER)
 
 const CODING = "[\\w!#$%&'*+.^`|~-]+"
@@ -23,8 +27,13 @@ export const CONTENT_ENCODING_PATTERN =
 
 const CONTENT_ENCODING = new RegExp(CONTENT_ENCODING_PATTERN, 'u')
 
-/** Layout: flags u8 (1 counter, 2 content encoding) · content encoding with its length. */
-export function encodeAttributes({ isCounter, contentEncoding }: Attributes): Uint8Array {
+/** Layout: flags u8 (1 counter, 2 content encoding, 4 page set) · the encoding or page set. */
+export function encodeAttributes({ isCounter, contentEncoding, pageSet }: Attributes): Uint8Array {
+  if (pageSet !== undefined) {
+    const writer = new ByteWriter(18).u8(HAS_PAGE_SET)
+    writePageSet(writer, pageSet)
+    return writer.finish()
+  }
   if (contentEncoding === undefined) return COUNTER_BYTES
   const writer = new ByteWriter(contentEncoding.length + 4)
   writer.u8((isCounter ? IS_COUNTER : 0) | HAS_CONTENT_ENCODING)
@@ -34,6 +43,7 @@ export function encodeAttributes({ isCounter, contentEncoding }: Attributes): Ui
 export function readAttributes(reader: ByteReader): Attributes {
   const flags = reader.u8()
   if (flags === IS_COUNTER) return COUNTER
+  if (flags === HAS_PAGE_SET) return { pageSet: readPageSet(reader) }
   if (flags !== HAS_CONTENT_ENCODING) throw new Malformed(`unknown attribute flags ${flags}`)
   return { contentEncoding: readContentEncoding(reader) }
 }

@@ -7,6 +7,15 @@ import {
   writeClusterOperation
 } from './cluster-operation.ts'
 import {
+  EVALUATION_OPERATION,
+  type EvaluationOperation,
+  evaluationOperationSize,
+  isEvaluationKind,
+  isEvaluationType,
+  readEvaluationOperation,
+  writeEvaluationOperation
+} from './evaluation/operations.ts'
+import {
   IDEMPOTENT_REQUEST_BYTES_MAX,
   type IdempotentRequest,
   readIdempotentRequest,
@@ -18,6 +27,7 @@ import {
   type DataOperation,
   dataOperationSize,
   ENCODED_PUT,
+  PAGED_PUT,
   readDataOperation,
   readSweepOperation,
   SWEEP_OPERATION,
@@ -76,6 +86,7 @@ export type Operation =
   | { readonly type: 'register-node'; readonly node: Uint8Array }
   | TransactionOperation
   | LockOperation
+  | EvaluationOperation
   | SweepOperation
   | ClusterOperation
 
@@ -85,6 +96,7 @@ const OPERATION = {
   ...DATA_OPERATION,
   ...TRANSACTION_OPERATION,
   ...LOCK_OPERATION,
+  ...EVALUATION_OPERATION,
   ...SWEEP_OPERATION,
   ...CLUSTER_OPERATION,
   tick: 4,
@@ -95,6 +107,7 @@ const OPERATION = {
 const OPERATION_TYPES: readonly (Operation['type'] | undefined)[] = [
   ...Object.entries(OPERATION),
   ...Object.entries(IDEMPOTENT_OPERATION),
+  ['put', PAGED_PUT] as const,
   ['put', ENCODED_PUT] as const
 ].reduce((types: (Operation['type'] | undefined)[], [type, number]) => {
   types[number] = type as Operation['type']
@@ -149,6 +162,7 @@ export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefine
  * transaction with a two-phase commit step, or take away its locks with `expire`.
  */
 export function isNodeOnlyType(type: Operation['type'] | undefined): boolean {
+  if (isEvaluationType(type)) return true
   return type === 'create' || type === 'prepare' || type === 'expire' || isDecisionType(type)
 }
 
@@ -173,6 +187,10 @@ function operationSize(operation: Operation): number {
     case 'leave':
     case 'expire':
       return lockOperationSize(operation)
+    case 'evaluate':
+    case 'store-batch':
+    case 'sweep-pages':
+      return evaluationOperationSize(operation)
     case 'sweep':
       return sweepOperationSize(operation)
     case 'change-cluster':
@@ -212,6 +230,11 @@ function writeOperation(writer: ByteWriter, operation: Operation): void {
     case 'expire':
       writeLockOperation(writer, operation)
       return
+    case 'evaluate':
+    case 'store-batch':
+    case 'sweep-pages':
+      writeEvaluationOperation(writer, operation)
+      return
     case 'sweep':
       writeSweepOperation(writer, operation)
       return
@@ -241,6 +264,7 @@ function readOperation(reader: ByteReader): Operation {
     case OPERATION['change-cluster']:
       return readClusterOperation(reader)
     default:
+      if (isEvaluationKind(kind)) return readEvaluationOperation(reader, kind)
       if (isLockKind(kind)) return readLockOperation(reader, kind)
       if (isTransactionKind(kind)) return readTransactionOperation(reader, kind)
       return readDataOperation(reader, kind)

@@ -39,6 +39,9 @@ const COMMANDS: Since<Operation['type']> = {
   release: 1,
   leave: 1,
   expire: 1,
+  evaluate: 2,
+  'store-batch': 2,
+  'sweep-pages': 2,
   sweep: 1
 }
 
@@ -71,6 +74,8 @@ const REQUESTS: Since<RequestKind> = {
   scan: 1,
   watch: 1,
   position: 1,
+  evaluate: 2,
+  'await-keys': 2,
   prospect: 1
 }
 
@@ -93,7 +98,8 @@ const FRAMES: Since<keyof typeof FRAME> = {
   stalenessReply: 1,
   removalQuery: 1,
   removalReply: 1,
-  relay: 2
+  relay: 2,
+  redis: 2
 }
 
 /** The first version in which nodes forward client requests to other nodes. */
@@ -101,6 +107,9 @@ export const RELAYS_SINCE = FRAMES.relay
 
 /** The first version in which records have attributes (counter flag and content encoding). */
 export const ATTRIBUTES_SINCE = 2
+
+/** The first version with Redis commands and the pages of their collections. */
+export const PAGES_SINCE = COMMANDS.evaluate
 
 /** The first version in which an HTTP session token may omit partitions. */
 export const PARTIAL_SESSION_SINCE = 2
@@ -140,6 +149,7 @@ function workSince({ checks, writes }: Work): number {
 }
 
 function dataSince(operation: DataOperation): number {
+  if (operation.type === 'put' && operation.paged !== undefined) return PAGES_SINCE
   const isEncoded = operation.type === 'put' && operation.contentEncoding !== undefined
   return isEncoded ? ATTRIBUTES_SINCE : COMMANDS[operation.type]
 }

@@ -23,7 +23,8 @@ export const FRAME = {
   stalenessReply: 16,
   removalQuery: 17,
   removalReply: 18,
-  relay: 19
+  relay: 19,
+  redis: 24
 } as const
 
 const KIND_MAX = 255

@@ -1,6 +1,12 @@
 import { unreachable } from '../platform/assert.ts'
 import { readContentEncoding } from './attributes.ts'
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import {
+  type PagedFields,
+  pageChangesSize,
+  readPagedFields,
+  writePagedFields
+} from './evaluation/pages.ts'
 import { KEY_BYTES_MAX, SWEEP_BATCH_MAX, VALUE_BYTES_MAX } from './limits.ts'
 
 /** A write to one key. An `ifRevision` of 0 requires that the key does not exist. */
@@ -12,6 +18,8 @@ export type DataOperation =
       readonly ttlMs?: number
       readonly ifRevision?: number
       readonly contentEncoding?: string
+      /** Set for the keys of Redis commands. It excludes the other optional fields. */
+      readonly paged?: PagedFields
     }
   | { readonly type: 'delete'; readonly key: Uint8Array; readonly ifRevision?: number }
   | {
@@ -32,6 +40,8 @@ export type DataOperation =
 export const DATA_OPERATION = { put: 1, delete: 2, increment: 3, touch: 6 } as const
 /** The tag of a put with a Content-Encoding, which is written before the usual put fields. */
 export const ENCODED_PUT = 34
+/** The tag of a put with PagedFields, which follow its key and value. */
+export const PAGED_PUT = 67
 
 const HAS_CONDITION = 1
 const HAS_TTL = 2
@@ -56,10 +66,17 @@ export function encodeOperation(operation: DataOperation): Uint8Array {
 export function dataOperationSize(operation: DataOperation): number {
   const value = operation.type === 'put' ? operation.value.length : 0
   const encoding = operation.type === 'put' ? (operation.contentEncoding?.length ?? 0) : 0
-  return operation.key.length + value + encoding + 16
+  const paged = operation.type === 'put' ? operation.paged : undefined
+  const pages = paged === undefined ? 0 : pageChangesSize(paged.pages) + 26
+  return operation.key.length + value + encoding + pages + 16
 }
 
 export function writeDataOperation(writer: ByteWriter, operation: DataOperation): void {
+  if (operation.type === 'put' && operation.paged !== undefined) {
+    writer.u8(PAGED_PUT).bytes(operation.key).bytes(operation.value)
+    writePagedFields(writer, operation.paged)
+    return
+  }
   if (operation.type === 'put' && operation.contentEncoding !== undefined) {
     writer.u8(ENCODED_PUT).text(operation.contentEncoding)
   } else writer.u8(DATA_OPERATION[operation.type])
@@ -90,6 +107,11 @@ export function writeDataOperation(writer: ByteWriter, operation: DataOperation)
 /** Reads the fields after the tag `kind`, without copying keys or values. Throws Malformed. */
 export function readDataOperation(reader: ByteReader, kind: number): DataOperation {
   switch (kind) {
+    case PAGED_PUT: {
+      const key = readKey(reader)
+      const value = reader.bytes(VALUE_BYTES_MAX)
+      return { type: 'put', key, value, paged: readPagedFields(reader) }
+    }
     case ENCODED_PUT: {
       const contentEncoding = readContentEncoding(reader)
       const put = readDataOperation(reader, DATA_OPERATION.put)

@@ -20,6 +20,8 @@ export type Consistency = 'strong' | 'session' | 'eventual'
  * - `watch`: WatchQuery, which may cover several groups → WatchPage[], from any node.
  * - `position`: nothing → the group's counter, as a strong read.
  * - `prospect`: nothing → PlacementStatus, as a strong read of the system group.
+ * - `evaluate`: a Redis query that writes nothing → its answer (redis/evaluation/messages.ts).
+ * - `await-keys`: like `evaluate`, for a blocking Redis command. The reply may take seconds.
  */
 export type RequestKind =
   | 'get'
@@ -32,6 +34,8 @@ export type RequestKind =
   | 'scan'
   | 'watch'
   | 'position'
+  | 'evaluate'
+  | 'await-keys'
   | 'prospect'
 
 /** A request from a router to a node, on a client link or a link between nodes. */
@@ -98,7 +102,9 @@ const KINDS: readonly RequestKind[] = [
   'scan',
   'watch',
   'position',
-  'prospect'
+  'prospect',
+  'evaluate',
+  'await-keys'
 ]
 const CONSISTENCIES: readonly Consistency[] = ['strong', 'session', 'eventual']
 const OUTCOMES: readonly ReplyOutcome[] = ['ok', 'rejected', 'unknown']

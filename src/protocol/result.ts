@@ -8,7 +8,13 @@ import {
 import { LOCK_RESULT, type LockResult, readLockResult, writeLockResult } from './lock.ts'
 
 /** The result of a command. The session stores the result until the client acknowledges it. */
-export type Result = KeyResult | TransactionResult | LockResult
+export type Result = KeyResult | TransactionResult | LockResult | EvaluatedResult
+
+/** The encoded replies to the Redis commands of an `evaluate` command. */
+export interface EvaluatedResult {
+  readonly type: 'evaluated'
+  readonly replies: Uint8Array
+}
 
 /** The result of a command that affects at most one key. */
 export type KeyResult =
@@ -122,7 +128,8 @@ const RESULT = {
   ended: 14,
   pending: 15,
   gone: 16,
-  known: 25
+  known: 25,
+  evaluated: 40
 } as const
 /** The tag of a `counted` result that has `expiresInMs`. */
 const COUNTED_EXPIRING = 10
@@ -157,6 +164,9 @@ export function writeResult(writer: ByteWriter, result: Result): void {
       writer.varint(result.seq)
       writeVotes(writer, result.votes)
       writer.bytes(result.responseData)
+      return
+    case 'evaluated':
+      writer.bytes(result.replies)
       return
     case 'aborted':
       writer.text(result.why)
@@ -237,6 +247,8 @@ export function readResult(reader: ByteReader): Result {
       return { type: 'transacted', votes: readVotes(reader) }
     case RESULT.known:
       return readStoredTransaction(reader)
+    case RESULT.evaluated:
+      return { type: 'evaluated', replies: reader.bytes() }
     case RESULT.aborted:
       return { type: 'aborted', why: readAbortReason(reader) }
     case RESULT.ended:

@@ -73,3 +73,10 @@ export function mustDropAppend(
   if (leader === undefined || diskSpace.levelOf(leader) !== 'full') return true
   return sizes.reduce((sum, size) => sum + size, 0) > diskSpace.spareBytes
 }
+
+/** The type by which `diskSpaceRejection` judges the operation. */
+export function effectOnSpace(operation: Operation): Operation['type'] {
+  if (operation.type === 'sweep-pages') return 'sweep'
+  if (operation.type !== 'store-batch') return operation.type
+  return operation.writes.every(({ type }) => type === 'delete') ? 'delete' : 'put'
+}

@@ -21,7 +21,7 @@ import {
   type Transact,
   unknown
 } from './commands.ts'
-import { type DiskSpace, diskSpaceRejection, mustDropAppend } from './disk-space.ts'
+import { type DiskSpace, diskSpaceRejection, effectOnSpace, mustDropAppend } from './disk-space.ts'
 import { GroupClock, type TrustedClock } from './group-clock.ts'
 import { type IntentResolver, IntentWaits } from './intent-waits.ts'
 import { LeaderReads } from './leader-reads.ts'
@@ -229,7 +229,7 @@ export class Replica implements ReplicaView {
     }
     const { diskSpace } = this.#deps
     const rejection = diskSpace.isLow
-      ? diskSpaceRejection(this, command.operation.type, diskSpace)
+      ? diskSpaceRejection(this, effectOnSpace(command.operation), diskSpace)
       : undefined
     if (rejection !== undefined) {
       responder.respond(rejection)

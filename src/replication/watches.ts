@@ -82,6 +82,8 @@ export interface HistoryLimits {
  * state between requests, and a lost or repeated reply does no harm.
  */
 export class Watches {
+  /** Called while an entry is applied, for each change on any replica. It must not write. */
+  onChange: ((replica: Replica, change: KeyChange) => void) | undefined
   /**
    * `delivered` counts the changes sent to watchers. `compacted` counts the requested positions
    * that were no longer in the history.
@@ -111,7 +113,10 @@ export class Watches {
   onOpened(replica: Replica): void {
     const { state } = replica
     const history = new History(state.counter)
-    state.listener = (change) => history.add(change)
+    state.listener = (change) => {
+      history.add(change)
+      this.onChange?.(replica, change)
+    }
     this.#bytes -= this.#histories.get(replica)?.countedBytes ?? 0
     this.#histories.set(replica, { history, state, countedBytes: 0 })
   }

@@ -128,6 +128,8 @@ export function loadClassOf({ kind }: Pick<CallOperation, 'kind'>): LoadClass {
     case 'outcome':
     case 'lock-view':
     case 'await-grant':
+    case 'evaluate':
+    case 'await-keys':
     case 'watch':
     case 'position':
     case 'prospect':
@@ -185,9 +187,9 @@ export function keyOf(operation: Operation): Uint8Array | undefined {
   }
 }
 
-/** Whether the call waits for a lock grant, which can take any time even on a healthy node. */
-export function isLongPoll({ operation }: Call): boolean {
-  return operation.kind === 'await-grant'
+/** Whether the call waits for a lock or a key, which can take any time even on a healthy node. */
+export function isLongPoll({ operation }: Pick<Call, 'operation'>): boolean {
+  return operation.kind === 'await-grant' || operation.kind === 'await-keys'
 }
 
 export function mayApply(call: Call): boolean {
@@ -307,7 +309,7 @@ export function newCall(
 function hedgeDelayOf(operation: CallOperation, timeoutMs: number): number {
   // Long polls are never hedged.
   if (operation.kind === 'watch') return timeoutMs
-  if (operation.kind === 'await-grant') return Number.POSITIVE_INFINITY
+  if (isLongPoll({ operation })) return Number.POSITIVE_INFINITY
   return needsLeader({ operation }) ? HEDGE_MS : READ_HEDGE_MS
 }
 
@@ -320,6 +322,9 @@ function bodyOf(operation: CallOperation): Uint8Array | undefined {
       return encodeScan(operation.scan)
     case 'forward':
       return operation.command
+    case 'evaluate':
+    case 'await-keys':
+      return operation.body
     case 'watch':
       return operation.query
     case 'position':

@@ -80,6 +80,8 @@ export class LeaderCache {
         return this.of(call.plan[0]?.group ?? SYSTEM_GROUP)
       case 'forward':
       case 'scan':
+      case 'evaluate':
+      case 'await-keys':
       case 'watch':
       case 'position':
         return this.of(operation.group)

@@ -34,12 +34,10 @@ export function decodeOutcome(
       return readGet(call, route, reply)
     case 'scan':
       return readScan(call, route, reply)
-    case 'mutate': {
-      const result = decodeWhole(body, readStoredResult)
-      if (result.type === 'known')
-        return { ok: true, kind: 'stored', result, group, applied, partitions }
-      return { ok: true, kind: 'mutate', result, group, applied }
-    }
+    case 'mutate':
+      return operation.operation.type === 'evaluate'
+        ? { ok: true, kind: 'evaluate', body, group, applied }
+        : readMutation(route, reply, partitions)
     case 'transact':
       return readTransaction(call, route, reply, partitions)
     case 'forward':
@@ -59,6 +57,9 @@ export function decodeOutcome(
       const result = asWaitEnd(decodeWhole(body, readResult))
       return { ok: true, kind: 'await-grant', result, group, applied }
     }
+    case 'evaluate':
+    case 'await-keys':
+      return { ok: true, kind: 'evaluate', body, group, applied }
     case 'watch':
       return { ok: true, kind: 'watch', pages: decodeWatchResponse(body) }
     case 'position':
@@ -68,6 +69,17 @@ export function decodeOutcome(
     default:
       return unreachable(operation)
   }
+}
+
+function readMutation(
+  { group }: GroupRoute,
+  { applied, body }: Reply,
+  partitions: number
+): CallOutcome {
+  const result = decodeWhole(body, readStoredResult)
+  if (result.type === 'known')
+    return { ok: true, kind: 'stored', result, group, applied, partitions }
+  return { ok: true, kind: 'mutate', result, group, applied }
 }
 
 function readLock(result: Result, group: number, applied: number): CallOutcome {

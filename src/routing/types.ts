@@ -83,6 +83,8 @@ export type CallOperation =
       readonly query: Uint8Array
     }
   | { readonly kind: 'position'; readonly group: GroupId }
+  /** A Redis query for the group's leader. The router does not interpret it or its answer. */
+  | { readonly kind: 'evaluate' | 'await-keys'; readonly group: GroupId; readonly body: Uint8Array }
   /** Queries the placement status. `prospect` is the name of this request in the protocol. */
   | { readonly kind: 'prospect' }
 
@@ -142,6 +144,14 @@ export type CallOutcome =
       readonly ok: true
       readonly kind: 'forward' | 'outcome'
       readonly result: Result
+      readonly group: GroupId
+      readonly applied: number
+    }
+  /** Answers `evaluate` and `await-keys` calls, and the mutation `evaluate`. */
+  | {
+      readonly ok: true
+      readonly kind: 'evaluate'
+      readonly body: Uint8Array
       readonly group: GroupId
       readonly applied: number
     }

@@ -176,7 +176,7 @@ function keyOfCall(operation: CallOperation): Uint8Array | undefined {
 }
 
 function isLongPoll({ kind }: { readonly kind: string }): boolean {
-  return kind === 'watch' || kind === 'await-grant'
+  return kind === 'watch' || kind === 'await-grant' || kind === 'await-keys'
 }
 
 /** A transaction is logged under its anchor group. */

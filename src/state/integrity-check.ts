@@ -4,10 +4,12 @@ import type { SessionId } from '../protocol/ids.ts'
 import type { TransactionId } from '../protocol/transaction.ts'
 import { decodeBounds, decodeIdempotencyRecord, decodeSlot, NO_BOUNDS } from './idempotency-keys.ts'
 import { loadParts } from './intents.ts'
-import { checkExpiryRow, decodeRecord, hasValidHash, recordHash } from './keys.ts'
+import { checkExpiryRow, decodeRecord } from './keys.ts'
 import { decodeLock } from './locks.ts'
 import { decodeMeta, type Meta } from './meta.ts'
 import { hashItem, MultisetHash } from './multiset-hash.ts'
+import { checkPageRow } from './pages.ts'
+import { hasValidHash, recordHash } from './record-hash.ts'
 import {
   CLUSTER_MAP_KEY,
   DATA_PREFIX,
@@ -17,9 +19,11 @@ import {
   idempotencyRowKey,
   LOCK_PREFIX,
   META_KEY,
+  PAGE_PREFIX,
   queueSlotNumber,
   SESSION_PREFIX,
-  TRANSACTION_PREFIX
+  TRANSACTION_PREFIX,
+  UNREFERENCED_PREFIX
 } from './row-keys.ts'
 import type { Row } from './rows.ts'
 import { decodeSession } from './sessions.ts'
@@ -56,6 +60,11 @@ export class IntegrityCheck {
         decodeRecord(value)
         this.#data.add(recordHash(value))
         this.#keyCount++
+        return
+      case PAGE_PREFIX[0]:
+      case UNREFERENCED_PREFIX[0]:
+        checkPageRow(key, value)
+        this.#data.add(recordHash(value))
         return
       case SESSION_PREFIX[0]:
         this.#sessionIds.add(decodeSession(key, value).id)

@@ -1,6 +1,7 @@
 import { assert } from '../platform/assert.ts'
 import { encodeAttributes, readAttributes } from '../protocol/attributes.ts'
 import { ByteReader, ByteWriter, compareBytes, Malformed } from '../protocol/bytes.ts'
+import { readPageChanges, writePageChanges } from '../protocol/evaluation/pages.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 import type { LockName } from '../protocol/lock.ts'
 import { readVote, type Vote, writeVote } from '../protocol/result.ts'
@@ -291,7 +292,8 @@ function decodePartHead(bytes: Uint8Array): PartHead {
 
 /**
  * Layout: kind u8 · key with its length. A put continues: revision, created varints · optional
- * expiresAt varint · optional attributes · value to the end.
+ * expiresAt varint · optional attributes · page changes, if there is a page set ·
+ * value to the end.
  */
 function encodeHold(hold: Hold): Uint8Array {
   const next = hold.type === 'write' ? hold.next : undefined
@@ -303,6 +305,7 @@ function encodeHold(hold: Hold): Uint8Array {
     writer.varint(next.revision).varint(next.created)
     if (next.expiresAt !== undefined) writer.varint(next.expiresAt)
     if (next.attributes !== undefined) writer.raw(encodeAttributes(next.attributes))
+    if (next.attributes?.pageSet) writePageChanges(writer, next.pages ?? [])
     writer.raw(next.value)
   }
   return stateSlab.copy(writer.finish())
@@ -337,6 +340,7 @@ function decodeHold(bytes: Uint8Array): Hold {
   const head = { revision: reader.varint(), created: reader.varint() }
   const expiry = put === PUT_EXPIRING ? { expiresAt: reader.varint() } : {}
   const more = kind & HAS_ATTRIBUTES ? { attributes: readAttributes(reader) } : {}
+  const paged = more.attributes?.pageSet ? { pages: readPageChanges(reader) } : {}
   const value = reader.raw(reader.remaining)
-  return { type: 'write', key, next: { ...head, ...expiry, ...more, value } }
+  return { type: 'write', key, next: { ...head, ...expiry, ...more, ...paged, value } }
 }

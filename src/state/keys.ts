@@ -5,12 +5,22 @@ import {
   encodeAttributes,
   readAttributes
 } from '../protocol/attributes.ts'
-import { ByteReader, Malformed, putU32 } from '../protocol/bytes.ts'
+import { ByteReader, Malformed } from '../protocol/bytes.ts'
+import type { PageChange, PagedFields, PageSet } from '../protocol/evaluation/pages.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { KeyResult } from '../protocol/result.ts'
 import { stateSlab } from '../protocol/slab.ts'
-import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
-import { DATA_PREFIX, dataKey, dataLookup, expiryKey, readExpiryKey } from './row-keys.ts'
+import { hashItem, type MultisetHash } from './multiset-hash.ts'
+import { Pages } from './pages.ts'
+import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.ts'
+import {
+  DATA_PREFIX,
+  dataKey,
+  dataLookup,
+  expiryKey,
+  PAGE_PREFIX,
+  readExpiryKey
+} from './row-keys.ts'
 import type { Table } from './rows.ts'
 
 export interface KeyRecord {
@@ -23,6 +33,8 @@ export interface KeyRecord {
   /** The group time (Unix ms) from which the key counts as absent. */
   readonly expiresAt?: number
   readonly attributes?: Attributes
+  /** Set only before the record is stored: the changes to make to its pages at the same time. */
+  readonly pages?: readonly PageChange[]
 }
 
 export interface CommandPosition {
@@ -48,7 +60,6 @@ const HAS_EXPIRY = 0x80
 const HAS_ATTRIBUTES = 0x40
 const FLAGS = HAS_EXPIRY | HAS_ATTRIBUTES
 const NO_BYTES = new Uint8Array(0)
-const HASH_BYTES = 8
 const ABSENT: KeyResult = { type: 'absent' }
 const NOT_A_NUMBER: KeyResult = { type: 'not-a-number' }
 interface StoredKey {
@@ -92,6 +103,7 @@ export class Keys {
   count: number
   listener: ChangeListener | undefined
   readonly expiries: ExpiryIndex
+  readonly pages: Pages
   readonly #table: Table
   readonly #hash: MultisetHash
 
@@ -106,6 +118,7 @@ export class Keys {
     this.#table = table
     this.#hash = hash
     this.expiries = new ExpiryIndex(table, hash)
+    this.pages = new Pages(table, hash)
     this.count = saved.count
     this.#createdAt = new Float64Array(BUCKETS).fill(saved.appliedIndex)
   }
@@ -199,6 +212,10 @@ export class Keys {
       const expiryRevision = next === undefined ? context.number : next.revision - 1
       listener({ position, rowKey, record: undefined, revision: expiryRevision, expired: true })
     }
+    const pageSet = next?.attributes?.pageSet
+    const storedPageSet = pageSetIn(stored)
+    if (pageSet !== storedPageSet) this.pages.reassign(key, storedPageSet, pageSet)
+    if (pageSet && next?.pages !== undefined) this.pages.change(pageSet, next.pages)
     if (next === undefined) {
       if (stored === undefined) return
       this.#remove(rowKey, stored)
@@ -248,10 +265,7 @@ export function encodeRecord(rowKey: Uint8Array, record: KeyRecord): Uint8Array 
   if (expiresAt !== undefined) offset = putVarint(bytes, offset, expiresAt)
   if (attributes !== undefined) bytes.set(extra, offset)
   bytes.set(value, offset + extra.length)
-  const [a, b] = hashItem(rowKey, bytes, HASH_BYTES)
-  putU32(bytes, 0, a)
-  putU32(bytes, 4, b)
-  return bytes
+  return sealRecord(rowKey, bytes)
 }
 
 /** Throws Malformed. The value is a view into `bytes`. */
@@ -274,34 +288,20 @@ export function withoutValue(stored: Uint8Array): Uint8Array {
   return stored.slice(0, stored.length - decodeRecord(stored).value.length)
 }
 
+function pageSetIn(stored: Uint8Array | undefined): PageSet | undefined {
+  if (stored === undefined || !((stored[HASH_BYTES] as number) & HAS_ATTRIBUTES)) return undefined
+  return decodeRecord(stored).attributes?.pageSet
+}
+
 function expiryIn(stored: Uint8Array | undefined): number | undefined {
   if (stored === undefined || ((stored[HASH_BYTES] as number) & HAS_EXPIRY) === 0) return undefined
   return decodeRecord(stored).expiresAt
 }
 
-export function hasValidHash(rowKey: Uint8Array, bytes: Uint8Array): boolean {
-  if (bytes.length <= HASH_BYTES) return false
-  const [a, b] = hashItem(rowKey, bytes, HASH_BYTES)
-  return u32At(bytes, 0) === a && u32At(bytes, 4) === b
-}
-
-/** Checks the hash of a key record. Other rows have no hash of their own and always pass. */
+/** Checks the hash of a key record or page. Other rows always pass. */
 export function isIntactRow(subKey: Uint8Array, record: Uint8Array): boolean {
-  return subKey[0] !== DATA_PREFIX[0] || hasValidHash(subKey, record)
-}
-
-/** The record's contribution to the state hash. */
-export function recordHash(bytes: Uint8Array): ItemHash {
-  return [u32At(bytes, 0), u32At(bytes, 4)]
-}
-
-function u32At(bytes: Uint8Array, offset: number): number {
-  return (
-    ((bytes[offset] as number) << 24) |
-    ((bytes[offset + 1] as number) << 16) |
-    ((bytes[offset + 2] as number) << 8) |
-    (bytes[offset + 3] as number)
-  )
+  const hasHash = subKey[0] === DATA_PREFIX[0] || subKey[0] === PAGE_PREFIX[0]
+  return !hasHash || hasValidHash(subKey, record)
 }
 
 /** Encodes like `ByteWriter.varint`, directly into `bytes`. Returns the next offset. */
@@ -336,7 +336,9 @@ export function evaluateWrite(
       }
       const left = operation.type === 'put' ? contentOf(operation) : (current as KeyRecord)
       const next = successor(current, left, number, expiry(operation.ttlMs, time))
-      return { result: { type: 'written', revision: number }, next }
+      const paged = operation.type === 'put' ? operation.paged : undefined
+      const result = { type: 'written', revision: number } as const
+      return { result, next: paged === undefined ? next : withPagedFields(next, paged) }
     }
     case 'delete':
       // This also removes an expired record that is still stored.
@@ -386,6 +388,12 @@ function contentOf(put: DataOperation & { readonly type: 'put' }): Content {
   return contentEncoding === undefined ? put : { value, attributes: { contentEncoding } }
 }
 
+function withPagedFields(record: KeyRecord, { expiresAt, pageSet, pages }: PagedFields): KeyRecord {
+  const attributes = pageSet === undefined ? undefined : { pageSet }
+  const next = successor(record, { value: record.value, attributes }, record.revision, expiresAt)
+  return pages.length === 0 ? next : { ...next, pages }
+}
+
 function successor(
   current: KeyRecord | undefined,
   { value, attributes }: Content,
@@ -406,9 +414,9 @@ function sum(current: KeyRecord | undefined, by: number): number | undefined {
   return Number.isSafeInteger(after) ? after : undefined
 }
 
-/** Parses the value as an integer. Returns undefined if it has a content encoding. */
+/** Parses the value as an integer. Returns undefined if it is encoded in any way. */
 export function integerIn({ value, attributes }: Content): number | undefined {
-  return attributes?.contentEncoding === undefined ? canonicalInteger(value) : undefined
+  return attributes === undefined || attributes.isCounter ? canonicalInteger(value) : undefined
 }
 
 /** Parses a safe integer in canonical decimal form: no plus sign, leading zeros or "-0". */

@@ -20,6 +20,9 @@ import type { TransactionId } from '../protocol/transaction.ts'
  *   't' 'r' + id           a transaction record (transaction-records.ts)
  *   't' 'p' + id           a prepared part (intents.ts)
  *   't' 'w' + id + u32     a hold of a prepared part
+ *   'p' + page set         the key that owns a set of pages (pages.ts)
+ *   'p' + page set + u64   a page
+ *   'u' + page set         marks a page set as unreferenced
  *   'l' + guard u8 + key   a lock (locks.ts)
  *
  * A transaction id is its session (16 bytes) and its seq (u64). The functions below that build a
@@ -42,6 +45,9 @@ export const TRANSACTION_ROW = { record: 0x72, part: 0x70, key: 0x77 } as const
 const TRANSACTION_NAME_BYTES = 24
 
 export const LOCK_PREFIX: Uint8Array = Uint8Array.of(0x6c)
+
+export const PAGE_PREFIX: Uint8Array = Uint8Array.of(0x70)
+export const UNREFERENCED_PREFIX: Uint8Array = Uint8Array.of(0x75)
 
 export const EXPIRY_PREFIX: Uint8Array = Uint8Array.of(0x65)
 /** All expiry rows, ordered by expiry time. */

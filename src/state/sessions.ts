@@ -61,6 +61,8 @@ export interface Session {
 }
 
 const SESSION_VERSION = 1
+/** This many bytes of stored Redis replies count as one key towards `sessionKeysMax`. */
+const REPLY_BYTES_PER_KEY = 16
 
 /**
  * Deduplicates commands by storing their results per client session (Ongaro's thesis 6.3).
@@ -157,7 +159,7 @@ export class Sessions {
    */
   admit(
     session: Session | undefined,
-    command: Command,
+    command: Omit<Command, 'operation'>,
     context: CommandPosition
   ): Session | Rejection {
     const { seq, ackedUpTo } = command
@@ -374,6 +376,8 @@ function newSession(id: SessionId, minKnownApplied: number, context: CommandPosi
 }
 
 function keysIn(result: Result): number {
+  if (result.type === 'evaluated')
+    return 1 + Math.floor(result.replies.length / REPLY_BYTES_PER_KEY)
   if (result.type !== 'transacted') return 1
   return result.votes.reduce((sum, { results }) => sum + results.length + 1, 1)
 }

@@ -8,11 +8,13 @@ import {
   isDecisionType,
   type Operation
 } from '../protocol/command.ts'
+import { type EvaluationOperation, isEvaluationType } from '../protocol/evaluation/operations.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { LockOperation } from '../protocol/lock.ts'
 import type { KeyResult, Result } from '../protocol/result.ts'
 import type { TransactionOperation } from '../protocol/transaction.ts'
 import type { Index, Term } from '../raft/types.ts'
+import { storeBatch } from './batches.ts'
 import { ClusterMapState } from './cluster.ts'
 import { IDEMPOTENCY_LIMITS, IdempotencyKeys, type IdempotencyLimits } from './idempotency-keys.ts'
 import {
@@ -27,6 +29,7 @@ import { LOCK_LIMITS, type LockLimits, Locks } from './locks.ts'
 import { decodeBody } from './log-entry.ts'
 import { encodeMeta, type SavedState } from './meta.ts'
 import type { MultisetHash } from './multiset-hash.ts'
+import type { Pages } from './pages.ts'
 import { META_KEY } from './row-keys.ts'
 import type { Table } from './rows.ts'
 import {
@@ -58,7 +61,10 @@ export type FinalResult = Exclude<ApplyResult, { readonly type: 'blocked' }>
 type DecisionOperation = Extract<TransactionOperation, { readonly type: DecisionType }>
 
 /** Operations that the session table deduplicates. */
-type SessionOperation = Exclude<Operation, DecisionOperation | ExpiryOperation>
+type SessionOperation = Exclude<
+  Operation,
+  DecisionOperation | ExpiryOperation | EvaluationOperation
+>
 
 interface AppliedEntry {
   readonly index: Index
@@ -80,6 +86,7 @@ const wrongGroup = (why: string): Result => ({ type: 'refused', reason: `wrong_g
 const NOT_A_PARTITION = wrongGroup('the system group holds no keys')
 const NOT_SYSTEM = wrongGroup('only the system group knows the nodes')
 const NOT_SINGLE_GROUP = wrongGroup('a transaction of other groups, or of several')
+const NOT_EVALUATED: Result = { type: 'refused', reason: 'only a leader evaluates commands' }
 const DONE: Result = { type: 'done' }
 /**
  * A placeholder that the session stores when the real result is stored under an idempotency key. A
@@ -203,6 +210,10 @@ export class StateMachine {
 
   get expiries(): ExpiryIndex {
     return this.#keys.expiries
+  }
+
+  get pages(): Pages {
+    return this.#keys.pages
   }
 
   get sessions(): Pick<Sessions, 'isNearlyFull' | 'count' | 'admitsClient' | 'activeCount'> {
@@ -352,6 +363,7 @@ export class StateMachine {
       const parts = { keys: this.#keys, locks, transactions }
       return { type: 'result', result: runExpiry(parts, operation, context) }
     }
+    if (isEvaluation(operation)) return this.#runEvaluation(operation, context)
     const session = this.#sessions.find(command.session)
     const before = this.#storedResult(session, command.seq)
     if (before !== undefined) {
@@ -373,6 +385,18 @@ export class StateMachine {
       )
     }
     return { type: 'result', result }
+  }
+
+  #runEvaluation(operation: EvaluationOperation, context: CommandContext): FinalResult {
+    if (this.#system) return { type: 'result', result: NOT_A_PARTITION }
+    if (operation.type === 'evaluate') return { type: 'result', result: NOT_EVALUATED }
+    if (operation.type === 'sweep-pages') {
+      this.pages.sweep(operation)
+      return { type: 'result', result: DONE }
+    }
+    const tables = { keys: this.#keys, sessions: this.#sessions, transactions: this.transactions }
+    const result = storeBatch(tables, operation, context)
+    return typeof result === 'string' ? this.#rejected(result) : { type: 'result', result }
   }
 
   #storedResult(session: Session | undefined, seq: number): FinalResult | undefined {
@@ -461,6 +485,10 @@ export class StateMachine {
   #rejected(code: Rejection): FinalResult {
     return { type: 'rejected', code, applied: this.#applied.index }
   }
+}
+
+function isEvaluation(operation: Operation): operation is EvaluationOperation {
+  return isEvaluationType(operation.type)
 }
 
 function isExpiry(operation: Operation): operation is ExpiryOperation {

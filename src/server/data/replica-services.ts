@@ -9,6 +9,7 @@ import {
 import { ConsistencyCheck } from '../../replication/consistency-check.ts'
 import type { DiskSpace } from '../../replication/disk-space.ts'
 import { Flusher } from '../../replication/flusher.ts'
+import { PageSweeper } from '../../replication/pages/page-sweeper.ts'
 import { ReplicaHost, type TransactionDeps } from '../../replication/replica-host.ts'
 import { Scans } from '../../replication/scans.ts'
 import { Snapshots } from '../../replication/snapshots.ts'
@@ -98,13 +99,13 @@ export function openReplicaServices(
   const snapshots = createSnapshots({ host, cache, flusher }, options, deps)
   const consistencyCheck = createConsistencyCheck(host, options, deps)
   const staleness = createStalenessTracker(host, options, deps.bootNonce)
-  const sweeper = new TtlSweeper(host, cache, fatal)
+  const sweepers = [new TtlSweeper(host, cache, fatal), new PageSweeper(host, cache, fatal)]
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     cache.tick(now, diskMonitor.level)
     snapshots.tick()
     staleness.tick(now)
-    if (diskMonitor.level !== 'full') sweeper.tick(now)
+    if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
   }
   const scans = new Scans(host, cache, fatal)
   return { log, cache, host, flusher, snapshots, scans, consistencyCheck, staleness, tick }

@@ -1,12 +1,8 @@
 import { expect, test } from 'vitest'
 import { Malformed, utf8 } from '../../../src/protocol/bytes.ts'
 import type { Result } from '../../../src/protocol/result.ts'
-import {
-  canonicalInteger,
-  decodeRecord,
-  encodeRecord,
-  hasValidHash
-} from '../../../src/state/keys.ts'
+import { canonicalInteger, decodeRecord, encodeRecord } from '../../../src/state/keys.ts'
+import { hasValidHash } from '../../../src/state/record-hash.ts'
 import { dataKey } from '../../../src/state/row-keys.ts'
 import { Runner } from './fixture.ts'
 
