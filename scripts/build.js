@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 const SOURCES = ['package-lock.json', 'tsconfig.json', 'tsconfig.build.json', 'src']
-const BUILD_DEPENDENCIES = ['typescript', '@types/node']
+const BUILD_DEPENDENCIES = ['typescript', '@types/node', '@types/snappyjs']
 const INSTALL_FLAGS = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund']
 const COMPILER = join('node_modules', 'typescript', 'bin', 'tsc')
 /** Replaces `dist` only when it is complete, so that an interrupted build keeps the old one. */

@@ -18,6 +18,8 @@ export const PAGE_BYTES: number = 1024 * 1024
 
 /** The durable ordered key-value store: LevelDB, or its simulation. It has a single owner. */
 export interface StateStore {
+  /** Undefined if the store does not remember whether it was verified. */
+  readonly verification?: StoreVerification | undefined
   /** The value as of the last completed `write`. The caller owns the bytes. Throws DiskFault. */
   get(key: Uint8Array): Uint8Array | undefined
   /** Takes a snapshot that can be read in pages while writes continue. */
@@ -38,6 +40,22 @@ export interface StateStore {
   close(done: () => void): void
 }
 
+/** Passes the result of verifying all rows from one process to the next. */
+export interface StoreVerification {
+  /**
+   * Whether an earlier process has verified the rows. If so, every read fails with a DiskFault if
+   * it depends on a file that does not match its checksums.
+   */
+  readonly isInherited: boolean
+  /**
+   * Records that the rows are intact. If the verification is inherited, this also starts to check
+   * the files that no read has needed yet. `onFault` is called at most once.
+   */
+  confirm(onFault: (fault: DiskFault) => void): void
+  /** Makes the next process verify all rows before it uses them. */
+  revoke(): void
+}
+
 export interface StateView {
   /**
    * Reads the first entries of `range`, until there are `limit` entries or PAGE_BYTES bytes. A page
@@ -53,4 +71,15 @@ export interface StateView {
   ): void
   /** Every view must be released. Releasing twice is harmless. */
   release(): void
+}
+
+/** Whether `entries`, which `StateView.page` returned for `limit`, are the last of their range. */
+export function isLastPage(
+  entries: readonly (readonly [Uint8Array, Uint8Array])[],
+  limit: number
+): boolean {
+  if (entries.length >= limit) return false
+  let bytes = 0
+  for (const [key, value] of entries) bytes += key.length + value.length
+  return bytes < PAGE_BYTES
 }

@@ -14,8 +14,8 @@ import { isWithin } from '../protocol/watch.ts'
 import type { Index } from '../raft/types.ts'
 import type { HeldKey } from '../state/intents.ts'
 import { decodeRecord, withoutValue } from '../state/keys.ts'
-import { dataSpan, keyText, transactionName, userKeyOf } from '../state/row-keys.ts'
-import type { RangePage } from '../storage/range-read.ts'
+import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../state/row-keys.ts'
+import type { RangeOptions, RangePage } from '../storage/range-read.ts'
 import type { WriteBackCache } from '../storage/write-back-cache.ts'
 import { ok, type ReplyContent, type Responder } from './commands.ts'
 import { redirectToLeader } from './follower-reads.ts'
@@ -131,11 +131,7 @@ export class Scans {
     }
     const cost = request.entriesMax > SMALL_ENTRIES_MAX ? LARGE_PAGE_COST : 1
     this.#readCost += cost
-    const [gte, lt] = dataSpan(request)
-    const range = { gte, lt, reverse: request.reverse }
-    const projection = request.keysOnly ? { project: withoutValue } : {}
-    const options = { range, limit: request.entriesMax, ...projection }
-    this.#cache.readRange(replica.group, options, (fault, rows) => {
+    this.#cache.readRange(replica.group, rangeOptionsOf(request, point), (fault, rows) => {
       if (this.#host.isStopped) return
       if (fault !== undefined) {
         this.#fatal(fault)
@@ -252,6 +248,19 @@ export class Scans {
 /** Whether the group has no keys, so that the store need not be read. */
 function isEmpty({ replica }: Scan): boolean {
   return replica.state.keyCount === 0
+}
+
+function rangeOptionsOf(request: ScanRequest, { now }: ReadPoint): RangeOptions {
+  const { reverse, keysOnly, entriesMax, bytesMax } = request
+  const [gte, lt] = dataSpan(request)
+  const pageBytesOf = (rowKey: Uint8Array, stored: Uint8Array): number => {
+    const { value, expiresAt } = decodeRecord(stored)
+    if (expiresAt !== undefined && expiresAt <= now) return 0
+    return rowKey.length - DATA_PREFIX.length + (keysOnly ? 0 : value.length) + ENTRY_BYTES
+  }
+  const size = { max: bytesMax, of: pageBytesOf }
+  const projection = keysOnly ? { project: withoutValue } : {}
+  return { range: { gte, lt, reverse }, limit: entriesMax, size, ...projection }
 }
 
 function readPointOf({ replica, request, consistency }: Scan): ReadPoint {

@@ -8,7 +8,19 @@ import { leaderCommand, type ReplyContent } from './commands.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
-const KEYS_MAX = 256
+/** The keys that all sweeps of a node are reading or deleting at the same time. */
+const KEYS_IN_FLIGHT_MAX = 512
+const PAGE_KEYS = 256
+/** A sweep starts with a short page, so that many groups with few expired keys run together. */
+const FIRST_PAGE_KEYS = 32
+/** No sweep starts once the node has proposed to delete this many keys since the last tick. */
+const KEYS_PER_TICK = 512
+/**
+ * Keys that expired longer ago than this count OVERDUE_SPEEDUP times less towards both limits, so
+ * that a backlog does not keep growing under a steady load.
+ */
+const OVERDUE_MS = 30_000
+const OVERDUE_SPEEDUP = 8
 const KEY_BYTES_MAX = 64 * 1024
 /** The pause after a sweep that failed or skipped keys held by transactions. */
 const BACKOFF_MS = 500
@@ -25,13 +37,19 @@ interface ExpiredKeys {
 
 /**
  * Deletes expired keys in the groups that this node leads, one command per group at a time. This
- * only frees space: reads treat an expired key as absent whether or not it was swept.
+ * only frees space: reads treat an expired key as absent whether or not it was swept. The groups
+ * therefore take turns within one budget, which leaves most of the time to requests.
  */
 export class TtlSweeper {
   readonly #host: ReplicaHost
   readonly #cache: WriteBackCache
   readonly #fatal: (fault: Error) => void
-  readonly #busy = new Set<Replica>()
+  /** The groups that wait for a sweep, in order of arrival. */
+  readonly #queue = new Set<Replica>()
+  /** The running sweeps, each with its share of `#keysInFlight`. */
+  readonly #busy = new Map<Replica, number>()
+  #keysInFlight = 0
+  #keysInTick = 0
   readonly #backoffUntil = new WeakMap<Replica, number>()
   /** Where each sweep continues, so that keys held by stuck transactions cannot block the rest. */
   readonly #resumeFrom = new WeakMap<Replica, Uint8Array>()
@@ -42,49 +60,77 @@ export class TtlSweeper {
     this.#fatal = fatal
   }
 
-  /** Call a few times a second. `now` is monotonic. */
-  tick(now: number): void {
-    for (const replica of this.#host.replicas()) {
-      const { group, state, raft, damage } = replica
-      if (group === SYSTEM_GROUP || damage !== undefined || this.#busy.has(replica)) continue
-      if (!raft.isLeader || raft.transferring || !raft.committedInTerm) continue
-      if (replica.clock.peek() < state.expiries.soonest) continue
-      if (now >= (this.#backoffUntil.get(replica) ?? 0)) this.#sweep(replica)
+  /** Call about ten times a second. */
+  tick(): void {
+    this.#keysInTick = 0
+    for (const replica of this.#host.replicas()) if (this.#isDue(replica)) this.#queue.add(replica)
+    this.#startQueued()
+  }
+
+  #isDue(replica: Replica): boolean {
+    const { group, state, raft, damage } = replica
+    if (group === SYSTEM_GROUP || damage !== undefined || this.#busy.has(replica)) return false
+    if (!raft.isLeader || raft.transferring || !raft.committedInTerm) return false
+    if (replica.clock.peek() < state.expiries.soonest) return false
+    return this.#host.clock.monotonic() >= (this.#backoffUntil.get(replica) ?? 0)
+  }
+
+  #startQueued(): void {
+    for (const replica of this.#queue) {
+      if (this.#host.isStopped || this.#keysInTick >= KEYS_PER_TICK) return
+      const limit = this.#resumeFrom.has(replica) ? PAGE_KEYS : FIRST_PAGE_KEYS
+      if (this.#keysInFlight + limit > KEYS_IN_FLIGHT_MAX) return
+      this.#queue.delete(replica)
+      if (this.#isDue(replica)) this.#sweep(replica, limit)
     }
   }
 
-  #sweep(replica: Replica): void {
+  /** A count of 0 ends the group's sweep. */
+  #setKeysInFlight(replica: Replica, count: number): void {
+    this.#keysInFlight += count - (this.#busy.get(replica) ?? 0)
+    if (count > 0) this.#busy.set(replica, count)
+    else this.#busy.delete(replica)
+  }
+
+  #sweep(replica: Replica, limit: number): void {
     const { state } = replica
-    this.#busy.add(replica)
+    this.#setKeysInFlight(replica, limit)
     // Reset `soonest` before the read, so that a TTL that is set during the read is not missed.
     state.expiries.soonest = Number.POSITIVE_INFINITY
     const from = this.#resumeFrom.get(replica)
     const range = { ...EXPIRY_SPAN, gte: from ?? EXPIRY_SPAN.gte }
-    const options = { range, limit: KEYS_MAX }
-    this.#cache.readRange(replica.group, options, (fault, page) => {
+    this.#cache.readRange(replica.group, { range, limit }, (fault, page) => {
       if (this.#host.isStopped) return
       if (fault !== undefined) {
         this.#fatal(fault)
         return
       }
-      const due = findExpired(page, state, replica.clock.peek())
+      const now = replica.clock.peek()
+      const due = findExpired(page, state, now, limit)
       if (due.resumeFrom === undefined) this.#resumeFrom.delete(replica)
       else this.#resumeFrom.set(replica, due.resumeFrom)
       const hasHeldKeys = due.hasHeldKeys || from !== undefined
       state.expiries.schedule(hasHeldKeys ? 0 : due.next)
       if (hasHeldKeys && due.resumeFrom === undefined) this.#backOff(replica)
-      if (due.keys.length === 0) this.#busy.delete(replica)
-      else this.#propose(replica, state, due.keys)
+      const cost = due.keys.length / (isOverdue(page, now) ? OVERDUE_SPEEDUP : 1)
+      this.#keysInTick += cost
+      this.#setKeysInFlight(replica, cost)
+      if (due.keys.length > 0) this.#propose(replica, state, due.keys)
+      else if (due.resumeFrom !== undefined) this.#queue.add(replica)
+      this.#startQueued()
     })
   }
 
   #propose(replica: Replica, state: StateMachine, keys: readonly Uint8Array[]): void {
     const isExpired = (): boolean => !this.#busy.has(replica)
     const respond = ({ outcome }: ReplyContent): void => {
-      if (!this.#busy.delete(replica) || outcome === 'ok') return
-      probe('replication: a TTL sweep fails')
-      state.expiries.schedule(0)
-      this.#backOff(replica)
+      this.#setKeysInFlight(replica, 0)
+      if (outcome !== 'ok') {
+        probe('replication: a TTL sweep fails')
+        state.expiries.schedule(0)
+        this.#backOff(replica)
+      } else if (this.#resumeFrom.has(replica)) this.#queue.add(replica)
+      this.#startQueued()
     }
     replica.mutate(leaderCommand({ type: 'sweep', keys }), { respond, isExpired })
   }
@@ -94,10 +140,15 @@ export class TtlSweeper {
   }
 }
 
+function isOverdue({ entries: [first] }: RangePage, now: number): boolean {
+  return first !== undefined && readExpiryKey(first[0]).expiresAt < now - OVERDUE_MS
+}
+
 function findExpired(
   { entries, next }: RangePage,
   { transactions }: StateMachine,
-  now: number
+  now: number,
+  limit: number
 ): ExpiredKeys {
   const keys: Uint8Array[] = []
   let bytes = 0
@@ -106,7 +157,8 @@ function findExpired(
     const { expiresAt, key } = readExpiryKey(row)
     if (expiresAt > now) return { keys, next: expiresAt, hasHeldKeys, resumeFrom: undefined }
     bytes += key.length
-    if (keys.length > 0 && bytes > KEY_BYTES_MAX)
+    // The page can be longer than `limit`, which does not apply to unflushed rows.
+    if (keys.length === limit || (keys.length > 0 && bytes > KEY_BYTES_MAX))
       return { keys, next: now, hasHeldKeys, resumeFrom: row }
     if (transactions.holderOf(key) === undefined) keys.push(key)
     else hasHeldKeys = true

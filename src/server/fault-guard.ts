@@ -100,6 +100,7 @@ export class FaultGuard {
 
   store(store: StateStore): StateStore {
     return {
+      verification: store.verification,
       get: (key) => store.get(key),
       view: () => {
         const view = store.view()

@@ -512,6 +512,7 @@ export class NodeServer implements NodeComponents {
     this.#isClosed = true
     this.host.stop()
     this.diskMonitor.onFatal(fault)
+    if (isPermanentFault(fault)) this.#deps.store.verification?.revoke()
     this.#deps.fatal(fault, isPermanentFault(fault) ? 2 : 1)
   }
 }

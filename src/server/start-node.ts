@@ -15,11 +15,11 @@ import { machineBoot, realClock, realTimers, systemRandom } from '../platform/sy
 import type { ClusterSettings } from '../protocol/cluster-map.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
 import { loadHash } from '../protocol/partitioning.ts'
+import { openVerifiedLevel } from '../storage/checksums/verified-store.ts'
 import { syncDirectoryNow } from '../storage/directory-sync.ts'
 import { DiskCounts, meteredDisk } from '../storage/disk-metrics.ts'
 import { releaseAll, releaseToStart } from '../storage/disk-reserve.ts'
 import { openFiles, spaceUnder } from '../storage/files.ts'
-import { openLevel } from '../storage/leveldb.ts'
 import { InvalidCertificate } from '../tls/certificate-files.ts'
 import { Certificates } from '../tls/certificates.ts'
 import { ListenError, listenFailureOf } from '../transport/errors.ts'
@@ -278,10 +278,10 @@ async function openWithReserve(data: string, limits: NodeLimits): Promise<StateS
   releaseToStart(files, limits.diskReserveBytes)
   const directory = path.join(data, 'state')
   try {
-    return await openLevel(directory, limits)
+    return await openVerifiedLevel(directory, limits)
   } catch (error) {
     if (!isOutOfSpace(error) || !releaseAll(files)) throw error
-    return openLevel(directory, limits)
+    return openVerifiedLevel(directory, limits)
   }
 }
 

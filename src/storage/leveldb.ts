@@ -1,5 +1,5 @@
 import fs from 'node:fs'
-import { ClassicLevel } from 'classic-level'
+import { ClassicLevel, type Iterator } from 'classic-level'
 import { DiskFault, diskDamage } from '../platform/disk.ts'
 import { errorCode, errorMessage, isError } from '../platform/errors.ts'
 import {
@@ -14,6 +14,7 @@ import { REPLACE_NODE, StoreLocked, StoreUnsupported } from './errors.ts'
 import { spaceUnder } from './files.ts'
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>
+type Entry = readonly [key: Uint8Array, value: Uint8Array]
 /** Wraps a callback so that it is not called after the store is closed. */
 type CallbackFilter = <Args extends unknown[]>(
   done: (...args: Args) => void
@@ -21,6 +22,14 @@ type CallbackFilter = <Args extends unknown[]>(
 
 /** Adding a write to a batch takes about 1 µs; large batches yield to the event loop. */
 const WRITES_PER_TURN = 500
+/** A page is read in pieces of this many rows, each in its own turn of the event loop. */
+const ROWS_PER_TURN = 128
+/**
+ * A closed iterator keeps a native copy of the rows of its last read until a full garbage
+ * collection, which that memory does not trigger. After a larger page than this, one row is
+ * therefore read again, which frees the others.
+ */
+const RETAINED_BYTES_MAX = 16 * 1024
 /**
  * I/O errors that indicate damage: a truncated file, or a corrupt reference to another file. The
  * message ends with a slash if the referenced file name was overwritten with zeros.
@@ -29,7 +38,7 @@ const DAMAGE_IO_ERROR =
   /^IO error: .*(: (No such file or directory|Invalid argument|Is a directory|Not a directory)|\/)$/
 const WRITE_BUFFER_BYTES = 16 * 1024 * 1024
 
-interface LevelOptions {
+export interface LevelOptions {
   /** LevelDB's memtable size. Default 16 MiB, which holds several flushes of 2 MiB. */
   readonly writeBufferBytes?: number
 }
@@ -165,17 +174,9 @@ function openView(level: Level, unlessClosed: CallbackFilter): StateView {
       const report = unlessClosed(done)
       const bounds = { gte, lt, reverse }
       const iterator = level.iterator({ ...bounds, snapshot, highWaterMarkBytes: PAGE_BYTES })
-      const entries: [Uint8Array, Uint8Array][] = []
-      const read = async (): Promise<void> => {
-        try {
-          for (const [key, value] of await iterator.nextv(limit)) {
-            entries.push([toUint8Array(key), toUint8Array(value)])
-          }
-        } finally {
-          await iterator.close()
-        }
-      }
-      settle(read(), 'read the state store', (failed) => report(failed, entries))
+      const entries: Entry[] = []
+      const reading = readPage(iterator, limit, entries).finally(() => iterator.close())
+      settle(reading, 'read the state store', (failed) => report(failed, entries))
     },
     release: () => {
       // `close` waits for reads in progress and is idempotent.
@@ -184,4 +185,25 @@ function openView(level: Level, unlessClosed: CallbackFilter): StateView {
       })
     }
   }
+}
+
+async function readPage(
+  iterator: Iterator<Level, Uint8Array, Uint8Array>,
+  limit: number,
+  entries: Entry[]
+): Promise<void> {
+  let bytes = 0
+  while (entries.length < limit && bytes < PAGE_BYTES) {
+    const rows = await iterator.nextv(Math.min(ROWS_PER_TURN, limit - entries.length))
+    if (rows.length === 0) break
+    for (const [key, value] of rows) {
+      if (bytes >= PAGE_BYTES) break
+      entries.push([toUint8Array(key), toUint8Array(value)])
+      bytes += key.length + value.length
+    }
+  }
+  const last = entries.at(-1)
+  if (last === undefined || bytes <= RETAINED_BYTES_MAX) return
+  iterator.seek(last[0])
+  await iterator.nextv(1)
 }

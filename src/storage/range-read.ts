@@ -1,8 +1,9 @@
 import type { DiskFault } from '../platform/disk.ts'
-import { type KeyRange, PAGE_BYTES, type StateStore } from '../platform/state-store.ts'
+import { isLastPage, type KeyRange, PAGE_BYTES, type StateStore } from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
 import type { Change, GroupCache } from './group-cache.ts'
-import { rangeAfter, stateKey, subKeyOf } from './store-keys.ts'
+import { keyText } from './record-cache.ts'
+import { PREFIX_BYTES, rangeAfter, stateKey, subKeyOf } from './store-keys.ts'
 
 /** One page of a key range, read at a single moment and sorted in the range's direction. */
 export interface RangePage {
@@ -22,26 +23,37 @@ export interface RangeOptions {
   /** The keys do not include the group prefix. */
   readonly range: KeyRange
   readonly limit: number
+  /** Ends the read early, soon after the sizes of the entries add up to more than `max`. */
+  readonly size?: {
+    readonly max: number
+    readonly of: (key: Uint8Array, value: Uint8Array) => number
+  }
   /** Copies the needed part of a stored value, so that the rest can be freed. */
   readonly project?: (value: Uint8Array) => Uint8Array
 }
 
-/** A read with `project` fetches at most this many pages from the store. */
-const PAGES_MAX = 16
+/** A read with `project` stops after this many bytes from the store, others after PAGE_BYTES. */
+const PROJECTED_BYTES_MAX = 16 * PAGE_BYTES
+/** The rows of the first read from the store, which show how many more will fit into the page. */
+const FIRST_ROWS = 128
+/** The rows that one read verifies in one turn of the event loop. */
+const ROWS_PER_STEP_MAX = 1_024
 
 /**
  * Reads the first page of `range` as it is at this call, including unflushed changes. Takes at most
- * `limit` entries from the store, in reads of about PAGE_BYTES each.
+ * `limit` entries from the store.
  */
 export function readRange(
   store: StateStore,
   group: GroupCache,
-  { range, limit, project }: RangeOptions,
+  options: RangeOptions,
   done: RangeCallback
 ): void {
+  const { range, project } = options
   const { gte, lt, reverse = false } = range
   const order = reverse ? descending : ascending
   const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
+  const budget = new ReadBudget(options, changes)
   const view = store.view()
   const entries: (readonly [Uint8Array, Uint8Array])[] = []
   const fail = (fault: DiskFault | undefined): void => {
@@ -52,8 +64,8 @@ export function readRange(
     view.release()
     done(undefined, merge(entries, changes, { last, order, reverse }))
   }
-  const read = (rest: KeyRange, pagesLeft: number): void => {
-    const pageLimit = limit - entries.length
+  const read = (rest: KeyRange): void => {
+    const pageLimit = budget.nextRows
     view.page(rest, pageLimit, (fault, found) => {
       if (fault !== undefined) {
         fail(fault)
@@ -63,27 +75,57 @@ export function readRange(
         fail(group.damageFault())
         return
       }
-      for (const [key, value] of found) entries.push([subKeyOf(key), project?.(value) ?? value])
+      for (const [key, value] of found) {
+        const subKey = subKeyOf(key)
+        entries.push([subKey, project?.(value) ?? value])
+        budget.count(subKey, value)
+      }
       const last = isLastPage(found, pageLimit) ? undefined : found.at(-1)?.[0]
       if (last === undefined) end(undefined)
-      else if (entries.length < limit && pagesLeft > 1) read(rangeAfter(rest, last), pagesLeft - 1)
+      else if (budget.nextRows > 0) read(rangeAfter(rest, last))
       else end(subKeyOf(last))
     })
   }
   const { prefix } = group
   const stored = { gte: stateKey(prefix, gte).slice(), lt: stateKey(prefix, lt).slice(), reverse }
-  read(stored, project === undefined ? 1 : PAGES_MAX)
+  read(stored)
+}
+
+/** Tracks how much one range read has taken from the store. */
+class ReadBudget {
+  readonly #options: RangeOptions
+  /** The stored rows of these keys are outdated, so they take no space in the page. */
+  readonly #changed: ReadonlySet<string>
+  #rows = 0
+  #bytes = 0
+  #size = 0
+
+  constructor(options: RangeOptions, changes: readonly Change[]) {
+    this.#options = options
+    this.#changed = new Set(options.size && changes.map(([key]) => keyText(key)))
+  }
+
+  count(subKey: Uint8Array, value: Uint8Array): void {
+    this.#rows++
+    this.#bytes += PREFIX_BYTES + subKey.length + value.length
+    if (this.#changed.size > 0 && this.#changed.has(keyText(subKey))) return
+    this.#size += this.#options.size?.of(subKey, value) ?? 0
+  }
+
+  /** How many rows to read next; 0 if the page is full. */
+  get nextRows(): number {
+    const { limit, size, project } = this.#options
+    if (this.#bytes >= (project === undefined ? PAGE_BYTES : PROJECTED_BYTES_MAX)) return 0
+    const rows = Math.min(limit - this.#rows, ROWS_PER_STEP_MAX)
+    if (size === undefined) return rows
+    if (this.#size === 0) return Math.min(rows, FIRST_ROWS)
+    const fitting = Math.floor(((size.max - this.#size) * this.#rows) / this.#size)
+    return Math.max(0, Math.min(rows, fitting + 1))
+  }
 }
 
 const ascending = (a: Uint8Array, b: Uint8Array): number => compareBytes(a, b)
 const descending = (a: Uint8Array, b: Uint8Array): number => compareBytes(b, a)
-
-function isLastPage(entries: RangePage['entries'], limit: number): boolean {
-  if (entries.length >= limit) return false
-  let bytes = 0
-  for (const [key, value] of entries) bytes += key.length + value.length
-  return bytes < PAGE_BYTES
-}
 
 /** Merges unflushed changes into the stored entries, up to the key `last` if it is given. */
 function merge(

@@ -16,7 +16,7 @@ export type Generation = number
 export const VERSION_KEY: Uint8Array = Uint8Array.of(0x00, 0x76)
 const POINTER = 0x70
 const STALE = 0x67
-const PREFIX_BYTES = 9
+export const PREFIX_BYTES = 9
 
 export interface Pointer {
   readonly generation: Generation

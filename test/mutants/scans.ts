@@ -18,11 +18,6 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/storage/range-read.ts',
-        from: 'const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))\n',
-        to: ''
-      },
-      {
-        file: 'src/storage/range-read.ts',
         from: '    done(undefined, merge(entries, changes, { last, order, reverse }))',
         to: `    const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
     done(undefined, merge(entries, changes, { last, order, reverse }))`

@@ -111,5 +111,77 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
         to: '      this.#busy = fault === null'
       }
     ]
+  },
+  {
+    id: 'M170',
+    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    description: 'a read uses a table whose checksums are not verified',
+    edits: [
+      {
+        file: 'src/storage/checksums/verified-store.ts',
+        from: 'tables.isDone ? undefined : tables.verifyRange(key, key)',
+        to: 'undefined'
+      }
+    ]
+  },
+  {
+    id: 'M171',
+    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    description: 'a compaction may copy a table that is not verified',
+    edits: [
+      {
+        file: 'src/storage/checksums/table-verifier.ts',
+        from: 'if (this.isDone) return undefined',
+        to: 'if (this.#directory) return undefined'
+      }
+    ]
+  },
+  {
+    id: 'M172',
+    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    description: 'a store with a damaged write-ahead log counts as verified',
+    edits: [
+      {
+        file: 'src/storage/checksums/table-verifier.ts',
+        from: '    checkWriteAheadLogs(logs)\n',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M173',
+    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    description: 'a store stays verified when another program has opened it',
+    edits: [
+      {
+        file: 'src/storage/checksums/verified-store.ts',
+        from: 'marked !== currentManifest(directory) || ',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M174',
+    detectedBy: 'test/simulation/fairness/stored-data.test.ts',
+    description: 'the rows of a store with intact files are never verified',
+    edits: [
+      {
+        file: 'src/server/data/state-verifier.ts',
+        from: '      this.#deferred.push(group)\n',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M175',
+    detectedBy: 'test/simulation/fairness/stored-data.test.ts',
+    description: 'a node that found damage trusts its store at the next start',
+    edits: [
+      {
+        file: 'src/server/node.ts',
+        from: 'this.#deps.store.verification?.revoke()',
+        to: 'void 0'
+      }
+    ]
   }
 ]

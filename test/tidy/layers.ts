@@ -53,7 +53,7 @@ export const COMPOSERS: readonly RegExp[] = [
 
 /** The files that may import each package. No file of src may import an unlisted package. */
 export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: RegExp])[] = [
-  [/^classic-level$/, /^src\/storage\//],
+  [/^(classic-level|crc-32\/crc32c\.js|snappyjs)$/, /^src\/storage\//],
   [
     /^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/,
     /^src\/(transport\/|server\/start-node\.ts$|client\/connect\.ts$)/

@@ -56,9 +56,13 @@ export class LocalReplicas {
     this.#map = map
     this.#isOpening = true
     const { services, fatal } = this.#deps
+    const onOpen = (): void => {
+      services.verifier.onAllOpen()
+      if (!this.#host.isStopped) done()
+    }
     services.cache.storedGroups((fault, stored) => {
       if (fault !== undefined) fatal(fault)
-      else this.#dropOrphanedStates(stored, () => this.#open(done))
+      else this.#dropOrphanedStates(stored, () => this.#open(onOpen))
     })
   }
 

@@ -24,7 +24,6 @@ import type {
 import type { Flusher } from '../../replication/flusher.ts'
 import { isPreferred, Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
-import { IntegrityCheck } from '../../state/integrity-check.ts'
 import { loadSavedState, type StoredRows } from '../../state/meta.ts'
 import { LOCK_PREFIX, META_KEY, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../state/row-keys.ts'
 import type { Row } from '../../state/rows.ts'
@@ -35,9 +34,10 @@ import {
 } from '../../state/state-machine.ts'
 import type { NodeLog, RecoveredGroup } from '../../storage/log.ts'
 import { NO_HARD_STATE, NO_SNAPSHOT } from '../../storage/log-records.ts'
-import type { StateEntry, WriteBackCache } from '../../storage/write-back-cache.ts'
+import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { NodeLimits } from '../limits.ts'
 import { UnusableData } from './identity.ts'
+import { damagedStateError, type StateVerifier } from './state-verifier.ts'
 
 /** All initial members start a group at this position, so their logs match from the start. */
 export const INITIAL_POSITION = { index: 1, term: 1 } as const
@@ -45,13 +45,12 @@ export const INITIAL_POSITION = { index: 1, term: 1 } as const
 const CONCURRENT_OPENS_MAX = 8
 const INITIAL_HARD_STATE: HardState = { term: 1, vote: 0 }
 
-const PAGE_ENTRIES = 512
-
 export interface OpenDeps {
   readonly host: ReplicaHost
   readonly log: NodeLog
   readonly cache: WriteBackCache
   readonly flusher: Flusher
+  readonly verifier: StateVerifier
   readonly random: Random
   readonly limits: NodeLimits
   readonly stateLimits: Partial<StateLimits> | undefined
@@ -123,7 +122,7 @@ export function openReplicas(
     const onVerified = (): void => {
       if (!isClosed()) openState({ cache, stateLimits, fatal, isClosed }, group, open)
     }
-    verifyState(cache, group, onVerified, fatal)
+    deps.verifier.beforeOpen(group, onVerified, fatal)
   }
   for (let i = 0; i < CONCURRENT_OPENS_MAX; i++) openNext()
 }
@@ -310,58 +309,4 @@ export function replicasToOpen(
     if (id === 0 || id < (known?.minReplica ?? 0)) return []
     return [{ placement, id, origin: 'joining' }]
   })
-}
-
-/**
- * Reads the whole stored state of `group` and compares it with the counts and hashes of its last
- * flush. This detects missing keys, which occur because LevelDB silently skips damaged blocks of
- * its write-ahead log. The check takes about 3 µs per record.
- */
-export function verifyState(
-  cache: WriteBackCache,
-  group: GroupId,
-  done: () => void,
-  fatal: (fault: Error) => void
-): void {
-  const check = new IntegrityCheck()
-  const view = cache.snapshot(group)
-  let hasEntries = false
-  const read = (after: Uint8Array | undefined): void => {
-    view.page(after, PAGE_ENTRIES, (fault, entries) => {
-      const problem = fault ?? checkPage(check, entries, hasEntries)
-      if (problem !== undefined || entries.length === 0) {
-        view.release()
-        if (problem === undefined) done()
-        else fatal(problem instanceof Malformed ? damagedStateError(group, problem) : problem)
-        return
-      }
-      hasEntries = true
-      read(entries.at(-1)?.[0])
-    })
-  }
-  read(undefined)
-}
-
-/** Adds a page to `check`, and returns the damage found, if any. An empty page ends the check. */
-function checkPage(
-  check: IntegrityCheck,
-  entries: readonly StateEntry[],
-  hasEntries: boolean
-): Malformed | undefined {
-  try {
-    for (const [key, value] of entries) check.add(key, value)
-    if (entries.length === 0 && hasEntries) check.finish()
-    return undefined
-  } catch (error) {
-    if (error instanceof Malformed) return error
-    throw error
-  }
-}
-
-function damagedStateError(group: GroupId, cause: Malformed): UnusableData {
-  return new UnusableData(
-    `the state of ${groupName(group)} is damaged (${cause.message}). Remove this node from ` +
-      'the cluster and start it with an empty data directory; it then rejoins as a new node',
-    { cause }
-  )
 }

@@ -35,14 +35,9 @@ import {
   UnusableData
 } from './identity.ts'
 import { incarnationKey, LOG_END_KEY, recordWrite } from './node-records.ts'
-import {
-  INITIAL_POSITION,
-  initializeState,
-  openState,
-  termAt,
-  verifyState
-} from './open-replicas.ts'
+import { INITIAL_POSITION, initializeState, openState, termAt } from './open-replicas.ts'
 import { openVerifiedLog } from './replica-services.ts'
+import { verifyState } from './state-verifier.ts'
 
 interface RecoveryDeps {
   /** The log, identity and maps of the surviving node. They are only read. */
@@ -193,7 +188,8 @@ class ClusterRecovery {
         done()
       }
     }
-    verifyState(this.#cache, group, () => this.#openState(group, onOpened, onFault), onFault)
+    const deps = { cache: this.#cache, fatal: onFault }
+    verifyState(deps, group, () => this.#openState(group, onOpened, onFault))
   }
 
   #openState(group: GroupId, onOpened: (state: StateMachine) => void, fatal = this.#fatal): void {

@@ -29,6 +29,7 @@ import { type Identity, UnusableData } from './identity.ts'
 import { LOG_END_KEY, readRecord } from './node-records.ts'
 import { openState } from './open-replicas.ts'
 import { NodeRecords } from './rollback-detection.ts'
+import { StateVerifier } from './state-verifier.ts'
 
 export interface ReplicaServices {
   readonly log: NodeLog
@@ -37,6 +38,7 @@ export interface ReplicaServices {
   readonly flusher: Flusher
   readonly snapshots: Snapshots
   readonly scans: Scans
+  readonly verifier: StateVerifier
   readonly consistencyCheck: ConsistencyCheck
   readonly staleness: StalenessRounds
   readonly tick: (now: number) => void
@@ -97,7 +99,6 @@ export function openReplicaServices(
   const nodeRecords = new NodeRecords({ ...deps, clock, log })
   const flusher = new Flusher(host, cache, { ...limits, clock, fatal, isLinked, nodeRecords })
   const snapshots = createSnapshots({ host, cache, flusher }, options, deps)
-  const consistencyCheck = createConsistencyCheck(host, options, deps)
   const staleness = createStalenessTracker(host, options, deps.bootNonce)
   const sweepers = [new TtlSweeper(host, cache, fatal), new PageSweeper(host, cache, fatal)]
   const tick = (now: number): void => {
@@ -105,10 +106,12 @@ export function openReplicaServices(
     cache.tick(now, diskMonitor.level)
     snapshots.tick()
     staleness.tick(now)
-    if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
+    if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick()
   }
   const scans = new Scans(host, cache, fatal)
-  return { log, cache, host, flusher, snapshots, scans, consistencyCheck, staleness, tick }
+  const verifier = new StateVerifier({ ...options, ...deps, cache })
+  const checks = { verifier, consistencyCheck: createConsistencyCheck(host, options, deps) }
+  return { log, cache, host, flusher, snapshots, scans, ...checks, staleness, tick }
 }
 
 /** Throws if the log has lost records that were once durable. */

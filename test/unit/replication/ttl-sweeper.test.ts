@@ -61,7 +61,7 @@ class Group {
   tick(times: number): void {
     for (let i = 0; i < times; i++) {
       this.#now += 200
-      this.#sweeper.tick(this.#now)
+      this.#sweeper.tick()
     }
   }
 
@@ -98,6 +98,6 @@ test('swept rows that are still in the store do not block the sweep', () => {
   const names = Array.from({ length: 1_500 }, (_, i) => `${10_000 + i}`)
   const group = new Group(names, () => false)
   group.isFlushing = false
-  group.tick(6)
+  group.tick(3)
   expect(group.swept.toSorted()).toEqual(names)
 })

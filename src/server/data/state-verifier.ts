@@ -1,0 +1,125 @@
+import type { StoreVerification } from '../../platform/state-store.ts'
+import { Malformed } from '../../protocol/bytes.ts'
+import { type GroupId, groupName } from '../../protocol/ids.ts'
+import { IntegrityCheck } from '../../state/integrity-check.ts'
+import type { StateEntry, WriteBackCache } from '../../storage/write-back-cache.ts'
+import type { NodeDeps } from '../ports.ts'
+import { UnusableData } from './identity.ts'
+
+const PAGE_ENTRIES = 512
+/** The pause before each page that is verified in the background. A page takes about 2 ms. */
+const PAUSE_MS = 20
+
+interface VerifyDeps {
+  readonly cache: WriteBackCache
+  readonly fatal: (fault: Error) => void
+  /** Decides when each page is read. By default it is read immediately. */
+  readonly schedule?: (read: () => void) => void
+}
+
+interface StateVerifierDeps extends VerifyDeps, Pick<NodeDeps, 'store' | 'timers' | 'logger'> {
+  readonly isClosed: () => boolean
+}
+
+/**
+ * Verifies the rows of every replica once per start. That happens before the replica opens, unless
+ * the store guarantees that its files are intact. The rows are then verified in the background,
+ * because a compaction in an earlier process may have copied damaged data into an intact file.
+ */
+export class StateVerifier {
+  readonly #deps: StateVerifierDeps
+  readonly #verification: StoreVerification | undefined
+  /** The groups to verify in the background; undefined if a group must be verified first. */
+  #deferred: GroupId[] | undefined
+
+  constructor(deps: StateVerifierDeps) {
+    this.#deps = deps
+    this.#verification = deps.store.verification
+    if (this.#verification?.isInherited) this.#deferred = []
+  }
+
+  /** Calls `done`, possibly synchronously, when the stored state of `group` may be used. */
+  beforeOpen(group: GroupId, done: () => void, fatal: (fault: Error) => void): void {
+    if (this.#deferred === undefined) verifyState({ cache: this.#deps.cache, fatal }, group, done)
+    else {
+      this.#deferred.push(group)
+      done()
+    }
+  }
+
+  /** Call once, when all replicas that the node had at its start are open. */
+  onAllOpen(): void {
+    const groups = this.#deferred
+    this.#deferred = undefined
+    this.#verification?.confirm(this.#deps.fatal)
+    if (groups !== undefined) this.#verifyInBackground(groups)
+  }
+
+  #verifyInBackground([group, ...rest]: readonly GroupId[]): void {
+    const { cache, fatal, timers, logger, isClosed } = this.#deps
+    if (isClosed()) return
+    if (group === undefined) {
+      logger.log('info', 'data verified', {})
+      return
+    }
+    const schedule = (read: () => void): void => {
+      timers.after(PAUSE_MS, () => {
+        if (!isClosed()) read()
+      })
+    }
+    verifyState({ cache, fatal, schedule }, group, () => this.#verifyInBackground(rest))
+  }
+}
+
+/**
+ * Reads the whole stored state of `group` and compares it with the counts and hashes of its last
+ * flush. This detects missing keys, which occur because LevelDB silently skips damaged blocks of
+ * its write-ahead log. The check takes about 3 µs per record.
+ */
+export function verifyState(
+  { cache, fatal, schedule = (read) => read() }: VerifyDeps,
+  group: GroupId,
+  done: () => void
+): void {
+  const check = new IntegrityCheck()
+  const view = cache.snapshot(group)
+  let hasEntries = false
+  const read = (after: Uint8Array | undefined): void => {
+    view.page(after, PAGE_ENTRIES, (fault, entries) => {
+      const problem = fault ?? checkPage(check, entries, hasEntries)
+      if (problem !== undefined || entries.length === 0) {
+        view.release()
+        if (problem === undefined) done()
+        else fatal(problem instanceof Malformed ? damagedStateError(group, problem) : problem)
+        return
+      }
+      hasEntries = true
+      schedule(() => read(entries.at(-1)?.[0]))
+    })
+  }
+  schedule(() => read(undefined))
+}
+
+/** Adds a page to `check`, and returns the damage found, if any. An empty page ends the check. */
+function checkPage(
+  check: IntegrityCheck,
+  entries: readonly StateEntry[],
+  hasEntries: boolean
+): Malformed | undefined {
+  try {
+    for (const [key, value] of entries) check.add(key, value)
+    if (entries.length === 0 && hasEntries) check.finish()
+    return undefined
+  } catch (error) {
+    if (error instanceof Malformed) return error
+    throw error
+  }
+}
+
+export function damagedStateError(group: GroupId, cause: Malformed): UnusableData {
+  return new UnusableData(
+    `the state of ${groupName(group)} is damaged (${cause.message}). Remove this node from ` +
+      'the cluster and start it with an empty data directory; it then rejoins as a new node',
+    { cause }
+  )
+}

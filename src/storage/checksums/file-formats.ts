@@ -1,0 +1,181 @@
+import crc32c from 'crc-32/crc32c.js'
+import snappy from 'snappyjs'
+import { ByteReader, concatBytes, Malformed } from '../../protocol/bytes.ts'
+import { type KeySpan, keyAfter } from '../../protocol/scan.ts'
+
+// Reads as much of LevelDB's file formats as is needed to verify their checksums. All functions
+// throw Malformed for a damaged file.
+
+export interface TableFile {
+  readonly number: number
+  readonly bytes: number
+  /** Contains all keys of the table. */
+  readonly span: KeySpan
+}
+
+export interface Manifest {
+  /** The number of the oldest write-ahead log whose batches are not in a table yet. */
+  readonly logNumber: number
+  /** The tables in use, by file number. */
+  readonly tables: ReadonlyMap<number, TableFile>
+}
+
+const LOG_BLOCK_BYTES = 32 * 1024
+/** Checksum u32, length u16 and type u8. */
+const FRAGMENT_HEADER_BYTES = 7
+const FRAGMENT = { whole: 1, first: 2, middle: 3, last: 4 } as const
+/** The sequence number of the first write (u64) and the number of writes (u32). */
+const BATCH_HEADER_BYTES = 12
+const FIELD = {
+  comparator: 1,
+  logNumber: 2,
+  nextFileNumber: 3,
+  lastSequence: 4,
+  compactionPointer: 5,
+  deletedTable: 6,
+  addedTable: 7,
+  previousLogNumber: 9
+} as const
+/** LevelDB appends a sequence number and a type to each key. */
+const KEY_SUFFIX_BYTES = 8
+const FOOTER_BYTES = 48
+/** Compression type u8 and checksum u32. */
+const BLOCK_TRAILER_BYTES = 5
+
+export function readManifest(file: Uint8Array): Manifest {
+  const tables = new Map<number, TableFile>()
+  let logNumber = 0
+  const reader = new ByteReader(concatBytes([...logRecords(file)].flat()))
+  while (reader.remaining > 0) {
+    const field = reader.varint()
+    // Every field starts with an integer: its value, a length or a level.
+    const value = reader.varint()
+    switch (field) {
+      case FIELD.logNumber:
+        logNumber = value
+        break
+      case FIELD.addedTable: {
+        const table = readTableFile(reader)
+        tables.set(table.number, table)
+        break
+      }
+      case FIELD.deletedTable:
+        tables.delete(reader.varint())
+        break
+      case FIELD.comparator:
+        reader.raw(value)
+        break
+      case FIELD.compactionPointer:
+        reader.bytes()
+        break
+      case FIELD.nextFileNumber:
+      case FIELD.lastSequence:
+      case FIELD.previousLogNumber:
+        break
+      default:
+        throw new Malformed(`the manifest has the unknown field ${field}`)
+    }
+  }
+  return { logNumber, tables }
+}
+
+function readTableFile(reader: ByteReader): TableFile {
+  const number = reader.varint()
+  const bytes = reader.varint()
+  const start = reader.bytes().subarray(0, -KEY_SUFFIX_BYTES)
+  const end = keyAfter(reader.bytes().subarray(0, -KEY_SUFFIX_BYTES))
+  return { number, bytes, span: { start, end } }
+}
+
+/**
+ * Checks that the write-ahead logs, oldest first, lack no batch before the last one. LevelDB would
+ * silently skip such a batch and apply the later ones.
+ */
+export function checkWriteAheadLogs(files: readonly Uint8Array[]): void {
+  let expected: bigint | undefined
+  for (const [i, file] of files.entries()) {
+    if (i > 0 && expected === undefined) throw new Malformed('the oldest log has no batch')
+    for (const fragments of logRecords(file)) {
+      const starts = fragments.slice(0, 2).map((part) => part.subarray(0, BATCH_HEADER_BYTES))
+      const header = viewOf(new ByteReader(concatBytes(starts)).raw(BATCH_HEADER_BYTES))
+      const sequence = header.getBigUint64(0, true)
+      if (sequence !== (expected ?? sequence)) throw new Malformed('a batch is missing')
+      expected = sequence + BigInt(header.getUint32(8, true))
+    }
+  }
+}
+
+/** Yields the fragments of each record. Ignores a last record that a crash has left incomplete. */
+function* logRecords(file: Uint8Array): Generator<readonly Uint8Array[], void> {
+  const view = viewOf(file)
+  let fragments: Uint8Array[] = []
+  for (let at = 0; at + FRAGMENT_HEADER_BYTES <= file.length; ) {
+    const blockEnd = at - (at % LOG_BLOCK_BYTES) + LOG_BLOCK_BYTES
+    const start = at + FRAGMENT_HEADER_BYTES
+    const end = start + view.getUint16(at + 4, true)
+    if (end > blockEnd) throw new Malformed(`the record at offset ${at} is too long`)
+    if (end > file.length) return
+    if (checksumOf(file.subarray(start - 1, end)) !== view.getUint32(at, true)) {
+      throw new Malformed(`the record at offset ${at} does not match its checksum`)
+    }
+    const type = file[start - 1]
+    const isContinuation = type === FRAGMENT.middle || type === FRAGMENT.last
+    if (isContinuation !== fragments.length > 0) {
+      throw new Malformed(`the record at offset ${at} is out of order`)
+    }
+    fragments.push(file.subarray(start, end))
+    if (type === FRAGMENT.whole || type === FRAGMENT.last) {
+      yield fragments
+      fragments = []
+    }
+    at = blockEnd - end < FRAGMENT_HEADER_BYTES ? blockEnd : end
+  }
+}
+
+/** Checks every block of a table. Its footer points to two indexes, which list the other blocks. */
+export function checkTable(file: Uint8Array, { bytes }: TableFile): void {
+  if (file.length !== bytes) throw new Malformed(`it has ${file.length} bytes instead of ${bytes}`)
+  const footer = new ByteReader(file.subarray(-FOOTER_BYTES))
+  for (const block of [checkedBlock(file, footer), checkedBlock(file, footer)]) {
+    const stored = block.subarray(0, -1)
+    const index = block.at(-1) === 0 ? stored : snappy.uncompress(stored)
+    for (const location of blockValues(index)) checkedBlock(file, new ByteReader(location))
+  }
+}
+
+/** Reads an offset and a size from `location`, and returns that block with its compression type. */
+function checkedBlock(file: Uint8Array, location: ByteReader): Uint8Array {
+  const offset = location.varint()
+  const end = offset + location.varint()
+  if (end + BLOCK_TRAILER_BYTES > file.length) throw new Malformed('a block ends beyond the file')
+  const block = file.subarray(offset, end + 1)
+  if (checksumOf(block) !== viewOf(file).getUint32(end + 1, true)) {
+    throw new Malformed(`the block at offset ${offset} does not match its checksum`)
+  }
+  return block
+}
+
+/**
+ * Layout: entries · offsets u32 · number of offsets u32.
+ * Entry: lengths of the omitted key prefix, key suffix and value varints · key suffix · value.
+ */
+function* blockValues(block: Uint8Array): Generator<Uint8Array, void> {
+  const offsets = viewOf(block).getUint32(block.length - 4, true)
+  const reader = new ByteReader(block.subarray(0, -4 * (offsets + 1)))
+  while (reader.remaining > 0) {
+    reader.varint()
+    const suffixBytes = reader.varint()
+    const valueBytes = reader.varint()
+    reader.raw(suffixBytes)
+    yield reader.raw(valueBytes)
+  }
+}
+
+/** LevelDB stores the CRC-32C rotated by 15 bits, plus a constant. */
+function checksumOf(bytes: Uint8Array): number {
+  const crc = crc32c.buf(bytes, 0)
+  return (((crc >>> 15) | (crc << 17)) + 0xa282ead8) >>> 0
+}
+
+const viewOf = ({ buffer, byteOffset, length }: Uint8Array): DataView =>
+  new DataView(buffer, byteOffset, length)

@@ -1,0 +1,15 @@
+import fs from 'node:fs'
+import path from 'node:path'
+
+/**
+ * The names of the hard links that keep tables readable until they are verified start with this.
+ */
+export const LINK_PREFIX = 'unverified-'
+
+export const fileName = (number: number, extension: 'ldb' | 'log'): string =>
+  `${String(number).padStart(6, '0')}.${extension}`
+
+/** The name of the manifest in use. LevelDB starts a new one whenever the store is opened. */
+export function currentManifest(directory: string): string {
+  return fs.readFileSync(path.join(directory, 'CURRENT'), 'latin1').trim()
+}

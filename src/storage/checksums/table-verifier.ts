@@ -1,0 +1,122 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import { DiskFault, diskDamage } from '../../platform/disk.ts'
+import { errorCode, errorMessage } from '../../platform/errors.ts'
+import { Malformed } from '../../protocol/bytes.ts'
+import { REPLACE_NODE } from '../errors.ts'
+import { IntervalTree } from '../interval-tree.ts'
+import { checkTable, checkWriteAheadLogs, readManifest, type TableFile } from './file-formats.ts'
+import { currentManifest, fileName } from './file-names.ts'
+
+/**
+ * Verifies each table that existed before the store was opened, at the latest when a read depends
+ * on it. The methods return a fault instead of throwing it.
+ *
+ * A compaction copies damaged data to a new table with valid checksums, and deletes the old table.
+ * Each table is therefore kept under a hard link until it is verified.
+ */
+export class TableVerifier {
+  readonly #directory: string
+  readonly #linkPrefix: string
+  readonly #unverified = new IntervalTree<TableFile>()
+  #manifest: string | undefined
+  #manifestBytes = 0
+
+  /**
+   * Verifies the manifest and the write-ahead logs. The store must not be open yet, because opening
+   * replaces these files. Throws Malformed or an error of the file system.
+   */
+  constructor(directory: string, linkPrefix: string) {
+    this.#directory = directory
+    this.#linkPrefix = linkPrefix
+    const { logNumber, tables } = readManifest(this.#read(currentManifest(directory)))
+    const newerLogs = fs
+      .readdirSync(directory)
+      .map((name) => Number(/^(\d+)\.log$/.exec(name)?.[1] ?? 0))
+      .filter((number) => number > logNumber)
+      .sort((a, b) => a - b)
+    const logs = [logNumber, ...newerLogs].map((number) => this.#read(fileName(number, 'log')))
+    checkWriteAheadLogs(logs)
+    for (const table of tables.values()) this.#add(table)
+  }
+
+  get isDone(): boolean {
+    return this.#unverified.size === 0
+  }
+
+  /** Call after reading the keys from `first` to `last`, and before using the result. */
+  verifyRange(first: Uint8Array, last: Uint8Array): DiskFault | undefined {
+    return this.verifyCompacted() ?? this.#verify(this.#unverified.overlapping(first, last))
+  }
+
+  /** Verifies the tables that were compacted. Their damage could have spread to other ranges. */
+  verifyCompacted(): DiskFault | undefined {
+    if (this.isDone) return undefined
+    try {
+      this.#manifest ??= currentManifest(this.#directory)
+      const { size } = fs.statSync(path.join(this.#directory, this.#manifest))
+      if (size === this.#manifestBytes) return undefined
+      const { tables } = readManifest(this.#read(this.#manifest))
+      const fault = this.#verify([...this.#unverified].filter(({ number }) => !tables.has(number)))
+      if (fault === undefined) this.#manifestBytes = size
+      return fault
+    } catch (error) {
+      return this.#faultOf(this.#manifest ?? 'CURRENT', error)
+    }
+  }
+
+  /** Verifies one more table, and does not block the event loop while it reads the file. */
+  verifyNext(done: (fault: DiskFault | undefined) => void): void {
+    const [table] = this.#unverified
+    if (table === undefined) {
+      done(undefined)
+      return
+    }
+    // After a read error, `#verify` reads the file again and reports the error.
+    fs.readFile(this.#linkOf(table), (_, contents: Uint8Array | undefined) => {
+      const [oldest] = this.#unverified
+      done(oldest === table ? this.#verify([table], contents) : undefined)
+    })
+  }
+
+  #add(table: TableFile): void {
+    const name = fileName(table.number, 'ldb')
+    try {
+      fs.linkSync(path.join(this.#directory, name), this.#linkOf(table))
+      this.#unverified.add(table)
+    } catch {
+      // The file system has no hard links, so the verification cannot wait.
+      checkTable(this.#read(name), table)
+    }
+  }
+
+  #verify(tables: readonly TableFile[], contents?: Uint8Array): DiskFault | undefined {
+    for (const table of tables) {
+      try {
+        checkTable(contents ?? fs.readFileSync(this.#linkOf(table)), table)
+        fs.unlinkSync(this.#linkOf(table))
+        this.#unverified.delete(table)
+      } catch (error) {
+        return this.#faultOf(fileName(table.number, 'ldb'), error)
+      }
+    }
+    return undefined
+  }
+
+  #linkOf({ number }: TableFile): string {
+    return path.join(this.#directory, this.#linkPrefix + fileName(number, 'ldb'))
+  }
+
+  #read(name: string): Uint8Array {
+    return fs.readFileSync(path.join(this.#directory, name))
+  }
+
+  #faultOf(name: string, cause: unknown): DiskFault {
+    const file = path.join(this.#directory, name)
+    if (cause instanceof Malformed) {
+      return diskDamage(`${file} is damaged: ${cause.message}. ${REPLACE_NODE}`, { cause })
+    }
+    if (errorCode(cause) === '') throw cause
+    return new DiskFault(`cannot verify ${file}: ${errorMessage(cause)}`, { cause })
+  }
+}

@@ -1,0 +1,185 @@
+import fs from 'node:fs'
+import os from 'node:os'
+import path from 'node:path'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { DiskFault } from '../../../../src/platform/disk.ts'
+import { seededRandom } from '../../../../src/platform/random.ts'
+import type { KeyRange, StateStore } from '../../../../src/platform/state-store.ts'
+import { Malformed, utf8 } from '../../../../src/protocol/bytes.ts'
+import { closeStore } from '../../../../src/server/lifecycle.ts'
+import {
+  checkTable,
+  checkWriteAheadLogs,
+  readManifest
+} from '../../../../src/storage/checksums/file-formats.ts'
+import { fileName } from '../../../../src/storage/checksums/file-names.ts'
+import { openVerifiedLevel } from '../../../../src/storage/checksums/verified-store.ts'
+import { StoreLocked } from '../../../../src/storage/errors.ts'
+import { openLevel } from '../../../../src/storage/leveldb.ts'
+
+// The store has one table for the keys `a…` and one for `b…`. The keys `c…` are in its log.
+
+const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-verified-'))
+const original = path.join(root, 'original')
+const logs: Uint8Array[] = []
+const valueAt = (key: string): Uint8Array => seededRandom(key).bytes(5_000)
+const open = (directory: string) => openVerifiedLevel(directory, { inheritBytesMin: 0 })
+
+function fail(fault: DiskFault): never {
+  throw fault
+}
+
+function filesOf(directory: string, pattern: RegExp): string[] {
+  const names = fs.readdirSync(directory).filter((name) => pattern.test(name))
+  return names.sort().map((name) => path.join(directory, name))
+}
+
+beforeAll(async () => {
+  for (const letter of ['a', 'b', 'c']) {
+    const store = await open(original)
+    store.verification.confirm(fail)
+    for (let i = 10; i < 30; i++) {
+      const batch = [{ key: utf8(letter + i), value: valueAt(letter + i) }]
+      expect(await new Promise((done) => store.write(batch, done))).toBeUndefined()
+    }
+    await closeStore(store)
+    logs.push(fs.readFileSync(filesOf(original, /\.log$/)[0] as string))
+  }
+})
+afterAll(() => fs.rmSync(root, { recursive: true }))
+
+function copyOf(directory = original): string {
+  const copy = fs.mkdtempSync(path.join(root, 'copy-'))
+  fs.cpSync(directory, copy, { recursive: true })
+  return copy
+}
+
+function flipBit(file: string): void {
+  const bytes = fs.readFileSync(file)
+  bytes[1_000] = (bytes[1_000] as number) ^ 1
+  fs.writeFileSync(file, bytes)
+}
+
+function withDamagedB(): string {
+  const directory = copyOf()
+  flipBit(filesOf(directory, /\.ldb$/)[1] as string)
+  return directory
+}
+
+async function isInherited(directory: string): Promise<boolean> {
+  const store = await open(directory)
+  await closeStore(store)
+  return store.verification.isInherited
+}
+
+const pageFault = (store: StateStore, range: KeyRange, limit: number): Promise<unknown> =>
+  new Promise((done) => store.view().page(range, limit, done))
+
+const compact = (store: StateStore): Promise<unknown> =>
+  new Promise((done) => store.compact(utf8('a'), utf8('z'), done))
+
+test('opening verifies no table, and a read only the tables that may hold its key', async () => {
+  const directory = copyOf()
+  const store = await open(directory)
+  expect(store.verification.isInherited).toBe(true)
+  expect(filesOf(directory, /^unverified/)).toHaveLength(2)
+  expect(store.get(utf8('a29'))).toEqual(valueAt('a29'))
+  expect(store.get(utf8('c10'))).toEqual(valueAt('c10'))
+  expect(filesOf(directory, /^unverified/)).toHaveLength(1)
+  await closeStore(store)
+  expect(filesOf(directory, /^unverified/)).toEqual([])
+})
+
+test('every read that depends on a damaged table fails, also for an absent key', async () => {
+  const store = await open(withDamagedB())
+  const all = { gte: utf8('a'), lt: utf8('z') }
+  for (const range of [all, { ...all, reverse: true }]) {
+    expect(await pageFault(store, range, 20)).toBeUndefined()
+    expect(await pageFault(store, range, 21)).toMatchObject({ isDamage: true })
+    expect(await pageFault(store, range, 100)).toMatchObject({ isDamage: true })
+  }
+  for (const key of ['b10', 'b15 absent', 'b29']) {
+    expect(() => store.get(utf8(key))).toThrow(/\.ldb is damaged.*empty data directory/)
+  }
+  await closeStore(store)
+})
+
+test('a damaged table that nobody reads is found in the background', async () => {
+  const store = await open(withDamagedB())
+  const fault = await new Promise((done) => store.verification.confirm(done))
+  expect(fault).toMatchObject({ isDamage: true })
+  await closeStore(store)
+})
+
+test('a compaction hides damage neither from this process nor from the next', async () => {
+  const directory = withDamagedB()
+  const store = await open(directory)
+  expect(await compact(store)).toBeUndefined()
+  expect(() => store.get(utf8('c10'))).toThrow('is damaged')
+  store.verification.confirm(fail)
+  await closeStore(store)
+  expect(await isInherited(directory)).toBe(false)
+})
+
+test('a crash passes the verification on once all tables are verified', async () => {
+  const directory = copyOf()
+  const store = await open(directory)
+  store.verification.confirm(fail)
+  const early = copyOf(directory)
+  expect(await isInherited(early)).toBe(false)
+  expect(filesOf(early, /^unverified/)).toEqual([])
+  await expect.poll(() => filesOf(directory, /^unverified/), { timeout: 20_000 }).toEqual([])
+  expect(await isInherited(copyOf(directory))).toBe(true)
+  await closeStore(store)
+})
+
+test('a second attempt to open the store does not disturb its owner', async () => {
+  const directory = copyOf()
+  const store = await open(directory)
+  await expect(open(directory)).rejects.toThrow(StoreLocked)
+  expect(store.get(utf8('b10'))).toEqual(valueAt('b10'))
+  await closeStore(store)
+})
+
+test.each<[string, (directory: string) => unknown]>([
+  ['its log is damaged', (directory) => flipBit(filesOf(directory, /\.log$/)[0] as string)],
+  ['its log is missing', (directory) => fs.rmSync(filesOf(directory, /\.log$/)[0] as string)],
+  ['another program has opened it', async (directory) => closeStore(await openLevel(directory))],
+  ['the last process did not confirm it', isInherited],
+  [
+    'the last process found damage',
+    async (directory) => {
+      const store = await openVerifiedLevel(directory)
+      store.verification.confirm(fail)
+      store.verification.revoke()
+      await closeStore(store)
+    }
+  ]
+])('the rows of a store must be verified if %s', async (_, change) => {
+  const directory = copyOf()
+  await change(directory)
+  expect([await isInherited(directory), await isInherited(directory)]).toEqual([false, false])
+})
+
+test('only the newest log may end early', () => {
+  const [a, b, c] = logs as [Uint8Array, Uint8Array, Uint8Array]
+  checkWriteAheadLogs([a, b, c.subarray(0, 50_000)])
+  for (const older of [a, b.subarray(0, 50_000), b.subarray(0, 0)]) {
+    expect(() => checkWriteAheadLogs([older, c])).toThrow(Malformed)
+  }
+})
+
+test('a flipped bit is found in the data, the filter and the indexes of a table', () => {
+  const { tables } = readManifest(fs.readFileSync(filesOf(original, /^MANIFEST/)[0] as string))
+  expect(tables.size).toBe(2)
+  for (const table of tables.values()) {
+    const file = fs.readFileSync(path.join(original, fileName(table.number, 'ldb')))
+    checkTable(file, table)
+    // The last 40 bytes are padding and a constant, which LevelDB checks.
+    for (let fromEnd = 44; fromEnd < file.length; fromEnd = Math.ceil(fromEnd * 1.1)) {
+      const damaged = Uint8Array.from(file)
+      damaged[file.length - fromEnd] = (file.at(-fromEnd) as number) ^ 4
+      expect(() => checkTable(damaged, table)).toThrow(Malformed)
+    }
+  }
+})
