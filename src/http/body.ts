@@ -23,6 +23,15 @@ const EMPTY = new Uint8Array(0)
 export class RequestBodies {
   readonly #reader = new BodyReader(BODIES_BYTES_MAX)
 
+  /** Counts a body that was not read by this class. Returns false if it would exceed the limit. */
+  tryReserve(bytes: number): boolean {
+    return this.#reader.tryReserve(bytes)
+  }
+
+  release(bytes: number): void {
+    this.#reader.release(bytes)
+  }
+
   /** Reads the body, which then counts toward `BODIES_BYTES_MAX` until the response closes. */
   read(
     request: FastifyRequest,
@@ -123,6 +132,12 @@ class BodyReader {
     request.on('data', onData).on('end', onEnd).on('close', onClose)
     // A 'close' event follows every error and is handled above.
     request.on('error', () => {})
+  }
+
+  tryReserve(bytes: number): boolean {
+    if (this.#bufferedBytes + bytes > this.#bytesMax) return false
+    this.#bufferedBytes += bytes
+    return true
   }
 
   release(bytes: number): void {

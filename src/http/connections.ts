@@ -60,6 +60,7 @@ export class Connections {
   /** The TCP sockets, including those that have not completed the TLS handshake. */
   readonly #accepted = new Set<Socket>()
   #acceptedCount = 0
+  #isEnding = false
 
   constructor(server: Server, pipeline: RequestPipeline) {
     this.#server = server
@@ -81,7 +82,11 @@ export class Connections {
         pipeline.isLastRequestComplete(socket) ? close() : closeGracefully(socket)
       socket.on('close', () => this.#open.delete(socket))
     })
-    server.on('request', ({ socket }) => this.#markUsed(socket))
+    server.on('request', ({ socket }) => this.markUsed(socket))
+  }
+
+  get isEnding(): boolean {
+    return this.#isEnding
   }
 
   /**
@@ -93,6 +98,7 @@ export class Connections {
     // Close only the listener: `http.Server.close` would also drop newly accepted connections.
     const closed = new Promise((resolve) => Listener.prototype.close.call(this.#server, resolve))
     const timer = setTimeout(() => this.#destroyAll(), graceMs)
+    this.#isEnding = true
     this.#server.prependListener('request', (_request, response) => {
       response.setHeader('connection', 'close')
     })
@@ -105,7 +111,7 @@ export class Connections {
     clearTimeout(timer)
   }
 
-  #markUsed(socket: Socket): void {
+  markUsed(socket: Socket): void {
     if (this.#open.delete(socket)) this.#open.add(socket)
   }
 
@@ -118,7 +124,7 @@ export class Connections {
         return
       }
       // Move a busy connection to the end, so that later evictions do not scan it again.
-      this.#markUsed(socket)
+      this.markUsed(socket)
     }
   }
 

@@ -59,6 +59,7 @@ export function watchHalfClosed(socket: Socket, pipeline: RequestPipeline): void
         if (probe === undefined) sendInterim(response)
         else probe()
       }
+      if (pipeline.isDirect(socket)) socket.write('HTTP/1.1 102 Processing\r\n\r\n')
       waitMs = Math.min(waitMs * 2, PROBE_INTERVAL_MS_MAX)
       timer = setTimeout(probeAll, waitMs)
     }

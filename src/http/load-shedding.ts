@@ -11,9 +11,11 @@ const ADMITTED = Symbol('admitted')
 
 type AdmittedRequest = IncomingMessage & { [ADMITTED]?: true }
 
-const REJECTION = buildRejection(
+export const LEADER_OVERLOADED = failure(
+  'overloaded',
   `the leader of this key's partition is overloaded. ${CODES.overloaded.advice}`
 )
+const REJECTION = buildRejection()
 
 interface LoadShedderDeps {
   readonly backend: () => Backend
@@ -74,8 +76,8 @@ function isPlain(headers: IncomingHttpHeaders): boolean {
   )
 }
 
-function buildRejection(message: string) {
-  const { headers, body } = errorResponseOf(failure('overloaded', message))
+function buildRejection() {
+  const { headers, body } = errorResponseOf(LEADER_OVERLOADED)
   const text = JSON.stringify(body)
   const type = ['content-type', 'application/json; charset=utf-8']
   const caching = ['cache-control', 'no-store']

@@ -4,6 +4,7 @@ import type { FastifyInstance, FastifyReply } from 'fastify'
 import { collectDefaultMetrics, Registry } from 'prom-client'
 import type { Logger } from '../platform/logger.ts'
 import {
+  counter,
   gauge,
   type Histogram,
   labelled,
@@ -41,6 +42,11 @@ interface EventLoopDelays {
   readonly p99: number
 }
 
+interface SentResponse {
+  readonly status: number
+  readonly code: string | undefined
+}
+
 interface DelaySource {
   readonly delays: EventLoopDelays | undefined
 }
@@ -53,6 +59,7 @@ export class HttpMetrics {
   /** Request counts by `internalPath` and by outcome, such as `200` or `404 not_found`. */
   readonly requests = new OperationMetrics()
   inFlight = 0
+  direct = 0
   readonly #verbose: boolean
 
   constructor(logger: Logger) {
@@ -80,10 +87,20 @@ export class HttpMetrics {
     this.requests.record(path, errorOutcome(code), 0)
   }
 
+  /** Ends a request on the direct path. `sent` is undefined if the client has disconnected. */
+  recordDirect(path: string, sent: SentResponse | undefined, startedAt: number): void {
+    this.direct++
+    const status = sent === undefined ? CLIENT_CLOSED_STATUS : String(sent.status)
+    this.#record(path, status, sent?.code, startedAt)
+  }
+
   #onClose(path: string, response: ServerResponse, startedAt: number): void {
-    this.inFlight--
-    const code = errorCodes.get(response)
     const status = response.writableFinished ? String(response.statusCode) : CLIENT_CLOSED_STATUS
+    this.#record(path, status, errorCodes.get(response), startedAt)
+  }
+
+  #record(path: string, status: string, code: string | undefined, startedAt: number): void {
+    this.inFlight--
     const outcome = code === undefined ? status : `${status} ${code}`
     this.requests.record(path, outcome, realClock.monotonic() - startedAt)
   }
@@ -123,6 +140,11 @@ export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
         labels: [endpointLabel(path)],
         value: latency
       }))
+  ),
+  counter(
+    'keymesh_http_direct_requests_total',
+    'HTTP requests that took the direct path, which costs less CPU.',
+    (metrics) => metrics.direct
   ),
   gauge('keymesh_http_requests_inside', 'HTTP requests in progress.', (metrics) => metrics.inFlight)
 ]

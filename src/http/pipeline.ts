@@ -16,6 +16,8 @@ interface QueuedExchange extends Exchange {
 interface ConnectionQueue {
   readonly active: Set<ServerResponse>
   reads: number
+  /** Whether a request is running on the direct path, where it has no ServerResponse. */
+  isDirect: boolean
   /** The running write, if any. No other request on the connection runs at the same time. */
   write: IncomingMessage | undefined
   readonly waiting: QueuedExchange[]
@@ -74,7 +76,25 @@ export class RequestPipeline {
 
   isIdle(socket: Socket): boolean {
     const queue = this.#queues.get(socket)
-    return queue === undefined || (queue.reads === 0 && queue.write === undefined)
+    return queue === undefined || (queue.active.size === 0 && !queue.isDirect)
+  }
+
+  /**
+   * Whether Node.js has answered all its requests on `socket`, and the client reads the responses.
+   * This is false before the first request, because only that one stops the header timeout.
+   */
+  isBetweenRequests(socket: Socket): boolean {
+    const queue = this.#queues.get(socket)
+    if (queue?.last === undefined || queue.active.size > 0) return false
+    return queue.last.response.closed && socket.writable && socket.writableLength === 0
+  }
+
+  setDirect(socket: Socket, isDirect: boolean): void {
+    this.#queueOf(socket).isDirect = isDirect
+  }
+
+  isDirect(socket: Socket): boolean {
+    return this.#queues.get(socket)?.isDirect ?? false
   }
 
   isLastRequestComplete(socket: Socket): boolean {
@@ -87,6 +107,7 @@ export class RequestPipeline {
     const queue: ConnectionQueue = {
       active: new Set(),
       reads: 0,
+      isDirect: false,
       write: undefined,
       waiting: [],
       last: undefined,

@@ -119,7 +119,7 @@ export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undef
 /** Returns a parser for the query and headers of `endpoint`. The parser throws BadRequest. */
 export function requestReader<C extends Endpoint>(
   endpoint: C
-): (request: FastifyRequest) => ParsedRequest<C> {
+): (request: Pick<FastifyRequest, 'headers' | 'originalUrl'>) => ParsedRequest<C> {
   const readQuery = queryReader<C['query']>(endpoint.query)
   // Reads are idempotent anyway, so they ignore an Idempotency-Key.
   const semanticHeaders =

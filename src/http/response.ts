@@ -1,5 +1,7 @@
 import type { FastifyReply } from 'fastify'
 import type { Cancel } from '../platform/clock.ts'
+import { isError } from '../platform/errors.ts'
+import type { Logger } from '../platform/logger.ts'
 import { CODES, type Failure, failure, isRetryable } from '../protocol/errors.ts'
 import { formatTransactionId, type TransactionRef } from '../protocol/transaction.ts'
 import type { Backend } from './backend.ts'
@@ -17,6 +19,15 @@ import {
 export interface HttpSession {
   readonly state: SessionState
   readonly cluster: TokenCluster
+}
+
+export interface ResponseParts {
+  readonly status: number
+  /** The error code, for metrics. */
+  readonly code: string | undefined
+  readonly headers: Record<string, string>
+  /** A Buffer is sent as it is, and any other object as JSON. */
+  readonly body: object | undefined
 }
 
 interface ErrorResponse {
@@ -42,9 +53,30 @@ export function sendError(
   failed: Failure,
   transaction?: TransactionRef
 ): void {
-  recordErrorCode(reply.raw, failed.code)
-  const { status, headers, body } = errorResponseOf(failed, transaction)
+  send(reply, failureResponse(failed, transaction))
+}
+
+export function send(reply: FastifyReply, { status, code, headers, body }: ResponseParts): void {
+  if (code !== undefined) recordErrorCode(reply.raw, code)
   reply.code(status).headers(headers).send(body)
+}
+
+export function failureResponse(failed: Failure, transaction?: TransactionRef): ResponseParts {
+  const { status, headers, body } = errorResponseOf(failed, transaction)
+  return { status, code: failed.code, headers, body }
+}
+
+/** Logs an exception of a route, and returns a failure that refers the client to the log. */
+export function internalFailure(
+  logger: Logger,
+  method: string,
+  trace: string,
+  error: unknown
+): Failure {
+  const stack = isError(error) ? error.stack : String(error)
+  logger.log('error', 'request failed', { method, trace, stack })
+  const message = `internal error; the node's log has the details under trace id ${trace}`
+  return failure('internal', message, 'unknown')
 }
 
 export function catchBadRequest(reply: FastifyReply, run: () => void): void {

@@ -18,6 +18,8 @@ import { type Backend, STARTING_BACKEND } from './backend.ts'
 import { BadRequest, quoteValue } from './bad-request.ts'
 import { RequestBodies } from './body.ts'
 import { Connections, closeGracefully, finalResponse } from './connections.ts'
+import { serveDirectly } from './direct/connection.ts'
+import { DirectRoutes } from './direct/routes.ts'
 import { LoadShedder } from './load-shedding.ts'
 import { HttpMetrics, sendMetrics } from './metrics.ts'
 import { QUEUED_MAX, RequestPipeline } from './pipeline.ts'
@@ -28,7 +30,7 @@ import {
   createAccessCheck,
   parserFailure
 } from './request-checks.ts'
-import { clusterOf, sendBadRequest, sendError } from './response.ts'
+import { clusterOf, internalFailure, sendBadRequest, sendError } from './response.ts'
 import { ClusterRoutes } from './routes/cluster.ts'
 import { KeyRoutes } from './routes/keys.ts'
 import { LockRoutes } from './routes/locks.ts'
@@ -92,21 +94,20 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   shortenSessionTokens(app, () => backend)
   addRequestChecks(app, checkAccess)
   const watches = new WatchRoutes(() => backend)
+  const bodies = new RequestBodies()
   addRoutes(
     app,
-    createHandlers(() => backend, metrics, watches)
+    createHandlers(() => backend, metrics, watches, bodies)
   )
   addErrorHandlers(app, logger)
-  app.server.maxConnections = connectionLimit(openFilesMax())
-  // Disable the limit on the number of headers. Some Node.js versions silently drop the excess
-  // headers, which could include a condition such as If-Match.
-  app.server.maxHeadersCount = 0
-  await app.listen({ host: address.host, port: address.port })
-  const bound = app.server.address()
-  const port = typeof bound === 'object' && bound !== null ? bound.port : address.port
-  const host = address.host.includes(':') ? `[${address.host}]` : address.host
+  const routes = new DirectRoutes(
+    (_socket, headers, url) => (checkAccess(headers, url) === undefined ? backend : undefined),
+    logger
+  )
+  serveDirectly({ server: app.server, routes, pipeline, connections, bodies, metrics })
+  const authority = await listen(app, address)
   return {
-    url: new URL(`${certificates === undefined ? 'http' : 'https'}://${host}:${port}`),
+    url: new URL(`${certificates === undefined ? 'http' : 'https'}://${authority}`),
     serve: (nodeBackend) => {
       backend = nodeBackend
     },
@@ -117,6 +118,18 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
       await app.close()
     }
   }
+}
+
+/** Resolves to the host and port, as a URL has them. */
+async function listen(app: FastifyInstance, address: HttpOptions['address']): Promise<string> {
+  app.server.maxConnections = connectionLimit(openFilesMax())
+  // Disable the limit on the number of headers. Some Node.js versions silently drop the excess
+  // headers, which could include a condition such as If-Match.
+  app.server.maxHeadersCount = 0
+  await app.listen({ host: address.host, port: address.port })
+  const bound = app.server.address()
+  const port = typeof bound === 'object' && bound !== null ? bound.port : address.port
+  return `${address.host.includes(':') ? `[${address.host}]` : address.host}:${port}`
 }
 
 function createApp(
@@ -248,9 +261,9 @@ function addRoutes(app: FastifyInstance, handlers: Handlers): void {
 function createHandlers(
   backend: () => Backend,
   metrics: HttpMetrics,
-  watches: WatchRoutes
+  watches: WatchRoutes,
+  bodies: RequestBodies
 ): Handlers {
-  const bodies = new RequestBodies()
   const keys = new KeyRoutes(backend, bodies)
   const locks = new LockRoutes(backend, bodies)
   const transactions = new TransactionRoutes(backend, bodies)
@@ -309,15 +322,7 @@ function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
       sendError(reply, failure('invalid_argument', error.message))
     } else {
       const trace = ensureTrace(request, reply)
-      logger.log('error', 'request failed', { method: request.method, trace, stack: error.stack })
-      sendError(
-        reply,
-        failure(
-          'internal',
-          `internal error; the node's log has the details under trace id ${trace}`,
-          'unknown'
-        )
-      )
+      sendError(reply, internalFailure(logger, request.method, trace, error))
     }
   })
 }

@@ -168,6 +168,11 @@ export function encodeToken(
   return `2.${id}.${expiry}.${parts.join('_')}`
 }
 
+/** The token of a session whose only call so far observed `progress`. */
+export function firstToken(progress: GroupProgress, cluster: ClusterId): string {
+  return `1.${cluster.slice(0, CLUSTER_DIGITS)}.${encodeGroup([progress.group, progress])}`
+}
+
 /** Converts an overlong version 1 token to version 2, if the cluster supports it. */
 export function shortenToken(token: string, cluster: TokenCluster): string {
   if (token.length <= TOKEN_LENGTH_MAX || !isToken(token)) return token

@@ -34,8 +34,11 @@ export function traceOf(request: FastifyRequest): string {
 export function ensureTrace(request: FastifyRequest, reply: FastifyReply): string {
   const existing = traceOf(request)
   if (existing !== '') return existing
-  const bytes = crypto.getRandomValues(Buffer.allocUnsafe(TRACE_BYTES))
-  return setTrace(request, reply, bytes.toString('hex'))
+  return setTrace(request, reply, newTraceId())
+}
+
+export function newTraceId(): string {
+  return crypto.getRandomValues(Buffer.allocUnsafe(TRACE_BYTES)).toString('hex')
 }
 
 function setTrace(request: FastifyRequest, reply: FastifyReply, trace: string): string {

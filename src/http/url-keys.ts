@@ -1,4 +1,4 @@
-import { utf8, utf8Text } from '../protocol/bytes.ts'
+import { utf8Text } from '../protocol/bytes.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 import { BadRequest, quoteValue } from './bad-request.ts'
 
@@ -10,7 +10,8 @@ const PLAIN = /^[\x20-\x24\x26-\x2d\x2f-\x7e][\x20-\x24\x26-\x7e]*$/
 
 export function decodeUrlKey(text: string, encoding: Encoding): Uint8Array {
   // Fast path: most keys need no decoding and have one byte per character.
-  if (encoding === undefined && PLAIN.test(text) && text.length <= KEY_BYTES_MAX) return utf8(text)
+  if (encoding === undefined && PLAIN.test(text) && text.length <= KEY_BYTES_MAX)
+    return asciiBytes(text)
   const plain = percentDecode(text)
   const key =
     encoding === undefined ? plain : readBase64url(Buffer.from(plain).toString(), 'the key')
@@ -23,6 +24,13 @@ export function decodeUrlKey(text: string, encoding: Encoding): Uint8Array {
   }
   if (encoding === undefined) checkText(key)
   return key
+}
+
+/** V8 keeps a short array on its heap, while a TextEncoder always allocates native memory. */
+function asciiBytes(text: string): Uint8Array {
+  const bytes = new Uint8Array(text.length)
+  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i)
+  return bytes
 }
 
 export function decodeHeaderKey(name: string, text: string): Uint8Array {

@@ -1,15 +1,12 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { FENCED, type FencedChange, type FencedOutcome } from '../../operations/fenced-write.ts'
-import { notRunFailure } from '../../operations/transaction.ts'
 import type { TransactionOutcome, TransactionStep } from '../../operations/transaction-steps.ts'
-import { unreachable } from '../../platform/assert.ts'
 import type { Cancel } from '../../platform/clock.ts'
 import { realClock } from '../../platform/system.ts'
 import { failure } from '../../protocol/errors.ts'
 import { ATTRIBUTES_SINCE } from '../../protocol/formats.ts'
 import type { DataOperation } from '../../protocol/key-operation.ts'
 import { VALUE_BYTES_MAX } from '../../protocol/limits.ts'
-import type { ReadRecord } from '../../protocol/read.ts'
 import type { KeyResult } from '../../protocol/result.ts'
 import type { Check, LockCheck } from '../../protocol/transaction.ts'
 import type { CallOperation, CallOutcome } from '../../routing/types.ts'
@@ -29,18 +26,12 @@ import {
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { isAdmitted } from '../load-shedding.ts'
 import { keyRequestReader } from '../request.ts'
-import {
-  advanceSession,
-  conflict,
-  readSession,
-  revisionHeaders,
-  runCancellable,
-  sendError
-} from '../response.ts'
+import { advanceSession, readSession, runCancellable, send, sendError } from '../response.ts'
 import { hideExpired, inSession, sessionHeaders } from '../session-token.ts'
 import { type Change, runChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 import { decodeHeaderKey } from '../url-keys.ts'
+import { recordResponse, writeResultResponse } from './key-responses.ts'
 
 const READERS = {
   get: keyRequestReader(API.get),
@@ -59,8 +50,6 @@ const SINGLE_VALUE_HEADERS = [
   'keymesh-fence-key',
   'keymesh-fence-token'
 ] as const
-
-const NO_SUCH_KEY = failure('not_found', 'the key does not exist')
 
 type OnDone = (outcome: CallOutcome) => void
 
@@ -119,7 +108,7 @@ export class KeyRoutes {
     const operation = { kind: 'get', key, consistency } as const
     this.#run(reply, { operation, timeoutMs }, (outcome) => {
       if (!outcome.ok) sendError(reply, outcome.failure)
-      else if (outcome.kind === 'get') sendRecord(reply, outcome.record, ifNoneMatch)
+      else if (outcome.kind === 'get') send(reply, recordResponse(outcome.record, ifNoneMatch))
     })
   }
 
@@ -194,7 +183,7 @@ export class KeyRoutes {
     const key = headers['idempotency-key']
     const fence = fenceOf(headers)
     for (const name of SINGLE_VALUE_HEADERS) {
-      if ((raw.headersDistinct[name]?.length ?? 0) > 1)
+      if (headers[name] !== undefined && (raw.headersDistinct[name]?.length ?? 0) > 1)
         throw new BadRequest(`${name} is given twice; send it once`)
     }
     if (key === undefined) return { idempotencyKey: undefined, fence }
@@ -219,7 +208,8 @@ export class KeyRoutes {
           }
     this.#run(reply, { operation: mutation, timeoutMs, start }, (outcome) => {
       if (!outcome.ok) sendError(reply, outcome.failure)
-      else if (outcome.kind === 'mutate') sendWriteResult(reply, operation, outcome.result)
+      else if (outcome.kind === 'mutate')
+        send(reply, writeResultResponse(operation, outcome.result))
     })
   }
 
@@ -237,7 +227,7 @@ export class KeyRoutes {
       },
       (outcome) => {
         advanceSession(reply, session, outcome.groups)
-        if (outcome.ok) sendWriteResult(reply, change.operation, outcome.result)
+        if (outcome.ok) send(reply, writeResultResponse(operation, outcome.result))
         else sendError(reply, outcome.failure)
       }
     )
@@ -255,81 +245,6 @@ export class KeyRoutes {
       reply.headers(sessionHeaders(operation, outcome, session))
       done(hideExpired(outcome, sessionCall.observedExpiry))
     })
-  }
-}
-
-function sendRecord(
-  reply: FastifyReply,
-  record: ReadRecord | undefined,
-  ifNoneMatch: string | undefined
-): void {
-  if (record === undefined) {
-    sendError(reply, NO_SUCH_KEY)
-    return
-  }
-  const { value, revision, expiresInMs, attributes } = record
-  reply.headers(revisionHeaders(revision))
-  if (expiresInMs !== undefined) reply.header('keymesh-expires-in', String(expiresInMs))
-  if (ifNoneMatch !== undefined && matchesRevision(ifNoneMatch, revision)) {
-    reply.code(304).send()
-    return
-  }
-  const contentEncoding = attributes?.contentEncoding
-  if (contentEncoding !== undefined) reply.header('content-encoding', contentEncoding)
-  reply.type('application/octet-stream').send(toBuffer(value))
-}
-
-/** Wraps `bytes` in a Buffer, which Fastify sends without copying or serializing it. */
-function toBuffer(bytes: Uint8Array): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
-}
-
-function sendWriteResult(reply: FastifyReply, operation: DataOperation, result: KeyResult): void {
-  switch (result.type) {
-    case 'written':
-      reply.headers(revisionHeaders(result.revision))
-      // Report the full TTL: the time elapsed since the write is unknown.
-      if ('ttlMs' in operation) reply.header('keymesh-expires-in', String(operation.ttlMs))
-      reply.send({ revision: result.revision })
-      return
-    case 'counted':
-      reply.headers(revisionHeaders(result.revision))
-      if (result.expiresInMs !== undefined) {
-        reply.header('keymesh-expires-in', String(result.expiresInMs))
-      }
-      reply.send({ value: result.value, revision: result.revision })
-      return
-    case 'deleted':
-      reply.headers(revisionHeaders(result.revision))
-      reply.send({ existed: true, revision: result.revision })
-      return
-    case 'absent':
-      if (operation.type === 'touch') sendError(reply, NO_SUCH_KEY)
-      else reply.send({ existed: false })
-      return
-    case 'conflict':
-      sendError(reply, conflict(result.revision))
-      return
-    case 'not-a-number':
-      sendError(
-        reply,
-        failure(
-          'not_a_number',
-          'cannot increment: the stored value or the result is not a safe integer'
-        )
-      )
-      return
-    case 'refused':
-      sendError(reply, failure('invalid_argument', result.reason))
-      return
-    case 'not-run':
-      sendError(reply, notRunFailure(result.why))
-      return
-    case 'done':
-      reply.send({})
-      return
-    default:
-      unreachable(result)
   }
 }
 
@@ -431,12 +346,4 @@ function fenceOf(headers: FenceHeaders): LockCheck | undefined {
     throw new BadRequest('send both keymesh-fence-key and keymesh-fence-token, or neither')
   }
   return { type: 'lock', key: decodeHeaderKey('keymesh-fence-key', key), guard: false, token }
-}
-
-/** Evaluates `If-None-Match` with weak comparison. */
-export function matchesRevision(header: string, revision: number): boolean {
-  return header
-    .split(',')
-    .map((tag) => tag.trim().replace(/^W\//, ''))
-    .some((tag) => tag === '*' || tag === `"${revision}"`)
 }

@@ -1,0 +1,77 @@
+import { notRunFailure } from '../../operations/transaction.ts'
+import { unreachable } from '../../platform/assert.ts'
+import { failure } from '../../protocol/errors.ts'
+import type { DataOperation } from '../../protocol/key-operation.ts'
+import type { ReadRecord } from '../../protocol/read.ts'
+import type { KeyResult } from '../../protocol/result.ts'
+import { conflict, failureResponse, type ResponseParts, revisionHeaders } from '../response.ts'
+
+const NO_SUCH_KEY = failure('not_found', 'the key does not exist')
+const NOT_A_NUMBER = failure(
+  'not_a_number',
+  'cannot increment: the stored value or the result is not a safe integer'
+)
+
+export function recordResponse(
+  record: ReadRecord | undefined,
+  ifNoneMatch: string | undefined
+): ResponseParts {
+  if (record === undefined) return failureResponse(NO_SUCH_KEY)
+  const { value, revision, expiresInMs, attributes } = record
+  const headers = keyHeaders(revision, expiresInMs)
+  if (ifNoneMatch !== undefined && matchesRevision(ifNoneMatch, revision)) {
+    return { status: 304, code: undefined, headers, body: undefined }
+  }
+  const contentEncoding = attributes?.contentEncoding
+  if (contentEncoding !== undefined) headers['content-encoding'] = contentEncoding
+  headers['content-type'] = 'application/octet-stream'
+  return ok(headers, Buffer.from(value.buffer, value.byteOffset, value.length))
+}
+
+export function writeResultResponse(operation: DataOperation, result: KeyResult): ResponseParts {
+  switch (result.type) {
+    case 'written': {
+      // Report the full TTL: the time elapsed since the write is unknown.
+      const ttlMs = 'ttlMs' in operation ? operation.ttlMs : undefined
+      return ok(keyHeaders(result.revision, ttlMs), { revision: result.revision })
+    }
+    case 'counted': {
+      const { value, revision, expiresInMs } = result
+      return ok(keyHeaders(revision, expiresInMs), { value, revision })
+    }
+    case 'deleted':
+      return ok(revisionHeaders(result.revision), { existed: true, revision: result.revision })
+    case 'absent':
+      return operation.type === 'touch' ? failureResponse(NO_SUCH_KEY) : ok({}, { existed: false })
+    case 'conflict':
+      return failureResponse(conflict(result.revision))
+    case 'not-a-number':
+      return failureResponse(NOT_A_NUMBER)
+    case 'refused':
+      return failureResponse(failure('invalid_argument', result.reason))
+    case 'not-run':
+      return failureResponse(notRunFailure(result.why))
+    case 'done':
+      return ok({}, {})
+    default:
+      return unreachable(result)
+  }
+}
+
+function ok(headers: ResponseParts['headers'], body: object): ResponseParts {
+  return { status: 200, code: undefined, headers, body }
+}
+
+function keyHeaders(revision: number, expiresInMs: number | undefined): ResponseParts['headers'] {
+  const headers = revisionHeaders(revision)
+  if (expiresInMs !== undefined) headers['keymesh-expires-in'] = String(expiresInMs)
+  return headers
+}
+
+/** Evaluates `If-None-Match` with weak comparison. */
+export function matchesRevision(header: string, revision: number): boolean {
+  return header
+    .split(',')
+    .map((tag) => tag.trim().replace(/^W\//, ''))
+    .some((tag) => tag === '*' || tag === `"${revision}"`)
+}
