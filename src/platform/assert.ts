@@ -8,6 +8,11 @@ export function assert(condition: unknown, message: string): asserts condition {
   if (!condition) throw new AssertionError(message)
 }
 
+/** Replaces `assert` on hot paths, where formatting a message for every call would be costly. */
+export function panic(message: string): never {
+  throw new AssertionError(message)
+}
+
 /** Makes the compiler check that a `switch` is exhaustive. */
 export function unreachable(value: never): never {
   throw new AssertionError(`unreachable: ${JSON.stringify(value)}`)

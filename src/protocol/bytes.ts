@@ -1,4 +1,4 @@
-import { assert } from '../platform/assert.ts'
+import { panic } from '../platform/assert.ts'
 import { transientSlab } from './slab.ts'
 
 export const JSDOM_ADVICE =
@@ -82,10 +82,9 @@ export class ByteWriter {
 
   /** Requires: a safe integer >= 0. */
   varint(value: number): this {
-    assert(
-      Number.isSafeInteger(value) && value >= 0,
-      `a varint must be a non-negative safe integer, got ${value}`
-    )
+    if (!Number.isSafeInteger(value) || value < 0) {
+      panic(`a varint must be a non-negative safe integer, got ${value}`)
+    }
     this.#reserve(8)
     let rest = value
     while (rest >= 0x8000_0000) {
@@ -186,12 +185,19 @@ export class ByteReader {
   }
 
   varint(): number {
-    let value = 0
-    let scale = 1
-    for (let i = 0; i < 8; i++) {
+    const first = this.u8()
+    return first < 0x80 ? first : this.#longVarint(first)
+  }
+
+  #longVarint(first: number): number {
+    let value = first & 0x7f
+    let scale = 128
+    for (let i = 1; i < 8; i++) {
       const byte = this.u8()
       value += (byte & 0x7f) * scale
       if (byte < 0x80) {
+        // V8 stores the result of `| 0` inline, and other numbers in an object of their own.
+        if (value <= 0x7fff_ffff) return value | 0
         if (value > Number.MAX_SAFE_INTEGER) throw new Malformed('a varint exceeds 2^53 - 1')
         return value
       }
@@ -227,6 +233,11 @@ export class ByteReader {
     return value
   }
 
+  skip(length: number): void {
+    this.#need(length)
+    this.#offset += length
+  }
+
   count(max: number): number {
     const count = this.varint()
     if (count > max) throw new Malformed(`a list has ${count} items; at most ${max} are allowed`)
@@ -252,6 +263,16 @@ export class ByteReader {
   #need(length: number): void {
     if (this.#buffer.length - this.#offset < length) throw new Malformed('input ends early')
   }
+}
+
+/** Reads four big-endian bytes. The result is negative if the top bit is set. */
+export function u32At(bytes: Uint8Array, offset: number): number {
+  return (
+    ((bytes[offset] as number) << 24) |
+    ((bytes[offset + 1] as number) << 16) |
+    ((bytes[offset + 2] as number) << 8) |
+    (bytes[offset + 3] as number)
+  )
 }
 
 export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {

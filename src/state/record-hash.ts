@@ -1,4 +1,4 @@
-import { putU32 } from '../protocol/bytes.ts'
+import { putU32, u32At } from '../protocol/bytes.ts'
 import { hashItem, type ItemHash } from './multiset-hash.ts'
 
 /** Key records and pages start with a hash of their row key and their remaining bytes. */
@@ -21,13 +21,4 @@ export function hasValidHash(rowKey: Uint8Array, bytes: Uint8Array): boolean {
 /** The record's contribution to the state hash. */
 export function recordHash(bytes: Uint8Array): ItemHash {
   return [u32At(bytes, 0), u32At(bytes, 4)]
-}
-
-function u32At(bytes: Uint8Array, offset: number): number {
-  return (
-    ((bytes[offset] as number) << 24) |
-    ((bytes[offset + 1] as number) << 16) |
-    ((bytes[offset + 2] as number) << 8) |
-    (bytes[offset + 3] as number)
-  )
 }

@@ -16,10 +16,17 @@ interface PatchCounts {
   windows: number
   /** Streams and connections that were patched to dispatch an event only if it has a listener. */
   events: number
+  fastPaths: number
 }
 
 /** Shared by all transports of the process. */
-export const patchCounts: PatchCounts = { sockets: 0, decoders: 0, windows: 0, events: 0 }
+export const patchCounts: PatchCounts = {
+  sockets: 0,
+  decoders: 0,
+  windows: 0,
+  events: 0,
+  fastPaths: 0
+}
 
 /**
  * Corks sockets so that all writes of a tick share one system call. Noise writes each record and
@@ -144,7 +151,7 @@ function* splitRecords(list: ByteList, bytes: unknown, bytesMax: number): Genera
 }
 
 /** yamux's StreamState of a stream that both sides have opened. */
-const ESTABLISHED = 3
+export const ESTABLISHED = 3
 
 /**
  * Makes a yamux stream send a window update only when half of the window is used, as the Go

@@ -3,6 +3,7 @@ import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
 import { HELLO_BYTES_MAX } from '../protocol/handshake.ts'
 import { hex } from '../protocol/ids.ts'
 import { FrameStream, type FrameStreamHandlers } from './frame-stream.ts'
+import { useFastPath } from './libp2p-fast-path.ts'
 import { batchWindowUpdates, skipUnobservedEvents } from './libp2p-patches.ts'
 import { type NonceCounter, nonceCounterOf } from './nonce-counter.ts'
 import type { Channel, Link, PeerId } from './transport.ts'
@@ -116,6 +117,7 @@ export class PeerConnection {
       bytesMax: GREETING_BYTES_MAX,
       queuedBytesMax
     })
+    useFastPath(this.connection, stream)
     if (channel === 'main') this.main = frames
     else this.bulk = frames
     return frames
