@@ -1,4 +1,4 @@
-import { assert } from '../platform/assert.ts'
+import { panic } from '../platform/assert.ts'
 import { Malformed, putU32 } from './bytes.ts'
 import { FRAME_BODY_BYTES_MAX, FRAME_BYTES_MAX, FRAME_HEAD_BYTES_MAX } from './limits.ts'
 import { asArray, asInteger, packAfter, unpack } from './msgpack.ts'
@@ -49,12 +49,12 @@ export function encodeFrame(
 ): readonly Uint8Array[] {
   const packed = packAfter(4, head)
   const length = packed.length - 4
-  assert(length <= FRAME_HEAD_BYTES_MAX, `the frame head is too large: ${length} bytes`)
+  if (length > FRAME_HEAD_BYTES_MAX) panic(`the frame head is too large: ${length} bytes`)
   putU32(packed, 0, length)
   if (bodies.length === 0) return [packed]
   let bodyLength = 0
   for (const body of bodies) bodyLength += body.length
-  assert(bodyLength <= FRAME_BODY_BYTES_MAX, `the frame body is too large: ${bodyLength} bytes`)
+  if (bodyLength > FRAME_BODY_BYTES_MAX) panic(`the frame body is too large: ${bodyLength} bytes`)
   return [packed, ...bodies]
 }
 

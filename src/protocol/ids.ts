@@ -18,8 +18,8 @@ export const SYSTEM_GROUP: GroupId = 0
 
 const HEX = Array.from({ length: 256 }, (_, i) => i.toString(16).padStart(2, '0'))
 
-/** Caches the last encoded session id, because a sender uses the same id in every command. */
-let lastEncoded = { session: '', bytes: new Uint8Array(0) }
+/** The bytes of recently encoded session ids. A coordinator alternates between its clients' ids. */
+const encodedSessions = new Map<SessionId, Uint8Array>()
 
 interface CachedSession {
   readonly words: readonly [number, number, number, number]
@@ -55,13 +55,15 @@ export function hex(bytes: Uint8Array): string {
 
 /** Writes the 32 hex digits of `session` as 16 bytes. */
 export function writeSession(writer: ByteWriter, session: SessionId): void {
-  if (session !== lastEncoded.session) {
+  let bytes = encodedSessions.get(session)
+  if (bytes === undefined) {
     assert(/^[0-9a-f]{32}$/.test(session), `not a session id: ${session}`)
-    const bytes = new Uint8Array(16)
+    bytes = new Uint8Array(16)
     for (let i = 0; i < 16; i++) bytes[i] = Number.parseInt(session.slice(2 * i, 2 * i + 2), 16)
-    lastEncoded = { session, bytes }
+    if (encodedSessions.size >= SESSION_CACHE_SIZE) encodedSessions.clear()
+    encodedSessions.set(session, bytes)
   }
-  writer.raw(lastEncoded.bytes)
+  writer.raw(bytes)
 }
 
 export function readSession(reader: ByteReader): SessionId {

@@ -120,6 +120,9 @@ export function readDataOperation(reader: ByteReader, kind: number): DataOperati
     case DATA_OPERATION.put:
     case DATA_OPERATION.touch: {
       const flags = reader.flags(HAS_CONDITION | HAS_TTL)
+      if (flags === 0 && kind === DATA_OPERATION.put) {
+        return { type: 'put', key: readKey(reader), value: reader.bytes(VALUE_BYTES_MAX) }
+      }
       const ifRevision = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
       const ttl = flags & HAS_TTL ? { ttlMs: reader.varint() } : {}
       const key = readKey(reader)

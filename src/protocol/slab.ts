@@ -7,24 +7,24 @@ const POOLED_BYTES_MAX = 4 * 1024
  * similar lifetime, and copy bytes that are kept for long.
  */
 class Slab {
-  #block = new Uint8Array(BLOCK_BYTES)
+  #block = new ArrayBuffer(BLOCK_BYTES)
   #used = 0
 
   /** The returned bytes are not zeroed. */
   allocate(length: number): Uint8Array {
     if (length > POOLED_BYTES_MAX) return new Uint8Array(length)
     if (this.#used + length > BLOCK_BYTES) {
-      this.#block = new Uint8Array(BLOCK_BYTES)
+      this.#block = new ArrayBuffer(BLOCK_BYTES)
       this.#used = 0
     }
-    const bytes = this.#block.subarray(this.#used, this.#used + length)
+    const bytes = new Uint8Array(this.#block, this.#used, length)
     this.#used += length
     return bytes
   }
 
   /** Shortens an allocation to `length`. The slab may reuse the rest. */
   shrink(bytes: Uint8Array, length: number): Uint8Array {
-    const isInBlock = bytes.buffer === this.#block.buffer
+    const isInBlock = bytes.buffer === this.#block
     if (isInBlock && bytes.byteOffset + bytes.length === this.#used)
       this.#used -= bytes.length - length
     return bytes.subarray(0, length)

@@ -194,18 +194,21 @@ function writeAppend(writer: ByteWriter, message: Append, bodies: Uint8Array[]):
 function readMessage(reader: ByteReader, data: ByteReader): Message {
   const type = TYPES[reader.u8()]
   if (type === undefined) throw new Malformed('unknown message type')
-  const envelope = { from: reader.varint(), to: reader.varint(), term: readNumber(reader) }
-  if (envelope.from === 0 || envelope.to === 0)
-    throw new Malformed('invalid replica 0 in a message')
+  const from = reader.varint()
+  const to = reader.varint()
+  const term = readNumber(reader)
+  if (from === 0 || to === 0) throw new Malformed('invalid replica 0 in a message')
   switch (type) {
     case 'append':
-      return readAppend(reader, data, envelope)
+      return readAppend(reader, data, { from, to, term })
     case 'append-reply': {
       const rejected = reader.boolean()
       const index = reader.varint()
       return {
         type,
-        ...envelope,
+        from,
+        to,
+        term,
         rejected,
         index,
         hintIndex: reader.varint(),
@@ -213,19 +216,19 @@ function readMessage(reader: ByteReader, data: ByteReader): Message {
       }
     }
     case 'heartbeat':
-      return { type, ...envelope, commit: reader.varint() }
+      return { type, from, to, term, commit: reader.varint() }
     case 'vote':
     case 'pre-vote': {
       const lastIndex = reader.varint()
       const lastTerm = reader.varint()
-      return { type, ...envelope, lastIndex, lastTerm, transfer: reader.boolean() }
+      return { type, from, to, term, lastIndex, lastTerm, transfer: reader.boolean() }
     }
     case 'vote-reply':
     case 'pre-vote-reply':
-      return { type, ...envelope, rejected: reader.boolean() }
+      return { type, from, to, term, rejected: reader.boolean() }
     case 'heartbeat-reply':
     case 'timeout-now':
-      return { type, ...envelope }
+      return { type, from, to, term }
     default:
       return unreachable(type)
   }
@@ -249,7 +252,17 @@ function readAppend(
   }
   if (term > envelope.term)
     throw new Malformed(`a message of term ${envelope.term} contains an entry of term ${term}`)
-  return { type: 'append', ...envelope, previousIndex, previousTerm, commit, entries }
+  const { from, to } = envelope
+  return {
+    type: 'append',
+    from,
+    to,
+    term: envelope.term,
+    previousIndex,
+    previousTerm,
+    commit,
+    entries
+  }
 }
 
 function readEntry(

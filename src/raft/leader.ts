@@ -127,7 +127,7 @@ export function handleAppendReply(core: Core, reply: AppendReply): void {
   } else if (progress.match + 1 >= core.log.firstIndex) becomeReplicate(progress)
   if (!advanced) return
   maybeSendTimeoutNow(core, leaderState, reply.from)
-  advanceCommit(core)
+  if (reply.index > core.log.commit) advanceCommit(core)
 }
 
 export function handleHeartbeatReply(core: Core, from: ReplicaId): void {
@@ -150,10 +150,12 @@ export function advanceCommit(core: Core): void {
   const leaderState = leaderStateOf(core)
   const { log } = core
   const { matches } = leaderState
-  matches.length = 0
-  for (const voter of log.configurations.voters) {
+  const { voters } = log.configurations
+  if (matches.length !== voters.length) matches.length = voters.length
+  let count = 0
+  for (const voter of voters) {
     const match = voter === core.self ? log.persisted : leaderState.progress.get(voter)?.match
-    matches.push(match ?? 0)
+    matches[count++] = match ?? 0
   }
   const index = majorityIndex(matches)
   if (index <= log.commit) return

@@ -1,4 +1,4 @@
-import { assert } from '../platform/assert.ts'
+import { assert, panic } from '../platform/assert.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { ReplicaId } from '../protocol/ids.ts'
 import { decodeConfiguration } from './codec.ts'
@@ -124,8 +124,9 @@ export class RaftLog {
   }
 
   append(entry: Entry): void {
-    assert(entry.index === this.#last + 1, `entry ${entry.index} cannot follow entry ${this.#last}`)
-    assert(entry.term >= this.lastTerm, `term ${entry.term} cannot follow term ${this.lastTerm}`)
+    if (entry.index !== this.#last + 1)
+      panic(`entry ${entry.index} cannot follow entry ${this.#last}`)
+    if (entry.term < this.lastTerm) panic(`term ${entry.term} cannot follow term ${this.lastTerm}`)
     this.#terms.append(entry.index, entry.term)
     this.#tail.append(entry)
     if (entry.kind === 'configuration') this.configurations.append(entry)
@@ -243,6 +244,14 @@ export class RaftLog {
       this.#persisted = Math.max(this.#persisted, validUpTo)
     }
     return this.#persisted > before
+  }
+
+  /**
+   * Drops the delivered entries up to `index` from memory. They are rarely needed again, and the
+   * garbage collector would have to copy them if they stayed.
+   */
+  release(index: Index): void {
+    this.#tail.compact(Math.min(index, this.#delivered))
   }
 
   get hasDeliverable(): boolean {

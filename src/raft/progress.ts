@@ -98,15 +98,21 @@ export function decreaseNext(progress: Progress, rejected: Index, hint: Index): 
   return true
 }
 
+interface InflightAppend {
+  readonly lastIndex: Index
+  readonly bytes: number
+  next: InflightAppend | undefined
+}
+
 /** The window of unacknowledged appends, oldest first. */
 export class Inflight {
-  #lastIndexes: Index[] = []
-  #sizes: number[] = []
-  #head = 0
+  #oldest: InflightAppend | undefined
+  #newest: InflightAppend | undefined
+  #count = 0
   #bytes = 0
 
   get count(): number {
-    return this.#lastIndexes.length - this.#head
+    return this.#count
   }
 
   get bytes(): number {
@@ -114,34 +120,25 @@ export class Inflight {
   }
 
   add(lastIndex: Index, bytes: number): void {
-    this.#lastIndexes.push(lastIndex)
-    this.#sizes.push(bytes)
+    const append = { lastIndex, bytes, next: undefined }
+    if (this.#newest === undefined) this.#oldest = append
+    else this.#newest.next = append
+    this.#newest = append
+    this.#count++
     this.#bytes += bytes
   }
 
   /** Removes the appends that end at or before `index`. */
   freeTo(index: Index): void {
-    while (this.#head < this.#lastIndexes.length) {
-      if ((this.#lastIndexes[this.#head] as Index) > index) break
-      this.#bytes -= this.#sizes[this.#head] as number
-      this.#head++
+    while (this.#oldest !== undefined && this.#oldest.lastIndex <= index) {
+      this.#count--
+      this.#bytes -= this.#oldest.bytes
+      this.#oldest = this.#oldest.next
     }
-    if (this.#head === this.#lastIndexes.length) this.clear()
-    else if (this.#head >= 64) this.#shrink()
+    if (this.#oldest === undefined) this.#newest = undefined
   }
 
   clear(): void {
-    if (this.#lastIndexes.length > 0) {
-      this.#lastIndexes = []
-      this.#sizes = []
-    }
-    this.#head = 0
-    this.#bytes = 0
-  }
-
-  #shrink(): void {
-    this.#lastIndexes.splice(0, this.#head)
-    this.#sizes.splice(0, this.#head)
-    this.#head = 0
+    this.freeTo(Number.POSITIVE_INFINITY)
   }
 }

@@ -29,7 +29,7 @@ import {
 } from './leader.ts'
 import type { ProgressView } from './progress.ts'
 import { isMajority } from './quorum.ts'
-import { mayReplicate, replicate } from './replication.ts'
+import { mayReplicate, replicate, sentToAll } from './replication.ts'
 import type {
   Configuration,
   Entry,
@@ -170,6 +170,7 @@ export class Raft {
     if (snapshotsNeeded.length > 0) outbox.snapshotsNeeded = []
     const entries = log.hasUnsubmitted ? log.takeUnsubmitted() : NO_ENTRIES
     const committed = log.hasDeliverable ? log.takeDeliverable(COMMITTED_BYTES_MAX) : NO_ENTRIES
+    if (committed.length > 0) log.release(sentToAll(core))
     this.#changed = log.hasDeliverable
     return {
       reset,

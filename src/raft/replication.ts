@@ -1,10 +1,10 @@
-import { assert } from '../platform/assert.ts'
+import { panic } from '../platform/assert.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { ReplicaId } from '../protocol/ids.ts'
 import { type Core, send } from './core.ts'
 import { entryBytes } from './log.ts'
 import { becomeSnapshot, type Progress } from './progress.ts'
-import type { Entry } from './types.ts'
+import type { Entry, Index } from './types.ts'
 
 const NONE: readonly Entry[] = []
 
@@ -25,6 +25,14 @@ export function mayReplicate(core: Core): boolean {
     if (mayAppend(core, progress)) return true
   }
   return false
+}
+
+/** The highest index that this replica does not have to send to any follower. */
+export function sentToAll({ leaderState, log }: Core): Index {
+  if (leaderState === undefined) return log.last
+  let index = log.last
+  for (const { next } of leaderState.progress.values()) index = Math.min(index, next - 1)
+  return index
 }
 
 function mayAppend(core: Core, progress: Progress): boolean {
@@ -55,7 +63,7 @@ function sendAppend(core: Core, to: ReplicaId, progress: Progress): void {
   }
   const previousIndex = progress.next - 1
   const previousTerm = log.term(previousIndex)
-  assert(previousTerm !== undefined, `entry ${previousIndex} has no term`)
+  if (previousTerm === undefined) panic(`entry ${previousIndex} has no term`)
   const sendable = progress.next <= log.last && !isFull(core, progress)
   const entries = sendable ? log.entries(progress.next, log.last + 1, options.appendBytesMax) : NONE
   progress.sentCommit = Math.max(progress.sentCommit, log.commit)

@@ -45,6 +45,7 @@ export class GroupClock {
   }
 
   observe(time: number): void {
+    if (time <= this.#time) return
     this.#advance()
     if (time > this.#time) this.#time = time
   }

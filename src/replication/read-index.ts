@@ -1,5 +1,6 @@
 import { probe } from '../platform/code-probe.ts'
 import { Histogram, RecentSpans } from '../platform/metrics.ts'
+import type { Member } from '../protocol/cluster-map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import type { ConfirmGroup } from '../protocol/node-messages.ts'
 import type { Index, Term } from '../raft/types.ts'
@@ -31,9 +32,9 @@ interface IndexedRead {
 interface GroupRound {
   readonly replica: ReadReplica
   readonly term: Term
-  /** The replica queried on each node. Membership may change before the replies arrive. */
-  readonly requested: Map<NodeId, ReplicaId>
-  readonly acks: Set<ReplicaId>
+  /** The members when the round started. Membership may change before the replies arrive. */
+  members: readonly Member[]
+  readonly acks: ReplicaId[]
   waits: IndexedRead[]
 }
 
@@ -138,8 +139,9 @@ export class ReadIndex {
     this.spans.record(open.startedAt, now)
     for (const [group, part] of open.groups) {
       if (failed.has(group)) continue
-      const replica = part.requested.get(node)
-      if (replica !== undefined) part.acks.add(replica)
+      for (const member of part.members) {
+        if (member.node === node) part.acks.push(member.replica)
+      }
       if (this.#finishIfDone(part)) open.groups.delete(group)
     }
     if (open.groups.size > 0) return
@@ -186,9 +188,9 @@ export class ReadIndex {
 
   #addRequests(part: GroupRound, requested: Map<NodeId, ConfirmGroup[]>): void {
     const { replica, term } = part
-    for (const member of replica.raft.configuration.members) {
+    part.members = replica.raft.configuration.members
+    for (const member of part.members) {
       if (!member.voter || member.replica === replica.id) continue
-      part.requested.set(member.node, member.replica)
       const parts = requested.get(member.node) ?? []
       parts.push({ group: replica.group, from: replica.id, to: member.replica, term })
       requested.set(member.node, parts)
@@ -219,14 +221,14 @@ export class ReadIndex {
       failAll(part)
       return true
     }
-    if (!raft.isQuorum((replica) => part.acks.has(replica))) return false
+    if (!raft.isQuorum((replica) => part.acks.includes(replica))) return false
     for (const { index, read } of part.waits) runWhenApplied(part.replica, index, read)
     return true
   }
 }
 
 function newGroupRound(replica: ReadReplica, term: Term, waits: IndexedRead[]): GroupRound {
-  return { replica, term, requested: new Map(), acks: new Set(), waits }
+  return { replica, term, members: [], acks: [], waits }
 }
 
 function runWhenApplied({ state, waits }: ReadReplica, index: Index, read: PendingRead): void {

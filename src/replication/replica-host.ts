@@ -69,7 +69,7 @@ export class ReplicaHost implements ReplicaDeps {
   readonly #replicas = new Map<GroupId, Replica>()
   /** Removed replicas whose state is still in the store. */
   readonly #retired = new Map<GroupId, Replica>()
-  readonly #dirty = new Set<Replica>()
+  #dirty: Replica[] = []
   #batches: { readonly replica: Replica; readonly batch: PersistBatch }[] = []
   /** One element per unfinished log commit, oldest first. */
   readonly #syncStartTimes: number[] = []
@@ -116,7 +116,7 @@ export class ReplicaHost implements ReplicaDeps {
     replica.markDamaged('the replica was removed from its partition')
     replica.advance()
     replica.waits.failAll()
-    this.#dirty.delete(replica)
+    replica.isDirty = false
     this.#replicas.delete(replica.group)
     this.#retired.set(replica.group, replica)
     this.watches.onClosed(replica)
@@ -192,7 +192,9 @@ export class ReplicaHost implements ReplicaDeps {
   }
 
   markDirty(replica: Replica): void {
-    this.#dirty.add(replica)
+    if (replica.isDirty) return
+    replica.isDirty = true
+    this.#dirty.push(replica)
     this.#scheduleTurn()
   }
 
@@ -235,11 +237,13 @@ export class ReplicaHost implements ReplicaDeps {
   #endTurn(): void {
     do {
       for (const replica of this.#dirty) {
-        this.#dirty.delete(replica)
+        if (!replica.isDirty) continue
+        replica.isDirty = false
         replica.advance()
       }
+      this.#dirty = []
       this.readIndex.endTurn(this.clock.monotonic())
-    } while (this.#options.admitQueued() || this.#dirty.size > 0)
+    } while (this.#options.admitQueued() || this.#dirty.length > 0)
     if (this.#batches.length > 0) this.#commit()
     this.#options.outbox.flush()
   }

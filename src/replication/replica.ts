@@ -86,6 +86,8 @@ export class Replica implements ReplicaView {
   readonly clock: GroupClock
   readonly staleness = new StalenessTracker()
   state: StateMachine
+  /** Whether the host will call `advance` at the end of this turn. Only the host sets this. */
+  isDirty = false
   readonly checkpoints = new Checkpoints()
   readonly intentWaits: IntentWaits
   readonly lockWaits: LockWaits
@@ -440,7 +442,7 @@ class UnsyncedBatches {
 
   add({ reset, entries, hardState, messagesAfterPersist }: Ready): PersistBatch | undefined {
     if (reset === undefined && entries.length === 0 && hardState === undefined) return undefined
-    const last = entries[entries.length - 1] ?? reset
+    const last = entries.at(-1) ?? reset
     const batch: PersistBatch = {
       hardState,
       index: last?.index ?? 0,
@@ -456,7 +458,7 @@ class UnsyncedBatches {
    * every batch is synced, returns them for immediate sending.
    */
   deferUntilSynced(messages: readonly Message[]): readonly Message[] {
-    const last = this.#batches[this.#batches.length - 1]
+    const last = this.#batches.at(-1)
     if (last === undefined) return messages
     last.messages.push(...messages)
     return NONE

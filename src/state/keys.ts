@@ -159,7 +159,7 @@ export class Keys {
   /** Whether `key` is still stored although it has expired at `time`. */
   isExpired(key: Uint8Array, time: number): boolean {
     const stored = this.#table.get(dataLookup(key))
-    return stored !== undefined && unlessExpired(decodeRecord(stored), time) === undefined
+    return hasExpired(stored, time)
   }
 
   expire(key: Uint8Array, context: CommandPosition): void {
@@ -188,7 +188,7 @@ export class Keys {
   ): void {
     const rowKey = dataKey(key)
     const stored = this.#table.get(rowKey)
-    const isExpired = stored !== undefined && !unlessExpired(decodeRecord(stored), prepared.time)
+    const isExpired = hasExpired(stored, prepared.time)
     this.#replace(
       key,
       { rowKey, stored, isExpired, deleteRevision: prepared.revision },
@@ -271,7 +271,7 @@ export function encodeRecord(rowKey: Uint8Array, record: KeyRecord): Uint8Array 
 /** Throws Malformed. The value is a view into `bytes`. */
 export function decodeRecord(bytes: Uint8Array): KeyRecord {
   const reader = new ByteReader(bytes)
-  reader.raw(HASH_BYTES)
+  reader.skip(HASH_BYTES)
   const version = reader.u8()
   if ((version & ~FLAGS) !== RECORD_VERSION) throw new Malformed('unknown record version')
   const revision = reader.varint()
@@ -291,6 +291,10 @@ export function withoutValue(stored: Uint8Array): Uint8Array {
 function pageSetIn(stored: Uint8Array | undefined): PageSet | undefined {
   if (stored === undefined || !((stored[HASH_BYTES] as number) & HAS_ATTRIBUTES)) return undefined
   return decodeRecord(stored).attributes?.pageSet
+}
+
+function hasExpired(stored: Uint8Array | undefined, time: number): boolean {
+  return time >= (expiryIn(stored) ?? Number.POSITIVE_INFINITY)
 }
 
 function expiryIn(stored: Uint8Array | undefined): number | undefined {

@@ -58,8 +58,7 @@ const digits = (lane: number): string => (lane >>> 0).toString(16).padStart(8, '
 
 export type ItemHash = readonly [number, number]
 
-const LANE_A = 0x243f6a88
-const LANE_B = 0x13198a2e
+const SEEDS: ItemHash = [0x243f6a88, 0x13198a2e]
 /**
  * Up to this size, MurmurHash3 in JavaScript is faster than a call into WebAssembly. Above it,
  * xxh64 wins: a put of 1,000 bytes is applied in 3 us instead of 8.
@@ -68,39 +67,42 @@ const SHORT_BYTES_MAX = 192
 
 /** Hashes `key` and `record[from..]`. The result is stored on disk, so it must never change. */
 export function hashItem(key: Uint8Array, record: Uint8Array, from: number): ItemHash {
-  const a = laneHash(LANE_A, key, 0)
-  const b = laneHash(LANE_B, key, 0)
-  if (record.length - from <= SHORT_BYTES_MAX) {
-    return [laneHash(a, record, from), laneHash(b, record, from)]
-  }
+  const seeds = murmur(SEEDS, key, 0)
+  if (record.length - from <= SHORT_BYTES_MAX) return murmur(seeds, record, from)
   const wide = hash64(record.subarray(from))
   const low = Number(wide & 0xffff_ffffn) | 0
-  return [finish(a ^ low), finish(b ^ Number(wide >> 32n))]
+  return [finish(seeds[0] ^ low), finish(seeds[1] ^ Number(wide >> 32n))]
 }
 
-/** MurmurHash3 (x86, 32 bits) over `bytes[from..]`. */
-function laneHash(seed: number, bytes: Uint8Array, from: number): number {
-  let h = seed | 0
+/** MurmurHash3 (x86, 32 bits) over `bytes[from..]`, for two seeds in one pass. */
+function murmur(seeds: ItemHash, bytes: Uint8Array, from: number): ItemHash {
+  let a = seeds[0]
+  let b = seeds[1]
   const length = bytes.length
   const whole = length - ((length - from) & 3)
   let i = from
   for (; i < whole; i += 4) {
-    let k =
+    const k = scramble(
       (bytes[i] as number) |
-      ((bytes[i + 1] as number) << 8) |
-      ((bytes[i + 2] as number) << 16) |
-      ((bytes[i + 3] as number) << 24)
-    k = imul(k, 0xcc9e2d51)
-    k = imul((k << 15) | (k >>> 17), 0x1b873593)
-    h ^= k
-    h = (imul((h << 13) | (h >>> 19), 5) + 0xe6546b64) | 0
+        ((bytes[i + 1] as number) << 8) |
+        ((bytes[i + 2] as number) << 16) |
+        ((bytes[i + 3] as number) << 24)
+    )
+    a = mix(a ^ k)
+    b = mix(b ^ k)
   }
   let tail = 0
   for (let shift = 0; i < length; i++, shift += 8) tail |= (bytes[i] as number) << shift
-  tail = imul(tail, 0xcc9e2d51)
-  h ^= imul((tail << 15) | (tail >>> 17), 0x1b873593)
-  return finish(h ^ (length - from))
+  const last = scramble(tail) ^ (length - from)
+  return [finish(a ^ last), finish(b ^ last)]
 }
+
+function scramble(word: number): number {
+  const k = imul(word, 0xcc9e2d51)
+  return imul((k << 15) | (k >>> 17), 0x1b873593)
+}
+
+const mix = (h: number): number => (imul((h << 13) | (h >>> 19), 5) + 0xe6546b64) | 0
 
 /** MurmurHash3's finaliser: every bit of the input reaches every bit of the output. */
 function finish(value: number): number {

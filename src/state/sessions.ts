@@ -145,6 +145,7 @@ export class Sessions {
 
   /** Drops expired sessions. Called before the commands of every entry. */
   evict(index: number, time: number): void {
+    if (index <= this.#limits.indexWindow) return
     for (const session of this.#sessions.values()) {
       if (session.pins > 0) continue
       if (index - session.lastUsed.index <= this.#limits.indexWindow) return

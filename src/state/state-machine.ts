@@ -1,4 +1,4 @@
-import { assert, unreachable } from '../platform/assert.ts'
+import { assert, panic, unreachable } from '../platform/assert.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { ClusterMap } from '../protocol/cluster-map.ts'
 import {
@@ -339,8 +339,9 @@ export class StateMachine {
   }
 
   #advance(index: Index, term: Term): void {
-    assert(index === this.#applied.index + 1, `entry ${index} cannot follow ${this.#applied.index}`)
-    assert(term >= this.#applied.term, `term ${term} cannot follow term ${this.#applied.term}`)
+    if (index !== this.#applied.index + 1)
+      panic(`entry ${index} cannot follow ${this.#applied.index}`)
+    if (term < this.#applied.term) panic(`term ${term} cannot follow term ${this.#applied.term}`)
     this.#applied = { index, term }
     this.#flushed = false
   }

@@ -1,4 +1,4 @@
-import { assert } from '../platform/assert.ts'
+import { assert, panic } from '../platform/assert.ts'
 import { type DiskFault, diskDamage } from '../platform/disk.ts'
 import type { StateStore, StateWrite } from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
@@ -93,7 +93,7 @@ export class GroupCache implements Table {
   }
 
   set(key: Uint8Array, value: Uint8Array | undefined): void {
-    assert(!this.#switching, `group ${this.group} was changed while its state is being replaced`)
+    if (this.#switching) panic(`group ${this.group} was changed while its state is being replaced`)
     if (this.#dirty.length === 0) this.#onDirty()
     const before = this.#records.find(key)?.value?.length ?? 0
     const added = this.#records.set(key, value, this.#flushNumber)

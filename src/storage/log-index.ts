@@ -1,4 +1,4 @@
-import { assert } from '../platform/assert.ts'
+import { assert, panic } from '../platform/assert.ts'
 import type { GroupId, ReplicaId } from '../protocol/ids.ts'
 import { decodeConfiguration } from '../raft/codec.ts'
 import type {
@@ -103,14 +103,19 @@ export class GroupIndex {
 
   /** Registers a record with the entries [first, end), truncating the log from `first` on. */
   addRecord(first: Index, end: Index, position: RecordPosition): void {
-    assert(this.alive, `group ${this.group} has no replica`)
+    if (!this.alive) panic(`group ${this.group} has no replica`)
     assert(end > first, 'the record has no entries')
-    assert(
-      first > this.snapshot.index && first <= this.last + 1,
-      `cannot append at index ${first}; expected ${this.snapshot.index + 1} to ${this.last + 1}`
-    )
+    if (first <= this.snapshot.index || first > this.last + 1)
+      panic(
+        `cannot append at index ${first}; expected ${this.snapshot.index + 1} to ${this.last + 1}`
+      )
     if (first <= this.last) this.#truncate(first)
-    this.#insert(this.#first.length, 0, [{ first, end, ...position }])
+    this.#usage.retain(position.segment, position.length)
+    this.#first.push(first)
+    this.#end.push(end)
+    this.#segment.push(position.segment)
+    this.#offset.push(position.offset)
+    this.#length.push(position.length)
   }
 
   /** Changes only the position of the entries [first, end). */
@@ -155,9 +160,9 @@ export class GroupIndex {
   }
 
   add(entry: Entry): void {
-    assert(entry.index === this.last + 1, `expected entry ${this.last + 1}, got ${entry.index}`)
+    if (entry.index !== this.last + 1) panic(`expected entry ${this.last + 1}, got ${entry.index}`)
     const run = this.#terms.at(-1)
-    assert(run === undefined || run[1] <= entry.term, `term ${entry.term} follows a higher term`)
+    if (run !== undefined && run[1] > entry.term) panic(`term ${entry.term} follows a higher term`)
     this.last = entry.index
     if (run?.[1] !== entry.term) this.#terms.push([entry.index, entry.term])
     if (entry.kind !== 'configuration') return
@@ -306,15 +311,6 @@ export class GroupIndex {
   #insert(at: number, count: number, runs: readonly RecordRun[]): void {
     for (const run of runs) this.#usage.retain(run.segment, run.length)
     for (let run = at; run < at + count; run++) this.#release(run)
-    const [only] = runs
-    if (at === this.#first.length && runs.length === 1 && only !== undefined) {
-      this.#first.push(only.first)
-      this.#end.push(only.end)
-      this.#segment.push(only.segment)
-      this.#offset.push(only.offset)
-      this.#length.push(only.length)
-      return
-    }
     this.#first.splice(at, count, ...runs.map(({ first }) => first))
     this.#end.splice(at, count, ...runs.map(({ end }) => end))
     this.#segment.splice(at, count, ...runs.map(({ segment }) => segment))

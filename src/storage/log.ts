@@ -1,4 +1,4 @@
-import { assert } from '../platform/assert.ts'
+import { assert, panic } from '../platform/assert.ts'
 import { type AppendFile, type Disk, DiskFault } from '../platform/disk.ts'
 import type { GroupId, ReplicaId } from '../protocol/ids.ts'
 import { encodeSnapshotMetadata } from '../raft/codec.ts'
@@ -271,7 +271,7 @@ class SegmentedLog implements NodeLog {
 
   #live(group: GroupId): GroupIndex {
     const index = this.#groups.get(group)
-    assert(index?.alive, `the log has no replica of group ${group}`)
+    if (!index?.alive) panic(`the log has no replica of group ${group}`)
     return index
   }
 
@@ -281,7 +281,7 @@ class SegmentedLog implements NodeLog {
     for (let bytes = 0; next + count < entries.length && bytes < RECORD_DATA_BYTES; count++) {
       bytes += (entries[next + count] as Entry).data.length
     }
-    const batch = entries.slice(next, next + count)
+    const batch = count === entries.length ? entries : entries.slice(next, next + count)
     const first = (batch[0] as Entry).index
     index.addRecord(
       first,

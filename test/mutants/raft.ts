@@ -90,9 +90,9 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
       },
       {
         file: 'src/replication/read-index.ts',
-        from: 'if (!raft.isQuorum((replica) => part.acks.has(replica))) return false',
+        from: 'if (!raft.isQuorum((replica) => part.acks.includes(replica))) return false',
         to: `const voters = raft.configuration.members.filter(({ voter }) => voter)
-    if (2 * (part.acks.size + 1) <= voters.length) return false`
+    if (2 * (new Set(part.acks).size + 1) <= voters.length) return false`
       }
     ]
   }
