@@ -1,11 +1,12 @@
 import type { Cancel } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { Random } from '../platform/random.ts'
+import type { ClusterMap } from '../protocol/cluster-map.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import type { GroupId, NodeId } from '../protocol/ids.ts'
 import type { KeySpan } from '../protocol/scan.ts'
 import {
-  encodeWatchQuery,
+  LONG_HOLD_SINCE,
   type WatchedChange,
   type WatchPage,
   type WatchVerdict
@@ -19,15 +20,16 @@ import {
   type WatchPosition,
   type WatchScope
 } from './watch-cursor.ts'
+import { POLL_TIMES, WatchPolls } from './watch-polls.ts'
+import { PositionReader } from './watch-positions.ts'
 
-/** A node may hold an idle poll for `holdMs`; the poll times out `graceMs` later. */
-const POLL_TIMES = { holdMs: 2_000, graceMs: 3_000 }
 /** The fraction of the timeout that a starting watch spends on one node. */
 const START_SHARE = 1 / 4
 const START_MS_MIN = 250
 /** Errors that every other node would return too. */
 const FINAL_CODES: readonly string[] = [
   'closed',
+  'forbidden',
   'invalid_argument',
   'unauthenticated',
   'wrong_cluster'
@@ -40,7 +42,6 @@ const BUFFER_BYTES = 256 * 1024
 const PROGRESS_MS = 5_000
 /** The retry interval while no replica of a group can be polled. */
 const IDLE_RETRY_MS = 100
-const POSITIONS_IN_FLIGHT_MAX = 64
 
 const MISS_RETRY_MS = 400
 /**
@@ -107,6 +108,21 @@ interface Miss {
   readonly since: number
 }
 
+interface Shared {
+  readonly positions: PositionReader
+  readonly polls: WatchPolls
+}
+
+/** Watches share their requests if they have the same context object, and so the same caller. */
+const sharedByContext = new WeakMap<WatchContext, Shared>()
+
+function sharedOf(context: WatchContext): Shared {
+  const known = sharedByContext.get(context)
+  const shared = known ?? { positions: new PositionReader(context), polls: new WatchPolls(context) }
+  sharedByContext.set(context, shared)
+  return shared
+}
+
 /**
  * Long-polls one replica of each watched group, buffers the changes until they are taken, and fails
  * over to other replicas.
@@ -125,6 +141,7 @@ export class Watcher {
   #pageCount = 0
   readonly #calls = new Set<Cancel>()
   #isStarted = false
+  #clusterVersion = 0
   #isProgressDue = false
   #failure: Failure | undefined
   #isDone = false
@@ -173,6 +190,7 @@ export class Watcher {
     const groups = groupsOf(partitions)
     const scope = { clusterId: map.clusterId, partitions, groups }
     this.#scope = scope
+    this.#clusterVersion = map.clusterVersion
     if (from === undefined) {
       this.#fetchPositions(groups)
       return
@@ -229,29 +247,17 @@ export class Watcher {
   }
 
   #fetchPositions(groups: readonly GroupId[]): void {
-    const positions = new Map<GroupId, number>()
-    let next = 0
-    const fetchNext = (): void => {
-      const group = groups[next++]
-      if (group === undefined) return
-      const { timeoutMs } = this.#spec
-      this.#call({ kind: 'position', group }, timeoutMs, (outcome) => {
-        if (!outcome.ok) {
-          this.#fail(outcome.failure)
-          return
-        }
-        if (outcome.kind === 'position') positions.set(group, outcome.position)
-        if (positions.size < groups.length) fetchNext()
-        else this.#begin(groups.map((one) => newFeed(one, { position: positions.get(one) ?? 0 })))
-      })
-    }
-    for (let i = 0; i < POSITIONS_IN_FLIGHT_MAX; i++) fetchNext()
-  }
-
-  #begin(feeds: readonly GroupFeed[]): void {
-    if (this.#isDone || this.#failure !== undefined) return
-    this.#feeds = feeds
-    this.#onStarted()
+    const query = { groups, timeoutMs: this.#spec.timeoutMs }
+    const cancel = sharedOf(this.#context).positions.read(query, (positions) => {
+      if (!positions.ok) {
+        this.#fail(positions.failure)
+        return
+      }
+      const { byGroup } = positions
+      this.#feeds = groups.map((group) => newFeed(group, { position: byGroup.get(group) ?? 0 }))
+      this.#onStarted()
+    })
+    this.#calls.add(cancel)
   }
 
   #onStarted(): void {
@@ -282,11 +288,16 @@ export class Watcher {
     const serving = new Set<NodeId>()
     for (const { node } of this.#feeds) if (node !== undefined) serving.add(node)
     let isIdle = false
+    // Inside a node, each access to `view` builds a new view.
+    let map: ClusterMap | undefined
     for (const feed of this.#feeds) {
       // Until the watch starts, a poll only confirms the feed's starting position. Repeating it
       // would return immediately and cause a busy loop.
       if (feed.isInFlight || (feed.isConfirmed && !this.#isStarted)) continue
-      feed.node ??= this.#choose(feed, serving, now)
+      if (feed.node === undefined) {
+        map ??= this.#context.view?.map
+        feed.node = this.#choose(feed, membersOf(map, feed.group), serving, now)
+      }
       const { node } = feed
       if (node === undefined) {
         isIdle = true
@@ -303,9 +314,10 @@ export class Watcher {
 
   #startFailure(now: number): Failure {
     const unavailableMs = this.#spec.timeoutMs * START_SHARE
+    const { map } = this.#context.view ?? {}
     const isAnyCompacted = this.#feeds.some((feed) => {
       return (
-        !feed.isConfirmed && isCompacted(feed, this.#membersOf(feed.group), { now, unavailableMs })
+        !feed.isConfirmed && isCompacted(feed, membersOf(map, feed.group), { now, unavailableMs })
       )
     })
     if (isAnyCompacted) return COMPACTED
@@ -315,19 +327,18 @@ export class Watcher {
     )
   }
 
-  #choose(feed: GroupFeed, serving: ReadonlySet<NodeId>, now: number): NodeId | undefined {
-    const members = this.#membersOf(feed.group)
+  #choose(
+    feed: GroupFeed,
+    members: readonly NodeId[],
+    serving: ReadonlySet<NodeId>,
+    now: number
+  ): NodeId | undefined {
     if (isCompacted(feed, members, { now })) {
       probe('operations: all replicas have compacted the position of a watch')
       this.#fail(COMPACTED)
       return undefined
     }
     return this.#picker.choose(feed, members, serving, now)
-  }
-
-  #membersOf(group: GroupId): readonly NodeId[] {
-    const placement = this.#context.view?.map.placements.find((one) => one.group === group)
-    return placement?.members.map(({ node }) => node) ?? []
   }
 
   #scheduleRetry(): void {
@@ -349,13 +360,13 @@ export class Watcher {
     const { span } = this.#spec
     // No change is fetched until every group has confirmed that it can resume from the cursor.
     const bytesMax = this.#isStarted ? PAGE_BYTES : 0
-    const { holdMs, graceMs } = this.#isStarted ? POLL_TIMES : this.#startPollTimes
+    const times = this.#isStarted ? POLL_TIMES : this.#startPollTimes
     const positions = feeds.map(({ group, after }) => ({ group, after }))
-    const query = encodeWatchQuery({ span, bytesMax, holdMs, positions })
+    const mayHoldLong = this.#isStarted && this.#clusterVersion >= LONG_HOLD_SINCE
     for (const feed of feeds) feed.isInFlight = true
     this.#inFlight += feeds.length
-    const operation = { kind: 'watch', node, group: first.group, query } as const
-    this.#call(operation, holdMs + graceMs, (outcome) => {
+    const poll = { node, group: first.group, span, bytesMax, positions, mayHoldLong, ...times }
+    this.#send(poll, (outcome) => {
       for (const feed of feeds) feed.isInFlight = false
       this.#inFlight -= feeds.length
       if (outcome.ok && outcome.kind === 'watch') this.#onPages(node, feeds, outcome.pages)
@@ -419,14 +430,10 @@ export class Watcher {
       feed.cursorPart = formatPosition({ position: feed.after })
   }
 
-  #call(
-    operation: Parameters<WatchContext['call']>[0],
-    timeoutMs: number,
-    done: (outcome: CallOutcome) => void
-  ): void {
+  #send(poll: Parameters<WatchPolls['send']>[0], done: (outcome: CallOutcome) => void): void {
     let cancel: Cancel | undefined
     let isDone = false
-    const stop = this.#context.call(operation, { timeoutMs, admitted: true }, (outcome) => {
+    const stop = sharedOf(this.#context).polls.send(poll, (outcome) => {
       isDone = true
       if (cancel !== undefined) this.#calls.delete(cancel)
       if (!this.#isDone) done(outcome)
@@ -448,6 +455,11 @@ export class Watcher {
   #notify(): void {
     if (!this.#isDone && !this.#isTaking) this.#onReadable()
   }
+}
+
+function membersOf(map: ClusterMap | undefined, group: GroupId): readonly NodeId[] {
+  const placement = map?.placements.find((one) => one.group === group)
+  return placement?.members.map(({ node }) => node) ?? []
 }
 
 export function newFeed(group: GroupId, start: WatchPosition): GroupFeed {

@@ -1,5 +1,6 @@
-import type { Clock } from '../platform/clock.ts'
+import type { Clock, Timers } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
+import { TurnLimiter } from '../platform/turn-limiter.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { KeySpan } from '../protocol/scan.ts'
 import {
@@ -7,20 +8,30 @@ import {
   encodeWatchResponse,
   type GroupPosition,
   isWithin,
+  LONG_HOLD_MS,
+  SHORT_HOLD_MS,
   type WatchedChange,
   type WatchPage,
   type WatchQuery
 } from '../protocol/watch.ts'
 import { changedKey, changedRecord, type KeyChange } from '../state/keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
-import { decodeOrReject, ok, type Responder, rejected } from './commands.ts'
+import { IntervalTree } from '../storage/interval-tree.ts'
+import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from './commands.ts'
 import type { Replica } from './replica.ts'
 import { History, type HistoryEntry } from './watch-history.ts'
 
 const WAITING_MAX = 10_000
 /** The maximum number of watched groups, summed over all pending watches. */
 const WATCHED_GROUPS_MAX = 200_000
-const HOLD_MS_MAX = 10_000
+/**
+ * The polls that are examined or answered in one turn of the event loop. A poll counts once more
+ * for each of the following amounts that it involves.
+ */
+const POLLS_PER_TURN = 128
+const POLL_COST = { groups: 64, changes: 256, bytes: 16 * 1024 }
+/** Long polls are answered when new changes have filled this fraction of a history limit. */
+const TURNOVER_MAX = 1 / 4
 /** Caps the page size that a client may request. */
 const PAGE_BYTES_MAX = 256 * 1024
 /** Limits the work per request to a few milliseconds. */
@@ -37,23 +48,16 @@ const RETRY_MS = 500
 
 interface WatchesOptions {
   readonly clock: Clock
+  readonly timers: Timers
   readonly limits: HistoryLimits
   readonly get: (group: GroupId) => Replica | undefined
 }
 
-interface WatchedGroup extends GroupPosition {
-  /**
-   * The position up to which the history has been searched, starting at `after`, without finding a
-   * change to a watched key.
-   */
-  upTo: number
-}
-
 /** A long poll whose range has not changed yet. */
 interface PendingWatch {
+  readonly span: KeySpan
   readonly request: WatchQuery
   readonly responder: Responder
-  readonly groups: ReadonlyMap<GroupId, WatchedGroup>
   readonly requestedAt: number
   readonly until: number
 }
@@ -63,6 +67,11 @@ interface ReplicaHistory {
   readonly state: StateMachine
   /** This history's contribution to `Watches.#bytes`. */
   countedBytes: number
+  /** The fraction of the group's history limits that changes have filled since `refresh`. */
+  turnover: number
+  /** The term and the configuration index of the state at the last call of `onApplied`. */
+  term: number
+  configurationIndex: number
 }
 
 interface Budget {
@@ -91,13 +100,21 @@ export class Watches {
   readonly counts = { delivered: 0, compacted: 0 }
   readonly #options: WatchesOptions
   readonly #histories = new Map<Replica, ReplicaHistory>()
-  readonly #waiting = new Set<PendingWatch>()
-  readonly #byGroup = new Map<GroupId, Set<PendingWatch>>()
+  readonly #waiting = new IntervalTree<PendingWatch>()
+  /** The waiting polls that only validate their positions. */
+  readonly #probes = new Set<PendingWatch>()
+  /** For each group, the position up to which no change concerns any of the waiting polls. */
+  readonly #matchedUpTo = new Map<GroupId, number>()
+  readonly #limiter: TurnLimiter
+  #refreshedAt = Number.NEGATIVE_INFINITY
+  /** Like `ReplicaHistory.turnover`, for the limit of the whole node. */
+  #turnover = 0
   #watchedGroups = 0
   #bytes = 0
 
   constructor(options: WatchesOptions) {
     this.#options = options
+    this.#limiter = new TurnLimiter(options.timers, POLLS_PER_TURN)
   }
 
   get waiting(): number {
@@ -118,7 +135,9 @@ export class Watches {
       this.onChange?.(replica, change)
     }
     this.#bytes -= this.#histories.get(replica)?.countedBytes ?? 0
-    this.#histories.set(replica, { history, state, countedBytes: 0 })
+    const seen = { term: state.applied.term, configurationIndex: state.configurationIndex }
+    this.#histories.set(replica, { history, state, countedBytes: 0, turnover: 0, ...seen })
+    this.#matchedUpTo.set(replica.group, state.counter)
   }
 
   /** Redirects the pending watches of a removed replica. */
@@ -128,9 +147,7 @@ export class Watches {
     tracked.state.listener = undefined
     this.#bytes -= tracked.countedBytes
     this.#histories.delete(replica)
-    for (const waiting of this.#byGroup.get(replica.group) ?? []) {
-      this.#complete(waiting, this.#pages(waiting.request))
-    }
+    this.#completeAll(replica.group)
   }
 
   /** Called after entries or a snapshot are applied. */
@@ -139,13 +156,31 @@ export class Watches {
     if (tracked === undefined) return
     if (tracked.state !== replica.state) {
       probe('replication: a snapshot resets a watch history')
+      this.#completeAll(replica.group)
       tracked.state.listener = undefined
       this.onOpened(replica)
     }
-    for (const waiting of this.#byGroup.get(replica.group) ?? [])
-      this.#checkForChanges(waiting, replica)
     const current = this.#histories.get(replica)
-    if (current !== undefined) this.#shrink(current)
+    if (current === undefined) return
+    if (this.#waiting.size > 0) {
+      this.#refreshIfDue(replica.group, current)
+      this.#completeChanged(replica.group, current.history)
+    }
+    this.#matchedUpTo.set(replica.group, current.state.counter)
+    current.term = current.state.applied.term
+    current.configurationIndex = current.state.configurationIndex
+    this.#shrink(current)
+  }
+
+  /**
+   * Limits the waiting polls to SHORT_HOLD_MS, so that their clients get recent positions. Call it
+   * when the history of another replica may soon not reach back to the old ones. A client would
+   * then be unable to fail over to that replica.
+   */
+  refresh(): void {
+    this.#refreshedAt = this.#options.clock.monotonic()
+    this.#turnover = 0
+    for (const tracked of this.#histories.values()) tracked.turnover = 0
   }
 
   handle(body: Uint8Array, responder: Responder): void {
@@ -155,28 +190,42 @@ export class Watches {
 
   /** Replies as soon as there is something to report, or after `holdMs`. */
   poll(request: WatchQuery, responder: Responder): void {
-    const pages = this.#pages(request)
-    if (request.holdMs === 0 || pages.some(isReportable) || this.#isSatisfiedProbe(request)) {
-      this.#respond(responder, pages)
-      return
-    }
-    const { length } = request.positions
-    if (this.#waiting.size >= WAITING_MAX || this.#watchedGroups + length > WATCHED_GROUPS_MAX) {
-      const message =
-        `too many watches wait on this node; the maximum is ${WAITING_MAX} requests or ` +
-        `${WATCHED_GROUPS_MAX} watched partitions`
-      responder.respond(rejected('overloaded', message, { waitMs: RETRY_MS }))
-      return
-    }
-    this.#wait(request, responder, pages)
+    if (this.#limiter.waiting >= WAITING_MAX) responder.respond(tooManyWatches())
+    else this.#limiter.run(() => this.#examine(request, responder))
   }
 
   /** Call a few times a second; `now` is monotonic. */
   tick(now: number): void {
-    for (const waiting of this.#waiting) {
-      if (waiting.responder.isExpired(now)) this.#remove(waiting)
-      else if (now >= waiting.until) this.#complete(waiting, this.#emptyPages(waiting))
+    if (this.#waiting.size === 0) return
+    const unserved = new Set<GroupId>()
+    for (const replica of this.#histories.keys()) {
+      // No poll waits for a replica that has not received its first snapshot.
+      if (replica.state.applied.index === 0) continue
+      if (!replica.isReadable || this.#isStale(replica)) unserved.add(replica.group)
     }
+    for (const waiting of [...this.#waiting]) {
+      if (waiting.responder.isExpired(now)) this.#remove(waiting)
+      else if (this.#isDue(waiting, unserved, now)) this.#complete(waiting)
+    }
+  }
+
+  #isDue(waiting: PendingWatch, unserved: ReadonlySet<GroupId>, now: number): boolean {
+    const { until, requestedAt, request } = waiting
+    if (now >= until) return true
+    if (now < requestedAt + SHORT_HOLD_MS) return false
+    if (requestedAt <= this.#refreshedAt) return true
+    return unserved.size > 0 && request.positions.some(({ group }) => unserved.has(group))
+  }
+
+  #examine(request: WatchQuery, responder: Responder): void {
+    const { pages, isPartial } = this.#pages(request)
+    const isReady = isPartial || pages.some(isReportable) || this.#isSatisfiedProbe(request)
+    const isFull =
+      this.#waiting.size >= WAITING_MAX ||
+      this.#watchedGroups + request.positions.length > WATCHED_GROUPS_MAX
+    if (request.holdMs === 0 || isReady) this.#respond(responder, pages)
+    else if (isFull) responder.respond(tooManyWatches())
+    else this.#wait(request, responder)
   }
 
   /**
@@ -195,56 +244,53 @@ export class Watches {
     return isReached
   }
 
-  #wait(request: WatchQuery, responder: Responder, pages: readonly WatchPage[]): void {
+  #wait(request: WatchQuery, responder: Responder): void {
     const requestedAt = this.#options.clock.monotonic()
-    const groups = new Map<GroupId, WatchedGroup>()
-    for (const [i, { group, after }] of request.positions.entries()) {
-      groups.set(group, { group, after, upTo: pages[i]?.upTo ?? after })
-    }
-    const until = requestedAt + Math.min(request.holdMs, HOLD_MS_MAX)
-    const waiting = { request, responder, groups, requestedAt, until }
+    const until = requestedAt + Math.min(request.holdMs, LONG_HOLD_MS)
+    const waiting = { span: request.span, request, responder, requestedAt, until }
     this.#waiting.add(waiting)
-    this.#watchedGroups += groups.size
-    for (const group of groups.keys()) {
-      const others = this.#byGroup.get(group)
-      if (others === undefined) this.#byGroup.set(group, new Set([waiting]))
-      else others.add(waiting)
+    if (request.bytesMax === 0) this.#probes.add(waiting)
+    this.#watchedGroups += request.positions.length
+  }
+
+  /** Returns false if the poll is no longer waiting. */
+  #remove(waiting: PendingWatch): boolean {
+    if (!this.#waiting.delete(waiting)) return false
+    this.#probes.delete(waiting)
+    this.#watchedGroups -= waiting.request.positions.length
+    return true
+  }
+
+  /** Answers the polls that the group's latest changes concern. Other polls are not examined. */
+  #completeChanged(group: GroupId, history: History): void {
+    for (const { change } of history.after(this.#matchedUpTo.get(group) ?? 0)) {
+      for (const waiting of this.#waiting.overlapping(changedKey(change))) {
+        const { bytesMax, positions } = waiting.request
+        const isNew = positions.some((one) => one.group === group && one.after < change.position)
+        if (isNew && bytesMax > 0) this.#complete(waiting)
+      }
+    }
+    for (const waiting of this.#probes) {
+      if (this.#isSatisfiedProbe(waiting.request)) this.#complete(waiting)
     }
   }
 
-  #remove(waiting: PendingWatch): void {
-    this.#waiting.delete(waiting)
-    this.#watchedGroups -= waiting.groups.size
-    for (const group of waiting.groups.keys()) {
-      const others = this.#byGroup.get(group)
-      others?.delete(waiting)
-      if (others?.size === 0) this.#byGroup.delete(group)
+  #completeAll(group: GroupId): void {
+    for (const waiting of [...this.#waiting]) {
+      if (waiting.request.positions.some((one) => one.group === group)) this.#complete(waiting)
     }
   }
 
-  #checkForChanges(waiting: PendingWatch, replica: Replica): void {
-    const watched = waiting.groups.get(replica.group)
-    if (watched === undefined) return
-    const { span, bytesMax } = waiting.request
-    const budget = { bytes: Math.min(bytesMax, PAGE_BYTES_MAX), changes: SCANNED_CHANGES_MAX }
-    const page = this.#page({ group: watched.group, after: watched.upTo }, span, budget)
-    if (!isReportable(page)) {
-      watched.upTo = page.upTo
-      if (this.#isSatisfiedProbe(waiting.request))
-        this.#complete(waiting, this.#emptyPages(waiting))
-      return
-    }
-    const others = this.#emptyPages(waiting).filter(({ group }) => group !== replica.group)
-    this.#complete(waiting, [page, ...others])
-  }
-
-  #emptyPages({ groups, requestedAt }: PendingWatch): readonly WatchPage[] {
-    const pages: WatchPage[] = []
-    for (const { group, after, upTo } of groups.values()) {
-      const verdict = this.#isAhead(group, after, requestedAt) ? 'ahead' : 'ok'
-      pages.push({ group, verdict, upTo, applied: 0, changes: NONE })
-    }
-    return pages
+  /** A new leader or member often follows a restart or a snapshot, which both clear a history. */
+  #refreshIfDue(group: GroupId, tracked: ReplicaHistory): void {
+    const { historyChangesMax, historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
+    const { history, state, countedBytes, term, configurationIndex } = tracked
+    const bytes = history.bytes - countedBytes
+    const commands = state.counter - (this.#matchedUpTo.get(group) ?? 0)
+    tracked.turnover += Math.max(bytes / historyBytesMax, commands / historyChangesMax)
+    this.#turnover += bytes / nodeHistoryBytesMax
+    const isSame = state.applied.term === term && state.configurationIndex === configurationIndex
+    if (!isSame || Math.max(tracked.turnover, this.#turnover) >= TURNOVER_MAX) this.refresh()
   }
 
   /**
@@ -257,9 +303,22 @@ export class Watches {
     return replica.staleness.currentAt(replica.state.applied.index) >= requestedAt
   }
 
-  #complete(waiting: PendingWatch, pages: readonly WatchPage[]): void {
-    this.#remove(waiting)
-    this.#respond(waiting.responder, pages)
+  /** Ends the wait now. The reply may follow in a later turn, and then includes later changes. */
+  #complete(waiting: PendingWatch): void {
+    if (!this.#remove(waiting)) return
+    const { request, responder, requestedAt } = waiting
+    const skipTo = request.positions.map(({ group, after }) =>
+      request.bytesMax === 0 ? after : Math.max(after, this.#matchedUpTo.get(group) ?? 0)
+    )
+    this.#limiter.run(() => {
+      const pages = this.#pages(request, skipTo).pages.map((page, i): WatchPage => {
+        const { group, after } = request.positions[i] as GroupPosition
+        if (this.#isAhead(group, after, requestedAt)) return { ...page, verdict: 'ahead' }
+        // Let the client advance before it has to fail over. Its next poll gets the other verdict.
+        return page.verdict !== 'ok' && page.upTo > after ? { ...page, verdict: 'ok' } : page
+      })
+      this.#respond(responder, pages)
+    })
   }
 
   #respond(responder: Responder, pages: readonly WatchPage[]): void {
@@ -269,18 +328,27 @@ export class Watches {
       bytes += 32
       for (const { key, value } of changes) bytes += key.length + (value?.length ?? 0) + 24
     }
+    this.#limiter.spend(bytes / POLL_COST.bytes)
     responder.respond(ok(0, encodeWatchResponse(pages, bytes)))
   }
 
-  /** Returns one page per group in request order, or fewer if the budget runs out. */
-  #pages({ span, bytesMax, positions }: WatchQuery): readonly WatchPage[] {
+  /**
+   * Returns one page per group in request order. The result is partial if the budget runs out.
+   * `skipTo` replaces the positions of the request.
+   */
+  #pages(
+    { span, bytesMax, positions }: WatchQuery,
+    skipTo?: readonly number[]
+  ): { readonly pages: readonly WatchPage[]; readonly isPartial: boolean } {
     const budget = { bytes: Math.min(bytesMax, PAGE_BYTES_MAX), changes: SCANNED_CHANGES_MAX }
     const pages: WatchPage[] = []
-    for (const watched of positions) {
+    for (const { group, after } of positions) {
       if (bytesMax > 0 && isSpent(budget)) break
-      pages.push(this.#page(watched, span, budget))
+      pages.push(this.#page({ group, after: skipTo?.[pages.length] ?? after }, span, budget))
     }
-    return pages
+    const scanned = SCANNED_CHANGES_MAX - budget.changes
+    this.#limiter.spend(pages.length / POLL_COST.groups + scanned / POLL_COST.changes)
+    return { pages, isPartial: bytesMax > 0 && isSpent(budget) }
   }
 
   #page(watched: GroupPosition, span: KeySpan, budget: Budget): WatchPage {
@@ -300,9 +368,8 @@ export class Watches {
       return emptyPage('compacted')
     }
     // A request that only validates its positions (`bytesMax` is 0) returns no changes.
-    if (isSpent(budget)) return emptyPage('ok')
-    const upTo = Math.max(after, state.counter)
-    const result = changesIn(history.after(after), { span, upTo, budget })
+    if (isSpent(budget) || after >= state.counter) return emptyPage('ok')
+    const result = changesIn(history.after(after), { span, upTo: state.counter, budget })
     const applied = result.changes.length === 0 ? 0 : state.applied.index
     return { group, verdict: 'ok', applied, ...result }
   }
@@ -341,6 +408,13 @@ export class Watches {
     this.#bytes += history.bytes - tracked.countedBytes
     tracked.countedBytes = history.bytes
   }
+}
+
+function tooManyWatches(): ReplyContent {
+  const message =
+    `too many watches wait on this node; the maximum is ${WAITING_MAX} requests or ` +
+    `${WATCHED_GROUPS_MAX} watched partitions`
+  return rejected('overloaded', message, { waitMs: RETRY_MS })
 }
 
 function isSpent({ bytes, changes }: Budget): boolean {

@@ -173,6 +173,7 @@ export class MessageHandler {
     peerLinks.addTarget({ node: link.peer, addresses: hello.addresses })
     formation.onLinkChange(link.peer)
     localTransport.up(link)
+    this.#node.host.watches.refresh()
     if (hello.epoch < this.#epoch) this.#sendMap(link.peer, hello)
     this.#sendStatus(link.peer)
   }

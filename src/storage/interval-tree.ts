@@ -45,11 +45,13 @@ export class IntervalTree<T extends Spanned> {
     this.#root = join(join(before, node), after)
   }
 
-  delete(item: T): void {
+  /** Returns whether `item` was in the set. */
+  delete(item: T): boolean {
     const node = this.#nodes.get(item)
-    if (node === undefined) return
+    if (node === undefined) return false
     this.#nodes.delete(item)
     this.#root = join(...split(this.#root, node))
+    return true
   }
 
   /** Returns the items whose span overlaps the range from `first` to `last`, both inclusive. */

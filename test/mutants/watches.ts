@@ -64,5 +64,41 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
         to: '? { position: upTo }'
       }
     ]
+  },
+  {
+    id: 'M176',
+    detectedBy: 'test/simulation/fairness/watches.test.ts',
+    description: 'a new watch shares position reads that were sent before it was requested',
+    edits: [
+      {
+        file: 'src/operations/watch-positions.ts',
+        from: 'running?.next ?? {',
+        to: 'running ?? {'
+      }
+    ]
+  },
+  {
+    id: 'M177',
+    detectedBy: 'test/simulation/fairness/watches.test.ts',
+    description: 'a poll that is answered in a later turn skips the changes that ended its wait',
+    edits: [
+      {
+        file: 'src/replication/watches.ts',
+        from: 'this.#pages(request, skipTo)',
+        to: 'this.#pages(request, request.positions.map((p) => this.#matchedUpTo.get(p.group)))'
+      }
+    ]
+  },
+  {
+    id: 'M178',
+    detectedBy: 'test/simulation/fairness/watches.test.ts',
+    description: 'a long poll keeps its position until no other replica can resume from it',
+    edits: [
+      {
+        file: 'src/replication/watches.ts',
+        from: 'if (requestedAt <= this.#refreshedAt) return true',
+        to: ''
+      }
+    ]
   }
 ]
