@@ -1,5 +1,6 @@
 import { errorMessage } from '../platform/errors.ts'
 import { realClock, realTimers, systemRandom } from '../platform/system.ts'
+import { TaskQueues } from '../platform/task-queues.ts'
 import { errorOf, failure, invalid } from '../protocol/errors.ts'
 import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
 import { loadHash } from '../protocol/partitioning.ts'
@@ -46,6 +47,12 @@ interface ConnectObserver {
 const WARNING_ADDRESSES_MAX = 10
 
 /**
+ * Clients with the same seeds connect at most eight at a time. The timeout of a waiting client runs
+ * only while none of those before it succeeds.
+ */
+const connecting = new TaskQueues(8, realClock)
+
+/**
  * Connects to a cluster. Values are stored as JSON, and stored text that is not JSON is read as a
  * string. Rejects with `unavailable` if no seed responds within `timeout`, and with
  * `unauthenticated` if the cluster key is wrong.
@@ -78,23 +85,28 @@ export async function openClient(
   const signal = checkSignal(options.signal)
   signal?.throwIfAborted()
   await loadHash()
-  const transport = await openTransport(keys)
-  const router = new RequestRouter({
-    random: systemRandom(),
-    seeds,
-    transport,
-    timers: realTimers,
-    clock: realClock,
-    ...(onOutOfReach === undefined ? {} : { onOutOfReach })
-  })
-  const cancelNotice = realTimers.after(WAITING_NOTICE_MS, () =>
-    onWaiting?.(router.connectionProblem)
-  )
-  try {
-    await waitForClusterMap(router, { timeoutMs, signal, waits })
-  } finally {
-    cancelNotice()
+  const start = async (stalledMs: number): Promise<RequestRouter> => {
+    if (stalledMs >= timeoutMs) throw timeoutError(timeoutMs, `not connected; ${seeds.join(', ')}`)
+    const transport = await openTransport(keys)
+    const router = new RequestRouter({
+      random: systemRandom(),
+      seeds,
+      transport,
+      timers: realTimers,
+      clock: realClock,
+      ...(onOutOfReach === undefined ? {} : { onOutOfReach })
+    })
+    const cancelNotice = realTimers.after(WAITING_NOTICE_MS, () =>
+      onWaiting?.(router.connectionProblem)
+    )
+    try {
+      await waitForClusterMap(router, { timeoutMs, stalledMs, signal, waits })
+    } finally {
+      cancelNotice()
+    }
+    return router
   }
+  const router = await connecting.run(`${seeds} ${timeoutMs} ${waits}`, start, signal)
   return { router, defaults: { timeoutMs, consistency } }
 }
 
@@ -128,11 +140,13 @@ function waitForClusterMap(
   router: RequestRouter,
   options: {
     readonly timeoutMs: number
+    /** The part of `timeoutMs` that has already passed. */
+    readonly stalledMs: number
     readonly signal: AbortSignal | undefined
     readonly waits: boolean
   }
 ): Promise<void> {
-  const { timeoutMs, signal, waits } = options
+  const { timeoutMs, stalledMs, signal, waits } = options
   return new Promise((resolve, reject) => {
     const finish = (settle: () => void): void => {
       stopTimer()
@@ -141,12 +155,9 @@ function waitForClusterMap(
     }
     const fail = (reason: unknown): void => finish(() => router.close(() => reject(reason), 0))
     const onAbort = (): void => fail(signal?.reason)
-    const stopTimer = realTimers.after(timeoutMs, () => {
-      const message =
-        `could not connect to the cluster within ${timeoutMs} ms (${router.connectionProblem}); ` +
-        'check that a node is running at one of the seed addresses'
-      fail(errorOf(failure('unavailable', message)))
-    })
+    const stopTimer = realTimers.after(timeoutMs - stalledMs, () =>
+      fail(timeoutError(timeoutMs, router.connectionProblem))
+    )
     signal?.addEventListener('abort', onAbort, { once: true })
     if (signal?.aborted) onAbort()
     else
@@ -156,6 +167,13 @@ function waitForClusterMap(
         { waits }
       )
   })
+}
+
+function timeoutError(timeoutMs: number, problem: string): Error {
+  const message =
+    `could not connect to the cluster within ${timeoutMs} ms (${problem}); ` +
+    'check that a node is running at one of the seed addresses'
+  return errorOf(failure('unavailable', message))
 }
 
 function checkWait(wait: unknown): boolean {

@@ -1,3 +1,4 @@
+import type { Cancel, Timers } from '../platform/clock.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import { isOlderVersion, RELAYS_SINCE, requestSince } from '../protocol/formats.ts'
 import { decodeFrame, FRAME } from '../protocol/frame.ts'
@@ -26,6 +27,12 @@ import type { LocalNode, RouterOptions, RouterTransport } from './types.ts'
 
 /** A link with pending requests and no incoming frame for this time is presumed dead. */
 const SILENCE_MS = 3_000
+/**
+ * A silent link stays open for this many more timers of RECHECK_MS. This process may have been too
+ * busy to send its requests or to read the replies, and it does both between any two timers.
+ */
+const RECHECKS = 4
+const RECHECK_MS = 100
 
 export interface LinkHandlers {
   /** Empty until the cluster map is known. */
@@ -51,9 +58,12 @@ export class NodeLinks {
    * entry.
    */
   readonly #silentSince = new Map<NodeId, number>()
+  readonly #timers: Timers
+  #stopRecheck: Cancel | undefined
 
-  constructor({ transport, local }: RouterOptions, handlers: LinkHandlers) {
+  constructor({ transport, timers, local }: RouterOptions, handlers: LinkHandlers) {
     this.#transport = transport
+    this.#timers = timers
     this.#local = local
     this.#handlers = handlers
   }
@@ -99,8 +109,23 @@ export class NodeLinks {
   }
 
   closeSilent(now: number): void {
+    if (this.#stopRecheck === undefined) this.#recheck(now - SILENCE_MS, RECHECKS)
+  }
+
+  stop(done: () => void): void {
+    this.#stopRecheck?.()
+    this.#transport.stop(done)
+  }
+
+  #recheck(silentBefore: number, remaining: number): void {
+    this.#stopRecheck = undefined
     for (const [node, since] of this.#silentSince) {
-      if (since < now - SILENCE_MS) this.#transport.close(node, 'silent')
+      if (since >= silentBefore) continue
+      if (remaining === 0) this.#transport.close(node, 'silent')
+      else {
+        const recheck = (): void => this.#recheck(silentBefore, remaining - 1)
+        this.#stopRecheck ??= this.#timers.after(RECHECK_MS, recheck)
+      }
     }
   }
 

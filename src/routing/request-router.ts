@@ -370,7 +370,7 @@ export class RequestRouter {
     this.#phase = 'stopping'
     this.#stopTimer()
     this.#stopReport?.()
-    this.#options.transport.stop(() => {
+    this.#deps.links.stop(() => {
       this.#phase = 'closed'
       for (const done of this.#onClosed.splice(0)) done()
     })

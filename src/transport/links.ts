@@ -1,5 +1,7 @@
 import type { Connection, Stream } from '@libp2p/interface'
 import { assert } from '../platform/assert.ts'
+import { realClock } from '../platform/system.ts'
+import { TaskQueues } from '../platform/task-queues.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import { HELLO_BYTES_MAX } from '../protocol/handshake.ts'
 import { FRAME_BYTES_MAX } from '../protocol/limits.ts'
@@ -32,6 +34,12 @@ export const PROTOCOL = {
   bulk: '/keymesh/node/1/bulk',
   client: '/keymesh/client/1'
 } as const
+
+/**
+ * All clients of a process dial an address at most eight at a time. A handshake takes milliseconds
+ * of CPU on both sides, so hundreds at once would all time out, and would delay other requests.
+ */
+const clientDials = new TaskQueues(8, realClock)
 
 export interface LinkBounds {
   /** The time limit from connecting until the peer's hello arrives. */
@@ -154,6 +162,7 @@ export class Links implements Transport {
     if (peer !== undefined && this.#links.has(peer)) return
     this.#dialling.add(address)
     if (peer === this.self) queueMicrotask(() => this.#reportDialFailure(address, 'self'))
+    else if (this.#role === 'client') void clientDials.run(address, () => this.#dial(address))
     else void this.#dial(address)
   }
 
@@ -198,6 +207,7 @@ export class Links implements Transport {
   }
 
   async #dial(address: string): Promise<void> {
+    if (this.#stopped) return
     let connection: Connection
     try {
       const signal = AbortSignal.timeout(this.#bounds.dialTimeoutMs)

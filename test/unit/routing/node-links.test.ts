@@ -140,6 +140,19 @@ test('the link to an unresponsive node is closed', () => {
   expect(node.closed[0]).toBe('silent')
 })
 
+test('a client that was busy reads its input before it closes a link', () => {
+  const node = startNode()
+  node.silent = true
+  node.driver.call(mutate, { timeoutMs: 10_000 }, () => {})
+  node.process.pause(4_000)
+  // Node.js runs overdue timers before it reads from sockets.
+  node.run(4_001)
+  node.silent = false
+  node.deliver(concatBytes(encodeFrame([200, 'any frame'])))
+  node.run(2_000)
+  expect(node.closed).toEqual([])
+})
+
 test('close fails an unsent write with unavailable, a read with timeout', () => {
   const node = startNode()
   node.silent = true
