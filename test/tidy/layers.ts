@@ -9,6 +9,7 @@ export const LAYERS: readonly (readonly string[])[] = [
   ['routing', 'storage'],
   ['operations', 'replication', 'two-phase-commit'],
   ['client', 'placement'],
+  ['redis'],
   ['http'],
   ['server'],
   ['cli', 'node', 'simulation']
@@ -31,6 +32,7 @@ export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
   'src/node/index.ts',
   'src/cli/main.ts',
+  'src/redis/engine/command-table.ts',
   'src/cli/keys/lock-watchdog.ts',
   'src/cli/node/dev-member.ts'
 ]

@@ -1,0 +1,62 @@
+import type { Keyspace } from './keyspace.ts'
+import type { ByteString, Reply } from './reply.ts'
+
+/** A command as the client sent it. The first element is its name, in any case. */
+export type Argv = readonly ByteString[]
+
+/** As `COMMAND INFO` lists them. A negative `last` counts from the end; -1 is the last argument. */
+export type KeyRange = readonly [first: number, last: number, step: number]
+
+export interface CommandSpec {
+  /** In lower case. */
+  readonly name: string
+  /** The section of Redis's manual, such as `string` or `sorted-set`. */
+  readonly group: string
+  /** The number of arguments, including the name. A negative number is a minimum. */
+  readonly arity: number
+  /** Redis's flags, such as `write`, `readonly` and `blocking`. */
+  readonly flags: readonly string[]
+  /** A function finds keys whose positions depend on other arguments. It never throws. */
+  readonly keys: KeyRange | ((argv: Argv) => ByteString[])
+}
+
+/** The result of a blocking command that found nothing to return. */
+export interface Blocked {
+  readonly kind: 'blocked'
+  readonly keys: readonly ByteString[]
+  /** The command keeps waiting while a key holds another type. */
+  readonly type: 'list' | 'zset' | 'stream'
+  /** 0 means no timeout. */
+  readonly timeoutMs: number
+  /** The command to run when a key has changed. In `XREAD`, an id has replaced each `$`. */
+  readonly retry: Argv
+  /** The reply after the timeout. */
+  readonly timeoutReply: Reply
+  /** The reply inside `MULTI` and scripts, where commands do not wait. */
+  readonly immediateReply: Reply
+}
+
+/** Runs a command whose arity has been checked. It may throw a `ReplyError`. */
+export type Handler = (db: Keyspace, argv: Argv) => Reply | Blocked
+
+export interface DataCommand extends CommandSpec {
+  readonly run: Handler
+}
+
+export function isBlocked(result: Reply | Blocked): result is Blocked {
+  return typeof result === 'object' && (result as Blocked | null)?.kind === 'blocked'
+}
+
+export function hasValidArity({ arity }: CommandSpec, argv: Argv): boolean {
+  return arity < 0 ? argv.length >= -arity : argv.length === arity
+}
+
+export function commandKeys({ keys }: CommandSpec, argv: Argv): ByteString[] {
+  if (typeof keys === 'function') return keys(argv)
+  const [first, last, step] = keys
+  const found: ByteString[] = []
+  if (first === 0) return found
+  const end = last < 0 ? argv.length + last : Math.min(last, argv.length - 1)
+  for (let at = first; at <= end; at += step) found.push(argv[at] as ByteString)
+  return found
+}

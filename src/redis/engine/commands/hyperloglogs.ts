@@ -1,0 +1,36 @@
+import { ALL_KEYS, type Args, type Definition, grows, reads } from '../definition.ts'
+import type { Keyspace } from '../keyspace.ts'
+import { type ByteString, OK, type Reply } from '../reply.ts'
+import { readString, updateString } from '../string-access.ts'
+import { addElements, encode, estimate, mergeInto, REGISTERS } from '../values/hyperloglog.ts'
+
+export const HYPERLOGLOG_COMMANDS: readonly Definition[] = [
+  grows('pfadd', -2, pfadd),
+  // Redis caches the count in the value. Here that would turn a read into a log entry.
+  reads('pfcount', -2, (db, [, ...keys]) => estimate(unionOf(db, keys)), ALL_KEYS),
+  grows('pfmerge', -2, pfmerge, ALL_KEYS)
+]
+
+const EMPTY = encode(new Uint8Array(REGISTERS))
+
+function unionOf(db: Keyspace, keys: readonly ByteString[]): Uint8Array {
+  const registers = new Uint8Array(REGISTERS)
+  for (const key of keys) mergeInto(registers, readString(db, key) ?? EMPTY)
+  return registers
+}
+
+function pfadd(db: Keyspace, [, key, ...elements]: Args): Reply {
+  const stored = readString(db, key)
+  const updated = addElements(stored ?? EMPTY, elements)
+  if (stored !== undefined && updated === undefined) return 0
+  updateString(db, key, updated ?? EMPTY)
+  db.changed(key, 'string', 'pfadd')
+  return 1
+}
+
+function pfmerge(db: Keyspace, [, ...keys]: Args): Reply {
+  const [target] = keys
+  updateString(db, target, encode(unionOf(db, keys)))
+  db.changed(target, 'string', 'pfadd')
+  return OK
+}

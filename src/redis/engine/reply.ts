@@ -1,0 +1,59 @@
+/**
+ * Bytes held in a string, one byte per character (Latin-1). Such strings compare in byte order and
+ * can be keys of a `Map`. All keys, arguments and replies of Redis commands have this form.
+ */
+export type ByteString = string
+
+/**
+ * The reply to a command, independent of the protocol version. A string is a bulk string, a number
+ * or bigint is an integer, and `null` is the null bulk string.
+ */
+export type Reply = ByteString | number | bigint | null | readonly Reply[] | TaggedReply
+
+export type TaggedReply =
+  | { readonly kind: 'status'; readonly text: ByteString }
+  /** The text begins with the error code, such as `ERR`. */
+  | { readonly kind: 'error'; readonly text: ByteString }
+  /** `*-1` in RESP2. */
+  | { readonly kind: 'null-array' }
+  /** A bulk string in RESP2. */
+  | { readonly kind: 'double'; readonly value: number }
+  /** An array in RESP2. */
+  | { readonly kind: 'set' | 'push'; readonly items: readonly Reply[] }
+  /**
+   * The items alternate between key and value.
+   *
+   * - `map` is a flat array in RESP2 and a map in RESP3.
+   * - `pairs` is a flat array in RESP2 and an array of pairs in RESP3.
+   * - `paired-map` is an array of pairs in RESP2 and a map in RESP3.
+   */
+  | { readonly kind: 'map' | 'pairs' | 'paired-map'; readonly items: readonly Reply[] }
+  /** 0 or 1 in RESP2. */
+  | { readonly kind: 'boolean'; readonly value: boolean }
+  /** A bulk string in RESP2. */
+  | { readonly kind: 'big-number'; readonly text: ByteString }
+  /** A bulk string in RESP2. The format has three characters, such as `txt`. */
+  | { readonly kind: 'verbatim'; readonly format: string; readonly text: ByteString }
+
+export const OK: Reply = { kind: 'status', text: 'OK' }
+export const NULL_ARRAY: Reply = { kind: 'null-array' }
+
+export const statusReply = (text: ByteString): Reply => ({ kind: 'status', text })
+export const errorReply = (text: ByteString): Reply => ({ kind: 'error', text })
+export const doubleReply = (value: number): Reply => ({ kind: 'double', value })
+export const setReply = (items: readonly Reply[]): Reply => ({ kind: 'set', items })
+export const mapReply = (items: readonly Reply[]): Reply => ({ kind: 'map', items })
+export const pairsReply = (items: readonly Reply[]): Reply => ({ kind: 'pairs', items })
+
+export function isArrayReply(reply: Reply): reply is readonly Reply[] {
+  return Array.isArray(reply)
+}
+
+export function isTagged(reply: Reply): reply is TaggedReply {
+  return typeof reply === 'object' && reply !== null && !Array.isArray(reply)
+}
+
+/** Ends a command with an error reply. The message begins with the error code, such as `ERR`. */
+export class ReplyError extends Error {
+  override readonly name = 'ReplyError'
+}

@@ -1,0 +1,43 @@
+import type { ByteString } from './reply.ts'
+
+export const DATABASES = 16
+
+/** The row of a key: a string, or the root of a value that has pages. */
+export interface Head {
+  readonly bytes: Uint8Array
+  /** Unix time in whole ms; a safe integer. */
+  readonly expiresAtMs: number | undefined
+  /** False for a plain string, which has no pages. */
+  readonly isEncoded: boolean
+}
+
+/**
+ * The stored keys of one database. Reads see earlier writes, and an expired key is absent. Arrays
+ * must not be modified once they were passed in or returned.
+ *
+ * Any method may throw to end the evaluation, for example because the key is in another partition.
+ * Callers must let such an exception pass.
+ */
+export interface DatabaseRows {
+  head(key: ByteString): Head | undefined
+  /** An encoded head keeps the key's pages. A plain string or `undefined` drops them. */
+  setHead(key: ByteString, head: Head | undefined): void
+  page(key: ByteString, page: number): Uint8Array | undefined
+  /** Page numbers should count up from 0 or 1, because remote pages are fetched in ranges. */
+  setPage(key: ByteString, page: number, bytes: Uint8Array | undefined): void
+  /** Drops all pages of the key in constant time. */
+  dropPages(key: ByteString): void
+  /**
+   * Moves a head with its pages and expiry time in constant time, replacing the target. Returns
+   * false, and changes nothing, if the target is in another partition.
+   */
+  move(key: ByteString, toDatabase: number, toKey: ByteString): boolean
+}
+
+export interface Rows {
+  /** Constant during an evaluation. */
+  readonly nowMs: number
+  /** A number in [0, 1). */
+  random(): number
+  database(index: number): DatabaseRows
+}
