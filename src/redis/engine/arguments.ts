@@ -1,4 +1,3 @@
-import type { Argv } from './command.ts'
 import { INT64_MAX, INT64_MIN, parseDouble, parseInt64, parseInteger } from './numbers.ts'
 import { type ByteString, ReplyError } from './reply.ts'
 
@@ -14,7 +13,7 @@ export function fail(message: string): never {
   throw new ReplyError(message)
 }
 
-export function commandName(argv: Argv): string {
+export function commandName(argv: readonly ByteString[]): string {
   return (argv[0] ?? '').toLowerCase()
 }
 
@@ -67,10 +66,10 @@ export function indexSpan(first: number, last: number, size: number): Span {
 
 /** Reads the arguments of a command in order. A missing argument is a syntax error. */
 export class ArgumentReader {
-  readonly #argv: Argv
+  readonly #argv: readonly ByteString[]
   #at: number
 
-  constructor(argv: Argv, start: number) {
+  constructor(argv: readonly ByteString[], start: number) {
     this.#argv = argv
     this.#at = start
   }
