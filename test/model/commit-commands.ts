@@ -67,6 +67,35 @@ export class GroupCommands {
     return withReply(withRecord(withPart, name, { state: 'P', term: c }), c, 0, 'o')
   }
 
+  /** DECIDE checks the anchor's part and commits it in one log entry, without a pending record. */
+  decide(state: State, c: number, fault: Fault): State {
+    const name = nameOf(c)
+    const announce = (next: State, outcome: Outcome): State =>
+      this.#isPreparing(next, c) ? announceDecision(next, c, outcome) : next
+    if (this.#isAcked(state, 0, name)) return this.#refuse(state, c)
+    const record = state.records[name]?.state
+    const known = record === 'C' || record === 'A' ? record : memoOf(state, 0, name)
+    if (known !== '-') return announce(state, known)
+    if (record === 'P' || this.#isOld(state, 0, c) || fault === 'full') return this.#refuse(state, c)
+    const afterAck = this.#acknowledge(state, 0, name)
+    if (fault === 'check-fails' || afterAck.groups[0]?.part !== -1) {
+      const { createRefusedIsAborted } = this.#rules
+      return announce(createRefusedIsAborted ? storeMemo(afterAck, 0, name, 'A') : afterAck, 'A')
+    }
+    const committed = this.#end(withGroup(afterAck, 0, { part: name }), name, 'C', fault)
+    const { decideLeavesRecord } = this.#rules
+    return announce(decideLeavesRecord ? committed : withRecord(committed, name, NO_RECORD), 'C')
+  }
+
+  /** Whether an anchor with neither a record nor a memo reports the transaction as pending. */
+  isCoordinating(state: State, name: number): boolean {
+    return state.coordinators.some(({ phase }, c) => {
+      if (nameOf(c) !== name || phase === 'i' || phase === '.') return false
+      const mayHaveForgotten = this.#isAcked(state, 0, name) || this.#isOld(state, 0, c)
+      return !(mayHaveForgotten && this.#rules.pendingFence)
+    })
+  }
+
   /** Refuses CREATE if its idempotency key has an outcome, is in use or has expired. */
   #refuseByKey(state: State, c: number): State | undefined {
     const name = nameOf(c)

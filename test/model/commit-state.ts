@@ -57,6 +57,12 @@ export interface Rules {
   readonly otherwiseChecksKey: boolean
   /** An outcome without writes is stored under the key before the client receives it. */
   readonly otherwiseIsStored: boolean
+  /** DECIDE commits only with the votes of all other participants. */
+  readonly decideNeedsVotes: boolean
+  /** DECIDE leaves a committed record, and not only a memo. */
+  readonly decideLeavesRecord: boolean
+  /** An anchor without a record reports "pending" only if it cannot have forgotten a commit. */
+  readonly pendingFence: boolean
 }
 
 export const RULES: Rules = {
@@ -86,13 +92,21 @@ export const RULES: Rules = {
   keyRefusedIsAborted: true,
   lateRefused: true,
   otherwiseChecksKey: true,
-  otherwiseIsStored: true
+  otherwiseIsStored: true,
+  decideNeedsVotes: true,
+  decideLeavesRecord: true,
+  pendingFence: true
 }
 
 /** The participants, faults and concurrent activity that a search includes. */
 export interface Scenario {
   /** The number of participants other than the anchor. */
   readonly others: number
+  /**
+   * The coordinators that prepare the other participants first and then send DECIDE. The rest send
+   * CREATE and COMMIT, as a leader does that has not learned of a cluster upgrade yet.
+   */
+  readonly lastAgents?: readonly number[]
   /** The request reaches two leaders of the anchor, in either order, early or late. */
   readonly secondLeader?: boolean
   /** After an abort, the client retries with the next sequence number. */

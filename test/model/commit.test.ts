@@ -19,6 +19,9 @@ const REPEAT_IDLE: Scenario = { ...REPEAT, idleAnchor: true }
 const REPEAT_LEADERS: Scenario = { ...REPEAT_IDLE, secondLeader: true }
 const WORST: Scenario = { ...LATE, refusals: IS_LONG, full: IS_LONG }
 const REPEAT_EVICTIONS: Scenario = { ...REPEAT, evictions: true }
+const DECIDE: Scenario = { others: 1, lastAgents: [0, 1, 2] }
+const DECIDE_LEADERS: Scenario = { ...DECIDE, secondLeader: true }
+const DECIDE_READER: Scenario = { ...DECIDE_LEADERS, reader: true }
 /** Searched exhaustively only by `npm run test:long`. */
 const LARGE = [REPEAT_LEADERS, REPEAT_EVICTIONS]
 
@@ -45,6 +48,11 @@ const SCENARIOS: readonly (readonly [string, Scenario, readonly string[]])[] = [
   ['a repeat whose anchor has no writes', REPEAT_IDLE, ['repeat deduplicated']],
   ['a repeat whose idempotency key expires', { ...REPEAT, keyExpires: true }, ['key expired']],
   ['a repeat with session evictions', REPEAT_EVICTIONS, ['repeat deduplicated']],
+  ['DECIDE with three groups', { ...DECIDE, others: 2 }, ['commit reported', 'forgotten']],
+  ['DECIDE with a retry', { ...DECIDE, retriesAfterAbort: true }, ['retry committed']],
+  ['DECIDE with a reader', scaled({ ...DECIDE, reader: true }, { ...DECIDE_READER, evictions: true }), ['read after the reply', 'absent']],
+  ['DECIDE with combined faults', { ...scaled(LEADERS, WORST), ...DECIDE, refusals: true }, ['unreported commit', 'a tombstone']],
+  ['DECIDE beside CREATE', { ...scaled(LEADERS, WORST), lastAgents: [0] }, ['the second leader']],
   ['combined faults', WORST, ['a late copy', 'unreported commit', 'the second leader']]
 ]
 
@@ -74,6 +82,9 @@ const DISABLED_RULES: readonly (readonly [Partial<Rules>, Scenario, string])[] =
   [{ rereadAbsent: false }, { others: 1, reader: true }, 'a read misses a reported commit'],
   [{ memoSlotReserved: false }, { others: 1, full: true }, 'a write is applied twice'],
   [{ fullIsNoAnswer: false }, { others: 1, full: true }, 'a commit is partial'],
+  [{ decideNeedsVotes: false }, DECIDE, 'a commit is partial'],
+  [{ decideLeavesRecord: false }, DECIDE, 'a commit is partial'],
+  [{ pendingFence: false }, DECIDE_READER, 'a read misses a reported commit'],
   [{ checksStoredOutcome: false }, REPEAT, 'a repeated request commits twice'],
   [{ checksInProgress: false }, REPEAT_IDLE, 'a repeated request commits twice'],
   [{ answerWithCommit: false }, REPEAT, 'a repeated request commits twice'],
@@ -119,7 +130,7 @@ test('a violation is reported with a shortest trace', () => {
     'begin 1',
     'create 1',
     'prepare 1 1',
-    'decide 1',
+    'count votes 1',
     'crash 1',
     'commit 1',
     'recover 0',

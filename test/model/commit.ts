@@ -1,5 +1,6 @@
 import { acknowledge, type Fault, GroupCommands } from './commit-commands.ts'
 import {
+  type Coordinator,
   FIRST,
   firstOf,
   type Group,
@@ -10,6 +11,7 @@ import {
   nameOf,
   notifyClient,
   type Outcome,
+  type Reader,
   type Rules,
   type Scenario,
   SECOND,
@@ -172,20 +174,33 @@ class CommitModel implements Model<State> {
   }
 
   #coordinate(state: State, to: (label: string, next: State) => void): void {
-    for (const [c, { phase, replies }] of state.coordinators.entries()) {
+    for (const [c, { phase }] of state.coordinators.entries()) {
       if (phase === 'i' && this.#mayBegin(state, c)) to(`begin ${c}`, this.#begin(state, c))
-      if (phase === 'p') {
-        if (replies.every((reply) => reply === 'o')) {
-          to(`decide ${c}`, send(withPhase(state, c, 'c'), `commit ${c}`))
-        }
-        // The coordinator aborts after a refusal or a timeout.
-        let aborting = send(withPhase(state, c, 'a'), `abort ${c}`)
-        if (!this.#rules.replyAfterAbort) aborting = notifyClient(aborting, nameOf(c), 'A')
-        to(`time-out ${c}`, aborting)
-      }
+      if (phase === 'p') this.#endPreparing(state, c, to)
       if (phase === 'i' || phase === '.' || this.#scenario.noGivingUp === true) continue
       to(`crash ${c}`, withPhase(state, c, '.'))
     }
+  }
+
+  #endPreparing(state: State, c: number, to: (label: string, next: State) => void): void {
+    const { replies } = state.coordinators[c] as Coordinator
+    if (this.#isLastAgent(c)) {
+      const votes = replies.slice(1)
+      if (votes.includes('r')) to(`count votes ${c}`, send(state, `decline ${c}`))
+      else if (!votes.includes('-') || !this.#rules.decideNeedsVotes) {
+        to(`count votes ${c}`, send(state, `decide ${c}`))
+      }
+    } else if (replies.every((reply) => reply === 'o')) {
+      to(`count votes ${c}`, send(withPhase(state, c, 'c'), `commit ${c}`))
+    }
+    // The coordinator aborts after a refusal or a timeout.
+    let aborting = send(withPhase(state, c, 'a'), `abort ${c}`)
+    if (!this.#rules.replyAfterAbort) aborting = notifyClient(aborting, nameOf(c), 'A')
+    to(`time-out ${c}`, aborting)
+  }
+
+  #isLastAgent(c: number): boolean {
+    return this.#scenario.lastAgents?.includes(c) === true
   }
 
   #mayBegin(state: State, c: number): boolean {
@@ -200,7 +215,7 @@ class CommitModel implements Model<State> {
     const now = state.groups.map(({ era }) => era)
     const before = state.coordinators[firstOf(nameOf(c))]?.knownEras ?? now
     const knownEras = c === 1 && this.#rules.sameKnownApplied ? before : now
-    const messages = [`create ${c}`]
+    const messages = this.#isLastAgent(c) ? [] : [`create ${c}`]
     for (let at = 1; at < state.groups.length; at++) messages.push(`prepare ${c} ${at}`)
     const begun = withPhase(state, c, 'p')
     const coordinator = { phase: 'p', replies: now.map(() => '-' as const), knownEras } as const
@@ -213,12 +228,14 @@ class CommitModel implements Model<State> {
     fault: Fault,
     to: (label: string, next: State) => void
   ): void {
-    const [kind, a = '', b = ''] = message.split(' ')
+    const [kind = '', a = '', b = ''] = message.split(' ')
     const label = fault === 'none' ? message : `${message}, ${fault}`
     const commands = this.#commands
-    if (fault === 'check-fails' && kind !== 'create' && kind !== 'prepare') return
+    if (fault === 'check-fails' && !['create', 'prepare', 'decide'].includes(kind)) return
     if (kind === 'create') to(label, commands.create(state, Number(a), fault))
     else if (kind === 'prepare') to(label, commands.prepare(state, Number(a), Number(b), fault))
+    else if (kind === 'decide') to(label, commands.decide(state, Number(a), fault))
+    else if (kind === 'decline') to(label, commands.decide(state, Number(a), 'check-fails'))
     else if (kind === 'commit') to(label, commands.commit(state, Number(a), fault))
     else if (kind === 'abort') to(label, commands.abort(state, Number(a), fault))
     else if (kind === 'resolve') {
@@ -292,12 +309,8 @@ class CommitModel implements Model<State> {
     }
   }
 
-  /** Reads the key in group 1, then the key in the anchor, which needs no record query. */
-  #read(state: State, to: (label: string, next: State) => void): void {
-    const { reader, groups } = state
-    const begun = reader.step === 0 ? { ...reader, late: state.results[FIRST] === 'C' } : reader
-    if (reader.intent !== undefined) {
-      const { name, applied } = reader.intent
+  #queryIntent(state: State, { name, applied }: NonNullable<Reader['intent']>, to: (label: string, next: State) => void): void {
+      const { reader, groups } = state
       const record = state.records[name]?.state ?? '-'
       const known = record === '-' ? groups[0]?.memos[name] : record
       if (known === '-' && this.#rules.rereadAbsent) {
@@ -308,6 +321,21 @@ class CommitModel implements Model<State> {
           reader: withValueRead(reader, known === 'C' ? applied + 1 : applied)
         })
       }
+    if (this.#scenario.lastAgents === undefined) return
+    const read = (value: number): State => ({ ...state, reader: withValueRead(reader, value) })
+    if (known === '-' && this.#commands.isCoordinating(state, name)) to('pending', read(applied))
+    // A leader that has received RESOLVE uses it for reads before it is applied.
+    if (groups[1]?.part !== name || groups[1].applied[name] !== applied) return
+    if (state.sent.includes(`resolve ${name} C`)) to('use resolve C', read(applied + 1))
+    if (state.sent.includes(`resolve ${name} A`)) to('use resolve A', read(applied))
+  }
+
+  /** Reads the key in group 1, then the key in the anchor, which needs no record query. */
+  #read(state: State, to: (label: string, next: State) => void): void {
+    const { reader, groups } = state
+    const begun = reader.step === 0 ? { ...reader, late: state.results[FIRST] === 'C' } : reader
+    if (reader.intent !== undefined) {
+      this.#queryIntent(state, reader.intent, to)
     } else if (reader.step === 0) {
       const { part, applied } = groups[1] as Group
       const value = applied[FIRST] ?? 0
