@@ -294,7 +294,8 @@ export class Attempt {
     this.#assertOpen()
     const pendingValues = keys.map((key) => this.#writes.get(key))
     const stored = keys.filter((_, i) => pendingValues[i]?.replacesStored !== true)
-    this.#startReads(distinct(stored).filter((key) => !this.#reads.has(nameOfKey(key))))
+    const unread = distinct(stored).filter((key) => !this.#reads.has(nameOfKey(key)))
+    this.#startReads(unread.filter((key) => !this.#readHandedOver(key)))
     const reads = keys.map((key, i) => {
       return pendingValues[i]?.replacesStored === true ? undefined : this.#reads.get(nameOfKey(key))
     })
@@ -303,6 +304,14 @@ export class Attempt {
       const pendingValue = pendingValues[i]
       return pendingValue === undefined ? read?.record : pendingValue.applyTo(read?.record)
     })
+  }
+
+  #readHandedOver(key: Uint8Array): boolean {
+    const read = this.#retryLoop.takeHandedOver(key)
+    if (read === undefined) return false
+    this.#record([read])
+    this.#reads.set(nameOfKey(key), Promise.resolve(read))
+    return true
   }
 
   #startReads(keys: readonly Uint8Array[]): void {

@@ -1,9 +1,11 @@
 import { assert } from '../platform/assert.ts'
+import type { GroupId } from '../protocol/ids.ts'
+import type { ReadRecord } from '../protocol/read.ts'
 
 /** Beyond this many waiters, transactions skip the queues. That is safe, but causes aborts. */
 const WAITING_MAX = 16_384
 
-const UNQUEUED: QueueSlot = { isGranted: true, release: () => {} }
+const UNQUEUED: QueueSlot = { isGranted: true, ticket: Number.POSITIVE_INFINITY, release: () => {} }
 
 /** How long a key counts as contended after a wait for its pessimistic lock. */
 const CONTENDED_MS = 500
@@ -16,8 +18,20 @@ export type KeyModes = ReadonlyMap<string, LockMode>
 
 export interface QueueSlot {
   readonly isGranted: boolean
+  /** Slots are numbered in the order in which they were requested. */
+  readonly ticket: number
   /** Also cancels the wait if the slot is not granted yet. Idempotent. */
   release(): void
+}
+
+/** What a transaction wrote to a key, kept so that the next one in the queue need not read it. */
+export interface CommittedWrite {
+  readonly writer: QueueSlot
+  readonly record: ReadRecord
+  readonly group: GroupId
+  readonly applied: number
+  /** The value of `KeyQueues.lastTicket` when the commit was sent. */
+  readonly sentAfter: number
 }
 
 /** The waiters of one key in arrival order; the first `holders` of them hold the key. */
@@ -26,16 +40,24 @@ interface KeyQueue {
   holders: number
   /** The mode of the holders. */
   mode: LockMode
+  lastWrite: CommittedWrite | undefined
 }
 
 class KeyWaiter implements QueueSlot {
+  readonly ticket: number
   readonly modes: KeyModes
   readonly onGranted: () => void
   readonly blockedOn = new Set<string>()
   readonly #release: (waiter: KeyWaiter) => void
   isReleased = false
 
-  constructor(modes: KeyModes, onGranted: () => void, release: (waiter: KeyWaiter) => void) {
+  constructor(
+    ticket: number,
+    modes: KeyModes,
+    onGranted: () => void,
+    release: (waiter: KeyWaiter) => void
+  ) {
+    this.ticket = ticket
     this.modes = modes
     this.onGranted = onGranted
     this.#release = release
@@ -61,6 +83,7 @@ export class KeyQueues {
   readonly #queues = new Map<string, KeyQueue>()
   readonly #waitingMax: number
   #waiting = 0
+  #lastTicket = 0
   readonly #toNotify: KeyWaiter[] = []
   #isNotifying = false
 
@@ -70,6 +93,32 @@ export class KeyQueues {
 
   get size(): number {
     return this.#queues.size
+  }
+
+  get lastTicket(): number {
+    return this.#lastTicket
+  }
+
+  isAwaited(key: string): boolean {
+    const queue = this.#queues.get(key)
+    return queue !== undefined && queue.waiters.size > queue.holders
+  }
+
+  setLastWrite(key: string, write: CommittedWrite): void {
+    const queue = this.#queues.get(key)
+    if (queue !== undefined) queue.lastWrite = write
+  }
+
+  /**
+   * Returns the previous holder's write if it was sent after `slot` was requested. The value was
+   * then current at some moment of the slot's transaction, as that of a strong read would be.
+   */
+  takeLastWrite(key: string, slot: QueueSlot): CommittedWrite | undefined {
+    const queue = this.#queues.get(key)
+    if (queue?.lastWrite === undefined) return undefined
+    const { lastWrite } = queue
+    queue.lastWrite = undefined
+    return slot.ticket <= lastWrite.sentAfter ? lastWrite : undefined
   }
 
   areFree(modes: KeyModes): boolean {
@@ -83,7 +132,9 @@ export class KeyQueues {
   /** `onGranted` is not called if the slot is granted immediately. */
   acquire(modes: KeyModes, onGranted: () => void): QueueSlot {
     if (this.#waiting >= this.#waitingMax && !this.areFree(modes)) return UNQUEUED
-    const waiter = new KeyWaiter(modes, onGranted, (released) => this.#release(released))
+    const waiter = new KeyWaiter(++this.#lastTicket, modes, onGranted, (released) =>
+      this.#release(released)
+    )
     for (const [key, mode] of modes) {
       const queue = this.#queueOf(key)
       if (canGrant(queue, mode)) grant(queue, mode)
@@ -97,7 +148,7 @@ export class KeyQueues {
   #queueOf(key: string): KeyQueue {
     let queue = this.#queues.get(key)
     if (queue === undefined) {
-      queue = { waiters: new Set(), holders: 0, mode: 'shared' }
+      queue = { waiters: new Set(), holders: 0, mode: 'shared', lastWrite: undefined }
       this.#queues.set(key, queue)
     }
     return queue
@@ -109,6 +160,7 @@ export class KeyQueues {
       const queue = this.#queues.get(key)
       assert(queue !== undefined, 'each key of a waiter has a queue')
       queue.waiters.delete(waiter)
+      if (queue.lastWrite?.writer !== waiter) queue.lastWrite = undefined
       if (!waiter.blockedOn.has(key)) queue.holders--
       if (queue.waiters.size === 0) this.#queues.delete(key)
       else this.#grantWaiters(key, queue)

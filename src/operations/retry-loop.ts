@@ -7,10 +7,11 @@ import type { Work } from '../protocol/transaction.ts'
 import { type BackOffPolicy, backOff } from '../routing/retry.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
+import { handOver } from './hand-over.ts'
 import type { KeyModes, QueueSlot } from './key-queues.ts'
 import { PessimisticLocks } from './pessimistic-locks.ts'
 import { QueuedCall } from './queued-call.ts'
-import { nameOfKey } from './transaction-steps.ts'
+import { nameOfKey, type ReadKey } from './transaction-steps.ts'
 
 /** Called without an error when the transaction may proceed. */
 export type OnReady = (error: Failure | undefined) => void
@@ -152,7 +153,10 @@ export class RetryLoop {
     const idempotency = idempotent === undefined ? {} : { idempotent }
     const lockChecks = this.#locks?.checksFor({ checks, writes }) ?? []
     const all = lockChecks.length === 0 ? checks : [...lockChecks, ...checks]
+    const slot = this.#uncontendedSlot
+    const passOn = slot && handOver(this.context, slot, writes)
     this.call({ kind: 'transact', checks: all, writes, inOrder, ...idempotency }, (outcome) => {
+      passOn?.(outcome)
       const isDecided = outcome.ok && outcome.kind === 'transact'
       if (isDecided && outcome.decision.type === 'committed') this.#locks?.markReleased(lockChecks)
       // A transaction without writes changes nothing, so its outcome is never unknown.
@@ -161,6 +165,21 @@ export class RetryLoop {
       if (isReadOnly) done({ ok: false, failure: failure('timeout', outcome.failure.message) })
       else done(outcome)
     })
+  }
+
+  /** What the transaction ahead in the key's queue wrote, if that can replace a strong read. */
+  takeHandedOver(key: Uint8Array): ReadKey | undefined {
+    const slot = this.#uncontendedSlot
+    if (slot === undefined) return undefined
+    const name = nameOfKey(key)
+    if (!this.#queueEntry?.modes.has(name)) return undefined
+    const write = this.context.keyQueues.takeLastWrite(name, slot)
+    return write && { key, record: write.record, group: write.group, applied: write.applied }
+  }
+
+  /** After an abort, other clients probably write the keys too, so local values are outdated. */
+  get #uncontendedSlot(): QueueSlot | undefined {
+    return this.#aborts === 0 ? this.#queueEntry?.slot : undefined
   }
 
   #isContended({ checks, writes }: Work): boolean {

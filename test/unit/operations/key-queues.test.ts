@@ -21,7 +21,7 @@ function acquire(
 ) {
   const waiter: Waiter = {
     modes: new Map(Object.entries(modes)),
-    slot: { isGranted: false, release: () => {} },
+    slot: { isGranted: false, ticket: 0, release: () => {} },
     isGranted: false,
     isReleased: false
   }
