@@ -162,6 +162,7 @@ export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefine
  * transaction with a two-phase commit step, or take away its locks with `expire`.
  */
 export function isNodeOnlyType(type: Operation['type'] | undefined): boolean {
+  if (type === 'decide' || type === 'decline') return true
   if (isEvaluationType(type)) return true
   return type === 'create' || type === 'prepare' || type === 'expire' || isDecisionType(type)
 }

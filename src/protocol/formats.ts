@@ -34,6 +34,8 @@ const COMMANDS: Since<Operation['type']> = {
   abort: 1,
   resolve: 1,
   forget: 1,
+  decide: 2,
+  decline: 2,
   acquire: 1,
   renew: 1,
   release: 1,
@@ -105,6 +107,9 @@ const FRAMES: Since<keyof typeof FRAME> = {
 /** The first version in which nodes forward client requests to other nodes. */
 export const RELAYS_SINCE = FRAMES.relay
 
+/** The first version in which the anchor of a transaction commits it with a single command. */
+export const DECIDE_SINCE = COMMANDS.decide
+
 /** The first version in which records have attributes (counter flag and content encoding). */
 export const ATTRIBUTES_SINCE = 2
 
@@ -135,6 +140,7 @@ export function commandSince(operation: Operation): number {
       return Math.max(since, ...operation.parts.map(workSince))
     case 'create':
     case 'prepare':
+    case 'decide':
       return Math.max(since, workSince(operation.work))
     default:
       return since

@@ -108,6 +108,16 @@ export type TransactionOperation =
    */
   | { readonly type: 'commit'; readonly term: number; readonly votes: readonly Vote[] }
   /**
+   * At the anchor, once all other participants have voted: checks and commits the anchor's part,
+   * and creates the record as committed. This replaces `create` and `commit`.
+   */
+  | { readonly type: 'decide'; readonly votes: readonly Vote[]; readonly work: Work }
+  /**
+   * Replaces `decide` if a participant did not vote. Unlike `abort`, it runs in the client's
+   * session, so it also discards the results that the client has acknowledged.
+   */
+  | { readonly type: 'decline'; readonly why: AbortReason }
+  /**
    * At the anchor: aborts a pending transaction. A `create` that arrives after the abort is
    * rejected. `knownApplied` is copied from `create`, or is 0 if the record is known to have
    * existed.
@@ -126,7 +136,9 @@ export const TRANSACTION_OPERATION = {
   commit: 12,
   abort: 13,
   resolve: 14,
-  forget: 15
+  forget: 15,
+  decide: 23,
+  decline: 24
 } as const
 
 /** The tags used when the transaction has an idempotency key. */
@@ -140,7 +152,7 @@ const GROUP_MAX = 0xffff_ffff
 
 export function isTransactionKind(kind: number): boolean {
   if (kind >= TRANSACTION_OPERATION.transact && kind <= TRANSACTION_OPERATION.forget) return true
-  return kind === IDEMPOTENT_OPERATION.transact || kind === IDEMPOTENT_OPERATION.create
+  return kind >= IDEMPOTENT_OPERATION.transact && kind <= TRANSACTION_OPERATION.decline
 }
 
 /** An estimate of the encoded size. */
@@ -156,10 +168,13 @@ export function transactionOperationSize(operation: TransactionOperation): numbe
     case 'prepare':
       return workSize(operation.work)
     case 'commit':
-      return operation.votes.reduce((sum, { results }) => sum + results.length * 12 + 16, 16)
+      return votesSize(operation.votes)
+    case 'decide':
+      return votesSize(operation.votes) + workSize(operation.work)
     case 'forget':
       return operation.transactions.length * 24
     case 'abort':
+    case 'decline':
     case 'resolve':
       return 8
     default:
@@ -171,12 +186,7 @@ export function writeTransactionOperation(
   writer: ByteWriter,
   operation: TransactionOperation
 ): void {
-  const idempotent = idempotentPartOf(operation)
-  if (idempotent === undefined) writer.u8(TRANSACTION_OPERATION[operation.type])
-  else {
-    writer.u8(IDEMPOTENT_OPERATION[idempotent.of])
-    writeIdempotentTransaction(writer, idempotent)
-  }
+  writeTag(writer, operation)
   switch (operation.type) {
     case 'transact':
       writer.u8(operation.inOrder ? 1 : 0).varint(operation.parts.length)
@@ -195,8 +205,14 @@ export function writeTransactionOperation(
       writeWork(writer, operation.work)
       return
     case 'commit':
-      writer.varint(operation.term).varint(operation.votes.length)
-      for (const vote of operation.votes) writeVote(writer, vote)
+      writeVotes(writer.varint(operation.term), operation.votes)
+      return
+    case 'decide':
+      writeVotes(writer, operation.votes)
+      writeWork(writer, operation.work)
+      return
+    case 'decline':
+      writer.text(operation.why)
       return
     case 'abort':
       writer.text(operation.why).varint(operation.knownApplied)
@@ -210,6 +226,15 @@ export function writeTransactionOperation(
       return
     default:
       unreachable(operation)
+  }
+}
+
+function writeTag(writer: ByteWriter, operation: TransactionOperation): void {
+  const idempotent = idempotentPartOf(operation)
+  if (idempotent === undefined) writer.u8(TRANSACTION_OPERATION[operation.type])
+  else {
+    writer.u8(IDEMPOTENT_OPERATION[idempotent.of])
+    writeIdempotentTransaction(writer, idempotent)
   }
 }
 
@@ -234,9 +259,12 @@ export function readTransactionOperation(reader: ByteReader, kind: number): Tran
     case TRANSACTION_OPERATION.commit: {
       const term = reader.varint()
       if (term > LOG_NUMBER_MAX) throw new Malformed(`term ${term} is too large`)
-      const votes = readList(reader, TRANSACTION_GROUPS_MAX - 1, () => readVote(reader))
-      return { type: 'commit', term, votes }
+      return { type: 'commit', term, votes: readVotes(reader) }
     }
+    case TRANSACTION_OPERATION.decide:
+      return { type: 'decide', votes: readVotes(reader), work: readWork(reader) }
+    case TRANSACTION_OPERATION.decline:
+      return { type: 'decline', why: readAbortReason(reader) }
     case TRANSACTION_OPERATION.abort:
       return { type: 'abort', why: readAbortReason(reader), knownApplied: reader.varint() }
     case TRANSACTION_OPERATION.resolve:
@@ -271,7 +299,9 @@ function readTransact(
     const mayBeEmpty = isFirst && idempotent !== undefined
     isFirst = false
     const group = readGroup(reader)
-    return { group, knownApplied: reader.varint(), ...readWork(reader, mayBeEmpty) }
+    const knownApplied = reader.varint()
+    const { checks, writes } = readWork(reader, mayBeEmpty)
+    return { group, knownApplied, checks, writes }
   })
   const [first] = parts
   if (first === undefined) throw new Malformed('the transaction has no parts')
@@ -305,6 +335,19 @@ function idempotentPartSize(operation: TransactionOperation): number {
   return idempotent === undefined
     ? 16
     : IDEMPOTENT_REQUEST_BYTES_MAX + idempotent.responseData.length + 16
+}
+
+function votesSize(votes: readonly Vote[]): number {
+  return votes.reduce((sum, { results }) => sum + results.length * 12 + 16, 16)
+}
+
+function writeVotes(writer: ByteWriter, votes: readonly Vote[]): void {
+  writer.varint(votes.length)
+  for (const vote of votes) writeVote(writer, vote)
+}
+
+function readVotes(reader: ByteReader): readonly Vote[] {
+  return readList(reader, TRANSACTION_GROUPS_MAX - 1, () => readVote(reader))
 }
 
 function workSize({ checks, writes }: Work): number {

@@ -98,10 +98,6 @@ export function resultReply(applied: number, result: Result): ReplyContent {
   return ok(applied, writer.finish())
 }
 
-export function outcomeReply(state: StateMachine, id: TransactionId): ReplyContent {
-  return resultReply(state.applied.index, state.transactions.outcome(id))
-}
-
 export function readScan(bytes: Uint8Array, responder: Responder): ScanRequest | undefined {
   return decodeOrReject(bytes, decodeScan, responder)
 }
@@ -144,6 +140,8 @@ export function keysUnlockedBy(
       return pessimisticKeys(operation.entries)
     case 'transact':
       return pessimisticKeys(operation.parts.flatMap(({ checks }) => checks.filter(isLockCheck)))
+    case 'decide':
+      return pessimisticKeys(operation.work.checks.filter(isLockCheck))
     case 'commit':
     case 'resolve': {
       const { holds = [] } = transactions.part(command) ?? {}

@@ -1,11 +1,13 @@
 import { probe } from '../platform/code-probe.ts'
+import type { Command } from '../protocol/command.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import { groupName } from '../protocol/ids.ts'
 import type { AnchoredTransaction } from '../protocol/transaction.ts'
-import type { Intent } from '../state/intents.ts'
+import type { Intent, PreparedPart } from '../state/intents.ts'
 import type { KeyRecord } from '../state/keys.ts'
 import { transactionName } from '../state/row-keys.ts'
-import { type ReplyContent, type Responder, rejected } from './commands.ts'
+import type { Blocker } from '../state/transactions.ts'
+import { isMultiGroup, type ReplyContent, type Responder, rejected } from './commands.ts'
 import type { ReplicaView } from './replica-view.ts'
 
 /** `unknown` means that the anchor has no record or did not reply. */
@@ -40,11 +42,16 @@ interface BlockingTransaction {
 
 /** The maximum number of requests per group that wait for transactions. */
 const WAITING_MAX = 10_000
+/** A group with this many commands in one tick will probably have another soon. */
+const BUSY_COMMANDS_MIN = 3
 const RETRY_LATER = { waitMs: 100 } as const
 
 /**
  * Requests of one group that are blocked by an intent. A write waits until the intent is resolved.
  * A read first queries the transaction's status, which usually determines the value.
+ *
+ * While no request is blocked, a busy group defers RESOLVE until its next command or tick, so that
+ * it needs no log entry of its own.
  */
 export class IntentWaits {
   readonly #replica: Pick<ReplicaView, 'group' | 'isLeader' | 'state'>
@@ -52,6 +59,11 @@ export class IntentWaits {
   readonly #now: () => number
   readonly #blocking = new Map<string, BlockingTransaction>()
   #count = 0
+  /** The decisions from RESOLVE commands that have arrived but are not applied yet. */
+  readonly #decisions = new WeakMap<PreparedPart, TransactionStatus>()
+  #deferred: (() => void)[] = []
+  #commandsInTick = 0
+  #isBusy = false
 
   constructor(
     replica: Pick<ReplicaView, 'group' | 'isLeader' | 'state'>,
@@ -65,6 +77,44 @@ export class IntentWaits {
 
   get count(): number {
     return this.#count
+  }
+
+  /**
+   * Call for each command before it is proposed. Returns true if the command is a RESOLVE that the
+   * caller should pass to `defer`. Other commands are preceded by all deferred ones.
+   */
+  onCommand(command: Command): boolean {
+    const { operation } = command
+    if (operation.type !== 'resolve') {
+      if (isMultiGroup(command)) return false
+      this.#commandsInTick++
+      this.#submitDeferred()
+      return false
+    }
+    const { transactions, locks } = this.#replica.state
+    const part = transactions.part(command)
+    if (part === undefined || this.#decisions.has(part)) return false
+    this.#decisions.set(part, operation.committed ? 'committed' : 'aborted')
+    return this.#isBusy && this.#count === 0 && !locks.hasPessimisticLocks
+  }
+
+  /** `submit` must offer the command again. It is not deferred a second time. */
+  defer(submit: () => void): void {
+    probe('replication: a RESOLVE waits for the next entry')
+    this.#deferred.push(submit)
+  }
+
+  /** Whether the transaction's RESOLVE has arrived, so that a write can follow it in the log. */
+  isResolving(blocker: Blocker): boolean {
+    const part = 'anchor' in blocker ? this.#replica.state.transactions.part(blocker) : undefined
+    return part !== undefined && this.#decisions.has(part)
+  }
+
+  #submitDeferred(): void {
+    if (this.#deferred.length === 0) return
+    const deferred = this.#deferred
+    this.#deferred = []
+    for (const submit of deferred) submit()
   }
 
   /** Calls `resume` once the transaction is resolved, unless the request has ended by then. */
@@ -84,6 +134,7 @@ export class IntentWaits {
     }
     blocking.waiting.push({ responder, resume })
     this.#count++
+    this.#submitDeferred()
   }
 
   /** Calls `answer` with the key's record, or `retry` if the read must start over. */
@@ -97,7 +148,7 @@ export class IntentWaits {
   ): void {
     const { intent } = conflict
     const { ref } = intent.part
-    this.#resolver.queryStatus(ref, (status) => {
+    const onStatus = (status: TransactionStatus): void => {
       if (responder.isExpired(this.#now())) return
       if (status === 'pending' || status === 'aborted') {
         probe('replication: a read returns the value before an intent')
@@ -107,7 +158,10 @@ export class IntentWaits {
         callbacks.answer(intent.next)
       } else if (this.#canWaitFor(ref)) this.wait(ref, responder, callbacks.retry)
       else callbacks.retry()
-    })
+    }
+    const decision = this.#decisions.get(intent.part)
+    if (decision === undefined) this.#resolver.queryStatus(ref, onStatus)
+    else onStatus(decision)
   }
 
   /**
@@ -132,6 +186,9 @@ export class IntentWaits {
 
   /** Drops expired requests and ends transactions that have blocked requests for too long. */
   tick(): void {
+    this.#isBusy = this.#commandsInTick >= BUSY_COMMANDS_MIN
+    this.#commandsInTick = 0
+    this.#submitDeferred()
     const now = this.#now()
     for (const [name, blocking] of this.#blocking) {
       const before = blocking.waiting.length
@@ -146,6 +203,7 @@ export class IntentWaits {
   }
 
   rejectAll(answer: ReplyContent): void {
+    this.#submitDeferred()
     const all = [...this.#blocking.values()]
     this.#blocking.clear()
     this.#count = 0

@@ -3,6 +3,8 @@ import { probe } from '../platform/code-probe.ts'
 import type { DiskFault } from '../platform/disk.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import type { ConfirmGroup } from '../protocol/node-messages.ts'
+import type { Result } from '../protocol/result.ts'
+import type { TransactionId } from '../protocol/transaction.ts'
 import type { Entry, Message } from '../raft/types.ts'
 import type { NodeLog } from '../storage/log.ts'
 import type { Responder, Transact } from './commands.ts'
@@ -24,6 +26,8 @@ export interface Outbox {
 }
 
 export interface TransactionDeps extends IntentResolver {
+  /** The status of a transaction. `replica` must be the confirmed leader of its anchor. */
+  outcome(replica: Replica, id: TransactionId): Result
   coordinate(replica: Replica, command: Transact, responder: Responder): void
   onLeadershipChanged(replica: Replica): void
 }
@@ -63,6 +67,7 @@ export class ReplicaHost implements ReplicaDeps {
   readonly watches: Watches
   readonly observer: ReplicaObserver | undefined
   readonly resolver: IntentResolver
+  readonly transactions: TransactionDeps
   readonly checkOperation: ReplicaDeps['checkOperation']
   readonly clusterVersion: ReplicaDeps['clusterVersion']
   readonly #options: HostOptions
@@ -83,6 +88,7 @@ export class ReplicaHost implements ReplicaDeps {
     this.log = options.log
     this.diskSpace = options.diskSpace
     this.observer = options.observer
+    this.transactions = options.transactions
     this.checkOperation = options.checkOperation
     this.clusterVersion = options.clusterVersion
     this.resolver = options.observer?.wrapResolver(options.transactions) ?? options.transactions
@@ -217,12 +223,12 @@ export class ReplicaHost implements ReplicaDeps {
   onLeadershipChanged(replica: Replica): void {
     this.counts.onLeadershipChanged(replica.group, replica.isLeader, this.clock.monotonic())
     this.readIndex.onLeadershipChanged(replica)
-    this.#options.transactions.onLeadershipChanged(replica)
+    this.transactions.onLeadershipChanged(replica)
     if (replica.isLeader) this.#options.onElected(replica.group)
   }
 
   coordinate(replica: Replica, command: Transact, responder: Responder): void {
-    this.#options.transactions.coordinate(replica, command, responder)
+    this.transactions.coordinate(replica, command, responder)
   }
 
   #scheduleTurn(): void {

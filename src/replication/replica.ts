@@ -3,6 +3,7 @@ import type { Clock } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { Placement } from '../protocol/cluster-map.ts'
 import { decodeCommand, type Operation } from '../protocol/command.ts'
+import { DECIDE_SINCE } from '../protocol/formats.ts'
 import { type GroupId, groupName, type NodeId, type ReplicaId } from '../protocol/ids.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { Entry, Index, Input, Message, Ready, Term } from '../raft/types.ts'
@@ -129,6 +130,10 @@ export class Replica implements ReplicaView {
     return damage === undefined && !installing && state.applied.index > 0
   }
 
+  get clusterVersion(): number {
+    return this.#deps.clusterVersion()
+  }
+
   get hasSeenLeader(): boolean {
     return this.#hasSeenLeader
   }
@@ -218,6 +223,10 @@ export class Replica implements ReplicaView {
     }
     const command = decodeOrReject(bytes, decodeCommand, responder)
     if (command === undefined) return
+    if (this.clusterVersion >= DECIDE_SINCE && this.intentWaits.onCommand(command)) {
+      this.intentWaits.defer(() => this.mutate(bytes, responder))
+      return
+    }
     const storedResult = lookupResult(this.state, command)
     if (storedResult !== undefined) {
       probe('replication: a retry is answered from the session')
@@ -238,7 +247,8 @@ export class Replica implements ReplicaView {
       return
     }
     const blocker = blockerOf(this.state, command.operation)
-    if (blocker !== undefined) this.#waitFor(blocker, bytes, responder)
+    if (blocker !== undefined && !this.intentWaits.isResolving(blocker))
+      this.#waitFor(blocker, bytes, responder)
     else if (isMultiGroup(command)) this.#deps.coordinate(this, command, responder)
     else {
       this.#addCommand(bytes, responder)

@@ -9,12 +9,12 @@ import type { Request } from '../protocol/request.ts'
 import { encodePosition } from '../protocol/watch.ts'
 import {
   ok,
-  outcomeReply,
   type ReplyContent,
   type Responder,
   readOutcomeRequest,
   readScan,
-  rejected
+  rejected,
+  resultReply
 } from '../replication/commands.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
@@ -417,7 +417,10 @@ export class RequestHandler implements RequestTracker {
       responder.respond(rejected('invalid_argument', 'the transaction id is malformed'))
       return
     }
-    replica.leaderReads.confirm(responder, () => responder.respond(outcomeReply(replica.state, id)))
+    replica.leaderReads.confirm(responder, () => {
+      const outcome = this.#deps.host.transactions.outcome(replica, id)
+      responder.respond(resultReply(replica.state.applied.index, outcome))
+    })
   }
 
   #scan(replica: Replica, envelope: Request, responder: Responder): void {

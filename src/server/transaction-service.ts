@@ -2,9 +2,10 @@ import type { Clock } from '../platform/clock.ts'
 import { ByteReader, ByteWriter } from '../protocol/bytes.ts'
 import { isDecisionType, operationTypeOf } from '../protocol/command.ts'
 import type { Code, RoutingCode } from '../protocol/errors.ts'
+import { DECIDE_SINCE } from '../protocol/formats.ts'
 import type { GroupId } from '../protocol/ids.ts'
-import { readResult, writeResult } from '../protocol/result.ts'
-import type { AnchoredTransaction, TransactionRef } from '../protocol/transaction.ts'
+import { type Result, readResult, writeResult } from '../protocol/result.ts'
+import type { AnchoredTransaction, TransactionId, TransactionRef } from '../protocol/transaction.ts'
 import {
   ok,
   type ReplyContent,
@@ -29,7 +30,10 @@ import {
 import { Resolver } from '../two-phase-commit/resolver.ts'
 
 const STATUS_TIMEOUT_MS = 2_000
-const ORPHAN_CHECK_MS_MAX = 1_000
+/** The interval at which a participant checks whether its older parts still have a coordinator. */
+const ORPHAN_CHECK_MS_MAX = 250
+/** Limits each check of a partition, because under overload all parts are old. */
+const ORPHAN_QUERIES_MAX = 16
 
 /** These timeouts affect only liveness; any values are safe. */
 export interface TransactionTimeouts {
@@ -71,6 +75,16 @@ export class TransactionService implements TransactionDeps {
     this.coordinator.begin(this.#anchorOf(replica), command, done)
   }
 
+  /** A transaction has no record until DECIDE, so only its coordinator knows that it is pending. */
+  outcome({ group, state }: Replica, id: TransactionId): Result {
+    const outcome = state.transactions.outcome(id)
+    const knownApplied = this.coordinator.awaitingDecision(group, id)?.knownApplied
+    if (outcome.type !== 'gone' || knownApplied === undefined) return outcome
+    // The coordinator may be running a late copy of a transaction that committed long ago.
+    const at = { knownApplied, index: state.applied.index }
+    return state.transactions.mayHaveForgotten(id, at) ? outcome : { type: 'pending' }
+  }
+
   queryStatus(ref: TransactionRef, done: (status: TransactionStatus) => void): void {
     this.resolver.queryOutcome(ref, (outcome) => done(statusOf(outcome)))
   }
@@ -103,10 +117,15 @@ export class TransactionService implements TransactionDeps {
 
   #resolveOrphans(replica: Replica): void {
     const { group, state, clock } = replica
+    const now = clock.peek()
+    let queriesLeft = replica.clusterVersion < DECIDE_SINCE ? 0 : ORPHAN_QUERIES_MAX
     for (const { ref, time: since } of state.transactions.parts()) {
       // Skip transactions that this group coordinates; the coordinator recovers those itself.
-      const isOld = ref.anchor !== group && clock.peek() - since > this.#partAgeMsMax
-      if (isOld) this.resolver.push(ref, group)
+      if (ref.anchor === group) continue
+      const ageMs = now - since
+      if (ageMs > this.#partAgeMsMax) this.resolver.push(ref, group)
+      else if (ageMs > ORPHAN_CHECK_MS_MAX && queriesLeft-- > 0)
+        this.resolver.pushIfOrphaned(ref, group)
     }
   }
 
@@ -129,6 +148,10 @@ class ReplicaAnchor implements Anchor {
 
   get group(): GroupId {
     return this.replica.group
+  }
+
+  get canDecide(): boolean {
+    return this.replica.clusterVersion >= DECIDE_SINCE
   }
 
   get term(): number {

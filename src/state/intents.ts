@@ -42,7 +42,7 @@ export interface HeldKey {
  */
 interface Lock {
   intent: Intent | undefined
-  readonly readers: Set<PreparedPart>
+  readers: Set<PreparedPart> | undefined
 }
 
 /**
@@ -153,7 +153,7 @@ export class PreparedParts {
     const lock = this.#locks.get(keyText(key))
     if (lock === undefined) return undefined
     if (access === 'read' || lock.intent !== undefined) return lock.intent?.part
-    for (const reader of lock.readers) return reader
+    for (const reader of lock.readers ?? []) return reader
     return undefined
   }
 
@@ -193,11 +193,11 @@ export class PreparedParts {
       const name = holdText(hold)
       let lock = this.#locks.get(name)
       if (lock === undefined) {
-        lock = { intent: undefined, readers: new Set() }
+        lock = { intent: undefined, readers: undefined }
         this.#locks.set(name, lock)
       }
       if (hold.type === 'write') lock.intent = { part, next: hold.next }
-      else lock.readers.add(part)
+      else lock.readers = (lock.readers ?? new Set<PreparedPart>()).add(part)
     }
   }
 
@@ -206,8 +206,8 @@ export class PreparedParts {
     const lock = this.#locks.get(name)
     assert(lock !== undefined, 'a held key is missing from the lock index')
     if (hold.type === 'write') lock.intent = undefined
-    else lock.readers.delete(part)
-    if (lock.intent === undefined && lock.readers.size === 0) this.#locks.delete(name)
+    else lock.readers?.delete(part)
+    if (lock.intent === undefined && !lock.readers?.size) this.#locks.delete(name)
   }
 }
 

@@ -104,7 +104,15 @@ export function lockText({ guard, key }: LockName): string {
   return (guard ? '\u0101' : '\u0100') + keyText(key)
 }
 
-export const transactionName = ({ session, seq }: TransactionId): string => `${session}-${seq}`
+/** One command looks its transaction up in several maps, and V8 hashes each new string again. */
+let lastNamed = { session: '', seq: 0, name: '-0' }
+
+export function transactionName({ session, seq }: TransactionId): string {
+  if (seq !== lastNamed.seq || session !== lastNamed.session) {
+    lastNamed = { session, seq, name: `${session}-${seq}` }
+  }
+  return lastNamed.name
+}
 
 export function transactionKey(
   kind: (typeof TRANSACTION_ROW)[keyof typeof TRANSACTION_ROW],

@@ -427,7 +427,7 @@ export class StateMachine {
   }
 
   #execute(
-    { session, seq, knownApplied }: Command,
+    command: Command,
     operation: SessionOperation,
     context: CommandContext
   ): Result | Blocked {
@@ -450,28 +450,48 @@ export class StateMachine {
       case 'register-node':
       case 'change-cluster':
         return this.#cluster?.run(operation) ?? NOT_SYSTEM
-      case 'transact': {
-        const [part, ...others] = operation.parts
-        if (part?.group !== this.#group || others.length > 0) return NOT_SINGLE_GROUP
-        const { idempotent } = operation
-        const work = { work: part, ...(idempotent === undefined ? {} : { idempotent }) }
-        return this.transactions.transact({ session, seq }, work, context)
-      }
-      case 'create': {
-        const at = { term: this.#applied.term, knownApplied, context }
-        if (this.#system) return NOT_A_PARTITION
-        return this.transactions.create({ session, seq }, operation, at)
-      }
-      case 'prepare': {
-        const { anchor, anchorKnownApplied: knownApplied, work } = operation
-        if (this.#system) return NOT_A_PARTITION
-        return this.transactions.prepare({ session, seq, anchor, knownApplied }, work, context)
-      }
+      case 'transact':
+      case 'create':
+      case 'prepare':
+      case 'decide':
+      case 'decline':
+        return this.#runTransaction(command, operation, context)
       case 'acquire':
       case 'renew':
       case 'release':
       case 'leave':
         return this.#system ? NOT_A_PARTITION : runLock(this, operation, context)
+      default:
+        return unreachable(operation)
+    }
+  }
+
+  #runTransaction(
+    { session, seq, knownApplied }: Command,
+    operation: Exclude<TransactionOperation, DecisionOperation>,
+    context: CommandContext
+  ): Result | Blocked {
+    if (this.#system) return operation.type === 'transact' ? NOT_SINGLE_GROUP : NOT_A_PARTITION
+    const { transactions } = this
+    const { term } = this.#applied
+    const id = { session, seq }
+    switch (operation.type) {
+      case 'transact': {
+        const { parts, idempotent } = operation
+        const work = parts[0]
+        if (work?.group !== this.#group || parts.length > 1) return NOT_SINGLE_GROUP
+        return transactions.transact(id, idempotent ? { work, idempotent } : { work }, context)
+      }
+      case 'create':
+        return transactions.create(id, operation, { term, knownApplied, context })
+      case 'prepare': {
+        const { anchor, anchorKnownApplied: knownApplied, work } = operation
+        return transactions.prepare({ session, seq, anchor, knownApplied }, work, context)
+      }
+      case 'decide':
+        return transactions.decide(id, operation, term, context)
+      case 'decline':
+        return transactions.decline(id, operation.why)
       default:
         return unreachable(operation)
     }

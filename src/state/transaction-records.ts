@@ -1,12 +1,20 @@
+import { probe } from '../platform/code-probe.ts'
 import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
-import { DIGEST_BYTES } from '../protocol/idempotency.ts'
+import { DIGEST_BYTES, type IdempotentTransaction } from '../protocol/idempotency.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_GROUPS_MAX } from '../protocol/limits.ts'
+import type { KeyResult, StoredTransactionResult, Vote } from '../protocol/result.ts'
 import { stateSlab } from '../protocol/slab.ts'
 import type { TransactionId } from '../protocol/transaction.ts'
-import type { IdempotencyId } from './idempotency-keys.ts'
+import type { IdempotencyId, IdempotencyKeys } from './idempotency-keys.ts'
 import type { MultisetHash } from './multiset-hash.ts'
-import { readTransactionKey, TRANSACTION_ROW, transactionKey, transactionName } from './row-keys.ts'
+import {
+  keyText,
+  readTransactionKey,
+  TRANSACTION_ROW,
+  transactionKey,
+  transactionName
+} from './row-keys.ts'
 import { addRows, DirtyRows, type Row, type Table } from './rows.ts'
 
 const STATES = ['pending', 'committed', 'aborted'] as const
@@ -80,6 +88,74 @@ export class TransactionRecords {
 
   addTo(hash: MultisetHash): void {
     for (const record of this.#records.values()) addRows(hash, [rowOf(record)])
+  }
+}
+
+/**
+ * Tracks the pending transactions that have an idempotency key, at their anchor. The result is
+ * stored in IdempotencyKeys by the same log entry that commits.
+ *
+ * Invariant: each key has at most one pending record.
+ */
+export class IdempotentTransactions {
+  readonly #idempotencyKeys: IdempotencyKeys
+  /**
+   * The pending transaction of each idempotency key, indexed by `keyText`. Rebuilt from the
+   * transaction records at startup.
+   */
+  readonly #pending = new Map<string, TransactionId>()
+
+  constructor(idempotencyKeys: IdempotencyKeys, records: Iterable<TransactionRecord>) {
+    this.#idempotencyKeys = idempotencyKeys
+    for (const { id, state, idempotent } of records) {
+      if (state === 'pending' && idempotent !== undefined)
+        this.#pending.set(keyText(idempotent.key), id)
+    }
+  }
+
+  /**
+   * Returns undefined if the transaction may run. Otherwise returns either the result for the
+   * client, or the id of an earlier attempt that is still pending.
+   */
+  claim(
+    idempotent: IdempotentTransaction,
+    time: number
+  ): KeyResult | StoredTransactionResult | TransactionId | undefined {
+    const claimResult = this.#idempotencyKeys.claimForTransaction(idempotent, time)
+    if (claimResult !== undefined) return claimResult
+    const other = this.#pending.get(keyText(idempotent.idempotency.key))
+    if (other !== undefined) probe('state: a transaction is retried while it is pending')
+    return other
+  }
+
+  /** Marks the transaction as pending. Requires a successful `claim` in the same log entry. */
+  begin(id: TransactionId, idempotent: IdempotentTransaction): IdempotencyId {
+    const { key, digest } = idempotent.idempotency
+    this.#pending.set(keyText(key), id)
+    this.#idempotencyKeys.begin(idempotent)
+    return { key: key.slice(), digest: digest.slice() }
+  }
+
+  commit({ id, idempotent }: TransactionRecord, votes: readonly Vote[]): void {
+    if (idempotent === undefined) return
+    this.#pending.delete(keyText(idempotent.key))
+    this.#idempotencyKeys.commit(idempotent, { ...id, votes })
+  }
+
+  abort({ idempotent }: TransactionRecord): void {
+    if (idempotent === undefined) return
+    this.#pending.delete(keyText(idempotent.key))
+    this.#idempotencyKeys.abort(idempotent)
+  }
+
+  /** Stores a one-phase commit's result. Requires a successful `claim` in the same log entry. */
+  commitOnePhase(
+    id: TransactionId,
+    idempotent: IdempotentTransaction,
+    votes: readonly Vote[]
+  ): void {
+    this.#idempotencyKeys.begin(idempotent)
+    this.#idempotencyKeys.commit(idempotent.idempotency, { ...id, votes })
   }
 }
 

@@ -5,13 +5,7 @@ import type { IdempotentTransaction } from '../protocol/idempotency.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { LockName } from '../protocol/lock.ts'
-import type {
-  AbortReason,
-  KeyResult,
-  Result,
-  StoredTransactionResult,
-  Vote
-} from '../protocol/result.ts'
+import type { AbortReason, KeyResult, Result, Vote } from '../protocol/result.ts'
 import type { KeySpan } from '../protocol/scan.ts'
 import type {
   AnchoredTransaction,
@@ -21,7 +15,7 @@ import type {
   TransactionId,
   Work
 } from '../protocol/transaction.ts'
-import type { IdempotencyId, IdempotencyKeys } from './idempotency-keys.ts'
+import type { IdempotencyKeys } from './idempotency-keys.ts'
 import {
   type HeldKey,
   type Hold,
@@ -42,7 +36,11 @@ import { MultisetHash } from './multiset-hash.ts'
 import { keyText, lockText, transactionName } from './row-keys.ts'
 import type { Row, Table } from './rows.ts'
 import type { Sessions } from './sessions.ts'
-import { type TransactionRecord, TransactionRecords } from './transaction-records.ts'
+import {
+  IdempotentTransactions,
+  type TransactionRecord,
+  TransactionRecords
+} from './transaction-records.ts'
 
 /** The outcome of a dry run: the results of the writes, and the intents and locks they need. */
 interface Evaluation {
@@ -176,6 +174,7 @@ export class Transactions {
 
   /** The prepared transaction that blocks this work. Pessimistic locks are checked separately. */
   blockerOfWork({ checks, writes }: Work): AnchoredTransaction | undefined {
+    if (this.#prepared.count === 0) return undefined
     const keyChecks = checks.filter(isKeyCheck)
     return (this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref
   }
@@ -197,7 +196,7 @@ export class Transactions {
     if (typeof evaluation === 'string') return { type: 'aborted', why: evaluation }
     if ('by' in evaluation) return evaluation
     const vote = this.#vote(evaluation, context)
-    this.#applyWrites({ ...evaluation, time: context.time, vote }, context)
+    this.#applyWrites({ holds: evaluation.holds, time: context.time, vote }, context)
     const votes = [vote]
     if (idempotent !== undefined)
       this.#idempotent.commitOnePhase({ session: id.session, seq: id.seq }, idempotent, votes)
@@ -239,6 +238,30 @@ export class Transactions {
       idempotent === undefined ? {} : { idempotent: this.#idempotent.begin(record.id, idempotent) }
     this.#records.set({ ...record, ...idempotency, state: 'pending' })
     return result
+  }
+
+  /** Commits the transaction if the anchor's part can run now. The others must be prepared. */
+  decide(
+    id: TransactionId,
+    { work, votes }: { readonly work: Work; readonly votes: readonly Vote[] },
+    term: number,
+    context: CommandContext
+  ): Result {
+    if (this.#records.get(id) !== undefined) return this.#decision(id)
+    if (this.#records.count >= RECORDS_MAX) return OVERLOADED
+    const own = this.transact(id, { work }, context)
+    if ('by' in own) return BLOCKED
+    if (own.type !== 'transacted') return own
+    const name = transactionName(id)
+    const others = votes.map(({ group }) => group)
+    this.#sessions.pin(id.session)
+    this.#records.set({ id, name, term, others, time: context.time, state: 'committed' })
+    return { type: 'transacted', votes: own.votes.concat(votes) }
+  }
+
+  /** Aborts the transaction, unless another coordinator has created its record. */
+  decline(id: TransactionId, why: AbortReason): Result {
+    return this.#records.get(id) === undefined ? { type: 'aborted', why } : this.#decision(id)
   }
 
   prepare(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
@@ -349,6 +372,14 @@ export class Transactions {
     return decision.type === 'aborted' || decision.type === 'not-run' ? ABORTED : decision
   }
 
+  /** Whether the anchor may have decided the transaction and since discarded the outcome. */
+  mayHaveForgotten(
+    id: TransactionId,
+    at: { readonly knownApplied: number; readonly index: number }
+  ): boolean {
+    return this.#sessions.isAcknowledged(id) || this.#sessions.mayBeEvicted(id, at)
+  }
+
   /** Returns undefined if the transaction may run. */
   #claim(
     idempotent: IdempotentTransaction,
@@ -423,6 +454,7 @@ export class Transactions {
     const tentative = dryRun(writes, (key) => this.read(key, context.time), own)
     if (typeof tentative === 'string') return tentative
     const { results, written } = tentative
+    if (checks.length === 0) return { results, holds: [...written.values()] }
     const reads = new Map<string, Hold>()
     for (const { key } of keyChecks) {
       const name = keyText(key)
@@ -468,74 +500,6 @@ function revisionIn({ results }: Vote): number | undefined {
 function decisionOf({ state }: TransactionRecord): Result {
   if (state === 'pending') return PENDING
   return state === 'committed' ? COMMITTED : ABORTED
-}
-
-/**
- * Tracks the pending transactions that have an idempotency key, at their anchor. The result is
- * stored in IdempotencyKeys by the same log entry that commits.
- *
- * Invariant: each key has at most one pending record.
- */
-export class IdempotentTransactions {
-  readonly #idempotencyKeys: IdempotencyKeys
-  /**
-   * The pending transaction of each idempotency key, indexed by `keyText`. Rebuilt from the
-   * transaction records at startup.
-   */
-  readonly #pending = new Map<string, TransactionId>()
-
-  constructor(idempotencyKeys: IdempotencyKeys, records: Iterable<TransactionRecord>) {
-    this.#idempotencyKeys = idempotencyKeys
-    for (const { id, state, idempotent } of records) {
-      if (state === 'pending' && idempotent !== undefined)
-        this.#pending.set(keyText(idempotent.key), id)
-    }
-  }
-
-  /**
-   * Returns undefined if the transaction may run. Otherwise returns either the result for the
-   * client, or the id of an earlier attempt that is still pending.
-   */
-  claim(
-    idempotent: IdempotentTransaction,
-    time: number
-  ): KeyResult | StoredTransactionResult | TransactionId | undefined {
-    const claimResult = this.#idempotencyKeys.claimForTransaction(idempotent, time)
-    if (claimResult !== undefined) return claimResult
-    const other = this.#pending.get(keyText(idempotent.idempotency.key))
-    if (other !== undefined) probe('state: a transaction is retried while it is pending')
-    return other
-  }
-
-  /** Marks the transaction as pending. Requires a successful `claim` in the same log entry. */
-  begin(id: TransactionId, idempotent: IdempotentTransaction): IdempotencyId {
-    const { key, digest } = idempotent.idempotency
-    this.#pending.set(keyText(key), id)
-    this.#idempotencyKeys.begin(idempotent)
-    return { key: key.slice(), digest: digest.slice() }
-  }
-
-  commit({ id, idempotent }: TransactionRecord, votes: readonly Vote[]): void {
-    if (idempotent === undefined) return
-    this.#pending.delete(keyText(idempotent.key))
-    this.#idempotencyKeys.commit(idempotent, { ...id, votes })
-  }
-
-  abort({ idempotent }: TransactionRecord): void {
-    if (idempotent === undefined) return
-    this.#pending.delete(keyText(idempotent.key))
-    this.#idempotencyKeys.abort(idempotent)
-  }
-
-  /** Stores a one-phase commit's result. Requires a successful `claim` in the same log entry. */
-  commitOnePhase(
-    id: TransactionId,
-    idempotent: IdempotentTransaction,
-    votes: readonly Vote[]
-  ): void {
-    this.#idempotencyKeys.begin(idempotent)
-    this.#idempotencyKeys.commit(idempotent.idempotency, { ...id, votes })
-  }
 }
 
 /** Evaluates `writes` without applying them. Each write sees the effects of the earlier ones. */

@@ -14,6 +14,8 @@ const PREPARE_MS = 4_000
 const RESOLVE_MS = 4_000
 /** While this many transactions are active, the coordinator takes over no orphaned ones. */
 const RUNNING_MAX = 4_096
+/** With this many resolved records, FORGET shares the entry of the anchor's next DECIDE. */
+const FORGET_BATCH_MIN = 8
 const WRONG_ANCHOR: CommandOutcome = {
   type: 'refused',
   code: 'invalid_argument',
@@ -33,6 +35,8 @@ interface ActiveTransaction {
   /** Copied from the client's command, or 0 if the transaction was taken over by `#adopt`. */
   readonly knownApplied: number
   readonly others: readonly Part[]
+  /** Whether the anchor's part runs last, in DECIDE, instead of first, in CREATE. */
+  readonly isAnchorLast: boolean
   readonly votes: (Vote | undefined)[]
   readonly callbacks: OutcomeCallback[]
   phaseStartedAt: number
@@ -62,6 +66,8 @@ export interface Anchor {
   readonly group: GroupId
   /** The current term if the replica leads, otherwise 0. */
   readonly term: number
+  /** Whether the cluster version allows DECIDE and DECLINE. */
+  readonly canDecide: boolean
   record(id: TransactionRecord['id']): TransactionRecord | undefined
   records(): Iterable<TransactionRecord>
   propose(command: Uint8Array, onOutcome: OutcomeCallback): void
@@ -85,6 +91,8 @@ export class Coordinator {
   /** Resolved transactions whose records can be deleted, by anchor. */
   readonly #forgettable = new Map<GroupId, Map<string, TransactionId>>()
   readonly #forgetMs: number
+  /** The anchors that have a FORGET in flight. */
+  readonly #forgetting = new Set<GroupId>()
   #forgetAt = 0
 
   /** `forgetMs` is the interval at which resolved records are deleted. */
@@ -123,6 +131,7 @@ export class Coordinator {
       term: anchor.term,
       knownApplied: command.knownApplied,
       others,
+      isAnchorLast: anchor.canDecide && !operation.inOrder && operation.idempotent === undefined,
       votes: others.map(() => undefined),
       callbacks: [onOutcome],
       phaseStartedAt: this.#clock.monotonic(),
@@ -133,16 +142,17 @@ export class Coordinator {
     }
     this.#running.set(name, running)
     this.counts.started++
-    const groups = others.map(({ group }) => group)
-    const work = { checks: own.checks, writes: own.writes }
-    const idempotency =
-      operation.idempotent === undefined ? {} : { idempotent: operation.idempotent }
-    const create = { type: 'create', others: groups, work, ...idempotency } as const
-    const bytes = encodeCommand({ ...command, operation: create })
-    anchor.propose(bytes, (outcome) => this.#onCreated(running, command, outcome))
+    if (!running.isAnchorLast) this.#create(running, command, own)
     // If CREATE was rejected synchronously, no PREPARE may be sent.
     if (operation.inOrder || !this.#isCurrent(running, 'preparing')) return
     while (running.sent < others.length) this.#prepareNext(running, command)
+  }
+
+  /** The transaction, if this node coordinates it in `group` and has no decision yet. */
+  awaitingDecision(group: GroupId, id: TransactionId): Pick<Command, 'knownApplied'> | undefined {
+    const running = this.#running.get(transactionName(id))
+    const isUndecided = running?.anchor.canDecide && running.phase !== 'resolving'
+    return isUndecided && running.anchor.group === group ? running : undefined
   }
 
   /** Abandons the transactions anchored in `group`. The group's next leader finishes them. */
@@ -167,6 +177,18 @@ export class Coordinator {
     }
   }
 
+  #create(running: ActiveTransaction, command: Transact, own: Part): void {
+    const { anchor, others } = running
+    const { operation } = command
+    const groups = others.map(({ group }) => group)
+    const work = { checks: own.checks, writes: own.writes }
+    const idempotency =
+      operation.idempotent === undefined ? {} : { idempotent: operation.idempotent }
+    const create = { type: 'create', others: groups, work, ...idempotency } as const
+    const bytes = encodeCommand({ ...command, operation: create })
+    anchor.propose(bytes, (outcome) => this.#onCreated(running, command, outcome))
+  }
+
   #prepareNext(running: ActiveTransaction, command: Transact): void {
     const index = running.sent++
     const { group, knownApplied, checks, writes } = running.others[index] as Part
@@ -186,6 +208,8 @@ export class Coordinator {
       if (vote) {
         running.votes[index] = vote
         this.#advance(running, command)
+      } else if (running.isAnchorLast) {
+        this.#decide(running, command, { type: 'decline', why: abortReasonOf(outcome) })
       } else this.#abort(running, abortReasonOf(outcome))
     })
   }
@@ -208,7 +232,7 @@ export class Coordinator {
   }
 
   #advance(running: ActiveTransaction, command: Transact): void {
-    if (!running.created) return
+    if (!running.created && !running.isAnchorLast) return
     const { sent, others } = running
     if (sent < others.length) {
       if (!running.votes.every((vote, i) => i >= sent || vote !== undefined)) return
@@ -224,8 +248,35 @@ export class Coordinator {
     if (votes.length < running.others.length) return
     running.phase = 'deciding'
     this.counts.preparedMs.observe(this.#endPhase(running))
+    if (running.isAnchorLast) {
+      this.#decide(running, command, {
+        type: 'decide',
+        votes,
+        work: command.operation.parts[0] as Part
+      })
+      return
+    }
     const commit = decisionCommand(running.id, { type: 'commit', term: running.term, votes })
     running.anchor.propose(commit, (outcome) => this.#onDecided(running, outcome))
+  }
+
+  /**
+   * The last-agent optimization: the anchor never prepares, which saves it an entry and its
+   * intents. Answering as soon as all parts are prepared would save a round instead. But a new
+   * leader could then decide only with all participants, so losing one could block the keys of the
+   * others.
+   */
+  #decide(running: ActiveTransaction, command: Transact, operation: TransactionOperation): void {
+    const { anchor } = running
+    running.phase = 'deciding'
+    anchor.propose(encodeCommand({ ...command, operation }), (outcome) => {
+      if (!this.#isCurrent(running, 'deciding')) return
+      const isDecided = outcome.type === 'result' && decisionOf(outcome.result) !== undefined
+      // A refusal is not a decision, because another copy of the request may have committed.
+      if (isDecided) this.#onDecided(running, outcome)
+      else this.#abort(running, abortReasonOf(outcome))
+    })
+    if ((this.#forgettable.get(anchor.group)?.size ?? 0) >= FORGET_BATCH_MIN) this.#forget(anchor)
   }
 
   #abort(running: ActiveTransaction, why: AbortReason): void {
@@ -258,8 +309,9 @@ export class Coordinator {
     const decideMs = this.#endPhase(running)
     if (decision === 'committed') this.counts.decidedMs.observe(decideMs)
     this.counts.recordDecision(decision, outcome)
-    notify(running, clientOutcome(outcome))
+    // RESOLVE goes first, so that it is ahead of the client's next request for the same keys.
     for (const { group } of running.others) this.#resolve(running, group, decision)
+    notify(running, clientOutcome(outcome))
   }
 
   /**
@@ -291,6 +343,8 @@ export class Coordinator {
       if (running.unresolved > 0) return
       this.counts.resolvedMs.observe(this.#endPhase(running))
       this.#running.delete(running.name)
+      // Recovery from a single disk takes FORGET after DECIDE as proof of a commit.
+      if (running.anchor.record(running.id) === undefined) return
       const ids = this.#forgettable.get(running.anchor.group) ?? new Map()
       ids.set(running.name, running.id)
       this.#forgettable.set(running.anchor.group, ids)
@@ -317,6 +371,7 @@ export class Coordinator {
       term: record.term,
       knownApplied: 0,
       others,
+      isAnchorLast: false,
       votes: [],
       callbacks: [],
       phaseStartedAt: now,
@@ -334,13 +389,16 @@ export class Coordinator {
   }
 
   #forget(anchor: Anchor): void {
+    if (this.#forgetting.has(anchor.group)) return
     const ids = this.#forgettable.get(anchor.group)
     const transactions = [...(ids?.values() ?? [])].slice(0, FORGET_BATCH_MAX)
     const [first] = transactions
     if (ids === undefined || first === undefined) return
     const command = decisionCommand(first, { type: 'forget', transactions })
+    this.#forgetting.add(anchor.group)
     // If FORGET is lost, a later tick finds the records and resolves them again.
     anchor.propose(command, () => {
+      this.#forgetting.delete(anchor.group)
       for (const id of transactions) ids.delete(transactionName(id))
       if (ids.size >= FORGET_BATCH_MAX) this.#forget(anchor)
     })

@@ -1,5 +1,10 @@
 import { assert } from '../platform/assert.ts'
-import { type Command, decodeCommand, operationTypeOf } from '../protocol/command.ts'
+import {
+  type Command,
+  decodeCommand,
+  type Operation,
+  operationTypeOf
+} from '../protocol/command.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { Vote } from '../protocol/result.ts'
 import type { AnchoredTransaction, TransactionId } from '../protocol/transaction.ts'
@@ -21,6 +26,12 @@ export interface ResolutionCounts {
   readonly incomplete: number
 }
 
+type CommandOf<Type> = Omit<Command, 'operation'> & {
+  readonly operation: Extract<Operation, { readonly type: Type }>
+}
+
+const DECISIONS = ['resolve', 'commit', 'abort'] as const
+
 interface UnresolvedTransaction {
   readonly id: TransactionId
   readonly anchor: GroupId
@@ -35,11 +46,14 @@ interface UnresolvedTransaction {
 export class Decisions {
   /** Maps a transaction name to whether it committed. */
   readonly #known = new Map<string, boolean>()
+  /** The type of the first command that may have created each transaction's record. */
+  readonly #createdBy = new Map<string, 'create' | 'decide'>()
 
   /** Call for each command entry in log order. Set `isCommitted` if it is surely committed. */
   add(body: Uint8Array, isCommitted: boolean): void {
+    this.#addForgotten(body)
     const aborted = new Set<string>()
-    for (const command of decisionsIn(body)) {
+    for (const command of commandsIn(body, DECISIONS)) {
       const name = transactionName(command)
       const { operation } = command
       // A RESOLVE counts even if its entry is uncommitted, because RESOLVE is sent only after the
@@ -49,6 +63,37 @@ export class Decisions {
       else if (isCommitted && operation.type === 'commit' && !aborted.has(name)) {
         this.#record(name, true)
       }
+    }
+  }
+
+  /**
+   * DECIDE commits only if its checks hold, which the log does not show. But only then does it
+   * create a record, so a later FORGET proves the commit.
+   */
+  #addForgotten(body: Uint8Array): void {
+    for (const command of commandsIn(body, ['create', 'decide', 'forget'])) {
+      const { operation } = command
+      if (operation.type === 'forget') {
+        const names = operation.transactions.map(transactionName)
+        const decided = names.filter((name) => this.#createdBy.get(name) === 'decide')
+        for (const name of decided) this.#record(name, true)
+      } else if (!this.#createdBy.has(transactionName(command))) {
+        this.#createdBy.set(transactionName(command), operation.type)
+      }
+    }
+  }
+
+  /**
+   * Keeps each DECIDE in an entry from committing a transaction that a participant has aborted.
+   * Call it before applying the entry. The entry itself may well be committed, with a failed check.
+   */
+  abortBeforeDecide(body: Uint8Array, state: StateMachine, groups: SurvivingGroups): void {
+    for (const id of commandsIn(body, ['decide'])) {
+      const { operation, knownApplied } = id
+      const others = operation.votes.map(({ group }) => group)
+      if ((this.isCommitted(id) ?? participantDecision({ id, others }, groups)) !== false) continue
+      const position = { index: state.applied.index, time: state.time, number: state.counter }
+      state.transactions.abort(id, { why: 'ended', knownApplied }, position)
     }
   }
 
@@ -62,7 +107,7 @@ export class Decisions {
    */
   contradicts(body: Uint8Array, state: StateMachine, groups: SurvivingGroups): boolean {
     const seen = new Set<string>()
-    for (const command of decisionsIn(body)) {
+    for (const command of commandsIn(body, DECISIONS)) {
       const { type } = command.operation
       const name = transactionName(command)
       const record = state.transactions.record(command)
@@ -79,16 +124,19 @@ export class Decisions {
   }
 }
 
-function* decisionsIn(body: Uint8Array): Iterable<Command> {
+function* commandsIn<Type extends Operation['type']>(
+  body: Uint8Array,
+  types: readonly Type[]
+): Iterable<CommandOf<Type>> {
   for (const bytes of decodeBody(body).commands) {
-    const type = operationTypeOf(bytes)
-    if (type === 'resolve' || type === 'commit' || type === 'abort') yield decodeCommand(bytes)
+    if (types.includes(operationTypeOf(bytes) as Type))
+      yield decodeCommand(bytes) as CommandOf<Type>
   }
 }
 
 /** The decision that another participant has applied. */
 function participantDecision(
-  { id, others }: TransactionRecord,
+  { id, others }: Pick<TransactionRecord, 'id' | 'others'>,
   groups: SurvivingGroups
 ): boolean | undefined {
   for (const group of others) {
@@ -153,14 +201,16 @@ function outcomeOf(
   return false
 }
 
-/** Whether a participant lost its writes: it has neither a prepared part nor a stored result. */
+/** Whether a participant lost its writes: it has neither a prepared part nor a stored commit. */
 function isIncomplete(
   { id, anchor, record, parts }: UnresolvedTransaction,
   groups: SurvivingGroups
 ): boolean {
   const participants = record === undefined ? [anchor] : record.others
   return participants.some((group) => {
-    return !parts.has(group) && groups.get(group)?.lookup(id.session, id.seq) === undefined
+    const memo = groups.get(group)?.lookup(id.session, id.seq)
+    const isAborted = memo?.type === 'result' && memo.result.type === 'aborted'
+    return !parts.has(group) && (memo === undefined || isAborted)
   })
 }
 

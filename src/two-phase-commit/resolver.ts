@@ -77,6 +77,17 @@ export class Resolver {
     })
   }
 
+  /**
+   * Pushes the transaction unless its anchor reports it as pending. A coordinator that fails before
+   * DECIDE leaves no record for the next leader to find.
+   */
+  pushIfOrphaned(ref: AnchoredTransaction, group: GroupId): void {
+    if (this.#queries.has(transactionName(ref))) return
+    this.queryOutcome(ref, (outcome) => {
+      if (outcome.type === 'result' && outcome.result.type !== 'pending') this.push(ref, group)
+    })
+  }
+
   #startQuery(ref: TransactionRef, callbacks: OutcomeCallback[]): void {
     const name = transactionName(ref)
     const query: Query = { current: callbacks, next: [] }

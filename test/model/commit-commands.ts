@@ -76,7 +76,8 @@ export class GroupCommands {
     const record = state.records[name]?.state
     const known = record === 'C' || record === 'A' ? record : memoOf(state, 0, name)
     if (known !== '-') return announce(state, known)
-    if (record === 'P' || this.#isOld(state, 0, c) || fault === 'full') return this.#refuse(state, c)
+    if (record === 'P' || this.#isOld(state, 0, c) || fault === 'full')
+      return this.#refuse(state, c)
     const afterAck = this.#acknowledge(state, 0, name)
     if (fault === 'check-fails' || afterAck.groups[0]?.part !== -1) {
       const { createRefusedIsAborted } = this.#rules

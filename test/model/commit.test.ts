@@ -50,8 +50,21 @@ const SCENARIOS: readonly (readonly [string, Scenario, readonly string[]])[] = [
   ['a repeat with session evictions', REPEAT_EVICTIONS, ['repeat deduplicated']],
   ['DECIDE with three groups', { ...DECIDE, others: 2 }, ['commit reported', 'forgotten']],
   ['DECIDE with a retry', { ...DECIDE, retriesAfterAbort: true }, ['retry committed']],
-  ['DECIDE with a reader', scaled({ ...DECIDE, reader: true }, { ...DECIDE_READER, evictions: true }), ['read after the reply', 'absent']],
-  ['DECIDE with combined faults', { ...scaled(LEADERS, WORST), ...DECIDE, refusals: true }, ['unreported commit', 'a tombstone']],
+  [
+    'DECIDE with a reader',
+    scaled({ ...DECIDE, reader: true }, { ...DECIDE_READER, evictions: true }),
+    ['read after the reply', 'absent']
+  ],
+  [
+    'DECIDE with combined faults',
+    { ...scaled(LEADERS, WORST), ...DECIDE, refusals: true },
+    ['unreported commit', 'a tombstone']
+  ],
+  [
+    'CREATE with a reader, beside DECIDE',
+    { ...scaled(ALONE, LEADERS), lastAgents: [1], reader: true },
+    ['absent']
+  ],
   ['DECIDE beside CREATE', { ...scaled(LEADERS, WORST), lastAgents: [0] }, ['the second leader']],
   ['combined faults', WORST, ['a late copy', 'unreported commit', 'the second leader']]
 ]

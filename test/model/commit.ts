@@ -309,18 +309,22 @@ class CommitModel implements Model<State> {
     }
   }
 
-  #queryIntent(state: State, { name, applied }: NonNullable<Reader['intent']>, to: (label: string, next: State) => void): void {
-      const { reader, groups } = state
-      const record = state.records[name]?.state ?? '-'
-      const known = record === '-' ? groups[0]?.memos[name] : record
-      if (known === '-' && this.#rules.rereadAbsent) {
-        to('reread', { ...state, reader: { ...reader, intent: undefined } })
-      } else {
-        to('query', {
-          ...state,
-          reader: withValueRead(reader, known === 'C' ? applied + 1 : applied)
-        })
-      }
+  #queryIntent(
+    state: State,
+    { name, applied }: NonNullable<Reader['intent']>,
+    to: (label: string, next: State) => void
+  ): void {
+    const { reader, groups } = state
+    const record = state.records[name]?.state ?? '-'
+    const known = record === '-' ? groups[0]?.memos[name] : record
+    if (known === '-' && this.#rules.rereadAbsent) {
+      to('reread', { ...state, reader: { ...reader, intent: undefined } })
+    } else {
+      to('query', {
+        ...state,
+        reader: withValueRead(reader, known === 'C' ? applied + 1 : applied)
+      })
+    }
     if (this.#scenario.lastAgents === undefined) return
     const read = (value: number): State => ({ ...state, reader: withValueRead(reader, value) })
     if (known === '-' && this.#commands.isCoordinating(state, name)) to('pending', read(applied))

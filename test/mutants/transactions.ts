@@ -238,8 +238,8 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/intents.ts',
-        from: 'for (const reader of lock.readers) return reader',
-        to: 'for (const reader of [...lock.readers].slice(lock.readers.size)) return reader'
+        from: 'for (const reader of lock.readers ?? []) return reader',
+        to: ''
       }
     ]
   },

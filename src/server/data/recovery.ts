@@ -259,7 +259,10 @@ class ClusterRecovery {
       try {
         if (kind !== 'command') state.skip(index, term)
         else if (this.#decisions.contradicts(data, state, states)) return
-        else state.apply(index, term, data)
+        else {
+          this.#decisions.abortBeforeDecide(data, state, states)
+          state.apply(index, term, data)
+        }
       } catch (cause) {
         if (!(cause instanceof Malformed)) throw cause
         const message = `entry ${index} of ${groupName(group)} cannot be read (${cause.message})`

@@ -15,6 +15,8 @@ const STEPS: readonly ProtocolStep[] = [
   'create',
   'prepare',
   'commit',
+  'decide',
+  'decline',
   'abort',
   'resolve',
   'forget',

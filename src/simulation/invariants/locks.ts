@@ -209,6 +209,7 @@ function fencesOf(operation: Operation): readonly LockCheck[] {
     case 'transact':
       return operation.parts.length > 1 ? [] : locksOf(operation.parts[0])
     case 'create':
+    case 'decide':
     case 'prepare':
       return locksOf(operation.work)
     default:
@@ -251,8 +252,9 @@ function releases(operation: Operation, { ticket, token }: EntryState): boolean 
 function releasesOnCommit(command: Command, { lock, dependent, holders }: LockState): boolean {
   if (lock?.guard !== true || holders[0]?.shared !== false) return false
   const { operation } = command
-  if (operation.type === 'transact') {
-    return operation.parts.some(({ checks }) => {
+  if (operation.type === 'transact' || operation.type === 'decide') {
+    const parts = operation.type === 'decide' ? [operation.work] : operation.parts
+    return parts.some(({ checks }) => {
       return checks.some((check) => check.type === 'lock' && check.token === holders[0]?.token)
     })
   }
@@ -305,6 +307,7 @@ function accessesOf(
         ? operation.parts.flatMap(accessesOfWork)
         : []
     case 'create':
+    case 'decide':
     case 'prepare':
       return happenedAt(result) === index ? accessesOfWork(operation.work) : []
     default:

@@ -155,6 +155,12 @@ export class TransactionInvariants {
       case 'commit':
         this.#onCommit(step)
         return
+      case 'decide':
+        this.#onDecide(step, operation)
+        return
+      case 'decline':
+        this.#onAnchorResult(this.#of(step.command), step.result)
+        return
       case 'abort':
         this.#onAbort(step)
         return
@@ -238,6 +244,20 @@ export class TransactionInvariants {
     parts.end(txn.name)
     this.#applyParts(txn, all)
     checkOutcomeStored(step, txn)
+  }
+
+  /** DECIDE must satisfy the rules of both CREATE and COMMIT. */
+  #onDecide(step: ExecutedCommand, { work, votes }: Of<'decide'>): void {
+    const { command, result } = step
+    const vote = result.type === 'transacted' ? result.votes[0] : undefined
+    if (vote !== undefined && this.#of(command).decision === undefined) {
+      const others = votes.map(({ group }) => group)
+      this.#onCreate(
+        { ...step, result: { type: 'prepared', vote } },
+        { type: 'create', others, work }
+      )
+    }
+    this.#onCommit(step)
   }
 
   #onAbort(step: ExecutedCommand): void {

@@ -73,6 +73,8 @@ export function transactionOperations(
       work
     }),
     fc.record({ type: fc.constant('commit' as const), term, votes: votes(arbitraries) }),
+    fc.record({ type: fc.constant('decide' as const), votes: votes(arbitraries), work }),
+    fc.record({ type: fc.constant('decline' as const), why }),
     fc.record({ type: fc.constant('abort' as const), why, knownApplied: count }),
     fc.record({ type: fc.constant('resolve' as const), committed: fc.boolean() }),
     fc.record({ type: fc.constant('forget' as const), transactions: ids })

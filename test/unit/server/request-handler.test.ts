@@ -22,6 +22,8 @@ const STEPS: readonly Operation[] = [
   { type: 'create', others: [2], work },
   { type: 'prepare', anchor: 2, anchorKnownApplied: 0, work },
   { type: 'commit', term: 1, votes: [] },
+  { type: 'decide', votes: [], work },
+  { type: 'decline', why: 'moved' },
   { type: 'abort', why: 'ended', knownApplied: 0 },
   { type: 'resolve', committed: true },
   { type: 'forget', transactions: [{ session: SESSION, seq: 1 }] },

@@ -174,25 +174,37 @@ const isCommitted = (outcomes: CommandOutcome): boolean =>
 
 const isDefinite = (outcomes: CommandOutcome): boolean => outcomes.type === 'result'
 
-test('a transaction applies exactly once in all of its groups or in none', () => {
-  let committed = 0
-  let aborted = 0
-  let unknown = 0
-  fc.assert(
-    fc.property(fc.array(act, { minLength: 20, maxLength: 120, size: 'max' }), (actions) => {
-      const run = new Run()
-      for (const next of actions) run.act(next)
-      run.finish()
-      for (const { outcomes } of run.started) {
-        if (outcomes.some(isCommitted)) committed++
-        else if (outcomes.some(isDefinite)) aborted++
-        else unknown++
-      }
-    }),
-    { numRuns: 350 }
-  )
-  // Every outcome must occur often enough for the test to mean something.
-  expect(committed, 'committed').toBeGreaterThan(100)
-  expect(aborted, 'aborted').toBeGreaterThan(100)
-  expect(unknown, 'unknown').toBeGreaterThan(20)
-})
+const PROTOCOLS: Readonly<Record<string, (term: number) => boolean>> = {
+  COMMIT: () => false,
+  DECIDE: () => true,
+  'both, by term': (term) => term % 2 === 0
+}
+
+test.each(Object.entries(PROTOCOLS))(
+  'a transaction applies once or nowhere: %s',
+  (_, canDecide) => {
+    let committed = 0
+    let aborted = 0
+    let unknown = 0
+    fc.assert(
+      fc.property(fc.array(act, { minLength: 20, maxLength: 120, size: 'max' }), (actions) => {
+        const run = new Run()
+        for (const next of actions) {
+          run.harness.canDecide = canDecide(run.harness.term)
+          run.act(next)
+        }
+        run.finish()
+        for (const { outcomes } of run.started) {
+          if (outcomes.some(isCommitted)) committed++
+          else if (outcomes.some(isDefinite)) aborted++
+          else unknown++
+        }
+      }),
+      { numRuns: 350 }
+    )
+    // Every outcome must occur often enough for the test to mean something.
+    expect(committed, 'committed').toBeGreaterThan(100)
+    expect(aborted, 'aborted').toBeGreaterThan(100)
+    expect(unknown, 'unknown').toBeGreaterThan(20)
+  }
+)

@@ -78,6 +78,7 @@ export class Harness {
   now = 0
   /** All anchors share this term. */
   term = 1
+  canDecide = false
   readonly groups: ReadonlyMap<GroupId, StateMachine>
   readonly tables = new Map<GroupId, MapTable>()
   sent: SentCommand[] = []
@@ -116,6 +117,7 @@ export class Harness {
     const term = (): number => this.term
     return {
       group,
+      canDecide: this.canDecide,
       get term() {
         return term()
       },

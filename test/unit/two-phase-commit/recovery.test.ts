@@ -133,3 +133,31 @@ test("an uncommitted end of the anchor's log proves nothing", () => {
   decisions.add(entry(ABORT), true)
   expect(decisions.isCommitted({ session: SESSION, seq: 1 })).toBe(undefined)
 })
+
+const votes = [{ group: 2, applied: 1, results: [] }]
+const DECIDE: Operation = { type: 'decide', votes, work: put('k1') }
+
+test('DECIDE in a log proves a commit only together with FORGET', () => {
+  const id = { session: SESSION, seq: 1 }
+  const forget: Operation = { type: 'forget', transactions: [id] }
+  const proofOf = (...log: readonly Operation[]): boolean | undefined => {
+    const decisions = new Decisions()
+    for (const operation of log) decisions.add(entry(operation), true)
+    return decisions.isCommitted(id)
+  }
+  expect(proofOf(DECIDE)).toBeUndefined()
+  expect(proofOf(DECIDE, forget)).toBe(true)
+  expect(proofOf(CREATE, DECIDE, ABORT, forget)).toBeUndefined()
+})
+
+test.each([
+  ['commits a prepared participant', [prepare(2)], [1, 2]],
+  ['has no effect if a participant has aborted', [prepare(2), resolve(false)], []]
+])('DECIDE at the end of a log %s', (_, participant, expected) => {
+  const groups = disk({ 1: [], 2: participant })
+  const anchor = groups.get(ANCHOR) as StateMachine
+  NOTHING.abortBeforeDecide(entry(DECIDE), anchor, groups)
+  anchor.apply(1, TERM, entry(DECIDE))
+  resolveAll(groups, NOTHING)
+  expect(written(groups)).toEqual(expected)
+})
