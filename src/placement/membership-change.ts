@@ -52,12 +52,15 @@ export class MembershipChanger {
     this.#isDamaged = isDamaged
   }
 
-  tick(): void {
-    for (const replica of this.moving) {
+  /** Returns the groups that are still moving. */
+  tick(): readonly Replica[] {
+    const { moving } = this
+    for (const replica of moving) {
       const { raft } = replica
       const isCommitted = raft.configurationIndex <= raft.commit
       if (isCommitted && raft.committedInTerm && !raft.transferring) this.#step(replica)
     }
+    return moving
   }
 
   get moving(): readonly Replica[] {

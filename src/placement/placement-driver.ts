@@ -50,7 +50,7 @@ export class PlacementDriver {
     this.#target = undefined
   }
 
-  /** Returns the next change to propose, if any. Call about once a second. */
+  /** Returns the next change to propose, if any. Call at least once a second. */
   decide(health: ClusterHealth): PlacementChange | undefined {
     return (
       this.#markDown(health) ??

@@ -32,6 +32,12 @@ const BURST_MS = 50
  * quickly.
  */
 const WAIT_MS_MAX = 100
+/**
+ * Small rows cost more CPU than their bytes suggest. A node therefore sends at most one row for
+ * each BYTES_PER_ROW of its rate limit, or ROWS_PER_SECOND_MIN if that is more.
+ */
+const BYTES_PER_ROW = 2_048
+const ROWS_PER_SECOND_MIN = 16_384
 
 /** These limits apply only to the sender, so nodes may use different values. */
 export interface SnapshotLimits {
@@ -194,9 +200,9 @@ export class SnapshotSender {
     this.#deps.limiter.enqueue(() => {
       this.#isQueued = false
       if (this.#isStopped) return 0
-      const bytes = this.#sendNext()
+      const cost = this.#sendNext()
       this.#fill()
-      return bytes
+      return cost
     })
   }
 
@@ -217,7 +223,7 @@ export class SnapshotSender {
     this.#unacknowledged.push(chunk)
     this.#unacknowledgedBytes += page.length
     this.#send(chunk)
-    return page.length
+    return this.#deps.limiter.costOf(page.length, count)
   }
 
   #send({ sequence, last, page }: Chunk): void {
@@ -282,10 +288,16 @@ export class RateLimiter {
     this.#options = options
   }
 
-  /** Calls `send` when the rate allows, possibly at once. `send` returns the bytes sent. */
+  /** Calls `send` when the rate allows, possibly at once. `send` returns its `costOf`. */
   enqueue(send: () => number): void {
     this.#waiting.push(send)
     if (!this.#isRunning) this.#run()
+  }
+
+  /** The bytes that a chunk counts as. */
+  costOf(bytes: number, rows: number): number {
+    const perRow = Math.min(BYTES_PER_ROW, this.#options.bytesPerSecond() / ROWS_PER_SECOND_MIN)
+    return Math.max(bytes, rows * perRow)
   }
 
   /** Counts bytes that bypassed the queue. */

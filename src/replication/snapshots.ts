@@ -155,6 +155,7 @@ export class Snapshots {
     if (sender === undefined) return
     const { replica, to } = sender.options
     if (replica.group === reply.group && to === reply.from) sender.onReply(reply)
+    if (reply.outcome === 'done') this.#sendMore()
   }
 
   chunk(node: NodeId, chunk: SnapshotChunk & { readonly page: Uint8Array }): void {

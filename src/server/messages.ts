@@ -175,7 +175,7 @@ export class MessageHandler {
     localTransport.up(link)
     this.#node.host.watches.refresh()
     if (hello.epoch < this.#epoch) this.#sendMap(link.peer, hello)
-    this.#sendStatus(link.peer)
+    this.sendStatus(link.peer)
   }
 
   /**
@@ -281,7 +281,7 @@ export class MessageHandler {
       if ((this.#lastReceivedAt.get(peer) ?? 0) < silentSince) {
         probe('server: closes a silent link')
         this.#transport.close(peer, 'silent')
-      } else this.#sendStatus(peer)
+      } else this.sendStatus(peer)
     }
   }
 
@@ -541,7 +541,7 @@ export class MessageHandler {
     return this.#node.membership.map?.epoch ?? 0
   }
 
-  #sendStatus(peer: PeerId): void {
+  sendStatus(peer: PeerId): void {
     const { membership, host, peerLinks, diskMonitor, time, versions } = this.#node
     const version = Math.min(versions.own, versions.of(peer) ?? 1)
     const damaged: number[] = []

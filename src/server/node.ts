@@ -222,12 +222,13 @@ export class NodeServer implements NodeComponents {
   }
 
   #createPlacementLoop(): PlacementLoop {
-    const { transport, clock } = this.#deps
+    const { transport, clock, timers } = this.#deps
     const { host, localClient, moveTracker, peerLinks, membership } = this
     return new PlacementLoop({
       self: transport.self,
       host,
       clock,
+      timers,
       localClient,
       moveTracker,
       map: () => (membership.isMember ? membership.map : undefined),
@@ -237,6 +238,10 @@ export class NodeServer implements NodeComponents {
         return host.get(group)?.damage !== undefined
       },
       hasDiskSpace: (node) => this.diskMonitor.levelOf(node) === 'ok',
+      reportToDriver: () => {
+        const leader = this.leaders.leaderOf(SYSTEM_GROUP, host.get(SYSTEM_GROUP))
+        if (leader !== undefined && peerLinks.link(leader)) this.#messages.sendStatus(leader)
+      },
       sentBytes: (group) => this.services.snapshots.sentBytes(group)
     })
   }

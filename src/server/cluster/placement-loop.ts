@@ -1,6 +1,6 @@
 import { MembershipChanger } from '../../placement/membership-change.ts'
 import { PlacementDriver } from '../../placement/placement-driver.ts'
-import type { Clock } from '../../platform/clock.ts'
+import type { Clock, Timers } from '../../platform/clock.ts'
 import { probe } from '../../platform/code-probe.ts'
 import type { ClusterMap, GroupMove } from '../../protocol/cluster-map.ts'
 import type { PlacementChange, PlacementStatus } from '../../protocol/cluster-operation.ts'
@@ -11,12 +11,23 @@ import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 
 const DECIDE_MS = 1_000
+/**
+ * While groups wait to move, the driver decides at every tick, but not within this time after a
+ * change. Every change makes all nodes save the map, and all clients fetch it.
+ */
+const AFTER_CHANGE_MS = 250
+/** A move takes at least four steps, so it also advances between ticks. */
+const STEPS_PER_TICK = 4
+const STEP_MS = 25
+/** Moves that take longer than this gain little from quick steps and decisions. */
+const SMALL_MOVE_MS_MAX = 5_000
 const TIMEOUT_MS = 5_000
 
 interface PlacementLoopDeps {
   readonly self: NodeId
   readonly host: ReplicaHost
   readonly clock: Clock
+  readonly timers: Timers
   readonly localClient: RequestRouter
   readonly moveTracker: MoveTracker
   readonly map: () => ClusterMap | undefined
@@ -24,6 +35,8 @@ interface PlacementLoopDeps {
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
   readonly sentBytes: (group: GroupId) => number
+  /** Sends this node's status to the leader of the system group now. */
+  readonly reportToDriver: () => void
 }
 
 /** The part of a node's status that describes the groups it leads. */
@@ -55,6 +68,8 @@ export class PlacementLoop {
   /** The number of groups waiting to move, as of the last decision. */
   #waiting = 0
   #isProposing = false
+  #proposedAt = Number.NEGATIVE_INFINITY
+  #reported = { summary: '', at: 0 }
 
   constructor(deps: PlacementLoopDeps) {
     this.#deps = deps
@@ -96,17 +111,36 @@ export class PlacementLoop {
     const { self, host, moveTracker, isLinked, map: latest } = this.#deps
     const map = latest()
     if (map === undefined) return
-    this.#membershipChanger.tick()
+    this.#advanceMoves(STEPS_PER_TICK)
     if (host.get(SYSTEM_GROUP)?.raft.committedInTerm !== true) {
       this.#driver.reset()
       this.#waiting = 0
       return
     }
     this.#driver.observeLinks({ map, now, isLinked })
-    if (now < this.#decideAt || this.#isProposing) return
+    const sinceChangeMs = now - this.#proposedAt
+    const isMoving = this.#waiting > 0 && sinceChangeMs < SMALL_MOVE_MS_MAX
+    const isDue = now >= this.#decideAt || (isMoving && sinceChangeMs >= AFTER_CHANGE_MS)
+    if (!isDue || this.#isProposing) return
     this.#decideAt = now + DECIDE_MS
     moveTracker.onReport(self, this.report)
     this.#decide(map, now)
+  }
+
+  /** Reports progress at once, because the driver waits for it before it starts further moves. */
+  #advanceMoves(steps: number): void {
+    const { host, clock, timers, map, reportToDriver } = this.#deps
+    if (host.isStopped) return
+    const moving = this.#membershipChanger.tick().map(({ group }) => group)
+    const summary = `${map()?.epoch} ${moving}`
+    if (summary !== this.#reported.summary) {
+      this.#reported = { summary, at: clock.monotonic() }
+      reportToDriver()
+    }
+    const isRecent = clock.monotonic() - this.#reported.at < SMALL_MOVE_MS_MAX
+    if (moving.length > 0 && isRecent && steps > 1) {
+      timers.after(STEP_MS, () => this.#advanceMoves(steps - 1))
+    }
   }
 
   #decide(map: ClusterMap, now: number): void {
@@ -122,6 +156,7 @@ export class PlacementLoop {
   /** Proposes `change` once. After a failure, the driver decides again from the unchanged map. */
   #propose(change: PlacementChange): void {
     this.#isProposing = true
+    this.#proposedAt = this.#deps.clock.monotonic()
     const operation = { type: 'change-cluster', change } as const
     const call = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
     this.#deps.localClient.call(call, { timeoutMs: TIMEOUT_MS, trace: 'steward' }, (outcome) => {

@@ -230,9 +230,11 @@ export class LocalReplicas {
         return
       }
       this.#removing.delete(group)
-      maps.updateIdentity(({ damaged }) => ({
-        damaged: damaged.filter((other) => other !== group)
-      }))
+      // Saving the identity blocks the event loop for two syncs, so it is saved only if it changes.
+      const { damaged } = this.#deps.identity()
+      if (damaged.includes(group)) {
+        maps.updateIdentity(() => ({ damaged: damaged.filter((other) => other !== group) }))
+      }
       this.#openMore()
     }
     log.commit((fault) => {

@@ -155,15 +155,18 @@ test('a replica that missed its removal does not block a move to its node', () =
   const origin = 'node1'
   const away = 'node3'
   expect(isPlacedOn(origin)).toBe(true)
+  // With one move at a time, the system group moves first and is on `origin` when the link is cut.
+  expect(requestChange(cluster, { type: 'set', settings: { movesMax: 1 } })).toBe('')
   expect(requestChange(cluster, { type: 'drain', node: 'node2' })).toBe('')
   send(away, origin)
   expect(cluster.runTo(20_000, () => replicas(away) === 2)).toBe(true)
   send(origin, away)
   const isBack = (): boolean => isPlacedOn(origin) && on(origin)?.raft.committedInTerm === true
-  expect(cluster.runTo(20_000, isBack)).toBe(true)
+  expect(cluster.sim.runWhile(cluster.sim.now + 20_000, isBack)).toBe(true)
   const heal = cluster.network.partition([origin], [away])
   expect(cluster.runTo(20_000, () => replicas(origin) === 1)).toBe(true)
   expect(replicas(away)).toBe(2)
+  expect(requestChange(cluster, { type: 'set', settings: { movesMax: 2 } })).toBe('')
   send(away, origin)
   expect(cluster.runTo(20_000, () => isPlacedOn(away))).toBe(true)
   heal()
