@@ -61,6 +61,20 @@ export class RestartableCluster {
     return this.nodes.map(({ pid }) => pid)
   }
 
+  get dataDirectories(): string[] {
+    return this.nodes.map((_, i) => join(this.#directory, `node-${i + 1}`))
+  }
+
+  /** Starts one more node, and returns its id as soon as it listens. */
+  async addNode(): Promise<string> {
+    const i = this.nodes.length
+    const own = ['--listen', '/ip4/127.0.0.1/tcp/0', '--http', '127.0.0.1:0']
+    const seeds = this.seeds.flatMap((seed) => ['--seed', seed])
+    this.#args.push(['--data', join(this.#directory, `node-${i + 1}`), ...own, ...seeds])
+    this.#start(i)
+    return (await this.#at(i).listening()).split('/p2p/')[1] ?? ''
+  }
+
   /** The cluster status that node `i` reports. */
   async status(i: number): Promise<ClusterStatus> {
     const response = await fetch(`${this.urls[i]}/v1/cluster`)
