@@ -11,7 +11,6 @@ import {
   type EvaluationOperation,
   evaluationOperationSize,
   isEvaluationKind,
-  isEvaluationType,
   readEvaluationOperation,
   writeEvaluationOperation
 } from './evaluation/operations.ts'
@@ -163,7 +162,7 @@ export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefine
  */
 export function isNodeOnlyType(type: Operation['type'] | undefined): boolean {
   if (type === 'decide' || type === 'decline') return true
-  if (isEvaluationType(type)) return true
+  if (type === 'store-batch' || type === 'sweep-pages') return true
   return type === 'create' || type === 'prepare' || type === 'expire' || isDecisionType(type)
 }
 

@@ -76,6 +76,7 @@ import type { ReplicaServices } from './data/replica-services.ts'
 import { DuplicateFilter } from './duplicate-filter.ts'
 import { type Forwarder, RedirectTracker } from './forwarding.ts'
 import type { LocalTransport } from './local-client.ts'
+import type { RedisLoader } from './redis-loader.ts'
 import { NODES_ONLY, type RequestHandler } from './request-handler.ts'
 
 /** Nodes send a status every second, so a link that is silent for this long is dead. */
@@ -104,6 +105,7 @@ export interface NodeComponents {
   readonly moveTracker: MoveTracker
   readonly peerLinks: PeerLinks
   readonly placementLoop: PlacementLoop
+  readonly redis: RedisLoader
   readonly requestHandler: RequestHandler
   readonly services: ReplicaServices
   readonly time: ClusterClock
@@ -236,7 +238,8 @@ export class MessageHandler {
         throw new Malformed(`clients may not send frames of kind ${frame.kind}`)
       else {
         this.#lastReceivedAt.set(peer, this.#node.host.clock.monotonic())
-        this.#onNodeFrame(peer, frame, bytes, channel)
+        if (frame.kind === FRAME.redis) this.#node.redis.onFrame(peer, frame.body)
+        else this.#onNodeFrame(peer, frame, bytes, channel)
       }
     } catch (error) {
       if (!(error instanceof Malformed)) throw error

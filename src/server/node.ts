@@ -42,6 +42,7 @@ import { Forwarder } from './forwarding.ts'
 import { callsUntilClosed, LocalTransport, openLocalClient } from './local-client.ts'
 import { MessageHandler, type NodeComponents } from './messages.ts'
 import type { NodeDeps } from './ports.ts'
+import { RedisLoader } from './redis-loader.ts'
 import { RequestHandler } from './request-handler.ts'
 import { RequestLog } from './request-log.ts'
 import { TransactionService } from './transaction-service.ts'
@@ -78,6 +79,7 @@ export class NodeServer implements NodeComponents {
   readonly forwarder: Forwarder
   readonly leaders = new LeaderTable()
   readonly moveTracker = new MoveTracker()
+  readonly redis: RedisLoader = new RedisLoader(this, () => this.#deps)
   readonly services: ReplicaServices
   readonly linkLog: LinkLog
   readonly requestLog: RequestLog
@@ -261,6 +263,7 @@ export class NodeServer implements NodeComponents {
       requestLog: this.requestLog,
       host,
       scans: this.services.scans,
+      redis: this.redis,
       map: () => this.membership.map,
       view: (from) => this.#encodedView(from),
       placementStatus: (from) => this.#encodedPlacementStatus(from),
@@ -448,6 +451,7 @@ export class NodeServer implements NodeComponents {
     }
     this.#learnFromSystemGroup()
     this.localReplicas.tick(now)
+    this.redis.service?.tick(now)
     if (!this.#stopping) this.placementLoop.tick(now)
     if (!this.#stopping) this.transactions.tick(this.host)
     if (!this.#stopping) this.#registration.tick(this.#location())

@@ -29,6 +29,7 @@ import {
   SCAN_PAGE_BOUNDS
 } from './admission-control.ts'
 import type { Caller } from './cluster/peer-links.ts'
+import type { RedisLoader } from './redis-loader.ts'
 import type { RequestLog } from './request-log.ts'
 
 /** Handling this many body bytes costs about as much as one small request. */
@@ -68,6 +69,7 @@ interface Arrival {
 interface RequestHandlerDeps {
   readonly host: ReplicaHost
   readonly scans: Scans
+  readonly redis: Pick<RedisLoader, 'intercepts'>
   map(): ClusterMap | undefined
   /** Returns the ClusterView encoded for `from`, or undefined if there is no map yet. */
   view(from: PeerId): Uint8Array | undefined
@@ -340,7 +342,7 @@ export class RequestHandler implements RequestTracker {
 
   /** Returns the request's limiter, or undefined if it bypasses admission, as map queries do. */
   #limiterOf({ kind, group, body }: Request): AdmissionLimiter | undefined {
-    if (kind === 'get') return this.#reads
+    if (kind === 'get' || kind === 'evaluate') return this.#reads
     if (kind === 'scan') return this.#scans
     if (kind !== 'mutate' || group === SYSTEM_GROUP) return undefined
     // Transaction decisions and lock maintenance bypass the limit: they unblock other requests.
@@ -391,7 +393,13 @@ export class RequestHandler implements RequestTracker {
     if (kind === 'basis') responder.respond(ok(replica.state.applied.index, EMPTY))
     else if (kind === 'mutate' && this.#isSessionTableFull(replica, responder))
       responder.respond(tooManySessions(replica))
-    else if (kind === 'mutate') replica.mutate(body, responder)
+    else if (!this.#deps.redis.intercepts(replica, request, responder))
+      this.#serveOn(replica, request, responder)
+  }
+
+  #serveOn(replica: Replica, request: Request, responder: ActiveRequest): void {
+    const { kind, body } = request
+    if (kind === 'mutate') replica.mutate(body, responder)
     else if (kind === 'outcome') this.#outcome(replica, body, responder)
     else if (kind === 'scan') this.#scan(replica, request, responder)
     else if (kind === 'position') this.#position(replica, responder)

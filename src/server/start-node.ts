@@ -47,6 +47,7 @@ import {
   type NodeOptions,
   TemporaryFailure
 } from './options.ts'
+import type { NodeDeps } from './ports.ts'
 
 const KEY_FILE = 'node.key'
 
@@ -105,6 +106,7 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
       http: http === undefined ? '' : announcedHttp(http.url, transport.addresses()),
       zone: checked.zone,
       slowMs: checked.slowMs,
+      loadRedis,
       onRemoved: (reason) => lifecycle.stopAfterRemoval(reason),
       fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)
     })
@@ -131,6 +133,11 @@ async function prepareStart(options: NodeOptions, logger: Logger): Promise<Check
   checkDataDirectory(checked.data)
   createDataDirectory(checked.data)
   return checked
+}
+
+const loadRedis: NodeDeps['loadRedis'] = async (onLoaded) => {
+  const { RedisService } = await import('../redis/service.ts')
+  onLoaded((deps) => new RedisService(deps, []))
 }
 
 function logOpened(

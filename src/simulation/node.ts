@@ -1,6 +1,7 @@
 import { DiskFault } from '../platform/disk.ts'
 import { isError } from '../platform/errors.ts'
 import { type Logger, silentLogger } from '../platform/logger.ts'
+import { RedisService } from '../redis/service.ts'
 import type { ReplicaObserver } from '../replication/ports.ts'
 import type { FormationOptions } from '../server/cluster/membership.ts'
 import { isPermanentFault } from '../server/fault-guard.ts'
@@ -243,6 +244,7 @@ export class SimulatedNode {
       http: this.http,
       zone: this.zone,
       slowMs,
+      loadRedis: (onLoaded) => onLoaded((deps) => new RedisService(deps, [])),
       observer: observer?.(this),
       onRemoved: (reason) => this.#server?.stop(() => fatal(reason)),
       fatal

@@ -32,7 +32,7 @@ export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
   'src/node/index.ts',
   'src/cli/main.ts',
-  'src/redis/engine/command-table.ts',
+  'src/redis/remote-call.ts',
   'src/cli/keys/lock-watchdog.ts',
   'src/cli/node/dev-member.ts'
 ]

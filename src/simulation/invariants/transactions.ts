@@ -1,4 +1,5 @@
 import { type Command, decodeCommand, sessionOf } from '../../protocol/command.ts'
+import type { StoreBatch } from '../../protocol/evaluation/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../protocol/ids.ts'
 import type { DataOperation } from '../../protocol/key-operation.ts'
 import type { KeyResult, Result, Vote } from '../../protocol/result.ts'
@@ -142,6 +143,9 @@ export class TransactionInvariants {
       case 'once':
         this.#onWrite(step, operation.operation)
         return
+      case 'store-batch':
+        this.#onBatch(step, operation)
+        return
       case 'transact':
         this.#onTransact(step, operation)
         return
@@ -183,6 +187,19 @@ export class TransactionInvariants {
     const part: Part = { checks: [], changes: [change], written: new Set([change.key]) }
     this.#checkFree(parts, transactionName(command), part)
     this.keys.record(part.changes)
+  }
+
+  /** A batch of Redis commands must satisfy the rules of a transaction in one group. */
+  #onBatch({ parts, command, result }: ExecutedCommand, batch: StoreBatch): void {
+    if (result.type !== 'written') return
+    const { reads, writes, revisions } = batch
+    const overwritten = writes.map(({ key }, at) => ({ key, revision: revisions[at] ?? 0 }))
+    const checks = [...reads, ...overwritten].map((read): Check => ({ type: 'revision', ...read }))
+    const deleted = { type: 'deleted', revision: result.revision } as const
+    const results = writes.map(({ type }) => (type === 'delete' ? deleted : result))
+    const part = partOf({ checks, writes }, results)
+    this.#checkFree(parts, 'a batch', part)
+    this.#applyParts(this.#of(command), [part])
   }
 
   #onTransact(
@@ -461,7 +478,8 @@ function changeOf(operation: DataOperation, result: KeyResult): KeyChange | unde
     case 'written':
     case 'counted': {
       const { revision } = result
-      const hasTtl = 'ttlMs' in operation && operation.ttlMs !== undefined
+      const expires = operation.type === 'put' && operation.paged?.expiresAt !== undefined
+      const hasTtl = expires || ('ttlMs' in operation && operation.ttlMs !== undefined)
       return { key, revision, exists: true, hasTtl }
     }
     case 'deleted':

@@ -1,0 +1,89 @@
+import type { Argv, Blocked } from '../engine/command.ts'
+import type { ByteString, Reply } from '../engine/reply.ts'
+import type { RedisKey } from '../key-layout.ts'
+
+/** Revision 0 means that the key is absent. */
+export interface WatchedKey extends RedisKey {
+  readonly revision: number
+}
+
+/** The unit of atomic evaluation: one command, or the commands of one `MULTI`. */
+export interface Call {
+  readonly database: number
+  readonly commands: readonly Argv[]
+  /** Empty if the caller may use all keys. */
+  readonly principal: string
+  /** Present exactly if the call is a transaction. */
+  readonly watched: readonly WatchedKey[] | undefined
+  /** Present if the call continues a blocking command, whose `retry` is then its only command. */
+  readonly resumes: Blocked | undefined
+  /** The values of the inputs that earlier attempts were missing, by `inputName`. */
+  readonly inputs: ReadonlyMap<string, Reply> | undefined
+}
+
+/** Something from outside the partition that the node of the connection must supply. */
+export type Input =
+  /** A catalog entry, which is first stored if `value` is given. */
+  | { readonly type: 'catalog'; readonly name: string; readonly value: ByteString | undefined }
+  /** The keys of a database that match a glob pattern. */
+  | { readonly type: 'keys'; readonly database: number; readonly pattern: ByteString }
+
+export interface Message {
+  readonly channel: ByteString
+  readonly payload: ByteString
+  readonly isSharded: boolean
+  /** The position in a transaction's reply that gets the number of receivers. */
+  readonly replyIndex?: number | undefined
+}
+
+export interface Completed {
+  readonly type: 'completed'
+  readonly reply: Reply
+  /** To be published now that the call has taken effect. */
+  readonly messages: readonly Message[]
+  readonly hasChangedCatalog: boolean
+}
+
+export interface Waiting {
+  readonly type: 'waiting'
+  readonly blocked: Blocked
+  /** The revisions of `blocked.keys`. */
+  readonly revisions: readonly number[]
+  /** The group time and the applied index of the evaluation. */
+  readonly time: number
+  readonly applied: number
+}
+
+/** Why a call could not be evaluated. It has had no effect. */
+export type Obstacle =
+  | Input
+  /** The node of the connection must evaluate the call, usually because it spans partitions. */
+  | { readonly type: 'elsewhere' }
+  /** A transaction holds the key, or its expiry is not committed yet. */
+  | { readonly type: 'held'; readonly storedKey: ByteString }
+  /** The database must get its placement first. */
+  | { readonly type: 'unplaced'; readonly database: number }
+
+export type Outcome = Completed | Waiting | Obstacle
+
+export const NO_MESSAGES: readonly Message[] = []
+export const ELSEWHERE: Obstacle = { type: 'elsewhere' }
+
+export function newCall(database: number, commands: readonly Argv[], principal: string): Call {
+  return {
+    database,
+    commands,
+    principal,
+    watched: undefined,
+    resumes: undefined,
+    inputs: undefined
+  }
+}
+
+export function completed(reply: Reply): Completed {
+  return { type: 'completed', reply, messages: NO_MESSAGES, hasChangedCatalog: false }
+}
+
+export function inputName(input: Input): string {
+  return input.type === 'catalog' ? `catalog ${input.name}` : `${input.database} ${input.pattern}`
+}

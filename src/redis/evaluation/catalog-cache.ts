@@ -1,0 +1,37 @@
+import type { Clock } from '../../platform/clock.ts'
+import type { ByteString } from '../engine/reply.ts'
+import { BoundedCache } from './bounded-cache.ts'
+
+const BYTES_MAX = 32 * 1024 * 1024
+/** A node that misses the announcement of a change uses the old entry for at most this long. */
+const AGE_MS_MAX = 10_000
+/** Calls that arrive this soon after a change may carry entries that were read before it. */
+const SETTLE_MS = 250
+
+/** The scripts and function libraries that calls have brought to this node. */
+export class CatalogCache {
+  readonly #clock: Clock
+  readonly #entries = new BoundedCache<{ value: ByteString; expiresAt: number }>(BYTES_MAX)
+  #settledAt = Number.NEGATIVE_INFINITY
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** `now` is monotonic. */
+  get(name: string, now: number): ByteString | undefined {
+    const entry = this.#entries.get(name)
+    return entry !== undefined && now < entry.expiresAt ? entry.value : undefined
+  }
+
+  set(name: string, value: ByteString): void {
+    const now = this.#clock.monotonic()
+    if (now < this.#settledAt || this.get(name, now) === value) return
+    this.#entries.set(name, { value, expiresAt: now + AGE_MS_MAX }, value.length + 128)
+  }
+
+  clear(): void {
+    this.#entries.clear()
+    this.#settledAt = this.#clock.monotonic() + SETTLE_MS
+  }
+}

@@ -1,0 +1,160 @@
+import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../engine/arguments.ts'
+import type { Argv, Blocked, CommandSpec, DataCommand } from '../engine/command.ts'
+import { DATA_COMMANDS } from '../engine/command-table.ts'
+import { type ByteString, isTagged, OK, type Reply, statusReply } from '../engine/reply.ts'
+import { DATABASES } from '../engine/rows.ts'
+import type { CallContext, ContextCommand } from './context.ts'
+
+/** What the commands of this file need in addition to the context of scripts. */
+export interface DatabaseContext extends CallContext {
+  random(): number
+  /** The matching keys as of some moment shortly before the call, with the call's own changes. */
+  listKeys(database: number, pattern: ByteString): readonly ByteString[]
+  clearDatabase(database: number): void
+  publish(channel: ByteString, payload: ByteString, isSharded: boolean): void
+}
+
+type Run = (context: DatabaseContext, argv: Argv) => Reply | Blocked
+
+export type Command = { readonly isReadOnly: boolean } & (
+  | { readonly type: 'data'; readonly spec: DataCommand }
+  | { readonly type: 'context'; readonly spec: CommandSpec & { readonly run: Run } }
+)
+
+export interface ScanOptions {
+  readonly cursor: string
+  readonly pattern: ByteString
+  readonly count: number
+  readonly type: string | undefined
+}
+
+const READ = ['readonly']
+const WRITE = ['write']
+const PUBLISH = ['pubsub', 'may_replicate', 'fast']
+
+/**
+ * The forms that these commands have inside `MULTI` and scripts. On their own, the commands that
+ * cover a database or publish a message are run by executor/node-commands.ts.
+ */
+const DATABASE_COMMANDS: readonly (readonly [
+  name: string,
+  group: string,
+  arity: number,
+  flags: readonly string[],
+  run: Run
+])[] = [
+  ['keys', 'generic', 2, READ, (context, argv) => keysOf(context, argv[1])],
+  ['scan', 'generic', -2, READ, scan],
+  ['randomkey', 'generic', 1, READ, randomKey],
+  ['dbsize', 'server', 1, READ, (context) => keysOf(context).length],
+  ['flushdb', 'server', -1, WRITE, flush],
+  ['flushall', 'server', -1, WRITE, flush],
+  ['time', 'server', 1, ['fast'], time],
+  ['publish', 'pubsub', 3, PUBLISH, (context, argv) => publish(context, argv, false)],
+  ['spublish', 'pubsub', 3, PUBLISH, (context, argv) => publish(context, argv, true)],
+  ['select', 'connection', 2, ['fast'], select],
+  ['ping', 'connection', -1, ['fast'], ping],
+  ['echo', 'connection', 2, ['fast'], (_, argv) => argv[1] ?? null]
+]
+
+/** All commands that can be part of a call. */
+export class CommandTable {
+  readonly specs = new Map<string, CommandSpec>()
+  /** By the name in lower and in upper case, so that most lookups convert nothing. */
+  readonly #commands = new Map<string, Command>()
+
+  constructor(scriptCommands: readonly ContextCommand[]) {
+    for (const spec of DATA_COMMANDS.values()) {
+      this.#add({ type: 'data', spec, isReadOnly: spec.flags.includes('readonly') })
+    }
+    for (const spec of scriptCommands) {
+      this.#add({ type: 'context', spec, isReadOnly: spec.flags.includes('readonly') })
+    }
+    for (const [name, group, arity, flags, run] of DATABASE_COMMANDS) {
+      const spec = { name, group, arity, flags, keys: [0, 0, 0], run } as const
+      this.#add({ type: 'context', spec, isReadOnly: flags !== WRITE })
+    }
+  }
+
+  find(name: ByteString = ''): Command | undefined {
+    return this.#commands.get(name) ?? this.#commands.get(name.toLowerCase())
+  }
+
+  #add(command: Command): void {
+    const { name } = command.spec
+    this.specs.set(name, command.spec)
+    this.#commands.set(name, command).set(name.toUpperCase(), command)
+  }
+}
+
+export function parseScan(argv: Argv): ScanOptions {
+  const reader = new ArgumentReader(argv, 1)
+  const cursor = reader.next()
+  if (!/^\d{1,20}$/.test(cursor)) fail('ERR invalid cursor')
+  let pattern = '*'
+  let count = 10
+  let type: string | undefined
+  while (reader.remaining > 0) {
+    if (reader.accept('match')) pattern = reader.next()
+    else if (reader.accept('count')) count = integer(reader.next())
+    else if (reader.accept('type')) type = reader.next().toLowerCase()
+    else fail(SYNTAX_ERROR)
+  }
+  return count < 1 ? fail(SYNTAX_ERROR) : { cursor, pattern, count, type }
+}
+
+/** Returns the databases that `FLUSHDB` or `FLUSHALL` empties. */
+export function parseFlush(argv: Argv, selected: number): readonly number[] {
+  const reader = new ArgumentReader(argv, 0)
+  const isAll = reader.next().toLowerCase() === 'flushall'
+  reader.acceptAny(['sync', 'async'])
+  reader.end()
+  return isAll ? Array.from({ length: DATABASES }, (_, index) => index) : [selected]
+}
+
+export function isStatus(reply: Reply, text: string): boolean {
+  return isTagged(reply) && reply.kind === 'status' && reply.text === text
+}
+
+function keysOf(context: DatabaseContext, pattern = '*'): readonly ByteString[] {
+  return context.listKeys(context.database, pattern)
+}
+
+function scan(context: DatabaseContext, argv: Argv): Reply {
+  const { pattern, type } = parseScan(argv)
+  const keys = keysOf(context, pattern)
+  if (type === undefined) return ['0', keys]
+  return ['0', keys.filter((key) => isStatus(context.run(['type', key]), type))]
+}
+
+function randomKey(context: DatabaseContext): Reply {
+  const keys = keysOf(context)
+  return keys[Math.floor(context.random() * keys.length)] ?? null
+}
+
+function flush(context: DatabaseContext, argv: Argv): Reply {
+  for (const database of parseFlush(argv, context.database)) context.clearDatabase(database)
+  return OK
+}
+
+function time({ nowMs }: DatabaseContext): Reply {
+  return [`${Math.floor(nowMs / 1_000)}`, `${(nowMs % 1_000) * 1_000}`]
+}
+
+/** The message is sent after the commit, so its receivers cannot be counted yet. */
+function publish(context: DatabaseContext, argv: Argv, isSharded: boolean): Reply {
+  const [, channel = '', payload = ''] = argv
+  context.publish(channel, payload, isSharded)
+  return 0
+}
+
+function select(context: DatabaseContext, [, index = '']: Argv): Reply {
+  const database = integer(index)
+  if (database < 0 || database >= DATABASES) fail('ERR DB index is out of range')
+  context.database = database
+  return OK
+}
+
+function ping(_: DatabaseContext, argv: Argv): Reply {
+  return argv.length > 2 ? failArity('ping') : (argv[1] ?? statusReply('PONG'))
+}

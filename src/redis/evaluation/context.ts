@@ -1,0 +1,52 @@
+import type { Argv, Blocked, CommandSpec } from '../engine/command.ts'
+import type { ByteString, Reply } from '../engine/reply.ts'
+
+/**
+ * Ends the evaluation of a call and discards its writes. Nothing but the evaluator may catch it,
+ * not even `pcall`. It is no `Error`, because capturing a stack would cost more than most commands.
+ */
+export class Interruption<Reason = unknown> {
+  readonly reason: Reason
+
+  constructor(reason: Reason) {
+    this.reason = reason
+  }
+}
+
+/** Scripts and function libraries: named values that the whole cluster shares. */
+export interface Catalog {
+  /** Reads through the node's cache, which is cleared when the catalog changes. */
+  cached(name: string): ByteString | undefined
+  /** Makes sure that the entry is stored. A name must always be given the same value. */
+  ensure(name: string, value: ByteString): void
+  /** Reads as part of the call's transaction. This is slower than `cached`. */
+  read(name: string): ByteString | undefined
+  /** Writes as part of the call's transaction. `undefined` deletes the entry. */
+  write(name: string, value: ByteString | undefined): void
+}
+
+/**
+ * All that a command may use. A call can be evaluated several times and on any node, so it must
+ * have no other effects. Every method may throw an Interruption.
+ */
+export interface CallContext {
+  /** The selected database. A script that changes it must restore it. */
+  database: number
+  /** Constant during the call. */
+  readonly nowMs: number
+  readonly catalog: Catalog
+  /** The time for which this call has been running. */
+  elapsedMs(): number
+  /** Looks up a command that `run` accepts, by its name in any case. */
+  commandOf(name: ByteString): CommandSpec | undefined
+  /** Runs a command without blocking. Errors, such as a wrong arity, are returned as replies. */
+  run(argv: Argv): Reply
+  /** Discards the writes of the whole call and answers it with this error. */
+  abort(errorText: ByteString): never
+}
+
+/** A command that needs more than the keys of a database, such as `EVAL`. */
+export interface ContextCommand extends CommandSpec {
+  /** The arity has been checked. It may throw a `ReplyError`. */
+  run(context: CallContext, argv: Argv): Reply | Blocked
+}

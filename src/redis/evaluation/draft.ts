@@ -1,0 +1,213 @@
+import type { Random } from '../../platform/random.ts'
+import type { KeyRevision } from '../../protocol/evaluation/operations.ts'
+import {
+  NO_PAGES,
+  type PageChange,
+  type PageSet,
+  pageDifference
+} from '../../protocol/evaluation/pages.ts'
+import { type GroupId, hex } from '../../protocol/ids.ts'
+import { type DataOperation, dataOperationSize } from '../../protocol/key-operation.ts'
+import { KEY_BYTES_MAX } from '../../protocol/limits.ts'
+import { type ByteString, errorReply } from '../engine/reply.ts'
+import type { DatabaseRows, Head } from '../engine/rows.ts'
+import type { KeyLayout } from '../key-layout.ts'
+import { completed } from './call.ts'
+import { Interruption } from './context.ts'
+
+/** `undefined` stands for a page that does not exist. */
+export type PageMap = Map<number, Uint8Array | undefined>
+
+/** The committed state of a key. Its pages cannot change while it has this revision. */
+export interface CommittedKey extends KeyRevision {
+  readonly storedKey: ByteString
+  readonly head: Head | undefined
+  readonly pageSet: PageSet
+  /** The pages that have been loaded. */
+  pages: PageMap | undefined
+}
+
+/** The committed rows below a draft. Both methods may throw an Interruption. */
+export interface RowSource {
+  /** The group time at which the rows are read, and the applied index if they are local. */
+  readonly time: number
+  readonly applied: number
+  load(storedKey: ByteString, group: GroupId): CommittedKey
+  loadPage(owner: CommittedKey, page: number): Uint8Array | undefined
+}
+
+/** The new state of a key. */
+export interface KeyEdit {
+  head: Head | undefined
+  pageSet: PageSet
+  /** Holds the pages that are not in `pages`. After a rename it is another key. */
+  pageOwner: CommittedKey | undefined
+  pages: PageMap | undefined
+}
+
+export interface DraftKey {
+  readonly committed: CommittedKey
+  edit: KeyEdit | undefined
+}
+
+export interface Changes {
+  readonly reads: readonly KeyRevision[]
+  readonly writes: readonly DataOperation[]
+  /** The keys of `writes`. */
+  readonly written: readonly DraftKey[]
+  /** An upper bound of the size in the log, and in the response to a watch. */
+  readonly bytes: number
+}
+
+/** Uncommitted changes to keys and pages, with a record of all keys that were read. */
+export class Draft {
+  readonly #source: RowSource
+  readonly #layout: KeyLayout
+  readonly #random: Random
+  /** By database and Redis key. */
+  readonly #keys: Map<ByteString, DraftKey>[] = []
+  readonly #databases: DatabaseRows[] = []
+  /** The edits at the savepoint, for the keys that have changed since. */
+  readonly #saved = new Map<DraftKey, KeyEdit | undefined>()
+
+  constructor(source: RowSource, layout: KeyLayout, random: Random) {
+    this.#source = source
+    this.#layout = layout
+    this.#random = random
+  }
+
+  database(index: number): DatabaseRows {
+    this.#databases[index] ??= this.#openDatabase(index)
+    return this.#databases[index]
+  }
+
+  committedRevision(database: number, key: ByteString): number {
+    return this.#find(database, key).committed.revision
+  }
+
+  setSavepoint(): void {
+    this.#saved.clear()
+  }
+
+  rollBack(): void {
+    for (const [key, edit] of this.#saved) key.edit = edit
+    this.#saved.clear()
+  }
+
+  changes(): Changes {
+    const reads: KeyRevision[] = []
+    const writes: DataOperation[] = []
+    const written: DraftKey[] = []
+    let bytes = 0
+    for (const draftKey of this.#keys.flatMap((keys) => [...keys.values()])) {
+      const { committed, edit } = draftKey
+      bytes += committed.key.length + 10
+      if (edit === undefined || (edit.head ?? committed.head) === undefined) reads.push(committed)
+      else {
+        const write = writeOf(committed.key, edit)
+        bytes += dataOperationSize(write)
+        writes.push(write)
+        written.push(draftKey)
+      }
+    }
+    return { reads, writes, written, bytes }
+  }
+
+  #openDatabase(database: number): DatabaseRows {
+    return {
+      head: (key) => {
+        const { committed, edit } = this.#find(database, key)
+        if (edit === undefined) return committed.head
+        const expiresAtMs = edit.head?.expiresAtMs ?? Number.POSITIVE_INFINITY
+        return expiresAtMs > this.#source.time ? edit.head : undefined
+      },
+      setHead: (key, head) => {
+        const edit = this.#edit(database, key)
+        edit.head = head
+        if (!head?.isEncoded) dropPages(edit)
+      },
+      page: (key, page) => this.#page(this.#find(database, key), page),
+      setPage: (key, page, bytes) => {
+        const edit = this.#edit(database, key)
+        edit.pageSet ||= hex(this.#random.bytes(16))
+        edit.pages ??= new Map()
+        edit.pages.set(page, bytes)
+      },
+      dropPages: (key) => dropPages(this.#edit(database, key)),
+      move: (key, toDatabase, toKey) => {
+        const layout = this.#layout
+        if (layout.groupOf(database, key) !== layout.groupOf(toDatabase, toKey)) return false
+        const source = this.#edit(database, key)
+        const moved = { ...source }
+        source.head = undefined
+        dropPages(source)
+        Object.assign(this.#edit(toDatabase, toKey), moved)
+        return true
+      }
+    }
+  }
+
+  #find(database: number, key: ByteString): DraftKey {
+    this.#keys[database] ??= new Map()
+    const keys = this.#keys[database]
+    let found = keys.get(key)
+    if (found === undefined) {
+      const storedKey = this.#layout.storedKey(database, key)
+      if (storedKey.length > KEY_BYTES_MAX) throw keyTooLong(key, storedKey)
+      const committed = this.#source.load(storedKey, this.#layout.groupOf(database, key))
+      found = { committed, edit: undefined }
+      keys.set(key, found)
+    }
+    return found
+  }
+
+  #edit(database: number, key: ByteString): KeyEdit {
+    const found = this.#find(database, key)
+    const { committed, edit } = found
+    if (edit !== undefined && this.#saved.has(found)) return edit
+    this.#saved.set(found, edit)
+    const { head, pageSet } = committed
+    found.edit =
+      edit === undefined
+        ? { head, pageSet, pageOwner: committed, pages: undefined }
+        : { ...edit, pages: new Map(edit.pages) }
+    return found.edit
+  }
+
+  #page({ committed, edit }: DraftKey, page: number): Uint8Array | undefined {
+    if (edit?.pages?.has(page)) return edit.pages.get(page)
+    const owner = edit === undefined ? committed : edit.pageOwner
+    if (owner === undefined || owner.pageSet === '') return undefined
+    owner.pages ??= new Map()
+    if (!owner.pages.has(page)) owner.pages.set(page, this.#source.loadPage(owner, page))
+    return owner.pages.get(page)
+  }
+}
+
+function dropPages(edit: KeyEdit): void {
+  edit.pageSet = ''
+  edit.pageOwner = undefined
+  edit.pages = undefined
+}
+
+function writeOf(key: Uint8Array, edit: KeyEdit): DataOperation {
+  if (edit.head === undefined) return { type: 'delete', key }
+  const { bytes: value, expiresAtMs: expiresAt, isEncoded } = edit.head
+  if (!isEncoded && expiresAt === undefined) return { type: 'put', key, value }
+  const pageSet = isEncoded ? edit.pageSet : undefined
+  return { type: 'put', key, value, paged: { expiresAt, pageSet, pages: pageChangesOf(edit) } }
+}
+
+function pageChangesOf({ pages, pageOwner }: KeyEdit): readonly PageChange[] {
+  if (pages === undefined) return NO_PAGES
+  return Array.from(pages, ([page, bytes]) => {
+    const stored = pageOwner?.pages?.get(page)
+    return stored && bytes ? pageDifference(page, stored, bytes) : { page, bytes }
+  })
+}
+
+function keyTooLong(key: ByteString, storedKey: ByteString): Interruption {
+  const max = KEY_BYTES_MAX - (storedKey.length - key.length)
+  const text = `ERR the key has ${key.length} bytes; the maximum is ${max}`
+  return new Interruption(completed(errorReply(text)))
+}

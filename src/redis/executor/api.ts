@@ -1,0 +1,53 @@
+import type { Argv, CommandSpec } from '../engine/command.ts'
+import type { ByteString, Reply } from '../engine/reply.ts'
+
+export type OnReply = (reply: Reply) => void
+
+/**
+ * The commands of one connection. They take effect and are answered in the order of the calls, so a
+ * pipeline may be submitted without waiting. Failures are error replies. No callback is called
+ * synchronously.
+ */
+export interface RedisSession {
+  /** Whose permissions apply to later calls. The empty string allows all keys. */
+  principal: string
+  /** Whether a blocking command is waiting. */
+  readonly isBlocked: boolean
+  run(database: number, argv: Argv, done: OnReply): void
+  /**
+   * Runs the commands atomically, and forgets the watched keys. The reply is an array of their
+   * replies, the null array if a watched key has changed, or an error.
+   */
+  exec(database: number, commands: readonly Argv[], done: OnReply): void
+  watch(database: number, keys: readonly ByteString[], done: OnReply): void
+  unwatch(): void
+  /** Ends a blocking command with `reply`, or as if it had timed out. False if none is waiting. */
+  unblock(reply?: Reply): boolean
+  /** Drops the commands that have not started. No callback is called afterwards. */
+  close(): void
+}
+
+/** What the Redis server of a node does for the whole cluster. */
+export interface NodeListener {
+  /** Delivers a message to this node's subscribers, and returns their number. */
+  onMessage(channel: ByteString, message: ByteString, isSharded: boolean): number
+  /** Answers `queryNodes`. */
+  onQuery(query: Argv): Reply
+}
+
+/** Runs Redis commands in the cluster. Each node has one. */
+export interface RedisExecutor {
+  /** The commands that `run` and `exec` accept, by their names in lower case. */
+  readonly commands: ReadonlyMap<string, CommandSpec>
+  openSession(): RedisSession
+  /** The stored key, by the placements that this node knows so far. */
+  storedKey(database: number, key: ByteString): Uint8Array
+  listen(listener: NodeListener): void
+  /** Collects the answers of all reachable nodes that have a listener, including this one. */
+  queryNodes(query: Argv, done: (replies: readonly Reply[]) => void): void
+  /** The cluster's `notify-keyspace-events`, or an error. */
+  keyspaceEvents(done: OnReply): void
+  setKeyspaceEvents(flags: ByteString, done: OnReply): void
+  /** Deletes the catalog entries whose names start with `prefix`. */
+  clearCatalog(prefix: string, done: OnReply): void
+}

@@ -1,0 +1,161 @@
+import { assert } from '../../platform/assert.ts'
+import { KEY_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../protocol/limits.ts'
+import { spanOfPrefix } from '../../protocol/scan.ts'
+import { toByteString, toBytes } from '../engine/byte-string.ts'
+import { matchesGlob } from '../engine/glob.ts'
+import type { ByteString, Reply } from '../engine/reply.ts'
+import { CATALOG_DATABASE, homePrefix, spreadPrefix } from '../key-layout.ts'
+import type { ExecutorDeps } from './deps.ts'
+import { CALL_OPTIONS, type Fallible, failureReply, forAll } from './partition-client.ts'
+import type { ScanPosition } from './scan-cursors.ts'
+
+export interface KeySelection {
+  readonly database: number
+  readonly pattern: ByteString
+  /** Keys that this principal may not read are left out. */
+  readonly principal: string
+}
+
+export interface KeyPage {
+  readonly keys: readonly ByteString[]
+  /** The number of keys that were read, including those that were not selected. */
+  readonly scanned: number
+  readonly next: ScanPosition | undefined
+}
+
+/** Gets the error reply if something has failed. */
+export type OnEnded = (error?: Reply) => void
+
+const SEGMENTS_IN_FLIGHT_MAX = 32
+const PAGE_BYTES_MAX = 256 * 1024
+
+/**
+ * Reads the keys of a database in segments. Segment 0 holds the keys of the home partition that
+ * have no hash tag, and segment g holds the other keys of group g. Each page is a strong read, but
+ * the pages are from different moments. Only keys with the pattern's literal prefix are read.
+ */
+export class KeyScan {
+  readonly #deps: ExecutorDeps
+  readonly #selection: KeySelection
+  readonly #prefix: ByteString
+  readonly #segments: number
+
+  constructor(deps: ExecutorDeps, selection: KeySelection) {
+    const { database, pattern } = selection
+    const { layout } = deps.settings
+    this.#deps = deps
+    this.#selection = selection
+    this.#prefix = pattern.slice(0, Math.min(pattern.search(/[*?[\\]|$/), KEY_BYTES_MAX / 2))
+    if (database === CATALOG_DATABASE) this.#segments = 1
+    else this.#segments = layout.isUnset(database) ? 0 : layout.partitions + 1
+  }
+
+  /** Passes all keys to `onKeys`, one partition's at a time. It must call `proceed` for more. */
+  forEach(onKeys: (keys: readonly ByteString[], proceed: OnEnded) => void, done: OnEnded): void {
+    let nextSegment = 0
+    let firstError: Reply | undefined
+    const read = (rest: ScanPosition | undefined, onIdle: () => void): void => {
+      const position = rest ?? { segment: nextSegment++, from: '' }
+      if (position.segment >= this.#segments || firstError !== undefined) onIdle()
+      else {
+        this.#readPage(position, SCAN_ENTRIES_MAX, (page) => {
+          const proceed: OnEnded = (error) => {
+            firstError ??= error
+            read(page.ok ? page.value.next : undefined, onIdle)
+          }
+          if (!page.ok) proceed(failureReply(page.failure))
+          else if (page.value.keys.length === 0) proceed()
+          else onKeys(page.value.keys, proceed)
+        })
+      }
+    }
+    const readers = Array.from({ length: SEGMENTS_IN_FLIGHT_MAX }, () => undefined)
+    forAll(readers, read, () => done(firstError))
+  }
+
+  /** Reads about `count` keys from `position` on. */
+  step(position: ScanPosition, count: number, done: (page: Fallible<KeyPage>) => void): void {
+    const keys: ByteString[] = []
+    let scanned = 0
+    const finish = (next?: ScanPosition): void => done({ ok: true, value: { keys, scanned, next } })
+    const readFrom = (start: ScanPosition, width: number): void => {
+      this.#readSegments(start, width, count - scanned, (pages) => {
+        if (!pages.ok) return done(pages)
+        let { segment } = start
+        for (const page of pages.value) {
+          if (scanned >= count && page.scanned > 0) return finish({ segment, from: '' })
+          keys.push(...page.keys)
+          scanned += page.scanned
+          if (page.next !== undefined) return finish(page.next)
+          segment++
+        }
+        // Most databases have no keys outside their home, so empty segments are read in parallel.
+        if (segment >= this.#segments) finish()
+        else readFrom({ segment, from: '' }, Math.min(SEGMENTS_IN_FLIGHT_MAX, 4 * width))
+      })
+    }
+    readFrom(position, 1)
+  }
+
+  /** Reads one page from each of `width` consecutive segments. */
+  #readSegments(
+    start: ScanPosition,
+    width: number,
+    count: number,
+    done: (pages: Fallible<readonly KeyPage[]>) => void
+  ): void {
+    const pages: KeyPage[] = []
+    const length = Math.min(width, this.#segments - start.segment)
+    forAll(
+      Array.from({ length }, (_, at) => at),
+      (at, onEnded) => {
+        const position = at === 0 ? start : { segment: start.segment + at, from: '' }
+        this.#readPage(position, count, (page) => {
+          if (page.ok) pages[at] = page.value
+          onEnded(page.ok ? undefined : page.failure)
+        })
+      },
+      (failure) => done(failure === undefined ? { ok: true, value: pages } : { ok: false, failure })
+    )
+  }
+
+  #readPage(
+    { segment, from }: ScanPosition,
+    count: number,
+    done: (page: Fallible<KeyPage>) => void
+  ): void {
+    const { database } = this.#selection
+    const group = segment === 0 ? this.#deps.settings.layout.homeGroup(database) : segment
+    const storedPrefix = segment === 0 ? homePrefix(database) : spreadPrefix(database)
+    const span = spanOfPrefix(new Uint8Array(toBytes(storedPrefix + this.#prefix)))
+    const scan = {
+      start: from > this.#prefix ? toBytes(storedPrefix + from) : span.start,
+      end: span.end,
+      reverse: false,
+      keysOnly: true,
+      entriesMax: Math.max(1, Math.min(count, SCAN_ENTRIES_MAX)),
+      bytesMax: PAGE_BYTES_MAX
+    }
+    const redisKey = (key: Uint8Array): ByteString =>
+      toByteString(key.subarray(storedPrefix.length))
+    const operation = { kind: 'scan', group, scan, consistency: 'strong' } as const
+    this.#deps.context.call(operation, CALL_OPTIONS, (outcome) => {
+      if (!outcome.ok) return done(outcome)
+      assert(outcome.kind === 'scan', 'a scan ends with a page')
+      const { entries, next } = outcome.page
+      const keys = entries
+        .map(({ key }) => redisKey(key))
+        .filter((key) => this.#isSelected(key, storedPrefix))
+      const rest = next && { segment, from: redisKey(next) }
+      done({ ok: true, value: { keys, scanned: entries.length, next: rest } })
+    })
+  }
+
+  #isSelected(key: ByteString, storedPrefix: ByteString): boolean {
+    const { database, pattern, principal } = this.#selection
+    const storedKey = this.#deps.settings.layout.storedKey(database, key)
+    // A plain put can store a key under the prefix at which no Redis command would look for it.
+    if (!storedKey.startsWith(storedPrefix) || !matchesGlob(pattern, key)) return false
+    return this.#deps.denial(principal, 'read', storedKey) === undefined
+  }
+}

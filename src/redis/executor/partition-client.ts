@@ -1,0 +1,184 @@
+import type { CallContext } from '../../operations/call-context.ts'
+import { assert } from '../../platform/assert.ts'
+import type { Cancel } from '../../platform/clock.ts'
+import { Malformed, utf8 } from '../../protocol/bytes.ts'
+import { type Failure, failure } from '../../protocol/errors.ts'
+import type { GroupId } from '../../protocol/ids.ts'
+import type { CallOperation, CallOutcome, RequestOptions } from '../../routing/types.ts'
+import { toByteString } from '../engine/byte-string.ts'
+import { errorReply, type Reply } from '../engine/reply.ts'
+import { type Call, completed, type Outcome } from '../evaluation/call.ts'
+import { decodeFetchedRows, type FetchedRows } from '../evaluation/fetched-rows.ts'
+import {
+  decodeOutcomes,
+  encodeProgram,
+  encodeQuery,
+  POLL_MS,
+  type Program,
+  type Query
+} from '../evaluation/messages.ts'
+import type { Settings } from '../settings.ts'
+
+/** Most Redis clients never repeat a command, so the timeout allows for several elections. */
+export const CALL_OPTIONS: RequestOptions = { timeoutMs: 10_000, queues: true }
+/** For requests that other calls may be waiting for, which must not queue behind those calls. */
+export const UNQUEUED_OPTIONS: RequestOptions = { timeoutMs: CALL_OPTIONS.timeoutMs }
+const POLL_OPTIONS: RequestOptions = { timeoutMs: POLL_MS + 1_000, admitted: true }
+/** A run joins a request only if the request stays below this size. */
+export const REQUEST_BYTES_TARGET = 512 * 1024
+const TEMPORARY_CODES = new Set(['unavailable', 'timeout', 'overloaded', 'contention', 'closed'])
+
+export type Fallible<T> =
+  | { readonly ok: true; readonly value: T }
+  | { readonly ok: false; readonly failure: Failure }
+
+/** Consecutive calls of one connection for one partition. */
+export interface Run {
+  readonly group: GroupId
+  readonly calls: readonly Call[]
+  readonly isReadOnly: boolean
+  readonly bytes: number
+  /** Receives the outcomes of the first calls. The others were not evaluated. */
+  onOutcomes(outcomes: readonly Outcome[]): void
+}
+
+interface OpenRequest {
+  readonly group: GroupId
+  readonly isReadOnly: boolean
+  readonly runs: Run[]
+  bytes: number
+}
+
+/** Sends requests to the leaders. The runs of all connections in one turn share their requests. */
+export class PartitionClient {
+  readonly #context: CallContext
+  readonly #settings: () => Settings
+  /** Writes are listed under their group, and reads under its negative. */
+  #open = new Map<number, OpenRequest>()
+
+  constructor(context: CallContext, settings: () => Settings) {
+    this.#context = context
+    this.#settings = settings
+  }
+
+  submit(run: Run): void {
+    if (this.#open.size === 0) this.#context.timers.soon(() => this.sendAll())
+    const { group, isReadOnly, bytes } = run
+    const slot = isReadOnly ? -group : group
+    const request = this.#open.get(slot)
+    if (request !== undefined && request.bytes + bytes <= REQUEST_BYTES_TARGET) {
+      request.runs.push(run)
+      request.bytes += bytes
+      return
+    }
+    this.#open.set(slot, { group, isReadOnly, runs: [run], bytes })
+    if (request !== undefined) this.#context.timers.soon(() => this.#send(request))
+  }
+
+  fetch(
+    group: GroupId,
+    query: Omit<Query & { type: 'fetch' }, 'type'>,
+    done: (rows: Fallible<FetchedRows>) => void
+  ): void {
+    const body = encodeQuery({ type: 'fetch', ...query })
+    this.#context.call({ kind: 'evaluate', group, body }, CALL_OPTIONS, (outcome) => {
+      done(decodeAnswer(outcome, decodeFetchedRows))
+    })
+  }
+
+  poll(group: GroupId, query: Query, done: (outcome: CallOutcome) => void): Cancel {
+    return this.#context.call(
+      { kind: 'await-keys', group, body: encodeQuery(query) },
+      POLL_OPTIONS,
+      done
+    )
+  }
+
+  sendAll(): void {
+    const open = this.#open
+    this.#open = new Map()
+    for (const request of open.values()) this.#send(request)
+  }
+
+  #send({ group, isReadOnly, runs }: OpenRequest): void {
+    const program = { settings: this.#settings(), runs: runs.map(({ calls }) => calls) }
+    const operation = programOperation(group, program, isReadOnly)
+    this.#context.call(operation, CALL_OPTIONS, (outcome) => {
+      const answer = decodeAnswer(outcome, decodeOutcomes)
+      if (!answer.ok) {
+        const failed = completed(failureReply(answer.failure))
+        for (const run of runs) run.onOutcomes(run.calls.map(() => failed))
+        return
+      }
+      // Runs that did not fit into the batch are submitted again first, so that none starves.
+      for (const [at, run] of runs.entries()) if (!answer.value[at]?.length) run.onOutcomes([])
+      for (const [at, outcomes] of answer.value.entries()) {
+        if (outcomes.length > 0) runs[at]?.onOutcomes(outcomes)
+      }
+    })
+  }
+}
+
+export function programOperation(
+  group: GroupId,
+  program: Program,
+  isReadOnly: boolean
+): CallOperation {
+  return isReadOnly
+    ? { kind: 'evaluate', group, body: encodeQuery({ type: 'read', program }) }
+    : { kind: 'mutate', group, operation: { type: 'evaluate', program: encodeProgram(program) } }
+}
+
+export function decodeAnswer<T>(
+  outcome: CallOutcome,
+  decode: (body: Uint8Array) => T
+): Fallible<T> {
+  if (!outcome.ok) return outcome
+  assert(outcome.kind === 'evaluate', `a Redis request has the outcome of a ${outcome.kind} call`)
+  try {
+    return { ok: true, value: decode(outcome.body) }
+  } catch (error) {
+    if (!(error instanceof Malformed)) throw error
+    const message = `the leader sent a malformed reply: ${error.message}`
+    return { ok: false, failure: failure('unknown_outcome', message, 'unknown') }
+  }
+}
+
+/** `TRYAGAIN` promises that the command had no effect. Cluster clients then repeat it. */
+export function failureReply({ code, message, outcome }: Failure): Reply {
+  const isTemporary = outcome === 'not_applied' && TEMPORARY_CODES.has(code)
+  return errorReply(toByteString(utf8(`${isTemporary ? 'TRYAGAIN' : 'ERR'} ${code}: ${message}`)))
+}
+
+/**
+ * Starts a task for each item. Calls `done` when all have ended, with the first failure if there
+ * was one.
+ */
+export function forAll<T>(
+  items: Iterable<T>,
+  start: (item: T, done: (failed?: Failure) => void) => void,
+  done: (failed: Failure | undefined) => void
+): void {
+  let pending = 1
+  let firstFailure: Failure | undefined
+  const onEnded = (failed?: Failure): void => {
+    firstFailure ??= failed
+    if (--pending === 0) done(firstFailure)
+  }
+  for (const item of items) {
+    pending++
+    start(item, onEnded)
+  }
+  onEnded()
+}
+
+export function groupBy<T>(items: Iterable<T>, groupOf: (item: T) => GroupId): Map<GroupId, T[]> {
+  const groups = new Map<GroupId, T[]>()
+  for (const item of items) {
+    const group = groupOf(item)
+    const members = groups.get(group)
+    if (members === undefined) groups.set(group, [item])
+    else members.push(item)
+  }
+  return groups
+}

@@ -1,0 +1,158 @@
+import { type Failure, failure } from '../../protocol/errors.ts'
+import type { GroupId } from '../../protocol/ids.ts'
+import { toBytes } from '../engine/byte-string.ts'
+import type { ByteString } from '../engine/reply.ts'
+import { ELSEWHERE } from '../evaluation/call.ts'
+import { interrupt } from '../evaluation/call-runner.ts'
+import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
+import type { FetchedKey, FetchedRows } from '../evaluation/fetched-rows.ts'
+import type { ExecutorDeps } from './deps.ts'
+import { forAll, groupBy } from './partition-client.ts'
+
+type Done = (failed: Failure | undefined) => void
+
+interface KeyFetch {
+  readonly storedKeys: Iterable<ByteString>
+  readonly isRevisionOnly: boolean
+  onKey(storedKey: ByteString, fetched: FetchedKey, rows: FetchedRows): void
+}
+
+const KEYS_PER_FETCH_MAX = 1_024
+const PAGES_PER_FETCH_MAX = 4_096
+const BYTES_MAX = 256 * 1024 * 1024
+const TOO_LARGE = failure(
+  'invalid_argument',
+  `the command reads more than ${BYTES_MAX} bytes; read the keys in parts`
+)
+
+/** Reads keys from the leaders of their partitions, in parallel. */
+export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch, done: Done): void {
+  const fetchFrom = (group: GroupId, keys: readonly ByteString[], onEnded: Done): void => {
+    const storedKeys = keys.slice(0, KEYS_PER_FETCH_MAX)
+    const { isRevisionOnly } = request
+    client.fetch(group, { storedKeys, pages: [], isRevisionOnly }, (answer) => {
+      if (!answer.ok) return onEnded(answer.failure)
+      const rows = answer.value
+      for (const [at, fetched] of rows.keys.entries()) request.onKey(keys[at] ?? '', fetched, rows)
+      if (rows.keys.length >= keys.length) onEnded(undefined)
+      else fetchFrom(group, keys.slice(rows.keys.length), onEnded)
+    })
+  }
+  const groups = groupBy(request.storedKeys, (key) => settings.layout.groupOfStored(key))
+  forAll(groups, ([group, keys], onEnded) => fetchFrom(group, keys, onEnded), done)
+}
+
+/**
+ * Rows of any partitions, as the source of a draft. A row that has not been fetched interrupts the
+ * evaluation, which is repeated after `fetchMissing`. The rows are from different moments, so the
+ * result counts only if their revisions are confirmed afterwards.
+ */
+export class RemoteRows implements RowSource {
+  /** The earliest time of any fetch. No fetched key had expired by then. */
+  time = Number.POSITIVE_INFINITY
+  readonly applied = 0
+  /** Set when a key is found to have changed since it was fetched. */
+  isOutdated = false
+  readonly #deps: ExecutorDeps
+  readonly #keys = new Map<ByteString, CommittedKey & { readonly applied: number }>()
+  #missing: ((done: Done) => void) | undefined
+  /** Grows with each missing page, so that reading a whole collection takes few repetitions. */
+  #pagesPerFetch = 4
+  #bytes = 0
+
+  constructor(deps: ExecutorDeps) {
+    this.#deps = deps
+  }
+
+  get storedKeys(): readonly ByteString[] {
+    return [...this.#keys.keys()]
+  }
+
+  load(storedKey: ByteString): CommittedKey {
+    return this.#keys.get(storedKey) ?? this.#miss((done) => this.fetch([storedKey], done))
+  }
+
+  loadPage(owner: CommittedKey, page: number): never {
+    return this.#miss((done) => this.#fetchPages(owner, page, done))
+  }
+
+  #miss(fetch: (done: Done) => void): never {
+    this.#missing = fetch
+    return interrupt(ELSEWHERE)
+  }
+
+  /** Fetches the row that the last evaluation was missing. Returns false if it had all. */
+  fetchMissing(done: Done): boolean {
+    const fetch = this.#missing
+    this.#missing = undefined
+    fetch?.(done)
+    return fetch !== undefined
+  }
+
+  fetch(storedKeys: Iterable<ByteString>, done: Done): void {
+    const onKey: KeyFetch['onKey'] = (storedKey, { revision, head, pageSet }, rows) => {
+      const { time, applied } = rows
+      this.time = Math.min(this.time, time)
+      this.#bytes += head?.bytes.length ?? 0
+      if (this.#bytes > BYTES_MAX) return
+      const key = toBytes(storedKey)
+      this.#keys.set(storedKey, {
+        storedKey,
+        key,
+        revision,
+        head,
+        pageSet,
+        pages: undefined,
+        applied
+      })
+    }
+    fetchKeys(this.#deps, { storedKeys, isRevisionOnly: false, onKey }, (failed) => {
+      done(failed ?? this.#sizeFailure)
+    })
+  }
+
+  /**
+   * Reads all revisions again. If none has changed, the keys had the fetched state together, at the
+   * moment when this began. Otherwise this sets `isOutdated`.
+   */
+  confirm(done: Done): void {
+    const onKey: KeyFetch['onKey'] = (storedKey, { revision, absentSince }) => {
+      const first = this.#keys.get(storedKey)
+      if (first?.revision !== revision || absentSince > first.applied) this.isOutdated = true
+    }
+    const storedKeys = this.#keys.size > 1 ? this.storedKeys : []
+    fetchKeys(this.#deps, { storedKeys, isRevisionOnly: true, onKey }, done)
+  }
+
+  #fetchPages(owner: CommittedKey, missing: number, done: Done): void {
+    const pages = [missing]
+    for (let distance = 1; distance <= this.#pagesPerFetch / 2; distance++) {
+      for (const page of [missing + distance, missing - distance]) {
+        if (page >= 0 && !owner.pages?.has(page)) pages.push(page)
+      }
+    }
+    this.#pagesPerFetch = Math.min(PAGES_PER_FETCH_MAX, 2 * this.#pagesPerFetch)
+    this.#fetchListedPages(owner, pages, done)
+  }
+
+  #fetchListedPages(owner: CommittedKey, pages: readonly number[], done: Done): void {
+    const { client, settings } = this.#deps
+    const query = { storedKeys: [owner.storedKey], pages, isRevisionOnly: true }
+    client.fetch(settings.layout.groupOfStored(owner.storedKey), query, (answer) => {
+      if (!answer.ok) return done(answer.failure)
+      const rows = answer.value
+      this.isOutdated ||= rows.keys[0]?.revision !== owner.revision
+      for (const [at, bytes] of rows.pages.entries()) {
+        owner.pages?.set(pages[at] as number, bytes)
+        this.#bytes += bytes?.length ?? 0
+      }
+      const rest = pages.slice(rows.pages.length)
+      if (rest.length === 0 || this.isOutdated || this.#sizeFailure) done(this.#sizeFailure)
+      else this.#fetchListedPages(owner, rest, done)
+    })
+  }
+
+  get #sizeFailure(): Failure | undefined {
+    return this.#bytes > BYTES_MAX ? TOO_LARGE : undefined
+  }
+}

@@ -1,0 +1,46 @@
+import type { Random } from '../../platform/random.ts'
+import type { GroupId } from '../../protocol/ids.ts'
+import { Session } from '../../routing/session.ts'
+import type { CommandId } from '../evaluation/messages.ts'
+
+const SESSIONS_MAX = 128
+
+export interface Lease {
+  readonly id: CommandId
+  /** The command must not be sent again afterwards. */
+  release(): void
+}
+
+/**
+ * Numbers the waits of blocking commands. A partition keeps all results of a session that follow
+ * its oldest unfinished command, so waits avoid sharing a session, above all with ordinary writes.
+ */
+export class SessionPool {
+  readonly #random: Random
+  readonly #sessions: { readonly session: Session; leases: number }[] = []
+
+  constructor(random: Random) {
+    this.#random = random
+  }
+
+  /** `applied` is a recent applied index of the group. */
+  lease(group: GroupId, applied: number): Lease {
+    let chosen = this.#sessions[0]
+    for (const other of this.#sessions) if (other.leases < (chosen?.leases ?? 0)) chosen = other
+    if (chosen === undefined || (chosen.leases > 0 && this.#sessions.length < SESSIONS_MAX)) {
+      chosen = { session: new Session(this.#random), leases: 0 }
+      this.#sessions.push(chosen)
+    }
+    const { session } = chosen
+    const ticket = session.begin([group])
+    const knownApplied = session.knownApplied(ticket, group, applied)
+    chosen.leases++
+    return {
+      id: { session: session.id, seq: ticket.seq, ackedUpTo: ticket.ackedUpTo, knownApplied },
+      release: () => {
+        chosen.leases--
+        session.end(ticket)
+      }
+    }
+  }
+}

@@ -1,0 +1,62 @@
+import type { CallContext } from '../../operations/call-context.ts'
+import type { Failure } from '../../protocol/errors.ts'
+import { KeyLayout, NO_PLACEMENTS } from '../key-layout.ts'
+import {
+  DEFAULT_SETTINGS,
+  readSettings,
+  type Settings,
+  type SettingsOutcome,
+  updateSettings
+} from '../settings.ts'
+import { CALL_OPTIONS } from './partition-client.ts'
+
+type Done = (failed: Failure | undefined) => void
+
+/**
+ * This node's copy of the Redis settings. A placement never changes once it is set, so only the
+ * commands of an unplaced database need a refresh first.
+ */
+export class SettingsCache {
+  settings = DEFAULT_SETTINGS
+  /** Its number of partitions is valid after the first refresh. */
+  layout = new KeyLayout(NO_PLACEMENTS, 1)
+  readonly #context: CallContext
+  readonly #partitions: () => number
+  #applied = 0
+  #nextRefresh: Done[] = []
+
+  constructor(context: CallContext, partitions: () => number) {
+    this.#context = context
+    this.#partitions = partitions
+  }
+
+  /** Whether the keys of the database can be located without a refresh. */
+  knows(database: number): boolean {
+    return this.#applied > 0 && !this.layout.isUnset(database)
+  }
+
+  /** Reads the settings as of some moment after this call. The calls of a turn share one read. */
+  refresh(done: Done): void {
+    if (this.#nextRefresh.push(done) > 1) return
+    this.#context.timers.soon(() => {
+      const waiting = this.#nextRefresh.splice(0)
+      readSettings(this.#context, CALL_OPTIONS, (outcome) => {
+        const failed = this.#adopt(outcome)
+        for (const each of waiting) each(failed)
+      })
+    })
+  }
+
+  update(change: (settings: Settings) => Settings, done: Done): void {
+    updateSettings(this.#context, CALL_OPTIONS, change, (outcome) => done(this.#adopt(outcome)))
+  }
+
+  #adopt(outcome: SettingsOutcome): Failure | undefined {
+    if (!outcome.ok) return outcome.failure
+    if (outcome.applied < this.#applied) return undefined
+    this.#applied = outcome.applied
+    this.settings = outcome.settings
+    this.layout = new KeyLayout(outcome.settings.placements, this.#partitions())
+    return undefined
+  }
+}

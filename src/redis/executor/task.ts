@@ -1,0 +1,241 @@
+import { unreachable } from '../../platform/assert.ts'
+import { probe } from '../../platform/code-probe.ts'
+import type { Failure } from '../../protocol/errors.ts'
+import type { GroupId } from '../../protocol/ids.ts'
+import { type BackOffPolicy, backOff } from '../../routing/retry.ts'
+import { commandKeys } from '../engine/command.ts'
+import { type ByteString, isArrayReply, type Reply } from '../engine/reply.ts'
+import {
+  type Call,
+  type Completed,
+  type Input,
+  inputName,
+  type Outcome,
+  type Waiting
+} from '../evaluation/call.ts'
+import { CATALOG_DATABASE } from '../key-layout.ts'
+import { withPlacement } from '../settings.ts'
+import type { OnReply } from './api.ts'
+import { publishAndCount } from './broadcast.ts'
+import type { ExecutorDeps } from './deps.ts'
+import { isErrorReply, listKeys } from './node-commands.ts'
+import { failureReply } from './partition-client.ts'
+import { fetchKeys } from './remote-rows.ts'
+import { awaitChange, LeaderWait, type OnWaitEnded, type Wait } from './waits.ts'
+
+/** A wait is renewed after this time, so that its session can discard older results. */
+const WAIT_MS_MAX = 10_000
+const HELD_BACK_OFF: BackOffPolicy = { firstMs: 1, maxMs: 64, jitter: 'full' }
+/** A call that finds a key held this often runs as a transaction, which queues for the key. */
+const HELD_RETRIES_MAX = 16
+
+export interface TaskOwner {
+  readonly deps: ExecutorDeps
+  /** Whether messages and changes of the catalog stay unannounced. */
+  readonly isQuiet: boolean
+  /** Called when an attempt has ended. The task then has its reply, or needs another attempt. */
+  onAttemptEnded(): void
+}
+
+interface Blocking {
+  /** The group time at which the call first blocked. */
+  readonly since: number
+  /** On the monotonic clock. */
+  deadline: number
+  timeoutReply: Reply
+  wait: Wait | undefined
+}
+
+/**
+ * One call of a connection. It removes the obstacles that its attempts meet until it has a reply.
+ */
+export class Task {
+  call: Call
+  readonly done: OnReply
+  reply: Reply | undefined
+  isReadOnly = true
+  /** Whether the settings were read after the call arrived. */
+  hasFreshSettings = false
+  /** Replaces the evaluation of the call, for work that this node does itself. */
+  action: ((done: OnReply) => void) | undefined
+  readonly #owner: TaskOwner
+  #isDistributed = false
+  #heldRetries = 0
+  #blocking: Blocking | undefined
+  #isAbandoned = false
+
+  constructor(owner: TaskOwner, call: Call, done: OnReply) {
+    this.#owner = owner
+    this.call = call
+    this.done = done
+    for (const argv of call.commands) {
+      if (owner.deps.commands.find(argv[0])?.isReadOnly === false) this.isReadOnly = false
+    }
+  }
+
+  get isBlocked(): boolean {
+    return this.#blocking !== undefined && this.reply === undefined
+  }
+
+  /** The group of all keys that the call names, or undefined if this node must evaluate it. */
+  group(): GroupId | undefined {
+    if (this.#isDistributed) return undefined
+    const { database, commands, watched } = this.call
+    const { deps } = this.#owner
+    const { layout } = deps.settings
+    const first = watched?.[0]
+    let group = first && layout.groupOf(first.database, first.key)
+    for (const argv of commands) {
+      const spec = deps.commands.find(argv[0])?.spec
+      for (const key of spec === undefined ? [] : commandKeys(spec, argv)) {
+        const groupOfKey = layout.groupOf(database, key)
+        group ??= groupOfKey
+        if (groupOfKey !== group) return undefined
+      }
+    }
+    return group ?? layout.homeGroup(database)
+  }
+
+  /** Ends the attempt, with the final reply if there is one. */
+  settle(reply?: Reply): void {
+    this.reply = reply
+    this.#owner.onAttemptEnded()
+  }
+
+  unblock(reply?: Reply): void {
+    const blocking = this.#blocking
+    if (blocking === undefined) return
+    blocking.deadline = Number.NEGATIVE_INFINITY
+    if (reply !== undefined) blocking.timeoutReply = reply
+    blocking.wait?.end()
+  }
+
+  /** Makes sure that the call does not wait for an element that nobody would receive. */
+  abandon(): void {
+    this.#isAbandoned = true
+    this.unblock()
+  }
+
+  /** `outcome` is undefined if the call was not evaluated. */
+  onOutcome(outcome: Outcome | undefined): void {
+    switch (outcome?.type) {
+      case undefined:
+        this.settle()
+        return
+      case 'completed':
+        this.#complete(outcome)
+        return
+      case 'waiting':
+        this.#wait(outcome)
+        return
+      case 'elsewhere':
+        this.#isDistributed = true
+        this.settle()
+        return
+      case 'held':
+        this.#awaitRelease(outcome.storedKey)
+        return
+      case 'unplaced':
+        this.#owner.deps.settings.update(
+          (settings) => withPlacement(settings, outcome.database, 'single'),
+          (failed) => this.#retryUnless(failed)
+        )
+        return
+      case 'catalog':
+      case 'keys':
+        this.#supply(outcome)
+        return
+      default:
+        unreachable(outcome)
+    }
+  }
+
+  #retryUnless(failed: Failure | undefined): void {
+    this.settle(failed && failureReply(failed))
+  }
+
+  #complete(outcome: Completed): void {
+    const { reply, messages, hasChangedCatalog } = outcome
+    const { deps, isQuiet } = this.#owner
+    if (isQuiet || (messages.length === 0 && !hasChangedCatalog)) this.settle(reply)
+    else if (hasChangedCatalog) {
+      const rest = { ...outcome, hasChangedCatalog: false }
+      deps.broadcast.announce({ type: 'catalog-changed' }, () => this.#complete(rest))
+    } else if (isArrayReply(reply) && messages.some(({ replyIndex }) => replyIndex !== undefined)) {
+      publishAndCount(deps.broadcast, messages, (receivers) => {
+        const counts = new Map(messages.map(({ replyIndex }, at) => [replyIndex, receivers[at]]))
+        this.settle(reply.map((item, index) => counts.get(index) ?? item))
+      })
+    } else {
+      deps.broadcast.announce({ type: 'publish', messages })
+      this.settle(reply)
+    }
+  }
+
+  #wait(waiting: Waiting): void {
+    const { deps } = this.#owner
+    const { blocked, time, applied } = waiting
+    const now = deps.clock.monotonic()
+    const deadline = now + (blocked.timeoutMs || Number.POSITIVE_INFINITY)
+    this.#blocking ??= {
+      since: time,
+      deadline,
+      timeoutReply: blocked.timeoutReply,
+      wait: undefined
+    }
+    const blocking = this.#blocking
+    if (now >= blocking.deadline || this.#isAbandoned) {
+      this.settle(blocking.timeoutReply)
+      return
+    }
+    this.call = { ...this.call, commands: [blocked.retry], resumes: blocked }
+    this.#heldRetries = 0
+    const waitMs = Math.min(WAIT_MS_MAX, Math.ceil(blocking.deadline - now))
+    const stopTimer = deps.context.timers.after(waitMs, () => blocking.wait?.end())
+    const onEnded: OnWaitEnded = (outcome) => {
+      stopTimer()
+      blocking.wait = undefined
+      if (outcome !== undefined || deps.clock.monotonic() < blocking.deadline)
+        this.onOutcome(outcome)
+      else this.settle(blocking.timeoutReply)
+    }
+    const group = this.isReadOnly || applied === 0 ? undefined : this.group()
+    blocking.wait =
+      group === undefined
+        ? awaitChange(deps, this.call.database, waiting, onEnded)
+        : new LeaderWait(deps, { group, call: this.call, since: blocking.since, applied }, onEnded)
+  }
+
+  /** A fetch returns once the key has no intent. The back-off covers locks, which it ignores. */
+  #awaitRelease(storedKey: ByteString): void {
+    probe('redis: a call waits for a held key')
+    const { deps } = this.#owner
+    const retries = this.#heldRetries++
+    if (retries >= HELD_RETRIES_MAX) this.#isDistributed = true
+    const request = { storedKeys: [storedKey], isRevisionOnly: true, onKey: () => {} }
+    const fetch = (): void => fetchKeys(deps, request, (failed) => this.#retryUnless(failed))
+    if (retries === 0) fetch()
+    else deps.context.timers.after(backOff(retries, deps.random, HELD_BACK_OFF), fetch)
+  }
+
+  #supply(input: Input): void {
+    const { deps } = this.#owner
+    const onValue: OnReply = (value) => {
+      if (isErrorReply(value)) return this.settle(value)
+      this.call = { ...this.call, inputs: new Map(this.call.inputs).set(inputName(input), value) }
+      this.settle()
+    }
+    if (input.type === 'keys') {
+      deps.settings.refresh((failed) => {
+        if (failed !== undefined) this.#retryUnless(failed)
+        else listKeys(deps, { ...input, principal: this.call.principal }, onValue)
+      })
+      return
+    }
+    const { name, value } = input
+    const argv = value === undefined ? ['get', name] : ['set', name, value, 'nx']
+    deps.runInternal(CATALOG_DATABASE, argv, (reply) =>
+      onValue(isErrorReply(reply) ? reply : (value ?? reply))
+    )
+  }
+}

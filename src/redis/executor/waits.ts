@@ -1,0 +1,119 @@
+import type { Cancel } from '../../platform/clock.ts'
+import type { GroupId } from '../../protocol/ids.ts'
+import { unknownOutcome } from '../../routing/call.ts'
+import type { CallOutcome } from '../../routing/types.ts'
+import { type Call, completed, type Outcome, type Waiting } from '../evaluation/call.ts'
+import { decodeOutcomes, encodeQuery, type Query } from '../evaluation/messages.ts'
+import type { ExecutorDeps } from './deps.ts'
+import { CALL_OPTIONS, decodeAnswer, failureReply, groupBy } from './partition-client.ts'
+import type { Lease } from './session-pool.ts'
+
+const RETRY_MS = 100
+
+/** Gets the outcome of the call if it ran, and otherwise undefined. */
+export type OnWaitEnded = (outcome: Outcome | undefined) => void
+
+export interface Wait {
+  /** Makes the wait end soon. The call may still turn out to have run. */
+  end(): void
+}
+
+interface BlockedCall {
+  readonly group: GroupId
+  readonly call: Call
+  /** The group time at which the call first blocked, and a recent applied index. */
+  readonly since: number
+  readonly applied: number
+}
+
+/**
+ * A blocking write that waits at the leader of its partition. All polls carry the same command id,
+ * and so does the request that ends the wait. The partition runs only one of them, so an element is
+ * not lost to a timeout, and not taken twice after a change of leader.
+ */
+export class LeaderWait implements Wait {
+  readonly #deps: ExecutorDeps
+  readonly #blocked: BlockedCall
+  readonly #lease: Lease
+  readonly #done: OnWaitEnded
+  #isPolling = true
+  #cancelPoll: Cancel = () => {}
+
+  constructor(deps: ExecutorDeps, blocked: BlockedCall, done: OnWaitEnded) {
+    this.#deps = deps
+    this.#blocked = blocked
+    this.#lease = deps.waitSessions.lease(blocked.group, blocked.applied)
+    this.#done = done
+    this.#poll()
+  }
+
+  end(): void {
+    if (!this.#isPolling) return
+    this.#isPolling = false
+    this.#cancelPoll()
+    const { group } = this.#blocked
+    const body = encodeQuery(this.#query([]))
+    this.#deps.context.call({ kind: 'evaluate', group, body }, CALL_OPTIONS, (outcome) =>
+      this.#finish(outcome)
+    )
+  }
+
+  #poll(): void {
+    if (!this.#isPolling) return
+    const { group, call } = this.#blocked
+    this.#cancelPoll = this.#deps.client.poll(group, this.#query([[call]]), (outcome) => {
+      if (!this.#isPolling) return
+      if (!outcome.ok) this.#deps.context.timers.after(RETRY_MS, () => this.#poll())
+      else if (outcome.kind === 'evaluate' && outcome.body.length === 0) this.#poll()
+      else this.#finish(outcome)
+    })
+  }
+
+  #query(runs: readonly (readonly Call[])[]): Query {
+    const program = { settings: this.#deps.settings.settings, runs }
+    return { type: 'wait', id: this.#lease.id, since: this.#blocked.since, program }
+  }
+
+  #finish(outcome: CallOutcome): void {
+    this.#isPolling = false
+    this.#lease.release()
+    const answer = decodeAnswer(outcome, decodeOutcomes)
+    if (answer.ok) this.#done(answer.value[0]?.[0])
+    else {
+      const reason = `the end of the wait was not confirmed (${answer.failure.code})`
+      this.#done(completed(failureReply(unknownOutcome(reason))))
+    }
+  }
+}
+
+/**
+ * Waits until one of the keys may have changed, without running anything. This serves the blocking
+ * commands that only read, and those whose keys are in several partitions.
+ */
+export function awaitChange(
+  deps: ExecutorDeps,
+  database: number,
+  { blocked, revisions }: Waiting,
+  done: OnWaitEnded
+): Wait {
+  const { layout } = deps.settings
+  const keys = blocked.keys.map((key, at) => {
+    return { storedKey: layout.storedKey(database, key), revision: revisions[at] ?? 0 }
+  })
+  const cancels: Cancel[] = []
+  let hasEnded = false
+  const end = (): void => {
+    if (hasEnded) return
+    hasEnded = true
+    for (const cancel of cancels) cancel()
+    done(undefined)
+  }
+  const onAnswer = ({ ok }: CallOutcome): void => {
+    if (ok) end()
+    else if (!hasEnded) cancels.push(deps.context.timers.after(RETRY_MS, end))
+  }
+  for (const [group, some] of groupBy(keys, ({ storedKey }) => layout.groupOfStored(storedKey))) {
+    cancels.push(deps.client.poll(group, { type: 'await-change', keys: some }, onAnswer))
+  }
+  return { end }
+}

@@ -1,0 +1,166 @@
+import { Malformed } from '../../protocol/bytes.ts'
+import { decodeCommand } from '../../protocol/command.ts'
+import { groupName, SYSTEM_GROUP } from '../../protocol/ids.ts'
+import type { Request } from '../../protocol/request.ts'
+import { decodeOrReject, type Responder, rejected } from '../../replication/commands.ts'
+import type { Replica } from '../../replication/replica.ts'
+import { changedKey, type KeyChange } from '../../state/keys.ts'
+import { toByteString } from '../engine/byte-string.ts'
+import { type Call, newCall } from '../evaluation/call.ts'
+import { Evaluation } from '../evaluation/evaluation.ts'
+import {
+  type CommandId,
+  decodeProgram,
+  decodeQuery,
+  type Program,
+  type Query
+} from '../evaluation/messages.ts'
+import { CATALOG_DATABASE, KeyLayout, NO_PLACEMENTS } from '../key-layout.ts'
+import { ChangePolls } from './change-polls.ts'
+import { LocalRows } from './local-rows.ts'
+import { evaluateReads, fetchRows } from './reads.ts'
+import { WriteQueue, type WriteQueueDeps } from './write-queue.ts'
+
+/** The maximum number of blocked commands per partition. */
+const BLOCKED_MAX = 50_000
+
+const NODES_ONLY = 'only nodes may send this Redis request'
+
+interface Write {
+  readonly type: 'write'
+  readonly id: CommandId
+  readonly program: Program
+}
+
+interface LeaderDeps extends WriteQueueDeps {
+  partitions(): number
+}
+
+interface Partition {
+  readonly writes: WriteQueue
+  readonly polls: ChangePolls
+}
+
+/** Serves the Redis requests for the partitions that this node leads. */
+export class LeaderService {
+  readonly #deps: LeaderDeps
+  readonly #partitions = new Map<Replica, Partition>()
+  /** The layout of the latest read, which saves computing its home groups again. */
+  #readLayout: KeyLayout | undefined
+
+  constructor(deps: LeaderDeps) {
+    this.#deps = deps
+  }
+
+  serve(replica: Replica, request: Request, responder: Responder, isFromNode: boolean): void {
+    if (!replica.mayServe) {
+      responder.respond(replica.notLeader())
+      return
+    }
+    const decode = (body: Uint8Array): Query | Write => {
+      const query = request.kind === 'mutate' ? decodeWrite(body) : decodeQuery(body)
+      if (replica.group === SYSTEM_GROUP) throw new Malformed('the system group holds no keys')
+      if (isFromNode && request.principal === '') return query
+      if (query.type !== 'read' && query.type !== 'write') throw new Malformed(NODES_ONLY)
+      return { ...query, program: this.#restrict(query.program, request) }
+    }
+    const query = decodeOrReject(request.body, decode, responder)
+    if (query?.type === 'write') {
+      const { id, program } = query
+      this.#partition(replica).writes.submit({ id, program, responder, waits: false, since: 0 })
+    } else if (query !== undefined) this.#serveQuery(replica, query, responder)
+  }
+
+  postpones(replica: Replica, command: Uint8Array, responder: Responder): boolean {
+    return this.#partitions.get(replica)?.writes.postpones(command, responder) ?? false
+  }
+
+  onChange(replica: Replica, change: KeyChange): void {
+    const partition = this.#partitions.get(replica)
+    if (partition === undefined || blockedIn(partition) === 0) return
+    const storedKey = toByteString(changedKey(change))
+    partition.writes.onChange(storedKey)
+    partition.polls.onChange(storedKey)
+  }
+
+  tick(now: number): void {
+    for (const [replica, { writes, polls }] of this.#partitions) {
+      writes.tick(now)
+      polls.tick(now)
+      if (!replica.mayServe && writes.isIdle) this.#partitions.delete(replica)
+    }
+  }
+
+  #serveQuery(replica: Replica, query: Query, responder: Responder): void {
+    if (query.type === 'read') this.#read(replica, query.program, responder)
+    else if (query.type === 'fetch') fetchRows(replica, query, responder)
+    else {
+      const partition = this.#partition(replica)
+      const endsWait = query.type === 'wait' && query.program.runs.length === 0
+      if (blockedIn(partition) >= BLOCKED_MAX && !endsWait) {
+        const message = `${groupName(replica.group)} has ${BLOCKED_MAX} blocked commands already`
+        responder.respond(rejected('unavailable', message))
+      } else if (query.type === 'wait') {
+        partition.writes.submit({ ...query, responder: withoutRenumbering(responder), waits: true })
+      } else partition.polls.add(query.keys, responder, this.#deps.clock.monotonic())
+    }
+  }
+
+  #read(replica: Replica, program: Program, responder: Responder): void {
+    const deps = this.#deps
+    const { placements } = program.settings
+    if (this.#readLayout?.placements !== placements) {
+      this.#readLayout = new KeyLayout(placements, deps.partitions())
+    }
+    const layout = this.#readLayout
+    replica.leaderReads.confirm(responder, () => {
+      const source = new LocalRows(replica, deps.collections, true)
+      const evaluation = new Evaluation(deps, { source, layout, isReadOnly: true })
+      responder.respond(evaluateReads(evaluation, program))
+    })
+  }
+
+  /** A client may run only data commands, and only with its own permissions. */
+  #restrict({ settings, runs }: Program, { kind, principal }: Request): Program {
+    const restrictCall = ({ database, commands }: Call): Call => {
+      for (const [name] of commands) {
+        const command = this.#deps.commands.find(name)
+        const isAllowed = command?.type === 'data' && (command.isReadOnly || kind === 'mutate')
+        if (!isAllowed || database === CATALOG_DATABASE) throw new Malformed(NODES_ONLY)
+      }
+      return { ...newCall(database, commands, principal), watched: [] }
+    }
+    return { settings, runs: runs.map((calls) => calls.map(restrictCall)) }
+  }
+
+  #partition(replica: Replica): Partition {
+    let partition = this.#partitions.get(replica)
+    if (partition === undefined) {
+      const layout = new KeyLayout(NO_PLACEMENTS, this.#deps.partitions())
+      const writes = new WriteQueue(replica, this.#deps, layout)
+      partition = { writes, polls: new ChangePolls(replica) }
+      this.#partitions.set(replica, partition)
+    }
+    return partition
+  }
+}
+
+const blockedIn = ({ writes, polls }: Partition): number => writes.blockedCount + polls.size
+
+function decodeWrite(bytes: Uint8Array): Write {
+  const command = decodeCommand(bytes)
+  if (command.operation.type !== 'evaluate') throw new Malformed('expected an evaluate command')
+  return { type: 'write', id: command, program: decodeProgram(command.operation.program) }
+}
+
+/** A wait has a session of its own, so the sender's router must not try to replace that session. */
+function withoutRenumbering(responder: Responder): Responder {
+  return {
+    respond: (reply) => {
+      responder.respond(
+        reply.code === 'session_expired' ? { ...reply, code: 'unavailable' } : reply
+      )
+    },
+    isExpired: (now) => responder.isExpired(now)
+  }
+}

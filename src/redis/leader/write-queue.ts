@@ -1,0 +1,329 @@
+import type { Timers } from '../../platform/clock.ts'
+import { probe } from '../../platform/code-probe.ts'
+import type { Answer } from '../../protocol/evaluation/operations.ts'
+import { readResult } from '../../protocol/result.ts'
+import {
+  commandReply,
+  leaderCommand,
+  ok,
+  type ReplyContent,
+  type Responder,
+  readWhole,
+  rejected
+} from '../../replication/commands.ts'
+import type { Replica } from '../../replication/replica.ts'
+import { transactionName } from '../../state/row-keys.ts'
+import type { ByteString } from '../engine/reply.ts'
+import { type Call, completed } from '../evaluation/call.ts'
+import type { EvaluationDeps } from '../evaluation/call-runner.ts'
+import type { Changes } from '../evaluation/draft.ts'
+import {
+  CHANGE_BYTES_MAX,
+  Evaluation,
+  type Step,
+  uncommittableReply
+} from '../evaluation/evaluation.ts'
+import { type CommandId, encodeOutcomes, POLL_MS, type Program } from '../evaluation/messages.ts'
+import { KeyLayout } from '../key-layout.ts'
+import { BATCH_CALLS_MAX, Batch, outcomesOf } from './batch.ts'
+import { type CollectionCache, LocalRows } from './local-rows.ts'
+import { WaitLists } from './wait-lists.ts'
+
+export interface WriteRequest {
+  readonly id: CommandId
+  readonly program: Program
+  readonly responder: Responder
+  /** Whether the request stays at the leader while its call blocks. */
+  readonly waits: boolean
+  /** The group time at which the call first blocked. Earlier calls are served first. */
+  readonly since: number
+}
+
+interface Queued extends WriteRequest {
+  /** Equal for all copies of a request. */
+  readonly name: string
+  readonly receivedAt: number
+  /** Set after a batch with this request was rejected, to find the request that caused it. */
+  isAlone: boolean
+}
+
+export interface WriteQueueDeps extends EvaluationDeps {
+  readonly timers: Timers
+  readonly collections: CollectionCache
+}
+
+/** A batch with the requests that it answers, by their names. */
+interface OpenBatch {
+  readonly batch: Batch
+  readonly members: Map<string, { readonly request: Queued; steps: readonly Step[][] }>
+}
+
+const NO_CHANGES: Changes = { reads: [], writes: [], written: [], bytes: 0 }
+const SEQ_REUSED = rejected('invalid_argument', 'the sequence number belongs to another command')
+
+/**
+ * Evaluates the Redis writes of one partition at its leader. All requests that are waiting run on
+ * one draft and become one `store-batch` command. Those that arrive before it is applied form the
+ * next batch. A blocked call is served in the batch that changes its key.
+ *
+ * The answer of a request is logged even if it changed nothing. A delayed copy of the request could
+ * otherwise take effect after its caller was told that it had none.
+ */
+export class WriteQueue {
+  readonly #replica: Replica
+  readonly #deps: WriteQueueDeps
+  /** The layout of the latest batch. A batch takes only requests that assume its layout. */
+  #layout: KeyLayout
+  #queue: Queued[] = []
+  readonly #blocked = new WaitLists<Queued>()
+  readonly #blockedByName = new Map<string, Queued>()
+  /** The keys that have changed since their blocked calls were last tried. */
+  readonly #readyKeys = new Set<ByteString>()
+  /** Other writes wait here after they have outdated a batch, so that they cannot starve it. */
+  #postponed: (() => void)[] | undefined
+  #callsMax = BATCH_CALLS_MAX
+  /** Whether a batch is scheduled or in the log. */
+  #isBusy = false
+
+  constructor(replica: Replica, deps: WriteQueueDeps, layout: KeyLayout) {
+    this.#replica = replica
+    this.#deps = deps
+    this.#layout = layout
+  }
+
+  get blockedCount(): number {
+    return this.#blocked.size
+  }
+
+  get isIdle(): boolean {
+    return !this.#isBusy && this.#blocked.size === 0
+  }
+
+  submit({ id, program, responder, waits, since }: WriteRequest): void {
+    const name = transactionName(id)
+    const receivedAt = this.#deps.clock.monotonic()
+    this.#queue.push({ id, program, responder, waits, since, name, receivedAt, isAlone: false })
+    this.#schedule()
+  }
+
+  /** Returns true if a command that is not from Redis has to wait. It is then proposed later. */
+  postpones(command: Uint8Array, responder: Responder): boolean {
+    this.#postponed?.push(() => this.#replica.mutate(command, responder))
+    return this.#postponed !== undefined
+  }
+
+  onChange(storedKey: ByteString): void {
+    if (this.#markReady(storedKey)) this.#schedule()
+  }
+
+  tick(now: number): void {
+    for (const request of this.#blocked.all()) {
+      if (now - request.receivedAt >= POLL_MS || !this.#replica.mayServe) this.#endPoll(request)
+    }
+  }
+
+  #schedule(): void {
+    if (this.#isBusy) return
+    if (this.#queue.length + this.#readyKeys.size === 0) {
+      this.#resumePostponed()
+      return
+    }
+    this.#isBusy = true
+    this.#deps.timers.soon(() => {
+      if (!this.#replica.mayServe) this.#redirectAll()
+      else if (this.#propose(this.#evaluate())) return
+      this.#isBusy = false
+      this.#schedule()
+    })
+  }
+
+  #redirectAll(): void {
+    this.#readyKeys.clear()
+    for (const { responder } of this.#queue.splice(0)) responder.respond(this.#replica.notLeader())
+    for (const request of this.#blocked.all()) this.#endPoll(request)
+  }
+
+  #resumePostponed(): void {
+    const postponed = this.#postponed
+    this.#postponed = undefined
+    for (const propose of postponed ?? []) propose()
+  }
+
+  #evaluate(): OpenBatch {
+    const { placements } = this.#queue[0]?.program.settings ?? this.#layout
+    if (placements !== this.#layout.placements) {
+      this.#layout = new KeyLayout(placements, this.#layout.partitions)
+    }
+    const source = new LocalRows(this.#replica, this.#deps.collections, false)
+    const options = { source, layout: this.#layout, isReadOnly: false }
+    const batch = new Batch(new Evaluation(this.#deps, options), this.#callsMax)
+    const open: OpenBatch = { batch, members: new Map() }
+    const queue = this.#queue.splice(0)
+    const isAlone = queue[0]?.isAlone === true
+    if (!isAlone) this.#serveBlocked(open)
+    for (const request of queue) {
+      const mayJoin = isAlone ? request === queue[0] : !request.isAlone && !batch.isFull
+      const isCompatible =
+        request.program.settings.placements === placements && !open.members.has(request.name)
+      if (!mayJoin || !isCompatible) this.#queue.push(request)
+      else if (this.#mustRun(request, open)) this.#runQueued(request, open)
+    }
+    return open
+  }
+
+  /** Answers the request and returns false if it has expired or has already run. */
+  #mustRun({ id, responder }: Queued, { batch }: OpenBatch): boolean {
+    if (responder.isExpired(batch.evaluation.startedAt)) return false
+    const { state } = this.#replica
+    const stored = state.lookup(id.session, id.seq)
+    if (stored === undefined) return true
+    probe('redis: a retry is answered from the session')
+    const { index } = state.applied
+    if (stored.type === 'rejected') responder.respond(commandReply(index, stored))
+    else if (stored.result.type !== 'evaluated') responder.respond(SEQ_REUSED)
+    else responder.respond(ok(index, stored.result.replies))
+    return false
+  }
+
+  #runQueued(request: Queued, open: OpenBatch): void {
+    const earlierCopy = this.#blockedByName.get(request.name)
+    if (earlierCopy !== undefined) this.#endPoll(earlierCopy)
+    const steps = open.batch.run(request.program, (step) => {
+      this.#markChanged(step)
+      if (!request.isAlone) this.#serveBlocked(open)
+    })
+    const first = steps[0]?.[0]
+    if (request.waits && first?.outcome.type === 'waiting') this.#block(request, first.call)
+    else open.members.set(request.name, { request, steps })
+  }
+
+  #markChanged({ changed }: Step): void {
+    if (this.#blocked.size === 0) return
+    for (const { database, key } of changed) this.#markReady(this.#layout.storedKey(database, key))
+  }
+
+  #markReady(storedKey: ByteString): boolean {
+    const isAwaited = this.#blocked.of(storedKey).length > 0
+    if (isAwaited) this.#readyKeys.add(storedKey)
+    return isAwaited
+  }
+
+  #serveBlocked(open: OpenBatch): void {
+    for (const storedKey of this.#readyKeys) {
+      if (open.batch.isFull) return
+      this.#serveKey(storedKey, open)
+      this.#readyKeys.delete(storedKey)
+    }
+  }
+
+  /**
+   * If the batch fills up first, the remaining calls are tried when the key changes again, which
+   * includes the changes of this batch, or at their next poll.
+   */
+  #serveKey(storedKey: ByteString, open: OpenBatch): void {
+    // The readers of a stream wait for different entries, but an empty list is empty for all.
+    const emptyTypes = new Set<string | undefined>()
+    for (const request of [...this.#blocked.of(storedKey)]) {
+      const type = request.program.runs[0]?.[0]?.resumes?.type
+      if (open.batch.isFull) return
+      if (emptyTypes.has(type)) continue
+      if (this.#serve(request, open)) this.#unblock(request)
+      else if (type !== 'stream') emptyTypes.add(type)
+    }
+  }
+
+  /** Returns false if the call still blocks. */
+  #serve(request: Queued, open: OpenBatch): boolean {
+    const { settings, runs } = request.program
+    const database = runs[0]?.[0]?.database ?? 0
+    if (settings.placements[database] !== this.#layout.placements[database]) {
+      this.#queue.push(request)
+      return true
+    }
+    if (!this.#mustRun(request, open)) return true
+    const steps = open.batch.run(request.program, (step) => this.#markChanged(step))
+    if (steps[0]?.[0]?.outcome.type === 'waiting') return false
+    probe('redis: a blocked call is served')
+    open.members.set(request.name, { request, steps })
+    return true
+  }
+
+  #block(request: Queued, { database, resumes }: Call): void {
+    const keys = resumes?.keys.map((key) => this.#layout.storedKey(database, key)) ?? []
+    this.#blocked.add(request, keys)
+    this.#blockedByName.set(request.name, request)
+  }
+
+  #unblock(request: Queued): void {
+    this.#blocked.remove(request)
+    this.#blockedByName.delete(request.name)
+  }
+
+  #endPoll(request: Queued): void {
+    this.#unblock(request)
+    request.responder.respond(this.#replica.mayServe ? ok(0) : this.#replica.notLeader())
+  }
+
+  /** Returns false if the batch was not proposed. */
+  #propose({ batch, members }: OpenBatch): boolean {
+    const requests = Array.from(members.values(), ({ request }) => request)
+    if (requests.length === 0) return false
+    let changes = batch.evaluation.finish()
+    const bytes = changes && changes.bytes + batch.replyBytes
+    if (changes === undefined || (bytes ?? 0) > CHANGE_BYTES_MAX) {
+      if (batch.calls > 1) {
+        this.#callsMax = Math.floor(batch.calls / 2)
+        this.#requeue(requests)
+        return false
+      }
+      const steps = [...members.values()].flatMap((member) => member.steps.flat())
+      for (const step of steps) step.outcome = completed(uncommittableReply(bytes))
+      changes = NO_CHANGES
+    }
+    this.#callsMax = Math.min(BATCH_CALLS_MAX, 2 * this.#callsMax)
+    const answers = Array.from(members.values(), ({ request, steps }) => {
+      const { session, seq, ackedUpTo, knownApplied } = request.id
+      return { session, seq, ackedUpTo, knownApplied, replies: encodeOutcomes(outcomesOf(steps)) }
+    })
+    this.#store(changes, answers, requests)
+    return true
+  }
+
+  #store({ reads, writes, written }: Changes, answers: Answer[], requests: Queued[]): void {
+    const { applied, counter } = this.#replica.state
+    const revisions = written.map(({ committed }) => committed.revision)
+    const batch = { index: applied.index, counter, reads, writes, revisions, answers }
+    const respond = (reply: ReplyContent): void => {
+      const result = reply.outcome === 'ok' ? readWhole(reply.body, readResult) : undefined
+      if (result === undefined) this.#onFailed(requests, reply)
+      else if (result.type === 'written') {
+        this.#deps.collections.onStored(written, result.revision)
+        for (const [at, { responder }] of requests.entries()) {
+          responder.respond(ok(reply.applied, answers[at]?.replies))
+        }
+      } else {
+        this.#postponed ??= []
+        this.#requeue(requests)
+      }
+      if (result?.type !== 'aborted') this.#resumePostponed()
+      this.#isBusy = false
+      this.#schedule()
+    }
+    const command = leaderCommand({ type: 'store-batch', ...batch })
+    this.#replica.mutate(command, { respond, isExpired: () => false })
+  }
+
+  /** One session, or one write to a full disk, can cause the rejection of a whole batch. */
+  #onFailed(requests: readonly Queued[], reply: ReplyContent): void {
+    if (requests.length > 1 && reply.outcome === 'rejected' && reply.code !== 'not_leader') {
+      for (const request of requests) request.isAlone = true
+      this.#requeue(requests)
+    } else for (const { responder } of requests) responder.respond(reply)
+  }
+
+  /** Blocked calls go first, so that they are waiting again when the others are repeated. */
+  #requeue(requests: readonly Queued[]): void {
+    const sorted = requests.toSorted((a, b) => Number(b.waits) - Number(a.waits))
+    this.#queue = [...sorted, ...this.#queue]
+  }
+}

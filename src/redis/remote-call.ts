@@ -1,0 +1,114 @@
+import type { Failure } from '../protocol/errors.ts'
+import { failure } from '../protocol/errors.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
+import { backOff } from '../routing/retry.ts'
+import type { RequestOptions } from '../routing/types.ts'
+import { toBytes } from './engine/byte-string.ts'
+import type { Argv } from './engine/command.ts'
+import { isArrayReply, type Reply } from './engine/reply.ts'
+import { newCall, type Outcome } from './evaluation/call.ts'
+import { decodeOutcomes } from './evaluation/messages.ts'
+import { decodeAnswer, type Fallible, programOperation } from './executor/partition-client.ts'
+import { KeyLayout, type RedisKey } from './key-layout.ts'
+import {
+  DEFAULT_SETTINGS,
+  readSettings,
+  type SettingsOutcome,
+  updateSettings,
+  withPlacement
+} from './settings.ts'
+
+/** Data commands that use only `key`. They must have at most 8 MiB together. */
+export interface KeyCommands extends RedisKey {
+  readonly commands: readonly Argv[]
+  readonly isWrite: boolean
+}
+
+type Router = Pick<RequestRouter, 'call' | 'clock' | 'timers' | 'random' | 'view'>
+type Done = (replies: Fallible<readonly Reply[]>) => void
+
+interface Attempt {
+  readonly request: KeyCommands
+  readonly options: RequestOptions
+  readonly deadline: number
+  readonly done: Done
+  retries: number
+}
+
+const HELD = failure('contention', 'transactions kept the key locked until the timeout')
+const TOO_LARGE = failure('invalid_argument', 'the value is too large for one reply')
+
+/**
+ * Runs Redis commands from a client or the HTTP API, atomically and exactly once. It does not load
+ * the engine, and its writes raise no keyspace events.
+ */
+export class RemoteRedis {
+  readonly #router: Router
+  #layout: KeyLayout | undefined
+
+  constructor(router: Router) {
+    this.#router = router
+  }
+
+  /** `done` gets one reply per command. If the whole call is refused, each is that error. */
+  call(request: KeyCommands, options: RequestOptions, done: Done): void {
+    const router = this.#router
+    const deadline = router.clock.monotonic() + options.timeoutMs
+    const attempt = { request, options, deadline, done, retries: 0 }
+    const onSettings = (outcome: SettingsOutcome): void => {
+      if (!outcome.ok) return done(outcome)
+      const partitions = router.view?.map.settings.partitions ?? 1
+      this.#layout = new KeyLayout(outcome.settings.placements, partitions)
+      this.#send(attempt, this.#layout)
+    }
+    if (this.#layout?.isUnset(request.database) === false) this.#send(attempt, this.#layout)
+    else if (!request.isWrite) readSettings(router, options, onSettings)
+    else
+      updateSettings(
+        router,
+        options,
+        (all) => withPlacement(all, request.database, 'single'),
+        onSettings
+      )
+  }
+
+  #send(attempt: Attempt, layout: KeyLayout): void {
+    const { database, key, commands, isWrite } = attempt.request
+    const call = { ...newCall(database, commands, ''), watched: [] }
+    const settings = { ...DEFAULT_SETTINGS, placements: layout.placements }
+    const operation = programOperation(
+      layout.groupOf(database, key),
+      { settings, runs: [[call]] },
+      !isWrite
+    )
+    this.#router.call(operation, this.#optionsOf(attempt), (outcome) => {
+      const answer = decodeAnswer(outcome, decodeOutcomes)
+      if (answer.ok) this.#onOutcome(attempt, layout, answer.value[0]?.[0])
+      else attempt.done(answer)
+    })
+  }
+
+  #onOutcome(attempt: Attempt, layout: KeyLayout, outcome: Outcome | undefined): void {
+    const { request, deadline, done } = attempt
+    const { clock, timers, random } = this.#router
+    const fail = (failed: Failure): void => done({ ok: false, failure: failed })
+    if (outcome?.type === 'completed') {
+      const { reply } = outcome
+      done({ ok: true, value: isArrayReply(reply) ? reply : request.commands.map(() => reply) })
+    } else if (outcome?.type !== 'held') fail(TOO_LARGE)
+    else {
+      // A strong read commits the expiry of the key, if that is what the leader is missing.
+      const read = { kind: 'get', key: toBytes(outcome.storedKey), consistency: 'strong' } as const
+      this.#router.call(read, this.#optionsOf(attempt), (result) => {
+        const waitMs = backOff(attempt.retries++, random)
+        if (!result.ok) fail(result.failure)
+        else if (clock.monotonic() + 2 * waitMs >= deadline) fail(HELD)
+        else timers.after(waitMs, () => this.#send(attempt, layout))
+      })
+    }
+  }
+
+  #optionsOf({ options, deadline }: Attempt): RequestOptions {
+    return { ...options, timeoutMs: Math.max(1, deadline - this.#router.clock.monotonic()) }
+  }
+}

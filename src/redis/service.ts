@@ -1,0 +1,206 @@
+import type { CallContext } from '../operations/call-context.ts'
+import type { Timers } from '../platform/clock.ts'
+import type { Logger } from '../platform/logger.ts'
+import { utf8 } from '../protocol/bytes.ts'
+import type { Failure } from '../protocol/errors.ts'
+import type { Replica } from '../replication/replica.ts'
+import type { ReplicaHost } from '../replication/replica-host.ts'
+import { changedKey, type KeyChange } from '../state/keys.ts'
+import { toByteString, toBytes } from './engine/byte-string.ts'
+import type { Argv, CommandSpec } from './engine/command.ts'
+import { type ByteString, errorReply, OK, type Reply } from './engine/reply.ts'
+import type { Message } from './evaluation/call.ts'
+import type { EvaluationDeps, Permission } from './evaluation/call-runner.ts'
+import { CatalogCache } from './evaluation/catalog-cache.ts'
+import { CommandTable } from './evaluation/commands.ts'
+import type { ContextCommand } from './evaluation/context.ts'
+import { eventMessages, formatEventFlags, parseEventFlags } from './evaluation/keyspace-events.ts'
+import type { NodeListener, OnReply, RedisExecutor, RedisSession } from './executor/api.ts'
+import { type Announcement, Broadcast, type BroadcastDeps } from './executor/broadcast.ts'
+import type { ExecutorDeps } from './executor/deps.ts'
+import { deleteKeys } from './executor/node-commands.ts'
+import { failureReply, PartitionClient } from './executor/partition-client.ts'
+import { Pipeline } from './executor/pipeline.ts'
+import { ScanCursors } from './executor/scan-cursors.ts'
+import { SessionPool } from './executor/session-pool.ts'
+import { SettingsCache } from './executor/settings-cache.ts'
+import { CATALOG_DATABASE, redisKeyOf } from './key-layout.ts'
+import { LeaderService } from './leader/leader-service.ts'
+import { CollectionCache } from './leader/local-rows.ts'
+
+/** What a node provides to its Redis service. */
+export interface RedisDeps extends BroadcastDeps {
+  readonly context: CallContext
+  readonly host: ReplicaHost
+  readonly logger: Logger
+  /** These timers stop with the node, unlike those of `context`. */
+  readonly timers: Timers
+  partitions(): number
+  authorize(principal: string, permission: Permission, key: Uint8Array): Failure | undefined
+}
+
+/**
+ * The interval at which a node with a Redis server reads the settings, in case it missed a change.
+ */
+const REFRESH_MS = 5_000
+const EXPIRED_MESSAGES_PER_FRAME = 512
+const INVALID_EVENT_FLAGS = errorReply(
+  "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event " +
+    "class character. Use 'Ag$lshzxeKEtmdn'."
+)
+
+/** Everything that a node does for Redis commands, apart from speaking the protocol. */
+export class RedisService implements RedisExecutor {
+  readonly leader: LeaderService
+  readonly broadcast: Broadcast
+  readonly #deps: ExecutorDeps
+  #listener: NodeListener | undefined
+  readonly #scheduled: Pipeline[] = []
+  readonly #expiredMessages: Message[] = []
+  #refreshAt = 0
+
+  constructor(node: RedisDeps, scriptCommands: readonly ContextCommand[]) {
+    const { context, timers, random, partitions } = node
+    const shared = evaluationDeps(node, scriptCommands)
+    const settings = new SettingsCache(context, partitions)
+    const collections = new CollectionCache()
+    this.leader = new LeaderService({ ...shared, timers, partitions, collections })
+    this.broadcast = new Broadcast(node, (announcement, answer) =>
+      this.#onAnnouncement(announcement, answer)
+    )
+    this.#deps = {
+      ...shared,
+      context,
+      settings,
+      broadcast: this.broadcast,
+      client: new PartitionClient(context, () => settings.settings),
+      cursors: new ScanCursors(random),
+      waitSessions: new SessionPool(random),
+      runInternal: (database, argv, done) => {
+        new Pipeline(this.#deps, this.#schedule, true).run(database, argv, done)
+      }
+    }
+    node.host.watches.onChange = (replica, change) => this.#onChange(replica, change)
+  }
+
+  get commands(): ReadonlyMap<string, CommandSpec> {
+    return this.#deps.commands.specs
+  }
+
+  openSession(): RedisSession {
+    return new Pipeline(this.#deps, this.#schedule, false)
+  }
+
+  storedKey(database: number, key: ByteString): Uint8Array {
+    return toBytes(this.#deps.settings.layout.storedKey(database, key))
+  }
+
+  listen(listener: NodeListener): void {
+    this.#listener = listener
+  }
+
+  queryNodes(argv: Argv, done: (replies: readonly Reply[]) => void): void {
+    this.#deps.context.timers.soon(() => this.broadcast.announce({ type: 'query', argv }, done))
+  }
+
+  keyspaceEvents(done: OnReply): void {
+    const cache = this.#deps.settings
+    cache.refresh((failed) =>
+      done(failed ? failureReply(failed) : formatEventFlags(cache.settings.events))
+    )
+  }
+
+  setKeyspaceEvents(flags: ByteString, done: OnReply): void {
+    const events = parseEventFlags(flags)
+    const onStored = (failed: Failure | undefined): void => {
+      if (failed !== undefined) done(failureReply(failed))
+      else this.broadcast.announce({ type: 'settings-changed' }, () => done(OK))
+    }
+    if (events === undefined) this.#deps.context.timers.soon(() => done(INVALID_EVENT_FLAGS))
+    else this.#deps.settings.update((settings) => ({ ...settings, events }), onStored)
+  }
+
+  clearCatalog(prefix: string, done: OnReply): void {
+    this.#deps.settings.refresh((failed) => {
+      if (failed !== undefined) return done(failureReply(failed))
+      deleteKeys(this.#deps, CATALOG_DATABASE, `${prefix}*`, (error) => {
+        this.broadcast.announce({ type: 'catalog-changed' }, () => done(error ?? OK))
+      })
+    })
+  }
+
+  tick(now: number): void {
+    this.leader.tick(now)
+    if (this.#listener === undefined || now < this.#refreshAt) return
+    this.#refreshAt = Number.POSITIVE_INFINITY
+    const cache = this.#deps.settings
+    cache.refresh(() => {
+      this.#refreshAt = now + REFRESH_MS
+      // A leader reports expired keys only if it has read the settings since it started.
+      if (cache.settings.events.includes('x')) this.broadcast.announce({ type: 'settings-changed' })
+    })
+  }
+
+  /** One callback starts all pipelines that received commands in this turn. */
+  readonly #schedule = (pipeline: Pipeline): void => {
+    if (this.#scheduled.push(pipeline) > 1) return
+    this.#deps.context.timers.soon(() => {
+      for (const scheduled of this.#scheduled.splice(0)) scheduled.onAttemptEnded()
+      this.#deps.client.sendAll()
+    })
+  }
+
+  #onAnnouncement(announcement: Announcement, answer: (reply: Reply | undefined) => void): void {
+    const listener = this.#listener
+    if (announcement.type === 'publish') {
+      const deliver = ({ channel, payload, isSharded }: Message): number =>
+        listener?.onMessage(channel, payload, isSharded) ?? 0
+      answer(announcement.messages.map(deliver))
+    } else if (announcement.type === 'query') answer(listener?.onQuery(announcement.argv))
+    else if (announcement.type === 'cursor')
+      answer(this.#deps.cursors.keyOf(`${announcement.argv[0]}`))
+    else if (announcement.type === 'settings-changed') this.#deps.settings.refresh(() => answer(OK))
+    else {
+      this.#deps.catalog.clear()
+      answer(OK)
+    }
+  }
+
+  #onChange(replica: Replica, change: KeyChange): void {
+    if (!replica.isLeader) return
+    this.leader.onChange(replica, change)
+    const { events } = this.#deps.settings.settings
+    if (!change.expired || !events.includes('x')) return
+    const key = redisKeyOf(toByteString(changedKey(change)))
+    if (key === undefined) return
+    if (this.#expiredMessages.length === 0)
+      this.#deps.context.timers.soon(() => this.#publishExpired())
+    this.#expiredMessages.push(...eventMessages(events, 'x', 'expired', key))
+  }
+
+  #publishExpired(): void {
+    while (this.#expiredMessages.length > 0) {
+      const messages = this.#expiredMessages.splice(0, EXPIRED_MESSAGES_PER_FRAME)
+      this.broadcast.announce({ type: 'publish', messages })
+    }
+  }
+}
+
+function evaluationDeps(
+  node: RedisDeps,
+  scriptCommands: readonly ContextCommand[]
+): EvaluationDeps {
+  const { clock } = node.context
+  return {
+    clock,
+    random: node.random,
+    logger: node.logger,
+    commands: new CommandTable(scriptCommands),
+    catalog: new CatalogCache(clock),
+    denial: (principal, permission, storedKey) => {
+      if (principal === '') return undefined
+      const failed = node.authorize(principal, permission, toBytes(storedKey))
+      return failed && toByteString(utf8(`NOPERM ${failed.message}`))
+    }
+  }
+}
