@@ -4,6 +4,7 @@ import { type Argv, type Blocked, type DataCommand, hasValidArity } from './comm
 import { BITFIELD_COMMANDS } from './commands/bitfields.ts'
 import { BITMAP_COMMANDS } from './commands/bitmaps.ts'
 import { CONSUMER_GROUP_COMMANDS } from './commands/consumer-groups.ts'
+import { DUMP_COMMANDS } from './commands/dump.ts'
 import { EXPIRY_COMMANDS } from './commands/expiry.ts'
 import { GEO_COMMANDS } from './commands/geo.ts'
 import { HASH_COMMANDS } from './commands/hashes.ts'
@@ -25,7 +26,7 @@ import type { Keyspace } from './keyspace.ts'
 import { errorReply, type Reply, ReplyError } from './reply.ts'
 
 const GROUPS: Readonly<Record<string, readonly Definition[]>> = {
-  generic: [...KEY_COMMANDS, ...EXPIRY_COMMANDS, ...SORT_COMMANDS],
+  generic: [...KEY_COMMANDS, ...EXPIRY_COMMANDS, ...SORT_COMMANDS, ...DUMP_COMMANDS],
   string: [...STRING_COMMANDS, LCS_COMMAND],
   bitmap: [...BITMAP_COMMANDS, ...BITFIELD_COMMANDS],
   hash: HASH_COMMANDS,

@@ -138,6 +138,7 @@ export class Keyspace {
 
   /** Replaces the key with a copy of another key's value. */
   setCopy(key: ByteString, value: ByteString | PagedValue, expiresAtMs: number | undefined): void {
+    this.#drop(key)
     if (typeof value === 'string') this.setString(key, value, expiresAtMs)
     else this.#replace(key, expiresAtMs, (rows) => value.copyTo(rows))
   }

@@ -73,21 +73,23 @@ function bitfield(db: Keyspace, args: Args): Reply {
     (max, { kind, end }) => (kind === 'get' ? max : Math.max(max, end)),
     0
   )
-  let hasChanged = length > (db.string(key)?.length ?? 0)
-  if (hasChanged) writeRange(db, key, length, '')
+  const isExtended = length > (db.string(key)?.length ?? 0)
+  if (isExtended) writeRange(db, key, length, '')
+  let hasChanged = false
   const replies = operations.map((operation) => {
     const { kind, bits, shift } = operation
     const bytes = readBytes(db.string(key) ?? '', operation)
     const before = wrap(bytes >> shift, operation)
     const after = apply(operation, before)
     if (after === undefined) return null
-    if (after !== before) {
+    if (after !== before || (isExtended && kind !== 'get')) {
       writeBytes(db, key, operation, bytes ^ (BigInt.asUintN(bits, before ^ after) << shift))
       hasChanged = true
     }
     return narrow(kind === 'set' ? before : after)
   })
   if (hasChanged) db.changed(key, 'string', 'setbit')
+  else if (isExtended) db.touch(key)
   return replies
 }
 
