@@ -3,9 +3,9 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { UserError } from '../../cluster/arguments.ts'
 import { cpuMicros } from '../rig/cpu.ts'
 import { spread, whole } from '../rig/figures.ts'
-import { fillKeys, openClient } from '../rig/keymesh.ts'
+import { fillKeys } from '../rig/keymesh.ts'
 import { storedKey } from '../rig/stored-keys.ts'
-import { PARTITIONS, type Row, type Testbed, timed, until } from './testbed.ts'
+import { type Client, PARTITIONS, type Row, type Testbed, timed, until } from './testbed.ts'
 
 interface Experiment {
   /** The default number of keys, watches or clients. */
@@ -32,7 +32,7 @@ const times = <T>(length: number, create: (i: number) => T): T[] =>
 async function* expiry(testbed: Testbed, count: number): AsyncIterable<Row> {
   const expiresAt = Date.now() + 22_000 + count / 100
   await testbed.store({ count, expiresAt })
-  await using kv = await openClient(testbed.cluster.seeds)
+  const kv = await testbed.connect()
   yield await testbed.measure('nothing', () => wait(expiresAt - Date.now() - 500, ''))
   // Keys with the same expiry time are deleted in key order, so the last ones show the end.
   const watched = Math.min(count, 1_000)
@@ -50,9 +50,9 @@ async function* expiry(testbed: Testbed, count: number): AsyncIterable<Row> {
 }
 
 async function* watches(testbed: Testbed, count: number): AsyncIterable<Row> {
-  const { seeds, pids } = testbed.cluster
-  await using kv = await openClient(seeds)
-  await using writer = await openClient(seeds)
+  const { pids } = testbed.cluster
+  const kv = await testbed.connect()
+  const writer = await testbed.connect()
   const start = async (prefixOf: (i: number) => string) => {
     const all = times(count, (i) => kv.watch({ prefix: prefixOf(i) }))
     await Promise.all(all.map((watch) => watch.next()))
@@ -100,12 +100,12 @@ async function* watches(testbed: Testbed, count: number): AsyncIterable<Row> {
 }
 
 async function* clients(testbed: Testbed, count: number): AsyncIterable<Row> {
-  let all: Awaited<ReturnType<typeof openClient>>[] = []
+  let all: Client[] = []
   yield await testbed.measure(
     `${whole(count)} clients of one process connect and put`,
     async () => {
       const connecting = await timed(async () => {
-        all = await Promise.all(times(count, () => openClient(testbed.cluster.seeds)))
+        all = await Promise.all(times(count, () => testbed.connect()))
       })
       const putting = await timed(() =>
         Promise.all(all.map((kv, i) => kv.put(`client/${i}`, VALUE)))
@@ -113,13 +113,12 @@ async function* clients(testbed: Testbed, count: number): AsyncIterable<Row> {
       return `all connected in ${connecting}, all puts done in ${putting}`
     }
   )
-  await Promise.all(all.map((kv) => kv.close()))
 }
 
 async function* scan(testbed: Testbed, count: number): AsyncIterable<Row> {
   await testbed.store({ count })
-  const { seeds, pids } = testbed.cluster
-  await using kv = await openClient(seeds)
+  const { pids } = testbed.cluster
+  const kv = await testbed.connect()
   const before = pids.map(allocatedMiB)
   for (const keysOnly of [false, true]) {
     const event = `${keysOnly ? 'a count' : 'a scan'} of ${whole(count)} keys`
@@ -166,11 +165,12 @@ async function* restart(testbed: Testbed, count: number): AsyncIterable<Row> {
     await cluster.stop()
     const began = performance.now()
     await Promise.all(cluster.nodes.map((_, i) => cluster.startAgain(i)))
-    await using kv = await openClient(cluster.seeds)
+    const kv = await testbed.connect()
     const keys = times(200, () => storedKey(Math.floor(Math.random() * count)))
     const values = await Promise.all(keys.map((key) => kv.get(key)))
     if (values.includes(undefined)) throw new UserError('a key is missing after the restart')
     seconds.push((performance.now() - began) / 1_000)
+    await kv.close()
   }
   const [median, min, max] = Object.values(spread(seconds)).map((value) => value.toFixed(1))
   const result = `200 random keys read after ${median} s (${min}-${max})`

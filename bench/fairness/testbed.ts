@@ -1,14 +1,18 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as wait } from 'node:timers/promises'
+import type { KeyMesh } from 'keymesh'
 import { UserError } from '../../cluster/arguments.ts'
 import { manageChild, type Sandbox } from '../../cluster/sandbox.ts'
 import { RestartableCluster } from '../faults/restartable-cluster.ts'
+import { openClient } from '../rig/keymesh.ts'
 import { type KeySet, storeKeys } from '../rig/stored-keys.ts'
 import type { BystanderReport } from './bystander.ts'
 
 export const PARTITIONS = 64
 const WAIT_MS_MAX = 300_000
+
+export type Client = KeyMesh<Uint8Array>
 
 export interface Row {
   readonly event: string
@@ -21,6 +25,7 @@ export interface Row {
 export class Testbed {
   readonly cluster: RestartableCluster
   readonly #sandbox: Sandbox
+  readonly #clients: Client[] = []
   #takeReport: (() => Promise<BystanderReport>) | undefined
   #stopBystander = (): void => {}
 
@@ -32,6 +37,13 @@ export class Testbed {
   static async form(sandbox: Sandbox, name: string): Promise<Testbed> {
     const shape = { nodes: 3, partitions: PARTITIONS }
     return new Testbed(sandbox, await RestartableCluster.form(sandbox, name, shape))
+  }
+
+  /** The client is closed by `stop`. */
+  async connect(): Promise<Client> {
+    const client = await openClient(this.cluster.seeds)
+    this.#clients.push(client)
+    return client
   }
 
   /** Stops the nodes, writes the keys into their stores, and starts them again. */
@@ -84,6 +96,7 @@ export class Testbed {
 
   async stop(): Promise<void> {
     this.#stopBystander()
+    await Promise.all(this.#clients.map((client) => client.close()))
     await this.cluster.stop()
   }
 }
