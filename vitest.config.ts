@@ -13,6 +13,7 @@ const suite = (name: string, include: string[], testTimeout: number, isolate = t
     testTimeout,
     hookTimeout: testTimeout,
     isolate,
+    env: { KEYMESH_WARM_UP: 'off' },
     setupFiles: ['test/load-hash.ts']
   }
 })

@@ -1,12 +1,11 @@
 #!/usr/bin/env node
 // Plain JavaScript without recent syntax, so that an old Node.js can print the version error.
-import { existsSync } from 'node:fs'
 
-const main = new URL('../dist/cli/main.js', import.meta.url)
+const main = new URL('../dist/cli/run-bundle.js', import.meta.url)
 const [major, minor] = process.versions.node.split('.').map(Number)
 if (major < 22 || (major === 22 && minor < 12)) {
   fail(`keymesh needs Node.js 22.12 or newer; this is ${process.versions.node}`)
-} else if (!existsSync(main)) {
+} else if (!process.getBuiltinModule('node:fs').existsSync(main)) {
   fail('keymesh is not built yet: run `npm run build`')
 } else {
   // While its modules load, a node has nothing to shut down. start.ts replaces these listeners.

@@ -133,6 +133,7 @@ async function run(
 
 /** Starts all nodes; returns their URLs once every partition has a leader. */
 async function startAll(plan: ClusterPlan, nodes: NodeProcess[]): Promise<readonly string[]> {
+  process.env.KEYMESH_WARM_UP ??= 'on'
   const urls = await startNodes(plan, nodes, READY_MS_MAX)
   for (const url of urls) await waitForLeaders(url, READY_MS_MAX)
   return urls

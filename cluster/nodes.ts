@@ -39,7 +39,8 @@ export class NodeProcess {
     const argv = [...launcher, process.execPath, '--no-warnings', MEMBER, 'start', ...args]
     this.#child = spawn(argv[0] as string, argv.slice(1), {
       stdio: ['ignore', 'pipe', log, 'ipc'],
-      env: { ...process.env, ...environment }
+      // Tests and benchmarks should not share the CPU with a warm-up that they did not ask for.
+      env: { KEYMESH_WARM_UP: 'off', ...process.env, ...environment }
     })
     closeSync(log)
     this.#child.stdout?.on('data', (chunk: Buffer) => {

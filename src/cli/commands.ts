@@ -6,7 +6,8 @@ import {
   LOG_LEVEL,
   processSettings,
   START_SETTINGS,
-  startSettings
+  startSettings,
+  WARM_UP
 } from './node/start-settings.ts'
 import type { CommandResult, Invocation, StreamedResult } from './result.ts'
 import {
@@ -116,6 +117,7 @@ try. The data is kept between runs.`,
     settings: [
       DATA,
       HTTP,
+      WARM_UP,
       { ...LOG_LEVEL, help: 'lowest level to log on standard error (default warn)' },
       JSON_OUTPUT
     ],

@@ -32,7 +32,7 @@ interface RunState {
   isNode: boolean
 }
 
-async function main(): Promise<void> {
+export async function main(): Promise<void> {
   ignoreOutputErrors()
   const state: RunState = { json: wantsJson(), signal: undefined, isNode: false }
   const program = buildProgram(
@@ -129,5 +129,3 @@ function exitIfStdoutStalls(exitCode: number): void {
     previousBytes = pendingBytes > 0 ? pendingBytes : Number.POSITIVE_INFINITY
   }, UNREAD_MS_MAX).unref()
 }
-
-await main()

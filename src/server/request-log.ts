@@ -46,6 +46,8 @@ export class RequestLog {
   }
   /** The number of requests and calls rejected as `overloaded`. */
   shed = 0
+  /** The number of requests and calls that have ended. */
+  finished = 0
   readonly #clock: Clock
   readonly #host: ReplicaHost
   readonly #logger: Logger
@@ -68,6 +70,7 @@ export class RequestLog {
     const { caller, request, result, startedAt } = record
     const now = this.#clock.monotonic()
     this.stats[caller].record(kindOf(request), result, now - startedAt)
+    this.finished++
     if (result === 'overloaded') this.shed++
     if (now - startedAt >= this.#slowMs && !isLongPoll(request)) {
       this.#slowRequests.log('warn', 'slow request', () => this.#requestFields(record, now))
@@ -99,6 +102,7 @@ export class RequestLog {
     startedAt: number
   ): void {
     const tookMs = this.#clock.monotonic() - startedAt
+    this.finished++
     if (!outcome.ok && outcome.failure.code === 'overloaded') this.shed++
     if (tookMs >= this.#slowMs && !isLongPoll(operation)) {
       this.#slowCalls.log('warn', 'slow call', () => callFields(operation, call, outcome, tookMs))

@@ -175,7 +175,7 @@ function checkDialable(name: string, address: string): void {
   if (!isDialable(address)) throw new InvalidOptions(invalidAddressMessage(name, address))
 }
 
-function createHttpBackend(server: NodeServer, metrics: () => string): Backend {
+export function createHttpBackend(server: NodeServer, metrics: () => string): Backend {
   const context = createLocalContext(server)
   const { locks } = context
   return {

@@ -29,7 +29,7 @@ export function spawnCommand(args: readonly string[], options: RunOptions = {}):
   const { launcher = [], execArguments = [] } = options
   const [program = '', ...rest] = [...launcher, process.execPath, ...execArguments, BIN, ...args]
   return spawn(program, rest, {
-    env: { ...Object.fromEntries(own), ...options.environment },
+    env: { ...Object.fromEntries(own), KEYMESH_WARM_UP: 'off', ...options.environment },
     stdio: [typeof options.stdin === 'number' ? options.stdin : 'pipe', 'pipe', 'pipe']
   })
 }

@@ -36,7 +36,7 @@ export class NodeSandbox implements AsyncDisposable {
   /** Runs `keymesh start` with only the given arguments. */
   run(name: string, args: readonly string[], options: NodeProcessOptions = {}): NodeProcess {
     const log = join(this.directory, `${name}.log`)
-    const environment = { ...NO_SETTINGS, ...options.environment }
+    const environment = { ...NO_SETTINGS, KEYMESH_WARM_UP: 'off', ...options.environment }
     const node = new NodeProcess(args, log, { ...options, environment })
     this.#nodes.push(node)
     return node

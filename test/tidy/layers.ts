@@ -33,6 +33,7 @@ export const ENTRIES: readonly string[] = [
   'src/node/index.ts',
   'src/cli/main.ts',
   'src/redis/remote-call.ts',
+  'src/cli/run-bundle.ts',
   'src/cli/keys/lock-watchdog.ts',
   'src/cli/node/dev-member.ts'
 ]

@@ -22,10 +22,17 @@ interface DevOptions {
   readonly others: readonly DevProcess[]
   readonly logLevel: LogLevel
   readonly json: boolean
+  readonly warmsUp: boolean
 }
 
 /** Runs the cluster until a signal arrives. The first node runs in this process. */
-export async function runDev({ nodes, others, logLevel, json }: DevOptions): Promise<void> {
+export async function runDev({
+  nodes,
+  others,
+  logLevel,
+  json,
+  warmsUp
+}: DevOptions): Promise<void> {
   const { data, listen, http } = nodes[0] as DevNode
   const seeds = seedsOf(nodes, 1)
   const cluster = new DevCluster(nodes, others, json)
@@ -33,6 +40,7 @@ export async function runDev({ nodes, others, logLevel, json }: DevOptions): Pro
     readNode: () => ({ data, listen, http, seeds, bootstrap: true, expect: nodes.length }),
     logLevel,
     timeoutMs: 0,
+    warmsUp,
     json,
     open: (options, stopping) => cluster.open(options, stopping),
     printReady: (first) => {

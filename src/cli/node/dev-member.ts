@@ -5,10 +5,8 @@ import process from 'node:process'
 // parent process exits for any reason.
 
 process.once('disconnect', () => process.kill(process.pid, 'SIGTERM'))
-// Load the modules early, but touch no data until the first node has locked its directory.
-const startMessage = once(process, 'message')
-await import('./start.ts')
-await startMessage
+// Touch no data until the first node has locked its directory.
+await once(process, 'message')
 // The IPC channel must not keep the process alive.
 process.channel?.unref()
 const program = new URL('../../../bin/keymesh.js', import.meta.url).href

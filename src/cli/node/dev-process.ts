@@ -25,15 +25,15 @@ export class DevProcess {
   readonly #child: ChildProcess
   #tail = ''
 
-  /** Spawns the process, which loads its modules and waits for `start`. */
-  constructor(node: DevNode, nodes: readonly DevNode[]) {
+  /** Spawns the process, which waits for `start`. */
+  constructor(node: DevNode, nodes: readonly DevNode[], warmsUp: boolean) {
     this.node = node
     const args = [MEMBER_SCRIPT, 'start', ...startArguments(node, nodes), '--start-timeout', '0s']
     // KEYMESH_* variables configure only the first node.
     const own = Object.entries(process.env).filter(([name]) => !name.startsWith('KEYMESH_'))
     this.#child = spawn(process.execPath, args, {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
-      env: Object.fromEntries(own)
+      env: { ...Object.fromEntries(own), KEYMESH_WARM_UP: warmsUp ? 'on' : 'off' }
     })
     this.exited = new Promise((resolve) => {
       this.#child.once('error', ({ message }) => resolve(message))

@@ -15,12 +15,14 @@ export async function dev(values: SettingValues): Promise<void> {
     http: values.get('http') as string | undefined,
     listen: values.get('listen') as string | undefined
   })
-  // Spawn the other nodes before this slow import, so that all processes load code in parallel.
-  const others = nodes.slice(1).map((node) => new DevProcess(node, nodes))
+  const warmsUp = values.get('warmUp') !== 'off'
+  // Spawn the other nodes before this slow import, so that all processes start in parallel.
+  const others = nodes.slice(1).map((node) => new DevProcess(node, nodes, warmsUp))
   const { runDev } = await import('./dev-cluster.ts')
   await runDev({
     nodes,
     others,
+    warmsUp,
     logLevel: (values.get('logLevel') as LogLevel | undefined) ?? 'warn',
     json: values.get('json') === true
   })

@@ -31,6 +31,11 @@ export const LOG_LEVEL = choice(
   'lowest level to log on standard error (default info)'
 )
 
+export const WARM_UP: Setting = {
+  ...choice('warmUp', ['on', 'off'], 'spend a few idle seconds on optimizing code (default on)'),
+  value: 'MODE'
+}
+
 export const START_SETTINGS: readonly Setting[] = [
   DATA,
   list(
@@ -84,6 +89,7 @@ export const START_SETTINGS: readonly Setting[] = [
     'startTimeout',
     'how long to wait for addresses, ports and files to become available (default 2m)'
   ),
+  WARM_UP,
   LOG_LEVEL
 ]
 
@@ -94,12 +100,14 @@ interface StartSettings {
   readonly node: NodeOptions
   readonly logLevel: LogLevel
   readonly timeoutMs: number
+  readonly warmsUp: boolean
 }
 
-/** Returns the log level and start timeout. Unlike `startSettings`, it reads no secret files. */
+/** Returns the settings of the process. Unlike `startSettings`, it reads no secret files. */
 export function processSettings(values: SettingValues): Omit<StartSettings, 'node'> {
   return {
     logLevel: (values.get('logLevel') as LogLevel | undefined) ?? 'info',
+    warmsUp: values.get('warmUp') !== 'off',
     timeoutMs: (values.get('startTimeout') as number | undefined) ?? START_TIMEOUT_MS
   }
 }

@@ -24,6 +24,7 @@ interface StartOptions {
   readonly logLevel: LogLevel
   /** How long to retry a start that fails for a temporary reason. */
   readonly timeoutMs: number
+  readonly warmsUp: boolean
   /** Defaults to `startNode`. `stopping` is aborted as soon as a signal arrives. */
   readonly open?: (options: NodeOptions, stopping: AbortSignal) => Promise<RunningNode>
   /** Replaces the default `ready: …` line. */
@@ -71,6 +72,7 @@ export async function start(startOptions: StartOptions): Promise<void> {
     const { node, options } = await starting
     logger.log('info', 'listening', { p2p: node.p2p, http: node.http?.origin ?? 'off' })
     if (isatty(1)) sinkFor(1).write(joinHint(node, options))
+    if (startOptions.warmsUp) void warmUpNode(node, logger, stopping.signal)
     const onReady = startOptions.printReady ?? printReady
     node.ready.then(
       () => onReady(node, { ...options, logger }),
@@ -80,6 +82,14 @@ export async function start(startOptions: StartOptions): Promise<void> {
   } catch (error) {
     exitWithError(error, json)
   }
+}
+
+/** A new node warms up while it waits for its cluster. One with data first opens its replicas. */
+async function warmUpNode({ server, ready }: RunningNode, logger: Logger, signal: AbortSignal) {
+  if (server.membership.isMember) await Promise.allSettled([ready])
+  const { warmUp } = await import('../warm-up/warm-up.ts')
+  const realWork = (): number => server.requestLog.finished + server.host.counts.entriesApplied
+  await warmUp({ logger, signal, realWork })
 }
 
 /** Scripts parse the `ready:` line, so hints are printed only on a terminal. */

@@ -1,5 +1,14 @@
 import { once } from 'node:events'
-import { closeSync, openSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  closeSync,
+  mkdtempSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  writeFileSync
+} from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
@@ -291,12 +300,23 @@ test('a closed output pipe exits with 0, and SIGINT exits with 130', async () =>
   silent.close()
 })
 
-/** Prints the URLs of all loaded modules to stderr on exit. */
+/**
+ * Prints all loaded modules to stderr on exit. In the bundle, a module is a function that is named
+ * after its file.
+ */
 const PRINT_MODULES = preloaded(`
-import { registerHooks } from 'node:module'
-const urls = []
-registerHooks({ load: (url, context, next) => { urls.push(url); return next(url, context) } })
-process.on('exit', () => process.stderr.write(urls.join(' ')))`)
+import { writeSync } from 'node:fs'
+import { Session } from 'node:inspector'
+process.env.NODE_DISABLE_COMPILE_CACHE = '1'
+const session = new Session()
+session.connect()
+session.post('Profiler.enable')
+session.post('Profiler.startPreciseCoverage', { callCount: true })
+process.on('exit', () => session.post('Profiler.takePreciseCoverage', (_error, { result }) => {
+  const called = result.flatMap(({ functions }) => functions).filter((f) => f.ranges[0].count > 0)
+  const names = [...result.map(({ url }) => url), ...called.map((f) => f.functionName)]
+  writeSync(2, names.filter((name) => name.endsWith('.js')).join(' '))
+}))`)
 
 /** Arguments of Node.js that run `code` before the command. */
 function preloaded(code: string): readonly string[] {
@@ -317,6 +337,28 @@ test('a client command loads no server modules', async () => {
   const { stderr: usageModules } = await keymesh(['get', '--nonsense'], { execArguments })
   expect(usageModules).toMatch(/unknown option.*commander/s)
   expect(usageModules).not.toContain('libp2p')
+})
+
+test('the code cache is reused, and replaced if it is damaged or not private', async () => {
+  const directory = mkdtempSync(join(sandbox.directory, 'cache-'))
+  const get = async (TMPDIR = directory) => {
+    const environment = { TMPDIR, NODE_DISABLE_COMPILE_CACHE: '' }
+    const result = await keymesh(['get', 'nothing'], { environment })
+    expect(result).toEqual(output(1, '', 'keymesh: there is no key "nothing" (not_found)\n'))
+  }
+  await get(join(directory, 'missing'))
+  await get()
+  const file = join(directory, readdirSync(directory).join())
+  const isReplaced = async () => {
+    const { ino } = statSync(file)
+    await get()
+    return statSync(file).ino !== ino
+  }
+  expect(await isReplaced()).toBe(false)
+  writeFileSync(file, readFileSync(file).fill(0, 1_000, 9_000))
+  expect(await isReplaced()).toBe(true)
+  chmodSync(file, 0o666)
+  expect(await isReplaced()).toBe(true)
 })
 
 test('an unsupported Node.js version is reported in one line', async () => {

@@ -34,7 +34,7 @@ afterAll(async () => {
 })
 
 const ENVIRONMENT = Object.fromEntries(
-  Object.entries(process.env).filter(([name]) => !name.startsWith('KEYMESH_'))
+  Object.entries(process.env).filter(([name]) => !/^KEYMESH_(?!WARM_UP$)/.test(name))
 )
 
 /** A `keymesh dev` process in `folder`, with its captured output. */

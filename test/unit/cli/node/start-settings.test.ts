@@ -30,6 +30,7 @@ test('the defaults are ./keymesh-data and log level info', () => {
   expect(from({})).toEqual({
     node: { data: './keymesh-data' },
     logLevel: 'info',
+    warmsUp: true,
     timeoutMs: 120_000
   })
 })

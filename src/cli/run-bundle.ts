@@ -1,0 +1,88 @@
+// Runs the bundle that scripts/bundle.js makes of main.ts, with a cache of its compiled code. The
+// compile cache of Node.js saves much less, because it omits functions that are compiled on their
+// first call. Importing these modules would also load their lazily initialized exports.
+const fs = process.getBuiltinModule('node:fs')
+const { createRequire } = process.getBuiltinModule('node:module')
+const { tmpdir } = process.getBuiltinModule('node:os')
+const { join } = process.getBuiltinModule('node:path')
+const { Script } = process.getBuiltinModule('node:vm')
+const { crc32 } = process.getBuiltinModule('node:zlib')
+
+const BUNDLE = join(import.meta.dirname, 'bundle.js')
+/** The commands that scripts call often. Each has its own cache, because each runs other code. */
+const CACHED_COMMANDS = ['get', 'put', 'delete', 'scan', 'txn', 'lock', 'cluster']
+const CHECKSUM_BYTES = 4
+const OWNER_ONLY = 0o600
+
+function cacheFile(): string | undefined {
+  const command = process.argv[2] ?? ''
+  if (process.env.NODE_DISABLE_COMPILE_CACHE || process.getuid === undefined) return undefined
+  if (!CACHED_COMMANDS.includes(command) || process.argv.includes('--help')) return undefined
+  const installation = crc32(BUNDLE + process.execPath).toString(16)
+  return join(tmpdir(), `keymesh-code-${process.getuid()}-${installation}-${command}`)
+}
+
+/**
+ * V8 runs cached code without verifying it. So the file must be private to this user, and its
+ * checksum covers both the code and the source.
+ */
+function readCache(file: string, source: Buffer): Buffer | undefined {
+  const { O_NOFOLLOW, O_NONBLOCK } = fs.constants
+  const descriptor = fs.openSync(file, O_NOFOLLOW | O_NONBLOCK)
+  try {
+    const { uid, mode, size } = fs.fstatSync(descriptor)
+    const isPrivate = uid === process.getuid?.() && (mode & 0o777) === OWNER_ONLY
+    if (!isPrivate || size < CHECKSUM_BYTES) return undefined
+    const bytes = fs.readFileSync(descriptor)
+    const code = bytes.subarray(0, -CHECKSUM_BYTES)
+    return checksumOf(code, source).equals(bytes.subarray(code.length)) ? code : undefined
+  } finally {
+    fs.closeSync(descriptor)
+  }
+}
+
+function writeCache(file: string, source: Buffer, code: Buffer): void {
+  const partial = `${file}.${process.pid}`
+  try {
+    const bytes = Buffer.concat([code, checksumOf(code, source)])
+    fs.writeFileSync(partial, bytes, { flag: 'wx', mode: OWNER_ONLY })
+    fs.renameSync(partial, file)
+  } finally {
+    fs.rmSync(partial, { force: true })
+  }
+}
+
+function checksumOf(code: Buffer, source: Buffer): Buffer {
+  const checksum = Buffer.alloc(CHECKSUM_BYTES)
+  checksum.writeUInt32BE(crc32(code, crc32(source)))
+  return checksum
+}
+
+/** A cache that is missing or cannot be written only makes the command slower. */
+function ignoringFileErrors<T>(run: () => T): T | undefined {
+  try {
+    return run()
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === undefined) throw error
+    return undefined
+  }
+}
+
+async function runBundle(): Promise<void> {
+  const source = fs.readFileSync(BUNDLE)
+  const file = cacheFile()
+  const cachedData = file === undefined ? file : ignoringFileErrors(() => readCache(file, source))
+  const script = new Script(source.toString('latin1'), { filename: BUNDLE, cachedData })
+  if (file !== undefined && (cachedData === undefined || script.cachedDataRejected)) {
+    process.once('exit', (exitCode) => {
+      // With a higher exit code, the command may have ended before it ran its usual code.
+      if (exitCode > 1) return
+      ignoringFileErrors(() => writeCache(file, source, script.createCachedData()))
+    })
+  }
+  await script
+    .runInThisContext()(createRequire(BUNDLE), import.meta.url)
+    .main()
+}
+
+await runBundle()

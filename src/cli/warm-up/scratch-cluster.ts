@@ -1,0 +1,102 @@
+import { randomBytes } from 'node:crypto'
+import { startHttpServer } from '../../http/server.ts'
+import { assert } from '../../platform/assert.ts'
+import { silentLogger } from '../../platform/logger.ts'
+import { machineBoot, realClock, realTimers, systemRandom } from '../../platform/system.ts'
+import { stopTransport } from '../../server/lifecycle.ts'
+import { NODE_LIMITS } from '../../server/limits.ts'
+import { NodeServer } from '../../server/node.ts'
+import { createHttpBackend } from '../../server/start-node.ts'
+import { DiskCounts, meteredDisk } from '../../storage/disk-metrics.ts'
+import { openLibp2p } from '../../transport/libp2p.ts'
+import { memoryDisk, memoryStore } from './memory-storage.ts'
+
+/** Two nodes are enough to run the code of a leader, of a follower and of forwarding. */
+const NODES = 2
+const PARTITIONS = 16
+const HOST = '127.0.0.1'
+const SECRET_BYTES = 32
+/** Short intervals and small buffers make the code for flushing and truncating run early. */
+const LIMITS = {
+  ...NODE_LIMITS,
+  flushMs: 200,
+  logEntriesKept: 100,
+  tailBytesMax: 4_096,
+  diskReserveBytes: 1_024
+}
+
+/**
+ * A cluster inside this process, with its data in memory. It shares only code with the real node.
+ * It listens on free loopback ports, with a cluster key and a token that no other process knows.
+ */
+export class ScratchCluster {
+  readonly token = randomBytes(SECRET_BYTES).toString('hex')
+  readonly #clusterKey = randomBytes(SECRET_BYTES)
+  readonly #servers: NodeServer[] = []
+  readonly #seeds: string[] = []
+  readonly #closers: (() => Promise<unknown>)[] = []
+  readonly #failed = Promise.withResolvers<void>()
+  /** Set if a node has stopped by itself. */
+  fault: Error | undefined
+
+  /** Resolves to the URL of the HTTP API. `close` must be called even if this rejects. */
+  async open(): Promise<URL> {
+    const first = await this.#addNode()
+    while (this.#servers.length < NODES) await this.#addNode()
+    const address = { host: HOST, port: 0 }
+    const http = await startHttpServer({ address, token: this.token, logger: silentLogger })
+    this.#closers.push(() => http.stop(0))
+    http.serve(createHttpBackend(first, () => ''))
+    return http.url
+  }
+
+  get isReady(): boolean {
+    return this.#servers.every(({ notReadyReasons }) => notReadyReasons.length === 0)
+  }
+
+  async close(): Promise<void> {
+    for (const close of this.#closers.splice(0).reverse()) await close()
+  }
+
+  async #addNode(): Promise<NodeServer> {
+    const transport = await openLibp2p({
+      privateKey: undefined,
+      listen: [`/ip4/${HOST}/tcp/0`],
+      announce: [],
+      clusterKey: this.#clusterKey,
+      role: 'node'
+    })
+    this.#closers.push(() => stopTransport(transport))
+    const bootstrap = this.#servers.length === 0
+    const expect = bootstrap ? NODES : 1
+    const fatal = (fault: Error): void => {
+      this.fault = fault
+      this.#failed.resolve()
+    }
+    const server = new NodeServer({
+      clock: realClock,
+      timers: realTimers,
+      logger: silentLogger,
+      transport,
+      store: memoryStore(),
+      disk: meteredDisk(memoryDisk(), realClock, new DiskCounts()),
+      boot: machineBoot(),
+      random: systemRandom(),
+      limits: LIMITS,
+      seeds: [...this.#seeds],
+      formation: { bootstrap, expect, partitions: PARTITIONS, replicas: NODES, listenMs: 0 },
+      loadRedis: () => assert(false, 'the scratch cluster received a Redis command'),
+      http: '',
+      zone: '',
+      slowMs: 0,
+      onRemoved: fatal,
+      fatal
+    })
+    server.start()
+    const stop = (): Promise<void> => new Promise((resolve) => server.stop(resolve))
+    this.#closers.push(() => Promise.race([stop(), this.#failed.promise]))
+    this.#servers.push(server)
+    this.#seeds.push(...transport.addresses())
+    return server
+  }
+}

@@ -1,0 +1,71 @@
+import process from 'node:process'
+import { setTimeout as pause } from 'node:timers/promises'
+import { errorMessage } from '../../platform/errors.ts'
+import type { Logger } from '../../platform/logger.ts'
+import { ScratchCluster } from './scratch-cluster.ts'
+import { ScratchLoad } from './scratch-load.ts'
+
+export interface WarmUpOptions {
+  readonly logger: Logger
+  /** Ends the warm-up early. */
+  readonly signal: AbortSignal
+  /** Counts the work of the real node, in requests and log entries. */
+  readonly realWork: () => number
+  readonly limits?: Partial<typeof LIMITS>
+}
+
+/** The warm-up ends at the first of these limits. The CPU time is that of the whole process. */
+const LIMITS = { requests: 20_000, cpuMs: 8_000, durationMs: 60_000 }
+/** A node with more real work than this in one interval is busy, and that work warms it up. */
+const IDLE_WORK_MAX = 5
+const INTERVAL_MS = 100
+
+/**
+ * Sends requests to a scratch cluster while the real node is idle, so that V8 has optimized the
+ * request path before the first load arrives. Never rejects, because the node works without it.
+ */
+export async function warmUp(options: WarmUpOptions): Promise<void> {
+  const { logger } = options
+  const cluster = new ScratchCluster()
+  const startedAt = performance.now()
+  try {
+    const requests = await exercise(cluster, options).finally(() => cluster.close())
+    const tookMs = Math.round(performance.now() - startedAt)
+    logger.log('info', 'warm-up ended', { requests, tookMs })
+  } catch (error) {
+    logger.log('warn', 'warm-up failed', { reason: errorMessage(error) })
+  }
+}
+
+/** Returns the number of requests that the scratch cluster has served. */
+async function exercise(cluster: ScratchCluster, options: WarmUpOptions): Promise<number> {
+  const { signal, realWork } = options
+  const { requests, cpuMs, durationMs } = { ...LIMITS, ...options.limits }
+  const deadline = performance.now() + durationMs
+  const cpuMsMax = usedCpuMs() + cpuMs
+  let url: URL | undefined
+  let load: ScratchLoad | undefined
+  let isIdle = false
+  try {
+    while (!signal.aborted && performance.now() < deadline && usedCpuMs() < cpuMsMax) {
+      if (cluster.fault !== undefined) throw cluster.fault
+      const workBefore = realWork()
+      if (isIdle) url ??= await cluster.open()
+      if (isIdle && url !== undefined && cluster.isReady) {
+        load ??= new ScratchLoad(url, cluster.token)
+        const end = performance.now() + INTERVAL_MS
+        while (performance.now() < end) await load.round()
+        if (load.completed >= requests) break
+      } else await pause(INTERVAL_MS)
+      isIdle = realWork() - workBefore <= IDLE_WORK_MAX
+    }
+    return load?.completed ?? 0
+  } finally {
+    load?.close()
+  }
+}
+
+function usedCpuMs(): number {
+  const { user, system } = process.cpuUsage()
+  return (user + system) / 1_000
+}
