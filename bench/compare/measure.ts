@@ -27,7 +27,7 @@ export interface Sample {
 }
 
 const COUNTED_SECONDS_MAX = 3_600
-const RAMP_MS = 200
+export const RAMP_MS = 200
 
 /** Measures a fixed number of calls, from the first one. */
 export async function measureCalls(
@@ -86,7 +86,7 @@ export function logProgress(phase: string, { name, api, load, calls, perSecond }
 }
 
 /** Throws if a call fails: errors can be faster than answers, and would distort the figures. */
-async function measure(
+export async function measure(
   { name, api, generator, pids }: Target,
   job: Omit<Job, 'pids' | 'firstNode'>
 ): Promise<Sample> {

@@ -9,7 +9,6 @@ import {
   isTransaction,
   type Job,
   keysOf,
-  type Load,
   type LockLoad,
   MIX_PERIOD,
   randomIndexes,
@@ -30,7 +29,7 @@ const EVENTUAL: ReadOptions = { consistency: 'eventual' }
 
 const { KeyMeshError } = await clientModule(settings.client)
 const kv = await openClient(targets, settings.client)
-serve((job: Job) => runClosedLoop(job, callOf(job.load), codeOf))
+serve((job: Job) => runClosedLoop(job, callOf(job), codeOf))
 
 function codeOf(error: unknown): string {
   if (error instanceof KeyMeshError) return error.code
@@ -57,8 +56,8 @@ function lockOf(load: LockLoad): () => Promise<unknown> {
 }
 
 /** A function that makes the next call of this load. */
-function callOf(load: Load): () => Promise<unknown> {
-  if (isTransaction(load)) return transactionOf(load)
+function callOf({ load, keys: pairKeys = keys.length }: Job): () => Promise<unknown> {
+  if (isTransaction(load)) return transactionOf(load, pairKeys)
   if (isLockLoad(load)) return lockOf(load)
   const draw = randomIndexes(keys.length, 1)
   const key = (): string => keys[draw()] ?? ''
@@ -75,8 +74,8 @@ function callOf(load: Load): () => Promise<unknown> {
   }
 }
 
-function transactionOf(load: TransactionLoad): () => Promise<unknown> {
-  const pair = randomPairs(load, settings, 1)
+function transactionOf(load: TransactionLoad, pairKeys: number): () => Promise<unknown> {
+  const pair = randomPairs(load, { ...settings, keys: pairKeys }, 1)
   if (load === 'rmw') return () => swap(pair())
   return () => {
     const [first, second] = pair()

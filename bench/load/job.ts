@@ -35,6 +35,8 @@ export interface Job {
   readonly seconds: number
   /** Ends the measurement before `seconds`: after this many calls, or at the first failure. */
   readonly calls?: number
+  /** Limits the transactions of a client library to this many keys, so that they conflict. */
+  readonly keys?: number
   /** Processes whose CPU time is measured. */
   readonly pids: readonly number[]
   /** Over HTTP with fewer connections than nodes: the node that gets the first one. */

@@ -1,4 +1,5 @@
 import type { Sandbox } from '../../cluster/sandbox.ts'
+import type { Pair } from '../load/pairs.ts'
 
 /** What a system guarantees as it is configured here, in the words of the table. */
 export interface Guarantees {
@@ -12,7 +13,7 @@ export interface Peer extends Guarantees {
   /** The npm package that sends the load. */
   readonly library: string
   readonly howToInstall: string
-  /** Whether the server compiles at run time, and so needs the same warm-up as KeyMesh. */
+  /** Whether the server compiles at run time, and so needs a long warm-up. */
   readonly hasJit: boolean
   /** Undefined if the server is not installed. */
   version(): string | undefined
@@ -31,6 +32,11 @@ export interface PeerClient {
   /** Never resolves to undefined. */
   put(key: string, value: Buffer): Promise<unknown>
   get(key: string): Promise<Uint8Array | undefined>
+  readonly transactions?: {
+    putBoth(keys: Pair, value: Buffer): Promise<unknown>
+    /** Retries until it has swapped the two values. Resolves to undefined if one is missing. */
+    swap(keys: Pair): Promise<unknown>
+  }
 }
 
 export const HOST = '127.0.0.1'

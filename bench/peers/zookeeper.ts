@@ -50,8 +50,9 @@ export const zookeeper: Peer = {
 
   async connect(ports) {
     const next = roundRobin(await Promise.all(ports.map(openSession)))
+    const created = new Map<string, Promise<true>>()
     return {
-      put: (key, value) => put(next(), pathOf(key), value),
+      put: (key, value) => put(next(), pathOf(key), value, created),
       get: (key) =>
         new Promise((resolve, reject) => {
           next().getData(pathOf(key), (error, data) => (error ? reject(error) : resolve(data)))
@@ -78,14 +79,21 @@ function pathOf(key: string): string {
   return `/${key.replace('/', '-')}`
 }
 
-/** Only the first put of a key takes two requests, and that is before the measurement. */
-function put(client: zk.Client, path: string, value: Buffer): Promise<true> {
-  return new Promise((resolve, reject) => {
-    const settle = (error: unknown): void => (error ? reject(error) : resolve(true))
-    client.setData(path, value, (error) => {
-      const isNew = error instanceof zk.Exception && error.getCode() === zk.Exception.NO_NODE
-      if (isNew) client.create(path, value, settle)
-      else settle(error)
-    })
-  })
+/** `created` holds the request that created each znode. Later puts must not overtake it. */
+async function put(
+  client: zk.Client,
+  path: string,
+  value: Buffer,
+  created: Map<string, Promise<true>>
+): Promise<true> {
+  const { promise, resolve, reject } = Promise.withResolvers<true>()
+  const settle = (error: unknown): void => (error ? reject(error) : resolve(true))
+  if (created.has(path)) {
+    await created.get(path)
+    client.setData(path, value, settle)
+  } else {
+    created.set(path, promise)
+    client.create(path, value, settle)
+  }
+  return await promise
 }

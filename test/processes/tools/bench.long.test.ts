@@ -150,7 +150,11 @@ test('a comparison with an unknown commit is rejected', async () => {
 test('a peer that is not installed is named and left out', async () => {
   const small = '--warm-puts 30 --rounds 1 --seconds 0.1 --keys 50 --partitions 2 --in-flight 4'
   const env = { ...process.env, BENCH_NATS: 'no-such-program' }
-  const { child, output } = start(PEERS, ['--only', 'keymesh,nats', ...small.split(' ')], env)
+  const { child, output } = start(
+    PEERS,
+    ['--only', 'keymesh,nats', '--parts', 'warm', ...small.split(' ')],
+    env
+  )
   const [code] = await once(child, 'close')
   expect([code, output()]).toEqual([0, expect.stringContaining('apt-get install nats-server')])
   expect(output()).toMatch(/\| KeyMesh \| client \| yes .*\n\| KeyMesh \| HTTP \| yes .*\n\n/)
