@@ -31,7 +31,10 @@ export function scanCommand<T>(
       if (count < 1) fail(SYNTAX_ERROR)
     }
     const page = collection.scan(Number(cursor), count)
-    const found = page.items.map(show).filter(([name]) => matchesGlob(pattern, name))
+    const found = page.items.map(show).filter(([name]) => {
+      db.charge((pattern.length * name.length) / 4)
+      return matchesGlob(pattern, name)
+    })
     return [String(page.cursor), omitsValues ? found.map(([name]) => name) : found.flat()]
   }
 }

@@ -8,6 +8,9 @@ import { PagedValue, type PageRows, type ValueType } from './values/paged-value.
 
 export const WRONG_TYPE = 'WRONGTYPE Operation against a key holding the wrong kind of value'
 
+const WORK_UNITS_PER_REPORT = 256 * 1024
+const KEY_LOOKUP_UNITS = 128
+
 /** The letters by which the setting `notify-keyspace-events` selects events. */
 const EVENT_CLASSES = {
   generic: 'g',
@@ -29,6 +32,8 @@ export interface KeyspaceHooks {
   onRead(database: number, key: ByteString): void
   onChange(database: number, key: ByteString): void
   onEvent(database: number, classLetter: string, event: string, key: ByteString): void
+  /** Reports the work since the last report, about once per millisecond of a long command. */
+  onWork(units: number): void
 }
 
 export type StringValue = ByteString | PagedString
@@ -53,6 +58,9 @@ export class Keyspace {
   readonly #openByDatabase: Map<ByteString, OpenValue>[] = []
   readonly #dirty = new Set<OpenValue>()
   #database = 0
+  #unreportedWork = 0
+  /** Commands such as GETBIT often read the same long string many times in a row. */
+  #lastString: readonly [Uint8Array, ByteString] | undefined
 
   constructor(rows: Rows, hooks: KeyspaceHooks) {
     this.#rows = rows
@@ -69,6 +77,16 @@ export class Keyspace {
 
   randomBelow(bound: number): number {
     return Math.floor(this.#rows.random() * bound)
+  }
+
+  /**
+   * Accounts for work whose amount depends on stored data. A unit is about the cost of reading one
+   * byte. Lookups and trees do this themselves.
+   */
+  charge(units: number): void {
+    const total = this.#unreportedWork + units
+    this.#unreportedWork = total < WORK_UNITS_PER_REPORT ? total : 0
+    if (total >= WORK_UNITS_PER_REPORT) this.#hooks.onWork(total)
   }
 
   select(database: number): void {
@@ -101,7 +119,8 @@ export class Keyspace {
     const found = this.#find(key)
     if (found === undefined) return undefined
     if ('value' in found) return found.value
-    if (!found.isEncoded) return toByteString(found.bytes)
+    if (!found.isEncoded) return this.#decodeString(found.bytes)
+    this.charge(found.bytes.length)
     return this.#attach(key, found.expiresAtMs, (rows) => PagedValue.decode(found.bytes, rows))
       .value
   }
@@ -127,6 +146,7 @@ export class Keyspace {
 
   /** Replaces the key, whatever its type. */
   setString(key: ByteString, text: ByteString, expiresAtMs?: number): void {
+    this.charge(text.length)
     if (text.length > VALUE_BYTES_MAX) {
       new PagedString(this.create(key, 'string', expiresAtMs)).write(0, text)
       return
@@ -219,9 +239,18 @@ export class Keyspace {
 
   #find(key: ByteString): OpenValue | Head | undefined {
     this.#hooks.onRead(this.#database, key)
+    this.charge(KEY_LOOKUP_UNITS + key.length)
     const found = this.#open?.get(key) ?? this.#selected.head(key)
     if (found === undefined && this.reportsMisses) this.notify(key, 'miss', 'keymiss')
     return found
+  }
+
+  #decodeString(bytes: Uint8Array): ByteString {
+    if (this.#lastString?.[0] !== bytes) {
+      this.charge(bytes.length)
+      this.#lastString = [bytes, toByteString(bytes)]
+    }
+    return this.#lastString[1]
   }
 
   #drop(key: ByteString): boolean {
@@ -245,6 +274,7 @@ export class Keyspace {
       readPage: (page) => rows.page(key, page),
       writePage: (page, bytes) => rows.setPage(key, page, bytes),
       deletePage: (page) => rows.setPage(key, page, undefined),
+      charge: (units) => this.charge(units),
       markDirty: () => {
         if (open !== undefined) this.#dirty.add(open)
       }

@@ -48,6 +48,10 @@ import { eventMessages } from './keyspace-events.ts'
 
 const TRANSACTION_REPLY_BYTES_MAX = 256 * 1024 * 1024
 const REPLY_TOO_LARGE = `ERR the replies have more than ${TRANSACTION_REPLY_BYTES_MAX} bytes`
+/** About a second of work, or reading three million small elements. See `Keyspace.charge`. */
+const WORK_UNITS_MAX = 512 * 1024 * 1024
+const TOO_MUCH_WORK =
+  'ERR the command processes too much data at once and changed nothing; do it in parts'
 
 export type Permission = 'read' | 'write'
 
@@ -80,12 +84,14 @@ export interface SharedState {
 /** One attempt to run one call. It checks each key that is used, and collects the side effects. */
 export class CallRunner implements DatabaseContext, Catalog {
   database: number
+  onLongCommand?: () => void
   readonly changed: RedisKey[] = []
   readonly #shared: SharedState
   readonly #call: Call
   readonly #events: string
   readonly #messages: Message[] = []
   #startedAt: number | undefined
+  #workUnits = 0
   #hasChangedCatalog = false
   /** The position of the running command in a transaction, if that command is a `PUBLISH`. */
   #publishIndex: number | undefined
@@ -195,6 +201,12 @@ export class CallRunner implements DatabaseContext, Catalog {
   onEvent(database: number, eventClass: string, event: string, key: ByteString): void {
     if (this.#events === '' || database === CATALOG_DATABASE) return
     this.#messages.push(...eventMessages(this.#events, eventClass, event, { database, key }))
+  }
+
+  onWork(units: number): void {
+    this.#workUnits += units
+    if (this.#workUnits > WORK_UNITS_MAX) this.abort(TOO_MUCH_WORK)
+    this.onLongCommand?.()
   }
 
   #authorize(permission: Permission, database: number, key: ByteString): void {

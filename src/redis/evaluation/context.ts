@@ -35,6 +35,8 @@ export interface CallContext {
   /** Constant during the call. */
   readonly nowMs: number
   readonly catalog: Catalog
+  /** Is called regularly during long commands, so that a script can enforce its limits. */
+  onLongCommand?: () => void
   /** The time for which this call has been running. */
   elapsedMs(): number
   /** Looks up a command that `run` accepts, by its name in any case. */

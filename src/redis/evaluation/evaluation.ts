@@ -169,6 +169,7 @@ export class Evaluation implements SharedState {
     return new Keyspace(rows, {
       onRead: (database, key) => this.#running?.runner.onRead(database, key),
       onChange: (database, key) => this.#running?.runner.onChange(database, key),
+      onWork: (units) => this.#running?.runner.onWork(units),
       onEvent: (database, eventClass, event, key) => {
         this.#running?.runner.onEvent(database, eventClass, event, key)
       }

@@ -98,6 +98,7 @@ function bitcount(db: Keyspace, [, key, ...options]: Args): Reply {
   const span = bitSpan(value, range)
   let count = 0
   for (const [offset, bytes] of chunksOf(value, span)) {
+    db.charge(bytes.length)
     for (let i = 0; i < bytes.length; i++) {
       count += SET_BITS[bytes.charCodeAt(i) & maskAt(offset + i, span)] as number
     }
@@ -117,6 +118,7 @@ function bitpos(db: Keyspace, [, key, bitText, ...options]: Args): Reply {
   let [searchedTo] = span
   for (const [offset, bytes] of chunksOf(value, span)) {
     if (bit === 0 && offset * 8 > searchedTo) break
+    db.charge(bytes.length)
     for (let i = 0; i < bytes.length; i++) {
       const matches = (bytes.charCodeAt(i) ^ inversion) & maskAt(offset + i, span)
       if (matches !== 0) return (offset + i) * 8 + Math.clz32(matches << 24)
@@ -136,6 +138,7 @@ function bitop(db: Keyspace, [, name, target, ...keys]: Args): Reply {
   const result = new Uint8Array(sources.reduce((max, { length }) => Math.max(max, length), 0))
   if (operator === 'and' || operator === 'not') result.fill(0xff)
   for (const source of sources) {
+    db.charge(result.length)
     for (let i = 0; i < source.length; i++) {
       const total = result[i] as number
       if (operator === 'and') result[i] = total & source.charCodeAt(i)

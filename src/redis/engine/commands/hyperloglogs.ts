@@ -15,12 +15,16 @@ const EMPTY = encode(new Uint8Array(REGISTERS))
 
 function unionOf(db: Keyspace, keys: readonly ByteString[]): Uint8Array {
   const registers = new Uint8Array(REGISTERS)
-  for (const key of keys) mergeInto(registers, readString(db, key) ?? EMPTY)
+  for (const key of keys) {
+    db.charge(REGISTERS)
+    mergeInto(registers, readString(db, key) ?? EMPTY)
+  }
   return registers
 }
 
 function pfadd(db: Keyspace, [, key, ...elements]: Args): Reply {
   const stored = readString(db, key)
+  db.charge(REGISTERS)
   const updated = addElements(stored ?? EMPTY, elements)
   if (stored !== undefined && updated === undefined) return 0
   updateString(db, key, updated ?? EMPTY)

@@ -33,7 +33,7 @@ function lcs(db: Keyspace, args: Args): Reply {
   if (flags.has('idx') && flags.has('len')) {
     fail('ERR If you want both the length and indexes, please just use IDX.')
   }
-  const matches = findMatches(a, b)
+  const matches = findMatches(db, a, b)
   const common = matches.reduce((rest, { inA, length }) => a.slice(inA, inA + length) + rest, '')
   if (!flags.has('idx')) return flags.has('len') ? common.length : common
   const ranges = matches
@@ -46,7 +46,7 @@ function lcs(db: Keyspace, args: Args): Reply {
 }
 
 /** Returns a longest common subsequence, with its last match first. */
-function findMatches(a: ByteString, b: ByteString): Match[] {
+function findMatches(db: Keyspace, a: ByteString, b: ByteString): Match[] {
   const product = a.length * b.length
   if (product > LENGTH_PRODUCT_MAX) {
     fail(`ERR the product of the two lengths is ${product}; the maximum is ${LENGTH_PRODUCT_MAX}`)
@@ -55,6 +55,7 @@ function findMatches(a: ByteString, b: ByteString): Match[] {
   const lengths = new Uint16Array((a.length + 1) * width)
   const lengthAt = (i: number, j: number): number => lengths[i * width + j] as number
   for (let i = 1; i <= a.length; i++) {
+    db.charge(2 * width)
     for (let j = 1; j <= b.length; j++) {
       lengths[i * width + j] =
         a.charCodeAt(i - 1) === b.charCodeAt(j - 1)

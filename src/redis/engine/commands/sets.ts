@@ -168,7 +168,8 @@ function union(sets: Operands): ByteString[] {
 }
 
 function difference([first, ...others]: Operands): ByteString[] {
-  return membersOf(first).filter((member) => !others.some((set) => set?.has(member)))
+  const sets = others.filter((set) => set !== undefined)
+  return membersOf(first).filter((member) => !sets.some((set) => set.has(member)))
 }
 
 function combine(db: Keyspace, [, ...keys]: Args, operation: Operation): Reply {

@@ -14,6 +14,9 @@ export const SORT_COMMANDS: readonly Definition[] = [
   reads('sort_ro', -2, (db, args) => sort(db, args[1], parseOptions(args, false)))
 ]
 
+/** Includes the element's share of the sorting. */
+const LOOKUP_UNITS = 256
+
 interface Options {
   isDescending: boolean
   isAlphabetic: boolean
@@ -122,6 +125,7 @@ function compare(a: ByteString | number, b: ByteString | number): number {
 
 /** Resolves `#`, `prefix*suffix` or `prefix*suffix->field` for one element. */
 function lookUp(db: Keyspace, pattern: ByteString, element: ByteString): ByteString | undefined {
+  db.charge(LOOKUP_UNITS + pattern.length)
   if (pattern === '#') return element
   const star = pattern.indexOf('*')
   if (star < 0) return undefined

@@ -139,7 +139,8 @@ function* intersection(operands: Operand[], aggregate: Aggregate): Generator<Sco
   }
 }
 
-function* difference([first, ...others]: Operand[]): Generator<ScoredMember> {
+function* difference([first, ...rest]: Operand[]): Generator<ScoredMember> {
+  const others = rest.filter(({ size }) => size > 0)
   for (const item of first?.members ?? []) {
     if (others.every((operand) => operand.score(item[1]) === undefined)) yield item
   }

@@ -69,7 +69,8 @@ const NO_ROWS: PageRows = {
   readPage: () => undefined,
   writePage: () => {},
   deletePage: () => {},
-  markDirty: () => {}
+  markDirty: () => {},
+  charge: () => {}
 }
 
 export function encodePayload(value: Value): ByteString {

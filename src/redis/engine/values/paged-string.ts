@@ -37,6 +37,7 @@ export class PagedString {
   }
 
   slice(start: number, end: number): ByteString {
+    this.#value.charge(end - start)
     let text = ''
     for (const [offset, bytes] of this.chunks(start, end)) {
       text = text.padEnd(offset - start, '\0') + bytes

@@ -11,6 +11,9 @@ export type ValueType = (typeof VALUE_TYPES)[number]
 /** The page number that stands for the head. Pages are numbered from 1. */
 export const HEAD = 0
 
+const PAGE_ACCESS_UNITS = 32
+const ROW_READ_UNITS = 4096
+
 /** The stored pages of one key. */
 export interface PageRows {
   readPage(page: number): Uint8Array | undefined
@@ -18,6 +21,8 @@ export interface PageRows {
   deletePage(page: number): void
   /** Reports that the value has changes to flush. */
   markDirty(): void
+  /** See `Keyspace.charge`. */
+  charge(units: number): void
 }
 
 /** The consecutive rows that hold a page which is too large for one row. */
@@ -81,7 +86,12 @@ export class PagedValue {
     return this.#roots.length
   }
 
+  charge(units: number): void {
+    this.#rows.charge(units)
+  }
+
   root(tree: number): Page {
+    this.charge(PAGE_ACCESS_UNITS)
     while (this.#roots.length <= tree) this.#roots.push(leafOf([]))
     return this.#roots[tree] as Page
   }
@@ -93,6 +103,7 @@ export class PagedValue {
   }
 
   page(number: number): Page {
+    this.charge(PAGE_ACCESS_UNITS)
     let page = this.#pages.get(number)
     if (page === undefined) {
       page = this.#readBody(number, new PageReader(this.#readRow(number))).page()
@@ -125,6 +136,7 @@ export class PagedValue {
   copyTo(rows: PageRows): PagedValue {
     const copy = new PagedValue(this.type, rows)
     const copyPage = (page: Page): Page => {
+      this.charge(ROW_READ_UNITS + (page.kind === 'leaf' ? page.bytes : 0))
       if (page.kind === 'leaf') return { ...page, items: [...page.items] }
       const children = page.children.map((child) => ({
         ...child,
@@ -192,6 +204,7 @@ export class PagedValue {
   #readRow(number: number): string {
     const row = this.#rows.readPage(number)
     if (row === undefined) throw new Malformed(`page ${number} of the value is missing`)
+    this.charge(ROW_READ_UNITS + row.length)
     return toByteString(row)
   }
 

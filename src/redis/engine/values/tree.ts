@@ -16,6 +16,9 @@ const PAGE_ENTRIES_MAX = 64
 /** A leaf with a single item may be larger. */
 const LEAF_BYTES_MAX = 4096
 
+/** The work that a command typically does with each item of a range. */
+const ITEM_UNITS = 32
+
 const NO_SEPARATOR: Tuple = []
 
 /** A position in a leaf, with the branches that lead to it from the root. */
@@ -81,6 +84,7 @@ export class Tree<T extends Tuple> {
     const stop = Math.min(end, this.size)
     while (start + items.length < stop) {
       const { leaf, index } = this.#seekPosition(start + items.length)
+      this.#chargeFor(leaf)
       items.push(...(leaf.items.slice(index, index + stop - start - items.length) as T[]))
     }
     return items
@@ -90,6 +94,7 @@ export class Tree<T extends Tuple> {
   *from(start: number, step: 1 | -1 = 1): Generator<T> {
     for (let position = start, { size } = this; position >= 0 && position < size; ) {
       const { leaf, index } = this.#seekPosition(position)
+      this.#chargeFor(leaf)
       for (let at = index; at >= 0 && at < leaf.items.length; at += step, position += step) {
         yield leaf.items[at] as T
       }
@@ -146,6 +151,10 @@ export class Tree<T extends Tuple> {
 
   get #root(): Page {
     return this.#value.root(this.#number)
+  }
+
+  #chargeFor(leaf: Leaf): void {
+    this.#value.charge(leaf.items.length * ITEM_UNITS + leaf.bytes)
   }
 
   #seekPosition(position: number): Cursor {
