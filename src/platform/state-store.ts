@@ -44,12 +44,12 @@ export interface StateStore {
 export interface StoreVerification {
   /**
    * Whether an earlier process has verified the rows. If so, every read fails with a DiskFault if
-   * it depends on a file that does not match its checksums.
+   * it depends on a block that does not match its checksum.
    */
   readonly isInherited: boolean
   /**
    * Records that the rows are intact. If the verification is inherited, this also starts to check
-   * the files that no read has needed yet. `onFault` is called at most once.
+   * all files in the background. `onFault` is called at most once.
    */
   confirm(onFault: (fault: DiskFault) => void): void
   /** Makes the next process verify all rows before it uses them. */

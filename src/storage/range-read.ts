@@ -1,6 +1,7 @@
 import type { DiskFault } from '../platform/disk.ts'
 import { isLastPage, type KeyRange, PAGE_BYTES, type StateStore } from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
+import { transientSlab } from '../protocol/slab.ts'
 import type { Change, GroupCache } from './group-cache.ts'
 import { keyText } from './record-cache.ts'
 import { PREFIX_BYTES, rangeAfter, stateKey, subKeyOf } from './store-keys.ts'
@@ -76,7 +77,8 @@ export function readRange(
         return
       }
       for (const [key, value] of found) {
-        const subKey = subKeyOf(key)
+        // The store allocates a buffer for each key, which is expensive to keep between turns.
+        const subKey = transientSlab.copy(subKeyOf(key))
         entries.push([subKey, project?.(value) ?? value])
         budget.count(subKey, value)
       }

@@ -1,6 +1,6 @@
 import crc32c from 'crc-32/crc32c.js'
 import snappy from 'snappyjs'
-import { ByteReader, concatBytes, Malformed } from '../../protocol/bytes.ts'
+import { ByteReader, compareBytes, concatBytes, Malformed } from '../../protocol/bytes.ts'
 import { type KeySpan, keyAfter } from '../../protocol/scan.ts'
 
 // Reads as much of LevelDB's file formats as is needed to verify their checksums. All functions
@@ -132,43 +132,77 @@ function* logRecords(file: Uint8Array): Generator<readonly Uint8Array[], void> {
   }
 }
 
-/** Checks every block of a table. Its footer points to two indexes, which list the other blocks. */
-export function checkTable(file: Uint8Array, { bytes }: TableFile): void {
-  if (file.length !== bytes) throw new Malformed(`it has ${file.length} bytes instead of ${bytes}`)
-  const footer = new ByteReader(file.subarray(-FOOTER_BYTES))
-  for (const block of [checkedBlock(file, footer), checkedBlock(file, footer)]) {
-    const stored = block.subarray(0, -1)
-    const index = block.at(-1) === 0 ? stored : snappy.uncompress(stored)
-    for (const location of blockValues(index)) checkedBlock(file, new ByteReader(location))
+/** Returns the bytes of a file from `start` up to `end`. */
+export type ReadFile = (start: number, end: number) => Uint8Array
+
+export function checkTable(file: Uint8Array, { bytes, span }: TableFile): void {
+  const read: ReadFile = (start, end) => file.subarray(start, end)
+  new TableIndex(bytes, read).checkBlocks(read, span.start, undefined)
+}
+
+/** Finds and checks the data blocks of one table. */
+export class TableIndex {
+  readonly #fileBytes: number
+  /** Has an entry for each data block, whose key separates that block from the next. */
+  readonly #index: Uint8Array
+
+  /** Checks all blocks other than the data blocks. The table's footer points to two indexes. */
+  constructor(fileBytes: number, read: ReadFile) {
+    this.#fileBytes = fileBytes
+    const end = new ByteReader(read(fileBytes - FOOTER_BYTES, fileBytes))
+    const footer = new ByteReader(end.raw(FOOTER_BYTES))
+    // The first index has one entry, for the Bloom filter.
+    const filters = uncompressed(this.#checkedBlock(read, footer))
+    this.#checkedBlock(read, indexEntry(filters, 0).location)
+    this.#index = uncompressed(this.#checkedBlock(read, footer))
+  }
+
+  /** Checks the blocks that may hold keys from `first` to `last`, or to the end without `last`. */
+  checkBlocks(read: ReadFile, first: Uint8Array, last: Uint8Array | undefined): void {
+    const count = entryCount(this.#index)
+    let low = 0
+    for (let high = count; low < high; ) {
+      const middle = (low + high) >>> 1
+      if (compareBytes(indexEntry(this.#index, middle).key, first) < 0) low = middle + 1
+      else high = middle
+    }
+    for (let i = low; i < count; i++) {
+      const { key, location } = indexEntry(this.#index, i)
+      this.#checkedBlock(read, location)
+      if (last !== undefined && compareBytes(key, last) > 0) return
+    }
+  }
+
+  /** Reads an offset and a size from `location`, and returns that block with its trailer. */
+  #checkedBlock(read: ReadFile, location: ByteReader): Uint8Array {
+    const offset = location.varint()
+    const end = offset + location.varint() + BLOCK_TRAILER_BYTES
+    const block = end > this.#fileBytes ? undefined : read(offset, end)
+    if (block?.length !== end - offset) throw new Malformed('a block ends beyond the file')
+    if (checksumOf(block.subarray(0, -4)) !== viewOf(block).getUint32(block.length - 4, true)) {
+      throw new Malformed(`the block at offset ${offset} does not match its checksum`)
+    }
+    return block
   }
 }
 
-/** Reads an offset and a size from `location`, and returns that block with its compression type. */
-function checkedBlock(file: Uint8Array, location: ByteReader): Uint8Array {
-  const offset = location.varint()
-  const end = offset + location.varint()
-  if (end + BLOCK_TRAILER_BYTES > file.length) throw new Malformed('a block ends beyond the file')
-  const block = file.subarray(offset, end + 1)
-  if (checksumOf(block) !== viewOf(file).getUint32(end + 1, true)) {
-    throw new Malformed(`the block at offset ${offset} does not match its checksum`)
-  }
-  return block
+function uncompressed(block: Uint8Array): Uint8Array {
+  const stored = block.subarray(0, -BLOCK_TRAILER_BYTES)
+  return block.at(-BLOCK_TRAILER_BYTES) === 0 ? stored : snappy.uncompress(stored)
 }
+
+const entryCount = (index: Uint8Array): number => viewOf(index).getUint32(index.length - 4, true)
 
 /**
- * Layout: entries · offsets u32 · number of offsets u32.
- * Entry: lengths of the omitted key prefix, key suffix and value varints · key suffix · value.
+ * Layout of an index: entries · the offset of each entry u32 · their count u32.
+ * Entry: 0, key length, location length varints · key · location of the block.
  */
-function* blockValues(block: Uint8Array): Generator<Uint8Array, void> {
-  const offsets = viewOf(block).getUint32(block.length - 4, true)
-  const reader = new ByteReader(block.subarray(0, -4 * (offsets + 1)))
-  while (reader.remaining > 0) {
-    reader.varint()
-    const suffixBytes = reader.varint()
-    const valueBytes = reader.varint()
-    reader.raw(suffixBytes)
-    yield reader.raw(valueBytes)
-  }
+function indexEntry(index: Uint8Array, i: number): { key: Uint8Array; location: ByteReader } {
+  const offset = viewOf(index).getUint32(index.length - 4 * (entryCount(index) - i + 1), true)
+  const reader = new ByteReader(index.subarray(offset + 1))
+  const keyBytes = reader.varint()
+  reader.varint()
+  return { key: reader.raw(keyBytes).subarray(0, -KEY_SUFFIX_BYTES), location: reader }
 }
 
 /** LevelDB stores the CRC-32C rotated by 15 bits, plus a constant. */

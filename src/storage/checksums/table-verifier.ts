@@ -5,12 +5,21 @@ import { errorCode, errorMessage } from '../../platform/errors.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import { REPLACE_NODE } from '../errors.ts'
 import { IntervalTree } from '../interval-tree.ts'
-import { checkTable, checkWriteAheadLogs, readManifest, type TableFile } from './file-formats.ts'
+import {
+  checkTable,
+  checkWriteAheadLogs,
+  readManifest,
+  type TableFile,
+  TableIndex
+} from './file-formats.ts'
 import { currentManifest, fileName } from './file-names.ts'
 
+/** The indexes of unverified tables that stay in memory. One has about 20 KiB. */
+const INDEXES_MAX = 2_000
+
 /**
- * Verifies each table that existed before the store was opened, at the latest when a read depends
- * on it. The methods return a fault instead of throwing it.
+ * Verifies the tables that existed before the store was opened: each block at the latest when a
+ * read depends on it. The methods return a fault instead of throwing it.
  *
  * A compaction copies damaged data to a new table with valid checksums, and deletes the old table.
  * Each table is therefore kept under a hard link until it is verified.
@@ -19,6 +28,7 @@ export class TableVerifier {
   readonly #directory: string
   readonly #linkPrefix: string
   readonly #unverified = new IntervalTree<TableFile>()
+  readonly #indexes = new Map<TableFile, TableIndex>()
   #manifest: string | undefined
   #manifestBytes = 0
 
@@ -46,7 +56,11 @@ export class TableVerifier {
 
   /** Call after reading the keys from `first` to `last`, and before using the result. */
   verifyRange(first: Uint8Array, last: Uint8Array): DiskFault | undefined {
-    return this.verifyCompacted() ?? this.#verify(this.#unverified.overlapping(first, last))
+    let fault = this.verifyCompacted()
+    for (const table of this.#unverified.overlapping(first, last)) {
+      fault ??= this.#verifyBlocks(table, first, last)
+    }
+    return fault
   }
 
   /** Verifies the tables that were compacted. Their damage could have spread to other ranges. */
@@ -96,11 +110,31 @@ export class TableVerifier {
         checkTable(contents ?? fs.readFileSync(this.#linkOf(table)), table)
         fs.unlinkSync(this.#linkOf(table))
         this.#unverified.delete(table)
+        this.#indexes.delete(table)
       } catch (error) {
         return this.#faultOf(fileName(table.number, 'ldb'), error)
       }
     }
     return undefined
+  }
+
+  #verifyBlocks(table: TableFile, first: Uint8Array, last: Uint8Array): DiskFault | undefined {
+    let file: number | undefined
+    const read = (start: number, end: number): Uint8Array => {
+      file ??= fs.openSync(this.#linkOf(table), 'r')
+      const bytes = new Uint8Array(end - start)
+      return bytes.subarray(0, fs.readSync(file, bytes, 0, bytes.length, start))
+    }
+    try {
+      const index = this.#indexes.get(table) ?? new TableIndex(table.bytes, read)
+      if (this.#indexes.size < INDEXES_MAX) this.#indexes.set(table, index)
+      index.checkBlocks(read, first, last)
+      return undefined
+    } catch (error) {
+      return this.#faultOf(fileName(table.number, 'ldb'), error)
+    } finally {
+      if (file !== undefined) fs.closeSync(file)
+    }
   }
 
   #linkOf({ number }: TableFile): string {

@@ -22,7 +22,7 @@ const MARKER = 'VERIFIED'
 /** A smaller store is verified row by row at every start, which takes less than a second. */
 const INHERIT_BYTES_MIN = 4 * 1024 * 1024
 /** The pause between tables that are verified in the background. One takes about 3 ms. */
-const PAUSE_MS = 20
+const PAUSE_MS = 10
 
 interface VerifiedLevelOptions extends LevelOptions {
   /** Overrides INHERIT_BYTES_MIN, for tests. */

@@ -15,6 +15,7 @@ import type { Results } from '../../../bench/load/results.ts'
 // The benchmarks run, report and clean up. The tests use the shortest possible runs.
 
 const RUN = fileURLToPath(new URL('../../../bench/load/run.ts', import.meta.url))
+const FAIRNESS = fileURLToPath(new URL('../../../bench/fairness/run.ts', import.meta.url))
 const FAULTS = fileURLToPath(new URL('../../../bench/faults/run.ts', import.meta.url))
 const COMPARE = fileURLToPath(new URL('../../../bench/compare/run.ts', import.meta.url))
 const PEERS = fileURLToPath(new URL('../../../bench/peers/run.ts', import.meta.url))
@@ -158,4 +159,10 @@ test('a peer that is not installed is named and left out', async () => {
   const [code] = await once(child, 'close')
   expect([code, output()]).toEqual([0, expect.stringContaining('apt-get install nats-server')])
   expect(output()).toMatch(/\| KeyMesh \| client \| yes .*\n\| KeyMesh \| HTTP \| yes .*\n\n/)
+})
+
+test('the fairness benchmark runs, also on stores that it has written itself', async () => {
+  const { child, output } = start(FAIRNESS, ['--only', 'watches,scan', '--scale', '0.02'])
+  const [code] = await once(child, 'close')
+  expect([code, output()]).toEqual([0, expect.stringContaining('| a count of 40,000 keys |')])
 })

@@ -54,9 +54,10 @@ function copyOf(directory = original): string {
   return copy
 }
 
+/** In a table, each key has its own block, and this damages that of the sixth key. */
 function flipBit(file: string): void {
   const bytes = fs.readFileSync(file)
-  bytes[1_000] = (bytes[1_000] as number) ^ 1
+  bytes[27_000] = (bytes[27_000] as number) ^ 1
   fs.writeFileSync(file, bytes)
 }
 
@@ -78,27 +79,28 @@ const pageFault = (store: StateStore, range: KeyRange, limit: number): Promise<u
 const compact = (store: StateStore): Promise<unknown> =>
   new Promise((done) => store.compact(utf8('a'), utf8('z'), done))
 
-test('opening verifies no table, and a read only the tables that may hold its key', async () => {
-  const directory = copyOf()
+test('opening verifies no table, and a read only the blocks that may hold its key', async () => {
+  const directory = withDamagedB()
   const store = await open(directory)
   expect(store.verification.isInherited).toBe(true)
+  for (const key of ['a29', 'b13', 'b16', 'c10']) expect(store.get(utf8(key))).toEqual(valueAt(key))
   expect(filesOf(directory, /^unverified/)).toHaveLength(2)
-  expect(store.get(utf8('a29'))).toEqual(valueAt('a29'))
-  expect(store.get(utf8('c10'))).toEqual(valueAt('c10'))
-  expect(filesOf(directory, /^unverified/)).toHaveLength(1)
   await closeStore(store)
   expect(filesOf(directory, /^unverified/)).toEqual([])
 })
 
-test('every read that depends on a damaged table fails, also for an absent key', async () => {
+test('every read that depends on a damaged block fails, also for an absent key', async () => {
   const store = await open(withDamagedB())
   const all = { gte: utf8('a'), lt: utf8('z') }
-  for (const range of [all, { ...all, reverse: true }]) {
-    expect(await pageFault(store, range, 20)).toBeUndefined()
-    expect(await pageFault(store, range, 21)).toMatchObject({ isDamage: true })
+  for (const [range, upToDamage] of [
+    [all, 26],
+    [{ ...all, reverse: true }, 35]
+  ] as const) {
+    expect(await pageFault(store, range, upToDamage - 2)).toBeUndefined()
+    expect(await pageFault(store, range, upToDamage)).toMatchObject({ isDamage: true })
     expect(await pageFault(store, range, 100)).toMatchObject({ isDamage: true })
   }
-  for (const key of ['b10', 'b15 absent', 'b29']) {
+  for (const key of ['b15', 'b14 absent']) {
     expect(() => store.get(utf8(key))).toThrow(/\.ldb is damaged.*empty data directory/)
   }
   await closeStore(store)
@@ -175,6 +177,7 @@ test('a flipped bit is found in the data, the filter and the indexes of a table'
   for (const table of tables.values()) {
     const file = fs.readFileSync(path.join(original, fileName(table.number, 'ldb')))
     checkTable(file, table)
+    expect(() => checkTable(file.subarray(0, -1), table)).toThrow(Malformed)
     // The last 40 bytes are padding and a constant, which LevelDB checks.
     for (let fromEnd = 44; fromEnd < file.length; fromEnd = Math.ceil(fromEnd * 1.1)) {
       const damaged = Uint8Array.from(file)
