@@ -213,6 +213,10 @@ export class RaftLog {
     return this.#tail.bytesBetween(from, to)
   }
 
+  get bytesInMemory(): number {
+    return this.#tail.bytes
+  }
+
   get hasUnsubmitted(): boolean {
     return this.#submitted < this.#last
   }
@@ -285,6 +289,10 @@ class Tail {
   /** The index of the first entry in memory, or of the next entry if the tail is empty. */
   get first(): Index {
     return this.#first
+  }
+
+  get bytes(): number {
+    return this.#bytes
   }
 
   append(entry: Entry): void {

@@ -49,6 +49,8 @@ import type {
 
 /** Limits the committed entries in one Ready, to keep event-loop turns short. */
 const COMMITTED_BYTES_MAX = 1024 * 1024
+/** The size of a batch; see `deliverInBatches`. */
+const BATCH_BYTES = 4 * 1024
 
 const NO_ENTRIES: readonly Entry[] = []
 const NONE: readonly never[] = []
@@ -63,6 +65,8 @@ export class Raft {
   #status: Status
   /** False if `ready` is known to have nothing to return. */
   #changed = true
+  /** A follower delivers committed entries after this index only in batches. */
+  #batchesAfter = Number.POSITIVE_INFINITY
 
   constructor(options: RaftOptions, start: RaftStart) {
     this.#core = newCore(options, start)
@@ -140,7 +144,7 @@ export class Raft {
       outbox.messages.length > 0 ||
       outbox.messagesAfterPersist.length > 0 ||
       log.hasUnsubmitted ||
-      log.hasDeliverable ||
+      this.#mayDeliver() ||
       term !== submittedHardState.term ||
       vote !== submittedHardState.vote
     )
@@ -157,7 +161,7 @@ export class Raft {
       hardState === undefined &&
       outbox.reset === undefined &&
       !log.hasUnsubmitted &&
-      !log.hasDeliverable &&
+      !this.#mayDeliver() &&
       outbox.messages.length === 0 &&
       outbox.messagesAfterPersist.length === 0 &&
       outbox.snapshotsNeeded.length === 0
@@ -169,9 +173,9 @@ export class Raft {
     if (messagesAfterPersist.length > 0) outbox.messagesAfterPersist = []
     if (snapshotsNeeded.length > 0) outbox.snapshotsNeeded = []
     const entries = log.hasUnsubmitted ? log.takeUnsubmitted() : NO_ENTRIES
-    const committed = log.hasDeliverable ? log.takeDeliverable(COMMITTED_BYTES_MAX) : NO_ENTRIES
+    const committed = this.#mayDeliver() ? log.takeDeliverable(COMMITTED_BYTES_MAX) : NO_ENTRIES
     if (committed.length > 0) log.release(sentToAll(core))
-    this.#changed = log.hasDeliverable
+    this.#changed = this.#mayDeliver()
     return {
       reset,
       hardState,
@@ -181,6 +185,15 @@ export class Raft {
       committed,
       snapshotsNeeded: snapshotsNeeded.length > 0 ? snapshotsNeeded : NONE
     }
+  }
+
+  /**
+   * While enabled, a follower holds newly committed entries back until they fill a batch, or until
+   * the next call of this method.
+   */
+  deliverInBatches(isEnabled: boolean): void {
+    this.#batchesAfter = isEnabled ? this.#core.log.commit : Number.POSITIVE_INFINITY
+    this.#changed = true
   }
 
   get isLeader(): boolean {
@@ -253,6 +266,13 @@ export class Raft {
     if (found === undefined) return undefined
     const { match, next, state, recentActive } = found
     return { match, next, state, recentActive }
+  }
+
+  #mayDeliver(): boolean {
+    const { log, role } = this.#core
+    if (!log.hasDeliverable) return false
+    if (role !== 'follower' || log.delivered < this.#batchesAfter) return true
+    return log.bytesInMemory >= BATCH_BYTES
   }
 
   #handlePersisted(hardState: HardState | undefined, index: Index, term: Term): void {

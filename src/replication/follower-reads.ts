@@ -13,6 +13,7 @@ interface FollowerReadsOptions {
   readonly trusted: TrustedClock
   readonly timers: Timers
   readonly readIndex: ReadIndex
+  readonly markDirty: (replica: Replica) => void
 }
 
 /** A `session` read, which requires that `index` is applied. */
@@ -35,6 +36,8 @@ const SKEW_MS = 5_000
 const UNKNOWN_AGE_MS = Number.MAX_SAFE_INTEGER
 
 export class FollowerReads {
+  /** Increases with every `session` or `eventual` read and scan. */
+  count = 0
   readonly #options: FollowerReadsOptions
   /** Ordered by `until`. */
   #waits: Wait[] = []
@@ -86,6 +89,7 @@ export class FollowerReads {
 
   /** Serves the read once its index is applied, or redirects it to the leader. */
   whenApplied(read: SessionRead): void {
+    this.count++
     const { replica, index, responder, serve } = read
     if (!replica.isReadable) responder.respond(redirectToLeader(replica))
     else if (replica.state.applied.index >= index) serve()
@@ -93,6 +97,8 @@ export class FollowerReads {
     else if (this.#waits.length >= WAITS_MAX) responder.respond(redirectToLeader(replica))
     else {
       this.#waits.push({ ...read, until: this.#options.clock.monotonic() + WAIT_MS_MAX })
+      replica.raft.deliverInBatches(false)
+      this.#options.markDirty(replica)
       this.#setTimer()
     }
   }
@@ -146,6 +152,7 @@ export class FollowerReads {
 
   /** The time since the state of `replica` was last known to be current. */
   stalenessMs(replica: Replica): number {
+    this.count++
     const { staleness, state, raft } = replica
     staleness.needsRefresh = true
     const { status } = raft

@@ -50,7 +50,7 @@ export interface HostOptions {
   readonly onElected: (group: GroupId) => void
   /** Admits queued requests after a turn's replies. Returns whether it admitted any. */
   readonly admitQueued: () => boolean
-  readonly limits: HistoryLimits
+  readonly limits: HistoryLimits & { readonly busyEntriesPerTick: number }
   /** Leaders step down if a sync takes longer than this (one election timeout). */
   readonly syncStallMs: number
 }
@@ -78,6 +78,7 @@ export class ReplicaHost implements ReplicaDeps {
   #batches: { readonly replica: Replica; readonly batch: PersistBatch }[] = []
   /** One element per unfinished log commit, oldest first. */
   readonly #syncStartTimes: number[] = []
+  #lastTick = { entries: 0, reads: 0 }
   #turnDue = false
   #stopped = false
 
@@ -98,7 +99,11 @@ export class ReplicaHost implements ReplicaDeps {
       wrapRead: (replica, read) => this.observer?.wrapRead(replica, read) ?? read,
       scheduleTurn: () => this.#scheduleTurn()
     })
-    this.followerReads = new FollowerReads({ ...options, readIndex: this.readIndex })
+    this.followerReads = new FollowerReads({
+      ...options,
+      readIndex: this.readIndex,
+      markDirty: (replica) => this.markDirty(replica)
+    })
   }
 
   get(group: GroupId): Replica | undefined {
@@ -146,7 +151,9 @@ export class ReplicaHost implements ReplicaDeps {
   tick(): void {
     const stalled = this.syncAgeMs > this.#options.syncStallMs
     const now = this.clock.monotonic()
+    const appliesInBatches = this.#shouldApplyInBatches()
     for (const replica of this.#replicas.values()) {
+      replica.raft.deliverInBatches(appliesInBatches)
       replica.waits.dropExpired(now)
       replica.intentWaits.tick()
       replica.lockWaits.tick()
@@ -161,6 +168,22 @@ export class ReplicaHost implements ReplicaDeps {
     this.readIndex.tick(now)
     this.watches.tick(now)
     this.#scheduleTurn()
+  }
+
+  /**
+   * Applying several entries of a group in a row is cheaper, because its state stays in the CPU
+   * cache. Followers do that while the node is busy and nobody reads or watches their state.
+   */
+  #shouldApplyInBatches(): boolean {
+    const { counts, followerReads, watches } = this
+    const before = this.#lastTick
+    const entries = counts.entriesApplied
+    const reads = followerReads.count + watches.counts.delivered
+    this.#lastTick = { entries, reads }
+    const isObserved = reads > before.reads || watches.waiting > 0 || watches.onChange !== undefined
+    const isBusy = entries - before.entries >= this.#options.limits.busyEntriesPerTick
+    if (isBusy && !isObserved) probe('replication: followers apply in batches')
+    return isBusy && !isObserved
   }
 
   /** The follower's side of ReadIndex: whether the local replica still follows the sender. */

@@ -1,5 +1,6 @@
 import { assert } from '../platform/assert.ts'
 import { probe } from '../platform/code-probe.ts'
+import { TransientMap } from '../platform/transient-map.ts'
 import { encodeCommand } from '../protocol/command.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import { type NodeId, type SessionId, SYSTEM_GROUP } from '../protocol/ids.ts'
@@ -44,7 +45,7 @@ const QUEUED_TOO_LONG = failure(
 
 /** Assigns sequence numbers to calls, sends their requests and completes them. */
 export class Dispatcher {
-  readonly calls = new Set<Call>()
+  readonly calls = new TransientMap<Call, true>()
   readonly #deps: RouterDeps
   readonly #fetcher: Fetcher
   readonly #selector: ReplicaSelector
@@ -65,7 +66,7 @@ export class Dispatcher {
   }
 
   submit(call: Call, now: number): void {
-    this.calls.add(call)
+    this.calls.set(call, true)
     if (call.queues) call.limiterSlot = this.#deps.limiter.acquire(() => this.#onDequeued(call))
     if (call.limiterSlot?.state !== 'queued') this.#route(call, now)
     else {

@@ -1,8 +1,9 @@
+import { TransientMap } from '../platform/transient-map.ts'
 import type { NodeId } from '../protocol/ids.ts'
 import type { Call, Fetch, SentRequest } from './call.ts'
 
 export class InFlightRequests {
-  readonly #byId = new Map<number, SentRequest>()
+  readonly #byId = new TransientMap<number, SentRequest>()
   readonly #counts = new Map<NodeId, number>()
   #lastId = 0
 
@@ -30,7 +31,7 @@ export class InFlightRequests {
   }
 
   takeAll(link: NodeId): SentRequest[] {
-    const lost = [...this.#byId.values()].filter((sent) => sent.link === link)
+    const lost = this.#byId.values().filter((sent) => sent.link === link)
     for (const sent of lost) this.forget(sent)
     return lost
   }

@@ -152,7 +152,7 @@ export class RequestRouter {
     this.#phase = 'draining'
     this.#startup = undefined
     const stopGrace = this.timers.after(graceMs, () => {
-      for (const call of [...this.#dispatcher.calls]) this.#cancel(call)
+      for (const call of this.#dispatcher.calls.keys()) this.#cancel(call)
     })
     this.#onClosed.push(stopGrace)
     this.#stopIfDrained()
@@ -301,7 +301,7 @@ export class RequestRouter {
     limiter.grantQueued()
     const rejection = connections.isRejected ? this.rejection : undefined
     if (rejection !== undefined) {
-      for (const call of [...this.#dispatcher.calls]) {
+      for (const call of this.#dispatcher.calls.keys()) {
         const failed = mayApply(call) ? unknownOutcome(rejection.message) : rejection
         this.#dispatcher.fail(call, failed, now)
       }

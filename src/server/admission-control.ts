@@ -1,3 +1,4 @@
+import { TransientMap } from '../platform/transient-map.ts'
 import { COMMAND_BYTES_MAX } from '../protocol/limits.ts'
 
 /** The shortest window for measuring throughput. Disk syncs would distort a shorter window. */
@@ -153,7 +154,7 @@ export class AdmissionLimiter {
 export class RequestQueue<T extends Weighted> {
   readonly #serve: (request: T) => void
   readonly #waiting = new Set<T>()
-  readonly #running = new Set<T>()
+  readonly #running = new TransientMap<T, true>()
   #runningWeight = 0
   #concurrency = Number.POSITIVE_INFINITY
   /** The smoothed event-loop lag, measured as the delay of a timer. */
@@ -215,7 +216,7 @@ export class RequestQueue<T extends Weighted> {
   }
 
   #start(request: T): void {
-    this.#running.add(request)
+    this.#running.set(request, true)
     this.#runningWeight += request.weight
     this.#serve(request)
   }

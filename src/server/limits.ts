@@ -20,6 +20,8 @@ export interface NodeLimits {
   readonly partAgeMsMax: number
   readonly forgetMs: number
   readonly stepMsMax: number
+  /** On a node that applies this many entries per tick, followers may apply them in batches. */
+  readonly busyEntriesPerTick: number
   /** The number of flushed entries that each group keeps for lagging followers. */
   readonly logEntriesKept: number
   /** Above this log size, flushed entries are dropped even if a follower needs them. */
@@ -67,6 +69,7 @@ export const NODE_LIMITS: NodeLimits = {
   partAgeMsMax: 3_000,
   forgetMs: 1_000,
   stepMsMax: 4_000,
+  busyEntriesPerTick: 100,
   logEntriesKept: 10_000,
   logBytesMax: 1024 * MIB,
   segmentBytes: 64 * MIB,

@@ -1,4 +1,5 @@
 import { probe } from '../platform/code-probe.ts'
+import { TransientMap } from '../platform/transient-map.ts'
 import type { ClusterMap } from '../protocol/cluster-map.ts'
 import { isDecisionType, isNodeOnlyType, operationTypeOf, sessionOf } from '../protocol/command.ts'
 import { isOlderVersion, requestSince, upgradeRequiredMessage } from '../protocol/formats.ts'
@@ -168,7 +169,7 @@ class ActiveRequest implements Responder {
 export class RequestHandler implements RequestTracker {
   readonly #deps: RequestHandlerDeps
   /** Requests that were not answered synchronously, by sender and request id. */
-  readonly #active = new Map<PeerId, Map<number, ActiveRequest>>()
+  readonly #active = new Map<PeerId, TransientMap<number, ActiveRequest>>()
   readonly #reads: AdmissionLimiter
   readonly #scans: AdmissionLimiter
   readonly #mutations: AdmissionLimiter
@@ -248,7 +249,8 @@ export class RequestHandler implements RequestTracker {
     else queue.submit(active)
     if (active.isAnswered) return
     const requests = this.#active.get(from)
-    if (requests === undefined) this.#active.set(from, new Map([[request.id, active]]))
+    if (requests === undefined)
+      this.#active.set(from, new TransientMap<number, ActiveRequest>().set(request.id, active))
     else requests.set(request.id, active)
   }
 

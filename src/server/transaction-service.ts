@@ -76,7 +76,7 @@ export class TransactionService implements TransactionDeps {
   }
 
   /** A transaction has no record until DECIDE, so only its coordinator knows that it is pending. */
-  outcome({ group, state }: Replica, id: TransactionId): Result {
+  outcome({ group, state }: Pick<Replica, 'group' | 'state'>, id: TransactionId): Result {
     const outcome = state.transactions.outcome(id)
     const knownApplied = this.coordinator.awaitingDecision(group, id)?.knownApplied
     if (outcome.type !== 'gone' || knownApplied === undefined) return outcome

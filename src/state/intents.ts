@@ -1,4 +1,5 @@
 import { assert } from '../platform/assert.ts'
+import { TransientMap } from '../platform/transient-map.ts'
 import { encodeAttributes, readAttributes } from '../protocol/attributes.ts'
 import { ByteReader, ByteWriter, compareBytes, Malformed } from '../protocol/bytes.ts'
 import { readPageChanges, writePageChanges } from '../protocol/evaluation/pages.ts'
@@ -90,8 +91,8 @@ const HAS_ATTRIBUTES = 0x80
  * Invariant: a key has either one writer or any number of readers.
  */
 export class PreparedParts {
-  readonly #parts = new Map<string, PreparedPart>()
-  readonly #locks = new Map<string, Lock>()
+  readonly #parts = new TransientMap<string, PreparedPart>()
+  readonly #locks = new TransientMap<string, Lock>()
   readonly #rows = new DirtyRows<PreparedPart>(rowsOf)
 
   /** Throws Malformed if `rows` are inconsistent. */

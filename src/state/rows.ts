@@ -1,3 +1,4 @@
+import { TransientMap } from '../platform/transient-map.ts'
 import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
 
 /**
@@ -20,7 +21,7 @@ export type Row = readonly [key: Uint8Array, value: Uint8Array]
 export class DirtyRows<T> {
   readonly #rowsOf: (item: T) => readonly Row[]
   /** An undefined value marks a deleted item. */
-  readonly #changed = new Map<string, T | undefined>()
+  #changed = new TransientMap<string, T | undefined>()
   /** The row keys that the table currently has for each item. */
   readonly #written = new Map<string, readonly Uint8Array[]>()
 
@@ -41,7 +42,8 @@ export class DirtyRows<T> {
   }
 
   flush(table: Table): void {
-    for (const [name, item] of this.#changed) {
+    for (const name of this.#changed.keys()) {
+      const item = this.#changed.get(name)
       for (const key of this.#written.get(name) ?? []) table.set(key, undefined)
       this.#written.delete(name)
       if (item === undefined) continue
@@ -52,7 +54,7 @@ export class DirtyRows<T> {
         rows.map(([key]) => key)
       )
     }
-    this.#changed.clear()
+    this.#changed = new TransientMap()
   }
 }
 

@@ -48,7 +48,7 @@ export interface Session {
   ackedUpTo: number
   lastUsed: CommandPosition
   /** Unacknowledged results by seq, in apply order. */
-  readonly results: Map<number, Result>
+  results: Map<number, Result>
   /** The approximate number of keys in `results`, as a measure of their size. */
   keys: number
   /** The session's current contribution to the hash. */
@@ -60,6 +60,8 @@ export interface Session {
   pins: number
 }
 
+/** Up to this many results, building a new map is cheaper than deleting; see TransientMap. */
+const REBUILT_RESULTS_MAX = 8
 const SESSION_VERSION = 1
 /** This many bytes of stored Redis replies count as one key towards `sessionKeysMax`. */
 const REPLY_BYTES_PER_KEY = 16
@@ -346,13 +348,19 @@ export class Sessions {
       if (result !== undefined) session.keys -= keysIn(result)
       results.delete(seq)
     }
-    if (upTo - ackedUpTo <= before) {
+    if (before <= REBUILT_RESULTS_MAX) {
+      session.results = new Map()
+      for (const [seq, result] of results) {
+        if (seq > upTo) session.results.set(seq, result)
+        else session.keys -= keysIn(result)
+      }
+    } else if (upTo - ackedUpTo <= before) {
       // Iterate over the acknowledged range when it is smaller than the map, as it usually is.
       for (let seq = ackedUpTo + 1; seq <= upTo; seq++) drop(seq)
     } else {
       for (const seq of results.keys()) if (seq <= upTo) drop(seq)
     }
-    this.#results -= before - results.size
+    this.#results -= before - session.results.size
   }
 }
 

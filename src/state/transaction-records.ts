@@ -1,4 +1,5 @@
 import { probe } from '../platform/code-probe.ts'
+import { TransientMap } from '../platform/transient-map.ts'
 import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
 import { DIGEST_BYTES, type IdempotentTransaction } from '../protocol/idempotency.ts'
 import type { GroupId } from '../protocol/ids.ts'
@@ -42,7 +43,7 @@ const VERSION = 1
 const IDEMPOTENT_VERSION = 2
 
 export class TransactionRecords {
-  readonly #records = new Map<string, TransactionRecord>()
+  readonly #records = new TransientMap<string, TransactionRecord>()
   readonly #rows = new DirtyRows<TransactionRecord>((record) => [rowOf(record)])
 
   constructor(rows: readonly Row[]) {

@@ -1,6 +1,7 @@
 import type { Clock } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import { Histogram } from '../platform/metrics.ts'
+import { TransientMap } from '../platform/transient-map.ts'
 import { type Command, encodeCommand } from '../protocol/command.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import { FORGET_BATCH_MAX } from '../protocol/limits.ts'
@@ -87,7 +88,7 @@ export class Coordinator {
   readonly counts = new TransactionCounts()
   readonly #sender: CommandSender
   readonly #clock: Clock
-  readonly #running = new Map<string, ActiveTransaction>()
+  readonly #running = new TransientMap<string, ActiveTransaction>()
   /** Resolved transactions whose records can be deleted, by anchor. */
   readonly #forgettable = new Map<GroupId, Map<string, TransactionId>>()
   readonly #forgetMs: number

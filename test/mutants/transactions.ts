@@ -294,5 +294,77 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
 `
       }
     ]
+  },
+  {
+    id: 'M113',
+    description: 'DECIDE is sent with the first vote, and forgets the other participants',
+    edits: [
+      {
+        file: COORDINATOR,
+        from: 'if (votes.length < running.others.length) return',
+        to: 'if (votes.length < running.others.length && !running.isAnchorLast) return'
+      }
+    ]
+  },
+  {
+    id: 'M114',
+    detectedBy: 'test/unit/two-phase-commit/coordinator.property.test.ts',
+    description: 'DECIDE leaves no record',
+    edits: [
+      {
+        file: STATE,
+        from: 'this.#records.set({ id, name,',
+        to: 'void ({ id, name,'
+      }
+    ]
+  },
+  {
+    id: 'M115',
+    detectedBy: 'test/unit/two-phase-commit/coordinator.property.test.ts',
+    description: 'a refused DECIDE counts as an abort',
+    edits: [
+      {
+        file: COORDINATOR,
+        from: `outcome)
+      else this.#abort(running, abortReasonOf(outcome))`,
+        to: `outcome)
+      else this.#onDecided(running, { type: 'result', result: { type: 'gone' }, applied: 0 })`
+      }
+    ]
+  },
+  {
+    id: 'M116',
+    detectedBy: 'test/unit/server/transaction-service.test.ts',
+    description: 'a late copy of a forgotten transaction is reported as pending',
+    edits: [
+      {
+        file: 'src/server/transaction-service.ts',
+        from: 'state.transactions.mayHaveForgotten(id, at) ? outcome : ',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M117',
+    description: 'a read returns the old value while the RESOLVE of a commit is deferred',
+    edits: [
+      {
+        file: 'src/replication/intent-waits.ts',
+        from: "operation.committed ? 'committed' : 'aborted'",
+        to: "'aborted'"
+      }
+    ]
+  },
+  {
+    id: 'M118',
+    detectedBy: 'test/unit/operations/key-queues.test.ts',
+    description: 'a queued transaction reads a write that was sent before it began',
+    edits: [
+      {
+        file: 'src/operations/key-queues.ts',
+        from: 'slot.ticket <= lastWrite.sentAfter ? lastWrite : undefined',
+        to: 'lastWrite'
+      }
+    ]
   }
 ]

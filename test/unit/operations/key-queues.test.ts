@@ -146,3 +146,18 @@ test('a waiter is granted exactly when no earlier waiter conflicts with it', () 
   })
   fc.assert(property, { numRuns: 500 })
 })
+
+test.each([
+  ['before', 2, true],
+  ['after', 1, false]
+])('a write and a transaction that queued %s it was sent', (_, sentAfter, isHandedOver) => {
+  const queues = new KeyQueues()
+  const acquire = (): QueueSlot => queues.acquire(new Map([['k', 'exclusive']]), () => {})
+  const [writer, next] = [acquire(), acquire()]
+  const record = { value: Uint8Array.of(1), revision: 7 }
+  const write = { writer, record, group: 1, applied: 1, sentAfter }
+  queues.setLastWrite('k', write)
+  writer.release()
+  expect(queues.takeLastWrite('k', next)).toBe(isHandedOver ? write : undefined)
+  expect(queues.takeLastWrite('k', next)).toBeUndefined()
+})

@@ -199,3 +199,23 @@ test('a snapshot of constantly changing keys queues and completes', async () => 
   await settle(moving)
   expectQueuesEmpty(store)
 })
+
+test('queued transactions start from the values that the one ahead wrote', async () => {
+  const { store, kv, settle } = open()
+  const attempts = await settle(Promise.all(Array.from({ length: 20 }, () => transfer(kv))))
+  expect([store.text('x'), store.text('y'), Math.max(...attempts)]).toEqual(['20', '-20', 2])
+  // Every first attempt reads both keys, and so do the few that queued during a commit.
+  expect(store.operations.filter(({ kind }) => kind === 'get').length).toBeLessThan(2 * 25)
+  expectQueuesEmpty(store)
+})
+
+test('a value from the queue does not overwrite the write of another client', async () => {
+  const { store, kv, settle } = open()
+  let commits = 0
+  store.onEffect = ({ kind }) => {
+    if (kind === 'transact' && ++commits === 10)
+      store.write(put('x', `${Number(store.text('x')) + 100}`))
+  }
+  await settle(Promise.all(Array.from({ length: 20 }, () => transfer(kv))))
+  expect([store.text('x'), store.text('y')]).toEqual(['120', '-20'])
+})

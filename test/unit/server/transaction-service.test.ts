@@ -1,10 +1,12 @@
 import { expect, test } from 'vitest'
+import { encodeCommand } from '../../../src/protocol/command.ts'
 import { failure } from '../../../src/protocol/errors.ts'
 import type { Result } from '../../../src/protocol/result.ts'
 import type { TransactionStatus } from '../../../src/replication/intent-waits.ts'
 import type { CallOutcome } from '../../../src/routing/types.ts'
 import { NODE_LIMITS } from '../../../src/server/limits.ts'
 import { TransactionService } from '../../../src/server/transaction-service.ts'
+import { Harness, transfer } from '../two-phase-commit/harness.ts'
 
 // Goal: a transaction's status is `unknown` unless its anchor gives a definite answer.
 
@@ -41,4 +43,22 @@ test('a failed status query means unknown', () => {
   expect(statusFor({ ok: false, failure: failure('unknown_outcome', 'lost', 'unknown') })).toBe(
     'unknown'
   )
+})
+
+test('a late copy of a forgotten transaction is not reported as pending', () => {
+  const harness = new Harness()
+  harness.canDecide = true
+  const node = new TransactionService(clock, NODE_LIMITS, () => () => {})
+  const anchor = { group: 1, state: harness.group(1) }
+  const command = transfer(1, [1, 2])
+  expect(node.outcome(anchor, command)).toEqual({ type: 'gone' })
+  node.coordinator.begin(harness.anchor(1), command, () => {})
+  expect(node.outcome(anchor, command)).toEqual({ type: 'pending' })
+  // Another coordinator commits the transaction, and the client acknowledges the result.
+  harness.begin(command)
+  harness.deliverAll()
+  harness.tick(1_000)
+  harness.deliverAll()
+  harness.apply(1, encodeCommand(transfer(2, [1])))
+  expect(node.outcome(anchor, command)).toEqual({ type: 'gone' })
 })
