@@ -297,6 +297,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M113',
+    detectedBy: 'test/unit/two-phase-commit/coordinator.test.ts',
     description: 'DECIDE is sent with the first vote, and forgets the other participants',
     edits: [
       {
@@ -308,7 +309,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M114',
-    detectedBy: 'test/unit/two-phase-commit/coordinator.property.test.ts',
+    detectedBy: 'test/unit/two-phase-commit/coordinator.test.ts',
     description: 'DECIDE leaves no record',
     edits: [
       {

@@ -269,6 +269,10 @@ export class TransactionInvariants {
     const vote = result.type === 'transacted' ? result.votes[0] : undefined
     if (vote !== undefined && this.#of(command).decision === undefined) {
       const others = votes.map(({ group }) => group)
+      for (const [group, parts] of this.#groups) {
+        const isOmitted = !others.includes(group) && parts.get(transactionName(command))
+        if (isOmitted) fail(this.#of(command), `is decided without the vote of group ${group}`)
+      }
       this.#onCreate(
         { ...step, result: { type: 'prepared', vote } },
         { type: 'create', others, work }

@@ -320,3 +320,32 @@ test('only resolved records are forgotten, in batches', () => {
   settle(harness)
   expectSettled(harness, '3')
 })
+
+test('DECIDE waits for all votes, and its record lets the next leader finish', () => {
+  const harness = new Harness()
+  harness.canDecide = true
+  const outcomes = harness.begin(transfer(1, [1, 2, 3]))
+  harness.take('prepare', 2).deliver()
+  expect(harness.inFlight).toEqual(['prepare@3'])
+  harness.take('prepare', 3).deliver()
+  harness.take('decide').deliver()
+  expect(outcomes).toMatchObject([{ result: { type: 'transacted' } }])
+  for (const group of [2, 3]) harness.take('resolve', group).lose()
+  harness.changeLeader()
+  harness.tick(100)
+  harness.deliverAll()
+  expect([1, 2, 3].map((group) => harness.value(group))).toEqual(['1', '1', '1'])
+})
+
+test('DECIDE does not commit a transaction that a participant has pushed', () => {
+  const harness = new Harness()
+  harness.canDecide = true
+  const command = transfer(1, [1, 2])
+  const outcomes = harness.begin(command)
+  harness.take('prepare').deliver()
+  harness.resolver.push({ ...command, anchor: 1 }, 2)
+  harness.take('abort').deliver()
+  harness.deliverAll()
+  expect(outcomes).toMatchObject([{ result: { type: 'aborted' } }])
+  expect([harness.value(1), harness.value(2)]).toEqual([undefined, undefined])
+})
