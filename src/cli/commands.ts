@@ -445,8 +445,24 @@ cannot be downgraded. Exits with 1 if a node is down or too old.`,
   run: async (invocation) => (await import('./cluster/change.ts')).upgrade(invocation)
 }
 
+const redisDatabase: ClientCommand = {
+  kind: 'client',
+  name: 'redis database',
+  args: [['[N]', 'the number of the database, 0 to 15 (default: all)']],
+  summary: 'show or choose the placement of Redis databases',
+  description: `Shows where Redis databases are placed. A database stays in one partition unless
+it is spread before its first write. Exits with 1 if it is too late for that.`,
+  options: options(CLIENT_SETTINGS, [flag('spread', 'place each key of database N by its name')]),
+  examples: [
+    'keymesh redis database',
+    'keymesh redis database 1 --spread  # for sessions or a cache'
+  ],
+  run: async (invocation) => (await import('./redis/database.ts')).database(invocation)
+}
+
 export const GROUPS: Readonly<Record<string, string>> = {
-  cluster: 'inspect and change the cluster'
+  cluster: 'inspect and change the cluster',
+  redis: 'inspect Redis databases'
 }
 
 /** The help lists the commands in this order. */
@@ -469,6 +485,7 @@ export const COMMANDS: readonly CliCommand[] = [
   removeNode,
   set,
   upgrade,
+  redisDatabase,
   recover
 ]
 

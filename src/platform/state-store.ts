@@ -31,6 +31,8 @@ export interface StateStore {
   write(batch: readonly StateWrite[], done: (fault: DiskFault | undefined) => void): void
   /** Reclaims the disk space of deleted keys in the range. This can take seconds. */
   compact(first: Uint8Array, last: Uint8Array, done: (fault: DiskFault | undefined) => void): void
+  /** Estimates the disk space of the range. The estimate may leave out recent writes. */
+  estimateBytes(range: KeyRange, done: (fault: DiskFault | undefined, bytes: number) => void): void
   /** Throws DiskFault. */
   space(): DiskSpace
   /**

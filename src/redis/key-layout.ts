@@ -13,6 +13,10 @@ export const PLACEMENT = { unset: '-', single: 'p', spread: 's' } as const
 export type Placements = string
 export const NO_PLACEMENTS: Placements = PLACEMENT.unset.repeat(DATABASES)
 
+export const OVERSIZED_ADVICE =
+  'one leader serves it, and it moves as a whole. Use several databases, give keys a {tag}, or ' +
+  'copy independent keys to a new database after "keymesh redis database N --spread"'
+
 const NAMES = [...Array.from({ length: DATABASES }, (_, index) => `${index}`), 'catalog']
 const HOME_PREFIXES = NAMES.map((name) => `{redis:${name}}`)
 const SPREAD_PREFIXES = NAMES.map((name) => `redis:${name}:`)

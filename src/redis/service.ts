@@ -1,10 +1,8 @@
 import type { CallContext } from '../operations/call-context.ts'
 import type { Timers } from '../platform/clock.ts'
-import type { Logger } from '../platform/logger.ts'
 import { utf8 } from '../protocol/bytes.ts'
 import type { Failure } from '../protocol/errors.ts'
 import type { Replica } from '../replication/replica.ts'
-import type { ReplicaHost } from '../replication/replica-host.ts'
 import { changedKey, type KeyChange } from '../state/keys.ts'
 import { toByteString, toBytes } from './engine/byte-string.ts'
 import type { Argv, CommandSpec } from './engine/command.ts'
@@ -25,14 +23,13 @@ import { ScanCursors } from './executor/scan-cursors.ts'
 import { SessionPool } from './executor/session-pool.ts'
 import { SettingsCache } from './executor/settings-cache.ts'
 import { CATALOG_DATABASE, redisKeyOf } from './key-layout.ts'
+import { DatabaseSizes, type SizeDeps } from './leader/database-sizes.ts'
 import { LeaderService } from './leader/leader-service.ts'
 import { CollectionCache } from './leader/local-rows.ts'
 
 /** What a node provides to its Redis service. */
-export interface RedisDeps extends BroadcastDeps {
+export interface RedisDeps extends BroadcastDeps, SizeDeps {
   readonly context: CallContext
-  readonly host: ReplicaHost
-  readonly logger: Logger
   /** These timers stop with the node, unlike those of `context`. */
   readonly timers: Timers
   partitions(): number
@@ -40,7 +37,7 @@ export interface RedisDeps extends BroadcastDeps {
 }
 
 /**
- * The interval at which a node with a Redis server reads the settings, in case it missed a change.
+ * The interval at which a node reads the settings, in case it missed a change.
  */
 const REFRESH_MS = 5_000
 const EXPIRED_MESSAGES_PER_FRAME = 512
@@ -53,6 +50,7 @@ const INVALID_EVENT_FLAGS = errorReply(
 export class RedisService implements RedisExecutor {
   readonly leader: LeaderService
   readonly broadcast: Broadcast
+  readonly databaseSizes: DatabaseSizes
   readonly #deps: ExecutorDeps
   #listener: NodeListener | undefined
   readonly #scheduled: Pipeline[] = []
@@ -64,7 +62,9 @@ export class RedisService implements RedisExecutor {
     const shared = evaluationDeps(node, scriptCommands)
     const settings = new SettingsCache(context, partitions)
     const collections = new CollectionCache()
-    this.leader = new LeaderService({ ...shared, timers, partitions, collections })
+    const databaseSizes = new DatabaseSizes(node)
+    this.databaseSizes = databaseSizes
+    this.leader = new LeaderService({ ...shared, timers, partitions, collections, databaseSizes })
     this.broadcast = new Broadcast(node, (announcement, answer) =>
       this.#onAnnouncement(announcement, answer)
     )
@@ -131,11 +131,13 @@ export class RedisService implements RedisExecutor {
 
   tick(now: number): void {
     this.leader.tick(now)
-    if (this.#listener === undefined || now < this.#refreshAt) return
+    if (now < this.#refreshAt) return
     this.#refreshAt = Number.POSITIVE_INFINITY
     const cache = this.#deps.settings
     cache.refresh(() => {
       this.#refreshAt = now + REFRESH_MS
+      this.databaseSizes.update(cache.layout, now)
+      if (this.#listener === undefined) return
       // A leader reports expired keys only if it has read the settings since it started.
       if (cache.settings.events.includes('x')) this.broadcast.announce({ type: 'settings-changed' })
     })

@@ -115,6 +115,9 @@ export class FaultGuard {
       compact: (first, last, done) => {
         store.compact(first, last, (fault) => this.run(() => done(fault)))
       },
+      estimateBytes: (range, done) => {
+        store.estimateBytes(range, (fault, bytes) => this.run(() => done(fault, bytes)))
+      },
       space: () => store.space(),
       close: (done) => store.close(() => this.run(done))
     }

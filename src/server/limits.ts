@@ -1,6 +1,8 @@
 /** Tuning parameters that may differ between nodes and restarts. NODE_LIMITS has the defaults. */
 export interface NodeLimits {
   readonly tickMs: number
+  /** A Redis database in one partition causes a warning above this size on disk. */
+  readonly redisDatabaseBytesMax: number
   /** Election timeouts are drawn from [n + 1, 2n] ticks. */
   readonly electionTicks: number
   readonly heartbeatTicks: number
@@ -59,6 +61,7 @@ const MIB = 1024 * 1024
 
 export const NODE_LIMITS: NodeLimits = {
   tickMs: 100,
+  redisDatabaseBytesMax: 1024 ** 3,
   electionTicks: 10,
   heartbeatTicks: 2,
   syncStallMs: 1_000,

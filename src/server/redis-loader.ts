@@ -10,6 +10,7 @@ import type { ReplicaHost } from '../replication/replica-host.ts'
 import type { Membership } from './cluster/membership.ts'
 import type { PeerLinks } from './cluster/peer-links.ts'
 import type { Versions } from './cluster/versions.ts'
+import type { ReplicaServices } from './data/replica-services.ts'
 import { createLocalContext } from './local-client.ts'
 import type { NodeDeps } from './ports.ts'
 
@@ -17,6 +18,7 @@ type Node = Parameters<typeof createLocalContext>[0] & {
   readonly host: ReplicaHost
   readonly membership: Membership
   readonly peerLinks: PeerLinks
+  readonly services: ReplicaServices
   readonly versions: Versions
 }
 
@@ -79,7 +81,7 @@ export class RedisLoader {
 
   #serviceDeps(): RedisDeps {
     const { host, membership, peerLinks, versions } = this.#node
-    const { transport, timers, random, logger } = this.#deps()
+    const { transport, timers, random, logger, limits } = this.#deps()
     // The bulk channel keeps large messages from delaying those of Raft.
     const send = (node: NodeId, frame: readonly Uint8Array[]): boolean =>
       versions.cluster >= PAGES_SINCE && transport.send(node, frame, 'bulk')
@@ -91,6 +93,10 @@ export class RedisLoader {
       random: random.fork('redis'),
       partitions: () => membership.map?.settings.partitions ?? 1,
       authorize: () => undefined,
+      databaseBytesMax: limits.redisDatabaseBytesMax,
+      estimateBytes: (group, range, done) => {
+        if (!host.isStopped) this.#node.services.cache.estimateBytes(group, range, done)
+      },
       send,
       sendToAll: (frame) =>
         Array.from(peerLinks.links(), ({ peer }) => peer).filter((peer) => send(peer, frame))

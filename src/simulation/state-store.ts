@@ -248,6 +248,20 @@ export class SimulatedStore implements StateStore {
     })
   }
 
+  estimateBytes(
+    range: KeyRange,
+    done: (fault: DiskFault | undefined, bytes: number) => void
+  ): void {
+    const [gte, lt] = [textOf(range.gte), textOf(range.lt)]
+    let bytes = 0
+    for (const [key, value] of this.#content.values) {
+      if (key >= gte && key < lt) bytes += key.length + value.length
+    }
+    this.#later(this.#delay(), 'estimate state', () => {
+      if (!this.#isClosed) done(undefined, bytes)
+    })
+  }
+
   space(): DiskSpace {
     if (this.bytesMax === Number.POSITIVE_INFINITY) return UNLIMITED
     let bytes = 0

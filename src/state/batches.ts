@@ -1,4 +1,3 @@
-import { probe } from '../platform/code-probe.ts'
 import type { StoreBatch } from '../protocol/evaluation/operations.ts'
 import type { Result } from '../protocol/result.ts'
 import type { CommandContext, Keys } from './keys.ts'
@@ -25,10 +24,7 @@ export function storeBatch(
 ): Result | Rejection {
   const { keys, sessions } = tables
   const isSameState = context.index === batch.index + 1 && context.number === batch.counter + 1
-  if (!isSameState && !isCurrent(tables, batch, context.time)) {
-    probe('state: a key changed after a batch was evaluated')
-    return OUTDATED
-  }
+  if (!isSameState && !isCurrent(tables, batch, context.time)) return OUTDATED
   const admitted: Session[] = []
   for (const answer of batch.answers) {
     const session = sessions.find(answer.session)

@@ -19,6 +19,7 @@ const NO_BYTES = new Uint8Array(0)
 /** The content of the row that marks a page set as unreferenced. */
 const MARKER = [Uint8Array.of(1)]
 
+export const ALL_PAGES_SPAN = { gte: PAGE_PREFIX, lt: Uint8Array.of(0x71) } as const
 /** The rows that mark page sets as unreferenced. */
 export const UNREFERENCED_SPAN = { gte: UNREFERENCED_PREFIX, lt: Uint8Array.of(0x76) } as const
 

@@ -81,6 +81,7 @@ export async function openLevel(
     compact: (first, last, done) => {
       settle(level.compactRange(first, last), 'compact the state store', unlessClosed(done))
     },
+    estimateBytes: (range, done) => estimateBytes(level, range, unlessClosed(done)),
     space: () => spaceUnder(directory),
     close: (done) => {
       isClosed = true
@@ -90,6 +91,17 @@ export async function openLevel(
       })
     }
   }
+}
+
+function estimateBytes(
+  level: Level,
+  { gte, lt }: KeyRange,
+  done: (fault: DiskFault | undefined, bytes: number) => void
+): void {
+  level.approximateSize(gte, lt).then(
+    (bytes) => done(undefined, bytes),
+    (error: unknown) => done(toDiskFault('read the state store', error), 0)
+  )
 }
 
 function toOpenError(directory: string, error: unknown): Error {

@@ -209,6 +209,19 @@ export class WriteBackCache {
     readRange(this.#store, this.#group(group), options, done)
   }
 
+  /** Estimates the disk space of a range of the group's rows. */
+  estimateBytes(
+    group: GroupId,
+    { gte, lt }: RangeOptions['range'],
+    done: (bytes: number) => void
+  ): void {
+    const { prefix } = this.#group(group)
+    const stored = { gte: stateKey(prefix, gte), lt: stateKey(prefix, lt) }
+    this.#store.estimateBytes(stored, (fault, bytes) =>
+      fault ? this.#onFault(fault) : done(bytes)
+    )
+  }
+
   /** A group can receive only one snapshot at a time. */
   receive(group: GroupId): SnapshotWriter {
     const target = this.#group(group)

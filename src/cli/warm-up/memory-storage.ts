@@ -82,6 +82,7 @@ export function memoryStore(): StateStore {
       }
       later(done)
     },
+    estimateBytes: (_range, done) => later(() => done(undefined, 0)),
     compact: (_first, _last, done) => later(done),
     space: () => SPACE,
     close: (done) => {

@@ -37,6 +37,11 @@ export interface StoredRevision {
   readonly revision: number
 }
 
+export interface DatabaseSize {
+  readonly bytes: number
+  readonly isOversized: boolean
+}
+
 /** The body of an `evaluate` or `await-keys` request. */
 export type Query =
   | { readonly type: 'read'; readonly program: Program }
@@ -58,6 +63,7 @@ export type Query =
       readonly since: number
       readonly program: Program
     }
+  | { readonly type: 'size'; readonly database: number }
   /** Gets an empty reply when a key has another revision, or when the poll ends. */
   | { readonly type: 'await-change'; readonly keys: readonly StoredRevision[] }
 
@@ -65,7 +71,7 @@ export type Query =
 export const POLL_MS = 2_000
 
 // These values are encoded as their index, so never reorder them.
-const QUERIES: readonly Query['type'][] = ['read', 'fetch', 'wait', 'await-change']
+const QUERIES: readonly Query['type'][] = ['read', 'fetch', 'wait', 'await-change', 'size']
 const OUTCOMES: readonly Outcome['type'][] = [
   'completed',
   'waiting',
@@ -95,6 +101,8 @@ export function encodeQuery(query: Query): Uint8Array {
       encoder.number(seq).number(ackedUpTo).number(knownApplied).number(query.since)
       return writeProgram(encoder, query.program).finish()
     }
+    case 'size':
+      return encoder.number(query.database).finish()
     case 'await-change':
       encoder.list(query.keys, (_, key) => encoder.string(key.storedKey).number(key.revision))
       return encoder.finish()
@@ -127,6 +135,8 @@ export function decodeQuery(bytes: Uint8Array): Query {
       }
       return { type, id, since: decoder.number(), program: readProgram(decoder) }
     }
+    case 'size':
+      return { type, database: decoder.number(CATALOG_DATABASE) }
     case 'await-change': {
       const keys = decoder.list(() => ({ storedKey: decoder.string(), revision: decoder.number() }))
       return { type, keys }
@@ -134,6 +144,15 @@ export function decodeQuery(bytes: Uint8Array): Query {
     default:
       return unreachable(type)
   }
+}
+
+export function encodeSize({ bytes, isOversized }: DatabaseSize): Uint8Array {
+  return new Encoder().number(bytes).boolean(isOversized).finish()
+}
+
+export function decodeSize(body: Uint8Array): DatabaseSize {
+  const decoder = new Decoder(body)
+  return { bytes: decoder.number(), isOversized: decoder.boolean() }
 }
 
 export function encodeOutcomes(outcomes: Outcomes): Uint8Array {

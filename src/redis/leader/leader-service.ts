@@ -2,7 +2,7 @@ import { Malformed } from '../../protocol/bytes.ts'
 import { decodeCommand } from '../../protocol/command.ts'
 import { groupName, SYSTEM_GROUP } from '../../protocol/ids.ts'
 import type { Request } from '../../protocol/request.ts'
-import { decodeOrReject, type Responder, rejected } from '../../replication/commands.ts'
+import { decodeOrReject, ok, type Responder, rejected } from '../../replication/commands.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { changedKey, type KeyChange } from '../../state/keys.ts'
 import { toByteString } from '../engine/byte-string.ts'
@@ -12,11 +12,13 @@ import {
   type CommandId,
   decodeProgram,
   decodeQuery,
+  encodeSize,
   type Program,
   type Query
 } from '../evaluation/messages.ts'
 import { CATALOG_DATABASE, KeyLayout, NO_PLACEMENTS } from '../key-layout.ts'
 import { ChangePolls } from './change-polls.ts'
+import type { DatabaseSizes } from './database-sizes.ts'
 import { LocalRows } from './local-rows.ts'
 import { evaluateReads, fetchRows } from './reads.ts'
 import { WriteQueue, type WriteQueueDeps } from './write-queue.ts'
@@ -26,6 +28,8 @@ const BLOCKED_MAX = 50_000
 
 const NODES_ONLY = 'only nodes may send this Redis request'
 
+type RedisRequest = Pick<Request, 'kind' | 'body' | 'principal'>
+
 interface Write {
   readonly type: 'write'
   readonly id: CommandId
@@ -33,6 +37,7 @@ interface Write {
 }
 
 interface LeaderDeps extends WriteQueueDeps {
+  readonly databaseSizes: DatabaseSizes
   partitions(): number
 }
 
@@ -52,7 +57,7 @@ export class LeaderService {
     this.#deps = deps
   }
 
-  serve(replica: Replica, request: Request, responder: Responder, isFromNode: boolean): void {
+  serve(replica: Replica, request: RedisRequest, responder: Responder, isFromNode: boolean): void {
     if (!replica.mayServe) {
       responder.respond(replica.notLeader())
       return
@@ -60,7 +65,7 @@ export class LeaderService {
     const decode = (body: Uint8Array): Query | Write => {
       const query = request.kind === 'mutate' ? decodeWrite(body) : decodeQuery(body)
       if (replica.group === SYSTEM_GROUP) throw new Malformed('the system group holds no keys')
-      if (isFromNode && request.principal === '') return query
+      if ((isFromNode && request.principal === '') || query.type === 'size') return query
       if (query.type !== 'read' && query.type !== 'write') throw new Malformed(NODES_ONLY)
       return { ...query, program: this.#restrict(query.program, request) }
     }
@@ -94,7 +99,11 @@ export class LeaderService {
   #serveQuery(replica: Replica, query: Query, responder: Responder): void {
     if (query.type === 'read') this.#read(replica, query.program, responder)
     else if (query.type === 'fetch') fetchRows(replica, query, responder)
-    else {
+    else if (query.type === 'size') {
+      this.#deps.databaseSizes.measure(query.database, replica.group, (size) =>
+        responder.respond(ok(0, encodeSize(size)))
+      )
+    } else {
       const partition = this.#partition(replica)
       const endsWait = query.type === 'wait' && query.program.runs.length === 0
       if (blockedIn(partition) >= BLOCKED_MAX && !endsWait) {
@@ -121,7 +130,7 @@ export class LeaderService {
   }
 
   /** A client may run only data commands, and only with its own permissions. */
-  #restrict({ settings, runs }: Program, { kind, principal }: Request): Program {
+  #restrict({ settings, runs }: Program, { kind, principal }: RedisRequest): Program {
     const restrictCall = ({ database, commands }: Call): Call => {
       for (const [name] of commands) {
         const command = this.#deps.commands.find(name)

@@ -302,6 +302,7 @@ export class WriteQueue {
           responder.respond(ok(reply.applied, answers[at]?.replies))
         }
       } else {
+        probe('redis: a batch is outdated when it is applied')
         this.#postponed ??= []
         this.#requeue(requests)
       }

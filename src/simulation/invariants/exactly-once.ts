@@ -93,6 +93,7 @@ export class ExactlyOnceInvariants {
     for (const [i, bytes] of decodeBody(data).commands.entries()) {
       const command = decodeCommand(bytes)
       const isFirst = isNew && takesEffect(effects.sessions, command, answers[i])
+      for (const { key } of batchWritesOf(command)) effects.counters.set(textOf(key), undefined)
       const operation = changeOf(command)
       if (operation === undefined) continue
       const key = textOf(operation.key)
@@ -139,6 +140,10 @@ function count(
   if (counter === undefined) return
   counter.increments.push(operation.by)
   counter.totals.push([index, (counter.totals.at(-1)?.[1] ?? 0) + operation.by])
+}
+
+function batchWritesOf({ operation }: Command): readonly DataOperation[] {
+  return operation.type === 'store-batch' ? operation.writes : []
 }
 
 function changeOf({ operation }: Command): DataOperation | undefined {

@@ -21,14 +21,14 @@ class SingleNode {
   readonly server: NodeServer
   readonly lifecycle: Lifecycle
   readonly events: string[] = []
+  readonly #network = new SimulatedNetwork(this.sim)
 
   constructor() {
     const process = this.sim.spawn('node')
     const { clock, timers, random } = process
     this.disk.attach(process)
     this.store.attach(process)
-    const network = new SimulatedNetwork(this.sim)
-    const outer = network.endpoint(process, 'node', 'node', addressOf('node'))
+    const outer = this.#network.endpoint(process, 'node', 'node', addressOf('node'))
     const transport: Transport = {
       self: outer.self,
       addresses: () => outer.addresses(),
@@ -45,6 +45,7 @@ class SingleNode {
       write: this.store.write.bind(this.store),
       compact: this.store.compact.bind(this.store),
       space: this.store.space.bind(this.store),
+      estimateBytes: this.store.estimateBytes.bind(this.store),
       close: (done: () => void) => this.store.close(() => this.#record('closed', done))
     }
     const onFatal = (fault: Error, exitCode: number): void =>

@@ -20,6 +20,7 @@ function setUp() {
     view: store.view.bind(store),
     write: store.write.bind(store),
     space: store.space.bind(store),
+    estimateBytes: store.estimateBytes.bind(store),
     close: store.close.bind(store),
     compact: (...[first, last, done]: Parameters<SimulatedStore['compact']>) => {
       const [from, to] = [first, last].map((key) => utf8Text(key.subarray(9)))

@@ -1,0 +1,113 @@
+import { toPromise } from '../../client/promises.ts'
+import { errorOf, failure } from '../../protocol/errors.ts'
+import { PAGES_SINCE, upgradeRequiredMessage } from '../../protocol/formats.ts'
+import { partitionOfGroup } from '../../protocol/ids.ts'
+import { DATABASES } from '../../redis/engine/rows.ts'
+import { type DatabaseSize, decodeSize, encodeQuery } from '../../redis/evaluation/messages.ts'
+import { decodeAnswer, type Fallible } from '../../redis/executor/partition-client.ts'
+import { KeyLayout, OVERSIZED_ADVICE } from '../../redis/key-layout.ts'
+import {
+  readSettings,
+  type SettingsOutcome,
+  updateSettings,
+  withPlacement
+} from '../../redis/settings.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import { withRouter } from '../connection.ts'
+import { printMessage } from '../output.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type Column, formatTable } from '../table.ts'
+import { formatRoundedSize } from '../units.ts'
+
+interface DatabaseRow {
+  readonly database: number
+  readonly placement: 'unset' | 'single' | 'spread'
+  /** These are present only for the placement `single`. */
+  readonly partition?: number
+  readonly bytes?: number
+  readonly oversized?: boolean
+}
+
+const COLUMNS: readonly Column<DatabaseRow>[] = [
+  { header: 'DATABASE', cell: (row) => row.database },
+  { header: 'PLACEMENT', cell: (row) => row.placement },
+  { header: 'PARTITION', cell: ({ partition }) => `${partition ?? ''}` },
+  { header: 'ON-DISK', cell: ({ bytes }) => (bytes === undefined ? '' : formatRoundedSize(bytes)) }
+]
+
+export async function database(invocation: Invocation): Promise<CommandResult> {
+  const { args, values, connection, signal } = invocation
+  const chosen = args[0] === undefined ? undefined : parseDatabase(args[0])
+  const spreads = values.get('spread') === true
+  if (spreads && chosen === undefined)
+    throw new InvalidOptions('--spread: needs the number of a database')
+  const databases =
+    chosen === undefined ? Array.from({ length: DATABASES }, (_, index) => index) : [chosen]
+  const rows = await withRouter(connection, signal, async (router) => {
+    const layout = await readLayout(router, invocation, spreads ? chosen : undefined)
+    return await Promise.all(databases.map((index) => describe(router, invocation, layout, index)))
+  })
+  if (spreads && rows[0]?.placement !== 'spread') {
+    const message =
+      `database ${chosen} has been written to, so it stays in one partition; choose one that ` +
+      '"keymesh redis database" lists as unset'
+    throw errorOf(failure('conflict', message))
+  }
+  for (const row of rows.filter(({ oversized }) => oversized)) {
+    printMessage(`database ${row.database} has outgrown its partition: ${OVERSIZED_ADVICE}`)
+  }
+  return {
+    json: () => ({ databases: rows }),
+    plain: () => formatTable(COLUMNS, rows),
+    exitCode: EXIT.done
+  }
+}
+
+function parseDatabase(text: string): number {
+  if (/^\d+$/.test(text) && Number(text) < DATABASES) return Number(text)
+  throw new InvalidOptions(`N: must be from 0 to ${DATABASES - 1}, not ${JSON.stringify(text)}`)
+}
+
+/** First spreads the database `toSpread`, if that is given and has no placement yet. */
+async function readLayout(
+  router: RequestRouter,
+  { connection, signal }: Invocation,
+  toSpread: number | undefined
+): Promise<KeyLayout> {
+  const { clusterVersion = PAGES_SINCE, settings: cluster } = router.view?.map ?? {}
+  if (clusterVersion < PAGES_SINCE) {
+    throw errorOf(failure('too_few_nodes', upgradeRequiredMessage(PAGES_SINCE, clusterVersion)))
+  }
+  const options = { timeoutMs: connection.timeoutMs }
+  const { settings } = await toPromise<SettingsOutcome>(signal, (done) => {
+    if (toSpread === undefined) readSettings(router, options, done)
+    else updateSettings(router, options, (all) => withPlacement(all, toSpread, 'spread'), done)
+    return () => router.close(() => {}, 0)
+  })
+  return new KeyLayout(settings.placements, cluster?.partitions ?? 1)
+}
+
+async function describe(
+  router: RequestRouter,
+  { connection, signal }: Invocation,
+  layout: KeyLayout,
+  database: number
+): Promise<DatabaseRow> {
+  if (layout.isUnset(database)) return { database, placement: 'unset' }
+  if (layout.isSpread(database)) return { database, placement: 'spread' }
+  const group = layout.homeGroup(database)
+  const query = { kind: 'evaluate', group, body: encodeQuery({ type: 'size', database }) } as const
+  const { value } = await toPromise<Fallible<DatabaseSize>>(AbortSignal.any([signal]), (done) =>
+    router.call(query, { timeoutMs: connection.timeoutMs }, (outcome) =>
+      done(decodeAnswer(outcome, decodeSize))
+    )
+  )
+  return {
+    database,
+    placement: 'single',
+    partition: partitionOfGroup(group),
+    bytes: value.bytes,
+    oversized: value.isOversized
+  }
+}
