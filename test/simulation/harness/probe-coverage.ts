@@ -14,7 +14,10 @@ export function listProbes(folder = 'src'): string[] {
 export class ProbeCoverage {
   readonly #seeds = new Map<string, number>()
 
-  constructor(probes: readonly string[] = listProbes()) {
+  /** The Redis workload has its own seeds, in test/simulation/redis. */
+  constructor(
+    probes: readonly string[] = listProbes().filter((name) => !name.startsWith('redis'))
+  ) {
     for (const name of probes) this.#seeds.set(name, 0)
   }
 

@@ -1,0 +1,51 @@
+import type { Edit, Mutant } from './mutant.ts'
+
+const FAULTS = 'test/simulation/redis/faults.test.ts'
+const COMMANDS = 'test/simulation/redis/commands.test.ts'
+
+function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
+  return { id, description, detectedBy, edits: [edit] }
+}
+
+export const REDIS_MUTANTS: readonly Mutant[] = [
+  mutant('M400', 'a batch applies although its keys have changed', FAULTS, {
+    file: 'src/state/batches.ts',
+    from: '!isSameState && !isCurrent(tables, batch, context.time)',
+    to: 'false'
+  }),
+  mutant('M401', 'a batch applies although one of its commands has run', FAULTS, {
+    file: 'src/state/batches.ts',
+    from: 'session !== undefined && storedResult(session, answer.seq) !== undefined',
+    to: 'false'
+  }),
+  mutant('M402', 'the answers of a batch are not stored', FAULTS, {
+    file: 'src/state/batches.ts',
+    from: 'if (storedResult(session, seq) !== undefined) continue',
+    to: 'continue'
+  }),
+  mutant('M403', 'a wait times out without asking its leader', FAULTS, {
+    file: 'src/redis/executor/waits.ts',
+    from: '    this.#cancelPoll()\n',
+    to: '    this.#cancelPoll()\n    return this.#done(undefined)\n'
+  }),
+  mutant('M404', 'a Redis read reports an expiry that is not committed', FAULTS, {
+    file: 'src/redis/leader/local-rows.ts',
+    from: 'return hasJustExpired || ',
+    to: 'return '
+  }),
+  mutant('M405', 'a read over several partitions is not confirmed', FAULTS, {
+    file: 'src/redis/executor/remote-rows.ts',
+    from: 'this.#keys.size > 1 ? this.storedKeys : []',
+    to: '[]'
+  }),
+  mutant('M406', 'the writes of an interrupted call stay in the draft', COMMANDS, {
+    file: 'src/redis/evaluation/evaluation.ts',
+    from: 'this.draft.rollBack()',
+    to: ''
+  }),
+  mutant('M407', 'the pages of a renamed key are swept', COMMANDS, {
+    file: 'src/state/pages.ts',
+    from: 'this.#write(setKey(UNREFERENCED_PREFIX, next), undefined)',
+    to: ''
+  })
+]

@@ -1,0 +1,174 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
+import { newCall } from '../../../src/redis/evaluation/call.ts'
+import { decodeOutcomes, encodeProgram } from '../../../src/redis/evaluation/messages.ts'
+import { DEFAULT_SETTINGS, withPlacement } from '../../../src/redis/settings.ts'
+import { leaderCommand, type ReplyContent } from '../../../src/replication/commands.ts'
+import type { ClusterOptions, SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { Connection, homeLeader, numbered } from './connection.ts'
+
+const ID = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 1 }
+const KEY = utf8('{redis:0}k')
+
+/** `remote` is connected to a follower of the home partition, and `local` to its leader. */
+function start(options: Partial<ClusterOptions> = {}) {
+  const cluster = startCluster('redis faults', 3, 0, { partitions: 2, ...options })
+  cluster.run(2_500)
+  const { leader, replica, others } = homeLeader(cluster)
+  const follower = others[0] as SimulatedNode
+  const remote = new Connection(cluster, follower)
+  const local = new Connection(cluster, leader)
+  expect([remote.run('set k 0'), local.run('incrby k 0')]).toEqual(['OK', 0])
+  return { cluster, leader, replica, others, follower, remote, local }
+}
+
+/** Puts a command into the log of the home partition, without the checks of the Redis service. */
+function propose(cluster: SimulatedCluster, command: Uint8Array): ReplyContent {
+  return awaitResult(cluster, (respond) =>
+    homeLeader(cluster).replica.mutate(command, { respond, isExpired: () => false })
+  )
+}
+
+test.each([
+  ['incr k', 1, 'get k', '1'],
+  ['lpop list', 'a', 'lrange list 0 -1', ['b']]
+])('%s runs once if its leader dies before the reply', (command, reply, read, state) => {
+  const { cluster, leader, replica, follower, remote } = start()
+  remote.run('rpush list a b')
+  const { index } = replica.state.applied
+  cluster.network.clog(leader.name, follower.name, 60_000)
+  const pending = remote.send(command)
+  expect(cluster.runTo(500, () => replica.state.applied.index > index)).toBe(true)
+  leader.kill()
+  expect([pending.reply, pending.wait(), remote.run(read)]).toEqual([undefined, reply, state])
+})
+
+test('a wait that times out still gets the element that it has taken', () => {
+  const { cluster, leader, follower, remote, local } = start()
+  const pending = remote.block('blpop list 0.5')
+  cluster.network.clog(leader.name, follower.name, 60_000)
+  expect(local.run('rpush list a b')).toBe(2)
+  leader.kill()
+  expect([pending.wait(), remote.run('lrange list 0 -1')]).toEqual([['list', 'a'], ['b']])
+})
+
+test('a blocked command keeps waiting at the next leader', () => {
+  const { cluster, leader, others, remote } = start()
+  const pending = remote.block('blpop list 0')
+  leader.kill()
+  expect(new Connection(cluster, others[1]).run('rpush list a')).toBe(1)
+  expect(pending.wait()).toEqual(['list', 'a'])
+})
+
+test('a late copy of a write that had no effect has none either', () => {
+  const { cluster, replica, local } = start()
+  const settings = withPlacement(DEFAULT_SETTINGS, 0, 'single')
+  const program = encodeProgram({ settings, runs: [[newCall(0, [['setnx', 'k', 'late']], '')]] })
+  const body = encodeCommand({ ...ID, operation: { type: 'evaluate', program } })
+  const send = (): unknown => {
+    const reply = awaitResult<ReplyContent>(cluster, (respond) => {
+      const request = { kind: 'mutate', body, principal: '' } as const
+      local.service.leader.serve(replica, request, { respond, isExpired: () => false }, true)
+    })
+    return decodeOutcomes(reply.body)[0]?.[0]
+  }
+  expect([send(), local.run('del k'), send(), local.run('get k')]).toMatchObject([
+    { reply: 0 },
+    1,
+    { reply: 0 },
+    null
+  ])
+})
+
+test('the log applies no batch that repeats a command or has read an old revision', () => {
+  const { cluster, replica, local } = start()
+  const store = (name: string, seq: number, revision: number): void => {
+    const writes = [{ type: 'put', key: utf8(`{redis:0}${name}`), value: utf8('x') }] as const
+    const answers = [{ ...ID, seq, replies: new Uint8Array() }]
+    const checks = { index: 1, counter: 0, reads: [{ key: KEY, revision }], revisions: [0] }
+    propose(cluster, leaderCommand({ type: 'store-batch', ...checks, writes, answers }))
+  }
+  const revision = replica.state.read(KEY)?.revision ?? 0
+  store('first', 1, revision)
+  store('repeated', 1, revision)
+  store('outdated', 2, revision - 1)
+  expect(local.run('mget first repeated outdated')).toEqual(['x', null, null])
+})
+
+test('a stream of plain writes to a key neither starves Redis commands nor is lost', () => {
+  const { cluster, remote } = start()
+  const operation: Operation = { type: 'increment', key: KEY, by: 1 }
+  let plainWrites = 0
+  let isWriting = true
+  const write = (): void => {
+    cluster.clients[0]?.call({ kind: 'mutate', operation }, 5_000, ({ ok }) => {
+      plainWrites += Number(ok)
+      if (isWriting) write()
+    })
+  }
+  for (let writers = 0; writers < 16; writers++) {
+    write()
+    cluster.run(1)
+  }
+  for (let count = 0; count < 5; count++) {
+    const pending = remote.send('incr k')
+    expect(cluster.runTo(200, () => pending.reply !== undefined)).toBe(true)
+  }
+  isWriting = false
+  cluster.run(500)
+  expect(remote.run('get k')).toBe(`${plainWrites + 5}`)
+})
+
+test('a read reports an expiry only after the log has reached its time', () => {
+  const { cluster, replica, local } = start()
+  for (const ttlMs of [30, 47, 64]) {
+    local.run(`set k v px ${ttlMs}`)
+    const expiresAt = replica.state.read(KEY)?.expiresAt ?? Number.NaN
+    cluster.run(expiresAt - replica.clock.peek() + 1)
+    expect(local.run('get k')).toBe(null)
+    expect(replica.state.time).toBeGreaterThanOrEqual(expiresAt)
+  }
+})
+
+test('reads over several partitions see a transaction entirely or not at all', () => {
+  const { cluster, remote, local, others } = start()
+  const keys = numbered('', 6).map((tag) => `{${tag}}`)
+  const reader = new Connection(cluster, others[1])
+  for (const { name } of cluster.nodes) cluster.network.slow(others[1]?.name ?? '', name, 20)
+  const writes = numbered('', 30).map((value) =>
+    local.send(['mset', ...keys.flatMap((key) => [key, value])])
+  )
+  while (writes.at(-1)?.reply === undefined) {
+    for (const read of [reader, remote].map((each) => each.send(['mget', ...keys]))) {
+      expect(new Set(read.wait() as string[]).size).toBe(1)
+    }
+  }
+})
+
+test('a database that outgrows its partition is reported once', () => {
+  const warnings: unknown[] = []
+  const log = (_: string, event: string, fields: unknown): void => {
+    if (event.includes('outgrown')) warnings.push(fields)
+  }
+  const { cluster, local } = start({ limits: { redisDatabaseBytesMax: 20_000 }, logger: { log } })
+  cluster.run(6_000)
+  expect(local.service.databaseSizes.sizes.get(0)).toMatchObject({ isOversized: false })
+  local.run(['rpush', 'list', ...numbered('element', 3_000)])
+  cluster.run(12_000)
+  expect(warnings).toMatchObject([{ database: 0, advice: expect.stringContaining('--spread') }])
+})
+
+test('a cluster of version 1 refuses Redis commands', () => {
+  const cluster = startCluster('redis version', 3, 0, { partitions: 1, version: 1 })
+  for (const node of cluster.nodes) {
+    node.kill()
+    node.version = undefined
+    node.boot()
+  }
+  for (const reply of new Connection(cluster).pipeline(['set k v', 'mget {a} {b}'])) {
+    expect(reply).toMatch(/keymesh cluster upgrade/)
+  }
+})

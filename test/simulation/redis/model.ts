@@ -1,0 +1,127 @@
+import type { Argv } from '../../../src/redis/engine/command.ts'
+import type { PlainReply } from './plain-reply.ts'
+
+/** The elements of two keys of one type. The model shares no code with the engine. */
+export type ModelState = readonly [string[], string[]]
+
+/** Several commands are sent as a transaction. */
+export interface ModelCall {
+  readonly commands: readonly Argv[]
+  /** Changes the elements of the two keys in place, and returns the expected reply. */
+  apply(first: string[], second: string[]): PlainReply
+  /** Removes the parts of the actual reply that the model does not predict. */
+  readonly normalize?: (reply: PlainReply) => PlainReply
+}
+
+export interface CallArguments {
+  readonly a: string
+  readonly b: string
+  /** Unique, and ordered like `serial`. */
+  readonly element: string
+  readonly serial: number
+  /** One of a few values. */
+  readonly common: string
+}
+
+/** The first call reads all elements of the first key. */
+type Model = (args: CallArguments) => readonly ModelCall[]
+
+const call = (argv: Argv, apply: ModelCall['apply']): ModelCall => ({ commands: [argv], apply })
+const sorted = (reply: PlainReply): PlainReply => (Array.isArray(reply) ? reply.toSorted() : reply)
+
+function assign(target: string[], elements: readonly string[]): number {
+  target.splice(0, target.length, ...elements)
+  return target.length
+}
+
+function add(set: string[], element: string): number {
+  const before = set.length
+  return assign(set, [...new Set([...set, element])].sort()) - before
+}
+
+function remove(set: string[], element: string): number {
+  return (
+    set.length -
+    assign(
+      set,
+      set.filter((other) => other !== element)
+    )
+  )
+}
+
+function increment(value: string[], by: number): number {
+  value[0] = `${Number(value[0] ?? 0) + by}`
+  return Number(value[0])
+}
+
+function move(from: string[], to: string[]): PlainReply {
+  const moved = from.splice(0, 1)
+  to.push(...moved)
+  return moved[0] ?? null
+}
+
+const anyType: Model = ({ a, b }) => [
+  call(['del', a], (x) => Math.sign(x.splice(0).length)),
+  call(['exists', a, b], (x, y) => Math.sign(x.length) + Math.sign(y.length)),
+  call(['rename', a, b], (x, y) =>
+    x.length > 0 && assign(y, x.splice(0)) ? 'OK' : '-ERR no such key'
+  )
+]
+
+const strings: Model = ({ a, b, serial }) => [
+  call(['get', a], (x) => x[0] ?? null),
+  call(['mget', a, b], (x, y) => [x[0] ?? null, y[0] ?? null]),
+  call(['incrby', a, `${serial}`], (x) => increment(x, serial)),
+  call(['setnx', a, `${serial}`], (x) => (x.length === 0 ? x.push(`${serial}`) : 0)),
+  {
+    commands: [
+      ['decr', a],
+      ['incr', b]
+    ],
+    apply: (x, y) => [increment(x, -1), increment(y, 1)]
+  }
+]
+
+const lists: Model = ({ a, b, element, common }) => [
+  call(['lrange', a, '0', '-1'], (x) => x),
+  call(['rpush', a, element, common], (x) => x.push(element, common)),
+  call(['lpush', a, element], (x) => x.unshift(element)),
+  call(['blpop', a, '0.8'], (x) => (x.length > 0 ? [a, ...x.splice(0, 1)] : null)),
+  call(['brpop', a, '3'], (x) => (x.length > 0 ? [a, ...x.splice(-1)] : null)),
+  call(['blmove', a, b, 'left', 'right', '0.5'], move)
+]
+
+const sets: Model = ({ a, b, element, common }) => [
+  { ...call(['smembers', a], (x) => x), normalize: sorted },
+  call(['sadd', a, element, common], (x) => add(x, element) + add(x, common)),
+  call(['srem', a, common], (x) => remove(x, common)),
+  call(['sunionstore', b, a, b], (x, y) => assign(y, [...new Set([...x, ...y])].sort()))
+]
+
+const hashes: Model = ({ a, element, common }) => [
+  { ...call(['hvals', a], (x) => x), normalize: sorted },
+  call(
+    ['hset', a, element.trim(), element, common.trim(), common],
+    (x) => add(x, element) + add(x, common)
+  ),
+  call(['hdel', a, common.trim()], (x) => remove(x, common)),
+  call(['hget', a, common.trim()], (x) => (x.includes(common) ? common : null))
+]
+
+const sortedSets: Model = ({ a, element, serial }) => [
+  call(['zrange', a, '0', '-1'], (x) => x),
+  call(['zadd', a, `${serial}`, element], (x) => add(x, element)),
+  call(['zadd', a, 'nx', `${serial}`, element], (x) => add(x, element)),
+  call(['bzpopmin', a, '0.5'], (x) => {
+    const lowest = x.shift()
+    return lowest === undefined ? null : [a, lowest, `${Number(lowest)}`]
+  })
+]
+
+const streams: Model = ({ a, element }) => [
+  call(['xrange', a, '-', '+'], (x) => x.map((value, at) => [`1-${at}`, ['field', value]])),
+  call(['xadd', a, '1-*', 'field', element], (x) => `1-${x.push(element) - 1}`),
+  call(['xlen', a], (x) => x.length)
+]
+
+export const MODELS = { strings, lists, sets, hashes, sortedSets, streams, anyType } as const

@@ -1,0 +1,52 @@
+import { NODE_LIMITS } from '../../../src/server/limits.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { Swarm } from '../../../src/simulation/faults/swarm.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+import { Violation } from '../../../src/simulation/violation.ts'
+import { awaitQuiescence, awaitRecovery, settle } from '../harness/liveness.ts'
+import { drawShape } from '../harness/shape.ts'
+import { RedisWorkload } from './workload.ts'
+
+const CALM_MS = 1_000
+const CHAOS_MS = 12_000
+const HEALTHY_MS_MAX = 20_000
+const SETTLED_MS_MAX = 60_000
+const PARTITIONS_MAX = 4
+
+/**
+ * Runs the Redis workload on a random cluster under random faults of every kind. Returns the number
+ * of commands that were answered, or throws a Violation.
+ */
+export function runRedisSeed(seed: number): number {
+  const sim = new Simulator(`redis ${seed}`)
+  const shape = drawShape(sim.random.fork('shape'))
+  const partitions = Math.min(PARTITIONS_MAX, shape.partitions)
+  const cluster = new SimulatedCluster(sim, { ...shape, partitions })
+  const swarm = new Swarm(cluster)
+  const workload = new RedisWorkload(cluster, {
+    random: sim.random.fork('redis'),
+    process: sim.spawn('redis')
+  })
+  const unanswered = (): string | undefined =>
+    workload.inFlight === 0 ? undefined : `${workload.inFlight} commands have no reply`
+  cluster.boot()
+  cluster.runTo(HEALTHY_MS_MAX, () => cluster.isHealthy)
+  workload.start()
+  cluster.run(CALM_MS)
+  swarm.start()
+  cluster.run(CHAOS_MS)
+  swarm.stop()
+  cluster.network.resetLatency()
+  awaitRecovery(cluster, shape.limits)
+  workload.stop()
+  settle(cluster, SETTLED_MS_MAX, unanswered)
+  // A cluster that was never upgraded refuses all Redis commands.
+  if (cluster.intactNodes.some(({ server }) => server?.versions.cluster !== 1)) workload.readAll()
+  settle(cluster, SETTLED_MS_MAX, unanswered)
+  const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...shape.limits }
+  awaitQuiescence(cluster, logBytesMax + segmentBytes)
+  const [malformed] = cluster.network.malformed
+  if (malformed !== undefined) throw new Violation(`a node could not read a frame: ${malformed}`)
+  workload.check()
+  return workload.answered
+}
