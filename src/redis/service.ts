@@ -13,6 +13,7 @@ import { CatalogCache } from './evaluation/catalog-cache.ts'
 import { CommandTable } from './evaluation/commands.ts'
 import type { ContextCommand } from './evaluation/context.ts'
 import { eventMessages, formatEventFlags, parseEventFlags } from './evaluation/keyspace-events.ts'
+import { TimeSlices } from './evaluation/time-slices.ts'
 import type { NodeListener, OnReply, RedisExecutor, RedisSession } from './executor/api.ts'
 import { type Announcement, Broadcast, type BroadcastDeps } from './executor/broadcast.ts'
 import type { ExecutorDeps } from './executor/deps.ts'
@@ -58,13 +59,20 @@ export class RedisService implements RedisExecutor {
   #refreshAt = 0
 
   constructor(node: RedisDeps, scriptCommands: readonly ContextCommand[]) {
-    const { context, timers, random, partitions } = node
+    const { context, host, timers, random, partitions } = node
     const shared = evaluationDeps(node, scriptCommands)
     const settings = new SettingsCache(context, partitions)
     const collections = new CollectionCache()
     const databaseSizes = new DatabaseSizes(node)
     this.databaseSizes = databaseSizes
-    this.leader = new LeaderService({ ...shared, timers, partitions, collections, databaseSizes })
+    this.leader = new LeaderService({
+      ...shared,
+      host,
+      timers,
+      partitions,
+      collections,
+      databaseSizes
+    })
     this.broadcast = new Broadcast(node, (announcement, answer) =>
       this.#onAnnouncement(announcement, answer)
     )
@@ -198,6 +206,7 @@ function evaluationDeps(
     random: node.random,
     logger: node.logger,
     commands: new CommandTable(scriptCommands),
+    slices: new TimeSlices(clock, node.timers),
     catalog: new CatalogCache(clock),
     denial: (principal, permission, storedKey) => {
       if (principal === '') return undefined

@@ -45,6 +45,7 @@ import type { CommandTable, DatabaseContext } from './commands.ts'
 import { type Catalog, Interruption } from './context.ts'
 import type { Draft, RowSource } from './draft.ts'
 import { eventMessages } from './keyspace-events.ts'
+import type { TimeSlices } from './time-slices.ts'
 
 const TRANSACTION_REPLY_BYTES_MAX = 256 * 1024 * 1024
 const REPLY_TOO_LARGE = `ERR the replies have more than ${TRANSACTION_REPLY_BYTES_MAX} bytes`
@@ -62,6 +63,7 @@ export interface EvaluationDeps {
   readonly logger: Logger
   readonly commands: CommandTable
   readonly catalog: CatalogCache
+  readonly slices: TimeSlices
   /** Returns the text of the error reply if `principal` lacks the permission. */
   denial(principal: string, permission: Permission, storedKey: ByteString): ByteString | undefined
 }

@@ -88,7 +88,7 @@ export class DistributedCall {
 
   readonly #onFetched = this.#unlessFailed(() => {
     if (this.#rows.isOutdated || this.#loop.remainingMs <= 0) this.#retry('moved')
-    else this.#evaluate()
+    else this.#deps.slices.run(() => this.#evaluate())
   })
 
   #evaluate(): void {

@@ -88,6 +88,8 @@ export class Task {
     for (const argv of commands) {
       const spec = deps.commands.find(argv[0])?.spec
       for (const key of spec === undefined ? [] : commandKeys(spec, argv)) {
+        // Libraries pass the empty string for a key that a script will not use.
+        if (key === '') continue
         const groupOfKey = layout.groupOf(database, key)
         group ??= groupOfKey
         if (groupOfKey !== group) return undefined

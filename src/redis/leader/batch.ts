@@ -32,6 +32,8 @@ export class Batch {
         steps.push(step)
         if (step.outcome.type !== 'completed') break
         onCompleted?.(step)
+        // The next call of the connection must not use the cached catalog.
+        if (step.outcome.hasChangedCatalog) break
       }
       return steps
     })

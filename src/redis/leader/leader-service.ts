@@ -122,11 +122,17 @@ export class LeaderService {
       this.#readLayout = new KeyLayout(placements, deps.partitions())
     }
     const layout = this.#readLayout
-    replica.leaderReads.confirm(responder, () => {
+    const evaluate = (): void => {
+      if (deps.host.isStopped || responder.isExpired(deps.clock.monotonic())) return
+      if (!replica.isReadable) {
+        responder.respond(replica.notLeader())
+        return
+      }
       const source = new LocalRows(replica, deps.collections, true)
       const evaluation = new Evaluation(deps, { source, layout, isReadOnly: true })
       responder.respond(evaluateReads(evaluation, program))
-    })
+    }
+    replica.leaderReads.confirm(responder, () => deps.slices.run(evaluate))
   }
 
   /** A client may run only data commands, and only with its own permissions. */

@@ -49,6 +49,7 @@ interface Queued extends WriteRequest {
 
 export interface WriteQueueDeps extends EvaluationDeps {
   readonly timers: Timers
+  readonly host: { readonly isStopped: boolean }
   readonly collections: CollectionCache
 }
 
@@ -129,12 +130,15 @@ export class WriteQueue {
       return
     }
     this.#isBusy = true
-    this.#deps.timers.soon(() => {
-      if (!this.#replica.mayServe) this.#redirectAll()
-      else if (this.#propose(this.#evaluate())) return
-      this.#isBusy = false
-      this.#schedule()
-    })
+    this.#deps.timers.soon(() => this.#deps.slices.run(() => this.#runBatch()))
+  }
+
+  #runBatch(): void {
+    if (this.#deps.host.isStopped) return
+    if (!this.#replica.mayServe) this.#redirectAll()
+    else if (this.#propose(this.#evaluate())) return
+    this.#isBusy = false
+    this.#schedule()
   }
 
   #redirectAll(): void {

@@ -1,0 +1,55 @@
+import type { Clock, Timers } from '../../platform/clock.ts'
+
+/** Once evaluations have taken this long without a break, the next one waits. */
+const SLICE_MS = 50
+/** The length of the break, relative to the time that the evaluations took. */
+const BREAK_SHARE = 0.25
+/** From this much used time on, a timer resets the count as soon as the event loop gets to it. */
+const COUNTED_MS_MIN = 5
+
+/**
+ * Keeps the evaluations of a node from running back to back for long. Each script is limited in
+ * time, but several slow ones in a row would delay heartbeats until the node lost its leaderships.
+ */
+export class TimeSlices {
+  readonly #clock: Clock
+  readonly #timers: Timers
+  readonly #waiting: (() => void)[] = []
+  #usedMs = 0
+  #isResetDue = false
+  #isPaused = false
+
+  constructor(clock: Clock, timers: Timers) {
+    this.#clock = clock
+    this.#timers = timers
+  }
+
+  /** Calls `evaluate` now, or after the current break. */
+  run(evaluate: () => void): void {
+    if (this.#isPaused) {
+      this.#waiting.push(evaluate)
+      return
+    }
+    const startedAt = this.#clock.monotonic()
+    evaluate()
+    this.#usedMs += this.#clock.monotonic() - startedAt
+    if (this.#usedMs >= SLICE_MS) this.#pause()
+    else if (this.#usedMs >= COUNTED_MS_MIN && !this.#isResetDue) {
+      this.#isResetDue = true
+      this.#timers.after(0, () => {
+        this.#isResetDue = false
+        this.#usedMs = 0
+      })
+    }
+  }
+
+  #pause(): void {
+    const breakMs = this.#usedMs * BREAK_SHARE
+    this.#isPaused = true
+    this.#usedMs = 0
+    this.#timers.after(breakMs, () => {
+      this.#isPaused = false
+      for (const evaluate of this.#waiting.splice(0)) this.run(evaluate)
+    })
+  }
+}
