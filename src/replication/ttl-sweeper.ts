@@ -9,18 +9,18 @@ import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
 /** The keys that all sweeps of a node are reading or deleting at the same time. */
-const KEYS_IN_FLIGHT_MAX = 512
-const PAGE_KEYS = 256
+const KEYS_IN_FLIGHT_MAX = 256
+const PAGE_KEYS = 128
 /** A sweep starts with a short page, so that many groups with few expired keys run together. */
 const FIRST_PAGE_KEYS = 32
 /** No sweep starts once the node has proposed to delete this many keys since the last tick. */
-const KEYS_PER_TICK = 512
+const KEYS_PER_TICK = 256
 /**
- * Keys that expired longer ago than this count OVERDUE_SPEEDUP times less towards both limits, so
- * that a backlog does not keep growing under a steady load.
+ * Keys that expired n times this long ago count as 1/n towards both limits. Sweeping thus speeds up
+ * until it keeps up with a steady load.
  */
-const OVERDUE_MS = 30_000
-const OVERDUE_SPEEDUP = 8
+const OVERDUE_MS = 60_000
+const SPEEDUP_MAX = 8
 const KEY_BYTES_MAX = 64 * 1024
 /** The pause after a sweep that failed or skipped keys held by transactions. */
 const BACKOFF_MS = 500
@@ -112,7 +112,7 @@ export class TtlSweeper {
       const hasHeldKeys = due.hasHeldKeys || from !== undefined
       state.expiries.schedule(hasHeldKeys ? 0 : due.next)
       if (hasHeldKeys && due.resumeFrom === undefined) this.#backOff(replica)
-      const cost = due.keys.length / (isOverdue(page, now) ? OVERDUE_SPEEDUP : 1)
+      const cost = Math.ceil(due.keys.length / speedupFor(page, now))
       this.#keysInTick += cost
       this.#setKeysInFlight(replica, cost)
       if (due.keys.length > 0) this.#propose(replica, state, due.keys)
@@ -140,8 +140,9 @@ export class TtlSweeper {
   }
 }
 
-function isOverdue({ entries: [first] }: RangePage, now: number): boolean {
-  return first !== undefined && readExpiryKey(first[0]).expiresAt < now - OVERDUE_MS
+function speedupFor({ entries: [first] }: RangePage, now: number): number {
+  const ageMs = first === undefined ? 0 : now - readExpiryKey(first[0]).expiresAt
+  return Math.min(SPEEDUP_MAX, Math.max(1, ageMs / OVERDUE_MS))
 }
 
 function findExpired(

@@ -30,14 +30,14 @@ function expiredPerTick(lateMs: number): number[] {
   })
 }
 
-test('keys that expire together are deleted at most 1,024 per tick', () => {
+test('keys that expire together are deleted at most 512 per tick', () => {
   const counts = expiredPerTick(0)
   expect(sum(counts)).toBe(3_000)
-  expect(Math.max(...counts)).toBeLessThanOrEqual(1_024)
+  expect(Math.max(...counts)).toBeLessThanOrEqual(512)
 })
 
 test('keys that expired long ago are deleted faster', () => {
-  expect(Math.max(...expiredPerTick(40_000))).toBeGreaterThan(2_000)
+  expect(Math.max(...expiredPerTick(300_000))).toBeGreaterThan(1_024)
 })
 
 test('a scan reads at most 1,024 rows at a time, and only as many as its page holds', () => {

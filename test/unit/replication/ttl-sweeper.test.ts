@@ -98,6 +98,6 @@ test('swept rows that are still in the store do not block the sweep', () => {
   const names = Array.from({ length: 1_500 }, (_, i) => `${10_000 + i}`)
   const group = new Group(names, () => false)
   group.isFlushing = false
-  group.tick(3)
+  group.tick(6)
   expect(group.swept.toSorted()).toEqual(names)
 })

@@ -1,0 +1,42 @@
+import { randomBytes } from 'node:crypto'
+import fs from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { NodeProcess } from '../../../cluster/nodes.ts'
+import { Sandbox } from '../../../cluster/sandbox.ts'
+
+const WAIT_MS = 60_000
+
+test('a large store is verified after the start, unless damage was found in it', async () => {
+  await using sandbox = new Sandbox()
+  const data = join(sandbox.directory, 'data')
+  const addresses = ['--listen', '/ip4/127.0.0.1/tcp/0', '--http', '127.0.0.1:0']
+  const args = ['--data', data, ...addresses, '--bootstrap', '--partitions', '2']
+  const start = () => sandbox.add(new NodeProcess(args, join(sandbox.directory, 'node.log')))
+  const body = randomBytes(500_000)
+  let node = start()
+  const url = await node.ready(WAIT_MS)
+  for (let i = 0; i < 12; i++) {
+    const response = await fetch(`${url}/v1/kv/key${i}?timeout=${WAIT_MS}`, { method: 'PUT', body })
+    expect(response.status).toBe(200)
+  }
+  for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
+    node.kill(signal)
+    await node.exited()
+    node = start()
+    const response = await fetch(`${await node.ready(WAIT_MS)}/v1/kv/key7?timeout=${WAIT_MS}`)
+    expect(body.equals(Buffer.from(await response.arrayBuffer()))).toBe(true)
+    await expect.poll(() => node.log, { timeout: WAIT_MS }).toContain('"data verified"')
+  }
+  node.kill('SIGTERM')
+  await node.exited()
+
+  const files = fs.readdirSync(join(data, 'state')).map((name) => join(data, 'state', name))
+  const table = files.find((file) => fs.statSync(file).size > body.length) as string
+  const bytes = fs.readFileSync(table)
+  fs.writeFileSync(table, bytes.fill(0, 250_000, 250_100))
+  for (const message of ['.ldb is damaged', 'a key record does not match its hash']) {
+    node = start()
+    expect([await node.exited(), node.log]).toEqual([2, expect.stringContaining(message)])
+  }
+})
