@@ -11,7 +11,10 @@ import { DiskCounts, meteredDisk } from '../../storage/disk-metrics.ts'
 import { openLibp2p } from '../../transport/libp2p.ts'
 import { memoryDisk, memoryStore } from './memory-storage.ts'
 
-/** Two nodes are enough to run the code of a leader, of a follower and of forwarding. */
+/**
+ * Both nodes lead, follow and serve HTTP. With only one in a role, V8 would specialize the code for
+ * the callbacks of that node, and discard it at the first real request.
+ */
 const NODES = 2
 const PARTITIONS = 16
 const HOST = '127.0.0.1'
@@ -39,14 +42,18 @@ export class ScratchCluster {
   /** Set if a node has stopped by itself. */
   fault: Error | undefined
 
-  /** Resolves to the URL of the HTTP API. `close` must be called even if this rejects. */
-  async open(): Promise<URL> {
-    const first = await this.#addNode()
-    while (this.#servers.length < NODES) await this.#addNode()
+  /** Resolves to the HTTP URL of each node. `close` must be called even if this rejects. */
+  async open(): Promise<URL[]> {
+    const urls: URL[] = []
+    while (urls.length < NODES) urls.push(await this.#serveHttp(await this.#addNode()))
+    return urls
+  }
+
+  async #serveHttp(server: NodeServer): Promise<URL> {
     const address = { host: HOST, port: 0 }
     const http = await startHttpServer({ address, token: this.token, logger: silentLogger })
     this.#closers.push(() => http.stop(0))
-    http.serve(createHttpBackend(first, () => ''))
+    http.serve(createHttpBackend(server, () => ''))
     return http.url
   }
 

@@ -1,6 +1,6 @@
 import { connect, type Socket } from 'node:net'
 
-const CONNECTIONS = 12
+const CONNECTIONS_PER_NODE = 16
 const KEYS = 1_999
 const VALUE = 'x'.repeat(100)
 /** Every third request is a get. */
@@ -15,30 +15,37 @@ export class ScratchLoad {
   readonly #headers: string
   #sent = 0
   #pending = 0
-  #round: PromiseWithResolvers<void> | undefined
+  #endAt = 0
+  #run: PromiseWithResolvers<void> | undefined
   #error: Error | undefined
 
-  constructor(url: URL, token: string) {
-    this.#headers = `host: ${url.host}\r\nauthorization: Bearer ${token}\r\n`
-    this.#sockets = Array.from({ length: CONNECTIONS }, () =>
-      connect({ host: url.hostname, port: Number(url.port), noDelay: true })
-        .on('data', (chunk) => this.#onResponse(chunk))
-        .on('error', (error) => this.#fail(error))
-        .on('close', () => this.#fail(new Error('a connection to the scratch cluster closed')))
+  constructor(urls: readonly URL[], token: string) {
+    this.#headers = `host: localhost\r\nauthorization: Bearer ${token}\r\n`
+    this.#sockets = urls.flatMap((url) =>
+      Array.from({ length: CONNECTIONS_PER_NODE }, () => this.#connect(url))
     )
   }
 
-  /** Sends one request on each connection, and waits for all responses. */
-  async round(): Promise<void> {
+  /** Keeps one request in flight on each connection, and then waits for the last responses. */
+  async run(durationMs: number): Promise<void> {
     if (this.#error !== undefined) throw this.#error
-    this.#round = Promise.withResolvers()
-    this.#pending = CONNECTIONS
+    this.#run = Promise.withResolvers()
+    this.#endAt = performance.now() + durationMs
+    this.#pending = this.#sockets.length
     for (const socket of this.#sockets) socket.write(this.#request(this.#sent++))
-    await this.#round.promise
+    await this.#run.promise
   }
 
   close(): void {
     for (const socket of this.#sockets) socket.destroy()
+  }
+
+  #connect({ hostname, port }: URL): Socket {
+    const socket = connect({ host: hostname, port: Number(port), noDelay: true })
+    return socket
+      .on('data', (chunk) => this.#onResponse(socket, chunk))
+      .on('error', (error) => this.#fail(error))
+      .on('close', () => this.#fail(new Error('a connection to the scratch cluster closed')))
   }
 
   #request(number: number): string {
@@ -49,13 +56,14 @@ export class ScratchLoad {
   }
 
   /** A response is small and written at once, so it arrives as one chunk. */
-  #onResponse(chunk: Buffer): void {
+  #onResponse(socket: Socket, chunk: Buffer): void {
     if (EXPECTED_STATUS.test(chunk.toString('latin1'))) this.completed++
-    if (--this.#pending === 0) this.#round?.resolve()
+    if (performance.now() < this.#endAt) socket.write(this.#request(this.#sent++))
+    else if (--this.#pending === 0) this.#run?.resolve()
   }
 
   #fail(error: Error): void {
     this.#error ??= error
-    this.#round?.reject(error)
+    this.#run?.reject(error)
   }
 }

@@ -43,18 +43,17 @@ async function exercise(cluster: ScratchCluster, options: WarmUpOptions): Promis
   const { requests, cpuMs, durationMs } = { ...LIMITS, ...options.limits }
   const deadline = performance.now() + durationMs
   const cpuMsMax = usedCpuMs() + cpuMs
-  let url: URL | undefined
+  let urls: URL[] | undefined
   let load: ScratchLoad | undefined
   let isIdle = false
   try {
     while (!signal.aborted && performance.now() < deadline && usedCpuMs() < cpuMsMax) {
       if (cluster.fault !== undefined) throw cluster.fault
       const workBefore = realWork()
-      if (isIdle) url ??= await cluster.open()
-      if (isIdle && url !== undefined && cluster.isReady) {
-        load ??= new ScratchLoad(url, cluster.token)
-        const end = performance.now() + INTERVAL_MS
-        while (performance.now() < end) await load.round()
+      if (isIdle) urls ??= await cluster.open()
+      if (isIdle && urls !== undefined && cluster.isReady) {
+        load ??= new ScratchLoad(urls, cluster.token)
+        await load.run(INTERVAL_MS)
         if (load.completed >= requests) break
       } else await pause(INTERVAL_MS)
       isIdle = realWork() - workBefore <= IDLE_WORK_MAX
