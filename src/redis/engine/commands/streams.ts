@@ -3,6 +3,7 @@ import { type Args, type Definition, grows, reads, writes } from '../definition.
 import type { Keyspace } from '../keyspace.ts'
 import { UINT64_MAX } from '../numbers.ts'
 import { type ByteString, NULL_ARRAY, OK, type Reply } from '../reply.ts'
+import { tupleBytes } from '../values/page.ts'
 import { Stream, type StreamEntry } from '../values/stream.ts'
 import {
   formatId,
@@ -14,10 +15,9 @@ import {
   toId
 } from '../values/stream-id.ts'
 
-// Trimming with `~` removes whole blocks of entries, which have the sizes of Redis's stream nodes.
+// Trimming with `~` removes whole blocks of entries, as in Redis.
 const BLOCK_ENTRIES_MAX = 100
-const BLOCK_BYTES_MAX = 4096
-const ENTRY_OVERHEAD_BYTES = 8
+const SMALL_ENTRY_BYTES_MAX = 24
 const TRIM_LIMIT_DEFAULT = 100 * BLOCK_ENTRIES_MAX
 
 export const STREAM_COMMANDS: readonly Definition[] = [
@@ -46,11 +46,12 @@ export function entryReply(entry: StreamEntry): Reply {
   return [formatId(entry[0]), entry.slice(1)]
 }
 
-/** Estimates the number of entries in a block from the values of the newest entry. */
+/**
+ * Redis's blocks have a fixed number of entries only if the entries are small, which is judged here
+ * by the newest one. Larger entries are trimmed one by one.
+ */
 export function entriesPerBlock({ lastEntry = [0n] }: Stream): number {
-  let bytes = ENTRY_OVERHEAD_BYTES
-  for (let at = 2; at < lastEntry.length; at += 2) bytes += (lastEntry[at] as ByteString).length + 2
-  return Math.min(Math.ceil(BLOCK_BYTES_MAX / bytes), BLOCK_ENTRIES_MAX)
+  return tupleBytes(lastEntry) <= SMALL_ENTRY_BYTES_MAX ? BLOCK_ENTRIES_MAX : 1
 }
 
 /** Parses a counter that is stored as a double, and must therefore be a safe integer. */
