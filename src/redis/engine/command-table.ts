@@ -68,8 +68,9 @@ export function runCommand(db: Keyspace, command: DataCommand, argv: Argv): Repl
 /** Runs a waiting command again after one of its keys has changed. */
 export function resumeBlocked(db: Keyspace, blocked: Blocked): Reply | Blocked {
   const command = DATA_COMMANDS.get(commandName(blocked.retry)) as DataCommand
-  // XREADGROUP stops waiting with an error when its stream is deleted or replaced.
-  const isReady =
-    command.name === 'xreadgroup' || blocked.keys.some((key) => db.typeOf(key) === blocked.type)
-  return isReady ? runCommand(db, command, blocked.retry) : blocked
+  const hasAwaitedType = blocked.keys.some((key) => db.typeOf(key) === blocked.type)
+  if (hasAwaitedType) return runCommand(db, command, blocked.retry)
+  if (command.name !== 'xreadgroup') return blocked
+  const code = blocked.keys.some((key) => db.has(key)) ? 'WRONGTYPE' : 'NOGROUP'
+  return errorReply(`${code} the stream key no longer exists`)
 }

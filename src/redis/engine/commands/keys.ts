@@ -1,4 +1,4 @@
-import { ArgumentReader, fail, integer, NO_SUCH_KEY } from '../arguments.ts'
+import { ArgumentReader, fail, integer, NO_SUCH_KEY, SYNTAX_ERROR } from '../arguments.ts'
 import {
   ALL_KEYS,
   type Args,
@@ -15,12 +15,14 @@ import { type ByteString, OK, type Reply, statusReply } from '../reply.ts'
 import { DATABASES } from '../rows.ts'
 import { withSubcommands } from '../subcommands.ts'
 import { Dictionary, SMALL_COLLECTION_SIZE_MAX } from '../values/dictionary.ts'
-import { itemCount } from '../values/page.ts'
+import { itemCount, leafOf } from '../values/page.ts'
+import { Tree } from '../values/tree.ts'
 import { isIntegerSet } from './sets.ts'
 
 const SAME_KEY = 'ERR source and destination objects are the same'
 const NO_FREQUENCY = 'ERR OBJECT FREQ is not supported: access frequency is not tracked'
 
+const SAMPLES_DEFAULT = 64
 const EMBEDDED_STRING_BYTES_MAX = 44
 const LARGE_ENCODINGS = { list: 'quicklist', set: 'hashtable', hash: 'hashtable', zset: 'skiplist' }
 
@@ -30,6 +32,8 @@ const object = withSubcommands([
   ['IDLETIME <key>', 3, (db, [, , key]) => (db.has(key) ? 0 : null)],
   ['REFCOUNT <key>', 3, (db, [, , key]) => (db.has(key) ? 1 : null)]
 ])
+
+const memory = withSubcommands([['USAGE <key> [SAMPLES <count>]', -3, memoryUsage]])
 
 export const KEY_COMMANDS: readonly Definition[] = [
   writes('del', -2, del, ALL_KEYS),
@@ -41,7 +45,8 @@ export const KEY_COMMANDS: readonly Definition[] = [
   writes('renamenx', 3, renamenx, TWO_KEYS),
   writes('move', 3, move),
   grows('copy', -3, copy, TWO_KEYS),
-  reads('object', -2, object, KEY_AFTER_SUBCOMMAND)
+  reads('object', -2, object, KEY_AFTER_SUBCOMMAND),
+  reads('memory', -2, memory, KEY_AFTER_SUBCOMMAND)
 ]
 
 function del(db: Keyspace, [, ...keys]: Args): Reply {
@@ -102,6 +107,25 @@ function copy(db: Keyspace, args: Args): Reply {
     db.changed(target, 'generic', 'copy_to')
     return 1
   })
+}
+
+/** Estimates the stored bytes from the first items of each tree. `SAMPLES 0` reads all items. */
+function memoryUsage(db: Keyspace, args: Args): Reply {
+  const [, , key] = args
+  const reader = new ArgumentReader(args, 3)
+  const samples = reader.accept('samples') ? integer(reader.next()) : SAMPLES_DEFAULT
+  reader.end()
+  if (samples < 0) fail(SYNTAX_ERROR)
+  const value = db.get(key)
+  if (value === undefined) return null
+  if (typeof value === 'string') return key.length + value.length
+  let total = key.length
+  for (let number = 0; number < value.treeCount; number++) {
+    const tree = new Tree(value, number, 0)
+    const { items, bytes } = leafOf(tree.slice(0, samples || Infinity))
+    if (items.length > 0) total += Math.round((bytes / items.length) * tree.size)
+  }
+  return total
 }
 
 /** Names the encoding that Redis typically uses for a value of this type and size. */

@@ -1,6 +1,6 @@
 import { parseInt64, UINT64_MAX } from '../numbers.ts'
 import type { ByteString } from '../reply.ts'
-import { type ConsumerGroup, UNKNOWN } from '../values/consumer-group.ts'
+import type { ConsumerGroup } from '../values/consumer-group.ts'
 import type { Stream, StreamEntry } from '../values/stream.ts'
 import { type StreamId, toId } from '../values/stream-id.ts'
 import {
@@ -134,11 +134,9 @@ function readNode(reader: RdbReader, stream: Stream): void {
 
 function readGroup(reader: RdbReader, stream: Stream, version: StreamVersion): void {
   const readTime = (): number => toCounter(reader.littleEndian(8))
-  const group = stream.createGroup(
-    reader.string(),
-    readId(reader),
-    version === 1 ? UNKNOWN : toCounter(reader.length())
-  )
+  const [groupName, lastId] = [reader.string(), readId(reader)]
+  const entriesRead = version === 1 ? stream.entriesAddedUpTo(lastId) : toCounter(reader.length())
+  const group = stream.createGroup(groupName, lastId, entriesRead)
   const pending = new Map(
     reader.list(() => {
       const id = reader.bigEndian(ID_BYTES)

@@ -4,6 +4,9 @@ import { Tree } from './tree.ts'
 
 /** Up to this size, Redis keeps insertion order and scans in one call. Programs rely on both. */
 export const SMALL_COLLECTION_SIZE_MAX = 128
+/** With a longer element, Redis scans in pages whatever the size. */
+const SHORT_ELEMENT_BYTES_MAX = 64
+const LONG_ELEMENTS_MAX = 16
 /** Bounds the pages that a linear search reads. */
 const LINEAR_PAGES_MAX = 8
 
@@ -70,7 +73,9 @@ export class Dictionary {
     const position = tree.indexOf(1, name)
     if (position < 0) tree.insertAt(tree.size, [0, name, value])
     else tree.replaceAt(position, [0, name, value])
-    if (tree.size > SMALL_COLLECTION_SIZE_MAX || tree.width > LINEAR_PAGES_MAX) this.#orderByHash()
+    const isLong = Math.max(name.length, value.length) > SHORT_ELEMENT_BYTES_MAX
+    const sizeMax = isLong ? LONG_ELEMENTS_MAX : SMALL_COLLECTION_SIZE_MAX
+    if (tree.size > sizeMax || tree.width > LINEAR_PAGES_MAX) this.#orderByHash()
     return position < 0
   }
 

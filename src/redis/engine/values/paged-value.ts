@@ -78,10 +78,6 @@ export class PagedValue {
     this.markDirty(HEAD)
   }
 
-  get attributes(): readonly Field[] {
-    return this.#attributes
-  }
-
   get treeCount(): number {
     return this.#roots.length
   }

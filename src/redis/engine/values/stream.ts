@@ -83,7 +83,7 @@ export class Stream {
   /** Moves the group past the entry that follows its last one. */
   advance(group: ConsumerGroup, id: StreamId): void {
     const isNext = this.#hasValidCounter(group) && group.lastId >= this.firstId
-    group.moveTo(id, isNext ? group.entriesRead + 1 : this.#entriesAddedUpTo(id))
+    group.moveTo(id, isNext ? group.entriesRead + 1 : this.entriesAddedUpTo(id))
   }
 
   /** The number of entries that the group has yet to read. As in Redis, deletions can hide it. */
@@ -93,7 +93,7 @@ export class Stream {
     if (group.lastId < firstId && this.maxDeletedId < firstId) return entries.size
     const read = this.#hasValidCounter(group)
       ? group.entriesRead
-      : this.#entriesAddedUpTo(group.lastId)
+      : this.entriesAddedUpTo(group.lastId)
     return read === UNKNOWN ? undefined : this.entriesAdded - read
   }
 
@@ -102,9 +102,10 @@ export class Stream {
   }
 
   /** The number is known only at the two ends of the stream. */
-  #entriesAddedUpTo(id: StreamId): number {
+  entriesAddedUpTo(id: StreamId): number {
     if (id === this.lastId) return this.entriesAdded
-    if (id !== this.firstId || this.maxDeletedId >= id) return UNKNOWN
-    return this.entriesAdded - this.entries.size + 1
+    const { firstId } = this
+    if (id > firstId || this.maxDeletedId >= firstId) return UNKNOWN
+    return this.entriesAdded - this.entries.size + (id === firstId ? 1 : 0)
   }
 }

@@ -55,6 +55,12 @@ test('the lag of a group counts its unread entries', () => {
   expect(steps.map(lagAfter)).toEqual([6, 4, 3, null, 0])
 })
 
+test('MEMORY USAGE is close to the bytes that were stored', () => {
+  const engine = new MemoryEngine()
+  engine.call('rpush', 'k', ...Array(500).fill('x'.repeat(100)))
+  expect(Number(engine.call('memory', 'usage', 'k')) / engine.bytesWritten).toBeCloseTo(1, 1)
+})
+
 test('samples are distinct and cover all members', () => {
   const engine = new MemoryEngine()
   run(engine, 'sadd k a b c d')
