@@ -118,7 +118,9 @@ export class LocalTransport implements RouterTransport, LocalNode {
     this.#isScheduled = true
     this.#timers.soon(() => {
       this.#isScheduled = false
-      for (const run of [...this.#requests.splice(0), ...this.#replies.splice(0)]) run()
+      const replies = this.#replies.splice(0)
+      for (const run of this.#requests.splice(0)) run()
+      for (const run of replies) run()
     })
   }
 }

@@ -408,7 +408,8 @@ export class MessageHandler {
   ): Reply {
     const body = answer.outcome === 'ok' ? downgradeBody(version, kind, answer.body) : answer.body
     const epoch = 'epoch' in answer ? answer.epoch : (this.#node.membership.map?.epoch ?? 0)
-    return { ...answer, body, id, epoch }
+    const { outcome, code, message, applied, leader, waitMs } = answer
+    return { id, outcome, code, message, applied, leader, epoch, waitMs, body }
   }
 
   #onNodeFrame(

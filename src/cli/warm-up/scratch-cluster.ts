@@ -19,9 +19,10 @@ const NODES = 2
 const PARTITIONS = 16
 const HOST = '127.0.0.1'
 const SECRET_BYTES = 32
-/** Short intervals and small buffers make the code for flushing and truncating run early. */
+/** Short intervals and small buffers make elections, flushes and truncations happen early. */
 const LIMITS = {
   ...NODE_LIMITS,
+  tickMs: 25,
   flushMs: 200,
   logEntriesKept: 100,
   tailBytesMax: 4_096,

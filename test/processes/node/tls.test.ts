@@ -42,6 +42,10 @@ test('a node serves HTTPS, and refuses plain HTTP and TLS 1.1', async () => {
   const value = 'v'.repeat(500_000)
   await send(node, '/v1/kv/key', { ca: own.cert, method: 'PUT' }, value)
   expect(await send(node, '/v1/kv/key', { ca: own.cert, maxVersion: 'TLSv1.2' })).toBe(value)
+  const agent = new Agent({ keepAlive: true, maxSockets: 1, ca: own.cert })
+  await send(node, '/livez', { agent })
+  expect(await send(node, '/v1/kv/key', { agent })).toBe(value)
+  expect(await send(node, '/metrics', { agent })).toContain('_direct_requests_total 1\n')
   const plain = await get(`http://${node.http?.host}`, 'key')
   expect(plain).toEqual({ status: 400, text: expect.stringContaining('use https://') })
   const old = { minVersion: 'TLSv1', maxVersion: 'TLSv1.1', ciphers: 'ALL:@SECLEVEL=0' } as const
