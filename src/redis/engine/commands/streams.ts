@@ -111,7 +111,8 @@ function trim(db: Keyspace, key: ByteString, stream: Stream, options: TrimOption
   let count = options.excess?.(stream) ?? 0
   if (options.isApproximate && count > 0) {
     count = Math.min(count, options.limit ?? TRIM_LIMIT_DEFAULT)
-    if (count < stream.entries.size) count -= count % entriesPerBlock(stream)
+    const { size } = stream.entries
+    if (count < size) count -= (stream.entriesAdded - size + count) % entriesPerBlock(stream)
   }
   if (count <= 0) return 0
   stream.entries.remove(0, count)

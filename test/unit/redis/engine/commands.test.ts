@@ -61,6 +61,14 @@ test('MEMORY USAGE is close to the bytes that were stored', () => {
   expect(Number(engine.call('memory', 'usage', 'k')) / engine.bytesWritten).toBeCloseTo(1, 1)
 })
 
+test('an approximate trim removes small entries in blocks, and large ones exactly', () => {
+  const engine = new MemoryEngine()
+  for (let i = 0; i < 250; i++) engine.run(['xadd', 'k', '*', 'a', 'b'])
+  expect(run(engine, 'xtrim k maxlen 240; xtrim k maxlen ~ 60; xlen k')).toEqual([10, 90, 150])
+  engine.call('xadd', 'k', 'maxlen', '~', 20, '*', 'event', 'completed', 'job', 1)
+  expect(engine.call('xlen', 'k')).toBe(20)
+})
+
 test('samples are distinct and cover all members', () => {
   const engine = new MemoryEngine()
   run(engine, 'sadd k a b c d')
