@@ -26,7 +26,6 @@ import { SettingsCache } from './executor/settings-cache.ts'
 import { CATALOG_DATABASE, redisKeyOf } from './key-layout.ts'
 import { DatabaseSizes, type SizeDeps } from './leader/database-sizes.ts'
 import { LeaderService } from './leader/leader-service.ts'
-import { CollectionCache } from './leader/local-rows.ts'
 
 /** What a node provides to its Redis service. */
 export interface RedisDeps extends BroadcastDeps, SizeDeps {
@@ -62,7 +61,6 @@ export class RedisService implements RedisExecutor {
     const { context, host, timers, random, partitions } = node
     const shared = evaluationDeps(node, scriptCommands)
     const settings = new SettingsCache(context, partitions)
-    const collections = new CollectionCache()
     const databaseSizes = new DatabaseSizes(node)
     this.databaseSizes = databaseSizes
     this.leader = new LeaderService({
@@ -70,7 +68,7 @@ export class RedisService implements RedisExecutor {
       host,
       timers,
       partitions,
-      collections,
+
       databaseSizes
     })
     this.broadcast = new Broadcast(node, (announcement, answer) =>

@@ -1,5 +1,5 @@
 /**
- * A cache that approximates LRU with two generations. When the entries added to the young
+ * A cache with two generations. When the entries added to the young
  * generation reach half of the size limit, the old generation is dropped.
  */
 export class BoundedCache<Value> {
@@ -16,19 +16,9 @@ export class BoundedCache<Value> {
     return this.#young.get(key) ?? this.#old.get(key)
   }
 
-  /** Whether `value` is cached and will survive the next eviction. */
-  isYoung(key: string, value: Value): boolean {
-    return this.#young.get(key) === value
-  }
-
   set(key: string, value: Value, bytes: number): void {
     this.#young.set(key, value)
-    this.charge(key.length + bytes)
-  }
-
-  /** Accounts for memory that was added to a cached value. */
-  charge(bytes: number): void {
-    this.#youngBytes += bytes
+    this.#youngBytes += key.length + bytes
     if (this.#youngBytes < this.#bytesMax / 2) return
     this.#old = this.#young
     this.#young = new Map()

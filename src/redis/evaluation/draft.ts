@@ -16,7 +16,7 @@ import { completed } from './call.ts'
 import { Interruption } from './context.ts'
 
 /** `undefined` stands for a page that does not exist. */
-export type PageMap = Map<number, Uint8Array | undefined>
+type PageMap = Map<number, Uint8Array | undefined>
 
 /** The committed state of a key. Its pages cannot change while it has this revision. */
 export interface CommittedKey extends KeyRevision {
@@ -37,7 +37,7 @@ export interface RowSource {
 }
 
 /** The new state of a key. */
-export interface KeyEdit {
+interface KeyEdit {
   head: Head | undefined
   pageSet: PageSet
   /** Holds the pages that are not in `pages`. After a rename it is another key. */
@@ -45,7 +45,7 @@ export interface KeyEdit {
   pages: PageMap | undefined
 }
 
-export interface DraftKey {
+interface DraftKey {
   readonly committed: CommittedKey
   edit: KeyEdit | undefined
 }
@@ -53,8 +53,8 @@ export interface DraftKey {
 export interface Changes {
   readonly reads: readonly KeyRevision[]
   readonly writes: readonly DataOperation[]
-  /** The keys of `writes`. */
-  readonly written: readonly DraftKey[]
+  /** The keys of `writes`, with their committed revisions. */
+  readonly written: readonly KeyRevision[]
   /** An upper bound of the size in the log, and in the response to a watch. */
   readonly bytes: number
 }
@@ -66,6 +66,7 @@ export class Draft {
   readonly #random: Random
   /** By database and Redis key. */
   readonly #keys: Map<ByteString, DraftKey>[] = []
+  readonly #used: DraftKey[] = []
   readonly #databases: DatabaseRows[] = []
   /** The edits at the savepoint, for the keys that have changed since. */
   readonly #saved = new Map<DraftKey, KeyEdit | undefined>()
@@ -97,17 +98,16 @@ export class Draft {
   changes(): Changes {
     const reads: KeyRevision[] = []
     const writes: DataOperation[] = []
-    const written: DraftKey[] = []
+    const written: KeyRevision[] = []
     let bytes = 0
-    for (const draftKey of this.#keys.flatMap((keys) => [...keys.values()])) {
-      const { committed, edit } = draftKey
+    for (const { committed, edit } of this.#used) {
       bytes += committed.key.length + 10
       if (edit === undefined || (edit.head ?? committed.head) === undefined) reads.push(committed)
       else {
         const write = writeOf(committed.key, edit)
         bytes += dataOperationSize(write)
         writes.push(write)
-        written.push(draftKey)
+        written.push(committed)
       }
     }
     return { reads, writes, written, bytes }
@@ -157,6 +157,7 @@ export class Draft {
       const committed = this.#source.load(storedKey, this.#layout.groupOf(database, key))
       found = { committed, edit: undefined }
       keys.set(key, found)
+      this.#used.push(found)
     }
     return found
   }

@@ -105,7 +105,7 @@ export class DistributedCall {
   }
 
   #commit({ reads, writes, written, bytes }: Changes, outcome: Outcome): void {
-    const checks = [...reads, ...written.map(({ committed }) => committed)].map(
+    const checks = [...reads, ...written].map(
       ({ key, revision }): Check => ({ type: 'revision', key, revision })
     )
     const messageBytes =

@@ -11,6 +11,7 @@ import type { ExecutorDeps } from './deps.ts'
 import { DistributedCall } from './distributed-call.ts'
 import { NODE_COMMANDS } from './node-commands.ts'
 import { failureReply, REQUEST_BYTES_TARGET, type Run } from './partition-client.ts'
+import { submitRun } from './plain-calls.ts'
 import { fetchKeys } from './remote-rows.ts'
 import { Task, type TaskOwner } from './task.ts'
 
@@ -239,7 +240,7 @@ export class Pipeline implements RedisSession, TaskOwner {
       this.#sentInRound++
     }
     this.#attempts = Math.max(1, this.#sentInRound)
-    for (const run of runs.values()) this.deps.client.submit(run)
+    for (const run of runs.values()) submitRun(this.deps, run)
     return runs.size > 0
   }
 

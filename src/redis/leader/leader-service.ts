@@ -128,7 +128,7 @@ export class LeaderService {
         responder.respond(replica.notLeader())
         return
       }
-      const source = new LocalRows(replica, deps.collections, true)
+      const source = new LocalRows(replica, true)
       const evaluation = new Evaluation(deps, { source, layout, isReadOnly: true })
       responder.respond(evaluateReads(evaluation, program))
     }

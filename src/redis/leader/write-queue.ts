@@ -26,7 +26,7 @@ import {
 import { type CommandId, encodeOutcomes, POLL_MS, type Program } from '../evaluation/messages.ts'
 import { KeyLayout } from '../key-layout.ts'
 import { BATCH_CALLS_MAX, Batch, outcomesOf } from './batch.ts'
-import { type CollectionCache, LocalRows } from './local-rows.ts'
+import { LocalRows } from './local-rows.ts'
 import { WaitLists } from './wait-lists.ts'
 
 export interface WriteRequest {
@@ -50,7 +50,6 @@ interface Queued extends WriteRequest {
 export interface WriteQueueDeps extends EvaluationDeps {
   readonly timers: Timers
   readonly host: { readonly isStopped: boolean }
-  readonly collections: CollectionCache
 }
 
 /** A batch with the requests that it answers, by their names. */
@@ -158,7 +157,7 @@ export class WriteQueue {
     if (placements !== this.#layout.placements) {
       this.#layout = new KeyLayout(placements, this.#layout.partitions)
     }
-    const source = new LocalRows(this.#replica, this.#deps.collections, false)
+    const source = new LocalRows(this.#replica, false)
     const options = { source, layout: this.#layout, isReadOnly: false }
     const batch = new Batch(new Evaluation(this.#deps, options), this.#callsMax)
     const open: OpenBatch = { batch, members: new Map() }
@@ -295,13 +294,12 @@ export class WriteQueue {
 
   #store({ reads, writes, written }: Changes, answers: Answer[], requests: Queued[]): void {
     const { applied, counter } = this.#replica.state
-    const revisions = written.map(({ committed }) => committed.revision)
+    const revisions = written.map(({ revision }) => revision)
     const batch = { index: applied.index, counter, reads, writes, revisions, answers }
     const respond = (reply: ReplyContent): void => {
       const result = reply.outcome === 'ok' ? readWhole(reply.body, readResult) : undefined
       if (result === undefined) this.#onFailed(requests, reply)
       else if (result.type === 'written') {
-        this.#deps.collections.onStored(written, result.revision)
         for (const [at, { responder }] of requests.entries()) {
           responder.respond(ok(reply.applied, answers[at]?.replies))
         }

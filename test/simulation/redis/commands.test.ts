@@ -173,6 +173,27 @@ describe.each([
     expect(c.exec('exists a', 'select 5', 'scard a')).toEqual([0, 'OK', 2_000])
   })
 
+  test('GET and SET handle other types, long values, TTLs and errors', () => {
+    const long = 'x'.repeat(1_100_000)
+    const cases = [
+      ['rpush k x', 1],
+      ['get k', expect.stringMatching(/^-WRONGTYPE/)],
+      ['set k v EX 100', 'OK'],
+      ['ttl k', 100],
+      ['set k w ex 5 nx', null],
+      ['set k w px 0', "-ERR invalid expire time in 'set' command"],
+      ['set k', expect.stringMatching(/^-ERR wrong number/)],
+      ['get k', 'v'],
+      ['set k ', 'OK'],
+      ['ttl k', -1],
+      ['get k', ''],
+      [`set k ${long}`, 'OK'],
+      ['get k', long],
+      ['get none', null]
+    ] as const
+    for (const [command, reply] of cases) expect(a.run(command)).toEqual(reply)
+  })
+
   test('WATCH detects a change, even in the same batch', () => {
     a.watch('a', 'b', 'c')
     expect(a.exec('incr a', 'incr b')).toEqual([1, 1])

@@ -72,6 +72,7 @@ const strings: Model = ({ a, b, serial }) => [
   call(['get', a], (x) => x[0] ?? null),
   call(['mget', a, b], (x, y) => [x[0] ?? null, y[0] ?? null]),
   call(['incrby', a, `${serial}`], (x) => increment(x, serial)),
+  call(['set', a, `${serial}`], (x) => assign(x, [`${serial}`]) && 'OK'),
   call(['setnx', a, `${serial}`], (x) => (x.length === 0 ? x.push(`${serial}`) : 0)),
   {
     commands: [
