@@ -27,6 +27,7 @@ export interface KeyPage {
 export type OnEnded = (error?: Reply) => void
 
 const SEGMENTS_IN_FLIGHT_MAX = 32
+const SHORT_PAGES_MAX = 64
 const PAGE_BYTES_MAX = 256 * 1024
 
 /**
@@ -78,6 +79,12 @@ export class KeyScan {
     const keys: ByteString[] = []
     let scanned = 0
     const finish = (next?: ScanPosition): void => done({ ok: true, value: { keys, scanned, next } })
+    let shortPages = 0
+    // A page is short if some of its keys have just been deleted or have expired.
+    const onSegmentUnfinished = (next: ScanPosition): void => {
+      if (scanned < count && ++shortPages <= SHORT_PAGES_MAX) readFrom(next, 1)
+      else finish(next)
+    }
     const readFrom = (start: ScanPosition, width: number): void => {
       this.#readSegments(start, width, count - scanned, (pages) => {
         if (!pages.ok) return done(pages)
@@ -86,7 +93,7 @@ export class KeyScan {
           if (scanned >= count && page.scanned > 0) return finish({ segment, from: '' })
           keys.push(...page.keys)
           scanned += page.scanned
-          if (page.next !== undefined) return finish(page.next)
+          if (page.next !== undefined) return onSegmentUnfinished(page.next)
           segment++
         }
         // Most databases have no keys outside their home, so empty segments are read in parallel.
