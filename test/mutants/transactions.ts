@@ -245,6 +245,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M109',
+    detectedBy: 'test/unit/two-phase-commit/resolver.test.ts',
     description: 'a status query shares the result of a query that was sent earlier',
     edits: [
       {
