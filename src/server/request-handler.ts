@@ -299,7 +299,7 @@ export class RequestHandler implements RequestTracker {
 
   #checkAndAdmit(from: PeerId, request: Request): ReplyContent | undefined {
     if (request.kind === 'map') return undefined
-    const rejection = validate(request, this.#deps.map())
+    const rejection = validate(request, this.#deps)
     if (rejection !== undefined) return rejection
     // A stopping node still completes the calls that its local client has accepted.
     if (this.#closing && this.#deps.callerOf(from) !== 'self') {
@@ -494,13 +494,16 @@ function tooManySessions({ state }: Replica): ReplyContent {
   return rejected('overloaded', message, { waitMs: 1_000, applied: state.applied.index })
 }
 
-function validate(request: Request, map: ClusterMap | undefined): ReplyContent | undefined {
+function validate(request: Request, deps: RequestHandlerDeps): ReplyContent | undefined {
+  const map = deps.map()
   if (map === undefined) return rejected('not_leader', 'this node belongs to no cluster yet')
   if (request.clusterId !== map.clusterId) {
     const message = `the request is for another cluster; this node is in cluster ${map.clusterId}`
     return rejected('wrong_cluster', message)
   }
-  if (request.epoch < map.epoch) {
+  // Moves can change the map faster than a distant sender fetches it, so a request is served if an
+  // old map still leads to a replica. The epoch in the reply makes the sender fetch the new map.
+  if (request.epoch < map.epoch && deps.host.get(request.group) === undefined) {
     probe('server: receives a request with an old epoch')
     const message = `the request has map epoch ${request.epoch}; the current epoch is ${map.epoch}`
     return rejected('wrong_epoch', message)

@@ -9,7 +9,7 @@ import { ByteReader, Malformed } from '../protocol/bytes.ts'
 import type { PageChange, PagedFields, PageSet } from '../protocol/evaluation/pages.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { KeyResult } from '../protocol/result.ts'
-import { stateSlab } from '../protocol/slab.ts'
+import { stateSlab, transientSlab } from '../protocol/slab.ts'
 import { hashItem, type MultisetHash } from './multiset-hash.ts'
 import { Pages } from './pages.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.ts'
@@ -285,7 +285,7 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
 }
 
 export function withoutValue(stored: Uint8Array): Uint8Array {
-  return stored.slice(0, stored.length - decodeRecord(stored).value.length)
+  return transientSlab.copy(stored.subarray(0, stored.length - decodeRecord(stored).value.length))
 }
 
 function pageSetIn(stored: Uint8Array | undefined): PageSet | undefined {

@@ -120,6 +120,19 @@ test('answers wrong_epoch if the sender may have seen a newer upgrade', () => {
   expect(answers).toEqual(['wrong_epoch', 'too_few_nodes'])
 })
 
+test('an old epoch is rejected only by a node without a replica of the group', () => {
+  const { cluster, leader } = formCluster()
+  const request = { ...firstRequest(SESSION, PUT, leader), epoch: 0 }
+  const answers: string[] = []
+  for (const group of [GROUP, 99]) {
+    leader.server?.requestHandler.handle('stranger', { ...request, group }, ({ code, outcome }) => {
+      answers.push(code || outcome)
+    })
+    cluster.run(500)
+  }
+  expect(answers).toEqual(['ok', 'wrong_epoch'])
+})
+
 test('admits puts and transactions from a client', () => {
   const part = { ...work, group: GROUP, knownApplied: 0 }
   const transact = { type: 'transact', inOrder: false, parts: [part] } as const
