@@ -88,14 +88,13 @@ function checkInstalled(name: Name): boolean {
   return false
 }
 
-/** KeyMesh starts last, because V8 discards some optimized code while a process is idle. */
 async function openWarm(
   sandbox: Sandbox,
   names: readonly Name[],
   options: Options
 ): Promise<System[]> {
   const systems: System[] = []
-  for (const name of names.toReversed()) {
+  for (const name of names) {
     const opened = await (name === 'keymesh'
       ? openKeyMesh(sandbox, options)
       : openPeer(sandbox, name, options))
@@ -110,7 +109,7 @@ async function openWarm(
       if (!system.loads.includes('rmw')) continue
       await measure(system, { load: 'rmw', ...CONTENDED, seconds: 3 * options.seconds, rampMs: 0 })
     }
-    systems.unshift(...opened)
+    systems.push(...opened)
   }
   return systems
 }
