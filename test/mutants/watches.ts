@@ -74,7 +74,8 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
         file: 'src/operations/watch-positions.ts',
         from: 'running?.next ?? {',
         to: 'running ?? {'
-      }
+      },
+      { file: 'src/operations/watch-positions.ts', from: 'running.next = round', to: '' }
     ]
   },
   {
