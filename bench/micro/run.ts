@@ -7,6 +7,7 @@ import { runInSandbox } from '../../cluster/sandbox.ts'
 import { loadHash } from '../../src/protocol/partitioning.ts'
 import { digits } from '../rig/figures.ts'
 import { commitOf, machineLine, machineOf } from '../rig/machine.ts'
+import { authSections } from './auth.ts'
 import { codecSections } from './codec.ts'
 import { hashSections } from './hash.ts'
 import { logSections } from './log.ts'
@@ -27,6 +28,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   codec: codecSections,
   state: stateSections,
   hash: hashSections,
+  auth: authSections,
   log: logSections,
   transport: transportSections,
   simulation: simulationSections

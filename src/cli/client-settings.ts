@@ -7,6 +7,7 @@ import {
   list,
   path,
   readClusterKey,
+  readSecretSetting,
   type Setting,
   type SettingValues,
   type Sources
@@ -15,7 +16,12 @@ import {
 export const JSON_OUTPUT = flag('json', 'print results and errors as JSON on standard output')
 
 export const CLIENT_SETTINGS: readonly Setting[] = [
-  list('seed', 'ADDRESS', 'node to connect to, as HOST:PORT or multiaddr (default 127.0.0.1:7101)'),
+  list(
+    'seed',
+    'ADDRESS',
+    'node to connect to, as HOST:PORT or multiaddr (default 127.0.0.1:7101; 7201 with a token)'
+  ),
+  path('tokenFile', 'FILE', 'file with the token of a user'),
   path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),
   duration('timeout', 'time limit for connecting and for each request, up to 10m (default 5s)'),
   flag('noWait', 'fail immediately if no node is reachable, instead of retrying until --timeout'),
@@ -32,6 +38,7 @@ export interface ConnectionSettings {
   /** If undefined, the client library connects to its default seed address. */
   readonly seeds: readonly string[] | undefined
   readonly clusterKey: string | undefined
+  readonly token?: string | undefined
   readonly timeoutMs: number
   /** Whether to retry until `timeoutMs` while no node is reachable. */
   readonly waits: boolean
@@ -39,7 +46,7 @@ export interface ConnectionSettings {
   readonly isQuiet: boolean
 }
 
-/** Validates the connection settings and reads the cluster key file. Throws InvalidOptions. */
+/** Validates the connection settings and reads the token or cluster key. Throws InvalidOptions. */
 export function readConnectionSettings(
   values: SettingValues,
   sources: Sources
@@ -50,9 +57,11 @@ export function readConnectionSettings(
       `--timeout: must be from 1ms to ${TIMEOUT_MS_MAX / 60_000}m, not ${timeoutMs}ms`
     )
   }
+  const token = readSecretSetting('token', values, sources)
   return {
     seeds: values.get('seed') as readonly string[] | undefined,
-    clusterKey: readClusterKey(values, sources),
+    clusterKey: token === undefined ? readClusterKey(values, sources) : undefined,
+    token,
     timeoutMs,
     waits: values.get('noWait') !== true,
     isQuiet: values.get('json') === true

@@ -1,4 +1,5 @@
 import { checkOptions, type NodeOptions } from '../server/options.ts'
+import { ACCESS_COMMANDS, ACCESS_GROUPS } from './access/commands.ts'
 import { CLIENT_SETTINGS, CONSISTENCY, JSON_OUTPUT } from './client-settings.ts'
 import {
   DATA,
@@ -462,6 +463,7 @@ it is spread before its first write. Exits with 1 if it is too late for that.`,
 
 export const GROUPS: Readonly<Record<string, string>> = {
   cluster: 'inspect and change the cluster',
+  ...ACCESS_GROUPS,
   redis: 'inspect Redis databases'
 }
 
@@ -485,6 +487,13 @@ export const COMMANDS: readonly CliCommand[] = [
   removeNode,
   set,
   upgrade,
+  ...ACCESS_COMMANDS.map(
+    ({ settings = CLIENT_SETTINGS, flags = [], ...command }): ClientCommand => ({
+      ...command,
+      kind: 'client',
+      options: options(settings, flags)
+    })
+  ),
   redisDatabase,
   recover
 ]

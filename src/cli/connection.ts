@@ -2,6 +2,7 @@ import type { CallOptions, KeyMesh } from '../client/api.ts'
 import { bytes } from '../client/codecs.ts'
 import { backendOf, openKeyMesh } from '../client/keymesh.ts'
 import type { ClusterView } from '../protocol/cluster-map.ts'
+import { errorOf } from '../protocol/errors.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import type { ConnectionSettings } from './client-settings.ts'
 import { printMessage } from './output.ts'
@@ -40,6 +41,7 @@ export async function fetchView(
   const { view } = router
   await new Promise<void>((resolve) => router.close(resolve))
   if (view === undefined) throw new TypeError('the connected client has no cluster view')
+  if (view.refusal !== undefined) throw errorOf(view.refusal)
   return view
 }
 
@@ -50,6 +52,7 @@ async function open(connection: ConnectionSettings, signal: AbortSignal) {
   const options = {
     ...(seeds === undefined ? {} : { seeds }),
     ...(clusterKey === undefined ? {} : { clusterKey }),
+    token: connection.token,
     timeout: timeoutMs,
     wait: waits,
     signal

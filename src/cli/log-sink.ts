@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
-import { constants, fstatSync, openSync, writeSync } from 'node:fs'
 import process from 'node:process'
 import { isatty } from 'node:tty'
 import { isError } from '../platform/errors.ts'
+import { type Descriptor, nonBlockingWriter } from '../platform/log-output.ts'
 import { formatLogEntry } from './log-format.ts'
 
 /** When more output than this is buffered, the oldest lines are dropped. */
@@ -29,8 +29,6 @@ interface LogSinkOptions {
 type FlushResult = 'all' | 'later' | 'refused'
 
 const SLEEP_CELL = new Int32Array(new SharedArrayBuffer(4))
-
-type Descriptor = 1 | 2
 
 const sinks = new Map<Descriptor, LogSink>()
 
@@ -156,45 +154,4 @@ function dropNoticeFormatter(isTerminal: boolean): (lines: number) => string {
     if (isTerminal) return formatLogEntry({ level: 'warn', time, event, fields: { lines } }, false)
     return `${JSON.stringify({ level: 'warn', time, lines, msg: event })}\n`
   }
-}
-
-/**
- * Reopens the pipe or terminal in non-blocking mode, if possible. Setting O_NONBLOCK on the
- * inherited descriptor would also affect the shell and the child processes that share it.
- */
-function nonBlockingWriter(descriptor: Descriptor): (bytes: Uint8Array) => number {
-  if (fstatSync(descriptor).isFile() || process.platform === 'win32') {
-    return (bytes) => writeSync(descriptor, bytes)
-  }
-  const reopened = reopen(descriptor)
-  if (reopened !== undefined) return (bytes) => writeSync(reopened, bytes)
-  return (bytes) => {
-    const { _handle: handle } = streamOf(descriptor)
-    handle?.setBlocking?.(false)
-    try {
-      return writeSync(descriptor, bytes)
-    } finally {
-      handle?.setBlocking?.(true)
-    }
-  }
-}
-
-/** Opens the descriptor again through /proc. Returns undefined if that fails, as for a socket. */
-function reopen(descriptor: Descriptor): number | undefined {
-  const { O_WRONLY, O_NONBLOCK, O_NOCTTY } = constants
-  try {
-    return openSync(`/proc/self/fd/${descriptor}`, O_WRONLY | O_NONBLOCK | O_NOCTTY)
-  } catch {
-    return undefined
-  }
-}
-
-/**
- * Returns stdout or stderr, typed to expose its libuv handle. The blocking mode can be changed only
- * through that handle.
- */
-function streamOf(descriptor: Descriptor): {
-  readonly _handle?: { setBlocking?(on: boolean): number } | null
-} {
-  return (descriptor === 1 ? process.stdout : process.stderr) as ReturnType<typeof streamOf>
 }

@@ -13,8 +13,9 @@ export type Runner = (
 const SETTINGS_HELP = `
 Settings can also come from the environment (--cluster-key-file is
 KEYMESH_CLUSTER_KEY_FILE) or from the --config file ("clusterKeyFile"). Flags
-override the environment, which overrides the file. KEYMESH_CLUSTER_KEY holds
-the key itself. A TIME needs a unit, as in 500ms, 10s, 5m, 1h30m or 7d.`
+override the environment, which overrides the file. KEYMESH_CLUSTER_KEY and
+KEYMESH_TOKEN hold the secrets themselves. A TIME needs a unit, as in 500ms,
+10s, 5m, 1h30m or 7d.`
 const EXIT_CODES_HELP = `
 Exit codes:
   0   success
@@ -86,7 +87,7 @@ function toOption({ name, kind, value = '', help, choices }: Setting): Option {
   const option = new Option(flags, kind === 'choice' ? `${help}: ${choices?.join(', ')}` : help)
   // Commander would treat --no-wait as the negation of --wait, which is an unrelated option.
   option.negate = false
-  return kind === 'list' ? option.argParser(appendItem) : option
+  return kind === 'list' || kind === 'texts' ? option.argParser(appendItem) : option
 }
 
 function appendItem(item: string, before: readonly string[] | undefined): readonly string[] {

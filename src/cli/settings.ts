@@ -11,7 +11,7 @@ const SECRET_BYTES_MAX = 16 * 1024
 
 export const CONFIG = path('config', 'FILE', 'JSON file with settings, named in camelCase')
 
-type SettingKind = 'text' | 'list' | 'count' | 'switch' | 'choice' | 'duration'
+type SettingKind = 'text' | 'texts' | 'list' | 'count' | 'switch' | 'choice' | 'duration'
 
 export interface Setting {
   /** The camelCase name used in the configuration file. The flag is its kebab-case form. */
@@ -109,6 +109,8 @@ function parseValue(setting: Setting, value: unknown, source: string): SettingVa
       return value === true || value === 'true' || value === '1'
     case 'list':
       return Array.isArray(value) && value.length === 0 ? [] : parseList(String(value), source)
+    case 'texts':
+      return value as readonly string[]
     case 'count':
       return parseCount(String(value), source)
     case 'duration':
@@ -127,6 +129,7 @@ function findTypeProblem(setting: Setting, value: unknown): string | undefined {
       return ['true', 'false', '1', '0', ...(choices ?? [])].includes(value as string)
         ? undefined
         : `must be ${['true', 'false', ...(choices ?? [])].join(' or ')}`
+    case 'texts':
     case 'list':
       if (isText) return undefined
       return Array.isArray(value) && value.every((item) => typeof item === 'string')
@@ -196,18 +199,27 @@ function readConfigFile(
   return new Map(Object.entries(value))
 }
 
-/** Reads the key from its file or KEYMESH_CLUSTER_KEY. `--cluster-key-file` takes precedence. */
-export function readClusterKey(
+export function readClusterKey(values: SettingValues, sources: Sources): string | undefined {
+  return readSecretSetting('clusterKey', values, sources)
+}
+
+/**
+ * Reads a secret from its file or its environment variable; the flag for the file takes precedence.
+ * There is no flag for the secret itself, because `ps` would show it.
+ */
+export function readSecretSetting(
+  name: 'clusterKey' | 'token',
   values: SettingValues,
   { flags, environment }: Sources
 ): string | undefined {
-  const key = readVariable(environment, 'clusterKey')
-  if (flags.clusterKeyFile === undefined && key !== undefined) {
-    if (readVariable(environment, 'clusterKeyFile') === undefined) return unquote(key)
-    fail('set either KEYMESH_CLUSTER_KEY or KEYMESH_CLUSTER_KEY_FILE, not both')
+  const fileSetting = `${name}File`
+  const secret = readVariable(environment, name)
+  if (flags[fileSetting] === undefined && secret !== undefined) {
+    if (readVariable(environment, fileSetting) === undefined) return unquote(secret)
+    fail(`set either ${variableOf(name)} or ${variableOf(fileSetting)}, not both`)
   }
-  const file = values.get('clusterKeyFile') as string | undefined
-  return file === undefined ? undefined : unquote(readSecret('cluster-key-file', file))
+  const file = values.get(fileSetting) as string | undefined
+  return file === undefined ? undefined : unquote(readSecret(kebab(fileSetting), file))
 }
 
 /**
@@ -268,6 +280,11 @@ export function anyText(name: string, value: string, help: string): Setting {
 
 export function list(name: string, value: string, help: string): Setting {
   return { name, kind: 'list', value, help: `${help}; repeatable` }
+}
+
+/** A repeatable flag. Unlike those of `list`, its values are neither split nor trimmed. */
+export function texts(name: string, value: string, help: string): Setting {
+  return { ...list(name, value, help), kind: 'texts' }
 }
 
 export function count(name: string, value: string, help: string): Setting {

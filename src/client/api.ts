@@ -376,6 +376,11 @@ export interface ConnectOptions {
    * both keys as `'NEW,OLD'`.
    */
   clusterKey?: string | Uint8Array
+  /**
+   * The token that `keymesh user add` printed. With it, `seeds` must be client addresses (default:
+   * `127.0.0.1:7201`), and `clusterKey` is not used.
+   */
+  token?: string | undefined
   /** Time limit in milliseconds for `connect` and, by default, for each call. Default: 5,000. */
   timeout?: number
   /**

@@ -5,6 +5,7 @@ import { errorOf, failure, invalid } from '../protocol/errors.ts'
 import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
 import { loadHash } from '../protocol/partitioning.ts'
 import { RequestRouter } from '../routing/request-router.ts'
+import type { RouterTransport } from '../routing/types.ts'
 import { openLibp2p } from '../transport/libp2p.ts'
 import { isDialable } from '../transport/libp2p-host.ts'
 import {
@@ -21,12 +22,14 @@ import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
 const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
   'seeds',
   'clusterKey',
+  'token',
   'codec',
   'timeout',
   'consistency',
   'wait',
   'signal'
 ]
+const TOKEN_SEED_DEFAULT = '/ip4/127.0.0.1/tcp/7201'
 const SEED_DEFAULT = '/ip4/127.0.0.1/tcp/7101'
 
 interface ClientConnection {
@@ -55,7 +58,7 @@ const connecting = new TaskQueues(8, realClock)
 /**
  * Connects to a cluster. Values are stored as JSON, and stored text that is not JSON is read as a
  * string. Rejects with `unavailable` if no seed responds within `timeout`, and with
- * `unauthenticated` if the cluster key is wrong.
+ * `unauthenticated` if the token or cluster key is wrong.
  * @example
  * await using kv = await connect({ seeds: 'localhost:7101' })
  * await kv.put('user:1', { name: 'Ada' })
@@ -76,7 +79,8 @@ export async function openClient(
   options: ConnectOptions,
   { onWaiting, onOutOfReach }: ConnectObserver = { onOutOfReach: warnOutOfReach }
 ): Promise<ClientConnection> {
-  const seeds = checkSeeds(options.seeds)
+  const { token, seeds: given = token === undefined ? SEED_DEFAULT : TOKEN_SEED_DEFAULT } = options
+  const seeds = checkSeeds(given)
   const keys = parseClusterKeys(options.clusterKey)
   if (keys === undefined) throw invalid('clusterKey must be 64 hex digits or 32 bytes')
   const timeoutMs = checkTimeout(options.timeout) ?? TIMEOUT_MS_DEFAULT
@@ -87,7 +91,7 @@ export async function openClient(
   await loadHash()
   const start = async (stalledMs: number): Promise<RequestRouter> => {
     if (stalledMs >= timeoutMs) throw timeoutError(timeoutMs, `not connected; ${seeds.join(', ')}`)
-    const transport = await openTransport(keys)
+    const transport = await (token === undefined ? openTransport(keys) : openTokenTransport(token))
     const router = new RequestRouter({
       random: systemRandom(),
       seeds,
@@ -124,6 +128,24 @@ function warnOutOfReach(addresses: readonly string[]): void {
   globalThis.process?.emitWarning(message, { type: 'KeyMeshWarning', code: 'KEYMESH_OUT_OF_REACH' })
 }
 
+async function openTokenTransport(text: unknown): Promise<RouterTransport> {
+  const { parseToken, TOKEN_LENGTH, TOKEN_PREFIX } = await import('../auth/token.ts')
+  const { CLIENT_ADDRESS_KEY, TokenTransport } = await import('../auth/token-transport.ts')
+  if (typeof text !== 'string') throw invalid('token must be a string')
+  const token = parseToken(text.trim())
+  if (token === undefined) {
+    const message =
+      `the token is malformed: it has ${text.trim().length} characters. A token from ` +
+      `"keymesh user add" has ${TOKEN_LENGTH} and begins with ${TOKEN_PREFIX}`
+    throw errorOf(failure('unauthenticated', message))
+  }
+  return new TokenTransport(
+    await openTransport({ clusterKey: CLIENT_ADDRESS_KEY }),
+    token,
+    realTimers
+  )
+}
+
 async function openTransport(keys: ClusterKeys): Promise<Transport> {
   const role = 'client' as const
   try {
@@ -155,17 +177,17 @@ function waitForClusterMap(
     }
     const fail = (reason: unknown): void => finish(() => router.close(() => reject(reason), 0))
     const onAbort = (): void => fail(signal?.reason)
+    const onReady = (): void => {
+      const refusal = router.view?.refusal
+      if (refusal?.code === 'unauthenticated') fail(errorOf(refusal))
+      else finish(resolve)
+    }
     const stopTimer = realTimers.after(timeoutMs - stalledMs, () =>
       fail(timeoutError(timeoutMs, router.connectionProblem))
     )
     signal?.addEventListener('abort', onAbort, { once: true })
     if (signal?.aborted) onAbort()
-    else
-      router.start(
-        () => finish(resolve),
-        (failed) => fail(errorOf(failed)),
-        { waits }
-      )
+    else router.start(onReady, (failed) => fail(errorOf(failed)), { waits })
   })
 }
 
@@ -181,8 +203,7 @@ function checkWait(wait: unknown): boolean {
   throw invalid('wait must be true or false')
 }
 
-function checkSeeds(seeds: Multiaddr | readonly Multiaddr[] | undefined): readonly Multiaddr[] {
-  if (seeds === undefined) return [SEED_DEFAULT]
+function checkSeeds(seeds: Multiaddr | readonly Multiaddr[]): readonly Multiaddr[] {
   if (typeof seeds !== 'string' && !Array.isArray(seeds)) {
     throw invalid(`seeds must be an address such as ${SEED_DEFAULT}, or an array of addresses`)
   }

@@ -1,3 +1,4 @@
+import type { AccessControl } from '../auth/access-control.ts'
 import type { FencedChange, FencedOutcome } from '../operations/fenced-write.ts'
 import type { LockOutcome, LockSpec } from '../operations/lock-renewal.ts'
 import type { TransactionOutcome, TransactionRequest } from '../operations/transaction-steps.ts'
@@ -12,6 +13,8 @@ import type { CallOperation, CallOutcome, RequestOptions } from '../routing/type
 export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace'>
 
 export interface Backend {
+  /** Undefined while the node is starting. */
+  readonly access?: AccessControl
   call(
     operation: CallOperation,
     options: RequestOptions,
@@ -29,7 +32,11 @@ export interface Backend {
     done: (outcome: FencedOutcome) => void
   ): Cancel
   /** Creates a watch without starting it. Returns undefined while the node is starting. */
-  watch(request: Omit<WatchSpec, 'preferredNode'>, onUpdate: () => void): OpenWatch | undefined
+  watch(
+    request: Omit<WatchSpec, 'preferredNode'>,
+    onUpdate: () => void,
+    trace?: string
+  ): OpenWatch | undefined
   /** Fails pending lock waits, so that they do not delay the shutdown. */
   onStopping(): void
   /** Whether requests to any node are being throttled. */

@@ -13,6 +13,7 @@ import { type DataOperation, encodeOperation } from '../protocol/key-operation.t
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../protocol/limits.ts'
 import { type Check, writeCheck } from '../protocol/transaction.ts'
 import type { CallOutcome } from '../routing/types.ts'
+import { scopedIdempotencyKey } from './access/credentials.ts'
 import type { EndpointName } from './api/table.ts'
 import type { Backend, OperationOptions } from './backend.ts'
 import { BadRequest } from './bad-request.ts'
@@ -132,7 +133,8 @@ export function readIdempotencyKey(
   time: () => number
 ): IdempotencyKey | undefined {
   if (key === undefined) return undefined
-  if (raw.headersDistinct['idempotency-key']?.length === 1) return idempotencyKeyOf(key, time())
+  if (raw.headersDistinct['idempotency-key']?.length === 1)
+    return idempotencyKeyOf(scopedIdempotencyKey(raw, key), time())
   throw new BadRequest('Idempotency-Key is given twice; send it once')
 }
 

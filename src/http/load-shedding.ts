@@ -1,9 +1,9 @@
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
 import { CODES, failure } from '../protocol/errors.ts'
+import type { HttpAccess } from './access/http-access.ts'
 import type { EndpointName } from './api/table.ts'
 import type { Backend } from './backend.ts'
 import { leaderRequestOf } from './request.ts'
-import type { AccessCheck } from './request-checks.ts'
 import { errorResponseOf } from './response.ts'
 import { parseTraceId, TRACE_HEADER } from './tracing.ts'
 
@@ -19,7 +19,7 @@ const REJECTION = buildRejection()
 
 interface LoadShedderDeps {
   readonly backend: () => Backend
-  readonly checkAccess: AccessCheck
+  readonly access: Pick<HttpAccess, 'known'>
   readonly onRejected: (endpoint: EndpointName) => void
 }
 
@@ -41,7 +41,7 @@ export class LoadShedder {
     const target = leaderRequestOf(request)
     const { headers, url = '' } = request
     if (target === undefined || !isPlain(headers)) return false
-    if (this.#deps.checkAccess(headers, url) !== undefined) return false
+    if (this.#deps.access.known(request.socket, headers, url) === undefined) return false
     const { endpoint, kind, key } = target
     if (backend.shedMs(kind, key) === 0) {
       ;(request as AdmittedRequest)[ADMITTED] = true

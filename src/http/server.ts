@@ -11,6 +11,7 @@ import Fastify, {
 import type { Logger } from '../platform/logger.ts'
 import { failure } from '../protocol/errors.ts'
 import type { Certificates } from '../tls/certificates.ts'
+import { type BackendOf, HttpAccess } from './access/http-access.ts'
 import { openApiDocument } from './api/openapi.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
@@ -24,12 +25,7 @@ import { LoadShedder } from './load-shedding.ts'
 import { HttpMetrics, sendMetrics } from './metrics.ts'
 import { QUEUED_MAX, RequestPipeline } from './pipeline.ts'
 import { endpointOf, internalPath, internalUrl, requestReader } from './request.ts'
-import {
-  type AccessCheck,
-  checkFraming,
-  createAccessCheck,
-  parserFailure
-} from './request-checks.ts'
+import { checkFraming, parserFailure } from './request-checks.ts'
 import { clusterOf, internalFailure, sendBadRequest, sendError } from './response.ts'
 import { ClusterRoutes } from './routes/cluster.ts'
 import { KeyRoutes } from './routes/keys.ts'
@@ -82,26 +78,24 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   let backend = STARTING_BACKEND
   const pipeline = new RequestPipeline()
   const metrics = new HttpMetrics(logger)
-  const checkAccess = createAccessCheck(address.host, token)
+  const access = new HttpAccess(() => backend, address.host, token)
+  const backendOf: BackendOf = (request) => access.backendOf(request)
   const onRejected = (endpoint: EndpointName): void =>
     metrics.recordRejection(internalPath(endpoint), 'overloaded')
-  const shedder = new LoadShedder({ backend: () => backend, checkAccess, onRejected })
+  const shedder = new LoadShedder({ backend: () => backend, access, onRejected })
   const app = createApp(pipeline, shedder, options)
   const connections = new Connections(app.server, pipeline)
   metrics.attach(app)
   addPipelining(app, pipeline)
   rejectTunnels(app, pipeline)
   shortenSessionTokens(app, () => backend)
-  addRequestChecks(app, checkAccess)
-  const watches = new WatchRoutes(() => backend)
+  addRequestChecks(app, access)
+  const watches = new WatchRoutes(backendOf)
   const bodies = new RequestBodies()
-  addRoutes(
-    app,
-    createHandlers(() => backend, metrics, watches, bodies)
-  )
+  addRoutes(app, createHandlers(backendOf, metrics, watches, bodies))
   addErrorHandlers(app, logger)
   const routes = new DirectRoutes(
-    (_socket, headers, url) => (checkAccess(headers, url) === undefined ? backend : undefined),
+    (socket, headers, url) => access.known(socket, headers, url),
     logger
   )
   serveDirectly({ server: app.server, routes, pipeline, connections, bodies, metrics })
@@ -230,15 +224,14 @@ function rejectTunnels(app: FastifyInstance, pipeline: RequestPipeline): void {
   })
 }
 
-function addRequestChecks(app: FastifyInstance, checkAccess: AccessCheck): void {
+function addRequestChecks(app: FastifyInstance, access: HttpAccess): void {
   app.addHook('onRequest', (request, reply, next) => {
     const name = endpointOf(request)
     const endpoint: Endpoint | undefined = name && API[name]
-    const failed =
-      checkFraming(request.raw) ??
-      (endpoint?.anonymous ? undefined : checkAccess(request.headers, request.originalUrl))
-    if (failed === undefined) next()
-    else sendError(reply, failed)
+    const failed = checkFraming(request.raw)
+    if (failed !== undefined) sendError(reply, failed)
+    else if (endpoint?.anonymous) next()
+    else access.admit(request, reply, next)
   })
   // Pass unknown Expect values on to `checkFraming`, which responds in our error format.
   app.server.on('checkExpectation', (request, response) => {
@@ -259,7 +252,7 @@ function addRoutes(app: FastifyInstance, handlers: Handlers): void {
 }
 
 function createHandlers(
-  backend: () => Backend,
+  backend: BackendOf,
   metrics: HttpMetrics,
   watches: WatchRoutes,
   bodies: RequestBodies
@@ -297,11 +290,11 @@ function createHandlers(
       readOpenApiRequest(request)
       reply.type('application/json; charset=utf-8').send(document)
     },
-    metrics: (_request, reply) => sendMetrics(reply, metrics, backend()),
+    metrics: (request, reply) => sendMetrics(reply, metrics, backend(request)),
     livez: live,
     healthz: live,
-    readyz: (_request, reply) => {
-      const reasons = backend().notReadyReasons()
+    readyz: (request, reply) => {
+      const reasons = backend(request).notReadyReasons()
       if (reasons.length === 0) reply.send({ ready: true })
       else reply.code(503).send({ ready: false, reasons })
     }

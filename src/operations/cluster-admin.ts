@@ -18,7 +18,13 @@ const TOO_FEW_NODES =
   'add a node first, or use fewer replicas with "keymesh cluster set replicas N"'
 
 /** Rejection codes of the system group that are also public error codes. */
-const PUBLIC_CODES: readonly Code[] = ['unknown_node', 'too_few_nodes']
+const PUBLIC_CODES: readonly Code[] = [
+  'unknown_node',
+  'too_few_nodes',
+  'not_found',
+  'conflict',
+  'too_large'
+]
 
 export type PlacementStatusOutcome =
   | { readonly ok: true; readonly placement: PlacementStatus }

@@ -1,4 +1,5 @@
 import type { Cancel } from '../platform/clock.ts'
+import { isDenial } from '../protocol/errors.ts'
 import { TIMEOUT_MS_MAX } from '../protocol/limits.ts'
 import type { Granted, LockEntryId, Lost } from '../protocol/lock.ts'
 import type { CallOutcome } from '../routing/types.ts'
@@ -115,13 +116,17 @@ export class GrantWatch {
   }
 
   #onOutcome(watched: WatchedEntry, outcome: CallOutcome): void {
-    if (outcome.ok && outcome.kind === 'await-grant') {
-      watched.stop = undefined
-      this.#remove(nameOf(watched.entry), watched)
-      watched.onEnd(outcome.result, outcome.applied)
-      return
-    }
-    watched.stop = this.#context.timers.after(POLL_RETRY_MS, () => this.#poll(watched))
+    if (outcome.ok && outcome.kind === 'await-grant')
+      this.#end(watched, outcome.result, outcome.applied)
+    // A waiter that has lost its place tries to acquire the lock again, which reports the denial.
+    else if (!outcome.ok && isDenial(outcome.failure)) this.#end(watched, { type: 'lost' }, 0)
+    else watched.stop = this.#context.timers.after(POLL_RETRY_MS, () => this.#poll(watched))
+  }
+
+  #end(watched: WatchedEntry, end: Granted | Lost, applied: number): void {
+    watched.stop = undefined
+    this.#remove(nameOf(watched.entry), watched)
+    watched.onEnd(end, applied)
   }
 }
 

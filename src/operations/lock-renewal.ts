@@ -1,6 +1,6 @@
 import type { Cancel } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
-import { CODES, type Failure, failure } from '../protocol/errors.ts'
+import { CODES, type Failure, failure, isDenial } from '../protocol/errors.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import { LOCK_BATCH_MAX } from '../protocol/limits.ts'
 import type { LockEntryId, LockName, RenewalStatus } from '../protocol/lock.ts'
@@ -239,7 +239,10 @@ export class Renewals {
     due.sort((a, b) => a.since - b.since)
     const entries = due.slice(0, LOCK_BATCH_MAX)
     this.#scheduleRetry(due, now)
-    if (entries.length === 0) return
+    if (entries.length > 0) this.#send(group, entries, now)
+  }
+
+  #send(group: GroupId, entries: readonly RenewedEntry[], now: number): void {
     this.#renewing.add(group)
     const operation = { type: 'renew', entries: entries.map(nameAndNumber) } as const
     const timeoutMs = Math.max(1, shortestTtl(entries) * TIMEOUT_SHARE)
@@ -247,7 +250,10 @@ export class Renewals {
     const call = { timeoutMs, admitted: true }
     this.#context.call({ kind: 'lock', operation }, call, (outcome) => {
       this.#renewing.delete(group)
-      if (this.#onOutcome(entries, outcome, now)) this.#renewMore(group)
+      // The denial may concern only some of the locks, and the others must not be lost with them.
+      if (!outcome.ok && isDenial(outcome.failure) && entries.length > 1) {
+        for (const entry of entries) this.#send(group, [entry], now)
+      } else if (this.#onOutcome(entries, outcome, now)) this.#renewMore(group)
     })
   }
 
@@ -312,6 +318,7 @@ function statusesOf(
   outcome: CallOutcome,
   count: number
 ): { readonly statuses: readonly RenewalStatus[]; readonly applied: number } | undefined {
+  if (!outcome.ok && isDenial(outcome.failure)) return { statuses: [{ type: 'lost' }], applied: 0 }
   if (!outcome.ok || outcome.kind !== 'lock' || outcome.result.type !== 'renewed') return undefined
   const { statuses } = outcome.result
   return statuses.length === count ? { statuses, applied: outcome.applied } : undefined

@@ -1,5 +1,6 @@
 import { assert } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
+import { type Failure, failure } from './errors.ts'
 import type { ClusterId, GroupId, NodeId, ReplicaId, StoreId } from './ids.ts'
 import { asHexId } from './msgpack.ts'
 
@@ -73,6 +74,8 @@ export interface ClusterMap {
   /** Replicas up to this id were created at bootstrap; all others joined later. */
   readonly firstReplicas: ReplicaId
   readonly nextReplica: ReplicaId
+  /** The encoded users and roles (access/policy.ts). It is secret, so clients do not get it. */
+  readonly policy?: Uint8Array | undefined
 }
 
 /** A group whose members are being changed to match the map. */
@@ -102,6 +105,8 @@ export interface ClusterView {
    * node runs version 1.
    */
   readonly versions?: ReadonlyMap<NodeId, number> | undefined
+  /** Set if the receiver may not see the status. The view then has only what routing needs. */
+  readonly refusal?: Failure | undefined
 }
 
 export const NODES_MAX = 10_000
@@ -109,12 +114,15 @@ export const GROUPS_MAX = 100_001
 export const MEMBERS_MAX = 32
 export const ADDRESSES_MAX = 32
 export const ID_BYTES_MAX = 128
-const ADDRESS_BYTES_MAX = 512
+export const ADDRESS_BYTES_MAX = 512
 const NAME_BYTES_MAX = 256
 const PARTITIONS_MAX = GROUPS_MAX - 1
 
 const NODE_VERSION = 1
 const MAP_VERSION = 2
+/** A map that ends with a policy. It needs cluster version 2. */
+const POLICY_MAP_VERSION = 3
+const REFUSAL_CODES = [undefined, 'unauthenticated', 'forbidden'] as const
 const VIEW_VERSION = 4
 const HASH = { 'xxh64-0': 1 } as const
 const STATE = { joining: 1, up: 2, draining: 3, down: 4, removed: 5, removing: 6 } as const
@@ -177,7 +185,8 @@ export function decodeClusterMap(bytes: Uint8Array): ClusterMap {
  * Layout: version u8 · map · count, leaders (node index + 1, or 0) · three counted lists of node
  * indexes (unreachable, low, full) · count, moves (placement, sentBytes) · waiting.
  * `reader` is the receiver's protocol version. From version 2 on, the version of each node follows
- * (0 if unknown), and the receiver ignores any further bytes.
+ * (0 if unknown), then optionally a refusal (code u8, message). The receiver ignores any further
+ * bytes.
  */
 export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   const writer = new ByteWriter(1024)
@@ -212,6 +221,9 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   writer.varint(view.waiting)
   if (reader >= 2) {
     for (const { id } of view.map.nodes) writer.varint(view.versions?.get(id) ?? 0)
+    const { refusal } = view
+    if (refusal !== undefined)
+      writer.u8(refusal.code === 'unauthenticated' ? 1 : 2).text(refusal.message)
   }
   return writer.finish()
 }
@@ -238,7 +250,10 @@ export function decodeClusterView(bytes: Uint8Array): ClusterView {
     moving.push({ ...readPlacement(reader, names), sentBytes: reader.varint() })
   }
   const view = { map, leaders, ...levels, moving, waiting: reader.varint() }
-  return reader.remaining === 0 ? view : { ...view, versions: readVersions(reader, map) }
+  if (reader.remaining === 0) return view
+  const versions = readVersions(reader, map)
+  const code = reader.remaining === 0 ? undefined : REFUSAL_CODES[reader.u8()]
+  return { ...view, versions, ...(code && { refusal: failure(code, reader.text()) }) }
 }
 
 function readVersions(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, number> {
@@ -282,7 +297,8 @@ function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, numb
     nodes.length <= NODES_MAX && placements.length <= GROUPS_MAX,
     'the cluster map has too many nodes or groups'
   )
-  writer.u8(MAP_VERSION).text(map.clusterId).varint(map.epoch).varint(map.clusterVersion)
+  writer.u8(map.policy === undefined ? MAP_VERSION : POLICY_MAP_VERSION)
+  writer.text(map.clusterId).varint(map.epoch).varint(map.clusterVersion)
   writer.varint(settings.partitions).varint(settings.replicas)
   writer.varint(settings.replaceAfterMs).varint(settings.movesMax)
   writer.varint(settings.moveBytesPerSecond).u8(HASH[settings.hash])
@@ -298,6 +314,7 @@ function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, numb
   for (const name of unlisted) writer.text(name)
   writer.varint(placements.length)
   for (const placement of placements) writePlacement(writer, placement, nodeIndexes)
+  if (map.policy !== undefined) writer.bytes(map.policy)
   return nodeIndexes
 }
 
@@ -329,7 +346,9 @@ function indexUnlistedNodes(
 }
 
 function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
-  if (reader.u8() !== MAP_VERSION) throw new Malformed('unknown cluster map version')
+  const version = reader.u8()
+  if (version !== MAP_VERSION && version !== POLICY_MAP_VERSION)
+    throw new Malformed('unknown cluster map version')
   const clusterId = asHexId(readName(reader))
   const epoch = reader.varint()
   const clusterVersion = reader.varint()
@@ -359,7 +378,8 @@ function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[
       nodes,
       placements,
       firstReplicas,
-      nextReplica
+      nextReplica,
+      ...(version === MAP_VERSION ? {} : { policy: new Uint8Array(reader.bytes()) })
     },
     names
   }

@@ -27,6 +27,8 @@ export type OperatorChange =
   | { readonly type: 'set'; readonly settings: NewSettings }
   /** Enables the formats of `version`, which every node must support. */
   | { readonly type: 'upgrade'; readonly version: number }
+  /** An encoded change of users or roles; see access/policy-change.ts. */
+  | { readonly type: 'policy'; readonly change: Uint8Array }
 
 /** A decision of the placement driver. It is refused unless the map is still at `epoch`. */
 export type PlacementChange = { readonly epoch: number } & (
@@ -57,7 +59,8 @@ const CHANGE = {
   'mark-removed': 6,
   place: 7,
   renew: 8,
-  upgrade: 9
+  upgrade: 9,
+  policy: 10
 } as const
 /** The order is part of the encoding and must not change. */
 const SETTINGS: readonly SettingName[] = [
@@ -81,11 +84,12 @@ export interface PlacementStatus {
 }
 
 export function isOperatorChange(change: ClusterChange): change is OperatorChange {
-  return change.type === 'upgrade' || CHANGE[change.type] <= CHANGE.set
+  return change.type === 'upgrade' || change.type === 'policy' || CHANGE[change.type] <= CHANGE.set
 }
 
 /** An estimate of the encoded size. */
 export function clusterOperationSize({ change }: ClusterOperation): number {
+  if (change.type === 'policy') return change.change.length + 8
   if (change.type !== 'place') return 160
   return change.targets.reduce((sum, { nodes }) => sum + 8 + 64 * nodes.length, 16)
 }
@@ -101,6 +105,8 @@ export function writeClusterOperation(writer: ByteWriter, { change }: ClusterOpe
     for (const name of SETTINGS) writer.varint((change.settings[name] ?? -1) + 1)
   } else if (change.type === 'upgrade') {
     writer.varint(change.version)
+  } else if (change.type === 'policy') {
+    writer.bytes(change.change)
   } else if (change.type === 'place') {
     writer.varint(change.targets.length)
     for (const { group, nodes } of change.targets) {
@@ -132,6 +138,8 @@ function readChange(reader: ByteReader, type: ChangeType): ClusterChange {
     }
     case 'upgrade':
       return { type, version: reader.varint() }
+    case 'policy':
+      return { type, change: reader.bytes() }
     case 'mark-down':
     case 'mark-removed':
       return { type, epoch: reader.varint(), node: readNode(reader) }

@@ -133,6 +133,10 @@ export function failure(code: Code, message: string, outcome: Outcome = 'not_app
   return { code, message, outcome }
 }
 
+/** Whether the caller lacks a valid token or a permission, which every node would report too. */
+export const isDenial = ({ code }: { readonly code: string }): boolean =>
+  code === 'unauthenticated' || code === 'forbidden'
+
 /** A failure with an unknown outcome is retryable only if the request is `repeatable`. */
 export function isRetryable(failed: Failure): boolean {
   if (failed.repeatable) return true

@@ -62,7 +62,8 @@ const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   'mark-removed': 1,
   place: 1,
   renew: 1,
-  upgrade: 2
+  upgrade: 2,
+  policy: 2
 }
 
 const REQUESTS: Since<RequestKind> = {
@@ -78,7 +79,9 @@ const REQUESTS: Since<RequestKind> = {
   position: 1,
   evaluate: 2,
   'await-keys': 2,
-  prospect: 1
+  prospect: 1,
+  policy: 2,
+  clients: 2
 }
 
 const FRAMES: Since<keyof typeof FRAME> = {

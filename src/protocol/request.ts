@@ -22,6 +22,8 @@ export type Consistency = 'strong' | 'session' | 'eventual'
  * - `prospect`: nothing → PlacementStatus, as a strong read of the system group.
  * - `evaluate`: a Redis query that writes nothing → its answer (redis/evaluation/messages.ts).
  * - `await-keys`: like `evaluate`, for a blocking Redis command. The reply may take seconds.
+ * - `policy`: nothing → ClusterMap with its policy, as a strong read of the system group.
+ * - `clients`: nothing → ClientReport, from any node.
  */
 export type RequestKind =
   | 'get'
@@ -37,6 +39,8 @@ export type RequestKind =
   | 'evaluate'
   | 'await-keys'
   | 'prospect'
+  | 'policy'
+  | 'clients'
 
 /** A request from a router to a node, on a client link or a link between nodes. */
 export interface Request {
@@ -53,7 +57,7 @@ export interface Request {
   readonly consistency: Consistency
   /** With `session` reads: the index the replica must have applied. */
   readonly minApplied: number
-  /** Reserved for the caller's identity; currently empty. */
+  /** The user for whom a node sends the request, or empty. What a client sends here is ignored. */
   readonly principal: string
   /** A trace id that appears in the logs of all nodes; may be empty. */
   readonly trace: string
@@ -104,7 +108,9 @@ const KINDS: readonly RequestKind[] = [
   'position',
   'prospect',
   'evaluate',
-  'await-keys'
+  'await-keys',
+  'policy',
+  'clients'
 ]
 const CONSISTENCIES: readonly Consistency[] = ['strong', 'session', 'eventual']
 const OUTCOMES: readonly ReplyOutcome[] = ['ok', 'rejected', 'unknown']

@@ -49,6 +49,7 @@ export interface Call extends TimerEntry {
   readonly timeoutMs: number
   readonly deadline: number
   readonly trace: string
+  readonly principal: string
   readonly admitted: boolean
   readonly queues: boolean
   state: CallState
@@ -133,6 +134,8 @@ export function loadClassOf({ kind }: Pick<CallOperation, 'kind'>): LoadClass {
     case 'watch':
     case 'position':
     case 'prospect':
+    case 'policy':
+    case 'clients':
       return 'get'
     default:
       return 'mutate'
@@ -148,7 +151,11 @@ export function consistencyOf(operation: CallOperation): Consistency {
 }
 
 export function needsLeader({ operation }: Pick<Call, 'operation'>): boolean {
-  return operation.kind !== 'watch' && consistencyOf(operation) === 'strong'
+  return (
+    operation.kind !== 'watch' &&
+    operation.kind !== 'clients' &&
+    consistencyOf(operation) === 'strong'
+  )
 }
 
 export function minAppliedOf(
@@ -286,6 +293,7 @@ export function newCall(
     timeoutMs: options.timeoutMs,
     deadline: now + options.timeoutMs,
     trace: options.trace ?? '',
+    principal: options.principal ?? '',
     admitted: options.admitted ?? false,
     queues: options.queues ?? false,
     state: 'waiting',
@@ -307,8 +315,8 @@ export function newCall(
 }
 
 function hedgeDelayOf(operation: CallOperation, timeoutMs: number): number {
-  // Long polls are never hedged.
-  if (operation.kind === 'watch') return timeoutMs
+  // Long polls and requests for a particular node are never hedged.
+  if (operation.kind === 'watch' || operation.kind === 'clients') return timeoutMs
   if (isLongPoll({ operation })) return Number.POSITIVE_INFINITY
   return needsLeader({ operation }) ? HEDGE_MS : READ_HEDGE_MS
 }
@@ -329,6 +337,8 @@ function bodyOf(operation: CallOperation): Uint8Array | undefined {
       return operation.query
     case 'position':
     case 'prospect':
+    case 'policy':
+    case 'clients':
       return EMPTY
     case 'outcome': {
       const writer = new ByteWriter(32)

@@ -34,7 +34,18 @@ export interface DialError {
 }
 
 /** Dial failures that no retry can fix. */
-export type Rejection = 'wrong-key' | 'wrong-cluster'
+export type Rejection = keyof typeof REJECTIONS
+
+export const REJECTIONS = {
+  'wrong-key': 'the nodes use a different cluster key',
+  'wrong-cluster': 'the nodes belong to another cluster',
+  'wrong-token': 'the nodes refuse the token',
+  'wrong-identity': 'the token is for another cluster',
+  'not-client-address': 'a client with a token must dial the client address of a node'
+} as const
+
+const isRejection = (failure: string | undefined): failure is Rejection =>
+  failure !== undefined && failure in REJECTIONS
 
 interface LinkHistory {
   readonly upAt: number
@@ -147,7 +158,7 @@ export class Connections {
     if (dial === undefined) return
     this.#fail(dial, now, reason)
     dial.failure = failure
-    this.#isRejected ||= failure === 'wrong-key' || failure === 'wrong-cluster'
+    this.#isRejected ||= isRejection(failure)
     // If a different node now has this address, dial it again without the expected peer id.
     const [bare = address] = address.split('/p2p/')
     if (failure === 'wrong-peer' && dial.node !== undefined && this.#canDial(bare, now)) {
@@ -176,8 +187,7 @@ export class Connections {
     let isUndecided = false
     for (const { dialling, until, failure } of this.#dials.values()) {
       if (dialling && now < until - DIAL_TIMEOUT_MS + SEED_WAIT_MS) return undefined
-      if (!dialling && (failure === 'wrong-key' || failure === 'wrong-cluster'))
-        rejection ??= failure
+      if (!dialling && isRejection(failure)) rejection ??= failure
       else if (failure !== 'wrong-peer') isUndecided = true
     }
     return isUndecided && now < this.#linkedAt + graceMs ? undefined : rejection

@@ -132,7 +132,7 @@ export class Dispatcher {
       timeoutMs: Math.min(TIMEOUT_MS_MAX, Math.max(1, Math.ceil(call.deadline - now))),
       consistency,
       minApplied: consistency === 'session' ? minAppliedOf(operation, route).applied : 0,
-      principal: '',
+      principal: call.principal,
       trace: call.trace,
       body: call.body
     })

@@ -86,6 +86,8 @@ export class LeaderCache {
       case 'position':
         return this.of(operation.group)
       case 'prospect':
+      case 'policy':
+      case 'clients':
         return this.of(SYSTEM_GROUP)
       case 'outcome':
         return this.of(operation.of.anchor)

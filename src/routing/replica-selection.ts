@@ -36,7 +36,7 @@ export class ReplicaSelector {
    * route's timer. Returns `lost` for a watch poll whose node is unreachable.
    */
   select(call: Call, route: GroupRoute, now: number): Target | 'lost' | undefined {
-    if (call.operation.kind === 'watch') return this.#selectNamed(call.operation.node, route, now)
+    if ('node' in call.operation) return this.#selectNamed(call.operation.node, route, now)
     if (needsLeader(call)) return this.#selectLeader(call, route, now)
     const node = this.#selectReplica(call, route, now)
     return node === undefined ? undefined : { node, isProbe: false }

@@ -1,6 +1,6 @@
 import { probe } from '../platform/code-probe.ts'
 import { Malformed } from '../protocol/bytes.ts'
-import { failure } from '../protocol/errors.ts'
+import { failure, isDenial } from '../protocol/errors.ts'
 import type { NodeId } from '../protocol/ids.ts'
 import { mergeExpiries } from '../protocol/read.ts'
 import type { Reply } from '../protocol/request.ts'
@@ -183,7 +183,8 @@ export class ReplyHandler {
     if (call.operation.kind === 'watch' && reply.code !== 'wrong_epoch') {
       // The watcher chooses another replica itself.
       const { code, message } = reply
-      const failed = code === 'invalid_argument' ? rejectionFailure(call, reply) : undefined
+      const isFinal = code === 'invalid_argument' || isDenial(reply)
+      const failed = isFinal ? rejectionFailure(call, reply) : undefined
       this.#dispatcher.fail(call, failed ?? failure('unavailable', `${code}: ${message}`), now)
       return
     }

@@ -41,14 +41,10 @@ export function decodeOutcome(
     case 'transact':
       return readTransaction(call, route, reply, partitions)
     case 'forward':
-    case 'outcome':
-      return {
-        ok: true,
-        kind: operation.kind,
-        result: decodeWhole(body, readResult),
-        group,
-        applied
-      }
+    case 'outcome': {
+      const result = decodeWhole(body, readResult)
+      return { ok: true, kind: operation.kind, result, group, applied }
+    }
     case 'lock':
       return readLock(decodeWhole(body, readResult), group, applied)
     case 'lock-view':
@@ -64,6 +60,9 @@ export function decodeOutcome(
       return { ok: true, kind: 'watch', pages: decodeWatchResponse(body) }
     case 'position':
       return { ok: true, kind: 'position', position: decodePosition(body), group, applied }
+    case 'policy':
+    case 'clients':
+      return { ok: true, kind: operation.kind, body, group, applied }
     case 'prospect':
       return { ok: true, kind: 'prospect', placement: decodePlacementStatus(body), group, applied }
     default:

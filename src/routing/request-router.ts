@@ -11,7 +11,7 @@ import {
   newCall,
   unknownOutcome
 } from './call.ts'
-import { Connections } from './connections.ts'
+import { Connections, REJECTIONS } from './connections.ts'
 import { Dispatcher } from './dispatch.ts'
 import { InFlightRequests } from './in-flight.ts'
 import { LatencyTracker } from './latency.ts'
@@ -222,12 +222,11 @@ export class RequestRouter {
     const graceMs = leaders.map === undefined ? CONNECT_GRACE_MS : RESTART_GRACE_MS
     const rejection = connections.rejection(this.clock.monotonic(), graceMs)
     if (rejection === undefined) return undefined
-    const isKey = rejection === 'wrong-key'
-    const code = isKey ? 'unauthenticated' : 'wrong_cluster'
-    const reason = isKey
-      ? 'the nodes use a different cluster key'
-      : 'the nodes belong to another cluster'
-    return failure(code, `${reason}${connections.dialErrors}. ${CODES[code].advice}`)
+    const reason = `${REJECTIONS[rejection]}${connections.dialErrors}`
+    if (rejection === 'wrong-cluster')
+      return failure('wrong_cluster', `${reason}. ${CODES.wrong_cluster.advice}`)
+    const advice = rejection === 'wrong-key' ? `. ${CODES.unauthenticated.advice}` : ''
+    return failure('unauthenticated', reason + advice)
   }
 
   #checkLimits({ queues = false }: RequestOptions): Failure | undefined {

@@ -87,6 +87,9 @@ export type CallOperation =
   | { readonly kind: 'evaluate' | 'await-keys'; readonly group: GroupId; readonly body: Uint8Array }
   /** Queries the placement status. `prospect` is the name of this request in the protocol. */
   | { readonly kind: 'prospect' }
+  | { readonly kind: 'policy' }
+  /** Sent only to `node`. */
+  | { readonly kind: 'clients'; readonly node: NodeId }
 
 /** `group`, `applied` and `observedExpiry` let the caller maintain its own `MinApplied`. */
 export type CallOutcome =
@@ -151,6 +154,13 @@ export type CallOutcome =
   | {
       readonly ok: true
       readonly kind: 'evaluate'
+      readonly body: Uint8Array
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'policy' | 'clients'
       readonly body: Uint8Array
       readonly group: GroupId
       readonly applied: number
@@ -250,6 +260,8 @@ export interface RouterOptions {
 export interface RequestOptions {
   readonly timeoutMs: number
   readonly trace?: string
+  /** The user for whom a node makes the call; see `Request.principal`. */
+  readonly principal?: string
   /** Bypasses the throttle, for example because the caller has checked `shedMs` already. */
   readonly admitted?: boolean
   /**

@@ -4,21 +4,12 @@ import {
   type ClusterMap,
   type ClusterView,
   decodeClusterView,
-  decodeNodeRecord,
   encodeClusterView
 } from '../protocol/cluster-map.ts'
-import { isOperatorChange } from '../protocol/cluster-operation.ts'
-import { decodeCommand, isNodeOnlyType, operationTypeOf } from '../protocol/command.ts'
-import {
-  downgradeBody,
-  frameSince,
-  isOlderVersion,
-  RELAYS_SINCE,
-  requestSince
-} from '../protocol/formats.ts'
+import { frameSince, isOlderVersion } from '../protocol/formats.ts'
 import { decodeFrame, FRAME, type Frame } from '../protocol/frame.ts'
 import { encodeHello, type Hello } from '../protocol/handshake.ts'
-import { type ClusterId, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
+import type { ClusterId } from '../protocol/ids.ts'
 import { FRAME_HEAD_BYTES_MAX } from '../protocol/limits.ts'
 import { asBytes, asTuple } from '../protocol/msgpack.ts'
 import {
@@ -38,21 +29,13 @@ import {
   encodeRefused,
   encodeStatus
 } from '../protocol/node-messages.ts'
-import {
-  decodeCancel,
-  decodeRelay,
-  decodeRequest,
-  encodeReply,
-  type Reply,
-  type Request
-} from '../protocol/request.ts'
 import { decodeGroupMessages } from '../raft/codec.ts'
 import type { Entry } from '../raft/types.ts'
-import { type ReplyContent, rejected } from '../replication/commands.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import { checkEntry } from '../state/log-entry.ts'
 import type { Channel, DialFailure, Link, PeerId, Transport } from '../transport/transport.ts'
+import type { ClientLinks } from './access/client-links.ts'
 import type { ClusterClock } from './cluster/cluster-clock.ts'
 import { SUPERSEDED_BY } from './cluster/duplicate-cluster.ts'
 import type { Formation } from './cluster/formation.ts'
@@ -73,11 +56,11 @@ import type { DiskMonitor } from './data/disk-monitor.ts'
 import { UnusableData } from './data/identity.ts'
 import type { LocalReplicas } from './data/local-replicas.ts'
 import type { ReplicaServices } from './data/replica-services.ts'
-import { DuplicateFilter } from './duplicate-filter.ts'
-import { type Forwarder, RedirectTracker } from './forwarding.ts'
+import type { Forwarder } from './forwarding.ts'
 import type { LocalTransport } from './local-client.ts'
 import type { RedisLoader } from './redis-loader.ts'
-import { NODES_ONLY, type RequestHandler } from './request-handler.ts'
+import { RequestFrames } from './request-frames.ts'
+import type { RequestHandler } from './request-handler.ts'
 
 /** Nodes send a status every second, so a link that is silent for this long is dead. */
 const SILENCE_MS_MAX = 5_000
@@ -87,10 +70,8 @@ const REFUSAL_LINGER_MS = 500
 
 const DIGESTS_PER_FRAME = 1_000
 
-/** The sender id for client requests that node `peer` forwards. */
-const clientsOf = (peer: NodeId): PeerId => `${peer}/clients`
-
 export interface NodeComponents {
+  readonly clientLinks: ClientLinks
   readonly diskMonitor: DiskMonitor
   readonly formation: Formation
   readonly forwarder: Forwarder
@@ -116,20 +97,21 @@ export interface NodeComponents {
 /** Decodes incoming frames and dispatches them; sends this node's status and map to its peers. */
 export class MessageHandler {
   readonly #node: NodeComponents
-  readonly #transport: Transport
+  readonly #transport: Pick<Transport, 'self' | 'send' | 'close'>
   readonly #bootNonce: number
   #statusSentAt = 0
-  readonly #duplicates = new DuplicateFilter()
-  readonly #redirects = new RedirectTracker()
+  readonly requests: RequestFrames
+
   readonly #lastReceivedAt = new Map<PeerId, number>()
   /** Refused peers whose links are still open. */
   readonly #refusedPeers = new Map<PeerId, { readonly at: number; readonly clusterId: ClusterId }>()
   /** Peers whose last status had an older map epoch than ours. */
   readonly #stalePeers = new Set<PeerId>()
 
-  constructor(node: NodeComponents, transport: Transport, bootNonce: number) {
+  constructor(node: NodeComponents, bootNonce: number) {
     this.#node = node
-    this.#transport = transport
+    this.#transport = node.clientLinks
+    this.requests = new RequestFrames(node)
     this.#bootNonce = bootNonce
   }
 
@@ -166,7 +148,7 @@ export class MessageHandler {
   onLinkUp(link: Link, hello: Hello): void {
     const { peerLinks, formation, localTransport } = this.#node
     this.#refusedPeers.delete(link.peer)
-    this.#duplicates.open(link.peer)
+    this.requests.onLinkUp(link)
     this.#node.versions.onLinkUp(link.peer, hello.version)
     this.#node.linkLog.onLinkUp(link)
     if (link.role === 'client') return
@@ -192,16 +174,13 @@ export class MessageHandler {
   }
 
   onLinkDown(peer: PeerId, reason: string): void {
-    const { peerLinks, membership, formation, localTransport, leaders, requestHandler } = this.#node
+    const { peerLinks, membership, formation, localTransport, leaders } = this.#node
     const wasLinked = peerLinks.link(peer) !== undefined
     membership.onLinkDown(peer)
     this.#refusedPeers.delete(peer)
-    this.#duplicates.close(peer)
+
     this.#node.versions.onLinkDown(peer)
-    requestHandler.onLinkDown(peer)
-    requestHandler.onLinkDown(clientsOf(peer))
-    this.#node.forwarder.onLinkDown(peer)
-    this.#redirects.onLinkDown(peer)
+    this.requests.onLinkDown(peer)
     this.#node.linkLog.onLinkDown(peer, reason, wasLinked)
     if (!wasLinked) return
     // Report only links to nodes. Otherwise reconnecting clients would keep restarting cluster
@@ -229,11 +208,12 @@ export class MessageHandler {
     const refusal = this.#refusedPeers.get(peer)
     try {
       const frame = decodeFrame(bytes)
-      if (isOlderVersion(this.#node.versions.own)) this.#requireVersion(frameSince(frame.kind))
+      if (isOlderVersion(this.#node.versions.own))
+        this.requests.requireVersion(frameSince(frame.kind))
       if (refusal !== undefined) this.#onRefusedPeerFrame(peer, refusal.clusterId, frame)
-      else if (frame.kind === FRAME.request) this.#onRequest(peer, frame)
-      else if (frame.kind === FRAME.cancel) this.#onCancel(peer, frame)
-      else if (frame.kind === FRAME.relay) this.#onRelay(peer, frame)
+      else if (frame.kind === FRAME.request) this.requests.onRequest(peer, frame)
+      else if (frame.kind === FRAME.cancel) this.requests.onCancel(peer, frame)
+      else if (frame.kind === FRAME.relay) this.requests.onRelay(peer, frame)
       else if (this.#node.peerLinks.link(peer) === undefined)
         throw new Malformed(`clients may not send frames of kind ${frame.kind}`)
       else {
@@ -256,13 +236,6 @@ export class MessageHandler {
     const { reason, nonce } = decodeRefused(head)
     if (reason !== LOST_MEMBER_ADDRESS || nonce !== this.#bootNonce) return
     this.#node.maps.onAddressClaimed(clusterId, peer)
-  }
-
-  onLocalRequest(request: Request, onReply: (reply: Reply) => void): void {
-    const { requestHandler, localTransport, versions } = this.#node
-    requestHandler.handle(localTransport.self, request, (answer) => {
-      onReply(this.#toReply(versions.own, request, answer))
-    })
   }
 
   /** Also closes the links to peers that were refused or have been silent for too long. */
@@ -308,108 +281,6 @@ export class MessageHandler {
       const hello = membership.hello(peer)
       if (hello !== undefined) this.#sendMap(peer, hello, push)
     }
-  }
-
-  #onRequest(peer: PeerId, { head, body }: Frame): void {
-    const request = decodeRequest(head, body)
-    if (isOlderVersion(this.#node.versions.own)) this.#requireVersion(requestSince(request))
-    if (!this.#duplicates.admit(peer, request.id)) {
-      probe('server: drops a duplicate request')
-      return
-    }
-    if (!this.#isAuthorized(peer, request)) {
-      const refusal = rejected('forbidden', NODES_ONLY)
-      this.#transport.send(peer, this.#encodeReply(peer, request, refusal))
-      return
-    }
-    this.#node.requestHandler.handle(peer, request, (answer) =>
-      this.#respond(peer, request, answer)
-    )
-  }
-
-  #respond(peer: PeerId, request: Request, answer: ReplyContent): void {
-    if (answer.code === 'not_leader' && this.#isLeaderUnreachable(peer, request, answer)) {
-      probe('server: an old client cannot reach the leader')
-      this.#forward(peer, answer.leader, request)
-    } else this.#transport.send(peer, this.#encodeReply(peer, request, answer))
-  }
-
-  /** Whether `peer` is a version 1 client that cannot reach the leader. */
-  #isLeaderUnreachable(peer: PeerId, { group }: Request, { leader }: ReplyContent): boolean {
-    const { peerLinks, host, versions } = this.#node
-    if ((versions.of(peer) ?? RELAYS_SINCE) >= RELAYS_SINCE) return false
-    if (peerLinks.link(peer) !== undefined || peerLinks.link(leader) === undefined) return false
-    return this.#redirects.isUnreachable(peer, leader, group, host.clock.monotonic())
-  }
-
-  /** Handles a client's request to forward, or a request that another node has forwarded here. */
-  #onRelay(peer: PeerId, { head, body }: Frame): void {
-    const { node, request } = decodeRelay(head, body)
-    if (!this.#duplicates.admit(peer, request.id)) return
-    const isFromNode = this.#node.peerLinks.link(peer) !== undefined
-    const from = isFromNode ? clientsOf(peer) : peer
-    const respond = (answer: ReplyContent): void => {
-      this.#transport.send(peer, this.#encodeReply(peer, request, answer))
-    }
-    if (!this.#isAuthorized(from, request)) respond(rejected('forbidden', NODES_ONLY))
-    else if (node === this.#transport.self) this.#node.requestHandler.handle(from, request, respond)
-    else if (isFromNode) respond(rejected('closed', 'a request can be forwarded only once'))
-    else if (request.kind === 'mutate' && isNodeOnlyType(operationTypeOf(request.body))) {
-      respond(rejected('invalid_argument', NODES_ONLY))
-    } else this.#forward(peer, node, request)
-  }
-
-  #forward(from: PeerId, node: NodeId, request: Request): void {
-    const respond = (answer: ReplyContent | Omit<Reply, 'id'>): void => {
-      this.#transport.send(from, this.#encodeReply(from, request, answer))
-    }
-    this.#node.forwarder.send({ from, node, request, respond })
-  }
-
-  /** Rejects newer formats when a test limits this node to an older version. */
-  #requireVersion(since: number): void {
-    const { own } = this.#node.versions
-    if (since > own)
-      throw new Malformed(`the message needs version ${since}; this node runs version ${own}`)
-  }
-
-  #onCancel(peer: PeerId, { head, body }: Frame): void {
-    const id = decodeCancel(head, body)
-    const { requestHandler, forwarder } = this.#node
-    requestHandler.cancel(peer, id)
-    requestHandler.cancel(clientsOf(peer), id)
-    forwarder.cancel(peer, id)
-  }
-
-  /** In the system group, clients may make only operator changes, such as draining a node. */
-  #isAuthorized(peer: PeerId, { kind, group, body }: Request): boolean {
-    if (kind !== 'mutate' || group !== SYSTEM_GROUP) return true
-    const { operation } = decodeCommand(body)
-    if (operation.type === 'change-cluster' && isOperatorChange(operation.change)) return true
-    if (this.#node.peerLinks.link(peer) === undefined) return false
-    if (operation.type === 'change-cluster') return true
-    return operation.type === 'register-node' && decodeNodeRecord(operation.node).id === peer
-  }
-
-  #encodeReply(
-    peer: PeerId,
-    request: Request,
-    answer: ReplyContent | Omit<Reply, 'id'>
-  ): readonly Uint8Array[] {
-    const version = this.#node.versions.of(peer) ?? 1
-    return encodeReply(this.#toReply(version, request, answer), version)
-  }
-
-  /** A reply forwarded from another node keeps that node's map epoch. */
-  #toReply(
-    version: number,
-    { id, kind }: Request,
-    answer: ReplyContent | Omit<Reply, 'id'>
-  ): Reply {
-    const body = answer.outcome === 'ok' ? downgradeBody(version, kind, answer.body) : answer.body
-    const epoch = 'epoch' in answer ? answer.epoch : (this.#node.membership.map?.epoch ?? 0)
-    const { outcome, code, message, applied, leader, waitMs } = answer
-    return { id, outcome, code, message, applied, leader, epoch, waitMs, body }
   }
 
   #onNodeFrame(

@@ -10,6 +10,7 @@ import {
 import { DISK_LEVELS } from '../protocol/limits.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { PeerTraffic } from '../transport/traffic.ts'
+import { ACCESS_METRICS } from './access/metrics.ts'
 import type { Caller } from './cluster/peer-links.ts'
 import { readinessProblems } from './node.ts'
 import { GROUP_METRICS, type MetricsSource, replicaMax, replicaSum } from './replica-metrics.ts'
@@ -420,6 +421,7 @@ export const NODE_METRICS: readonly Metric<MetricsSource>[] = [
   ...DATABASE_METRICS,
   ...LOCK_METRICS,
   ...WATCH_METRICS,
+  ...ACCESS_METRICS,
   ...LINK_METRICS
 ]
 

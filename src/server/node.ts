@@ -1,3 +1,4 @@
+import type { AccessControl } from '../auth/access-control.ts'
 import { assert } from '../platform/assert.ts'
 import { type ClusterMap, type ClusterView, encodeClusterView } from '../protocol/cluster-map.ts'
 import { encodePlacementStatus } from '../protocol/cluster-operation.ts'
@@ -7,6 +8,7 @@ import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import type { Link, PeerId } from '../transport/transport.ts'
+import { ClientLinks, createAccessControl, withoutPolicy } from './access/client-links.ts'
 import { ClusterClock } from './cluster/cluster-clock.ts'
 import { checkSuperseded } from './cluster/duplicate-cluster.ts'
 import { Formation } from './cluster/formation.ts'
@@ -71,6 +73,8 @@ export class NodeServer implements NodeComponents {
   readonly localClient: RequestRouter
   /** `localClient.call` with slow-call logging. */
   readonly call: RequestRouter['call']
+  readonly access: AccessControl
+  readonly clientLinks: ClientLinks
   readonly membership: Membership
   readonly peerLinks: PeerLinks
   readonly formation: Formation
@@ -133,7 +137,9 @@ export class NodeServer implements NodeComponents {
     const { peerLinks } = this
     this.formation = new Formation({ ...options, options: formation, membership, peerLinks })
     this.maps = this.#createMapManager(fatal)
-    this.#messages = new MessageHandler(this, transport, this.#bootNonce)
+    this.access = createAccessControl(options, () => this.time.now())
+    this.clientLinks = new ClientLinks(options, this.access)
+    this.#messages = new MessageHandler(this, this.#bootNonce)
     const isClosed = (): boolean => this.#isClosed
     const call = callsUntilClosed(isClosed, () => this.localClient)
     this.transactions = new TransactionService(clock, options.limits, call)
@@ -141,7 +147,8 @@ export class NodeServer implements NodeComponents {
     this.requestLog = new RequestLog({ ...options, host: this.host })
     this.requestHandler = this.#createRequestHandler(this.host)
     this.localTransport = new LocalTransport(transport, timers, {
-      request: (request, onReply) => isClosed() || this.#messages.onLocalRequest(request, onReply),
+      request: (request, onReply) =>
+        isClosed() || this.#messages.requests.onLocalRequest(request, onReply),
       cancel: (id) => isClosed() || this.requestHandler.cancel(transport.self, id)
     })
     this.localClient = openLocalClient(this.localTransport, {
@@ -265,7 +272,9 @@ export class NodeServer implements NodeComponents {
       scans: this.services.scans,
       redis: this.redis,
       map: () => this.membership.map,
-      view: (from) => this.#encodedView(from),
+      view: (from, principal) => this.#encodedView(from, principal),
+      clientReport: (from) => this.clientLinks.report(from),
+      latestMap: () => this.#latestMap(),
       placementStatus: (from) => this.#encodedPlacementStatus(from),
       isStoreBehind: () => this.diskMonitor.isBehind,
       callerOf: (peer) => this.peerLinks.callerOf(peer),
@@ -282,6 +291,7 @@ export class NodeServer implements NodeComponents {
     this.localClient.start(() => {})
     const { map } = this.membership
     if (map !== undefined) {
+      this.access.onMap(map)
       this.maps.open(map, () => this.#connect())
       return
     }
@@ -367,6 +377,7 @@ export class NodeServer implements NodeComponents {
     this.#isClosed = true
     this.host.stop()
     const { log, cache } = this.services
+    this.clientLinks.stop()
     this.#deps.transport.stop(() => log.close(() => cache.close(done)))
   }
 
@@ -385,6 +396,7 @@ export class NodeServer implements NodeComponents {
       answered: this.#messages.onDialAnswered.bind(this.#messages)
     }
     transport.start(this.#faultGuard.handlers(handlers))
+    this.clientLinks.start(this.#faultGuard.handlers(handlers), this.call)
     this.localTransport.selfUp(this.#messages.ownHello(this.#location()))
     const { map } = this.membership
     if (map !== undefined) this.#onMapChange(map)
@@ -450,6 +462,7 @@ export class NodeServer implements NodeComponents {
       this.services.consistencyCheck.tick()
     }
     this.#learnFromSystemGroup()
+    this.clientLinks.tick(now)
     this.localReplicas.tick(now)
     this.redis.service?.tick(now)
     if (!this.#stopping) this.placementLoop.tick(now)
@@ -486,6 +499,7 @@ export class NodeServer implements NodeComponents {
   }
 
   #onMapChange(map: ClusterMap): void {
+    this.access.onMap(map)
     for (const { id, addresses, state } of map.nodes) {
       if (state === 'removed') this.peerLinks.removeTarget(id)
       else this.peerLinks.addTarget({ node: id, addresses })
@@ -499,12 +513,15 @@ export class NodeServer implements NodeComponents {
     if (view !== undefined) this.localClient.updateView(view)
   }
 
-  #encodedView(from: PeerId): Uint8Array | undefined {
+  #encodedView(from: PeerId, principal: string): Uint8Array | undefined {
     const view = this.view()
-    return view === undefined ? undefined : encodeClusterView(view, this.versions.of(from))
+    if (view === undefined) return undefined
+    const isClient = this.peerLinks.callerOf(from) === 'client'
+    const visible = isClient ? this.clientLinks.routingView(view, principal) : view
+    return encodeClusterView(visible, this.versions.of(from))
   }
 
-  #encodedPlacementStatus(from: PeerId): Uint8Array {
+  #latestMap(): ClusterMap {
     // Publish the latest map now. Once the caller has the reply, it may send any node a request
     // that relies on this map.
     this.#deps.timers.soon(() => {
@@ -512,14 +529,22 @@ export class NodeServer implements NodeComponents {
     })
     const map = this.host.get(SYSTEM_GROUP)?.state.clusterMap()
     assert(map !== undefined, 'the system group has no cluster map')
+    return map
+  }
+
+  #encodedPlacementStatus(from: PeerId): Uint8Array {
+    const map = this.#latestMap()
+    const isClient = this.peerLinks.callerOf(from) === 'client'
+    const view = isClient ? withoutPolicy(this.viewOf(map)) : this.viewOf(map)
     const status = this.placementLoop.placementStatus(map)
-    return encodePlacementStatus({ view: this.viewOf(map), ...status }, this.versions.of(from))
+    return encodePlacementStatus({ view, ...status }, this.versions.of(from))
   }
 
   #fail(fault: Error): void {
     if (this.#isClosed) return
     this.#isClosed = true
     this.host.stop()
+    this.clientLinks.stop()
     this.diskMonitor.onFatal(fault)
     if (isPermanentFault(fault)) this.#deps.store.verification?.revoke()
     this.#deps.fatal(fault, isPermanentFault(fault) ? 2 : 1)

@@ -1,3 +1,4 @@
+import type { AuditSettings } from '../auth/audit-log.ts'
 import type { Logger } from '../platform/logger.ts'
 import { REPLICAS_MAX, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
 import { type ClusterKeys, multiaddrOf, parseClusterKeys } from '../transport/transport.ts'
@@ -22,6 +23,13 @@ const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   zone: true,
   clusterKey: true,
   insecure: true,
+  clientListen: true,
+  clientAnnounce: true,
+  audit: true,
+  auditReads: true,
+  auditWrites: true,
+  auditHashKeys: true,
+  auditRequired: true,
   slowMs: true,
   logger: true,
   onFatal: true,
@@ -33,6 +41,7 @@ const ADDRESS =
 const IP4 = /^(25[0-5]|2[0-4]\d|1?\d?\d)(\.(25[0-5]|2[0-4]\d|1?\d?\d)){3}$/
 const HOST_NAME = /^[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_-]+)*$/
 const PORT_MAX = 65_535
+const CLIENT_PORT_OFFSET = 100
 const PARTITIONS_MAX = 4_096
 const EXPECT_MAX = 1_000
 const ZONE_BYTES_MAX = 256
@@ -85,6 +94,25 @@ export interface NodeOptions {
   readonly clusterKey?: string | Uint8Array
   /** Allows non-loopback addresses without a key or token. Anyone can then read and write. */
   readonly insecure?: boolean
+  /**
+   * TCP addresses for clients with a token. They are opened once the cluster has a user. Default:
+   * the `listen` addresses, with ports that are 100 higher.
+   */
+  readonly clientListen?: string | readonly string[]
+  /** Addresses to advertise instead of `clientListen`. By default they derive from `announce`. */
+  readonly clientAnnounce?: string | readonly string[]
+  /**
+   * The path of the audit log, or `stderr`. It gets logins, refusals and changes of the cluster.
+   */
+  readonly audit?: string
+  /** Adds each read to the audit log. */
+  readonly auditReads?: boolean
+  /** Adds each write to the audit log. */
+  readonly auditWrites?: boolean
+  /** Writes the SHA-256 of each key to the audit log instead of the key. */
+  readonly auditHashKeys?: boolean
+  /** Refuses requests while the audit log cannot be written. */
+  readonly auditRequired?: boolean
   /** Requests that take at least this long are logged; 0 disables that. Default 1,000. */
   readonly slowMs?: number
   readonly logger?: Logger
@@ -107,6 +135,9 @@ export interface CheckedOptions extends ClusterKeys {
   readonly httpToken: string | undefined
   readonly zone: string
   readonly slowMs: number
+  readonly clientListen: readonly string[]
+  readonly clientAnnounce: readonly string[]
+  readonly audit: (AuditSettings & { readonly target: string }) | undefined
   readonly tls:
     | { readonly cert: string; readonly key: string; readonly clientCa: string | undefined }
     | undefined
@@ -148,6 +179,8 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     zone: checkZone(options.zone ?? ''),
     slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
     tls: checkTls(options),
+    audit: checkAudit(options),
+    ...checkClientAddresses(options, listen, announce),
     ...keys
   }
 }
@@ -281,6 +314,55 @@ function hostOf(address: string): string {
 export function isLoopback(host: string): boolean {
   if (IP4.test(host)) return host.startsWith('127.')
   return host === 'localhost' || /^(0{0,4}:){2,7}0{0,3}1$/.test(host)
+}
+
+function checkClientAddresses(
+  options: NodeOptions,
+  listen: readonly string[],
+  announce: readonly string[]
+): Pick<CheckedOptions, 'clientListen' | 'clientAnnounce'> {
+  const given = checkAddresses('client-listen', options.clientListen ?? [], 0)
+  const taken = given.find((address) => portOf(address) !== 0 && listen.includes(address))
+  if (taken !== undefined)
+    refuse(`client-listen: ${taken} is the address for nodes; choose another port`)
+  const clientListen = given.length > 0 ? given : listen.map((address) => clientAddressOf(address))
+  const port = portOf(clientListen[0] ?? '')
+  // A free port is not known in advance, so it cannot be combined with the announced hosts.
+  const derived = announce
+    .map((address) => clientAddressOf(address, given.length > 0 ? port : undefined))
+    .filter((address) => port !== 0 && portOf(address) !== 0)
+  return {
+    clientListen,
+    clientAnnounce: checkAddresses('client-announce', options.clientAnnounce ?? derived, 1)
+  }
+}
+
+/** Without `port`, raises the port by CLIENT_PORT_OFFSET, or picks a free port if that fails. */
+function clientAddressOf(address: string, port?: number): string {
+  const raised = portOf(address) + CLIENT_PORT_OFFSET
+  const usable = raised > CLIENT_PORT_OFFSET && raised <= PORT_MAX ? raised : 0
+  return address.replace(/\/tcp\/\d+/, `/tcp/${port ?? usable}`)
+}
+
+const portOf = (address: string): number => Number(ADDRESS.exec(address)?.[3])
+
+function checkAudit(options: NodeOptions): CheckedOptions['audit'] {
+  const { audit: target } = options
+  const isSet = (name: string, value: unknown): boolean => {
+    if (!isOptionalBoolean(value)) refuse(`${name}: must be true or false`)
+    if (value === true && target === undefined)
+      refuse(`${name}: needs --audit FILE or --audit stderr`)
+    return value === true
+  }
+  const settings = {
+    reads: isSet('audit-reads', options.auditReads),
+    writes: isSet('audit-writes', options.auditWrites),
+    hashesKeys: isSet('audit-hash-keys', options.auditHashKeys),
+    isRequired: isSet('audit-required', options.auditRequired)
+  }
+  if (target === undefined) return undefined
+  if (typeof target !== 'string' || target === '') refuse('audit: must be a path or stderr')
+  return { target, ...settings }
 }
 
 function checkZone(zone: string): string {

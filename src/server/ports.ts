@@ -1,3 +1,4 @@
+import type { AuditOutput, AuditSettings } from '../auth/audit-log.ts'
 import type { Clock, MachineBoot, Timers } from '../platform/clock.ts'
 import type { Disk } from '../platform/disk.ts'
 import type { Logger } from '../platform/logger.ts'
@@ -30,6 +31,7 @@ export interface NodeDeps {
   readonly http: string
   readonly zone: string
   readonly slowMs: number
+  readonly access?: AccessDeps | undefined
   /** Called at most once, when the node first needs the code for Redis commands. */
   readonly loadRedis: (onLoaded: (create: (deps: RedisDeps) => RedisService) => void) => void
   readonly observer?: ReplicaObserver | undefined
@@ -40,4 +42,21 @@ export interface NodeDeps {
   readonly onRemoved: (reason: Error) => void
   /** Called once on a fatal error. The code is 1 if a restart may help, and 2 otherwise. */
   readonly fatal: (fault: Error, exitCode: 1 | 2) => void
+}
+
+export interface AccessDeps {
+  readonly clientAddress: ClientAddress
+  /** The HTTP token, which has the admin permission. */
+  readonly adminToken?: string | undefined
+  readonly audit?: (AuditSettings & { readonly output: AuditOutput }) | undefined
+}
+
+/** Where the node accepts clients that have a token. */
+export interface ClientAddress {
+  /** See `ClientListener.recoveryHash`. */
+  readonly recoveryHash: Uint8Array
+  /**
+   * Calls `done` with a transport that has the node's peer id, or with the reason for a failure.
+   */
+  open(done: (opened: Transport | string) => void): void
 }

@@ -1,3 +1,4 @@
+import type { AccessControl } from '../auth/access-control.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import { operationTypeOf } from '../protocol/command.ts'
 import { PAGES_SINCE } from '../protocol/formats.ts'
@@ -15,6 +16,7 @@ import { createLocalContext } from './local-client.ts'
 import type { NodeDeps } from './ports.ts'
 
 type Node = Parameters<typeof createLocalContext>[0] & {
+  readonly access: AccessControl
   readonly host: ReplicaHost
   readonly membership: Membership
   readonly peerLinks: PeerLinks
@@ -92,11 +94,12 @@ export class RedisLoader {
       timers,
       random: random.fork('redis'),
       partitions: () => membership.map?.settings.partitions ?? 1,
-      authorize: () => undefined,
       databaseBytesMax: limits.redisDatabaseBytesMax,
       estimateBytes: (group, range, done) => {
         if (!host.isStopped) this.#node.services.cache.estimateBytes(group, range, done)
       },
+      authorize: (principal, permission, key) =>
+        this.#node.access.checkPrincipal(principal, [{ permission, key }]),
       send,
       sendToAll: (frame) =>
         Array.from(peerLinks.links(), ({ peer }) => peer).filter((peer) => send(peer, frame))

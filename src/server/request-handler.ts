@@ -1,6 +1,6 @@
 import { probe } from '../platform/code-probe.ts'
 import { TransientMap } from '../platform/transient-map.ts'
-import type { ClusterMap } from '../protocol/cluster-map.ts'
+import { type ClusterMap, encodeClusterMap } from '../protocol/cluster-map.ts'
 import { isDecisionType, isNodeOnlyType, operationTypeOf, sessionOf } from '../protocol/command.ts'
 import { isOlderVersion, requestSince, upgradeRequiredMessage } from '../protocol/formats.ts'
 import { groupName, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
@@ -73,7 +73,10 @@ interface RequestHandlerDeps {
   readonly redis: Pick<RedisLoader, 'intercepts'>
   map(): ClusterMap | undefined
   /** Returns the ClusterView encoded for `from`, or undefined if there is no map yet. */
-  view(from: PeerId): Uint8Array | undefined
+  view(from: PeerId, principal: string): Uint8Array | undefined
+  clientReport(from: PeerId): Uint8Array
+  /** Returns the system group's map and sends it to all nodes. This node must lead that group. */
+  latestMap(): ClusterMap
   /** Returns the PlacementStatus encoded for `from`. This node must lead the system group. */
   placementStatus(from: PeerId): Uint8Array
   leaderOf(group: number): NodeId | undefined
@@ -371,12 +374,16 @@ export class RequestHandler implements RequestTracker {
   #serve(request: Request, responder: ActiveRequest): void {
     const { kind, group, body } = request
     if (kind === 'map') {
-      const view = this.#deps.view(responder.from)
+      const view = this.#deps.view(responder.from, request.principal)
       responder.respond(
         view === undefined
           ? rejected('not_leader', 'this node has no cluster map yet')
           : ok(0, view)
       )
+      return
+    }
+    if (kind === 'clients') {
+      responder.respond(ok(0, this.#deps.clientReport(responder.from)))
       return
     }
     if (kind === 'watch') {
@@ -405,7 +412,7 @@ export class RequestHandler implements RequestTracker {
     else if (kind === 'outcome') this.#outcome(replica, body, responder)
     else if (kind === 'scan') this.#scan(replica, request, responder)
     else if (kind === 'position') this.#position(replica, responder)
-    else if (kind === 'prospect') this.#placementStatus(replica, responder)
+    else if (kind === 'prospect' || kind === 'policy') this.#readSystemGroup(replica, responder)
     else if (kind !== 'get') this.#lock(replica, request, responder)
     else this.#get(replica, request, responder)
   }
@@ -447,16 +454,20 @@ export class RequestHandler implements RequestTracker {
     })
   }
 
-  #placementStatus(replica: Replica, responder: ActiveRequest): void {
+  #readSystemGroup(replica: Replica, responder: ActiveRequest): void {
     if (replica.group !== SYSTEM_GROUP) {
       responder.respond(
         rejected('invalid_argument', 'only the system group has the placement status')
       )
       return
     }
-    replica.leaderReads.confirm(responder, () =>
-      responder.respond(ok(replica.state.applied.index, this.#deps.placementStatus(responder.from)))
-    )
+    replica.leaderReads.confirm(responder, () => {
+      const body =
+        responder.request.kind === 'policy'
+          ? encodeClusterMap(this.#deps.latestMap())
+          : this.#deps.placementStatus(responder.from)
+      responder.respond(ok(replica.state.applied.index, body))
+    })
   }
 
   #lock(replica: Replica, { kind, body }: Request, responder: Responder): void {

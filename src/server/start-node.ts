@@ -25,6 +25,7 @@ import { Certificates } from '../tls/certificates.ts'
 import { ListenError, listenFailureOf } from '../transport/errors.ts'
 import { type Libp2pTransport, openLibp2p } from '../transport/libp2p.ts'
 import { generateIdentity, isDialable, peerIdOf } from '../transport/libp2p-host.ts'
+import { openAccess } from './access/open-access.ts'
 import {
   checkDataDirectory,
   claimDataDirectory,
@@ -68,6 +69,7 @@ export interface RunningNode {
 }
 
 interface OpenedNode extends NodeResources {
+  readonly privateKey: Uint8Array
   readonly transport: Libp2pTransport
   readonly http: HttpServer | undefined
   readonly certificates: Certificates | undefined
@@ -106,6 +108,7 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
       http: http === undefined ? '' : announcedHttp(http.url, transport.addresses()),
       zone: checked.zone,
       slowMs: checked.slowMs,
+      access: openAccess(checked, resources.privateKey),
       loadRedis,
       onRemoved: (reason) => lifecycle.stopAfterRemoval(reason),
       fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)
@@ -179,6 +182,7 @@ export function createHttpBackend(server: NodeServer, metrics: () => string): Ba
   const context = createLocalContext(server)
   const { locks } = context
   return {
+    access: server.access,
     call: server.call,
     transact: (request, call, done) => runTransaction(context, request, call, done),
     lock: (request, call, done) => locks.acquire(request, call, done),
@@ -236,12 +240,13 @@ async function openResources(
       logger.log('warn', 'cannot listen on an address', { address, reason: message })
     }
     const { http: address, httpToken: token } = checked
-    if (address === undefined) return { store, transport, http: undefined, certificates }
+    if (address === undefined)
+      return { store, privateKey, transport, http: undefined, certificates }
     const http = await awaitListening(
       `${address.host}:${address.port}`,
       startHttpServer({ address, token, certificates, logger })
     )
-    return { store, transport, http, certificates }
+    return { store, privateKey, transport, http, certificates }
   } catch (error) {
     if (transport !== undefined) await stopTransport(transport)
     await closeStore(store)

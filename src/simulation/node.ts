@@ -7,6 +7,7 @@ import type { FormationOptions } from '../server/cluster/membership.ts'
 import { isPermanentFault } from '../server/fault-guard.ts'
 import { NODE_LIMITS, type NodeLimits } from '../server/limits.ts'
 import { NodeServer } from '../server/node.ts'
+import type { AccessDeps } from '../server/ports.ts'
 import type { StateLimits } from '../state/state-machine.ts'
 import { SimulatedDisk } from './disk.ts'
 import type { SimulatedNetwork } from './network.ts'
@@ -60,6 +61,8 @@ export class SimulatedNode {
   /** The server class to run. Default: the NodeServer of this build. */
   program: typeof NodeServer | undefined
   http = ''
+  /** Supplies the client address and the audit log each time the node starts. */
+  access: ((process: Process) => AccessDeps) | undefined
   readonly #sim: Simulator
   readonly #network: SimulatedNetwork
   readonly #options: SimulatedNodeOptions
@@ -242,6 +245,7 @@ export class SimulatedNode {
       formation,
       version: this.version,
       http: this.http,
+      access: this.access?.(process),
       zone: this.zone,
       slowMs,
       loadRedis: (onLoaded) => onLoaded((deps) => new RedisService(deps, [])),

@@ -23,6 +23,7 @@ import type { GroupId, NodeId } from '../protocol/ids.ts'
 import { REPLICAS_MAX } from '../protocol/limits.ts'
 import type { Result } from '../protocol/result.ts'
 import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
+import { applyPolicyChange } from './policy.ts'
 import { CLUSTER_MAP_KEY } from './row-keys.ts'
 import type { Table } from './rows.ts'
 
@@ -42,7 +43,7 @@ export const SETTING_BOUNDS: Readonly<Record<SettingName, readonly [number, numb
   moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3]
 }
 
-type NodeChange = Exclude<ClusterChange['type'], 'place' | 'renew' | 'set' | 'upgrade'>
+type NodeChange = Exclude<ClusterChange['type'], 'place' | 'renew' | 'set' | 'upgrade' | 'policy'>
 
 /** The state that each change moves a node to. A node not in a `from` state is left unchanged. */
 const TRANSITIONS: Readonly<Record<NodeChange, { from: readonly NodeState[]; to: NodeState }>> = {
@@ -198,6 +199,8 @@ export function applyClusterChange(map: ClusterMap, change: ClusterChange): Clus
       return replaceReplica(map, change)
     case 'set':
       return changeSettings(map, change.settings)
+    case 'policy':
+      return applyPolicyChange(map, change.change)
     case 'upgrade':
       // The version never decreases, because the newer formats may be in use.
       return change.version <= map.clusterVersion ? map : { ...map, clusterVersion: change.version }

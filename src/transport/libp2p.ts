@@ -18,6 +18,8 @@ export interface Libp2pTransportOptions extends ClusterKeys {
   readonly announce: readonly string[]
   /** A client dials nodes and accepts no connections. */
   readonly role: Link['role']
+  /** If this is false, only clients can link to this node. Default: true. */
+  readonly acceptsNodes?: boolean
   readonly bounds?: Partial<LinkBounds>
 }
 
@@ -58,7 +60,7 @@ export async function openLibp2p(options: Libp2pTransportOptions): Promise<Libp2
     encrypters: await encryptersOf(options)
   })
   const links = new Links(host, options.role, bounds)
-  if (options.role === 'node') await links.listen()
+  if (options.role === 'node') await links.listen(options.acceptsNodes)
   return links
 }
 

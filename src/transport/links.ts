@@ -129,11 +129,12 @@ export class Links implements Transport {
   }
 
   /** Accepts inbound connections. Their hellos are answered only after `start`. */
-  async listen(): Promise<void> {
+  async listen(acceptsNodes = true): Promise<void> {
     this.#host.onInbound((connection) => {
       this.#register(new PeerConnection(connection, undefined))
     })
     for (const [protocol, kind] of STREAM_KINDS) {
+      if (kind.role === 'node' && !acceptsNodes) continue
       await this.#host.handle(protocol, (stream, connection) => {
         this.#accept(stream, connection, kind)
       })
@@ -174,6 +175,11 @@ export class Links implements Transport {
 
   fill(peer: PeerId): number {
     return this.#links.get(peer)?.main?.fill ?? 0
+  }
+
+  hostOf(peer: PeerId): string | undefined {
+    const parts = this.#links.get(peer)?.connection.remoteAddr.getComponents()
+    return parts?.find(({ name }) => name === 'ip4' || name === 'ip6')?.value
   }
 
   traffic(): readonly PeerTraffic[] {

@@ -25,6 +25,10 @@ export type DialFailure =
   /** The peer has the right key but no protocol version in common. */
   | 'incompatible'
   | 'self'
+  /** These three occur only in a client with a token; see auth/token-transport.ts. */
+  | 'not-client-address'
+  | 'wrong-identity'
+  | 'wrong-token'
 
 /** A live connection to one peer; at most one per peer at any time. */
 export interface Link {
@@ -79,6 +83,8 @@ export interface Transport {
    * urgent traffic check this first, to leave space for Raft messages.
    */
   fill(peer: PeerId): number
+  /** The IP address of a linked peer. */
+  hostOf?(peer: PeerId): string | undefined
   /**
    * Closes the link, and reports `down` with `reason`. Queued frames are flushed for up to half a
    * second. No frame of the link is delivered after this call.

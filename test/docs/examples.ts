@@ -10,7 +10,19 @@ import type { Page } from '../tidy/pages.ts'
 // npm commands, and blocks that use docker, kubectl or sudo, are checked but not run.
 
 /** The blocks that examples.long.test.ts runs. */
-export const SCENARIOS = ['dev', 'three-machines', 'form', 'add', 'change', 'recover'] as const
+export const SCENARIOS = [
+  'dev',
+  'three-machines',
+  'form',
+  'add',
+  'change',
+  'recover',
+  'users',
+  'enable-auth',
+  'change-users',
+  'audit',
+  'lost-tokens'
+] as const
 
 const FENCE = /^([ \t]*)(```+|~~~+)([^\n]*)\n(.*?)^[ \t]*\2$/gms
 

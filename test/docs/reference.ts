@@ -12,9 +12,10 @@ const OPTION_COLUMNS = ['option', 'meaning', 'variable']
 /** Precedes the advice of each code. Empty where the advice already states the cause. */
 const CAUSES: Readonly<Record<Code, string>> = {
   invalid_argument: 'An argument is invalid, such as an empty key or a negative TTL.',
-  unauthenticated: 'The HTTP token or cluster key is missing or wrong.',
+  unauthenticated: 'The token or cluster key is missing, wrong or expired.',
   forbidden:
-    'The request has a [foreign origin or host](http-api.md#authentication), or a client sent ' +
+    'The user lacks a [permission](security.md#permissions), ' +
+    'the request has a [foreign origin or host](http-api.md#authentication), or a client sent ' +
     'a request that only nodes may send.',
   not_found: '',
   unknown_node: 'The node does not exist or was removed.',

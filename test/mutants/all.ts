@@ -1,3 +1,4 @@
+import { ACCESS_MUTANTS } from './access.ts'
 import { LOCK_MUTANTS } from './locks.ts'
 import type { Mutant } from './mutant.ts'
 import { PLACEMENT_MUTANTS } from './placement.ts'
@@ -13,6 +14,7 @@ import { WATCH_MUTANTS } from './watches.ts'
 
 /** Sorted by number. */
 export const MUTANTS: readonly Mutant[] = [
+  ...ACCESS_MUTANTS,
   ...RAFT_MUTANTS,
   ...STORAGE_MUTANTS,
   ...STATE_MUTANTS,

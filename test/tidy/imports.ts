@@ -1,6 +1,7 @@
 import {
   ADAPTER_PATHS,
   COMPOSERS,
+  DETERMINISTIC_FILES,
   ENTRIES,
   LAYERS,
   PACKAGE_IMPORTERS,
@@ -157,6 +158,7 @@ function adaptersOf(sources: readonly Source[], usesGlobals: ReadonlySet<string>
 }
 
 function importsIo(source: Source): boolean {
+  if (DETERMINISTIC_FILES.has(source.path)) return false
   return source.imports.some(
     ({ specifier, target }) => target === undefined && !PURE_MODULES.has(specifier)
   )

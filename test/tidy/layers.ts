@@ -8,6 +8,7 @@ export const LAYERS: readonly (readonly string[])[] = [
   ['state'],
   ['routing', 'storage'],
   ['operations', 'replication', 'two-phase-commit'],
+  ['auth'],
   ['client', 'placement'],
   ['redis'],
   ['http'],
@@ -49,7 +50,7 @@ export const ADAPTER_PATHS: readonly RegExp[] = [
 
 /** The files that build a node or a client from adapters. */
 export const COMPOSERS: readonly RegExp[] = [
-  /^src\/server\/(start-node|data\/data-directory)\.ts$/,
+  /^src\/server\/(start-node|access\/open-access|data\/data-directory)\.ts$/,
   /^src\/client\/connect\.ts$/,
   /^src\/cli\//
 ]
@@ -83,3 +84,6 @@ export const PURE_MODULES: ReadonlySet<string> = new Set([
 
 /** Pure files that may use `await`, because WebAssembly is compiled asynchronously at startup. */
 export const ASYNC_LOADERS: ReadonlySet<string> = new Set(['src/protocol/partitioning.ts'])
+
+/** These files use only deterministic functions of Node.js modules, so they are not adapters. */
+export const DETERMINISTIC_FILES: ReadonlySet<string> = new Set(['src/auth/cryptography.ts'])

@@ -79,6 +79,21 @@ export const START_SETTINGS: readonly Setting[] = [
   setting('zone', 'NAME', 'failure domain of this node; replicas are spread across zones'),
   path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),
   flag('insecure', 'allow listening beyond loopback without a cluster key or HTTP token'),
+  list(
+    'clientListen',
+    'ADDRESS',
+    'address for clients with a token, opened once there are users (default: --listen port + 100)'
+  ),
+  list(
+    'clientAnnounce',
+    'ADDRESS',
+    'address that clients with a token dial (default: derived from --announce)'
+  ),
+  path('audit', 'FILE', 'append logins, refusals and changes to FILE, or to stderr, as JSON lines'),
+  flag('auditReads', 'also audit each read'),
+  flag('auditWrites', 'also audit each write'),
+  flag('auditHashKeys', 'audit the SHA-256 of keys instead of the keys'),
+  flag('auditRequired', 'refuse requests while the audit log cannot be written'),
   count(
     'slowMs',
     'MS',
@@ -117,6 +132,7 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
   const text = (name: string): string | undefined => values.get(name) as string | undefined
   const items = (name: string) => values.get(name) as readonly string[] | undefined
   const number = (name: string) => values.get(name) as number | undefined
+  const isSet = (name: string) => values.get(name) as boolean | undefined
   const tokenFile = text('httpTokenFile')
   const token = tokenFile === undefined ? undefined : readSecret('http-token-file', tokenFile)
   // Warn about a quoted token, but keep the quotes: existing clients may be sending them.
@@ -138,6 +154,13 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
     ...optional('tlsKey', text('tlsKey')),
     ...optional('tlsClientCa', text('tlsClientCa')),
     ...optional('zone', text('zone')),
+    ...optional('clientListen', items('clientListen')),
+    ...optional('clientAnnounce', items('clientAnnounce')),
+    ...optional('audit', text('audit')),
+    ...optional('auditReads', isSet('auditReads')),
+    ...optional('auditWrites', isSet('auditWrites')),
+    ...optional('auditHashKeys', isSet('auditHashKeys')),
+    ...optional('auditRequired', isSet('auditRequired')),
     ...optional('slowMs', number('slowMs')),
     ...optional('clusterKey', readClusterKey(values, sources)),
     ...optional('insecure', values.get('insecure') as boolean | undefined)

@@ -6,8 +6,9 @@ import type { ClusterView } from '../../protocol/cluster-map.ts'
 import type { OperatorChange } from '../../protocol/cluster-operation.ts'
 import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
 import type { IdempotentRequest } from '../../protocol/idempotency.ts'
+import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
-import { type Backend, NO_MAP } from '../backend.ts'
+import { NO_MAP } from '../backend.ts'
 import type { RequestBodies } from '../body.ts'
 import { type ClusterStatus, clusterStatus, settingsStatus } from '../cluster-status.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
@@ -43,24 +44,24 @@ interface ChangeRequest {
 }
 
 export class ClusterRoutes {
-  readonly #backend: () => Backend
+  readonly #backend: BackendOf
   readonly #bodies: RequestBodies
 
-  constructor(backend: () => Backend, bodies: RequestBodies) {
+  constructor(backend: BackendOf, bodies: RequestBodies) {
     this.#backend = backend
     this.#bodies = bodies
   }
 
   state(request: FastifyRequest, reply: FastifyReply): void {
     READERS.cluster(request)
-    const view = this.#backend().view()
-    if (view !== undefined) reply.send(this.#statusOf(view))
+    const view = this.#backend(request).view()
+    if (view !== undefined) reply.send(this.#statusOf(request, view))
     else sendError(reply, NO_MAP)
   }
 
   set(request: FastifyRequest, reply: FastifyReply): void {
     const { headers, timeoutMs } = READERS.setCluster(request)
-    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     this.#bodies.read(
       request,
       reply,
@@ -77,7 +78,7 @@ export class ClusterRoutes {
   /** Upgrades the cluster to the highest version that this node supports. */
   upgrade(request: FastifyRequest, reply: FastifyReply): void {
     const { headers, timeoutMs } = READERS.upgrade(request)
-    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const change = { type: 'upgrade', version: PROTOCOL_VERSION } as const
     const idempotency = idempotentRequestOf(idempotencyKey, 'upgradeCluster', NO_KEY, change)
     this.#applyChange(reply, { change, timeoutMs, idempotency }, settingsBody)
@@ -86,10 +87,10 @@ export class ClusterRoutes {
   change(type: 'drain' | 'undrain' | 'remove', request: FastifyRequest, reply: FastifyReply): void {
     const { headers, timeoutMs } = READERS[type](request)
     const node = pathParameterOf(request)
-    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const idempotency = idempotentRequestOf(idempotencyKey, NODE_ENDPOINTS[type], utf8(node), {})
     this.#applyChange(reply, { change: { type, node }, timeoutMs, idempotency }, (view) => {
-      return this.#statusOf(view).nodes.find(({ id }) => id === node) ?? {}
+      return this.#statusOf(request, view).nodes.find(({ id }) => id === node) ?? {}
     })
   }
 
@@ -99,7 +100,7 @@ export class ClusterRoutes {
     { change, timeoutMs, idempotency }: ChangeRequest,
     bodyOf: (view: ClusterView) => object
   ): void {
-    const backend = this.#backend()
+    const backend = this.#backend(reply.request)
     const context = { call: backend.call.bind(backend), clock: realClock }
     const options = { timeoutMs, trace: traceOf(reply.request) }
     const run: Change['run'] = (finish) =>
@@ -123,7 +124,7 @@ export class ClusterRoutes {
     )
   }
 
-  #statusOf(view: ClusterView): ClusterStatus {
-    return clusterStatus(view, (node) => this.#backend().isReachable(node))
+  #statusOf(request: FastifyRequest, view: ClusterView): ClusterStatus {
+    return clusterStatus(view, (node) => this.#backend(request).isReachable(node))
   }
 }

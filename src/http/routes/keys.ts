@@ -10,6 +10,8 @@ import { VALUE_BYTES_MAX } from '../../protocol/limits.ts'
 import type { KeyResult } from '../../protocol/result.ts'
 import type { Check, LockCheck } from '../../protocol/transaction.ts'
 import type { CallOperation, CallOutcome } from '../../routing/types.ts'
+import { scopedIdempotencyKey } from '../access/credentials.ts'
+import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import type { Backend, OperationOptions } from '../backend.ts'
 import { BadRequest } from '../bad-request.ts'
@@ -93,10 +95,10 @@ interface FenceHeaders {
 }
 
 export class KeyRoutes {
-  readonly #backend: () => Backend
+  readonly #backend: BackendOf
   readonly #bodies: RequestBodies
 
-  constructor(backend: () => Backend, bodies: RequestBodies) {
+  constructor(backend: BackendOf, bodies: RequestBodies) {
     this.#backend = backend
     this.#bodies = bodies
   }
@@ -118,7 +120,7 @@ export class KeyRoutes {
     const condition = {
       ...conditionOf(headers),
       ...(ttl === undefined ? {} : { ttlMs: ttl }),
-      ...this.#contentEncodingOf(headers)
+      ...this.#contentEncodingOf(request, headers)
     }
     const writeOptions = this.#writeOptionsOf(request, headers)
     this.#bodies.read(
@@ -173,13 +175,17 @@ export class KeyRoutes {
   }
 
   /** Ignores Content-Encoding if the cluster version is too old to store it with the value. */
-  #contentEncodingOf({ 'content-encoding': contentEncoding = '' }: EncodingHeaders) {
-    const { clusterVersion = 1 } = this.#backend().map() ?? {}
+  #contentEncodingOf(
+    request: FastifyRequest,
+    { 'content-encoding': contentEncoding = '' }: EncodingHeaders
+  ) {
+    const { clusterVersion = 1 } = this.#backend(request).map() ?? {}
     return contentEncoding === '' || clusterVersion < ATTRIBUTES_SINCE ? {} : { contentEncoding }
   }
 
   /** Call this before reading the body: the idempotency deadline starts when the headers arrive. */
-  #writeOptionsOf({ raw }: FastifyRequest, headers: WriteHeaders): WriteOptions {
+  #writeOptionsOf(request: FastifyRequest, headers: WriteHeaders): WriteOptions {
+    const { raw } = request
     const key = headers['idempotency-key']
     const fence = fenceOf(headers)
     for (const name of SINGLE_VALUE_HEADERS) {
@@ -187,7 +193,13 @@ export class KeyRoutes {
         throw new BadRequest(`${name} is given twice; send it once`)
     }
     if (key === undefined) return { idempotencyKey: undefined, fence }
-    return { idempotencyKey: idempotencyKeyOf(key, this.#backend().time()), fence }
+    return {
+      idempotencyKey: idempotencyKeyOf(
+        scopedIdempotencyKey(raw, key),
+        this.#backend(request).time()
+      ),
+      fence
+    }
   }
 
   #mutate(reply: FastifyReply, change: KeyWrite): void {
@@ -204,7 +216,7 @@ export class KeyRoutes {
             const digest = digestOf(operation)
             const trace = traceOf(reply.request)
             const request = { idempotencyKey, digest, operation, timeoutMs, trace }
-            return runIdempotent(this.#backend(), realClock, request, finish)
+            return runIdempotent(this.#backend(reply.request), realClock, request, finish)
           }
     this.#run(reply, { operation: mutation, timeoutMs, start }, (outcome) => {
       if (!outcome.ok) sendError(reply, outcome.failure)
@@ -215,7 +227,7 @@ export class KeyRoutes {
 
   #writeFenced(reply: FastifyReply, change: FencedWrite, timeoutMs: number): void {
     const { fence, operation, idempotencyKey } = change
-    const backend = this.#backend()
+    const backend = this.#backend(reply.request)
     const session = readSession(reply, backend)
     const options = { timeoutMs, trace: traceOf(reply.request) }
     runCancellable<FencedOutcome>(
@@ -234,7 +246,7 @@ export class KeyRoutes {
   }
 
   #run(reply: FastifyReply, { operation, timeoutMs, start }: KeyCall, done: OnDone): void {
-    const backend = this.#backend()
+    const backend = this.#backend(reply.request)
     const session = readSession(reply, backend)
     const { request } = reply
     const options = { timeoutMs, trace: traceOf(request), admitted: isAdmitted(request.raw) }

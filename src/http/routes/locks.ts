@@ -11,6 +11,7 @@ import type { IdempotentRequest } from '../../protocol/idempotency.ts'
 import { LOCK_OWNER_BYTES_MAX } from '../../protocol/limits.ts'
 import type { LockResult, LockView, Renewal } from '../../protocol/lock.ts'
 import type { CallOutcome, RequestOptions } from '../../routing/types.ts'
+import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import type { Backend } from '../backend.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
@@ -53,24 +54,24 @@ const UNEXPECTED_RESULT = failure(
 type LockReply = { readonly body: object } | Failure
 
 export class LockRoutes {
-  readonly #backend: () => Backend
+  readonly #backend: BackendOf
   readonly #bodies: RequestBodies
 
-  constructor(backend: () => Backend, bodies: RequestBodies) {
+  constructor(backend: BackendOf, bodies: RequestBodies) {
     this.#backend = backend
     this.#bodies = bodies
   }
 
   lock(request: FastifyRequest, reply: FastifyReply): void {
     const { key, headers, timeoutMs } = READERS.lock(request)
-    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
     this.#bodies.read(request, reply, limits, (body, remainingMs) => {
       const json = readLock(body)
       const { ttl = LOCK_TTL_MS_DEFAULT, wait = LOCK_WAIT_MS_DEFAULT, shared = false } = json
       const owner = ownerOf(json.owner)
       const spec = { key, guard: false, shared, ttlMs: ttl, waitMs: wait, owner }
-      const backend = this.#backend()
+      const backend = this.#backend(request)
       const options = { timeoutMs: remainingMs, trace: traceOf(request) }
       const idempotency = idempotentRequestOf(idempotencyKey, 'lock', key, { ttl, shared, owner })
       const run: Change['run'] = (finish) =>
@@ -83,7 +84,7 @@ export class LockRoutes {
 
   renew(request: FastifyRequest, reply: FastifyReply): void {
     const { key, headers, timeoutMs } = READERS.keepLock(request)
-    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
     this.#bodies.read(request, reply, limits, (body, remainingMs) => {
       const { token, ttl } = readRenewal(body)
@@ -93,7 +94,7 @@ export class LockRoutes {
         number: token,
         ...(ttl === undefined ? {} : { ttlMs: ttl })
       }
-      const backend = this.#backend()
+      const backend = this.#backend(request)
       const options = { timeoutMs: remainingMs, trace: traceOf(request) }
       const idempotency = idempotentRequestOf(idempotencyKey, 'keepLock', key, { token, ttl })
       const run: Change['run'] = (finish) => renewLock(backend, renewal, options, finish)
@@ -106,7 +107,7 @@ export class LockRoutes {
     const { token } = query
     if (token === undefined)
       throw new BadRequest('token is missing; add ?token= with the token of the lock')
-    const backend = this.#backend()
+    const backend = this.#backend(request)
     const options = { timeoutMs, trace: traceOf(request) }
     const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
     const idempotency = idempotentRequestOf(idempotencyKey, 'unlock', key, { token })
@@ -116,7 +117,7 @@ export class LockRoutes {
 
   state(request: FastifyRequest, reply: FastifyReply): void {
     const { key, timeoutMs } = READERS.lockState(request)
-    const backend = this.#backend()
+    const backend = this.#backend(request)
     const session = readSession(reply, backend)
     const operation = { kind: 'lock-view', key, guard: false } as const
     const options = { timeoutMs, trace: traceOf(request) }

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { FastifyReply, FastifyRequest } from 'fastify'
+import { deleteRangeAction } from '../../auth/rules.ts'
 import { groupsOf, type KeyRange } from '../../client/arguments.ts'
 import { deleteRange } from '../../operations/delete-range.ts'
 import { type MergedPage, PAGES_IN_FLIGHT_MAX, scanPage } from '../../operations/scan.ts'
@@ -10,6 +11,8 @@ import type { GroupId } from '../../protocol/ids.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../protocol/limits.ts'
 import { isKnownExpired } from '../../protocol/read.ts'
 import { type KeySpan, keyAfter, type ScanEntry } from '../../protocol/scan.ts'
+import { loginOf } from '../access/credentials.ts'
+import type { BackendOf } from '../access/http-access.ts'
 import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
 import { API } from '../api/table.ts'
 import { type Backend, NO_MAP } from '../backend.ts'
@@ -56,10 +59,10 @@ interface PageFormat {
 }
 
 export class ScanRoutes {
-  readonly #backend: () => Backend
+  readonly #backend: BackendOf
   readonly #slots = new ScanSlots(realClock, realTimers)
 
-  constructor(backend: () => Backend) {
+  constructor(backend: BackendOf) {
     this.#backend = backend
   }
 
@@ -69,8 +72,9 @@ export class ScanRoutes {
     const { consistency = 'strong', limit = PAGE_ENTRIES_DEFAULT } = query
     const range = rangeOf(query, encoding)
     const span = cursor === '' ? range.span : remainingSpan(range.span, cursor, reverse)
-    const session = readSession(reply, this.#backend())
-    const groups = this.#groups({ ...range, span })
+    const backend = this.#backend(request)
+    const session = readSession(reply, backend)
+    const groups = groupsIn(backend, { ...range, span })
     if (groups === undefined) {
       sendError(reply, NO_MAP)
       return
@@ -84,7 +88,7 @@ export class ScanRoutes {
     const options = { timeoutMs: timeout, trace: traceOf(request) }
     runCancellable<MergedPage>(
       reply,
-      (finish) => this.#scan(scan, options, finish),
+      (finish) => this.#scan(backend, scan, options, finish),
       (page) => {
         if (!page.ok) {
           sendError(reply, page.failure)
@@ -110,18 +114,24 @@ export class ScanRoutes {
     // Reject an empty prefix. Otherwise an unset variable in a user's script would delete all keys.
     if (prefix === '')
       throw new BadRequest('prefix is missing or empty; give the prefix of the keys to delete')
-    const backend = this.#backend()
+    const backend = this.#backend(request)
     const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
     const { span, ...range } = rangeOf({ prefix }, encoding)
-    const groups = this.#groups({ ...range, span })
+    const groups = groupsIn(backend, { ...range, span })
     if (groups === undefined) {
       sendError(reply, NO_MAP)
       return
     }
     const options = { timeoutMs, trace: traceOf(request) }
+    // Check the whole range first. Otherwise a refusal could come after some keys were deleted.
+    const refusal = loginOf(request.raw)?.caller.authorize(deleteRangeAction(span), options.trace)
+    if (refusal !== undefined) {
+      sendError(reply, refusal)
+      return
+    }
     const idempotency = idempotentRequestOf(idempotencyKey, 'deleteRange', span.start, {})
     const run: Change['run'] = (finish) =>
-      deleteRange(this.#context(), { groups, span }, options, (outcome) => {
+      deleteRange(contextOf(backend), { groups, span }, options, (outcome) => {
         const { deleted } = outcome
         finish(outcome.ok ? { ...outcome, body: { deleted } } : outcome)
       })
@@ -129,32 +139,32 @@ export class ScanRoutes {
   }
 
   #scan(
+    backend: Backend,
     scan: Parameters<typeof scanPage>[1],
     options: Parameters<typeof scanPage>[2],
     finish: (page: MergedPage) => void
   ): Cancel {
     if (scan.groups.length <= PAGES_IN_FLIGHT_MAX)
-      return scanPage(this.#context(), scan, options, finish)
+      return scanPage(contextOf(backend), scan, options, finish)
     return this.#slots.acquire(
       options.timeoutMs,
       (timeoutMs, done) =>
-        scanPage(this.#context(), scan, { ...options, timeoutMs }, (page) => {
+        scanPage(contextOf(backend), scan, { ...options, timeoutMs }, (page) => {
           done()
           finish(page)
         }),
       () => finish({ ok: false, failure: BUSY })
     )
   }
+}
 
-  #context() {
-    const backend = this.#backend()
-    return { call: backend.call.bind(backend), clock: realClock, timers: realTimers }
-  }
+function contextOf(backend: Backend) {
+  return { call: backend.call.bind(backend), clock: realClock, timers: realTimers }
+}
 
-  #groups(range: KeyRange): readonly GroupId[] | undefined {
-    const partitions = this.#backend().map()?.settings.partitions
-    return partitions === undefined ? undefined : groupsOf(range, partitions)
-  }
+function groupsIn(backend: Backend, range: KeyRange): readonly GroupId[] | undefined {
+  const partitions = backend.map()?.settings.partitions
+  return partitions === undefined ? undefined : groupsOf(range, partitions)
 }
 
 function encodePage({ entries, rest }: Page, format: PageFormat): Buffer {

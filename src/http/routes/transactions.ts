@@ -10,6 +10,7 @@ import {
   type TransactionRef
 } from '../../protocol/transaction.ts'
 import type { ObservedGroup } from '../../routing/types.ts'
+import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import type { Backend } from '../backend.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
@@ -36,10 +37,10 @@ const READERS = { txn: requestReader(API.txn), txnState: requestReader(API.txnSt
 const UNEXPECTED_RESULT = 'the partition returned an unexpected result for a transaction'
 
 export class TransactionRoutes {
-  readonly #backend: () => Backend
+  readonly #backend: BackendOf
   readonly #bodies: RequestBodies
 
-  constructor(backend: () => Backend, bodies: RequestBodies) {
+  constructor(backend: BackendOf, bodies: RequestBodies) {
     this.#backend = backend
     this.#bodies = bodies
   }
@@ -48,11 +49,11 @@ export class TransactionRoutes {
     const { query, headers, timeoutMs } = READERS.txn(request)
     // Parse the idempotency key before reading the body, so that its deadline counts from the
     // arrival of the headers.
-    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend().time())
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const limits = { bytesMax: TRANSACTION_BODY_BYTES_MAX, timeoutMs }
     this.#bodies.read(request, reply, limits, (body, remainingMs) => {
       const transaction = readTransaction(body, query.encoding)
-      const backend = this.#backend()
+      const backend = this.#backend(request)
       const session = readSession(reply, backend)
       const options = { timeoutMs: remainingMs, trace: traceOf(request) }
       const run = (finish: (outcome: TransactionOutcome) => void): Cancel => {
@@ -67,7 +68,7 @@ export class TransactionRoutes {
   state(request: FastifyRequest, reply: FastifyReply): void {
     const { timeoutMs } = READERS.txnState(request)
     const of = readTransactionId(pathParameterOf(request))
-    const backend = this.#backend()
+    const backend = this.#backend(request)
     const session = readSession(reply, backend)
     const partitions = backend.map()?.settings.partitions
     if (partitions !== undefined && of.anchor > partitions) {

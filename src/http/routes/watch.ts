@@ -9,8 +9,8 @@ import { type Failure, failure } from '../../protocol/errors.ts'
 import { groupOfPartition } from '../../protocol/ids.ts'
 import { partitionOf } from '../../protocol/partitioning.ts'
 import { keyAfter } from '../../protocol/scan.ts'
+import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
-import type { Backend } from '../backend.ts'
 import { BadRequest } from '../bad-request.ts'
 import { probeOnHalfClose } from '../half-close.ts'
 import { jsonBytes } from '../json-bytes.ts'
@@ -18,6 +18,7 @@ import { recordErrorCode } from '../metrics.ts'
 import { rangeOf } from '../ranges.ts'
 import { requestReader } from '../request.ts'
 import { errorResponseOf, sendError } from '../response.ts'
+import { traceOf } from '../tracing.ts'
 import { decodeUrlKey, type Encoding } from '../url-keys.ts'
 
 const WATCHES_MAX = 1_000
@@ -42,11 +43,11 @@ const HEADERS = {
 const read = requestReader(API.watch)
 
 export class WatchRoutes {
-  readonly #backend: () => Backend
+  readonly #backend: BackendOf
   readonly #streams = new Set<EventStream>()
   #isClosed = false
 
-  constructor(backend: () => Backend) {
+  constructor(backend: BackendOf) {
     this.#backend = backend
   }
 
@@ -63,7 +64,7 @@ export class WatchRoutes {
     }
     const stream = new EventStream(reply, {
       encoding,
-      watch: (onUpdate) => this.#backend().watch(spec, onUpdate),
+      watch: (onUpdate) => this.#backend(request).watch(spec, onUpdate, traceOf(request)),
       onEnd: () => this.#streams.delete(stream)
     })
     if (this.#isClosed) stream.end()

@@ -143,7 +143,7 @@ function parse(text: string): Readonly<Record<string, unknown>> {
   }
 }
 
-export function readMap(disk: Disk): ClusterMap | undefined {
+export function readMap(disk: Pick<Disk, 'size' | 'read'>): ClusterMap | undefined {
   return readMapFile(disk, MAP_FILE)
 }
 
@@ -177,7 +177,7 @@ function verifyChecksum(bytes: Uint8Array): Uint8Array {
   return map
 }
 
-function readMapFile(disk: Disk, name: string): ClusterMap | undefined {
+function readMapFile(disk: Pick<Disk, 'size' | 'read'>, name: string): ClusterMap | undefined {
   const size = disk.size(name)
   if (size < 0) return undefined
   try {

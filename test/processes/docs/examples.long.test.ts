@@ -85,3 +85,23 @@ test('a cluster is formed, grown, shrunk and recovered', { timeout: 300_000 }, a
   await Promise.all([1, 2].map((i) => startNode(openMachine(ports, i), scenario('form'))))
   await client.run('keymesh cluster set replicas 3 --wait')
 })
+
+test('users are set up, audited and recovered', async () => {
+  const [node, clients, http] = await freePorts(3)
+  const terminal = openTerminal(
+    { ':7201': `:${clients}`, ':8101': `:${http}`, '/var/lib/keymesh': 'data' },
+    { KEYMESH_TIMEOUT: '30s' }
+  )
+  const addresses = `--listen 127.0.0.1:${node} --client-listen 127.0.0.1:${clients} --http ${http}`
+  await terminal.run(
+    `keymesh start --data data --bootstrap --partitions 4 --audit audit.log ${addresses}`,
+    /^ready: /m
+  )
+  await terminal.run(`export KEYMESH_SEED=127.0.0.1:${node}`)
+  for (const name of ['users', 'enable-auth', 'change-users', 'audit'] as const)
+    await terminal.runExample(scenario(name))
+  await terminal.run('cp root.token lost.token')
+  await terminal.runExample(scenario('lost-tokens'))
+  await terminal.run('keymesh status', /1 of 1 up/)
+  await terminal.run('! keymesh status --token-file lost.token', /unauthenticated/)
+})

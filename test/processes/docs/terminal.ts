@@ -30,7 +30,7 @@ export function substitute(text: string, replacements: Strings): string {
     text
   )
   expect(result, 'an example would use an address or path that the test does not own').not.toMatch(
-    /[:/][78]10\d\b|\/var\/lib|\b0\.0\.0\.0|connect\((?!\{ seeds)/
+    /[:/][78][12]0\d\b|\/var\/lib|\b0\.0\.0\.0|connect\((?!\{ seeds)/
   )
   return result
 }

@@ -10,6 +10,8 @@ test('by default a node listens on loopback and does not bootstrap', () => {
     data: 'd',
     listen: ['/ip4/127.0.0.1/tcp/7101'],
     announce: [],
+    clientListen: ['/ip4/127.0.0.1/tcp/7201'],
+    clientAnnounce: [],
     seeds: [],
     formation: { bootstrap: false, expect: 1, partitions: 64, replicas: 3 },
     http: { host: '127.0.0.1', port: 8101 },
@@ -125,4 +127,19 @@ test('accepts HOST:PORT and a bare port', () => {
       'seed: must be HOST:PORT or a multiaddr'
     )
   }
+})
+
+test.each([
+  [{}, ['/dns/host/tcp/9100']],
+  [{ clientListen: '127.0.0.1:6000' }, ['/dns/host/tcp/6000']],
+  [{ clientListen: '127.0.0.1:0' }, []],
+  [{ clientAnnounce: 'proxy:443' }, ['/dns/proxy/tcp/443']]
+])('the announced client address follows --announce: %o', (options, clientAnnounce) => {
+  expect(checkOptions({ data: 'd', announce: 'host:9000', ...options })).toMatchObject({
+    clientAnnounce
+  })
+})
+
+test('an audit setting without an audit log is refused', () => {
+  expect(() => checkOptions({ data: 'd', auditRequired: true })).toThrow('needs --audit')
 })

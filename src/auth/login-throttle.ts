@@ -1,0 +1,49 @@
+/** This many failures are answered at once, so that a typing error costs no time. */
+const FREE_FAILURES = 3
+const DELAY_MS_MIN = 125
+const DELAY_MS_MAX = 1_000
+/** This is below the default timeout of clients, so that they still learn why they failed. */
+export const LOGIN_WAIT_MS_MAX = 3_000
+const FORGET_MS = 60_000
+const ADDRESSES_MAX = 10_000
+
+interface Failures {
+  readonly count: number
+  /** When the last of them is answered. */
+  readonly until: number
+}
+
+/**
+ * Spaces the logins of an address after it has failed. Attempts queue behind each other, so
+ * parallel connections do not allow more guesses than one.
+ */
+export class LoginThrottle {
+  /** Ordered by the time of the last failure. */
+  readonly #failures = new Map<string, Failures>()
+
+  /** How long an attempt from `address` must wait for its answer, whether it is right or wrong. */
+  waitMs(address: string, now: number): number {
+    const { count, until } = this.#failuresOf(address, now)
+    if (count < FREE_FAILURES) return 0
+    const delayMs = Math.min(DELAY_MS_MAX, DELAY_MS_MIN * 2 ** (count - FREE_FAILURES))
+    return Math.max(0, until - now) + delayMs
+  }
+
+  onFailure(address: string, now: number): void {
+    const count = this.#failuresOf(address, now).count + 1
+    setNewest(this.#failures, address, { count, until: now + this.waitMs(address, now) })
+  }
+
+  #failuresOf(address: string, now: number): Failures {
+    const failures = this.#failures.get(address)
+    const isRecent = failures !== undefined && now < failures.until + FORGET_MS
+    return isRecent ? failures : { count: 0, until: now }
+  }
+}
+
+/** Stores `value` for an address, and drops the address that was set longest ago if necessary. */
+export function setNewest<V>(byAddress: Map<string, V>, address: string, value: V): void {
+  byAddress.delete(address)
+  byAddress.set(address, value)
+  if (byAddress.size > ADDRESSES_MAX) byAddress.delete(byAddress.keys().next().value as string)
+}

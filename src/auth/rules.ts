@@ -1,0 +1,270 @@
+import type { FencedChange } from '../operations/fenced-write.ts'
+import type { TransactionRequest, TransactionStep } from '../operations/transaction-steps.ts'
+import { unreachable } from '../platform/assert.ts'
+import { decodePolicyChange, type PolicyChange } from '../protocol/access/policy-change.ts'
+import { ByteReader } from '../protocol/bytes.ts'
+import { type ClusterChange, isOperatorChange } from '../protocol/cluster-operation.ts'
+import { decodeCommand, type Operation } from '../protocol/command.ts'
+import type { DataOperation } from '../protocol/key-operation.ts'
+import { type LockName, readLockName } from '../protocol/lock.ts'
+import type { Request } from '../protocol/request.ts'
+import { decodeScan, type KeySpan } from '../protocol/scan.ts'
+import type { Check } from '../protocol/transaction.ts'
+import { decodeWatchQuery } from '../protocol/watch.ts'
+import type { CallOperation } from '../routing/types.ts'
+import type { Action, Need } from './permissions.ts'
+
+// The permissions that each call needs. Every switch is exhaustive, so a new kind of request,
+// command or check does not compile until it has a rule here.
+
+const ADMIN: readonly Need[] = [{ permission: 'admin' }]
+const NODES_ONLY: Action = { call: 'internal', category: 'other', needs: [{ permission: 'node' }] }
+
+/** The rule for a request of a libp2p client. Throws Malformed. */
+export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>): Action {
+  switch (kind) {
+    case 'get':
+      return getAction(body)
+    case 'mutate':
+      return actionOfCommand(decodeCommand(body).operation)
+    case 'scan':
+      return rangeAction(kind, decodeScan(body))
+    case 'watch':
+      return pollAction(body)
+    case 'lock':
+      return lockAction('lock-view', 'read', [readLockName(new ByteReader(body))])
+    case 'await-grant':
+      return lockAction(kind, 'other', [readLockName(new ByteReader(body))])
+    default:
+      return KEYLESS_ACTIONS[kind]
+  }
+}
+
+/**
+ * The rule for a call that the node makes on behalf of a caller. Idempotency keys need no
+ * permission here, because the node has made them private with `Caller.scoped`.
+ */
+export function actionOfCall(call: CallOperation): Action {
+  switch (call.kind) {
+    case 'get':
+      return getAction(call.key)
+    case 'mutate':
+    case 'lock': {
+      const { operation } = call
+      if (operation.type === 'claim') return { call: 'claim', category: 'other', needs: [] }
+      return actionOfCommand(operation.type === 'once' ? operation.operation : operation)
+    }
+    case 'transact':
+      return workAction(call.checks, call.writes)
+    case 'scan':
+      return rangeAction(call.kind, call.scan)
+    case 'watch':
+      return pollAction(call.query)
+    case 'lock-view':
+      return lockAction(call.kind, 'read', [call])
+    case 'await-grant':
+      return lockAction(call.kind, 'other', [call])
+    case 'forward':
+      return NODES_ONLY
+    default:
+      return KEYLESS_ACTIONS[call.kind]
+  }
+}
+
+const KEYLESS_ACTIONS = {
+  map: { call: 'map', category: 'other', needs: [] },
+  basis: { call: 'basis', category: 'other', needs: [] },
+  position: { call: 'position', category: 'other', needs: [] },
+  // Transaction ids are private to each user, so a user can name only their own transactions.
+  outcome: { call: 'outcome', category: 'other', needs: [] },
+  prospect: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
+  policy: { call: 'read users', category: 'read', needs: ADMIN },
+  // The leader checks each key that a Redis command touches, with `checkPrincipal`.
+  evaluate: { call: 'evaluate', category: 'read', needs: [] },
+  'await-keys': NODES_ONLY,
+  clients: { call: 'auth status', category: 'other', needs: ADMIN }
+} as const satisfies Record<string, Action>
+
+/** Both branches are checked, because a refusal must not depend on the data. */
+export function transactionAction(request: TransactionRequest): Action {
+  return workAction(request.if, [...request.steps, ...request.otherwise])
+}
+
+export function fencedAction({ fence, operation }: FencedChange): Action {
+  // A write that the fence rejects reports the revision of the key.
+  const read = { type: 'get', key: operation.key } as const
+  return { ...workAction([fence], [operation, read]), call: operation.type }
+}
+
+export function deleteRangeAction(span: KeySpan): Action {
+  const needs = (['write', 'read'] as const).map((permission) => ({ permission, span }))
+  return { call: 'delete', category: 'write', needs }
+}
+
+export function rangeAction(call: string, span: KeySpan): Action {
+  return { call, category: 'read', needs: [{ permission: 'read', span }] }
+}
+
+/**
+ * A transaction takes a shared pessimistic lock to read a key, and an exclusive one to write it.
+ */
+export function acquireAction({
+  key,
+  guard,
+  shared
+}: LockName & { readonly shared: boolean }): Action {
+  if (!guard) return lockAction('acquire', 'write', [{ key, guard }])
+  const permission = shared ? 'read' : 'write'
+  return { call: 'transaction', category: 'other', needs: [{ permission, key }] }
+}
+
+function actionOfCommand(operation: Operation): Action {
+  switch (operation.type) {
+    case 'put':
+    case 'delete':
+    case 'increment':
+    case 'touch':
+      return { call: operation.type, category: 'write', needs: stepNeeds(operation) }
+    case 'transact': {
+      const { parts, idempotent } = operation
+      if (idempotent !== undefined) return NODES_ONLY
+      return workAction(
+        parts.flatMap(({ checks }) => checks),
+        parts.flatMap(({ writes }) => writes)
+      )
+    }
+    case 'acquire':
+      return acquireAction(operation)
+    case 'renew':
+      return lockAction(operation.type, 'other', operation.entries)
+    case 'release':
+    case 'leave':
+      return lockAction(operation.type, operation.guard ? 'other' : 'write', [operation])
+    case 'evaluate':
+      return { ...KEYLESS_ACTIONS.evaluate, category: 'write' }
+    case 'change-cluster':
+      return changeAction(operation.change)
+    // With an idempotency key of its own choice, a client could read another user's response.
+    case 'claim':
+    case 'once':
+    case 'tick':
+    case 'register-node':
+    case 'create':
+    case 'prepare':
+    case 'decide':
+    case 'decline':
+    case 'commit':
+    case 'abort':
+    case 'resolve':
+    case 'forget':
+    case 'expire':
+    case 'sweep':
+
+    case 'store-batch':
+    case 'sweep-pages':
+      return NODES_ONLY
+    default:
+      return unreachable(operation)
+  }
+}
+
+/** A poll without positions returns no changes. It only tests whether the node responds. */
+function pollAction(query: Uint8Array): Action {
+  const { span, positions } = decodeWatchQuery(query)
+  return positions.length === 0
+    ? { call: 'watch', category: 'other', needs: [] }
+    : rangeAction('watch', span)
+}
+
+function getAction(key: Uint8Array): Action {
+  return { call: 'get', category: 'read', needs: [{ permission: 'read', key }] }
+}
+
+function lockAction(
+  call: string,
+  category: Action['category'],
+  locks: readonly LockName[]
+): Action {
+  return { call, category, needs: locks.map(lockNeed) }
+}
+
+function lockNeed({ key, guard }: LockName): Need {
+  return { permission: guard ? 'read or write' : 'lock', key }
+}
+
+function workAction(
+  checks: readonly Check[],
+  steps: readonly (DataOperation | TransactionStep)[]
+): Action {
+  const needs = checks.map(checkNeed)
+  for (const step of steps) needs.push(...stepNeeds(step))
+  const category = steps.some(({ type }) => type !== 'get') ? 'write' : 'read'
+  return { call: 'transaction', category: needs.length === 0 ? 'other' : category, needs }
+}
+
+function checkNeed(check: Check): Need {
+  switch (check.type) {
+    case 'revision':
+    case 'exists':
+    case 'value':
+      return { permission: 'read', key: check.key }
+    case 'lock':
+      return lockNeed(check)
+    default:
+      return unreachable(check)
+  }
+}
+
+/** A write also needs `read` if its result reveals the value or the revision that the key had. */
+function stepNeeds(step: DataOperation | TransactionStep): readonly Need[] {
+  const read = { permission: 'read', key: step.key } as const
+  const write = { permission: 'write', key: step.key } as const
+  // A put that names a set of pages could take over the pages of another key.
+  if ('paged' in step && step.paged !== undefined) return [write, ...ADMIN]
+  switch (step.type) {
+    case 'get':
+      return [read]
+    case 'increment':
+      return [write, read]
+    case 'put':
+    case 'delete':
+    case 'touch':
+      return 'ifRevision' in step && step.ifRevision !== undefined ? [write, read] : [write]
+    default:
+      return unreachable(step)
+  }
+}
+
+function changeAction(change: ClusterChange): Action {
+  if (!isOperatorChange(change)) return NODES_ONLY
+  if (change.type !== 'policy') {
+    const { type, ...details } = change
+    return { call: `cluster ${type}`, category: 'change', needs: ADMIN, details }
+  }
+  const decoded = decodePolicyChange(change.change)
+  if (decoded.type === 'listen') return NODES_ONLY
+  return { call: decoded.type, category: 'change', needs: ADMIN, details: detailsOf(decoded) }
+}
+
+/** Names each field explicitly, so that no hash or key can reach the audit log. */
+function detailsOf(change: PolicyChange): Readonly<Record<string, unknown>> {
+  switch (change.type) {
+    case 'role add':
+    case 'role set':
+      return { ...change.role }
+    case 'user add':
+      return { name: change.user.name, roles: change.user.roles }
+    case 'user set':
+      return { name: change.name, roles: change.roles }
+    case 'user token':
+    case 'user remove':
+    case 'role remove':
+      return { name: change.name }
+    case 'user import': {
+      const { users, roles } = change.policy
+      return { users: users.map(({ name }) => name), roles: roles.map(({ name }) => name) }
+    }
+    default:
+      return {}
+  }
+}

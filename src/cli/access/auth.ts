@@ -1,0 +1,87 @@
+import { fetchClientReport, fetchFullMap } from '../../auth/administration.ts'
+import type { TokenlessClient } from '../../protocol/access/client-report.ts'
+import { policyOf } from '../../protocol/access/policy.ts'
+import type { NodeId } from '../../protocol/ids.ts'
+import { withRouter } from '../connection.ts'
+import type { CommandResult, Invocation } from '../result.ts'
+import { formatTable } from '../table.ts'
+import { formatRoundedDuration } from '../units.ts'
+import { applyChange, doneWith, hostAndPort, membersOf } from './changes.ts'
+
+interface NodeStatus {
+  readonly id: NodeId
+  /** Whether the node enforces the latest users and roles. */
+  readonly state: 'current' | 'behind' | 'unreachable'
+  readonly addresses: readonly string[]
+  readonly withoutToken: readonly TokenlessClient[]
+}
+
+const SHORT_ID_LENGTH = 8
+
+export async function enable(invocation: Invocation): Promise<CommandResult> {
+  await applyChange(invocation, () => ({ type: 'auth enable', now: Date.now() }))
+  return doneWith({ enabled: true }, stateText(true))
+}
+
+export async function disable(invocation: Invocation): Promise<CommandResult> {
+  await applyChange(invocation, () => ({ type: 'auth disable' }))
+  return doneWith({ enabled: false }, stateText(false))
+}
+
+export function status({ connection, signal }: Invocation): Promise<CommandResult> {
+  return withRouter(connection, signal, async (router) => {
+    const map = await fetchFullMap(router, connection.timeoutMs)
+    const { isEnabled, users, roles, listeners } = policyOf(map)
+    const statusOf = async (id: NodeId): Promise<NodeStatus> => {
+      const report = await fetchClientReport(router, id, connection.timeoutMs)
+      const addresses = listeners.find(({ node }) => node === id)?.addresses.map(hostAndPort) ?? []
+      if ('code' in report) return { id, state: 'unreachable', addresses, withoutToken: [] }
+      const state = report.epoch < map.epoch ? 'behind' : 'current'
+      return { id, state, addresses, withoutToken: report.clients }
+    }
+    const nodes = await Promise.all(membersOf(map).map(({ id }) => statusOf(id)))
+    return doneWith(
+      { enabled: isEnabled, users: users.length, roles: roles.length, nodes },
+      [stateText(isEnabled), nodeTable(nodes), clientTable(nodes)].join('\n\n')
+    )
+  })
+}
+
+const stateText = (isEnabled: boolean): string =>
+  isEnabled
+    ? 'authentication is enabled: every caller needs a token'
+    : 'authentication is disabled: callers need no token'
+
+function nodeTable(nodes: readonly NodeStatus[]): string {
+  return formatTable(
+    [
+      { header: 'NODE', cell: ({ id }) => id.slice(-SHORT_ID_LENGTH) },
+      { header: 'STATE', cell: ({ state }) => state },
+      { header: 'CLIENT ADDRESS', cell: ({ addresses }) => addresses.join('\n') }
+    ],
+    nodes
+  )
+}
+
+function clientTable(nodes: readonly NodeStatus[]): string {
+  const rows = nodes.flatMap(({ id, withoutToken }) =>
+    withoutToken.map((client) => ({ id, ...client }))
+  )
+  if (rows.length === 0) return 'the reachable nodes have seen no callers without a token'
+  const table = formatTable(
+    [
+      { header: 'ADDRESS', cell: ({ address }) => address },
+      { header: 'USES', cell: ({ via }) => (via === 'client' ? 'cluster-key' : via) },
+      { header: 'NODE', cell: ({ id }) => id.slice(-SHORT_ID_LENGTH) },
+      {
+        header: 'LAST SEEN',
+        cell: ({ connections, idleMs }) =>
+          connections > 0
+            ? `now (${connections} connected)`
+            : `${formatRoundedDuration(idleMs)} ago`
+      }
+    ],
+    rows
+  )
+  return `callers without a token:\n${table}`
+}

@@ -1,0 +1,97 @@
+import { setTimeout as delay } from 'node:timers/promises'
+import { changePolicy, fetchClientReport, fetchFullMap } from '../../auth/administration.ts'
+import { isName, NAME_RULE, type Policy, policyOf } from '../../protocol/access/policy.ts'
+import type { PolicyChange } from '../../protocol/access/policy-change.ts'
+import type { ClusterMap, NodeRecord } from '../../protocol/cluster-map.ts'
+import { isDenial, KeyMeshError } from '../../protocol/errors.ts'
+import type { NodeId } from '../../protocol/ids.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import { withRouter } from '../connection.ts'
+import { printMessage } from '../output.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+
+/** How long a command waits until the nodes enforce its change. */
+const SPREAD_MS_MAX = 3_000
+const POLL_MS = 50
+
+export function checkName(name: string | undefined, source = 'NAME'): string {
+  // The name is not quoted in the message, because it could be a misplaced token.
+  if (name === undefined || !isName(name))
+    throw new InvalidOptions(`${source}: must have ${NAME_RULE}`)
+  return name
+}
+
+export async function fetchPolicy({ connection, signal }: Invocation): Promise<Policy> {
+  return policyOf(
+    await withRouter(connection, signal, (router) => fetchFullMap(router, connection.timeoutMs))
+  )
+}
+
+/**
+ * Applies a change, and waits until the nodes enforce it. Returns the new policy, or the previous
+ * one if the new one cannot be read, as when admins replace their own token.
+ */
+export function applyChange(
+  { connection, signal }: Invocation,
+  changeOf: (policy: Policy) => PolicyChange
+): Promise<Policy> {
+  const { timeoutMs, isQuiet } = connection
+  return withRouter(connection, signal, async (router) => {
+    let map = await fetchFullMap(router, timeoutMs)
+    const change = changeOf(policyOf(map))
+    signal.throwIfAborted()
+    await changePolicy(router, change, timeoutMs)
+    const deadline = performance.now() + SPREAD_MS_MAX
+    try {
+      for (;;) {
+        map = await fetchFullMap(router, timeoutMs)
+        const { behind, silent } = await nodesWithout(router, map)
+        if (behind.length === 0 || performance.now() > deadline) {
+          if (!isQuiet) for (const node of [...behind, ...silent]) printMessage(notConfirmed(node))
+          break
+        }
+        await delay(POLL_MS)
+      }
+    } catch (error) {
+      // The change is committed, so the command must succeed: its output may be a new token.
+      if (!(error instanceof KeyMeshError)) throw error
+      if (!isQuiet && !isDenial(error))
+        printMessage(`the change is stored, but not confirmed by the nodes: ${error.message}`)
+    }
+    return policyOf(map)
+  })
+}
+
+const notConfirmed = (node: NodeId): string =>
+  `node ${node} has not confirmed the change, or has no client address; see "keymesh auth status"`
+
+/** Finds the nodes that do not serve tokens under `map` yet, and those that do not respond. */
+async function nodesWithout(
+  router: RequestRouter,
+  map: ClusterMap
+): Promise<Record<'behind' | 'silent', NodeId[]>> {
+  const { users, listeners } = policyOf(map)
+  const nodes = { behind: [] as NodeId[], silent: [] as NodeId[] }
+  const check = async ({ id }: NodeRecord): Promise<void> => {
+    const report = await fetchClientReport(router, id, SPREAD_MS_MAX)
+    const listens = users.length === 0 || listeners.some(({ node }) => node === id)
+    if ('code' in report) {
+      // A node that now denies this client's request has received the change.
+      if (!isDenial(report)) nodes.silent.push(id)
+    } else if (report.epoch < map.epoch || !listens) nodes.behind.push(id)
+  }
+  await Promise.all(membersOf(map).map(check))
+  return nodes
+}
+
+export const membersOf = ({ nodes }: ClusterMap): readonly NodeRecord[] =>
+  nodes.filter(({ state }) => state !== 'removed')
+
+/** Shortens a multiaddr to the HOST:PORT form that `--seed` also accepts. */
+export const hostAndPort = (address: string): string =>
+  address.replace(/^\/(?:ip4|dns[46]?)\/([^/]+)\/tcp\/(\d+)$/, '$1:$2')
+
+export function doneWith(json: unknown, plain: string): CommandResult {
+  return { json: () => json, plain: () => plain, exitCode: EXIT.done }
+}

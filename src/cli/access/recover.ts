@@ -1,0 +1,65 @@
+import { readFileSync } from 'node:fs'
+import path from 'node:path'
+import { publicKeyOf } from '../../auth/cryptography.ts'
+import { formatToken, recoverySecretOf } from '../../auth/token.ts'
+import { errorMessage } from '../../platform/errors.ts'
+import { EMPTY_POLICY, type Policy, policyOf, type Role } from '../../protocol/access/policy.ts'
+import { readMap } from '../../server/data/identity.ts'
+import { NODE_DEFAULTS } from '../../server/limits.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import type { CommandResult, Invocation } from '../result.ts'
+import { issueToken } from './users.ts'
+
+export function recover(invocation: Invocation): Promise<CommandResult> {
+  const data = (invocation.values.get('data') as string | undefined) ?? NODE_DEFAULTS.data
+  const connection = { ...invocation.connection, ...credentialsIn(data) }
+  return issueToken({ ...invocation, connection }, ({ name, token }, policy) => {
+    const role = adminRoleOf(policy)
+    const users = [{ name, roles: [role.name], token }]
+    return { type: 'user import', policy: { ...EMPTY_POLICY, roles: [role], users } }
+  })
+}
+
+/** Only reads from the data directory, so the node may be running. */
+function credentialsIn(data: string): {
+  readonly token: string
+  readonly seeds: readonly string[]
+} {
+  const { nodeKey, policy } = readDataDirectory(data)
+  const [identityKey] = policy.identityKeys
+  const seeds = policy.listeners.flatMap(({ addresses }) => addresses)
+  if (identityKey === undefined || seeds.length === 0) {
+    throw new InvalidOptions(
+      `data: the node in ${data} knows no users, so its cluster needs no token`
+    )
+  }
+  const token = formatToken({
+    identity: publicKeyOf(identityKey),
+    secret: recoverySecretOf(nodeKey)
+  })
+  return { token, seeds }
+}
+
+function readDataDirectory(data: string): {
+  readonly nodeKey: Uint8Array
+  readonly policy: Policy
+} {
+  const read = (name: string): Uint8Array => readFileSync(path.join(data, 'log', name))
+  try {
+    const nodeKey = readFileSync(path.join(data, 'node.key'))
+    const map = readMap({ size: (name) => read(name).length, read })
+    return { nodeKey, policy: policyOf(map ?? {}) }
+  } catch (cause) {
+    const advice = 'give the data directory of a node, and run this command as its owner'
+    throw new InvalidOptions(`data: ${errorMessage(cause)}; ${advice}`, { cause })
+  }
+}
+
+/** While authentication is enabled, there always is such a role. */
+function adminRoleOf({ roles }: Policy): Role {
+  const role = roles.find(({ admin }) => admin)
+  if (role !== undefined) return role
+  throw new InvalidOptions(
+    'there is no admin role, and no token is needed to run "keymesh role add admin --admin"'
+  )
+}

@@ -1,0 +1,95 @@
+import { jsonBytes } from '../../http/json-bytes.ts'
+import { KEY_PERMISSIONS, type KeyPermission, type Role } from '../../protocol/access/policy.ts'
+import { utf8 } from '../../protocol/bytes.ts'
+import { KEY_BYTES_MAX } from '../../protocol/limits.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import { printMessage } from '../output.ts'
+import type { CommandResult, Invocation } from '../result.ts'
+import { formatBytes, formatTable } from '../table.ts'
+import { applyChange, checkName, doneWith, fetchPolicy } from './changes.ts'
+
+export async function put(
+  type: 'role add' | 'role set',
+  invocation: Invocation
+): Promise<CommandResult> {
+  const { args, values } = invocation
+  const role = {
+    name: checkName(args[0]),
+    read: prefixesOf('read', invocation),
+    write: prefixesOf('write', invocation),
+    lock: prefixesOf('lock', invocation),
+    monitor: values.get('monitor') === true,
+    admin: values.get('admin') === true
+  }
+  if (permissionsOf(role).length === 0) {
+    throw new InvalidOptions(
+      'the role has no permission; give --read, --write, --lock, --monitor or --admin'
+    )
+  }
+  await applyChange(invocation, () => ({ type, role }))
+  return doneWith(jsonRole(role), `role ${role.name}: ${permissionsOf(role).join(', ')}`)
+}
+
+export async function remove(invocation: Invocation): Promise<CommandResult> {
+  const name = checkName(invocation.args[0])
+  await applyChange(invocation, () => ({ type: 'role remove', name }))
+  return doneWith({ name, removed: true }, `removed role ${name}`)
+}
+
+export async function list(invocation: Invocation): Promise<CommandResult> {
+  const { roles } = await fetchPolicy(invocation)
+  const table = formatTable<Role>(
+    [
+      { header: 'ROLE', cell: ({ name }) => name },
+      { header: 'PERMISSIONS', cell: (role) => permissionsOf(role).join('\n') }
+    ],
+    roles
+  )
+  return doneWith({ roles: roles.map(jsonRole) }, table)
+}
+
+function prefixesOf(
+  permission: KeyPermission,
+  { values, connection }: Invocation
+): readonly Uint8Array[] {
+  const texts = (values.get(permission) ?? []) as readonly string[]
+  return [...new Set(texts)].map((text) => {
+    const source = `--${permission}`
+    // Without this check, `--read $UNSET --admin` would grant a prefix and swallow the flag.
+    if (/^--(read|write|lock|monitor|admin)$/.test(text))
+      throw new InvalidOptions(`${source}: the prefix is missing; use '' for all keys`)
+    const prefix = values.get('base64url') === true ? decodePrefix(source, text) : utf8(text)
+    if (prefix.length > KEY_BYTES_MAX) {
+      throw new InvalidOptions(
+        `${source}: the prefix has ${prefix.length} bytes; the maximum is ${KEY_BYTES_MAX}`
+      )
+    }
+    if (/\*$|,/.test(text) && !connection.isQuiet) {
+      printMessage(
+        `${source} ${text}: * and commas are part of the prefix; give each prefix its own ${source}`
+      )
+    }
+    return prefix
+  })
+}
+
+function decodePrefix(source: string, text: string): Uint8Array {
+  const prefix = Buffer.from(text, 'base64url')
+  if (prefix.toString('base64url') === text) return prefix
+  throw new InvalidOptions(`${source}: ${JSON.stringify(text)} is not unpadded base64url`)
+}
+
+function permissionsOf(role: Role): readonly string[] {
+  const onKeys = KEY_PERMISSIONS.flatMap((permission) =>
+    role[permission].map((prefix) => `${permission} ${formatBytes(prefix) || '(all keys)'}`)
+  )
+  return [...onKeys, ...(['monitor', 'admin'] as const).filter((permission) => role[permission])]
+}
+
+function jsonRole(role: Role): object {
+  const prefixes = KEY_PERMISSIONS.map((permission) => [
+    permission,
+    role[permission].map(jsonBytes)
+  ])
+  return { ...role, ...Object.fromEntries(prefixes) }
+}

@@ -1,0 +1,55 @@
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
+import type { Caller } from '../../auth/caller.ts'
+import { hex } from '../../protocol/ids.ts'
+import type { Backend } from '../backend.ts'
+
+/** An authenticated caller, and the backend that checks its permissions. */
+export interface Login {
+  readonly authorization: string
+  readonly caller: Caller
+  readonly backend: Backend
+}
+
+const LOGIN = Symbol('login')
+
+type AuthenticatedRequest = IncomingMessage & { [LOGIN]?: Login }
+
+export const loginOf = (request: AuthenticatedRequest): Login | undefined => request[LOGIN]
+
+export function setLogin(request: AuthenticatedRequest, login: Login): void {
+  request[LOGIN] = login
+}
+
+/** Gives each user their own idempotency keys. No header can contain the leading NUL. */
+export function scopedIdempotencyKey(request: IncomingMessage, key: string): string {
+  const scoped = loginOf(request)?.caller.scoped('idempotency', key)
+  return scoped === undefined ? key : `\0${hex(scoped)}`
+}
+
+/** With Basic, the token is the password, or the user name if there is no password. */
+export function tokenIn(authorization: string): string {
+  const [, scheme = '', value = ''] = /^(Bearer|Basic) +([^ ]+) *$/i.exec(authorization) ?? []
+  if (scheme.toLowerCase() !== 'basic') return value
+  const [user = '', ...password] = Buffer.from(value, 'base64').toString().split(':')
+  return password.join(':') || user
+}
+
+/** Browsers remember Basic credentials, and add them to requests that other sites trigger. */
+export function isCrossSiteBasic(headers: IncomingHttpHeaders): boolean {
+  const { authorization = '', origin, host, 'sec-fetch-site': site } = headers
+  const isCrossSite =
+    site === undefined
+      ? origin !== undefined && URL.parse(origin)?.host !== host
+      : site !== 'same-origin' && site !== 'none'
+  return isCrossSite && /^Basic /i.test(authorization)
+}
+
+/**
+ * Compares in constant time, because a proxy sends the requests of many users on one connection.
+ */
+export function isSameHeader(received: string, known: string): boolean {
+  let difference = received.length ^ known.length
+  for (let i = 0; i < received.length; i++)
+    difference |= received.charCodeAt(i) ^ known.charCodeAt(i)
+  return difference === 0
+}

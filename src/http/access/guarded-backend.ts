@@ -1,0 +1,179 @@
+import { outcomeOfResult } from '../../auth/audit-log.ts'
+import type { Caller } from '../../auth/caller.ts'
+import type { Action } from '../../auth/permissions.ts'
+import {
+  acquireAction,
+  actionOfCall,
+  fencedAction,
+  rangeAction,
+  transactionAction
+} from '../../auth/rules.ts'
+import type { FencedOutcome } from '../../operations/fenced-write.ts'
+import type { LockOutcome } from '../../operations/lock-renewal.ts'
+import type { TransactionOutcome } from '../../operations/transaction-steps.ts'
+import type { OpenWatch } from '../../operations/watcher.ts'
+import type { Cancel } from '../../platform/clock.ts'
+import type { Failure } from '../../protocol/errors.ts'
+import { hex } from '../../protocol/ids.ts'
+import type { TransactionRef } from '../../protocol/transaction.ts'
+import type { CallOperation, CallOutcome } from '../../routing/types.ts'
+import type { Backend, OperationOptions } from '../backend.ts'
+
+type Outcome = CallOutcome | TransactionOutcome | LockOutcome | FencedOutcome
+
+interface Refusal {
+  readonly ok: false
+  readonly failure: Failure
+}
+
+/**
+ * Returns a backend that does only what `caller` may do. Every member is listed, so that a new
+ * method of Backend does not compile until it is checked or passed on here.
+ */
+export function guardBackend(backend: Backend, caller: Caller): Backend {
+  const run = runnerFor(caller)
+  return {
+    call: (call, options, done) => {
+      if (releasesIdempotencyLock(call)) return backend.call(call, options, done)
+      const own = call.kind === 'outcome' ? { ...call, of: toggleMask(caller, call.of) } : call
+      return run<CallOutcome>(
+        actionOfCall(call),
+        options,
+        (finish) => backend.call(own, options, finish),
+        done
+      )
+    },
+    transact: (request, options, done) =>
+      run<TransactionOutcome>(
+        transactionAction(request),
+        options,
+        (finish) => backend.transact(request, options, finish),
+        (outcome) => {
+          const id = 'id' in outcome ? outcome.id : undefined
+          done({ ...outcome, id: id && toggleMask(caller, id) })
+        }
+      ),
+    lock: (spec, options, done) => {
+      const start = (finish: typeof done) => backend.lock(spec, options, finish)
+      return spec.guard ? start(done) : run(acquireAction(spec), options, start, done)
+    },
+    writeFenced: (change, options, done) =>
+      run<FencedOutcome>(
+        fencedAction(change),
+        options,
+        (finish) => backend.writeFenced(change, options, finish),
+        done
+      ),
+    watch: (spec, onUpdate, trace = '') => {
+      const watch = backend.watch(spec, onUpdate)
+      const action = rangeAction('watch', spec.span)
+      return watch && guardWatch(watch, caller, { action, trace }, onUpdate)
+    },
+    ...uncheckedMethodsOf(backend)
+  }
+}
+
+/** These methods reach no keys. HttpAccess checks the endpoints that show their results. */
+function uncheckedMethodsOf(backend: Backend) {
+  return {
+    onStopping: () => backend.onStopping(),
+    isShedding: () => backend.isShedding(),
+    shedMs: (kind, key) => backend.shedMs(kind, key),
+    view: () => backend.view(),
+    map: () => backend.map(),
+    updateMap: (map) => backend.updateMap(map),
+    clusterId: () => backend.clusterId(),
+    time: () => backend.time(),
+    notReadyReasons: () => backend.notReadyReasons(),
+    isReachable: (node) => backend.isReachable(node),
+    metrics: () => backend.metrics()
+  } satisfies Partial<Backend>
+}
+
+/** The returned function checks an operation, audits it, and cancels it if the right to it ends. */
+function runnerFor(caller: Caller) {
+  return <O extends Outcome>(
+    action: Action,
+    { trace }: OperationOptions,
+    start: (finish: (outcome: O) => void) => Cancel,
+    done: (outcome: O | Refusal) => void
+  ): Cancel => {
+    let refusal = caller.authorize(action, trace)
+    if (refusal !== undefined) {
+      done({ ok: false, failure: refusal })
+      return () => {}
+    }
+    const onRevoked = (revoked: Failure): void => {
+      refusal = revoked
+      cancel()
+    }
+    const stopChecking = caller.onRevoked(action, onRevoked, trace)
+    const cancel = start((outcome) => {
+      stopChecking()
+      // A write that may have been applied keeps its outcome, because a refusal would deny that.
+      if (refusal !== undefined && !outcome.ok && outcome.failure.outcome === 'not_applied') {
+        done({ ok: false, failure: refusal })
+        return
+      }
+      if (caller.isAudited(action)) caller.record(action, auditOutcomeOf(outcome), trace)
+      done(outcome)
+    })
+    return cancel
+  }
+}
+
+function auditOutcomeOf(outcome: Outcome): string {
+  if (!outcome.ok) return outcome.failure.code
+  if ('committed' in outcome && !outcome.committed) return 'conflict'
+  return 'result' in outcome ? outcomeOfResult(outcome.result) : 'ok'
+}
+
+function guardWatch(
+  watch: OpenWatch,
+  caller: Caller,
+  { action, trace }: { readonly action: Action; readonly trace: string },
+  onUpdate: () => void
+): OpenWatch {
+  let refusal: Failure | undefined
+  let stopChecking: Cancel = () => {}
+  const onRevoked = (revoked: Failure): void => {
+    refusal = revoked
+    watch.close()
+    onUpdate()
+  }
+  return {
+    start: () => {
+      refusal = caller.authorize(action, trace)
+      if (refusal !== undefined) return
+      caller.record(action, 'ok', trace)
+      stopChecking = caller.onRevoked(action, onRevoked, trace)
+      watch.start()
+    },
+    take: () => (refusal === undefined ? watch.take() : undefined),
+    get failure() {
+      return refusal ?? watch.failure
+    },
+    close: () => {
+      stopChecking()
+      watch.close()
+    }
+  }
+}
+
+/**
+ * A route takes a `guard` lock only on the caller's own idempotency key, which needs no permission.
+ */
+function releasesIdempotencyLock(call: CallOperation): boolean {
+  return call.kind === 'lock' && call.operation.type === 'release' && call.operation.guard
+}
+
+/**
+ * Converts between a transaction's real id and the id that the user sees. All HTTP callers of a
+ * node share one session, so real ids would let a user count up to the transactions of others.
+ */
+function toggleMask(caller: Caller, id: TransactionRef): TransactionRef {
+  const mask = caller.scoped('transaction', id.seq, id.anchor)
+  if (mask === undefined) return id
+  const session = Buffer.from(id.session, 'hex').map((byte, i) => byte ^ (mask[i] as number))
+  return { ...id, session: hex(session) }
+}

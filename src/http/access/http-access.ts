@@ -1,0 +1,191 @@
+import type { IncomingHttpHeaders } from 'node:http'
+import type { Socket } from 'node:net'
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { AccessControl } from '../../auth/access-control.ts'
+import type { Origin } from '../../auth/audit-log.ts'
+import type { Caller } from '../../auth/caller.ts'
+import type { Action } from '../../auth/permissions.ts'
+import { TOKEN_PREFIX } from '../../auth/token.ts'
+import { type Failure, failure } from '../../protocol/errors.ts'
+import type { EndpointName } from '../api/table.ts'
+import { type Backend, NO_MAP } from '../backend.ts'
+import { endpointOf } from '../request.ts'
+import { type AccessCheck, createAccessCheck } from '../request-checks.ts'
+import { failureResponse, send, sendError } from '../response.ts'
+import { ensureTrace } from '../tracing.ts'
+import {
+  isCrossSiteBasic,
+  isSameHeader,
+  type Login,
+  loginOf,
+  setLogin,
+  tokenIn
+} from './credentials.ts'
+import { guardBackend } from './guarded-backend.ts'
+
+export type BackendOf = (request: FastifyRequest) => Backend
+
+/** With `user`, every caller passes, and the guarded backend checks the keys. */
+const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
+  get: 'user',
+  put: 'user',
+  delete: 'user',
+  increment: 'user',
+  touch: 'user',
+  scan: 'user',
+  deleteRange: 'user',
+  watch: 'user',
+  txn: 'user',
+  txnState: 'user',
+  lock: 'user',
+  keepLock: 'user',
+  unlock: 'user',
+  lockState: 'user',
+  openapi: 'user',
+  livez: 'user',
+  healthz: 'user',
+  readyz: 'user',
+  cluster: 'monitor',
+  metrics: 'monitor',
+  setCluster: 'admin',
+  upgradeCluster: 'admin',
+  drain: 'admin',
+  undrain: 'admin',
+  removeNode: 'admin'
+}
+
+const CROSS_SITE = failure(
+  'forbidden',
+  'a cross-site request must send its token as Bearer, not as Basic'
+)
+
+/**
+ * Authenticates HTTP requests, and gives each one the backend of its caller. Without users and
+ * audit log, only the HTTP token or the origin is checked.
+ */
+export class HttpAccess {
+  readonly #backend: () => Backend
+  readonly #checkWithoutUsers: AccessCheck
+  readonly #hasHttpToken: boolean
+  /** The last login with a token on each connection. */
+  readonly #logins = new WeakMap<Socket, Login>()
+
+  constructor(backend: () => Backend, listenHost: string, httpToken: string | undefined) {
+    this.#backend = backend
+    this.#checkWithoutUsers = createAccessCheck(listenHost, httpToken)
+    this.#hasHttpToken = httpToken !== undefined
+  }
+
+  /** Returns the caller's backend for key operations, or undefined if the request needs `admit`. */
+  known(socket: Socket, headers: IncomingHttpHeaders, url: string): Backend | undefined {
+    const backend = this.#backend()
+    if (backend.access?.isActive !== true) {
+      return this.#checkWithoutUsers(headers, url) === undefined ? backend : undefined
+    }
+    // An audited request needs the request id that `admit` assigns.
+    if (backend.access.audit !== undefined || isCrossSiteBasic(headers)) return undefined
+    return this.#validLogin(socket, headers.authorization ?? '')?.backend
+  }
+
+  /** Calls `next`, or sends the refusal. */
+  admit(request: FastifyRequest, reply: FastifyReply, next: () => void): void {
+    const { access } = this.#backend()
+    const done = (refusal: Failure | undefined): void => {
+      if (refusal === undefined) next()
+      else if (refusal.code === 'unauthenticated' && access?.isEnabled)
+        sendChallenge(reply, refusal)
+      else sendError(reply, refusal)
+    }
+    const { headers, originalUrl } = request
+    const hasNoMap = access === undefined || access.epoch === 0
+    if (hasNoMap && tokenIn(headers.authorization ?? '').startsWith(TOKEN_PREFIX)) done(NO_MAP)
+    else if (access?.audit !== undefined)
+      this.#authenticate(access, request, ensureTrace(request, reply), done)
+    else if (access?.isActive && !hasNoMap) this.#authenticate(access, request, '', done)
+    else done(this.#checkWithoutUsers(headers, originalUrl))
+  }
+
+  /** The backend of a request that `admit` has passed. */
+  backendOf(request: FastifyRequest): Backend {
+    const login = loginOf(request.raw)
+    if (login !== undefined) return login.backend
+    const backend = this.#backend()
+    const { access } = backend
+    if (access === undefined || this.#hasHttpToken) return backend
+    // The request arrived before this node knew of users, but it must end if tokens are required.
+    const endpoint = endpointOf(request)
+    const mayNeedToken = access.isActive || endpoint === 'watch' || endpoint === 'lock'
+    return mayNeedToken ? guardBackend(backend, access.anonymous(originOf(request))) : backend
+  }
+
+  #authenticate(
+    access: AccessControl,
+    request: FastifyRequest,
+    requestId: string,
+    done: (refusal: Failure | undefined) => void
+  ): void {
+    const { headers, raw } = request
+    const { authorization = '' } = headers
+    const action = actionOf(endpointOf(request))
+    const finish = (
+      login: Login,
+      refusal = isCrossSiteBasic(headers) ? CROSS_SITE : undefined
+    ): void => {
+      setLogin(raw, login)
+      if (refusal !== undefined) login.caller.recordRefusal(action, refusal, requestId)
+      done(refusal ?? login.caller.authorize(action, requestId))
+    }
+    const known = this.#validLogin(raw.socket, authorization)
+    if (known !== undefined) {
+      finish(known)
+      return
+    }
+    const token = tokenIn(authorization)
+    const origin = originOf(request)
+    // A node that requires no token ignores other credentials, such as those of a proxy.
+    const isIgnored = !access.isEnabled && !this.#hasHttpToken && !token.startsWith(TOKEN_PREFIX)
+    if (token === '' || isIgnored) {
+      const refusal = access.isEnabled
+        ? undefined
+        : this.#checkWithoutUsers(headers, request.originalUrl)
+      if (refusal === undefined) access.onTokenlessUse(origin)
+      finish(this.#loginFor(access.anonymous(origin), ''), refusal)
+      return
+    }
+    access.login(token, { ...origin, requestId }, (result) => {
+      if (result.ok) {
+        const login = this.#loginFor(result.caller, authorization)
+        this.#logins.set(raw.socket, login)
+        finish(login)
+      } else done(result.failure)
+    })
+  }
+
+  #loginFor(caller: Caller, authorization: string): Login {
+    return { authorization, caller, backend: guardBackend(this.#backend(), caller) }
+  }
+
+  #validLogin(socket: Socket, authorization: string): Login | undefined {
+    const login = this.#logins.get(socket)
+    if (login === undefined || !isSameHeader(authorization, login.authorization)) return undefined
+    return login.caller.check([]) === undefined ? login : undefined
+  }
+}
+
+function actionOf(endpoint: EndpointName | undefined): Action {
+  const permission = endpoint === undefined ? 'user' : REQUIRED[endpoint]
+  const needs = permission === 'user' ? [] : [{ permission }]
+  return { call: endpoint ?? 'unknown', category: 'other', needs }
+}
+
+const originOf = ({ raw }: FastifyRequest): Origin => ({
+  address: raw.socket.remoteAddress ?? '',
+  via: 'http'
+})
+
+/** Offers Basic too, because some tools send credentials only after a challenge. */
+function sendChallenge(reply: FastifyReply, refusal: Failure): void {
+  const response = failureResponse(refusal)
+  response.headers['www-authenticate'] = 'Basic realm="KeyMesh", Bearer'
+  send(reply, response)
+}

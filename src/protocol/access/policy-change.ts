@@ -1,0 +1,130 @@
+import { unreachable } from '../../platform/assert.ts'
+import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
+import {
+  type ClientListener,
+  decodePolicy,
+  encodePolicy,
+  POLICY_BYTES_MAX,
+  type Policy,
+  type Role,
+  readList,
+  readListener,
+  readName,
+  readRole,
+  readSecret,
+  readToken,
+  readUser,
+  type StoredToken,
+  type User,
+  writeListener,
+  writeRole,
+  writeTexts,
+  writeToken,
+  writeUser
+} from './policy.ts'
+
+/** The types are also the names of the calls in the audit log. */
+export type PolicyChange =
+  | { readonly type: 'role add' | 'role set'; readonly role: Role }
+  | { readonly type: 'role remove' | 'user remove'; readonly name: string }
+  /** `identityKey` is random, and is used only if the cluster has no identity yet. */
+  | { readonly type: 'user add'; readonly user: User; readonly identityKey: Uint8Array }
+  | { readonly type: 'user set'; readonly name: string; readonly roles: readonly string[] }
+  | { readonly type: 'user token'; readonly name: string; readonly token: StoredToken }
+  /** Adds the users, roles and identity keys of `policy`, replacing those of the same name. */
+  | { readonly type: 'user import'; readonly policy: Policy }
+  /** `now` (Unix ms) decides whether the token of an admin has expired. */
+  | { readonly type: 'auth enable'; readonly now: number }
+  | { readonly type: 'auth disable' }
+  | { readonly type: 'listen'; readonly listener: ClientListener }
+
+/** These values are encoded as their index, so never reorder them. */
+const TYPES: readonly PolicyChange['type'][] = [
+  'role add',
+  'role set',
+  'role remove',
+  'user add',
+  'user set',
+  'user token',
+  'user remove',
+  'user import',
+  'auth enable',
+  'auth disable',
+  'listen'
+]
+
+/** Layout: type u8 · the fields in the order of their declaration. */
+export function encodePolicyChange(change: PolicyChange): Uint8Array {
+  const writer = new ByteWriter().u8(TYPES.indexOf(change.type))
+  switch (change.type) {
+    case 'role add':
+    case 'role set':
+      writeRole(writer, change.role)
+      break
+    case 'role remove':
+    case 'user remove':
+      writer.text(change.name)
+      break
+    case 'user add':
+      writeUser(writer, change.user)
+      writer.raw(change.identityKey)
+      break
+    case 'user set':
+      writeTexts(writer.text(change.name), change.roles)
+      break
+    case 'user token':
+      writeToken(writer.text(change.name), change.token)
+      break
+    case 'user import':
+      writer.bytes(encodePolicy(change.policy))
+      break
+    case 'auth enable':
+      writer.varint(change.now)
+      break
+    case 'auth disable':
+      break
+    case 'listen':
+      writeListener(writer, change.listener)
+      break
+    default:
+      unreachable(change)
+  }
+  return writer.finish()
+}
+
+/** Throws Malformed. */
+export function decodePolicyChange(bytes: Uint8Array): PolicyChange {
+  const reader = new ByteReader(bytes)
+  const type = TYPES[reader.u8()]
+  if (type === undefined) throw new Malformed('unknown change of users or roles')
+  const change = readFields(reader, type)
+  reader.end()
+  return change
+}
+
+function readFields(reader: ByteReader, type: PolicyChange['type']): PolicyChange {
+  switch (type) {
+    case 'role add':
+    case 'role set':
+      return { type, role: readRole(reader) }
+    case 'role remove':
+    case 'user remove':
+      return { type, name: readName(reader) }
+    case 'user add':
+      return { type, user: readUser(reader), identityKey: readSecret(reader) }
+    case 'user set':
+      return { type, name: readName(reader), roles: readList(reader, readName) }
+    case 'user token':
+      return { type, name: readName(reader), token: readToken(reader) }
+    case 'user import':
+      return { type, policy: decodePolicy(reader.bytes(POLICY_BYTES_MAX)) }
+    case 'auth enable':
+      return { type, now: reader.varint() }
+    case 'auth disable':
+      return { type }
+    case 'listen':
+      return { type, listener: readListener(reader) }
+    default:
+      return unreachable(type)
+  }
+}

@@ -1,0 +1,183 @@
+import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
+import { ADDRESS_BYTES_MAX, ADDRESSES_MAX, ID_BYTES_MAX } from '../cluster-map.ts'
+import type { NodeId } from '../ids.ts'
+import { KEY_BYTES_MAX } from '../limits.ts'
+
+export const KEY_PERMISSIONS = ['read', 'write', 'lock'] as const
+export type KeyPermission = (typeof KEY_PERMISSIONS)[number]
+
+/** `read`, `write` and `lock` are lists of key prefixes. */
+export interface Role extends Readonly<Record<KeyPermission, readonly Uint8Array[]>> {
+  readonly name: string
+  readonly monitor: boolean
+  /** Includes all other permissions. */
+  readonly admin: boolean
+}
+
+export interface StoredToken {
+  /** The SHA-256 of the token's secret. */
+  readonly hash: Uint8Array
+  /** Unix ms, or 0 if the token does not expire. */
+  readonly expiresAt: number
+}
+
+export interface User {
+  readonly name: string
+  readonly roles: readonly string[]
+  readonly token: StoredToken
+}
+
+/** The addresses at which a node accepts clients that have a token. */
+export interface ClientListener {
+  readonly node: NodeId
+  readonly addresses: readonly string[]
+  /** The SHA-256 of the secret that `keymesh auth recover` derives from the node's private key. */
+  readonly recoveryHash: Uint8Array
+}
+
+/** Who may do what. It is stored in the cluster map, but omitted from the maps of clients. */
+export interface Policy {
+  /** Whether callers without a token are refused. */
+  readonly isEnabled: boolean
+  /**
+   * The private Ed25519 keys with which nodes prove that they belong to the cluster. New tokens
+   * contain the public key of the first. The others came with restored users.
+   */
+  readonly identityKeys: readonly Uint8Array[]
+  readonly roles: readonly Role[]
+  readonly users: readonly User[]
+  readonly listeners: readonly ClientListener[]
+}
+
+export const EMPTY_POLICY: Policy = {
+  isEnabled: false,
+  identityKeys: [],
+  roles: [],
+  users: [],
+  listeners: []
+}
+
+/** The length of a token's secret, of its hash, and of an identity key. */
+export const SECRET_BYTES = 32
+export const POLICY_BYTES_MAX = 1024 * 1024
+export const IDENTITY_KEYS_MAX = 64
+export const NAME_RULE = '1 to 64 letters, digits and . _ @ + -, beginning with a letter or digit'
+
+const NAME = /^[A-Za-z0-9][A-Za-z0-9._@+-]{0,63}$/
+const VERSION = 1
+const MONITOR = 1
+const ADMIN = 2
+
+export const isName = (text: string): boolean => NAME.test(text)
+
+export const isExpired = ({ expiresAt }: StoredToken, now: number): boolean =>
+  expiresAt !== 0 && now >= expiresAt
+
+/** Layout: version u8 · isEnabled u8 · counted lists of identity keys, roles, users, listeners. */
+export function encodePolicy(policy: Policy): Uint8Array {
+  const writer = new ByteWriter(1024).u8(VERSION).u8(policy.isEnabled ? 1 : 0)
+  writeList(writer, policy.identityKeys, (to, key) => to.raw(key))
+  writeList(writer, policy.roles, writeRole)
+  writeList(writer, policy.users, writeUser)
+  writeList(writer, policy.listeners, writeListener)
+  return writer.finish()
+}
+
+/** Throws Malformed. */
+export function decodePolicy(bytes: Uint8Array): Policy {
+  const reader = new ByteReader(bytes)
+  if (reader.u8() !== VERSION) throw new Malformed('unknown version of the users and roles')
+  const policy = {
+    isEnabled: reader.boolean(),
+    identityKeys: readList(reader, readSecret, IDENTITY_KEYS_MAX),
+    roles: readList(reader, readRole),
+    users: readList(reader, readUser),
+    listeners: readList(reader, readListener)
+  }
+  reader.end()
+  return policy
+}
+
+/** Throws Malformed. */
+export function policyOf({ policy }: { readonly policy?: Uint8Array | undefined }): Policy {
+  return policy === undefined ? EMPTY_POLICY : decodePolicy(policy)
+}
+
+/** Layout: name · flags u8 · counted lists of read, write and lock prefixes. */
+export function writeRole(writer: ByteWriter, role: Role): void {
+  writer.text(role.name).u8((role.monitor ? MONITOR : 0) | (role.admin ? ADMIN : 0))
+  for (const permission of KEY_PERMISSIONS) {
+    writeList(writer, role[permission], (to, prefix) => to.bytes(prefix))
+  }
+}
+
+export function readRole(reader: ByteReader): Role {
+  const name = readName(reader)
+  const flags = reader.flags(MONITOR | ADMIN)
+  const prefixes = () => readList(reader, () => new Uint8Array(reader.bytes(KEY_BYTES_MAX)))
+  const keys = { read: prefixes(), write: prefixes(), lock: prefixes() }
+  return { name, ...keys, monitor: (flags & MONITOR) !== 0, admin: (flags & ADMIN) !== 0 }
+}
+
+/** Layout: name · counted role names · token. */
+export function writeUser(writer: ByteWriter, { name, roles, token }: User): void {
+  writeTexts(writer.text(name), roles)
+  writeToken(writer, token)
+}
+
+export function readUser(reader: ByteReader): User {
+  return { name: readName(reader), roles: readList(reader, readName), token: readToken(reader) }
+}
+
+/** Layout: hash 32 bytes · expiresAt varint. */
+export function writeToken(writer: ByteWriter, { hash, expiresAt }: StoredToken): void {
+  writer.raw(hash).varint(expiresAt)
+}
+
+export function readToken(reader: ByteReader): StoredToken {
+  return { hash: readSecret(reader), expiresAt: reader.varint() }
+}
+
+/** Layout: node · counted addresses · recoveryHash 32 bytes. */
+export function writeListener(writer: ByteWriter, listener: ClientListener): void {
+  writeTexts(writer.text(listener.node), listener.addresses)
+  writer.raw(listener.recoveryHash)
+}
+
+export function readListener(reader: ByteReader): ClientListener {
+  return {
+    node: reader.text(ID_BYTES_MAX),
+    addresses: readList(reader, () => reader.text(ADDRESS_BYTES_MAX), ADDRESSES_MAX),
+    recoveryHash: readSecret(reader)
+  }
+}
+
+export function readName(reader: ByteReader): string {
+  const name = reader.text()
+  if (!isName(name)) throw new Malformed(`a name must have ${NAME_RULE}`)
+  return name
+}
+
+export const readSecret = (reader: ByteReader): Uint8Array =>
+  new Uint8Array(reader.raw(SECRET_BYTES))
+
+export function writeTexts(writer: ByteWriter, texts: readonly string[]): void {
+  writeList(writer, texts, (to, text) => to.text(text))
+}
+
+export function writeList<T>(
+  writer: ByteWriter,
+  items: readonly T[],
+  write: (writer: ByteWriter, item: T) => void
+): void {
+  writer.varint(items.length)
+  for (const item of items) write(writer, item)
+}
+
+export function readList<T>(
+  reader: ByteReader,
+  read: (reader: ByteReader) => T,
+  max = reader.remaining
+): readonly T[] {
+  return Array.from({ length: reader.count(max) }, () => read(reader))
+}

@@ -1,0 +1,37 @@
+import type { AuditOutput } from '../../auth/audit-log.ts'
+import { sha256 } from '../../auth/cryptography.ts'
+import { recoverySecretOf } from '../../auth/token.ts'
+import { CLIENT_ADDRESS_KEY } from '../../auth/token-transport.ts'
+import { errorMessage } from '../../platform/errors.ts'
+import { nonBlockingWriter, RotatedFile } from '../../platform/log-output.ts'
+import { openLibp2p } from '../../transport/libp2p.ts'
+import { type CheckedOptions, InvalidOptions } from '../options.ts'
+import type { AccessDeps, ClientAddress } from '../ports.ts'
+
+/** Throws InvalidOptions if the audit log cannot be opened. */
+export function openAccess(options: CheckedOptions, privateKey: Uint8Array): AccessDeps {
+  const { clientListen: listen, clientAnnounce: announce, audit } = options
+  const clientAddress: ClientAddress = {
+    recoveryHash: sha256(recoverySecretOf(privateKey)),
+    open: (done) => {
+      const host = { privateKey, listen, announce, clusterKey: CLIENT_ADDRESS_KEY }
+      openLibp2p({ ...host, role: 'node', acceptsNodes: false }).then(done, (error) =>
+        done(errorMessage(error))
+      )
+    }
+  }
+  return {
+    clientAddress,
+    adminToken: options.httpToken,
+    audit: audit && { ...audit, output: openOutput(audit.target) }
+  }
+}
+
+function openOutput(target: string): AuditOutput {
+  if (target === 'stderr') return { write: nonBlockingWriter(2), close: () => {} }
+  try {
+    return new RotatedFile(target)
+  } catch (cause) {
+    throw new InvalidOptions(`audit: cannot open ${target}: ${errorMessage(cause)}`, { cause })
+  }
+}

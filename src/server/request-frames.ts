@@ -1,0 +1,193 @@
+import { probe } from '../platform/code-probe.ts'
+import { Malformed } from '../protocol/bytes.ts'
+import { decodeNodeRecord } from '../protocol/cluster-map.ts'
+import { isOperatorChange } from '../protocol/cluster-operation.ts'
+import { decodeCommand, isNodeOnlyType, operationTypeOf } from '../protocol/command.ts'
+import { downgradeBody, isOlderVersion, RELAYS_SINCE, requestSince } from '../protocol/formats.ts'
+import type { Frame } from '../protocol/frame.ts'
+import { type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
+import {
+  decodeCancel,
+  decodeRelay,
+  decodeRequest,
+  encodeReply,
+  type Reply,
+  type Request
+} from '../protocol/request.ts'
+import { type ReplyContent, rejected } from '../replication/commands.ts'
+import type { ReplicaHost } from '../replication/replica-host.ts'
+import type { Link, PeerId } from '../transport/transport.ts'
+import type { ClientLinks } from './access/client-links.ts'
+import type { Membership } from './cluster/membership.ts'
+import type { PeerLinks } from './cluster/peer-links.ts'
+import type { Versions } from './cluster/versions.ts'
+import { DuplicateFilter } from './duplicate-filter.ts'
+import { type Forwarder, RedirectTracker } from './forwarding.ts'
+import type { LocalTransport } from './local-client.ts'
+import { NODES_ONLY, type RequestHandler } from './request-handler.ts'
+
+/** The sender id for client requests that node `peer` forwards. */
+const clientsOf = (peer: NodeId): PeerId => `${peer}/clients`
+
+interface RequestFramesDeps {
+  readonly clientLinks: ClientLinks
+  readonly forwarder: Forwarder
+  readonly host: ReplicaHost
+  readonly localTransport: LocalTransport
+  readonly membership: Membership
+  readonly peerLinks: PeerLinks
+  readonly requestHandler: RequestHandler
+  readonly versions: Versions
+}
+
+/** Decodes requests, checks that their sender may make them, and encodes the replies. */
+export class RequestFrames {
+  readonly #node: RequestFramesDeps
+  readonly #duplicates = new DuplicateFilter()
+  readonly #redirects = new RedirectTracker()
+
+  constructor(node: RequestFramesDeps) {
+    this.#node = node
+  }
+
+  onLinkUp({ peer, role }: Link): void {
+    this.#duplicates.open(peer)
+    if (role !== 'client') return
+    this.#node.clientLinks.onLinkUp(peer, (request, refusal) => {
+      this.#cancel(peer, request.id)
+      this.#reply(peer, request, refusal)
+    })
+  }
+
+  onLinkDown(peer: PeerId): void {
+    const { clientLinks, requestHandler, forwarder } = this.#node
+    this.#duplicates.close(peer)
+    clientLinks.onLinkDown(peer)
+    requestHandler.onLinkDown(peer)
+    requestHandler.onLinkDown(clientsOf(peer))
+    forwarder.onLinkDown(peer)
+    this.#redirects.onLinkDown(peer)
+  }
+
+  onLocalRequest(request: Request, onReply: (reply: Reply) => void): void {
+    const { requestHandler, localTransport, versions } = this.#node
+    requestHandler.handle(localTransport.self, request, (answer) => {
+      onReply(this.#toReply(versions.own, request, answer))
+    })
+  }
+
+  onRequest(peer: PeerId, { head, body }: Frame): void {
+    const received = decodeRequest(head, body)
+    if (isOlderVersion(this.#node.versions.own)) this.requireVersion(requestSince(received))
+    const request = this.#admit(peer, received)
+    if (request === undefined) return
+    if (!this.#isAuthorized(peer, request)) {
+      const refusal = rejected('forbidden', NODES_ONLY)
+      this.#reply(peer, request, refusal)
+      return
+    }
+    this.#node.requestHandler.handle(peer, request, (answer) =>
+      this.#respond(peer, request, answer)
+    )
+  }
+
+  /** Returns undefined for a duplicate, and for a client's request that has been refused. */
+  #admit(peer: PeerId, request: Request): Request | undefined {
+    if (!this.#duplicates.admit(peer, request.id)) {
+      probe('server: drops a duplicate request')
+      return undefined
+    }
+    const { peerLinks, clientLinks } = this.#node
+    return peerLinks.link(peer) === undefined ? clientLinks.admit(peer, request) : request
+  }
+
+  #respond(peer: PeerId, request: Request, answer: ReplyContent): void {
+    if (answer.code === 'not_leader' && this.#isLeaderUnreachable(peer, request, answer)) {
+      probe('server: an old client cannot reach the leader')
+      this.#forward(peer, answer.leader, request)
+    } else this.#reply(peer, request, answer)
+  }
+
+  /** Whether `peer` is a version 1 client that cannot reach the leader. */
+  #isLeaderUnreachable(peer: PeerId, { group }: Request, { leader }: ReplyContent): boolean {
+    const { peerLinks, host, versions } = this.#node
+    if ((versions.of(peer) ?? RELAYS_SINCE) >= RELAYS_SINCE) return false
+    if (peerLinks.link(peer) !== undefined || peerLinks.link(leader) === undefined) return false
+    return this.#redirects.isUnreachable(peer, leader, group, host.clock.monotonic())
+  }
+
+  /** Handles a client's request to forward, or a request that another node has forwarded here. */
+  onRelay(peer: PeerId, { head, body }: Frame): void {
+    const { node, request: received } = decodeRelay(head, body)
+    const request = this.#admit(peer, received)
+    if (request === undefined) return
+    const isFromNode = this.#node.peerLinks.link(peer) !== undefined
+    const from = isFromNode ? clientsOf(peer) : peer
+    const respond = (answer: ReplyContent): void => {
+      this.#reply(peer, request, answer)
+    }
+    if (!this.#isAuthorized(from, request)) respond(rejected('forbidden', NODES_ONLY))
+    else if (node === this.#node.clientLinks.self)
+      this.#node.requestHandler.handle(from, request, respond)
+    else if (isFromNode) respond(rejected('closed', 'a request can be forwarded only once'))
+    else if (request.kind === 'mutate' && isNodeOnlyType(operationTypeOf(request.body))) {
+      respond(rejected('invalid_argument', NODES_ONLY))
+    } else this.#forward(peer, node, request)
+  }
+
+  #forward(from: PeerId, node: NodeId, request: Request): void {
+    const respond = (answer: ReplyContent | Omit<Reply, 'id'>): void => {
+      this.#reply(from, request, answer)
+    }
+    this.#node.forwarder.send({ from, node, request, respond })
+  }
+
+  /** Rejects newer formats when a test limits this node to an older version. */
+  requireVersion(since: number): void {
+    const { own } = this.#node.versions
+    if (since > own)
+      throw new Malformed(`the message needs version ${since}; this node runs version ${own}`)
+  }
+
+  onCancel(peer: PeerId, { head, body }: Frame): void {
+    const id = decodeCancel(head, body)
+    this.#node.clientLinks.onFinished(peer, id)
+    this.#cancel(peer, id)
+  }
+
+  #cancel(peer: PeerId, id: number): void {
+    const { requestHandler, forwarder } = this.#node
+    requestHandler.cancel(peer, id)
+    requestHandler.cancel(clientsOf(peer), id)
+    forwarder.cancel(peer, id)
+  }
+
+  /** In the system group, clients may make only operator changes, such as draining a node. */
+  #isAuthorized(peer: PeerId, { kind, group, body }: Request): boolean {
+    if (kind !== 'mutate' || group !== SYSTEM_GROUP) return true
+    const { operation } = decodeCommand(body)
+    if (operation.type === 'change-cluster' && isOperatorChange(operation.change)) return true
+    if (this.#node.peerLinks.link(peer) === undefined) return false
+    if (operation.type === 'change-cluster') return true
+    return operation.type === 'register-node' && decodeNodeRecord(operation.node).id === peer
+  }
+
+  #reply(peer: PeerId, request: Request, answer: ReplyContent | Omit<Reply, 'id'>): void {
+    const { clientLinks } = this.#node
+    clientLinks.onFinished(peer, request.id, answer)
+    const version = this.#node.versions.of(peer) ?? 1
+    clientLinks.send(peer, encodeReply(this.#toReply(version, request, answer), version))
+  }
+
+  /** A reply forwarded from another node keeps that node's map epoch. */
+  #toReply(
+    version: number,
+    { id, kind }: Request,
+    answer: ReplyContent | Omit<Reply, 'id'>
+  ): Reply {
+    const body = answer.outcome === 'ok' ? downgradeBody(version, kind, answer.body) : answer.body
+    const epoch = 'epoch' in answer ? answer.epoch : (this.#node.membership.map?.epoch ?? 0)
+    const { outcome, code, message, applied, leader, waitMs } = answer
+    return { id, outcome, code, message, applied, leader, epoch, waitMs, body }
+  }
+}
