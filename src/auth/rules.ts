@@ -2,6 +2,7 @@ import type { FencedChange } from '../operations/fenced-write.ts'
 import type { TransactionRequest, TransactionStep } from '../operations/transaction-steps.ts'
 import { unreachable } from '../platform/assert.ts'
 import { decodePolicyChange, type PolicyChange } from '../protocol/access/policy-change.ts'
+import { decodeBackupQuery } from '../protocol/backup/query.ts'
 import { ByteReader } from '../protocol/bytes.ts'
 import { type ClusterChange, isOperatorChange } from '../protocol/cluster-operation.ts'
 import { decodeCommand, type Operation } from '../protocol/command.ts'
@@ -12,6 +13,7 @@ import { decodeScan, type KeySpan } from '../protocol/scan.ts'
 import type { Check } from '../protocol/transaction.ts'
 import { decodeWatchQuery } from '../protocol/watch.ts'
 import type { CallOperation } from '../routing/types.ts'
+import { backupAction } from './backup-rules.ts'
 import type { Action, Need } from './permissions.ts'
 
 // The permissions that each call needs. Every switch is exhaustive, so a new kind of request,
@@ -31,6 +33,8 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
       return rangeAction(kind, decodeScan(body))
     case 'watch':
       return pollAction(body)
+    case 'backup':
+      return backupAction(decodeBackupQuery(body))
     case 'lock':
       return lockAction('lock-view', 'read', [readLockName(new ByteReader(body))])
     case 'await-grant':
@@ -60,6 +64,8 @@ export function actionOfCall(call: CallOperation): Action {
       return rangeAction(call.kind, call.scan)
     case 'watch':
       return pollAction(call.query)
+    case 'backup':
+      return backupAction(call.query)
     case 'lock-view':
       return lockAction(call.kind, 'read', [call])
     case 'await-grant':
@@ -164,7 +170,7 @@ function actionOfCommand(operation: Operation): Action {
     case 'sweep-pages':
       return NODES_ONLY
     default:
-      return unreachable(operation)
+      return backupAction(operation)
   }
 }
 

@@ -1,6 +1,15 @@
 import { checkOptions, type NodeOptions } from '../server/options.ts'
 import { ACCESS_COMMANDS, ACCESS_GROUPS } from './access/commands.ts'
+import { BACKUP_COMMANDS } from './backup/commands.ts'
 import { CLIENT_SETTINGS, CONSISTENCY, JSON_OUTPUT } from './client-settings.ts'
+import {
+  type CliCommand,
+  type ClientCommand,
+  CONFIG_FILE_SETTINGS,
+  type LocalCommand,
+  type NodeCommand,
+  options
+} from './command-spec.ts'
 import {
   DATA,
   HTTP,
@@ -10,57 +19,7 @@ import {
   startSettings,
   WARM_UP
 } from './node/start-settings.ts'
-import type { CommandResult, Invocation, StreamedResult } from './result.ts'
-import {
-  anyText,
-  count,
-  duration,
-  flag,
-  isMissingFile,
-  list,
-  type OptionSpec,
-  type Setting,
-  type SettingValues,
-  type Sources,
-  setting
-} from './settings.ts'
-
-interface CommandSpec {
-  /** The words that follow `keymesh`, such as `get` or `cluster nodes`. */
-  readonly name: string
-  /** The positional arguments. Optional ones are in brackets. */
-  readonly args: readonly (readonly [name: string, help: string])[]
-  readonly summary: string
-  /** The help text, wrapped at 80 columns. Indented lines are printed unchanged. */
-  readonly description: string
-  readonly options: OptionSpec
-  /** Shell commands, each with an optional `#` comment. */
-  readonly examples: readonly string[]
-}
-
-interface ClientCommand extends CommandSpec {
-  readonly kind: 'client'
-  run(invocation: Invocation): Promise<CommandResult | StreamedResult>
-}
-
-/** A command that runs a node until it is stopped, and prints its own output. */
-interface NodeCommand extends CommandSpec {
-  readonly kind: 'node'
-  run(values: SettingValues, sources: Sources): Promise<void>
-}
-
-interface LocalCommand extends CommandSpec {
-  readonly kind: 'local'
-  run(values: SettingValues): Promise<CommandResult>
-}
-
-export type CliCommand = ClientCommand | NodeCommand | LocalCommand
-
-const CONFIG_FILE_SETTINGS: readonly Setting[] = [
-  ...START_SETTINGS,
-  ...CLIENT_SETTINGS,
-  CONSISTENCY
-]
+import { anyText, count, duration, flag, isMissingFile, list, setting } from './settings.ts'
 
 const BASE64URL = flag('base64url', 'read keys as unpadded base64url, for binary keys')
 const IF_REVISION = count(
@@ -487,6 +446,7 @@ export const COMMANDS: readonly CliCommand[] = [
   removeNode,
   set,
   upgrade,
+  ...BACKUP_COMMANDS,
   ...ACCESS_COMMANDS.map(
     ({ settings = CLIENT_SETTINGS, flags = [], ...command }): ClientCommand => ({
       ...command,
@@ -497,7 +457,3 @@ export const COMMANDS: readonly CliCommand[] = [
   redisDatabase,
   recover
 ]
-
-function options(settings: readonly Setting[], flags: readonly Setting[]): OptionSpec {
-  return { settings, flags, fileSettings: CONFIG_FILE_SETTINGS }
-}

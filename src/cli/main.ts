@@ -2,7 +2,8 @@ import { readFileSync } from 'node:fs'
 import process from 'node:process'
 import { CommanderError } from 'commander'
 import { readConnectionSettings } from './client-settings.ts'
-import { type CliCommand, COMMANDS, GROUPS } from './commands.ts'
+import type { CliCommand } from './command-spec.ts'
+import { COMMANDS, GROUPS } from './commands.ts'
 import { ignoresHangUp } from './hang-up.ts'
 import { ignoreOutputErrors, printFailure, printMessage, printResult } from './output.ts'
 import { buildProgram } from './program.ts'
@@ -62,7 +63,7 @@ async function run(
     return
   }
   if (command.kind === 'local') {
-    process.exitCode = await printResult(await command.run(values), state.json)
+    process.exitCode = await printResult(await command.run(values, args), state.json)
     return
   }
   const connection = readConnectionSettings(values, sources)

@@ -1,7 +1,7 @@
 import { Command, type CommanderError, Option } from 'commander'
 import { InvalidOptions } from '../server/options.ts'
 import { CLIENT_SETTINGS } from './client-settings.ts'
-import type { CliCommand } from './commands.ts'
+import type { CliCommand } from './command-spec.ts'
 import { CONFIG, kebab, type Setting, type Sources } from './settings.ts'
 
 export type Runner = (

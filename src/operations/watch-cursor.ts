@@ -22,6 +22,8 @@ export interface WatchPosition {
   readonly count?: number
 }
 
+export const OTHER_CLUSTER = 'the cursor belongs to another cluster'
+
 const VERSION = '1'
 const CLUSTER_DIGITS = 8
 const BASE = 36
@@ -48,6 +50,11 @@ export function formatCursor(scope: WatchScope, positions: readonly string[]): s
   return `${head}${partitionOfGroup(first).toString(BASE)}_${positions[0]}`
 }
 
+/** Whether `cursor` has the form of a cursor of the given cluster. */
+export function isCursorOf(cursor: string, cluster: ClusterId): boolean {
+  return CURSOR_PATTERN.exec(cursor)?.[1] === cluster.slice(0, CLUSTER_DIGITS)
+}
+
 /** Returns an error message if the cursor is not valid for `scope`. */
 export function parseCursor(
   cursor: string,
@@ -57,7 +64,7 @@ export function parseCursor(
   if (cluster === undefined) return 'the cursor is malformed; pass a cursor returned by a watch'
   const { clusterId, partitions, groups } = scope
   if (!clusterId.startsWith(cluster) || Number.parseInt(count, BASE) !== partitions) {
-    return 'the cursor belongs to another cluster'
+    return OTHER_CLUSTER
   }
   const positions = parsePositions(rest, partitions)
   if (positions === undefined) return 'the cursor is malformed; pass a cursor returned by a watch'

@@ -3,6 +3,7 @@ import { probe } from '../platform/code-probe.ts'
 import type { Random } from '../platform/random.ts'
 import type { ClusterMap } from '../protocol/cluster-map.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
+import { BACKUPS_SINCE } from '../protocol/formats.ts'
 import type { GroupId, NodeId } from '../protocol/ids.ts'
 import type { KeySpan } from '../protocol/scan.ts'
 import {
@@ -16,6 +17,8 @@ import type { CallContext } from './call-context.ts'
 import {
   formatCursor,
   formatPosition,
+  isCursorOf,
+  OTHER_CLUSTER,
   parseCursor,
   type WatchPosition,
   type WatchScope
@@ -197,7 +200,9 @@ export class Watcher {
     }
     const positions = parseCursor(from, scope)
     if (typeof positions === 'string') {
-      this.#fail(failure('invalid_argument', `from: ${positions}`))
+      const invalid = failure('invalid_argument', `from: ${positions}`)
+      if (positions !== OTHER_CLUSTER || map.clusterVersion < BACKUPS_SINCE) this.#fail(invalid)
+      else this.#refuseForeignCursor(from, groups[0] as GroupId, invalid)
       return
     }
     this.#feeds = groups.map((group) => newFeed(group, positions.get(group) as WatchPosition))
@@ -244,6 +249,18 @@ export class Watcher {
       this.#notify()
     })
     return { type: 'progress', cursor: this.cursor }
+  }
+
+  /** Fails with `compacted` if this cluster was restored from the cursor's cluster. */
+  #refuseForeignCursor(cursor: string, group: GroupId, invalid: Failure): void {
+    const operation = { kind: 'backup', group, query: { type: 'sources' } } as const
+    const { timeoutMs } = this.#spec
+    const cancel = this.#context.call(operation, { timeoutMs, admitted: true }, (outcome) => {
+      const reply = outcome.ok && outcome.kind === 'backup' ? outcome.reply : undefined
+      const sources = reply?.type === 'sources' ? reply.clusters : []
+      this.#fail(sources.some((source) => isCursorOf(cursor, source)) ? COMPACTED : invalid)
+    })
+    this.#calls.add(cancel)
   }
 
   #fetchPositions(groups: readonly GroupId[]): void {

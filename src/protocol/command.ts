@@ -1,3 +1,12 @@
+import {
+  BACKUP_OPERATION,
+  type BackupOperation,
+  backupOperationSize,
+  isBackupKind,
+  isBackupOperation,
+  readBackupOperation,
+  writeBackupOperation
+} from './backup/operation.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import {
   CLUSTER_OPERATION,
@@ -88,6 +97,7 @@ export type Operation =
   | EvaluationOperation
   | SweepOperation
   | ClusterOperation
+  | BackupOperation
 
 export type DecisionType = 'commit' | 'abort' | 'resolve' | 'forget'
 
@@ -98,6 +108,7 @@ const OPERATION = {
   ...EVALUATION_OPERATION,
   ...SWEEP_OPERATION,
   ...CLUSTER_OPERATION,
+  ...BACKUP_OPERATION,
   tick: 4,
   'register-node': 5,
   claim: 7,
@@ -162,7 +173,7 @@ export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefine
  */
 export function isNodeOnlyType(type: Operation['type'] | undefined): boolean {
   if (type === 'decide' || type === 'decline') return true
-  if (type === 'store-batch' || type === 'sweep-pages') return true
+  if (type === 'store-batch' || type === 'sweep-pages' || type === 'purge-backup') return true
   return type === 'create' || type === 'prepare' || type === 'expire' || isDecisionType(type)
 }
 
@@ -196,6 +207,7 @@ function operationSize(operation: Operation): number {
     case 'change-cluster':
       return clusterOperationSize(operation)
     default:
+      if (isBackupOperation(operation)) return backupOperationSize(operation)
       return transactionOperationSize(operation)
   }
 }
@@ -242,7 +254,8 @@ function writeOperation(writer: ByteWriter, operation: Operation): void {
       writeClusterOperation(writer, operation)
       return
     default:
-      writeTransactionOperation(writer, operation)
+      if (isBackupOperation(operation)) writeBackupOperation(writer, operation)
+      else writeTransactionOperation(writer, operation)
   }
 }
 
@@ -265,6 +278,7 @@ function readOperation(reader: ByteReader): Operation {
       return readClusterOperation(reader)
     default:
       if (isEvaluationKind(kind)) return readEvaluationOperation(reader, kind)
+      if (isBackupKind(kind)) return readBackupOperation(reader, kind)
       if (isLockKind(kind)) return readLockOperation(reader, kind)
       if (isTransactionKind(kind)) return readTransactionOperation(reader, kind)
       return readDataOperation(reader, kind)

@@ -41,6 +41,10 @@ const COMMANDS: Since<Operation['type']> = {
   release: 1,
   leave: 1,
   expire: 1,
+  backup: 2,
+  'purge-backup': 2,
+  'begin-restore': 2,
+  restore: 2,
   evaluate: 2,
   'store-batch': 2,
   'sweep-pages': 2,
@@ -77,6 +81,7 @@ const REQUESTS: Since<RequestKind> = {
   scan: 1,
   watch: 1,
   position: 1,
+  backup: 2,
   evaluate: 2,
   'await-keys': 2,
   prospect: 1,
@@ -118,6 +123,8 @@ export const ATTRIBUTES_SINCE = 2
 
 /** The first version with Redis commands and the pages of their collections. */
 export const PAGES_SINCE = COMMANDS.evaluate
+
+export const BACKUPS_SINCE = COMMANDS.backup
 
 /** The first version in which an HTTP session token may omit partitions. */
 export const PARTIAL_SESSION_SINCE = 2

@@ -53,6 +53,11 @@ export const SESSION_INDEX_WINDOW = 1_000_000
  * and leaves headroom so that incrementing it still gives a safe integer.
  */
 export const LOG_NUMBER_MAX = 2 ** 52
+/**
+ * A recovered cluster starts its revisions, lock tokens, watch positions and log indexes at the
+ * next multiple of this number. They then exceed all that the old cluster can have issued.
+ */
+export const NUMBERS_PER_CLUSTER: number = 2 ** 40
 
 /**
  * How full a node's disk is; encoded as the index in DISK_LEVELS.

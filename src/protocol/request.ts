@@ -24,6 +24,7 @@ export type Consistency = 'strong' | 'session' | 'eventual'
  * - `await-keys`: like `evaluate`, for a blocking Redis command. The reply may take seconds.
  * - `policy`: nothing → ClusterMap with its policy, as a strong read of the system group.
  * - `clients`: nothing → ClientReport, from any node.
+ * - `backup`: BackupQuery → BackupReply, from the leader.
  */
 export type RequestKind =
   | 'get'
@@ -36,6 +37,7 @@ export type RequestKind =
   | 'scan'
   | 'watch'
   | 'position'
+  | 'backup'
   | 'evaluate'
   | 'await-keys'
   | 'prospect'
@@ -110,7 +112,8 @@ const KINDS: readonly RequestKind[] = [
   'evaluate',
   'await-keys',
   'policy',
-  'clients'
+  'clients',
+  'backup'
 ]
 const CONSISTENCIES: readonly Consistency[] = ['strong', 'session', 'eventual']
 const OUTCOMES: readonly ReplyOutcome[] = ['ok', 'rejected', 'unknown']

@@ -77,6 +77,8 @@ export function mustDropAppend(
 /** The type by which `diskSpaceRejection` judges the operation. */
 export function effectOnSpace(operation: Operation): Operation['type'] {
   if (operation.type === 'sweep-pages') return 'sweep'
+  // A backup must be possible when disks run low, and it takes little space for a short time.
+  if (operation.type === 'backup' || operation.type === 'purge-backup') return 'sweep'
   if (operation.type !== 'store-batch') return operation.type
   return operation.writes.every(({ type }) => type === 'delete') ? 'delete' : 'put'
 }

@@ -157,6 +157,7 @@ export class ReplicaHost implements ReplicaDeps {
       replica.waits.dropExpired(now)
       replica.intentWaits.tick()
       replica.lockWaits.tick()
+      replica.writePause.tick()
       // A leader on a hung disk would block its group (hashicorp/raft#503). A follower on a hung
       // disk must not campaign, because it cannot persist its own vote.
       if (!stalled) replica.tick()

@@ -10,6 +10,7 @@ import type { Entry, Index, Input, Message, Ready, Term } from '../raft/types.ts
 import { encodeBody } from '../state/log-entry.ts'
 import type { ApplyResult, StateMachine } from '../state/state-machine.ts'
 import type { NodeLog } from '../storage/log.ts'
+import { WritePause } from './backup/write-pause.ts'
 import {
   blockerOf,
   commandReply,
@@ -93,6 +94,7 @@ export class Replica implements ReplicaView {
   readonly intentWaits: IntentWaits
   readonly lockWaits: LockWaits
   readonly leaderReads: LeaderReads
+  readonly writePause: WritePause
   readonly #deps: ReplicaDeps
   /** Collects the commands of the current turn. */
   #nextProposal: Proposal | undefined
@@ -121,6 +123,7 @@ export class Replica implements ReplicaView {
     this.leaderReads = new LeaderReads(this, deps.readIndex, () => deps.markDirty(this))
     const now = (): number => deps.clock.monotonic()
     this.intentWaits = new IntentWaits(this, deps.resolver, now)
+    this.writePause = new WritePause(now, (bytes, responder) => this.mutate(bytes, responder))
     this.lockWaits = new LockWaits(this, now, deps.counts)
     this.lockWaits.attach(state)
   }
@@ -246,12 +249,14 @@ export class Replica implements ReplicaView {
       responder.respond(rejection)
       return
     }
+    if (this.writePause.defer(command.operation, bytes, responder)) return
     const blocker = blockerOf(this.state, command.operation)
     if (blocker !== undefined && !this.intentWaits.isResolving(blocker))
       this.#waitFor(blocker, bytes, responder)
     else if (isMultiGroup(command)) this.#deps.coordinate(this, command, responder)
     else {
       this.#addCommand(bytes, responder)
+      this.writePause.onProposed(command.operation)
       for (const write of this.lockWaits.takeUnblocked(command)) {
         this.#addCommand(write.bytes, write.responder)
       }
@@ -436,6 +441,7 @@ export class Replica implements ReplicaView {
     this.#abandonProposals()
     this.waits.releaseCommitWaiters(false)
     this.intentWaits.rejectAll(this.notLeader())
+    this.writePause.rejectAll(this.notLeader())
     this.lockWaits.onLeadershipChanged()
     this.#deps.onLeadershipChanged(this)
   }

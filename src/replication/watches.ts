@@ -367,6 +367,7 @@ export class Watches {
       this.counts.compacted++
       return emptyPage('compacted')
     }
+    if (state.restores.hasBegunSince(after, span)) return emptyPage('compacted')
     // A request that only validates its positions (`bytesMax` is 0) returns no changes.
     if (isSpent(budget) || after >= state.counter) return emptyPage('ok')
     const result = changesIn(history.after(after), { span, upTo: state.counter, budget })

@@ -1,4 +1,5 @@
 import type { Random } from '../platform/random.ts'
+import { encodeBackupQuery } from '../protocol/backup/query.ts'
 import { ByteWriter } from '../protocol/bytes.ts'
 import type { Operation } from '../protocol/command.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
@@ -124,6 +125,7 @@ export type LoadClass = 'get' | 'mutate' | 'scan'
 export function loadClassOf({ kind }: Pick<CallOperation, 'kind'>): LoadClass {
   switch (kind) {
     case 'scan':
+    case 'backup':
       return 'scan'
     case 'get':
     case 'outcome':
@@ -328,6 +330,8 @@ function bodyOf(operation: CallOperation): Uint8Array | undefined {
       return operation.key
     case 'scan':
       return encodeScan(operation.scan)
+    case 'backup':
+      return encodeBackupQuery(operation.query)
     case 'forward':
       return operation.command
     case 'evaluate':

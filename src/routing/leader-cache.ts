@@ -80,6 +80,7 @@ export class LeaderCache {
         return this.of(call.plan[0]?.group ?? SYSTEM_GROUP)
       case 'forward':
       case 'scan':
+      case 'backup':
       case 'evaluate':
       case 'await-keys':
       case 'watch':

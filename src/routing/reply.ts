@@ -1,4 +1,5 @@
 import { unreachable } from '../platform/assert.ts'
+import { decodeBackupReply } from '../protocol/backup/query.ts'
 import { ByteReader, Malformed } from '../protocol/bytes.ts'
 import { decodePlacementStatus } from '../protocol/cluster-operation.ts'
 import { failure } from '../protocol/errors.ts'
@@ -49,15 +50,15 @@ export function decodeOutcome(
       return readLock(decodeWhole(body, readResult), group, applied)
     case 'lock-view':
       return { ok: true, kind: 'lock-view', view: decodeLockView(body), group, applied }
-    case 'await-grant': {
-      const result = asWaitEnd(decodeWhole(body, readResult))
-      return { ok: true, kind: 'await-grant', result, group, applied }
-    }
+    case 'await-grant':
+      return { ok: true, kind: 'await-grant', result: readWaitEnd(body), group, applied }
     case 'evaluate':
     case 'await-keys':
       return { ok: true, kind: 'evaluate', body, group, applied }
     case 'watch':
       return { ok: true, kind: 'watch', pages: decodeWatchResponse(body) }
+    case 'backup':
+      return { ok: true, kind: 'backup', reply: decodeBackupReply(body), group, applied }
     case 'position':
       return { ok: true, kind: 'position', position: decodePosition(body), group, applied }
     case 'policy':
@@ -92,7 +93,8 @@ function isLockResult(result: Result): result is LockResult {
   return Object.hasOwn(LOCK_RESULT, result.type)
 }
 
-function asWaitEnd(result: Result): Granted | Lost {
+function readWaitEnd(body: Uint8Array): Granted | Lost {
+  const result = decodeWhole(body, readResult)
   if (result.type === 'granted' || result.type === 'lost') return result
   throw new Malformed(`unexpected result of a lock wait: ${result.type}`)
 }

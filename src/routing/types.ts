@@ -1,5 +1,6 @@
 import type { Clock, Timers } from '../platform/clock.ts'
 import type { Random } from '../platform/random.ts'
+import type { BackupQuery, BackupReply } from '../protocol/backup/query.ts'
 import type { PlacementStatus } from '../protocol/cluster-operation.ts'
 import type { Operation } from '../protocol/command.ts'
 import type { Failure } from '../protocol/errors.ts'
@@ -83,6 +84,7 @@ export type CallOperation =
       readonly query: Uint8Array
     }
   | { readonly kind: 'position'; readonly group: GroupId }
+  | { readonly kind: 'backup'; readonly group: GroupId; readonly query: BackupQuery }
   /** A Redis query for the group's leader. The router does not interpret it or its answer. */
   | { readonly kind: 'evaluate' | 'await-keys'; readonly group: GroupId; readonly body: Uint8Array }
   /** Queries the placement status. `prospect` is the name of this request in the protocol. */
@@ -162,6 +164,13 @@ export type CallOutcome =
       readonly ok: true
       readonly kind: 'policy' | 'clients'
       readonly body: Uint8Array
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'backup'
+      readonly reply: BackupReply
       readonly group: GroupId
       readonly applied: number
     }

@@ -270,6 +270,7 @@ export class NodeServer implements NodeComponents {
       requestLog: this.requestLog,
       host,
       scans: this.services.scans,
+      backupReads: this.services.backupReads,
       redis: this.redis,
       map: () => this.membership.map,
       view: (from, principal) => this.#encodedView(from, principal),

@@ -8,6 +8,7 @@ import { KEY_BYTES_MAX, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
 import { isLockMaintenanceType } from '../protocol/lock.ts'
 import type { Request } from '../protocol/request.ts'
 import { encodePosition } from '../protocol/watch.ts'
+import type { BackupReads } from '../replication/backup/reads.ts'
 import {
   ok,
   type ReplyContent,
@@ -70,6 +71,7 @@ interface Arrival {
 interface RequestHandlerDeps {
   readonly host: ReplicaHost
   readonly scans: Scans
+  readonly backupReads: BackupReads
   readonly redis: Pick<RedisLoader, 'intercepts'>
   map(): ClusterMap | undefined
   /** Returns the ClusterView encoded for `from`, or undefined if there is no map yet. */
@@ -352,6 +354,8 @@ export class RequestHandler implements RequestTracker {
     if (kind !== 'mutate' || group === SYSTEM_GROUP) return undefined
     // Transaction decisions and lock maintenance bypass the limit: they unblock other requests.
     const type = operationTypeOf(body)
+    // A backup's `confirm` must not queue behind the writes that wait for it.
+    if (type === 'backup') return undefined
     return isDecisionType(type) || isLockMaintenanceType(type) ? undefined : this.#mutations
   }
 
@@ -411,6 +415,7 @@ export class RequestHandler implements RequestTracker {
     if (kind === 'mutate') replica.mutate(body, responder)
     else if (kind === 'outcome') this.#outcome(replica, body, responder)
     else if (kind === 'scan') this.#scan(replica, request, responder)
+    else if (kind === 'backup') this.#deps.backupReads.handle(replica, body, responder)
     else if (kind === 'position') this.#position(replica, responder)
     else if (kind === 'prospect' || kind === 'policy') this.#readSystemGroup(replica, responder)
     else if (kind !== 'get') this.#lock(replica, request, responder)

@@ -2,6 +2,7 @@ import { Malformed } from '../protocol/bytes.ts'
 import { decodeClusterMap } from '../protocol/cluster-map.ts'
 import type { SessionId } from '../protocol/ids.ts'
 import type { TransactionId } from '../protocol/transaction.ts'
+import { checkBackupRow } from './backup/rows.ts'
 import { decodeBounds, decodeIdempotencyRecord, decodeSlot, NO_BOUNDS } from './idempotency-keys.ts'
 import { loadParts } from './intents.ts'
 import { checkExpiryRow, decodeRecord } from './keys.ts'
@@ -11,6 +12,7 @@ import { hashItem, MultisetHash } from './multiset-hash.ts'
 import { checkPageRow } from './pages.ts'
 import { hasValidHash, recordHash } from './record-hash.ts'
 import {
+  BACKUP_PREFIX,
   CLUSTER_MAP_KEY,
   DATA_PREFIX,
   EXPIRY_PREFIX,
@@ -66,6 +68,18 @@ export class IntegrityCheck {
         checkPageRow(key, value)
         this.#data.add(recordHash(value))
         return
+      case BACKUP_PREFIX[0]:
+        checkBackupRow(key, value)
+        this.#data.add(recordHash(value))
+        return
+      default:
+        this.#addUnsealed(key, value)
+    }
+  }
+
+  /** Adds a row that does not contain its own hash. */
+  #addUnsealed(key: Uint8Array, value: Uint8Array): void {
+    switch (key[0]) {
       case SESSION_PREFIX[0]:
         this.#sessionIds.add(decodeSession(key, value).id)
         this.#sessions.add(hashItem(key, value, 0))

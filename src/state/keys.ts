@@ -14,6 +14,7 @@ import { hashItem, type MultisetHash } from './multiset-hash.ts'
 import { Pages } from './pages.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.ts'
 import {
+  BACKUP_PREFIX,
   DATA_PREFIX,
   dataKey,
   dataLookup,
@@ -302,9 +303,10 @@ function expiryIn(stored: Uint8Array | undefined): number | undefined {
   return decodeRecord(stored).expiresAt
 }
 
-/** Checks the hash of a key record or page. Other rows always pass. */
+/** Checks the hash of a key record, page or backup row. Other rows always pass. */
 export function isIntactRow(subKey: Uint8Array, record: Uint8Array): boolean {
-  const hasHash = subKey[0] === DATA_PREFIX[0] || subKey[0] === PAGE_PREFIX[0]
+  const hasHash =
+    subKey[0] === DATA_PREFIX[0] || subKey[0] === PAGE_PREFIX[0] || subKey[0] === BACKUP_PREFIX[0]
   return !hasHash || hasValidHash(subKey, record)
 }
 

@@ -23,6 +23,9 @@ import type { TransactionId } from '../protocol/transaction.ts'
  *   'p' + page set         the key that owns a set of pages (pages.ts)
  *   'p' + page set + u64   a page
  *   'u' + page set         marks a page set as unreferenced
+ *   'b'                    the open backups and past restores (backup/rows.ts)
+ *   'b' + u64              the cut of a backup
+ *   'b' + u64 + row key    a row as it was at that cut
  *   'l' + guard u8 + key   a lock (locks.ts)
  *
  * A transaction id is its session (16 bytes) and its seq (u64). The functions below that build a
@@ -45,6 +48,8 @@ export const TRANSACTION_ROW = { record: 0x72, part: 0x70, key: 0x77 } as const
 const TRANSACTION_NAME_BYTES = 24
 
 export const LOCK_PREFIX: Uint8Array = Uint8Array.of(0x6c)
+
+export const BACKUP_PREFIX: Uint8Array = Uint8Array.of(0x62)
 
 export const PAGE_PREFIX: Uint8Array = Uint8Array.of(0x70)
 export const UNREFERENCED_PREFIX: Uint8Array = Uint8Array.of(0x75)

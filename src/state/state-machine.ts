@@ -10,17 +10,18 @@ import {
 } from '../protocol/command.ts'
 import { type EvaluationOperation, isEvaluationType } from '../protocol/evaluation/operations.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../protocol/ids.ts'
-import type { LockOperation } from '../protocol/lock.ts'
 import type { KeyResult, Result } from '../protocol/result.ts'
 import type { TransactionOperation } from '../protocol/transaction.ts'
 import type { Index, Term } from '../raft/types.ts'
+import { Backups } from './backup/backups.ts'
+import { Restores } from './backup/restores.ts'
+import { BackupRows } from './backup/rows.ts'
 import { storeBatch } from './batches.ts'
 import { ClusterMapState } from './cluster.ts'
 import { IDEMPOTENCY_LIMITS, IdempotencyKeys, type IdempotencyLimits } from './idempotency-keys.ts'
 import {
   type ChangeListener,
   type CommandContext,
-  type CommandPosition,
   type ExpiryIndex,
   type KeyRecord,
   Keys
@@ -30,6 +31,14 @@ import { decodeBody } from './log-entry.ts'
 import { encodeMeta, type SavedState } from './meta.ts'
 import type { MultisetHash } from './multiset-hash.ts'
 import type { Pages } from './pages.ts'
+import {
+  type ExpiryOperation,
+  isExpiry,
+  type Parts,
+  runBackup,
+  runExpiry,
+  runLock
+} from './partition-commands.ts'
 import { META_KEY } from './row-keys.ts'
 import type { Table } from './rows.ts'
 import {
@@ -104,17 +113,6 @@ const STATE_LIMITS: StateLimits = {
   ...LOCK_LIMITS
 }
 
-/** Proposed by the leader itself. These operations are idempotent and need no session. */
-type ExpiryOperation = Extract<Operation, { readonly type: 'expire' | 'sweep' }>
-
-interface Parts {
-  readonly keys: Keys
-  readonly locks: Locks
-  readonly transactions: Transactions
-}
-
-type ClientLockOperation = Exclude<LockOperation, { readonly type: 'expire' }>
-
 function isDecision(operation: Operation): operation is DecisionOperation {
   return isDecisionType(operation.type)
 }
@@ -137,6 +135,8 @@ export class StateMachine {
   readonly #group: GroupId
   readonly transactions: Transactions
   readonly locks: Locks
+  readonly backups: Backups
+  readonly restores: Restores
   #applied: AppliedEntry
   #counter: number
   #time: number
@@ -153,7 +153,9 @@ export class StateMachine {
     this.#system = options.group === SYSTEM_GROUP
     this.#table = options.table
     this.#hash = saved.dataHash
-    this.#keys = new Keys(options.table, this.#hash, {
+    const backupRows = new BackupRows(options.table, this.#hash)
+    this.backups = new Backups(options.table, backupRows, () => this.#time)
+    this.#keys = new Keys(this.backups, this.#hash, {
       count: meta?.keys ?? 0,
       appliedIndex: meta?.index ?? 0
     })
@@ -169,6 +171,14 @@ export class StateMachine {
     }
     const deps = { ...tables, locks: this.locks }
     this.transactions = new Transactions(options.group, saved.transactions, deps)
+    this.restores = new Restores(backupRows, {
+      ...deps,
+      transactions: this.transactions,
+      raiseCounter: (counter) => {
+        this.#counter = Math.max(this.#counter, counter)
+        return this.#counter
+      }
+    })
     this.#applied = { index: meta?.index ?? 0, term: meta?.term ?? 0 }
     this.#counter = meta?.counter ?? 0
     this.#time = meta?.time ?? 0
@@ -338,6 +348,11 @@ export class StateMachine {
     return `${data}-${sessions}-${this.#counter}-${this.#keys.count}`
   }
 
+  get #parts(): Parts {
+    const { backups, restores, locks, transactions } = this
+    return { backups, restores, keys: this.#keys, locks, transactions }
+  }
+
   #advance(index: Index, term: Term): void {
     if (index !== this.#applied.index + 1)
       panic(`entry ${index} cannot follow ${this.#applied.index}`)
@@ -360,9 +375,7 @@ export class StateMachine {
       return { type: 'result', result: this.#decide(command, operation, context) }
     }
     if (isExpiry(operation)) {
-      const { locks, transactions } = this
-      const parts = { keys: this.#keys, locks, transactions }
-      return { type: 'result', result: runExpiry(parts, operation, context) }
+      return { type: 'result', result: runExpiry(this.#parts, operation, context) }
     }
     if (isEvaluation(operation)) return this.#runEvaluation(operation, context)
     const session = this.#sessions.find(command.session)
@@ -462,7 +475,7 @@ export class StateMachine {
       case 'leave':
         return this.#system ? NOT_A_PARTITION : runLock(this, operation, context)
       default:
-        return unreachable(operation)
+        return this.#system ? NOT_A_PARTITION : runBackup(this.#parts, operation, context)
     }
   }
 
@@ -510,64 +523,4 @@ export class StateMachine {
 
 function isEvaluation(operation: Operation): operation is EvaluationOperation {
   return isEvaluationType(operation.type)
-}
-
-function isExpiry(operation: Operation): operation is ExpiryOperation {
-  return operation.type === 'expire' || operation.type === 'sweep'
-}
-
-function runExpiry(parts: Parts, operation: ExpiryOperation, context: CommandPosition): Result {
-  if (operation.type === 'expire') return expireLocks(parts, operation, context)
-  sweepKeys(parts, operation.keys, context)
-  return DONE
-}
-
-/** Deletes the keys that have expired. Keys held by a transaction are left for a later sweep. */
-function sweepKeys(
-  { keys, transactions }: Parts,
-  swept: readonly Uint8Array[],
-  context: CommandPosition
-): void {
-  for (const key of swept) {
-    if (transactions.holderOf(key) === undefined) keys.expire(key, context)
-    else {
-      probe('state: a key cannot expire while a transaction holds it')
-      keys.expiries.schedule(context.time)
-    }
-  }
-}
-
-/** A release is blocked while a prepared transaction needs the lock. */
-function runLock(
-  { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
-  operation: ClientLockOperation,
-  context: CommandPosition
-): Result | Blocked {
-  switch (operation.type) {
-    case 'acquire':
-      return locks.acquire(operation, context)
-    case 'renew':
-      return locks.renew(operation.entries)
-    case 'release': {
-      const by = transactions.blockerOfLock(operation)
-      return by === undefined ? locks.release(operation, operation.token, context) : { by }
-    }
-    case 'leave':
-      return locks.leave(operation, operation.ticket, context)
-    default:
-      return unreachable(operation)
-  }
-}
-
-/** Locks that a prepared transaction needs are left for a later attempt. */
-function expireLocks(
-  { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
-  operation: Extract<LockOperation, { readonly type: 'expire' }>,
-  context: CommandPosition
-): Result {
-  for (const entry of operation.entries) {
-    if (transactions.blockerOfLock(entry) === undefined) locks.expire(entry, context)
-    else probe('state: a lock cannot expire while a transaction relies on it')
-  }
-  return DONE
 }

@@ -21,7 +21,8 @@ export const SCENARIOS = [
   'enable-auth',
   'change-users',
   'audit',
-  'lost-tokens'
+  'lost-tokens',
+  'backup'
 ] as const
 
 const FENCE = /^([ \t]*)(```+|~~~+)([^\n]*)\n(.*?)^[ \t]*\2$/gms

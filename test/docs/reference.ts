@@ -1,5 +1,6 @@
 import { CLIENT_SETTINGS } from '../../src/cli/client-settings.ts'
-import { type CliCommand, COMMANDS } from '../../src/cli/commands.ts'
+import type { CliCommand } from '../../src/cli/command-spec.ts'
+import { COMMANDS } from '../../src/cli/commands.ts'
 import { CONFIG, kebab, type Setting, variableOf } from '../../src/cli/settings.ts'
 import { API } from '../../src/http/api/table.ts'
 import { HTTP_METRICS } from '../../src/http/metrics.ts'

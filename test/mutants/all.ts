@@ -1,4 +1,5 @@
 import { ACCESS_MUTANTS } from './access.ts'
+import { BACKUP_MUTANTS } from './backups.ts'
 import { LOCK_MUTANTS } from './locks.ts'
 import type { Mutant } from './mutant.ts'
 import { PLACEMENT_MUTANTS } from './placement.ts'
@@ -19,6 +20,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...STORAGE_MUTANTS,
   ...STATE_MUTANTS,
   ...SCAN_MUTANTS,
+  ...BACKUP_MUTANTS,
   ...ROUTING_MUTANTS,
   ...SERVER_MUTANTS,
   ...PLACEMENT_MUTANTS,

@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
 const LOCKS = 'src/state/locks.ts'
-const COMMANDS = 'src/state/state-machine.ts'
+const COMMANDS = 'src/state/partition-commands.ts'
 
 const MUTANTS: readonly Mutant[] = [
   {

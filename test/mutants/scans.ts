@@ -80,7 +80,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'the sweeper deletes keys that a transaction holds',
     edits: [
       {
-        file: 'src/state/state-machine.ts',
+        file: 'src/state/partition-commands.ts',
         from: 'if (transactions.holderOf(key) === undefined) keys.expire(key, context)',
         to: 'if (transactions !== undefined) keys.expire(key, context)'
       },

@@ -11,7 +11,7 @@ export const LAYERS: readonly (readonly string[])[] = [
   ['auth'],
   ['client', 'placement'],
   ['redis'],
-  ['http'],
+  ['backup', 'http'],
   ['server'],
   ['cli', 'node', 'simulation']
 ]

@@ -13,7 +13,7 @@ import {
   partitionOfGroup,
   SYSTEM_GROUP
 } from '../../protocol/ids.ts'
-import { LOG_NUMBER_MAX } from '../../protocol/limits.ts'
+import { LOG_NUMBER_MAX, NUMBERS_PER_CLUSTER } from '../../protocol/limits.ts'
 import { encodeConfiguration } from '../../raft/codec.ts'
 import type { Entry, Index, Term } from '../../raft/types.ts'
 import { isIntactRow } from '../../state/keys.ts'
@@ -70,12 +70,6 @@ export interface Recovery {
   readonly partitions: readonly RecoveredPartition[]
   readonly transactions: ResolutionCounts
 }
-
-/**
- * A recovered cluster starts its revisions, lock tokens, watch positions and log indexes at the
- * next multiple of this number. They then exceed all that the old cluster can have issued.
- */
-export const NUMBERS_PER_CLUSTER: number = 2 ** 40
 
 const UNFLUSHED_BYTES_MAX = 32 * 1024 * 1024
 const READ_BYTES = 1024 * 1024

@@ -6,6 +6,8 @@ import {
   encodeStalenessQuery,
   encodeStalenessReply
 } from '../../protocol/node-messages.ts'
+import { BackupPurger } from '../../replication/backup/purger.ts'
+import { BackupReads } from '../../replication/backup/reads.ts'
 import { ConsistencyCheck } from '../../replication/consistency-check.ts'
 import type { DiskSpace } from '../../replication/disk-space.ts'
 import { Flusher } from '../../replication/flusher.ts'
@@ -38,6 +40,7 @@ export interface ReplicaServices {
   readonly flusher: Flusher
   readonly snapshots: Snapshots
   readonly scans: Scans
+  readonly backupReads: BackupReads
   readonly verifier: StateVerifier
   readonly consistencyCheck: ConsistencyCheck
   readonly staleness: StalenessRounds
@@ -100,7 +103,7 @@ export function openReplicaServices(
   const flusher = new Flusher(host, cache, { ...limits, clock, fatal, isLinked, nodeRecords })
   const snapshots = createSnapshots({ host, cache, flusher }, options, deps)
   const staleness = createStalenessTracker(host, options, deps.bootNonce)
-  const sweepers = [new TtlSweeper(host, cache, fatal), new PageSweeper(host, cache, fatal)]
+  const sweepers = [TtlSweeper, PageSweeper, BackupPurger].map((Of) => new Of(host, cache, fatal))
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     cache.tick(now, diskMonitor.level)
@@ -109,9 +112,10 @@ export function openReplicaServices(
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick()
   }
   const scans = new Scans(host, cache, fatal)
+  const backupReads = new BackupReads(host, cache, fatal)
   const verifier = new StateVerifier({ ...options, ...deps, cache })
   const checks = { verifier, consistencyCheck: createConsistencyCheck(host, options, deps) }
-  return { log, cache, host, flusher, snapshots, scans, ...checks, staleness, tick }
+  return { log, cache, host, flusher, snapshots, scans, backupReads, ...checks, staleness, tick }
 }
 
 /** Throws if the log has lost records that were once durable. */

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import { type Example, parseExamples, readManual, type SCENARIOS } from '../../docs/examples.ts'
-import { READY_MS_MAX } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { Terminal } from './terminal.ts'
 
 // Runs the examples that start or change a cluster. A directory and a loopback port stand for each
@@ -59,6 +59,14 @@ test('keymesh dev starts a store', async () => {
   await terminal.runExample(scenario('dev'))
   await expect.poll(() => terminal.output, { timeout: READY_MS_MAX }).toContain('curl')
   await terminal.run('keymesh put a 1')
+})
+
+test('a store is backed up and restored', async () => {
+  await using sandbox = new NodeSandbox()
+  const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
+  await node.ready(READY_MS_MAX)
+  const environment = { KEYMESH_SEED: await node.listening(), KEYMESH_TIMEOUT: '30s' }
+  await openTerminal({}, environment).runExample(scenario('backup'))
 })
 
 test('the same command on three machines forms one cluster', async () => {

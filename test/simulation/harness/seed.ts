@@ -15,6 +15,7 @@ import {
 } from '../checkers/register/follower-reads.ts'
 import { checkLinearizable, type Operation } from '../checkers/register/linearizable.ts'
 import type { Call } from '../checkers/register/register.ts'
+import { BackupWorkload } from '../workloads/backups.ts'
 import { FollowerReadWorkload } from '../workloads/follower-reads.ts'
 import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.ts'
 import { IdempotentTransferWorkload } from '../workloads/idempotent-transfers.ts'
@@ -116,6 +117,7 @@ class SeedScenario {
   readonly #transactions: TransactionWorkload | undefined
   readonly #expiring: TtlWorkload | undefined
   readonly #watchers: WatchWorkload | undefined
+  readonly #backups: BackupWorkload | undefined
   readonly #scans: ScanWorkload | undefined
   readonly #followerReads: FollowerReadWorkload | undefined
   readonly #locks: LockWorkload | undefined
@@ -145,6 +147,7 @@ class SeedScenario {
     this.#transactions = this.#drawWorkload(TransactionWorkload, 'ledgers', 'clerks')
     this.#expiring = this.#drawWorkload(TtlWorkload, 'expiring', 'mourners')
     this.#watchers = this.#drawWorkload(WatchWorkload, 'watchers')
+    this.#backups = this.#drawWorkload(BackupWorkload, 'backups')
     this.#scans = this.#drawWorkload(ScanWorkload, 'ranges', 'scanners')
     this.#followerReads = this.#drawWorkload(FollowerReadWorkload, 'glances', 'glancers')
     this.#locks = this.#drawWorkload(LockWorkload, 'locksmiths')
@@ -187,6 +190,7 @@ class SeedScenario {
       this.#expiring,
       this.#locks,
       this.#scans,
+      this.#backups,
       this.#transactions,
       this.#followerReads,
       this.#staleReads
@@ -235,6 +239,7 @@ class SeedScenario {
     this.#locks?.start()
     this.#watchers?.start()
     this.#scans?.start()
+    this.#backups?.start()
     this.#staleReads?.start()
     // Some runs inject faults during bootstrap.
     if (this.#random.below(3) === 0) this.#swarm.startNow()

@@ -1,0 +1,135 @@
+import { spawn } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { once } from 'node:events'
+import { statSync } from 'node:fs'
+import { appendFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import process from 'node:process'
+import { setTimeout as delay } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { parseArgs } from 'node:util'
+import type { KeyMesh } from 'keymesh'
+import { manageChild, runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
+import { writeBackupFile } from '../../src/backup/file-format.ts'
+import type { Batches } from '../../src/backup/merge.ts'
+import type { BackupRecord } from '../../src/protocol/backup/records.ts'
+import { residentBytes } from '../rig/cpu.ts'
+import { rounded } from '../rig/figures.ts'
+import { CURRENT_BUILD, openClient, startKeyMesh } from '../rig/keymesh.ts'
+import { Latencies } from '../rig/latencies.ts'
+
+// `npm run bench:backup -- --keys 500000 --nodes 3`: measures the time and memory of restore,
+// backup and verify. Then compares the latency of puts and gets with and without a running backup.
+
+const BATCH_KEYS = 1_000
+const VALUE_BYTES = 100
+const QUIET_MS = 4_000
+const SAMPLE_MS = 50
+const MIB = 2 ** 20
+
+const { values } = parseArgs({
+  options: {
+    keys: { type: 'string', default: '500000' },
+    nodes: { type: 'string', default: '3' },
+    partitions: { type: 'string', default: '64' },
+    rate: { type: 'string', default: '500' },
+    rounds: { type: 'string', default: '3' }
+  }
+})
+const keyCount = Number(values.keys)
+const keyOf = (i: number): string => `user:${String(i).padStart(10, '0')}`
+
+interface Samples {
+  readonly put: Latencies
+  readonly get: Latencies
+}
+
+async function run(sandbox: Sandbox): Promise<number> {
+  const [input, output] = [join(sandbox.directory, 'in'), join(sandbox.directory, 'out')]
+  const id = '0'.repeat(32)
+  const origin = { id, cluster: id, time: Date.now(), counter: 0, settledUpTo: [] }
+  const header = { ...origin, prefix: new Uint8Array(0), base: undefined }
+  const contents = { header, users: undefined, records: generate() }
+  await writeBackupFile(contents, (bytes) => appendFile(input, bytes))
+  const { seeds } = await startKeyMesh(sandbox, Number(values.nodes), Number(values.partitions))
+  const keymesh = (...args: string[]) => measureCommand(sandbox, seeds, args)
+  console.log('restore', await keymesh('restore', input))
+  console.log('backup', await keymesh('backup', output))
+  console.log('file', { MiB: rounded(statSync(output).size / MIB) })
+  console.log('verify', await keymesh('backup', 'verify', output))
+  if (Number(values.rounds) === 0) return 0
+  const kv = await openClient(seeds)
+  const phases = { 'without a backup': newSamples(), 'during a backup': newSamples() }
+  await loadWhile(kv, delay(2 * QUIET_MS), newSamples())
+  for (let round = 0; round < Number(values.rounds); round++) {
+    await loadWhile(kv, delay(QUIET_MS), phases['without a backup'])
+    await loadWhile(kv, keymesh('backup', output), phases['during a backup'])
+    // The nodes delete their saved rows now, which belongs to neither phase.
+    await loadWhile(kv, delay(QUIET_MS / 2), newSamples())
+  }
+  await kv.close()
+  for (const [phase, samples] of Object.entries(phases)) {
+    for (const call of ['put', 'get'] as const) {
+      const [p50, p99, max] = [0.5, 0.99, 1].map((share) => rounded(samples[call].at(share)))
+      console.log(`${call} ${phase}, in ms`, { p50, p99, max })
+    }
+  }
+  return 0
+}
+
+/** The values are random hex digits, which compress to about half. */
+async function* generate(): Batches<BackupRecord> {
+  for (let first = 0; first < keyCount; first += BATCH_KEYS) {
+    const hash = createHash('shake128', { outputLength: (BATCH_KEYS * VALUE_BYTES) / 2 })
+    const digits = Buffer.from(hash.update(`${first}`).digest('hex'))
+    yield await Promise.resolve(
+      Array.from({ length: Math.min(BATCH_KEYS, keyCount - first) }, (_, i) => {
+        const value = digits.subarray(i * VALUE_BYTES, (i + 1) * VALUE_BYTES)
+        return { type: 'put', key: Buffer.from(keyOf(first + i)), value } as const
+      })
+    )
+  }
+}
+
+async function measureCommand(sandbox: Sandbox, seeds: readonly string[], args: string[]) {
+  const startedAt = performance.now()
+  const child = spawn(process.execPath, [fileURLToPath(CURRENT_BUILD.program), ...args], {
+    env: { ...process.env, KEYMESH_SEED: seeds.join() },
+    stdio: ['ignore', 'ignore', 'inherit']
+  })
+  sandbox.add(manageChild(child))
+  let peak = 0
+  const sampler = setInterval(() => {
+    peak = Math.max(peak, residentBytes(child.pid ?? 0) ?? 0)
+  }, SAMPLE_MS)
+  const [code] = await once(child, 'close')
+  clearInterval(sampler)
+  if (code !== 0) throw new Error(`keymesh ${args.join(' ')} exited with ${code}`)
+  const seconds = (performance.now() - startedAt) / 1_000
+  const keysPerSecond = Math.round(keyCount / seconds)
+  return { seconds: rounded(seconds), keysPerSecond, peakMiB: Math.round(peak / MIB) }
+}
+
+function newSamples(): Samples {
+  return { put: new Latencies(), get: new Latencies() }
+}
+
+/** Calls at a fixed rate. Latency counts from the planned start, so that a pause shows in full. */
+async function loadWhile(kv: KeyMesh<Uint8Array>, work: Promise<unknown>, samples: Samples) {
+  const value = new Uint8Array(VALUE_BYTES)
+  const calls: Promise<void>[] = []
+  let dueAt = performance.now()
+  const timer = setInterval(() => {
+    for (; dueAt <= performance.now(); dueAt += 1_000 / Number(values.rate)) {
+      const plannedAt = dueAt
+      const key = keyOf(Math.floor(plannedAt * 7_919) % keyCount)
+      const kind = calls.length % 2 === 0 ? 'put' : 'get'
+      const call = kind === 'put' ? kv.put(key, value) : kv.get(key)
+      calls.push(call.then(() => samples[kind].record(performance.now() - plannedAt)))
+    }
+  }, 1)
+  await work.finally(() => clearInterval(timer))
+  await Promise.all(calls)
+}
+
+await runInSandbox(run)

@@ -1,0 +1,31 @@
+import { unreachable } from '../platform/assert.ts'
+import type { BackupOperation } from '../protocol/backup/operation.ts'
+import type { BackupQuery } from '../protocol/backup/query.ts'
+import { spanOfPrefix } from '../protocol/scan.ts'
+import type { Action } from './permissions.ts'
+
+/**
+ * A backup needs `read` on its prefix, and a partition serves it nothing beyond that prefix. A
+ * restore needs `admin`, because it raises the revisions of all keys.
+ */
+export function backupAction(request: BackupOperation | BackupQuery): Action {
+  switch (request.type) {
+    case 'backup':
+    case 'cut':
+    case 'rows': {
+      const needs = [{ permission: 'read', span: spanOfPrefix(request.prefix) }] as const
+      // The audit log gets one line for each partition, not one for each page.
+      return { call: 'backup', category: request.type === 'cut' ? 'read' : 'other', needs }
+    }
+    case 'sources':
+      return { call: 'watch', category: 'other', needs: [] }
+    case 'begin-restore':
+      return { call: 'restore', category: 'change', needs: [{ permission: 'admin' }] }
+    case 'restore':
+      return { call: 'restore', category: 'write', needs: [{ permission: 'admin' }] }
+    case 'purge-backup':
+      return { call: 'internal', category: 'other', needs: [{ permission: 'node' }] }
+    default:
+      return unreachable(request)
+  }
+}

@@ -1,0 +1,89 @@
+import { compareBytes } from '../protocol/bytes.ts'
+
+interface Keyed {
+  readonly key: Uint8Array
+}
+
+/** Items in key order. They come in batches, because a promise per item would dominate the cost. */
+export type Batches<T> = AsyncIterable<readonly T[]>
+
+/**
+ * Yields all items of `preferred`, and those items of `fallback` whose key is not in `preferred`.
+ * Holds one batch of each in memory.
+ */
+export async function* mergeByKey<A extends Keyed, B extends Keyed>(
+  preferred: Batches<A>,
+  fallback: Batches<B>
+): Batches<A | B> {
+  const first = new BatchCursor(preferred)
+  const second = new BatchCursor(fallback)
+  try {
+    while ((await first.fill()) && (await second.fill())) yield mergeBuffered(first, second)
+    while (await first.fill()) yield first.takeRest()
+    while (await second.fill()) yield second.takeRest()
+  } finally {
+    await first.close()
+    await second.close()
+  }
+}
+
+function mergeBuffered<A extends Keyed, B extends Keyed>(
+  first: BatchCursor<A>,
+  second: BatchCursor<B>
+): readonly (A | B)[] {
+  const merged: (A | B)[] = []
+  while (first.item !== undefined && second.item !== undefined) {
+    const order = compareBytes(first.item.key, second.item.key)
+    if (order !== 0) merged.push(order < 0 ? first.item : second.item)
+    // On equal keys only the fallback advances, because it may have more items with that key.
+    if (order < 0) first.advance()
+    else second.advance()
+  }
+  return merged
+}
+
+export async function* mapBatches<A, B>(
+  batches: Batches<A>,
+  map: (batch: readonly A[]) => readonly B[]
+): Batches<B> {
+  for await (const batch of batches) yield map(batch)
+}
+
+class BatchCursor<T> {
+  readonly #batches: AsyncIterator<readonly T[]>
+  #batch: readonly T[] = []
+  #index = 0
+
+  constructor(batches: Batches<T>) {
+    this.#batches = batches[Symbol.asyncIterator]()
+  }
+
+  get item(): T | undefined {
+    return this.#batch[this.#index]
+  }
+
+  advance(): void {
+    this.#index++
+  }
+
+  takeRest(): readonly T[] {
+    const rest = this.#batch.slice(this.#index)
+    this.#index = this.#batch.length
+    return rest
+  }
+
+  /** Reads until `item` is defined. Returns false at the end. */
+  async fill(): Promise<boolean> {
+    while (this.#index === this.#batch.length) {
+      const next = await this.#batches.next()
+      if (next.done) return false
+      this.#batch = next.value
+      this.#index = 0
+    }
+    return true
+  }
+
+  async close(): Promise<void> {
+    await this.#batches.return?.()
+  }
+}

@@ -1,0 +1,73 @@
+import { CLIENT_SETTINGS, JSON_OUTPUT } from '../client-settings.ts'
+import { type CliCommand, options } from '../command-spec.ts'
+import { anyText, count, duration, flag, setting } from '../settings.ts'
+
+const BASE64URL = flag('base64url', 'read prefixes as unpadded base64url, for binary keys')
+const FILES = ['FILE...', 'the backup; - reads standard input'] as const
+
+const backup: CliCommand = {
+  kind: 'client',
+  name: 'backup',
+  args: [['FILE', 'the file to write; - is standard output. With --every, a directory']],
+  summary: 'save all data as of one moment',
+  description: `Saves the keys of all partitions as they were at one moment, while the cluster
+keeps serving. The file appears only when it is complete. Unless --timeout is
+given, each request waits up to a minute for its partition.`,
+  options: options(CLIENT_SETTINGS, [
+    anyText('prefix', 'P', 'save only keys that begin with P'),
+    setting('since', 'FILE', 'save only the changes since this earlier backup'),
+    flag('withUsers', 'also save users and roles'),
+    duration('every', 'write a full backup at once, and again every TIME until Ctrl-C'),
+    count('keep', 'N', 'with --every, keep only the newest N backups (default: all)'),
+    BASE64URL
+  ]),
+  examples: [
+    'keymesh backup monday.backup',
+    'keymesh backup --since monday.backup tuesday.backup',
+    'keymesh backup --every 1h --keep 24 /var/backups/keymesh'
+  ],
+  run: async (invocation) =>
+    invocation.values.has('every')
+      ? (await import('./schedule.ts')).schedule(invocation)
+      : (await import('./save.ts')).backup(invocation)
+}
+
+const verify: CliCommand = {
+  kind: 'local',
+  name: 'backup verify',
+  args: [FILES],
+  summary: 'check a backup without a cluster',
+  description: `Checks every block and record of each FILE, and of the backups that it builds
+on. Exits with 1 if a file is damaged or truncated, or if an earlier backup is
+missing.`,
+  options: options([JSON_OUTPUT], []),
+  examples: ['keymesh backup verify monday.backup'],
+  run: async (values, args) => (await import('./verify.ts')).verify(values, args)
+}
+
+const restore: CliCommand = {
+  kind: 'client',
+  name: 'restore',
+  args: [FILES],
+  summary: 'write a backup into a cluster',
+  description: `Checks the backup, then writes its keys over those in the cluster. Other keys
+stay. Locks and watches on the restored range end. The earlier backups of an
+incremental one need not be named if they are in its directory. An interrupted
+restore can be run again.`,
+  options: options(CLIENT_SETTINGS, [
+    anyText('prefix', 'P', 'restore only keys that begin with P (default: that of the backup)'),
+    anyText('toPrefix', 'Q', 'replace the prefix P of each key with Q'),
+    flag('deleteOthers', 'delete the keys below the prefix that the backup does not have'),
+    flag('yes', 'do not ask before deleting keys'),
+    flag('withUsers', 'restore the users of the backup even if a prefix is given'),
+    BASE64URL
+  ]),
+  examples: [
+    'keymesh restore tuesday.backup',
+    'keymesh restore monday.backup --prefix user: --to-prefix old/user:',
+    'keymesh restore monday.backup --delete-others  # exactly the keys of the backup'
+  ],
+  run: async (invocation) => (await import('./restore.ts')).restore(invocation)
+}
+
+export const BACKUP_COMMANDS: readonly CliCommand[] = [backup, verify, restore]

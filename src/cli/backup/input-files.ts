@@ -1,0 +1,178 @@
+import { randomUUID } from 'node:crypto'
+import { createReadStream } from 'node:fs'
+import { type FileHandle, open, readdir, stat, unlink } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { basename, dirname, join } from 'node:path'
+import process from 'node:process'
+import { addAbortSignal, type Readable } from 'node:stream'
+import type { BackupHeader } from '../../backup/file-format.ts'
+import { BackupReader, type ByteSource, InvalidBackup } from '../../backup/file-reader.ts'
+import { errorCode, errorMessage } from '../../platform/errors.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import { PARTIAL_SUFFIX, STANDARD_STREAM, withDiskFault } from './output-file.ts'
+
+/** The errors of a file that is skipped in the search for a base. */
+const UNREADABLE = new Set(['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'ELOOP'])
+
+export interface BackupFile extends ByteSource {
+  readonly path: string
+  readonly size: number
+  readonly header: BackupHeader
+}
+
+/** Oldest first. If `problem` is set, the base of the first file was not found. */
+export interface Chain {
+  readonly files: readonly BackupFile[]
+  readonly newest: BackupFile
+  readonly problem: string | undefined
+}
+
+/**
+ * Opens backup files. They stay open until disposal, so that a restore reads what it has verified
+ * even if a schedule deletes the files meanwhile.
+ */
+export class InputFiles implements AsyncDisposable {
+  readonly #signal: AbortSignal | undefined
+  readonly #handles: FileHandle[] = []
+
+  constructor(signal?: AbortSignal) {
+    this.#signal = signal
+  }
+
+  /** Rejects with InvalidOptions, InvalidBackup or DiskFault. */
+  async openAll(paths: readonly string[]): Promise<readonly BackupFile[]> {
+    const files: BackupFile[] = []
+    for (const path of paths) files.push(await this.#open(path))
+    return files
+  }
+
+  /** Returns a chain for each of `given` on which none of the others builds, oldest first. */
+  async chainsOf(given: readonly BackupFile[]): Promise<readonly Chain[]> {
+    const chains: Chain[] = []
+    const used = new Set<string>()
+    for (const file of given.toSorted((a, b) => b.header.counter - a.header.counter)) {
+      if (used.has(file.header.id)) continue
+      const chain = await this.#chainOf(file, given)
+      for (const { header } of chain.files) used.add(header.id)
+      chains.unshift(chain)
+    }
+    return chains
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all(this.#handles.map((handle) => handle.close()))
+  }
+
+  async #chainOf(newest: BackupFile, given: readonly BackupFile[]): Promise<Chain> {
+    const files = [newest]
+    for (let file = newest; file.header.base !== undefined; ) {
+      const { id, path } = file.header.base
+      const base =
+        given.find(({ header }) => header.id === id) ??
+        (await this.#find(id, dirname(file.path), path))
+      // Counters rise along a chain, so this check also rules out a cycle.
+      if (base === undefined || base.header.counter >= file.header.counter) {
+        const problem =
+          `${file.name} has only the changes since ${path}, which is missing, damaged or ` +
+          'overwritten by another backup'
+        return { files, newest, problem }
+      }
+      files.unshift(base)
+      file = base
+    }
+    return { files, newest, problem: undefined }
+  }
+
+  /** Tries the recorded path, and then all files of `directory`, since files may be renamed. */
+  async #find(id: string, directory: string, recorded: string): Promise<BackupFile | undefined> {
+    const others = (await unlessUnreadable(directory, () => readdir(directory))) ?? []
+    const complete = others.filter((name) => !name.endsWith(PARTIAL_SUFFIX))
+    for (const name of new Set([recorded, basename(recorded), ...complete])) {
+      const path = join(directory, name)
+      if ((await peekHeader(path))?.id === id) return await this.#open(path)
+    }
+    return undefined
+  }
+
+  async #open(path: string): Promise<BackupFile> {
+    const name = path === STANDARD_STREAM ? 'standard input' : path
+    const handle = await this.#openHandle(path)
+    const source = sourceOf(name, handle, this.#signal)
+    const { header } = await BackupReader.open(source)
+    return { ...source, path, header, size: (await handle.stat()).size }
+  }
+
+  async #openHandle(path: string): Promise<FileHandle> {
+    if (path === STANDARD_STREAM) {
+      if (!process.stdin.isTTY) return await this.#copyOf(process.stdin)
+      throw new InvalidOptions('standard input is a terminal; use a file or a pipe')
+    }
+    const refuse = (cause: unknown): never => {
+      throw new InvalidOptions(`cannot read ${path}: ${errorMessage(cause)}`, { cause })
+    }
+    const status = await stat(path).catch(refuse)
+    if (status.isFIFO()) return await this.#copyOf(createReadStream(path))
+    if (status.isDirectory()) refuse('it is a directory; name one of the backups in it')
+    const handle = await open(path).catch(refuse)
+    this.#handles.push(handle)
+    return handle
+  }
+
+  /** Copies a pipe into a temporary file without a name, so that it can be read repeatedly. */
+  async #copyOf(input: Readable): Promise<FileHandle> {
+    const path = join(tmpdir(), `keymesh-${randomUUID()}`)
+    const chunks = this.#signal === undefined ? input : addAbortSignal(this.#signal, input)
+    return await withDiskFault(`copy the input to ${tmpdir()} (see TMPDIR)`, async () => {
+      const handle = await open(path, 'wx+', 0o600)
+      this.#handles.push(handle)
+      await unlink(path)
+      for await (const chunk of chunks) await handle.writeFile(chunk as Uint8Array)
+      return handle
+    }).finally(() => this.#signal?.throwIfAborted())
+  }
+}
+
+/** Throws InvalidBackup if a file of the chain is missing. */
+export function requireComplete({ problem }: Chain): void {
+  if (problem === undefined) return
+  throw new InvalidBackup(`${problem}. Put that backup into the same directory, or name it too`)
+}
+
+export function readersOf({ files }: Chain): Promise<readonly BackupReader[]> {
+  return Promise.all(files.map((file) => BackupReader.open(file)))
+}
+
+/** Returns undefined unless `path` is a readable file that begins like a backup. */
+export function peekHeader(path: string): Promise<BackupHeader | undefined> {
+  return unlessUnreadable(path, async () => {
+    if (!(await stat(path)).isFile()) return undefined
+    await using handle = await open(path)
+    return (await BackupReader.open(sourceOf(path, handle))).header
+  })
+}
+
+function unlessUnreadable<T>(path: string, read: () => Promise<T>): Promise<T | undefined> {
+  return withDiskFault(`read ${path}`, () =>
+    read().catch((error: unknown) => {
+      if (error instanceof InvalidBackup || UNREADABLE.has(errorCode(error))) return undefined
+      throw error
+    })
+  )
+}
+
+function sourceOf(name: string, handle: FileHandle, signal?: AbortSignal): ByteSource {
+  const read = async (offset: number, length: number): Promise<Uint8Array> => {
+    signal?.throwIfAborted()
+    const bytes = new Uint8Array(length)
+    let filled = 0
+    while (filled < length) {
+      const { bytesRead } = await withDiskFault(`read ${name} at byte ${offset}`, () =>
+        handle.read(bytes, filled, length - filled, offset + filled)
+      )
+      if (bytesRead === 0) break
+      filled += bytesRead
+    }
+    return bytes.subarray(0, filled)
+  }
+  return { name, read }
+}

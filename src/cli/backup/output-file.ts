@@ -1,0 +1,78 @@
+import { randomBytes } from 'node:crypto'
+import { existsSync, realpathSync, statSync } from 'node:fs'
+import { open, rename, rm } from 'node:fs/promises'
+import process from 'node:process'
+import { DiskFault, isOutOfSpace, isTemporaryFault } from '../../platform/disk.ts'
+import { errorMessage } from '../../platform/errors.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import { syncParentNow } from '../../storage/directory-sync.ts'
+import { OutputError, writeStdout } from '../output.ts'
+
+export const STANDARD_STREAM = '-'
+export const PARTIAL_SUFFIX = '.partial'
+/** Syncing in steps avoids one long sync, which would delay a node on the same disk. */
+const SYNC_BYTES = 16 * 1024 * 1024
+
+export type Write = (bytes: Uint8Array) => Promise<void>
+
+/**
+ * Runs `work`, which writes the file. A regular file gets its name only when it is complete and
+ * durable, so a failure leaves an earlier file of that name intact.
+ */
+export async function withOutput<T>(path: string, work: (write: Write) => Promise<T>): Promise<T> {
+  if (path === STANDARD_STREAM) {
+    if (!process.stdout.isTTY) return await work(writeToPipe)
+    throw new InvalidOptions('standard output is a terminal; redirect it, or name a file')
+  }
+  const action = `write ${path}`
+  const refuse = (cause: unknown): never => {
+    const reason = errorMessage(cause).replace(/, open '.*/s, '')
+    const message = `cannot ${action}: ${reason}`
+    const fault = new DiskFault(message, { cause })
+    if (isOutOfSpace(fault) || isTemporaryFault(fault)) throw fault
+    throw new InvalidOptions(message, { cause })
+  }
+  const status = existsSync(path) ? statSync(path) : undefined
+  if (status?.isDirectory()) refuse('it is a directory; name a file, or add --every')
+  if (status?.isFile() === false) {
+    await using device = await open(path, 'w').catch(refuse)
+    return await work((bytes) => withDiskFault(action, () => device.writeFile(bytes)))
+  }
+  const target = status === undefined ? path : realpathSync(path)
+  const partial = `${target}.${randomBytes(4).toString('hex')}${PARTIAL_SUFFIX}`
+  const handle = await open(partial, 'wx', 0o600).catch(refuse)
+  let unsyncedBytes = 0
+  const write = async (bytes: Uint8Array): Promise<void> => {
+    await handle.writeFile(bytes)
+    unsyncedBytes += bytes.length
+    if (unsyncedBytes < SYNC_BYTES) return
+    unsyncedBytes = 0
+    await handle.datasync()
+  }
+  try {
+    const result = await work((bytes) => withDiskFault(action, () => write(bytes)))
+    await withDiskFault(action, async () => {
+      await handle.sync()
+      await handle.close()
+      await rename(partial, target)
+      syncParentNow(target)
+    })
+    return result
+  } finally {
+    await withDiskFault(action, () => handle.close().finally(() => rm(partial, { force: true })))
+  }
+}
+
+/** Runs file operations, and reports their failure as a DiskFault that names `action`. */
+export async function withDiskFault<T>(action: string, run: () => Promise<T>): Promise<T> {
+  try {
+    return await run()
+  } catch (cause) {
+    throw new DiskFault(`cannot ${action}: ${errorMessage(cause)}`, { cause })
+  }
+}
+
+async function writeToPipe(bytes: Uint8Array): Promise<void> {
+  if (await writeStdout(bytes)) return
+  throw new OutputError('the backup is incomplete: the reader of standard output has exited')
+}

@@ -1,0 +1,42 @@
+import type { BackupSummary } from '../../backup/create.ts'
+import { quoteKey } from '../../backup/selection.ts'
+import { jsonBytes } from '../../http/json-bytes.ts'
+import { formatCount } from '../progress.ts'
+import { escapeControls } from '../table.ts'
+import { formatRoundedSize } from '../units.ts'
+
+export interface FileReport extends BackupSummary {
+  readonly name: string
+  readonly size: number
+  readonly hasUsers: boolean
+}
+
+export function reportJson({ name, size, header, counts, hasUsers }: FileReport): object {
+  return {
+    file: name,
+    id: header.id,
+    cluster: header.cluster,
+    time: new Date(header.time).toISOString(),
+    prefix: jsonBytes(header.prefix),
+    since: header.base?.path ?? null,
+    keys: counts.put,
+    deleted: counts.delete,
+    users: hasUsers,
+    bytes: size
+  }
+}
+
+export function reportLine({ name, size, header, counts, hasUsers }: FileReport): string {
+  const { base, prefix, time } = header
+  const facts = [
+    base === undefined
+      ? `full backup of ${formatCount(counts.put, 'key')}`
+      : `${formatCount(counts.put, 'changed key')} and ` +
+        `${formatCount(counts.delete, 'deletion')} since ${base.path}`,
+    ...(prefix.length > 0 ? [`prefix ${quoteKey(prefix)}`] : []),
+    ...(hasUsers ? ['with users'] : []),
+    formatRoundedSize(size),
+    `as of ${new Date(time).toISOString()}`
+  ]
+  return escapeControls(`${name}: ${facts.join(', ')}`)
+}

@@ -1,0 +1,107 @@
+import { access, constants, mkdir, readdir, rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { errorMessage } from '../../platform/errors.ts'
+import { equalBytes } from '../../protocol/bytes.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import { printFailure, printResult } from '../output.ts'
+import { EXIT, type Invocation, type StreamedResult, toCommandFailure } from '../result.ts'
+import { formatDuration } from '../units.ts'
+import { peekHeader } from './input-files.ts'
+import { STANDARD_STREAM, withDiskFault } from './output-file.ts'
+import { saveTo } from './save.ts'
+
+interface Schedule {
+  readonly directory: string
+  readonly everyMs: number
+  readonly keep: number
+}
+
+const EVERY_MS_MIN = 1_000
+/** The longest wait after a failed backup. */
+const RETRY_MS = 60_000
+/** The longest delay that a timer supports. */
+const DELAY_MS_MAX = 2 ** 31 - 1
+/** A partial file that has not grown for this long was left by a killed process. */
+const ABANDONED_MS = 3_600_000
+const COMPLETE = /^keymesh-\d{8}T\d{6}\.\d{3}Z\.backup$/
+const PARTIAL = /^keymesh-\d{8}T\d{6}\.\d{3}Z\.backup\.[0-9a-f]{8}\.partial$/
+
+/** `keymesh backup --every TIME DIR`: writes full backups until a signal arrives. */
+export async function schedule(invocation: Invocation): Promise<StreamedResult> {
+  const { signal } = invocation
+  const plan = await prepare(invocation)
+  try {
+    for (;;) {
+      const startedAt = performance.now()
+      const isSaved = await saveOnce(plan, invocation)
+      const dueAt = startedAt + (isSaved ? plan.everyMs : Math.min(plan.everyMs, RETRY_MS))
+      for (let now = performance.now(); now < dueAt; now = performance.now()) {
+        await delay(Math.min(dueAt - now, DELAY_MS_MAX), undefined, { signal })
+      }
+    }
+  } catch (error) {
+    if (signal.aborted) return { type: 'streamed', exitCode: EXIT.done }
+    throw error
+  }
+}
+
+async function prepare({ args, values }: Invocation): Promise<Schedule> {
+  const [directory = ''] = args
+  const everyMs = values.get('every') as number
+  const keep = (values.get('keep') as number | undefined) ?? Number.POSITIVE_INFINITY
+  if (values.has('since')) throw new InvalidOptions('--every and --since cannot be combined')
+  if (directory === STANDARD_STREAM) throw new InvalidOptions('--every needs a directory, not -')
+  if (keep === 0) throw new InvalidOptions('--keep: must be at least 1')
+  if (everyMs < EVERY_MS_MIN) {
+    throw new InvalidOptions(`--every: must be at least 1s, not ${formatDuration(everyMs)}`)
+  }
+  try {
+    await mkdir(directory, { recursive: true, mode: 0o700 })
+    await access(directory, constants.W_OK)
+  } catch (cause) {
+    const message = `cannot write to the directory ${directory}: ${errorMessage(cause)}`
+    throw new InvalidOptions(message, { cause })
+  }
+  return { directory, everyMs, keep }
+}
+
+/** Returns false after reporting a failure that may pass, such as an outage or a full disk. */
+async function saveOnce(plan: Schedule, invocation: Invocation): Promise<boolean> {
+  const isJson = invocation.values.get('json') === true
+  const name = `keymesh-${new Date().toISOString().replace(/[-:]/g, '')}.backup`
+  try {
+    const result = await saveTo(join(plan.directory, name), invocation)
+    await withDiskFault(`delete old backups in ${plan.directory}`, () => prune(plan, name))
+    await printResult(result, isJson)
+    return true
+  } catch (error) {
+    const { exitCode, json } = toCommandFailure(error) ?? {}
+    const mayPass = exitCode === EXIT.unavailable || exitCode === EXIT.fault
+    if (!mayPass || json?.error.code === 'unauthenticated') throw error
+    await printFailure(error, isJson)
+    return false
+  }
+}
+
+/**
+ * Deletes only backups of the same cluster and prefix as `latest`. So if a lost cluster is replaced
+ * by an empty one, its last backups are not displaced by empty ones.
+ */
+async function prune({ directory, keep }: Schedule, latest: string): Promise<void> {
+  const own = await peekHeader(join(directory, latest))
+  if (own === undefined) return
+  const earlier: { readonly path: string; readonly counter: number }[] = []
+  for (const name of await readdir(directory)) {
+    const path = join(directory, name)
+    if (PARTIAL.test(name) && Date.now() - (await stat(path)).mtimeMs > ABANDONED_MS) await rm(path)
+    if (!COMPLETE.test(name) || name === latest || keep === Number.POSITIVE_INFINITY) continue
+    const header = await peekHeader(path)
+    if (header?.cluster === own.cluster && equalBytes(header.prefix, own.prefix)) {
+      earlier.push({ path, counter: header.counter })
+    }
+  }
+  // The counter gives the order, because the time in a name may come from a wrong clock.
+  earlier.sort((a, b) => b.counter - a.counter)
+  for (const { path } of earlier.slice(keep - 1)) await rm(path, { force: true })
+}

@@ -1,0 +1,41 @@
+import { errorOf, failure } from '../../protocol/errors.ts'
+import { BACKUPS_SINCE, upgradeRequiredMessage } from '../../protocol/formats.ts'
+import type { ClusterId } from '../../protocol/ids.ts'
+import { KEY_BYTES_MAX } from '../../protocol/limits.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import { parseKeyPart } from '../input.ts'
+import type { Invocation } from '../result.ts'
+import { kebab, type SettingValues } from '../settings.ts'
+
+/** Without `--timeout`, a request waits long enough for elections and restarts. */
+const REQUEST_TIMEOUT_MS = 60_000
+
+interface Target {
+  readonly cluster: ClusterId
+  readonly partitions: number
+  readonly timeoutMs: number
+  readonly signal: AbortSignal
+}
+
+/** Describes the connected cluster. Throws KeyMeshError if it is too old for backups. */
+export function targetOf({ view }: RequestRouter, invocation: Invocation): Target {
+  if (view === undefined) throw new TypeError('the connected client has no cluster view')
+  const { clusterId, clusterVersion, settings } = view.map
+  if (clusterVersion < BACKUPS_SINCE) {
+    throw errorOf(failure('too_few_nodes', upgradeRequiredMessage(BACKUPS_SINCE, clusterVersion)))
+  }
+  const { values, connection, signal } = invocation
+  const timeoutMs = values.has('timeout') ? connection.timeoutMs : REQUEST_TIMEOUT_MS
+  return { cluster: clusterId, partitions: settings.partitions, timeoutMs, signal }
+}
+
+/** Throws InvalidOptions. */
+export function readPrefix(values: SettingValues, name: string): Uint8Array | undefined {
+  const text = values.get(name) as string | undefined
+  if (text === undefined) return undefined
+  const flag = `--${kebab(name)}`
+  const prefix = parseKeyPart(flag, text, values.get('base64url') === true)
+  if (prefix.length <= KEY_BYTES_MAX) return prefix
+  throw new InvalidOptions(`${flag}: has ${prefix.length} bytes; the maximum is ${KEY_BYTES_MAX}`)
+}

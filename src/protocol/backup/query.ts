@@ -1,0 +1,184 @@
+import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
+import { type ClusterId, readSession, writeSession } from '../ids.ts'
+import { readKey } from '../key-operation.ts'
+import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../limits.ts'
+import { type BackupRef, readBackupRef, writeBackupRef } from './operation.ts'
+import { type Content, readContent, writeContent } from './records.ts'
+
+/** Reads keys as they were at the cut, in order. */
+export interface RowsQuery extends BackupRef {
+  readonly type: 'rows'
+  /** If set, the query reads the pages of this key instead. Their keys are their numbers (u64). */
+  readonly owner: { readonly key: Uint8Array; readonly pageSet: string } | undefined
+  readonly start: Uint8Array
+  /** The values of keys up to this revision are left out, because the caller has them. */
+  readonly knownUpTo: number
+  readonly entriesMax: number
+  readonly bytesMax: number
+}
+
+/** The body of a `backup` request. `sources` lists the clusters whose backups were restored. */
+export type BackupQuery =
+  | ({ readonly type: 'cut' } & BackupRef)
+  | RowsQuery
+  | { readonly type: 'sources' }
+
+/** The state of one partition when it applied `begin`. */
+export interface Cut {
+  /** The partition's counter. */
+  readonly position: number
+  /** Every later write has a higher revision. Prepared writes keep this below `position`. */
+  readonly settledUpTo: number
+  readonly time: number
+  /** The number of keys; 0 for a backup of a prefix, whose owner may not learn of other keys. */
+  readonly keys: number
+  /** Tags of the transactions that were anchored in the partition and had committed. */
+  readonly committed: readonly string[]
+}
+
+export interface Version {
+  readonly revision: number
+  readonly content: Content
+}
+
+/** A row at the cut. An undefined version means that the row is absent. */
+export interface RowVersions<V> {
+  readonly stored: V | undefined
+  /** Replaces `stored` if some partition's cut lists the transaction as committed. */
+  readonly intent: { readonly transaction: string; readonly next: V | undefined } | undefined
+}
+
+export interface CutRow extends RowVersions<Version> {
+  readonly key: Uint8Array
+}
+
+/** `next` is the `start` of the following query, or undefined at the end. */
+export type BackupReply =
+  | ({ readonly type: 'cut' } & Cut)
+  | {
+      readonly type: 'rows'
+      readonly rows: readonly CutRow[]
+      readonly next: Uint8Array | undefined
+    }
+  | { readonly type: 'sources'; readonly clusters: readonly ClusterId[] }
+
+const TYPES = ['cut', 'rows', 'sources'] as const
+const HAS_STORED = 1
+const HAS_INTENT = 2
+const HAS_NEXT = 4
+
+export function encodeBackupQuery(query: BackupQuery): Uint8Array {
+  const writer = new ByteWriter().u8(TYPES.indexOf(query.type))
+  if (query.type !== 'sources') writeBackupRef(writer, query)
+  if (query.type !== 'rows') return writer.finish()
+  const { owner, start, knownUpTo, entriesMax, bytesMax } = query
+  writer.u8(owner === undefined ? 0 : 1)
+  if (owner !== undefined) writeSession(writer.bytes(owner.key), owner.pageSet)
+  return writer.bytes(start).varint(knownUpTo).varint(entriesMax).varint(bytesMax).finish()
+}
+
+/** Throws Malformed. */
+export function decodeBackupQuery(bytes: Uint8Array): BackupQuery {
+  return decodeTyped(bytes, (type, reader): BackupQuery => {
+    if (type === 'sources') return { type }
+    if (type === 'cut') return { type, ...readBackupRef(reader) }
+    return {
+      type,
+      ...readBackupRef(reader),
+      owner: reader.boolean() ? { key: readKey(reader), pageSet: readSession(reader) } : undefined,
+      start: reader.bytes(),
+      knownUpTo: reader.varint(),
+      entriesMax: Math.max(1, reader.count(SCAN_ENTRIES_MAX)),
+      bytesMax: reader.count(SCAN_BYTES_MAX)
+    }
+  })
+}
+
+export function encodeBackupReply(reply: BackupReply, capacity?: number): Uint8Array {
+  const writer = new ByteWriter(capacity).u8(TYPES.indexOf(reply.type))
+  if (reply.type === 'sources') {
+    for (const cluster of reply.clusters) writeSession(writer, cluster)
+  } else if (reply.type === 'cut') {
+    writer.varint(reply.position).varint(reply.settledUpTo).varint(reply.time).varint(reply.keys)
+    for (const transaction of reply.committed) writer.text(transaction)
+  } else {
+    writer.u8(reply.next === undefined ? 0 : 1)
+    if (reply.next !== undefined) writer.bytes(reply.next)
+    for (const row of reply.rows) writeVersions(writer.bytes(row.key), row, writeVersion)
+  }
+  return writer.finish()
+}
+
+/** Throws Malformed. Keys and values are views into `bytes`. */
+export function decodeBackupReply(bytes: Uint8Array): BackupReply {
+  return decodeTyped(bytes, (type, reader): BackupReply => {
+    if (type === 'sources') return { type, clusters: readToEnd(reader, readSession) }
+    if (type === 'rows') {
+      const next = reader.boolean() ? reader.bytes() : undefined
+      return { type, next, rows: readToEnd(reader, readRow) }
+    }
+    return {
+      type,
+      position: reader.varint(),
+      settledUpTo: reader.varint(),
+      time: reader.varint(),
+      keys: reader.varint(),
+      committed: readToEnd(reader, () => reader.text())
+    }
+  })
+}
+
+/** Layout: flags u8 · [stored] · [transaction · [next]]. */
+export function writeVersions<V>(
+  writer: ByteWriter,
+  { stored, intent }: RowVersions<V>,
+  write: (writer: ByteWriter, version: V) => void
+): void {
+  writer.u8((stored ? HAS_STORED : 0) | (intent ? HAS_INTENT : 0) | (intent?.next ? HAS_NEXT : 0))
+  if (stored !== undefined) write(writer, stored)
+  if (intent !== undefined) writer.text(intent.transaction)
+  if (intent?.next !== undefined) write(writer, intent.next)
+}
+
+export function readVersions<V>(
+  reader: ByteReader,
+  read: (reader: ByteReader) => V
+): RowVersions<V> {
+  const flags = reader.flags(HAS_STORED | HAS_INTENT | HAS_NEXT)
+  const stored = flags & HAS_STORED ? read(reader) : undefined
+  if ((flags & HAS_INTENT) === 0) return { stored, intent: undefined }
+  const transaction = reader.text()
+  return { stored, intent: { transaction, next: flags & HAS_NEXT ? read(reader) : undefined } }
+}
+
+export function readToEnd<T>(reader: ByteReader, read: (reader: ByteReader) => T): T[] {
+  const items: T[] = []
+  while (reader.remaining > 0) items.push(read(reader))
+  return items
+}
+
+function writeVersion(writer: ByteWriter, { revision, content }: Version): void {
+  writeContent(writer.varint(revision), content)
+}
+
+function readVersion(reader: ByteReader): Version {
+  return { revision: reader.varint(), content: readContent(reader) }
+}
+
+function readRow(reader: ByteReader): CutRow {
+  const key = readKey(reader)
+  const { stored, intent } = readVersions(reader, readVersion)
+  return { key, stored, intent }
+}
+
+function decodeTyped<T>(
+  bytes: Uint8Array,
+  read: (type: (typeof TYPES)[number], reader: ByteReader) => T
+): T {
+  const reader = new ByteReader(bytes)
+  const type = TYPES[reader.u8()]
+  if (type === undefined) throw new Malformed('unknown type of a backup query')
+  const value = read(type, reader)
+  reader.end()
+  return value
+}

@@ -1,0 +1,68 @@
+import type { PurgeBackup } from '../../protocol/backup/operation.ts'
+import { CUT_ROW, type OpenBackup, originalKey, savedKey } from '../../state/backup/rows.ts'
+import type { WriteBackCache } from '../../storage/write-back-cache.ts'
+import { leaderCommand, type ReplyContent } from '../commands.ts'
+import type { Replica } from '../replica.ts'
+import type { ReplicaHost } from '../replica-host.ts'
+
+const ROWS_MAX = 256
+/** Limits the work per tick, because a backup ends in all partitions at once. */
+const PURGES_MAX = 8
+/** Deletes no saved row. It commits the current time, which ends the leases that are due. */
+const END_LEASES: PurgeBackup = { type: 'purge-backup', position: 0, rows: [], isLast: false }
+
+/** Deletes the saved rows of ended backups, in the groups that this node leads. */
+export class BackupPurger {
+  readonly #host: ReplicaHost
+  readonly #cache: WriteBackCache
+  readonly #fatal: (fault: Error) => void
+  readonly #busy = new Set<Replica>()
+  /** Where each purge continues, so that it does not read past the rows that it has deleted. */
+  readonly #resumeFrom = new WeakMap<OpenBackup, Uint8Array>()
+
+  constructor(host: ReplicaHost, cache: WriteBackCache, fatal: (fault: Error) => void) {
+    this.#host = host
+    this.#cache = cache
+    this.#fatal = fatal
+  }
+
+  /** Call a few times a second. A purge that fails is repeated by a later tick. */
+  tick(): void {
+    for (const replica of this.#host.replicas()) {
+      if (this.#busy.size >= PURGES_MAX) return
+      if (!replica.mayServe || !replica.raft.committedInTerm || this.#busy.has(replica)) continue
+      const { backups, restores, time } = replica.state
+      // Rows are listed only after the state has seen the lease end. Until then, more can be added.
+      const ended = backups.all.find(({ expiresAt }) => expiresAt <= time)
+      const now = replica.clock.peek()
+      const isDue = backups.all.some(({ expiresAt }) => expiresAt <= now)
+      if (ended !== undefined) this.#purge(replica, ended)
+      else if (isDue || restores.hasAbandonedPages(now)) this.#propose(replica, END_LEASES)
+    }
+  }
+
+  #purge(replica: Replica, backup: OpenBackup): void {
+    const { position } = backup
+    this.#busy.add(replica)
+    const gte = this.#resumeFrom.get(backup) ?? savedKey(position, CUT_ROW)
+    const range = { gte, lt: savedKey(position + 1, CUT_ROW) }
+    const options = { range, limit: ROWS_MAX }
+    this.#cache.readRange(replica.group, options, (fault, { entries, next }) => {
+      if (this.#host.isStopped) return
+      const rows = entries.slice(0, ROWS_MAX).map(([key]) => originalKey(key))
+      const rest = entries[ROWS_MAX]?.[0] ?? next
+      const purge = { type: 'purge-backup', position, rows, isLast: rest === undefined } as const
+      if (fault !== undefined) this.#fatal(fault)
+      else this.#propose(replica, purge, () => this.#resumeFrom.set(backup, rest ?? gte))
+    })
+  }
+
+  #propose(replica: Replica, operation: PurgeBackup, onApplied?: () => void): void {
+    this.#busy.add(replica)
+    const respond = ({ outcome }: ReplyContent): void => {
+      this.#busy.delete(replica)
+      if (outcome === 'ok') onApplied?.()
+    }
+    replica.mutate(leaderCommand(operation), { respond, isExpired: () => false })
+  }
+}

@@ -1,0 +1,173 @@
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import { createBackup } from '../../../src/backup/create.ts'
+import { ClusterCut } from '../../../src/backup/cut.ts'
+import { type BackupReader, readChain } from '../../../src/backup/file-reader.ts'
+import { Restorer } from '../../../src/backup/restore.ts'
+import { BACKUP_LEASE_MS } from '../../../src/protocol/backup/operation.ts'
+import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
+import type { DataOperation } from '../../../src/protocol/key-operation.ts'
+import type { CallOutcome } from '../../../src/routing/types.ts'
+import type { SimulatedClient } from '../../../src/simulation/client.ts'
+import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { BACKUP_PREFIX } from '../../../src/state/row-keys.ts'
+import { capture, collect, readerOf } from '../../unit/backup/fixture.ts'
+import { add, drop, put, touch } from '../../unit/state/partition-fixture.ts'
+import {
+  awaitResult,
+  fill,
+  replicaCounts,
+  requestChange,
+  startCluster
+} from '../harness/cluster.ts'
+
+const DAY_MS = 86_400_000
+
+test('a backup keeps its moment through a power cut of all nodes and a move', async () => {
+  const cluster = startCluster('survival', 4, 1, { partitions: 2 })
+  fill(cluster, 20)
+  write(cluster, collection('list', 'old', 5))
+  const before = await linesOf([await backUp(cluster)])
+  const file = await backUp(cluster, [], () => {
+    write(cluster, put('k1', 'changed'), drop('k2'), put('new', ''), collection('list', 'new', 7))
+    for (const node of cluster.nodes.slice(0, 3)) node.kill()
+    for (const node of cluster.nodes) node.boot()
+    expect(cluster.runTo(30_000, () => cluster.isHealthy)).toBe(true)
+    write(cluster, put('k1', 'changed again'), put('k2', 'back'), drop('k3'), drop('list'))
+    expect(requestChange(cluster, { type: 'set', settings: { replicas: 1 } })).toBe('')
+    for (const node of ['node1', 'node2', 'node3']) requestChange(cluster, { type: 'drain', node })
+    const counts = () => Object.values(replicaCounts(cluster)).join()
+    expect(cluster.runTo(60_000, () => counts() === '0,0,0,2')).toBe(true)
+  })
+  expect(before).toHaveLength(26)
+  expect(await linesOf([file])).toEqual(before)
+  expect(backupRowCount(cluster)).toBe(0)
+})
+
+test('a chain restored into another shape during a crash equals a full backup', async () => {
+  const source = startCluster('source', 1, 0, { partitions: 4, replicas: 1 })
+  fill(source, 10)
+  write(source, put('brief', '', 3_000), put('long', '', DAY_MS), put('touched', '', DAY_MS))
+  write(source, add('counter'), collection('large', 'same', 1_100), collection('list', 'old', 3))
+  const chain = [await backUp(source)]
+  write(source, drop('k1'), drop('k2'), put('k3', 'changed'), touch('touched'))
+  chain.push(await backUp(source, chain))
+  write(source, put('k1', 'back'), put('k4', 'expires', 10), collection('list', 'new', 2))
+  source.run(3_000)
+  chain.push(await backUp(source, chain))
+  const changes = await collect((await readerOf(chain[2] as Uint8Array)).records())
+  expect(changes.map(({ type, key }) => `${type} ${utf8Text(key)}`).join(', ')).toBe(
+    'delete brief, put k1, delete k4, page list, page list, page list, put list'
+  )
+  const expected = await linesOf([await backUp(source)])
+  expect(await linesOf(chain)).toEqual(expected)
+
+  const target = startCluster('target', 3, 0, { partitions: 2 })
+  write(target, put('k0', 'overwritten'), put('other', ''), collection('list', 'own', 9))
+  const restorer = new Restorer(routerOf(target), optionsOf(target))
+  const readers = await Promise.all(chain.map(readerOf))
+  await finish(target, restorer.begin((readers[2] as BackupReader).header))
+  const leader = target.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
+  leader?.killAfterChange(1, true, () => {})
+  await finish(target, restorer.write(restorer.withDeletions(readChain(readers))))
+  expect(await linesOf([await backUp(target)])).toEqual(expected)
+  expect(leader?.server).toBeUndefined()
+})
+
+test('a slow backup outlasts its lease, and the rows of an abandoned one are deleted', async () => {
+  const cluster = startCluster('leases', 1, 0, { partitions: 1, replicas: 1, clients: 2 })
+  write(cluster, collection('list', 'old', 600))
+  const before = await linesOf([await backUp(cluster)])
+  const other = cluster.clients[1] as SimulatedClient
+  awaitResult(cluster, (done) => new ClusterCut(other.router, optionsOf(cluster)).take(done))
+  other.restart()
+  const file = await backUp(cluster, [], () => {
+    write(cluster, collection('list', 'new', 600))
+    expect(backupRowCount(cluster)).toBeGreaterThan(1_200)
+    cluster.run(BACKUP_LEASE_MS)
+  })
+  expect(await linesOf([file])).toEqual(before)
+  expect(backupRowCount(cluster)).toBe(0)
+})
+
+function collection(key: string, text: string, length: number): DataOperation {
+  const pages = Array.from({ length }, (_, page) => ({ page, bytes: utf8(`${text} ${page}`) }))
+  const pageSet = Buffer.from(key.padEnd(16)).toString('hex')
+  const paged = { expiresAt: undefined, pageSet, pages }
+  return { type: 'put', key: utf8(key), value: utf8(text), paged }
+}
+
+/** Writes through a node, because clients may not write pages. */
+function write(cluster: SimulatedCluster, ...operations: DataOperation[]): void {
+  const client = cluster.nodes[0]?.server?.localClient
+  for (const operation of operations) {
+    const outcome = awaitResult<CallOutcome>(cluster, (done) =>
+      client?.call({ kind: 'mutate', operation }, { timeoutMs: 10_000 }, done)
+    )
+    expect(outcome).toMatchObject({ ok: true })
+  }
+}
+
+const routerOf = ({ clients }: SimulatedCluster) => (clients[0] as SimulatedClient).router
+
+function optionsOf(cluster: SimulatedCluster) {
+  cluster.runTo(20_000, () => routerOf(cluster).view !== undefined)
+  const { clusterId = '', settings } = routerOf(cluster).view?.map ?? {}
+  const partitions = settings?.partitions ?? 0
+  return { cluster: clusterId, partitions, prefix: utf8(''), timeoutMs: 60_000 }
+}
+
+/** Calls `afterCut` when the moment is fixed and no key has been read. */
+async function backUp(
+  cluster: SimulatedCluster,
+  earlier: readonly Uint8Array[] = [],
+  afterCut = () => {}
+): Promise<Uint8Array> {
+  const chain = await Promise.all(earlier.map(readerOf))
+  const options = {
+    ...optionsOf(cluster),
+    base: chain.length > 0 ? { chain, path: '' } : undefined
+  }
+  let writes = 0
+  const file = capture((save) =>
+    createBackup(routerOf(cluster), options, (bytes) => {
+      if (writes++ === 0) afterCut()
+      return save(bytes)
+    })
+  )
+  return await finish(cluster, file)
+}
+
+/** Runs the simulator until `work` has settled. */
+async function finish<T>(cluster: SimulatedCluster, work: Promise<T>): Promise<T> {
+  const settled = work.then((value) => ({ value }))
+  for (;;) {
+    const result = await Promise.race([settled, nextTurn(undefined)])
+    if (result !== undefined) return result.value
+    cluster.run(5)
+  }
+}
+
+/** Describes the records without their page sets, which a restore replaces. */
+async function linesOf(chain: readonly Uint8Array[]): Promise<string[]> {
+  const records = await collect(readChain(await Promise.all(chain.map(readerOf))))
+  return records.map((record) =>
+    JSON.stringify(record, (name, value) => {
+      return value instanceof Uint8Array ? utf8Text(value) : name === 'pageSet' || value
+    })
+  )
+}
+
+/** Counts the rows of backups on all disks, after purges and flushes have had time to run. */
+function backupRowCount(cluster: SimulatedCluster): number {
+  cluster.run(3_000)
+  let count = 0
+  for (const { server } of cluster.nodes) {
+    for (const { group } of server?.host.replicas() ?? []) {
+      count += awaitResult<number>(cluster, (done) =>
+        server?.services.cache.scan(group, BACKUP_PREFIX, (_, rows) => done(rows.length))
+      )
+    }
+  }
+  return count
+}
