@@ -8,6 +8,8 @@ export interface ClusterPlan {
   /** The port of node 1; the other nodes use the following ports. 0 selects free ports. */
   readonly httpPort: number
   readonly p2pPort: number
+  /** Without this, the Redis protocol is off. */
+  readonly redisPort?: number
 }
 
 /**
@@ -39,6 +41,7 @@ export function startNode(
   const args = ['--data', join(plan.data, `node-${number}`)]
   args.push('--listen', `/ip4/127.0.0.1/tcp/${portFrom(plan.p2pPort)}`)
   args.push('--http', `127.0.0.1:${portFrom(plan.httpPort)}`, ...extraArgs)
+  if (plan.redisPort !== undefined) args.push('--redis', String(portFrom(plan.redisPort)))
   // Fail immediately if a port is in use.
   const environment = { KEYMESH_START_TIMEOUT: '0s' }
   return new NodeProcess(args, join(plan.data, `node-${number}.log`), { environment })

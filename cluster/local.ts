@@ -20,7 +20,8 @@ const POLL_MS = 50
 const PORT_MAX = 65_535
 
 const HELP = `npm run cluster -- [--nodes 3] [--replicas 3] [--partitions 64] [--data .keymesh]
-                  [--fresh] [--http-port 8101] [--p2p-port 7101] [--detach] | --stop [--data DIR]`
+                  [--fresh] [--http-port 8101] [--p2p-port 7101] [--redis-port 6101]
+                  [--detach] | --stop [--data DIR]`
 
 async function main(): Promise<number> {
   const { values } = parseArgs({
@@ -32,6 +33,7 @@ async function main(): Promise<number> {
       fresh: { type: 'boolean', default: false },
       'http-port': { type: 'string', default: '8101' },
       'p2p-port': { type: 'string', default: '7101' },
+      'redis-port': { type: 'string' },
       detach: { type: 'boolean', default: false },
       stop: { type: 'boolean', default: false },
       help: { type: 'boolean', default: false }
@@ -51,13 +53,16 @@ async function main(): Promise<number> {
   checkTopology(requested)
   const httpPort = parseInteger('http-port', values['http-port'], PORT_MAX)
   const p2pPort = parseInteger('p2p-port', values['p2p-port'], PORT_MAX)
+  // A cluster on other HTTP ports may run beside one on the default ports.
+  const redisText = values['redis-port'] ?? (httpPort === 8101 ? '6101' : '0')
+  const redisPort = parseInteger('redis-port', redisText, PORT_MAX)
   if (await isRunning(data))
     throw new UserError(`a cluster is already running on ${values.data}; stop it with --stop`)
   if (values.fresh) rmSync(data, { recursive: true, force: true })
   createDataDirectory(data)
   if (values.detach) return await runDetached(data)
   const topology = resolveTopology(data, requested)
-  return await run(data, topology, { httpPort, p2pPort })
+  return await run(data, topology, { httpPort, p2pPort, redisPort })
 }
 
 function parseTopology(values: {
@@ -91,7 +96,7 @@ function createDataDirectory(data: string): void {
 async function run(
   data: string,
   topology: Topology,
-  ports: { readonly httpPort: number; readonly p2pPort: number }
+  ports: Pick<ClusterPlan, 'httpPort' | 'p2pPort' | 'redisPort'>
 ): Promise<number> {
   const stopRequest = Promise.withResolvers<void>()
   let stopping = false
@@ -107,7 +112,7 @@ async function run(
   try {
     const urls = await Promise.race([starting, stopRequest.promise])
     if (urls === undefined) return 0
-    printUsage(nodes, urls, await nodes[0]?.listening())
+    await printUsage(nodes, urls)
     const exits = nodes.map(async (node, i) => {
       const exitStatus = await node.exited()
       if (!stopping)
@@ -139,7 +144,9 @@ async function startAll(plan: ClusterPlan, nodes: NodeProcess[]): Promise<readon
   return urls
 }
 
-function printUsage(nodes: readonly NodeProcess[], urls: readonly string[], seed = ''): void {
+async function printUsage(nodes: readonly NodeProcess[], urls: readonly string[]): Promise<void> {
+  const seed = (await nodes[0]?.listening()) ?? ''
+  const redisUrls = await Promise.all(nodes.map((node) => node.listening('redis')))
   const url = urls[0]
   console.log()
   nodes.forEach((node, i) => {
@@ -149,6 +156,8 @@ function printUsage(nodes: readonly NodeProcess[], urls: readonly string[], seed
   curl -X PUT ${url}/v1/kv/hello -d world && curl ${url}/v1/kv/hello
   npx node --input-type=module -e "import { connect } from 'keymesh'; ${clientLine(seed)}"
   npx autocannon -c 50 -d 10 -m PUT -b world ${url}/v1/kv/hello
+
+  Redis clients connect to any of ${redisUrls.join(' ')}
 
 ready: ${nodes.length} nodes`)
 }

@@ -65,12 +65,12 @@ export class NodeProcess {
     return readFileSync(this.logFile).subarray(this.#logOffset).toString()
   }
 
-  /** Waits until the node listens and returns its libp2p address. */
-  listening(): Promise<string> {
+  /** Waits until the node listens and returns its libp2p address or its Redis URL. */
+  listening(protocol: 'p2p' | 'redis' = 'p2p'): Promise<string> {
     return this.#waitFor('start listening', () => {
       for (const line of this.log.split('\n')) {
         if (!line.includes('"msg":"listening"')) continue
-        return (JSON.parse(line) as { readonly p2p: string }).p2p
+        return (JSON.parse(line) as Record<string, string>)[protocol]
       }
       return undefined
     })

@@ -11,7 +11,7 @@ import {
   type SuiteResult,
   type VitestReport
 } from './report/summary.ts'
-import { BUILD, longParts, SHORT_SEEDS, type Step, shortSteps } from './steps.ts'
+import { BUILD, longParts, SHORT_SEEDS, type Step, SYSTEM_PACKAGES, shortSteps } from './steps.ts'
 
 // Runs `npm test` and `npm run test:long`. A step's output is printed only if the step fails. The
 // remaining steps still run, so one run shows every failure.
@@ -40,16 +40,18 @@ const PARTS = longParts()
 const PART_NAMES = PARTS.map(({ name }) => name)
 
 const HELP = `npm test -- [--seeds ${SHORT_SEEDS}]
-npm run test:long -- [--part NAME,NAME | --commit HASH]
+npm run test:long -- [--part NAME,NAME | --commit HASH] [--packages]
   --seeds N        number of simulated seeds
   --part NAME      default: all of ${PART_NAMES.join(', ')}
-  --commit HASH    run the one part that CI runs for this commit`
+  --commit HASH    run the one part that CI runs for this commit
+  --packages       only print the Debian packages that these parts need`
 
 const FLAGS = {
   seeds: { type: 'string', default: String(SHORT_SEEDS) },
   long: { type: 'boolean', default: false },
   part: { type: 'string' },
   commit: { type: 'string' },
+  packages: { type: 'boolean', default: false },
   help: { type: 'boolean', default: false }
 } as const
 
@@ -162,4 +164,8 @@ function runCommand(
 }
 
 const options = parseCommandLine(parseOptions, HELP)
-if (options !== undefined) process.exitCode = await main(options)
+if (options !== undefined && process.argv.includes('--packages')) {
+  console.log(options.steps.flatMap(({ name }) => SYSTEM_PACKAGES[name] ?? []).join(' '))
+} else if (options !== undefined) {
+  process.exitCode = await main(options)
+}

@@ -20,6 +20,11 @@ export const SHORT_SEEDS = 20
 const LONG_SEEDS = 180
 const MUTANT_SHARDS = 3
 
+/** The Debian packages that parts of `npm run test:long` need. */
+export const SYSTEM_PACKAGES: Readonly<Record<string, readonly string[]>> = {
+  'redis-programs': ['lua5.1', 'python3-celery', 'python3-redis', 'redis-tools', 'ruby-sidekiq']
+}
+
 /** Runs before all other steps. */
 export const BUILD: Step = { name: 'build', command: ['npm', 'run', '--silent', 'build'] }
 

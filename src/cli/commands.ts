@@ -15,6 +15,7 @@ import {
   HTTP,
   LOG_LEVEL,
   processSettings,
+  REDIS,
   START_SETTINGS,
   startSettings,
   WARM_UP
@@ -77,6 +78,7 @@ try. The data is kept between runs.`,
     settings: [
       DATA,
       HTTP,
+      { ...REDIS, help: 'Redis address of node 1, or off (default: port 6101 if free)' },
       WARM_UP,
       { ...LOG_LEVEL, help: 'lowest level to log on standard error (default warn)' },
       JSON_OUTPUT

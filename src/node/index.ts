@@ -16,6 +16,8 @@ export interface Node<V = unknown> extends AsyncDisposable {
   readonly kv: KeyMesh<V>
   /** The URL of the HTTP API; undefined if the API is off. */
   readonly http: URL | undefined
+  /** The URL for Redis clients; undefined unless the option `redis` is set. */
+  readonly redis: URL | undefined
   /** A multiaddr that clients and other nodes can use as a seed. */
   readonly p2p: string
   /** Resolves when the node can serve requests; rejects if it stops or fails first. */
@@ -31,7 +33,7 @@ export interface Node<V = unknown> extends AsyncDisposable {
 export async function createNode<V = unknown>(
   options: NodeOptions & { readonly codec?: Codec<V> }
 ): Promise<Node<V>> {
-  const { server, http, p2p, ready, stop } = await startNode(options)
+  const { server, http, redis, p2p, ready, stop } = await startNode(options)
   // Give `kv` its own locks and transaction queues, so that closing `kv` does not affect the HTTP
   // API.
   const context = createLocalContext(server)
@@ -42,5 +44,5 @@ export async function createNode<V = unknown>(
   const close = (done: () => void): void => void stopNode().then(done)
   const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
   const kv = openKeyMesh({ context, close }, defaults, options.codec ?? jsonOrText<V>())
-  return { kv, http, p2p, ready, stop: stopNode, [Symbol.asyncDispose]: stopNode }
+  return { kv, http, redis, p2p, ready, stop: stopNode, [Symbol.asyncDispose]: stopNode }
 }

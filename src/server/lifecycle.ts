@@ -5,14 +5,15 @@ import type { Transport } from '../transport/transport.ts'
 import { HEALTH_CHECK_MS, HealthLog } from './health-log.ts'
 import type { NodeServer } from './node.ts'
 
-/** How long a stopping node waits for HTTP requests in progress. */
-const HTTP_GRACE_MS = 3_000
+/** How long a stopping node waits for HTTP requests and Redis commands in progress. */
+const GRACE_MS = 3_000
 const READY_POLL_MS = 20
 
 export interface NodeResources {
   readonly store: StateStore
   readonly transport: Transport
   readonly http: { stop(graceMs: number): Promise<void> } | undefined
+  readonly redis?: NodeResources['http']
 }
 
 interface LifecycleOptions {
@@ -98,18 +99,23 @@ export class Lifecycle {
 
   async #release(): Promise<void> {
     this.#cancelHealthCheck()
-    const { http, transport, store } = this.#options.resources
-    await http?.stop(0)
+    const { transport, store } = this.#options.resources
+    await this.#stopListeners(0)
     await stopTransport(transport)
     await closeStore(store)
   }
 
   async #stop(): Promise<void> {
     this.#settleReady.reject(new Error('the node was stopped'))
-    if (!this.#hasFailed) await this.#options.resources.http?.stop(HTTP_GRACE_MS)
+    if (!this.#hasFailed) await this.#stopListeners(GRACE_MS)
     if (!this.#hasFailed) await Promise.race([this.#stopServer(), this.#faultReported.promise])
     if (this.#hasFailed) await this.#faultReported.promise
     this.#cancelHealthCheck()
+  }
+
+  async #stopListeners(graceMs: number): Promise<void> {
+    const { http, redis } = this.#options.resources
+    await Promise.all([http?.stop(graceMs), redis?.stop(graceMs)])
   }
 
   #stopServer(): Promise<void> {

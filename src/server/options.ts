@@ -17,6 +17,7 @@ const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   replicas: true,
   http: true,
   httpToken: true,
+  redis: true,
   tlsCert: true,
   tlsKey: true,
   tlsClientCa: true,
@@ -76,6 +77,11 @@ export interface NodeOptions {
   /** The bearer token that HTTP callers must send. Required unless `http` is a loopback address. */
   readonly httpToken?: string
   /**
+   * `HOST:PORT` for the Redis protocol, in the same forms as `http`. Default `off`. Clients send
+   * `httpToken` or the token of a user as their password.
+   */
+  readonly redis?: string | number
+  /**
    * The path of a PEM file with the certificate chain. With it, all listeners except libp2p require
    * TLS. The node reloads the three TLS files when they change.
    */
@@ -133,6 +139,7 @@ export interface CheckedOptions extends ClusterKeys {
   readonly formation: FormationOptions
   readonly http: HttpAddress | undefined
   readonly httpToken: string | undefined
+  readonly redis: HttpAddress | undefined
   readonly zone: string
   readonly slowMs: number
   readonly clientListen: readonly string[]
@@ -155,7 +162,7 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
   const keys = checkClusterKeys(options.clusterKey)
   const httpToken = checkToken(options.httpToken)
   const listen = checkAddresses('listen', options.listen ?? NODE_DEFAULTS.listen, 0)
-  const http = checkHttp(options.http ?? NODE_DEFAULTS.http)
+  const http = checkHostPort('http', options.http ?? NODE_DEFAULTS.http)
   if (listen.length === 0) refuse('listen: give at least one address')
   const announce = checkAddresses('announce', options.announce ?? [], 1)
   const seeds = checkAddresses('seed', options.seeds ?? [], 1)
@@ -176,6 +183,7 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     formation: checkFormation(options, hasEphemeralAddress({ listen, announce, seeds })),
     http,
     httpToken,
+    redis: checkRedis(options),
     zone: checkZone(options.zone ?? ''),
     slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
     tls: checkTls(options),
@@ -284,7 +292,15 @@ export function invalidAddressMessage(name: string, address: string): string {
   return `${name}: ${rule}, not ${JSON.stringify(address)}`
 }
 
-function checkHttp(value: string | number): HttpAddress | undefined {
+function checkRedis({ redis = 'off', httpToken, insecure }: NodeOptions): HttpAddress | undefined {
+  const address = checkHostPort('redis', redis)
+  if (address === undefined || isLoopback(address.host) || httpToken !== undefined || insecure)
+    return address
+  const advice = 'set an HTTP token, which Redis clients send as their password, or --insecure'
+  refuse(`redis: ${address.host} is reachable from other machines: ${advice}`)
+}
+
+function checkHostPort(name: string, value: string | number): HttpAddress | undefined {
   if (value === 'off') return undefined
   const text = /^\d+$/.test(String(value)) ? `127.0.0.1:${value}` : String(value)
   const at = text.lastIndexOf(':')
@@ -293,7 +309,7 @@ function checkHttp(value: string | number): HttpAddress | undefined {
   const bracketed = text.startsWith('[')
   const isValidHost = bracketed ? isIp6(host) : IP4.test(host) || HOST_NAME.test(host)
   if (!isValidHost || !/^\d{1,5}$/.test(port) || Number(port) > PORT_MAX) {
-    refuse(`http: must be HOST:PORT or off, not ${JSON.stringify(text)}`)
+    refuse(`${name}: must be HOST:PORT or off, not ${JSON.stringify(text)}`)
   }
   return { host, port: Number(port) }
 }

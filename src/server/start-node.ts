@@ -15,6 +15,7 @@ import { machineBoot, realClock, realTimers, systemRandom } from '../platform/sy
 import type { ClusterSettings } from '../protocol/cluster-map.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
 import { loadHash } from '../protocol/partitioning.ts'
+import type { RedisListener } from '../redis/server/listener.ts'
 import { openVerifiedLevel } from '../storage/checksums/verified-store.ts'
 import { syncDirectoryNow } from '../storage/directory-sync.ts'
 import { DiskCounts, meteredDisk } from '../storage/disk-metrics.ts'
@@ -48,7 +49,7 @@ import {
   type NodeOptions,
   TemporaryFailure
 } from './options.ts'
-import type { NodeDeps } from './ports.ts'
+import { loadRedis, openRedisListener, serveRedis } from './start-redis.ts'
 
 const KEY_FILE = 'node.key'
 
@@ -63,6 +64,7 @@ const WILDCARD_HOSTS: ReadonlySet<string> = new Set(['0.0.0.0', '[::]'])
 export interface RunningNode {
   readonly server: NodeServer
   readonly http: URL | undefined
+  readonly redis: URL | undefined
   readonly p2p: string
   readonly ready: Promise<void>
   stop(): Promise<void>
@@ -72,6 +74,7 @@ interface OpenedNode extends NodeResources {
   readonly privateKey: Uint8Array
   readonly transport: Libp2pTransport
   readonly http: HttpServer | undefined
+  readonly redis: RedisListener | undefined
   readonly certificates: Certificates | undefined
 }
 
@@ -88,7 +91,7 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
   const checked = await prepareStart(options, logger)
   const limits = limitsForDisk(spaceUnder(checked.data).totalBytes)
   const resources = await openResources(checked, limits, logger)
-  const { transport, http } = resources
+  const { transport, http, redis } = resources
   const onFatal = options.onFatal ?? (() => {})
   const platform = { clock: realClock, timers: realTimers, logger }
   const lifecycle = new Lifecycle({ ...platform, resources, onFatal })
@@ -123,8 +126,13 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
   logOpened(server, options, logger)
   const metrics = (): string => renderMetrics(server, resources, disk, logger)
   http?.serve(createHttpBackend(server, metrics))
+  if (redis !== undefined) {
+    const announced = announcedHttp(redis.url, transport.addresses())
+    serveRedis(redis, server, { announced, hasToken: checked.httpToken !== undefined, logger })
+  }
+  const urls = { http: http?.url, redis: redis?.url }
   const p2p = transport.addresses()[0] ?? `/p2p/${transport.self}`
-  return { server, http: http?.url, p2p, ready: lifecycle.ready, stop: () => lifecycle.stop() }
+  return { server, ...urls, p2p, ready: lifecycle.ready, stop: () => lifecycle.stop() }
 }
 
 /** Validates the options and creates the data directory. */
@@ -136,11 +144,6 @@ async function prepareStart(options: NodeOptions, logger: Logger): Promise<Check
   checkDataDirectory(checked.data)
   createDataDirectory(checked.data)
   return checked
-}
-
-const loadRedis: NodeDeps['loadRedis'] = async (onLoaded) => {
-  const { RedisService } = await import('../redis/service.ts')
-  onLoaded((deps) => new RedisService(deps, []))
 }
 
 function logOpened(
@@ -210,17 +213,18 @@ export function createHttpBackend(server: NodeServer, metrics: () => string): Ba
 
 function renderMetrics(
   server: NodeServer,
-  { transport, certificates }: OpenedNode,
+  { transport, certificates, redis }: OpenedNode,
   disk: DiskCounts,
   { linesDropped: logLinesDropped = 0 }: Logger
 ): string {
   const traffic = transport.traffic()
-  return metricsText(NODE_METRICS, { server, traffic, disk, logLinesDropped, certificates })
+  const text = metricsText(NODE_METRICS, { server, traffic, disk, logLinesDropped, certificates })
+  return redis === undefined ? text : text + metricsText(redis.metrics, redis.stats)
 }
 
 const logDirectory = (data: string): string => path.join(data, 'log')
 
-/** Opens the store, the transport and the HTTP listener. If one fails, closes the others. */
+/** Opens the store, the transport and the listeners. If one fails, closes the others. */
 async function openResources(
   checked: CheckedOptions,
   limits: NodeLimits,
@@ -229,6 +233,7 @@ async function openResources(
   const certificates = await openCertificates(checked, logger)
   const store = await openStore(checked.data, limits)
   let transport: Libp2pTransport | undefined
+  let redis: RedisListener | undefined
   try {
     const privateKey = await loadNodeKey(path.join(checked.data, KEY_FILE))
     const { listen, announce, clusterKey, oldClusterKey } = checked
@@ -239,15 +244,20 @@ async function openResources(
     for (const { address, message } of transport.listenFailures) {
       logger.log('warn', 'cannot listen on an address', { address, reason: message })
     }
+    if (checked.redis !== undefined) {
+      const opening = openRedisListener({ address: checked.redis, certificates, logger })
+      redis = await awaitListening(`${checked.redis.host}:${checked.redis.port}`, opening)
+    }
     const { http: address, httpToken: token } = checked
     if (address === undefined)
-      return { store, privateKey, transport, http: undefined, certificates }
+      return { store, privateKey, transport, http: undefined, redis, certificates }
     const http = await awaitListening(
       `${address.host}:${address.port}`,
       startHttpServer({ address, token, certificates, logger })
     )
-    return { store, privateKey, transport, http, certificates }
+    return { store, privateKey, transport, http, redis, certificates }
   } catch (error) {
+    await redis?.stop(0)
     if (transport !== undefined) await stopTransport(transport)
     await closeStore(store)
     throw error
@@ -358,7 +368,8 @@ function withDiskFault<T>(action: string, run: () => T): T {
  * contain no usable host.
  */
 export function announcedHttp(url: URL, addresses: readonly string[]): string {
-  if (!WILDCARD_HOSTS.has(url.hostname)) return url.origin
+  if (!WILDCARD_HOSTS.has(url.hostname))
+    return url.protocol.startsWith('http') ? url.origin : url.href
   const hosts = addresses.flatMap((address) => hostIn(address) ?? [])
   const host = hosts.find((candidate) => !isLoopback(candidate)) ?? hosts[0]
   if (host === undefined) return ''

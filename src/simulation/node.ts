@@ -1,6 +1,8 @@
 import { DiskFault } from '../platform/disk.ts'
 import { isError } from '../platform/errors.ts'
 import { type Logger, silentLogger } from '../platform/logger.ts'
+import { measureNothing } from '../platform/resource-usage.ts'
+import { scriptCommands } from '../redis/scripting/commands.ts'
 import { RedisService } from '../redis/service.ts'
 import type { ReplicaObserver } from '../replication/ports.ts'
 import type { FormationOptions } from '../server/cluster/membership.ts'
@@ -248,7 +250,8 @@ export class SimulatedNode {
       access: this.access?.(process),
       zone: this.zone,
       slowMs,
-      loadRedis: (onLoaded) => onLoaded((deps) => new RedisService(deps, [])),
+      loadRedis: (onLoaded) =>
+        onLoaded((deps) => new RedisService(deps, scriptCommands(measureNothing))),
       observer: observer?.(this),
       onRemoved: (reason) => this.#server?.stop(() => fatal(reason)),
       fatal

@@ -9,7 +9,7 @@ import type { Page } from '../tidy/pages.ts'
 // - `text diagram` is not code.
 // npm commands, and blocks that use docker, kubectl or sudo, are checked but not run.
 
-/** The blocks that examples.long.test.ts runs. */
+/** The blocks that long tests run. */
 export const SCENARIOS = [
   'dev',
   'three-machines',
@@ -17,6 +17,8 @@ export const SCENARIOS = [
   'add',
   'change',
   'recover',
+  'redis-cli',
+  'web-application',
   'users',
   'enable-auth',
   'change-users',
@@ -68,6 +70,7 @@ export function parseExamples({ path, text }: Page): Example[] {
 
 function classify(info: string, code: string): Example['kind'] {
   if (info === 'ts') return 'program'
+  if (info === 'js long=web-application') return 'scenario'
   if (info === 'text diagram') return 'diagram'
   const [language, tag] = info.split(' ')
   if (language !== 'sh' && !(language === 'console' && code.startsWith('$ '))) return 'untested'

@@ -4,7 +4,12 @@ import { COMMANDS } from '../../src/cli/commands.ts'
 import { CONFIG, kebab, type Setting, variableOf } from '../../src/cli/settings.ts'
 import { API } from '../../src/http/api/table.ts'
 import { HTTP_METRICS } from '../../src/http/metrics.ts'
+import { measureNothing } from '../../src/platform/resource-usage.ts'
 import { CODES, type Code } from '../../src/protocol/errors.ts'
+import { CommandTable } from '../../src/redis/evaluation/commands.ts'
+import { scriptCommands } from '../../src/redis/scripting/commands.ts'
+import { REDIS_SERVER_METRICS } from '../../src/redis/server/metrics.ts'
+import { allCommands } from '../../src/redis/server/redis-server.ts'
 import { NODE_METRICS } from '../../src/server/metrics.ts'
 
 const SECTION = /(<!-- generated: (\S+) -->\n).*?(<!-- end generated -->)/gs
@@ -67,13 +72,11 @@ export const GENERATORS: Readonly<Record<string, () => string>> = {
   metrics: () =>
     formatTable(
       ['name', 'type', 'labels', 'meaning'],
-      [...HTTP_METRICS, ...NODE_METRICS].map(({ name, type, labels, help }) => [
-        code(name),
-        type,
-        labels.join(', '),
-        help
-      ])
+      [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_SERVER_METRICS].map(
+        ({ name, type, labels, help }) => [code(name), type, labels.join(', '), help]
+      )
     ),
+  'redis-commands': formatRedisCommands,
   settings: () => formatTable(OPTION_COLUMNS, [CONFIG, ...CLIENT_SETTINGS].map(settingRow))
 }
 
@@ -101,6 +104,15 @@ function formatCommand({ kind, name, args, description, options }: CliCommand): 
   const text = markFlags(description).replace(/^ {2}(.+?) {2,}/gm, '- `$1`: ')
   const table = rows.length > 0 ? [formatTable(columns, rows)] : []
   return [`### keymesh ${name}`, text, ...table].join('\n\n')
+}
+
+function formatRedisCommands(): string {
+  const commands = allCommands(new CommandTable(scriptCommands(measureNothing)).specs.values())
+  const rows = [...Map.groupBy(commands.values(), ({ group }) => group)].map(([group, members]) => {
+    const names = members.map(({ name }) => name.toUpperCase()).sort()
+    return [group, names.map(code).join(' ')]
+  })
+  return formatTable(['group', 'commands'], rows)
 }
 
 function flagRow({ name, kind, value = '', help, choices }: Setting): string[] {

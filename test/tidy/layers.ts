@@ -45,12 +45,13 @@ export const ENTRIES: readonly string[] = [
  */
 export const ADAPTER_PATHS: readonly RegExp[] = [
   /^src\/(platform|storage|tls|http|cli)\//,
+  /^src\/redis\/server\/listener\.ts$/,
   /^src\/transport\/(?!(transport|traffic|errors)\.ts$)/
 ]
 
 /** The files that build a node or a client from adapters. */
 export const COMPOSERS: readonly RegExp[] = [
-  /^src\/server\/(start-node|access\/open-access|data\/data-directory)\.ts$/,
+  /^src\/server\/(start-node|start-redis|access\/open-access|data\/data-directory)\.ts$/,
   /^src\/client\/connect\.ts$/,
   /^src\/cli\//
 ]
@@ -66,6 +67,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^typebox\/schema$/, /^src\/http\/json-body\.ts$/],
   [/^prom-client$/, /^src\/http\/metrics\.ts$/],
   [/^pino$/, /^src\/(platform\/|server\/start-node\.ts$|cli\/)/],
+  [/^@noble\/hashes\/legacy\.js$/, /^src\/redis\/scripting\/sha1\.ts$/],
   [/^commander$/, /^src\/cli\//],
   [/^msgpackr(\/pack)?$/, /^src\/(protocol|transport|client)\//],
   [/^xxhash-wasm$/, /^src\/protocol\/partitioning\.ts$/],
@@ -74,6 +76,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
 
 /** Modules without I/O: importing one does not make a file an adapter. */
 export const PURE_MODULES: ReadonlySet<string> = new Set([
+  '@noble/hashes/legacy.js',
   'msgpackr',
   'msgpackr/pack',
   'xxhash-wasm',

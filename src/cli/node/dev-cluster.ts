@@ -33,11 +33,11 @@ export async function runDev({
   json,
   warmsUp
 }: DevOptions): Promise<void> {
-  const { data, listen, http } = nodes[0] as DevNode
+  const { data, listen, http, redis } = nodes[0] as DevNode
   const seeds = seedsOf(nodes, 1)
   const cluster = new DevCluster(nodes, others, json)
   await start({
-    readNode: () => ({ data, listen, http, seeds, bootstrap: true, expect: nodes.length }),
+    readNode: () => ({ data, listen, http, redis, seeds, bootstrap: true, expect: nodes.length }),
     logLevel,
     timeoutMs: 0,
     warmsUp,
@@ -100,11 +100,18 @@ class DevCluster {
   json(first: RunningNode): string {
     const nodes = this.#nodes.map((node) => {
       const { number, data, listen } = node
-      return { number, pid: this.#pidOf(node), http: httpOf(node, first), p2p: listen, data }
+      return {
+        number,
+        pid: this.#pidOf(node),
+        http: httpOf(node, first),
+        redis: redisOf(node),
+        p2p: listen,
+        data
+      }
     })
-    const { http = null } = nodes[0] ?? {}
+    const { http = null, redis = null } = nodes[0] ?? {}
     const { data } = this.#nodes[0] as DevNode
-    return `${JSON.stringify({ http, seeds: seedsOf(this.#nodes), data, nodes })}\n`
+    return `${JSON.stringify({ http, redis, seeds: seedsOf(this.#nodes), data, nodes })}\n`
   }
 
   text(first: RunningNode): string {
@@ -112,7 +119,11 @@ class DevCluster {
     const count = this.#nodes.length
     const [subject, pronoun] =
       count === 1 ? ['One node is running', 'it'] : [`${count} nodes are running`, 'them']
-    const usage = usageExamples({ http: first.http?.origin, seeds: seedsOf(this.#nodes) })
+    const usage = usageExamples({
+      http: first.http?.origin,
+      redis: first.redis?.href,
+      seeds: seedsOf(this.#nodes)
+    })
     const nodeRows = count === 1 ? '' : `\n${this.#rows(first)}`
     const banner = `${subject}; Ctrl-C stops ${pronoun}. The data stays in ${escapeControls(data)}`
     return `${banner}\n${usage}${nodeRows}`
@@ -169,6 +180,8 @@ function isReplicated({ server }: RunningNode): boolean {
   const copies = Math.min(settings.replicas, FAILOVER_NODES_MIN)
   return placements.every(({ members }) => members.length >= copies)
 }
+
+const redisOf = ({ redis }: DevNode): string | null => (redis === 'off' ? null : `redis://${redis}`)
 
 function httpOf({ number, http }: DevNode, first: RunningNode): string | null {
   if (http === 'off') return null

@@ -9,6 +9,8 @@ const DEV_NODES_MAX = 9
 const HOST = '127.0.0.1'
 const P2P_PORT = 7101
 const HTTP_PORT = 8101
+/** Redis's own port is left free, in case Redis runs on the same machine. */
+const REDIS_PORT = 6101
 /** The names that a node, `keymesh recover` and `keymesh dev` create in a data directory. */
 const OWN_FILES =
   /^(\.gitignore|format|node\.key~?|log|state|recovered|(before-)?recovery-.+|node-\d+(\.log)?)$/
@@ -19,6 +21,8 @@ interface DevRequest {
   readonly nodes: number | undefined
   /** Defaults to HTTP_PORT, or to a free port if that is in use. */
   readonly http: string | undefined
+  /** Defaults to REDIS_PORT, or to a free port if that is in use or `http` is set. */
+  readonly redis?: string | undefined
   /** The first node's libp2p address. Defaults to P2P_PORT, or to a free port if that is in use. */
   readonly listen: string | undefined
 }
@@ -27,7 +31,7 @@ interface DevRequest {
 export async function planDev(request: DevRequest): Promise<readonly DevNode[]> {
   const { data, http } = request
   checkDirectory(data)
-  const endpoint = checkHttp(http)
+  const endpoint = checkLoopback('http', http ?? NODE_DEFAULTS.http)
   const firstListen = checkListen(request.listen)
   const count = checkCount(data, request.nodes)
   const ports = new FreePorts()
@@ -38,6 +42,7 @@ export async function planDev(request: DevRequest): Promise<readonly DevNode[]> 
     const { host, port } = endpoint
     return `${host}:${await ports.reserve(host, (port || HTTP_PORT) + number - 1)}`
   }
+  const redisOf = planRedis(request, ports)
   const listenOf = async (number: number): Promise<string> => {
     if (number > 1 || firstListen === undefined) {
       return `/ip4/${HOST}/tcp/${await ports.reserve(HOST, P2P_PORT + number - 1)}`
@@ -50,7 +55,13 @@ export async function planDev(request: DevRequest): Promise<readonly DevNode[]> 
     for (let number = 1; number <= count; number++) {
       const directory = number === 1 ? data : join(data, `node-${number}`)
       const listen = await listenOf(number)
-      nodes.push({ number, data: directory, listen, http: await httpOf(number) })
+      nodes.push({
+        number,
+        data: directory,
+        listen,
+        http: await httpOf(number),
+        redis: await redisOf(number)
+      })
     }
     return nodes
   } finally {
@@ -76,13 +87,27 @@ function checkDirectory(data: string): void {
   )
 }
 
-function checkHttp(http: string = NODE_DEFAULTS.http): HttpAddress | undefined {
-  const endpoint = checkOptions({ data: '.', http, insecure: true }).http
+/** Returns a function that reserves the Redis address of a node. */
+function planRedis(
+  { redis, http }: DevRequest,
+  ports: FreePorts
+): (number: number) => Promise<string> {
+  const first = checkLoopback('redis', redis ?? (http === undefined ? REDIS_PORT : 0))
+  return async (number) => {
+    if (first === undefined) return 'off'
+    const { host, port } = first
+    const isRequested = number === 1 && redis !== undefined && port !== 0
+    return `${host}:${isRequested ? port : await ports.reserve(host, port && port + number - 1)}`
+  }
+}
+
+function checkLoopback(name: 'http' | 'redis', address: string | number): HttpAddress | undefined {
+  const endpoint = checkOptions({ data: '.', [name]: address, insecure: true })[name]
   if (endpoint === undefined) return undefined
   const { host, port } = endpoint
   if (isLoopback(host)) return { host: host.includes(':') ? `[${host}]` : host, port }
   throw new InvalidOptions(
-    `http: keymesh dev listens only on loopback, not on ${host}; use keymesh start instead`
+    `${name}: keymesh dev listens only on loopback, not on ${host}; use keymesh start instead`
   )
 }
 

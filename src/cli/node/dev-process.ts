@@ -15,6 +15,8 @@ export interface DevNode {
   readonly listen: string
   /** `HOST:PORT`, or `off`. */
   readonly http: string
+  /** `HOST:PORT`, or `off`. */
+  readonly redis: string
 }
 
 /** An additional node of `keymesh dev`: a `keymesh start` process that logs to a file. */
@@ -80,7 +82,7 @@ export function seedsOf(nodes: readonly DevNode[], number = 0): readonly string[
 }
 
 export function startArguments(node: DevNode, nodes: readonly DevNode[]): readonly string[] {
-  const { number, data, listen, http } = node
-  const own = ['--data', data, '--listen', listen, '--http', http]
+  const { number, data, listen, http, redis } = node
+  const own = ['--data', data, '--listen', listen, '--http', http, '--redis', redis]
   return [...own, ...seedsOf(nodes, number).flatMap((seed) => ['--seed', seed])]
 }

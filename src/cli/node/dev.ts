@@ -13,6 +13,7 @@ export async function dev(values: SettingValues): Promise<void> {
     data: (values.get('data') as string | undefined) ?? NODE_DEFAULTS.data,
     nodes: values.get('nodes') as number | undefined,
     http: values.get('http') as string | undefined,
+    redis: values.get('redis') as string | undefined,
     listen: values.get('listen') as string | undefined
   })
   const warmsUp = values.get('warmUp') !== 'off'

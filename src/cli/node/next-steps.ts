@@ -8,6 +8,7 @@ const SEEDS_SHOWN = 3
 interface ClusterAddresses {
   /** Undefined if the HTTP API is off. */
   readonly http: string | undefined
+  readonly redis?: string | undefined
   readonly seeds: readonly string[]
 }
 
@@ -15,7 +16,7 @@ interface ClusterAddresses {
  * Returns curl commands and a sample program. The commands contain no quotes or comments, so that
  * they can be pasted into any shell.
  */
-export function usageExamples({ http, seeds }: ClusterAddresses): string {
+export function usageExamples({ http, redis, seeds }: ClusterAddresses): string {
   // The example lists only a few seeds, because a client needs just one reachable seed.
   const literals = seeds.slice(0, SEEDS_SHOWN).map((seed) => `'${hostAndPort(seed)}'`)
   const list = literals.length === 1 ? literals.join() : `[${literals.join(', ')}]`
@@ -27,7 +28,8 @@ Write, then read:
   curl -X PUT ${http}/v1/kv/greeting -d hello
   curl ${http}/v1/kv/greeting
 `
-  return `${curl}
+  const redisHint = redis === undefined ? '' : `\nRedis clients connect to ${redis}\n`
+  return `${curl}${redisHint}
 From a program, such as hello.mjs:
   import { connect } from 'keymesh'
   const kv = await connect({ seeds: ${list} })

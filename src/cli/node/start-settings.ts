@@ -25,6 +25,7 @@ export const HTTP = setting(
   'HOST:PORT',
   `address of the HTTP API, or off (default ${NODE_DEFAULTS.http})`
 )
+export const REDIS = setting('redis', 'HOST:PORT', 'address for Redis clients (default off)')
 export const LOG_LEVEL = choice(
   'logLevel',
   LOG_LEVELS,
@@ -76,6 +77,7 @@ export const START_SETTINGS: readonly Setting[] = [
   path('tlsCert', 'FILE', 'PEM certificate chain; all listeners except libp2p then require TLS'),
   path('tlsKey', 'FILE', 'PEM private key of --tls-cert'),
   path('tlsClientCa', 'FILE', 'PEM CA certificates; TLS clients need a certificate signed by one'),
+  REDIS,
   setting('zone', 'NAME', 'failure domain of this node; replicas are spread across zones'),
   path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),
   flag('insecure', 'allow listening beyond loopback without a cluster key or HTTP token'),
@@ -153,6 +155,7 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
     ...optional('tlsCert', text('tlsCert')),
     ...optional('tlsKey', text('tlsKey')),
     ...optional('tlsClientCa', text('tlsClientCa')),
+    ...optional('redis', text('redis')),
     ...optional('zone', text('zone')),
     ...optional('clientListen', items('clientListen')),
     ...optional('clientAnnounce', items('clientAnnounce')),

@@ -70,7 +70,11 @@ export async function start(startOptions: StartOptions): Promise<void> {
     })
     stopOnSignals(starting, stopping, logger)
     const { node, options } = await starting
-    logger.log('info', 'listening', { p2p: node.p2p, http: node.http?.origin ?? 'off' })
+    logger.log('info', 'listening', {
+      p2p: node.p2p,
+      http: node.http?.origin ?? 'off',
+      redis: node.redis?.href
+    })
     if (isatty(1)) sinkFor(1).write(joinHint(node, options))
     if (startOptions.warmsUp) void warmUpNode(node, logger, stopping.signal)
     const onReady = startOptions.printReady ?? printReady

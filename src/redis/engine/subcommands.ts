@@ -1,27 +1,38 @@
 import { commandName, fail, failArity } from './arguments.ts'
-import type { Args, Implementation } from './definition.ts'
-import { statusReply } from './reply.ts'
+import type { Blocked } from './command.ts'
+import type { Args } from './definition.ts'
+import type { Keyspace } from './keyspace.ts'
+import { type Reply, statusReply } from './reply.ts'
+
+type Run<Context, Result> = (context: Context, args: Args) => Result | Reply
 
 /** `usage` begins with the subcommand's name. The arity counts both names. */
-export type Subcommand = readonly [usage: string, arity: number, run: Implementation]
+export type Subcommand<Context = Keyspace, Result = Blocked> = readonly [
+  usage: string,
+  arity: number,
+  run: Run<Context, Result>
+]
 
 const QUOTED_BYTES_MAX = 128
 
 /** Returns a command that runs one of the subcommands, or lists them for `HELP`. */
-export function withSubcommands(subcommands: readonly Subcommand[]): Implementation {
-  const help: Implementation = (_, [name]) => [
+export function withSubcommands<Context = Keyspace, Result = Blocked>(
+  subcommands: readonly Subcommand<Context, Result>[],
+  failUnknown = (args: Args): never => failWithHint('unknown subcommand', args)
+): Run<Context, Result> {
+  const help: Run<Context, Result> = (_, [name]) => [
     statusReply(`${name.toUpperCase()} <subcommand> [<arg> ...]. Subcommands are:`),
     ...all.map(([usage]) => statusReply(usage))
   ]
-  const all: readonly Subcommand[] = [...subcommands, ['HELP', 2, help]]
+  const all: typeof subcommands = [...subcommands, ['HELP', 2, help]]
   const byName = new Map(all.map((each) => [commandName(each[0].split(' ')), each]))
-  return (db, args) => {
+  return (context, args) => {
     const name = args[1].toLowerCase()
-    const [, arity, run] = byName.get(name) ?? failWithHint('unknown subcommand', args)
+    const [, arity, run] = byName.get(name) ?? failUnknown(args)
     if (arity < 0 ? args.length < -arity : args.length !== arity) {
       failArity(`${commandName(args)}|${name}`)
     }
-    return run(db, args)
+    return run(context, args)
   }
 }
 

@@ -1,0 +1,116 @@
+import { type Argv, hasValidArity } from '../engine/command.ts'
+import { formatDouble } from '../engine/numbers.ts'
+import { errorReply, isTagged, type Reply } from '../engine/reply.ts'
+import type { CallContext } from '../evaluation/context.ts'
+import { execution } from '../lua/execution.ts'
+import { type Arguments, functionsOf, library } from '../lua/library/arguments.ts'
+import { LuaError, NO_VALUES, Table, type Value } from '../lua/values.ts'
+import { REDIS_VERSION, REDIS_VERSION_NUMBER } from '../version.ts'
+import { toLua } from './conversion.ts'
+import { sha1Hex } from './sha1.ts'
+
+export interface ScriptCall {
+  readonly context: CallContext
+  readonly isReadOnly: boolean
+  isResp3: boolean
+}
+
+/** The members of `redis` that also exist while a function library is being loaded. */
+export const LOAD_TIME_MEMBERS = {
+  // The node's log must not contain user data, so messages are dropped.
+  ...functionsOf({ log: () => NO_VALUES }),
+  LOG_DEBUG: 0,
+  LOG_VERBOSE: 1,
+  LOG_NOTICE: 2,
+  LOG_WARNING: 3,
+  REDIS_VERSION,
+  REDIS_VERSION_NUM: REDIS_VERSION_NUMBER
+}
+
+const REPLICATION_MODES = { REPL_NONE: 0, REPL_AOF: 1, REPL_SLAVE: 2, REPL_REPLICA: 2, REPL_ALL: 3 }
+
+/** The table `redis`. `current` returns the call of the running script. */
+export function redisLibrary(current: () => ScriptCall): Table {
+  return library(
+    {
+      call: ({ values }) => {
+        const reply = runCommand(current(), values)
+        if (isTagged(reply) && reply.kind === 'error') raiseReply(reply.text)
+        return toLua(reply, current().isResp3)
+      },
+      pcall: ({ values }) => toLua(runCommand(current(), values), current().isResp3),
+      error_reply: (args) => Table.of({ err: withErrorCode(onlyString(args)) }),
+      status_reply: (args) => Table.of({ ok: onlyString(args) }),
+      sha1hex: (args) => sha1Hex(onlyString(args)),
+      setresp: (args) => {
+        const version = args.integer(0)
+        if (version !== 2 && version !== 3) raiseReply('ERR RESP version must be 2 or 3.')
+        current().isResp3 = version === 3
+        return NO_VALUES
+      },
+      acl_check_cmd: () => raiseReply('ERR KeyMesh does not support redis.acl_check_cmd'),
+      breakpoint: () => false,
+      debug: () => NO_VALUES,
+      // All writes of a script are always replicated.
+      replicate_commands: () => true,
+      set_repl: () => NO_VALUES
+    },
+    { ...LOAD_TIME_MEMBERS, ...REPLICATION_MODES }
+  )
+}
+
+export function raiseReply(text: string): never {
+  throw new LuaError(Table.of({ err: text }))
+}
+
+function onlyString(args: Arguments): string {
+  return args.values.length === 1 ? args.string(0, '') : raiseReply('ERR wrong number of arguments')
+}
+
+function withErrorCode(message: string): string {
+  const text = message.replace(/^-/, '')
+  return (text.includes(' ') ? text : `ERR ${text}`).trimEnd()
+}
+
+function runCommand(call: ScriptCall, values: readonly Value[]): Reply {
+  const argv: string[] = []
+  let bytes = 0
+  for (const value of values) {
+    const text = typeof value === 'number' ? numberArgument(value) : value
+    if (typeof text !== 'string')
+      return errorReply('ERR Lua redis lib command arguments must be strings or integers')
+    bytes += text.length
+    argv.push(text)
+  }
+  execution.chargeBytes(bytes)
+  const refusal = refusalOf(call, argv)
+  if (refusal !== undefined) return errorReply(refusal)
+  execution.reserveStack()
+  const reply = call.context.run(argv)
+  execution.check()
+  return reply
+}
+
+/** An integer never gets an exponent, because commands would not accept it as an integer. */
+function numberArgument(value: number): string {
+  if (Number.isSafeInteger(value)) return String(value)
+  return Number.isInteger(value) && Math.abs(value) < 2 ** 63
+    ? String(BigInt(value))
+    : formatDouble(value)
+}
+
+function refusalOf({ context, isReadOnly }: ScriptCall, argv: Argv): string | undefined {
+  const [name] = argv
+  if (name === undefined) return 'ERR Please specify at least one argument for this redis lib call'
+  const command = context.commandOf(name)
+  if (command === undefined) {
+    return 'ERR Unknown Redis command called from script, or the command is not allowed in scripts'
+  }
+  if (!hasValidArity(command, argv))
+    return 'ERR Wrong number of args calling Redis command from script'
+  if (command.flags.includes('noscript')) return 'ERR This Redis command is not allowed from script'
+  if (isReadOnly && (command.flags.includes('write') || command.group === 'pubsub')) {
+    return 'ERR Write commands are not allowed from read-only scripts.'
+  }
+  return undefined
+}

@@ -1,0 +1,23 @@
+const SOURCE_BYTES_MAX = 4 * 1024 * 1024
+/** Even an empty script takes memory once it is compiled. */
+const ENTRY_BYTES = 1_024
+
+/** Keeps what was derived from a source text. When the cache is full, the oldest entries go. */
+export class SourceCache<T> {
+  readonly #entries = new Map<string, T>()
+  #bytes = 0
+
+  get(source: string, derive: () => T): T {
+    const cached = this.#entries.get(source)
+    if (cached !== undefined) return cached
+    const derived = derive()
+    this.#entries.set(source, derived)
+    this.#bytes += ENTRY_BYTES + source.length
+    for (const oldest of this.#entries.keys()) {
+      if (this.#bytes <= SOURCE_BYTES_MAX) break
+      this.#entries.delete(oldest)
+      this.#bytes -= ENTRY_BYTES + oldest.length
+    }
+    return derived
+  }
+}

@@ -1,0 +1,142 @@
+import type { AccessControl } from '../../auth/access-control.ts'
+import type { Caller } from '../../auth/caller.ts'
+import type { Cancel, Clock, Timers } from '../../platform/clock.ts'
+import type { Logger } from '../../platform/logger.ts'
+import type { MeasureUsage } from '../../platform/resource-usage.ts'
+import type { ClusterMap } from '../../protocol/cluster-map.ts'
+import type { Argv, CommandSpec } from '../engine/command.ts'
+import type { ByteString, Reply } from '../engine/reply.ts'
+import type { RedisExecutor, RedisSession } from '../executor/api.ts'
+import type { DisconnectReason, ServerStats } from './metrics.ts'
+import type { Subscriber, SubscriptionKind, Subscriptions } from './subscriptions.ts'
+
+export interface ServerDeps {
+  readonly executor: RedisExecutor
+  readonly access: AccessControl
+  readonly clock: Clock
+  readonly timers: Timers
+  readonly logger: Logger
+  readonly measure: MeasureUsage
+  /** Whether the node has an HTTP token. Clients then need a token even if there are no users. */
+  readonly hasToken: boolean
+  /** The address at which clients reach this node. */
+  readonly host: string
+  readonly port: number
+  /** 40 random hex digits. */
+  readonly runId: string
+  readonly map: () => ClusterMap | undefined
+}
+
+/** What the connections of one node share. */
+export interface ServerState extends ServerDeps {
+  readonly startedAt: number
+  readonly commands: ReadonlyMap<string, Command>
+  readonly clients: Map<number, Client>
+  readonly subscriptions: Subscriptions
+  readonly settings: Map<string, ByteString>
+  readonly stats: ServerStats
+}
+
+/** Undefined means that the command has sent its replies with `push`, or has none. */
+export type LocalResult = Reply | undefined | Promise<Reply | undefined>
+
+/** A command without `runLocally` goes to the executor. */
+export interface Command extends CommandSpec {
+  /** It may throw a ReplyError. Later commands wait until a returned promise is settled. */
+  readonly runLocally?: (client: Client, argv: Argv) => LocalResult
+}
+
+export interface Request {
+  readonly command: Command
+  readonly argv: Argv
+  readonly database: number
+}
+
+/** The commands between `MULTI` and `EXEC`. */
+export interface Transaction {
+  readonly requests: Request[]
+  bytes: number
+  hasFailed: boolean
+}
+
+export interface ClientLink extends Subscriber {
+  readonly remoteHost: string
+  readonly remotePort: number
+  /** Closes the connection after the reply to the current command. */
+  quit(): void
+  disconnect(reason: DisconnectReason): void
+}
+
+/** The state that commands give to a connection. */
+export class Client {
+  readonly id: number
+  readonly server: ServerState
+  readonly link: ClientLink
+  readonly session: RedisSession
+  readonly connectedAt: number
+  readonly subscriptions: Record<SubscriptionKind, Map<ByteString, Cancel>> = {
+    channel: new Map(),
+    pattern: new Map(),
+    shard: new Map()
+  }
+  readonly attributes = { name: '', 'lib-name': '', 'lib-ver': '' }
+  readonly #anonymous: Caller
+  #loggedIn: Caller | undefined
+  database = 0
+  isResp3 = false
+  /** The number of replies to omit, as set by `CLIENT REPLY`. */
+  mutedReplies = 0
+  transaction: Transaction | undefined
+  lastCommand = 'NULL'
+  lastActiveAt: number
+
+  constructor(id: number, server: ServerState, link: ClientLink) {
+    this.id = id
+    this.server = server
+    this.link = link
+    this.session = server.executor.openSession()
+    this.connectedAt = server.clock.monotonic()
+    this.lastActiveAt = this.connectedAt
+    this.#anonymous = server.access.anonymous({ address: link.remoteHost, via: 'redis' })
+  }
+
+  get caller(): Caller {
+    return this.#loggedIn ?? this.#anonymous
+  }
+
+  get isLoggedIn(): boolean {
+    return this.#loggedIn !== undefined
+  }
+
+  get needsLogin(): boolean {
+    return !this.isLoggedIn && (this.server.hasToken || this.server.access.isEnabled)
+  }
+
+  get userName(): string {
+    return this.caller.principal || 'default'
+  }
+
+  get subscriptionCount(): number {
+    const { channel, pattern, shard } = this.subscriptions
+    return channel.size + pattern.size + shard.size
+  }
+
+  /**
+   * RESP2 cannot distinguish messages from replies, so a subscriber may send only a few commands.
+   */
+  get isInSubscriberMode(): boolean {
+    return !this.isResp3 && this.subscriptionCount > 0
+  }
+
+  setCaller(caller: Caller | undefined): void {
+    this.#loggedIn = caller
+    this.session.principal = this.caller.principal
+  }
+
+  unsubscribeAll(): void {
+    for (const byName of Object.values(this.subscriptions)) {
+      for (const cancel of byName.values()) cancel()
+      byName.clear()
+    }
+  }
+}

@@ -1,0 +1,355 @@
+import type { Cancel } from '../../platform/clock.ts'
+import type { Argv } from '../engine/command.ts'
+import { type ByteString, errorReply, type Reply } from '../engine/reply.ts'
+import { actionOf, audit, refusalText } from './authorization.ts'
+import { Client, type ClientLink, type Request, type ServerState } from './client.ts'
+import { checkRequest, replyForError, runLocally } from './dispatch.ts'
+import type { DisconnectReason } from './metrics.ts'
+import { encodeReply } from './reply-encoder.ts'
+import { ProtocolError, RequestParser, sizeOf } from './request-parser.ts'
+import { auditAll, enqueue, isDataOnly, isQueued } from './transactions.ts'
+
+const MIB = 1024 * 1024
+/** The number of commands in flight grows from the first to the second value as replies arrive. */
+const WINDOW_START = 32
+const WINDOW_MAX = 1_024
+/** This limits both the commands in flight and the expected size of their replies. */
+const WINDOW_BYTES_MAX = 8 * MIB
+const COMMANDS_PER_TURN_MAX = 4_096
+/** No command starts while this much output is unsent. */
+const OUTPUT_BYTES_HIGH = MIB
+const SUBSCRIBER_OUTPUT_BYTES_MAX = 32 * MIB
+const INPUT_BYTES_HIGH = MIB
+/** Synchronous clients send a whole pipeline before they read, so their input must be buffered. */
+const UNREAD_PIPELINE_BYTES_MAX = 256 * MIB
+const UNREAD_PIPELINE_MS_MAX = 60_000
+
+export interface ClientSocket {
+  readonly remoteHost: string
+  readonly remotePort: number
+  unsentBytes(): number
+  write(bytes: ByteString): void
+  setReading(isReading: boolean): void
+  /** Closes the socket once the output has been sent. */
+  end(): void
+  destroy(): void
+}
+
+/** A command that the executor has not answered yet. */
+interface InFlight {
+  readonly request: Request
+  /** The commands that an `EXEC` runs. */
+  readonly queued: readonly Request[] | undefined
+  readonly startedAt: number
+  readonly isMuted: boolean
+  readonly stopWatchingToken: Cancel | undefined
+  bytes: number
+  /** The replies to later commands, which must be sent after the reply to this one. */
+  laterOutput: ByteString
+}
+
+/**
+ * Runs the commands of one connection in order, with backpressure. Data commands and local commands
+ * with the flag `fast` are pipelined. Other local commands first wait for all earlier replies.
+ */
+export class Connection implements ClientLink {
+  readonly remoteHost: string
+  readonly remotePort: number
+  readonly client: Client
+  readonly #server: ServerState
+  readonly #socket: ClientSocket
+  readonly #parser = new RequestParser()
+  readonly #inFlight: InFlight[] = []
+  #inFlightBytes = 0
+  #window = WINDOW_START
+  /** A local command that waits for the commands in flight. */
+  #waiting: Request | undefined
+  #isSuspended = false
+  #output = ''
+  #isScheduled = false
+  #hasInputEnded = false
+  #state: 'open' | 'quitting' | 'closed' = 'open'
+  #cancelStallTimer: Cancel | undefined
+
+  constructor(id: number, server: ServerState, socket: ClientSocket) {
+    this.remoteHost = socket.remoteHost
+    this.remotePort = socket.remotePort
+    this.#server = server
+    this.#socket = socket
+    this.client = new Client(id, server, this)
+  }
+
+  onData(chunk: Buffer): void {
+    if (this.#state !== 'open') return
+    this.#parser.push(chunk)
+    this.#advance()
+  }
+
+  onDrain(): void {
+    this.#advance()
+  }
+
+  /** The client will send nothing more, but may still read the replies. */
+  onInputEnd(): void {
+    this.#hasInputEnded = true
+    this.#advance()
+  }
+
+  onClose(): void {
+    if (this.#state === 'closed') return
+    this.#state = 'closed'
+    this.#cancelStallTimer?.()
+    this.#server.clients.delete(this.client.id)
+    this.client.session.close()
+    this.client.unsubscribeAll()
+    for (const command of this.#inFlight) this.#finish(command, undefined)
+  }
+
+  push(items: readonly Reply[]): void {
+    this.#output += encodeReply({ kind: 'push', items }, this.client.isResp3)
+    if (this.#unsentBytes > SUBSCRIBER_OUTPUT_BYTES_MAX) this.disconnect('slow_reader')
+    else this.#schedule()
+  }
+
+  quit(): void {
+    if (this.#state === 'open') this.#state = 'quitting'
+    this.#schedule()
+  }
+
+  disconnect(reason: DisconnectReason): void {
+    if (this.#state === 'closed') return
+    const count = ++this.#server.stats.disconnects[reason]
+    // Logging only at powers of two keeps a client that reconnects from flooding the log.
+    if (Number.isInteger(Math.log2(count))) {
+      this.#server.logger.log('warn', 'Redis connection closed', {
+        reason,
+        address: this.remoteHost,
+        count
+      })
+    }
+    this.onClose()
+    this.#socket.destroy()
+  }
+
+  get #unsentBytes(): number {
+    return this.#output.length + this.#socket.unsentBytes()
+  }
+
+  get #canStartCommand(): boolean {
+    if (this.#state !== 'open' || this.#isSuspended || this.#unsentBytes >= OUTPUT_BYTES_HIGH)
+      return false
+    const window = this.#waiting === undefined ? this.#window : 1
+    return this.#inFlight.length < window && this.#inFlightBytes < WINDOW_BYTES_MAX
+  }
+
+  /** The replies of one turn are sent in one write. */
+  #schedule(): void {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    this.#server.timers.soon(() => {
+      this.#isScheduled = false
+      this.#advance()
+    })
+  }
+
+  #advance(): void {
+    let needsInput = false
+    for (
+      let count = 0;
+      count < COMMANDS_PER_TURN_MAX && !needsInput && this.#canStartCommand;
+      count++
+    ) {
+      needsInput = !this.#startNext()
+    }
+    if (this.#state === 'closed') return
+    if (this.#output !== '') this.#socket.write(this.#output)
+    this.#output = ''
+    if (!needsInput && this.#canStartCommand) this.#yieldToOthers()
+    this.#limitInput(needsInput)
+    if (this.#state === 'quitting' || this.#hasInputEnded) this.#endIfDone(needsInput)
+  }
+
+  #yieldToOthers(): void {
+    this.#isSuspended = true
+    this.#server.timers.after(0, () => this.#resume())
+  }
+
+  #resume(): void {
+    this.#isSuspended = false
+    this.#schedule()
+  }
+
+  #limitInput(needsInput: boolean): void {
+    const isUnread = this.#unsentBytes >= OUTPUT_BYTES_HIGH
+    const limit = isUnread && !this.client.needsLogin ? UNREAD_PIPELINE_BYTES_MAX : INPUT_BYTES_HIGH
+    const isReading = needsInput || this.#parser.bufferedBytes < limit
+    this.#socket.setReading(isReading)
+    if (isUnread && !isReading) {
+      this.#cancelStallTimer ??= this.#server.timers.after(UNREAD_PIPELINE_MS_MAX, () =>
+        this.disconnect('slow_reader')
+      )
+    } else {
+      this.#cancelStallTimer?.()
+      this.#cancelStallTimer = undefined
+    }
+  }
+
+  #endIfDone(needsInput: boolean): void {
+    const [oldest] = this.#inFlight
+    if (oldest === undefined) {
+      if (!this.#isSuspended && (needsInput || this.#state === 'quitting')) this.#end()
+    } else if (!this.#hasInputEnded) {
+      // Closing now could lose an element that a blocking command has just taken.
+      this.client.session.unblock()
+    } else if (oldest.request.command.flags.includes('blocking')) {
+      // A client that may be gone must not take an element from a list.
+      this.#end()
+    }
+  }
+
+  #end(): void {
+    this.onClose()
+    this.#socket.end()
+  }
+
+  /** Returns false if the next command has not arrived completely. */
+  #startNext(): boolean {
+    const { client } = this
+    const waiting = this.#waiting
+    this.#waiting = undefined
+    try {
+      const argv = waiting?.argv ?? this.#parser.next(!client.needsLogin)
+      if (argv === undefined) return false
+      if (isHttp(argv)) this.disconnect('http_request')
+      else this.#start(checkRequest(client, argv))
+    } catch (error) {
+      if (error instanceof ProtocolError) {
+        this.#server.stats.disconnects.protocol_error++
+        this.#reply(errorReply(`ERR Protocol error: ${error.message}`))
+        this.quit()
+      } else {
+        const reply = replyForError(error)
+        this.#reply(reply)
+        this.#server.stats.record('rejected', reply, 0)
+        if (client.transaction !== undefined) client.transaction.hasFailed = true
+      }
+    }
+    return true
+  }
+
+  #start(request: Request): void {
+    const { client } = this
+    const { transaction } = client
+    const { command } = request
+    client.lastCommand = command.name
+    client.lastActiveAt = this.#server.clock.monotonic()
+    if (transaction !== undefined && isQueued(request)) {
+      this.#reply(enqueue(transaction, request))
+    } else if (command.runLocally === undefined) {
+      this.#track(request, sizeOf(request.argv), undefined)
+      client.session.run(request.database, request.argv, this.#onReply)
+    } else if (transaction !== undefined && command.name === 'exec' && isDataOnly(transaction)) {
+      client.transaction = undefined
+      this.#track(request, transaction.bytes, transaction.requests)
+      client.session.exec(
+        request.database,
+        transaction.requests.map(({ argv }) => argv),
+        this.#onReply
+      )
+    } else if (this.#inFlight.length === 0 || command.flags.includes('fast')) {
+      this.#startLocally(request)
+    } else {
+      this.#waiting = request
+    }
+  }
+
+  #startLocally(request: Request): void {
+    const finish = (reply: Reply | undefined): void => {
+      this.#count(request, reply ?? null, this.client.lastActiveAt)
+      if (reply !== undefined) this.#reply(reply)
+    }
+    const result = runLocally(this.client, request)
+    if (!(result instanceof Promise)) return finish(result)
+    this.#isSuspended = true
+    void result.then((reply) => {
+      finish(reply)
+      this.#resume()
+    })
+  }
+
+  #track(request: Request, bytes: number, queued: readonly Request[] | undefined): void {
+    const { caller, session, lastActiveAt: startedAt } = this.client
+    const stopWatchingToken = request.command.flags.includes('blocking')
+      ? caller.onRevoked(actionOf(request), (refusal) => {
+          if (this.#inFlight.length > 1 || !session.unblock(errorReply(refusalText(refusal))))
+            this.disconnect('revoked')
+        })
+      : undefined
+    const isMuted = this.#takeMuted()
+    this.#inFlight.push({
+      request,
+      queued,
+      startedAt,
+      isMuted,
+      stopWatchingToken,
+      bytes,
+      laterOutput: ''
+    })
+    this.#inFlightBytes += bytes
+  }
+
+  readonly #onReply = (reply: Reply): void => {
+    const command = this.#inFlight.shift() as InFlight
+    const encoded = command.isMuted ? '' : encodeReply(reply, this.client.isResp3)
+    this.#output += encoded + command.laterOutput
+    this.#inFlightBytes -= command.bytes
+    this.#window = Math.min(
+      this.#window + 1,
+      WINDOW_MAX,
+      Math.ceil(WINDOW_BYTES_MAX / encoded.length)
+    )
+    this.#count(command.request, reply, command.startedAt)
+    this.#finish(command, reply)
+    if (this.#output.length >= OUTPUT_BYTES_HIGH) {
+      this.#socket.write(this.#output)
+      this.#output = ''
+    }
+    if (this.#unsentBytes > UNREAD_PIPELINE_BYTES_MAX) this.disconnect('slow_reader')
+    else this.#schedule()
+  }
+
+  #finish({ request, queued, stopWatchingToken }: InFlight, reply: Reply | undefined): void {
+    stopWatchingToken?.()
+    if (queued === undefined) audit(this.client, request, reply)
+    else auditAll(this.client, queued, reply)
+  }
+
+  #count({ command }: Request, reply: Reply, startedAt: number): void {
+    const { stats, clock } = this.#server
+    stats.record(command.name, reply, clock.monotonic() - startedAt)
+  }
+
+  #reply(reply: Reply): void {
+    if (this.#takeMuted()) return
+    const encoded = encodeReply(reply, this.client.isResp3)
+    const previous = this.#inFlight.at(-1)
+    if (previous === undefined) {
+      this.#output += encoded
+    } else {
+      previous.laterOutput += encoded
+      previous.bytes += encoded.length
+      this.#inFlightBytes += encoded.length
+    }
+  }
+
+  #takeMuted(): boolean {
+    if (this.client.mutedReplies === 0) return false
+    this.client.mutedReplies--
+    return true
+  }
+}
+
+/** A web page can make a browser send an HTTP request whose body consists of Redis commands. */
+function isHttp([name = '']: Argv): boolean {
+  return (name.length === 4 || name.length === 5) && /^(post|host:)$/i.test(name)
+}

@@ -1,0 +1,80 @@
+import type { CommandSpec } from '../engine/command.ts'
+import type { Command, ServerDeps, ServerState } from './client.ts'
+import { CLIENT_COMMANDS, CLIENT_QUERIES } from './commands/clients.ts'
+import { CONFIG_COMMANDS } from './commands/config.ts'
+import { CONNECTION_COMMANDS } from './commands/connection.ts'
+import { DISCOVERY_COMMANDS, DISCOVERY_QUERIES } from './commands/discovery.ts'
+import { CONNECTIONS_MAX, INFO_COMMANDS } from './commands/info.ts'
+import { INTROSPECTION_COMMANDS } from './commands/introspection.ts'
+import { PUBSUB_COMMANDS, PUBSUB_QUERIES } from './commands/pubsub.ts'
+import { SERVER_COMMANDS } from './commands/server.ts'
+import { type ClientSocket, Connection } from './connection.ts'
+import type { ServerStats } from './metrics.ts'
+import { Subscriptions } from './subscriptions.ts'
+import { TRANSACTION_COMMANDS } from './transactions.ts'
+
+const LOCAL_COMMANDS: readonly Command[] = [
+  ...CLIENT_COMMANDS,
+  ...CONFIG_COMMANDS,
+  ...CONNECTION_COMMANDS,
+  ...DISCOVERY_COMMANDS,
+  ...INFO_COMMANDS,
+  ...INTROSPECTION_COMMANDS,
+  ...PUBSUB_COMMANDS,
+  ...SERVER_COMMANDS,
+  ...TRANSACTION_COMMANDS
+]
+const QUERIES = new Map(
+  Object.entries({ ...CLIENT_QUERIES, ...DISCOVERY_QUERIES, ...PUBSUB_QUERIES })
+)
+
+/** A local command replaces a command of the executor that has the same name. */
+export function allCommands(remote: Iterable<CommandSpec>): ReadonlyMap<string, Command> {
+  return new Map([...remote, ...LOCAL_COMMANDS].map((command) => [command.name, command]))
+}
+
+/** Serves the Redis connections of one node. It does no I/O itself. */
+export class RedisServer {
+  readonly #state: ServerState
+  #lastClientId: number
+
+  constructor(deps: ServerDeps, stats: ServerStats) {
+    const state: ServerState = {
+      ...deps,
+      stats,
+      startedAt: deps.clock.wall(),
+      commands: allCommands(deps.executor.commands.values()),
+      clients: new Map(),
+      subscriptions: new Subscriptions(),
+      settings: new Map()
+    }
+    this.#state = state
+    // Each node counts from a random number, so that an id identifies a client in the cluster.
+    this.#lastClientId = Number.parseInt(deps.runId.slice(0, 12), 16)
+    deps.executor.listen({
+      onMessage: (channel, message, isSharded) =>
+        state.subscriptions.deliver(channel, message, isSharded),
+      onQuery: ([name = '', ...args]) => QUERIES.get(name)?.(state, args) ?? []
+    })
+  }
+
+  /** Returns undefined if the connection is refused. */
+  accept(socket: ClientSocket): Connection | undefined {
+    const { clients, stats } = this.#state
+    if (clients.size >= CONNECTIONS_MAX) {
+      stats.disconnects.connection_limit++
+      socket.write('-ERR max number of clients reached\r\n')
+      socket.end()
+      return undefined
+    }
+    const connection = new Connection(++this.#lastClientId, this.#state, socket)
+    clients.set(connection.client.id, connection.client)
+    stats.acceptedConnections++
+    return connection
+  }
+
+  /** Closes each connection as soon as its commands in flight have been answered. */
+  drain(): void {
+    for (const { link } of this.#state.clients.values()) link.quit()
+  }
+}

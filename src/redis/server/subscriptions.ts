@@ -1,0 +1,50 @@
+import { matchesGlob } from '../engine/glob.ts'
+import type { ByteString, Reply } from '../engine/reply.ts'
+
+/** The prefix that each kind of subscription gives to the names of its commands and messages. */
+export const SUBSCRIPTION_PREFIXES = { channel: '', pattern: 'p', shard: 's' } as const
+export type SubscriptionKind = keyof typeof SUBSCRIPTION_PREFIXES
+
+export interface Subscriber {
+  push(items: readonly Reply[]): void
+}
+
+/** The subscribers that are connected to one node. */
+export class Subscriptions {
+  readonly #byKind: Record<SubscriptionKind, Map<ByteString, Set<Subscriber>>> = {
+    channel: new Map(),
+    pattern: new Map(),
+    shard: new Map()
+  }
+
+  of(kind: SubscriptionKind): ReadonlyMap<ByteString, ReadonlySet<Subscriber>> {
+    return this.#byKind[kind]
+  }
+
+  /** Returns a function that ends the subscription. */
+  add(kind: SubscriptionKind, name: ByteString, subscriber: Subscriber): () => void {
+    const byName = this.#byKind[kind]
+    const subscribers = byName.get(name) ?? new Set()
+    byName.set(name, subscribers.add(subscriber))
+    return () => {
+      if (subscribers.delete(subscriber) && subscribers.size === 0) byName.delete(name)
+    }
+  }
+
+  /** Returns the number of receivers. */
+  deliver(channel: ByteString, message: ByteString, isSharded: boolean): number {
+    if (isSharded) return send(this.#byKind.shard.get(channel), ['smessage', channel, message])
+    let count = send(this.#byKind.channel.get(channel), ['message', channel, message])
+    for (const [pattern, subscribers] of this.#byKind.pattern) {
+      if (matchesGlob(pattern, channel))
+        count += send(subscribers, ['pmessage', pattern, channel, message])
+    }
+    return count
+  }
+}
+
+function send(subscribers: ReadonlySet<Subscriber> | undefined, items: readonly Reply[]): number {
+  if (subscribers === undefined) return 0
+  for (const subscriber of subscribers) subscriber.push(items)
+  return subscribers.size
+}

@@ -1,0 +1,31 @@
+import { fail } from './engine/arguments.ts'
+import type { Argv } from './engine/command.ts'
+import type { Args } from './engine/definition.ts'
+import type { Reply } from './engine/reply.ts'
+import { type Subcommand, withSubcommands } from './engine/subcommands.ts'
+
+/** The arity counts all words, but `args` are only those after the subcommand's name. */
+type Entry<Context, Result> = readonly [
+  arity: number,
+  run: (context: Context, args: Argv) => Result
+]
+
+/** Builds a command such as `CLIENT`, of whose subcommands KeyMesh supports only some. */
+export function subcommands<Context, Result>(
+  table: Readonly<Record<string, Entry<Context, Result>>>
+): (context: Context, argv: Argv) => Result | Reply {
+  const supported = Object.entries(table).map(
+    ([name, [arity, run]]): Subcommand<Context, Result> => [
+      name.toUpperCase(),
+      arity,
+      (context, argv) => run(context, argv.slice(2))
+    ]
+  )
+  const run = withSubcommands(supported, failUnsupported)
+  return (context, argv) => run(context, argv as Args)
+}
+
+function failUnsupported([name, subcommand]: Args): never {
+  const advice = `${name.toUpperCase()} HELP lists those that KeyMesh supports`
+  return fail(`ERR unknown subcommand '${subcommand}'; ${advice}`)
+}

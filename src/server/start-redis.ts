@@ -1,0 +1,43 @@
+import type { Logger } from '../platform/logger.ts'
+import { measureProcess } from '../platform/process-usage.ts'
+import { realClock, realTimers } from '../platform/system.ts'
+import type { RedisListener } from '../redis/server/listener.ts'
+import type { NodeServer } from './node.ts'
+import type { NodeDeps } from './ports.ts'
+
+interface ServeOptions {
+  /** The URL at which clients reach the listener. */
+  readonly announced: string
+  readonly hasToken: boolean
+  readonly logger: Logger
+}
+
+export const loadRedis: NodeDeps['loadRedis'] = async (onLoaded) => {
+  const { RedisService } = await import('../redis/service.ts')
+  const { scriptCommands } = await import('../redis/scripting/commands.ts')
+  onLoaded((deps) => new RedisService(deps, scriptCommands(measureProcess)))
+}
+
+export const openRedisListener: typeof RedisListener.open = async (options) => {
+  const { RedisListener } = await import('../redis/server/listener.ts')
+  return await RedisListener.open(options)
+}
+
+export function serveRedis(
+  listener: RedisListener,
+  server: NodeServer,
+  { announced, ...options }: ServeOptions
+): void {
+  server.redis.use((executor) =>
+    listener.serve({
+      ...options,
+      executor,
+      access: server.access,
+      clock: realClock,
+      timers: realTimers,
+      measure: measureProcess,
+      host: new URL(announced || listener.url).hostname.replace(/^\[|\]$/g, ''),
+      map: () => server.membership.map
+    })
+  )
+}

@@ -1,0 +1,93 @@
+import { expect, onTestFinished, test } from 'vitest'
+import {
+  DISCOVERING_WORKLOADS,
+  FIXED_ADDRESS_WORKLOADS,
+  openIoredis,
+  type Ports
+} from './clients.ts'
+import { RedisCluster } from './cluster.ts'
+import { Load } from './load.ts'
+
+async function startCluster(): Promise<RedisCluster> {
+  const cluster = new RedisCluster()
+  onTestFinished(() => cluster[Symbol.asyncDispose]())
+  await cluster.bootstrap(1)
+  return cluster
+}
+
+interface Scenario extends Ports {
+  readonly workloads: typeof FIXED_ADDRESS_WORKLOADS
+  readonly breaksConnections: boolean
+  readonly fault: () => Promise<void>
+}
+
+/** Checks that every client continues after the fault, and that no write is lost or repeated. */
+async function runScenario(scenario: Scenario): Promise<void> {
+  const clients = await Promise.all(
+    Object.entries(scenario.workloads).map(async ([name, open]) => {
+      const workload = await open(scenario)
+      return { name, workload, load: new Load(name, workload.write) }
+    })
+  )
+  await Promise.all(clients.map(({ load }) => load.progress()))
+  await scenario.fault()
+  await Promise.all(clients.map(({ load }) => load.progress()))
+  await Promise.all(clients.map(({ load }) => load.stop()))
+  const reader = openIoredis({ port: scenario.workerPort })
+  for (const { name, workload, load } of clients) {
+    const { count = async (key: string) => Number(await reader.get(key)) } = workload
+    const countsOf = (keys: readonly string[]) => Promise.all(keys.map(count))
+    // The workers of a queue may still be busy.
+    await expect
+      .poll(() => countsOf(load.acknowledged), { message: name, interval: 500 })
+      .not.toContain(0)
+    const repeated = (await countsOf([...load.acknowledged, ...load.failed])).filter((n) => n > 1)
+    const mayRepeat = workload.resends && scenario.breaksConnections
+    expect(repeated.length, name).toBeLessThanOrEqual(mayRepeat ? 1 : 0)
+  }
+}
+
+test('programs continue when the leader is killed', async () => {
+  const cluster = await startCluster()
+  const [leader, port, workerPort] = await cluster.leaderFirst()
+  await runScenario({
+    workloads: FIXED_ADDRESS_WORKLOADS,
+    port,
+    workerPort,
+    breaksConnections: false,
+    fault: () => cluster.kill(leader)
+  })
+})
+
+test('programs continue when their node is killed and restarted', async () => {
+  const cluster = await startCluster()
+  const [leader, port, workerPort] = await cluster.leaderFirst()
+  const fault = async () => {
+    await cluster.kill(port)
+    await cluster.start(port, leader)
+  }
+  await runScenario({
+    workloads: FIXED_ADDRESS_WORKLOADS,
+    port,
+    workerPort,
+    breaksConnections: true,
+    fault
+  })
+})
+
+test('Sentinel and Cluster clients move to another node', async () => {
+  const cluster = await startCluster()
+  const client = openIoredis({ port: cluster.ports[0] })
+  await expect.poll(() => client.call('sentinel', 'sentinels', 'keymesh')).toHaveLength(2)
+  const port = Number(
+    ((await client.call('sentinel', 'get-master-addr-by-name', 'keymesh')) as string[])[1]
+  )
+  const workerPort = cluster.ports.find((other) => other !== port) as number
+  await runScenario({
+    workloads: DISCOVERING_WORKLOADS,
+    port,
+    workerPort,
+    breaksConnections: true,
+    fault: () => cluster.kill(port)
+  })
+})

@@ -1,0 +1,202 @@
+import { join } from 'node:path'
+import { Redis } from 'ioredis'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import type * as NodeModule from '../../../src/node/index.ts'
+import { seededRandom } from '../../../src/platform/random.ts'
+import { allCommands } from '../../../src/redis/server/redis-server.ts'
+import { scaled } from '../../scale.ts'
+import { createCertificate } from '../certificates.ts'
+import { NodeSandbox } from '../harness.ts'
+import { longTest } from '../long-test.ts'
+import { RawClient } from './raw-client.ts'
+
+const { createNode } = (await import(
+  new URL('../../../dist/node/index.js', import.meta.url).href
+)) as typeof NodeModule
+
+const sandbox = new NodeSandbox()
+let node: NodeModule.Node
+let redis: Redis
+
+async function start(
+  name: string,
+  options: Partial<NodeModule.NodeOptions> = {}
+): Promise<NodeModule.Node> {
+  const data = join(sandbox.directory, name)
+  const started = await createNode({
+    data,
+    listen: '127.0.0.1:0',
+    http: 0,
+    redis: 0,
+    bootstrap: true,
+    partitions: 2,
+    ...options
+  })
+  await started.ready
+  return started
+}
+
+beforeAll(async () => {
+  node = await start('shared')
+  redis = new Redis(String(node.redis))
+})
+afterAll(async () => {
+  redis.disconnect()
+  await node.stop()
+  await sandbox[Symbol.asyncDispose]()
+})
+
+test.each<[string, string | RegExp]>([
+  ['incr a; ping; select 1; get a; select 0; get a', ':1 +PONG +OK $-1 +OK $1 1'],
+  ['zincrby z 1.5 m; hello 3; zscore z m; get none', /^\$3 1.5 %7 .* ,1.5 _$/],
+  ['multi; incr b; lpop b; exec; incr b', /^\+OK \+QUEUED \+QUEUED \*2 :1 -WRONGTYPE .* :2$/],
+  ['multi; incr c; get; exec; get c', /-ERR wrong number .* -EXECABORT .* \$-1$/],
+  ['multi; select 2; incr d; ping; exec; incr d', /\*3 \+OK :1 \+PONG :2$/],
+  ['config resetstat; hello 4; info errorstats', /# Errorstats errorstat_NOPROTO:count=1$/],
+  ['watch e; incr e; multi; incr e; exec; get e', '+OK :1 +OK +QUEUED *-1 $1 1'],
+  ['watch f; incr f; unwatch; multi; incr f; exec', '+OK :1 +OK +OK +QUEUED *1 :2'],
+  ['client reply skip; incr g; incr g; client reply off; incr g; client reply on', ':2 +OK'],
+  ['subscribe s; get a; ping; reset; ping', /:1 -ERR Can't execute .* pong \$0 {2}\+RESET \+PONG$/],
+  ['"a\\r\\nb"', "-ERR unknown command 'a  b': KeyMesh does not support it"],
+  ['config set maxmemory 1; cluster keyslot {123456789}a', /^-ERR .* is always '0' :12739$/],
+  [`eval "redis.call('incr', 'h') error('a')" 0; get h`, /^-ERR user_script:1: a .* \$1 1$/],
+  [`eval "redis.call('incr', 'i') while true do end" 0; get i`, /^-ERR the script ran for .* \$-1$/]
+])('%s', async (commands, replies) => {
+  using client = new RawClient(node.redis)
+  await client.send(commands).expect(replies)
+})
+
+test('a long pipeline is answered in order, also after the end of the input', async () => {
+  using client = new RawClient(node.redis)
+  const counts = Array.from({ length: scaled(3_000, 100_000) }, (_, i) => `:${i + 1} +PONG`)
+  client.socket.end('incr long\r\nping\r\n'.repeat(counts.length))
+  await client.closed
+  await client.expect(counts.join(' '))
+})
+
+longTest('a client may send a whole pipeline before it reads', async () => {
+  using client = new RawClient(node.redis)
+  const pipeline = `${`echo ${'a'.repeat(50_000)}\r\n`.repeat(1_000)}incr unread\r\nquit\r\n`
+  await new Promise((resolve) => client.socket.pause().write(pipeline, resolve))
+  expect(await redis.get('unread')).toBeNull()
+  client.socket.resume()
+  await client.closed
+  await client.expect(/ :1 \+OK$/)
+})
+
+longTest('a subscriber that does not read is disconnected', async () => {
+  using client = new RawClient(node.redis)
+  await client.send('subscribe flood').expect(/:1$/)
+  client.socket.pause()
+  await expect.poll(() => redis.publish('flood', 'a'.repeat(900_000)), { interval: 0 }).toBe(0)
+})
+
+test.each(['POST / HTTP/1.1', 'PUT / HTTP/1.1; Host: localhost', '*x'])(
+  'nothing runs after %s',
+  async (start) => {
+    using client = new RawClient(node.redis)
+    await client.send(`${start}; set body 1`).closed
+    expect(await redis.get('body')).toBeNull()
+  }
+)
+
+test('a blocked client is served, and can be unblocked and killed', async () => {
+  using client = new RawClient(node.redis)
+  client.send('client setname worker; blpop jobs 0; blpop jobs 0')
+  await redis.rpush('jobs', 'a')
+  await client.expect('+OK *2 $4 jobs $1 a')
+  const id = /id=(\d+) .*name=worker/.exec((await redis.client('LIST')) as string)?.[1] ?? ''
+  await expect.poll(() => redis.client('UNBLOCK', id)).toBe(1)
+  await client.expect('*-1')
+  expect(await redis.client('KILL', 'ID', id)).toBe(1)
+  await client.closed
+})
+
+test('subscribers receive messages and keyspace notifications', async () => {
+  using client = new RawClient(node.redis)
+  await client.send('psubscribe n*; subscribe __keyspace@0__:k').expect(/:2$/)
+  expect(await redis.publish('news', 'a')).toBe(1)
+  await client.expect('*4 $8 pmessage $2 n* $4 news $1 a')
+  await redis.config('SET', 'notify-keyspace-events', 'KA')
+  await redis.set('k', 'v', 'PX', 20)
+  await client.expect(/ set .* expire .* expired$/)
+})
+
+test('scripts are stored until they are flushed', async () => {
+  const sha = (await redis.script('LOAD', 'return ARGV')) as string
+  expect(await redis.evalsha(sha, 0, 'a')).toEqual(['a'])
+  await redis.script('FLUSH')
+  await expect(redis.evalsha(sha, 0)).rejects.toThrow('NOSCRIPT')
+})
+
+test('commands are counted in the metrics', async () => {
+  await redis.strlen('a')
+  const metrics = await (await fetch(new URL('/metrics', node.http))).text()
+  expect(metrics).toContain('keymesh_redis_commands_total{command="strlen",outcome="ok"} 1\n')
+})
+
+longTest('a stopping node answers a blocked client before it closes the connection', async () => {
+  await using stopping = await start('stopping')
+  using client = new RawClient(stopping.redis).send('blpop jobs 0')
+  const observer = new Redis(String(stopping.redis))
+  await expect.poll(() => observer.info('clients')).toContain('blocked_clients:1')
+  await observer.quit()
+  await stopping.stop()
+  await client.expect('*-1')
+})
+
+longTest('every connection and server command answers arbitrary arguments', async () => {
+  await using target = await start('arguments')
+  const client = new Redis(String(target.redis))
+  const random = seededRandom('arguments')
+  const words = [
+    '',
+    '0',
+    '-1',
+    '9'.repeat(30),
+    '*',
+    '[',
+    'id',
+    'type',
+    'get',
+    'constructor',
+    '\xff'
+  ]
+  const commands = [...allCommands([]).keys(), 'script', 'function']
+  const reply = (name: string, args: readonly string[]) =>
+    client.call(name, ...args).catch(({ name }: Error) => expect(name).toBe('ReplyError'))
+  // These commands would change the mode of the connection.
+  for (const name of commands.filter((each) => !/subscribe|multi|quit|reset/.test(each))) {
+    const help = await reply(name, ['help'])
+    for (const subcommand of Array.isArray(help) ? help : words) {
+      for (let count = 0; count < 12; count++) {
+        const args = Array.from(
+          { length: count % 4 },
+          () => words[random.below(words.length)] ?? ''
+        )
+        await reply(name, [subcommand, ...args])
+      }
+    }
+  }
+  expect(await client.quit()).toBe('OK')
+})
+
+test('a node with a token requires it', async () => {
+  await using guarded = await start('token', { httpToken: 'secret' })
+  using client = new RawClient(guarded.redis)
+  await client
+    .send('incr a; hello 3; auth wrong; subscribe a')
+    .expect(/^-NOAUTH .* -NOAUTH .* -WRONGPASS .* -NOAUTH /)
+  await client.send('auth secret; incr a; reset; incr a').expect(/^\+OK :1 \+RESET -NOAUTH /)
+  await client.send('hello 3 auth default secret; incr a').expect(/^%7 .* :2$/)
+})
+
+test('a node with a certificate requires TLS', async () => {
+  const { certFile, keyFile, cert } = createCertificate(sandbox.directory, 'node')
+  await using encrypted = await start('tls', { tlsCert: certFile, tlsKey: keyFile })
+  const client = new Redis(String(encrypted.redis), { tls: { ca: cert } })
+  expect(await client.incr('a')).toBe(1)
+  await client.quit()
+  using plain = new RawClient(encrypted.redis)
+  await plain.send('ping').expect('-ERR this address requires TLS; use rediss://')
+})
