@@ -3,7 +3,7 @@ import type { TransactionRequest, TransactionStep } from '../operations/transact
 import { unreachable } from '../platform/assert.ts'
 import { decodePolicyChange, type PolicyChange } from '../protocol/access/policy-change.ts'
 import { decodeBackupQuery } from '../protocol/backup/query.ts'
-import { ByteReader } from '../protocol/bytes.ts'
+import { ByteReader, equalBytes, utf8 } from '../protocol/bytes.ts'
 import { type ClusterChange, isOperatorChange } from '../protocol/cluster-operation.ts'
 import { decodeCommand, type Operation } from '../protocol/command.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
@@ -19,6 +19,8 @@ import type { Action, Need } from './permissions.ts'
 // The permissions that each call needs. Every switch is exhaustive, so a new kind of request,
 // command or check does not compile until it has a rule here.
 
+/** Every user may read the placement of the Redis databases, which routing a Redis key needs. */
+const REDIS_SETTINGS_KEY = utf8('{redis:catalog}settings')
 const ADMIN: readonly Need[] = [{ permission: 'admin' }]
 const NODES_ONLY: Action = { call: 'internal', category: 'other', needs: [{ permission: 'node' }] }
 
@@ -183,6 +185,7 @@ function pollAction(query: Uint8Array): Action {
 }
 
 function getAction(key: Uint8Array): Action {
+  if (equalBytes(key, REDIS_SETTINGS_KEY)) return { call: 'get', category: 'other', needs: [] }
   return { call: 'get', category: 'read', needs: [{ permission: 'read', key }] }
 }
 

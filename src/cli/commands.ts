@@ -407,6 +407,22 @@ cannot be downgraded. Exits with 1 if a node is down or too old.`,
   run: async (invocation) => (await import('./cluster/change.ts')).upgrade(invocation)
 }
 
+const redisGet: ClientCommand = {
+  kind: 'client',
+  name: 'redis get',
+  args: [['KEY', 'the key, as Redis clients name it']],
+  summary: 'print a Redis key of any type',
+  description: `Prints a string byte for byte, and a collection as JSON. Exits with 1 if the key
+does not exist.`,
+  options: options(CLIENT_SETTINGS, [
+    count('database', 'N', 'the database, 0 to 15 (default 0)'),
+    flag('pages', 'print a value of any size, with one line for each page of a collection'),
+    BASE64URL
+  ]),
+  examples: ['keymesh redis get cart:7', 'keymesh redis get jobs --database 1 --pages'],
+  run: async (invocation) => (await import('./redis/get.ts')).get(invocation)
+}
+
 const redisDatabase: ClientCommand = {
   kind: 'client',
   name: 'redis database',
@@ -456,6 +472,7 @@ export const COMMANDS: readonly CliCommand[] = [
       options: options(settings, flags)
     })
   ),
+  redisGet,
   redisDatabase,
   recover
 ]

@@ -1,3 +1,5 @@
+import type { RedisEntry, RedisValue } from '../redis/value-types.ts'
+
 /// <reference lib="esnext.disposable" preserve="true" />
 /**
  * A key of 1 to 4,096 bytes, including any namespace prefix. Strings are encoded as UTF-8. Keys
@@ -361,10 +363,28 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    */
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W>
   /**
+   * Returns a reader for the keys that Redis clients have written to a database from 0 (the
+   * default) to 15. In a namespace, the prefix is prepended to the Redis key.
+   */
+  redis(database?: number): RedisDatabase
+  /**
    * Waits up to five seconds for calls in flight, releases all locks, and closes the connection for
    * all namespaces. An open client keeps the process alive. Closing twice is harmless.
    */
   close(): Promise<void>
+}
+
+/** Reads Redis keys of any type, with strong consistency. */
+export interface RedisDatabase {
+  /**
+   * Returns a string as text, a hash as an object, and the other types as arrays. Rejects with
+   * `too_large` above 10,000 elements or 8 MB.
+   */
+  get<T extends RedisValue = RedisValue>(key: Key, options?: CallOptions): Promise<T | undefined>
+  /** Like `get`, but also returns the type and the remaining TTL. */
+  getEntry(key: Key, options?: CallOptions): Promise<RedisEntry | undefined>
+  /** Reads a value of any size in parts. Together they are not a snapshot. */
+  pages(key: Key, options?: CallOptions): AsyncIterableIterator<RedisEntry>
 }
 
 /** Options of `connect`, which also accepts a `codec`. */

@@ -5,6 +5,7 @@ export {
   UndecodableError,
   UnknownOutcomeError
 } from '../protocol/errors.ts'
+export type { RedisEntry, RedisFields, RedisText, RedisValue } from '../redis/value-types.ts'
 export type {
   CallOptions,
   Change,
@@ -28,6 +29,7 @@ export type {
   PutOptions,
   Range,
   ReadOptions,
+  RedisDatabase,
   ResultOf,
   ScanOptions,
   Tx,

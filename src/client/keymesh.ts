@@ -43,6 +43,7 @@ import type {
   Op,
   PutOptions,
   ReadOptions,
+  RedisDatabase,
   ResultOf,
   ScanOptions,
   Tx,
@@ -66,6 +67,7 @@ import { jsonOrText } from './codecs.ts'
 import { checkLockOptions, LockHandle, lockCheck } from './locks.ts'
 import { Namespace } from './namespace.ts'
 import { toPromise, unexpectedReply } from './promises.ts'
+import { RedisReader, type RedisReaderDeps } from './redis.ts'
 import { checkScan, entryDecoder, iterateScan, keyEntryDecoder } from './scan.ts'
 import { type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
 import { runCallback } from './transaction-callback.ts'
@@ -291,6 +293,17 @@ class KeyMeshClient<V> implements KeyMesh<V> {
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W> {
     const namespace = this.#namespace.child(prefix, options)
     return new KeyMeshClient(this.#context, this.#defaults, namespace, this.#shared)
+  }
+
+  redis(database?: number): RedisDatabase {
+    const deps: RedisReaderDeps = {
+      context: this.#context,
+      timeoutMs: this.#defaults.timeoutMs,
+      pagingCall: `kv.redis(${database ?? ''}).pages(key)`,
+      fullKey: (key) => this.#namespace.fullKey(key),
+      checkOptions: (options) => this.#checkOptions(options, CALL_OPTIONS)
+    }
+    return new RedisReader(deps, database)
   }
 
   async lock(key: Key, options?: LockOptions): Promise<Lock> {

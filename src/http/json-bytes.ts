@@ -10,6 +10,14 @@ export function jsonBytes(bytes: Uint8Array): JsonBytes {
   return utf8Text(bytes) ?? { base64: Buffer.from(bytes).toString('base64') }
 }
 
+/** Serializes a Redis value, which can contain bytes and infinite scores. */
+export function redisJson(value: unknown): string {
+  return JSON.stringify(value, (_, each: unknown) => {
+    if (typeof each === 'number' && !Number.isFinite(each)) return each > 0 ? 'inf' : '-inf'
+    return each instanceof Uint8Array ? jsonBytes(each) : each
+  })
+}
+
 /** Decodes a key or value that the schema requires. Throws BadRequest if it is badly encoded. */
 export function bytesOf(json: JsonBytes | undefined, location: string): Uint8Array {
   assert(json !== undefined, `${location} is missing although the schema requires it`)

@@ -30,6 +30,7 @@ import { clusterOf, internalFailure, sendBadRequest, sendError } from './respons
 import { ClusterRoutes } from './routes/cluster.ts'
 import { KeyRoutes } from './routes/keys.ts'
 import { LockRoutes } from './routes/locks.ts'
+import { getRedisValue } from './routes/redis.ts'
 import { ScanRoutes } from './routes/scans.ts'
 import { TransactionRoutes } from './routes/transactions.ts'
 import { WatchRoutes } from './routes/watch.ts'
@@ -63,7 +64,7 @@ const REQUEST_TIMEOUT_MS = 60_000
 const KEEP_ALIVE_MS = 620_000
 const TIMEOUT_CHECK_MS = 2_000
 
-type Handler = (request: FastifyRequest, reply: FastifyReply) => void
+type Handler = (request: FastifyRequest, reply: FastifyReply) => void | Promise<void>
 
 type Handlers = Readonly<Record<EndpointName, Handler>>
 
@@ -280,6 +281,7 @@ function createHandlers(
     keepLock: (request, reply) => locks.renew(request, reply),
     unlock: (request, reply) => locks.unlock(request, reply),
     lockState: (request, reply) => locks.state(request, reply),
+    redisValue: (request, reply) => getRedisValue(backend(request), request, reply),
     cluster: (request, reply) => cluster.state(request, reply),
     setCluster: (request, reply) => cluster.set(request, reply),
     upgradeCluster: (request, reply) => cluster.upgrade(request, reply),

@@ -31,7 +31,7 @@ export function createRouter<Name extends string>(
   const prefixRoutes: PrefixRoutes<Name>[] = []
   for (const endpoint of Object.keys(endpoints) as Name[]) {
     const { path, method, head } = endpoints[endpoint]
-    const [prefix = '', suffix] = path.split(/\{[a-z]+\}/i)
+    const [prefix = '', suffix] = path.split(/\{.+\}/)
     for (const routeMethod of head ? [method, 'HEAD'] : [method]) {
       if (suffix === undefined) staticRoutes.set(`${routeMethod} ${path}`, { endpoint, key: '' })
       else addRoute(prefixRoutes, prefix, routeMethod, { suffix, endpoint })

@@ -36,7 +36,7 @@ interface Attempt {
 }
 
 const HELD = failure('contention', 'transactions kept the key locked until the timeout')
-const TOO_LARGE = failure('invalid_argument', 'the value is too large for one reply')
+export const TOO_LARGE = failure('invalid_argument', 'the value is too large for one reply')
 
 /**
  * Runs Redis commands from a client or the HTTP API, atomically and exactly once. It does not load

@@ -9,8 +9,8 @@ export const LAYERS: readonly (readonly string[])[] = [
   ['routing', 'storage'],
   ['operations', 'replication', 'two-phase-commit'],
   ['auth'],
-  ['client', 'placement'],
   ['redis'],
+  ['client', 'placement'],
   ['backup', 'http'],
   ['server'],
   ['cli', 'node', 'simulation']
@@ -33,7 +33,6 @@ export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
   'src/node/index.ts',
   'src/cli/main.ts',
-  'src/redis/remote-call.ts',
   'src/cli/run-bundle.ts',
   'src/cli/keys/lock-watchdog.ts',
   'src/cli/node/dev-member.ts'

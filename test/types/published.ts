@@ -147,6 +147,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
     options?: CallOptions & { ttl?: number; wait?: number; shared?: boolean; owner?: string }
   ): Promise<Lock>
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W>
+  redis(database?: number): RedisDatabase
   close(): Promise<void>
 }
 export interface Connecting {
@@ -179,4 +180,19 @@ export interface Values {
   readonly text: Codec<string>
   readonly bytes: Codec<Uint8Array>
   msgpack<V = unknown>(): Codec<V>
+}
+
+type RedisText = string | Uint8Array
+type RedisFields = Record<string, RedisText> | (readonly [RedisText, RedisText])[]
+type RedisEntry = { expiresIn?: number } & (
+  | { type: 'string'; value: RedisText }
+  | { type: 'hash'; value: RedisFields }
+  | { type: 'list' | 'set'; value: RedisText[] }
+  | { type: 'zset'; value: { member: RedisText; score: number }[] }
+  | { type: 'stream'; value: { id: string; fields: RedisFields }[] }
+)
+interface RedisDatabase {
+  get<T extends RedisEntry['value']>(key: Key, options?: CallOptions): Promise<T | undefined>
+  getEntry(key: Key, options?: CallOptions): Promise<RedisEntry | undefined>
+  pages(key: Key, options?: CallOptions): AsyncIterableIterator<RedisEntry>
 }

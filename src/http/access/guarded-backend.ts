@@ -39,7 +39,7 @@ export function guardBackend(backend: Backend, caller: Caller): Backend {
       return run<CallOutcome>(
         actionOfCall(call),
         options,
-        (finish) => backend.call(own, options, finish),
+        (finish) => backend.call(own, { ...options, principal: caller.principal }, finish),
         done
       )
     },

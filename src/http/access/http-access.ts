@@ -41,6 +41,7 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   keepLock: 'user',
   unlock: 'user',
   lockState: 'user',
+  redisValue: 'user',
   openapi: 'user',
   livez: 'user',
   healthz: 'user',

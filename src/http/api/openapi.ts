@@ -1,5 +1,6 @@
 import { CODES, type Code } from '../../protocol/errors.ts'
 import { TRACE_HEADER } from '../tracing.ts'
+import { DATABASE_PARAMETER } from './redis.ts'
 import { PROBLEM, RESPONSE_HEADERS } from './schemas.ts'
 import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
 
@@ -92,6 +93,7 @@ export function errorCodesOf({ anonymous, errors }: Endpoint): readonly Code[] {
 function operation(operationId: string, endpoint: Endpoint): object {
   const { summary, description, path, query, headers, body, responses, anonymous } = endpoint
   const parameters = [
+    ...(path.includes('{database}') ? [DATABASE_PARAMETER] : []),
     ...(path.includes('{key}') ? [KEY_PARAMETER] : []),
     ...(path.includes('{id}') ? [ID_PARAMETER] : []),
     ...parametersIn('query', query),

@@ -111,6 +111,10 @@ export const RESPONSE_HEADERS = {
     description: 'The remaining TTL in ms, if the key has one.',
     schema: { type: 'integer', minimum: 0 }
   },
+  'keymesh-redis-type': {
+    description: 'The type of the Redis key.',
+    schema: { enum: ['string', 'hash', 'list', 'set', 'zset', 'stream'] }
+  },
   'keymesh-session': {
     description:
       'An opaque token that records what the client has read and written. Send it with the ' +

@@ -11,6 +11,7 @@ import {
   RENEW_RESPONSE,
   token
 } from './locks.ts'
+import { GET_REDIS_VALUE } from './redis.ts'
 import {
   cursor,
   DELETE_RANGE_RESPONSE,
@@ -294,6 +295,7 @@ export const API = {
     responses: { 200: LOCK_STATE_RESPONSE },
     errors: ['unavailable', 'timeout']
   },
+  redisValue: GET_REDIS_VALUE,
   cluster: {
     method: 'GET',
     path: '/v1/cluster',

@@ -66,7 +66,7 @@ export interface ResponseShape {
 
 export interface Endpoint {
   readonly method: Method
-  /** May contain one `{name}` parameter, which also matches slashes. */
+  /** A `{name}` parameter also matches slashes. Adjacent parameters reach the route as one. */
   readonly path: `/${string}`
   readonly summary: string
   readonly description?: string

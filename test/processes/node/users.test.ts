@@ -10,7 +10,7 @@ import type { Endpoint } from '../../../src/http/api/types.ts'
 import type { PolicyChange } from '../../../src/protocol/access/policy-change.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { type RunningNode, startNode } from '../../../src/server/start-node.ts'
-import { ownerRole, roleOf, tokenOf, USERS, userOf } from '../../unit/auth/users.ts'
+import { IDENTITY_KEY, ownerRole, roleOf, tokenOf, USERS, userOf } from '../../unit/auth/users.ts'
 
 // A real node, used over HTTP and through the client library by users who try their limits.
 
@@ -78,6 +78,16 @@ beforeEach(() => enable(node))
 afterAll(async () => {
   await node.stop()
   rmSync(directory, { recursive: true })
+})
+
+test('reading a Redis key needs the permission for its stored key', async () => {
+  await change({ type: 'role add', role: roleOf('redis-reader', { read: [utf8('{redis:0}own:')] }) })
+  await change({ type: 'user add', user: userOf('redis-reader'), identityKey: IDENTITY_KEY })
+  await using kv = await connectAs('redis-reader')
+  expect(await kv.redis(0).get('own:1')).toBeUndefined()
+  await expect(kv.redis(0).get('other')).rejects.toMatchObject({ code: 'forbidden' })
+  expect((await call('redis-reader', 'GET /v1/redis/0/own:1')).status).toBe(404)
+  expect((await call('redis-reader', 'GET /v1/redis/0/other')).status).toBe(403)
 })
 
 test('only the probes work without a token', async () => {
