@@ -10,7 +10,7 @@ import type { Options } from './options.ts'
 export interface Target {
   readonly name: string
   readonly api: string
-  readonly generator: Generator<Job, Outcome>
+  readonly generator: Pick<Generator<Job, Outcome>, 'run'>
   readonly pids: readonly number[]
 }
 

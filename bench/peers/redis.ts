@@ -6,7 +6,7 @@ import { freePorts } from '../../cluster/ports.ts'
 import { startServer, untilReady, versionOf } from '../rig/server.ts'
 import { HOST, type Peer } from './peer.ts'
 
-const PROGRAM = process.env.BENCH_REDIS ?? 'redis-server'
+export const PROGRAM = process.env.BENCH_REDIS ?? 'redis-server'
 const SLOTS = 16_384
 
 /** Every node is a primary without replicas, with an append-only file. Needs Redis 7 or later. */

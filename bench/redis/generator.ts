@@ -1,0 +1,132 @@
+import { randomUUID } from 'node:crypto'
+import { Queue, Worker } from 'bullmq'
+import { runClosedLoop } from '../load/closed-loop.ts'
+import { filled, type Job, keysOf, type Outcome, randomIndexes } from '../load/job.ts'
+import { HOST } from '../peers/peer.ts'
+import { serve, settingsOf } from '../rig/generator.ts'
+import { openClient } from '../rig/keymesh.ts'
+import { Connection, encode } from './connection.ts'
+
+// One load generator for KeyMesh and Redis. Writes use the keys in turn, and reads at random.
+
+export type RedisLoad = 'set' | 'get' | 'incr' | 'lpush' | 'zadd' | 'bullmq'
+
+/** Where a load goes: to Redis ports, or through the KeyMesh client to keys with a prefix. */
+export type Destination =
+  | {
+      readonly ports: readonly number[]
+      readonly database: number
+      readonly waitsForReplica: boolean
+    }
+  | { readonly keyPrefix: string }
+
+export interface RedisJob extends Job {
+  readonly command: RedisLoad
+  readonly destination: Destination
+}
+
+export interface RedisSettings {
+  readonly seeds: readonly string[]
+  readonly keys: number
+  readonly valueBytes: number
+}
+
+type Server = Extract<Destination, { readonly ports: unknown }>
+
+const COLLECTIONS = 16
+/** With a backlog, a worker fetches its next job in the call that completes the previous one. */
+const JOBS_PER_SLOT = 4
+/** A worker fills its slots one round trip at a time. */
+const RAMP_MS_PER_SLOT = 5
+const WAIT = encode('WAITAOF', '1', '1', '0')
+const WAIT_REPLY_LINES = 3
+
+const settings = settingsOf<RedisSettings>()
+const keys = keysOf(settings.keys)
+const value = 'a'.repeat(settings.valueBytes)
+const kv = await openClient(settings.seeds)
+const draw = randomIndexes(keys.length, 1)
+let writes = 0
+
+const nextKey = (): string => keys[writes++ % keys.length] ?? ''
+const randomKey = (): string => keys[draw()] ?? ''
+const codeOf = (error: unknown): string => (error instanceof Error ? error.name : 'error')
+
+const REQUESTS: Record<Exclude<RedisLoad, 'bullmq'>, () => string> = {
+  set: () => encode('SET', nextKey(), value),
+  get: () => encode('GET', randomKey()),
+  incr: () => encode('INCR', `count/${nextKey()}`),
+  lpush: () => encode('LPUSH', `list/${writes++ % COLLECTIONS}`, value),
+  zadd: () => encode('ZADD', `scores/${writes++ % COLLECTIONS}`, `${draw()}`, randomKey())
+}
+
+serve((job: RedisJob) => {
+  const { command, destination } = job
+  if ('keyPrefix' in destination) return runClient(job, destination.keyPrefix)
+  return command === 'bullmq'
+    ? runJobs(job, destination)
+    : runCommands(job, destination, REQUESTS[command])
+})
+
+function runClient(job: RedisJob, prefix: string): Promise<Outcome> {
+  const bytes = filled(settings.valueBytes)
+  const call =
+    job.command === 'set'
+      ? () => kv.put(prefix + nextKey(), bytes)
+      : () => kv.get(prefix + randomKey())
+  return runClosedLoop(job, call, codeOf)
+}
+
+async function runCommands(
+  job: RedisJob,
+  { ports, database, waitsForReplica }: Server,
+  request: () => string
+): Promise<Outcome> {
+  const idle: Connection[] = []
+  while (idle.length < job.inFlight)
+    idle.push(await Connection.open(ports[idle.length % ports.length] ?? 0, database))
+  const isRead = job.command === 'get'
+  const suffix = waitsForReplica && !isRead ? WAIT : ''
+  const lines = (isRead ? 2 : 1) + (suffix === '' ? 0 : WAIT_REPLY_LINES)
+  const call = async (): Promise<string> => {
+    const connection = idle.pop() as Connection
+    try {
+      return await connection.send(request() + suffix, lines)
+    } finally {
+      idle.push(connection)
+    }
+  }
+  const outcome = await runClosedLoop(job, call, codeOf)
+  for (const connection of idle) connection.close()
+  return outcome
+}
+
+/**
+ * Each caller adds a job, and waits until the worker has completed it.
+ */
+async function runJobs(job: RedisJob, { ports, database }: Server): Promise<Outcome> {
+  const connection = { host: HOST, port: ports[0] ?? 0, db: database }
+  const queue = new Queue('bench', { connection })
+  const worker = new Worker('bench', async () => {}, { connection, concurrency: job.inFlight })
+  const waiting = new Map<string | undefined, () => void>()
+  worker.on('completed', ({ id }) => waiting.get(id)?.())
+  await Promise.all([queue.waitUntilReady(), worker.waitUntilReady()])
+  const call = async (): Promise<boolean> => {
+    const jobId = randomUUID()
+    const completion = new Promise<void>((resolve) => waiting.set(jobId, resolve))
+    await queue.add('job', { value }, { jobId, removeOnComplete: true })
+    await completion
+    return waiting.delete(jobId)
+  }
+  const outcome = await runClosedLoop(
+    {
+      ...job,
+      inFlight: job.inFlight * JOBS_PER_SLOT,
+      rampMs: job.rampMs + job.inFlight * RAMP_MS_PER_SLOT
+    },
+    call,
+    codeOf
+  )
+  await Promise.all([worker.close(), queue.close()])
+  return outcome
+}

@@ -1,0 +1,159 @@
+import { parseChoices, parseCommandLine, parseFlags } from '../../cluster/arguments.ts'
+import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
+import {
+  logProgress,
+  measureCalls,
+  measureRounds,
+  type Sample,
+  type Target
+} from '../compare/measure.ts'
+import { FLAGS, FLAGS_HELP, type Options, optionsOf } from '../compare/options.ts'
+import { conditions, withRange, writeJson } from '../compare/report.ts'
+import type { Outcome } from '../load/job.ts'
+import { digits, spread, whole } from '../rig/figures.ts'
+import { Generator } from '../rig/generator.ts'
+import { machineOf } from '../rig/machine.ts'
+import { markdown } from '../rig/markdown.ts'
+import { versionOf } from '../rig/server.ts'
+import type { Destination, RedisJob, RedisLoad, RedisSettings } from './generator.ts'
+import { run, type Servers, SPREAD_DATABASE, startCluster, startRedis } from './servers.ts'
+
+// `npm run bench:redis`: the Redis interface, Redis and the KeyMesh client, alternating in one run.
+
+interface RedisOptions extends Options {
+  readonly loads: readonly (RedisLoad | 'redis-benchmark')[]
+  readonly connections: readonly number[]
+}
+
+type System = readonly [
+  name: string,
+  servers: Servers,
+  destination: Destination,
+  loads: readonly RedisLoad[]
+]
+
+const STRING_LOADS = ['set', 'get'] as const
+const LOADS = [...STRING_LOADS, 'incr', 'lpush', 'zadd', 'bullmq'] as const
+const CHOICES = [...LOADS, 'redis-benchmark'] as const
+/** Each load's share of `--warm-puts`. */
+const WARM_SHARES = { set: 0.2, get: 0.1, incr: 0.03, lpush: 0.06, zadd: 0.06, bullmq: 0.02 }
+const WARM_CONNECTIONS = 200
+const GENERATOR = new URL('./generator.ts', import.meta.url)
+const HELP = `npm run bench:redis -- [options]
+  --loads LIST         any of ${CHOICES.join()} (default: all)
+${FLAGS_HELP.replace(/--in-flight.*/, '--in-flight 50,500   connections, calls or jobs')}
+Needs redis-server 7.2 or later on the PATH, or Redis or Valkey in BENCH_REDIS.`
+
+const options = parseCommandLine(parseOptions, HELP)
+if (options !== undefined)
+  await runInSandbox((sandbox) => compare(sandbox, options), options.directory)
+
+function parseOptions(args: readonly string[]): RedisOptions | undefined {
+  const more = {
+    'in-flight': { type: 'string', default: '50,500' },
+    loads: { type: 'string', default: CHOICES.join() }
+  } as const
+  const values = parseFlags(args, { ...FLAGS, ...more }, HELP)
+  if (values.help) return undefined
+  const withInFlight = (count: string): Options => optionsOf({ ...values, 'in-flight': count })
+  return {
+    ...withInFlight(`${WARM_CONNECTIONS}`),
+    loads: parseChoices('loads', values.loads, CHOICES),
+    connections: values['in-flight'].split(',').map((count) => withInFlight(count).inFlight)
+  }
+}
+
+async function compare(sandbox: Sandbox, options: RedisOptions): Promise<number> {
+  const machine = await machineOf(sandbox.directory)
+  const redis = await startRedis(sandbox)
+  const cluster = await startCluster(sandbox, options.partitions)
+  const settings: RedisSettings = { ...options, seeds: cluster.seeds }
+  const generator = await Generator.start<RedisJob, Outcome>(sandbox, GENERATOR, settings)
+  const targets = await warmTargets(generator, systemsOf(cluster, redis), options)
+  const results: Record<number, readonly Sample[]> = {}
+  for (const inFlight of options.connections) {
+    const samples = await measureRounds(targets, ['put'], { ...options, inFlight })
+    results[inFlight] = samples
+    console.log(`${tableOf(samples)}\n\n${conditions(machine, { ...options, inFlight })}\n`)
+    if (!options.loads.includes('redis-benchmark')) continue
+    console.log(`${await standardBenchmark([cluster, redis], { ...options, inFlight })}\n`)
+  }
+  console.log(`Median (min-max) of ${options.rounds} rounds of ${options.seconds} s.`)
+  console.log('CPU is that of all servers + that of the generator.')
+  console.log('BullMQ and redis-benchmark send no WAITAOF, so Redis syncs only one copy for them.')
+  writeJson(machine, options, { connections: results })
+  return 0
+}
+
+function systemsOf(cluster: Servers, redis: Servers): readonly System[] {
+  const nodes = { ports: cluster.ports, waitsForReplica: false }
+  return [
+    [redis.title, redis, { ports: redis.ports, database: 0, waitsForReplica: true }, LOADS],
+    ['KeyMesh, one partition', cluster, { ...nodes, database: 0 }, LOADS],
+    ['KeyMesh client, one partition', cluster, { keyPrefix: '{bench}' }, STRING_LOADS],
+    ['KeyMesh, spread', cluster, { ...nodes, database: SPREAD_DATABASE }, STRING_LOADS],
+    ['KeyMesh client, all partitions', cluster, { keyPrefix: '' }, STRING_LOADS]
+  ]
+}
+
+/** The warm-up of `set` writes every key, so it also runs if only `get` was chosen. */
+async function warmTargets(
+  generator: Generator<RedisJob, Outcome>,
+  systems: readonly System[],
+  options: RedisOptions
+): Promise<Target[]> {
+  const targets: Target[] = []
+  for (const command of LOADS) {
+    const isChosen = options.loads.includes(command)
+    if (!isChosen && !(command === 'set' && options.loads.includes('get'))) continue
+    const calls = Math.max(
+      options.warmPuts * WARM_SHARES[command],
+      command === 'set' ? options.keys : 1
+    )
+    for (const [name, { pids }, destination, loads] of systems) {
+      if (!loads.includes(command)) continue
+      const target: Target = {
+        name,
+        api: command,
+        pids,
+        generator: { run: (job) => generator.run({ ...job, command, destination }) }
+      }
+      logProgress('warm-up', await measureCalls(target, 'put', calls, options))
+      if (isChosen) targets.push(target)
+    }
+  }
+  return targets
+}
+
+function tableOf(all: readonly Sample[]): string {
+  const groups = Map.groupBy(all, ({ api, name }) => `${api}\t${name}`)
+  const rows = Array.from(groups, ([label, samples]) => {
+    const median = (field: 'p99Ms' | 'nodesMicros' | 'clientMicros'): number =>
+      spread(samples.map((sample) => sample[field])).median
+    const cpu = `${whole(median('nodesMicros'))} + ${whole(median('clientMicros'))}`
+    return [
+      ...label.split('\t'),
+      withRange(samples.map(({ perSecond }) => perSecond)),
+      digits(median('p99Ms')),
+      cpu
+    ]
+  })
+  return markdown(['load', 'system', 'per second', 'p99 ms', 'CPU µs'], rows)
+}
+
+/** Runs `redis-benchmark` against the first port of each system. */
+async function standardBenchmark(all: readonly Servers[], options: Options): Promise<string> {
+  if (versionOf('redis-benchmark', ['--version']) === undefined)
+    return 'redis-benchmark was not found and is left out.'
+  const tests = LOADS.filter((load) => load !== 'bullmq')
+  const { inFlight, keys, valueBytes, seconds } = options
+  const rows: string[][] = []
+  for (const { title, ports } of all) {
+    const args = ['-p', ports[0], '-c', inFlight, '-r', keys, '-d', valueBytes, '-t', tests]
+    args.push('-n', Math.ceil(25_000 * seconds), '--csv')
+    const { stdout } = await run('redis-benchmark', args.map(String))
+    const rates = tests.map((test) => new RegExp(`^"${test}","([\\d.]+)"`, 'im').exec(stdout)?.[1])
+    rows.push([title, ...rates.map((rate) => whole(Number(rate)))])
+  }
+  return markdown(['`redis-benchmark`, per second', ...tests], rows)
+}
