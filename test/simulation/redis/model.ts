@@ -26,6 +26,9 @@ export interface CallArguments {
 /** The first call reads all elements of the first key. */
 type Model = (args: CallArguments) => readonly ModelCall[]
 
+/** It writes a key that it does not declare. */
+const ADD_LENGTH = "return redis.call('incrby', ARGV[1], redis.call('strlen', KEYS[1]))"
+
 const call = (argv: Argv, apply: ModelCall['apply']): ModelCall => ({ commands: [argv], apply })
 const sorted = (reply: PlainReply): PlainReply => (Array.isArray(reply) ? reply.toSorted() : reply)
 
@@ -73,6 +76,7 @@ const strings: Model = ({ a, b, serial }) => [
   call(['mget', a, b], (x, y) => [x[0] ?? null, y[0] ?? null]),
   call(['incrby', a, `${serial}`], (x) => increment(x, serial)),
   call(['set', a, `${serial}`], (x) => assign(x, [`${serial}`]) && 'OK'),
+  call(['eval', ADD_LENGTH, '1', a, b], (x, y) => increment(y, x[0]?.length ?? 0)),
   call(['setnx', a, `${serial}`], (x) => (x.length === 0 ? x.push(`${serial}`) : 0)),
   {
     commands: [
