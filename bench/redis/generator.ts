@@ -1,7 +1,9 @@
 import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
 import { Queue, Worker } from 'bullmq'
 import { runClosedLoop } from '../load/closed-loop.ts'
 import { filled, type Job, keysOf, type Outcome, randomIndexes } from '../load/job.ts'
+import { Window } from '../load/window.ts'
 import { HOST } from '../peers/peer.ts'
 import { serve, settingsOf } from '../rig/generator.ts'
 import { openClient } from '../rig/keymesh.ts'
@@ -36,8 +38,6 @@ type Server = Extract<Destination, { readonly ports: unknown }>
 const COLLECTIONS = 16
 /** With a backlog, a worker fetches its next job in the call that completes the previous one. */
 const JOBS_PER_SLOT = 4
-/** A worker fills its slots one round trip at a time. */
-const RAMP_MS_PER_SLOT = 5
 const WAIT = encode('WAITAOF', '1', '1', '0')
 const WAIT_REPLY_LINES = 3
 
@@ -118,15 +118,20 @@ async function runJobs(job: RedisJob, { ports, database }: Server): Promise<Outc
     await completion
     return waiting.delete(jobId)
   }
-  const outcome = await runClosedLoop(
-    {
-      ...job,
-      inFlight: job.inFlight * JOBS_PER_SLOT,
-      rampMs: job.rampMs + job.inFlight * RAMP_MS_PER_SLOT
-    },
-    call,
-    codeOf
-  )
+  const window = new Window()
+  let completed = 0
+  const producers = Array.from({ length: job.inFlight * JOBS_PER_SLOT }, async () => {
+    while (!window.isOver) {
+      const startedAt = performance.now()
+      await call()
+      completed++
+      window.succeeded(performance.now() - startedAt)
+    }
+  })
+  // A worker fills its slots one round trip at a time, and completes few jobs until then.
+  while (completed < job.inFlight) await once(worker, 'completed')
+  const outcome = await window.measure(job)
+  await Promise.all(producers)
   await Promise.all([worker.close(), queue.close()])
   return outcome
 }
