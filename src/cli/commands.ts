@@ -1,6 +1,7 @@
 import { checkOptions, type NodeOptions } from '../server/options.ts'
 import { ACCESS_COMMANDS, ACCESS_GROUPS } from './access/commands.ts'
 import { BACKUP_COMMANDS } from './backup/commands.ts'
+import { TRANSFER_COMMANDS } from './transfer/commands.ts'
 import { CLIENT_SETTINGS, CONSISTENCY, JSON_OUTPUT } from './client-settings.ts'
 import {
   type CliCommand,
@@ -465,6 +466,7 @@ export const COMMANDS: readonly CliCommand[] = [
   set,
   upgrade,
   ...BACKUP_COMMANDS,
+  ...TRANSFER_COMMANDS,
   ...ACCESS_COMMANDS.map(
     ({ settings = CLIENT_SETTINGS, flags = [], ...command }): ClientCommand => ({
       ...command,

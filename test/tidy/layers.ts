@@ -68,6 +68,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^pino$/, /^src\/(platform\/|server\/start-node\.ts$|cli\/)/],
   [/^@noble\/hashes\/legacy\.js$/, /^src\/redis\/scripting\/sha1\.ts$/],
   [/^commander$/, /^src\/cli\//],
+  [/^csv-parse(\/sync)?$/, /^src\/cli\/transfer\//],
   [/^msgpackr(\/pack)?$/, /^src\/(protocol|transport|client)\//],
   [/^xxhash-wasm$/, /^src\/protocol\/partitioning\.ts$/],
   [/^tinyqueue$/, /^src\/simulation\//]

@@ -1,0 +1,40 @@
+import { CLIENT_SETTINGS } from '../client-settings.ts'
+import { type CliCommand, options } from '../command-spec.ts'
+import { anyText, choice, flag, type Setting, setting } from '../settings.ts'
+
+const format = (help: string): Setting => ({ ...choice('format', ['jsonl', 'csv'], help), value: 'FORMAT' })
+
+const exportCommand: CliCommand = {
+  kind: 'client',
+  name: 'export',
+  args: [['[FILE]', 'the file to write (default: standard output)']],
+  summary: 'write keys as JSON lines or CSV',
+  description: `Writes keys, values and expiry times in a form that you can read, edit and
+import. Unlike a backup, an export is not a snapshot.`,
+  options: options(CLIENT_SETTINGS, [
+    anyText('prefix', 'P', 'export only keys that begin with P'),
+    format('output format (default jsonl, unless FILE ends in .csv)')
+  ]),
+  examples: ['keymesh export --prefix user: users.jsonl', 'keymesh export --prefix user: users.csv'],
+  run: async (invocation) => (await import('./export.ts')).exportKeys(invocation)
+}
+
+const importCommand: CliCommand = {
+  kind: 'client',
+  name: 'import',
+  args: [['[FILE]', 'JSON lines, or CSV with a header row (default: standard input)']],
+  summary: 'read keys from JSON lines or CSV',
+  description: `Checks every line, then writes the keys over those in the cluster. If a line is
+invalid, nothing is written. An interrupted import can be run again.`,
+  options: options(CLIENT_SETTINGS, [
+    setting('key', 'FIELD', 'use this field as the key, and store the whole row as JSON'),
+    anyText('prefix', 'P', 'import only keys that begin with P'),
+    anyText('toPrefix', 'Q', 'put Q before each key, in place of P'),
+    format('input format (default: detected from the content)'),
+    flag('dryRun', 'check the input without connecting to the cluster')
+  ]),
+  examples: ['keymesh import --dry-run users.jsonl', 'keymesh import --to-prefix copy/ users.csv'],
+  run: async (invocation) => (await import('./import.ts')).importFile(invocation)
+}
+
+export const TRANSFER_COMMANDS: readonly CliCommand[] = [exportCommand, importCommand]

@@ -1,0 +1,134 @@
+import { CONTENT_ENCODING_PATTERN } from '../../protocol/attributes.ts'
+import { utf8, utf8Text } from '../../protocol/bytes.ts'
+import { KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX } from '../../protocol/limits.ts'
+import type { ScanEntry } from '../../protocol/scan.ts'
+import { parseDuration } from '../units.ts'
+
+// The fields of a key in the files of `export` and `import`: JSON properties or CSV columns.
+
+export const EXPORTED_FIELDS = ['key', 'value', 'expiresAt', 'keyBase64', 'valueBase64', 'contentEncoding', 'counter'] as const
+const FIELDS = [...EXPORTED_FIELDS, 'ttl'] as const
+const FIELDS_BY_LOWER_CASE = new Map(FIELDS.map((name) => [name.toLowerCase(), name]))
+
+export type Fields = { [Name in (typeof FIELDS)[number]]?: string | undefined }
+/** A parsed line or row, before its names are checked. */
+export type Row = Readonly<Record<string, unknown>>
+
+export interface KeyRecord {
+  readonly key: Uint8Array
+  readonly value: Uint8Array
+  readonly expiresAt: number | undefined
+  readonly contentEncoding: string | undefined
+  readonly isCounter: boolean
+}
+
+const CONTENT_ENCODING = new RegExp(CONTENT_ENCODING_PATTERN, 'u')
+/** A time without an offset is refused, because it depends on the time zone of the machine. */
+const RFC_3339 = /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:?\d\d)$/i
+const QUOTED_LENGTH_MAX = 60
+
+export class InvalidRecord extends Error {
+  override readonly name = 'InvalidRecord'
+}
+
+export function refuse(reason: string): never {
+  throw new InvalidRecord(reason)
+}
+
+export const quote = (text: string): string => JSON.stringify(text.slice(0, QUOTED_LENGTH_MAX))
+
+export function fieldsOf({ key, value, expiresInMs, attributes }: ScanEntry, now: number): Fields {
+  return {
+    ...bytesField('key', key),
+    ...bytesField('value', value),
+    expiresAt: expiresInMs === undefined ? undefined : new Date(now + expiresInMs).toISOString(),
+    contentEncoding: attributes?.contentEncoding,
+    counter: attributes?.isCounter && 'true'
+  }
+}
+
+/** Bytes that an editor could damage, or a terminal could interpret, are written as base64. */
+function bytesField(name: 'key' | 'value', bytes: Uint8Array): Fields {
+  const text = utf8Text(bytes)
+  if (text !== undefined && !/[^\P{Cc}\t\r\n]/u.test(text)) return { [name]: text }
+  return { [`${name}Base64`]: Buffer.from(bytes).toString('base64') }
+}
+
+/** With `keyField`, that field is the key and the whole row is the value. Throws InvalidRecord. */
+export function recordOf(row: Row, keyField: string | undefined, now: number): KeyRecord {
+  const fields = keyField === undefined ? knownFields(row) : wholeRow(row, keyField)
+  const contentEncoding = fields.contentEncoding || undefined
+  if (contentEncoding !== undefined && !CONTENT_ENCODING.test(contentEncoding)) {
+    refuse(`contentEncoding must be a name such as gzip, not ${quote(contentEncoding)}`)
+  }
+  const isCounter = fields.counter?.toLowerCase() === 'true'
+  const count = Number(fields.value)
+  if (isCounter && !(Number.isSafeInteger(count) && String(count) === fields.value)) {
+    refuse(`the value of a counter must be a safe integer, not ${quote(fields.value ?? '')}`)
+  }
+  const [key, value] = [bytesOf(fields, 'key'), bytesOf(fields, 'value')]
+  return { key, value, expiresAt: expiryOf(fields, now), contentEncoding, isCounter }
+}
+
+export function checkSize(name: 'key' | 'value', bytes: Uint8Array): Uint8Array {
+  const max = name === 'key' ? KEY_BYTES_MAX : VALUE_BYTES_MAX
+  if (bytes.length > max) refuse(`the ${name} has ${bytes.length} bytes; the maximum is ${max}`)
+  return name === 'key' && bytes.length === 0 ? refuse('the key is empty') : bytes
+}
+
+const textOf = (value: unknown): string => (typeof value === 'string' ? value : JSON.stringify(value))
+
+function keyText(key: unknown): string {
+  const text = textOf(key)
+  if (typeof key === 'string' || /^-?\d/.test(text)) return text
+  refuse(`the key must be text or a number, not ${quote(text)}`)
+}
+
+function knownFields(row: Row): Fields {
+  const fields: Fields = {}
+  for (const [given, value] of Object.entries(row)) {
+    const name = FIELDS_BY_LOWER_CASE.get(given.toLowerCase())
+    if (name === undefined) {
+      refuse(
+        `the field ${quote(given)} is unknown; name the fields "key" and "value", or use ` +
+          '--key FIELD to store whole rows'
+      )
+    }
+    if (name in fields) refuse(`the field ${name} is given twice`)
+    if (value !== null || name === 'value') fields[name] = name === 'key' ? keyText(value) : textOf(value)
+  }
+  return fields
+}
+
+function wholeRow(row: Row, keyField: string): Fields {
+  if (Object.hasOwn(row, keyField)) return { key: keyText(row[keyField]), value: textOf(row) }
+  refuse(`there is no field ${quote(keyField)} among ${quote(Object.keys(row).join(', '))}`)
+}
+
+function bytesOf(fields: Fields, name: 'key' | 'value'): Uint8Array {
+  const text = fields[name]
+  const base64 = fields[`${name}Base64`]
+  if (!base64) {
+    const given = text ?? base64 ?? refuse(`the ${name} is missing`)
+    if (!given.isWellFormed()) refuse(`the ${name} has an unpaired surrogate; use ${name}Base64`)
+    return checkSize(name, utf8(given))
+  }
+  if (text) refuse(`give either ${name} or ${name}Base64, not both`)
+  const bytes = Buffer.from(base64, 'base64')
+  if (bytes.toString('base64') !== base64) refuse(`${name}Base64 is not base64 with padding`)
+  return checkSize(name, bytes)
+}
+
+function expiryOf({ expiresAt, ttl }: Fields, now: number): number | undefined {
+  if (expiresAt && ttl) refuse('give either expiresAt or ttl, not both')
+  if (ttl) {
+    const ms = /^[\d.\s]+$/.test(ttl) ? undefined : parseDuration(ttl.trim())
+    if (ms !== undefined && ms > 0 && ms <= TTL_MS_MAX) return now + ms
+    refuse(`ttl must be a duration with a unit, such as 30s or 12h, not ${quote(ttl)}`)
+  }
+  if (!expiresAt) return undefined
+  const time = RFC_3339.test(expiresAt.trim()) ? Date.parse(expiresAt.trim()) : Number.NaN
+  if (time - now > TTL_MS_MAX) refuse('expiresAt is more than 1,000 years ahead')
+  if (!Number.isNaN(time)) return time
+  refuse(`expiresAt must be a time such as 2030-01-31T12:00:00Z, not ${quote(expiresAt)}`)
+}

@@ -1,0 +1,90 @@
+import { randomUUID } from 'node:crypto'
+import { createReadStream } from 'node:fs'
+import { type FileHandle, open, stat, unlink, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import path from 'node:path'
+import process from 'node:process'
+import { addAbortSignal } from 'node:stream'
+import { errorMessage } from '../../platform/errors.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import { FORMATS, type FormatName, type Line } from './formats.ts'
+
+const CHUNK_BYTES = 256 * 1024
+const UTF_16_MARKS: Readonly<Record<string, string>> = { fffe: 'utf-16le', feff: 'utf-16be' }
+const UTF_8_MARK = 'efbbbf'
+
+/** The input of `keymesh import`, which is read twice: first to check it, then to write it. */
+export class Source implements AsyncDisposable {
+  readonly name: string
+  /** How much of the input the current pass has read, from 0 to 1. */
+  fraction = 0
+  readonly #handle: FileHandle
+
+  /** `-` is standard input. Rejects with InvalidOptions. */
+  static async open(file: string, signal: AbortSignal): Promise<Source> {
+    const name = file === '-' ? 'standard input' : file
+    try {
+      if (file !== '-' && (await stat(file)).isFile()) return new Source(name, await open(file))
+      const stream = file === '-' ? process.stdin : createReadStream(file)
+      return new Source(name, await copyToTemporaryFile(addAbortSignal(signal, stream)))
+    } catch (cause) {
+      signal.throwIfAborted()
+      throw new InvalidOptions(`cannot read ${name}: ${errorMessage(cause)}`, { cause })
+    }
+  }
+
+  private constructor(name: string, handle: FileHandle) {
+    this.name = name
+    this.#handle = handle
+  }
+
+  /** Without `format`, input that begins with a bracket is JSON. */
+  async lines(format: FormatName | undefined): Promise<AsyncIterable<Line>> {
+    const start = (await this.#chunks().next()).value?.toString() ?? ''
+    if (start.includes('\0')) {
+      const advice = 'save it as CSV or JSON lines in UTF-8, or use "keymesh restore" for a backup'
+      throw new InvalidOptions(`${this.name} is not a text file; ${advice}`)
+    }
+    return FORMATS[format ?? (/^\s*[[{]/.test(start) ? 'jsonl' : 'csv')].read(this.#chunks(), start)
+  }
+
+  /** Converts UTF-16 to UTF-8, and drops the byte order mark. */
+  async *#chunks(): AsyncGenerator<Buffer, undefined> {
+    try {
+      const { size } = await this.#handle.stat()
+      const mark = (await this.#read(0)).toString('hex', 0, 3)
+      const encoding = UTF_16_MARKS[mark.slice(0, 4)]
+      const decoder = encoding && new TextDecoder(encoding, { fatal: true })
+      for (let position = mark === UTF_8_MARK ? 3 : 0; position < size; position += CHUNK_BYTES) {
+        const chunk = await this.#read(position)
+        this.fraction = position / size
+        const stream = position + CHUNK_BYTES < size
+        yield decoder ? Buffer.from(decoder.decode(chunk, { stream })) : chunk
+      }
+    } catch (cause) {
+      throw new InvalidOptions(`cannot read ${this.name}: ${errorMessage(cause)}`, { cause })
+    }
+  }
+
+  async #read(position: number): Promise<Buffer> {
+    const buffer = Buffer.allocUnsafe(CHUNK_BYTES)
+    for (let length = 0; ; ) {
+      const { bytesRead } = await this.#handle.read(buffer, length, CHUNK_BYTES - length, position + length)
+      length += bytesRead
+      if (bytesRead === 0 || length === CHUNK_BYTES) return buffer.subarray(0, length)
+    }
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#handle.close()
+  }
+}
+
+/** The file is unlinked at once, so that nothing remains if the process is killed. */
+async function copyToTemporaryFile(chunks: AsyncIterable<Buffer>): Promise<FileHandle> {
+  const file = path.join(tmpdir(), `keymesh-import-${randomUUID()}`)
+  const handle = await open(file, 'wx+', 0o600)
+  await unlink(file)
+  await writeFile(handle, chunks)
+  return handle
+}

@@ -1,0 +1,40 @@
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { runCommand } from '../command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+
+test('import writes all lines or none, and export returns them', async () => {
+  await using sandbox = new NodeSandbox()
+  const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
+  await node.ready(READY_MS_MAX)
+  const environment = { KEYMESH_SEED: await node.listening(), KEYMESH_TIMEOUT: '60s' }
+  const keymesh = async (args: string[], stdin = '', code = 0): Promise<string> => {
+    const run = await runCommand(args, { environment, stdin })
+    expect(run.code, run.stderr).toBe(code)
+    return code === 0 ? run.stdout.toString() : run.stderr
+  }
+  const repeated = Array.from({ length: 3_000 }, (_, i) => ({ key: `r/${i % 700}`, value: i }))
+  const lines = [
+    { key: 'a/1', value: { name: 'Ada' } },
+    { key: 'a/2', value: 5, counter: true, expiresAt: '2100-01-01T12:00:00Z' },
+    { key: 'a/3', valueBase64: '/w==', contentEncoding: 'gzip' },
+    { key: 'a/4', value: '', expiresAt: '2000-01-01T00:00:00Z' }
+  ]
+  const input = [...lines, ...repeated].map((line) => JSON.stringify(line)).join('\n')
+
+  expect(await keymesh(['import'], `${input}\n{}`, 2)).toContain('Line 3005: the key is missing')
+  expect(await keymesh(['import', '--dry-run'], input)).toContain('would import 3,003 keys')
+  expect(await keymesh(['export'])).toBe('')
+  expect(await keymesh(['import'], input)).toBe('imported 3,003 keys; skipped 1 expired key\n')
+  expect(await keymesh(['get', 'r/0'])).toBe('2800')
+
+  const file = join(sandbox.directory, 'all.csv')
+  expect(await keymesh(['export', file])).toBe('exported 703 keys\n')
+  await keymesh(['import', file, '--prefix', 'a/', '--to-prefix', 'b/'])
+  const copies = (await keymesh(['export', '--prefix', 'b/'])).trim().split('\n')
+  expect(copies.map((line) => JSON.parse(line))).toEqual([
+    { ...lines[0], key: 'b/1' },
+    { ...lines[1], key: 'b/2', expiresAt: expect.stringMatching(/^2100-01-01T/) },
+    { ...lines[2], key: 'b/3' }
+  ])
+})
