@@ -23,10 +23,12 @@ const importCommand: CliCommand = {
   kind: 'client',
   name: 'import',
   args: [['[FILE]', 'JSON lines, or CSV with a header row (default: standard input)']],
-  summary: 'read keys from JSON lines or CSV',
+  summary: 'read keys from JSON lines, CSV or Redis',
   description: `Checks every line, then writes the keys over those in the cluster. If a line is
-invalid, nothing is written. An interrupted import can be run again.`,
+invalid, nothing is written. An interrupted import can be run again. With --from
+redis://HOST:PORT, copies the keys of a Redis server with their types and TTLs.`,
   options: options(CLIENT_SETTINGS, [
+    setting('from', 'URL', 'copy the keys of a Redis server instead of a file'),
     setting('key', 'FIELD', 'use this field as the key, and store the whole row as JSON'),
     anyText('prefix', 'P', 'import only keys that begin with P'),
     anyText('toPrefix', 'Q', 'put Q before each key, in place of P'),
@@ -34,7 +36,7 @@ invalid, nothing is written. An interrupted import can be run again.`,
     flag('dryRun', 'check the input without connecting to the cluster')
   ]),
   examples: ['keymesh import --dry-run users.jsonl', 'keymesh import --to-prefix copy/ users.csv'],
-  run: async (invocation) => (await import('./import.ts')).importFile(invocation)
+  run: async (invocation) => invocation.values.get('from') === undefined ? (await import('./import.ts')).importFile(invocation) : (await import('../redis/import.ts')).importRedis(invocation)
 }
 
 export const TRANSFER_COMMANDS: readonly CliCommand[] = [exportCommand, importCommand]

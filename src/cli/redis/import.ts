@@ -1,0 +1,186 @@
+import process from 'node:process'
+import { errorOf, failure } from '../../protocol/errors.ts'
+import { toByteString, toBytes } from '../../redis/engine/byte-string.ts'
+import type { Argv } from '../../redis/engine/command.ts'
+import { type ByteString, type Reply, ReplyError } from '../../redis/engine/reply.ts'
+import { DATABASES } from '../../redis/engine/rows.ts'
+import type { Fallible } from '../../redis/executor/partition-client.ts'
+import type { RedisKey } from '../../redis/key-layout.ts'
+import { RemoteRedis } from '../../redis/remote-call.ts'
+import { failureOf } from '../../redis/value-reader.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import { withRouter } from '../connection.ts'
+import { parseKeyPart } from '../input.ts'
+import { printMessage } from '../output.ts'
+import { formatCount, type Progress, withProgress } from '../progress.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { formatCell } from '../table.ts'
+import { SourceConnection } from './source-connection.ts'
+import { parseSourceUrl } from './source-url.ts'
+import { scanPages, type Write, writesOf } from './source-values.ts'
+
+const KEYS_IN_FLIGHT_MAX = 64
+const BATCH_COMMANDS_MAX = 512
+const BATCH_BYTES_MAX = 512 * 1024
+const COMMAND_BYTES_MAX = 8_000_000
+
+/** What an import leaves behind, by the line of INFO that shows it. */
+const WARNINGS: readonly (readonly [RegExp, string])[] = [
+  [/^cluster_enabled:1/m, 'is part of a Redis Cluster; import from each of its primaries'],
+  [/subexpiry=[1-9]/, 'has hash fields with expiry times; the imported fields do not expire'],
+  [/^db(1[6-9]|[2-9]\d|\d{3,}):/m, 'has keys in databases above 15, which are not imported'],
+  [/^number_of_libraries:[1-9]/m, 'has function libraries; load them again with FUNCTION LOAD']
+]
+
+/** `keymesh import --from URL` */
+export async function importRedis(invocation: Invocation): Promise<CommandResult> {
+  const { args, values, connection, signal } = invocation
+  if (
+    args[0] !== undefined ||
+    values.get('key') !== undefined ||
+    values.get('format') !== undefined
+  ) {
+    throw new InvalidOptions('--from cannot be combined with FILE, --key or --format')
+  }
+  const address = parseSourceUrl(values.get('from') as string, process.env.REDISCLI_AUTH)
+  const dryRun = values.get('dryRun') === true
+  using source = new SourceConnection(address, connection.timeoutMs, signal)
+  try {
+    await source.logIn(address.credentials)
+    const info = await source.call('info')
+    for (const [sign, text] of WARNINGS) if (sign.test(info)) printMessage(`${source.name} ${text}`)
+    if (dryRun) return await new Importer(invocation, source, undefined).run(address.database)
+    return await withRouter(connection, signal, (router) => {
+      // A large key would be deleted before all of it has been read.
+      if (info.includes(`keymesh_cluster_id:${router.view?.map.clusterId}`)) {
+        throw new InvalidOptions('--from names a node of the cluster that would be written to')
+      }
+      return new Importer(invocation, source, new RemoteRedis(router)).run(address.database)
+    })
+  } catch (error) {
+    if (!(error instanceof ReplyError)) throw error
+    throw errorOf(failure('unavailable', `${source.name} replied: ${error.message}`))
+  }
+}
+
+class Importer {
+  readonly #invocation: Invocation
+  readonly #source: SourceConnection
+  /** Undefined in a dry run. */
+  readonly #target: RemoteRedis | undefined
+  readonly #prefix: ByteString
+  readonly #toPrefix: ByteString
+  #keys = 0
+  #failed = 0
+
+  constructor(invocation: Invocation, source: SourceConnection, target: RemoteRedis | undefined) {
+    this.#invocation = invocation
+    this.#source = source
+    this.#target = target
+    const prefix = String(invocation.values.get('prefix') ?? '')
+    const toPrefix = String(invocation.values.get('toPrefix') ?? prefix)
+    this.#prefix = toByteString(parseKeyPart('--prefix', prefix, false))
+    this.#toPrefix = toByteString(parseKeyPart('--to-prefix', toPrefix, false))
+  }
+
+  async run(onlyDatabase: number | undefined): Promise<CommandResult> {
+    const dryRun = this.#target === undefined
+    const { isQuiet } = this.#invocation.connection
+    await withProgress({ label: dryRun ? 'checking' : 'importing', isQuiet }, async (progress) => {
+      const first = onlyDatabase ?? 0
+      if (first > 0) await this.#source.call('select', first)
+      await this.#copyDatabase(first, progress)
+      if (onlyDatabase !== undefined) return
+      for (let next = 1; next < DATABASES && (await this.#select(next)); next++) {
+        await this.#copyDatabase(next, progress)
+      }
+    })
+    const [keys, failed] = [this.#keys, this.#failed]
+    const rest = failed === 0 ? '' : `; ${formatCount(failed, 'key')} failed`
+    return {
+      json: () => ({ keys, failed, dryRun }),
+      plain: () => `${dryRun ? 'would import' : 'imported'} ${formatCount(keys, 'key')}${rest}`,
+      exitCode: failed === 0 ? EXIT.done : EXIT.no
+    }
+  }
+
+  /** Returns false if the server has no such database. */
+  async #select(database: number): Promise<boolean> {
+    try {
+      return (await this.#source.call('select', database)) === 'OK'
+    } catch (error) {
+      if (error instanceof ReplyError && error.message.startsWith('ERR')) return false
+      throw error
+    }
+  }
+
+  async #copyDatabase(database: number, progress: Progress): Promise<void> {
+    for await (const page of scanPages(this.#source, 'scan')) {
+      // SCAN can repeat a key, and two concurrent copies of a list would be mixed.
+      const keys = new Set(page.filter((key) => key.startsWith(this.#prefix))).values()
+      const work = async (): Promise<void> => {
+        for (const key of keys) await this.#copyOrReport({ database, key })
+      }
+      await Promise.all(Array.from({ length: KEYS_IN_FLIGHT_MAX }, work))
+      progress.keys = this.#keys
+    }
+  }
+
+  async #copyOrReport({ database, key }: RedisKey): Promise<void> {
+    try {
+      const [type, ttl] = await Promise.all([
+        this.#source.call('type', key),
+        this.#source.call('pttl', key)
+      ])
+      if (type === 'none' || ttl === '-2') return
+      const target = { database, key: this.#toPrefix + key.slice(this.#prefix.length) }
+      await this.#copy(writesOf(this.#source, key, type), target, Number(ttl))
+      this.#keys++
+    } catch (error) {
+      if (!(error instanceof ReplyError)) throw error
+      this.#failed++
+      const name = `${formatCell(toBytes(key))} of database ${database}`
+      printMessage(`cannot import the key ${name}: ${error.message}`)
+    }
+  }
+
+  async #copy(writes: AsyncIterable<Write>, target: RedisKey, ttlMs: number): Promise<void> {
+    const { key } = target
+    const expiresAt = performance.now() + ttlMs
+    const commands: Argv[] = [['del', key]]
+    let bytes = 0
+    const flush = (): Promise<void> => {
+      // Every batch sets the expiry time, because the key can expire between two batches.
+      if (ttlMs >= 0) commands.push(['pexpire', key, `${Math.ceil(expiresAt - performance.now())}`])
+      bytes = 0
+      return this.#write(target, commands.splice(0))
+    }
+    for await (const [name, ...args] of writes) {
+      const size = args.reduce((sum, { length }) => sum + length, key.length)
+      if (size > COMMAND_BYTES_MAX) {
+        throw new ReplyError(`an element has ${size} bytes; the maximum is ${COMMAND_BYTES_MAX}`)
+      }
+      const isFull = commands.length >= BATCH_COMMANDS_MAX || bytes + size > BATCH_BYTES_MAX
+      if (isFull && bytes > 0) await flush()
+      commands.push([...name.split(' '), key, ...args])
+      bytes += size
+    }
+    await flush()
+  }
+
+  async #write(key: RedisKey, commands: readonly Argv[]): Promise<void> {
+    const target = this.#target
+    if (target === undefined) return
+    const options = { timeoutMs: this.#invocation.connection.timeoutMs, queues: true }
+    const replies = await new Promise<Fallible<readonly Reply[]>>((resolve) =>
+      target.call({ ...key, commands, isWrite: true }, options, resolve)
+    )
+    const failed = replies.ok ? replies.value.map(failureOf).find(Boolean) : replies.failure
+    if (failed === undefined) return
+    if (failed.code === 'invalid_argument') throw new ReplyError(failed.message)
+    throw errorOf({
+      ...failed,
+      message: `the import is incomplete, and safe to run again: ${failed.message}`
+    })
+  }
+}

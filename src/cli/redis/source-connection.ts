@@ -1,0 +1,120 @@
+import { connect, isIP, type Socket } from 'node:net'
+import { connect as connectTls } from 'node:tls'
+import { utf8 } from '../../protocol/bytes.ts'
+import { errorOf, failure } from '../../protocol/errors.ts'
+import { toByteString } from '../../redis/engine/byte-string.ts'
+import { type ByteString, ReplyError } from '../../redis/engine/reply.ts'
+import { encodeReply } from '../../redis/server/reply-encoder.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import type { SourceAddress } from './source-url.ts'
+
+const LINE_BYTES_MAX = 64 * 1024
+const BULK_BYTES_MAX = 256 * 1024 * 1024
+const NESTING_MAX = 8
+
+/** Integers are text, so that they keep their 64 bits. */
+export type SourceReply = ByteString | null | readonly SourceReply[]
+
+/**
+ * A RESP2 connection to the Redis server that is being imported. Concurrent calls are pipelined.
+ */
+export class SourceConnection implements Disposable {
+  /** Names the server in messages. */
+  readonly name: string
+  readonly #socket: Socket
+  readonly #chunks: AsyncIterator<ByteString>
+  readonly #timeoutMs: number
+  readonly #signal: AbortSignal
+  #unread: ByteString = ''
+  #lastReply: Promise<unknown> = Promise.resolve()
+
+  constructor({ host, port, usesTls }: SourceAddress, timeoutMs: number, signal: AbortSignal) {
+    this.name = `Redis at ${isIP(host) === 6 ? `[${host}]` : host}:${port}`
+    this.#timeoutMs = timeoutMs
+    this.#signal = signal
+    const options = { host, port, signal, ...(isIP(host) ? {} : { servername: host }) }
+    const socket = usesTls ? connectTls(options) : connect(options)
+    socket.setNoDelay().setEncoding('latin1')
+    socket.on('timeout', () => socket.destroy(new Error(`no reply within ${timeoutMs} ms`)))
+    this.#socket = socket
+    this.#chunks = socket[Symbol.asyncIterator]()
+  }
+
+  async logIn(credentials: readonly string[]): Promise<void> {
+    const words = credentials.map((word) => toByteString(utf8(word)))
+    try {
+      await this.call(words.length > 0 ? 'auth' : 'ping', ...words)
+    } catch (error) {
+      if (!(error instanceof ReplyError)) throw error
+      // The server's text is left out, because it can quote the password.
+      if (words.length > 0) throw new InvalidOptions(`${this.name} refused the user or password`)
+      if (!error.message.startsWith('NOAUTH')) throw error
+      throw new InvalidOptions(`${this.name} needs a password; put it in the URL or REDISCLI_AUTH`)
+    }
+  }
+
+  /** Rejects with a ReplyError if Redis returns an error, after which the connection is usable. */
+  async call<T extends SourceReply = ByteString>(
+    ...argv: readonly (ByteString | number)[]
+  ): Promise<T> {
+    this.#socket.write(encodeReply(argv.map(String), false), 'latin1')
+    const next = this.#lastReply.then(async () => {
+      const line = await this.#readLine()
+      return line.startsWith('-') ? new ReplyError(line.slice(1)) : this.#readValue(line, 0)
+    })
+    this.#lastReply = next
+    const reply = await next
+    if (reply instanceof ReplyError) throw reply
+    return reply as T
+  }
+
+  [Symbol.dispose](): void {
+    this.#socket.destroy()
+  }
+
+  async #readValue(line: ByteString, depth: number): Promise<SourceReply> {
+    if (/^[+:]/.test(line)) return line.slice(1)
+    if (!/^[$*](-1|\d+)$/.test(line) || depth > NESTING_MAX) this.#fail('the reply is not RESP')
+    const length = Number(line.slice(1))
+    if (length < 0) return null
+    if (line.startsWith('$')) {
+      if (length > BULK_BYTES_MAX) this.#fail(`an element has ${length} bytes`)
+      while (this.#unread.length < length + 2) await this.#receive()
+      return this.#take(length)
+    }
+    const items: SourceReply[] = []
+    while (items.length < length)
+      items.push(await this.#readValue(await this.#readLine(), depth + 1))
+    return items
+  }
+
+  async #readLine(): Promise<ByteString> {
+    while (!this.#unread.includes('\r\n')) {
+      if (this.#unread.length > LINE_BYTES_MAX) this.#fail('the reply is not RESP')
+      await this.#receive()
+    }
+    return this.#take(this.#unread.indexOf('\r\n'))
+  }
+
+  /** Also skips the line break that follows. */
+  #take(length: number): ByteString {
+    const text = this.#unread.slice(0, length)
+    this.#unread = this.#unread.slice(length + 2)
+    return text
+  }
+
+  async #receive(): Promise<void> {
+    this.#socket.setTimeout(this.#timeoutMs)
+    const chunk = await this.#chunks
+      .next()
+      .catch(({ message, code }) => this.#fail(message || code))
+    this.#socket.setTimeout(0)
+    if (chunk.done) this.#fail('the server closed the connection')
+    this.#unread += chunk.value
+  }
+
+  #fail(reason: string): never {
+    this.#signal.throwIfAborted()
+    throw errorOf(failure('unavailable', `cannot read from ${this.name}: ${reason.trim()}`))
+  }
+}

@@ -1,0 +1,79 @@
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { freePorts } from '../../../cluster/ports.ts'
+import { NodeSandbox } from '../harness.ts'
+import { numbered, type SampleNode, startSampleNode, writeSamples } from './sample-node.ts'
+
+// A second cluster stands in for Redis, so that the test needs no other program.
+
+const sandbox = new NodeSandbox()
+let source: SampleNode
+let target: SampleNode
+
+beforeAll(async () => {
+  source = await startSampleNode(sandbox, 'source')
+  target = await startSampleNode(sandbox, 'target')
+})
+
+afterAll(async () => {
+  for (const { redis } of [source, target]) redis.disconnect()
+  await sandbox[Symbol.asyncDispose]()
+})
+
+const importFrom = (address: string, ...flags: string[]) =>
+  target.keymesh('import', '--from', `redis://${address}`, ...flags)
+
+async function contentsOf({ redis }: SampleNode): Promise<unknown[]> {
+  const keys = (await redis.keys('*')).filter((key) => key !== 'stream').sort()
+  const dumps = await Promise.all(
+    keys.map(async (key) => (await redis.dumpBuffer(key)).toString('base64'))
+  )
+  const stream = [
+    redis.xrange('stream', '-', '+'),
+    redis.xinfo('GROUPS', 'stream'),
+    redis.xpending('stream', 'g')
+  ]
+  return [keys, dumps, await Promise.all(stream)]
+}
+
+test('an import copies all types, databases and TTLs, and can be repeated', async () => {
+  const { redis } = source
+  const elements = numbered(1200)
+  await writeSamples(redis)
+  await redis.rpush('list', ...elements)
+  await redis.hset('hash', ...elements)
+  await redis.mset('empty', '', 'long', 'abc'.repeat(800_000))
+  await Promise.all(elements.map((element) => redis.xadd('stream', '*', 'n', element)))
+  await redis.xgroup('CREATE', 'stream', 'g', '0')
+  await redis.xreadgroup('GROUP', 'g', 'c', 'COUNT', 300, 'STREAMS', 'stream', '>')
+  await redis.copy('{set}', 'elsewhere', 'DB', 3)
+
+  expect((await importFrom(source.address, '--dry-run')).stdout).toBe('would import 11 keys\n')
+  expect(await target.redis.dbsize()).toBe(0)
+  expect(await importFrom(source.address)).toMatchObject({ code: 0, stdout: 'imported 11 keys\n' })
+  expect((await importFrom(`${source.address}/0`)).stdout).toBe('imported 10 keys\n')
+  expect(await contentsOf(target)).toEqual(await contentsOf(source))
+  expect(await target.redis.ttl('string')).toBeGreaterThan(8000)
+  expect(await (await fetch(`${target.http}/v1/redis/3/elsewhere`)).json()).toEqual(['a'])
+})
+
+test('a key that cannot be stored is reported, and the others are imported', async () => {
+  await source.redis.mset('p:a', '1', `p:${'b'.repeat(4000)}`, '2')
+  const prefix = 'q'.repeat(200)
+  const run = await importFrom(source.address, '--prefix', 'p:', '--to-prefix', prefix)
+  expect(run).toMatchObject({ code: 1, stdout: 'imported 1 key; 1 key failed\n' })
+  expect(await target.redis.get(`${prefix}a`)).toBe('1')
+})
+
+test('a wrong source is refused without showing the password', async () => {
+  const [closedPort] = await freePorts(1)
+  for (const [address, code, message] of [
+    [`:secret@127.0.0.1:${closedPort}`, 3, 'ECONNREFUSED'],
+    [`:secret@${new URL(source.http).host}`, 3, 'cannot read from'],
+    [`:secret/@${source.address}`, 2, 'percent-encode'],
+    [target.address, 2, 'would be written to']
+  ] as const) {
+    const run = await importFrom(address)
+    expect(run).toMatchObject({ code, stderr: expect.stringContaining(message) })
+    expect(run.stderr).not.toContain('secret')
+  }
+})
