@@ -1,7 +1,6 @@
 import { checkOptions, type NodeOptions } from '../server/options.ts'
 import { ACCESS_COMMANDS, ACCESS_GROUPS } from './access/commands.ts'
 import { BACKUP_COMMANDS } from './backup/commands.ts'
-import { TRANSFER_COMMANDS } from './transfer/commands.ts'
 import { CLIENT_SETTINGS, CONSISTENCY, JSON_OUTPUT } from './client-settings.ts'
 import {
   type CliCommand,
@@ -22,6 +21,7 @@ import {
   WARM_UP
 } from './node/start-settings.ts'
 import { anyText, count, duration, flag, isMissingFile, list, setting } from './settings.ts'
+import { TRANSFER_COMMANDS } from './transfer/commands.ts'
 
 const BASE64URL = flag('base64url', 'read keys as unpadded base64url, for binary keys')
 const IF_REVISION = count(

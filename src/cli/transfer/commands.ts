@@ -2,7 +2,10 @@ import { CLIENT_SETTINGS } from '../client-settings.ts'
 import { type CliCommand, options } from '../command-spec.ts'
 import { anyText, choice, flag, type Setting, setting } from '../settings.ts'
 
-const format = (help: string): Setting => ({ ...choice('format', ['jsonl', 'csv'], help), value: 'FORMAT' })
+const format = (help: string): Setting => ({
+  ...choice('format', ['jsonl', 'csv'], help),
+  value: 'FORMAT'
+})
 
 const exportCommand: CliCommand = {
   kind: 'client',
@@ -15,7 +18,10 @@ import. Unlike a backup, an export is not a snapshot.`,
     anyText('prefix', 'P', 'export only keys that begin with P'),
     format('output format (default jsonl, unless FILE ends in .csv)')
   ]),
-  examples: ['keymesh export --prefix user: users.jsonl', 'keymesh export --prefix user: users.csv'],
+  examples: [
+    'keymesh export --prefix user: users.jsonl',
+    'keymesh export --prefix user: users.csv'
+  ],
   run: async (invocation) => (await import('./export.ts')).exportKeys(invocation)
 }
 
@@ -36,7 +42,10 @@ redis://HOST:PORT, copies the keys of a Redis server with their types and TTLs.`
     flag('dryRun', 'check the input without connecting to the cluster')
   ]),
   examples: ['keymesh import --dry-run users.jsonl', 'keymesh import --to-prefix copy/ users.csv'],
-  run: async (invocation) => invocation.values.get('from') === undefined ? (await import('./import.ts')).importFile(invocation) : (await import('../redis/import.ts')).importRedis(invocation)
+  run: async (invocation) =>
+    invocation.values.get('from') === undefined
+      ? (await import('./import.ts')).importFile(invocation)
+      : (await import('../redis/import.ts')).importRedis(invocation)
 }
 
 export const TRANSFER_COMMANDS: readonly CliCommand[] = [exportCommand, importCommand]

@@ -17,7 +17,11 @@ import { FORMATS, type FormatName } from './formats.ts'
 import { fieldsOf } from './record.ts'
 
 export async function exportKeys(invocation: Invocation): Promise<CommandResult | StreamedResult> {
-  const { args: [file = STANDARD_STREAM], connection, signal } = invocation
+  const {
+    args: [file = STANDARD_STREAM],
+    connection,
+    signal
+  } = invocation
   const isStream = file === STANDARD_STREAM
   const isQuiet = connection.isQuiet || (isStream && process.stdout.isTTY === true)
   const keys = await withRouter(connection, signal, (router) =>
@@ -38,7 +42,11 @@ export async function exportKeys(invocation: Invocation): Promise<CommandResult 
   return { json: () => ({ keys }), plain, exitCode: EXIT.done }
 }
 
-async function* exportChunks(router: RequestRouter, { args: [file = ''], values, connection, signal }: Invocation, progress: Progress): AsyncIterable<Uint8Array> {
+async function* exportChunks(
+  router: RequestRouter,
+  { args: [file = ''], values, connection, signal }: Invocation,
+  progress: Progress
+): AsyncIterable<Uint8Array> {
   const byExtension = /\.csv$/i.test(file) ? 'csv' : 'jsonl'
   const format = FORMATS[(values.get('format') as FormatName | undefined) ?? byExtension]
   const prefix = parseKeyPart('--prefix', String(values.get('prefix') ?? ''), false)
@@ -46,11 +54,17 @@ async function* exportChunks(router: RequestRouter, { args: [file = ''], values,
   assert(router.view !== undefined, 'the connected client has no cluster view')
   const groups = groupsOf(range, router.view.map.settings.partitions)
   const all = { reverse: false, keysOnly: false, limit: undefined, consistency: 'strong' } as const
-  const stream = new ScanStream(backendOf(router).context, { ...all, span: range.span, groups }, { timeoutMs: connection.timeoutMs })
+  const stream = new ScanStream(
+    backendOf(router).context,
+    { ...all, span: range.span, groups },
+    { timeoutMs: connection.timeoutMs }
+  )
   yield Buffer.from(format.header)
   for await (const entries of batchesOf(stream, signal)) {
     const now = Date.now()
-    const chunk = Buffer.from(entries.map((entry) => format.write(fieldsOf(checkPlain(entry), now))).join(''))
+    const chunk = Buffer.from(
+      entries.map((entry) => format.write(fieldsOf(checkPlain(entry), now))).join('')
+    )
     progress.keys += entries.length
     progress.bytes += chunk.length
     yield chunk

@@ -42,7 +42,9 @@ export const FORMATS = {
 export type FormatName = keyof typeof FORMATS
 
 function decode(latin1: string): string {
-  return utf8Text(Buffer.from(latin1, 'latin1')) ?? refuse('the text is not UTF-8; save it as UTF-8')
+  return (
+    utf8Text(Buffer.from(latin1, 'latin1')) ?? refuse('the text is not UTF-8; save it as UTF-8')
+  )
 }
 
 /** Keeps the digits of each number, which a double would round. */

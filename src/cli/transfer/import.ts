@@ -21,7 +21,12 @@ const PROBLEMS_SHOWN_MAX = 10
 
 /** Checks the whole input, and writes it only if every line is valid. */
 export async function importFile(invocation: Invocation): Promise<CommandResult> {
-  const { args: [file = '-'], values, connection, signal } = invocation
+  const {
+    args: [file = '-'],
+    values,
+    connection,
+    signal
+  } = invocation
   const { isQuiet } = connection
   const dryRun = values.get('dryRun') === true
   await using source = await Source.open(file, signal)
@@ -80,7 +85,9 @@ class RecordReader {
   async *records(progress: Progress, onInvalid = failAsChanged): AsyncGenerator<KeyRecord> {
     this.keys = 0
     this.expired = 0
-    for await (const line of await this.#source.lines(this.#text('format') as FormatName | undefined)) {
+    for await (const line of await this.#source.lines(
+      this.#text('format') as FormatName | undefined
+    )) {
       this.#invocation.signal.throwIfAborted()
       progress.keys = this.keys
       progress.fraction = this.#source.fraction

@@ -6,7 +6,15 @@ import { parseDuration } from '../units.ts'
 
 // The fields of a key in the files of `export` and `import`: JSON properties or CSV columns.
 
-export const EXPORTED_FIELDS = ['key', 'value', 'expiresAt', 'keyBase64', 'valueBase64', 'contentEncoding', 'counter'] as const
+export const EXPORTED_FIELDS = [
+  'key',
+  'value',
+  'expiresAt',
+  'keyBase64',
+  'valueBase64',
+  'contentEncoding',
+  'counter'
+] as const
 const FIELDS = [...EXPORTED_FIELDS, 'ttl'] as const
 const FIELDS_BY_LOWER_CASE = new Map(FIELDS.map((name) => [name.toLowerCase(), name]))
 
@@ -76,7 +84,8 @@ export function checkSize(name: 'key' | 'value', bytes: Uint8Array): Uint8Array 
   return name === 'key' && bytes.length === 0 ? refuse('the key is empty') : bytes
 }
 
-const textOf = (value: unknown): string => (typeof value === 'string' ? value : JSON.stringify(value))
+const textOf = (value: unknown): string =>
+  typeof value === 'string' ? value : JSON.stringify(value)
 
 function keyText(key: unknown): string {
   const text = textOf(key)
@@ -95,7 +104,8 @@ function knownFields(row: Row): Fields {
       )
     }
     if (name in fields) refuse(`the field ${name} is given twice`)
-    if (value !== null || name === 'value') fields[name] = name === 'key' ? keyText(value) : textOf(value)
+    if (value !== null || name === 'value')
+      fields[name] = name === 'key' ? keyText(value) : textOf(value)
   }
   return fields
 }

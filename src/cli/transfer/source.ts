@@ -69,7 +69,12 @@ export class Source implements AsyncDisposable {
   async #read(position: number): Promise<Buffer> {
     const buffer = Buffer.allocUnsafe(CHUNK_BYTES)
     for (let length = 0; ; ) {
-      const { bytesRead } = await this.#handle.read(buffer, length, CHUNK_BYTES - length, position + length)
+      const { bytesRead } = await this.#handle.read(
+        buffer,
+        length,
+        CHUNK_BYTES - length,
+        position + length
+      )
       length += bytesRead
       if (bytesRead === 0 || length === CHUNK_BYTES) return buffer.subarray(0, length)
     }

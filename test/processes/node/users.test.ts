@@ -81,7 +81,10 @@ afterAll(async () => {
 })
 
 test('reading a Redis key needs the permission for its stored key', async () => {
-  await change({ type: 'role add', role: roleOf('redis-reader', { read: [utf8('{redis:0}own:')] }) })
+  await change({
+    type: 'role add',
+    role: roleOf('redis-reader', { read: [utf8('{redis:0}own:')] })
+  })
   await change({ type: 'user add', user: userOf('redis-reader'), identityKey: IDENTITY_KEY })
   await using kv = await connectAs('redis-reader')
   expect(await kv.redis(0).get('own:1')).toBeUndefined()
