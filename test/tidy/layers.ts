@@ -31,6 +31,7 @@ export const PURE_FILES: ReadonlySet<string> = new Set([
 /** The files that the package exports or runs as a process. */
 export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
+  'src/client/claim-prefix.ts',
   'src/node/index.ts',
   'src/cli/main.ts',
   'src/cli/run-bundle.ts',

@@ -1,0 +1,143 @@
+import { compareBytes, utf8 } from '../protocol/bytes.ts'
+import { invalid, KeyMeshError } from '../protocol/errors.ts'
+import { spanOfPrefix } from '../protocol/scan.ts'
+import type { CallOptions, KeyMesh, Range } from './api.ts'
+import { bytes, describeValue } from './codecs.ts'
+
+/** Describes the keys that a layer, such as tables or files, stores below its prefix. */
+export interface LayerLayout {
+  /** The name of the layer's export, such as `tables`. */
+  readonly name: string
+  /** The version of its keys and values. */
+  readonly format: number
+  /** Each of its keys continues the prefix with one of these. None may begin with another. */
+  readonly sections: readonly string[]
+}
+
+/** The key below the prefix that names the layer and its format. */
+const MARKER = '.layer'
+
+type Store = KeyMesh<Uint8Array>
+
+/**
+ * Reserves `prefix` for a layer, unless that is already done. Rejects with `invalid_argument` if
+ * the prefix holds keys that the layer did not write, or lies within the prefix of another store.
+ */
+export async function claimPrefix<V>(
+  kv: KeyMesh<V>,
+  prefix: string,
+  layout: LayerLayout,
+  options: CallOptions = {}
+): Promise<void> {
+  if (await isClaimed(kv, prefix, layout, options)) return
+  const root = kv.namespace('', { codec: bytes })
+  await checkNotNested(root, prefix, options)
+  const key = prefix + MARKER
+  const { committed } = await root.txn(
+    { if: [{ key, exists: false }], ops: [{ put: key, value: utf8(markerOf(layout)) }] },
+    options
+  )
+  // Another process was faster, and may belong to a different layer.
+  if (!committed) await isClaimed(kv, prefix, layout, options)
+}
+
+/** Like `claimPrefix`, but writes nothing. Resolves with false if the prefix holds no keys. */
+export async function isClaimed<V>(
+  kv: KeyMesh<V>,
+  prefix: string,
+  layout: LayerLayout,
+  options: CallOptions = {}
+): Promise<boolean> {
+  checkPrefix(prefix)
+  const store = kv.namespace(prefix, { codec: bytes })
+  let marker = await readMarker(store, '', options)
+  if (marker === undefined) {
+    const key = await firstKey(store, {}, options)
+    if (key === undefined) return false
+    // Another process may have claimed the prefix and written that key since the first read.
+    marker = await readMarker(store, '', options)
+    if (marker === undefined) throw foreignKey(prefix, key, layout)
+  }
+  if (marker !== markerOf(layout)) {
+    throw invalid(
+      `the prefix ${JSON.stringify(prefix)} holds ${JSON.stringify(marker)}, but this program ` +
+        `needs "${markerOf(layout)}"; choose another prefix`
+    )
+  }
+  const keys = await Promise.all(gapsOf(layout).map((gap) => firstKey(store, gap, options)))
+  const key = keys.find((found) => found !== undefined)
+  if (key !== undefined) throw foreignKey(prefix, key, layout)
+  return true
+}
+
+/** Throws invalid_argument. */
+export function checkPrefix(prefix: unknown): asserts prefix is string {
+  if (typeof prefix !== 'string') {
+    throw invalid(`the prefix must be a string, not ${describeValue(prefix)}`)
+  }
+  if (prefix.includes('{')) {
+    throw invalid(
+      `the prefix ${JSON.stringify(prefix)} contains "{", which would change how its keys are ` +
+        'spread over the partitions; choose a prefix without braces'
+    )
+  }
+}
+
+/** A store within the prefix of another one would keep the outer store from starting. */
+async function checkNotNested(root: Store, prefix: string, options: CallOptions): Promise<void> {
+  const characters = [...prefix]
+  while (characters.pop() !== undefined) {
+    const outer = characters.join('')
+    try {
+      if ((await readMarker(root, outer, options)) === undefined) continue
+    } catch (error) {
+      // A caller whose role covers only this prefix cannot read the shorter ones.
+      if (error instanceof KeyMeshError && error.code === 'forbidden') return
+      throw error
+    }
+    throw invalid(
+      `the prefix ${JSON.stringify(prefix)} lies within ${JSON.stringify(outer)}, which ` +
+        'another store uses; choose another prefix'
+    )
+  }
+}
+
+async function readMarker(
+  store: Store,
+  prefix: string,
+  options: CallOptions
+): Promise<string | undefined> {
+  const value = await store.get(prefix + MARKER, { ...options, consistency: 'strong' })
+  return value && new TextDecoder().decode(value.subarray(0, 100))
+}
+
+async function firstKey(
+  store: Store,
+  range: Range,
+  options: CallOptions
+): Promise<string | undefined> {
+  const scan = store.scan({ ...range, ...options, consistency: 'strong', limit: 1, keysOnly: true })
+  for await (const { key } of scan) return key
+  return undefined
+}
+
+/** Returns the ranges in which the layer stores nothing. */
+function gapsOf({ sections }: LayerLayout): Range[] {
+  const gaps: Range[] = []
+  let start: Uint8Array = new Uint8Array(0)
+  for (const section of [MARKER, ...sections].map(utf8).sort(compareBytes)) {
+    gaps.push({ start, end: section })
+    // UTF-8 never contains the byte 0xff, so the span has an end.
+    start = spanOfPrefix(section).end as Uint8Array
+  }
+  return [...gaps, { start }]
+}
+
+const markerOf = ({ name, format }: LayerLayout): string => `keymesh/${name}, format ${format}`
+
+function foreignKey(prefix: string, key: string, { name }: LayerLayout): KeyMeshError {
+  return invalid(
+    `the prefix ${JSON.stringify(prefix)} holds the key ${JSON.stringify(prefix + key)}, which ` +
+      `keymesh/${name} did not write; choose another prefix, or remove that key`
+  )
+}
