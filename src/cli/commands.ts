@@ -1,4 +1,3 @@
-import { checkOptions, type NodeOptions } from '../server/options.ts'
 import { ACCESS_COMMANDS, ACCESS_GROUPS } from './access/commands.ts'
 import { BACKUP_COMMANDS } from './backup/commands.ts'
 import { CLIENT_SETTINGS, CONSISTENCY, JSON_OUTPUT } from './client-settings.ts'
@@ -10,17 +9,8 @@ import {
   type NodeCommand,
   options
 } from './command-spec.ts'
-import {
-  DATA,
-  HTTP,
-  LOG_LEVEL,
-  processSettings,
-  REDIS,
-  START_SETTINGS,
-  startSettings,
-  WARM_UP
-} from './node/start-settings.ts'
-import { anyText, count, duration, flag, isMissingFile, list, setting } from './settings.ts'
+import { DATA, HTTP, LOG_LEVEL, REDIS, START_SETTINGS, WARM_UP } from './node/start-settings.ts'
+import { anyText, count, duration, flag, list, setting } from './settings.ts'
 import { TRANSFER_COMMANDS } from './transfer/commands.ts'
 
 const BASE64URL = flag('base64url', 'read keys as unpadded base64url, for binary keys')
@@ -32,15 +22,6 @@ const IF_REVISION = count(
 const PREFIX = setting('prefix', 'P', 'delete all keys that begin with P (not atomic)')
 const ANY_PREFIX = anyText('prefix', 'P', 'select keys that begin with P, which may be empty')
 const KEY = ['KEY', 'the key, 1 to 4096 bytes'] as const
-
-function unlessMissing<T>(read: () => T): T | undefined {
-  try {
-    return read()
-  } catch (error) {
-    if (isMissingFile(error)) return undefined
-    throw error
-  }
-}
 
 // Each command imports its implementation when it runs, so that `get` does not load the server.
 const start: NodeCommand = {
@@ -56,16 +37,8 @@ after a failure that a restart may fix, and with 2 if an operator must act.`,
     'keymesh start --bootstrap  # form a new cluster',
     'keymesh start --data node2 --listen 127.0.0.1:7102 --http off --seed 127.0.0.1:7101'
   ],
-  run: async (values, sources) => {
-    const readNode = (): NodeOptions => {
-      const { node } = startSettings(values, sources)
-      checkOptions(node)
-      return node
-    }
-    const node = unlessMissing(readNode)
-    const { start: run } = await import('./node/start.ts')
-    await run({ ...processSettings(values), readNode: () => node ?? readNode() })
-  }
+  run: async (values, sources) =>
+    (await import('./node/start-command.ts')).startCommand(values, sources)
 }
 
 const dev: NodeCommand = {

@@ -103,9 +103,9 @@ function parseValue(setting: Setting, value: unknown, source: string): SettingVa
   if (value === undefined) return undefined
   const problem = findTypeProblem(setting, value)
   if (problem !== undefined) fail(`${source}: ${problem}`)
+  if (setting.choices?.includes(value as string)) return value as string
   switch (setting.kind) {
     case 'switch':
-      if (setting.choices?.includes(value as string)) return value as string
       return value === true || value === 'true' || value === '1'
     case 'list':
       return Array.isArray(value) && value.length === 0 ? [] : parseList(String(value), source)
@@ -153,9 +153,9 @@ function findTypeProblem(setting: Setting, value: unknown): string | undefined {
 
 /** Like `findTypeProblem`, but also rejects quoted numbers and booleans, for the JSON file. */
 function findJsonTypeProblem(setting: Setting, value: unknown): string | undefined {
-  if (typeof value === 'string') {
+  if (typeof value === 'string' && setting.choices?.includes(value) !== true) {
     if (setting.kind === 'count') return 'must be a number'
-    if (setting.kind === 'switch' && setting.choices?.includes(value) !== true) {
+    if (setting.kind === 'switch') {
       return 'must be true or false, without quotes'
     }
   }

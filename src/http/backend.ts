@@ -61,6 +61,8 @@ export interface Backend {
   isReachable(node: NodeId): boolean
   /** The node's metrics in the Prometheus text format. */
   metrics(): string
+  /** With `--processes`: the metrics of all processes that share the HTTP address. */
+  readonly machineMetrics?: (() => Promise<string>) | undefined
 }
 
 export const NO_MAP = failure(

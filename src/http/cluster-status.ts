@@ -42,13 +42,13 @@ export function clusterStatus(
   isReachable: (node: NodeId) => boolean = () => true
 ): ClusterStatus {
   const { map, moving, waiting } = view
-  const candidates = candidateNodes(map.nodes).length
+  const candidates = candidateNodes(map.nodes)
   const statusOf = groupReader(view, isReachable)
   const system = map.placements.find(({ group }) => group === SYSTEM_GROUP)
   const partitions = map.placements
     .filter((placement) => placement !== system)
     .map((placement) => {
-      const status = statusOf(placement, Math.min(map.settings.replicas, candidates))
+      const status = statusOf(placement, Math.min(map.settings.replicas, candidates.length))
       return { partition: partitionOfGroup(placement.group), ...status }
     })
   return {
@@ -99,11 +99,12 @@ function nodesOf(
     if (partition.leader !== null) increment(leads, partition.leader)
     for (const { node } of partition.replicas) increment(replicas, node)
   }
-  return map.nodes.map(({ id, addresses, http, zone, state }) => ({
+  return map.nodes.map(({ id, addresses, http, zone, machine, state }) => ({
     id,
     addresses: addresses.map((address) => `${address}/p2p/${id}`),
     http,
     zone,
+    ...(machine === undefined ? {} : { machine }),
     state: state === 'up' && !isReachable(id) ? 'down' : state,
     disk: full.includes(id) ? 'full' : low.includes(id) ? 'low' : 'ok',
     leads: leads.get(id) ?? 0,

@@ -157,9 +157,13 @@ export async function sendMetrics(
   metrics: HttpMetrics,
   backend: Backend
 ): Promise<void> {
+  const text = await (backend.machineMetrics?.() ?? ownMetrics(metrics, backend))
+  await reply.type(METRICS_TYPE).send(text)
+}
+
+export async function ownMetrics(metrics: HttpMetrics, backend: Backend): Promise<string> {
   const processText = await processMetrics()
-  const nodeText = backend.metrics() + metricsText(HTTP_METRICS, metrics)
-  await reply.type(METRICS_TYPE).send(`${nodeText}${processText}`)
+  return backend.metrics() + metricsText(HTTP_METRICS, metrics) + processText
 }
 
 export function metricsText<S>(metrics: readonly Metric<S>[], source: S): string {

@@ -22,7 +22,7 @@ import { Connections, closeGracefully, finalResponse } from './connections.ts'
 import { serveDirectly } from './direct/connection.ts'
 import { DirectRoutes } from './direct/routes.ts'
 import { LoadShedder } from './load-shedding.ts'
-import { HttpMetrics, sendMetrics } from './metrics.ts'
+import { HttpMetrics, ownMetrics, sendMetrics } from './metrics.ts'
 import { QUEUED_MAX, RequestPipeline } from './pipeline.ts'
 import { endpointOf, internalPath, internalUrl, requestReader } from './request.ts'
 import { checkFraming, parserFailure } from './request-checks.ts'
@@ -38,7 +38,8 @@ import { shortenToken, TOKEN_LENGTH_MAX } from './session-token.ts'
 import { ensureTrace } from './tracing.ts'
 
 interface HttpOptions {
-  readonly address: { readonly host: string; readonly port: number }
+  /** The processes of `--processes` share an address unless it is `exclusive`. */
+  readonly address: { readonly host: string; readonly port: number; readonly exclusive?: boolean }
   readonly token: string | undefined
   readonly certificates?: Certificates | undefined
   readonly logger: Logger
@@ -48,6 +49,7 @@ export interface HttpServer {
   readonly url: URL
   /** Until this is called, requests fail with `unavailable`. */
   serve(backend: Backend): void
+  readonly metrics: () => Promise<string>
   /** Stops listening and gives requests in progress up to `graceMs` to finish. */
   stop(graceMs: number): Promise<void>
 }
@@ -106,6 +108,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
     serve: (nodeBackend) => {
       backend = nodeBackend
     },
+    metrics: () => ownMetrics(metrics, backend),
     stop: async (graceMs) => {
       watches.end()
       backend.onStopping()
@@ -121,7 +124,7 @@ async function listen(app: FastifyInstance, address: HttpOptions['address']): Pr
   // Disable the limit on the number of headers. Some Node.js versions silently drop the excess
   // headers, which could include a condition such as If-Match.
   app.server.maxHeadersCount = 0
-  await app.listen({ host: address.host, port: address.port })
+  await app.listen({ ...address })
   const bound = app.server.address()
   const port = typeof bound === 'object' && bound !== null ? bound.port : address.port
   return `${address.host.includes(':') ? `[${address.host}]` : address.host}:${port}`

@@ -26,6 +26,8 @@ export interface PlannedNode {
   readonly id: string
   /** The failure domain. If empty, the node is a domain of its own. */
   readonly zone: string
+  /** The id of the first node on the same machine; undefined for that node itself. */
+  readonly machine?: string | undefined
   /** Capacity relative to the others. Default 1. */
   readonly weight?: number
 }

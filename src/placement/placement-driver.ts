@@ -139,7 +139,7 @@ export class PlacementDriver {
     const candidates = candidateNodes(map.nodes)
     const cacheKey = JSON.stringify([
       map.settings.replicas,
-      candidates.map(({ id, zone }) => [id, zone])
+      candidates.map(({ id, zone, machine }) => [id, zone, machine])
     ])
     if (this.#target?.cacheKey === cacheKey) return this.#target.groups
     const groups = candidates.length === 0 ? new Map() : targetOf(map, candidates)

@@ -47,7 +47,7 @@ interface LeaderPath {
 /**
  * Changes the current placement as little as these rules allow, in order of priority:
  * 1. Each partition has the configured number of replicas, at most one per node.
- * 2. The replicas of a partition are in as many zones as possible.
+ * 2. The replicas of a partition are in as many zones, then on as many machines, as possible.
  * 3. No node holds more than 1.1 times its share (see `sharesOf`), rounded up.
  * 4. A node that holds less than three quarters of its share is filled up.
  * 5. Leaders are spread as evenly as replicas.
@@ -60,18 +60,10 @@ export function plan({ nodes, settings, current }: PlanInput): Plan {
   const sorted = [...nodes].sort((a, b) => (a.id < b.id ? -1 : a.id > b.id ? 1 : 0))
   const indexes = new Map(sorted.map((node, index) => [node.id, index]))
   assert(indexes.size === nodes.length, 'the plan contains a node twice')
-  const lists = Array.from({ length: partitions }, (_, p) => indexesOf(indexes, current[p] ?? []))
-  const before = lists.map((list) => list[0])
-
+  const held = Array.from({ length: partitions }, (_, p) => current[p] ?? [])
+  const before = held.map((ids) => indexesOf(indexes, ids)[0])
+  const lists = spreadOverMachines(sorted, held, replicas).map((ids) => indexesOf(indexes, ids))
   const assignment = new Assignment(sharesOf(sorted, partitions, replicas), lists)
-  const neighbours = new RingNeighbours(new HashRing(sorted))
-  removeSurplus(assignment, replicas)
-  fillMissing(assignment, neighbours, replicas)
-  const underloaded = underloadedNodes(assignment)
-  relieveOverloaded(assignment, neighbours, underloaded)
-  fillUnderloaded(assignment, neighbours, underloaded)
-  spreadOverZones(assignment, neighbours)
-
   const leaders = chooseLeaders(assignment, before, replicas)
   const desired = lists.map((list, partition) => {
     const leader = leaders[partition] as number
@@ -79,6 +71,65 @@ export function plan({ nodes, settings, current }: PlanInput): Plan {
     return [leader, ...rest].map((node) => (sorted[node] as PlannedNode).id)
   })
   return { desired, moves: movesBetween(current, desired) }
+}
+
+const machineOf = ({ id, machine }: PlannedNode): NodeId => machine ?? id
+
+export const machinesOf = (nodes: readonly PlannedNode[]): Map<NodeId, PlannedNode[]> =>
+  Map.groupBy(nodes, machineOf)
+
+/** Assigns replicas to machines, and then the replicas of each machine to its nodes. */
+function spreadOverMachines(
+  nodes: readonly PlannedNode[],
+  current: Plan['desired'],
+  replicas: number
+): NodeId[][] {
+  const machines = machinesOf(nodes)
+  if (machines.size === nodes.length) return assign(nodes, current, replicas)
+  // With too few machines, each one gets a replica of every partition, and so does each zone.
+  if (machines.size < replicas) {
+    return assign(
+      nodes.map((node) => ({ ...node, zone: machineOf(node) })),
+      current,
+      replicas
+    )
+  }
+  const machineById = new Map(nodes.map((node) => [node.id, machineOf(node)]))
+  const chosen = assign(
+    [...machines].map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: own.length })),
+    current.map((ids) => ids.flatMap((id) => machineById.get(id) ?? [])),
+    replicas
+  )
+  const result = current.map((): NodeId[] => [])
+  for (const [machine, own] of machines) {
+    const partitions = [...chosen.keys()].filter((p) => chosen[p]?.includes(machine))
+    const holders = assign(
+      own,
+      partitions.map((p) => current[p] ?? []),
+      1
+    )
+    for (const [i, p] of partitions.entries()) result[p]?.push(...(holders[i] ?? []))
+  }
+  return result
+}
+
+/** Applies rules 1 to 4 of `plan`, without regard to machines. */
+function assign(
+  nodes: readonly PlannedNode[],
+  current: Plan['desired'],
+  replicas: number
+): NodeId[][] {
+  const indexes = new Map(nodes.map((node, index) => [node.id, index]))
+  const lists = current.map((ids) => indexesOf(indexes, ids))
+  const assignment = new Assignment(sharesOf(nodes, lists.length, replicas), lists)
+  const neighbours = new RingNeighbours(new HashRing(nodes))
+  removeSurplus(assignment, replicas)
+  fillMissing(assignment, neighbours, replicas)
+  const underloaded = underloadedNodes(assignment)
+  relieveOverloaded(assignment, neighbours, underloaded)
+  fillUnderloaded(assignment, neighbours, underloaded)
+  spreadOverZones(assignment, neighbours)
+  return lists.map((list) => list.map((node) => (nodes[node] as PlannedNode).id))
 }
 
 /** Places all groups of a new cluster. `nextReplica` is the first unused replica id. */
@@ -99,15 +150,15 @@ export function initialPlacement(
 }
 
 /** The size of the system group. It is odd, since an even size tolerates no extra failure. */
-export function systemReplicas(nodes: number): number {
-  return nodes >= 5 ? 5 : nodes >= 3 ? 3 : 1
+export function systemReplicas(nodes: readonly PlannedNode[]): number {
+  return machinesOf(nodes).size >= 5 ? 5 : nodes.length >= 3 ? 3 : 1
 }
 
 export function planSystem(
   nodes: readonly PlannedNode[],
   current: readonly NodeId[]
 ): readonly NodeId[] {
-  const settings = { partitions: 1, replicas: systemReplicas(nodes.length) }
+  const settings = { partitions: 1, replicas: systemReplicas(nodes) }
   return plan({ nodes, settings, current: [current] }).desired[0] ?? []
 }
 

@@ -21,6 +21,8 @@ export interface NodeRecord {
   readonly http: string
   /** The failure domain; may be empty. */
   readonly zone: string
+  /** With `--processes`: the node id of process 1 on this machine. Process 1 has none. */
+  readonly machine?: NodeId | undefined
   readonly state: NodeState
 }
 
@@ -125,6 +127,9 @@ const POLICY_MAP_VERSION = 3
 const REFUSAL_CODES = [undefined, 'unauthenticated', 'forbidden'] as const
 const VIEW_VERSION = 4
 const HASH = { 'xxh64-0': 1 } as const
+/** The longest zone that leaves space for a machine id in a node record. */
+export const MACHINE_ZONE_BYTES_MAX = 200
+
 const STATE = { joining: 1, up: 2, draining: 3, down: 4, removed: 5, removing: 6 } as const
 const STATES = new Map<number, NodeState>(
   (Object.keys(STATE) as NodeState[]).map((state) => [STATE[state], state])
@@ -147,6 +152,7 @@ export function isNodeRecord({ id, storeId, addresses, http, zone }: NodeRecord)
 
 /**
  * Layout: version u8 · id, storeId · state u8 · http, zone · count, addresses (texts with length).
+ * The machine follows a NUL in the zone text, so that clients of version 1 can read the record.
  */
 export function encodeNodeRecord(node: NodeRecord): Uint8Array {
   const writer = new ByteWriter(256)
@@ -271,7 +277,8 @@ function writeNode(writer: ByteWriter, node: NodeRecord): void {
   writeText(writer, node.storeId, ID_BYTES_MAX)
   writer.u8(STATE[node.state])
   writeText(writer, node.http, ADDRESS_BYTES_MAX)
-  writeText(writer, node.zone, NAME_BYTES_MAX)
+  const machine = node.machine === undefined ? '' : `\0${node.machine}`
+  writeText(writer, node.zone + machine, NAME_BYTES_MAX)
   writer.varint(node.addresses.length)
   for (const address of node.addresses) writeText(writer, address, ADDRESS_BYTES_MAX)
 }
@@ -283,11 +290,12 @@ function readNode(reader: ByteReader): NodeRecord {
   const state = STATES.get(reader.u8())
   if (state === undefined) throw new Malformed('unknown node state')
   const http = reader.text(ADDRESS_BYTES_MAX)
-  const zone = reader.text(NAME_BYTES_MAX)
+  const [zone = '', ...rest] = reader.text(NAME_BYTES_MAX).split('\0')
+  const machine = rest.length === 0 ? {} : { machine: rest.join('\0') }
   const count = reader.count(ADDRESSES_MAX)
   const addresses: string[] = []
   for (let i = 0; i < count; i++) addresses.push(reader.text(ADDRESS_BYTES_MAX))
-  return { id, storeId, addresses, http, zone, state }
+  return { id, storeId, addresses, http, zone, ...machine, state }
 }
 
 /** Returns the index of each node id in the encoded map. */

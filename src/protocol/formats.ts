@@ -126,6 +126,9 @@ export const PAGES_SINCE = COMMANDS.evaluate
 
 export const BACKUPS_SINCE = COMMANDS.backup
 
+/** The first version in which node records name a machine. */
+export const MACHINES_SINCE = 2
+
 /** The first version in which an HTTP session token may omit partitions. */
 export const PARTIAL_SESSION_SINCE = 2
 

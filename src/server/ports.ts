@@ -30,6 +30,7 @@ export interface NodeDeps {
   /** The advertised URL of the HTTP API; empty if there is none. */
   readonly http: string
   readonly zone: string
+  readonly machine?: string | undefined
   readonly slowMs: number
   readonly access?: AccessDeps | undefined
   /** Called at most once, when the node first needs the code for Redis commands. */

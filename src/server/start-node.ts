@@ -67,7 +67,15 @@ export interface RunningNode {
   readonly redis: URL | undefined
   readonly p2p: string
   readonly ready: Promise<void>
+  /** The Prometheus text of this process; undefined if the HTTP API is off. */
+  readonly metrics: HttpServer['metrics'] | undefined
   stop(): Promise<void>
+}
+
+/** Options that only the `keymesh` command sets. */
+interface InternalOptions extends Pick<Backend, 'machineMetrics'> {
+  readonly listenMs?: number
+  readonly machine?: string | undefined
 }
 
 interface OpenedNode extends NodeResources {
@@ -86,12 +94,16 @@ interface OpenedNode extends NodeResources {
  * I/O error, and with InvalidOptions, UnusableData, StoreNewer, StoreUnsupported or LogCorrupt if
  * the operator must act. Nothing stays open after a rejection.
  */
-export async function startNode(options: NodeOptions, listenMs?: number): Promise<RunningNode> {
+export async function startNode(
+  options: NodeOptions,
+  internal: InternalOptions = {}
+): Promise<RunningNode> {
+  const { listenMs, machine, machineMetrics } = internal
   const logger = options.logger ?? silentLogger
   const checked = await prepareStart(options, logger)
   const limits = limitsForDisk(spaceUnder(checked.data).totalBytes)
   const resources = await openResources(checked, limits, logger)
-  const { transport, http, redis } = resources
+  const { transport, http } = resources
   const onFatal = options.onFatal ?? (() => {})
   const platform = { clock: realClock, timers: realTimers, logger }
   const lifecycle = new Lifecycle({ ...platform, resources, onFatal })
@@ -110,6 +122,7 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
       formation: listenMs === undefined ? checked.formation : { ...checked.formation, listenMs },
       http: http === undefined ? '' : announcedHttp(http.url, transport.addresses()),
       zone: checked.zone,
+      machine,
       slowMs: checked.slowMs,
       access: openAccess(checked, resources.privateKey),
       loadRedis,
@@ -124,15 +137,43 @@ export async function startNode(options: NodeOptions, listenMs?: number): Promis
   }
   lifecycle.attach(server)
   logOpened(server, options, logger)
+  serveListeners(server, resources, { checked, disk, logger, machineMetrics })
+  return handleOf(server, resources, lifecycle)
+}
+
+interface ServeDeps extends Pick<Backend, 'machineMetrics'> {
+  readonly checked: CheckedOptions
+  readonly disk: DiskCounts
+  readonly logger: Logger
+}
+
+function serveListeners(server: NodeServer, resources: OpenedNode, deps: ServeDeps): void {
+  const { checked, disk, logger, machineMetrics } = deps
+  const { transport, http, redis } = resources
   const metrics = (): string => renderMetrics(server, resources, disk, logger)
-  http?.serve(createHttpBackend(server, metrics))
+  http?.serve({ ...createHttpBackend(server, metrics), machineMetrics })
   if (redis !== undefined) {
     const announced = announcedHttp(redis.url, transport.addresses())
     serveRedis(redis, server, { announced, hasToken: checked.httpToken !== undefined, logger })
   }
-  const urls = { http: http?.url, redis: redis?.url }
+}
+
+function handleOf(
+  server: NodeServer,
+  { transport, http, redis }: OpenedNode,
+  lifecycle: Lifecycle
+): RunningNode {
   const p2p = transport.addresses()[0] ?? `/p2p/${transport.self}`
-  return { server, ...urls, p2p, ready: lifecycle.ready, stop: () => lifecycle.stop() }
+  const { ready } = lifecycle
+  return {
+    server,
+    http: http?.url,
+    redis: redis?.url,
+    p2p,
+    ready,
+    metrics: http?.metrics,
+    stop: () => lifecycle.stop()
+  }
 }
 
 /** Validates the options and creates the data directory. */

@@ -171,6 +171,7 @@ function isSame(a: NodeRecord, b: NodeRecord): boolean {
   return (
     a.http === b.http &&
     a.zone === b.zone &&
+    a.machine === b.machine &&
     a.state === b.state &&
     a.addresses.length === b.addresses.length &&
     a.addresses.every((address, i) => address === b.addresses[i])

@@ -36,7 +36,9 @@ export function observedTcp(factory: TcpFactory, observer: TcpObserver): TcpFact
       return dial(address, { ...options, upgrader: observed(options.upgrader) })
     }
     transport.createListener = (options) => {
-      const listener = createListener({ ...options, upgrader: observed(options.upgrader) })
+      // Without `exclusive`, the workers of `node:cluster` would share the port.
+      const own = { ...options, upgrader: observed(options.upgrader), exclusive: true }
+      const listener = createListener(own)
       observer.listener(listener)
       return listener
     }

@@ -89,7 +89,7 @@ class DevCluster {
 
   async #openFirst(options: NodeOptions): Promise<RunningNode> {
     try {
-      return await startNode(options, 0)
+      return await startNode(options, { listenMs: 0 })
     } catch (cause) {
       if (!(cause instanceof StoreLocked)) throw cause
       const advice = 'stop it, or use another --data directory'

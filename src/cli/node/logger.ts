@@ -5,14 +5,14 @@ import { formatLogEntry } from '../log-format.ts'
 import { type LogSink, sinkFor } from '../log-sink.ts'
 import { LOG_LEVELS } from './start-settings.ts'
 
-export function stderrLogger(level: LogLevel): Logger {
+export function stderrLogger(level: LogLevel, base: object | null = null): Logger {
   const lines = sinkFor(2)
-  return isatty(2) ? terminalLogger(level, lines) : jsonLogger(level, lines)
+  return isatty(2) ? terminalLogger(level, lines, base) : jsonLogger(level, lines, base)
 }
 
-function jsonLogger(level: LogLevel, lines: LogSink): Logger {
+function jsonLogger(level: LogLevel, lines: LogSink, base: object | null): Logger {
   const formatters = { level: (label: string) => ({ level: label }) }
-  const out = pino({ level, base: null, formatters }, lines)
+  const out = pino({ level, base, formatters }, lines)
   return {
     log: (entryLevel, event, fields) => out[entryLevel](fields ?? {}, event),
     isEnabled: (entryLevel) => out.isLevelEnabled(entryLevel),
@@ -22,7 +22,7 @@ function jsonLogger(level: LogLevel, lines: LogSink): Logger {
   }
 }
 
-function terminalLogger(level: LogLevel, lines: LogSink): Logger {
+function terminalLogger(level: LogLevel, lines: LogSink, base: object | null): Logger {
   // `hasColors` respects NO_COLOR and FORCE_COLOR.
   const hasColors = process.stderr.hasColors?.() === true
   const isEnabled = (entryLevel: LogLevel): boolean =>
@@ -30,7 +30,12 @@ function terminalLogger(level: LogLevel, lines: LogSink): Logger {
   return {
     log: (entryLevel, event, fields = {}) => {
       if (!isEnabled(entryLevel)) return
-      lines.write(formatLogEntry({ level: entryLevel, time: Date.now(), event, fields }, hasColors))
+      lines.write(
+        formatLogEntry(
+          { level: entryLevel, time: Date.now(), event, fields: { ...base, ...fields } },
+          hasColors
+        )
+      )
     },
     isEnabled,
     get linesDropped() {

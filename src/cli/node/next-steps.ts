@@ -5,6 +5,10 @@ import { withoutPeerId } from '../../transport/transport.ts'
 
 const SEEDS_SHOWN = 3
 
+/** A node, or a supervisor of several nodes, which has no server of its own. */
+export type StartedNode = Pick<RunningNode, 'http' | 'p2p' | 'ready' | 'stop'> &
+  Partial<RunningNode>
+
 interface ClusterAddresses {
   /** Undefined if the HTTP API is off. */
   readonly http: string | undefined
@@ -38,9 +42,9 @@ From a program, such as hello.mjs:
 }
 
 /** Terminal hint for a new node that was started without `--bootstrap` or `--seed`. */
-export function joinHint({ server }: RunningNode, options: NodeOptions): string {
+export function joinHint({ server }: StartedNode, options: NodeOptions): string {
   const isWaiting = options.bootstrap !== undefined || (options.seeds ?? []).length > 0
-  if (server.membership.isMember || isWaiting) return ''
+  if (server === undefined || server.membership.isMember || isWaiting) return ''
   return `
 This node belongs to no cluster. Stop it (Ctrl-C), and restart it with one of these:
   keymesh start --bootstrap       forms a new cluster
@@ -49,7 +53,7 @@ This node belongs to no cluster. Stop it (Ctrl-C), and restart it with one of th
 }
 
 /** Terminal hint that follows the `ready:` line. */
-export function readyHint({ http, p2p }: RunningNode, options: NodeOptions): string {
+export function readyHint({ http, p2p }: StartedNode, options: NodeOptions): string {
   const seed = withoutPeerId(p2p)
   if (options.clusterKey === undefined && options.httpToken === undefined) {
     return usageExamples({ http: http?.origin, seeds: [seed] })

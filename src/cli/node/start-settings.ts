@@ -72,6 +72,10 @@ export const START_SETTINGS: readonly Setting[] = [
     'partitions of a new cluster, a power of two up to 4096; cannot be changed later ' +
       `(default ${NODE_DEFAULTS.partitions})`
   ),
+  {
+    ...count('processes', 'N', 'run N nodes on this machine; auto runs one per core (default 1)'),
+    choices: ['auto']
+  },
   HTTP,
   path('httpTokenFile', 'FILE', 'file with the bearer token that HTTP clients must send'),
   path('tlsCert', 'FILE', 'PEM certificate chain; all listeners except libp2p then require TLS'),

@@ -6,29 +6,30 @@ import { errorMessage, isError } from '../../platform/errors.ts'
 import type { Logger, LogLevel } from '../../platform/logger.ts'
 import { isPermanentFault } from '../../server/fault-guard.ts'
 import { InvalidOptions, type NodeOptions, TemporaryFailure } from '../../server/options.ts'
-import { type RunningNode, startNode } from '../../server/start-node.ts'
 import { StoreLocked } from '../../storage/errors.ts'
 import { nodeIgnoresHangUp } from '../hang-up.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { isMissingFile } from '../settings.ts'
 import { stderrLogger } from './logger.ts'
-import { joinHint, readyHint } from './next-steps.ts'
+import { joinHint, readyHint, type StartedNode } from './next-steps.ts'
 
 /** If a graceful shutdown takes longer, the process exits with code 1. */
 const STOP_MS_MAX = 10_000
 
-interface StartOptions {
+interface StartOptions<N> {
   /** Returns the node's options. If it throws because a file is missing, the call is retried. */
   readonly readNode: () => NodeOptions
   readonly logLevel: LogLevel
+  /** Added to every log line. */
+  readonly logFields?: object
   /** How long to retry a start that fails for a temporary reason. */
   readonly timeoutMs: number
   readonly warmsUp: boolean
-  /** Defaults to `startNode`. `stopping` is aborted as soon as a signal arrives. */
-  readonly open?: (options: NodeOptions, stopping: AbortSignal) => Promise<RunningNode>
+  /** `stopping` is aborted as soon as a signal arrives. */
+  readonly open: (options: NodeOptions, stopping: AbortSignal) => Promise<N>
   /** Replaces the default `ready: …` line. */
-  readonly printReady?: (node: RunningNode, options: NodeOptions) => void
+  readonly printReady?: (node: N, options: NodeOptions) => void
   /** Whether a start-up error is printed as JSON on standard output. */
   readonly json?: boolean
 }
@@ -43,16 +44,10 @@ interface RetryOptions {
 }
 
 /** `keymesh start`: runs a node until a signal or a fault ends the process. */
-export async function start(startOptions: StartOptions): Promise<void> {
-  const {
-    readNode,
-    logLevel,
-    timeoutMs,
-    open = (options: NodeOptions) => startNode(options),
-    json = false
-  } = startOptions
+export async function start<N extends StartedNode>(startOptions: StartOptions<N>): Promise<void> {
+  const { readNode, logLevel, timeoutMs, open, json = false } = startOptions
   try {
-    const logger = stderrLogger(logLevel)
+    const logger = stderrLogger(logLevel, startOptions.logFields)
     exitOnUncaughtException(logger)
     logWarnings(logger)
     const stopping = new AbortController()
@@ -89,7 +84,8 @@ export async function start(startOptions: StartOptions): Promise<void> {
 }
 
 /** A new node warms up while it waits for its cluster. One with data first opens its replicas. */
-async function warmUpNode({ server, ready }: RunningNode, logger: Logger, signal: AbortSignal) {
+async function warmUpNode({ server, ready }: StartedNode, logger: Logger, signal: AbortSignal) {
+  if (server === undefined) return
   if (server.membership.isMember) await Promise.allSettled([ready])
   const { warmUp } = await import('../warm-up/warm-up.ts')
   const realWork = (): number => server.requestLog.finished + server.host.counts.entriesApplied
@@ -97,7 +93,7 @@ async function warmUpNode({ server, ready }: RunningNode, logger: Logger, signal
 }
 
 /** Scripts parse the `ready:` line, so hints are printed only on a terminal. */
-function printReady(node: RunningNode, options: NodeOptions): void {
+function printReady(node: StartedNode, options: NodeOptions): void {
   sinkFor(1).write(`ready: http=${node.http?.origin ?? 'off'} p2p=${node.p2p}\n`)
   options.logger?.log('info', 'ready')
   if (isatty(1)) sinkFor(1).write(readyHint(node, options))
@@ -148,7 +144,7 @@ function logWarnings(logger: Logger): void {
 
 /** Stops the node on a signal. If the node is still opening, waits for that to finish first. */
 function stopOnSignals(
-  starting: Promise<{ readonly node: RunningNode }>,
+  starting: Promise<{ readonly node: StartedNode }>,
   waiting: AbortController,
   logger: Logger
 ): void {

@@ -51,7 +51,7 @@ export class ScratchCluster {
   }
 
   async #serveHttp(server: NodeServer): Promise<URL> {
-    const address = { host: HOST, port: 0 }
+    const address = { host: HOST, port: 0, exclusive: true }
     const http = await startHttpServer({ address, token: this.token, logger: silentLogger })
     this.#closers.push(() => http.stop(0))
     http.serve(createHttpBackend(server, () => ''))

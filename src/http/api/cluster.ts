@@ -64,6 +64,10 @@ const NODE = strictObject(
     addresses: { type: 'array', items: { type: 'string' } },
     http: { type: 'string', description: 'The URL of the HTTP API; empty if the node has none.' },
     zone: { type: 'string', description: 'The failure domain; empty if none is set.' },
+    machine: {
+      type: 'string',
+      description: 'With `--processes`, the id of the first node on the same machine.'
+    },
     state: {
       enum: ['joining', 'up', 'draining', 'removing', 'down', 'removed'],
       description:

@@ -167,8 +167,10 @@ export class MapManager {
   }
 }
 
-function removedError(): UnusableData {
-  return new UnusableData(
+export class NodeRemoved extends UnusableData {}
+
+function removedError(): NodeRemoved {
+  return new NodeRemoved(
     'this node was removed from the cluster and its data was moved to other nodes. To join ' +
       'again as a new node, start it with an empty data directory'
   )

@@ -55,6 +55,7 @@ export interface NodeLocation {
   readonly addresses: readonly string[]
   readonly http: string
   readonly zone: string
+  readonly machine?: PeerId | undefined
 }
 
 /** A decision to refuse a link. It applies only to the peer's process with this `bootNonce`. */
@@ -76,12 +77,13 @@ export function locationOf(node: {
   readonly transport: Pick<Transport, 'addresses'>
   readonly http: string
   readonly zone: string
+  readonly machine?: PeerId | undefined
 }): NodeLocation {
   const addresses = node.transport
     .addresses()
     .slice(0, ADDRESSES_MAX)
     .map((address) => address.replace(/\/p2p\/.*$/, ''))
-  return { addresses, http: node.http, zone: node.zone }
+  return { addresses, http: node.http, zone: node.zone, machine: node.machine }
 }
 
 /**
@@ -367,7 +369,7 @@ export class Registration {
 
 /** Returns false for a node marked `down`, which makes it register again. */
 function isCurrent(record: NodeRecord, location: NodeLocation): boolean {
-  if (record.state === 'down') return false
+  if (record.state === 'down' || record.machine !== location.machine) return false
   const same = record.http === location.http && record.zone === location.zone
   return same && record.addresses.join(' ') === location.addresses.join(' ')
 }

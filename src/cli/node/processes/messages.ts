@@ -1,0 +1,38 @@
+import type { LogLevel } from '../../../platform/logger.ts'
+import type { NodeId } from '../../../protocol/ids.ts'
+import type { NodeOptions } from '../../../server/options.ts'
+
+export interface WorkerSettings {
+  readonly number: number
+  readonly options: NodeOptions
+  /** The node id of process 1; undefined for process 1 itself. */
+  readonly machine: NodeId | undefined
+  /** A surplus node removes itself from the cluster. */
+  readonly isSurplus: boolean
+  readonly logLevel: LogLevel
+  readonly timeoutMs: number
+  readonly warmsUp: boolean
+}
+
+export interface Listening {
+  readonly type: 'listening'
+  readonly node: NodeId
+  readonly p2p: string
+  readonly http: string | undefined
+  readonly redis: string | undefined
+}
+
+/** A worker answers `scrape` with its own metrics, and the supervisor with those of all workers. */
+type MetricsMessage =
+  | { readonly type: 'scrape' }
+  | { readonly type: 'metrics'; readonly text: string }
+
+export type ToWorker =
+  | { readonly type: 'start'; readonly settings: WorkerSettings }
+  | MetricsMessage
+
+export type ToSupervisor =
+  | { readonly type: 'loaded' | 'ready' | 'removed' }
+  | Listening
+  | { readonly type: 'cluster-version'; readonly version: number }
+  | MetricsMessage

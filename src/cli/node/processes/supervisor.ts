@@ -1,0 +1,225 @@
+import cluster, { type Worker } from 'node:cluster'
+import { existsSync, renameSync, rmSync } from 'node:fs'
+import process from 'node:process'
+import { fileURLToPath } from 'node:url'
+import { type Logger, silentLogger } from '../../../platform/logger.ts'
+import { MACHINES_SINCE } from '../../../protocol/formats.ts'
+import type { NodeOptions } from '../../../server/options.ts'
+import type { StartedNode } from '../next-steps.ts'
+import { optionsOf, processNumbers, WORKER_VARIABLE } from './layout.ts'
+import { mergeMetrics } from './merge-metrics.ts'
+import type { Listening, ToSupervisor, ToWorker, WorkerSettings } from './messages.ts'
+
+const PROGRAM = fileURLToPath(new URL('../../../../bin/keymesh.js', import.meta.url))
+/** The delay before a restart doubles until the process has run for RESTART_MS_MAX. */
+const RESTART_MS_MIN = 100
+const RESTART_MS_MAX = 30_000
+/** A scrape omits processes that do not answer in this time. */
+const SCRAPE_MS_MAX = 2_000
+const EXIT_NEEDS_OPERATOR = 2
+
+interface SupervisorSettings extends Pick<WorkerSettings, 'logLevel' | 'timeoutMs' | 'warmsUp'> {
+  readonly count: number
+}
+
+interface Slot {
+  readonly number: number
+  readonly options: NodeOptions
+  /** A `waiting` process has not been started yet, and an `ended` one is not started again. */
+  state: 'waiting' | 'starting' | 'listening' | 'ready' | 'ended'
+  worker?: Worker | undefined
+  restartMs: number
+}
+
+interface Scrape {
+  readonly texts: Map<number, string>
+  readonly expected: number
+  readonly requesters: Set<Slot>
+  readonly timer: NodeJS.Timeout
+}
+
+/**
+ * Runs each node of a machine in a worker process, and restarts those that exit. `node:cluster`
+ * distributes the connections of shared listeners, and ends the workers if this process dies.
+ */
+export class Supervisor {
+  readonly #settings: SupervisorSettings
+  readonly #logger: Logger
+  readonly #slots: readonly Slot[]
+  readonly #listening = Promise.withResolvers<Listening>()
+  readonly #ready = Promise.withResolvers<void>()
+  readonly #stopped = Promise.withResolvers<void>()
+  #first: Listening | undefined
+  #scrape: Scrape | undefined
+  #isStopping = false
+
+  /** Throws InvalidOptions. */
+  constructor(nodeOptions: NodeOptions, settings: SupervisorSettings) {
+    const { logger = silentLogger, onFatal: _, ...options } = nodeOptions
+    this.#settings = settings
+    this.#logger = logger
+    this.#slots = processNumbers(options.data, settings.count).map((number) => ({
+      number,
+      options: optionsOf(options, number),
+      state: 'waiting',
+      restartMs: RESTART_MS_MIN
+    }))
+  }
+
+  /** Resolves when process 1 listens. If it exits first, this process exits with the same code. */
+  async open(stopping: AbortSignal): Promise<StartedNode> {
+    // The options travel by IPC: they contain secrets, and a pipe can be read only once.
+    cluster.setupPrimary({
+      exec: PROGRAM,
+      args: ['start'],
+      stdio: ['ignore', 'ignore', 'inherit', 'ipc']
+    })
+    stopping.addEventListener('abort', () => this.#stop())
+    this.#startWaiting(({ number }) => number === 1)
+    const { p2p, http, redis } = await this.#listening.promise
+    const urls = { http: urlOf(http), redis: urlOf(redis) }
+    return { p2p, ...urls, ready: this.#ready.promise, stop: () => this.#stopped.promise }
+  }
+
+  #stop(): void {
+    this.#isStopping = true
+    for (const { worker } of this.#slots) worker?.process.kill('SIGTERM')
+    this.#settle()
+  }
+
+  #startWaiting(isDue: (slot: Slot) => boolean): void {
+    for (const slot of this.#slots) if (slot.state === 'waiting' && isDue(slot)) this.#fork(slot)
+  }
+
+  #fork(slot: Slot): void {
+    if (this.#isStopping) return
+    const startedAt = performance.now()
+    const worker = cluster.fork({ [WORKER_VARIABLE]: '1', KEYMESH_CONFIG: '' })
+    slot.worker = worker
+    slot.state = 'starting'
+    worker.on('message', (message: ToSupervisor) => this.#onMessage(slot, message))
+    worker.on('error', ({ message: reason }) => {
+      this.#logger.log('warn', 'cannot reach a process', { process: slot.number, reason })
+    })
+    worker.process.once('close', (code, signal) => {
+      if (performance.now() - startedAt > RESTART_MS_MAX) slot.restartMs = RESTART_MS_MIN
+      this.#onExit(slot, code ?? String(signal))
+      this.#settle()
+    })
+    this.#logger.log('info', 'process started', { process: slot.number, pid: worker.process.pid })
+  }
+
+  #onMessage(slot: Slot, message: ToSupervisor): void {
+    switch (message.type) {
+      case 'loaded':
+        send(slot, { type: 'start', settings: this.#settingsOf(slot) })
+        break
+      case 'listening':
+        slot.state = 'listening'
+        if (slot.number === 1) this.#onFirstListening(message)
+        break
+      case 'cluster-version':
+        this.#onClusterVersion(message.version)
+        break
+      case 'ready':
+        slot.state = 'ready'
+        break
+      case 'removed':
+        slot.state = 'ended'
+        break
+      case 'scrape':
+        this.#scrape ??= this.#beginScrape()
+        this.#scrape.requesters.add(slot)
+        break
+      case 'metrics':
+        this.#scrape?.texts.set(slot.number, message.text)
+        if (this.#scrape?.texts.size === this.#scrape?.expected) this.#endScrape()
+    }
+    this.#settle()
+  }
+
+  #settingsOf({ number, options }: Slot): WorkerSettings {
+    const { count, ...common } = this.#settings
+    const first = number === 1 ? undefined : this.#first
+    const seeds = [options.seeds ?? [], first?.p2p ?? []].flat()
+    const own = { number, machine: first?.node, isSurplus: number > count }
+    return { ...common, ...own, options: { ...options, seeds } }
+  }
+
+  /** Process 1 now holds the lock of the data directory, so no second supervisor runs on it. */
+  #onFirstListening(first: Listening): void {
+    this.#first = first
+    this.#listening.resolve(first)
+    this.#startWaiting(({ options }) => existsSync(options.data))
+  }
+
+  /** An older node would ignore machines, and could put all replicas of a partition on this one. */
+  #onClusterVersion(version: number): void {
+    if (version >= MACHINES_SINCE) {
+      this.#startWaiting(() => true)
+      return
+    }
+    const advice = 'update all nodes, then run "keymesh cluster upgrade"'
+    this.#logger.log('warn', 'only one process runs until the cluster is upgraded', { advice })
+  }
+
+  #onExit(slot: Slot, status: number | string): void {
+    slot.worker = undefined
+    if (this.#first === undefined) process.exit(this.#isStopping ? 0 : Number(status) || 1)
+    const fields = { process: slot.number, status }
+    if (slot.state === 'ended') {
+      deleteDirectory(slot.options.data)
+      this.#logger.log('info', 'process left the cluster', { process: slot.number })
+    } else if (status === EXIT_NEEDS_OPERATOR) {
+      slot.state = 'ended'
+      this.#logger.log('error', 'process exited and needs an operator', fields)
+    } else if (!this.#isStopping) {
+      slot.state = 'starting'
+      this.#logger.log('warn', 'process exited', { ...fields, restartInMs: slot.restartMs })
+      setTimeout(() => this.#fork(slot), slot.restartMs)
+      slot.restartMs = Math.min(2 * slot.restartMs, RESTART_MS_MAX)
+    }
+  }
+
+  /** Reports that the machine is ready or has stopped, or exits if no process is left. */
+  #settle(): void {
+    const isRunning = this.#slots.some(({ worker }) => worker !== undefined)
+    const active = this.#slots.filter(({ state }) => state !== 'waiting' && state !== 'ended')
+    if (this.#isStopping) {
+      if (!isRunning) this.#stopped.resolve()
+    } else if (active.length === 0) {
+      if (!isRunning) process.exit(EXIT_NEEDS_OPERATOR)
+    } else if (active.every(({ state }) => state === 'ready')) this.#ready.resolve()
+  }
+
+  #beginScrape(): Scrape {
+    const serving = this.#slots.filter(({ state }) => state === 'listening' || state === 'ready')
+    for (const slot of serving) send(slot, { type: 'scrape' })
+    const timer = setTimeout(() => this.#endScrape(), SCRAPE_MS_MAX)
+    return { texts: new Map(), expected: serving.length, requesters: new Set(), timer }
+  }
+
+  #endScrape(): void {
+    if (this.#scrape === undefined) return
+    const { texts, requesters, timer } = this.#scrape
+    this.#scrape = undefined
+    clearTimeout(timer)
+    const text = mergeMetrics(texts)
+    for (const slot of requesters) send(slot, { type: 'metrics', text })
+  }
+}
+
+const urlOf = (href: string | undefined): URL | undefined =>
+  href === undefined ? undefined : new URL(href)
+
+function send({ worker }: Slot, message: ToWorker): void {
+  worker?.send(message)
+}
+
+/** Renames first, so that a crash cannot leave a partly deleted directory to start from. */
+function deleteDirectory(directory: string): void {
+  const renamed = `${directory}.removed`
+  rmSync(renamed, { recursive: true, force: true })
+  renameSync(directory, renamed)
+  rmSync(renamed, { recursive: true })
+}

@@ -1,0 +1,139 @@
+import { once } from 'node:events'
+import { existsSync, rmSync, writeFileSync } from 'node:fs'
+import path from 'node:path'
+import process from 'node:process'
+import { changeCluster } from '../../../operations/cluster-admin.ts'
+import { machinesOf } from '../../../placement/planner.ts'
+import { type Logger, silentLogger } from '../../../platform/logger.ts'
+import { realClock } from '../../../platform/system.ts'
+import { TIMEOUT_MS_DEFAULT } from '../../../protocol/limits.ts'
+import { NodeRemoved } from '../../../server/cluster/map-manager.ts'
+import type { NodeServer } from '../../../server/node.ts'
+import type { NodeOptions } from '../../../server/options.ts'
+import { type RunningNode, startNode } from '../../../server/start-node.ts'
+import { candidateNodes } from '../../../state/cluster.ts'
+import { start } from '../start.ts'
+import type { ToSupervisor, ToWorker, WorkerSettings } from './messages.ts'
+
+const POLL_MS = 1_000
+/** Exists while the node is being removed because of a lower `--processes`. */
+const SURPLUS_FILE = 'surplus'
+
+/** Runs one node of `keymesh start --processes`, with the settings that the supervisor sends. */
+export async function runWorker(): Promise<void> {
+  send({ type: 'loaded' })
+  const [{ settings }] = (await once(process, 'message')) as [ToWorker & { type: 'start' }]
+  const worker = new NodeWorker(settings)
+  await start({
+    ...settings,
+    logFields: { process: settings.number },
+    readNode: () => settings.options,
+    open: (options) => worker.open(options),
+    printReady: ({ server }) => worker.onReady(server)
+  })
+}
+
+class NodeWorker {
+  readonly #settings: WorkerSettings
+  #logger: Logger = silentLogger
+  #scrape: PromiseWithResolvers<string> | undefined
+  #reportedVersion = 0
+  #hadTooFewMachines = false
+
+  constructor(settings: WorkerSettings) {
+    this.#settings = settings
+  }
+
+  async open(options: NodeOptions): Promise<RunningNode> {
+    this.#logger = options.logger ?? silentLogger
+    const onFatal = (fault: Error, exitCode: 1 | 2): void => {
+      void this.#exitIfRemoved(fault).then(() => options.onFatal?.(fault, exitCode))
+    }
+    const internals = { machine: this.#settings.machine, machineMetrics: () => this.#scrapeAll() }
+    const node = await startNode({ ...options, onFatal }, internals).catch(async (error) => {
+      await this.#exitIfRemoved(error)
+      throw error
+    })
+    process.on('message', (message: ToWorker) => this.#onMessage(node, message))
+    const { nodeId } = node.server.membership.identity
+    send({
+      type: 'listening',
+      node: nodeId,
+      p2p: node.p2p,
+      http: node.http?.href,
+      redis: node.redis?.href
+    })
+    return node
+  }
+
+  onReady(server: NodeServer): void {
+    if (this.#settings.number === 1) {
+      this.#checkMap(server)
+      setInterval(() => this.#checkMap(server), POLL_MS)
+    } else this.#updateMembership(server)
+    send({ type: 'ready' })
+  }
+
+  #onMessage(node: RunningNode, message: ToWorker): void {
+    if (message.type === 'scrape') {
+      void node.metrics?.().then((text) => send({ type: 'metrics', text }))
+    } else if (message.type === 'metrics') {
+      this.#scrape?.resolve(message.text)
+      this.#scrape = undefined
+    }
+  }
+
+  #scrapeAll(): Promise<string> {
+    if (this.#scrape === undefined) send({ type: 'scrape' })
+    this.#scrape ??= Promise.withResolvers()
+    return this.#scrape.promise
+  }
+
+  /** The supervisor then deletes the data directory. That of process 1 contains the others. */
+  async #exitIfRemoved(error: unknown): Promise<void> {
+    if (!(error instanceof NodeRemoved) || this.#settings.number === 1) return
+    await new Promise((resolve) => send({ type: 'removed' }, resolve))
+    process.exit(0)
+  }
+
+  #checkMap({ membership: { map } }: NodeServer): void {
+    if (map === undefined) return
+    const { clusterVersion: version, settings } = map
+    if (version > this.#reportedVersion) send({ type: 'cluster-version', version })
+    this.#reportedVersion = version
+    const nodes = candidateNodes(map.nodes)
+    const machines = machinesOf(nodes).size
+    const hasTooFew = machines < Math.min(settings.replicas, nodes.length)
+    if (hasTooFew && !this.#hadTooFewMachines) {
+      const advice = 'add machines: losing one machine now loses several replicas of a partition'
+      const fields = { machines, replicas: settings.replicas, advice }
+      this.#logger.log('warn', 'replicas share a machine', fields)
+    }
+    this.#hadTooFewMachines = hasTooFew
+  }
+
+  /** Removes a surplus node from the cluster, or cancels that if the node is needed again. */
+  #updateMembership(server: NodeServer, lastReason = ''): void {
+    const { isSurplus, options } = this.#settings
+    const marker = path.join(options.data, SURPLUS_FILE)
+    if (isSurplus) writeFileSync(marker, '')
+    else if (!existsSync(marker)) return
+    const type = isSurplus ? 'remove' : 'undrain'
+    const change = { type, node: server.membership.identity.nodeId } as const
+    const context = { call: server.call, clock: realClock }
+    changeCluster(context, change, { timeoutMs: TIMEOUT_MS_DEFAULT, trace: '' }, (outcome) => {
+      if (!outcome.ok) {
+        const reason = outcome.failure.message
+        if (reason !== lastReason)
+          this.#logger.log('warn', `cannot ${type} this process`, { reason })
+        setTimeout(() => this.#updateMembership(server, reason), POLL_MS)
+      } else if (isSurplus) this.#logger.log('info', 'draining a surplus process')
+      else rmSync(marker)
+    })
+  }
+}
+
+/** Sending fails only if the supervisor has exited, which also ends this process. */
+function send(message: ToSupervisor, done: (error: unknown) => void = () => {}): void {
+  process.send?.(message, done)
+}

@@ -1,0 +1,71 @@
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import process from 'node:process'
+import { expect, test } from 'vitest'
+import type { NodeProcess } from '../../../cluster/nodes.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+
+const POLL = { timeout: 60_000, interval: 200 }
+const KEYS = Array.from({ length: 20 }, (_, i) => `key${i}`)
+
+function pidsOf({ log }: NodeProcess, number: number): number[] {
+  const started = log.matchAll(new RegExp(`"process":${number},"pid":(\\d+)`, 'g'))
+  return [...started].map(([, pid]) => Number(pid))
+}
+
+async function samples(url: string, name: string): Promise<string[]> {
+  const lines = (await (await fetch(`${url}/metrics`)).text()).split('\n')
+  expect(lines.filter((line) => line.startsWith(`# TYPE ${name} `))).toHaveLength(1)
+  return lines.filter((line) => line.startsWith(`${name}{`)).sort()
+}
+
+async function stop(node: NodeProcess): Promise<void> {
+  node.kill('SIGTERM')
+  expect(await node.exited()).toBe(0)
+}
+
+async function expectKeys(url: string): Promise<void> {
+  const read = () => Promise.all(KEYS.map(async (key) => (await get(url, key)).text))
+  await expect.poll(read, POLL).toEqual(KEYS)
+}
+
+test('a node grows to two processes, survives the loss of each, and shrinks again', async () => {
+  await using sandbox = new NodeSandbox()
+  const single = sandbox.start('data', ['--bootstrap', '--partitions', '4', '--replicas', '1'])
+  for (const key of KEYS) await put(await single.ready(READY_MS_MAX), key, key)
+  await stop(single)
+
+  const both = sandbox.start('data', ['--processes', '2'])
+  const url = await both.ready(READY_MS_MAX)
+  await expect
+    .poll(() => samples(url, 'keymesh_groups_led'), POLL)
+    .toContain('keymesh_groups_led{process="2"} 2')
+  for (const number of [2, 1]) {
+    process.kill(pidsOf(both, number)[0] as number, 'SIGKILL')
+    await expect.poll(() => pidsOf(both, number), POLL).toHaveLength(2)
+    await expectKeys(url)
+  }
+  expect(pidsOf(both, 2)).toHaveLength(2)
+  await stop(both)
+
+  const shrinking = sandbox.start('data', [])
+  const last = await shrinking.ready(READY_MS_MAX)
+  await expect.poll(() => shrinking.log, POLL).toContain('process left the cluster')
+  expect(existsSync(join(sandbox.directory, 'data', 'process-2'))).toBe(false)
+  await expectKeys(last)
+  await stop(shrinking)
+})
+
+test('replicas on one machine cause a warning, and workers end with the supervisor', async () => {
+  await using sandbox = new NodeSandbox()
+  const args = ['--bootstrap', '--partitions', '2', '--processes', '2']
+  const first = sandbox.start('data', args)
+  await first.ready(READY_MS_MAX)
+  await expect.poll(() => first.log, POLL).toContain('replicas share a machine')
+  expect(await sandbox.start('data', [...args, '--start-timeout', '0s']).exited()).toBe(1)
+  first.kill('SIGKILL')
+  // Surviving workers would keep the data directories locked.
+  const second = sandbox.start('data', args)
+  await second.ready(READY_MS_MAX)
+  await stop(second)
+})
