@@ -1,6 +1,7 @@
+/// <reference lib="esnext.disposable" preserve="true" />
+
 import type { RedisEntry, RedisValue } from '../redis/value-types.ts'
 
-/// <reference lib="esnext.disposable" preserve="true" />
 /**
  * A key of 1 to 4,096 bytes, including any namespace prefix. Strings are encoded as UTF-8. Keys
  * that contain the same `{tag}` are stored in the same partition.
@@ -253,6 +254,11 @@ export interface Tx<V = unknown> {
   delete(key: Key): void
   /** Adds `by` (default 1) to a counter at the commit, without reading it first. */
   increment(key: Key, by?: number): void
+  /**
+   * Makes the transaction reject with `ConflictError` unless the condition holds at the commit,
+   * before the transaction's own writes. Unlike a read, this needs no request of its own.
+   */
+  check(condition: Check<V>): void
   /** Makes the transaction reject with `fenced` unless the lock is still held at the commit. */
   require(lock: Fence): void
   /** Returns a view of this transaction that prepends `prefix` to every key. */
@@ -367,11 +373,32 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * default) to 15. In a namespace, the prefix is prepended to the Redis key.
    */
   redis(database?: number): RedisDatabase
+  /** The clock, timers and random numbers of this client. */
+  readonly runtime: Runtime
   /**
    * Waits up to five seconds for calls in flight, releases all locks, and closes the connection for
    * all namespaces. An open client keeps the process alive. Closing twice is harmless.
    */
   close(): Promise<void>
+}
+
+/**
+ * Time, timers and random numbers. They are real for a connected client, and derived from the seed
+ * in `keymesh/testing`, so code that uses them instead of the globals can be replayed.
+ */
+export interface Runtime {
+  /** Unix time in milliseconds, like `Date.now`. It can jump in either direction. */
+  now(): number
+  /** Milliseconds since an arbitrary start, like `performance.now`. It never decreases. */
+  monotonic(): number
+  /** Resolves after `ms` milliseconds, or rejects with `signal.reason` when it is aborted. */
+  sleep(ms: number, options?: { signal?: AbortSignal | undefined }): Promise<void>
+  /** Calls `run` after `ms` milliseconds. Returns a function that cancels the timer. */
+  after(ms: number, run: () => void): () => void
+  /** A number from 0 up to but not including 1, like `Math.random`. */
+  random(): number
+  /** Random bytes, for example for an id. */
+  randomBytes(length: number): Uint8Array
 }
 
 /** Reads Redis keys of any type, with strong consistency. */

@@ -183,7 +183,7 @@ export function checkInteger(
 }
 
 /** Quotes strings, so that a message distinguishes "5" from 5. */
-function describeArgument(value: unknown): string {
+export function describeArgument(value: unknown): string {
   return typeof value === 'string' ? JSON.stringify(value) : describeValue(value)
 }
 

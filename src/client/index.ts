@@ -31,6 +31,7 @@ export type {
   ReadOptions,
   RedisDatabase,
   ResultOf,
+  Runtime,
   ScanOptions,
   Tx,
   TxnOp,
@@ -43,3 +44,4 @@ export { bytes, json, text } from './codecs.ts'
 export { connect } from './connect.ts'
 export { type Locks, lockAll } from './locks.ts'
 export { msgpack } from './msgpack.ts'
+export { partitionOf, placementHash } from './placement.ts'

@@ -45,6 +45,7 @@ import type {
   ReadOptions,
   RedisDatabase,
   ResultOf,
+  Runtime,
   ScanOptions,
   Tx,
   TxnOp,
@@ -68,6 +69,7 @@ import { checkLockOptions, LockHandle, lockCheck } from './locks.ts'
 import { Namespace } from './namespace.ts'
 import { toPromise, unexpectedReply } from './promises.ts'
 import { RedisReader, type RedisReaderDeps } from './redis.ts'
+import { runtimeOf } from './runtime.ts'
 import { checkScan, entryDecoder, iterateScan, keyEntryDecoder } from './scan.ts'
 import { type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
 import { runCallback } from './transaction-callback.ts'
@@ -106,6 +108,7 @@ export function openKeyMesh<V = unknown>(
     pending: new WaitGroup(),
     backend,
     locks: backend.context.locks,
+    runtime: runtimeOf(backend.context),
     watches: new Set<never>()
   }
   return new KeyMeshClient(backend.context, defaults, new Namespace(codec), shared)
@@ -117,6 +120,7 @@ interface SharedState {
   /** Running operations that consist of several requests; `close` waits for them. */
   readonly pending: WaitGroup
   readonly locks: LockManager
+  readonly runtime: Runtime
   readonly watches: Set<Pick<WatchIterator<unknown>, 'return'>>
 }
 
@@ -136,6 +140,10 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     this.#defaults = defaults
     this.#namespace = namespace
     this.#shared = shared
+  }
+
+  get runtime(): Runtime {
+    return this.#shared.runtime
   }
 
   async get<T extends V = V>(key: Key, options?: ReadOptions): Promise<T | undefined> {

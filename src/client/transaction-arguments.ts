@@ -81,7 +81,7 @@ export function parseChecks<V>(
   return checks.map((check: unknown) => parseCheck(namespace, check))
 }
 
-function parseCheck<V>(namespace: Namespace<V>, check: unknown): Condition {
+export function parseCheck<V>(namespace: Namespace<V>, check: unknown): Condition {
   const input = checkObject(check, 'a condition')
   if ('lock' in input) {
     checkNames(input, ['lock', 'token'])

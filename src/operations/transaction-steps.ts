@@ -32,6 +32,8 @@ export type Condition = Check & {
   readonly accepts?: (record: ReadRecord) => boolean
 }
 
+export type KeyCondition = Condition & KeyCheck
+
 /** Atomically runs `steps` if all conditions hold, and `otherwise` if not. */
 export interface TransactionRequest {
   readonly if: readonly Condition[]
@@ -157,10 +159,7 @@ function recordAfter(step: TransactionStep, result: KeyResult): ReadRecord | und
   return { value: utf8(String(value)), revision, ...expiry, attributes: COUNTER }
 }
 
-export function holds(
-  check: KeyCheck & Pick<Condition, 'accepts'>,
-  record: ReadRecord | undefined
-): boolean {
+export function holds(check: KeyCondition, record: ReadRecord | undefined): boolean {
   switch (check.type) {
     case 'revision':
       return (record?.revision ?? 0) === check.revision

@@ -161,18 +161,18 @@ export class KeyMeshError extends Error {
   }
 }
 
-/** The key's revision did not match `ifRevision`. Nothing was written. */
+/** The key did not match `ifRevision` or a condition of `tx.check`. Nothing was written. */
 export class ConflictError extends KeyMeshError {
   override readonly name = 'ConflictError'
   declare readonly code: 'conflict'
   /** The current revision of the key, or 0 if it does not exist. */
   readonly revision: number
 
-  constructor(revision: number, expected: number | undefined) {
+  constructor(revision: number, expected: number | undefined, problem?: string) {
     const has = revision === 0 ? 'the key does not exist' : `the key is at revision ${revision}`
     const expectation =
       expected === 0 ? 'but it was expected not to exist' : `but revision ${expected} was expected`
-    const message = `${has}, ${expectation}. ${CODES.conflict.advice}`
+    const message = problem ?? `${has}, ${expectation}. ${CODES.conflict.advice}`
     super({ code: 'conflict', message, outcome: 'not_applied', revision })
     this.revision = revision
   }

@@ -15,6 +15,8 @@ export function loadHash(): Promise<void> {
   return loading
 }
 
+export const isHashLoaded = (): boolean => h64Raw !== undefined
+
 const SEED = 0n
 const OPEN = 0x7b
 const CLOSE = 0x7d

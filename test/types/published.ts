@@ -112,6 +112,7 @@ export interface Tx<V = unknown> {
   put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void
   delete(key: Key): void
   increment(key: Key, by?: number): void
+  check(condition: Check<V>): void
   require(lock: Fence): void
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Tx<W>
   readonly signal: AbortSignal
@@ -148,7 +149,16 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   ): Promise<Lock>
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W>
   redis(database?: number): RedisDatabase
+  readonly runtime: Runtime
   close(): Promise<void>
+}
+export interface Runtime {
+  now(): number
+  monotonic(): number
+  sleep(ms: number, options?: { signal?: AbortSignal | undefined }): Promise<void>
+  after(ms: number, run: () => void): () => void
+  random(): number
+  randomBytes(length: number): Uint8Array
 }
 export interface Connecting {
   seeds?: Multiaddr | readonly Multiaddr[]

@@ -15,6 +15,8 @@ test('the package exports exactly the documented values', () => {
     'json',
     'lockAll',
     'msgpack',
+    'partitionOf',
+    'placementHash',
     'text'
   ])
 })

@@ -1,0 +1,26 @@
+import { invalid } from '../protocol/errors.ts'
+import { hash64, hashedPart, isHashLoaded } from '../protocol/partitioning.ts'
+import type { Key } from './api.ts'
+import { describeArgument, keyPart } from './arguments.ts'
+
+/**
+ * The unsigned 64-bit hash that places a key: xxh64 of its `{tag}`, or of the whole key if it has
+ * none. `key` must include any namespace prefix. Available once `connect` has resolved.
+ */
+export function placementHash(key: Key): bigint {
+  if (!isHashLoaded()) throw invalid('the placement hash is not loaded yet; await connect() first')
+  return hash64(hashedPart(keyPart(key)))
+}
+
+/**
+ * The partition of a key, from 0 to `partitions` - 1: the top bits of `placementHash`. Keys in
+ * different partitions are therefore also apart in every cluster that has more partitions.
+ */
+export function partitionOf(key: Key, partitions: number): number {
+  return Number((placementHash(key) * BigInt(checkPartitions(partitions))) >> 64n)
+}
+
+export function checkPartitions(partitions: number): number {
+  if (Number.isSafeInteger(partitions) && Number.isInteger(Math.log2(partitions))) return partitions
+  throw invalid(`partitions must be a power of two, not ${describeArgument(partitions)}`)
+}

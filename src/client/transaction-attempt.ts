@@ -1,0 +1,193 @@
+import type { RetryLoop } from '../operations/retry-loop.ts'
+import { readAll } from '../operations/snapshot-read.ts'
+import {
+  type Condition,
+  distinct,
+  type KeyCondition,
+  nameOfKey,
+  type ReadKey,
+  type ReadSet
+} from '../operations/transaction-steps.ts'
+import { errorOf, type Failure, failure } from '../protocol/errors.ts'
+import type { ReadRecord } from '../protocol/read.ts'
+import type { LockCheck } from '../protocol/transaction.ts'
+import type { Check, Codec, Entry, Fence, Key, Tx } from './api.ts'
+import { checkDelta, checkFence, checkNames, checkTtl, checkValue } from './arguments.ts'
+import { lockCheck } from './locks.ts'
+import type { Namespace } from './namespace.ts'
+
+import { PendingWrites } from './pending-writes.ts'
+import { parseCheck } from './transaction-arguments.ts'
+
+export class Attempt {
+  readonly number: number
+  readonly signal: AbortSignal
+  readonly #retryLoop: RetryLoop
+  readonly #reads = new Map<string, Promise<ReadKey>>()
+  readonly #readSet = new Map<string, ReadKey>()
+  readonly #writes = new PendingWrites()
+  readonly #fences = new Map<string, LockCheck>()
+  readonly #conditions: KeyCondition[] = []
+  #isEnded = false
+
+  constructor(retryLoop: RetryLoop, signal: AbortSignal, number: number) {
+    this.#retryLoop = retryLoop
+    this.signal = signal
+    this.number = number
+  }
+
+  /** The reads that completed before the callback returned. */
+  get readSet(): ReadSet {
+    return this.#readSet
+  }
+
+  /** Locks that must be held at the commit. */
+  get fences(): readonly LockCheck[] {
+    return [...this.#fences.values()]
+  }
+
+  /** The conditions of `tx.check`. */
+  get conditions(): readonly KeyCondition[] {
+    return this.#conditions
+  }
+
+  /** Throws `closed` once the callback has ended. */
+  require(check: Condition): void {
+    this.#assertOpen()
+    if (check.type === 'lock') this.#fences.set(`${check.token} ${nameOfKey(check.key)}`, check)
+    else this.#conditions.push(check)
+  }
+
+  /** Throws `closed` once the callback has ended. */
+  get writes(): PendingWrites {
+    this.#assertOpen()
+    return this.#writes
+  }
+
+  end(): PendingWrites {
+    this.#isEnded = true
+    return this.#writes
+  }
+
+  /**
+   * Reads keys with the buffered writes applied. Each key is fetched only once, which is safe
+   * because the commit verifies that it has not changed.
+   */
+  async read(keys: readonly Uint8Array[]): Promise<readonly (ReadRecord | undefined)[]> {
+    this.#assertOpen()
+    const pendingValues = keys.map((key) => this.#writes.get(key))
+    const stored = keys.filter((_, i) => pendingValues[i]?.replacesStored !== true)
+    const unread = distinct(stored).filter((key) => !this.#reads.has(nameOfKey(key)))
+    this.#startReads(unread.filter((key) => !this.#readHandedOver(key)))
+    const reads = keys.map((key, i) => {
+      return pendingValues[i]?.replacesStored === true ? undefined : this.#reads.get(nameOfKey(key))
+    })
+    const seen = await Promise.all(reads)
+    return seen.map((read, i) => {
+      const pendingValue = pendingValues[i]
+      return pendingValue === undefined ? read?.record : pendingValue.applyTo(read?.record)
+    })
+  }
+
+  #readHandedOver(key: Uint8Array): boolean {
+    const read = this.#retryLoop.takeHandedOver(key)
+    if (read === undefined) return false
+    this.#record([read])
+    this.#reads.set(nameOfKey(key), Promise.resolve(read))
+    return true
+  }
+
+  #startReads(keys: readonly Uint8Array[]): void {
+    if (keys.length === 0) return
+    const all = new Promise<readonly ReadKey[]>((resolve, reject) => {
+      readAll(this.#retryLoop, { keys, consistency: 'strong' }, (read) => {
+        if (read.ok) resolve(this.#record(read.keysRead))
+        else reject(this.#errorOf(read.failure))
+      })
+    })
+    for (const [i, key] of keys.entries()) {
+      const read = all.then((seen) => seen[i] as ReadKey)
+      this.#reads.set(nameOfKey(key), read)
+    }
+  }
+
+  #record(seen: readonly ReadKey[]): readonly ReadKey[] {
+    if (!this.#isEnded) for (const read of seen) this.#readSet.set(nameOfKey(read.key), read)
+    return seen
+  }
+
+  #errorOf(failed: Failure): unknown {
+    return this.signal.aborted ? this.signal.reason : errorOf(failed)
+  }
+
+  #assertOpen(): void {
+    if (!this.#isEnded) return
+    const message = 'the transaction has ended; use tx only inside its callback'
+    throw errorOf(failure('closed', message))
+  }
+}
+
+/**
+ * The `tx` argument of the callback. It reads and writes the keys of one namespace, as part of one
+ * attempt.
+ */
+export class TxView<V> implements Tx<V> {
+  readonly #attempt: Attempt
+  readonly #namespace: Namespace<V>
+
+  constructor(attempt: Attempt, namespace: Namespace<V>) {
+    this.#attempt = attempt
+    this.#namespace = namespace
+  }
+
+  get signal(): AbortSignal {
+    return this.#attempt.signal
+  }
+
+  get attempt(): number {
+    return this.#attempt.number
+  }
+
+  async get<T extends V = V>(key: Key): Promise<T | undefined> {
+    return (await this.getEntry<T>(key))?.value
+  }
+
+  async getEntry<T extends V = V>(key: Key): Promise<Entry<T> | undefined> {
+    const decoder = this.#namespace.decoderFor(key)
+    const [record] = await this.#attempt.read([this.#namespace.fullKey(key)])
+    return decoder.entry<T>(record)
+  }
+
+  async getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]> {
+    const decoders = keys.map((key) => this.#namespace.decoderFor(key))
+    const records = await this.#attempt.read(keys.map((key) => this.#namespace.fullKey(key)))
+    return records.map((record, i) => decoders[i]?.entry<T>(record)?.value)
+  }
+
+  put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void {
+    if (options !== undefined) checkNames(options, ['ttl'])
+    const ttlMs = options?.ttl === undefined ? undefined : checkTtl(options.ttl)
+    const bytes = checkValue(this.#namespace.codec, value)
+    this.#attempt.writes.put(this.#namespace.fullKey(key), bytes, ttlMs)
+  }
+
+  delete(key: Key): void {
+    this.#attempt.writes.delete(this.#namespace.fullKey(key))
+  }
+
+  increment(key: Key, by = 1): void {
+    this.#attempt.writes.increment(this.#namespace.fullKey(key), checkDelta(by))
+  }
+
+  check(condition: Check<V>): void {
+    this.#attempt.require(parseCheck(this.#namespace, condition))
+  }
+
+  require(lock: Fence): void {
+    this.#attempt.require(lockCheck(this.#namespace, checkFence(lock)))
+  }
+
+  namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Tx<W> {
+    return new TxView(this.#attempt, this.#namespace.child(prefix, options))
+  }
+}
