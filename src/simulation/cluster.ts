@@ -40,6 +40,8 @@ export interface ClusterOptions {
   readonly version?: number
   readonly program?: typeof NodeServer
   readonly slowMs?: number
+  /** Default: true. Observing the replicas takes about a quarter of a run's time. */
+  readonly checksInvariants?: boolean
 }
 
 export class SimulatedCluster {
@@ -82,7 +84,7 @@ export class SimulatedCluster {
         version: options.version,
         program: options.program,
         slowMs: options.slowMs,
-        observer: (node) => this.#observerOf(node),
+        observer: options.checksInvariants === false ? undefined : (node) => this.#observerOf(node),
         onDiskLost: (node) => this.invariants.markDiskLost(node.name),
         onFatal: (node, fault) => this.#fatal(node, fault)
       })

@@ -33,7 +33,7 @@ interface SimulatedNodeOptions {
   readonly limits: Partial<NodeLimits>
   readonly stateLimits?: Partial<StateLimits> | undefined
   /** Creates the observer each time the node starts. */
-  readonly observer?: (node: SimulatedNode) => ReplicaObserver
+  readonly observer?: ((node: SimulatedNode) => ReplicaObserver) | undefined
   readonly logger?: Logger | undefined
   readonly slowMs?: number | undefined
   readonly onDiskLost?: (node: SimulatedNode) => void

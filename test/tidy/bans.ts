@@ -93,6 +93,7 @@ export function pureFindings(source: Source): Finding[] {
 
 /** Finds sleeps, unseeded randomness, mocks and disabled tests. */
 export function testFindings(source: Source): Finding[] {
+  const hasVirtualTime = source.text.includes('/src/testing/')
   const found: Finding[] = []
   walk(source.tree, (node, parent) => {
     const member = memberName(node)
@@ -104,7 +105,7 @@ export function testFindings(source: Source): Finding[] {
     if (member !== undefined && /^vi\./.test(member)) {
       found.push(finding(source, node, 'no mocks: pass a simulated implementation'))
     }
-    if (name === 'sleep' && isReference(node, parent)) {
+    if (name === 'sleep' && !hasVirtualTime && isReference(node, parent)) {
       found.push(finding(source, node, 'sleep: wait for the cause, or advance the clock'))
     }
   })

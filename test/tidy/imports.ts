@@ -109,7 +109,7 @@ export function deadFiles(sources: readonly Source[], tests: readonly Source[]):
 }
 
 export function barrelViolations(sources: readonly Source[]): string[] {
-  const allowed = new Set(['src/client/index.ts', 'src/node/index.ts'])
+  const allowed = new Set(ENTRIES.filter((path) => path.endsWith('/index.ts')))
   return sources
     .filter(({ path, tree }) => {
       if (allowed.has(path)) return false

@@ -13,7 +13,8 @@ export const LAYERS: readonly (readonly string[])[] = [
   ['client', 'placement'],
   ['backup', 'http'],
   ['server'],
-  ['cli', 'node', 'simulation']
+  ['cli', 'node', 'simulation'],
+  ['testing']
 ]
 
 /** These folders are synchronous and import only each other and the interfaces of `platform`. */
@@ -33,6 +34,7 @@ export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
   'src/client/claim-prefix.ts',
   'src/node/index.ts',
+  'src/testing/index.ts',
   'src/cli/main.ts',
   'src/cli/run-bundle.ts',
   'src/cli/keys/lock-watchdog.ts',
@@ -53,6 +55,7 @@ export const ADAPTER_PATHS: readonly RegExp[] = [
 export const COMPOSERS: readonly RegExp[] = [
   /^src\/server\/(start-node|start-redis|access\/open-access|data\/data-directory)\.ts$/,
   /^src\/client\/connect\.ts$/,
+  /^src\/testing\/simulate\.ts$/,
   /^src\/cli\//
 ]
 

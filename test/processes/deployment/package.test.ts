@@ -37,6 +37,7 @@ test('publint and attw report no problems', async () => {
   expect(found.map(([name, file]) => [name, file?.replace('/node_modules/keymesh/', '')])).toEqual([
     ['.', 'dist/client/index.d.ts'],
     ['./node', 'dist/node/index.d.ts'],
+    ['./testing', 'dist/testing/index.d.ts'],
     ['./package.json', 'package.json']
   ])
 })
@@ -44,8 +45,8 @@ test('publint and attw report no problems', async () => {
 test('the package contains no test code', () => {
   const top = readdirSync(consumer.installed).sort()
   expect(top).toEqual(['CHANGELOG.md', 'LICENSE', 'README.md', 'bin', 'dist', 'package.json'])
-  const folders = readdirSync(join(consumer.installed, 'dist'))
-  expect(folders).not.toContain('simulation')
+  const folders = readdirSync(join(consumer.installed, 'dist', 'simulation'))
+  expect(folders).not.toContain('faults')
 })
 
 /** Maps every package file reachable from `entry` to its external imports. */

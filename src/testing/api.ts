@@ -1,0 +1,89 @@
+import type { KeyMesh, Runtime } from '../client/api.ts'
+
+/**
+ * A kind of random fault. Faults come one at a time, and last up to four seconds.
+ * - `kill`: a node loses power, and restarts.
+ * - `cut`: the network isolates a node, alone or with a client.
+ * - `clock`: the wall clock of a node or client jumps by up to an hour.
+ * - `pause`: a node or client stops running, as in a long garbage collection.
+ */
+export type Fault = 'kill' | 'cut' | 'clock' | 'pause'
+
+/** Options of `simulate`. All times are virtual milliseconds. */
+export interface SimulateOptions {
+  /** Determines the whole run. Default: the variable `KEYMESH_TEST_SEED`, or a random seed. */
+  seed?: number | string | undefined
+  /** Default: 3. */
+  nodes?: number
+  /** Default: 3, or `nodes` if that is less. */
+  replicas?: number
+  /** A power of two. Default: 8. */
+  partitions?: number
+  /** The length of `clients`. Default: 2. */
+  clients?: number
+  /** The faults to inject at random until `cluster.heal` is called. Default: none. */
+  faults?: readonly Fault[]
+  /** The default timeout of the clients' calls. Default: 5,000. */
+  timeout?: number
+  /** The run fails if the program has not finished by this time. Default: 3,600,000. */
+  timeLimit?: number
+}
+
+/** A node of a simulated cluster. */
+export interface TestNode {
+  readonly name: string
+  readonly isRunning: boolean
+  /** Cuts the power, which may lose unsynced data. The node stays down until it is restarted. */
+  kill(): void
+  /** Starts the node from its disk. A running node is killed first. */
+  restart(): void
+  /** Stops the node for `ms` milliseconds, while its clocks keep running. */
+  pause(ms: number): void
+  /** Moves the wall clock forward, or back if `ms` is negative. */
+  shiftClock(ms: number): void
+}
+
+/** Controls a simulated cluster and its clients. */
+export interface TestCluster {
+  readonly nodes: readonly [TestNode, ...TestNode[]]
+  /** Connects another client, which acts as a separate process. */
+  connect(): Promise<KeyMesh>
+  /** Isolates `side` from all other nodes and clients. Returns a function that reconnects it. */
+  cut(side: readonly (TestNode | KeyMesh)[]): () => void
+  /** Kills a client's process. Its locks expire, and its calls and timers never settle. */
+  killClient(client: KeyMesh): void
+  /** Holds back a client's replies and timers for `ms` milliseconds. */
+  pauseClient(client: KeyMesh, ms: number): void
+  /** Ends all faults, restarts killed nodes, and resolves when every partition has a leader. */
+  heal(): Promise<void>
+}
+
+/** The argument of a simulated program. No fault affects its own clock and timers. */
+export interface Simulation extends Runtime {
+  readonly seed: string
+  /** Connected clients. Each acts as a separate process. */
+  readonly clients: readonly [KeyMesh, KeyMesh, ...KeyMesh[]]
+  readonly cluster: TestCluster
+  /**
+   * Stops virtual time while `run` does real work, such as reading a file. It must not use a
+   * client.
+   */
+  external<T>(run: () => Promise<T>): Promise<T>
+}
+
+/** Describes a run. It is the same whenever the seed, the options and the code are. */
+export interface SimulationReport {
+  readonly seed: string
+  /** A hash of all events. */
+  readonly trace: string
+  /** Virtual milliseconds since the program started. */
+  readonly elapsed: number
+  /** The faults in order, such as `1250 ms: node2 is killed`. */
+  readonly faults: readonly string[]
+}
+
+/** The result of a successful run. */
+export interface SimulationResult<R> extends SimulationReport {
+  /** What the program returned. */
+  readonly value: R
+}

@@ -1,0 +1,28 @@
+import { errorMessage } from '../platform/errors.ts'
+import type { SimulationReport } from './api.ts'
+
+const FAULTS_SHOWN_MAX = 10
+
+/** A simulation failed. `cause` is the error of the program, or says why it was stopped. */
+export class SimulationError extends Error implements SimulationReport {
+  override readonly name = 'SimulationError'
+  readonly seed: string
+  readonly trace: string
+  readonly elapsed: number
+  readonly faults: readonly string[]
+
+  constructor({ seed, trace, elapsed, faults }: SimulationReport, cause: unknown) {
+    const literal = String(Number(seed)) === seed ? seed : JSON.stringify(seed)
+    const lines = [
+      `seed ${literal} failed after ${elapsed} ms of virtual time: ${errorMessage(cause).trim()}`,
+      ...(faults.length > 0 ? ['The most recent faults:'] : []),
+      ...faults.slice(-FAULTS_SHOWN_MAX).map((fault) => `  ${fault}`),
+      `To replay this run, call simulate with { seed: ${literal} } and the same other options.`
+    ]
+    super(lines.join('\n'), { cause })
+    this.seed = seed
+    this.trace = trace
+    this.elapsed = elapsed
+    this.faults = faults
+  }
+}

@@ -1,0 +1,54 @@
+import { checkInteger, checkNames, checkTimeout, describeArgument } from '../client/arguments.ts'
+import { checkPartitions } from '../client/placement.ts'
+import { invalid } from '../protocol/errors.ts'
+import { REPLICAS_MAX, TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
+import type { Fault, SimulateOptions } from './api.ts'
+import { FAULTS } from './faults.ts'
+
+const OPTIONS: readonly (keyof SimulateOptions)[] = [
+  'seed',
+  'nodes',
+  'replicas',
+  'partitions',
+  'clients',
+  'faults',
+  'timeout',
+  'timeLimit'
+]
+const PARTITIONS_MAX = 256
+const NODES_MAX = 50
+const CLIENTS_MAX = 1_000
+
+export type Settings = Required<SimulateOptions> & { seed: string }
+
+export function checkSettings(options: SimulateOptions, defaultSeed: string): Settings {
+  checkNames(options, OPTIONS)
+  const { seed = defaultSeed, faults = [] } = options
+  if (typeof seed !== 'string' && !Number.isFinite(seed)) {
+    throw invalid(`seed must be a number or a string, not ${describeArgument(seed)}`)
+  }
+  const nodes = checkInteger(options.nodes, 'nodes', 1, NODES_MAX) ?? 3
+  return {
+    seed: String(seed),
+    nodes,
+    replicas:
+      checkInteger(options.replicas, 'replicas', 1, Math.min(nodes, REPLICAS_MAX)) ??
+      Math.min(3, nodes),
+    partitions: checkPartitions(
+      checkInteger(options.partitions, 'partitions', 1, PARTITIONS_MAX) ?? 8
+    ),
+    clients: checkInteger(options.clients, 'clients', 1, CLIENTS_MAX) ?? 2,
+    faults: checkFaults(faults),
+    timeout: checkTimeout(options.timeout) ?? TIMEOUT_MS_DEFAULT,
+    timeLimit: checkInteger(options.timeLimit, 'timeLimit', 1) ?? 3_600_000
+  }
+}
+
+function checkFaults(faults: readonly Fault[]): readonly Fault[] {
+  const valid = `the valid faults are ${FAULTS.join(', ')}`
+  if (!Array.isArray(faults)) throw invalid(`faults must be an array; ${valid}`)
+  for (const fault of faults) {
+    if (!FAULTS.includes(fault)) throw invalid(`unknown fault ${describeArgument(fault)}; ${valid}`)
+  }
+  return faults
+}

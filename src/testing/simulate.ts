@@ -1,0 +1,109 @@
+import { randomInt } from 'node:crypto'
+import { setImmediate } from 'node:timers'
+import { runtimeOf } from '../client/runtime.ts'
+import { invalid } from '../protocol/errors.ts'
+import { loadHash } from '../protocol/partitioning.ts'
+import { SimulatedCluster } from '../simulation/cluster.ts'
+import { Simulator } from '../simulation/simulator.ts'
+import type { SimulateOptions, Simulation, SimulationReport, SimulationResult } from './api.ts'
+import { ClusterControl } from './cluster.ts'
+import { SimulationError } from './errors.ts'
+import { RandomFaults } from './faults.ts'
+import { checkSettings, type Settings } from './options.ts'
+import { Scheduler } from './scheduler.ts'
+
+/** Captured now, because the fake timers of a test runner may replace the function later. */
+const defer = setImmediate
+
+/**
+ * Runs `program` against real nodes and clients with simulated time, network and disks. The same
+ * seed gives the same run. Rejects with `SimulationError` if the program throws or gets stuck.
+ * @example
+ * await simulate({ seed: 7, faults: ['kill', 'cut'] }, async ({ clients: [a, b] }) => {
+ *   await a.put('x', 1)
+ *   assert.equal(await b.get('x'), 1)
+ * })
+ */
+export async function simulate<R>(
+  options: SimulateOptions,
+  program: (simulation: Simulation) => R | Promise<R>
+): Promise<SimulationResult<R>> {
+  if (typeof program !== 'function') throw invalid('simulate needs options and a function')
+  const settings = checkSettings(options, process.env.KEYMESH_TEST_SEED || String(randomInt(1e9)))
+  await loadHash()
+  return await new Run(settings).execute(program)
+}
+
+class Run {
+  readonly #settings: Settings
+  readonly #sim: Simulator
+  readonly #scheduler: Scheduler
+  readonly #faults: string[] = []
+  #startedAt = 0
+
+  constructor(settings: Settings) {
+    this.#settings = settings
+    this.#sim = new Simulator(settings.seed)
+    this.#scheduler = new Scheduler(this.#sim, defer)
+  }
+
+  async execute<R>(
+    program: (simulation: Simulation) => R | Promise<R>
+  ): Promise<SimulationResult<R>> {
+    try {
+      const value = await this.#scheduler.run(async () => program(await this.#start()))
+      return { ...this.#report, value }
+    } catch (cause) {
+      throw new SimulationError(this.#report, cause)
+    }
+  }
+
+  get #report(): SimulationReport {
+    const { seed, traceHash, now } = this.#sim
+    return {
+      seed,
+      trace: traceHash,
+      elapsed: Math.round(now - this.#startedAt),
+      faults: this.#faults
+    }
+  }
+
+  async #start(): Promise<Simulation> {
+    const sim = this.#sim
+    const scheduler = this.#scheduler
+    const { seed, nodes, replicas, partitions, faults, timeout, timeLimit } = this.#settings
+    const shape = { nodes, replicas, partitions, clients: 0, limits: {}, checksInvariants: false }
+    const simulated = new SimulatedCluster(sim, shape)
+    const main = sim.spawn('program')
+    const injector = sim.spawn('faults')
+    const timers = scheduler.timersOf(main)
+    const runtime = runtimeOf({ clock: main.clock, random: main.random, timers })
+    const cluster = new ClusterControl({
+      cluster: simulated,
+      scheduler,
+      runtime,
+      timeoutMs: timeout,
+      record: (fault) => {
+        scheduler.checkCaller()
+        this.#faults.push(`${this.#report.elapsed} ms: ${fault}`)
+      },
+      onHeal: () => injector.end()
+    })
+    simulated.boot()
+    await cluster.waitUntilHealthy()
+    const connecting = Array.from({ length: this.#settings.clients }, () => cluster.connect())
+    const clients = (await Promise.all(connecting)) as unknown as Simulation['clients']
+    this.#startedAt = sim.now
+    main.timers.after(timeLimit, () => {
+      throw new Error(`the program did not finish within the timeLimit of ${timeLimit} ms`)
+    })
+    new RandomFaults(cluster, injector, faults).start()
+    return {
+      ...runtime,
+      seed,
+      clients,
+      cluster,
+      external: (run) => scheduler.external(run, timers)
+    }
+  }
+}

@@ -1,0 +1,120 @@
+import { readFile } from 'node:fs/promises'
+import { Readable } from 'node:stream'
+import { setImmediate, setTimeout } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import type { SimulateOptions, Simulation } from '../../../src/testing/api.ts'
+import { SimulationError } from '../../../src/testing/errors.ts'
+import { simulate } from '../../../src/testing/simulate.ts'
+import { scaled } from '../../scale.ts'
+
+const SMALL = { seed: 1, nodes: 1, partitions: 1 }
+const FAULTY = {
+  partitions: 2,
+  faults: ['kill', 'cut', 'clock', 'pause'],
+  timeout: 60_000
+} as const
+
+async function failureOf(
+  options: SimulateOptions,
+  program: (simulation: Simulation) => unknown
+): Promise<SimulationError> {
+  const error = await simulate(options, program).catch((reason: unknown) => reason)
+  expect(error).toBeInstanceOf(SimulationError)
+  return error as SimulationError
+}
+
+async function countUnderLock({ clients, cluster, sleep, random, external }: Simulation) {
+  const watch = clients[0].watch<number>({ key: 'count' })
+  await watch.next()
+  await Promise.all(
+    clients.map(async (kv) => {
+      for await (const _ of Readable.from([1, 2, 3])) {
+        const lock = await kv.lock('count', { ttl: 60_000, wait: Number.POSITIVE_INFINITY })
+        const count = (await kv.get<number>('count')) ?? 0
+        await Promise.all([sleep(random() * 2_000), setImmediate(), external(() => setTimeout(1))])
+        await kv.put('count', count + 1, { fence: lock })
+        await lock.release()
+      }
+    })
+  )
+  await cluster.heal()
+  const counts: number[] = []
+  for await (const change of watch)
+    if (change.type === 'put' && counts.push(change.value) === 6) break
+  return counts
+}
+
+test('a seed determines the run, also beside another simulation', async () => {
+  for (let seed = 1; seed <= scaled(1, 20); seed++) {
+    const run = (each: number) => simulate({ ...FAULTY, seed: each }, countUnderLock)
+    const first = await run(seed)
+    const [other, again] = await Promise.all([run(-seed), run(seed)])
+    expect(first.value).toEqual([1, 2, 3, 4, 5, 6])
+    expect(first.faults).not.toEqual([])
+    expect(again).toEqual(first)
+    expect(other.trace).not.toBe(first.trace)
+  }
+})
+
+test('a failure names its seed and faults, and the seed replays it', async () => {
+  const program = ({ cluster, random }: Simulation) => {
+    cluster.nodes[0].kill()
+    throw new RangeError(`drew ${random()}`)
+  }
+  const error = await failureOf({ ...SMALL, seed: undefined }, program)
+  expect(error.cause).toBeInstanceOf(RangeError)
+  expect(error.message).toContain('0 ms: node1 is killed')
+  expect(error.message).toContain(`{ seed: ${error.seed} }`)
+  const { message, trace } = await failureOf({ ...SMALL, seed: Number(error.seed) }, program)
+  expect([message, trace]).toEqual([error.message, error.trace])
+})
+
+test.each<[string, (simulation: Simulation) => unknown, string]>([
+  ['a real timer', () => setTimeout(1), 'outside the simulation'],
+  ['a file', ({ clients }) => readFile('LICENSE').then(() => clients[0].get('a')), 'outside the'],
+  ['nothing', () => new Promise(() => {}), 'a promise that never settles'],
+  ['too long', ({ sleep }) => sleep(50_000), 'timeLimit of 40000 ms'],
+  [
+    'a call in external',
+    ({ clients, external }) => external(() => clients[0].get('a')),
+    'is stopped'
+  ]
+])('a program that waits for %s is reported', async (_, program, message) => {
+  expect((await failureOf({ ...SMALL, timeLimit: 40_000 }, program)).message).toContain(message)
+})
+
+test('killed, paused and isolated clients lose their locks', async () => {
+  await simulate({ ...SMALL, clients: 1 }, async ({ clients: [kv], cluster }) => {
+    for (const fault of ['kill', 'pause', 'cut']) {
+      const holder = await cluster.connect()
+      await holder.lock(fault, { ttl: 500 })
+      await expect(kv.lock(fault, { wait: 1_000 })).rejects.toMatchObject({ code: 'locked' })
+      if (fault === 'kill') cluster.killClient(holder)
+      else if (fault === 'pause') cluster.pauseClient(holder.namespace('a'), 5_000)
+      else cluster.cut([holder])
+      await kv.lock(fault, { wait: 2_000 })
+    }
+  })
+})
+
+test('the runtime of a client uses virtual time', async () => {
+  await simulate(SMALL, async ({ clients: [{ runtime }] }) => {
+    const [start, controller] = [runtime.now(), new AbortController()]
+    runtime.after(100, () => controller.abort('cancelled timer'))()
+    runtime.after(250, () => controller.abort('stop'))
+    await expect(runtime.sleep(1_000, { signal: controller.signal })).rejects.toBe('stop')
+    expect(runtime.now() - start).toBe(250)
+    expect(runtime.randomBytes(8)).not.toEqual(runtime.randomBytes(8))
+    await expect(runtime.sleep(Number.NaN)).rejects.toThrow('not NaN')
+  })
+})
+
+test.each([
+  [{ fault: [] }, 'unknown option fault'],
+  [{ faults: ['crash'] }, 'unknown fault "crash"; the valid faults are kill, cut, clock, pause'],
+  [{ partitions: 3 }, 'power of two, not 3'],
+  [{ nodes: 3, replicas: 5 }, 'replicas must be'],
+  [{ seed: {} }, 'seed must be']
+])('rejects the options %j', async (options, message) => {
+  await expect(simulate(options as SimulateOptions, () => {})).rejects.toThrow(message)
+})
