@@ -4,6 +4,8 @@ import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 
 const BIN = fileURLToPath(new URL('../../bin/keymesh.js', import.meta.url))
+/** On a busy machine, connecting may take long enough to cause this notice. */
+export const WAITING_NOTICE = /^keymesh: waiting for the cluster .*\n/m
 
 export interface Run {
   /** The exit code, or the name of the terminating signal. */
@@ -47,9 +49,10 @@ export async function runCommand(args: readonly string[], options: RunOptions = 
   })
   if (typeof options.stdin !== 'number') child.stdin?.end(options.stdin ?? '')
   const [code, signal] = (await once(child, 'close')) as [number | null, string | null]
+  const stderr = Buffer.concat(errors).toString()
   return {
     code: code ?? signal ?? 'lost',
     stdout: Buffer.concat(out),
-    stderr: Buffer.concat(errors).toString()
+    stderr: code === 0 || code === 1 ? stderr.replace(WAITING_NOTICE, '') : stderr
   }
 }

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../../src/client/index.ts'
 import { seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
-import { runCommand, spawnCommand } from '../command.ts'
+import { runCommand, spawnCommand, WAITING_NOTICE } from '../command.ts'
 import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
 import { longTest } from '../long-test.ts'
 
@@ -208,7 +208,10 @@ test('`keymesh lock` sends SIGTERM to the command when the lock is lost', async 
   const { token } = (await http(1, 'GET /v1/locks/lost')).json
   await http(1, `DELETE /v1/locks/lost?token=${token}`)
   const [code] = (await once(child, 'exit')) as [number]
-  expect([code, output]).toEqual([143, 'keymesh: the lock is lost; sending SIGTERM to sleep\n'])
+  expect([code, output.replace(WAITING_NOTICE, '')]).toEqual([
+    143,
+    'keymesh: the lock is lost; sending SIGTERM to sleep\n'
+  ])
 })
 
 test('`keymesh lock` forwards a signal and releases the lock', async () => {

@@ -6,13 +6,12 @@ import { dirname, join, resolve } from 'node:path'
 import process from 'node:process'
 import { expect } from 'vitest'
 import { type Example, outputPattern, parseCommands } from '../../docs/examples.ts'
+import { WAITING_NOTICE } from '../command.ts'
 
 /** Commands that run until they are stopped. */
 const ENDLESS = /^(keymesh (start|dev|watch)|curl -N)\b/
 /** These would rebuild or test the checkout. test/tidy/docs.test.ts checks their scripts. */
 const NPM = /^(\w+=\S+ )*npm /
-/** On a busy machine, connecting may take long enough to cause this notice. */
-const WAITING_NOTICE = /^keymesh: waiting for the cluster .*\n/m
 
 type Strings = Readonly<Record<string, string>>
 
