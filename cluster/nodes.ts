@@ -133,11 +133,12 @@ interface ClusterResponse {
   readonly partitions: readonly { readonly leader: string | null }[]
 }
 
-/** Waits until the node at `url` knows a leader of every partition. */
+/** Waits until the node at `url` knows a leader of every partition, unless it requires a token. */
 export async function waitForLeaders(url: string, withinMs: number): Promise<void> {
   const end = performance.now() + withinMs
   for (;;) {
     const response = await fetch(`${url}/v1/cluster`)
+    if (response.status === 401) return
     const body = response.ok ? ((await response.json()) as ClusterResponse) : undefined
     if (body?.partitions.every(({ leader }) => leader !== null)) return
     if (performance.now() >= end) {

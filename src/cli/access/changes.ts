@@ -59,8 +59,15 @@ export function applyChange(
       if (!isQuiet && !isDenial(error))
         printMessage(`the change is stored, but not confirmed by the nodes: ${error.message}`)
     }
-    return policyOf(map)
+    return currentPolicyOf(map)
   })
+}
+
+/** Leaves out the client addresses of nodes that were removed, or lost before a recovery. */
+export function currentPolicyOf(map: ClusterMap): Policy {
+  const policy = policyOf(map)
+  const members = new Set(membersOf(map).map(({ id }) => id))
+  return { ...policy, listeners: policy.listeners.filter(({ node }) => members.has(node)) }
 }
 
 const notConfirmed = (node: NodeId): string =>

@@ -3,11 +3,12 @@ import path from 'node:path'
 import { publicKeyOf } from '../../auth/cryptography.ts'
 import { formatToken, recoverySecretOf } from '../../auth/token.ts'
 import { errorMessage } from '../../platform/errors.ts'
-import { EMPTY_POLICY, type Policy, policyOf, type Role } from '../../protocol/access/policy.ts'
+import { EMPTY_POLICY, type Policy, type Role } from '../../protocol/access/policy.ts'
 import { readMap } from '../../server/data/identity.ts'
 import { NODE_DEFAULTS } from '../../server/limits.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import type { CommandResult, Invocation } from '../result.ts'
+import { currentPolicyOf } from './changes.ts'
 import { issueToken } from './users.ts'
 
 export function recover(invocation: Invocation): Promise<CommandResult> {
@@ -48,7 +49,7 @@ function readDataDirectory(data: string): {
   try {
     const nodeKey = readFileSync(path.join(data, 'node.key'))
     const map = readMap({ size: (name) => read(name).length, read })
-    return { nodeKey, policy: policyOf(map ?? {}) }
+    return { nodeKey, policy: map === undefined ? EMPTY_POLICY : currentPolicyOf(map) }
   } catch (cause) {
     const advice = 'give the data directory of a node, and run this command as its owner'
     throw new InvalidOptions(`data: ${errorMessage(cause)}; ${advice}`, { cause })
