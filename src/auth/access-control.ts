@@ -3,6 +3,7 @@ import { TransientMap } from '../platform/transient-map.ts'
 import { isExpired, type Policy } from '../protocol/access/policy.ts'
 import type { ClusterMap } from '../protocol/cluster-map.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
+import type { KeySpan } from '../protocol/scan.ts'
 import { type Account, Accounts } from './accounts.ts'
 import type { AuditEvent, AuditLog, Origin } from './audit-log.ts'
 import { Caller, type CallerContext, type Credentials, checkNeeds } from './caller.ts'
@@ -182,6 +183,12 @@ export class AccessControl {
     if (principal === '') return undefined
     const account = this.#context.accounts.named(principal)
     return checkNeeds(principal, account?.permissions ?? INVALID, needs)
+  }
+
+  /** The parts of `span` that `principal` may read, in order. */
+  readableParts(principal: string, span: KeySpan): readonly KeySpan[] {
+    if (principal === '') return [span]
+    return this.#context.accounts.named(principal)?.permissions.readableParts(span) ?? []
   }
 
   #credentialsOf({ name, token }: Account): Credentials {

@@ -4,7 +4,7 @@ import type { Logger } from '../platform/logger.ts'
 import { concatBytes, toUint8Array, utf8, utf8Text } from '../protocol/bytes.ts'
 import { hex, type NodeId } from '../protocol/ids.ts'
 import { sha256 } from './cryptography.ts'
-import { type Action, targetOf } from './permissions.ts'
+import { type Action, type Need, targetOf } from './permissions.ts'
 
 export interface Origin {
   /** The IP address of the caller. */
@@ -33,6 +33,8 @@ export interface AuditSettings {
   readonly hashesKeys: boolean
   /** Whether requests are refused while lines cannot be written. */
   readonly isRequired: boolean
+  /** Decodes `Action.redisBody`. Throws Malformed. */
+  readonly redisNeeds?: (body: Uint8Array, isWrite: boolean) => readonly Need[]
 }
 
 interface AuditDeps extends AuditSettings {
@@ -67,6 +69,10 @@ export class AuditLog {
 
   constructor(deps: AuditDeps) {
     this.#deps = deps
+  }
+
+  get redisNeeds(): AuditSettings['redisNeeds'] {
+    return this.#deps.redisNeeds
   }
 
   get isFailing(): boolean {

@@ -2,7 +2,9 @@ import { unreachable } from '../platform/assert.ts'
 import type { BackupOperation } from '../protocol/backup/operation.ts'
 import type { BackupQuery } from '../protocol/backup/query.ts'
 import { spanOfPrefix } from '../protocol/scan.ts'
-import type { Action } from './permissions.ts'
+import type { Action, Need } from './permissions.ts'
+
+const ADMIN: Need = { permission: 'admin' }
 
 /**
  * A backup needs `read` on its prefix, and a partition serves it nothing beyond that prefix. A
@@ -14,15 +16,21 @@ export function backupAction(request: BackupOperation | BackupQuery): Action {
     case 'cut':
     case 'rows': {
       const needs = [{ permission: 'read', span: spanOfPrefix(request.prefix) }] as const
-      // The audit log gets one line for each partition, not one for each page.
+      // A backup is audited when it reads its cuts, and not again for each page.
       return { call: 'backup', category: request.type === 'cut' ? 'read' : 'other', needs }
     }
     case 'sources':
       return { call: 'watch', category: 'other', needs: [] }
     case 'begin-restore':
-      return { call: 'restore', category: 'change', needs: [{ permission: 'admin' }] }
-    case 'restore':
-      return { call: 'restore', category: 'write', needs: [{ permission: 'admin' }] }
+      return {
+        call: 'restore',
+        category: 'change',
+        needs: [ADMIN, { permission: 'write', span: spanOfPrefix(request.prefix) }]
+      }
+    case 'restore': {
+      const writes = request.records.map(({ key }): Need => ({ permission: 'write', key }))
+      return { call: 'restore', category: 'write', needs: [ADMIN, ...writes] }
+    }
     case 'purge-backup':
       return { call: 'internal', category: 'other', needs: [{ permission: 'node' }] }
     default:

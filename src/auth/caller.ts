@@ -30,7 +30,9 @@ const NOT_AUDITED = failure(
   'unavailable',
   'this node refuses requests because it cannot write its audit log; use another node'
 )
-/** A scan reads each partition separately. Equal reads within this time get one audit line. */
+/**
+ * Scans, backups and restores call each partition. Equal calls within this time get one audit line.
+ */
 const SAME_RANGE_MS = 1_000
 
 /** The permission check. Every interface ends up here. */
@@ -91,6 +93,13 @@ export class Caller {
     return isBlocked ? NOT_AUDITED : undefined
   }
 
+  /** Adds the keys of Redis commands if the node has an audit log. Throws Malformed. */
+  withKeys(action: Action): Action {
+    const { redisBody, category } = action
+    const needs = redisBody && this.#context.audit?.redisNeeds?.(redisBody, category === 'write')
+    return needs === undefined ? action : { ...action, needs }
+  }
+
   isAudited(action: Action): boolean {
     return this.#context.audit?.includes(action) === true
   }
@@ -137,8 +146,8 @@ export class Caller {
   }
 
   #repeatsRange({ action, outcome, requestId }: Omit<AuditEvent, 'user' | keyof Origin>): boolean {
-    const [need] = action.needs
-    if (action.category !== 'read' || need === undefined || !('span' in need)) return false
+    const need = action.needs.find((each) => 'span' in each)
+    if (action.category === 'write' || need === undefined) return false
     const { start, end } = need.span
     // The requests of one scan have the same id over HTTP, but different ids from a libp2p client.
     const request = this.origin.via === 'client' ? '' : requestId

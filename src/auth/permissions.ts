@@ -21,6 +21,8 @@ export interface Action {
   readonly needs: readonly Need[]
   /** What a `change` does, for the audit log. It must contain no secret. */
   readonly details?: Readonly<Record<string, unknown>>
+  /** The encoded Redis commands of the call. `Caller.withKeys` finds their keys. */
+  readonly redisBody?: Uint8Array
 }
 
 export type SpanTarget = { readonly key: Uint8Array } | { readonly prefix: Uint8Array } | KeySpan
@@ -49,6 +51,16 @@ export class Permissions {
     }
     if ('span' in need) return covers(this.#spans[need.permission], need.span)
     return need.permission === 'monitor' && this.#isMonitor
+  }
+
+  /** The parts of `span` that may be read, in order. */
+  readableParts(span: KeySpan): readonly KeySpan[] {
+    if (this.#isAdmin) return [span]
+    return this.#spans.read.flatMap((own) => {
+      const start = compareBytes(own.start, span.start) > 0 ? own.start : span.start
+      const end = endsWithin(own.end, span) ? own.end : span.end
+      return end === undefined || compareBytes(start, end) < 0 ? { start, end } : []
+    })
   }
 }
 

@@ -37,6 +37,8 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
       return pollAction(body)
     case 'backup':
       return backupAction(decodeBackupQuery(body))
+    case 'evaluate':
+      return redisAction('read', body)
     case 'lock':
       return lockAction('lock-view', 'read', [readLockName(new ByteReader(body))])
     case 'await-grant':
@@ -68,6 +70,8 @@ export function actionOfCall(call: CallOperation): Action {
       return pollAction(call.query)
     case 'backup':
       return backupAction(call.query)
+    case 'evaluate':
+      return redisAction('read', call.body)
     case 'lock-view':
       return lockAction(call.kind, 'read', [call])
     case 'await-grant':
@@ -87,8 +91,6 @@ const KEYLESS_ACTIONS = {
   outcome: { call: 'outcome', category: 'other', needs: [] },
   prospect: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
   policy: { call: 'read users', category: 'read', needs: ADMIN },
-  // The leader checks each key that a Redis command touches, with `checkPrincipal`.
-  evaluate: { call: 'evaluate', category: 'read', needs: [] },
   'await-keys': NODES_ONLY,
   clients: { call: 'auth status', category: 'other', needs: ADMIN }
 } as const satisfies Record<string, Action>
@@ -149,7 +151,7 @@ function actionOfCommand(operation: Operation): Action {
     case 'leave':
       return lockAction(operation.type, operation.guard ? 'other' : 'write', [operation])
     case 'evaluate':
-      return { ...KEYLESS_ACTIONS.evaluate, category: 'write' }
+      return redisAction('write', operation.program)
     case 'change-cluster':
       return changeAction(operation.change)
     // With an idempotency key of its own choice, a client could read another user's response.
@@ -167,7 +169,6 @@ function actionOfCommand(operation: Operation): Action {
     case 'forget':
     case 'expire':
     case 'sweep':
-
     case 'store-batch':
     case 'sweep-pages':
       return NODES_ONLY
@@ -182,6 +183,11 @@ function pollAction(query: Uint8Array): Action {
   return positions.length === 0
     ? { call: 'watch', category: 'other', needs: [] }
     : rangeAction('watch', span)
+}
+
+/** The leader checks each key that a Redis command touches, with `checkPrincipal`. */
+function redisAction(category: 'read' | 'write', redisBody: Uint8Array): Action {
+  return { call: `redis ${category}`, category, needs: [], redisBody }
 }
 
 function getAction(key: Uint8Array): Action {

@@ -37,12 +37,16 @@ export async function fetchView(
   connection: ConnectionSettings,
   signal: AbortSignal
 ): Promise<ClusterView> {
-  const { router } = await open(connection, signal)
-  const { view } = router
-  await new Promise<void>((resolve) => router.close(resolve))
-  if (view === undefined) throw new TypeError('the connected client has no cluster view')
-  if (view.refusal !== undefined) throw errorOf(view.refusal)
-  return view
+  return await withRouter(connection, signal, async (router) => {
+    const { view } = router
+    if (view === undefined) throw new TypeError('the connected client has no cluster view')
+    if (view.refusal === undefined) return view
+    // The node has left out the status. An explicit request for it puts the refusal in the audit
+    // log.
+    const { timeoutMs } = connection
+    await new Promise((resolve) => router.call({ kind: 'prospect' }, { timeoutMs }, resolve))
+    throw errorOf(view.refusal)
+  })
 }
 
 async function open(connection: ConnectionSettings, signal: AbortSignal) {

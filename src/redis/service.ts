@@ -1,3 +1,4 @@
+import type { AccessControl } from '../auth/access-control.ts'
 import type { CallContext } from '../operations/call-context.ts'
 import type { Timers } from '../platform/clock.ts'
 import { utf8 } from '../protocol/bytes.ts'
@@ -8,7 +9,7 @@ import { toByteString, toBytes } from './engine/byte-string.ts'
 import type { Argv, CommandSpec } from './engine/command.ts'
 import { type ByteString, errorReply, OK, type Reply } from './engine/reply.ts'
 import type { Message } from './evaluation/call.ts'
-import type { EvaluationDeps, Permission } from './evaluation/call-runner.ts'
+import type { EvaluationDeps } from './evaluation/call-runner.ts'
 import { CatalogCache } from './evaluation/catalog-cache.ts'
 import { CommandTable } from './evaluation/commands.ts'
 import type { ContextCommand } from './evaluation/context.ts'
@@ -32,8 +33,8 @@ export interface RedisDeps extends BroadcastDeps, SizeDeps {
   readonly context: CallContext
   /** These timers stop with the node, unlike those of `context`. */
   readonly timers: Timers
+  readonly access: AccessControl
   partitions(): number
-  authorize(principal: string, permission: Permission, key: Uint8Array): Failure | undefined
 }
 
 /**
@@ -58,7 +59,7 @@ export class RedisService implements RedisExecutor {
   #refreshAt = 0
 
   constructor(node: RedisDeps, scriptCommands: readonly ContextCommand[]) {
-    const { context, host, timers, random, partitions } = node
+    const { access, context, host, timers, random, partitions } = node
     const shared = evaluationDeps(node, scriptCommands)
     const settings = new SettingsCache(context, partitions)
     const databaseSizes = new DatabaseSizes(node)
@@ -68,7 +69,7 @@ export class RedisService implements RedisExecutor {
       host,
       timers,
       partitions,
-
+      access,
       databaseSizes
     })
     this.broadcast = new Broadcast(node, (announcement, answer) =>
@@ -76,6 +77,7 @@ export class RedisService implements RedisExecutor {
     )
     this.#deps = {
       ...shared,
+      access,
       context,
       settings,
       broadcast: this.broadcast,
@@ -208,7 +210,9 @@ function evaluationDeps(
     catalog: new CatalogCache(clock),
     denial: (principal, permission, storedKey) => {
       if (principal === '') return undefined
-      const failed = node.authorize(principal, permission, toBytes(storedKey))
+      const failed = node.access.checkPrincipal(principal, [
+        { permission, key: toBytes(storedKey) }
+      ])
       return failed && toByteString(utf8(`NOPERM ${failed.message}`))
     }
   }

@@ -98,8 +98,7 @@ export class RedisLoader {
       estimateBytes: (group, range, done) => {
         if (!host.isStopped) this.#node.services.cache.estimateBytes(group, range, done)
       },
-      authorize: (principal, permission, key) =>
-        this.#node.access.checkPrincipal(principal, [{ permission, key }]),
+      access: this.#node.access,
       send,
       sendToAll: (frame) =>
         Array.from(peerLinks.links(), ({ peer }) => peer).filter((peer) => send(peer, frame))

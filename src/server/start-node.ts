@@ -124,7 +124,7 @@ export async function startNode(
       zone: checked.zone,
       machine,
       slowMs: checked.slowMs,
-      access: openAccess(checked, resources.privateKey),
+      access: await openAccess(checked, resources.privateKey),
       loadRedis,
       onRemoved: (reason) => lifecycle.stopAfterRemoval(reason),
       fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)

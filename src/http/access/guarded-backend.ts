@@ -37,7 +37,7 @@ export function guardBackend(backend: Backend, caller: Caller): Backend {
       if (releasesIdempotencyLock(call)) return backend.call(call, options, done)
       const own = call.kind === 'outcome' ? { ...call, of: toggleMask(caller, call.of) } : call
       return run<CallOutcome>(
-        actionOfCall(call),
+        caller.withKeys(actionOfCall(call)),
         options,
         (finish) => backend.call(own, { ...options, principal: caller.principal }, finish),
         done

@@ -1,3 +1,4 @@
+import type { AccessControl } from '../../auth/access-control.ts'
 import type { CallContext } from '../../operations/call-context.ts'
 import type { Argv } from '../engine/command.ts'
 import type { EvaluationDeps } from '../evaluation/call-runner.ts'
@@ -10,6 +11,7 @@ import type { SettingsCache } from './settings-cache.ts'
 
 /** What the connections of one node share. */
 export interface ExecutorDeps extends EvaluationDeps {
+  readonly access: Pick<AccessControl, 'readableParts'>
   readonly context: CallContext
   readonly client: PartitionClient
   readonly settings: SettingsCache

@@ -29,6 +29,7 @@ export type OnEnded = (error?: Reply) => void
 const SEGMENTS_IN_FLIGHT_MAX = 32
 const SHORT_PAGES_MAX = 64
 const PAGE_BYTES_MAX = 256 * 1024
+const NO_KEYS: KeyPage = { keys: [], scanned: 0, next: undefined }
 
 /**
  * Reads the keys of a database in segments. Segment 0 holds the keys of the home partition that
@@ -131,13 +132,19 @@ export class KeyScan {
     count: number,
     done: (page: Fallible<KeyPage>) => void
   ): void {
-    const { database } = this.#selection
+    const { database, principal } = this.#selection
     const group = segment === 0 ? this.#deps.settings.layout.homeGroup(database) : segment
     const storedPrefix = segment === 0 ? homePrefix(database) : spreadPrefix(database)
     const span = spanOfPrefix(new Uint8Array(toBytes(storedPrefix + this.#prefix)))
+    const start = from > this.#prefix ? toBytes(storedPrefix + from) : span.start
+    // Filtering the result would not be enough: the cursor would show that other keys match.
+    const [readable, following] = this.#deps.access.readableParts(principal, { ...span, start })
+    if (readable === undefined) {
+      this.#deps.context.timers.soon(() => done({ ok: true, value: NO_KEYS }))
+      return
+    }
     const scan = {
-      start: from > this.#prefix ? toBytes(storedPrefix + from) : span.start,
-      end: span.end,
+      ...readable,
       reverse: false,
       keysOnly: true,
       entriesMax: Math.max(1, Math.min(count, SCAN_ENTRIES_MAX)),
@@ -149,7 +156,7 @@ export class KeyScan {
     this.#deps.context.call(operation, CALL_OPTIONS, (outcome) => {
       if (!outcome.ok) return done(outcome)
       assert(outcome.kind === 'scan', 'a scan ends with a page')
-      const { entries, next } = outcome.page
+      const { entries, next = following?.start } = outcome.page
       const keys = entries
         .map(({ key }) => redisKey(key))
         .filter((key) => this.#isSelected(key, storedPrefix))

@@ -1,3 +1,4 @@
+import type { AccessControl } from '../../auth/access-control.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import { decodeCommand } from '../../protocol/command.ts'
 import { groupName, SYSTEM_GROUP } from '../../protocol/ids.ts'
@@ -37,6 +38,7 @@ interface Write {
 }
 
 interface LeaderDeps extends WriteQueueDeps {
+  readonly access: Pick<AccessControl, 'checkPrincipal'>
   readonly databaseSizes: DatabaseSizes
   partitions(): number
 }
@@ -70,7 +72,11 @@ export class LeaderService {
       return { ...query, program: this.#restrict(query.program, request) }
     }
     const query = decodeOrReject(request.body, decode, responder)
-    if (query?.type === 'write') {
+    const refusal =
+      query?.type === 'size' &&
+      this.#deps.access.checkPrincipal(request.principal, [{ permission: 'monitor' }])
+    if (refusal) responder.respond(rejected(refusal.code, refusal.message))
+    else if (query?.type === 'write') {
       const { id, program } = query
       this.#partition(replica).writes.submit({ id, program, responder, waits: false, since: 0 })
     } else if (query !== undefined) this.#serveQuery(replica, query, responder)

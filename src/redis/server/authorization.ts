@@ -28,8 +28,8 @@ export function refusalText(
 }
 
 /** Throws a ReplyError if the client may not do this. */
-export function authorize({ caller }: Client, action: Action): void {
-  const refusal = caller.authorize(action)
+export function authorize(client: Client, action: Action): void {
+  const refusal = client.caller.authorize(action, client.requestId())
   if (refusal !== undefined) fail(refusalText(refusal))
 }
 
@@ -37,7 +37,7 @@ export function authorizeRequest(client: Client, request: Request): void {
   const { needsLogin, server, caller } = client
   if (!(needsLogin || server.access.isActive) || request.command.flags.includes('no_auth')) return
   if (needsLogin) {
-    caller.recordRefusal(actionOf(request), NO_TOKEN, '')
+    caller.recordRefusal(actionOf(request), NO_TOKEN, client.requestId())
     fail(refusalText(NO_TOKEN))
   }
   if (!client.isLoggedIn) server.access.onTokenlessUse(caller.origin)
@@ -62,9 +62,10 @@ export function audit(client: Client, request: Request, reply: Reply | undefined
   const needs = commandKeys(request.command, request.argv).map(
     (key): Need => ({ permission, key: server.executor.storedKey(request.database, key) })
   )
-  if (isRefused) caller.recordRefusal({ ...action, needs }, failure('forbidden', ''), '')
-  else if (reply === undefined) caller.record({ ...action, needs }, 'unknown')
-  else caller.record({ ...action, needs }, error === undefined ? 'ok' : 'error')
+  const id = client.requestId(request.number)
+  if (isRefused) caller.recordRefusal({ ...action, needs }, failure('forbidden', ''), id)
+  else if (reply === undefined) caller.record({ ...action, needs }, 'unknown_outcome', id)
+  else caller.record({ ...action, needs }, error === undefined ? 'ok' : 'error', id)
 }
 
 export function actionOf({ command, argv }: Request): Action {

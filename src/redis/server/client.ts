@@ -50,6 +50,8 @@ export interface Request {
   readonly command: Command
   readonly argv: Argv
   readonly database: number
+  /** The requests of a connection are numbered from 1. */
+  readonly number: number
 }
 
 /** The commands between `MULTI` and `EXEC`. */
@@ -87,6 +89,7 @@ export class Client {
   /** The number of replies to omit, as set by `CLIENT REPLY`. */
   mutedReplies = 0
   transaction: Transaction | undefined
+  requestCount = 0
   lastCommand = 'NULL'
   lastActiveAt: number
 
@@ -126,6 +129,11 @@ export class Client {
    */
   get isInSubscriberMode(): boolean {
     return !this.isResp3 && this.subscriptionCount > 0
+  }
+
+  /** Identifies a request in the audit log; by default the latest one. */
+  requestId(number = this.requestCount): string {
+    return this.server.access.audit === undefined ? '' : `${this.id}-${number}`
   }
 
   setCaller(caller: Caller | undefined): void {

@@ -17,7 +17,7 @@ export function checkRequest(client: Client, argv: Argv): Request {
     ? SCRIPT_FLUSH
     : (client.server.commands.get(name) ?? failUnknown(argv))
   if (!hasValidArity(command, argv)) failArity(name)
-  const request = { command, argv, database: client.database }
+  const request = { command, argv, database: client.database, number: ++client.requestCount }
   authorizeRequest(client, request)
   if (client.isInSubscriberMode && !SUBSCRIBER_COMMANDS.test(name)) {
     const allowed = '(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET'

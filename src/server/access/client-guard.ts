@@ -62,7 +62,7 @@ export class ClientGuard {
     // Routers retry these two kinds silently. They are answered so that the call behind them is
     // sent, and fails with the real reason.
     if (kind === 'map' || kind === 'basis') return { ...request, principal }
-    const action = actionOfRequest(request)
+    const action = caller.withKeys(actionOfRequest(request))
     if (request.epoch > access.epoch && caller.check(action.needs) !== undefined) {
       // The client has seen a newer cluster map, which may grant the permission.
       refuse(request, rejected('wrong_epoch', 'this node does not have the latest users yet'))
@@ -71,7 +71,8 @@ export class ClientGuard {
     const requestId =
       access.audit === undefined ? '' : request.trace || requestIdOf(peer, request.id)
     const refusal = caller.authorize(action, requestId)
-    this.hasUsedKeys ||= action.needs.some((need) => 'key' in need || 'span' in need)
+    this.hasUsedKeys ||=
+      action.redisBody !== undefined || action.needs.some((need) => 'key' in need || 'span' in need)
     if (refusal !== undefined) {
       refuse(request, rejected(refusal.code, refusal.message))
       return undefined

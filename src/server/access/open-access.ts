@@ -8,8 +8,11 @@ import { openLibp2p } from '../../transport/libp2p.ts'
 import { type CheckedOptions, InvalidOptions } from '../options.ts'
 import type { AccessDeps, ClientAddress } from '../ports.ts'
 
-/** Throws InvalidOptions if the audit log cannot be opened. */
-export function openAccess(options: CheckedOptions, privateKey: Uint8Array): AccessDeps {
+/** Rejects with InvalidOptions if the audit log cannot be opened. */
+export async function openAccess(
+  options: CheckedOptions,
+  privateKey: Uint8Array
+): Promise<AccessDeps> {
   const { clientListen: listen, clientAnnounce: announce, audit } = options
   const clientAddress: ClientAddress = {
     recoveryHash: sha256(recoverySecretOf(privateKey)),
@@ -23,7 +26,11 @@ export function openAccess(options: CheckedOptions, privateKey: Uint8Array): Acc
   return {
     clientAddress,
     adminToken: options.httpToken,
-    audit: audit && { ...audit, output: openOutput(audit.target) }
+    audit: audit && {
+      ...audit,
+      redisNeeds: (await import('../../redis/request-needs.ts')).redisNeeds,
+      output: openOutput(audit.target)
+    }
   }
 }
 

@@ -2,6 +2,7 @@ import { mkdtempSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
+import { waitForLeaders } from '../../../cluster/nodes.ts'
 import { changePolicy } from '../../../src/auth/administration.ts'
 import { formatToken } from '../../../src/auth/token.ts'
 import { connect } from '../../../src/client/connect.ts'
@@ -9,6 +10,7 @@ import { API } from '../../../src/http/api/table.ts'
 import type { Endpoint } from '../../../src/http/api/types.ts'
 import type { PolicyChange } from '../../../src/protocol/access/policy-change.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
+import { encodeQuery } from '../../../src/redis/evaluation/messages.ts'
 import { type RunningNode, startNode } from '../../../src/server/start-node.ts'
 import { IDENTITY_KEY, ownerRole, roleOf, tokenOf, USERS, userOf } from '../../unit/auth/users.ts'
 
@@ -91,6 +93,14 @@ test('reading a Redis key needs the permission for its stored key', async () => 
   await expect(kv.redis(0).get('other')).rejects.toMatchObject({ code: 'forbidden' })
   expect((await call('redis-reader', 'GET /v1/redis/0/own:1')).status).toBe(404)
   expect((await call('redis-reader', 'GET /v1/redis/0/other')).status).toBe(403)
+  const size = {
+    kind: 'evaluate',
+    group: 1,
+    body: encodeQuery({ type: 'size', database: 0 })
+  } as const
+  const options = { timeoutMs: timeout, principal: 'redis-reader' }
+  const outcome = await new Promise((resolve) => node.server.call(size, options, resolve))
+  expect(outcome).toMatchObject({ failure: { code: 'forbidden' } })
 })
 
 test('only the probes work without a token', async () => {
@@ -99,6 +109,7 @@ test('only the probes work without a token', async () => {
     const { status } = await call('', `${method} ${path.replace(/\{\w+\}/, 'x')}`)
     expect(status, path).toBe(/^\/(live|health|ready)z$/.test(path) ? 200 : 401)
   }
+  await waitForLeaders(`${node.http?.origin}`, 0)
   await expect(connect({ seeds: node.p2p, timeout })).rejects.toThrow(/requires a token/)
   await expect(connect({ seeds: node.p2p, token: token('ada'), timeout })).rejects.toThrow(
     /client address/

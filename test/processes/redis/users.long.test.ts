@@ -10,6 +10,7 @@ const sandbox = new NodeSandbox()
 const auditFile = join(sandbox.directory, 'audit.log')
 const environment: Record<string, string> = { KEYMESH_TIMEOUT: '30s' }
 let url: URL
+let http = ''
 let token = ''
 
 async function keymesh(line: string): Promise<string> {
@@ -22,7 +23,7 @@ beforeAll(async () => {
   const clientAddress = `127.0.0.1:${await freePorts(1)}`
   const args = `--bootstrap --partitions 2 --redis 0 --client-listen ${clientAddress}`.split(' ')
   const node = sandbox.start('node', [...args, '--audit', auditFile, '--audit-writes'])
-  await node.ready(READY_MS_MAX)
+  http = await node.ready(READY_MS_MAX)
   url = new URL(await node.listening('redis'))
   environment.KEYMESH_SEED = await node.listening()
   await keymesh('role add admin --admin')
@@ -71,6 +72,52 @@ test('a user sees neither the keys nor the connections of others', async () => {
   using client = new RawClient(url)
   client.send(`auth ${token}; client list; keys *; scan 0; pubsub channels; info all; ping`)
   await client.expect(/^(?!.*(other|connected_clients|db0)).*user=ada.*redis_version.*PONG$/s)
+})
+
+test('a cursor does not show whether keys of others match a pattern', async () => {
+  await keymesh('role add two --read {redis:0}s:b --read {redis:0}s:d')
+  const own = await keymesh('user add two --role two')
+  using client = new RawClient(url)
+  const keys = ['a1', 'a2', 'b', 'c1', 'c2', 'd', 'e'].map((key) => `s:${key} 1`).join(' ')
+  await client
+    .send(`auth ${environment.KEYMESH_TOKEN}; mset ${keys}; auth ${own}`)
+    .expect('+OK +OK +OK')
+  for (const prefix of ['s:a', 's:c', 'absent']) {
+    await client.send(`scan 0 match ${prefix}* count 1`).expect('*2 $1 0 *0')
+  }
+  await client.send('scan 0 count 3; dbsize').expect('*2 $1 0 *2 $3 s:b $3 s:d :2')
+})
+
+test('each refusal has an audit line, with its keys and a request id', async () => {
+  const own = await keymesh('user add eve --role app')
+  const file = join(sandbox.directory, 'backup')
+  await keymesh(`backup ${file} --prefix b/`)
+  for (const line of ['status', 'redis get other', 'redis database 0', `restore ${file}`]) {
+    const run = await runCommand(line.split(' '), {
+      environment: { ...environment, KEYMESH_TOKEN: own }
+    })
+    expect(run.stderr).toContain('user eve lacks')
+  }
+  await fetch(`${http}/v1/redis/0/other`, { headers: { authorization: `Bearer ${own}` } })
+  using client = new RawClient(url)
+  await client.send(`auth ${own}; get other`).expect(/NOPERM/)
+  const refusals = () => {
+    const lines = readFileSync(auditFile, 'utf8').match(/.*"refusal","user":"eve".*/g) ?? []
+    const events = lines.map((line) => JSON.parse(line)).filter(({ requestId }) => requestId !== '')
+    return [
+      ...new Set(events.map(({ via, call, keys }) => `${via}: ${call} ${JSON.stringify(keys)}`))
+    ]
+  }
+  await expect
+    .poll(refusals)
+    .toEqual([
+      'client: status []',
+      'client: redis read ["{redis:0}other"]',
+      'client: redis read []',
+      'client: restore [{"prefix":"b/"}]',
+      'http: redis read ["{redis:0}other"]',
+      'redis: GET ["{redis:0}other"]'
+    ])
 })
 
 test('writes and refusals are audited without values or tokens', async () => {

@@ -4,7 +4,7 @@ import { ADMIN_PERMISSIONS, describeNeed, Permissions } from '../../../src/auth/
 import { actionOfCall } from '../../../src/auth/rules.ts'
 import { compareBytes, utf8 } from '../../../src/protocol/bytes.ts'
 import type { Operation } from '../../../src/protocol/command.ts'
-import { keyAfter, spanOfPrefix } from '../../../src/protocol/scan.ts'
+import { type KeySpan, keyAfter, spanOfPrefix } from '../../../src/protocol/scan.ts'
 import { isWithin } from '../../../src/protocol/watch.ts'
 import { roleOf } from './users.ts'
 
@@ -28,6 +28,9 @@ test('a key needs one of the prefixes, and a range needs that for each of its ke
       const span = { start, end }
       const isCovered = KEYS.filter((key) => isWithin(key, span)).every(hasPrefix)
       expect(permissions.allows({ permission: 'read', span })).toBe(isCovered)
+      const keysIn = (part: KeySpan) => KEYS.filter((key) => isWithin(key, part))
+      const readable = permissions.readableParts(span).flatMap(keysIn)
+      expect(readable.map(String).sort()).toEqual(keysIn(span).filter(hasPrefix).map(String).sort())
       expect(permissions.allows({ permission: 'read', key: start })).toBe(hasPrefix(start))
       expect(permissions.allows({ permission: 'write', key: start })).toBe(false)
     }),

@@ -55,7 +55,7 @@ async function logIn(client: Client, token: string): Promise<Reply> {
   // A node without tokens admits everyone, also a program that still has the password of Redis.
   if (!hasToken && access.policy.users.length === 0) return OK
   const result = await new Promise<LoginResult>((resolve) =>
-    access.login(token, client.caller.origin, resolve)
+    access.login(token, { ...client.caller.origin, requestId: client.requestId() }, resolve)
   )
   if (!result.ok) fail(refusalText(result.failure, 'WRONGPASS'))
   client.setCaller(result.caller)

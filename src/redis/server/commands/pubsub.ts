@@ -65,14 +65,16 @@ function subscribe(client: Client, kind: SubscriptionKind, argv: Argv): undefine
   const command = commandName(argv)
   const action = readAction(command, kind, names)
   authorize(client, action)
-  caller.record(action, 'ok')
+  caller.record(action, 'ok', client.requestId())
   for (const name of names) {
     // Sending the confirmations may have closed the connection of a slow reader.
     if (!server.clients.has(client.id)) return
     if (!client.subscriptions[kind].has(name)) {
       const remove = server.subscriptions.add(kind, name, link)
-      const stopWatching = caller.onRevoked(readAction(command, kind, [name]), () =>
-        link.disconnect('revoked')
+      const stopWatching = caller.onRevoked(
+        readAction(command, kind, [name]),
+        () => link.disconnect('revoked'),
+        client.requestId()
       )
       client.subscriptions[kind].set(name, () => {
         remove()

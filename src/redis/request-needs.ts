@@ -1,0 +1,33 @@
+import type { Need } from '../auth/permissions.ts'
+import { toBytes } from './engine/byte-string.ts'
+import { commandKeys } from './engine/command.ts'
+import { DATA_COMMANDS } from './engine/command-table.ts'
+import { decodeProgram, decodeQuery, type Program } from './evaluation/messages.ts'
+import { KeyLayout } from './key-layout.ts'
+
+/**
+ * The permissions that a request of RemoteRedis needs. The leader checks them too, but only the
+ * node that knows the caller can write the audit line. Throws Malformed.
+ */
+export function redisNeeds(body: Uint8Array, isWrite: boolean): readonly Need[] {
+  if (isWrite) return programNeeds(decodeProgram(body))
+  const query = decodeQuery(body)
+  if (query.type === 'read') return programNeeds(query.program)
+  return [{ permission: query.type === 'size' ? 'monitor' : 'node' }]
+}
+
+function programNeeds({ settings, runs }: Program): readonly Need[] {
+  // Stored keys do not depend on the number of partitions.
+  const layout = new KeyLayout(settings.placements, 1)
+  return runs.flat().flatMap(({ database, commands }) =>
+    commands.flatMap((argv): Need[] => {
+      const command = DATA_COMMANDS.get(argv[0]?.toLowerCase() ?? '')
+      if (command === undefined) return [{ permission: 'node' }]
+      const permission = command.flags.includes('readonly') ? 'read' : 'write'
+      return commandKeys(command, argv).map((key) => ({
+        permission,
+        key: toBytes(layout.storedKey(database, key))
+      }))
+    })
+  )
+}
