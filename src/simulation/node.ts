@@ -65,6 +65,8 @@ export class SimulatedNode {
   http = ''
   /** Supplies the client address and the audit log each time the node starts. */
   access: ((process: Process) => AccessDeps) | undefined
+  /** The error of the wall clock at each start at which the node did not know the cluster time. */
+  readonly initialClockErrors: number[] = []
   readonly #sim: Simulator
   readonly #network: SimulatedNetwork
   readonly #options: SimulatedNodeOptions
@@ -256,6 +258,8 @@ export class SimulatedNode {
       onRemoved: (reason) => this.#server?.stop(() => fatal(reason)),
       fatal
     })
+    // The released server has no cluster clock.
+    if (this.#server.time?.isKnown === false) this.initialClockErrors.push(this.#wallShiftMs)
     this.#server.start()
   }
 

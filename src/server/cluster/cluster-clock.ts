@@ -4,7 +4,7 @@ import type { NodeId } from '../../protocol/ids.ts'
 import type { TrustedClock } from '../../replication/group-clock.ts'
 
 /** A node whose time is further than this from the median is not made a leader. */
-const SKEW_MS_MAX = 5_000
+export const SKEW_MS_MAX = 5_000
 /**
  * If the wall clock shifts by more than this relative to the monotonic clock, the shift counts as a
  * clock jump.
@@ -190,6 +190,7 @@ export class ClusterClock implements TrustedClock {
     this.#sort()
     this.now()
     const median = this.#agreedTime()
+    if (median !== undefined && this.#isBehindKnownTime(median)) this.#adopt(median)
     const isSkewed = median !== undefined && !this.isReliable
     this.#skewedTicks = isSkewed ? this.#skewedTicks + 1 : 0
     const hasPeers = this.#others.plausible.length > 0
@@ -197,6 +198,18 @@ export class ClusterClock implements TrustedClock {
     if (this.isReliable && hasPeers) this.#isGuess = false
     if (!isSkewed || this.#skewedTicks < CORRECTION_DELAY_TICKS) return
     probe('server: adopts the median cluster time')
+    this.#adopt(median)
+  }
+
+  /**
+   * A node that has only its wall clock would otherwise keep a lag of up to SKEW_MS_MAX for good. A
+   * lead that small is not corrected, because a delayed status message looks the same.
+   */
+  #isBehindKnownTime(median: number): boolean {
+    return !this.#isKnown && this.#others.known.length > 0 && median - this.#offset > CLOCK_STEP_MS
+  }
+
+  #adopt(median: number): void {
     this.#correctionMs += median - this.#offset
     this.#offset = median
     this.#isGuess = false

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
-import { checkExpiry, type TtlKey, type TtlRead } from './expiry.ts'
+import { checkExpiry, type TtlKey, type TtlRead, toleratedSkew } from './expiry.ts'
 
 // In the handwritten histories, session a puts one key between times 0 and 10 with a TTL of 100 ms.
 // Each line is a read: `SESSION CALLED-RETURNED here|gone [session]`.
@@ -83,6 +83,15 @@ function correct(random: Random): { ttlKeys: TtlKey[]; reads: TtlRead[] } {
   }
   return { ttlKeys, reads }
 }
+
+test('tolerates the skew with which nodes started, and no more', () => {
+  expect([[], [7, 7], [0, -3_451, 3_600_000], [0, 5_001]].map(toleratedSkew)).toEqual([
+    0, 0, 3_451, 0
+  ])
+  const count = (line: string): number => checkExpiry([TTL_KEY], [parse(line)], true, 50).length
+  const reads = ['b 40-49 gone', 'b 40-50 gone', 'b 162-170 here', 'b 163-170 here']
+  expect(reads.map(count)).toEqual([1, 0, 0, 1])
+})
 
 test('accepts generated correct histories', () => {
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {

@@ -1,3 +1,5 @@
+import { SKEW_MS_MAX } from '../../../src/server/cluster/cluster-clock.ts'
+
 /** A key written by exactly one acknowledged put with a TTL. Times are in ms, from one clock. */
 export interface TtlKey {
   readonly key: string
@@ -22,12 +24,13 @@ const LAG_MS_MAX = 2
 
 /**
  * Reports keys that reappear after they expired, in strong reads or within a session. With
- * `hasAccurateClocks`, also reports keys that expire too early or too late.
+ * `hasAccurateClocks`, also reports keys that expire more than `skewMs` too early or too late.
  */
 export function checkExpiry(
   ttlKeys: readonly TtlKey[],
   reads: readonly TtlRead[],
-  hasAccurateClocks: boolean
+  hasAccurateClocks: boolean,
+  skewMs = 0
 ): string[] {
   const byKey = new Map<string, TtlRead[]>()
   for (const read of reads) {
@@ -36,28 +39,38 @@ export function checkExpiry(
     else known.push(read)
   }
   return ttlKeys.flatMap((ttlKey) =>
-    checkKey(ttlKey, byKey.get(ttlKey.key) ?? [], hasAccurateClocks)
+    checkKey(
+      ttlKey,
+      byKey.get(ttlKey.key) ?? [],
+      hasAccurateClocks ? skewMs : Number.POSITIVE_INFINITY
+    )
   )
 }
 
-function checkKey(ttlKey: TtlKey, reads: readonly TtlRead[], hasAccurateClocks: boolean): string[] {
+/**
+ * Returns how far the cluster times of two nodes may differ if they began with these errors of
+ * their wall clocks. The nodes correct a difference above SKEW_MS_MAX, and tolerate a smaller one.
+ */
+export function toleratedSkew(clockErrors: readonly number[]): number {
+  const differences = clockErrors.flatMap((a) => clockErrors.map((b) => a - b))
+  return Math.max(0, ...differences.filter((ms) => ms <= SKEW_MS_MAX))
+}
+
+function checkKey(ttlKey: TtlKey, reads: readonly TtlRead[], skewMs: number): string[] {
   const strong = reads.filter(({ consistency }) => consistency === 'strong')
   const violations = findReappearances(ttlKey, strong, ttlKey.returned)
   for (const session of new Set(reads.map((read) => read.session))) {
     const own = reads.filter((read) => read.session === session)
     // A session read may see an early expiry on a fast clock. Strong reads are not bound by it.
-    const bound = hasAccurateClocks
-      ? own
-      : own.filter(({ consistency }) => consistency === 'session')
+    const bound = skewMs === 0 ? own : own.filter(({ consistency }) => consistency === 'session')
     violations.push(...findReappearances(ttlKey, own, knownSince(ttlKey, own, session), bound))
   }
-  if (!hasAccurateClocks) return violations
   const { key, called, returned, ttlMs } = ttlKey
   for (const read of strong) {
-    if (!read.isPresent && read.called > returned && read.returned < called + ttlMs) {
+    if (!read.isPresent && read.called > returned && read.returned < called + ttlMs - skewMs) {
       violations.push(`${key}, put at ${called} for ${ttlMs} ms, is gone at ${read.returned}`)
     }
-    if (read.isPresent && read.called > returned + ttlMs + LAG_MS_MAX) {
+    if (read.isPresent && read.called > returned + ttlMs + skewMs + LAG_MS_MAX) {
       violations.push(`${key}, put by ${returned} for ${ttlMs} ms, is there at ${read.called}`)
     }
   }

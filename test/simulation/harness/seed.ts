@@ -8,6 +8,7 @@ import { Swarm } from '../../../src/simulation/faults/swarm.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
+import { toleratedSkew } from '../checkers/expiry.ts'
 import {
   checkFollowerReads,
   type ReadGuarantee,
@@ -321,7 +322,8 @@ class SeedScenario {
     const hasNoDrift = this.#cluster.nodes.every(({ clockRate }) => clockRate === 1)
     // A cluster with nodes of the old version uses wall clocks.
     const usesElapsedTime = !(hasClockJumps && this.#swarm.upgrades.isMixed)
-    this.#expiring?.check(hasNoDrift && usesElapsedTime)
+    const skewMs = toleratedSkew(this.#cluster.nodes.flatMap((node) => node.initialClockErrors))
+    this.#expiring?.check(hasNoDrift && usesElapsedTime, skewMs)
   }
 
   #work(caller: Caller): void {

@@ -52,9 +52,9 @@ export class TtlWorkload implements Workload {
     for (const { key } of this.#keys.slice(-WATCHED_MAX)) this.#get(first, key, 'strong')
   }
 
-  /** Call with nothing in flight. See checkExpiry for `isTimeRight`. */
-  check(isTimeRight: boolean): void {
-    const [violation] = checkExpiry(this.#keys, this.#reads, isTimeRight)
+  /** Call with nothing in flight. See checkExpiry for the arguments. */
+  check(hasAccurateClocks: boolean, skewMs: number): void {
+    const [violation] = checkExpiry(this.#keys, this.#reads, hasAccurateClocks, skewMs)
     if (violation !== undefined) throw new Violation(`TTL workload: ${violation}`)
   }
 

@@ -211,6 +211,20 @@ function newNode(shift: number): { clock: ClusterClock; report: (...peers: Peer[
 }
 type Peer = readonly [ahead: number, isKnown: boolean]
 
+test('a new node whose clock is a few seconds slow takes the time of a node that knows it', () => {
+  const { clock, report } = newNode(-3_451)
+  report([0, true])
+  clock.tick()
+  expect([clock.now(), clock.isKnown]).toEqual([START, true])
+})
+
+test('a new node does not set its time back for a delayed status message', () => {
+  const { clock, report } = newNode(0)
+  report([-3_451, true])
+  clock.tick()
+  expect([clock.now(), clock.isKnown]).toEqual([START, true])
+})
+
 test('new nodes cannot outvote a node that knows the cluster time', () => {
   const { clock, report } = newNode(HOUR_MS)
   report([HOUR_MS, false])
