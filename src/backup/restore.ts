@@ -17,7 +17,8 @@ import { transientSlab } from '../protocol/slab.ts'
 import type { CallOutcome } from '../routing/types.ts'
 import type { BackupContext } from './cut.ts'
 import type { BackupHeader } from './file-format.ts'
-import { type Batches, mergeByKey } from './merge.ts'
+import { type Batches, mapBatches, mergeByKey } from './merge.ts'
+import { isRedisSettings } from './redis-placements.ts'
 import { batchesOf, deletionsOf } from './scan-batches.ts'
 
 export interface RestoreTarget {
@@ -87,7 +88,8 @@ export class Restorer {
     const span = spanOfPrefix(prefix)
     const query = { groups: this.#groups, span, ...order, consistency: 'strong' } as const
     const keys = batchesOf(new ScanStream(this.#context, query, { timeoutMs }), signal)
-    return mergeByKey(records, deletionsOf(keys))
+    const others = mapBatches(keys, (batch) => batch.filter(({ key }) => !isRedisSettings(key)))
+    return mergeByKey(records, deletionsOf(others))
   }
 
   /** Raises the counters of all partitions. Must precede `write`. */
@@ -110,6 +112,7 @@ export class Restorer {
     for await (const batch of records) {
       signal?.throwIfAborted()
       for (const record of batch) {
+        if (isRedisSettings(record.key)) continue
         buffers[partitionOf(record.key, partitions)]?.records.push(this.#prepare(record))
         bytes += recordSize(record)
       }

@@ -34,8 +34,13 @@ type Caller = Pick<RequestRouter, 'call'>
 
 export const DEFAULT_SETTINGS: Settings = { placements: NO_PLACEMENTS, events: '' }
 const SETTINGS_NAME = `${homePrefix(CATALOG_DATABASE)}settings`
-const SETTINGS_KEY = toBytes(SETTINGS_NAME)
+export const SETTINGS_KEY = toBytes(SETTINGS_NAME)
 const OVERWRITTEN = failure('internal', `the key ${SETTINGS_NAME} does not hold Redis settings`)
+
+export function parseSettings(text: string): Settings | undefined {
+  const placements = text.slice(0, DATABASES)
+  return arePlacements(placements) ? { placements, events: text.slice(DATABASES) } : undefined
+}
 
 export function readSettings(
   caller: Caller,
@@ -47,8 +52,8 @@ export function readSettings(
     assert(outcome.kind === 'get', 'a get has the outcome of a get')
     const { record, applied } = outcome
     const text = record === undefined ? NO_PLACEMENTS : toByteString(record.value)
-    const settings = { placements: text.slice(0, DATABASES), events: text.slice(DATABASES) }
-    if (!arePlacements(settings.placements)) return done({ ok: false, failure: OVERWRITTEN })
+    const settings = parseSettings(text)
+    if (settings === undefined) return done({ ok: false, failure: OVERWRITTEN })
     done({ ok: true, settings, revision: record?.revision ?? 0, applied })
   })
 }

@@ -7,6 +7,7 @@ import { isDenial, KeyMeshError } from '../../protocol/errors.ts'
 import type { NodeId } from '../../protocol/ids.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 import { InvalidOptions } from '../../server/options.ts'
+import type { ConnectionSettings } from '../client-settings.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage } from '../output.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
@@ -36,31 +37,40 @@ export function applyChange(
   { connection, signal }: Invocation,
   changeOf: (policy: Policy) => PolicyChange
 ): Promise<Policy> {
-  const { timeoutMs, isQuiet } = connection
+  const { timeoutMs } = connection
   return withRouter(connection, signal, async (router) => {
-    let map = await fetchFullMap(router, timeoutMs)
+    const map = await fetchFullMap(router, timeoutMs)
     const change = changeOf(policyOf(map))
     signal.throwIfAborted()
     await changePolicy(router, change, timeoutMs)
-    const deadline = performance.now() + SPREAD_MS_MAX
-    try {
-      for (;;) {
-        map = await fetchFullMap(router, timeoutMs)
-        const { behind, silent } = await nodesWithout(router, map)
-        if (behind.length === 0 || performance.now() > deadline) {
-          if (!isQuiet) for (const node of [...behind, ...silent]) printMessage(notConfirmed(node))
-          break
-        }
-        await delay(POLL_MS)
-      }
-    } catch (error) {
-      // The change is committed, so the command must succeed: its output may be a new token.
-      if (!(error instanceof KeyMeshError)) throw error
-      if (!isQuiet && !isDenial(error))
-        printMessage(`the change is stored, but not confirmed by the nodes: ${error.message}`)
-    }
-    return currentPolicyOf(map)
+    return currentPolicyOf((await awaitEnforcement(router, connection)) ?? map)
   })
+}
+
+/** Waits until the nodes enforce the latest policy. Returns its map, unless that cannot be read. */
+export async function awaitEnforcement(
+  router: RequestRouter,
+  { timeoutMs, isQuiet }: ConnectionSettings
+): Promise<ClusterMap | undefined> {
+  let map: ClusterMap | undefined
+  const deadline = performance.now() + SPREAD_MS_MAX
+  try {
+    for (;;) {
+      map = await fetchFullMap(router, timeoutMs)
+      const { behind, silent } = await nodesWithout(router, map)
+      if (behind.length === 0 || performance.now() > deadline) {
+        if (!isQuiet) for (const node of [...behind, ...silent]) printMessage(notConfirmed(node))
+        break
+      }
+      await delay(POLL_MS)
+    }
+  } catch (error) {
+    // The change is committed, so the command must succeed: its output may be a new token.
+    if (!(error instanceof KeyMeshError)) throw error
+    if (!isQuiet && !isDenial(error))
+      printMessage(`the change is stored, but not confirmed by the nodes: ${error.message}`)
+  }
+  return map
 }
 
 /** Leaves out the client addresses of nodes that were removed, or lost before a recovery. */

@@ -33,7 +33,7 @@ export async function withOutput<T>(path: string, work: (write: Write) => Promis
     throw new InvalidOptions(message, { cause })
   }
   const status = existsSync(path) ? statSync(path) : undefined
-  if (status?.isDirectory()) refuse('it is a directory; name a file, or add --every')
+  if (status?.isDirectory()) refuse('it is a directory; name a file in it')
   if (status?.isFile() === false) {
     await using device = await open(path, 'w').catch(refuse)
     return await work((bytes) => withDiskFault(action, () => device.writeFile(bytes)))

@@ -1,20 +1,26 @@
 import process from 'node:process'
 import { createInterface } from 'node:readline'
-import { importUsers } from '../../auth/administration.ts'
+import { fetchFullMap, importUsers } from '../../auth/administration.ts'
 import { readChain } from '../../backup/file-reader.ts'
 import { type Batches, mapBatches } from '../../backup/merge.ts'
+import { RedisPlacements } from '../../backup/redis-placements.ts'
 import { Restorer } from '../../backup/restore.ts'
 import { quoteKey, type Selection, select, selectionOf } from '../../backup/selection.ts'
+import { policyOf } from '../../protocol/access/policy.ts'
 import type { BackupRecord } from '../../protocol/backup/records.ts'
 import { equalBytes } from '../../protocol/bytes.ts'
-import { type Code, errorOf, failure, KeyMeshError } from '../../protocol/errors.ts'
+import { errorOf, failure } from '../../protocol/errors.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
 import { InvalidOptions } from '../../server/options.ts'
+import { awaitEnforcement } from '../access/changes.ts'
+import type { ConnectionSettings } from '../client-settings.ts'
 import { withRouter } from '../connection.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { escapeControls } from '../table.ts'
+import { incomplete } from './incomplete.ts'
 import { type Chain, InputFiles, readersOf, requireComplete } from './input-files.ts'
 import { STANDARD_STREAM } from './output-file.ts'
 import { readPrefix, targetOf } from './target.ts'
@@ -32,7 +38,6 @@ interface Totals {
   users: Uint8Array | undefined
 }
 
-const INCOMPLETE = 'the restore is incomplete; run it again to finish it'
 const DECLINED: CommandResult = {
   json: () => ({ restored: 0, expired: 0, deleted: 0, users: false }),
   plain: () => 'nothing was changed',
@@ -51,8 +56,12 @@ export async function restore(invocation: Invocation): Promise<CommandResult> {
     const target = { ...targetOf(router, invocation), prefix: selection.to }
     const restorer = new Restorer(router, target)
     const job = { ...invocation, chain, selection, restorer }
+    const placements = new RedisPlacements()
     const planned = await readRecords(job, 'checking', async (records) => {
-      for await (const _ of records) signal.throwIfAborted()
+      for await (const batch of records) {
+        signal.throwIfAborted()
+        for (const record of batch) if (record.type === 'put') placements.add(record)
+      }
     })
     const users = usersToRestore(job, planned)
     if (prefix?.length && planned.restored + planned.expired + planned.deleted === 0) {
@@ -60,13 +69,15 @@ export async function restore(invocation: Invocation): Promise<CommandResult> {
       throw errorOf(failure('not_found', message))
     }
     if (planned.deleted > 0 && !(await confirmDeletion(job, planned.deleted))) return DECLINED
+    for (const warning of await placements.apply(router, target.timeoutMs)) printMessage(warning)
     await restorer.begin(header)
     try {
       const totals = await readRecords(job, 'restoring', (records) => restorer.write(records))
-      if (users !== undefined) await importUsers(router, users, target.timeoutMs)
+      if (users !== undefined)
+        await restoreUsers(router, users, { ...connection, timeoutMs: target.timeoutMs })
       return resultOf({ ...totals, users }, new Date(header.time).toISOString())
     } catch (error) {
-      throw incomplete(error, signal)
+      throw incomplete('restore', error, signal)
     }
   })
 }
@@ -153,12 +164,17 @@ async function confirmDeletion(job: Job, count: number): Promise<boolean> {
   return /^y(es)?$/i.test(answer.trim())
 }
 
-/** Some keys may have been written, so the outcome is unknown whatever the last request did. */
-function incomplete(cause: unknown, signal: AbortSignal): unknown {
-  if (signal.aborted) return errorOf(failure('unknown_outcome', INCOMPLETE, 'unknown'), { cause })
-  if (!(cause instanceof KeyMeshError)) return cause
-  const message = `${INCOMPLETE}. The cause: ${cause.message}`
-  return errorOf(failure(cause.code as Code, message, 'unknown'), { cause })
+async function restoreUsers(
+  router: RequestRouter,
+  users: Uint8Array,
+  connection: ConnectionSettings
+): Promise<void> {
+  // The policy is read first, because the backup may replace the token of this very client.
+  const before = await fetchFullMap(router, connection.timeoutMs)
+  await importUsers(router, users, connection.timeoutMs)
+  await awaitEnforcement(router, connection)
+  if (policyOf(before).isEnabled || connection.isQuiet) return
+  printMessage('this cluster still serves callers without a token; run "keymesh auth enable"')
 }
 
 function resultOf({ restored, expired, deleted, users }: Totals, time: string): CommandResult {

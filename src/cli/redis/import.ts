@@ -1,14 +1,12 @@
 import process from 'node:process'
 import { errorOf, failure } from '../../protocol/errors.ts'
 import { toByteString, toBytes } from '../../redis/engine/byte-string.ts'
-import type { Argv } from '../../redis/engine/command.ts'
-import { type ByteString, type Reply, ReplyError } from '../../redis/engine/reply.ts'
+import { type ByteString, ReplyError } from '../../redis/engine/reply.ts'
 import { DATABASES } from '../../redis/engine/rows.ts'
-import type { Fallible } from '../../redis/executor/partition-client.ts'
 import type { RedisKey } from '../../redis/key-layout.ts'
 import { RemoteRedis } from '../../redis/remote-call.ts'
-import { failureOf } from '../../redis/value-reader.ts'
 import { InvalidOptions } from '../../server/options.ts'
+import { incomplete } from '../backup/incomplete.ts'
 import { withRouter } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
 import { printMessage } from '../output.ts'
@@ -17,12 +15,10 @@ import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatCell } from '../table.ts'
 import { SourceConnection } from './source-connection.ts'
 import { parseSourceUrl } from './source-url.ts'
-import { scanPages, type Write, writesOf } from './source-values.ts'
+import { scanPages, writesOf } from './source-values.ts'
+import { writeValue } from './value-writer.ts'
 
 const KEYS_IN_FLIGHT_MAX = 64
-const BATCH_COMMANDS_MAX = 512
-const BATCH_BYTES_MAX = 512 * 1024
-const COMMAND_BYTES_MAX = 8_000_000
 
 /** What an import leaves behind, by the line of INFO that shows it. */
 const WARNINGS: readonly (readonly [RegExp, string])[] = [
@@ -127,6 +123,7 @@ class Importer {
   }
 
   async #copyOrReport({ database, key }: RedisKey): Promise<void> {
+    const { connection, signal } = this.#invocation
     try {
       const [type, ttl] = await Promise.all([
         this.#source.call('type', key),
@@ -134,53 +131,16 @@ class Importer {
       ])
       if (type === 'none' || ttl === '-2') return
       const target = { database, key: this.#toPrefix + key.slice(this.#prefix.length) }
-      await this.#copy(writesOf(this.#source, key, type), target, Number(ttl))
+      const ttlMs = ttl === '-1' ? undefined : Number(ttl)
+      const destination = { remote: this.#target, timeoutMs: connection.timeoutMs }
+      await writeValue(destination, { target, writes: writesOf(this.#source, key, type), ttlMs })
       this.#keys++
     } catch (error) {
-      if (!(error instanceof ReplyError)) throw error
+      if (!(error instanceof ReplyError))
+        throw this.#target ? incomplete('import', error, signal) : error
       this.#failed++
       const name = `${formatCell(toBytes(key))} of database ${database}`
       printMessage(`cannot import the key ${name}: ${error.message}`)
     }
-  }
-
-  async #copy(writes: AsyncIterable<Write>, target: RedisKey, ttlMs: number): Promise<void> {
-    const { key } = target
-    const expiresAt = performance.now() + ttlMs
-    const commands: Argv[] = [['del', key]]
-    let bytes = 0
-    const flush = (): Promise<void> => {
-      // Every batch sets the expiry time, because the key can expire between two batches.
-      if (ttlMs >= 0) commands.push(['pexpire', key, `${Math.ceil(expiresAt - performance.now())}`])
-      bytes = 0
-      return this.#write(target, commands.splice(0))
-    }
-    for await (const [name, ...args] of writes) {
-      const size = args.reduce((sum, { length }) => sum + length, key.length)
-      if (size > COMMAND_BYTES_MAX) {
-        throw new ReplyError(`an element has ${size} bytes; the maximum is ${COMMAND_BYTES_MAX}`)
-      }
-      const isFull = commands.length >= BATCH_COMMANDS_MAX || bytes + size > BATCH_BYTES_MAX
-      if (isFull && bytes > 0) await flush()
-      commands.push([...name.split(' '), key, ...args])
-      bytes += size
-    }
-    await flush()
-  }
-
-  async #write(key: RedisKey, commands: readonly Argv[]): Promise<void> {
-    const target = this.#target
-    if (target === undefined) return
-    const options = { timeoutMs: this.#invocation.connection.timeoutMs, queues: true }
-    const replies = await new Promise<Fallible<readonly Reply[]>>((resolve) =>
-      target.call({ ...key, commands, isWrite: true }, options, resolve)
-    )
-    const failed = replies.ok ? replies.value.map(failureOf).find(Boolean) : replies.failure
-    if (failed === undefined) return
-    if (failed.code === 'invalid_argument') throw new ReplyError(failed.message)
-    throw errorOf({
-      ...failed,
-      message: `the import is incomplete, and safe to run again: ${failed.message}`
-    })
   }
 }

@@ -28,7 +28,7 @@ import. Unlike a backup, an export is not a snapshot.`,
 const importCommand: CliCommand = {
   kind: 'client',
   name: 'import',
-  args: [['[FILE]', 'JSON lines, or CSV with a header row (default: standard input)']],
+  args: [['[FILE]', 'JSON lines, a JSON array, or CSV with a header (default: standard input)']],
   summary: 'read keys from JSON lines, CSV or Redis',
   description: `Checks every line, then writes the keys over those in the cluster. If a line is
 invalid, nothing is written. An interrupted import can be run again. With --from
@@ -39,6 +39,7 @@ redis://HOST:PORT, copies the keys of a Redis server with their types and TTLs.`
     anyText('prefix', 'P', 'import only keys that begin with P'),
     anyText('toPrefix', 'Q', 'put Q before each key, in place of P'),
     format('input format (default: detected from the content)'),
+    setting('encoding', 'NAME', 'character encoding, such as windows-1252 (default UTF-8)'),
     flag('dryRun', 'check the input without connecting to the cluster')
   ]),
   examples: ['keymesh import --dry-run users.jsonl', 'keymesh import --to-prefix copy/ users.csv'],

@@ -1,9 +1,14 @@
 import { batchesOf } from '../../backup/scan-batches.ts'
-import { groupsOf, resolveRange } from '../../client/arguments.ts'
+import { groupsOf, keyPart, resolveRange } from '../../client/arguments.ts'
 import { backendOf } from '../../client/keymesh.ts'
+import { RedisReader } from '../../client/redis.ts'
+import { redisJson } from '../../http/json-bytes.ts'
+import type { CallContext } from '../../operations/call-context.ts'
 import { ScanStream } from '../../operations/scan.ts'
 import { assert } from '../../platform/assert.ts'
 import type { ScanEntry } from '../../protocol/scan.ts'
+import { toByteString, toBytes } from '../../redis/engine/byte-string.ts'
+import { redisKeyOf } from '../../redis/key-layout.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { STANDARD_STREAM, withOutput } from '../backup/output-file.ts'
@@ -13,8 +18,11 @@ import { writeStdout } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { formatBytes } from '../table.ts'
-import { FORMATS, type FormatName } from './formats.ts'
-import { fieldsOf } from './record.ts'
+import { CSV } from './csv.ts'
+import { JSON_LINES } from './json.ts'
+import { type Fields, fieldsOf } from './record.ts'
+
+const COLLECTIONS_IN_FLIGHT_MAX = 16
 
 export async function exportKeys(invocation: Invocation): Promise<CommandResult | StreamedResult> {
   const {
@@ -48,33 +56,83 @@ async function* exportChunks(
   progress: Progress
 ): AsyncIterable<Uint8Array> {
   const byExtension = /\.csv$/i.test(file) ? 'csv' : 'jsonl'
-  const format = FORMATS[(values.get('format') as FormatName | undefined) ?? byExtension]
+  const format = (values.get('format') ?? byExtension) === 'csv' ? CSV : JSON_LINES
   const prefix = parseKeyPart('--prefix', String(values.get('prefix') ?? ''), false)
   const range = resolveRange(NO_PREFIX, { prefix })
   assert(router.view !== undefined, 'the connected client has no cluster view')
   const groups = groupsOf(range, router.view.map.settings.partitions)
   const all = { reverse: false, keysOnly: false, limit: undefined, consistency: 'strong' } as const
+  const { context } = backendOf(router)
   const stream = new ScanStream(
-    backendOf(router).context,
+    context,
     { ...all, span: range.span, groups },
     { timeoutMs: connection.timeoutMs }
   )
   yield Buffer.from(format.header)
+  const readRedis = (entry: ScanEntry) => redisRows(entry, context, { connection, signal })
   for await (const entries of batchesOf(stream, signal)) {
-    const now = Date.now()
-    const chunk = Buffer.from(
-      entries.map((entry) => format.write(fieldsOf(checkPlain(entry), now))).join('')
-    )
-    progress.keys += entries.length
-    progress.bytes += chunk.length
-    yield chunk
+    for await (const rows of rowsOf(entries, readRedis)) {
+      const chunk = Buffer.from(rows.map(format.write).join(''))
+      progress.keys += rows.filter(({ append }) => append === undefined).length
+      progress.bytes += chunk.length
+      yield chunk
+    }
   }
 }
 
-function checkPlain(entry: ScanEntry): ScanEntry {
-  if (entry.attributes?.pageSet === undefined) return entry
-  throw new InvalidOptions(
-    `the key ${formatBytes(entry.key)} holds a Redis collection or a long Redis string, which ` +
-      'cannot be exported; choose another --prefix, or use "keymesh backup"'
-  )
+/** Keeps the order of the keys, but reads the first parts of several Redis values at once. */
+async function* rowsOf(
+  entries: readonly ScanEntry[],
+  readRedis: (entry: ScanEntry) => AsyncGenerator<Fields>
+): AsyncIterable<readonly Fields[]> {
+  const paged = entries.filter(isPaged)
+  const begin = async (rest: AsyncGenerator<Fields>) => ({ first: await rest.next(), rest })
+  const begun: Awaited<ReturnType<typeof begin>>[] = []
+  const rows: Fields[] = []
+  for (const entry of entries) {
+    if (!isPaged(entry)) {
+      rows.push(fieldsOf(entry))
+      continue
+    }
+    if (begun.length === 0) {
+      yield rows.splice(0)
+      const next = paged.splice(0, COLLECTIONS_IN_FLIGHT_MAX)
+      begun.push(...(await Promise.all(next.map(readRedis).map(begin))))
+    }
+    const value = begun.shift()
+    if (value === undefined || value.first.done) continue
+    rows.push(value.first.value)
+    for await (const row of value.rest) yield [...rows.splice(0), row]
+  }
+  yield rows
+}
+
+const isPaged = ({ attributes }: ScanEntry): boolean => attributes?.pageSet !== undefined
+
+/** Yields a row for each part of a Redis collection or long string, and none if the key is gone. */
+async function* redisRows(
+  entry: ScanEntry,
+  context: CallContext,
+  { connection: { timeoutMs }, signal }: Pick<Invocation, 'connection' | 'signal'>
+): AsyncGenerator<Fields> {
+  const found = redisKeyOf(toByteString(entry.key))
+  if (found === undefined) {
+    throw new InvalidOptions(
+      `the key ${formatBytes(entry.key)} holds a Redis value outside the Redis databases, which ` +
+        'cannot be exported; choose another --prefix, or use "keymesh backup"'
+    )
+  }
+  const deps = {
+    context,
+    timeoutMs,
+    pagingCall: '',
+    fullKey: keyPart,
+    checkOptions: () => ({ signal: AbortSignal.any([signal]) })
+  }
+  let append: string | undefined
+  for await (const part of new RedisReader(deps, found.database).pages(toBytes(found.key))) {
+    const value = Buffer.from(part.type === 'string' ? part.value : redisJson(part.value))
+    yield { ...fieldsOf({ ...entry, value }), type: part.type, append }
+    append = 'true'
+  }
 }

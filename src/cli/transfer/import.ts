@@ -1,23 +1,29 @@
+import { RedisPlacements } from '../../backup/redis-placements.ts'
 import { backendOf } from '../../client/keymesh.ts'
-import { toPromise } from '../../client/promises.ts'
-import { type BaseContext, QueuedCall } from '../../operations/queued-call.ts'
 import { concatBytes, equalBytes } from '../../protocol/bytes.ts'
-import { errorOf, failure } from '../../protocol/errors.ts'
-import type { DataOperation } from '../../protocol/key-operation.ts'
-import type { CallOutcome } from '../../routing/types.ts'
+import { RemoteRedis } from '../../redis/remote-call.ts'
 import { InvalidOptions } from '../../server/options.ts'
+import { incomplete } from '../backup/incomplete.ts'
 import { withRouter } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
-import type { FormatName } from './formats.ts'
-import { checkSize, InvalidRecord, type KeyRecord, recordOf } from './record.ts'
+import {
+  checkSize,
+  InvalidRecord,
+  isKnownField,
+  type KeyRecord,
+  quote,
+  type Row,
+  recordOf
+} from './record.ts'
+import { type CheckedRecord, writeAll } from './record-writer.ts'
+import { redisWritesOf } from './redis-values.ts'
 import { Source } from './source.ts'
 
-const BATCH_KEYS_MAX = 512
-const BATCH_BYTES_MAX = 2 * 1024 * 1024
 const PROBLEMS_SHOWN_MAX = 10
+const LINES_PER_PROBLEM_MAX = 5
 
 /** Checks the whole input, and writes it only if every line is valid. */
 export async function importFile(invocation: Invocation): Promise<CommandResult> {
@@ -27,20 +33,28 @@ export async function importFile(invocation: Invocation): Promise<CommandResult>
     connection,
     signal
   } = invocation
-  const { isQuiet } = connection
+  const { isQuiet, timeoutMs } = connection
   const dryRun = values.get('dryRun') === true
   await using source = await Source.open(file, signal)
   const reader = new RecordReader(source, invocation)
   await withProgress({ label: 'checking', isQuiet }, (progress) => reader.check(progress))
+  for (const name of reader.ignoredFields) {
+    printMessage(`the field ${quote(name)} is ignored; --key FIELD stores whole rows`)
+  }
   if (!dryRun) {
-    await withRouter(connection, signal, (router) =>
-      withProgress({ label: 'importing', isQuiet }, (progress) =>
-        writeAll(reader.records(progress), { ...invocation, context: backendOf(router).context })
+    await withRouter(connection, signal, async (router) => {
+      for (const warning of await reader.placements.apply(router, timeoutMs)) printMessage(warning)
+      const writer = {
+        context: backendOf(router).context,
+        remote: new RemoteRedis(router),
+        timeoutMs
+      }
+      await withProgress({ label: 'importing', isQuiet }, (progress) =>
+        writeAll(reader.records(progress), writer)
       ).catch((error: unknown) => {
-        if (!isQuiet) printMessage('the import is incomplete; it is safe to run it again')
-        throw error
+        throw incomplete('import', error, signal)
       })
-    )
+    })
   }
   const { keys, expired } = reader
   const skipped = expired === 0 ? '' : `; skipped ${formatCount(expired, 'expired key')}`
@@ -54,6 +68,8 @@ export async function importFile(invocation: Invocation): Promise<CommandResult>
 class RecordReader {
   keys = 0
   expired = 0
+  readonly placements = new RedisPlacements()
+  readonly ignoredFields = new Set<string>()
   readonly #source: Source
   readonly #invocation: Invocation
   readonly #prefix: Uint8Array
@@ -67,37 +83,53 @@ class RecordReader {
     this.#toPrefix = parseKeyPart('--to-prefix', this.#text('toPrefix') ?? prefix, false)
   }
 
-  /** Rejects with InvalidOptions, which names the first line with each kind of problem. */
+  /** Rejects with InvalidOptions, which names the first lines with each kind of problem. */
   async check(progress: Progress): Promise<void> {
-    const problems = new Map<string, number>()
+    const problems = new Map<string, number[]>()
     let refused = 0
     const records = this.records(progress, (line, reason) => {
       refused++
-      if (problems.size < PROBLEMS_SHOWN_MAX && !problems.has(reason)) problems.set(reason, line)
+      const lines = problems.get(reason) ?? []
+      if (lines.length < LINES_PER_PROBLEM_MAX) lines.push(line)
+      if (problems.size < PROBLEMS_SHOWN_MAX) problems.set(reason, lines)
     })
-    while (!(await records.next()).done);
+    for await (const record of records) this.placements.add(record)
     if (refused === 0) return
-    const list = [...problems].map(([reason, line]) => `Line ${line}: ${reason}`).join('. ')
+    const list = [...problems]
+      .map(([reason, lines]) => `Line ${lines.join(', line ')}: ${reason}`)
+      .join('. ')
     const summary = `${this.#source.name} has ${formatCount(refused, 'invalid line')}`
     throw new InvalidOptions(`${summary}, so nothing was written. ${list}`)
   }
 
-  async *records(progress: Progress, onInvalid = failAsChanged): AsyncGenerator<KeyRecord> {
+  async *records(progress: Progress, onInvalid = failAsChanged): AsyncGenerator<CheckedRecord> {
     this.keys = 0
     this.expired = 0
-    for await (const line of await this.#source.lines(
-      this.#text('format') as FormatName | undefined
-    )) {
+    const keyField = this.#text('key')
+    const options = { format: this.#text('format'), encoding: this.#text('encoding'), keyField }
+    for await (const line of await this.#source.lines(options)) {
       this.#invocation.signal.throwIfAborted()
       progress.keys = this.keys
       progress.fraction = this.#source.fraction
       try {
-        const record = this.#select(recordOf(line.parse(), this.#text('key'), Date.now()))
-        if (record !== undefined) yield record
+        const row = line.parse()
+        if (keyField === undefined) this.#findIgnored(row)
+        const record = this.#select(recordOf(row, keyField, Date.now()))
+        if (record === undefined) continue
+        const redis = redisWritesOf(record)
+        if (redis === undefined) checkSize('value', record.value)
+        yield { ...record, line: line.number, redis }
       } catch (error) {
         if (!(error instanceof InvalidRecord)) throw error
         onInvalid(line.number, error.message)
       }
+    }
+  }
+
+  #findIgnored(row: Row): void {
+    for (const name of Object.keys(row)) {
+      if (this.ignoredFields.size < PROBLEMS_SHOWN_MAX && !isKnownField(name))
+        this.ignoredFields.add(name)
     }
   }
 
@@ -106,10 +138,10 @@ class RecordReader {
     const { length } = this.#prefix
     if (!equalBytes(key.subarray(0, length), this.#prefix)) return undefined
     if (expiresAt <= Date.now()) {
-      this.expired++
+      if (!record.appends) this.expired++
       return undefined
     }
-    this.keys++
+    if (!record.appends) this.keys++
     return { ...record, key: checkSize('key', concatBytes([this.#toPrefix, key.subarray(length)])) }
   }
 
@@ -120,54 +152,4 @@ class RecordReader {
 
 function failAsChanged(line: number, reason: string): void {
   throw new InvalidOptions(`the file changed during the import. Line ${line}: ${reason}`)
-}
-
-type Writer = Invocation & { readonly context: BaseContext }
-
-/** A batch holds each key once and batches do not overlap, so the last line of a key wins. */
-async function writeAll(records: AsyncIterable<KeyRecord>, writer: Writer): Promise<void> {
-  const batch = new Map<string, KeyRecord>()
-  let bytes = 0
-  const flush = () => Promise.all([...batch.values()].map((record) => write(record, writer)))
-  for await (const record of records) {
-    batch.set(Buffer.from(record.key).toString('latin1'), record)
-    bytes += record.key.length + record.value.length
-    if (batch.size < BATCH_KEYS_MAX && bytes < BATCH_BYTES_MAX) continue
-    await flush()
-    batch.clear()
-    bytes = 0
-  }
-  await flush()
-}
-
-async function write(record: KeyRecord, writer: Writer): Promise<void> {
-  const { key, value, expiresAt, contentEncoding, isCounter } = record
-  const expiry = expiresAt === undefined ? {} : { ttlMs: Math.max(1, expiresAt - Date.now()) }
-  const encoding = contentEncoding === undefined ? {} : { contentEncoding }
-  const ifRevision = await mutate({ type: 'put', key, value, ...expiry, ...encoding }, writer)
-  // Only an increment marks a value as a counter. It is skipped if the key has changed meanwhile.
-  if (isCounter) await mutate({ type: 'increment', key, by: 0, ifRevision }, writer)
-}
-
-/** Retries while the cluster is overloaded, and returns the revision of the key. */
-async function mutate(operation: DataOperation, { context, connection }: Writer): Promise<number> {
-  const { timeoutMs } = connection
-  const deadline = context.clock.monotonic() + timeoutMs
-  const caller = {
-    context,
-    options: { timeoutMs },
-    isDone: false,
-    get remainingMs() {
-      return deadline - context.clock.monotonic()
-    }
-  }
-  const outcome = await toPromise<CallOutcome>(undefined, (done) => {
-    const call = new QueuedCall(caller, { kind: 'mutate', operation }, done)
-    call.start()
-    return () => call.cancel()
-  })
-  const result = outcome.kind === 'mutate' ? outcome.result : undefined
-  if (result !== undefined && 'revision' in result) return result.revision
-  const reason = result?.type === 'refused' ? result.reason : result?.type
-  throw errorOf(failure('invalid_argument', `the cluster refused a write: ${reason}`))
 }

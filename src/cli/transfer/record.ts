@@ -13,10 +13,16 @@ export const EXPORTED_FIELDS = [
   'keyBase64',
   'valueBase64',
   'contentEncoding',
-  'counter'
+  'type',
+  'append'
 ] as const
 const FIELDS = [...EXPORTED_FIELDS, 'ttl'] as const
-const FIELDS_BY_LOWER_CASE = new Map(FIELDS.map((name) => [name.toLowerCase(), name]))
+/** `Expires At` and `expires_at` both mean `expiresAt`. */
+const normalize = (name: string): string => name.toLowerCase().replace(/[\s_-]/g, '')
+const FIELDS_BY_NAME = new Map(FIELDS.map((name) => [normalize(name), name]))
+/** Ignoring such a field would store a wrong value, or keep a key forever. */
+const MISNAMED = /expir|^ttl|base64|encoding/i
+const TYPES = ['counter', 'string', 'list', 'set', 'hash', 'zset', 'stream'] as const
 
 export type Fields = { [Name in (typeof FIELDS)[number]]?: string | undefined }
 /** A parsed line or row, before its names are checked. */
@@ -27,7 +33,10 @@ export interface KeyRecord {
   readonly value: Uint8Array
   readonly expiresAt: number | undefined
   readonly contentEncoding: string | undefined
-  readonly isCounter: boolean
+  /** Undefined for a plain value. The value of a Redis collection is JSON. */
+  readonly type: (typeof TYPES)[number] | undefined
+  /** Whether the value continues the Redis value of an earlier line. */
+  readonly appends: boolean
 }
 
 const CONTENT_ENCODING = new RegExp(CONTENT_ENCODING_PATTERN, 'u')
@@ -45,13 +54,13 @@ export function refuse(reason: string): never {
 
 export const quote = (text: string): string => JSON.stringify(text.slice(0, QUOTED_LENGTH_MAX))
 
-export function fieldsOf({ key, value, expiresInMs, attributes }: ScanEntry, now: number): Fields {
+export function fieldsOf({ key, value, expiresAt, attributes }: ScanEntry): Fields {
   return {
     ...bytesField('key', key),
     ...bytesField('value', value),
-    expiresAt: expiresInMs === undefined ? undefined : new Date(now + expiresInMs).toISOString(),
+    expiresAt: expiresAt === undefined ? undefined : new Date(expiresAt).toISOString(),
     contentEncoding: attributes?.contentEncoding,
-    counter: attributes?.isCounter && 'true'
+    type: attributes?.isCounter && 'counter'
   }
 }
 
@@ -69,13 +78,17 @@ export function recordOf(row: Row, keyField: string | undefined, now: number): K
   if (contentEncoding !== undefined && !CONTENT_ENCODING.test(contentEncoding)) {
     refuse(`contentEncoding must be a name such as gzip, not ${quote(contentEncoding)}`)
   }
-  const isCounter = fields.counter?.toLowerCase() === 'true'
+  const type = TYPES.find((name) => name === fields.type?.trim().toLowerCase())
+  if (fields.type && type === undefined) {
+    refuse(`type must be empty or one of ${TYPES.join(', ')}, not ${quote(fields.type)}`)
+  }
+  const appends = fields.append?.toLowerCase() === 'true'
   const count = Number(fields.value)
-  if (isCounter && !(Number.isSafeInteger(count) && String(count) === fields.value)) {
+  if (type === 'counter' && !(Number.isSafeInteger(count) && String(count) === fields.value)) {
     refuse(`the value of a counter must be a safe integer, not ${quote(fields.value ?? '')}`)
   }
-  const [key, value] = [bytesOf(fields, 'key'), bytesOf(fields, 'value')]
-  return { key, value, expiresAt: expiryOf(fields, now), contentEncoding, isCounter }
+  const [key, value] = [checkSize('key', bytesOf(fields, 'key')), bytesOf(fields, 'value')]
+  return { key, value, expiresAt: expiryOf(fields, now), contentEncoding, type, appends }
 }
 
 export function checkSize(name: 'key' | 'value', bytes: Uint8Array): Uint8Array {
@@ -93,15 +106,21 @@ function keyText(key: unknown): string {
   refuse(`the key must be text or a number, not ${quote(text)}`)
 }
 
+export function isKeyField(name: string, keyField: string | undefined): boolean {
+  return (keyField === undefined ? ['key', 'keybase64'] : [normalize(keyField)]).includes(
+    normalize(name)
+  )
+}
+
+export const isKnownField = (name: string): boolean => FIELDS_BY_NAME.has(normalize(name))
+
 function knownFields(row: Row): Fields {
   const fields: Fields = {}
   for (const [given, value] of Object.entries(row)) {
-    const name = FIELDS_BY_LOWER_CASE.get(given.toLowerCase())
+    const name = FIELDS_BY_NAME.get(normalize(given))
     if (name === undefined) {
-      refuse(
-        `the field ${quote(given)} is unknown; name the fields "key" and "value", or use ` +
-          '--key FIELD to store whole rows'
-      )
+      if (!MISNAMED.test(given)) continue
+      refuse(`the field ${quote(given)} is unknown; the fields are ${FIELDS.join(', ')}`)
     }
     if (name in fields) refuse(`the field ${name} is given twice`)
     if (value !== null || name === 'value')
@@ -111,7 +130,10 @@ function knownFields(row: Row): Fields {
 }
 
 function wholeRow(row: Row, keyField: string): Fields {
-  if (Object.hasOwn(row, keyField)) return { key: keyText(row[keyField]), value: textOf(row) }
+  const name = Object.hasOwn(row, keyField)
+    ? keyField
+    : Object.keys(row).find((each) => isKeyField(each, keyField))
+  if (name !== undefined) return { key: keyText(row[name]), value: textOf(row) }
   refuse(`there is no field ${quote(keyField)} among ${quote(Object.keys(row).join(', '))}`)
 }
 
@@ -119,14 +141,17 @@ function bytesOf(fields: Fields, name: 'key' | 'value'): Uint8Array {
   const text = fields[name]
   const base64 = fields[`${name}Base64`]
   if (!base64) {
-    const given = text ?? base64 ?? refuse(`the ${name} is missing`)
+    const given =
+      text ??
+      base64 ??
+      refuse(`the ${name} is missing; --key FIELD stores rows that have other fields`)
     if (!given.isWellFormed()) refuse(`the ${name} has an unpaired surrogate; use ${name}Base64`)
-    return checkSize(name, utf8(given))
+    return utf8(given)
   }
   if (text) refuse(`give either ${name} or ${name}Base64, not both`)
   const bytes = Buffer.from(base64, 'base64')
   if (bytes.toString('base64') !== base64) refuse(`${name}Base64 is not base64 with padding`)
-  return checkSize(name, bytes)
+  return bytes
 }
 
 function expiryOf({ expiresAt, ttl }: Fields, now: number): number | undefined {
@@ -136,9 +161,11 @@ function expiryOf({ expiresAt, ttl }: Fields, now: number): number | undefined {
     if (ms !== undefined && ms > 0 && ms <= TTL_MS_MAX) return now + ms
     refuse(`ttl must be a duration with a unit, such as 30s or 12h, not ${quote(ttl)}`)
   }
-  if (!expiresAt) return undefined
+  if (!expiresAt?.trim()) return undefined
   const time = RFC_3339.test(expiresAt.trim()) ? Date.parse(expiresAt.trim()) : Number.NaN
   if (time - now > TTL_MS_MAX) refuse('expiresAt is more than 1,000 years ahead')
-  if (!Number.isNaN(time)) return time
+  // Date.parse would turn February 30 into a day of March.
+  const day = expiresAt.trim().slice(0, 10)
+  if (!Number.isNaN(time) && new Date(day).toISOString().startsWith(day)) return time
   refuse(`expiresAt must be a time such as 2030-01-31T12:00:00Z, not ${quote(expiresAt)}`)
 }

@@ -7,11 +7,21 @@ import process from 'node:process'
 import { addAbortSignal } from 'node:stream'
 import { errorMessage } from '../../platform/errors.ts'
 import { InvalidOptions } from '../../server/options.ts'
-import { FORMATS, type FormatName, type Line } from './formats.ts'
+import { CSV } from './csv.ts'
+import type { Line } from './format.ts'
+import { firstLineOf, JSON_LINES } from './json.ts'
 
 const CHUNK_BYTES = 256 * 1024
 const UTF_16_MARKS: Readonly<Record<string, string>> = { fffe: 'utf-16le', feff: 'utf-16be' }
 const UTF_8_MARK = 'efbbbf'
+
+export interface ReadOptions {
+  /** By default, input that begins with a bracket is JSON. */
+  readonly format?: string | undefined
+  /** A label of the WHATWG Encoding Standard. A byte order mark takes precedence. */
+  readonly encoding?: string | undefined
+  readonly keyField?: string | undefined
+}
 
 /** The input of `keymesh import`, which is read twice: first to check it, then to write it. */
 export class Source implements AsyncDisposable {
@@ -38,29 +48,29 @@ export class Source implements AsyncDisposable {
     this.#handle = handle
   }
 
-  /** Without `format`, input that begins with a bracket is JSON. */
-  async lines(format: FormatName | undefined): Promise<AsyncIterable<Line>> {
-    const start = (await this.#chunks().next()).value?.toString() ?? ''
+  async lines({ format, encoding, keyField }: ReadOptions): Promise<AsyncIterable<Line>> {
+    const start = (await this.#chunks(encoding).next()).value?.toString() ?? ''
     if (start.includes('\0')) {
       const advice = 'save it as CSV or JSON lines in UTF-8, or use "keymesh restore" for a backup'
       throw new InvalidOptions(`${this.name} is not a text file; ${advice}`)
     }
-    return FORMATS[format ?? (/^\s*[[{]/.test(start) ? 'jsonl' : 'csv')].read(this.#chunks(), start)
+    const isJson = format === undefined ? /^[[{]/.test(firstLineOf(start)) : format === 'jsonl'
+    return (isJson ? JSON_LINES : CSV).read({ chunks: this.#chunks(encoding), start, keyField })
   }
 
-  /** Converts UTF-16 to UTF-8, and drops the byte order mark. */
-  async *#chunks(): AsyncGenerator<Buffer, undefined> {
+  /** Converts the text to UTF-8, and drops the byte order mark. */
+  async *#chunks(given: string | undefined): AsyncGenerator<Buffer, undefined> {
     try {
       const { size } = await this.#handle.stat()
       const mark = (await this.#read(0)).toString('hex', 0, 3)
-      const encoding = UTF_16_MARKS[mark.slice(0, 4)]
+      const encoding = mark === UTF_8_MARK ? undefined : (UTF_16_MARKS[mark.slice(0, 4)] ?? given)
       const decoder = encoding && new TextDecoder(encoding, { fatal: true })
       for (let position = mark === UTF_8_MARK ? 3 : 0; position < size; position += CHUNK_BYTES) {
         const chunk = await this.#read(position)
         this.fraction = position / size
-        const stream = position + CHUNK_BYTES < size
-        yield decoder ? Buffer.from(decoder.decode(chunk, { stream })) : chunk
+        yield decoder ? Buffer.from(decoder.decode(chunk, { stream: true })) : chunk
       }
+      if (decoder) yield Buffer.from(decoder.decode())
     } catch (cause) {
       throw new InvalidOptions(`cannot read ${this.name}: ${errorMessage(cause)}`, { cause })
     }

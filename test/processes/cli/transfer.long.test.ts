@@ -16,7 +16,7 @@ test('import writes all lines or none, and export returns them', async () => {
   const repeated = Array.from({ length: 3_000 }, (_, i) => ({ key: `r/${i % 700}`, value: i }))
   const lines = [
     { key: 'a/1', value: { name: 'Ada' } },
-    { key: 'a/2', value: 5, counter: true, expiresAt: '2100-01-01T12:00:00Z' },
+    { key: 'a/2', value: 5, type: 'counter', expiresAt: '2100-01-01T12:00:00Z' },
     { key: 'a/3', valueBase64: '/w==', contentEncoding: 'gzip' },
     { key: 'a/4', value: '', expiresAt: '2000-01-01T00:00:00Z' }
   ]

@@ -3,22 +3,26 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { afterAll, expect, test } from 'vitest'
-import { FORMATS } from '../../../src/cli/transfer/formats.ts'
+import { CSV } from '../../../src/cli/transfer/csv.ts'
+import { JSON_LINES } from '../../../src/cli/transfer/json.ts'
 import { fieldsOf, InvalidRecord, recordOf } from '../../../src/cli/transfer/record.ts'
-import { Source } from '../../../src/cli/transfer/source.ts'
+import { redisWritesOf } from '../../../src/cli/transfer/redis-values.ts'
+import { type ReadOptions, Source } from '../../../src/cli/transfer/source.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'keymesh-transfer-'))
 afterAll(() => rmSync(directory, { recursive: true }))
 
 /** Returns `key=value` for each valid line, and `line: reason` for each invalid one. */
-async function read(content: string | Buffer, keyField?: string, encoding?: 'hex') {
+async function read(content: string | Buffer, options: ReadOptions = {}, encoding?: 'hex') {
   const file = join(directory, 'input')
   writeFileSync(file, content)
   await using source = await Source.open(file, new AbortController().signal)
   const results: string[] = []
-  for await (const line of await source.lines(undefined)) {
+  for await (const line of await source.lines(options)) {
     try {
-      const { key, value } = recordOf(line.parse(), keyField, 0)
+      const record = recordOf(line.parse(), options.keyField, 0)
+      redisWritesOf(record)
+      const { key, value } = record
       results.push([key, value].map((bytes) => Buffer.from(bytes).toString(encoding)).join('='))
     } catch (error) {
       if (!(error instanceof InvalidRecord)) throw error
@@ -38,19 +42,24 @@ const anyBytes = fc
 
 test.each(['jsonl', 'csv'] as const)('%s returns exactly the exported bytes', async (name) => {
   const pairs = fc.sample(fc.tuple(anyBytes, anyBytes), { seed: 1, numRuns: 1_000 })
-  const { header, write } = FORMATS[name]
-  const lines = pairs.map(([key, value]) => write(fieldsOf({ key, value, revision: 1 }, 0)))
+  const { header, write } = name === 'csv' ? CSV : JSON_LINES
+  const lines = pairs.map(([key, value]) => write(fieldsOf({ key, value, revision: 1 })))
   const expected = pairs.map((pair) => pair.map((bytes) => bytes.toString('hex')).join('='))
   expect(await read(header + lines.join(''), undefined, 'hex')).toEqual(expected)
 })
 
 test('a spreadsheet does not take an exported value for a formula', () => {
-  expect(FORMATS.csv.write({ key: '-5', value: '=1+1' })).toMatch(/^-5,'=1\+1,/)
+  expect(CSV.write({ key: '-5', value: '=1+1' })).toMatch(/^-5,'=1\+1,/)
 })
 
 test.each([
   ['a byte order mark and CRLF', '\ufeffkey,value\r\na,à\r\n'],
   ['semicolons and empty rows', '\n Key; Value;\n;;\na;à;'],
+  ['a title and a comment', 'Settings;\n# by me; today\n\nkey;value\na;à\n  \n'],
+  ['spaces after the commas', 'key, value, Expires At\na, "à", '],
+  ['another column', 'Remarks,key,value\n5" wide,a,à'],
+  ['an indented array', '// mine\n[\n  {\n    "key": "a",\n    "value": "à"\n  },\n]\n'],
+  ['an object that spans chunks', `[{"n":"${'\\"}'.repeat(200_000)}","key":"a","value":"à"}]`],
   ['a delimiter line', 'sep=;\r\nkey;value\r\na;à'],
   ['UTF-16 with tabs', Buffer.from('\ufeffkey\tvalue\r\na\tà\r\n', 'utf16le')],
   ['JSON lines that end in CR', '\r {"key": "a", "value": "à", "ttl": null}\r\r']
@@ -58,22 +67,43 @@ test.each([
   expect(await read(content)).toEqual(['a=à'])
 })
 
+test('another encoding is read if it is named', async () => {
+  const content = Buffer.from('key;value\né;5 \x80', 'latin1')
+  expect(await read(content, { encoding: 'windows-1252' })).toEqual(['é=5 €'])
+})
+
+test('a missing quote or brace does not hide the following lines', async () => {
+  const results = await read('{"key":"a\r\n{"key":"b","value":1\r\nc\r\n{"key":"d","value":2}')
+  expect(results.map((result) => result.slice(0, 3))).toEqual(['1: ', '2: ', 'd=2'])
+})
+
 test('whole rows keep all digits and leading zeros', async () => {
   const id = '12345678901234567890'
-  expect(await read(`{"id": ${id}, "n": 1.10}`, 'id')).toEqual([`${id}={"id":${id},"n":1.10}`])
-  expect(await read('id,zip\n7,01234', 'id')).toEqual(['7={"id":"7","zip":"01234"}'])
+  expect(await read(`{"id": ${id}, "n": 1.10}`, { keyField: 'id' })).toEqual([
+    `${id}={"id":${id},"n":1.10}`
+  ])
+  expect(await read('id,zip\n7,01234', { keyField: 'ID' })).toEqual(['7={"id":"7","zip":"01234"}'])
 })
 
 test.each([
   ['key,value\r\na,"1\r\n2"\r\n\r\nb,1,2', /^5: column 3 has no name/],
   ['key,value\na,1\nb,"2\nc,3', /^3: a quote is not closed/],
   [Buffer.from('key,value\na,é', 'latin1'), /^2: the text is not UTF-8/],
-  ['id,name\n1,Ada', /^2: the field "id" is unknown.*--key/],
+  ['id,name\n1,Ada', /^1: the header "id,name" has no column "key".*--key/],
+  ['a,1', /^1: the header "a,1" has no column/],
+  ['a,1\nkey,value\nb,2', /^1: the header "a,1" has no column/],
+  ['key,value\na,"1\nb,"2"', /^2: a quote is not closed/],
+  ['key,value,expires\na,1,2030', /^2: the field "expires" is unknown/],
+  ['key,value,expiresAt\na,1,2030-02-30T00:00Z', /^2: expiresAt must be a time/],
+  ['{"key":"a","type":"list","value":[]}', /^1: the type list needs a Redis key/],
+  ['{"key":"{redis:0}a","type":"hash","value":1}', /^1: expected an object/],
+  ['{"key":"{redis:0}a","type":"zset","value":[{"member":1}]}', /^1: expected a score/],
   ['key,value,ttl\na,1,60', /^2: ttl must be a duration with a unit/],
   ['key,value,expiresAt\na,1,01/02/2030', /^2: expiresAt must be a time/],
   ['\n{"key":"a"}', /^2: the value is missing/],
   ['{"key":"a",}', /^1: invalid JSON/],
-  ['[{"key":"a","value":1}]', /^1: each line must be one JSON object/],
+  ['[{"key":"a","value":1}', /^1: the array is not closed/],
+  ['[1, 2]', /^1: expected a JSON object/],
   [`{"key":"${'k'.repeat(5_000)}","value":1}`, /^1: the key has 5000 bytes; the maximum is 4096/]
 ])('invalid input %# is refused with its line and cause', async (content, message) => {
   expect((await read(content)).at(-1)).toMatch(message)

@@ -1,0 +1,69 @@
+import { errorOf } from '../../protocol/errors.ts'
+import type { Argv } from '../../redis/engine/command.ts'
+import { type Reply, ReplyError } from '../../redis/engine/reply.ts'
+import type { Fallible } from '../../redis/executor/partition-client.ts'
+import type { RedisKey } from '../../redis/key-layout.ts'
+import type { RemoteRedis } from '../../redis/remote-call.ts'
+import { failureOf } from '../../redis/value-reader.ts'
+import type { Write } from './source-values.ts'
+
+const BATCH_COMMANDS_MAX = 512
+const BATCH_BYTES_MAX = 512 * 1024
+const COMMAND_BYTES_MAX = 8_000_000
+
+interface Destination {
+  /** Undefined in a dry run. */
+  readonly remote: RemoteRedis | undefined
+  readonly timeoutMs: number
+}
+
+interface NewValue {
+  readonly target: RedisKey
+  readonly writes: AsyncIterable<Write> | Iterable<Write>
+  readonly ttlMs: number | undefined
+  /** Whether to keep what the key holds. */
+  readonly appends?: boolean
+}
+
+/** Rejects with ReplyError if the value is refused, and otherwise with KeyMeshError. */
+export async function writeValue(
+  destination: Destination,
+  { target, writes, ttlMs, appends }: NewValue
+): Promise<void> {
+  const { key } = target
+  const expiresAt = performance.now() + (ttlMs ?? 0)
+  const commands: Argv[] = appends ? [] : [['del', key]]
+  let bytes = 0
+  const flush = (): Promise<void> => {
+    // Every batch sets the expiry time, because the key can expire between two batches.
+    if (ttlMs !== undefined)
+      commands.push(['pexpire', key, `${Math.ceil(expiresAt - performance.now())}`])
+    bytes = 0
+    return run(destination, target, commands.splice(0))
+  }
+  for await (const [name, ...args] of writes) {
+    const size = args.reduce((sum, { length }) => sum + length, key.length)
+    if (size > COMMAND_BYTES_MAX) {
+      throw new ReplyError(`an element has ${size} bytes; the maximum is ${COMMAND_BYTES_MAX}`)
+    }
+    const isFull = commands.length >= BATCH_COMMANDS_MAX || bytes + size > BATCH_BYTES_MAX
+    if (isFull && bytes > 0) await flush()
+    commands.push([...name.split(' '), key, ...args])
+    bytes += size
+  }
+  await flush()
+}
+
+async function run(
+  { remote, timeoutMs }: Destination,
+  key: RedisKey,
+  commands: readonly Argv[]
+): Promise<void> {
+  if (remote === undefined || commands.length === 0) return
+  const replies = await new Promise<Fallible<readonly Reply[]>>((resolve) =>
+    remote.call({ ...key, commands, isWrite: true }, { timeoutMs, queues: true }, resolve)
+  )
+  const failed = replies.ok ? replies.value.map(failureOf).find(Boolean) : replies.failure
+  if (failed === undefined) return
+  throw failed.code === 'invalid_argument' ? new ReplyError(failed.message) : errorOf(failed)
+}

@@ -1,0 +1,127 @@
+import { pipeline, Readable } from 'node:stream'
+import { CsvError, parse } from 'csv-parse'
+import {
+  decode,
+  type Format,
+  type Input,
+  invalidLine,
+  LINE_BYTES_MAX,
+  LINE_END,
+  type Line
+} from './format.ts'
+import { EXPORTED_FIELDS, type Fields, isKeyField, quote, type Row, refuse } from './record.ts'
+
+export const CSV: Format = {
+  header: `${EXPORTED_FIELDS.join()}\n`,
+  write: writeRow,
+  read: readRows
+}
+
+const HEADER_LINE_MAX = 20
+const OPEN_QUOTE = 'a quote is not closed'
+const DELIMITERS = [',', ';', '\t', '|']
+/** A spreadsheet would run such a cell as a formula, unless an apostrophe precedes it. */
+const FORMULA = /^(?!-?[\d.]+$)'*[=+\-@\t\r]/
+
+const CSV_PROBLEMS: Readonly<Record<string, string>> = {
+  CSV_QUOTE_NOT_CLOSED: OPEN_QUOTE,
+  CSV_MAX_RECORD_SIZE: `the row has more than ${LINE_BYTES_MAX} bytes, or a quote is not closed`
+}
+
+interface Header {
+  readonly line: number
+  readonly delimiters: string[]
+}
+
+function writeRow(fields: Fields): string {
+  const cells = EXPORTED_FIELDS.map((name) => {
+    const cell = (fields[name] ?? '').replace(FORMULA, "'$&")
+    return /[",;\t\r\n]|^\s|\s$/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell
+  })
+  return `${cells.join()}\n`
+}
+
+/**
+ * Finds the line that names the key column. It may follow comments, and titles with fewer cells,
+ * such as the `sep=;` of Excel.
+ */
+function findHeader({ start, keyField }: Input): Header | undefined {
+  const lines = start.split(LINE_END, HEADER_LINE_MAX)
+  for (const [i, line] of lines.entries()) {
+    const count = (sign: string): number => line.replace(/"[^"]*"/g, '').split(sign).length
+    const delimiter = DELIMITERS.reduce((best, other) =>
+      count(other) > count(best) ? other : best
+    )
+    const cellsOf = (text: string) => text.replaceAll('"', '').split(delimiter).filter(Boolean)
+    const names = cellsOf(line)
+    if (!names.some((name) => isKeyField(name, keyField))) continue
+    const isTitle = (text: string) => text.startsWith('#') || cellsOf(text).length < names.length
+    if (!lines.slice(0, i).every(isTitle)) break
+    // If the header has a space after each delimiter, such spaces are not part of the values.
+    const isSpaced = count(`${delimiter} `) === count(delimiter)
+    return { line: i + 1, delimiters: isSpaced ? [`${delimiter} `, delimiter] : [delimiter] }
+  }
+  return undefined
+}
+
+async function* readRows(input: Input): AsyncIterable<Line> {
+  const { start, keyField } = input
+  const header = findHeader(input)
+  if (header !== undefined) yield* readBelow(header, input.chunks)
+  else if (start.trim() !== '') {
+    const first = quote(start.trimStart().split(LINE_END, 1).join())
+    const advice = 'begin the file with "key,value", or name the key column with --key FIELD'
+    yield invalidLine(1, `the header ${first} has no column ${quote(keyField ?? 'key')}; ${advice}`)
+  }
+}
+
+async function* readBelow(header: Header, chunks: AsyncIterable<Buffer>): AsyncIterable<Line> {
+  let names: readonly string[] = []
+  let nextLine = 1
+  const toLine = ({ record: cells, raw }: { record: string[]; raw: string }): Line | null => {
+    const number = nextLine
+    nextLine += cells.join().split(LINE_END).length
+    if (number === header.line) names = cells
+    if (number <= header.line || isEmptyRow(cells)) return null
+    if (cells.some((cell) => hasOpenQuote(cell, raw))) return invalidLine(number, OPEN_QUOTE)
+    return { number, parse: () => parseRow(names, cells) }
+  }
+  const parser = parse({
+    delimiter: header.delimiters,
+    recordDelimiter: ['\r\n', '\n', '\r'],
+    encoding: 'latin1',
+    relaxColumnCount: true,
+    relaxQuotes: true,
+    maxRecordSize: LINE_BYTES_MAX,
+    raw: true,
+    // The types of csv-parse do not reflect the option `raw`.
+    onRecord: toLine as never
+  })
+  try {
+    // An error of the source also ends the iteration, so the callback has nothing to do.
+    yield* pipeline(Readable.from(chunks), parser, () => {})
+  } catch (error) {
+    if (!(error instanceof CsvError)) throw error
+    yield invalidLine(nextLine, CSV_PROBLEMS[error.code] ?? error.message)
+  }
+}
+
+const isEmptyRow = (cells: readonly string[]): boolean =>
+  cells.length === 1 ? cells[0]?.trim() === '' : cells.every((cell) => cell === '')
+
+/** With `relaxQuotes`, a quote that is not closed takes in all rows up to the next quote. */
+const hasOpenQuote = (cell: string, raw: string): boolean =>
+  LINE_END.test(cell) && !raw.includes(`"${cell.replaceAll('"', '""')}"`)
+
+function parseRow(header: readonly string[], cells: readonly string[]): Row {
+  const row = new Map<string, string>()
+  for (const [i, cell] of cells.entries()) {
+    const name = decode(header[i] ?? '').trim()
+    if (name === '' && cell === '') continue
+    if (name === '') refuse(`column ${i + 1} has no name; quote values that contain the delimiter`)
+    if (row.has(name)) refuse(`two columns have the name ${quote(name)}`)
+    const text = decode(cell)
+    row.set(name, text.startsWith("'") && FORMULA.test(text) ? text.slice(1) : text)
+  }
+  return Object.fromEntries(row)
+}

@@ -1,0 +1,153 @@
+import { errorMessage } from '../../platform/errors.ts'
+import { findJsonError } from '../../protocol/json-syntax.ts'
+import {
+  decode,
+  type Format,
+  type Input,
+  invalidLine,
+  LINE_BYTES_MAX,
+  type Line
+} from './format.ts'
+import { type Fields, quote, type Row, refuse } from './record.ts'
+
+/** Writes one object per line. Also reads indented objects, and an array of objects. */
+export const JSON_LINES: Format = { header: '', write: writeLine, read: readObjects }
+
+const COMMENT = /^(#|\/\/)/
+
+/** The first line that is neither empty nor a comment. */
+export const firstLineOf = (text: string): string =>
+  /^[ \t]*(?!#|\/\/)(\S.*)/m.exec(text)?.[1]?.trim() ?? ''
+
+/** Keeps the digits of each number, which a double would round. */
+export function parseExactly(text: string): unknown {
+  const { rawJSON } = JSON as JSON & { rawJSON(source: string): unknown }
+  return JSON.parse(text, (_, value, context?: { readonly source: string }) =>
+    typeof value === 'number' && context !== undefined ? rawJSON(context.source) : value
+  )
+}
+
+function writeLine(fields: Fields): string {
+  const value = fields.value && { value: embedded(fields.value) }
+  return `${JSON.stringify({ ...fields, ...value, append: fields.append && true })}\n`
+}
+
+/** A value is written as JSON if that reads back as the same bytes, and otherwise as a string. */
+function embedded(text: string): unknown {
+  if (text.startsWith('"') || findJsonError(text) !== undefined) return text
+  try {
+    const value = parseExactly(text)
+    return JSON.stringify(value) === text ? value : text
+  } catch {
+    // The value is nested too deeply for the stack.
+    return text
+  }
+}
+
+async function* readObjects({ chunks }: Input): AsyncIterable<Line> {
+  const splitter = new ObjectSplitter()
+  for await (const chunk of chunks) {
+    yield* splitter.push(chunk.toString('latin1'))
+    if (splitter.pendingBytes > LINE_BYTES_MAX) break
+  }
+  yield* splitter.end()
+}
+
+/**
+ * Finds the text of each top-level object by counting braces, and leaves the rest to JSON.parse.
+ */
+class ObjectSplitter {
+  /** `other` is text that does not begin with a brace. It extends to the end of its line. */
+  #state: 'between' | 'object' | 'string' | 'escape' | 'other' = 'between'
+  #depth = 0
+  #isInArray = false
+  #pending = ''
+  #firstLine = 1
+  #line = 1
+  #previous = ''
+  /** The last character of the object that is not white space. */
+  #lastSign = ''
+
+  get pendingBytes(): number {
+    return this.#pending.length
+  }
+
+  push(text: string): readonly Line[] {
+    const lines: Line[] = []
+    let from = 0
+    for (let at = 0; at < text.length; at++) {
+      const character = text.charAt(at)
+      if (this.#endsBefore(character)) lines.push(...this.#take(text.slice(from, at)))
+      if (this.#state === 'between') {
+        from = at
+        this.#firstLine = this.#line
+      }
+      this.#advance(character)
+      if (character === '\r' || (character === '\n' && this.#previous !== '\r')) this.#line++
+      this.#previous = character
+    }
+    if (this.#state !== 'between') this.#pending += text.slice(from)
+    return lines
+  }
+
+  end(): readonly Line[] {
+    if (this.pendingBytes > LINE_BYTES_MAX) {
+      return [invalidLine(this.#firstLine, `the object has more than ${LINE_BYTES_MAX} bytes`)]
+    }
+    const rest = this.#state === 'between' ? [] : this.#take('')
+    return this.#isInArray ? [...rest, invalidLine(this.#line, 'the array is not closed')] : rest
+  }
+
+  /**
+   * A missing quote or brace also ends the object, so that the following lines are still checked.
+   */
+  #endsBefore(character: string): boolean {
+    if (this.#state === 'between') return false
+    if (this.#state !== 'object') return isLineEnd(character)
+    if (this.#depth === 0) return true
+    return character === '{' && isLineEnd(this.#previous) && !':,['.includes(this.#lastSign)
+  }
+
+  #advance(character: string): void {
+    const state = this.#state
+    if (state === 'escape') this.#state = 'string'
+    else if (state === 'string') {
+      if (character === '"') this.#state = 'object'
+      else if (character === '\\') this.#state = 'escape'
+    } else if (state !== 'other' && character > ' ') this.#onSign(character)
+  }
+
+  #onSign(character: string): void {
+    this.#lastSign = character
+    if (character === '{') {
+      this.#state = 'object'
+      this.#depth++
+    } else if (this.#state === 'object') {
+      if (character === '}') this.#depth--
+      else if (character === '"') this.#state = 'string'
+    } else if (character === (this.#isInArray ? ']' : '[')) this.#isInArray = !this.#isInArray
+    else if (character !== ',') this.#state = 'other'
+  }
+
+  #take(rest: string): readonly Line[] {
+    const text = this.#pending + rest
+    this.#pending = ''
+    this.#state = 'between'
+    this.#depth = 0
+    if (COMMENT.test(text)) return []
+    if (!text.startsWith('{')) this.#isInArray &&= !text.trimEnd().endsWith(']')
+    return [{ number: this.#firstLine, parse: () => parseObject(decode(text)) }]
+  }
+}
+
+const isLineEnd = (character: string): boolean => character === '\n' || character === '\r'
+
+function parseObject(text: string): Row {
+  if (!text.startsWith('{'))
+    refuse(`expected a JSON object with "key" and "value", not ${quote(text)}`)
+  try {
+    return parseExactly(text) as Row
+  } catch (error) {
+    refuse(`invalid JSON: ${errorMessage(error).replace(/ \(line \d+ .*/, '')}`)
+  }
+}

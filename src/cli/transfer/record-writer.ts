@@ -1,0 +1,87 @@
+import { isRedisSettings } from '../../backup/redis-placements.ts'
+import { toPromise } from '../../client/promises.ts'
+import { type BaseContext, QueuedCall } from '../../operations/queued-call.ts'
+import { errorOf, failure, invalid } from '../../protocol/errors.ts'
+import type { DataOperation } from '../../protocol/key-operation.ts'
+import { ReplyError } from '../../redis/engine/reply.ts'
+import type { RemoteRedis } from '../../redis/remote-call.ts'
+import type { CallOutcome } from '../../routing/types.ts'
+import { writeValue } from '../redis/value-writer.ts'
+import type { KeyRecord } from './record.ts'
+import type { RedisWrites } from './redis-values.ts'
+
+const BATCH_RECORDS_MAX = 512
+const BATCH_BYTES_MAX = 2 * 1024 * 1024
+
+export interface CheckedRecord extends KeyRecord {
+  readonly line: number
+  readonly redis: RedisWrites | undefined
+}
+
+interface Writer {
+  readonly context: BaseContext
+  readonly remote: RemoteRedis
+  readonly timeoutMs: number
+}
+
+/** Different keys are written concurrently, and the records of one key in order. */
+export async function writeAll(
+  records: AsyncIterable<CheckedRecord>,
+  writer: Writer
+): Promise<void> {
+  const batch = new Map<string, readonly CheckedRecord[]>()
+  let [count, bytes] = [0, 0]
+  const writeKey = async (parts: readonly CheckedRecord[]): Promise<void> => {
+    for (const part of parts) await write(part, writer)
+  }
+  const flush = () => Promise.all([...batch.values()].map(writeKey))
+  for await (const record of records) {
+    if (isRedisSettings(record.key)) continue
+    const name = Buffer.from(record.key).toString('latin1')
+    batch.set(name, record.appends ? [...(batch.get(name) ?? []), record] : [record])
+    bytes += record.key.length + record.value.length
+    if (++count < BATCH_RECORDS_MAX && bytes < BATCH_BYTES_MAX) continue
+    await flush()
+    batch.clear()
+    count = 0
+    bytes = 0
+  }
+  await flush()
+}
+
+async function write(record: CheckedRecord, writer: Writer): Promise<void> {
+  const { key, value, expiresAt, contentEncoding, type, redis, appends } = record
+  const ttlMs = expiresAt === undefined ? undefined : Math.max(1, expiresAt - Date.now())
+  if (redis !== undefined) {
+    return await writeValue(writer, { ...redis, ttlMs, appends }).catch((error: unknown) => {
+      throw error instanceof ReplyError ? invalid(`line ${record.line}: ${error.message}`) : error
+    })
+  }
+  const expiry = ttlMs === undefined ? {} : { ttlMs }
+  const encoding = contentEncoding === undefined ? {} : { contentEncoding }
+  const ifRevision = await mutate({ type: 'put', key, value, ...expiry, ...encoding }, writer)
+  // Only an increment marks a value as a counter. It is skipped if the key has changed meanwhile.
+  if (type === 'counter') await mutate({ type: 'increment', key, by: 0, ifRevision }, writer)
+}
+
+/** Retries while the cluster is overloaded, and returns the revision of the key. */
+async function mutate(operation: DataOperation, { context, timeoutMs }: Writer): Promise<number> {
+  const deadline = context.clock.monotonic() + timeoutMs
+  const caller = {
+    context,
+    options: { timeoutMs },
+    isDone: false,
+    get remainingMs() {
+      return deadline - context.clock.monotonic()
+    }
+  }
+  const outcome = await toPromise<CallOutcome>(undefined, (done) => {
+    const call = new QueuedCall(caller, { kind: 'mutate', operation }, done)
+    call.start()
+    return () => call.cancel()
+  })
+  const result = outcome.kind === 'mutate' ? outcome.result : undefined
+  if (result !== undefined && 'revision' in result) return result.revision
+  const reason = result?.type === 'refused' ? result.reason : result?.type
+  throw errorOf(failure('invalid_argument', `the cluster refused a write: ${reason}`))
+}
