@@ -6,6 +6,7 @@ COPY package.json package-lock.json .npmrc ./
 # Native addons are prebuilt, so no install scripts are needed.
 RUN npm ci --ignore-scripts
 COPY tsconfig.json tsconfig.build.json ./
+COPY scripts scripts
 COPY src src
 RUN npm run build && npm prune --omit=dev --ignore-scripts
 
@@ -25,7 +26,7 @@ ENV NODE_ENV=production \
     KEYMESH_DATA=/var/lib/keymesh \
     KEYMESH_LISTEN=/ip4/0.0.0.0/tcp/7101 \
     KEYMESH_HTTP=0.0.0.0:8101
-EXPOSE 7101 8101
+EXPOSE 7101 7201 8101
 
 # Checks liveness, not readiness: Swarm would kill nodes that are drained or waiting for peers.
 # A node with a lot of data takes a while to start.

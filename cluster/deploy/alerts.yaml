@@ -113,3 +113,21 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the log of {{ $labels.instance }} has {{ $value | humanize1024 }}B"
+
+      - alert: KeyMeshCertificateExpiry
+        expr: keymesh_tls_certificate_expiry_days < 14
+        labels: { severity: warning }
+        annotations:
+          summary: "the TLS certificate of {{ $labels.instance }} expires within 14 days"
+
+      - alert: KeyMeshCertificateFiles
+        expr: keymesh_tls_reload_failed > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its new TLS files"
+
+      - alert: KeyMeshAuditLog
+        expr: keymesh_audit_failing > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log"

@@ -13,6 +13,7 @@ spec:
   selector: { app: keymesh }
   ports:
     - { name: p2p, port: 7101, targetPort: p2p }
+    - { name: client, port: 7201, targetPort: client }
     - { name: http, port: 8101, targetPort: http }
 ---
 # The service for clients. Any ready node can serve any request.
@@ -25,6 +26,7 @@ spec:
   selector: { app: keymesh }
   ports:
     - { name: p2p, port: 7101, targetPort: p2p }
+    - { name: client, port: 7201, targetPort: client }
     - { name: http, port: 8101, targetPort: http }
 ---
 # Evict at most one pod at a time.
@@ -106,6 +108,7 @@ spec:
               value: /run/secrets/keymesh/http-token
           ports:
             - { name: p2p, containerPort: 7101 }
+            - { name: client, containerPort: 7201 }
             - { name: http, containerPort: 8101 }
           # A node with a lot of data takes a while to start.
           startupProbe:

@@ -75,7 +75,7 @@ const CASES: Readonly<Record<string, Case>> = {
   KeyMeshNodeDown: {
     series: { [`up{${OF}}`]: '1x5 0x80' },
     labels: NODE,
-    summary: 'a does not answer Prometheus',
+    summary: 'Prometheus cannot scrape a',
     at: '3m'
   },
   KeyMeshNodeMissing: {
@@ -86,19 +86,19 @@ const CASES: Readonly<Record<string, Case>> = {
       [`keymesh_nodes{${OF},state="removed"}`]: '4x80'
     },
     labels: { job: 'keymesh' },
-    summary: 'the cluster has 3 nodes, and fewer answer Prometheus',
+    summary: 'Prometheus scrapes fewer than the 3 nodes of the cluster',
     at: '12m'
   },
   KeyMeshNotReady: {
     series: { [`keymesh_ready{${OF}}`]: '1x5 0x80' },
     labels: NODE,
-    summary: 'a is not ready: /readyz says why',
+    summary: 'a is not ready; see /readyz for the reason',
     at: '7m'
   },
   KeyMeshNoLeader: {
     series: gauge('keymesh_groups_leaderless', 3),
     labels: NODE,
-    summary: 'a knows no leader of 3 groups',
+    summary: 'a knows no leader for 3 Raft groups',
     at: '3m'
   },
   KeyMeshDamage: {
@@ -122,7 +122,7 @@ const CASES: Readonly<Record<string, Case>> = {
   KeyMeshOverloaded: {
     series: { [PUT_OK]: '0x80', [http('call="put",status="429",code="overloaded"')]: '0x5 30x80' },
     labels: NODE,
-    summary: 'a refuses HTTP requests: it has too much to do',
+    summary: 'a is overloaded and rejects HTTP requests',
     at: '2m'
   },
   KeyMeshDiskLow: {
@@ -138,7 +138,7 @@ const CASES: Readonly<Record<string, Case>> = {
       [`keymesh_log_sync_duration_seconds_bucket{${OF},le="+Inf"}`]: '0+10x5 60+20x80'
     },
     labels: NODE,
-    summary: 'one sync of a in a hundred takes 247ms',
+    summary: 'the 99th percentile of log syncs on a is 247ms',
     at: '10m'
   },
   KeyMeshElections: {
@@ -147,7 +147,7 @@ const CASES: Readonly<Record<string, Case>> = {
       [`keymesh_groups{${OF}}`]: '17x80'
     },
     labels: NODE,
-    summary: 'a called over three elections for each group in ten minutes',
+    summary: 'a started more than three elections per Raft group in ten minutes',
     at: '2m'
   },
   KeyMeshFollowerBehind: {
@@ -165,13 +165,13 @@ const CASES: Readonly<Record<string, Case>> = {
   KeyMeshLongPauses: {
     series: gauge('nodejs_eventloop_lag_max_seconds', 2),
     labels: NODE,
-    summary: 'a stood still for 2s',
+    summary: 'a stalled for 2s',
     at: '2m'
   },
   KeyMeshSessions: {
     series: gauge('keymesh_group_sessions_kept_max', 8500),
     labels: NODE,
-    summary: 'a partition on a has 8500 sessions of the last ten minutes',
+    summary: 'a partition on a has 8500 sessions that were active in the last ten minutes',
     at: '2m'
   },
   KeyMeshIdempotencyKeys: {
@@ -185,6 +185,24 @@ const CASES: Readonly<Record<string, Case>> = {
     labels: NODE,
     summary: 'the log of a has 3GiB',
     at: '7m'
+  },
+  KeyMeshCertificateExpiry: {
+    series: { [`keymesh_tls_certificate_expiry_days{${OF}}`]: '14x5 13x80' },
+    labels: NODE,
+    summary: 'the TLS certificate of a expires within 14 days',
+    at: '2m'
+  },
+  KeyMeshCertificateFiles: {
+    series: gauge('keymesh_tls_reload_failed', 1),
+    labels: NODE,
+    summary: 'a cannot use its new TLS files',
+    at: '2m'
+  },
+  KeyMeshAuditLog: {
+    series: gauge('keymesh_audit_failing', 1),
+    labels: NODE,
+    summary: 'a cannot write its audit log',
+    at: '2m'
   }
 }
 

@@ -85,6 +85,8 @@ test('the files that the Dockerfile copies exist and pass .dockerignore', () => 
   const sources = [...copies].flatMap(([, names = '']) => names.split(' '))
   const included = readFileSync('.dockerignore', 'utf8').match(/(?<=^!).+/gm) ?? []
   expect(sources.filter((name) => !existsSync(name))).toEqual([])
+  // `npm run build` runs a file in this folder.
+  expect(sources).toContain('scripts')
   expect([...new Set(sources)].sort()).toEqual([...included].sort())
 })
 
