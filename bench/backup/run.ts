@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { statSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { appendFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import process from 'node:process'
@@ -13,13 +13,13 @@ import { manageChild, runInSandbox, type Sandbox } from '../../cluster/sandbox.t
 import { writeBackupFile } from '../../src/backup/file-format.ts'
 import type { Batches } from '../../src/backup/merge.ts'
 import type { BackupRecord } from '../../src/protocol/backup/records.ts'
-import { residentBytes } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
 import { CURRENT_BUILD, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
 
 // `npm run bench:backup -- --keys 500000 --nodes 3`: measures the time and memory of restore,
 // backup and verify. Then compares the latency of puts and gets with and without a running backup.
+// A command that needs more than `--memory` MiB is killed, which fails the run.
 
 const BATCH_KEYS = 1_000
 const VALUE_BYTES = 100
@@ -32,11 +32,13 @@ const { values } = parseArgs({
     keys: { type: 'string', default: '500000' },
     nodes: { type: 'string', default: '3' },
     partitions: { type: 'string', default: '64' },
+    memory: { type: 'string', default: '512' },
     rate: { type: 'string', default: '500' },
     rounds: { type: 'string', default: '3' }
   }
 })
 const keyCount = Number(values.keys)
+const memoryMiB = Number(values.memory)
 const keyOf = (i: number): string => `user:${String(i).padStart(10, '0')}`
 
 interface Samples {
@@ -53,10 +55,15 @@ async function run(sandbox: Sandbox): Promise<number> {
   await writeBackupFile(contents, (bytes) => appendFile(input, bytes))
   const { seeds } = await startKeyMesh(sandbox, Number(values.nodes), Number(values.partitions))
   const keymesh = (...args: string[]) => measureCommand(sandbox, seeds, args)
-  console.log('restore', await keymesh('restore', input))
-  console.log('backup', await keymesh('backup', output))
-  console.log('file', { MiB: rounded(statSync(output).size / MIB) })
-  console.log('verify', await keymesh('backup', 'verify', output))
+  console.log('| command | time | peak memory |\n| --- | ---: | ---: |')
+  for (const [command, file] of Object.entries({
+    restore: input,
+    backup: output,
+    'backup verify': output
+  })) {
+    console.log(`| \`${command}\` | ${await keymesh(...command.split(' '), file)} |`)
+  }
+  console.log(`\nThe file has ${rounded(statSync(output).size / MIB)} MiB.\n`)
   if (Number(values.rounds) === 0) return 0
   const kv = await openClient(seeds)
   const phases = { 'without a backup': newSamples(), 'during a backup': newSamples() }
@@ -68,11 +75,16 @@ async function run(sandbox: Sandbox): Promise<number> {
     await loadWhile(kv, delay(QUIET_MS / 2), newSamples())
   }
   await kv.close()
-  for (const [phase, samples] of Object.entries(phases)) {
-    for (const call of ['put', 'get'] as const) {
-      const [p50, p99, max] = [0.5, 0.99, 1].map((share) => rounded(samples[call].at(share)))
-      console.log(`${call} ${phase}, in ms`, { p50, p99, max })
-    }
+  console.log(
+    '| call | p50 and p99 without a backup | during a backup | slowest call during a backup |'
+  )
+  console.log('| --- | ---: | ---: | ---: |')
+  for (const call of ['put', 'get'] as const) {
+    const ms = (samples: Samples, share: number) => `${rounded(samples[call].at(share))} ms`
+    const cells = Object.values(phases).map(
+      (samples) => `${ms(samples, 0.5)}, ${ms(samples, 0.99)}`
+    )
+    console.log(`| ${call} | ${cells.join(' | ')} | ${ms(phases['during a backup'], 1)} |`)
   }
   return 0
 }
@@ -93,21 +105,32 @@ async function* generate(): Batches<BackupRecord> {
 
 async function measureCommand(sandbox: Sandbox, seeds: readonly string[], args: string[]) {
   const startedAt = performance.now()
-  const child = spawn(process.execPath, [fileURLToPath(CURRENT_BUILD.program), ...args], {
+  // In a container, Node.js limits its heap to half of the memory.
+  const heap = `--max-old-space-size=${memoryMiB >> 1}`
+  const child = spawn(process.execPath, [heap, fileURLToPath(CURRENT_BUILD.program), ...args], {
     env: { ...process.env, KEYMESH_SEED: seeds.join() },
     stdio: ['ignore', 'ignore', 'inherit']
   })
   sandbox.add(manageChild(child))
   let peak = 0
   const sampler = setInterval(() => {
-    peak = Math.max(peak, residentBytes(child.pid ?? 0) ?? 0)
+    peak = Math.max(peak, peakMiB(child.pid))
+    if (peak > memoryMiB) child.kill('SIGKILL')
   }, SAMPLE_MS)
-  const [code] = await once(child, 'close')
+  const [code] = await once(child, 'exit')
   clearInterval(sampler)
+  if (peak > memoryMiB) throw new Error(`keymesh ${args[0]} needed more than ${memoryMiB} MiB`)
   if (code !== 0) throw new Error(`keymesh ${args.join(' ')} exited with ${code}`)
   const seconds = (performance.now() - startedAt) / 1_000
-  const keysPerSecond = Math.round(keyCount / seconds)
-  return { seconds: rounded(seconds), keysPerSecond, peakMiB: Math.round(peak / MIB) }
+  return `${rounded(seconds)} s | ${Math.round(peak)} MiB`
+}
+
+/** Linux records the peak of the resident memory, so a peak between two samples counts too. */
+function peakMiB(pid: number | undefined): number {
+  if (process.platform !== 'linux') return 0
+  return (
+    Number(/^VmHWM:\s*(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1] ?? 0) / 1_024
+  )
 }
 
 function newSamples(): Samples {
