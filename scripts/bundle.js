@@ -7,7 +7,8 @@ import { build } from 'esbuild'
 const DIST = resolve(process.argv[2])
 const CLI = join(DIST, 'cli')
 /** Other dependencies stay in node_modules, where they can find their addons and data files. */
-const BUNDLED = /^(libp2p|@libp2p|@chainsafe|@multiformats|commander|msgpackr|typebox|xxhash-wasm)/
+const BUNDLED =
+  /^(libp2p|@noble|@libp2p|@chainsafe|@multiformats|commander|msgpackr|typebox|xxhash-wasm)/
 
 const specifier = (from, file) => JSON.stringify(relative(from, file).replaceAll(sep, '/'))
 

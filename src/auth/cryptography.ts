@@ -5,19 +5,16 @@ import {
   hash,
   type KeyObject,
   sign,
-  timingSafeEqual,
-  verify
+  timingSafeEqual
 } from 'node:crypto'
-import { utf8 } from '../protocol/bytes.ts'
 import type { NodeId } from '../protocol/ids.ts'
+import { membershipOf } from './token.ts'
 
 // All of these functions are deterministic, so the simulator runs them too.
 
 /** The DER encoding of an Ed25519 key is one of these headers and the 32 key bytes (RFC 8410). */
 const PRIVATE_HEADER = Buffer.from('302e020100300506032b657004220420', 'hex')
 const PUBLIC_HEADER = Buffer.from('302a300506032b6570032100', 'hex')
-
-export const SIGNATURE_BYTES = 64
 
 export const sha256 = (data: Uint8Array | string): Uint8Array => hash('sha256', data, 'buffer')
 
@@ -39,16 +36,8 @@ export function signMembership(identityKey: Uint8Array, node: NodeId): Uint8Arra
   return sign(null, membershipOf(node), privateKeyOf(identityKey))
 }
 
-export function verifyMembership(
-  publicKey: Uint8Array,
-  node: NodeId,
-  signature: Uint8Array
-): boolean {
-  const key = Buffer.concat([PUBLIC_HEADER, publicKey])
-  return verify(null, membershipOf(node), { key, format: 'der', type: 'spki' }, signature)
-}
-
-const membershipOf = (node: NodeId): Uint8Array => utf8(`keymesh/1/member/${node}`)
+/** The secret of an admin token that is valid while the node with this private key is a member. */
+export const recoverySecretOf = (nodeKey: Uint8Array): Uint8Array => derive(nodeKey, 'recovery')
 
 function privateKeyOf(identityKey: Uint8Array): KeyObject {
   const key = Buffer.concat([PRIVATE_HEADER, identityKey])

@@ -3,8 +3,7 @@ import { IDENTITY_KEYS_MAX } from '../protocol/access/policy.ts'
 import { equalBytes, utf8 } from '../protocol/bytes.ts'
 import type { RouterTransport } from '../routing/types.ts'
 import type { DialFailure, Link, PeerId, TransportHandlers } from '../transport/transport.ts'
-import { SIGNATURE_BYTES, verifyMembership } from './cryptography.ts'
-import { formatToken, type Token } from './token.ts'
+import { formatToken, membershipOf, type Token } from './token.ts'
 
 /*
  * A link to a client address begins with three frames:
@@ -17,12 +16,16 @@ import { formatToken, type Token } from './token.ts'
 export const LOGIN_ACCEPTED = Uint8Array.of(1)
 export const LOGIN_REFUSED = Uint8Array.of(0)
 export const LOGIN_TIMEOUT_MS = 5_000
+const SIGNATURE_BYTES = 64
 
 /**
  * Client addresses use this public value as their cluster key, so that a peer that dials the wrong
  * kind of address fails in the Noise handshake.
  */
 export const CLIENT_ADDRESS_KEY = utf8('keymesh client address version 1')
+
+/** Checks an Ed25519 signature. */
+type Verify = (publicKey: Uint8Array, message: Uint8Array, signature: Uint8Array) => boolean
 
 interface Login {
   readonly link: Link
@@ -35,13 +38,15 @@ export class TokenTransport implements RouterTransport {
   readonly #inner: RouterTransport
   readonly #token: Token
   readonly #timers: Timers
+  readonly #verify: Verify
   readonly #logins = new Map<PeerId, Login>()
   #handlers: TransportHandlers | undefined
 
-  constructor(inner: RouterTransport, token: Token, timers: Timers) {
+  constructor(inner: RouterTransport, token: Token, timers: Timers, verify: Verify) {
     this.#inner = inner
     this.#token = token
     this.#timers = timers
+    this.#verify = verify
   }
 
   start(handlers: TransportHandlers): void {
@@ -92,7 +97,7 @@ export class TokenTransport implements RouterTransport {
     const end = Math.min(signatures.length, IDENTITY_KEYS_MAX * SIGNATURE_BYTES)
     for (let at = 0; at + SIGNATURE_BYTES <= end; at += SIGNATURE_BYTES) {
       const signature = signatures.subarray(at, at + SIGNATURE_BYTES)
-      if (!verifyMembership(this.#token.identity, peer, signature)) continue
+      if (!this.#verify(this.#token.identity, membershipOf(peer), signature)) continue
       login.state = 'sent'
       this.#inner.send(peer, [utf8(formatToken(this.#token))])
       return

@@ -1,5 +1,6 @@
 import { SECRET_BYTES } from '../protocol/access/policy.ts'
-import { derive } from './cryptography.ts'
+import { utf8 } from '../protocol/bytes.ts'
+import type { NodeId } from '../protocol/ids.ts'
 
 export interface Token {
   /** The cluster's public key. A client sends the token only to nodes that this key has signed. */
@@ -23,5 +24,5 @@ export function parseToken(text: string): Token | undefined {
   return formatToken(token) === text ? token : undefined
 }
 
-/** The secret of an admin token that is valid while the node with this private key is a member. */
-export const recoverySecretOf = (nodeKey: Uint8Array): Uint8Array => derive(nodeKey, 'recovery')
+/** What the cluster's identity key signs for each of its nodes. */
+export const membershipOf = (node: NodeId): Uint8Array => utf8(`keymesh/1/member/${node}`)

@@ -7,7 +7,7 @@ import { loadHash } from '../protocol/partitioning.ts'
 import { RequestRouter } from '../routing/request-router.ts'
 import type { RouterTransport } from '../routing/types.ts'
 import { openLibp2p } from '../transport/libp2p.ts'
-import { isDialable } from '../transport/libp2p-host.ts'
+import { isDialable, verifySignature } from '../transport/libp2p-host.ts'
 import {
   type ClusterKeys,
   multiaddrOf,
@@ -142,7 +142,8 @@ async function openTokenTransport(text: unknown): Promise<RouterTransport> {
   return new TokenTransport(
     await openTransport({ clusterKey: CLIENT_ADDRESS_KEY }),
     token,
-    realTimers
+    realTimers,
+    verifySignature
   )
 }
 

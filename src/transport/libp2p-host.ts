@@ -1,5 +1,10 @@
 import { yamux } from '@chainsafe/libp2p-yamux'
-import { generateKeyPair, privateKeyFromProtobuf, privateKeyToProtobuf } from '@libp2p/crypto/keys'
+import {
+  generateKeyPair,
+  privateKeyFromProtobuf,
+  privateKeyToProtobuf,
+  publicKeyFromRaw
+} from '@libp2p/crypto/keys'
 import { type Connection, FaultTolerance, type Stream } from '@libp2p/interface'
 import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id'
 import { multiaddr } from '@multiformats/multiaddr'
@@ -175,4 +180,13 @@ export async function generateIdentity(): Promise<Uint8Array> {
 /** Throws if `privateKey` is not a valid libp2p private key. */
 export function peerIdOf(privateKey: Uint8Array): PeerId {
   return peerIdFromPrivateKey(privateKeyFromProtobuf(privateKey)).toString()
+}
+
+/** Checks an Ed25519 signature. On Node.js, libp2p returns the result itself and not a promise. */
+export function verifySignature(
+  key: Uint8Array,
+  message: Uint8Array,
+  signature: Uint8Array
+): boolean {
+  return publicKeyFromRaw(key).verify(message, signature) === true
 }

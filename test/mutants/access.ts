@@ -28,7 +28,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/auth/token-transport.ts',
-        from: 'if (!verifyMembership(this.#token.identity, peer, signature)) continue',
+        from: 'if (!this.#verify(this.#token.identity, membershipOf(peer), signature)) continue',
         to: ''
       }
     ]

@@ -1,6 +1,5 @@
 import type { AuditOutput } from '../../auth/audit-log.ts'
-import { sha256 } from '../../auth/cryptography.ts'
-import { recoverySecretOf } from '../../auth/token.ts'
+import { recoverySecretOf, sha256 } from '../../auth/cryptography.ts'
 import { CLIENT_ADDRESS_KEY } from '../../auth/token-transport.ts'
 import { errorMessage } from '../../platform/errors.ts'
 import { nonBlockingWriter, RotatedFile } from '../../platform/log-output.ts'

@@ -12,6 +12,7 @@ import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { SimulatedNetwork } from '../../../src/simulation/network.ts'
 import { addressOf, type SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
+import { verifySignature } from '../../../src/transport/libp2p-host.ts'
 import { tokenOf, USERS } from '../../unit/auth/users.ts'
 import { awaitResult } from '../harness/cluster.ts'
 
@@ -59,7 +60,7 @@ export class SecuredCluster {
     const process = this.#sim.spawn(peer)
     const { clock, timers, random } = process
     const endpoint = this.clientNetwork.endpoint(process, peer, 'client', '')
-    const transport = new TokenTransport(endpoint, token, timers)
+    const transport = new TokenTransport(endpoint, token, timers, verifySignature)
     const seeds = this.cluster.nodes.slice(0, 3).map(clientAddressOf)
     const router = new RequestRouter({ transport, clock, timers, random, seeds })
     router.start(() => {})
