@@ -24,6 +24,7 @@ export const SCENARIOS = [
   'change-users',
   'audit',
   'lost-tokens',
+  'export',
   'backup'
 ] as const
 

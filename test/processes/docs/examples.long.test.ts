@@ -67,6 +67,7 @@ test('a store is backed up and restored', async () => {
   await node.ready(READY_MS_MAX)
   const environment = { KEYMESH_SEED: await node.listening(), KEYMESH_TIMEOUT: '30s' }
   await openTerminal({}, environment).runExample(scenario('backup'))
+  await openTerminal({}, environment).runExample(scenario('export'))
 })
 
 test('the same command on three machines forms one cluster', async () => {
