@@ -140,7 +140,7 @@ export class ReadIndex {
     for (const [group, part] of open.groups) {
       if (failed.has(group)) continue
       for (const member of part.members) {
-        if (member.node === node) part.acks.push(member.replica)
+        if (member.voter && member.node === node) part.acks.push(member.replica)
       }
       if (this.#finishIfDone(part)) open.groups.delete(group)
     }
