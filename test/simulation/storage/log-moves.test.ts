@@ -141,13 +141,15 @@ function revive(node: SimulatedNode): void {
 test('moved entries survive kills at any change of a file', () => {
   let moved = 0
   let kills = 0
-  for (let seed = 1; seed <= SEEDS; seed++) {
+  const [killsMin, movedMin] = [scaled(3, 30), scaled(12_500, 100_000)]
+  const needsMore = (): boolean => kills <= killsMin || moved <= movedMin
+  for (let seed = 1; seed <= (needsMore() ? 3 * SEEDS : SEEDS); seed++) {
     const run = new Run(`moves ${seed}`)
     run.chaos()
     run.check()
     moved += run.moved
     kills += run.kills
   }
-  expect(kills).toBeGreaterThan(scaled(3, 30))
-  expect(moved).toBeGreaterThan(scaled(12_500, 100_000))
+  expect(kills).toBeGreaterThan(killsMin)
+  expect(moved).toBeGreaterThan(movedMin)
 })

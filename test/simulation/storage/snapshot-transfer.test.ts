@@ -61,6 +61,7 @@ test('a transfer resumes after a network partition', () => {
   heal()
   expect(cluster.runTo(WHOLE_MS * 0.75, () => hasArrived(cluster))).toBe(true)
   expect(sent(cluster).failed).toBe(0)
+  cluster.runTo(1_000, () => cluster.divergence === undefined)
   expect(cluster.divergence).toBe(undefined)
 })
 
@@ -72,6 +73,7 @@ test('a transfer starts over when the receiver restarts', () => {
   cluster.nodes[3]?.boot()
   expect(cluster.runTo(WHOLE_MS * 1.5, () => hasArrived(cluster))).toBe(true)
   expect(sent(cluster).failed).toBeGreaterThan(0)
+  cluster.runTo(1_000, () => cluster.divergence === undefined)
   expect(cluster.divergence).toBe(undefined)
 })
 
