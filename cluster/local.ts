@@ -152,6 +152,7 @@ async function printUsage(nodes: readonly NodeProcess[], urls: readonly string[]
   nodes.forEach((node, i) => {
     console.log(`  node ${i + 1}   ${urls[i]}   pid ${node.pid}   log ${node.logFile}`)
   })
+  console.error(`\n  Console: ${url}/ui/`)
   console.log(`
   curl -X PUT ${url}/v1/kv/hello -d world && curl ${url}/v1/kv/hello
   npx node --input-type=module -e "import { connect } from 'keymesh'; ${clientLine(seed)}"

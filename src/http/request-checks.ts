@@ -12,9 +12,18 @@ interface ParserError extends Error {
   readonly reason?: string
 }
 
-/** Requires `token` if it is set. Otherwise allows all clients except cross-origin web pages. */
-export function createAccessCheck(listenHost: string, token: string | undefined): AccessCheck {
-  if (token === undefined) return createOriginCheck(listenHost)
+/** The web pages that may call from another origin. */
+export interface TrustedOrigins {
+  includes(origin: string): boolean
+}
+
+/** Requires `token` if it is set. Otherwise allows all clients except untrusted web pages. */
+export function createAccessCheck(
+  listenHost: string,
+  token: string | undefined,
+  trusted: TrustedOrigins = []
+): AccessCheck {
+  if (token === undefined) return createOriginCheck(listenHost, trusted)
   const expectedDigest = digest(token)
   return ({ authorization }) => {
     if (authorization === undefined)
@@ -33,7 +42,7 @@ export function createAccessCheck(listenHost: string, token: string | undefined)
  * Rejects cross-origin browser requests, recognized by `Origin` or `Sec-Fetch-Site`. Also checks
  * `Host`, because a page that uses DNS rebinding appears same-origin but sends its own host name.
  */
-function createOriginCheck(listenHost: string): AccessCheck {
+function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessCheck {
   const listenName = parseUrl(
     `http://${listenHost.includes(':') ? `[${listenHost}]` : listenHost}`
   )?.hostname
@@ -42,7 +51,9 @@ function createOriginCheck(listenHost: string): AccessCheck {
   const allowsAnyHost = !isLoopback(listenName ?? '')
   let lastAllowedHost: string | undefined
   return (headers, url) => {
-    if (headers['sec-fetch-site'] === 'cross-site') {
+    const { origin } = headers
+    const isTrusted = origin !== undefined && trusted.includes(origin)
+    if (!isTrusted && isFromOtherSite(headers)) {
       return failure(
         'forbidden',
         'cross-site browser requests are allowed only on a node that has a token'
@@ -50,7 +61,7 @@ function createOriginCheck(listenHost: string): AccessCheck {
     }
     const authority = authorityOf(url) ?? headers.host
     // Fast path: nearly all requests name the same host and have no origin.
-    if (authority === lastAllowedHost && headers.origin === undefined) return undefined
+    if (authority === lastAllowedHost && origin === undefined) return undefined
     const host = authority === undefined ? undefined : parseUrl(`http://${authority}`)
     const isAllowed =
       allowsAnyHost || host?.hostname === listenName || isLoopback(host?.hostname ?? '')
@@ -61,16 +72,25 @@ function createOriginCheck(listenHost: string): AccessCheck {
           'or a loopback address'
       )
     }
-    if (headers.origin !== undefined && (!host || parseUrl(headers.origin)?.host !== host.host)) {
+    if (origin !== undefined && !isTrusted && (!host || parseUrl(origin)?.host !== host.host)) {
       return failure(
         'forbidden',
-        `Origin ${quoteValue(headers.origin)} differs from the host; cross-origin requests are ` +
+        `Origin ${quoteValue(origin)} differs from the host; cross-origin requests are ` +
           'allowed only on a node that has a token'
       )
     }
     lastAllowedHost = authority ?? lastAllowedHost
     return undefined
   }
+}
+
+/**
+ * A page on another port of this host counts as `same-site`. It sends no `Origin` when it embeds a
+ * value as a script or an image. Its links are harmless.
+ */
+function isFromOtherSite(headers: IncomingHttpHeaders): boolean {
+  const site = headers['sec-fetch-site']
+  return site === 'cross-site' || (site === 'same-site' && headers['sec-fetch-dest'] !== 'document')
 }
 
 /** Returns undefined for an invalid URL, such as the origin `null` of a sandboxed page. */

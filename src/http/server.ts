@@ -36,12 +36,16 @@ import { TransactionRoutes } from './routes/transactions.ts'
 import { WatchRoutes } from './routes/watch.ts'
 import { shortenToken, TOKEN_LENGTH_MAX } from './session-token.ts'
 import { ensureTrace } from './tracing.ts'
+import { CONSOLE_ROUTE, isConsoleRequest, serveConsole } from './ui/console-files.ts'
+import { allowConsoleOrigins, ConsoleOrigins } from './ui/console-origins.ts'
 
 interface HttpOptions {
   /** The processes of `--processes` share an address unless it is `exclusive`. */
   readonly address: { readonly host: string; readonly port: number; readonly exclusive?: boolean }
   readonly token: string | undefined
   readonly certificates?: Certificates | undefined
+  /** Whether to serve the console. */
+  readonly ui?: boolean
   readonly logger: Logger
 }
 
@@ -81,7 +85,8 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   let backend = STARTING_BACKEND
   const pipeline = new RequestPipeline()
   const metrics = new HttpMetrics(logger)
-  const access = new HttpAccess(() => backend, address.host, token)
+  const origins = options.ui ? new ConsoleOrigins(() => backend, token !== undefined) : undefined
+  const access = new HttpAccess(() => backend, address.host, token, origins)
   const backendOf: BackendOf = (request) => access.backendOf(request)
   const onRejected = (endpoint: EndpointName): void =>
     metrics.recordRejection(internalPath(endpoint), 'overloaded')
@@ -92,7 +97,8 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   addPipelining(app, pipeline)
   rejectTunnels(app, pipeline)
   shortenSessionTokens(app, () => backend)
-  addRequestChecks(app, access)
+  addRequestChecks(app, access, origins)
+  if (origins !== undefined) serveConsole(app, origins, address.host)
   const watches = new WatchRoutes(backendOf)
   const bodies = new RequestBodies()
   addRoutes(app, createHandlers(backendOf, metrics, watches, bodies))
@@ -133,7 +139,7 @@ async function listen(app: FastifyInstance, address: HttpOptions['address']): Pr
 function createApp(
   pipeline: RequestPipeline,
   shedder: LoadShedder,
-  { certificates, logger }: HttpOptions
+  { certificates, ui, logger }: HttpOptions
 ): FastifyInstance {
   return Fastify({
     serverFactory: (handler) =>
@@ -141,7 +147,8 @@ function createApp(
         if (shedder.tryReject(request, response)) pipeline.markAnswered(request, response)
         else handler(request, response)
       }),
-    rewriteUrl: internalUrl,
+    rewriteUrl: (request) =>
+      ui && isConsoleRequest(request) ? CONSOLE_ROUTE : internalUrl(request),
     // Requests are validated by our own schemas, so keep Fastify from loading its compilers.
     schemaController: {
       compilersFactory: { buildValidator: noCompiler, buildSerializer: noCompiler }
@@ -228,13 +235,18 @@ function rejectTunnels(app: FastifyInstance, pipeline: RequestPipeline): void {
   })
 }
 
-function addRequestChecks(app: FastifyInstance, access: HttpAccess): void {
+function addRequestChecks(
+  app: FastifyInstance,
+  access: HttpAccess,
+  origins?: ConsoleOrigins
+): void {
+  if (origins !== undefined) allowConsoleOrigins(app, origins)
   app.addHook('onRequest', (request, reply, next) => {
     const name = endpointOf(request)
     const endpoint: Endpoint | undefined = name && API[name]
     const failed = checkFraming(request.raw)
     if (failed !== undefined) sendError(reply, failed)
-    else if (endpoint?.anonymous) next()
+    else if (endpoint?.anonymous || request.url === CONSOLE_ROUTE) next()
     else access.admit(request, reply, next)
   })
   // Pass unknown Expect values on to `checkFraming`, which responds in our error format.

@@ -76,7 +76,7 @@ export function authorityOf(url: string): string | undefined {
   return url.startsWith('/') ? undefined : ABSOLUTE.exec(url)?.[1]
 }
 
-function pathOf(url: string): string {
+export function pathOf(url: string): string {
   const from = url.startsWith('/') ? 0 : (ABSOLUTE.exec(url)?.[0].length ?? 0)
   const queryStart = url.indexOf('?')
   return url.slice(from, queryStart < 0 ? undefined : queryStart)

@@ -17,6 +17,7 @@ const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   replicas: true,
   http: true,
   httpToken: true,
+  ui: true,
   redis: true,
   tlsCert: true,
   tlsKey: true,
@@ -76,6 +77,8 @@ export interface NodeOptions {
   readonly http?: string | number
   /** The bearer token that HTTP callers must send. Required unless `http` is a loopback address. */
   readonly httpToken?: string
+  /** Whether the HTTP address serves the console at `/ui/`. Default true. */
+  readonly ui?: boolean
   /**
    * `HOST:PORT` for the Redis protocol, in the same forms as `http`. Default `off`. Clients send
    * `httpToken` or the token of a user as their password.
@@ -139,6 +142,7 @@ export interface CheckedOptions extends ClusterKeys {
   readonly formation: FormationOptions
   readonly http: HttpAddress | undefined
   readonly httpToken: string | undefined
+  readonly ui: boolean
   readonly redis: HttpAddress | undefined
   readonly zone: string
   readonly slowMs: number
@@ -183,6 +187,7 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     formation: checkFormation(options, hasEphemeralAddress({ listen, announce, seeds })),
     http,
     httpToken,
+    ui: options.ui ?? true,
     redis: checkRedis(options),
     zone: checkZone(options.zone ?? ''),
     slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
@@ -201,6 +206,7 @@ function checkNames(options: NodeOptions): void {
     }
   }
   const { bootstrap, insecure }: { bootstrap?: unknown; insecure?: unknown } = options
+  if (!isOptionalBoolean(options.ui)) refuse('ui: must be true or false')
   if (!isOptionalBoolean(insecure)) refuse('insecure: must be true or false')
   if (!isOptionalBoolean(bootstrap) && bootstrap !== 'auto')
     refuse("bootstrap: must be true, false or 'auto'")

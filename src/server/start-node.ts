@@ -289,12 +289,12 @@ async function openResources(
       const opening = openRedisListener({ address: checked.redis, certificates, logger })
       redis = await awaitListening(`${checked.redis.host}:${checked.redis.port}`, opening)
     }
-    const { http: address, httpToken: token } = checked
+    const { http: address, httpToken: token, ui } = checked
     if (address === undefined)
       return { store, privateKey, transport, http: undefined, redis, certificates }
     const http = await awaitListening(
       `${address.host}:${address.port}`,
-      startHttpServer({ address, token, certificates, logger })
+      startHttpServer({ address, token, certificates, ui, logger })
     )
     return { store, privateKey, transport, http, redis, certificates }
   } catch (error) {

@@ -7,7 +7,7 @@ import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { escapeControls } from '../table.ts'
 import { type DevNode, type DevProcess, logFileOf, seedsOf, startArguments } from './dev-process.ts'
-import { killCommand, usageExamples } from './next-steps.ts'
+import { consoleHint, killCommand, usageExamples } from './next-steps.ts'
 import { exitWithError, start } from './start.ts'
 
 /** After this time, the command prints why the cluster is not ready. */
@@ -126,7 +126,7 @@ class DevCluster {
     })
     const nodeRows = count === 1 ? '' : `\n${this.#rows(first)}`
     const banner = `${subject}; Ctrl-C stops ${pronoun}. The data stays in ${escapeControls(data)}`
-    return `${banner}\n${usage}${nodeRows}`
+    return `${banner}\n${consoleHint(first)}${usage}${nodeRows}`
   }
 
   /** Prints how to kill a node, as soon as every partition has enough replicas to survive that. */

@@ -41,6 +41,12 @@ From a program, such as hello.mjs:
 `
 }
 
+export function consoleHint({ http }: StartedNode): string {
+  // Browsers refuse to open a wildcard address.
+  const origin = http?.origin.replace(/\/\/(0\.0\.0\.0|\[::\])/, '//localhost')
+  return origin === undefined ? '' : `\nConsole: ${origin}/ui/\n`
+}
+
 /** Terminal hint for a new node that was started without `--bootstrap` or `--seed`. */
 export function joinHint({ server }: StartedNode, options: NodeOptions): string {
   const isWaiting = options.bootstrap !== undefined || (options.seeds ?? []).length > 0

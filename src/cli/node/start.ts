@@ -12,7 +12,7 @@ import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { isMissingFile } from '../settings.ts'
 import { stderrLogger } from './logger.ts'
-import { joinHint, readyHint, type StartedNode } from './next-steps.ts'
+import { consoleHint, joinHint, readyHint, type StartedNode } from './next-steps.ts'
 
 /** If a graceful shutdown takes longer, the process exits with code 1. */
 const STOP_MS_MAX = 10_000
@@ -96,6 +96,7 @@ async function warmUpNode({ server, ready }: StartedNode, logger: Logger, signal
 function printReady(node: StartedNode, options: NodeOptions): void {
   sinkFor(1).write(`ready: http=${node.http?.origin ?? 'off'} p2p=${node.p2p}\n`)
   options.logger?.log('info', 'ready')
+  if (isatty(2) && options.ui !== false) sinkFor(2).write(consoleHint(node))
   if (isatty(1)) sinkFor(1).write(readyHint(node, options))
 }
 

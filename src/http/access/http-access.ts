@@ -10,7 +10,7 @@ import { type Failure, failure } from '../../protocol/errors.ts'
 import type { EndpointName } from '../api/table.ts'
 import { type Backend, NO_MAP } from '../backend.ts'
 import { endpointOf } from '../request.ts'
-import { type AccessCheck, createAccessCheck } from '../request-checks.ts'
+import { type AccessCheck, createAccessCheck, type TrustedOrigins } from '../request-checks.ts'
 import { failureResponse, send, sendError } from '../response.ts'
 import { ensureTrace } from '../tracing.ts'
 import {
@@ -71,14 +71,21 @@ export class HttpAccess {
   /** The last login with a token on each connection. */
   readonly #logins = new WeakMap<Socket, Login>()
 
-  constructor(backend: () => Backend, listenHost: string, httpToken: string | undefined) {
+  constructor(
+    backend: () => Backend,
+    listenHost: string,
+    httpToken: string | undefined,
+    trusted?: TrustedOrigins
+  ) {
     this.#backend = backend
-    this.#checkWithoutUsers = createAccessCheck(listenHost, httpToken)
+    this.#checkWithoutUsers = createAccessCheck(listenHost, httpToken, trusted)
     this.#hasHttpToken = httpToken !== undefined
   }
 
   /** Returns the caller's backend for key operations, or undefined if the request needs `admit`. */
   known(socket: Socket, headers: IncomingHttpHeaders, url: string): Backend | undefined {
+    // The response to a web page may need CORS headers, which only Fastify adds.
+    if (headers.origin !== undefined) return undefined
     const backend = this.#backend()
     if (backend.access?.isActive !== true) {
       return this.#checkWithoutUsers(headers, url) === undefined ? backend : undefined
@@ -187,6 +194,8 @@ const originOf = ({ raw }: FastifyRequest): Origin => ({
 /** Offers Basic too, because some tools send credentials only after a challenge. */
 function sendChallenge(reply: FastifyReply, refusal: Failure): void {
   const response = failureResponse(refusal)
-  response.headers['www-authenticate'] = 'Basic realm="KeyMesh", Bearer'
+  // The console sends this header, so that the browser does not open its own password dialog.
+  if (reply.request.headers['x-requested-with'] === undefined)
+    response.headers['www-authenticate'] = 'Basic realm="KeyMesh", Bearer'
   send(reply, response)
 }

@@ -69,7 +69,7 @@ test('a ready node prints usage examples after its log', async () => {
   for (const line of log) expect(line).toMatch(LOG_LINE)
   expect(log.length).toBeGreaterThan(3)
   expect(before).toMatch(
-    /INFO {2}ready\n\nWrite, then read:\n {2}curl -X PUT http:.*\n {2}curl http/
+    /INFO {2}ready\n\nConsole: http.*\/ui\/\n\nWrite, then read:\n {2}curl -X PUT .*\n {2}curl /
   )
   expect(after).toMatch(/INFO {2}stopping: signal SIGINT\n.* INFO {2}stopped\n$/)
 })

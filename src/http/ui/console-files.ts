@@ -1,0 +1,117 @@
+import { hash } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import type { IncomingMessage } from 'node:http'
+import { promisify } from 'node:util'
+import { gzip } from 'node:zlib'
+import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import { errorCode } from '../../platform/errors.ts'
+import { type Failure, failure } from '../../protocol/errors.ts'
+import { createAccessCheck } from '../request-checks.ts'
+import { sendError } from '../response.ts'
+import { pathOf } from '../url-router.ts'
+import type { ConsoleOrigins } from './console-origins.ts'
+
+/** The path under which Fastify knows all files of the console. */
+export const CONSOLE_ROUTE = '/ui'
+
+/** The files by URL path. No part of a request ever becomes a file name. */
+const FILES: ReadonlyMap<string, readonly [name: string, type: string]> = new Map([
+  ['/ui/', ['index.html', 'text/html; charset=utf-8']],
+  ['/ui/console.js', ['console.js', 'text/javascript; charset=utf-8']],
+  ['/ui/console.css', ['console.css', 'text/css; charset=utf-8']],
+  ['/ui/icon.svg', ['icon.svg', 'image/svg+xml']],
+  ['/ui/inter.woff2', ['inter.woff2', 'font/woff2']]
+])
+
+/** Keeps the policy below the header limits of proxies. */
+const POLICY_NODES_MAX = 32
+
+const NOT_BUILT = failure(
+  'unknown_route',
+  'the files of the console are missing from this installation; run "npm run build"'
+)
+
+interface LoadedFile {
+  readonly plain: Buffer
+  readonly gzipped: Buffer
+  readonly etag: string
+}
+
+/** Includes the root path if a browser requests it. Programs get a 404 there. */
+export function isConsoleRequest({ method, url = '', headers }: IncomingMessage): boolean {
+  if (url.startsWith('/v1/') || (method !== 'GET' && method !== 'HEAD')) return false
+  const path = pathOf(url)
+  if (path === '/') return headers.accept?.startsWith('text/html') === true
+  return path === CONSOLE_ROUTE || FILES.has(path)
+}
+
+/** The files need no token, because they contain the sign-in form. They are read on first use. */
+export function serveConsole(app: FastifyInstance, origins: ConsoleOrigins, host: string): void {
+  const checkHost = createAccessCheck(host, undefined)
+  const loaded = new Map<string, LoadedFile>()
+  app.get(CONSOLE_ROUTE, async (request, reply) => {
+    const { headers, originalUrl } = request
+    // Only the host is checked, because other sites may link to the console.
+    const refusal = checkHost({ host: headers.host }, originalUrl)
+    if (refusal !== undefined && !origins.requiresToken) return refuse(reply, refusal)
+    const [name, type] = FILES.get(pathOf(originalUrl)) ?? []
+    // A relative location also works below the path prefix of a proxy.
+    if (name === undefined) return reply.redirect('ui/')
+    const file = loaded.get(name) ?? (await load(name))
+    if (file === undefined) return refuse(reply, NOT_BUILT)
+    loaded.set(name, file)
+    reply.headers({ 'content-type': type, ...securityHeaders(origins.members()) })
+    return sendFile(request, reply, file)
+  })
+}
+
+function refuse(reply: FastifyReply, refusal: Failure): FastifyReply {
+  sendError(reply, refusal)
+  return reply
+}
+
+async function load(name: string): Promise<LoadedFile | undefined> {
+  try {
+    const plain = await readFile(new URL(`../../../dist/console/${name}`, import.meta.url))
+    const etag = `W/"${hash('sha256', plain, 'base64url')}"`
+    return { plain, gzipped: await promisify(gzip)(plain), etag }
+  } catch (error) {
+    if (errorCode(error) !== 'ENOENT') throw error
+    return undefined
+  }
+}
+
+function sendFile({ headers }: FastifyRequest, reply: FastifyReply, file: LoadedFile) {
+  reply.headers({ etag: file.etag, 'cache-control': 'no-cache', vary: 'accept-encoding' })
+  if (headers['if-none-match'] === file.etag) return reply.code(304).send()
+  const acceptsGzip = /\bgzip\s*(,|$)/.test(headers['accept-encoding'] ?? '')
+  if (!acceptsGzip) return reply.send(file.plain)
+  return reply.header('content-encoding', 'gzip').send(file.gzipped)
+}
+
+function securityHeaders(members: readonly URL[]): Record<string, string> {
+  const sources = [...new Set(members.map(policySource))].slice(0, POLICY_NODES_MAX)
+  const policy = [
+    "default-src 'none'",
+    "script-src 'self'",
+    "style-src 'self'",
+    "img-src 'self'",
+    "font-src 'self'",
+    ["connect-src 'self'", ...sources].join(' '),
+    "base-uri 'none'",
+    "form-action 'none'",
+    "frame-ancestors 'none'",
+    "require-trusted-types-for 'script'"
+  ]
+  return {
+    'content-security-policy': policy.join('; '),
+    'x-content-type-options': 'nosniff',
+    'x-frame-options': 'DENY',
+    'referrer-policy': 'same-origin'
+  }
+}
+
+/** A policy cannot name an IPv6 address or a host with an underscore, so it names only the port. */
+function policySource({ protocol, hostname, port, origin }: URL): string {
+  return /^[a-z0-9.-]+$/.test(hostname) ? origin : `${protocol}//*${port && `:${port}`}`
+}
