@@ -65,8 +65,8 @@ export class NodeProcess {
     return readFileSync(this.logFile).subarray(this.#logOffset).toString()
   }
 
-  /** Waits until the node listens and returns its libp2p address or its Redis URL. */
-  listening(protocol: 'p2p' | 'redis' = 'p2p'): Promise<string> {
+  /** Waits until the node listens and returns its libp2p address, or its Redis or S3 URL. */
+  listening(protocol: 'p2p' | 'redis' | 's3' = 'p2p'): Promise<string> {
     return this.#waitFor('start listening', () => {
       for (const line of this.log.split('\n')) {
         if (!line.includes('"msg":"listening"')) continue

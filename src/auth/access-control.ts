@@ -42,6 +42,10 @@ const EXPIRED = failure(
   'unauthenticated',
   'the token has expired; an admin can renew it with "keymesh user token NAME"'
 )
+const KEY_WITHOUT_USER = failure(
+  'unauthenticated',
+  'the access key belongs to no current user; create one with "keymesh s3 add-key --user NAME"'
+)
 const THROTTLED: Failure = {
   ...failure(
     'overloaded',
@@ -176,6 +180,24 @@ export class AccessControl {
       : this.#reject(account, account === undefined ? INVALID : EXPIRED, origin)
     if (waitMs === 0) done(result)
     else this.#deps.timers.after(waitMs, () => done(result))
+  }
+
+  /** Admits a caller who has proved to hold an S3 access key, which may belong to no user. */
+  loginAs(user: string | undefined, origin: LoginOrigin): LoginResult {
+    const resolve = (): Permissions | Failure => {
+      if (user === undefined) return this.isEnabled ? KEY_WITHOUT_USER : ADMIN_PERMISSIONS
+      const account = this.#context.accounts.named(user)
+      if (account === undefined) return KEY_WITHOUT_USER
+      return isExpired(account.token, this.#deps.time()) ? EXPIRED : account.permissions
+    }
+    const refusal = checkNeeds('', resolve(), [])
+    if (refusal !== undefined) return this.rejectLogin(refusal, origin)
+    return this.#accept({ user: user ?? ANONYMOUS, principal: user ?? '', resolve }, origin)
+  }
+
+  /** Counts and audits a login that the caller of this method has refused. */
+  rejectLogin(failed: Failure, origin: LoginOrigin): LoginResult {
+    return this.#reject(undefined, failed, origin)
   }
 
   /** Checks a user whom another node has authenticated. An empty `principal` may do everything. */

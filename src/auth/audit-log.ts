@@ -9,7 +9,7 @@ import { type Action, type Need, targetOf } from './permissions.ts'
 export interface Origin {
   /** The IP address of the caller. */
   readonly address: string
-  readonly via: 'client' | 'http' | 'redis' | 'node'
+  readonly via: 'client' | 'http' | 'redis' | 's3' | 'node'
 }
 
 export interface AuditEvent extends Origin {

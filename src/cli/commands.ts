@@ -9,7 +9,17 @@ import {
   type NodeCommand,
   options
 } from './command-spec.ts'
-import { DATA, HTTP, LOG_LEVEL, REDIS, START_SETTINGS, WARM_UP } from './node/start-settings.ts'
+import { FILE_COMMANDS, FILE_GROUPS } from './files/commands.ts'
+import {
+  DATA,
+  HTTP,
+  LOG_LEVEL,
+  REDIS,
+  S3,
+  S3_MASTER_KEY_FILE,
+  START_SETTINGS,
+  WARM_UP
+} from './node/start-settings.ts'
 import { anyText, count, duration, flag, list, setting } from './settings.ts'
 import { TRANSFER_COMMANDS } from './transfer/commands.ts'
 
@@ -53,6 +63,8 @@ try. The data is kept between runs.`,
       DATA,
       HTTP,
       { ...REDIS, help: 'Redis address of node 1, or off (default: port 6101 if free)' },
+      { ...S3, help: 'S3 address of node 1 (default off)' },
+      S3_MASTER_KEY_FILE,
       WARM_UP,
       { ...LOG_LEVEL, help: 'lowest level to log on standard error (default warn)' },
       JSON_OUTPUT
@@ -414,6 +426,7 @@ it is spread before its first write. Exits with 1 if it is too late for that.`,
 
 export const GROUPS: Readonly<Record<string, string>> = {
   cluster: 'inspect and change the cluster',
+  ...FILE_GROUPS,
   ...ACCESS_GROUPS,
   redis: 'inspect Redis databases'
 }
@@ -440,6 +453,7 @@ export const COMMANDS: readonly CliCommand[] = [
   upgrade,
   ...BACKUP_COMMANDS,
   ...TRANSFER_COMMANDS,
+  ...FILE_COMMANDS,
   ...ACCESS_COMMANDS.map(
     ({ settings = CLIENT_SETTINGS, flags = [], ...command }): ClientCommand => ({
       ...command,

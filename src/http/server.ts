@@ -12,6 +12,7 @@ import type { Logger } from '../platform/logger.ts'
 import { failure } from '../protocol/errors.ts'
 import type { Certificates } from '../tls/certificates.ts'
 import { type BackendOf, HttpAccess } from './access/http-access.ts'
+import type { FILE_ENDPOINTS } from './api/files.ts'
 import { openApiDocument } from './api/openapi.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
@@ -21,6 +22,7 @@ import { RequestBodies } from './body.ts'
 import { Connections, closeGracefully, finalResponse } from './connections.ts'
 import { serveDirectly } from './direct/connection.ts'
 import { DirectRoutes } from './direct/routes.ts'
+import { uploading } from './files/uploading.ts'
 import { LoadShedder } from './load-shedding.ts'
 import { HttpMetrics, ownMetrics, sendMetrics } from './metrics.ts'
 import { QUEUED_MAX, RequestPipeline } from './pipeline.ts'
@@ -28,6 +30,7 @@ import { endpointOf, internalPath, internalUrl, requestReader } from './request.
 import { checkFraming, parserFailure } from './request-checks.ts'
 import { clusterOf, internalFailure, sendBadRequest, sendError } from './response.ts'
 import { ClusterRoutes } from './routes/cluster.ts'
+import type { FileRoutes } from './routes/files.ts'
 import { KeyRoutes } from './routes/keys.ts'
 import { LockRoutes } from './routes/locks.ts'
 import { getRedisValue } from './routes/redis.ts'
@@ -72,6 +75,8 @@ const TIMEOUT_CHECK_MS = 2_000
 
 type Handler = (request: FastifyRequest, reply: FastifyReply) => void | Promise<void>
 
+type FileEndpoint = keyof typeof FILE_ENDPOINTS
+
 type Handlers = Readonly<Record<EndpointName, Handler>>
 
 const CONNECTIONS_MAX = 10_000
@@ -102,6 +107,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   const watches = new WatchRoutes(backendOf)
   const bodies = new RequestBodies()
   addRoutes(app, createHandlers(backendOf, metrics, watches, bodies))
+  addRoutes(app, createFileHandlers(backendOf, logger))
   addErrorHandlers(app, logger)
   const routes = new DirectRoutes(
     (socket, headers, url) => access.known(socket, headers, url),
@@ -158,6 +164,7 @@ function createApp(
     // error format.
     return503OnClosing: false,
     clientErrorHandler: (error, socket) => {
+      if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && uploading.has(socket)) return
       logger.log('debug', 'cannot parse HTTP request', { reason: error.code ?? error.message })
       if (error.code === 'ECONNRESET') socket.destroy()
       // No request has arrived. Send no error, which the client would take for its first response.
@@ -173,7 +180,10 @@ function createApp(
   })
 }
 
-function openServer(certificates: Certificates | undefined, listener: RequestListener): Server {
+export function openServer(
+  certificates: Certificates | undefined,
+  listener: RequestListener
+): Server {
   const options = {
     maxHeaderSize: HEADER_BYTES_MAX,
     headersTimeout: HEADERS_TIMEOUT_MS,
@@ -259,8 +269,11 @@ function addRequestChecks(
   }
 }
 
-function addRoutes(app: FastifyInstance, handlers: Handlers): void {
-  for (const name of Object.keys(handlers) as EndpointName[]) {
+function addRoutes<N extends EndpointName>(
+  app: FastifyInstance,
+  handlers: Pick<Handlers, N>
+): void {
+  for (const name of Object.keys(handlers) as N[]) {
     const { method, head }: Endpoint = API[name]
     const url = internalPath(name)
     app.route({ method, url, exposeHeadRoute: head === true, handler: handlers[name] })
@@ -272,7 +285,7 @@ function createHandlers(
   metrics: HttpMetrics,
   watches: WatchRoutes,
   bodies: RequestBodies
-): Handlers {
+): Omit<Handlers, FileEndpoint> {
   const keys = new KeyRoutes(backend, bodies)
   const locks = new LockRoutes(backend, bodies)
   const transactions = new TransactionRoutes(backend, bodies)
@@ -316,6 +329,16 @@ function createHandlers(
       else reply.code(503).send({ ready: false, reasons })
     }
   }
+}
+
+/** A node that serves no files does not load their modules. */
+function createFileHandlers(backend: BackendOf, logger: Logger): Pick<Handlers, FileEndpoint> {
+  let routes: Promise<FileRoutes> | undefined
+  const handle: Handler = async (request, reply) => {
+    routes ??= import('./routes/files.ts').then(({ FileRoutes }) => new FileRoutes(backend, logger))
+    await (await routes).handle(request, reply)
+  }
+  return { getFile: handle, putFile: handle, deleteFile: handle }
 }
 
 function addErrorHandlers(app: FastifyInstance, logger: Logger): void {

@@ -18,6 +18,8 @@ export interface Node<V = unknown> extends AsyncDisposable {
   readonly http: URL | undefined
   /** The URL for Redis clients; undefined unless the option `redis` is set. */
   readonly redis: URL | undefined
+  /** The endpoint for S3 clients; undefined unless the option `s3` is set. */
+  readonly s3: URL | undefined
   /** A multiaddr that clients and other nodes can use as a seed. */
   readonly p2p: string
   /** Resolves when the node can serve requests; rejects if it stops or fails first. */
@@ -33,7 +35,7 @@ export interface Node<V = unknown> extends AsyncDisposable {
 export async function createNode<V = unknown>(
   options: NodeOptions & { readonly codec?: Codec<V> }
 ): Promise<Node<V>> {
-  const { server, http, redis, p2p, ready, stop } = await startNode(options)
+  const { server, http, redis, s3, p2p, ready, stop } = await startNode(options)
   // Give `kv` its own locks and transaction queues, so that closing `kv` does not affect the HTTP
   // API.
   const context = createLocalContext(server)
@@ -44,5 +46,5 @@ export async function createNode<V = unknown>(
   const close = (done: () => void): void => void stopNode().then(done)
   const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
   const kv = openKeyMesh({ context, close }, defaults, options.codec ?? jsonOrText<V>())
-  return { kv, http, redis, p2p, ready, stop: stopNode, [Symbol.asyncDispose]: stopNode }
+  return { kv, http, redis, s3, p2p, ready, stop: stopNode, [Symbol.asyncDispose]: stopNode }
 }

@@ -14,6 +14,7 @@ export interface NodeResources {
   readonly transport: Transport
   readonly http: { stop(graceMs: number): Promise<void> } | undefined
   readonly redis?: NodeResources['http']
+  readonly s3?: NodeResources['http']
 }
 
 interface LifecycleOptions {
@@ -33,6 +34,7 @@ export class Lifecycle {
   #server: NodeServer | undefined
   #healthLog: HealthLog | undefined
   #cancelHealthCheck: Cancel = () => {}
+  #cancelMaintenance: Cancel = () => {}
   #hasFailed = false
   #released: Promise<void> | undefined
   #stopped: Promise<void> | undefined
@@ -57,6 +59,11 @@ export class Lifecycle {
       this.#cancelHealthCheck = timers.after(HEALTH_CHECK_MS, checkHealth)
     }
     checkHealth()
+  }
+
+  /** Calls `cancel` as soon as the node begins to stop, or fails. */
+  onStopping(cancel: Cancel): void {
+    this.#cancelMaintenance = cancel
   }
 
   /** If the node fails before or during the stop, this resolves after `onFatal` was called. */
@@ -114,8 +121,9 @@ export class Lifecycle {
   }
 
   async #stopListeners(graceMs: number): Promise<void> {
-    const { http, redis } = this.#options.resources
-    await Promise.all([http?.stop(graceMs), redis?.stop(graceMs)])
+    const { http, redis, s3 } = this.#options.resources
+    this.#cancelMaintenance()
+    await Promise.all([http, redis, s3].map((listener) => listener?.stop(graceMs)))
   }
 
   #stopServer(): Promise<void> {

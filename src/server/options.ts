@@ -19,6 +19,8 @@ const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   httpToken: true,
   ui: true,
   redis: true,
+  s3: true,
+  s3MasterKey: true,
   tlsCert: true,
   tlsKey: true,
   tlsClientCa: true,
@@ -84,6 +86,10 @@ export interface NodeOptions {
    * `httpToken` or the token of a user as their password.
    */
   readonly redis?: string | number
+  /** `HOST:PORT` for S3 clients, in the same forms as `http`. Default `off`. */
+  readonly s3?: string | number
+  /** Decrypts the S3 access keys. Required with `s3`, and has the same forms as `clusterKey`. */
+  readonly s3MasterKey?: string | Uint8Array
   /**
    * The path of a PEM file with the certificate chain. With it, all listeners except libp2p require
    * TLS. The node reloads the three TLS files when they change.
@@ -134,6 +140,8 @@ export interface HttpAddress {
   readonly port: number
 }
 
+type MasterKeys = readonly [Uint8Array, ...Uint8Array[]]
+
 export interface CheckedOptions extends ClusterKeys {
   readonly data: string
   readonly listen: readonly string[]
@@ -144,6 +152,7 @@ export interface CheckedOptions extends ClusterKeys {
   readonly httpToken: string | undefined
   readonly ui: boolean
   readonly redis: HttpAddress | undefined
+  readonly s3: (HttpAddress & { readonly masterKeys: MasterKeys }) | undefined
   readonly zone: string
   readonly slowMs: number
   readonly clientListen: readonly string[]
@@ -189,6 +198,7 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     httpToken,
     ui: options.ui ?? true,
     redis: checkRedis(options),
+    s3: checkS3(options),
     zone: checkZone(options.zone ?? ''),
     slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
     tls: checkTls(options),
@@ -304,6 +314,20 @@ function checkRedis({ redis = 'off', httpToken, insecure }: NodeOptions): HttpAd
     return address
   const advice = 'set an HTTP token, which Redis clients send as their password, or --insecure'
   refuse(`redis: ${address.host} is reachable from other machines: ${advice}`)
+}
+
+function checkS3({ s3 = 'off', s3MasterKey }: NodeOptions): CheckedOptions['s3'] {
+  const address = checkHostPort('s3', s3)
+  return address && { ...address, masterKeys: checkS3MasterKey(s3MasterKey) }
+}
+
+export function checkS3MasterKey(key: NodeOptions['s3MasterKey']): MasterKeys {
+  const { clusterKey: current, oldClusterKey: old } = parseClusterKeys(key) ?? {}
+  if (current !== undefined) return old === undefined ? [current] : [current, old]
+  refuse(
+    's3: needs a master key of 64 hex digits, which encrypts the access keys; run ' +
+      '`openssl rand -hex 32 > s3.key` once per cluster, and pass --s3-master-key-file s3.key'
+  )
 }
 
 function checkHostPort(name: string, value: string | number): HttpAddress | undefined {

@@ -16,6 +16,7 @@ import type { ClusterSettings } from '../protocol/cluster-map.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
 import { loadHash } from '../protocol/partitioning.ts'
 import type { RedisListener } from '../redis/server/listener.ts'
+import type { S3Server } from '../s3/listener.ts'
 import { openVerifiedLevel } from '../storage/checksums/verified-store.ts'
 import { syncDirectoryNow } from '../storage/directory-sync.ts'
 import { DiskCounts, meteredDisk } from '../storage/disk-metrics.ts'
@@ -49,6 +50,7 @@ import {
   type NodeOptions,
   TemporaryFailure
 } from './options.ts'
+import { openS3, scheduleFileCollection } from './start-files.ts'
 import { loadRedis, openRedisListener, serveRedis } from './start-redis.ts'
 
 const KEY_FILE = 'node.key'
@@ -65,6 +67,7 @@ export interface RunningNode {
   readonly server: NodeServer
   readonly http: URL | undefined
   readonly redis: URL | undefined
+  readonly s3: URL | undefined
   readonly p2p: string
   readonly ready: Promise<void>
   /** The Prometheus text of this process; undefined if the HTTP API is off. */
@@ -83,6 +86,7 @@ interface OpenedNode extends NodeResources {
   readonly transport: Libp2pTransport
   readonly http: HttpServer | undefined
   readonly redis: RedisListener | undefined
+  readonly s3: S3Server | undefined
   readonly certificates: Certificates | undefined
 }
 
@@ -137,12 +141,13 @@ export async function startNode(
   }
   lifecycle.attach(server)
   logOpened(server, options, logger)
-  serveListeners(server, resources, { checked, disk, logger, machineMetrics })
+  serveListeners(server, resources, { checked, disk, logger, machineMetrics, lifecycle })
   return handleOf(server, resources, lifecycle)
 }
 
 interface ServeDeps extends Pick<Backend, 'machineMetrics'> {
   readonly checked: CheckedOptions
+  readonly lifecycle: Lifecycle
   readonly disk: DiskCounts
   readonly logger: Logger
 }
@@ -151,7 +156,10 @@ function serveListeners(server: NodeServer, resources: OpenedNode, deps: ServeDe
   const { checked, disk, logger, machineMetrics } = deps
   const { transport, http, redis } = resources
   const metrics = (): string => renderMetrics(server, resources, disk, logger)
-  http?.serve({ ...createHttpBackend(server, metrics), machineMetrics })
+  const backend = { ...createHttpBackend(server, metrics), machineMetrics }
+  http?.serve(backend)
+  resources.s3?.serve(backend)
+  deps.lifecycle.onStopping(scheduleFileCollection(backend, logger))
   if (redis !== undefined) {
     const announced = announcedHttp(redis.url, transport.addresses())
     serveRedis(redis, server, { announced, hasToken: checked.httpToken !== undefined, logger })
@@ -160,7 +168,7 @@ function serveListeners(server: NodeServer, resources: OpenedNode, deps: ServeDe
 
 function handleOf(
   server: NodeServer,
-  { transport, http, redis }: OpenedNode,
+  { transport, http, redis, s3 }: OpenedNode,
   lifecycle: Lifecycle
 ): RunningNode {
   const p2p = transport.addresses()[0] ?? `/p2p/${transport.self}`
@@ -169,6 +177,7 @@ function handleOf(
     server,
     http: http?.url,
     redis: redis?.url,
+    s3: s3?.url,
     p2p,
     ready,
     metrics: http?.metrics,
@@ -275,6 +284,7 @@ async function openResources(
   const store = await openStore(checked.data, limits)
   let transport: Libp2pTransport | undefined
   let redis: RedisListener | undefined
+  let s3: S3Server | undefined
   try {
     const privateKey = await loadNodeKey(path.join(checked.data, KEY_FILE))
     const { listen, announce, clusterKey, oldClusterKey } = checked
@@ -289,16 +299,20 @@ async function openResources(
       const opening = openRedisListener({ address: checked.redis, certificates, logger })
       redis = await awaitListening(`${checked.redis.host}:${checked.redis.port}`, opening)
     }
+    if (checked.s3 !== undefined) {
+      const opening = openS3({ ...checked.s3, certificates, logger })
+      s3 = await awaitListening(`${checked.s3.host}:${checked.s3.port}`, opening)
+    }
     const { http: address, httpToken: token, ui } = checked
     if (address === undefined)
-      return { store, privateKey, transport, http: undefined, redis, certificates }
+      return { store, privateKey, transport, http: undefined, redis, s3, certificates }
     const http = await awaitListening(
       `${address.host}:${address.port}`,
       startHttpServer({ address, token, certificates, ui, logger })
     )
-    return { store, privateKey, transport, http, redis, certificates }
+    return { store, privateKey, transport, http, redis, s3, certificates }
   } catch (error) {
-    await redis?.stop(0)
+    await Promise.all([redis?.stop(0), s3?.stop(0)])
     if (transport !== undefined) await stopTransport(transport)
     await closeStore(store)
     throw error

@@ -11,7 +11,9 @@ export const LAYERS: readonly (readonly string[])[] = [
   ['auth'],
   ['redis'],
   ['client', 'placement'],
+  ['files'],
   ['backup', 'http'],
+  ['s3'],
   ['server'],
   ['cli', 'node', 'simulation'],
   ['testing']
@@ -32,7 +34,7 @@ export const PURE_FILES: ReadonlySet<string> = new Set([
 /** The files that the package exports or runs as a process. */
 export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
-  'src/client/claim-prefix.ts',
+  'src/files/index.ts',
   'src/node/index.ts',
   'src/testing/index.ts',
   'src/cli/main.ts',
@@ -46,14 +48,14 @@ export const ENTRIES: readonly string[] = [
  * Only COMPOSERS and other adapters import one, so that all other code runs in the simulator.
  */
 export const ADAPTER_PATHS: readonly RegExp[] = [
-  /^src\/(platform|storage|tls|http|cli)\//,
+  /^src\/(platform|storage|tls|http|s3|cli)\//,
   /^src\/redis\/server\/listener\.ts$/,
   /^src\/transport\/(?!(transport|traffic|errors)\.ts$)/
 ]
 
 /** The files that build a node or a client from adapters. */
 export const COMPOSERS: readonly RegExp[] = [
-  /^src\/server\/(start-node|start-redis|access\/open-access|data\/data-directory)\.ts$/,
+  /^src\/server\/(start-node|start-(files|redis)|access\/open-access|data\/data-directory)\.ts$/,
   /^src\/client\/connect\.ts$/,
   /^src\/testing\/simulate\.ts$/,
   /^src\/cli\//
@@ -61,7 +63,10 @@ export const COMPOSERS: readonly RegExp[] = [
 
 /** The files that may import each package. No file of src may import an unlisted package. */
 export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: RegExp])[] = [
-  [/^(classic-level|crc-32\/crc32c\.js|snappyjs)$/, /^src\/storage\//],
+  [/^crc-32\/crc32c\.js$/, /^src\/(storage|s3)\//],
+  [/^@rgrove\/parse-xml$/, /^src\/s3\/xml\.ts$/],
+  [/^mrmime$/, /^src\/files\/arguments\.ts$/],
+  [/^(classic-level|snappyjs)$/, /^src\/storage\//],
   [
     /^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/,
     /^src\/(transport\/|server\/start-node\.ts$|client\/connect\.ts$)/
@@ -81,11 +86,13 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
 /** Modules without I/O: importing one does not make a file an adapter. */
 export const PURE_MODULES: ReadonlySet<string> = new Set([
   '@noble/hashes/legacy.js',
+  'mrmime',
   'msgpackr',
   'msgpackr/pack',
   'xxhash-wasm',
   'tinyqueue',
   'typebox/schema',
+  'node:stream',
   'node:zlib'
 ])
 
@@ -93,4 +100,7 @@ export const PURE_MODULES: ReadonlySet<string> = new Set([
 export const ASYNC_LOADERS: ReadonlySet<string> = new Set(['src/protocol/partitioning.ts'])
 
 /** These files use only deterministic functions of Node.js modules, so they are not adapters. */
-export const DETERMINISTIC_FILES: ReadonlySet<string> = new Set(['src/auth/cryptography.ts'])
+export const DETERMINISTIC_FILES: ReadonlySet<string> = new Set([
+  'src/auth/cryptography.ts',
+  'src/files/chunks.ts'
+])

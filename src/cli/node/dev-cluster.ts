@@ -20,6 +20,8 @@ interface DevOptions {
   readonly nodes: readonly DevNode[]
   /** The child processes for nodes 2 and up. Each waits for `start()` before it runs its node. */
   readonly others: readonly DevProcess[]
+  /** Only node 1 serves S3. */
+  readonly s3: Pick<NodeOptions, 's3' | 's3MasterKey'>
   readonly logLevel: LogLevel
   readonly json: boolean
   readonly warmsUp: boolean
@@ -29,6 +31,7 @@ interface DevOptions {
 export async function runDev({
   nodes,
   others,
+  s3,
   logLevel,
   json,
   warmsUp
@@ -37,7 +40,16 @@ export async function runDev({
   const seeds = seedsOf(nodes, 1)
   const cluster = new DevCluster(nodes, others, json)
   await start({
-    readNode: () => ({ data, listen, http, redis, seeds, bootstrap: true, expect: nodes.length }),
+    readNode: () => ({
+      data,
+      listen,
+      http,
+      redis,
+      ...s3,
+      seeds,
+      bootstrap: true,
+      expect: nodes.length
+    }),
     logLevel,
     timeoutMs: 0,
     warmsUp,

@@ -1,14 +1,18 @@
 import type { LogLevel } from '../../platform/logger.ts'
 import { NODE_DEFAULTS } from '../../server/limits.ts'
+import { checkOptions } from '../../server/options.ts'
 import type { SettingValues } from '../settings.ts'
 import { planDev } from './dev-plan.ts'
 import { DevProcess } from './dev-process.ts'
+import { s3Settings } from './start-settings.ts'
 
 /**
  * `keymesh dev`. The first node runs in this process, and the others in child processes that exit
  * with it. Throws InvalidOptions.
  */
 export async function dev(values: SettingValues): Promise<void> {
+  const s3 = s3Settings(values)
+  checkOptions({ data: NODE_DEFAULTS.data, ...s3 })
   const nodes = await planDev({
     data: (values.get('data') as string | undefined) ?? NODE_DEFAULTS.data,
     nodes: values.get('nodes') as number | undefined,
@@ -23,6 +27,7 @@ export async function dev(values: SettingValues): Promise<void> {
   await runDev({
     nodes,
     others,
+    s3,
     warmsUp,
     logLevel: (values.get('logLevel') as LogLevel | undefined) ?? 'warn',
     json: values.get('json') === true

@@ -26,6 +26,12 @@ export const HTTP = setting(
   `address of the HTTP API, or off (default ${NODE_DEFAULTS.http})`
 )
 export const REDIS = setting('redis', 'HOST:PORT', 'address for Redis clients (default off)')
+export const S3 = setting('s3', 'HOST:PORT', 'address for S3 clients (default off)')
+export const S3_MASTER_KEY_FILE = path(
+  's3MasterKeyFile',
+  'FILE',
+  'file with the key that encrypts the S3 access keys (64 hex digits)'
+)
 export const LOG_LEVEL = choice(
   'logLevel',
   LOG_LEVELS,
@@ -83,6 +89,8 @@ export const START_SETTINGS: readonly Setting[] = [
   path('tlsKey', 'FILE', 'PEM private key of --tls-cert'),
   path('tlsClientCa', 'FILE', 'PEM CA certificates; TLS clients need a certificate signed by one'),
   REDIS,
+  S3,
+  S3_MASTER_KEY_FILE,
   setting('zone', 'NAME', 'failure domain of this node; replicas are spread across zones'),
   path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),
   flag('insecure', 'allow listening beyond loopback without a cluster key or HTTP token'),
@@ -162,6 +170,7 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
     ...optional('tlsKey', text('tlsKey')),
     ...optional('tlsClientCa', text('tlsClientCa')),
     ...optional('redis', text('redis')),
+    ...s3Settings(values),
     ...optional('zone', text('zone')),
     ...optional('clientListen', items('clientListen')),
     ...optional('clientAnnounce', items('clientAnnounce')),
@@ -175,6 +184,16 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
     ...optional('insecure', values.get('insecure') as boolean | undefined)
   }
   return { node, ...processSettings(values) }
+}
+
+export function s3Settings(values: SettingValues): Pick<NodeOptions, 's3' | 's3MasterKey'> {
+  const s3 = String(values.get('s3') ?? 'off')
+  return s3 === 'off' ? {} : { s3, ...optional('s3MasterKey', readS3MasterKey(values)) }
+}
+
+export function readS3MasterKey(values: SettingValues): string | undefined {
+  const file = values.get('s3MasterKeyFile') as string | undefined
+  return file === undefined ? undefined : readSecret('s3-master-key-file', file)
 }
 
 function optional<N extends string, V>(name: N, value: V | undefined): { [K in N]?: V } {

@@ -68,7 +68,8 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     logger.log('info', 'listening', {
       p2p: node.p2p,
       http: node.http?.origin ?? 'off',
-      redis: node.redis?.href
+      redis: node.redis?.href,
+      s3: node.s3?.origin
     })
     if (isatty(1)) sinkFor(1).write(joinHint(node, options))
     if (startOptions.warmsUp) void warmUpNode(node, logger, stopping.signal)

@@ -42,6 +42,9 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   unlock: 'user',
   lockState: 'user',
   redisValue: 'user',
+  getFile: 'user',
+  putFile: 'user',
+  deleteFile: 'user',
   openapi: 'user',
   livez: 'user',
   healthz: 'user',
@@ -54,6 +57,8 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   undrain: 'admin',
   removeNode: 'admin'
 }
+
+const LONG_RUNNING: readonly (EndpointName | undefined)[] = ['watch', 'lock', 'getFile', 'putFile']
 
 const CROSS_SITE = failure(
   'forbidden',
@@ -122,7 +127,7 @@ export class HttpAccess {
     if (access === undefined || this.#hasHttpToken) return backend
     // The request arrived before this node knew of users, but it must end if tokens are required.
     const endpoint = endpointOf(request)
-    const mayNeedToken = access.isActive || endpoint === 'watch' || endpoint === 'lock'
+    const mayNeedToken = access.isActive || LONG_RUNNING.includes(endpoint)
     return mayNeedToken ? guardBackend(backend, access.anonymous(originOf(request))) : backend
   }
 

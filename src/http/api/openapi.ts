@@ -1,5 +1,6 @@
 import { CODES, type Code } from '../../protocol/errors.ts'
 import { TRACE_HEADER } from '../tracing.ts'
+import { PATH_PARAMETER } from './files.ts'
 import { DATABASE_PARAMETER } from './redis.ts'
 import { PROBLEM, RESPONSE_HEADERS } from './schemas.ts'
 import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
@@ -95,6 +96,7 @@ function operation(operationId: string, endpoint: Endpoint): object {
   const parameters = [
     ...(path.includes('{database}') ? [DATABASE_PARAMETER] : []),
     ...(path.includes('{key}') ? [KEY_PARAMETER] : []),
+    ...(path.includes('{path}') ? [PATH_PARAMETER] : []),
     ...(path.includes('{id}') ? [ID_PARAMETER] : []),
     ...parametersIn('query', query),
     ...parametersIn('header', headers),

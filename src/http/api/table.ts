@@ -1,5 +1,6 @@
 import { VALUE_BYTES_MAX } from '../../protocol/limits.ts'
 import { CLUSTER_RESPONSE, NODE_RESPONSE, SETTINGS_BODY, SETTINGS_RESPONSE } from './cluster.ts'
+import { FILE_ENDPOINTS } from './files.ts'
 import {
   ACQUIRE_RESPONSE,
   fenceKey,
@@ -296,6 +297,7 @@ export const API = {
     errors: ['unavailable', 'timeout']
   },
   redisValue: GET_REDIS_VALUE,
+  ...FILE_ENDPOINTS,
   cluster: {
     method: 'GET',
     path: '/v1/cluster',

@@ -20,6 +20,7 @@ export interface Listening {
   readonly p2p: string
   readonly http: string | undefined
   readonly redis: string | undefined
+  readonly s3: string | undefined
 }
 
 /** A worker answers `scrape` with its own metrics, and the supervisor with those of all workers. */

@@ -76,8 +76,8 @@ export class Supervisor {
     })
     stopping.addEventListener('abort', () => this.#stop())
     this.#startWaiting(({ number }) => number === 1)
-    const { p2p, http, redis } = await this.#listening.promise
-    const urls = { http: urlOf(http), redis: urlOf(redis) }
+    const { p2p, http, redis, s3 } = await this.#listening.promise
+    const urls = { http: urlOf(http), redis: urlOf(redis), s3: urlOf(s3) }
     return { p2p, ...urls, ready: this.#ready.promise, stop: () => this.#stopped.promise }
   }
 

@@ -61,7 +61,8 @@ class NodeWorker {
       node: nodeId,
       p2p: node.p2p,
       http: node.http?.href,
-      redis: node.redis?.href
+      redis: node.redis?.href,
+      s3: node.s3?.href
     })
     return node
   }

@@ -1,0 +1,108 @@
+import { CLIENT_SETTINGS } from '../client-settings.ts'
+import { type ClientCommand, options } from '../command-spec.ts'
+import { S3_MASTER_KEY_FILE } from '../node/start-settings.ts'
+import { flag, setting } from '../settings.ts'
+
+const PREFIX = setting('prefix', 'P', 'key prefix of the file store (default files/)')
+const IF_MATCH = setting('ifMatch', 'ETAG', 'proceed only if the stored file has this ETag')
+
+const COMMANDS: readonly Omit<ClientCommand, 'kind'>[] = [
+  {
+    name: 'files put',
+    args: [
+      ['FILE', 'the local file, or - for standard input'],
+      ['[PATH]', 'its path in the store, or a folder that ends with / (default: its name)']
+    ],
+    summary: 'upload a file',
+    description: 'Stores a file of any size. It replaces an earlier file only once it is complete.',
+    options: options(CLIENT_SETTINGS, [
+      setting('type', 'TYPE', 'media type (default: derived from the extension of PATH)'),
+      IF_MATCH,
+      flag('ifAbsent', 'proceed only if PATH does not exist'),
+      PREFIX
+    ]),
+    examples: ['echo hello | keymesh files put - notes/hello.txt'],
+    run: async (invocation) => (await import('./transfer.ts')).put(invocation)
+  },
+  {
+    name: 'files get',
+    args: [
+      ['PATH', 'the file in the store'],
+      ['[FILE]', 'the local file or directory (default: standard output)']
+    ],
+    summary: 'download a file',
+    description: `Reads a file and verifies each chunk. FILE is replaced only once it is complete.
+Exits with 1 if PATH does not exist.`,
+    options: options(CLIENT_SETTINGS, [PREFIX]),
+    examples: ['keymesh files get notes/hello.txt hello.txt'],
+    run: async (invocation) => (await import('./transfer.ts')).get(invocation)
+  },
+  {
+    name: 'files list',
+    args: [['[FOLDER]', 'the folder (default: the root)']],
+    summary: 'list a folder',
+    description: 'Prints the time, size in bytes and path of each entry, one per line.',
+    options: options(CLIENT_SETTINGS, [flag('recursive', 'list the files at any depth'), PREFIX]),
+    examples: ['keymesh files list notes'],
+    run: async (invocation) => (await import('./manage.ts')).list(invocation)
+  },
+  {
+    name: 'files delete',
+    args: [['PATH', 'the file in the store']],
+    summary: 'delete a file',
+    description: 'Deletes a file. Exits with 1 if it does not exist.',
+    options: options(CLIENT_SETTINGS, [IF_MATCH, PREFIX]),
+    examples: ['keymesh files delete notes/hello.txt'],
+    run: async (invocation) => (await import('./manage.ts')).remove(invocation)
+  },
+  {
+    name: 'files collect',
+    args: [],
+    summary: 'delete unused chunks',
+    description: `Deletes the chunks of files that were replaced, deleted or abandoned at least
+ten minutes ago. Nodes and writers also do this by themselves.`,
+    options: options(CLIENT_SETTINGS, [
+      flag('immediate', 'include files that were just replaced or deleted; their readers may fail'),
+      PREFIX
+    ]),
+    examples: ['keymesh files collect --immediate'],
+    run: async (invocation) => (await import('./manage.ts')).collect(invocation)
+  },
+  {
+    name: 's3 add-key',
+    args: [],
+    summary: 'create an access key',
+    description: `Creates an S3 access key, stores it encrypted, and prints it once as shell
+variables. A key without --user works only while authentication is disabled.`,
+    options: options(
+      [...CLIENT_SETTINGS, S3_MASTER_KEY_FILE],
+      [setting('user', 'NAME', 'the user whose permissions the key has'), PREFIX]
+    ),
+    examples: ['keymesh s3 add-key --s3-master-key-file s3.key > s3.env'],
+    run: async (invocation) => (await import('./access-keys.ts')).add(invocation)
+  },
+  {
+    name: 's3 list-keys',
+    args: [],
+    summary: 'list the access keys',
+    description: 'Prints the id, user, file store and creation time of each S3 access key.',
+    options: options(CLIENT_SETTINGS, []),
+    examples: ['keymesh s3 list-keys'],
+    run: async (invocation) => (await import('./access-keys.ts')).list(invocation)
+  },
+  {
+    name: 's3 remove-key',
+    args: [['ID', 'the id of the access key']],
+    summary: 'remove an access key',
+    description: 'Removes a key. All nodes then refuse it and the URLs that it has presigned.',
+    options: options(CLIENT_SETTINGS, []),
+    examples: ['keymesh s3 remove-key KM3F9A0C51D27E64B8A1'],
+    run: async (invocation) => (await import('./access-keys.ts')).remove(invocation)
+  }
+]
+
+export const FILE_GROUPS = { files: 'store and read files', s3: 'manage S3 access keys' }
+
+export const FILE_COMMANDS = COMMANDS.map(
+  (command): ClientCommand => ({ ...command, kind: 'client' })
+)

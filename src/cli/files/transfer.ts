@@ -1,0 +1,103 @@
+import { existsSync, fstatSync, statSync } from 'node:fs'
+import { open } from 'node:fs/promises'
+import { basename, join } from 'node:path'
+import process from 'node:process'
+import type { Readable } from 'node:stream'
+import { checkNewPath } from '../../files/arguments.ts'
+import { CHUNK_BYTES } from '../../files/layout.ts'
+import { DiskFault } from '../../platform/disk.ts'
+import { errorMessage } from '../../platform/errors.ts'
+import { InvalidOptions } from '../../server/options.ts'
+import { doneWith } from '../access/changes.ts'
+import { STANDARD_STREAM, withOutput } from '../backup/output-file.ts'
+import { writeStdout } from '../output.ts'
+import { formatCount, type Progress, withProgress } from '../progress.ts'
+import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import { escapeControls } from '../table.ts'
+import { noSuchFile, textOption, withFiles } from './open.ts'
+
+export async function put(invocation: Invocation): Promise<CommandResult> {
+  const { args, values, connection, signal } = invocation
+  const [file = '', target = ''] = args
+  const isFolder = /^\.?$|\/$/.test(target)
+  if (isFolder && file === STANDARD_STREAM) {
+    throw new InvalidOptions('PATH: standard input has no name; give the whole path of the file')
+  }
+  const path = checkNewPath(isFolder ? target.replace(/^\.$/, '') + basename(file) : target)
+  const options = {
+    ...textOption(invocation, 'type'),
+    ...textOption(invocation, 'ifMatch'),
+    ...(values.get('ifAbsent') === true ? ({ ifNoneMatch: '*' } as const) : {}),
+    signal
+  }
+  const { stream, size } = await openInput(file)
+  const info = await withFiles(invocation, (files) =>
+    withProgress({ label: 'uploading', isQuiet: connection.isQuiet }, (progress) =>
+      files.write(path, counted(readInput(file, stream), size, progress), options)
+    )
+  ).finally(() => stream.destroy())
+  return doneWith(info, `stored ${escapeControls(path)}: ${formatCount(info.size, 'byte')}`)
+}
+
+export function get(invocation: Invocation): Promise<CommandResult | StreamedResult> {
+  const { args, connection, signal } = invocation
+  const [path = '', target = STANDARD_STREAM] = args
+  const isStream = target === STANDARD_STREAM
+  if (isStream && connection.isQuiet) {
+    throw new InvalidOptions('--json: name a FILE, because the result goes to standard output')
+  }
+  const isQuiet = connection.isQuiet || (isStream && process.stdout.isTTY === true)
+  return withFiles(invocation, async (files) => {
+    const file = await files.open(path, { signal })
+    if (file === undefined) throw noSuchFile(path)
+    return await withProgress({ label: 'downloading', isQuiet }, async (progress) => {
+      const read = () => counted(file.stream({ signal }), file.size, progress)
+      if (isStream) {
+        for await (const piece of read()) if (!(await writeStdout(piece))) break
+        return { type: 'streamed', exitCode: EXIT.done } as const
+      }
+      const local = isDirectory(target) ? join(target, basename(path)) : target
+      if (isDirectory(local)) throw new InvalidOptions(`cannot write ${local}: it is a directory`)
+      await withOutput(local, async (write) => {
+        for await (const piece of read()) await write(piece)
+      })
+      return doneWith(file, `wrote ${escapeControls(local)}: ${formatCount(file.size, 'byte')}`)
+    })
+  })
+}
+
+const isDirectory = (path: string): boolean =>
+  path.endsWith('/') || (existsSync(path) && statSync(path).isDirectory())
+
+/** The size is 0 if it is unknown. */
+async function openInput(file: string): Promise<{ stream: Readable; size: number }> {
+  const refuse = (cause: unknown): never => {
+    const reason = errorMessage(cause).replace(/, open '.*/s, '')
+    const usage = 'the first argument is the local file'
+    throw new InvalidOptions(`cannot read ${file}: ${reason}; ${usage}`, { cause })
+  }
+  const handle = file === STANDARD_STREAM ? undefined : await open(file).catch(refuse)
+  const status = fstatSync(handle?.fd ?? 0)
+  if (status.isDirectory()) {
+    await handle?.close()
+    refuse('it is a directory')
+  }
+  const stream = handle?.createReadStream({ highWaterMark: CHUNK_BYTES }) ?? process.stdin
+  return { stream, size: status.isFile() ? status.size : 0 }
+}
+
+async function* readInput(file: string, stream: Readable): AsyncGenerator<Uint8Array> {
+  try {
+    yield* stream
+  } catch (cause) {
+    throw new DiskFault(`cannot read ${file}: ${errorMessage(cause)}`, { cause })
+  }
+}
+
+async function* counted(source: AsyncIterable<Uint8Array>, size: number, progress: Progress) {
+  for await (const piece of source) {
+    yield piece
+    progress.bytes += piece.length
+    if (size > 0) progress.fraction = progress.bytes / size
+  }
+}

@@ -1,0 +1,86 @@
+import type { LayerLayout } from '../client/claim-prefix.ts'
+
+// The keys below the prefix of a store:
+//
+//   m/PATH         the record of a file
+//   c/ID/N         chunk N of an extent: the SHA-256 of this key and the data, then the data
+//   u/{ID}lease    an empty key with a TTL, which protects the mark from the collector
+//   u/{ID}mark     names extents that no file or part refers to
+//   p/{ID}NUMBER   a part of a multipart upload
+//   b/NAME         an S3 bucket
+//
+// Each extent belongs to exactly one file, part or mark, and changes its owner in a transaction.
+// Leases expire by the cluster's clock, so the clocks of clients decide nothing.
+
+export const FILES = 'm/'
+export const MARKS = 'u/'
+export const BUCKETS = 'b/'
+export const LAYOUT: LayerLayout = {
+  name: 'files',
+  format: 1,
+  sections: [FILES, MARKS, BUCKETS, 'c/', 'p/']
+}
+export const PREFIX_DEFAULT = 'files/'
+
+/** Larger chunks are no faster, and delay the small writes of other clients. */
+export const CHUNK_BYTES = 256 * 1024
+export const HASH_BYTES = 32
+/** A file up to this size is stored in its record. Listings transfer it, so it must be small. */
+export const INLINE_BYTES_MAX = 4 * 1024
+
+/** A sequence of immutable chunks. All but the last have CHUNK_BYTES. */
+export type Extent = readonly [id: string, size: number]
+
+export interface Attributes {
+  readonly type: string
+  readonly metadata?: Readonly<Record<string, string>> | undefined
+  /** Headers such as Content-Encoding, which HTTP and S3 return with the file. */
+  readonly headers?: Readonly<Record<string, string>> | undefined
+}
+
+export interface Content {
+  readonly size: number
+  readonly etag: string
+  readonly extents: readonly Extent[]
+  /** The content in base64, if there are no extents. */
+  readonly inline?: string
+}
+
+export interface FileRecord extends Attributes, Content {
+  readonly modified: number
+  /** The checksum headers that an S3 client sent with the content. */
+  readonly checksums?: Readonly<Record<string, string>> | undefined
+  /** The id of the multipart upload that created the file. */
+  readonly uploadId?: string
+}
+
+export interface PartRecord extends Content {
+  readonly number: number
+  readonly modified: number
+}
+
+export interface Mark {
+  /** Only an open upload can become a file. A closed one is never reopened. */
+  readonly isOpen: boolean
+  /** While the upload is open, the sizes are upper bounds. */
+  readonly extents: readonly Extent[]
+  readonly multipart?: Multipart
+}
+
+export interface Multipart {
+  readonly path: string
+  readonly attributes: Attributes
+  readonly started: number
+  /** The numbers of the parts whose extents now belong to the file. */
+  readonly usedParts: readonly number[]
+}
+
+export const fileKey = (path: string): string => FILES + path
+export const chunkKey = (id: string, index: number): string => `c/${id}/${index}`
+export const markKey = (id: string): string => `${MARKS}{${id}}mark`
+export const leaseKey = (id: string): string => `${MARKS}{${id}}lease`
+export const partPrefix = (id: string): string => `p/{${id}}`
+export const partKey = (id: string, number: number): string =>
+  partPrefix(id) + String(number).padStart(5, '0')
+
+export const chunkCount = (size: number): number => Math.ceil(size / CHUNK_BYTES)

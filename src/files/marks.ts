@@ -1,0 +1,41 @@
+import type { Tx } from '../client/api.ts'
+import { type Extent, leaseKey, MARKS, type Mark, markKey } from './layout.ts'
+import type { Store } from './store.ts'
+
+export interface StoredMark {
+  readonly id: string
+  readonly mark: Mark
+  readonly revision: number
+  readonly isLeased: boolean
+}
+
+/** The writes that store a mark, and protect it for `ttl` milliseconds. */
+export function markOps(id: string, mark: Mark, ttl: number) {
+  return [
+    { put: markKey(id), value: mark },
+    { put: leaseKey(id), value: null, ttl }
+  ] as const
+}
+
+export function putMark(tx: Tx, id: string, mark: Mark, ttl: number): void {
+  tx.put(markKey(id), mark)
+  tx.put(leaseKey(id), null, { ttl })
+}
+
+/** Passes extents to the collector. The mark has the id of the first, where readers can find it. */
+export function releaseExtents(store: Store, tx: Tx, extents: readonly Extent[] = []): void {
+  const [id] = extents[0] ?? []
+  if (id !== undefined) putMark(tx, id, { isOpen: false, extents }, store.state.graceMs)
+}
+
+export async function* scanMarks(store: Store): AsyncGenerator<StoredMark> {
+  let previous = ''
+  for await (const entry of store.records.scan<Mark>({ prefix: MARKS, ...store.strong })) {
+    const { key, revision } = entry
+    const id = key.slice(key.indexOf('{') + 1, key.indexOf('}'))
+    // A lease sorts directly before its mark.
+    const isLeased = previous === leaseKey(id)
+    if (key === markKey(id)) yield { id, mark: entry.value, revision, isLeased }
+    previous = key
+  }
+}

@@ -1,0 +1,126 @@
+import type { Tx } from '../client/api.ts'
+import { failure, KeyMeshError } from '../protocol/errors.ts'
+import { replaceFile, type Target } from './changes.ts'
+import { createMd5 } from './chunks.ts'
+import { collectIfDue } from './collector.ts'
+import {
+  type Attributes,
+  type FileRecord,
+  fileKey,
+  type Mark,
+  type Multipart,
+  markKey,
+  type PartRecord,
+  partKey,
+  partPrefix
+} from './layout.ts'
+import { markOps, putMark, releaseExtents } from './marks.ts'
+import type { Store } from './store.ts'
+import { upload } from './upload.ts'
+
+/** The extents of this many parts fit in one record. */
+export const PARTS_MAX = 10_000
+/** An upload that receives no part for this time is collected. */
+const IDLE_MS_MAX = 7 * 86_400_000
+
+export class UnknownUploadError extends KeyMeshError {
+  constructor() {
+    super(failure('not_found', 'the upload does not exist; it may have been completed or aborted'))
+  }
+}
+
+/** A file that is uploaded in parts, in any order and through any process. */
+export class MultipartUpload {
+  readonly id: string
+  readonly #store: Store
+  readonly #path: string
+
+  static async create(store: Store, path: string, attributes: Attributes) {
+    const { records, call } = store
+    await store.claim()
+    collectIfDue(store)
+    const id = store.newId()
+    const multipart = { path, attributes, started: records.runtime.now(), usedParts: [] }
+    await records.batch(markOps(id, { isOpen: true, extents: [], multipart }, IDLE_MS_MAX), call)
+    return new MultipartUpload(store, path, id)
+  }
+
+  constructor(store: Store, path: string, id: string) {
+    this.id = id
+    this.#store = store
+    this.#path = path
+  }
+
+  /** Rejects with UnknownUploadError, as the methods that change the upload do. */
+  async checkOpen(): Promise<void> {
+    this.#checkMark(await this.#store.records.get<Mark>(markKey(this.id), this.#store.strong))
+  }
+
+  async writePart(number: number, source: AsyncIterable<Uint8Array>): Promise<PartRecord> {
+    await this.checkOpen()
+    return await upload(this.#store, source, 0, async (tx, content) => {
+      const key = partKey(this.id, number)
+      const [multipart, previous] = await Promise.all([this.#read(tx), tx.get<PartRecord>(key)])
+      const part = { ...content, number, modified: this.#store.records.runtime.now() }
+      tx.put(key, part)
+      releaseExtents(this.#store, tx, previous?.extents)
+      // The new revision of the mark makes a concurrent `complete` read the parts again.
+      putMark(tx, this.id, { isOpen: true, extents: [], multipart }, IDLE_MS_MAX)
+      return part
+    })
+  }
+
+  async *parts(after = 0): AsyncGenerator<PartRecord> {
+    const { records, strong } = this.#store
+    const range = { prefix: partPrefix(this.id), start: partKey(this.id, after + 1) }
+    for await (const { value } of records.scan<PartRecord>({ ...range, ...strong })) yield value
+  }
+
+  /** Makes a file of the parts that `select` returns. A repeated call returns the same file. */
+  complete(
+    select: (parts: ReadonlyMap<number, PartRecord>) => readonly PartRecord[],
+    condition?: Target['condition']
+  ): Promise<FileRecord> {
+    const { records, call } = this.#store
+    return records.transaction(async (tx) => {
+      const current = await tx.get<FileRecord>(fileKey(this.#path))
+      if (current?.uploadId === this.id) return current
+      const multipart = await this.#read(tx)
+      const stored = new Map<number, PartRecord>()
+      for await (const part of this.parts()) stored.set(part.number, part)
+      const parts = select(stored)
+      const md5 = createMd5()
+      for (const { etag } of parts) md5.update(etag, 'hex')
+      const record = {
+        ...multipart.attributes,
+        size: parts.reduce((sum, { size }) => sum + size, 0),
+        etag: `${md5.digest('hex')}-${parts.length}`,
+        extents: parts.flatMap(({ extents }) => extents),
+        modified: records.runtime.now(),
+        uploadId: this.id
+      }
+      await replaceFile(this.#store, tx, { path: this.#path, condition }, record)
+      this.#close(tx, { ...multipart, usedParts: parts.map(({ number }) => number) })
+      return record
+    }, call)
+  }
+
+  abort(): Promise<void> {
+    const { records, call } = this.#store
+    return records.transaction(async (tx) => this.#close(tx, await this.#read(tx)), call)
+  }
+
+  /** One transaction cannot delete all parts, so the collector does that. */
+  #close(tx: Tx, multipart: Multipart): void {
+    putMark(tx, this.id, { isOpen: false, extents: [], multipart }, this.#store.state.graceMs)
+  }
+
+  async #read(tx: Tx): Promise<Multipart> {
+    return this.#checkMark(await tx.get<Mark>(markKey(this.id)))
+  }
+
+  #checkMark(mark: Mark | undefined): Multipart {
+    if (mark?.isOpen && mark.multipart?.path === this.#path) return mark.multipart
+    throw new UnknownUploadError()
+  }
+}

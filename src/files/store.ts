@@ -1,0 +1,93 @@
+import type { CallOptions, KeyMesh } from '../client/api.ts'
+import { claimPrefix, isClaimed } from '../client/claim-prefix.ts'
+import { bytes, json } from '../client/codecs.ts'
+import { errorOf, failure, KeyMeshError } from '../protocol/errors.ts'
+import { hex } from '../protocol/ids.ts'
+import { type FileRecord, fileKey, LAYOUT } from './layout.ts'
+
+/** A transfer should outlast an election, because all of it is lost if one request fails. */
+export const REQUEST_TIMEOUT_MS = 30_000
+const GRACE_MS_DEFAULT = 600_000
+const ID_BYTES = 16
+
+/** What a process remembers about one prefix. */
+export class StoreState {
+  readonly prefix: string
+  readonly graceMs: number
+  isClaimed = false
+  /** The monotonic time from which a change starts the collector. */
+  collectAt = 0
+
+  constructor(prefix: string, graceMs = GRACE_MS_DEFAULT) {
+    this.prefix = prefix
+    this.graceMs = graceMs
+  }
+}
+
+/** The keys of a store, as one call sees them: with its client, time limit and signal. */
+export class Store {
+  readonly records: KeyMesh
+  readonly chunks: KeyMesh<Uint8Array>
+  readonly state: StoreState
+  readonly call: CallOptions
+  /** The options of reads, which must not depend on the client's default consistency. */
+  readonly strong: CallOptions & { readonly consistency: 'strong' }
+  readonly #root: KeyMesh
+
+  constructor(kv: KeyMesh, state: StoreState, call: CallOptions = {}) {
+    this.#root = kv
+    this.records = kv.namespace(state.prefix, { codec: json() })
+    this.chunks = kv.namespace(state.prefix, { codec: bytes })
+    this.state = state
+    this.call = { timeout: REQUEST_TIMEOUT_MS, ...call }
+    this.strong = { ...this.call, consistency: 'strong' }
+  }
+
+  /** How often a running transfer renews its lease. */
+  get renewalMs(): number {
+    return Math.floor(this.state.graceMs / 4)
+  }
+
+  withSignal(signal: AbortSignal | undefined): Store {
+    const { signal: current, ...call } = this.call
+    if (signal === current) return this
+    return new Store(this.#root, this.state, signal === undefined ? call : { ...call, signal })
+  }
+
+  /** Rejects if the prefix holds foreign keys. It needs only the read permission. */
+  async verify(): Promise<void> {
+    this.state.isClaimed ||= await isClaimed(this.#root, this.state.prefix, LAYOUT, this.call)
+  }
+
+  /** Must precede the first write. */
+  async claim(): Promise<void> {
+    if (this.state.isClaimed) return
+    await claimPrefix(this.#root, this.state.prefix, LAYOUT, this.call)
+    this.state.isClaimed = true
+  }
+
+  async file(path: string): Promise<FileRecord | undefined> {
+    const value = await this.records.get(fileKey(path), this.strong)
+    return value === undefined ? undefined : this.checkRecord(path, value)
+  }
+
+  checkRecord(path: string, value: unknown): FileRecord {
+    const { etag, extents } = (value ?? {}) as Partial<FileRecord>
+    if (typeof etag === 'string' && Array.isArray(extents)) return value as FileRecord
+    const key = JSON.stringify(this.state.prefix + fileKey(path))
+    throw errorOf(failure('undecodable', `keymesh/files did not write the key ${key}; remove it`))
+  }
+
+  newId(): string {
+    return hex(this.records.runtime.randomBytes(ID_BYTES))
+  }
+}
+
+/** Waits for maintenance whose failure is harmless, because a later attempt makes up for it. */
+export async function bestEffort(work: Promise<unknown>): Promise<void> {
+  try {
+    await work
+  } catch (error) {
+    if (!(error instanceof KeyMeshError)) throw error
+  }
+}

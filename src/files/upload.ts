@@ -1,0 +1,157 @@
+import type { Tx } from '../client/api.ts'
+import { errorOf, failure, KeyMeshError, UnknownOutcomeError } from '../protocol/errors.ts'
+import { createMd5, dataOf, setHash, splitIntoChunks } from './chunks.ts'
+import {
+  CHUNK_BYTES,
+  type Content,
+  chunkCount,
+  chunkKey,
+  leaseKey,
+  type Mark,
+  markKey
+} from './layout.ts'
+import { markOps } from './marks.ts'
+import { bestEffort, type Store } from './store.ts'
+import { RequestWindow } from './window.ts'
+
+/** More concurrent chunks are hardly faster, and delay the small writes of other clients. */
+const WRITES_IN_FLIGHT_MAX = 2
+/** A mark covers this much more than has been written, so that it is rarely updated. */
+const RESERVATION_BYTES = 64 * CHUNK_BYTES
+
+const EXPIRED = failure(
+  'timeout',
+  'the upload was out of contact with the cluster for too long, and its chunks were collected; ' +
+    'write the file again'
+)
+
+/**
+ * Stores `source`, and then runs `commit` in a transaction, which must give the content an owner.
+ * Content of up to `inlineBytesMax` gets no chunks.
+ */
+export async function upload<R>(
+  store: Store,
+  source: AsyncIterable<Uint8Array>,
+  inlineBytesMax: number,
+  commit: (tx: Tx, content: Content) => Promise<R>
+): Promise<R> {
+  const writer = new ExtentWriter(store)
+  let isCommitting = false
+  try {
+    const content = await writeContent(writer, source, inlineBytesMax)
+    isCommitting = true
+    return await store.records.transaction(async (tx) => {
+      const [result] = await Promise.all([commit(tx, content), writer.removeMark(tx)])
+      return result
+    }, store.call)
+  } catch (error) {
+    const isNotApplied = error instanceof KeyMeshError && error.outcome === 'not_applied'
+    // If the commit may have succeeded, a new mark could make the collector destroy a file.
+    if (!isCommitting || isNotApplied) await writer.discard()
+    if (isCommitting || !(error instanceof UnknownOutcomeError)) throw error
+    // Only a chunk or the mark is in doubt. The file is certainly unchanged.
+    store.call.signal?.throwIfAborted()
+    const message = 'the file was not written, because a chunk was not confirmed in time; retry'
+    throw errorOf(failure('unavailable', message), { cause: error })
+  } finally {
+    writer.stopRenewing()
+  }
+}
+
+async function writeContent(
+  writer: ExtentWriter,
+  source: AsyncIterable<Uint8Array>,
+  inlineBytesMax: number
+): Promise<Content> {
+  const md5 = createMd5()
+  let size = 0
+  let inline = ''
+  for await (const chunk of splitIntoChunks(source)) {
+    const data = dataOf(chunk)
+    if (size + data.length <= inlineBytesMax) inline = Buffer.from(data).toString('base64')
+    else await writer.write(chunk, size)
+    md5.update(data)
+    size += data.length
+  }
+  await writer.flush()
+  const etag = md5.digest('hex')
+  if (size <= inlineBytesMax) return { size, etag, extents: [], inline }
+  return { size, etag, extents: [[writer.id, size]] }
+}
+
+/** Writes the chunks of one extent. Its mark covers each chunk before that chunk is sent. */
+class ExtentWriter {
+  readonly id: string
+  readonly #store: Store
+  readonly #writes = new RequestWindow<unknown>()
+  #reservedBytes = 0
+  #sentBytes = 0
+  stopRenewing = (): void => {}
+
+  constructor(store: Store) {
+    this.id = store.newId()
+    this.#store = store
+  }
+
+  async write(chunk: Uint8Array, offset: number): Promise<void> {
+    const key = chunkKey(this.id, chunkCount(offset))
+    setHash(key, chunk)
+    if (offset >= this.#reservedBytes) await this.#reserve()
+    if (this.#writes.size === WRITES_IN_FLIGHT_MAX) await this.#writes.take()
+    this.#sentBytes = offset + CHUNK_BYTES
+    this.#writes.add(this.#store.chunks.put(key, chunk, this.#store.call))
+  }
+
+  async flush(): Promise<void> {
+    while (this.#writes.size > 0) await this.#writes.take()
+  }
+
+  /** Rejects if the collector has closed the mark, because chunks may then be missing. */
+  async removeMark(tx: Tx): Promise<void> {
+    if (this.#reservedBytes === 0) return
+    const mark = await tx.get<Mark>(markKey(this.id))
+    if (mark?.isOpen !== true) throw errorOf(EXPIRED)
+    tx.delete(markKey(this.id))
+    tx.delete(leaseKey(this.id))
+  }
+
+  /** Closes the mark. If it was collected, restores it for the chunks that were written since. */
+  async discard(): Promise<void> {
+    if (this.#sentBytes === 0) return
+    await this.#writes.settle()
+    const { records, state } = this.#store
+    const mark: Mark = { isOpen: false, extents: [[this.id, this.#sentBytes]] }
+    await bestEffort(records.batch(markOps(this.id, mark, state.graceMs)))
+  }
+
+  async #reserve(): Promise<void> {
+    const { records, state, call } = this.#store
+    const isFirst = this.#reservedBytes === 0
+    const reserved = this.#reservedBytes + RESERVATION_BYTES
+    const ops = markOps(this.id, this.#openMark(reserved), state.graceMs)
+    const { committed } = await records.txn({ if: isFirst ? [] : [this.#isUnchanged()], ops }, call)
+    if (!committed) throw errorOf(EXPIRED)
+    this.#reservedBytes = reserved
+    if (isFirst) this.#scheduleRenewal()
+  }
+
+  /** A timer renews the lease, so that the source may pause for any length of time. */
+  #scheduleRenewal(): void {
+    const { records, state, renewalMs } = this.#store
+    this.stopRenewing = records.runtime.after(renewalMs, () => {
+      const ops = [{ put: leaseKey(this.id), value: null, ttl: state.graceMs }]
+      this.#scheduleRenewal()
+      const renewal = records.txn({ if: [this.#isUnchanged()], ops })
+      // After other failures, the next renewal is still in time.
+      renewal.catch(({ code }: KeyMeshError) => code === 'closed' && this.stopRenewing())
+    })
+  }
+
+  #isUnchanged() {
+    return { key: markKey(this.id), value: this.#openMark(this.#reservedBytes) }
+  }
+
+  #openMark(size: number): Mark {
+    return { isOpen: true, extents: [[this.id, size]] }
+  }
+}

@@ -1,0 +1,38 @@
+/** Requests that run concurrently, and whose results are taken in order. */
+export class RequestWindow<T> {
+  readonly #pending: Promise<T>[] = []
+
+  get size(): number {
+    return this.#pending.length
+  }
+
+  add(request: Promise<T>): void {
+    // `take` reports the rejection. Until then, it must not count as unhandled.
+    request.catch(() => {})
+    this.#pending.push(request)
+  }
+
+  /** The window must not be empty. */
+  take(): Promise<T> {
+    return this.#pending.shift() as Promise<T>
+  }
+
+  /** Waits for the remaining requests after the work has failed for another reason. */
+  async settle(): Promise<void> {
+    await Promise.allSettled(this.#pending.splice(0))
+  }
+}
+
+/** Yields the results in order, with at most `concurrency` requests running or waiting. */
+export async function* mapConcurrently<I, T>(
+  items: Iterable<I>,
+  concurrency: number,
+  start: (item: I) => Promise<T>
+): AsyncGenerator<T> {
+  const window = new RequestWindow<T>()
+  for (const item of items) {
+    window.add(start(item))
+    if (window.size === concurrency) yield await window.take()
+  }
+  while (window.size > 0) yield await window.take()
+}

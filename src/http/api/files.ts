@@ -1,0 +1,107 @@
+import { contentEncoding, timeout } from './schemas.ts'
+import type { Endpoint } from './types.ts'
+
+export const PATH_PARAMETER = {
+  name: 'path',
+  description: 'The path of the file, percent-encoded. A `/` needs no encoding.',
+  in: 'path',
+  required: true,
+  schema: { type: 'string' }
+} as const
+
+export const LIST_LIMIT = {
+  type: 'integer',
+  minimum: 1,
+  maximum: 10_000,
+  default: 1_000,
+  title: 'a whole number from 1 to 10000',
+  description: 'For a folder: the maximum number of entries.'
+} as const
+
+const etags = { type: 'string', title: 'a list of ETags, or *' } as const
+
+// Range and the conditions on dates are not listed, because all other endpoints would then reject
+// these headers.
+const COMMON = {
+  path: '/v1/files/{path}',
+  query: {
+    prefix: {
+      type: 'string',
+      pattern: '^[^{]+$',
+      title: 'a key prefix without braces, such as files/',
+      description: 'The key prefix of the store; `files/` by default.'
+    },
+    timeout: {
+      ...timeout,
+      default: 30_000,
+      description: 'The timeout in ms for each chunk, not for the whole transfer.'
+    }
+  },
+  headers: {
+    'if-match': { ...etags, description: 'Proceed only if the file has one of these ETags.' },
+    'if-none-match': { ...etags, description: 'Proceed only if the file has none of these ETags.' }
+  },
+  errors: ['conflict', 'contention', 'undecodable', 'unavailable', 'timeout', 'unknown_outcome']
+} as const
+
+export const FILE_ENDPOINTS = {
+  getFile: {
+    ...COMMON,
+    method: 'GET',
+    head: true,
+    summary: 'Read a file, or list a folder',
+    description:
+      'A path that is empty or ends with `/` names a folder. For a file, the headers Range, ' +
+      'If-Range, If-Modified-Since and If-Unmodified-Since apply too.',
+    query: {
+      ...COMMON.query,
+      recursive: { type: 'boolean', description: 'For a folder: list the files at any depth.' },
+      after: {
+        type: 'string',
+        title: 'a path',
+        description: 'For a folder: the `next` of the previous page.'
+      },
+      limit: LIST_LIMIT
+    },
+    responses: {
+      200: {
+        description: 'The file. For a folder, JSON with `entries` and, if there are more, `next`.',
+        content: ['application/octet-stream', {}]
+      },
+      206: {
+        description: 'The requested range of the file.',
+        content: ['application/octet-stream', {}]
+      },
+      304: { description: 'The file has not changed.' },
+      416: { description: 'The range begins after the end of the file.' }
+    },
+    errors: ['not_found', 'conflict', 'undecodable', 'unavailable', 'timeout']
+  },
+  putFile: {
+    ...COMMON,
+    method: 'PUT',
+    summary: 'Create or replace a file',
+    headers: { ...COMMON.headers, 'content-encoding': contentEncoding },
+    body: { type: 'bytes', description: 'The content, of any size. Its Content-Type is stored.' },
+    responses: {
+      200: {
+        description: 'The file is durable on a majority of the replicas.',
+        content: [
+          'application/json',
+          { type: 'object', required: ['path', 'size', 'etag', 'type', 'modified'] }
+        ]
+      }
+    }
+  },
+  deleteFile: {
+    ...COMMON,
+    method: 'DELETE',
+    summary: 'Delete a file',
+    responses: {
+      200: {
+        description: 'Whether the file existed.',
+        content: ['application/json', { type: 'object', required: ['existed'] }]
+      }
+    }
+  }
+} as const satisfies Record<string, Endpoint>

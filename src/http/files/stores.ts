@@ -1,0 +1,55 @@
+import type { ServerResponse } from 'node:http'
+import { setNewest } from '../../auth/login-throttle.ts'
+import type { KeyMesh } from '../../client/api.ts'
+import { openKeyMesh } from '../../client/keymesh.ts'
+import { REQUEST_TIMEOUT_MS, Store, StoreState } from '../../files/store.ts'
+import { createCallContext } from '../../operations/call-context.ts'
+import { realClock, realTimers, systemRandom } from '../../platform/system.ts'
+import { errorOf, failure } from '../../protocol/errors.ts'
+import { TIMEOUT_MS_DEFAULT } from '../../protocol/limits.ts'
+import type { Backend } from '../backend.ts'
+
+interface StoreRequest {
+  readonly prefix: string
+  readonly timeout?: number | undefined
+  /** The calls are cancelled if the client disconnects before this response is sent. */
+  readonly response: ServerResponse
+}
+
+export const DISCONNECTED = failure('unavailable', 'the client has disconnected')
+
+const random = systemRandom()
+
+/** A client whose every call goes through `backend`, which checks permissions and audits. */
+export function clientOf(backend: Backend, trace = ''): KeyMesh {
+  const context = createCallContext({
+    call: (operation, options, done) => backend.call(operation, { ...options, trace }, done),
+    clock: realClock,
+    timers: realTimers,
+    random,
+    get view() {
+      return backend.view()
+    }
+  })
+  const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
+  return openKeyMesh({ context, close: (done) => done() }, defaults)
+}
+
+/** Opens stores for requests, and remembers the prefixes that were checked most recently. */
+export class Stores {
+  readonly #states = new Map<string, StoreState>()
+
+  async open(kv: KeyMesh, request: StoreRequest): Promise<Store> {
+    const { prefix, response, timeout = REQUEST_TIMEOUT_MS } = request
+    if (response.destroyed) throw errorOf(DISCONNECTED)
+    const closed = new AbortController()
+    response.once('close', () => {
+      if (!response.writableFinished) closed.abort(errorOf(DISCONNECTED))
+    })
+    const state = this.#states.get(prefix) ?? new StoreState(prefix)
+    const store = new Store(kv, state, { timeout, signal: closed.signal })
+    await store.verify()
+    setNewest(this.#states, prefix, state)
+    return store
+  }
+}

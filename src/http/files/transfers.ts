@@ -1,0 +1,167 @@
+import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
+import { download, UnsatisfiableRangeError } from '../../files/download.ts'
+import type { FileRecord } from '../../files/layout.ts'
+import type { Store } from '../../files/store.ts'
+import { errorOf, failure } from '../../protocol/errors.ts'
+import { evaluateConditions, rangeOf } from './conditions.ts'
+import { DISCONNECTED } from './stores.ts'
+import { uploading } from './uploading.ts'
+
+/** A transfer holds about 1 MiB. Those up to SMALL_BYTES do not count. */
+const TRANSFERS_MAX = 256
+const SMALL_BYTES = 64 * 1024
+/** A client that neither sends nor reads for this time is disconnected. */
+const PAUSE_MS_MAX = 60_000
+/** Browsers run no scripts from these types, and refuse to show them in a sandbox. */
+const PASSIVE_TYPE = /^((audio|video)\/[\w.-]+|application\/pdf)$/
+
+export interface FileResponse {
+  readonly store: Store
+  readonly path: string
+  readonly record: FileRecord
+  /** These headers replace the stored ones. */
+  readonly headers: Readonly<Record<string, string>>
+}
+
+/** Moves files between a store and the connections of one listener, in bounded memory. */
+export class Transfers {
+  #active = 0
+
+  /** Yields the request body. If the consumer stops early, a response can still be sent. */
+  async *receive(request: IncomingMessage): AsyncGenerator<Uint8Array> {
+    const { socket } = request
+    const release = this.#admit(Number(request.headers['content-length']))
+    const disconnect = (): void => void socket.destroy()
+    let timer = setTimeout(disconnect, PAUSE_MS_MAX)
+    uploading.add(socket)
+    try {
+      for await (const piece of request.iterator({ destroyOnReturn: false })) {
+        clearTimeout(timer)
+        yield piece
+        timer = setTimeout(disconnect, PAUSE_MS_MAX)
+      }
+    } catch (cause) {
+      throw errorOf(DISCONNECTED, { cause })
+    } finally {
+      clearTimeout(timer)
+      uploading.delete(socket)
+      release()
+    }
+  }
+
+  /**
+   * Answers a GET or HEAD request. If this rejects after the headers were sent, the caller must
+   * destroy the response, so that the client notices that the file is incomplete.
+   */
+  async send(response: ServerResponse, file: FileResponse): Promise<void> {
+    const { store, path, record } = file
+    const { status, range, headers } = planResponse(response, file)
+    if (status !== 304 && response.req.method !== 'HEAD') {
+      await this.run(range.end - range.start, async () => {
+        // The headers wait for the first chunk, so that most failures get an error status.
+        for await (const piece of download(store, path, record, range)) {
+          if (!response.headersSent) response.writeHead(status, headers)
+          if (!response.write(piece)) await drained(response)
+        }
+      })
+    }
+    if (!response.headersSent) response.writeHead(status, headers)
+    response.end()
+  }
+
+  /** Runs a transfer of `size` bytes, or rejects with `overloaded`. */
+  async run<T>(size: number, transfer: () => Promise<T>): Promise<T> {
+    const release = this.#admit(size)
+    try {
+      return await transfer()
+    } finally {
+      release()
+    }
+  }
+
+  /** `size` is NaN if it is unknown. Returns the function that ends the transfer. */
+  #admit(size: number): () => void {
+    if (size <= SMALL_BYTES) return () => {}
+    if (this.#active >= TRANSFERS_MAX) {
+      const message = `this node has reached its limit of ${TRANSFERS_MAX} transfers; retry later`
+      throw errorOf(failure('overloaded', message))
+    }
+    this.#active++
+    return () => void this.#active--
+  }
+}
+
+function planResponse(response: ServerResponse, { record, headers: overrides }: FileResponse) {
+  const { size, etag } = record
+  const request = response.req.headers
+  const verdict = evaluateConditions(request, record)
+  if (verdict === 'failed') {
+    throw errorOf(failure('conflict', `the condition failed: the file has the ETag ${etag}`))
+  }
+  const headers: Record<string, string> = {
+    etag: `"${etag}"`,
+    'last-modified': new Date(record.modified).toUTCString(),
+    'accept-ranges': 'bytes',
+    'content-type': record.type,
+    ...pickHeaders(record.headers ?? {}, STORED_HEADERS),
+    ...overrides,
+    'x-content-type-options': 'nosniff'
+  }
+  // An uploaded page must not run scripts with the origin of the API.
+  if (!PASSIVE_TYPE.test(headers['content-type'] ?? '')) {
+    headers['content-security-policy'] = 'sandbox'
+  }
+  const whole = { start: 0, end: size }
+  if (verdict === 'not-modified') return { status: 304, range: whole, headers }
+  const range = rangeOf(request, record) ?? whole
+  if (range === 'unsatisfiable') {
+    response.setHeader('content-range', `bytes */${size}`)
+    throw new UnsatisfiableRangeError(size)
+  }
+  if (range !== whole) headers['content-range'] = `bytes ${range.start}-${range.end - 1}/${size}`
+  headers['content-length'] = String(range.end - range.start)
+  return { status: range === whole ? 200 : 206, range, headers }
+}
+
+/** The headers that a file can have. Others in its record, such as Set-Cookie, are never sent. */
+export const STORED_HEADERS: readonly string[] = [
+  'cache-control',
+  'content-disposition',
+  'content-encoding',
+  'content-language',
+  'expires'
+]
+
+export function pickHeaders(
+  headers: IncomingHttpHeaders,
+  names: readonly string[]
+): Record<string, string> {
+  return Object.fromEntries(
+    names.flatMap((name) => (headers[name] ? [[name, String(headers[name])]] : []))
+  )
+}
+
+/** Prepares an error response. Clients that send the whole body first can then still read it. */
+export function discardBody(response: ServerResponse): void {
+  if (!response.req.complete) response.setHeader('connection', 'close')
+  response.req.resume()
+}
+
+function drained(response: ServerResponse): Promise<void> {
+  const { socket } = response.req
+  return new Promise((resolve, reject) => {
+    const finish = (): void => {
+      clearTimeout(timer)
+      response.off('drain', finish).off('close', finish)
+      if (socket.destroyed) reject(errorOf(DISCONNECTED))
+      else resolve()
+    }
+    // A pipelined response that waits for an earlier one gets no 'close' event.
+    const timer = setTimeout(() => {
+      socket.destroy()
+      finish()
+    }, PAUSE_MS_MAX).unref()
+    response.on('drain', finish).on('close', finish)
+    if (socket.destroyed) finish()
+  })
+}

@@ -1,0 +1,108 @@
+import { createCipheriv, createDecipheriv, randomBytes } from 'node:crypto'
+import { derive } from '../auth/cryptography.ts'
+import type { CallOptions, KeyMesh } from '../client/api.ts'
+import { claimPrefix } from '../client/claim-prefix.ts'
+import { json } from '../client/codecs.ts'
+import { invalid } from '../protocol/errors.ts'
+
+export interface AccessKeyInfo {
+  readonly id: string
+  /** The user whose permissions apply. Without one, the key is like a caller without a token. */
+  readonly user: string | null
+  /** The prefix of the file store that holds the buckets. */
+  readonly prefix: string
+  readonly created: string
+}
+
+/** Signature V4 needs the secret itself, so a hash of it would not do. */
+export interface StoredKey extends AccessKeyInfo {
+  /** The nonce, the authentication tag and the encrypted secret, in base64. */
+  readonly encrypted: string
+}
+
+/** The first key encrypts. All of them decrypt. */
+export type MasterKeys = readonly [Uint8Array, ...Uint8Array[]]
+
+/** The keys are outside the file stores, whose users must not be able to remove or restore them. */
+const PREFIX = 's3-keys/'
+const ID_START = 'KM'
+const ID = /^KM[0-9A-F]{18}$/
+const CIPHER = 'aes-256-gcm'
+const NONCE_BYTES = 12
+const TAG_BYTES = 16
+
+export class AccessKeys {
+  readonly #keys: KeyMesh<StoredKey>
+  readonly #root: KeyMesh
+  readonly #call: CallOptions
+
+  constructor(kv: Pick<KeyMesh, 'namespace'>, call: CallOptions = {}) {
+    this.#root = kv.namespace('')
+    this.#keys = kv.namespace(PREFIX, { codec: json<StoredKey>() })
+    this.#call = call
+  }
+
+  async add(masterKeys: MasterKeys, owner: Pick<AccessKeyInfo, 'user' | 'prefix'>) {
+    const layout = { name: 's3', format: 1, sections: [ID_START] }
+    await claimPrefix(this.#root, PREFIX, layout, this.#call)
+    const others = await this.#all()
+    if (others.length > 0 && others.every((key) => decryptSecret(masterKeys, key) === undefined)) {
+      throw invalid(
+        'the existing access keys were encrypted with another master key; use the file that the ' +
+          'nodes have, or remove those keys first'
+      )
+    }
+    // The id and the secret have the lengths that AWS uses, which some clients check.
+    const id = ID_START + randomBytes(9).toString('hex').toUpperCase()
+    const secret = randomBytes(20).toString('hex')
+    const info = { id, ...owner, created: new Date().toISOString() }
+    const nonce = randomBytes(NONCE_BYTES)
+    const cipher = createCipheriv(CIPHER, cipherKeyOf(masterKeys[0], info), nonce)
+    const text = Buffer.concat([cipher.update(secret), cipher.final()])
+    const encrypted = Buffer.concat([nonce, cipher.getAuthTag(), text]).toString('base64')
+    await this.#keys.put(id, { ...info, encrypted }, { ...this.#call, ifRevision: 0 })
+    return { id, secret }
+  }
+
+  async find(id: string): Promise<StoredKey | undefined> {
+    const key = ID.test(id) ? await this.#keys.get(id, this.#call) : undefined
+    return key?.id === id ? key : undefined
+  }
+
+  async list(): Promise<AccessKeyInfo[]> {
+    return (await this.#all()).map(({ encrypted: _, ...info }) => info)
+  }
+
+  async remove(id: string): Promise<boolean> {
+    return ID.test(id) && (await this.#keys.delete(id, this.#call)).existed
+  }
+
+  async #all(): Promise<StoredKey[]> {
+    const keys: StoredKey[] = []
+    const entries = this.#keys.scan({ prefix: ID_START, ...this.#call })
+    for await (const { value } of entries) keys.push(value)
+    return keys
+  }
+}
+
+/** Returns undefined if no master key fits, or if the record has been altered. */
+export function decryptSecret(masterKeys: MasterKeys, key: StoredKey): string | undefined {
+  return masterKeys.map((masterKey) => decrypt(masterKey, key)).find(Boolean)
+}
+
+function decrypt(masterKey: Uint8Array, key: StoredKey): string | undefined {
+  try {
+    const bytes = Buffer.from(key.encrypted, 'base64')
+    const nonce = bytes.subarray(0, NONCE_BYTES)
+    const options = { authTagLength: TAG_BYTES }
+    const decipher = createDecipheriv(CIPHER, cipherKeyOf(masterKey, key), nonce, options)
+    decipher.setAuthTag(bytes.subarray(NONCE_BYTES, NONCE_BYTES + TAG_BYTES))
+    return `${decipher.update(bytes.subarray(NONCE_BYTES + TAG_BYTES))}${decipher.final()}`
+  } catch {
+    return undefined
+  }
+}
+
+/** The key depends on the user and the store, so changing them makes the record useless. */
+const cipherKeyOf = (masterKey: Uint8Array, { id, user, prefix }: AccessKeyInfo): Uint8Array =>
+  derive(masterKey, 's3 access key', JSON.stringify([id, user, prefix]))

@@ -1,0 +1,75 @@
+import type { Socket } from 'node:net'
+import type { AccessControl } from '../auth/access-control.ts'
+import type { Caller } from '../auth/caller.ts'
+import { type Backend, NO_MAP } from '../http/backend.ts'
+import { clientOf } from '../http/files/stores.ts'
+import { errorOf, failure } from '../protocol/errors.ts'
+import { AccessKeys, decryptSecret, type MasterKeys, type StoredKey } from './access-keys.ts'
+import { S3Error } from './errors.ts'
+import type { S3Request } from './request.ts'
+import { parseAuthorization, SignatureChain } from './signature.ts'
+
+type LoginOrigin = Parameters<AccessControl['loginAs']>[1]
+
+export interface Identity {
+  readonly caller: Caller
+  readonly prefix: string
+  readonly signatures: SignatureChain
+}
+
+/** Reads the access key for each request, so that a removed key is refused immediately. */
+export class Authenticator {
+  readonly #access: AccessControl | undefined
+  readonly #keys: AccessKeys
+  readonly #masterKeys: MasterKeys
+  /** The audit log gets one login for each connection and key, as it does for HTTP. */
+  readonly #logins = new WeakMap<Socket, { readonly id: string; readonly caller: Caller }>()
+
+  constructor(backend: Backend, masterKeys: MasterKeys) {
+    this.#access = backend.access
+    this.#keys = new AccessKeys(clientOf(backend))
+    this.#masterKeys = masterKeys
+  }
+
+  async authenticate(request: S3Request, requestId: string): Promise<Identity> {
+    const access = this.#access
+    if (access === undefined || access.epoch === 0) throw errorOf(NO_MAP)
+    const { socket } = request.raw
+    const origin = { address: socket.remoteAddress ?? '', via: 's3', requestId } as const
+    const { key, signatures } = await this.#verify(request).catch((error: unknown) => {
+      if (error instanceof S3Error) {
+        access.rejectLogin(failure('unauthenticated', error.message), origin)
+      }
+      throw error
+    })
+    const known = this.#logins.get(socket)
+    const isKnown = known?.id === key.id && known.caller.check([]) === undefined
+    const caller = isKnown ? known.caller : login(access, key, origin)
+    this.#logins.set(socket, { id: key.id, caller })
+    if (key.user === null) access.onTokenlessUse(caller.origin)
+    return { caller, prefix: key.prefix, signatures }
+  }
+
+  async #verify(request: S3Request) {
+    const authorization = parseAuthorization(request, Date.now())
+    const key = await this.#keys.find(authorization.keyId)
+    if (key === undefined) {
+      throw new S3Error(
+        'InvalidAccessKeyId',
+        'there is no such access key; see "keymesh s3 --help"'
+      )
+    }
+    const secret = decryptSecret(this.#masterKeys, key)
+    if (secret === undefined) {
+      const advice = 'the nodes and "keymesh s3 add-key" need the same --s3-master-key-file'
+      throw new S3Error('InvalidAccessKeyId', `this node cannot decrypt the access key; ${advice}`)
+    }
+    return { key, signatures: new SignatureChain(request, authorization, secret) }
+  }
+}
+
+function login(access: AccessControl, { user }: StoredKey, origin: LoginOrigin): Caller {
+  const result = access.loginAs(user ?? undefined, origin)
+  if (!result.ok) throw errorOf(result.failure)
+  return result.caller
+}

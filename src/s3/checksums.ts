@@ -1,0 +1,59 @@
+import { createHash } from 'node:crypto'
+import { crc32 } from 'node:zlib'
+import crc32c from 'crc-32/crc32c.js'
+
+export interface Checksum {
+  update(data: Uint8Array): void
+  digest(): Buffer
+}
+
+/** The checksums by the name of their header, whose value is the digest in base64. */
+export const CHECKSUMS: ReadonlyMap<string, () => Checksum> = new Map([
+  ['x-amz-checksum-crc32', () => createCrc32(crc32)],
+  ['x-amz-checksum-crc32c', () => createCrc32(crc32c.buf)],
+  ['x-amz-checksum-crc64nvme', createCrc64],
+  ['x-amz-checksum-sha1', () => createHash('sha1')],
+  ['x-amz-checksum-sha256', () => createHash('sha256')],
+  ['x-amz-checksum-sha512', () => createHash('sha512')],
+  ['x-amz-checksum-md5', () => createHash('md5')],
+  ['content-md5', () => createHash('md5')]
+])
+
+function createCrc32(extend: (data: Uint8Array, crc: number) => number): Checksum {
+  let crc = 0
+  return {
+    update: (data) => {
+      crc = extend(data, crc)
+    },
+    digest: () => bigEndian(crc)
+  }
+}
+
+/** The reflected polynomial of CRC-64/NVME. */
+const POLYNOMIAL = 0x9a6c9329ac4bc9b5n
+const TABLE = Array.from({ length: 256 }, (_, byte) => {
+  let crc = BigInt(byte)
+  for (let bit = 0; bit < 8; bit++) crc = (crc >> 1n) ^ (crc & 1n ? POLYNOMIAL : 0n)
+  return crc
+})
+const HIGH = Int32Array.from(TABLE, (crc) => Number(crc >> 32n))
+const LOW = Int32Array.from(TABLE, (crc) => Number(crc & 0xffffffffn))
+
+/** Computes with two 32-bit halves, because a BigInt for each byte would be too slow. */
+function createCrc64(): Checksum {
+  let state = { high: -1, low: -1 }
+  return {
+    update: (data) => {
+      let { high, low } = state
+      for (let i = 0; i < data.length; i++) {
+        const index = (low ^ (data[i] as number)) & 0xff
+        low = ((low >>> 8) | (high << 24)) ^ (LOW[index] as number)
+        high = (high >>> 8) ^ (HIGH[index] as number)
+      }
+      state = { high, low }
+    },
+    digest: () => Buffer.concat([bigEndian(~state.high), bigEndian(~state.low)])
+  }
+}
+
+const bigEndian = (word: number): Buffer => Buffer.from([word >> 24, word >> 16, word >> 8, word])

@@ -1,0 +1,97 @@
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { guardBackend } from '../http/access/guarded-backend.ts'
+import type { Backend } from '../http/backend.ts'
+import { clientOf, Stores } from '../http/files/stores.ts'
+import { discardBody, Transfers } from '../http/files/transfers.ts'
+import { checkFraming } from '../http/request-checks.ts'
+import { internalFailure } from '../http/response.ts'
+import { newTraceId, parseTraceId } from '../http/tracing.ts'
+import type { Logger } from '../platform/logger.ts'
+import { errorOf } from '../protocol/errors.ts'
+import type { MasterKeys } from './access-keys.ts'
+import { Authenticator } from './authenticator.ts'
+import { S3Error, toS3Error } from './errors.ts'
+import type { Result } from './operations/context.ts'
+import { Payload } from './payload.ts'
+import { parseRequest } from './request.ts'
+import { operationOf } from './routes.ts'
+import { formatXml, XML_DECLARATION } from './xml.ts'
+
+export class S3Handler {
+  readonly #backend: Backend
+  readonly #logger: Logger
+  readonly #authenticator: Authenticator
+  readonly #stores = new Stores()
+  readonly #transfers = new Transfers()
+
+  constructor(backend: Backend, masterKeys: MasterKeys, logger: Logger) {
+    this.#backend = backend
+    this.#logger = logger
+    this.#authenticator = new Authenticator(backend, masterKeys)
+  }
+
+  /** Never rejects. */
+  async handle(raw: IncomingMessage, response: ServerResponse): Promise<void> {
+    const trace = parseTraceId(raw.headers) || newTraceId()
+    response.setHeader('x-amz-request-id', trace)
+    // Every page may use a presigned URL: a browser never adds a signature by itself.
+    response.setHeader('access-control-allow-origin', '*')
+    response.setHeader('access-control-expose-headers', '*')
+    try {
+      const result = await this.#run(raw, response, trace)
+      if (result !== undefined) send(response, result)
+    } catch (error) {
+      this.#fail(response, error, trace)
+    }
+  }
+
+  async #run(raw: IncomingMessage, response: ServerResponse, trace: string) {
+    const misframed = checkFraming(raw)
+    if (misframed !== undefined) throw errorOf(misframed)
+    if (raw.method === 'OPTIONS') return PREFLIGHT
+    const request = parseRequest(raw)
+    const { caller, prefix, signatures } = await this.#authenticator.authenticate(request, trace)
+    const operation = operationOf(request)
+    const kv = clientOf(guardBackend(this.#backend, caller), trace)
+    const store = await this.#stores.open(kv, { prefix, response })
+    const transfers = this.#transfers
+    const payload = new Payload(request, signatures, transfers.receive(raw))
+    return await operation({ ...request, store, payload, response, transfers })
+  }
+
+  #fail(response: ServerResponse, error: unknown, trace: string): void {
+    const { method = '', socket } = response.req
+    const { status, code, message } =
+      toS3Error(error) ??
+      new S3Error('InternalError', internalFailure(this.#logger, method, trace, error).message)
+    if (socket.destroyed) return
+    if (response.headersSent && method === 'GET') {
+      this.#logger.log('warn', 'download failed', { reason: code, trace })
+      response.destroy()
+      return
+    }
+    send(response, { status, xml: { Error: { Code: code, Message: message, RequestId: trace } } })
+  }
+}
+
+const PREFLIGHT: Result = {
+  status: 204,
+  headers: {
+    'access-control-allow-methods': 'GET, HEAD, PUT, POST, DELETE',
+    'access-control-allow-headers': '*, authorization',
+    'access-control-max-age': '86400'
+  }
+}
+
+function send(response: ServerResponse, { status = 200, headers = {}, xml }: Result): void {
+  // A long copy has already sent the headers and the XML declaration.
+  if (response.headersSent) {
+    response.end(xml && formatXml(xml))
+    return
+  }
+  discardBody(response)
+  response.statusCode = status
+  response.setHeaders(new Map(Object.entries(headers)))
+  if (xml !== undefined) response.setHeader('content-type', 'application/xml')
+  response.end(xml && XML_DECLARATION + formatXml(xml))
+}

@@ -1,0 +1,52 @@
+import { once } from 'node:events'
+import type { AddressInfo } from 'node:net'
+import { STARTING_BACKEND } from '../http/backend.ts'
+import { Connections } from '../http/connections.ts'
+import { RequestPipeline } from '../http/pipeline.ts'
+import { connectionLimit, type HttpServer, openFilesMax, openServer } from '../http/server.ts'
+import type { Logger } from '../platform/logger.ts'
+import type { Certificates } from '../tls/certificates.ts'
+import type { MasterKeys } from './access-keys.ts'
+import { S3Handler } from './handler.ts'
+
+export interface S3Options {
+  readonly host: string
+  readonly port: number
+  readonly masterKeys: MasterKeys
+  readonly certificates: Certificates | undefined
+  readonly logger: Logger
+}
+
+export type S3Server = Pick<HttpServer, 'url' | 'serve' | 'stop'>
+
+/** S3 gets this share of the HTTP API's connection limit, so that the store keeps enough files. */
+const CONNECTION_SHARE = 1 / 4
+
+/** Rejects if it cannot listen. */
+export async function startS3Server(options: S3Options): Promise<S3Server> {
+  const { host, port, masterKeys, certificates, logger } = options
+  let handler = new S3Handler(STARTING_BACKEND, masterKeys, logger)
+  const pipeline = new RequestPipeline()
+  const server = openServer(certificates, (request, response) => {
+    const run = (): void => void handler.handle(request, response)
+    if (!pipeline.enqueue(request, response, run)) request.socket.destroy()
+  })
+  // An upload may take any time. `Transfers` limits its pauses.
+  server.requestTimeout = 0
+  server.maxHeadersCount = 0
+  server.maxConnections = Math.ceil(connectionLimit(openFilesMax()) * CONNECTION_SHARE)
+  const connections = new Connections(server, pipeline)
+  await once(server.listen({ host, port }), 'listening')
+  const bound = (server.address() as AddressInfo).port
+  const scheme = certificates === undefined ? 'http' : 'https'
+  return {
+    url: new URL(`${scheme}://${host.includes(':') ? `[${host}]` : host}:${bound}`),
+    serve: (backend) => {
+      handler = new S3Handler(backend, masterKeys, logger)
+    },
+    stop: async (graceMs) => {
+      await connections.end(graceMs)
+      server.close()
+    }
+  }
+}

@@ -1,0 +1,84 @@
+import type { ServerResponse } from 'node:http'
+import { writeFile } from '../../files/changes.ts'
+import { type ByteRange, download } from '../../files/download.ts'
+import type { FileRecord } from '../../files/layout.ts'
+import { evaluateConditions, writeConditionOf } from '../../http/files/conditions.ts'
+import { S3Error } from '../errors.ts'
+import { headerOf, parseObjectName, pathOf } from '../request.ts'
+import { isoTime, XML_DECLARATION, type Xml } from '../xml.ts'
+import { attributesOf } from './attributes.ts'
+import { checkBucket } from './buckets.ts'
+import type { Context, Result } from './context.ts'
+import { partNumberOf, uploadOf } from './multipart.ts'
+import { checkVersion, findObject } from './objects.ts'
+
+// A copy writes new chunks, because each extent has a single owner.
+
+export const COPY_SOURCE = 'x-amz-copy-source'
+const CONDITIONS = ['if-match', 'if-none-match', 'if-modified-since', 'if-unmodified-since']
+const KEEP_ALIVE_MS = 10_000
+
+export async function copyObject(context: Context): Promise<Result> {
+  const { store, response, transfers } = context
+  await checkBucket(store, context.bucket)
+  const { path, record } = await findSource(context)
+  const { type, metadata, headers, size } = record
+  const replaces = headerOf(context, 'x-amz-metadata-directive') === 'REPLACE'
+  const file = {
+    path: pathOf(context),
+    condition: writeConditionOf(context.headers),
+    attributes: replaces ? attributesOf(context) : { type, metadata, headers },
+    source: download(store, path, record, { start: 0, end: size }),
+    checksums: () => record.checksums
+  }
+  const copying = transfers.run(size, () => writeFile(store, file))
+  return { xml: { CopyObjectResult: await awaitCopy(response, copying) } }
+}
+
+export async function uploadPartCopy(context: Context): Promise<Result> {
+  const { store, response, transfers } = context
+  const { path, record } = await findSource(context)
+  const range = sourceRange(context, record.size)
+  const copying = transfers.run(range.end - range.start, () =>
+    uploadOf(context).writePart(partNumberOf(context), download(store, path, record, range))
+  )
+  return { xml: { CopyPartResult: await awaitCopy(response, copying) } }
+}
+
+async function findSource(context: Context) {
+  const source = Buffer.from(headerOf(context, COPY_SOURCE) ?? '', 'latin1').toString()
+  const [encoded = '', version] = source.split('?versionId=')
+  checkVersion(version)
+  const name = parseObjectName(encoded)
+  if (name.key === '') throw new S3Error('InvalidArgument', `${COPY_SOURCE} must be BUCKET/KEY`)
+  const record = await findObject(context.store, name)
+  const conditions = CONDITIONS.map((key) => [key, headerOf(context, `${COPY_SOURCE}-${key}`)])
+  if (evaluateConditions(Object.fromEntries(conditions), record) !== 'passed') {
+    const message = `the condition failed: the source has the ETag ${record.etag}`
+    throw new S3Error('PreconditionFailed', message)
+  }
+  return { path: pathOf(name), record }
+}
+
+function sourceRange(context: Context, size: number): ByteRange {
+  const text = headerOf(context, `${COPY_SOURCE}-range`)
+  if (text === undefined) return { start: 0, end: size }
+  const [, first, last] = /^bytes=(\d+)-(\d+)$/.exec(text) ?? []
+  const range = { start: Number(first), end: Number(last) + 1 }
+  if (range.start < range.end && range.end <= size) return range
+  const message = `${COPY_SOURCE}-range must be bytes=FIRST-LAST within the source's ${size} bytes`
+  throw new S3Error('InvalidArgument', message)
+}
+
+/** As S3 does, sends spaces during a long copy. An error then arrives with the status 200. */
+async function awaitCopy(
+  response: ServerResponse,
+  copying: Promise<Pick<FileRecord, 'etag' | 'modified'>>
+): Promise<Xml> {
+  const timer = setInterval(() => {
+    if (response.headersSent) response.write(' ')
+    else response.writeHead(200, { 'content-type': 'application/xml' }).write(XML_DECLARATION)
+  }, KEEP_ALIVE_MS).unref()
+  const { etag, modified } = await copying.finally(() => clearInterval(timer))
+  return { ETag: `"${etag}"`, LastModified: isoTime(modified) }
+}

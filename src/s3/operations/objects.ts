@@ -1,0 +1,88 @@
+import { deleteFile, writeFile } from '../../files/changes.ts'
+import type { FileRecord } from '../../files/layout.ts'
+import type { Store } from '../../files/store.ts'
+import { mapConcurrently } from '../../files/window.ts'
+import { quote } from '../../http/bad-request.ts'
+import { writeConditionOf } from '../../http/files/conditions.ts'
+import { notImplemented, S3Error, toS3Error } from '../errors.ts'
+import { type ObjectName, pathOf } from '../request.ts'
+import { childrenOf, readXml, textOf, type Xml } from '../xml.ts'
+import { attributesOf, objectHeadersOf } from './attributes.ts'
+import { checkBucket } from './buckets.ts'
+import { type Context, PAGE_ENTRIES_MAX, type Result } from './context.ts'
+
+const DELETES_IN_FLIGHT_MAX = 8
+
+export async function findObject(store: Store, name: ObjectName): Promise<FileRecord> {
+  const record = await store.file(pathOf(name))
+  if (record !== undefined) return record
+  await checkBucket(store, name.bucket)
+  throw new S3Error('NoSuchKey', `the object ${quote(name.key)} does not exist`)
+}
+
+/** Without versioning, the only version of an object is called `null`. */
+export function checkVersion(version: string | null | undefined): void {
+  if (version && version !== 'null') throw notImplemented('versions of objects')
+}
+
+export async function getObject(context: Context): Promise<undefined> {
+  const { store, transfers, response } = context
+  const record = await findObject(store, context)
+  const headers = objectHeadersOf(context, record)
+  await transfers.send(response, { store, path: pathOf(context), record, headers })
+}
+
+/** Tools read the tags of an object before they copy it. */
+export async function getObjectTagging(context: Context): Promise<Result> {
+  await findObject(context.store, context)
+  return { xml: { Tagging: { TagSet: '' } } }
+}
+
+export async function putObject(context: Context): Promise<Result> {
+  const { store, payload, bucket, headers } = context
+  await checkBucket(store, bucket)
+  const { etag } = await writeFile(store, {
+    path: pathOf(context),
+    condition: writeConditionOf(headers),
+    attributes: attributesOf(context),
+    source: payload.read(),
+    checksums: () => payload.checksums
+  })
+  return { headers: { etag: `"${etag}"`, ...payload.checksums } }
+}
+
+export async function deleteObject(context: Context): Promise<Result> {
+  const { store, bucket, headers } = context
+  const target = { path: pathOf(context), condition: writeConditionOf(headers) }
+  if (!(await deleteFile(store, target))) await checkBucket(store, bucket)
+  return { status: 204 }
+}
+
+export async function deleteObjects({ store, bucket, payload }: Context): Promise<Result> {
+  const root = await readXml(payload.read(), 'Delete')
+  const objects = childrenOf(root, 'Object')
+  if (objects.length > PAGE_ENTRIES_MAX || objects.some((object) => !textOf(object, 'Key'))) {
+    throw new S3Error('MalformedXML', `name at most ${PAGE_ENTRIES_MAX} objects, each with a Key`)
+  }
+  await checkBucket(store, bucket)
+  const outcomes = mapConcurrently(objects, DELETES_IN_FLIGHT_MAX, async (object): Promise<Xml> => {
+    const key = textOf(object, 'Key') ?? ''
+    try {
+      checkVersion(textOf(object, 'VersionId'))
+      const condition = writeConditionOf({ 'if-match': textOf(object, 'ETag') })
+      await deleteFile(store, { path: pathOf({ bucket, key }), condition })
+      return { Key: key }
+    } catch (error) {
+      const failed = toS3Error(error)
+      if (failed === undefined) throw error
+      return { Key: key, Code: failed.code, Message: failed.message }
+    }
+  })
+  const isQuiet = textOf(root, 'Quiet') === 'true'
+  const DeleteResult = { Deleted: [] as Xml[], Error: [] as Xml[] }
+  for await (const outcome of outcomes) {
+    if ('Code' in outcome) DeleteResult.Error.push(outcome)
+    else if (!isQuiet) DeleteResult.Deleted.push(outcome)
+  }
+  return { xml: { DeleteResult } }
+}

@@ -1,0 +1,88 @@
+import { createHash } from 'node:crypto'
+import { quote } from '../http/bad-request.ts'
+import { decodeChunked } from './aws-chunked.ts'
+import { CHECKSUMS, type Checksum } from './checksums.ts'
+import { notImplemented, S3Error } from './errors.ts'
+import { headerOf, type S3Request } from './request.ts'
+import { type SignatureChain, UNSIGNED_PAYLOAD } from './signature.ts'
+
+const SIGNED_CHUNKS = /^STREAMING-AWS4-HMAC-SHA256-PAYLOAD(-TRAILER)?$/
+const UNSIGNED_CHUNKS = 'STREAMING-UNSIGNED-PAYLOAD-TRAILER'
+const CHECKSUM_HEADER = /^(content-md5|x-amz-checksum-(?!(type|mode|algorithm)$).*)$/
+/** The JavaScript SDK puts the CRC32 of an empty body into every URL that it presigns for a PUT. */
+const EMPTY_CRC32 = 'AAAAAA=='
+
+/** The body of a request. Reading it fails at the end unless all its hashes and checksums match. */
+export class Payload {
+  /** The verified `x-amz-checksum-` headers, once the body has been read. */
+  readonly checksums: Record<string, string> = {}
+  readonly #request: S3Request
+  readonly #signatures: SignatureChain
+  readonly #body: AsyncIterable<Uint8Array>
+  readonly #trailers = new Map<string, string>()
+
+  constructor(request: S3Request, signatures: SignatureChain, body: AsyncIterable<Uint8Array>) {
+    this.#request = request
+    this.#signatures = signatures
+    this.#body = body
+  }
+
+  async *read(): AsyncGenerator<Uint8Array> {
+    const checksums = this.#announcedChecksums()
+    for await (const piece of this.readSigned()) {
+      for (const checksum of checksums.values()) checksum.update(piece)
+      yield piece
+    }
+    for (const [name, checksum] of checksums) {
+      const actual = checksum.digest().toString('base64')
+      if (actual !== (headerOf(this.#request, name) ?? this.#trailers.get(name))) {
+        throw new S3Error('BadDigest', `${name} does not match the body, which has ${actual}`)
+      }
+      if (name !== 'content-md5') this.checksums[name] = actual
+    }
+  }
+
+  /** Like `read`, for a request whose checksum headers do not describe its body. */
+  readSigned(): AsyncIterable<Uint8Array> {
+    const { payloadHash } = this.#signatures
+    if (payloadHash === UNSIGNED_PAYLOAD) return this.#body
+    if (payloadHash === UNSIGNED_CHUNKS) return this.#readChunks(undefined)
+    if (SIGNED_CHUNKS.test(payloadHash)) return this.#readChunks(this.#signatures)
+    return this.#readHashed(payloadHash.toLowerCase())
+  }
+
+  async *#readHashed(expected: string): AsyncGenerator<Uint8Array> {
+    const hash = createHash('sha256')
+    for await (const piece of this.#body) {
+      hash.update(piece)
+      yield piece
+    }
+    if (hash.digest('hex') === expected) return
+    const message = `x-amz-content-sha256 must be the hash of the body, or ${UNSIGNED_PAYLOAD}`
+    throw new S3Error('XAmzContentSHA256Mismatch', message)
+  }
+
+  async *#readChunks(signatures: SignatureChain | undefined): AsyncGenerator<Uint8Array> {
+    let size = 0
+    for await (const piece of decodeChunked(this.#body, signatures, this.#trailers)) {
+      size += piece.length
+      yield piece
+    }
+    const expected = headerOf(this.#request, 'x-amz-decoded-content-length')
+    if (expected === undefined || Number(expected) === size) return
+    throw new S3Error('IncompleteBody', `the body has ${size} bytes, not ${quote(expected)}`)
+  }
+
+  #announcedChecksums(): Map<string, Checksum> {
+    const { headers, query } = this.#request
+    const trailers = headerOf(this.#request, 'x-amz-trailer')?.toLowerCase().split(',') ?? []
+    const checksums = new Map<string, Checksum>()
+    for (const name of [...Object.keys(headers), ...trailers.map((text) => text.trim())]) {
+      if (!CHECKSUM_HEADER.test(name) || query.get(name) === EMPTY_CRC32) continue
+      const create = CHECKSUMS.get(name)
+      if (create === undefined) throw notImplemented(`the checksum ${quote(name)}`)
+      checksums.set(name, create())
+    }
+    return checksums
+  }
+}

@@ -1,0 +1,75 @@
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
+import { quote } from '../http/bad-request.ts'
+import { S3Error } from './errors.ts'
+
+const KEY_BYTES_MAX = 1_024
+
+export interface ObjectName {
+  /** Empty in a request for the list of buckets. */
+  readonly bucket: string
+  /** Empty in a request for a bucket. */
+  readonly key: string
+}
+
+export interface S3Request extends ObjectName {
+  readonly raw: IncomingMessage
+  /** The path of the URL, still percent-encoded. */
+  readonly urlPath: string
+  readonly query: URLSearchParams
+  /** Includes the `x-amz-` headers that a presigned URL has in its query. */
+  readonly headers: IncomingHttpHeaders
+}
+
+/** Does not use `URL`, which would resolve the `..` segments that a key may contain. */
+export function parseRequest(raw: IncomingMessage): S3Request {
+  const [, urlPath, search] = /^(\/[^?]*)(.*)$/s.exec(raw.url ?? '') ?? []
+  if (urlPath === undefined) throw new S3Error('InvalidURI', 'the path must begin with a slash')
+  const query = new URLSearchParams(search)
+  const headers = { ...raw.headers }
+  for (const [name, value] of query) {
+    if (/^x-amz-/i.test(name)) headers[name.toLowerCase()] ??= toHeaderValue(value)
+  }
+  // With the endpoint `localhost`, SDKs put the bucket into the host name by default.
+  const [, hostBucket = ''] = /^(.+)\.localhost(:\d+)?$/.exec(headers.host ?? '') ?? []
+  return { raw, urlPath, query, headers, ...parseObjectName(hostBucket + urlPath) }
+}
+
+/** Parses `BUCKET/KEY`, which is percent-encoded and may begin with a slash. */
+export function parseObjectName(encoded: string): ObjectName {
+  const [, bucket = '', key = ''] = /^\/?([^/]*)\/?(.*)$/s.exec(uriDecode(encoded)) ?? []
+  if (bucket === '' && key !== '') throw new S3Error('InvalidURI', 'the bucket name is empty')
+  const size = Buffer.byteLength(key)
+  if (size <= KEY_BYTES_MAX) return { bucket, key }
+  throw new S3Error('KeyTooLongError', `the key has ${size} bytes; the maximum is ${KEY_BYTES_MAX}`)
+}
+
+/** A bucket is a top-level folder of the file store. */
+export const pathOf = ({ bucket, key }: ObjectName): string => `${bucket}/${key}`
+
+export const headerOf = ({ headers }: S3Request, name: string): string | undefined =>
+  headers[name]?.toString()
+
+/** Node.js represents each byte of a header as one character. */
+export const toHeaderValue = (text: string): string => Buffer.from(text).toString('latin1')
+
+export function integerOf({ query }: S3Request, name: string, absent: number): number {
+  const text = query.get(name)
+  if (!text) return absent
+  if (/^\d{1,10}$/.test(text)) return Number(text)
+  throw new S3Error('InvalidArgument', `${name} must be a whole number, not ${quote(text)}`)
+}
+
+export function uriDecode(text: string): string {
+  try {
+    return decodeURIComponent(text)
+  } catch {
+    throw new S3Error('InvalidURI', `${quote(text)} is not percent-encoded UTF-8`)
+  }
+}
+
+/** Encodes all but the unreserved characters of RFC 3986. */
+export const uriEncode = (text: string): string =>
+  encodeURIComponent(text).replace(
+    /[!'()*]/g,
+    (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`
+  )

@@ -1,0 +1,147 @@
+import { createHmac, hash } from 'node:crypto'
+import { isSameHeader } from '../http/access/credentials.ts'
+import { S3Error } from './errors.ts'
+import { headerOf, type S3Request, uriDecode, uriEncode } from './request.ts'
+
+// AWS Signature Version 4, in the Authorization header or in the query of a presigned URL.
+
+const ALGORITHM = 'AWS4-HMAC-SHA256'
+export const UNSIGNED_PAYLOAD = 'UNSIGNED-PAYLOAD'
+const EMPTY_HASH = hash('sha256', '')
+const SKEW_MINUTES_MAX = 15
+const EXPIRES_SECONDS_MAX = 7 * 86_400
+const TIME = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/
+
+/** What a request says about its signature. */
+export interface Authorization {
+  readonly keyId: string
+  /** `DATE/REGION/s3/aws4_request`. Any region is accepted. */
+  readonly scope: string
+  readonly time: string
+  readonly signedHeaders: readonly string[]
+  readonly signature: string
+  /** The SHA-256 of the body in hex, or a word that says how the body is sent. */
+  readonly payloadHash: string
+}
+
+/** Checks all that needs no secret. Throws S3Error. */
+export function parseAuthorization(request: S3Request, now: number): Authorization {
+  const { authorization } = request.headers
+  const { query } = request
+  const isPresigned = authorization === undefined
+  const algorithm = isPresigned ? query.get('X-Amz-Algorithm') : authorization.split(' ')[0]
+  if (algorithm === null && !query.has('Signature')) {
+    throw new S3Error('AccessDenied', 'the request is not signed; see "keymesh s3 add-key"')
+  }
+  if (algorithm !== ALGORITHM) {
+    throw new S3Error('InvalidRequest', `sign the request with Signature Version 4 (${ALGORITHM})`)
+  }
+  const field = (name: string): string =>
+    (isPresigned
+      ? query.get(`X-Amz-${name}`)
+      : new RegExp(`[ ,]${name}=([^ ,]+)`).exec(authorization)?.[1]) ??
+    malformed(`${name} is missing`)
+  const time = headerOf(request, 'x-amz-date') ?? ''
+  checkTime(time, isPresigned ? field('Expires') : undefined, now)
+  const [, keyId = '', scope = '', date] =
+    /^([^/]*)\/((\d{8})\/[^/]*\/s3\/aws4_request)$/.exec(field('Credential')) ?? []
+  if (date !== time.slice(0, 8)) malformed('Credential must be KEY/DATE/REGION/s3/aws4_request')
+  const signedHeaders = field('SignedHeaders').split(';')
+  checkSignedHeaders(request, signedHeaders)
+  const payloadHash =
+    headerOf(request, 'x-amz-content-sha256') ?? (isPresigned ? UNSIGNED_PAYLOAD : EMPTY_HASH)
+  return { keyId, scope, time, signedHeaders, signature: field('Signature'), payloadHash }
+}
+
+function checkTime(time: string, expires: string | undefined, now: number): void {
+  const ageMs = now - Date.parse(time.replace(TIME, '$1-$2-$3T$4:$5:$6Z'))
+  if (!TIME.test(time) || Number.isNaN(ageMs)) malformed('X-Amz-Date must be YYYYMMDDTHHMMSSZ')
+  if ((expires === undefined ? Math.abs(ageMs) : -ageMs) > SKEW_MINUTES_MAX * 60_000) {
+    const message =
+      `the request was signed at ${time}, but the node's time is ${new Date(now).toISOString()}; ` +
+      `they may differ by ${SKEW_MINUTES_MAX} minutes`
+    throw new S3Error('RequestTimeTooSkewed', message)
+  }
+  if (expires === undefined) return
+  if (!/^\d+$/.test(expires) || Number(expires) > EXPIRES_SECONDS_MAX) {
+    malformed(`X-Amz-Expires must be at most ${EXPIRES_SECONDS_MAX} seconds`)
+  }
+  if (ageMs > Number(expires) * 1_000) throw new S3Error('AccessDenied', 'the URL has expired')
+}
+
+/** An unsigned `x-amz-copy-source` would turn a URL for one upload into access to all objects. */
+function checkSignedHeaders({ raw }: S3Request, signed: readonly string[]): void {
+  // The hash of the payload is always part of the signed text.
+  const sensitive = Object.keys(raw.headers).filter((name) =>
+    /^x-amz-(?!content-sha256$)/.test(name)
+  )
+  const unsigned = ['host', ...sensitive].find((name) => !signed.includes(name))
+  if (unsigned !== undefined) {
+    throw new S3Error('AccessDenied', `the signature must cover the header ${unsigned}`)
+  }
+}
+
+function malformed(message: string): never {
+  throw new S3Error('AuthorizationHeaderMalformed', message)
+}
+
+/** Verifies the signature of a request, and then those of its chunks. Throws S3Error. */
+export class SignatureChain {
+  readonly payloadHash: string
+  readonly #key: Uint8Array
+  readonly #context: string
+  #previous = ''
+
+  constructor(request: S3Request, authorization: Authorization, secret: string) {
+    const { time, scope, signature, payloadHash } = authorization
+    this.payloadHash = payloadHash
+    this.#key = scope.split('/').reduce<Uint8Array>(hmac, Buffer.from(`AWS4${secret}`))
+    this.#context = `${time}\n${scope}`
+    const canonical = Buffer.from(canonicalRequest(request, authorization), 'latin1')
+    this.#verify(ALGORITHM, [hash('sha256', canonical)], signature)
+  }
+
+  verifyChunk(dataHash: string, signature: string): void {
+    this.#verify(`${ALGORITHM}-PAYLOAD`, [this.#previous, EMPTY_HASH, dataHash], signature)
+  }
+
+  verifyTrailer(lines: string, signature: string): void {
+    this.#verify(`${ALGORITHM}-TRAILER`, [this.#previous, hash('sha256', lines)], signature)
+  }
+
+  #verify(algorithm: string, lines: readonly string[], signature: string): void {
+    const expected = hmac(this.#key, [algorithm, this.#context, ...lines].join('\n'))
+    if (!isSameHeader(signature, expected.toString('hex'))) {
+      const advice = 'check the secret key, and that no proxy changes the Host header'
+      throw new S3Error('SignatureDoesNotMatch', `the signature is wrong; ${advice}`)
+    }
+    this.#previous = signature
+  }
+}
+
+const hmac = (key: Uint8Array, text: string): Buffer =>
+  createHmac('sha256', key).update(text).digest()
+
+function canonicalRequest(
+  { raw, urlPath, query }: S3Request,
+  { signedHeaders, payloadHash }: Authorization
+): string {
+  const path = urlPath.split('/').map((segment) => uriEncode(uriDecode(segment)))
+  // A space sorts before every encoded character, so the pairs are ordered by name first.
+  const parameters = [...query]
+    .filter(([name]) => name !== 'X-Amz-Signature')
+    .map((pair) => pair.map(uriEncode).join(' '))
+    .sort()
+  const values = new Map(Object.entries(raw.headersDistinct))
+  const headers = signedHeaders.map(
+    (name) => `${name}:${(values.get(name) ?? []).join().replace(/[ \t]+/g, ' ')}\n`
+  )
+  return [
+    raw.method,
+    path.join('/'),
+    parameters.join('&').replaceAll(' ', '='),
+    headers.join(''),
+    signedHeaders.join(';'),
+    payloadHash
+  ].join('\n')
+}
