@@ -10,7 +10,7 @@ import type { DataOperation } from '../protocol/key-operation.ts'
 import { type LockName, readLockName } from '../protocol/lock.ts'
 import type { Request } from '../protocol/request.ts'
 import { decodeScan, type KeySpan } from '../protocol/scan.ts'
-import type { Check } from '../protocol/transaction.ts'
+import type { WorkCheck } from '../protocol/transaction.ts'
 import { decodeWatchQuery } from '../protocol/watch.ts'
 import type { CallOperation } from '../routing/types.ts'
 import { backupAction } from './backup-rules.ts'
@@ -208,7 +208,7 @@ function lockNeed({ key, guard }: LockName): Need {
 }
 
 function workAction(
-  checks: readonly Check[],
+  checks: readonly WorkCheck[],
   steps: readonly (DataOperation | TransactionStep)[]
 ): Action {
   const needs = checks.map(checkNeed)
@@ -217,8 +217,10 @@ function workAction(
   return { call: 'transaction', category: needs.length === 0 ? 'other' : category, needs }
 }
 
-function checkNeed(check: Check): Need {
+function checkNeed(check: WorkCheck): Need {
   switch (check.type) {
+    case 'range':
+      return { permission: 'read', span: check }
     case 'revision':
     case 'exists':
     case 'value':

@@ -105,7 +105,15 @@ export interface Range {
 }
 
 /** Options of `scan`. `timeout` applies to each request, not to the whole scan. */
-export interface ScanOptions extends Range, ReadOptions {
+export interface ScanOptions extends TxScanOptions, ReadOptions {}
+
+/** Options of `tx.scan`. */
+export interface TxScanOptions extends Range {
+  /**
+   * Scans the same range below each of these prefixes, and orders the entries by the rest of their
+   * keys. `prefix`, `start` and `end` apply to that rest. No prefix may begin with another one.
+   */
+  prefixes?: readonly Key[]
   /** Maximum number of entries. Default: no limit. */
   limit?: number
   /** Returns the keys in descending order. */
@@ -248,6 +256,15 @@ export interface Tx<V = unknown> {
   getEntry<T extends V = V>(key: Key): Promise<Entry<T> | undefined>
   /** Reads several keys concurrently, and returns their values in order. */
   getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]>
+  /**
+   * Like `kv.scan`, with the writes that the attempt made before this call. The transaction runs
+   * again if a key is added, changed or deleted in the part of the range that the loop has reached.
+   */
+  scan<T extends V = V>(
+    options?: TxScanOptions & { keysOnly?: false }
+  ): AsyncIterableIterator<Entry<T>>
+  /** Scans a range without transferring the values. */
+  scan(options: TxScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   /** Writes a value at the commit. `ttl` is in milliseconds. */
   put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void
   /** Deletes a key at the commit. */

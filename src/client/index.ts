@@ -36,6 +36,7 @@ export type {
   Tx,
   TxnOp,
   TxnResult,
+  TxScanOptions,
   Watching,
   WatchOptions,
   Written

@@ -60,7 +60,6 @@ import {
   checkOptions,
   checkTtl,
   checkValue,
-  groupsOf,
   type OptionName
 } from './arguments.ts'
 import { closeGracefully } from './close.ts'
@@ -70,7 +69,7 @@ import { Namespace } from './namespace.ts'
 import { toPromise, unexpectedReply } from './promises.ts'
 import { RedisReader, type RedisReaderDeps } from './redis.ts'
 import { runtimeOf } from './runtime.ts'
-import { checkScan, entryDecoder, iterateScan, keyEntryDecoder } from './scan.ts'
+import { checkScan, iterateScan, partitionCount, scanDecoder, scanTarget } from './scan.ts'
 import { type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
 import { runCallback } from './transaction-callback.ts'
 import { checkWatch, decodeChange, WatchIterator } from './watch.ts'
@@ -271,31 +270,14 @@ class KeyMeshClient<V> implements KeyMesh<V> {
   scan<T extends V = V>(options: ScanOptions = {}): AsyncIterableIterator<Entry<T> | KeyEntry> {
     if (this.#shared.isClosed) throw errorOf(failure('closed', CLOSED))
     const { signal, timeout, consistency, ...scanOptions } = checkScan(options)
-    const range = this.#namespace.range(options)
-    const partitions = this.#context.view?.map.settings.partitions
-    if (partitions === undefined)
-      throw errorOf(
-        failure('unavailable', 'the cluster map has not been received yet; retry later')
-      )
     const query = {
       ...scanOptions,
-      span: range.span,
-      groups: groupsOf(range, partitions),
+      ...scanTarget(this.#namespace, options, partitionCount(this.#context)),
       consistency: consistency ?? this.#defaults.consistency
     }
     const timeoutMs = timeout ?? this.#defaults.timeoutMs
-    if (scanOptions.keysOnly) {
-      return iterateScan(this.#context, query, {
-        timeoutMs,
-        signal,
-        decode: keyEntryDecoder(this.#namespace)
-      })
-    }
-    return iterateScan(this.#context, query, {
-      timeoutMs,
-      signal,
-      decode: entryDecoder<V, T>(this.#namespace)
-    })
+    const decode = scanDecoder<V, T>(this.#namespace, query.keysOnly)
+    return iterateScan(this.#context, query, { timeoutMs, signal, decode })
   }
 
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W> {

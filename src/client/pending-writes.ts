@@ -18,7 +18,7 @@ interface PendingWrite {
 }
 
 /** Computes the record that a key would have after the buffered writes. */
-interface PendingValue {
+export interface PendingValue {
   /** True after a put or delete, when the stored record need not be read. */
   readonly replacesStored: boolean
   /** Returns `stored` with the buffered writes applied. Throws not_a_number. */

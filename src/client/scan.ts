@@ -1,23 +1,34 @@
+import type { CallContext } from '../operations/call-context.ts'
 import {
   type ScanBatch,
   type ScanContext,
-  type ScanQuery,
+  type ScanPrefix,
   ScanStream,
-  type StreamOptions
+  type StreamEntry,
+  type StreamOptions,
+  type StreamQuery
 } from '../operations/scan.ts'
-import { failure, invalid } from '../protocol/errors.ts'
-import type { ScanEntry } from '../protocol/scan.ts'
+import { compareBytes, concatBytes, equalBytes } from '../protocol/bytes.ts'
+import { errorOf, failure, invalid } from '../protocol/errors.ts'
 import type { Entry, KeyEntry, ScanOptions } from './api.ts'
-import { type CheckedOptions, checkInteger, checkNames, checkOptions } from './arguments.ts'
+import {
+  type CheckedOptions,
+  checkInteger,
+  checkNames,
+  checkOptions,
+  groupsOf,
+  keyPart,
+  resolveRange
+} from './arguments.ts'
 import type { Namespace } from './namespace.ts'
 import { toPromise } from './promises.ts'
 
-export async function* iterateScan<V, E extends Entry<V> | KeyEntry>(
+export async function* iterateScan<E>(
   context: ScanContext,
-  query: ScanQuery,
+  query: StreamQuery,
   scanOptions: StreamOptions & {
     readonly signal: AbortSignal | undefined
-    readonly decode: (entry: ScanEntry) => E
+    readonly decode: (entry: StreamEntry) => E
   }
 ): AsyncGenerator<E, undefined, undefined> {
   const { signal, decode, ...options } = scanOptions
@@ -49,9 +60,18 @@ interface CheckedScan extends CheckedOptions {
 }
 
 const READ_OPTIONS = ['signal', 'timeout', 'consistency'] as const
-const SCAN_OPTIONS = ['prefix', 'start', 'end', 'limit', 'reverse', 'keysOnly'] as const
+const PREFIXES_MAX = 1_024
+export const SCAN_OPTIONS = [
+  'prefixes',
+  'prefix',
+  'start',
+  'end',
+  'limit',
+  'reverse',
+  'keysOnly'
+] as const
 
-/** Throws invalid_argument. The range is validated separately, by `Namespace.range`. */
+/** Throws invalid_argument. The range is validated separately, by `scanTarget`. */
 export function checkScan(options: ScanOptions): CheckedScan {
   checkNames(options, [...SCAN_OPTIONS, ...READ_OPTIONS])
   const { signal, timeout, consistency, limit, reverse, keysOnly } = options
@@ -68,17 +88,60 @@ export function checkScan(options: ScanOptions): CheckedScan {
   }
 }
 
+export function partitionCount({ view }: CallContext): number {
+  if (view !== undefined) return view.map.settings.partitions
+  throw errorOf(failure('unavailable', 'the cluster map has not been received yet; retry later'))
+}
+
+/** Resolves the options that select keys. Throws invalid_argument and too_large. */
+export function scanTarget<V>(
+  namespace: Namespace<V>,
+  options: ScanOptions,
+  partitions: number
+): Pick<StreamQuery, 'span' | 'groups' | 'prefixes'> {
+  const { prefixes: given, reverse } = options
+  if (given === undefined) {
+    const range = namespace.range(options)
+    return { span: range.span, groups: groupsOf(range, partitions) }
+  }
+  if (!Array.isArray(given)) throw invalid('prefixes must be an array')
+  if (given.length > PREFIXES_MAX)
+    throw invalid(`the scan has ${given.length} prefixes; the maximum is ${PREFIXES_MAX}`)
+  const prefixes = given.map((prefix): ScanPrefix => {
+    const bytes = namespace.range({ prefix: keyPart(prefix) }).prefix
+    return { bytes, groups: groupsOf(resolveRange(bytes, options), partitions) }
+  })
+  checkDisjoint(prefixes)
+  const { span } = resolveRange(new Uint8Array(0), options)
+  return { span, groups: [], prefixes: reverse ? prefixes.reverse() : prefixes }
+}
+
+function checkDisjoint(prefixes: readonly ScanPrefix[]): void {
+  const sorted = prefixes
+    .map(({ bytes }, index) => ({ bytes, index }))
+    .sort((a, b) => compareBytes(a.bytes, b.bytes))
+  for (const [i, { bytes, index }] of sorted.entries()) {
+    const next = sorted[i + 1]
+    if (next === undefined || !equalBytes(next.bytes.subarray(0, bytes.length), bytes)) continue
+    throw invalid(`prefixes[${next.index}] begins with prefixes[${index}]; they must not overlap`)
+  }
+}
+
+export function fullKeyOf({ prefix, key }: Pick<StreamEntry, 'prefix' | 'key'>): Uint8Array {
+  return prefix === undefined ? key : concatBytes([prefix.bytes, key])
+}
+
 function checkBoolean(value: unknown, name: string): boolean {
   if (value === undefined || typeof value === 'boolean') return value ?? false
   throw invalid(`${name} must be true or false`)
 }
 
-export function entryDecoder<V, T extends V>(
-  namespace: Namespace<V>
-): (entry: ScanEntry) => Entry<T> {
-  return ({ key, ...record }) => namespace.decoderForStored(key).lazyEntry<T>(record)
-}
-
-export function keyEntryDecoder<V>(namespace: Namespace<V>): (entry: ScanEntry) => KeyEntry {
-  return ({ key, ...record }) => namespace.decoderForStored(key).keyEntry(record)
+export function scanDecoder<V, T extends V>(
+  namespace: Namespace<V>,
+  keysOnly: boolean
+): (entry: StreamEntry) => Entry<T> | KeyEntry {
+  return (entry) => {
+    const decoder = namespace.decoderForStored(fullKeyOf(entry))
+    return keysOnly ? decoder.keyEntry(entry) : decoder.lazyEntry<T>(entry)
+  }
 }

@@ -1,4 +1,5 @@
 import type { RetryLoop } from '../operations/retry-loop.ts'
+import type { StreamQuery } from '../operations/scan.ts'
 import { readAll } from '../operations/snapshot-read.ts'
 import {
   type Condition,
@@ -9,15 +10,24 @@ import {
   type ReadSet
 } from '../operations/transaction-steps.ts'
 import { errorOf, type Failure, failure } from '../protocol/errors.ts'
+import { SCANNED_KEYS_MAX } from '../protocol/ranges/range-check.ts'
 import type { ReadRecord } from '../protocol/read.ts'
-import type { LockCheck } from '../protocol/transaction.ts'
-import type { Check, Codec, Entry, Fence, Key, Tx } from './api.ts'
+import type { LockCheck, WorkCheck } from '../protocol/transaction.ts'
+import type { Check, Codec, Entry, Fence, Key, KeyEntry, Tx, TxScanOptions } from './api.ts'
 import { checkDelta, checkFence, checkNames, checkTtl, checkValue } from './arguments.ts'
 import { lockCheck } from './locks.ts'
 import type { Namespace } from './namespace.ts'
-
 import { PendingWrites } from './pending-writes.ts'
+import {
+  checkScan,
+  iterateScan,
+  partitionCount,
+  SCAN_OPTIONS,
+  scanDecoder,
+  scanTarget
+} from './scan.ts'
 import { parseCheck } from './transaction-arguments.ts'
+import { TransactionScan } from './transaction-scan.ts'
 
 export class Attempt {
   readonly number: number
@@ -28,6 +38,8 @@ export class Attempt {
   readonly #writes = new PendingWrites()
   readonly #fences = new Map<string, LockCheck>()
   readonly #conditions: KeyCondition[] = []
+  readonly #scans: TransactionScan[] = []
+  #scannedKeys = 0
   #isEnded = false
 
   constructor(retryLoop: RetryLoop, signal: AbortSignal, number: number) {
@@ -87,6 +99,39 @@ export class Attempt {
       const pendingValue = pendingValues[i]
       return pendingValue === undefined ? read?.record : pendingValue.applyTo(read?.record)
     })
+  }
+
+  scan<V, T extends V>(
+    namespace: Namespace<V>,
+    options: TxScanOptions
+  ): AsyncIterableIterator<Entry<T> | KeyEntry> {
+    checkNames(options, SCAN_OPTIONS)
+    const { limit, reverse, keysOnly } = checkScan(options)
+    const {
+      context,
+      options: { timeoutMs }
+    } = this.#retryLoop
+    const partitions = partitionCount(context)
+    const target = scanTarget(namespace, options, partitions)
+    const query = { ...target, limit, reverse, keysOnly, consistency: 'strong' } as const
+    const scan = new TransactionScan(query, this.writes, partitions)
+    this.#scans.push(scan)
+    const read = (stored: StreamQuery) =>
+      iterateScan(context, stored, { timeoutMs, signal: this.signal, decode: (entry) => entry })
+    const onAdvance = (keys: number): void => this.#countScanned(keys)
+    return scan.entries({ read, onAdvance }, scanDecoder<V, T>(namespace, keysOnly))
+  }
+
+  scanChecks(): readonly WorkCheck[] {
+    return this.#scans.flatMap((scan) => scan.checks())
+  }
+
+  #countScanned(keys: number): void {
+    this.#assertOpen()
+    this.#scannedKeys += keys
+    if (this.#scannedKeys <= SCANNED_KEYS_MAX) return
+    const message = `the transaction scans more than the maximum of ${SCANNED_KEYS_MAX} keys`
+    throw errorOf(failure('too_large', `${message}. Set a limit, or split the transaction`))
   }
 
   #readHandedOver(key: Uint8Array): boolean {
@@ -162,6 +207,14 @@ export class TxView<V> implements Tx<V> {
     const decoders = keys.map((key) => this.#namespace.decoderFor(key))
     const records = await this.#attempt.read(keys.map((key) => this.#namespace.fullKey(key)))
     return records.map((record, i) => decoders[i]?.entry<T>(record)?.value)
+  }
+
+  scan<T extends V = V>(
+    options?: TxScanOptions & { keysOnly?: false }
+  ): AsyncIterableIterator<Entry<T>>
+  scan(options: TxScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
+  scan<T extends V = V>(options: TxScanOptions = {}): AsyncIterableIterator<Entry<T> | KeyEntry> {
+    return this.#attempt.scan<V, T>(this.#namespace, options)
   }
 
   put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void {

@@ -1,5 +1,6 @@
 import type { CallContext } from '../operations/call-context.ts'
 import type { KeyModes, LockMode } from '../operations/key-queues.ts'
+import { verifyRanges } from '../operations/range-verification.ts'
 import { type OnReady, RetryLoop } from '../operations/retry-loop.ts'
 import {
   asReadFailure,
@@ -21,13 +22,17 @@ import {
 } from '../operations/transaction-steps.ts'
 import { utf8Text } from '../protocol/bytes.ts'
 import { ConflictError, errorOf, type Failure, failure } from '../protocol/errors.ts'
+import { TRANSACTION_GROUPS_MAX } from '../protocol/limits.ts'
+import { RANGE_CHECKS_MAX, rangeCheckSize } from '../protocol/ranges/range-check.ts'
 import type { AbortReason } from '../protocol/result.ts'
-import type { LockCheck } from '../protocol/transaction.ts'
+import { isRangeCheck, type LockCheck, type Work, type WorkCheck } from '../protocol/transaction.ts'
+import { planOf } from '../routing/transaction-plan.ts'
 import type { CallOutcome } from '../routing/types.ts'
 import type { Tx } from './api.ts'
 import type { Namespace } from './namespace.ts'
 import type { PendingWrites } from './pending-writes.ts'
 import { abortError, unexpectedReply } from './promises.ts'
+import { partitionCount } from './scan.ts'
 import { Attempt, TxView } from './transaction-attempt.ts'
 
 interface CallbackOptions {
@@ -46,6 +51,7 @@ interface CommitInput {
   readonly readSet: ReadSet
   readonly fences: readonly LockCheck[]
   readonly conditions: readonly KeyCondition[]
+  readonly scanned: readonly WorkCheck[]
 }
 
 /** Implements `kv.transaction`: repeats `run` until it commits with its read set unchanged. */
@@ -102,10 +108,10 @@ class CallbackRunner {
       const result = await this.#call(attempt, callback)
       const pending = attempt.end()
       const { readSet, fences, conditions } = attempt
-      const commit = await this.#commit({ pending, readSet, fences, conditions }, number)
+      const input = { pending, readSet, fences, conditions, scanned: attempt.scanChecks() }
+      const commit = await this.#commit(input, number)
       if (commit.committed) return result
-      if (commit.why === 'moved' && conditions.length > 0)
-        await this.#rejectFailedCondition(attempt)
+      if (commit.why === 'moved' && conditions.length > 0) await this.#rejectFailedCondition(input)
       const checked = [...keysOf(readSet), ...keysOf(conditions)]
       await this.#waitForRetry(commit.why, keyModesOf(checked, keysOf(pending.all())))
     }
@@ -129,14 +135,14 @@ class CallbackRunner {
   }
 
   #commit(input: CommitInput, number: number): Promise<CommitResult> {
-    const { pending, readSet, fences, conditions } = input
+    const { pending, readSet, fences, conditions, scanned } = input
     if (pending.all().length > 0) {
       const isBehind = number === 1 && !this.#tryEnterQueues(firstAttemptModes(readSet, pending))
       if (isBehind) return Promise.resolve({ committed: false, why: 'behind' })
       return this.#transact(input)
     }
-    // Only a commit checks fences and conditions, so it is needed although nothing was written.
-    if (fences.length + conditions.length > 0) return this.#transact(input)
+    // Only a commit checks fences, conditions and ranges, so it is needed even without writes.
+    if (fences.length + conditions.length + scanned.length > 0) return this.#transact(input)
     // A single read is already atomic.
     if (readSet.size <= 1) return Promise.resolve({ committed: true })
     return this.#validateReads(input)
@@ -167,17 +173,27 @@ class CallbackRunner {
    * An abort does not say which check failed, so this reads the keys. A failed condition is final
    * only if the reads are unchanged, because the callback may have derived it from them.
    */
-  async #rejectFailedCondition({ readSet, conditions }: Attempt): Promise<void> {
+  async #rejectFailedCondition({ readSet, conditions, scanned }: CommitInput): Promise<void> {
     const current = await this.#read(distinct(keysOf(conditions)))
     this.#lastRead = current
     const recordOf = ({ key }: KeyCondition) => current.get(nameOfKey(key))?.record
     const failed = conditions.find((condition) => !holds(condition, recordOf(condition)))
     if (failed === undefined) return
     if (!hasSameRevisions(readSet, await this.#read(keysOf(readSet)))) return
+    if (!(await this.#areUnchanged(scanned))) return
     const name = utf8Text(failed.key)
     const subject = name === undefined ? 'a binary key' : JSON.stringify(name)
     const problem = `the check of ${subject} failed, so the transaction wrote nothing`
     throw new ConflictError(recordOf(failed)?.revision ?? 0, undefined, problem)
+  }
+
+  #areUnchanged(scanned: readonly WorkCheck[]): Promise<boolean> {
+    const { clock } = this.#context
+    const call: CallContext['call'] = (operation, _, done) => this.#retryLoop.call(operation, done)
+    const verification = { call, clock, deadline: clock.monotonic() + this.#retryLoop.remainingMs }
+    return new Promise((resolve) => {
+      verifyRanges(verification, scanned.filter(isRangeCheck), (why) => resolve(why === undefined))
+    })
   }
 
   /** Nodes compare bytes, but a codec may encode a number differently than `increment` does. */
@@ -197,13 +213,18 @@ class CallbackRunner {
     })
   }
 
-  #transact({ pending, readSet, fences, conditions }: CommitInput): Promise<CommitResult> {
+  #transact({ pending, readSet, fences, conditions, scanned }: CommitInput): Promise<CommitResult> {
     const writes = pending.steps
-    const implied = [...fences, ...revisionChecks(keysOf(readSet), readSet)]
+    const implied = [...fences, ...revisionChecks(keysOf(readSet), readSet), ...scanned]
     const checks = [...implied, ...conditions.map((each) => this.#withStoredEncoding(each))]
     // Reads count towards the size limits of a transaction.
-    const reads = implied.map(({ key }) => ({ type: 'get', key }) as const)
-    const excess = checkRequestSize({ if: conditions, steps: [...reads, ...writes], otherwise: [] })
+    const reads = implied
+      .filter((check) => check.type !== 'range')
+      .map(({ key }) => ({ type: 'get', key }) as const)
+    const request = { if: conditions, steps: [...reads, ...writes], otherwise: [] }
+    const rangeBytes = scanned.filter(isRangeCheck).reduce((sum, it) => sum + rangeCheckSize(it), 0)
+    const excess =
+      checkRequestSize(request, rangeBytes) ?? this.#checkRangeCount({ checks, writes })
     if (excess !== undefined) return Promise.reject(errorOf(excess))
     return new Promise((resolve, reject) => {
       this.#retryLoop.transact({ checks, writes }, (outcome: CallOutcome) => {
@@ -215,6 +236,18 @@ class CallbackRunner {
         else resolve({ committed: false, why: outcome.decision.why })
       })
     })
+  }
+
+  #checkRangeCount(work: Work): Failure | undefined {
+    const { length } = work.checks.filter(isRangeCheck)
+    if (length === 0) return undefined
+    const parts = planOf(work, partitionCount(this.#context)).length
+    if (length <= RANGE_CHECKS_MAX && parts <= TRANSACTION_GROUPS_MAX) return undefined
+    const message =
+      `the transaction scans ${length} ranges in ${parts} partitions; the maximum is ` +
+      `${RANGE_CHECKS_MAX} in ${TRANSACTION_GROUPS_MAX}. A scan counts once for each partition, ` +
+      'so use a prefix with a {tag}'
+    return failure('too_large', message)
   }
 
   #waitForRetry(why: AbortReason | 'behind', modes: KeyModes): Promise<void> {

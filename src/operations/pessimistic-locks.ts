@@ -1,6 +1,6 @@
 import type { Cancel } from '../platform/clock.ts'
 import { PESSIMISTIC_LOCKS_MAX } from '../protocol/limits.ts'
-import type { LockCheck, Work } from '../protocol/transaction.ts'
+import { keysOfWork, type LockCheck, type Work } from '../protocol/transaction.ts'
 import type { RequestOptions } from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
 import type { KeyModes, LockMode } from './key-queues.ts'
@@ -68,8 +68,8 @@ export class PessimisticLocks {
   }
 
   /** The checks that prove to the groups that this transaction holds the locks. */
-  checksFor({ checks, writes }: Work): readonly LockCheck[] {
-    const names = new Set([...checks, ...writes].map(({ key }) => nameOfKey(key)))
+  checksFor(work: Work): readonly LockCheck[] {
+    const names = new Set(keysOfWork(work).map(nameOfKey))
     return [...this.#held].flatMap(([name, { lock }]) => {
       const { key, token } = lock.grant
       return names.has(name) ? [{ type: 'lock', guard: true, key, token } as const] : []

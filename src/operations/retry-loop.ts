@@ -3,7 +3,7 @@ import { probe } from '../platform/code-probe.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import type { IdempotentTransaction } from '../protocol/idempotency.ts'
 import type { AbortReason } from '../protocol/result.ts'
-import type { Work } from '../protocol/transaction.ts'
+import { keysOfWork, type Work } from '../protocol/transaction.ts'
 import { type BackOffPolicy, backOff } from '../routing/retry.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
@@ -182,8 +182,8 @@ export class RetryLoop {
     return this.#aborts === 0 ? this.#queueEntry?.slot : undefined
   }
 
-  #isContended({ checks, writes }: Work): boolean {
-    const names = (): readonly string[] => [...checks, ...writes].map(({ key }) => nameOfKey(key))
+  #isContended(work: Work): boolean {
+    const names = (): readonly string[] => keysOfWork(work).map(nameOfKey)
     const { clock, contendedKeys } = this.context
     return contendedKeys.hasAny(names, clock.monotonic())
   }

@@ -3,10 +3,9 @@ import { compareBytes, equalBytes } from '../protocol/bytes.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../protocol/limits.ts'
-import type { ObservedExpiry } from '../protocol/read.ts'
 import type { Consistency } from '../protocol/request.ts'
-import { type KeySpan, keyAfter, type ScanEntry } from '../protocol/scan.ts'
-import type { CallOperation, CallOutcome, MinApplied, ObservedGroup } from '../routing/types.ts'
+import { type KeySpan, prefixedSpan, type ScanEntry, type ScanPage } from '../protocol/scan.ts'
+import type { CallOperation, CallOutcome, MinApplied } from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
 
 /** The buffer size for all groups together. Pages in flight can double the memory use. */
@@ -16,11 +15,8 @@ const PAGE_BYTES_MAX = 256 * 1024
 /** The first pages are small, because many scans stop early. */
 const FIRST_PAGE_ENTRIES = 64
 const PAGE_GROWTH = 4
-
-/** The limit on rounds of requests per page. Unevenly spread keys can require several rounds. */
-const ROUNDS_MAX = 4
-/** After this many rounds of requests that find no key, an empty page is returned. */
-const EMPTY_ROUNDS_MAX = 1_000
+/** A stream needs few spare entries, because it continues where a group's page has ended. */
+const STREAM_SPARE_ENTRIES = 2
 
 export const PAGES_IN_FLIGHT_MAX = 128
 /** Used when an overloaded node gives no retry time. */
@@ -37,6 +33,24 @@ export interface ScanQuery {
   readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
 }
 
+/** One of several prefixes below which a scan reads the same span. */
+export interface ScanPrefix {
+  readonly bytes: Uint8Array
+  readonly groups: readonly GroupId[]
+}
+
+export interface StreamQuery extends ScanQuery {
+  /**
+   * Replaces `groups`. The span and the keys of the entries then omit the prefixes. Equal keys are
+   * returned in the order of this list.
+   */
+  readonly prefixes?: readonly ScanPrefix[] | undefined
+}
+
+export interface StreamEntry extends ScanEntry {
+  readonly prefix?: ScanPrefix | undefined
+}
+
 export interface StreamOptions {
   /** The timeout of each page request. */
   readonly timeoutMs: number
@@ -47,10 +61,11 @@ export interface StreamOptions {
 
 /** An empty batch marks the end of the scan. */
 export type ScanBatch =
-  | { readonly ok: true; readonly entries: readonly ScanEntry[] }
+  | { readonly ok: true; readonly entries: readonly StreamEntry[] }
   | { readonly ok: false; readonly failure: Failure }
 
 interface StreamSource {
+  readonly prefix: ScanPrefix | undefined
   readonly group: GroupId
   entries: readonly ScanEntry[]
   rest: KeySpan | undefined
@@ -76,32 +91,6 @@ type Frontier =
   | { readonly type: 'end' | 'stuck' }
   | { readonly type: 'at'; readonly bound: Uint8Array }
 
-interface ScannedGroup extends ObservedGroup {
-  readonly observedExpiry?: ObservedExpiry | undefined
-}
-
-/** One page across all groups. The entries of each group come from one point in time. */
-export type MergedPage =
-  | {
-      readonly ok: true
-      readonly entries: readonly ScanEntry[]
-      /** The span that remains to be read; undefined at the end. */
-      readonly rest: KeySpan | undefined
-      readonly groups: readonly ScannedGroup[]
-      readonly stalenessMs: number
-    }
-  | { readonly ok: false; readonly failure: Failure }
-
-interface PageSource {
-  readonly group: GroupId
-  entries: readonly ScanEntry[]
-  rest: KeySpan | undefined
-  entriesMax: number
-  observed: ScannedGroup | undefined
-  stalenessMs: number
-  cancel: Cancel
-}
-
 export type ScanContext = Pick<CallContext, 'call' | 'clock' | 'timers'>
 
 interface PageOptions {
@@ -118,9 +107,9 @@ export function pageBytesOf(groups: number): number {
  * How many entries to request from each group so that one round probably yields the first `limit`
  * entries. Keys are hashed, so the mean plus four standard deviations is almost always enough.
  */
-export function entriesFor(limit: number, groups: number): number {
+export function entriesFor(limit: number, groups: number, spare = 8): number {
   const share = limit / Math.max(1, groups)
-  const maximum = Math.ceil(share + 4 * Math.sqrt(share)) + 8
+  const maximum = Math.ceil(share + 4 * Math.sqrt(share)) + spare
   return Math.min(SCAN_ENTRIES_MAX, limit, maximum)
 }
 
@@ -139,16 +128,22 @@ export class ScanStream {
   #onBatch: ((batch: ScanBatch) => void) | undefined
   #isDone = false
 
-  constructor(context: ScanContext, query: ScanQuery, options: StreamOptions) {
-    const { groups, span, limit } = query
+  constructor(context: ScanContext, query: StreamQuery, options: StreamOptions) {
+    const { span, limit, prefixes = [undefined] } = query
+    const groups = prefixes.flatMap((prefix) =>
+      (prefix ?? query).groups.map((group) => ({ prefix, group }))
+    )
     this.#context = context
     this.#query = query
     this.#options = options
     this.#remaining = limit ?? Number.POSITIVE_INFINITY
     this.#pageBytes = pageBytesOf(groups.length)
-    const entriesMax = limit === undefined ? FIRST_PAGE_ENTRIES : entriesFor(limit, groups.length)
-    this.#sources = groups.map((group) => {
-      return { group, entries: [], rest: span, cancel: undefined, entriesMax }
+    const entriesMax =
+      limit === undefined
+        ? FIRST_PAGE_ENTRIES
+        : entriesFor(limit, groups.length, STREAM_SPARE_ENTRIES)
+    this.#sources = groups.map(({ prefix, group }) => {
+      return { prefix, group, entries: [], rest: span, cancel: undefined, entriesMax }
     })
   }
 
@@ -208,15 +203,18 @@ export class ScanStream {
 
   #prefetch(): void {
     if (this.#failure !== undefined) return
-    let buffered = 0
-    for (const { entries } of this.#sources) buffered += entries.length
-    const isEnough = buffered >= this.#remaining
+    let expected = 0
+    for (const { entries, cancel, entriesMax } of this.#sources) {
+      expected += entries.length + (cancel === undefined ? 0 : entriesMax)
+    }
+    const isEnough = expected >= this.#remaining
     const { reverse } = this.#query
     const frontier = frontierOf(this.#sources, reverse)
     for (const source of this.#sources) {
       if (this.#isDone || this.#inFlight >= PAGES_IN_FLIGHT_MAX) return
       if (source.rest === undefined || source.cancel !== undefined) continue
-      // With enough entries buffered, fetch only from the groups that are furthest behind.
+      // With enough entries buffered or requested, fetch only from the groups that are furthest
+      // behind.
       const isNeeded = isEnough
         ? isAt(boundOf(source.rest, reverse), frontier)
         : bytesOf(source.entries) < this.#pageBytes
@@ -232,8 +230,9 @@ export class ScanStream {
 
   #fetchPage(source: StreamSource, rest: KeySpan, deadline: number): void {
     const { reverse, keysOnly, consistency, minApplied } = this.#query
-    const { group, entriesMax } = source
-    const scan = { ...rest, reverse, keysOnly, entriesMax, bytesMax: this.#pageBytes }
+    const { prefix, group, entriesMax } = source
+    const { start, end } = prefix === undefined ? rest : prefixedSpan(prefix.bytes, rest)
+    const scan = { start, end, reverse, keysOnly, entriesMax, bytesMax: this.#pageBytes }
     const session = minApplied === undefined ? {} : { minApplied }
     const operation = { kind: 'scan', group, scan, consistency, ...session } as const
     const { trace } = this.#options
@@ -254,7 +253,7 @@ export class ScanStream {
     else if (outcome.kind !== 'scan') {
       this.#fail(failure('internal', `unexpected reply to a scan: ${outcome.kind}`))
     } else {
-      const { entries, next } = outcome.page
+      const { entries, next } = withoutPrefix(outcome.page, source.prefix)
       const { group, applied } = outcome
       this.observed.set(group, Math.max(applied, this.observed.get(group) ?? 0))
       source.entries = source.entries.length === 0 ? entries : [...source.entries, ...entries]
@@ -268,6 +267,15 @@ export class ScanStream {
     this.#failure ??= failed
     this.stop()
   }
+}
+
+function withoutPrefix(page: ScanPage, prefix: ScanPrefix | undefined): ScanPage {
+  if (prefix === undefined) return page
+  const { length } = prefix.bytes
+  const entries = page.entries.map(
+    (entry): StreamEntry => ({ ...entry, key: entry.key.subarray(length), prefix })
+  )
+  return { entries, next: page.next?.subarray(length) }
 }
 
 function isAt(bound: Uint8Array | undefined, frontier: Frontier): boolean {
@@ -285,7 +293,7 @@ function bytesOf(entries: readonly ScanEntry[]): number {
  * The bound at which the scan of `rest` begins. Undefined for a reverse scan without an upper
  * bound.
  */
-function boundOf(rest: KeySpan, reverse: boolean): Uint8Array | undefined {
+export function boundOf(rest: KeySpan, reverse: boolean): Uint8Array | undefined {
   return reverse ? rest.end : rest.start
 }
 
@@ -293,7 +301,7 @@ function isBefore(key: Uint8Array, bound: Uint8Array, reverse: boolean): boolean
   return reverse ? compareBytes(key, bound) >= 0 : compareBytes(key, bound) < 0
 }
 
-function frontierOf(sources: Iterable<MergeSource>, reverse: boolean): Frontier {
+export function frontierOf(sources: Iterable<MergeSource>, reverse: boolean): Frontier {
   let least: Uint8Array | undefined
   for (const { rest } of sources) {
     if (rest === undefined) continue
@@ -310,7 +318,7 @@ function isFurther(one: Uint8Array, other: Uint8Array, reverse: boolean): boolea
 }
 
 /** Counts the entries before `bound` in scan order. Without a `bound`, counts all entries. */
-function countBefore(
+export function countBefore(
   entries: readonly ScanEntry[],
   bound: Uint8Array | undefined,
   reverse: boolean
@@ -326,12 +334,12 @@ function countBefore(
   return low
 }
 
-function sortEntries(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {
+export function sortEntries(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {
   const sign = reverse ? -1 : 1
   return entries.sort((a, b) => sign * compareBytes(a.key, b.key))
 }
 
-function restAfter(
+export function restAfter(
   span: KeySpan,
   next: Uint8Array | undefined,
   reverse: boolean
@@ -340,186 +348,11 @@ function restAfter(
   return reverse ? { start: span.start, end: next } : { start: next, end: span.end }
 }
 
-export function scanPage(
-  context: ScanContext,
-  query: ScanQuery & { readonly limit: number },
-  options: StreamOptions,
-  done: (page: MergedPage) => void
-): Cancel {
-  const reader = new PageReader(context, query, { options, done })
-  reader.start()
-  return () => reader.fail(failure('timeout', 'the call was cancelled'))
-}
-
-class PageReader {
-  readonly #context: ScanContext
-  readonly #query: ScanQuery & { readonly limit: number }
-  readonly #options: StreamOptions
-  readonly #done: (page: MergedPage) => void
-  readonly #deadline: number
-  readonly #sources: readonly PageSource[]
-  #span: KeySpan
-  /** The sources that remain to be fetched, in reverse order. */
-  #queue: PageSource[] = []
-  #inFlight = 0
-  #isCalling = false
-  #rounds = 0
-  #emptyRounds = 0
-  #isDone = false
-
-  constructor(
-    context: ScanContext,
-    query: ScanQuery & { readonly limit: number },
-    request: { readonly options: StreamOptions; readonly done: (page: MergedPage) => void }
-  ) {
-    const { groups, span, limit } = query
-    this.#context = context
-    this.#query = query
-    this.#options = request.options
-    this.#done = request.done
-    this.#deadline = context.clock.monotonic() + request.options.timeoutMs
-    this.#span = span
-    const entriesMax = entriesFor(limit, groups.length)
-    const empty = { entries: [], rest: span, observed: undefined, stalenessMs: 0 } as const
-    this.#sources = groups.map((group) => ({ group, ...empty, entriesMax, cancel: () => {} }))
-  }
-
-  start(): void {
-    if (this.#sources.length === 0) this.#merge()
-    else this.#fetchPages(this.#sources)
-  }
-
-  fail(failed: Failure): void {
-    if (this.#isDone) return
-    this.#isDone = true
-    for (const { cancel } of this.#sources) cancel()
-    this.#done({ ok: false, failure: failed })
-  }
-
-  /**
-   * Fetches a page from each source's group. A repeated fetch starts again at the beginning of the
-   * range, so that all entries of a group come from one read.
-   */
-  #fetchPages(sources: readonly PageSource[]): void {
-    this.#queue = [...sources].reverse()
-    this.#advance()
-  }
-
-  /** Fetches the queued pages with limited concurrency, and merges them when all have arrived. */
-  #advance(): void {
-    // Avoids recursion when a page arrives synchronously.
-    if (this.#isCalling) return
-    this.#isCalling = true
-    while (!this.#isDone && this.#inFlight < PAGES_IN_FLIGHT_MAX) {
-      const source = this.#queue.pop()
-      if (source === undefined) break
-      this.#fetchPage(source)
-    }
-    this.#isCalling = false
-    if (!this.#isDone && this.#inFlight === 0) this.#merge()
-  }
-
-  #fetchPage(source: PageSource): void {
-    const { reverse, keysOnly, consistency, minApplied, groups } = this.#query
-    const { group, entriesMax } = source
-    const bytesMax = pageBytesOf(groups.length)
-    const scan = { ...this.#span, reverse, keysOnly, entriesMax, bytesMax }
-    const session = minApplied === undefined ? {} : { minApplied }
-    const operation = { kind: 'scan', group, scan, consistency, ...session } as const
-    const options = { deadline: this.#deadline, trace: this.#options.trace }
-    let hasCompleted = false
-    this.#inFlight++
-    const cancel = fetchPage(this.#context, operation, options, (outcome) => {
-      hasCompleted = true
-      this.#inFlight--
-      source.cancel = () => {}
-      if (!this.#isDone) this.#onOutcome(source, outcome)
-    })
-    if (!hasCompleted) source.cancel = cancel
-  }
-
-  #onOutcome(source: PageSource, outcome: CallOutcome): void {
-    if (!outcome.ok) {
-      this.fail(outcome.failure)
-      return
-    }
-    if (outcome.kind !== 'scan') {
-      this.fail(failure('internal', `unexpected reply to a scan: ${outcome.kind}`))
-      return
-    }
-    const { page, group, applied, observedExpiry, stalenessMs } = outcome
-    source.entries = page.entries
-    source.rest = restAfter(this.#span, page.next, this.#query.reverse)
-    source.observed = { group, applied, observedExpiry }
-    source.stalenessMs = Math.max(source.stalenessMs, stalenessMs)
-    this.#advance()
-  }
-
-  #merge(): void {
-    const { reverse, limit } = this.#query
-    const frontier = frontierOf(this.#sources, reverse)
-    const bound = frontier.type === 'at' ? frontier.bound : undefined
-    const all: ScanEntry[] = []
-    if (frontier.type !== 'stuck') {
-      for (const { entries } of this.#sources) {
-        for (const entry of entries.slice(0, countBefore(entries, bound, reverse))) all.push(entry)
-      }
-    }
-    const isShort = all.length < limit && frontier.type !== 'end'
-    if (isShort && this.#fetchMore(bound, all.length)) return
-    const entries = sortEntries(all, reverse).slice(0, limit)
-    const isTruncated = entries.length < all.length
-    const rest = isTruncated ? restAt(all[limit], this.#span, reverse) : this.#restFrom(bound)
-    this.#isDone = true
-    const groups = this.#sources.flatMap(({ observed }) => observed ?? [])
-    const stalenessMs = Math.max(0, ...this.#sources.map((source) => source.stalenessMs))
-    this.#done({ ok: true, entries, rest, groups, stalenessMs })
-  }
-
-  #restFrom(bound: Uint8Array | undefined): KeySpan | undefined {
-    if (this.#sources.every(({ rest }) => rest === undefined)) return undefined
-    return restAfter(this.#span, bound, this.#query.reverse) ?? this.#span
-  }
-
-  /** Returns false if the limit on rounds is reached, or if fetching again would not help. */
-  #fetchMore(bound: Uint8Array | undefined, count: number): boolean {
-    const { reverse, limit } = this.#query
-    if (count === 0) {
-      // No group has a key before `bound`, so start the next round there.
-      if (++this.#emptyRounds > EMPTY_ROUNDS_MAX) return false
-      this.#span = this.#restFrom(bound) ?? this.#span
-      this.#fetchPages(this.#sources)
-      return true
-    }
-    if (++this.#rounds >= ROUNDS_MAX) return false
-    const maximum = Math.min(limit, SCAN_ENTRIES_MAX)
-    const lagging = this.#sources.filter((source) => {
-      const at = source.rest === undefined ? undefined : boundOf(source.rest, reverse)
-      const isLast = at !== undefined && bound !== undefined && equalBytes(at, bound)
-      // Asking for more entries helps only if the previous page stopped at `entriesMax`.
-      return isLast && source.entries.length >= source.entriesMax && source.entriesMax < maximum
-    })
-    if (lagging.length === 0) return false
-    for (const source of lagging) source.entriesMax = maximum
-    this.#fetchPages(lagging)
-    return true
-  }
-}
-
-function restAt(
-  entry: ScanEntry | undefined,
-  span: KeySpan,
-  reverse: boolean
-): KeySpan | undefined {
-  if (entry === undefined) return undefined
-  return restAfter(span, reverse ? keyAfter(entry.key) : entry.key, reverse)
-}
-
 /**
  * Fetches one page of one group, retrying after `overloaded` until the deadline. `done` is not
  * called after cancellation.
  */
-function fetchPage(
+export function fetchPage(
   context: ScanContext,
   operation: Extract<CallOperation, { readonly kind: 'scan' }>,
   { deadline, trace }: PageOptions,

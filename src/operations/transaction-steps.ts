@@ -178,7 +178,7 @@ export function revisionChecks(keys: readonly Uint8Array[], reads: ReadSet): rea
   })
 }
 
-export function checkRequestSize(request: TransactionRequest): Failure | undefined {
+export function checkRequestSize(request: TransactionRequest, otherBytes = 0): Failure | undefined {
   const { if: conditions, steps, otherwise } = request
   const count = Math.max(steps.length, otherwise.length)
   if (Math.max(count, conditions.length) > TRANSACTION_OPERATIONS_MAX) {
@@ -186,7 +186,7 @@ export function checkRequestSize(request: TransactionRequest): Failure | undefin
     const limit = `the maximum is ${TRANSACTION_OPERATIONS_MAX} of each. Split the transaction`
     return failure('too_large', `${size}; ${limit}`)
   }
-  let bytes = 0
+  let bytes = otherBytes
   for (const check of conditions) {
     bytes += check.key.length + (check.type === 'value' ? check.value.length : 0)
   }

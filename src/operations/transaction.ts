@@ -417,7 +417,7 @@ function checkIdempotentSize(
   { responseData }: IdempotentTransaction
 ): Failure | undefined {
   let bytes = responseData.length
-  for (const check of checks) {
+  for (const check of checks.filter((each) => each.type !== 'range')) {
     bytes += check.key.length + (check.type === 'value' ? check.value.length : 0)
   }
   for (const write of writes) {

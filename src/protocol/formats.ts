@@ -51,7 +51,13 @@ const COMMANDS: Since<Operation['type']> = {
   sweep: 1
 }
 
-const CHECKS: Since<Work['checks'][number]['type']> = { revision: 1, exists: 1, value: 1, lock: 1 }
+const CHECKS: Since<Work['checks'][number]['type']> = {
+  revision: 1,
+  exists: 1,
+  value: 1,
+  lock: 1,
+  range: 2
+}
 
 /**
  * The cluster version that each change requires. `upgrade` is an exception: it is enough that all

@@ -1,5 +1,5 @@
 import { encodeAttributes, readAttributes } from './attributes.ts'
-import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import { ByteReader, ByteWriter, concatBytes, Malformed } from './bytes.ts'
 import { KEY_BYTES_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX, VALUE_BYTES_MAX } from './limits.ts'
 import type { ObservedExpiry, ReadRecord } from './read.ts'
 
@@ -34,7 +34,7 @@ export interface ScanPage {
 }
 
 /** A range bound can be one byte longer than a key, because `keyAfter` appends a byte. */
-const BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
+export const BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
 const HAS_END = 1
 const REVERSE = 2
 const KEYS_ONLY = 4
@@ -143,4 +143,12 @@ export function spanOfPrefix(prefix: Uint8Array): KeySpan {
   const end = prefix.slice(0, length)
   end[length - 1] = (end[length - 1] as number) + 1
   return { start: prefix, end }
+}
+
+/** The keys that consist of `prefix` and a key of the span. */
+export function prefixedSpan(prefix: Uint8Array, { start, end }: KeySpan): KeySpan {
+  return {
+    start: concatBytes([prefix, start]),
+    end: end === undefined ? spanOfPrefix(prefix).end : concatBytes([prefix, end])
+  }
 }

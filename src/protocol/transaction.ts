@@ -23,6 +23,14 @@ import {
   VALUE_BYTES_MAX
 } from './limits.ts'
 import { type LockName, readLockEntryId, writeLockEntryId } from './lock.ts'
+import {
+  RANGE_CHECKS_MAX,
+  type RangeCheck,
+  rangeCheckSize,
+  readRangeCheck,
+  SCANNED_KEYS_MAX,
+  writeRangeCheck
+} from './ranges/range-check.ts'
 import { type AbortReason, readAbortReason, readVote, type Vote, writeVote } from './result.ts'
 
 /** Identifies one attempt of a transaction. A retry after an abort has a new `seq`. */
@@ -55,9 +63,23 @@ export type KeyCheck =
 
 export type LockCheck = LockName & { readonly type: 'lock'; readonly token: number }
 
+export type WorkCheck = Check | RangeCheck
+
+export const isRangeCheck = (check: WorkCheck): check is RangeCheck => check.type === 'range'
+
+/** The keys and lock names that the work checks or writes, without its ranges. */
+export function keysOfWork({ checks, writes }: Work): readonly Uint8Array[] {
+  return [...checks.filter((check) => check.type !== 'range'), ...writes].map(({ key }) => key)
+}
+
+/** A range check always needs two phases, because it is verified between them. */
+export function needsTwoPhases(parts: readonly Work[]): boolean {
+  return parts.length > 1 || parts[0]?.checks.some(isRangeCheck) === true
+}
+
 /** A transaction's work in one group. All checks run first, then the writes in order. */
 export interface Work {
-  readonly checks: readonly Check[]
+  readonly checks: readonly WorkCheck[]
   /** These must not have `ifRevision`. */
   readonly writes: readonly DataOperation[]
 }
@@ -144,7 +166,7 @@ export const TRANSACTION_OPERATION = {
 /** The tags used when the transaction has an idempotency key. */
 export const IDEMPOTENT_OPERATION = { transact: 21, create: 22 } as const
 
-const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5 } as const
+const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5, range: 6 } as const
 
 /** The public form of a transaction id: SESSION-SEQ-ANCHOR. */
 const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
@@ -313,7 +335,24 @@ function readTransact(
     }
     last = group
   }
+  checkRanges(parts)
   return { type: 'transact', inOrder, parts, ...(idempotent === undefined ? {} : { idempotent }) }
+}
+
+/** Bounds the scans that the coordinator makes for one transaction. */
+function checkRanges(parts: readonly Part[]): void {
+  let ranges = 0
+  let keys = 0
+  for (const { group, checks } of parts) {
+    for (const check of checks) {
+      if (check.type !== 'range') continue
+      if (check.group !== group) throw new Malformed('a range check is in the wrong part')
+      keys += check.count
+      if (++ranges > RANGE_CHECKS_MAX || keys > SCANNED_KEYS_MAX) {
+        throw new Malformed('the transaction checks too many ranges or scanned keys')
+      }
+    }
+  }
 }
 
 function readCreate(reader: ByteReader, idempotent?: IdempotentTransaction): TransactionOperation {
@@ -353,7 +392,8 @@ function readVotes(reader: ByteReader): readonly Vote[] {
 function workSize({ checks, writes }: Work): number {
   let size = 8
   for (const check of checks) {
-    size += check.key.length + 16 + (check.type === 'value' ? check.value.length : 0)
+    if (check.type === 'range') size += rangeCheckSize(check)
+    else size += check.key.length + 16 + (check.type === 'value' ? check.value.length : 0)
   }
   for (const write of writes) size += dataOperationSize(write)
   return size
@@ -368,8 +408,11 @@ function writeWork(writer: ByteWriter, { checks, writes }: Work): void {
 }
 
 /** Layout: tag u8 · key · the expected revision, value or token. */
-export function writeCheck(writer: ByteWriter, check: Check): void {
+export function writeCheck(writer: ByteWriter, check: WorkCheck): void {
   switch (check.type) {
+    case 'range':
+      writeRangeCheck(writer.u8(CHECK.range), check)
+      return
     case 'revision':
       writer.u8(CHECK.revision).bytes(check.key).varint(check.revision)
       return
@@ -389,8 +432,9 @@ export function writeCheck(writer: ByteWriter, check: Check): void {
 }
 
 function readWork(reader: ByteReader, mayBeEmpty = false): Work {
-  // Checks come from explicit conditions, from validated reads and from pessimistic locks.
-  const max = 2 * TRANSACTION_OPERATIONS_MAX + PESSIMISTIC_LOCKS_MAX
+  // Checks come from explicit conditions, from validated reads and scans, and from pessimistic
+  // locks.
+  const max = 2 * TRANSACTION_OPERATIONS_MAX + RANGE_CHECKS_MAX + PESSIMISTIC_LOCKS_MAX
   const checks = readList(reader, max, () => readCheck(reader))
   const writes = readList(reader, TRANSACTION_OPERATIONS_MAX, () => {
     const write = readDataOperation(reader, reader.u8())
@@ -403,8 +447,9 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
   return { checks, writes }
 }
 
-function readCheck(reader: ByteReader): Check {
+function readCheck(reader: ByteReader): WorkCheck {
   const kind = reader.u8()
+  if (kind === CHECK.range) return readRangeCheck(reader)
   if (kind === CHECK.lock) {
     const { number, ...lock } = readLockEntryId(reader)
     return { type: 'lock', ...lock, token: number }

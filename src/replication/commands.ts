@@ -7,6 +7,7 @@ import type { Reply } from '../protocol/request.ts'
 import { type Result, writeResult } from '../protocol/result.ts'
 import { decodeScan, type ScanRequest } from '../protocol/scan.ts'
 import {
+  needsTwoPhases,
   readTransactionId,
   type TransactionId,
   type TransactionOperation
@@ -112,8 +113,8 @@ export function readOutcomeRequest(bytes: Uint8Array): TransactionId | undefined
   }
 }
 
-export function isMultiGroup(command: Command): command is Transact {
-  return command.operation.type === 'transact' && command.operation.parts.length > 1
+export function isTwoPhase(command: Command): command is Transact {
+  return command.operation.type === 'transact' && needsTwoPhases(command.operation.parts)
 }
 
 /**

@@ -7,7 +7,7 @@ import type { Intent, PreparedPart } from '../state/intents.ts'
 import type { KeyRecord } from '../state/keys.ts'
 import { transactionName } from '../state/row-keys.ts'
 import type { Blocker } from '../state/transactions.ts'
-import { isMultiGroup, type ReplyContent, type Responder, rejected } from './commands.ts'
+import { isTwoPhase, type ReplyContent, type Responder, rejected } from './commands.ts'
 import type { ReplicaView } from './replica-view.ts'
 
 /** `unknown` means that the anchor has no record or did not reply. */
@@ -86,7 +86,7 @@ export class IntentWaits {
   onCommand(command: Command): boolean {
     const { operation } = command
     if (operation.type !== 'resolve') {
-      if (isMultiGroup(command)) return false
+      if (isTwoPhase(command)) return false
       this.#commandsInTick++
       this.#submitDeferred()
       return false

@@ -15,7 +15,7 @@ import {
   blockerOf,
   commandReply,
   decodeOrReject,
-  isMultiGroup,
+  isTwoPhase,
   lookupResult,
   type ReplyContent,
   type Responder,
@@ -253,7 +253,7 @@ export class Replica implements ReplicaView {
     const blocker = blockerOf(this.state, command.operation)
     if (blocker !== undefined && !this.intentWaits.isResolving(blocker))
       this.#waitFor(blocker, bytes, responder)
-    else if (isMultiGroup(command)) this.#deps.coordinate(this, command, responder)
+    else if (isTwoPhase(command)) this.#deps.coordinate(this, command, responder)
     else {
       this.#addCommand(bytes, responder)
       this.writePause.onProposed(command.operation)

@@ -2,7 +2,7 @@ import { type GroupId, groupOfPartition } from '../protocol/ids.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import { partitionOf } from '../protocol/partitioning.ts'
 import type { KeyResult, Vote } from '../protocol/result.ts'
-import type { Check, Work } from '../protocol/transaction.ts'
+import type { Work, WorkCheck } from '../protocol/transaction.ts'
 
 /** The checks and writes of a transaction in one group. */
 interface PlannedPart extends Work {
@@ -15,7 +15,7 @@ interface PlannedPart extends Work {
 export type Plan = readonly PlannedPart[]
 
 interface PartBuilder {
-  readonly checks: Check[]
+  readonly checks: WorkCheck[]
   readonly writes: DataOperation[]
   readonly writeIndexes: number[]
 }
@@ -26,22 +26,23 @@ interface PartBuilder {
  */
 export function planOf({ checks, writes }: Work, partitions: number, anchorKey?: Uint8Array): Plan {
   const byGroup = new Map<GroupId, PartBuilder>()
-  const partOf = (key: Uint8Array): PartBuilder => {
-    const group = groupOf(key, partitions)
+  const partOf = (group: GroupId): PartBuilder => {
     const existing = byGroup.get(group)
     if (existing !== undefined) return existing
     const part = { checks: [], writes: [], writeIndexes: [] }
     byGroup.set(group, part)
     return part
   }
-  for (const check of checks) partOf(check.key).checks.push(check)
+  for (const check of checks) {
+    partOf(check.type === 'range' ? check.group : groupOf(check.key, partitions)).checks.push(check)
+  }
   for (const [index, write] of writes.entries()) {
-    const part = partOf(write.key)
+    const part = partOf(groupOf(write.key, partitions))
     part.writes.push(write)
     part.writeIndexes.push(index)
   }
   const anchor = anchorKey === undefined ? undefined : groupOf(anchorKey, partitions)
-  if (anchorKey !== undefined) partOf(anchorKey)
+  if (anchor !== undefined) partOf(anchor)
   return [...byGroup]
     .sort(([a], [b]) => Number(b === anchor) - Number(a === anchor) || a - b)
     .map(([group, part]) => ({ group, ...part }))

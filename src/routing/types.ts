@@ -26,7 +26,7 @@ import type {
   StoredTransactionResult
 } from '../protocol/result.ts'
 import type { ScanPage, ScanRequest } from '../protocol/scan.ts'
-import type { Check, TransactionRef } from '../protocol/transaction.ts'
+import type { TransactionRef, WorkCheck } from '../protocol/transaction.ts'
 import type { WatchPage } from '../protocol/watch.ts'
 import type { Transport } from '../transport/transport.ts'
 
@@ -62,7 +62,7 @@ export type CallOperation =
   /** One attempt to commit a transaction. */
   | {
       readonly kind: 'transact'
-      readonly checks: readonly Check[]
+      readonly checks: readonly WorkCheck[]
       readonly writes: readonly DataOperation[]
       /** Prepares the groups sequentially instead of in parallel. */
       readonly inOrder: boolean

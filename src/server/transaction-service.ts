@@ -1,3 +1,4 @@
+import { verifyRanges } from '../operations/range-verification.ts'
 import type { Clock } from '../platform/clock.ts'
 import { ByteReader, ByteWriter } from '../protocol/bytes.ts'
 import { isDecisionType, operationTypeOf } from '../protocol/command.ts'
@@ -24,12 +25,15 @@ import {
   type CommandOutcome,
   type CommandSender,
   Coordinator,
+  type CoordinatorDeps,
   decisionOf,
   type OutcomeCallback
 } from '../two-phase-commit/coordinator.ts'
 import { Resolver } from '../two-phase-commit/resolver.ts'
 
 const STATUS_TIMEOUT_MS = 2_000
+/** Writes to the scanned ranges of a transaction wait while the ranges are verified. */
+const VERIFY_TIMEOUT_MS = 2_000
 /** The interval at which a participant checks whether its older parts still have a coordinator. */
 const ORPHAN_CHECK_MS_MAX = 250
 /** Limits each check of a partition, because under overload all parts are old. */
@@ -61,7 +65,12 @@ export class TransactionService implements TransactionDeps {
     this.#clock = clock
     this.pushAfterMs = timeouts.waitedForMsMax
     this.#partAgeMsMax = timeouts.partAgeMsMax
-    this.coordinator = new Coordinator(sender, clock, timeouts.forgetMs)
+    const deps: CoordinatorDeps = {
+      ...sender,
+      verifyRanges: (checks, done) =>
+        verifyRanges({ call, clock, deadline: clock.monotonic() + VERIFY_TIMEOUT_MS }, checks, done)
+    }
+    this.coordinator = new Coordinator(deps, clock, timeouts.forgetMs)
     this.resolver = new Resolver(sender, {
       outcome: (of, done) => {
         const timeoutMs = Math.min(STATUS_TIMEOUT_MS, timeouts.stepMsMax)

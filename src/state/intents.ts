@@ -5,10 +5,12 @@ import { ByteReader, ByteWriter, compareBytes, Malformed } from '../protocol/byt
 import { readPageChanges, writePageChanges } from '../protocol/evaluation/pages.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 import type { LockName } from '../protocol/lock.ts'
+import { readSpan, writeSpan } from '../protocol/ranges/range-check.ts'
 import { readVote, type Vote, writeVote } from '../protocol/result.ts'
 import type { KeySpan } from '../protocol/scan.ts'
 import { stateSlab } from '../protocol/slab.ts'
 import type { AnchoredTransaction, TransactionId } from '../protocol/transaction.ts'
+import { isWithin } from '../protocol/watch.ts'
 import type { KeyRecord } from './keys.ts'
 import type { MultisetHash } from './multiset-hash.ts'
 import {
@@ -63,6 +65,8 @@ export interface PreparedPart {
   readonly time: number
   readonly vote: Vote
   readonly holds: readonly Hold[]
+  /** The spans that the transaction scanned. No other transaction may write a key in them. */
+  readonly ranges?: readonly KeySpan[] | undefined
 }
 
 /** The main row of a prepared part. Its `count` intents and locks have separate rows. */
@@ -81,6 +85,7 @@ const PUT = 2
 const PUT_EXPIRING = 3
 const LOCK = 4
 const GUARD = 5
+const RANGE = 6
 /** A flag that is combined with PUT or PUT_EXPIRING. */
 const HAS_ATTRIBUTES = 0x80
 
@@ -93,6 +98,7 @@ const HAS_ATTRIBUTES = 0x80
 export class PreparedParts {
   readonly #parts = new TransientMap<string, PreparedPart>()
   readonly #locks = new TransientMap<string, Lock>()
+  readonly #withRanges = new Set<PreparedPart>()
   readonly #rows = new DirtyRows<PreparedPart>(rowsOf)
 
   /** Throws Malformed if `rows` are inconsistent. */
@@ -150,12 +156,25 @@ export class PreparedParts {
 
   /** A prepared transaction that blocks the given kind of access to `key`, if there is any. */
   blockerOf(key: Uint8Array, access: 'read' | 'write'): PreparedPart | undefined {
+    if (access === 'write' && this.#withRanges.size > 0) {
+      for (const part of this.#withRanges) {
+        if (part.ranges?.some((span) => isWithin(key, span))) return part
+      }
+    }
     if (this.#locks.size === 0) return undefined
     const lock = this.#locks.get(keyText(key))
     if (lock === undefined) return undefined
     if (access === 'read' || lock.intent !== undefined) return lock.intent?.part
     for (const reader of lock.readers ?? []) return reader
     return undefined
+  }
+
+  /** A prepared transaction that has an intent in one of the spans. */
+  writerIn(spans: readonly KeySpan[]): PreparedPart | undefined {
+    if (spans.length === 0) return undefined
+    const isConflict = ({ type, key }: Hold): boolean =>
+      type === 'write' && spans.some((span) => isWithin(key, span))
+    return this.#parts.values().find(({ holds }) => holds.some(isConflict))
   }
 
   /** A prepared transaction that must be resolved before `lock` can be released or expire. */
@@ -168,7 +187,7 @@ export class PreparedParts {
   /** The part's intents and locks must be distinct and must not conflict with other parts. */
   add(part: PreparedPart): void {
     // Copy the keys and values, because views would keep the whole log entry in memory.
-    const copy = { ...part, holds: part.holds.map(copyHold) }
+    const copy = { ...part, holds: part.holds.map(copyHold), ranges: part.ranges?.map(copySpan) }
     this.#index(copy)
     this.#rows.markChanged(transactionName(part.ref), copy)
   }
@@ -176,6 +195,7 @@ export class PreparedParts {
   remove(part: PreparedPart): void {
     const name = transactionName(part.ref)
     assert(this.#parts.delete(name), `transaction ${name} is not prepared`)
+    this.#withRanges.delete(part)
     for (const hold of part.holds) this.#unlock(part, hold)
     this.#rows.markChanged(name, undefined)
   }
@@ -190,6 +210,7 @@ export class PreparedParts {
 
   #index(part: PreparedPart): void {
     this.#parts.set(transactionName(part.ref), part)
+    if (part.ranges?.length) this.#withRanges.add(part)
     for (const hold of part.holds) {
       const name = holdText(hold)
       let lock = this.#locks.get(name)
@@ -213,10 +234,10 @@ export class PreparedParts {
 }
 
 function rowsOf(part: PreparedPart): readonly Row[] {
-  const { ref, holds } = part
+  const { ref, holds, ranges = [] } = part
   const head: Row = [transactionKey(TRANSACTION_ROW.part, ref), encodePartHead(part)]
-  const held = holds.map(
-    (hold, index): Row => [transactionKey(TRANSACTION_ROW.key, ref, index), encodeHold(hold)]
+  const held = [...holds.map(encodeHold), ...ranges.map(encodeRange)].map(
+    (value, index): Row => [transactionKey(TRANSACTION_ROW.key, ref, index), value]
   )
   return [head, ...held]
 }
@@ -224,14 +245,14 @@ function rowsOf(part: PreparedPart): readonly Row[] {
 /** Throws Malformed if an intent or lock is missing, orphaned or in conflict with another. */
 export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
   const heads: { readonly id: TransactionId; readonly head: PartHead }[] = []
-  const held = new Map<string, Hold[]>()
+  const held = new Map<string, (Hold | KeySpan)[]>()
   let count = 0
   for (const [key, value] of rows) {
     const { kind, index, ...id } = readTransactionKey(key)
     if (kind === TRANSACTION_ROW.part) heads.push({ id, head: decodePartHead(value) })
     else {
       const holds = held.get(transactionName(id)) ?? []
-      holds[index] = decodeHold(value)
+      holds[index] = value[0] === RANGE ? decodeRange(value) : decodeHold(value)
       held.set(transactionName(id), holds)
       count++
     }
@@ -244,7 +265,9 @@ export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
     }
     count -= head.count
     const { anchor, knownApplied, time, vote } = head
-    return { ref: { ...id, anchor, knownApplied }, time, vote, holds }
+    const ref = { ...id, anchor, knownApplied }
+    const ranges = holds.filter((hold) => 'start' in hold)
+    return { ref, time, vote, holds: holds.filter((hold) => 'key' in hold), ranges }
   })
   if (count !== 0) throw new Malformed('an intent or lock belongs to no prepared transaction')
   checkLocks(parts)
@@ -272,9 +295,10 @@ function holdText(hold: Hold): string {
 }
 
 /** Layout: version u8 · anchor, knownApplied, time, number of holds varints · vote. */
-function encodePartHead({ ref, time, vote, holds }: PreparedPart): Uint8Array {
+function encodePartHead({ ref, time, vote, holds, ranges = [] }: PreparedPart): Uint8Array {
   const writer = new ByteWriter(32 + vote.results.length * 12)
-  writer.u8(VERSION).varint(ref.anchor).varint(ref.knownApplied).varint(time).varint(holds.length)
+  writer.u8(VERSION).varint(ref.anchor).varint(ref.knownApplied).varint(time)
+  writer.varint(holds.length + ranges.length)
   writeVote(writer, vote)
   return stateSlab.copy(writer.finish())
 }
@@ -310,6 +334,21 @@ function encodeHold(hold: Hold): Uint8Array {
     writer.raw(next.value)
   }
   return stateSlab.copy(writer.finish())
+}
+
+function encodeRange(span: KeySpan): Uint8Array {
+  return stateSlab.copy(writeSpan(new ByteWriter(64).u8(RANGE), span).finish())
+}
+
+function decodeRange(bytes: Uint8Array): KeySpan {
+  const reader = new ByteReader(bytes.subarray(1))
+  const span = readSpan(reader)
+  reader.end()
+  return span
+}
+
+function copySpan({ start, end }: KeySpan): KeySpan {
+  return { start: stateSlab.copy(start), end: end && stateSlab.copy(end) }
 }
 
 function kindOf(hold: Hold): number {

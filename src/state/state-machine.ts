@@ -11,7 +11,7 @@ import {
 import { type EvaluationOperation, isEvaluationType } from '../protocol/evaluation/operations.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { KeyResult, Result } from '../protocol/result.ts'
-import type { TransactionOperation } from '../protocol/transaction.ts'
+import { needsTwoPhases, type TransactionOperation } from '../protocol/transaction.ts'
 import type { Index, Term } from '../raft/types.ts'
 import { Backups } from './backup/backups.ts'
 import { Restores } from './backup/restores.ts'
@@ -492,7 +492,7 @@ export class StateMachine {
       case 'transact': {
         const { parts, idempotent } = operation
         const work = parts[0]
-        if (work?.group !== this.#group || parts.length > 1) return NOT_SINGLE_GROUP
+        if (work?.group !== this.#group || needsTwoPhases(parts)) return NOT_SINGLE_GROUP
         return transactions.transact(id, idempotent ? { work, idempotent } : { work }, context)
       }
       case 'create':

@@ -7,13 +7,14 @@ import type { DataOperation } from '../protocol/key-operation.ts'
 import type { LockName } from '../protocol/lock.ts'
 import type { AbortReason, KeyResult, Result, Vote } from '../protocol/result.ts'
 import type { KeySpan } from '../protocol/scan.ts'
-import type {
-  AnchoredTransaction,
-  Check,
-  KeyCheck,
-  LockCheck,
-  TransactionId,
-  Work
+import {
+  type AnchoredTransaction,
+  isRangeCheck,
+  type KeyCheck,
+  type LockCheck,
+  type TransactionId,
+  type Work,
+  type WorkCheck
 } from '../protocol/transaction.ts'
 import type { IdempotencyKeys } from './idempotency-keys.ts'
 import {
@@ -175,6 +176,8 @@ export class Transactions {
   /** The prepared transaction that blocks this work. Pessimistic locks are checked separately. */
   blockerOfWork({ checks, writes }: Work): AnchoredTransaction | undefined {
     if (this.#prepared.count === 0) return undefined
+    const writer = this.#prepared.writerIn(checks.filter(isRangeCheck))
+    if (writer !== undefined) return writer.ref
     const keyChecks = checks.filter(isKeyCheck)
     return (this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref
   }
@@ -410,7 +413,8 @@ export class Transactions {
     if (this.#prepared.count >= PARTS_MAX) return OVERLOADED
     const vote = this.#vote(evaluation, context)
     this.#sessions.pin(ref.session)
-    this.#prepared.add({ ref, time: context.time, vote, holds: evaluation.holds })
+    const ranges = work.checks.filter(isRangeCheck)
+    this.#prepared.add({ ref, time: context.time, vote, holds: evaluation.holds, ranges })
     return { type: 'prepared', vote }
   }
 
@@ -529,8 +533,9 @@ function visibleRecord(next: KeyRecord | undefined, time: number): KeyRecord | u
   return next === undefined ? undefined : unlessExpired(next, time)
 }
 
-const isKeyCheck = (check: Check): check is KeyCheck => check.type !== 'lock'
-export const isLockCheck = (check: Check): check is LockCheck => check.type === 'lock'
+const isKeyCheck = (check: WorkCheck): check is KeyCheck =>
+  check.type !== 'lock' && check.type !== 'range'
+export const isLockCheck = (check: WorkCheck): check is LockCheck => check.type === 'lock'
 
 function isSatisfied(check: KeyCheck, record: KeyRecord | undefined): boolean {
   switch (check.type) {

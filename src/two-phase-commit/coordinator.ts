@@ -5,8 +5,14 @@ import { TransientMap } from '../platform/transient-map.ts'
 import { type Command, encodeCommand } from '../protocol/command.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import { FORGET_BATCH_MAX } from '../protocol/limits.ts'
+import type { RangeCheck } from '../protocol/ranges/range-check.ts'
 import { ABORT_REASONS, type AbortReason, type Result, type Vote } from '../protocol/result.ts'
-import type { Part, TransactionId, TransactionOperation } from '../protocol/transaction.ts'
+import {
+  isRangeCheck,
+  type Part,
+  type TransactionId,
+  type TransactionOperation
+} from '../protocol/transaction.ts'
 import { transactionName } from '../state/row-keys.ts'
 import type { TransactionRecord } from '../state/transaction-records.ts'
 
@@ -79,6 +85,11 @@ export interface CommandSender {
   send(group: GroupId, command: Uint8Array, timeoutMs: number, onOutcome: OutcomeCallback): void
 }
 
+export interface CoordinatorDeps extends CommandSender {
+  /** Scans the ranges. Calls `done` with a reason unless all of them satisfy their checks. */
+  verifyRanges(checks: readonly RangeCheck[], done: (why?: AbortReason) => void): void
+}
+
 /**
  * Runs two-phase commit for the transactions whose anchors this node leads (docs/transactions.md).
  * Only the anchor's log decides; the state in this class may be lost at any moment. The protocol is
@@ -86,7 +97,7 @@ export interface CommandSender {
  */
 export class Coordinator {
   readonly counts = new TransactionCounts()
-  readonly #sender: CommandSender
+  readonly #sender: CoordinatorDeps
   readonly #clock: Clock
   readonly #running = new TransientMap<string, ActiveTransaction>()
   /** Resolved transactions whose records can be deleted, by anchor. */
@@ -97,7 +108,7 @@ export class Coordinator {
   #forgetAt = 0
 
   /** `forgetMs` is the interval at which resolved records are deleted. */
-  constructor(sender: CommandSender, clock: Clock, forgetMs: number) {
+  constructor(sender: CoordinatorDeps, clock: Clock, forgetMs: number) {
     this.#sender = sender
     this.#clock = clock
     this.#forgetMs = forgetMs
@@ -125,6 +136,7 @@ export class Coordinator {
       onOutcome(WRONG_ANCHOR)
       return
     }
+    const hasRanges = operation.parts.some(({ checks }) => checks.some(isRangeCheck))
     const running: ActiveTransaction = {
       name,
       id: { session, seq },
@@ -132,7 +144,8 @@ export class Coordinator {
       term: anchor.term,
       knownApplied: command.knownApplied,
       others,
-      isAnchorLast: anchor.canDecide && !operation.inOrder && operation.idempotent === undefined,
+      isAnchorLast:
+        anchor.canDecide && !operation.inOrder && operation.idempotent === undefined && !hasRanges,
       votes: others.map(() => undefined),
       callbacks: [onOutcome],
       phaseStartedAt: this.#clock.monotonic(),
@@ -257,6 +270,19 @@ export class Coordinator {
       })
       return
     }
+    const ranges = command.operation.parts.flatMap(({ checks }) => checks.filter(isRangeCheck))
+    if (ranges.length === 0) this.#commit(running, votes)
+    else {
+      // Every range is locked now, so what a scan finds stays true until the decision.
+      this.#sender.verifyRanges(ranges, (why) => {
+        if (!this.#isCurrent(running, 'deciding')) return
+        if (why === undefined) this.#commit(running, votes)
+        else this.#abort(running, why)
+      })
+    }
+  }
+
+  #commit(running: ActiveTransaction, votes: readonly Vote[]): void {
     const commit = decisionCommand(running.id, { type: 'commit', term: running.term, votes })
     running.anchor.propose(commit, (outcome) => this.#onDecided(running, outcome))
   }
@@ -312,6 +338,7 @@ export class Coordinator {
     this.counts.recordDecision(decision, outcome)
     // RESOLVE goes first, so that it is ahead of the client's next request for the same keys.
     for (const { group } of running.others) this.#resolve(running, group, decision)
+    if (running.others.length === 0) this.#onResolved(running)
     notify(running, clientOutcome(outcome))
   }
 
@@ -342,14 +369,18 @@ export class Coordinator {
       // anchors.
       running.unresolved--
       if (running.unresolved > 0) return
-      this.counts.resolvedMs.observe(this.#endPhase(running))
-      this.#running.delete(running.name)
-      // Recovery from a single disk takes FORGET after DECIDE as proof of a commit.
-      if (running.anchor.record(running.id) === undefined) return
-      const ids = this.#forgettable.get(running.anchor.group) ?? new Map()
-      ids.set(running.name, running.id)
-      this.#forgettable.set(running.anchor.group, ids)
+      this.#onResolved(running)
     })
+  }
+
+  #onResolved(running: ActiveTransaction): void {
+    this.counts.resolvedMs.observe(this.#endPhase(running))
+    this.#running.delete(running.name)
+    // Recovery from a single disk takes FORGET after DECIDE as proof of a commit.
+    if (running.anchor.record(running.id) === undefined) return
+    const ids = this.#forgettable.get(running.anchor.group) ?? new Map()
+    ids.set(running.name, running.id)
+    this.#forgettable.set(running.anchor.group, ids)
   }
 
   /** Finishes a transaction that has a record but no active coordinator. */
@@ -386,6 +417,7 @@ export class Coordinator {
     else {
       running.phase = 'resolving'
       for (const { group } of others) this.#resolve(running, group, state)
+      if (others.length === 0) this.#onResolved(running)
     }
   }
 

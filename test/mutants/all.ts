@@ -4,6 +4,7 @@ import { LOCK_MUTANTS } from './locks.ts'
 import type { Mutant } from './mutant.ts'
 import { PLACEMENT_MUTANTS } from './placement.ts'
 import { RAFT_MUTANTS } from './raft.ts'
+import { RANGE_MUTANTS } from './ranges.ts'
 import { REDIS_MUTANTS } from './redis.ts'
 import { ROUTING_MUTANTS } from './routing.ts'
 import { SCAN_MUTANTS } from './scans.ts'
@@ -25,6 +26,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...SERVER_MUTANTS,
   ...PLACEMENT_MUTANTS,
   ...TRANSACTION_MUTANTS,
+  ...RANGE_MUTANTS,
   ...REDIS_MUTANTS,
   ...LOCK_MUTANTS,
   ...WATCH_MUTANTS

@@ -76,6 +76,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^prom-client$/, /^src\/http\/metrics\.ts$/],
   [/^pino$/, /^src\/(platform\/|server\/start-node\.ts$|cli\/)/],
   [/^@noble\/hashes\/legacy\.js$/, /^src\/redis\/scripting\/sha1\.ts$/],
+  [/^@noble\/hashes\/sha2\.js$/, /^src\/protocol\/ranges\//],
   [/^commander$/, /^src\/cli\//],
   [/^csv-parse(\/sync)?$/, /^src\/cli\/transfer\//],
   [/^msgpackr(\/pack)?$/, /^src\/(protocol|transport|client)\//],
@@ -86,6 +87,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
 /** Modules without I/O: importing one does not make a file an adapter. */
 export const PURE_MODULES: ReadonlySet<string> = new Set([
   '@noble/hashes/legacy.js',
+  '@noble/hashes/sha2.js',
   'mrmime',
   'msgpackr',
   'msgpackr/pack',

@@ -43,7 +43,9 @@ export interface Range {
   start?: Key
   end?: Key
 }
-export interface ScanOptions extends Range, ReadOptions {
+export interface ScanOptions extends TxScanOptions, ReadOptions {}
+export interface TxScanOptions extends Range {
+  prefixes?: readonly Key[]
   limit?: number
   reverse?: boolean
   keysOnly?: boolean
@@ -112,6 +114,10 @@ export interface Tx<V = unknown> {
   put<T extends V>(key: Key, value: T, options?: { ttl?: number }): void
   delete(key: Key): void
   increment(key: Key, by?: number): void
+  scan<T extends V = V>(
+    options?: TxScanOptions & { keysOnly?: false }
+  ): AsyncIterableIterator<Entry<T>>
+  scan(options: TxScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   check(condition: Check<V>): void
   require(lock: Fence): void
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Tx<W>

@@ -317,7 +317,10 @@ function accessesOf(
 
 function accessesOfWork({ checks, writes }: Work): readonly KeyAccess[] {
   const tokens = checks.flatMap((check) => (check.type === 'lock' && check.guard ? [check] : []))
-  const keys = [...checks.filter(({ type }) => type !== 'lock'), ...writes].map(({ key }) => key)
+  const keys = [
+    ...checks.filter((check) => check.type !== 'lock' && check.type !== 'range'),
+    ...writes
+  ].map(({ key }) => key)
   return keys.map((key) => {
     const name = lockText({ guard: true, key })
     const own = tokens.filter((check) => lockText(check) === name).map(({ token }) => token)

@@ -469,8 +469,8 @@ function partOf({ checks, writes }: Work, results: readonly KeyResult[]): Part {
     if (change !== undefined) changes.set(change.key, change)
   })
   return {
-    // Omit lock conditions, which are verified in locks.ts.
-    checks: checks.filter(({ type }) => type !== 'lock').map(checkOf),
+    // Omit lock conditions, which are verified in locks.ts, and ranges, which have no key.
+    checks: checks.filter((check) => check.type !== 'lock' && check.type !== 'range').map(checkOf),
     changes: [...changes.values()],
     written: new Set(writes.map(({ key }) => keyNameOf(key)))
   }

@@ -62,6 +62,7 @@ function callsBelow(prefix: string, node: string): readonly CallOperation[] {
     poll(node, prefix, 0),
     { ...transact, writes: [own, { type: 'delete', key }] },
     { ...transact, checks: [{ type: 'exists', key, exists: true }] },
+    { ...transact, checks: [{ type: 'range', ...scan, group: 1, count: 0, digest: sha256('') }] },
     ...[false, true].flatMap((guard): CallOperation[] => [
       { ...transact, checks: [{ type: 'lock', key, guard, token: 1 }] },
       { kind: 'lock-view', key, guard },

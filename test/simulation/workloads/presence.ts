@@ -7,10 +7,14 @@ import { WriteSkewWorkload } from './write-skew.ts'
 export class PresenceWorkloads implements Workload {
   readonly #all: readonly (CoinWorkload | WriteSkewWorkload)[]
 
-  constructor(callers: readonly Caller[], { random, process }: WorkloadDeps) {
+  constructor(callers: readonly Caller[], { random, process }: WorkloadDeps, partitions: number) {
     const drawn = random.below(3)
     const coin = new CoinWorkload(callers, { random: random.fork('coin'), process })
-    const writeSkew = new WriteSkewWorkload(callers, { random: random.fork('lamps'), process })
+    const writeSkew = new WriteSkewWorkload(
+      callers,
+      { random: random.fork('lamps'), process },
+      partitions
+    )
     this.#all = [...(drawn === 0 ? [] : [coin]), ...(drawn === 1 ? [] : [writeSkew])]
   }
 

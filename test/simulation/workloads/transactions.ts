@@ -10,6 +10,7 @@ import { type BankRead, checkBank, type Transfer } from '../checkers/bank/bank.t
 import { checkListAppend } from '../checkers/list-append/list-append.ts'
 import type { Step, Transaction } from '../checkers/list-append/transactions.ts'
 import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from '../harness/callers.ts'
+import type { Shape } from '../harness/shape.ts'
 import type { Workload, WorkloadDeps } from '../harness/workers.ts'
 import { PresenceWorkloads } from './presence.ts'
 
@@ -53,7 +54,10 @@ export class TransactionWorkload implements Workload {
   #inFlight = 0
   #drawn = 0
 
-  constructor(cluster: SimulatedCluster, { random, process }: WorkloadDeps) {
+  constructor(
+    cluster: SimulatedCluster,
+    { random, process, shape }: WorkloadDeps & { shape: Shape }
+  ) {
     const callers = [...cluster.clients.map(clientCaller), new HttpCaller(cluster, process)]
     this.#cluster = cluster
     this.#callers = callers.map((caller) => withChecks(cluster, caller))
@@ -62,10 +66,14 @@ export class TransactionWorkload implements Workload {
     this.#pauseMsMax = PAUSES_MS_MAX[random.below(2)] as number
     this.#listsMax = 2 + random.below(LISTS_MAX - 1)
     this.#lists = Array.from({ length: this.#listsMax }, (_, i) => `list${i}`)
-    this.#presence = new PresenceWorkloads(this.#callers, {
-      random: random.fork('fleeting'),
-      process
-    })
+    this.#presence = new PresenceWorkloads(
+      this.#callers,
+      {
+        random: random.fork('fleeting'),
+        process
+      },
+      shape.partitions
+    )
   }
 
   get calls(): number {

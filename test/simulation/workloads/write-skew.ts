@@ -1,6 +1,9 @@
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { DataOperation } from '../../../src/protocol/key-operation.ts'
-import type { Check } from '../../../src/protocol/transaction.ts'
+import { rangeDigest } from '../../../src/protocol/ranges/range-check.ts'
+import { keyAfter } from '../../../src/protocol/scan.ts'
+import type { Work, WorkCheck } from '../../../src/protocol/transaction.ts'
+import { groupOf } from '../../../src/routing/transaction-plan.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import { type Caller, contextOf, readCheckedSnapshot } from '../harness/callers.ts'
 import { Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
@@ -19,8 +22,10 @@ export class WriteSkewWorkload implements Workload {
   readonly #workers: Workers
   #violation: string | undefined
   readonly #hasTtl: boolean
+  readonly #partitions: number
 
-  constructor(callers: readonly Caller[], deps: WorkloadDeps) {
+  constructor(callers: readonly Caller[], deps: WorkloadDeps, partitions: number) {
+    this.#partitions = partitions
     this.#workers = new Workers(callers, deps)
     this.#hasTtl = deps.random.below(4) === 0
   }
@@ -61,10 +66,12 @@ export class WriteSkewWorkload implements Workload {
 
   #set(caller: Caller, own: number, done: () => void): void {
     const [key, other] = [FLAGS[own] as Uint8Array, FLAGS[1 - own] as Uint8Array]
-    const check: Check =
-      this.#workers.random.below(2) === 0
-        ? { type: 'exists', key: other, exists: false }
-        : { type: 'revision', key: other, revision: 0 }
+    const span = { start: other, end: keyAfter(other), group: groupOf(other, this.#partitions) }
+    const check = this.#workers.oneOf<WorkCheck>([
+      { type: 'exists', key: other, exists: false },
+      { type: 'revision', key: other, revision: 0 },
+      { type: 'range', ...span, count: 0, digest: rangeDigest([]) }
+    ])
     const ttl = this.#hasTtl ? { ttlMs: 1 + this.#workers.random.below(TTL_MS_MAX) } : {}
     const put = { type: 'put', key, value: utf8(caller.name), ...ttl } as const
     const writes: DataOperation[] = [put]
@@ -96,11 +103,7 @@ export class WriteSkewWorkload implements Workload {
     )
   }
 
-  #call(
-    caller: Caller,
-    work: { readonly checks: readonly Check[]; readonly writes: readonly DataOperation[] },
-    done: () => void
-  ): void {
+  #call(caller: Caller, work: Work, done: () => void): void {
     const inOrder = this.#workers.random.below(4) === 0
     const operation = { kind: 'transact', inOrder, ...work } as const
     this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, done)

@@ -151,7 +151,7 @@ test('transaction: reads are repeatable and see the buffered writes', async () =
   expect(await settle(ended)).toBe(4)
   expect([store.text('a'), store.text('n'), store.text('sp:x')]).toEqual(['4', '8', 'y'])
   const { checks = [], writes = [] } = store.transactions.at(-1) ?? {}
-  expect(checks.map(({ key }) => new TextDecoder().decode(key))).toEqual([
+  expect(checks.map((check) => 'key' in check && new TextDecoder().decode(check.key))).toEqual([
     'a',
     'n',
     'none',

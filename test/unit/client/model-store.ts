@@ -213,7 +213,7 @@ export class ModelStore {
         if (!check.guard && !this.locks.holds(check)) return { type: 'aborted', why: 'fenced' }
         continue
       }
-      if (!holds(check, this.table.get(nameOfKey(check.key)))) {
+      if (check.type === 'range' || !holds(check, this.table.get(nameOfKey(check.key)))) {
         return { type: 'aborted', why: 'moved' }
       }
     }
@@ -223,9 +223,9 @@ export class ModelStore {
   }
 
   #isGuarded({ checks, writes }: Transact): boolean {
-    const own = checks.filter((check) => check.type === 'lock' && this.locks.holds(check))
+    const own = checks.filter((check) => check.type === 'lock').filter((it) => this.locks.holds(it))
     const names = new Set(own.map(({ key }) => nameOfKey(key)))
-    return [...checks, ...writes].some(({ key }) => {
+    return [...checks.filter((check) => check.type !== 'range'), ...writes].some(({ key }) => {
       return !names.has(nameOfKey(key)) && this.locks.view({ guard: true, key }).held !== undefined
     })
   }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type MergedPage, scanPage } from '../../../src/operations/scan.ts'
+import { type MergedPage, scanPage } from '../../../src/operations/scan-page.ts'
 import type { Cancel } from '../../../src/platform/clock.ts'
 import { compareBytes, utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { failure } from '../../../src/protocol/errors.ts'

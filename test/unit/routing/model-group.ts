@@ -78,7 +78,7 @@ export class ModelGroup {
       const isRefused =
         at(part) !== this && at(part).rejection({ ...numbers, ...part }) !== undefined
       if (isRefused) return { type: 'aborted', why: 'ended' }
-      if (!part.checks.every((check) => at(part).#holds(check))) {
+      if (!part.checks.every((check) => check.type !== 'range' && at(part).#holds(check))) {
         return { type: 'aborted', why: 'moved' }
       }
     }

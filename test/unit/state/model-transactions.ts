@@ -188,7 +188,8 @@ export class ModelTransactions {
     if (committed) for (const { key, next } of part?.writes ?? []) this.#deps.set(key, next)
   }
 
-  #plan({ checks, writes }: Work): Planned | AbortReason {
+  #plan({ checks: all, writes }: Work): Planned | AbortReason {
+    const checks = all.filter((check) => check.type !== 'range')
     const isForeign = checks.some(({ key }) => {
       // A check must wait if only a hold keeps its key from expiring.
       const isLate = this.#deps.read(key) !== undefined && !this.#deps.readIgnoringHolds(key)

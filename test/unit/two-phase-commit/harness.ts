@@ -9,8 +9,8 @@ import { StateMachine } from '../../../src/state/state-machine.ts'
 import {
   type Anchor,
   type CommandOutcome,
-  type CommandSender,
   Coordinator,
+  type CoordinatorDeps,
   type OutcomeCallback,
   type Transact
 } from '../../../src/two-phase-commit/coordinator.ts'
@@ -88,13 +88,14 @@ export class Harness {
   immediateOutcome: ((command: Command) => CommandOutcome | undefined) | undefined
   coordinator: Coordinator
   readonly resolver: Resolver
-  readonly #sender: CommandSender
+  readonly #sender: CoordinatorDeps
   #isChangingLeader = false
 
   constructor(groups = 3) {
     const ids = Array.from({ length: groups }, (_, i) => i + 1)
     this.groups = new Map(ids.map((group) => [group, this.#open(group)]))
     this.#sender = {
+      verifyRanges: (_, done) => done('ended'),
       send: (group, bytes, _, onOutcome) => this.#send({ group, isOwn: false }, bytes, onOutcome)
     }
     this.coordinator = this.#newCoordinator()

@@ -1,0 +1,73 @@
+import { parseArgs } from 'node:util'
+import type { KeyMesh, ScanOptions } from 'keymesh'
+import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
+import { seededRandom } from '../../src/platform/random.ts'
+import { cpuMicros } from '../rig/cpu.ts'
+import { digits, whole } from '../rig/figures.ts'
+import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
+import { markdown } from '../rig/markdown.ts'
+
+// `npm run bench:scan:short`: scans of 20 keys from a random start, on three local nodes.
+
+const KEYS = 4_000
+const LIMIT = 20
+const CALLERS = 16
+const SHARDS = Array.from({ length: 8 }, (_, i) => `{shard${i}}`)
+
+const { values } = parseArgs({ options: { seconds: { type: 'string', default: '5' } } })
+const nameOf = (i: number): string => String(i).padStart(8, '0')
+const below = (prefix: string, start: string) => ({ prefix, start: prefix + start })
+
+type Query = (start: string) => Omit<ScanOptions, 'keysOnly'>
+
+const QUERIES: Readonly<Record<string, Query>> = {
+  'one `{tag}`': (start) => below('{tag}', start),
+  '64 partitions': (start) => below('all/', start),
+  '64 partitions, `session`': (start) => ({ ...below('all/', start), consistency: 'session' }),
+  '64 partitions, `eventual`': (start) => ({ ...below('all/', start), consistency: 'eventual' }),
+  '8 `prefixes`': (start) => ({ prefixes: SHARDS, start })
+}
+
+async function run(sandbox: Sandbox): Promise<number> {
+  const { seeds, nodes } = await startKeyMesh(sandbox, 3, 64)
+  const kv = await openClient(seeds)
+  const keys = Array.from({ length: KEYS }, (_, i) =>
+    ['{tag}', 'all/', SHARDS[i % SHARDS.length]].map((prefix) => prefix + nameOf(i))
+  )
+  await fillKeys(kv, keys.flat(), new Uint8Array(100))
+  const cpuMs = (): number =>
+    [process, ...nodes].reduce((sum, { pid }) => sum + (cpuMicros(pid) ?? Number.NaN), 0) / 1_000
+  const rows: string[][] = []
+  for (const [name, query] of Object.entries(QUERIES)) {
+    await scanFor(kv, query, Number(values.seconds) / 2)
+    const [began, cpuBefore] = [performance.now(), cpuMs()]
+    const scans = await scanFor(kv, query, Number(values.seconds))
+    const rate = (1_000 * scans) / (performance.now() - began)
+    rows.push([name, whole(rate), digits((cpuMs() - cpuBefore) / scans)])
+  }
+  console.log(markdown([`${LIMIT} keys from`, 'scans/s', 'CPU ms per scan, all processes'], rows))
+  await kv.close()
+  return 0
+}
+
+async function scanFor(kv: KeyMesh<Uint8Array>, query: Query, seconds: number): Promise<number> {
+  const random = seededRandom('starts')
+  const end = performance.now() + 1_000 * seconds
+  let scans = 0
+  const call = async (): Promise<void> => {
+    for (; performance.now() < end; scans++) {
+      const options = {
+        ...query(nameOf(random.below(KEYS - LIMIT))),
+        limit: LIMIT,
+        timeout: 30_000
+      }
+      let found = 0
+      for await (const _ of kv.scan(options)) found++
+      if (found !== LIMIT) throw new Error(`a scan found ${found} keys instead of ${LIMIT}`)
+    }
+  }
+  await Promise.all(Array.from({ length: CALLERS }, call))
+  return scans
+}
+
+await runInSandbox(run)

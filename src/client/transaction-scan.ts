@@ -1,0 +1,150 @@
+import type { ScanPrefix, StreamEntry, StreamQuery } from '../operations/scan.ts'
+import { compareBytes } from '../protocol/bytes.ts'
+import type { GroupId } from '../protocol/ids.ts'
+import { KEY_BYTES_MAX } from '../protocol/limits.ts'
+import { type KeyRevision, type RangeCheck, rangeDigest } from '../protocol/ranges/range-check.ts'
+import { type KeySpan, keyAfter, prefixedSpan } from '../protocol/scan.ts'
+import type { KeyCheck, WorkCheck } from '../protocol/transaction.ts'
+import { isWithin } from '../protocol/watch.ts'
+import { groupOf } from '../routing/transaction-plan.ts'
+import type { PendingValue, PendingWrites } from './pending-writes.ts'
+import { fullKeyOf } from './scan.ts'
+
+/** A place in the order of a scan. */
+type Position = Pick<StreamEntry, 'prefix' | 'key'>
+
+interface OwnWrite extends Position {
+  readonly pending: PendingValue
+}
+
+/** A key that is stored, written by the transaction, or both. */
+interface MergedKey {
+  readonly position: Position
+  readonly stored?: StreamEntry
+  readonly pending?: PendingValue | undefined
+}
+
+interface ScanDeps {
+  read(query: StreamQuery): AsyncIterable<StreamEntry>
+  /** Called before the scan advances. Throws if the transaction may not read any further. */
+  onAdvance(storedKeys: number): void
+}
+
+/**
+ * One `tx.scan`. It applies the transaction's own writes, and records what the callback has seen.
+ */
+export class TransactionScan {
+  readonly #query: StreamQuery
+  readonly #prefixes: readonly ScanPrefix[]
+  readonly #partitions: number
+  /** The writes that the scan has not reached yet, in reverse scan order. */
+  readonly #ownWrites: OwnWrite[] = []
+  readonly #seen = new Map<ScanPrefix | undefined, KeyRevision[]>()
+  /** A range lock does not keep a key from expiring, but a check of the key's revision does. */
+  readonly #expiring: KeyCheck[] = []
+  #reached: Position | 'nothing' | 'end' = 'nothing'
+
+  constructor(query: StreamQuery, writes: PendingWrites, partitions: number) {
+    this.#query = query
+    this.#prefixes = query.prefixes ?? [{ bytes: new Uint8Array(0), groups: query.groups }]
+    this.#partitions = partitions
+    const written = writes.all()
+    for (const prefix of this.#prefixes) {
+      this.#seen.set(prefix, [])
+      const span = prefixedSpan(prefix.bytes, query.span)
+      for (const { key } of written) {
+        const pending = isWithin(key, span) ? writes.get(key) : undefined
+        if (pending)
+          this.#ownWrites.push({ prefix, key: key.subarray(prefix.bytes.length), pending })
+      }
+    }
+    this.#ownWrites.sort((a, b) => this.#compare(b, a))
+  }
+
+  async *entries<E>(
+    { read, onAdvance }: ScanDeps,
+    decode: (entry: StreamEntry) => E
+  ): AsyncGenerator<E, undefined> {
+    const { limit, keysOnly } = this.#query
+    const own = this.#ownWrites
+    onAdvance(0)
+    const source = read({
+      ...this.#query,
+      prefixes: this.#prefixes,
+      // Each write can hide one stored key, and an increment needs the stored value.
+      limit: limit === undefined ? undefined : limit + own.length,
+      keysOnly: keysOnly && own.every(({ pending }) => pending.replacesStored)
+    })
+    let count = 0
+    for await (const { position, stored, pending } of this.#merge(source)) {
+      onAdvance(stored === undefined ? 0 : 1)
+      this.#reached = position
+      if (stored !== undefined) this.#record(stored)
+      const record = pending === undefined ? stored : pending.applyTo(stored)
+      if (record === undefined) continue
+      yield decode({ ...record, key: position.key, prefix: position.prefix })
+      if (++count === limit) return
+    }
+    onAdvance(0)
+    this.#reached = 'end'
+  }
+
+  /** The conditions under which the scan would return the same entries again. */
+  checks(): readonly WorkCheck[] {
+    return [...this.#expiring, ...this.#prefixes.flatMap((prefix) => this.#rangeChecks(prefix))]
+  }
+
+  async *#merge(source: AsyncIterable<StreamEntry>): AsyncGenerator<MergedKey> {
+    const own = this.#ownWrites
+    for await (const stored of source) {
+      let write = own.at(-1)
+      for (; write !== undefined && this.#compare(write, stored) < 0; write = own.at(-1)) {
+        yield { position: write, pending: own.pop()?.pending }
+      }
+      const isWritten = write !== undefined && this.#compare(write, stored) === 0
+      yield { position: stored, stored, pending: isWritten ? own.pop()?.pending : undefined }
+    }
+    for (const write of own.reverse()) yield { position: write, pending: write.pending }
+  }
+
+  #record(entry: StreamEntry): void {
+    const seen = { key: fullKeyOf(entry), revision: entry.revision }
+    this.#seen.get(entry.prefix)?.push(seen)
+    if (entry.expiresInMs !== undefined) this.#expiring.push({ type: 'revision', ...seen })
+  }
+
+  #rangeChecks(prefix: ScanPrefix): readonly RangeCheck[] {
+    const covered = this.#coveredSpan(prefix)
+    if (covered === undefined) return []
+    const span = prefixedSpan(prefix.bytes, covered)
+    if (!isWithin(span.start, span)) return []
+    const byGroup = Map.groupBy(
+      this.#seen.get(prefix) ?? [],
+      ({ key }): GroupId => groupOf(key, this.#partitions)
+    )
+    return prefix.groups.map((group) => {
+      const entries = byGroup.get(group) ?? []
+      if (this.#query.reverse) entries.reverse()
+      return { type: 'range', ...span, group, count: entries.length, digest: rangeDigest(entries) }
+    })
+  }
+
+  /** The part of the span below `prefix` that the scan has passed. */
+  #coveredSpan(prefix: ScanPrefix): KeySpan | undefined {
+    const { span, reverse } = this.#query
+    const reached = this.#reached
+    if (reached === 'nothing') return undefined
+    if (reached === 'end') return span
+    // Below a longer prefix, the key may exceed the maximum length. It is cut to that length, which
+    // leaves the same valid keys on each side of the bound.
+    const key = reached.key.subarray(0, KEY_BYTES_MAX - prefix.bytes.length)
+    const isPassed = this.#compare({ prefix, key }, reached) <= 0
+    if (reverse) return { start: isPassed ? key : keyAfter(key), end: span.end }
+    return { start: span.start, end: isPassed ? keyAfter(key) : key }
+  }
+
+  #compare(a: Position, b: Position): number {
+    const rankOf = ({ prefix }: Position): number => this.#prefixes.indexOf(prefix as ScanPrefix)
+    return (this.#query.reverse ? -1 : 1) * compareBytes(a.key, b.key) || rankOf(a) - rankOf(b)
+  }
+}

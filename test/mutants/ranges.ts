@@ -1,0 +1,67 @@
+import type { Mutant } from './mutant.ts'
+
+const SCANS = 'test/simulation/testing/transaction-scans.test.ts'
+const LOCKS = 'test/unit/state/range-locks.test.ts'
+
+export const RANGE_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M600',
+    detectedBy: SCANS,
+    description: 'a transaction commits without verifying its ranges',
+    edits: [
+      {
+        file: 'src/two-phase-commit/coordinator.ts',
+        from: 'if (ranges.length === 0)',
+        to: 'if (ranges.length >= 0)'
+      }
+    ]
+  },
+  {
+    id: 'M601',
+    detectedBy: LOCKS,
+    description: 'a range lock does not block writes',
+    edits: [
+      {
+        file: 'src/state/intents.ts',
+        from: 'this.#withRanges.size > 0',
+        to: 'this.#withRanges.size < 0'
+      }
+    ]
+  },
+  {
+    id: 'M602',
+    detectedBy: LOCKS,
+    description: 'a range is locked although it contains an intent',
+    edits: [
+      {
+        file: 'src/state/intents.ts',
+        from: 'if (spans.length === 0)',
+        to: 'if (spans.length >= 0)'
+      }
+    ]
+  },
+  {
+    id: 'M603',
+    detectedBy: SCANS,
+    description: 'a scanned key may expire between the verification and the commit',
+    edits: [
+      {
+        file: 'src/client/transaction-scan.ts',
+        from: 'entry.expiresInMs !== undefined',
+        to: 'entry.expiresInMs === -1'
+      }
+    ]
+  },
+  {
+    id: 'M604',
+    detectedBy: SCANS,
+    description: 'a range check ignores revisions',
+    edits: [
+      {
+        file: 'src/protocol/ranges/range-check.ts',
+        from: '.varint(revision)',
+        to: '.varint(0 * revision)'
+      }
+    ]
+  }
+]

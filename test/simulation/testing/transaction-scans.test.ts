@@ -1,0 +1,158 @@
+import { expect, test } from 'vitest'
+import type { KeyMesh, Tx, TxScanOptions } from '../../../src/client/api.ts'
+import { partitionOf } from '../../../src/client/placement.ts'
+import { type Random, seededRandom } from '../../../src/platform/random.ts'
+import { simulate } from '../../../src/testing/simulate.ts'
+import { scaled } from '../../scale.ts'
+
+const SMALL = { seed: 1, nodes: 1, partitions: 4 }
+const PREFIXES = ['{b}', 'plain/', '{a}']
+const RESTS = ['', 'a', 'aa', 'ab', 'b', 'ba', 'c']
+const KEYS = PREFIXES.flatMap((prefix) => RESTS.map((rest) => prefix + rest))
+
+const pick = <T>(random: Random, items: readonly T[]): T => items[random.below(items.length)] as T
+
+interface Query extends TxScanOptions {
+  prefixes?: string[]
+  prefix?: string
+  start?: string
+  end?: string
+}
+
+async function pairsOf(reader: Pick<Tx, 'scan'>, query: Omit<Query, 'keysOnly'>) {
+  const pairs: [string, unknown][] = []
+  for await (const { key, value } of reader.scan(query)) pairs.push([key, value])
+  return pairs
+}
+
+function drawQuery(random: Random): Query {
+  const hasPrefixes = random.below(2) === 0
+  const query: Query = hasPrefixes ? { prefixes: PREFIXES.slice(random.below(2)) } : {}
+  for (const name of ['prefix', 'start', 'end'] as const) {
+    if (random.below(4) === 0) query[name] = pick(random, hasPrefixes ? RESTS : KEYS)
+  }
+  if (random.below(3) > 0) query.limit = 1 + random.below(6)
+  return { ...query, reverse: random.below(2) === 0 }
+}
+
+function expectedPairs(model: ReadonlyMap<string, number>, query: Query) {
+  const { prefixes = [''], prefix = '', start = '', end = '~', reverse, limit } = query
+  const rests = (query.prefixes ? RESTS : KEYS.toSorted()).filter(
+    (rest) => rest.startsWith(prefix) && rest >= start && rest < end
+  )
+  const keys = rests
+    .flatMap((rest) => prefixes.map((it) => it + rest))
+    .filter((key) => model.has(key))
+  return (reverse ? keys.reverse() : keys).slice(0, limit).map((key) => [key, model.get(key)])
+}
+
+async function writeRandomly(writer: Tx | KeyMesh, model: Map<string, number>, random: Random) {
+  const [key, value, kind] = [pick(random, KEYS), 1 + random.below(1e9), random.below(3)]
+  if (kind === 0) model.delete(key)
+  else model.set(key, value + (kind === 1 ? 0 : (model.get(key) ?? 0)))
+  if (kind === 0) await writer.delete(key)
+  else await (kind === 1 ? writer.put(key, value) : writer.increment(key, value))
+}
+
+test('scans match a model, and are repeated exactly if a write changes their result', async () => {
+  await simulate(SMALL, async ({ clients, sleep }) => {
+    const [kv, other] = [clients[0].namespace('n/'), clients[1].namespace('n/')]
+    const random = seededRandom('model')
+    const model = new Map<string, number>()
+    for (let round = 0; round < scaled(40, 1_000); round++) {
+      const query = drawQuery(random)
+      await kv.transaction(async (tx) => {
+        expect(tx.attempt).toBe(1)
+        for (let i = 0; i < 4; i++) await writeRandomly(tx, model, random)
+        expect(await pairsOf(tx, query)).toEqual(expectedPairs(model, query))
+      })
+      const before = await pairsOf(kv, query)
+      expect(before).toEqual(expectedPairs(model, query))
+      // An unresolved transaction would cause a retry too.
+      await sleep(150)
+      const result = await kv.transaction(async (tx) => {
+        const pairs = await pairsOf(tx, query)
+        if (tx.attempt === 1) await writeRandomly(other, model, random)
+        return { pairs, isRepeated: tx.attempt > 1 }
+      })
+      const pairs = expectedPairs(model, query)
+      expect(result).toEqual({ pairs, isRepeated: String(pairs) !== String(before) })
+      await sleep(150)
+    }
+  })
+})
+
+/** Each transaction stores the number of keys that it saw, so a phantom yields a duplicate. */
+async function takeNumbers(kv: KeyMesh, prefix: string, count: number): Promise<void> {
+  for (let i = 0; i < count; i++) {
+    const key = `${prefix}${kv.runtime.random()}`
+    const take = async (tx: Tx) => tx.put(key, (await pairsOf(tx, { prefix })).length)
+    await kv.transaction(take, { timeout: 600_000 })
+  }
+}
+
+test.each(['{one}/', 'all/'])('no phantom appears in %s under faults', async (prefix) => {
+  for (let seed = 1; seed <= scaled(1, 15); seed++) {
+    const faults = ['kill', 'cut', 'pause', 'clock'] as const
+    const options = { seed, partitions: 4, clients: 4, faults }
+    await simulate(options, async ({ clients, cluster }) => {
+      const count = scaled(4, 20)
+      await Promise.all(clients.map((kv) => takeNumbers(kv, prefix, count)))
+      await cluster.heal()
+      const numbers = (await pairsOf(clients[0], { prefix })).map(([, value]) => value as number)
+      expect(numbers.sort((a, b) => a - b)).toEqual([...Array(4 * count).keys()])
+    })
+  }
+})
+
+test('a key that expires during the callback causes a retry', async () => {
+  await simulate(SMALL, async ({ clients: [kv], sleep }) => {
+    await kv.put('lease', 1, { ttl: 100 })
+    const seen: unknown[] = []
+    await kv.transaction(async (tx) => {
+      seen.push(await pairsOf(tx, {}))
+      await sleep(200)
+    })
+    expect([seen[0], seen.at(-1)]).toEqual([[['lease', 1]], []])
+  })
+})
+
+test('a scanned key does not expire before the commit takes effect', async () => {
+  await simulate({ seed: 1, partitions: 2 }, async ({ clients: [kv, other], sleep }) => {
+    const [lease, result] = ['lease', 'result'].map((name, partition) =>
+      keyIn(partition, name)
+    ) as [string, string]
+    for (let ttl = 10; ttl < scaled(30, 100); ttl++) {
+      await kv.batch([{ delete: result }, { put: lease, value: 1, ttl: 200 + (ttl % 50) }])
+      await sleep(190)
+      const observe = async () => {
+        while (await other.has(lease));
+        return await other.get(result)
+      }
+      const [seen] = await Promise.all([
+        observe(),
+        kv.transaction(async (tx) => {
+          if ((await pairsOf(tx, { prefix: lease })).length > 0) tx.put(result, 'held')
+        })
+      ])
+      expect(seen).toBe(await kv.get(result))
+    }
+  })
+})
+
+function keyIn(partition: number, name: string): string {
+  return partitionOf(name, 2) === partition ? name : keyIn(partition, `${name}+`)
+}
+
+test('wrong use is rejected', async () => {
+  await simulate(SMALL, async ({ clients: [kv] }) => {
+    expect(() => kv.scan({ prefixes: ['ab', 'c', 'a'] })).toThrow(
+      'prefixes[0] begins with prefixes[2]'
+    )
+    expect(await pairsOf(kv, { prefixes: [] })).toEqual([])
+    const stale = kv.transaction((tx) => pairsOf(tx, { consistency: 'eventual' } as Query))
+    await expect(stale).rejects.toThrow('unknown option consistency')
+    const escaped = await kv.transaction((tx) => Promise.resolve(tx.scan()))
+    await expect(escaped.next()).rejects.toMatchObject({ code: 'closed' })
+  })
+})
