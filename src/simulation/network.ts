@@ -126,6 +126,15 @@ export class SimulatedNetwork {
     }
   }
 
+  /** Resets the links that lost frames in a healed partition. TCP never continues after a gap. */
+  resetInterruptedLinks(): void {
+    for (const endpoint of this.#endpoints) {
+      for (const link of endpoint.openLinks()) {
+        if (link.hasTimeout && !this.isSevered(link)) link.break('connection reset')
+      }
+    }
+  }
+
   healAll(): void {
     this.#partitions.clear()
   }

@@ -118,3 +118,16 @@ test.each([
 ])('rejects the options %j', async (options, message) => {
   await expect(simulate(options as SimulateOptions, () => {})).rejects.toThrow(message)
 })
+
+test('a call that was sent during a short cut completes after it', async () => {
+  await simulate(SMALL, async ({ clients: [kv], cluster }) => {
+    await kv.put('key', 1)
+    const reconnect = cluster.cut([kv])
+    const read = kv.get('key')
+    await kv.runtime.sleep(100)
+    reconnect()
+    // This reply shows the client that the node is alive.
+    await kv.get('other')
+    expect(await read).toBe(1)
+  })
+})
