@@ -8,6 +8,7 @@ import { type ClusterChange, isOperatorChange } from '../protocol/cluster-operat
 import { decodeCommand, type Operation } from '../protocol/command.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import { type LockName, readLockName } from '../protocol/lock.ts'
+import { decodePageRequests } from '../protocol/ranges/scan-batch.ts'
 import type { Request } from '../protocol/request.ts'
 import { decodeScan, type KeySpan } from '../protocol/scan.ts'
 import type { WorkCheck } from '../protocol/transaction.ts'
@@ -33,6 +34,8 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
       return actionOfCommand(decodeCommand(body).operation)
     case 'scan':
       return rangeAction(kind, decodeScan(body))
+    case 'scans':
+      return batchAction(body)
     case 'watch':
       return pollAction(body)
     case 'backup':
@@ -175,6 +178,14 @@ function actionOfCommand(operation: Operation): Action {
     default:
       return backupAction(operation)
   }
+}
+
+function batchAction(batch: Uint8Array): Action {
+  const bodies = decodePageRequests(batch).map(({ body }) => body)
+  const needs = bodies
+    .filter((body, i) => i === 0 || !equalBytes(body, bodies[i - 1] as Uint8Array))
+    .map((body): Need => ({ permission: 'read', span: decodeScan(body) }))
+  return { call: 'scan', category: 'read', needs }
 }
 
 /** A poll without positions returns no changes. It only tests whether the node responds. */

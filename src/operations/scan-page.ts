@@ -138,7 +138,8 @@ class PageReader {
     const bytesMax = pageBytesOf(groups.length)
     const scan = { ...this.#span, reverse, keysOnly, entriesMax, bytesMax }
     const session = minApplied === undefined ? {} : { minApplied }
-    const operation = { kind: 'scan', group, scan, consistency, ...session } as const
+    const batch = groups.length > 1 ? this : undefined
+    const operation = { kind: 'scan', group, scan, batch, consistency, ...session } as const
     const options = { deadline: this.#deadline, trace: this.#options.trace }
     let hasCompleted = false
     this.#inFlight++

@@ -234,7 +234,9 @@ export class ScanStream {
     const { start, end } = prefix === undefined ? rest : prefixedSpan(prefix.bytes, rest)
     const scan = { start, end, reverse, keysOnly, entriesMax, bytesMax: this.#pageBytes }
     const session = minApplied === undefined ? {} : { minApplied }
-    const operation = { kind: 'scan', group, scan, consistency, ...session } as const
+    // Later pages are large, and a reader should get each as soon as it is ready.
+    const batch = rest === this.#query.span && this.#sources.length > 1 ? this : undefined
+    const operation = { kind: 'scan', group, scan, batch, consistency, ...session } as const
     const { trace } = this.#options
     let hasCompleted = false
     this.#inFlight++

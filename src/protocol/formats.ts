@@ -85,6 +85,7 @@ const REQUESTS: Since<RequestKind> = {
   lock: 1,
   'await-grant': 1,
   scan: 1,
+  scans: 2,
   watch: 1,
   position: 1,
   backup: 2,
@@ -129,6 +130,9 @@ export const ATTRIBUTES_SINCE = 2
 
 /** The first version with Redis commands and the pages of their collections. */
 export const PAGES_SINCE = COMMANDS.evaluate
+
+/** The first version in which one request can scan several groups. */
+export const SCANS_SINCE = REQUESTS.scans
 
 export const BACKUPS_SINCE = COMMANDS.backup
 

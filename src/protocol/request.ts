@@ -17,6 +17,7 @@ export type Consistency = 'strong' | 'session' | 'eventual'
  * - `lock`: LockName → LockView.
  * - `await-grant`: LockEntryId of a waiter → Result (`granted` or `lost`) when the wait ends.
  * - `scan`: ScanRequest → ScanPage.
+ * - `scans`: PageRequest[] → PageReply[], for several groups of one node.
  * - `watch`: WatchQuery, which may cover several groups → WatchPage[], from any node.
  * - `position`: nothing → the group's counter, as a strong read.
  * - `prospect`: nothing → PlacementStatus, as a strong read of the system group.
@@ -35,6 +36,7 @@ export type RequestKind =
   | 'lock'
   | 'await-grant'
   | 'scan'
+  | 'scans'
   | 'watch'
   | 'position'
   | 'backup'
@@ -55,7 +57,7 @@ export interface Request {
   readonly epoch: number
   /** The sender's remaining timeout when it sent the request. */
   readonly timeoutMs: number
-  /** Used only by `get` and `scan`. */
+  /** Used only by `get`, `scan` and `scans`. */
   readonly consistency: Consistency
   /** With `session` reads: the index the replica must have applied. */
   readonly minApplied: number
@@ -113,7 +115,8 @@ const KINDS: readonly RequestKind[] = [
   'await-keys',
   'policy',
   'clients',
-  'backup'
+  'backup',
+  'scans'
 ]
 const CONSISTENCIES: readonly Consistency[] = ['strong', 'session', 'eventual']
 const OUTCOMES: readonly ReplyOutcome[] = ['ok', 'rejected', 'unknown']

@@ -1,7 +1,12 @@
 import { probe } from '../platform/code-probe.ts'
 import { compareBytes, equalBytes } from '../protocol/bytes.ts'
+import {
+  decodePageRequests,
+  encodePageReplies,
+  type PageReply
+} from '../protocol/ranges/scan-batch.ts'
 import { decodeRead, mergeExpiries, type ObservedExpiry } from '../protocol/read.ts'
-import type { Consistency } from '../protocol/request.ts'
+import type { Consistency, Request } from '../protocol/request.ts'
 import {
   encodeScanPage,
   type KeySpan,
@@ -17,7 +22,7 @@ import { decodeRecord, withoutValue } from '../state/keys.ts'
 import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../state/row-keys.ts'
 import type { RangeOptions, RangePage } from '../storage/range-read.ts'
 import type { WriteBackCache } from '../storage/write-back-cache.ts'
-import { ok, type ReplyContent, type Responder } from './commands.ts'
+import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from './commands.ts'
 import { redirectToLeader } from './follower-reads.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
@@ -27,6 +32,8 @@ const READ_COST_MAX = 16
 const LARGE_PAGE_COST = 4
 /** The largest page that counts as small. A scan over many partitions requests small pages. */
 const SMALL_ENTRIES_MAX = 64
+/** A batch can exceed this size only with large values, which are then requested alone. */
+const BATCH_BYTES_MAX = 4 * 1024 * 1024
 const NO_KEYS: RangePage = { entries: [], next: undefined }
 /** The maximum number of transactions whose status is queried for one page. */
 const STATUS_QUERIES_MAX = 64
@@ -90,6 +97,32 @@ export class Scans {
         serve: () => this.#admit(scan)
       })
     } else this.#admit(scan)
+  }
+
+  /**
+   * Answers a `scans` request when each of its pages has been served or rejected, or the reply is
+   * full.
+   */
+  answerBatch({ body, consistency }: Request, batch: Responder): void {
+    const pages = decodeOrReject(body, decodePageRequests, batch) ?? []
+    const replies = pages.map((): PageReply => undefined)
+    const unanswered = new Set(pages.keys())
+    let bytes = 0
+    for (const [i, page] of pages.entries()) {
+      const respond = (reply?: ReplyContent): void => {
+        if (!unanswered.delete(i)) return
+        bytes += reply?.body.length ?? 0
+        if (reply?.outcome === 'ok' && bytes <= BATCH_BYTES_MAX) replies[i] = reply
+        if (unanswered.size > 0 && bytes <= BATCH_BYTES_MAX) return
+        unanswered.clear()
+        batch.respond(ok(0, encodePageReplies(replies)))
+      }
+      const responder = { respond, isExpired: (now: number) => batch.isExpired(now) }
+      const replica = this.#host.get(page.group)
+      const request = readScan(page.body, responder)
+      if (request === undefined || !replica?.isReadable) respond()
+      else this.answer({ replica, request, consistency, index: page.minApplied, responder })
+    }
   }
 
   /**

@@ -320,7 +320,8 @@ function hedgeDelayOf(operation: CallOperation, timeoutMs: number): number {
   // Long polls and requests for a particular node are never hedged.
   if (operation.kind === 'watch' || operation.kind === 'clients') return timeoutMs
   if (isLongPoll({ operation })) return Number.POSITIVE_INFINITY
-  return needsLeader({ operation }) ? HEDGE_MS : READ_HEDGE_MS
+  // Under load, a page often takes longer than READ_HEDGE_MS, and hedging would double that load.
+  return needsLeader({ operation }) || operation.kind === 'scan' ? HEDGE_MS : READ_HEDGE_MS
 }
 
 /** Returns undefined for mutations, which need a sequence number before they are encoded. */

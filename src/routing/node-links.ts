@@ -1,6 +1,6 @@
 import type { Cancel, Timers } from '../platform/clock.ts'
 import { Malformed } from '../protocol/bytes.ts'
-import { isOlderVersion, RELAYS_SINCE, requestSince } from '../protocol/formats.ts'
+import { isOlderVersion, RELAYS_SINCE, requestSince, SCANS_SINCE } from '../protocol/formats.ts'
 import { decodeFrame, FRAME } from '../protocol/frame.ts'
 import {
   CLIENT_HELLO,
@@ -23,6 +23,7 @@ import { DIAL_FAILURES } from '../transport/errors.ts'
 import type { Link } from '../transport/transport.ts'
 import { localRejection, type SentRequest } from './call.ts'
 import type { DialError } from './connections.ts'
+import { ScanBatches } from './scan-batches.ts'
 import type { LocalNode, RouterOptions, RouterTransport } from './types.ts'
 
 /** A link with pending requests and no incoming frame for this time is presumed dead. */
@@ -37,6 +38,10 @@ const RECHECK_MS = 100
 export interface LinkHandlers {
   /** Empty until the cluster map is known. */
   clusterId(): ClusterId
+  clusterVersion(): number
+  newRequestId(): number
+  /** Runs `event` at the end of this turn, unless the router has stopped by then. */
+  soon(event: () => void): void
   onUp(node: NodeId, canRelay: boolean): void
   onDown(node: NodeId): void
   onDialFailed(error: DialError): void
@@ -59,6 +64,7 @@ export class NodeLinks {
    */
   readonly #silentSince = new Map<NodeId, number>()
   readonly #timers: Timers
+  readonly #batches: ScanBatches
   #stopRecheck: Cancel | undefined
 
   constructor({ transport, timers, local }: RouterOptions, handlers: LinkHandlers) {
@@ -66,6 +72,14 @@ export class NodeLinks {
     this.#timers = timers
     this.#local = local
     this.#handlers = handlers
+    this.#batches = new ScanBatches({
+      ...handlers,
+      send: (request, pages) => this.#send(pages[0] as SentRequest, request, pages),
+      cancel: (link, id) => {
+        if (link === local?.self) local.cancel(id)
+        else transport.send(link, encodeCancel(id))
+      }
+    })
   }
 
   start(): void {
@@ -75,6 +89,7 @@ export class NodeLinks {
       frame: (node, frame) => this.#onFrame(node, frame),
       down: (node) => {
         this.#silentSince.delete(node)
+        this.#batches.onLinkDown(node)
         if (this.#versions.delete(node)) this.#handlers.onDown(node)
       },
       dialFailed: (address, failure) => {
@@ -84,28 +99,36 @@ export class NodeLinks {
   }
 
   send(sent: SentRequest, request: Request): void {
-    const { node, link } = sent
-    const rejection = this.#checkVersion(link, request)
-    if (rejection !== undefined) {
-      this.#handlers.onUnsent(sent, rejection)
-      return
-    }
+    const mayBatch = request.kind === 'scan' && this.#handlers.clusterVersion() >= SCANS_SINCE
+    if (!mayBatch || !this.#batches.add(sent, request)) this.#send(sent, request)
+  }
+
+  /** Returns whether the request was sent. `pages` is set if it stands for other requests. */
+  #send(sent: SentRequest, request: Request, pages?: readonly SentRequest[]): boolean {
+    const rejection = this.#checkVersion(sent.link, request)
+    if (rejection === undefined && this.#write(sent, request)) return true
+    for (const each of pages ?? [sent])
+      this.#handlers.onUnsent(each, rejection && { ...rejection, id: each.id })
+    return false
+  }
+
+  #write({ node, link, sentAt }: SentRequest, request: Request): boolean {
     if (link === this.#local?.self) {
-      this.#local.request(request, (reply) => this.#handlers.onReply(link, reply))
-      return
+      this.#local.request(request, (reply) => this.#batches.onReply(link, reply))
+      return true
     }
     const isDirect = node === link
     if (!isDirect) this.#handlers.onRelayed()
     const frame = isDirect ? encodeRequest(request) : encodeRelay(node, request)
+    if (!this.#transport.send(link, frame)) return false
     // Long polls and relayed requests can stay unanswered on a healthy link.
     const expectsReply = isDirect && request.kind !== 'await-grant'
-    if (!this.#transport.send(link, frame)) this.#handlers.onUnsent(sent)
-    else if (expectsReply && !this.#silentSince.has(link)) this.#silentSince.set(link, sent.sentAt)
+    if (expectsReply && !this.#silentSince.has(link)) this.#silentSince.set(link, sentAt)
+    return true
   }
 
-  cancel({ link, id }: SentRequest): void {
-    if (link === this.#local?.self) this.#local.cancel(id)
-    else this.#transport.send(link, encodeCancel(id))
+  cancel(sent: SentRequest): void {
+    this.#batches.cancel(sent)
   }
 
   closeSilent(now: number): void {
@@ -137,7 +160,7 @@ export class NodeLinks {
     const message =
       `node ${node} runs version ${version}, but this request needs version ${required}; ` +
       'update all nodes, then run "keymesh cluster upgrade"'
-    return { ...localRejection('too_few_nodes', message, 0), id: request.id }
+    return localRejection('too_few_nodes', message, 0)
   }
 
   #onUp({ role, peer, address, hello: bytes }: Link): void {
@@ -184,7 +207,7 @@ export class NodeLinks {
       this.#transport.close(node, `malformed frame: ${error.message}`)
       return
     }
-    this.#handlers.onReply(node, reply)
+    this.#batches.onReply(node, reply)
     // The node joined another cluster after the handshake; the next handshake detects that.
     if (reply.code === 'wrong_cluster') this.#transport.close(node, reply.code)
   }

@@ -6,6 +6,7 @@ import { mergeExpiries } from '../protocol/read.ts'
 import type { Reply } from '../protocol/request.ts'
 import {
   type Call,
+  consistencyOf,
   type Fetch,
   type GroupRoute,
   isMutation,
@@ -68,7 +69,7 @@ export class ReplyHandler {
     const call = sent.owner
     const route = call.route as GroupRoute
     this.#dispatcher.dropCopy(call, route, sent)
-    if (call.operation.kind === 'get' && !needsLeader(call) && reply.outcome === 'ok') {
+    if (consistencyOf(call.operation) !== 'strong' && reply.outcome === 'ok') {
       this.#deps.latencies.record(node, now - sent.sentAt, now)
     }
     const context = { call, route, node, reply }

@@ -251,6 +251,9 @@ export class RequestRouter {
   #linkHandlers(): LinkHandlers {
     return {
       clusterId: () => this.view?.map.clusterId ?? '',
+      clusterVersion: () => this.view?.map.clusterVersion ?? 1,
+      newRequestId: () => this.newRequestId(),
+      soon: (event) => this.timers.soon(() => this.#handle(event)),
       onReply: (link, reply) => this.#handle((now) => this.#replies.onReply(link, reply, now)),
       onUp: (node, canRelay) =>
         this.#handle((now) => {

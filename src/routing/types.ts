@@ -50,6 +50,11 @@ export type CallOperation =
       readonly kind: 'scan'
       readonly group: GroupId
       readonly scan: ScanRequest
+      /**
+       * Pages with the same `batch` share one request per node. Their consistency and request
+       * options must be equal.
+       */
+      readonly batch?: object | undefined
       readonly consistency: Consistency
       readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
     }

@@ -6,6 +6,7 @@ import { isOlderVersion, requestSince, upgradeRequiredMessage } from '../protoco
 import { groupName, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import { KEY_BYTES_MAX, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
 import { isLockMaintenanceType } from '../protocol/lock.ts'
+import { pageCountOf } from '../protocol/ranges/scan-batch.ts'
 import type { Request } from '../protocol/request.ts'
 import { encodePosition } from '../protocol/watch.ts'
 import type { BackupReads } from '../replication/backup/reads.ts'
@@ -285,7 +286,7 @@ export class RequestHandler implements RequestTracker {
     const { kind } = active.request
     if (kind === 'get' || kind === 'mutate') this.#queues[kind].release(active)
     const limiter = this.#limiterOf(active.request)
-    limiter?.release(1, isCompleted)
+    limiter?.release(costOf(active.request), isCompleted)
     if (limiter === this.#mutations) this.#mutationBytes.release(active.bytes, isCompleted)
   }
 
@@ -337,7 +338,7 @@ export class RequestHandler implements RequestTracker {
     const queue = isMutation ? this.#queues.mutate : this.#queues.get
     const isLate =
       queue.waiting > 0 && limiter.expectedLatencyMs > LATENCY_SHARE_MAX * request.timeoutMs
-    if (isLate || !limiter.admit(1)) return 'requests'
+    if (isLate || !limiter.admit(costOf(request))) return 'requests'
     if (!isMutation) return undefined
     const isPrepare = operationTypeOf(request.body) === 'prepare'
     const isAcceptable = isPrepare || !this.#deps.isStoreBehind()
@@ -350,7 +351,7 @@ export class RequestHandler implements RequestTracker {
   /** Returns the request's limiter, or undefined if it bypasses admission, as map queries do. */
   #limiterOf({ kind, group, body }: Request): AdmissionLimiter | undefined {
     if (kind === 'get' || kind === 'evaluate') return this.#reads
-    if (kind === 'scan') return this.#scans
+    if (kind === 'scan' || kind === 'scans') return this.#scans
     if (kind !== 'mutate' || group === SYSTEM_GROUP) return undefined
     // Transaction decisions and lock maintenance bypass the limit: they unblock other requests.
     const type = operationTypeOf(body)
@@ -390,8 +391,9 @@ export class RequestHandler implements RequestTracker {
       responder.respond(ok(0, this.#deps.clientReport(responder.from)))
       return
     }
-    if (kind === 'watch') {
-      this.#deps.host.watches.handle(body, responder)
+    if (kind === 'watch' || kind === 'scans') {
+      if (kind === 'scans') this.#deps.scans.answerBatch(request, responder)
+      else this.#deps.host.watches.handle(body, responder)
       return
     }
     const replica = this.#deps.host.get(group)
@@ -508,6 +510,11 @@ function tooManySessions({ state }: Replica): ReplyContent {
     'too many clients wrote to this partition within ten minutes (the limit is 10,000 ' +
     'sessions). Reuse one connected client, or use the HTTP API'
   return rejected('overloaded', message, { waitMs: 1_000, applied: state.applied.index })
+}
+
+/** The share of its limiter that a request takes. */
+function costOf({ kind, body }: Request): number {
+  return kind === 'scans' ? pageCountOf(body) : 1
 }
 
 function validate(request: Request, deps: RequestHandlerDeps): ReplyContent | undefined {

@@ -197,6 +197,7 @@ function groupFields(operation: CallOperation, outcome: CallOutcome): Fields {
 
 function kindOf({ kind, consistency, body }: Request): string {
   if (kind === 'mutate') return operationTypeOf(body) ?? 'garbled'
+  if (kind === 'scans') return 'scan'
   if (kind !== 'get' || consistency === 'strong') return kind
   return consistency === 'session' ? 'get-session' : 'get-eventual'
 }
