@@ -14,7 +14,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 const SOURCES = ['package-lock.json', 'tsconfig.json', 'tsconfig.build.json', 'src', 'scripts']
-const BUILD_DEPENDENCIES = ['typescript', 'esbuild', '@types/node', '@types/snappyjs']
+const BUILD_DEPENDENCIES = [
+  'typescript',
+  'esbuild',
+  '@types/node',
+  '@types/snappyjs',
+  'preact',
+  '@fontsource-variable/inter'
+]
 const INSTALL_FLAGS = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund']
 const COMPILER = join('node_modules', 'typescript', 'bin', 'tsc')
 /** Replaces `dist` only when it is complete, so that an interrupted build keeps the old one. */
@@ -23,6 +30,7 @@ const STAGING = '.dist'
 function compile(directory) {
   run(process.execPath, [COMPILER, '-p', 'tsconfig.build.json', '--outDir', STAGING], directory)
   run(process.execPath, [join('scripts', 'bundle.js'), STAGING], directory)
+  run(process.execPath, [join('scripts', 'console.js'), STAGING], directory)
 }
 
 /** Used when the compiler is not installed, as after `npm ci --omit=dev`. */

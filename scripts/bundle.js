@@ -1,8 +1,9 @@
 // Bundles the compiled `keymesh` command: loading its modules one by one takes most of the time of
 // a call such as `keymesh get`. The library is not bundled. Usage: node scripts/bundle.js DIST
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join, relative, resolve, sep } from 'node:path'
 import { build } from 'esbuild'
+import { licenseNotices } from './licenses.js'
 
 const DIST = resolve(process.argv[2])
 const CLI = join(DIST, 'cli')
@@ -22,18 +23,6 @@ const originalUrls = {
       return { contents: readFileSync(path, 'utf8').replaceAll('import.meta.url', url) }
     })
   }
-}
-
-/** The licenses of the bundled packages require their notices to accompany the code. */
-function licenseNotices(inputs) {
-  const packageOf = (file) => /^.*node_modules\/(?:@[^/]+\/)?[^/]+/.exec(file)?.[0] ?? []
-  const notices = [...new Set(inputs.flatMap(packageOf))].sort().map((directory) => {
-    const read = (file) => readFileSync(join(directory, file), 'utf8')
-    const { name, version, license } = JSON.parse(read('package.json'))
-    const texts = readdirSync(directory).filter((file) => /^(licen[sc]e|notice)/i.test(file))
-    return [`${name} ${version} (${license})`, ...texts.map(read)].join('\n\n')
-  })
-  return notices.join(`\n\n${'-'.repeat(80)}\n\n`)
 }
 
 const { dependencies } = JSON.parse(readFileSync('package.json', 'utf8'))

@@ -22,6 +22,7 @@ const MUTANT_SHARDS = 3
 
 /** The Debian packages that parts of `npm run test:long` need. */
 export const SYSTEM_PACKAGES: Readonly<Record<string, readonly string[]>> = {
+  console: ['chromium'],
   'redis-programs': ['lua5.1', 'python3-celery', 'python3-redis', 'redis-tools', 'ruby-sidekiq']
 }
 
@@ -31,7 +32,7 @@ export const BUILD: Step = { name: 'build', command: ['npm', 'run', '--silent', 
 /** The steps of `npm test`. Together they must take at most six minutes on two cores. */
 export function shortSteps(seedCount: number): Step[] {
   return [
-    { name: 'types', command: ['tsc', '--noEmit'], isBackground: true },
+    { name: 'types', command: ['npm', 'run', '--silent', 'typecheck'], isBackground: true },
     { name: 'lint', command: ['biome', 'check', '--error-on-warnings'], isBackground: true },
     { ...seeds(1, seedCount), isBackground: true },
     vitest('processes', ['processes']),

@@ -16,7 +16,8 @@ export const LAYERS: readonly (readonly string[])[] = [
   ['s3'],
   ['server'],
   ['cli', 'node', 'simulation'],
-  ['testing']
+  ['testing'],
+  ['console']
 ]
 
 /** These folders are synchronous and import only each other and the interfaces of `platform`. */
@@ -38,6 +39,7 @@ export const ENTRIES: readonly string[] = [
   'src/node/index.ts',
   'src/testing/index.ts',
   'src/cli/main.ts',
+  'src/console/main.tsx',
   'src/cli/run-bundle.ts',
   'src/cli/keys/lock-watchdog.ts',
   'src/cli/node/dev-member.ts'
@@ -48,6 +50,7 @@ export const ENTRIES: readonly string[] = [
  * Only COMPOSERS and other adapters import one, so that all other code runs in the simulator.
  */
 export const ADAPTER_PATHS: readonly RegExp[] = [
+  /^src\/console\//,
   /^src\/(platform|storage|tls|http|s3|cli)\//,
   /^src\/redis\/server\/listener\.ts$/,
   /^src\/transport\/(?!(transport|traffic|errors)\.ts$)/
@@ -77,6 +80,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^pino$/, /^src\/(platform\/|server\/start-node\.ts$|cli\/)/],
   [/^@noble\/hashes\/legacy\.js$/, /^src\/redis\/scripting\/sha1\.ts$/],
   [/^@noble\/hashes\/sha2\.js$/, /^src\/protocol\/ranges\//],
+  [/^preact(\/hooks)?$/, /^src\/console\//],
   [/^commander$/, /^src\/cli\//],
   [/^csv-parse(\/sync)?$/, /^src\/cli\/transfer\//],
   [/^msgpackr(\/pack)?$/, /^src\/(protocol|transport|client)\//],

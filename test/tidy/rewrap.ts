@@ -47,7 +47,7 @@ function breakLine(lines: string[], i: number, columns: number): void {
 
 if (process.argv[1]?.endsWith('test/tidy/rewrap.ts')) {
   for (const path of process.argv.slice(2).flatMap(filesUnder)) {
-    if (!path.endsWith('.ts')) continue
+    if (!/\.tsx?$/.test(path)) continue
     const before = readFileSync(path, 'utf8')
     const after = rewrap(before)
     if (after !== before) writeFileSync(path, after)

@@ -31,7 +31,8 @@ export interface Source {
 }
 
 export function sourceOf(path: string, text: string): Source {
-  const file = parse(text, { sourceType: 'module', plugins: ['typescript'] })
+  const jsx = path.endsWith('.tsx') ? (['jsx'] as const) : []
+  const file = parse(text, { sourceType: 'module', plugins: ['typescript', ...jsx] })
   const tree = file.program as unknown as Syntax
   const comments = (file.comments ?? []).map((comment) => ({
     value: comment.value,
@@ -43,7 +44,7 @@ export function sourceOf(path: string, text: string): Source {
 export function readSources(folders: readonly string[]): Source[] {
   return folders.flatMap((folder) =>
     filesUnder(folder)
-      .filter((path) => path.endsWith('.ts'))
+      .filter((path) => /\.tsx?$/.test(path))
       .map((path) => sourceOf(path, readFileSync(path, 'utf8')))
   )
 }

@@ -1,0 +1,60 @@
+import { type ByteString, codeOf, decodeText, escapeBytes, HIDDEN } from '../text/bytes.ts'
+import { formatJson } from '../text/json.ts'
+
+const HIDDEN_IN_LINE = new RegExp(`(${HIDDEN.source}+)`, 'u')
+const HIDDEN_IN_BLOCK = new RegExp(`((?:(?![\\n\\t])${HIDDEN.source})+)`, 'u')
+const SHORT_KEY_LENGTH_MAX = 28
+const KEY_END_LENGTH = 12
+
+function reveal(text: string, hidden: RegExp) {
+  return text
+    .split(hidden)
+    .map((part, i) =>
+      i % 2 === 0 ? part : <span class="code-point">{[...part].map(codeOf).join(' ')}</span>
+    )
+}
+
+/**
+ * Shows text from users. Invisible characters appear as their codes and cannot reorder the page.
+ */
+export function UserText({ text }: { text: string }) {
+  return <bdi dir="ltr">{reveal(text, HIDDEN_IN_LINE)}</bdi>
+}
+
+/** Like `UserText`, but keeps line breaks and tabs. */
+export function UserLines({ text }: { text: string }) {
+  return <>{reveal(text, HIDDEN_IN_BLOCK)}</>
+}
+
+export function Json({ text }: { text: string }) {
+  const tokens = formatJson(text).map(({ kind, text: token }) =>
+    kind === 'layout' ? (
+      token
+    ) : (
+      <bdi dir="ltr" class={`json-${kind}`}>
+        {reveal(token, HIDDEN_IN_BLOCK)}
+      </bdi>
+    )
+  )
+  return <>{tokens}</>
+}
+
+export function Key({ bytes }: { bytes: ByteString }) {
+  return (
+    <span class="key">
+      <UserText text={decodeText(bytes)} />
+    </span>
+  )
+}
+
+/** Fits a key into one line. It is cut in the middle, because long keys differ at their ends. */
+export function ShortKey({ bytes }: { bytes: ByteString }) {
+  const characters = [...decodeText(bytes)]
+  if (characters.length <= SHORT_KEY_LENGTH_MAX) return <Key bytes={bytes} />
+  return (
+    <span class="key is-long" title={escapeBytes(bytes)}>
+      <UserText text={characters.slice(0, -KEY_END_LENGTH).join('')} />
+      <UserText text={characters.slice(-KEY_END_LENGTH).join('')} />
+    </span>
+  )
+}

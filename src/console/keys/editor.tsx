@@ -1,0 +1,117 @@
+import { useMemo, useState } from 'preact/hooks'
+import { Button, Field, Form } from '../components/controls.tsx'
+import { Notice, Problem } from '../components/layout.tsx'
+import { hasCode } from '../connection/api.ts'
+import { useAction, useSession } from '../connection/session.ts'
+import { type ByteString, unescapeBytes } from '../text/bytes.ts'
+import { count } from '../text/format.ts'
+import { isJson } from '../text/json.ts'
+import { type Draft, drafts, readValue, type StoredValue, saveDraft } from './records.ts'
+import { Value } from './value.tsx'
+
+interface EditorProps {
+  /** The key of the draft in `drafts`. */
+  readonly id: ByteString
+  readonly initial: () => Draft
+  /** Gets the key if it was saved. */
+  readonly onDone: (key?: string) => void
+}
+
+export function Editor({ id, initial, onDone }: EditorProps) {
+  const { api } = useSession()
+  const [draft, setDraft] = useState(() => drafts.get(id) ?? initial())
+  const [conflict, setConflict] = useState<{ key: string; stored: StoredValue | null }>()
+  const { run, error } = useAction()
+  const edit = (change: Partial<Draft>): void => {
+    drafts.set(id, { ...draft, ...change })
+    setDraft({ ...draft, ...change })
+  }
+  const finish = (key?: string): void => {
+    drafts.delete(id)
+    onDone(key)
+  }
+  const save = async (revision: number): Promise<void> => {
+    try {
+      await saveDraft(api, { ...draft, revision })
+      finish(draft.key)
+    } catch (cause) {
+      if (!hasCode(cause, 'conflict')) throw cause
+      setConflict({ key: draft.key, stored: await readValue(api, unescapeBytes(draft.key)) })
+    }
+  }
+  const theirs = conflict?.key === draft.key ? conflict.stored : undefined
+  return (
+    <Form onSubmit={() => run(() => save(draft.revision))}>
+      <Fields draft={draft} onEdit={edit} />
+      {theirs !== undefined && <Conflict draft={draft} theirs={theirs} />}
+      <Problem message={error} />
+      <p class="actions">
+        {theirs === undefined ? (
+          <Button kind="main">Save</Button>
+        ) : (
+          <Button
+            key="overwrite"
+            kind="danger"
+            onClick={() => run(() => save(theirs?.revision ?? 0))}
+          >
+            {theirs ? `Overwrite revision ${count(theirs.revision)}` : 'Create the key again'}
+          </Button>
+        )}
+        <button type="button" onClick={() => finish()}>
+          Discard
+        </button>
+      </p>
+    </Form>
+  )
+}
+
+function Fields({ draft, onEdit }: { draft: Draft; onEdit: (change: Partial<Draft>) => void }) {
+  const isNew = draft.revision === 0
+  const note = useMemo(() => noteFor(draft), [draft.text])
+  return (
+    <>
+      {isNew && <Field label="Key" value={draft.key} onValue={(key) => onEdit({ key })} hasFocus />}
+      <Field
+        label="Value"
+        rows={8}
+        note={note}
+        value={draft.text}
+        onValue={(text) => onEdit({ text })}
+        hasFocus={!isNew}
+      />
+      <Field
+        label="TTL"
+        placeholder="never"
+        note="For example 30s, 5m or 7d."
+        value={draft.ttl}
+        onValue={(ttl) => onEdit({ ttl, expiresAt: undefined })}
+      />
+    </>
+  )
+}
+
+function noteFor({ text, isEscaped }: Draft): string | undefined {
+  if (isEscaped) return '\\xNN stands for one byte.'
+  return /^\s*[{[]/.test(text) && !isJson(text)
+    ? 'This is not valid JSON. It will be stored as typed.'
+    : undefined
+}
+
+function Conflict({ draft, theirs }: { draft: Draft; theirs: StoredValue | null }) {
+  if (theirs === null)
+    return (
+      <Notice tone="warn">
+        <b>Not saved:</b> the key was deleted or expired while you were editing.
+      </Notice>
+    )
+  return (
+    <div class="framed">
+      <Notice tone="warn">
+        <b>Not saved:</b> the key{' '}
+        {draft.revision === 0 ? 'already exists' : 'changed while you were editing'}. Your text is
+        above, and the stored revision {count(theirs.revision)} is below.
+      </Notice>
+      <Value label="Stored value" bytes={theirs.bytes} />
+    </div>
+  )
+}

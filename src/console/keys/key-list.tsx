@@ -1,0 +1,178 @@
+import { useRef, useState } from 'preact/hooks'
+import type { KeyCount, KeyListing } from '../../protocol/inspection/api.ts'
+import { Button, Command, Field, Form } from '../components/controls.tsx'
+import { Icon } from '../components/icon.tsx'
+import { Empty, type Parent, Problem } from '../components/layout.tsx'
+import { LinkTable } from '../components/table.tsx'
+import { ShortKey } from '../components/user-text.tsx'
+import type { Api } from '../connection/api.ts'
+import { prefixesOf, useLoad, useSession } from '../connection/session.ts'
+import { linkTo, type Parameters } from '../route.ts'
+import {
+  type ByteString,
+  escapeBytes,
+  fromBase64url,
+  toBase64url,
+  unescapeBytes
+} from '../text/bytes.ts'
+import { count, duration, plural, size } from '../text/format.ts'
+import { BASE64URL } from './records.ts'
+
+const COLUMNS = { Key: '', Size: 'number', Revision: 'number is-extra', TTL: 'number is-extra' }
+const QUALIFIERS = { exact: '', estimate: 'about ', 'at-least': 'at least ' } as const
+
+const describe = ({ keys, accuracy }: KeyCount): string =>
+  QUALIFIERS[accuracy] + plural(keys, 'key')
+
+function readPage(api: Api, { prefix = '', start, cursor }: Parameters, signal: AbortSignal) {
+  const encode = (text: string): string => toBase64url(unescapeBytes(text))
+  const query = {
+    ...BASE64URL,
+    delimiter: ':/',
+    prefix: encode(prefix),
+    start: start && encode(start),
+    cursor
+  }
+  return api.json<KeyListing>('/v1/kv', { query, signal })
+}
+
+export function KeyList({ parameters, version }: { parameters: Parameters; version: number }) {
+  const { prefix, start, cursor } = parameters
+  const {
+    value: page,
+    error,
+    isLoading
+  } = useLoad((api, signal) => readPage(api, parameters, signal), [prefix, start, cursor, version])
+  if (page === undefined)
+    return (
+      <div>
+        <Problem message={error} />
+      </div>
+    )
+  const isEmpty = page.folders.length + page.entries.length === 0
+  if (isEmpty && !(page.cursor ?? cursor ?? start)) {
+    if (prefix) return <Empty title="No key starts with this prefix" />
+    return (
+      <Empty title="No keys yet">
+        <p>Write one with “New key”, or from a terminal:</p>
+        <Command text="npx keymesh put greeting hello" />
+      </Empty>
+    )
+  }
+  return (
+    <section aria-label="Keys" aria-busy={isLoading}>
+      <LinkTable columns={COLUMNS}>
+        {page.folders.map((folder) => (
+          <FolderRow prefix={fromBase64url(folder.prefix)} follow={parameters.follow}>
+            {describe(folder)}
+          </FolderRow>
+        ))}
+        {page.entries.map((entry) => (
+          <KeyRow entry={entry} parameters={parameters} />
+        ))}
+      </LinkTable>
+      <Pager key={prefix} page={page} parameters={parameters} isLoading={isLoading} />
+    </section>
+  )
+}
+
+/** Replaces the list where the user may not read the whole prefix. */
+export function ReadablePrefixes() {
+  const prefixes = prefixesOf(useSession().identity, 'read')
+  if (prefixes.length === 0) return <Empty title="Your roles may not read any key" />
+  return (
+    <LinkTable columns={COLUMNS}>
+      {prefixes.map((prefix) => (
+        <FolderRow prefix={prefix} />
+      ))}
+    </LinkTable>
+  )
+}
+
+function FolderRow({
+  prefix,
+  follow,
+  children
+}: Parent & { prefix: ByteString; follow?: string | undefined }) {
+  return (
+    <tr>
+      <th scope="row">
+        <a href={linkTo('keys', { prefix: escapeBytes(prefix), follow })}>
+          <Icon name="folder" />
+          <ShortKey bytes={prefix} />
+        </a>
+      </th>
+      <td class="number">
+        <span class="folder-size">{children}</span>
+      </td>
+      <td class="is-extra" colSpan={2} />
+    </tr>
+  )
+}
+
+function KeyRow({
+  entry,
+  parameters
+}: {
+  entry: KeyListing['entries'][number]
+  parameters: Parameters
+}) {
+  const bytes = fromBase64url(entry.key)
+  const key = escapeBytes(bytes)
+  return (
+    <tr>
+      <th scope="row">
+        <a
+          href={linkTo('keys', { ...parameters, create: '', key })}
+          aria-current={key === parameters.key}
+        >
+          <ShortKey bytes={bytes} />
+        </a>
+      </th>
+      <td class="number">{size(entry.size)}</td>
+      <td class="number is-extra">{count(entry.revision)}</td>
+      <td class="number is-extra">
+        {entry.expiresIn !== undefined && duration(entry.expiresIn, 1)}
+      </td>
+    </tr>
+  )
+}
+
+function Pager({
+  page,
+  parameters,
+  isLoading
+}: {
+  page: KeyListing
+  parameters: Parameters
+  isLoading: boolean
+}) {
+  const { prefix = '', cursor, start } = parameters
+  const [target, setTarget] = useState('')
+  // Cursors lead only forward, so the way back is remembered.
+  const origins = useRef(new Map<string | undefined, Parameters>()).current
+  const previous = origins.get(cursor)
+  const open = (position: Parameters): void => {
+    location.assign(linkTo('keys', { ...parameters, start: '', cursor: '', ...position }))
+    scrollTo(0, 0)
+  }
+  const next = (): void => {
+    origins.set(page.cursor, { start, cursor })
+    open({ start, cursor: page.cursor })
+  }
+  return (
+    <Form
+      class="pager"
+      onSubmit={() => open({ start: target.startsWith(prefix) ? target : prefix + target })}
+    >
+      <span>{describe(page.total)}</span>
+      {(page.cursor ?? cursor ?? start) && (
+        <Field label="Go to" placeholder={prefix} value={target} onValue={setTarget} />
+      )}
+      {(cursor ?? start) && (
+        <Button onClick={() => open(previous ?? {})}>{previous ? 'Previous' : 'First'}</Button>
+      )}
+      {page.cursor && <Button onClick={() => isLoading || next()}>Next</Button>}
+    </Form>
+  )
+}

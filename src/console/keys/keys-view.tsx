@@ -1,0 +1,88 @@
+import { useState } from 'preact/hooks'
+import { KEY_BYTES_MAX } from '../../protocol/limits.ts'
+import { Button, Search } from '../components/controls.tsx'
+import { Detail, Notice } from '../components/layout.tsx'
+import type { Subscription } from '../connection/connection.ts'
+import { isAllowed, prefixesOf, useSession } from '../connection/session.ts'
+import { linkTo, type Parameters } from '../route.ts'
+import { toBase64url, unescapeBytes } from '../text/bytes.ts'
+import { Changes } from './changes.tsx'
+import { Editor } from './editor.tsx'
+import { KeyDetail } from './key-detail.tsx'
+import { KeyList, ReadablePrefixes } from './key-list.tsx'
+import { BASE64URL, draftOf } from './records.ts'
+
+/** Cuts off what exceeds a key, because the node would refuse the whole stream. */
+export const streamKey = (text: string): string =>
+  toBase64url(unescapeBytes(text).slice(0, KEY_BYTES_MAX))
+
+export function keysSubscription({ prefix = '', follow }: Parameters): Subscription {
+  return { topics: follow ? ['changes'] : [], query: { ...BASE64URL, prefix: streamKey(prefix) } }
+}
+
+export function KeysView({ parameters }: { parameters: Parameters }) {
+  const { identity } = useSession()
+  const [version, setVersion] = useState(0)
+  const refresh = (): void => setVersion((previous) => previous + 1)
+  const prefix = unescapeBytes(parameters.prefix ?? '')
+  const { key, create } = parameters
+  const mayList = isAllowed(identity, 'read', prefix)
+  const onCreated = (created?: string): void => {
+    location.replace(linkTo('keys', { ...parameters, create: '', key: created }))
+    refresh()
+  }
+  return (
+    <>
+      <Header parameters={parameters} onRefresh={refresh} />
+      {!mayList && (
+        <Notice tone="locks">Your roles may read only the prefixes that are listed here.</Notice>
+      )}
+      <div class="split">
+        {mayList ? <KeyList parameters={parameters} version={version} /> : <ReadablePrefixes />}
+        <div class="stack">
+          {create && (
+            <Detail label="New key">
+              <header>
+                <h2>New key</h2>
+              </header>
+              <Editor id="" initial={() => draftOf(prefix)} onDone={onCreated} />
+            </Detail>
+          )}
+          {!create && key && (
+            <KeyDetail key={key} name={unescapeBytes(key)} version={version} onChange={refresh} />
+          )}
+          {!create && !key && <p class="nothing is-extra">Select a key to see its value.</p>}
+          {mayList && <Changes parameters={parameters} />}
+        </div>
+      </div>
+    </>
+  )
+}
+
+function Header({ parameters, onRefresh }: { parameters: Parameters; onRefresh: () => void }) {
+  const { identity } = useSession()
+  const { prefix = '', follow } = parameters
+  const parent = prefix.slice(0, -1).replace(/[^:/]*$/, '')
+  return (
+    <header class="head">
+      <h1>Keys</h1>
+      <Search
+        label="Keys that start with…"
+        value={prefix}
+        onValue={(text) => location.replace(linkTo('keys', { prefix: text, follow }))}
+      >
+        {prefix && <a href={linkTo('keys')}>All keys</a>}
+        {parent && <a href={linkTo('keys', { prefix: parent })}>Up</a>}
+      </Search>
+      <Button onClick={onRefresh}>Refresh</Button>
+      {prefixesOf(identity, 'write').length > 0 && (
+        <Button
+          kind="main"
+          onClick={() => location.assign(linkTo('keys', { ...parameters, key: '', create: 1 }))}
+        >
+          New key
+        </Button>
+      )}
+    </header>
+  )
+}

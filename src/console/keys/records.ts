@@ -1,0 +1,136 @@
+import { formatDuration, parseDuration } from '../../cli/units.ts'
+import type { JsonKey, KeyLocation } from '../../protocol/inspection/api.ts'
+import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../protocol/limits.ts'
+import { type Api, hasCode } from '../connection/api.ts'
+import {
+  type ByteString,
+  decodeText,
+  encodeText,
+  escapeBytes,
+  fromArray,
+  fromJson,
+  HIDDEN,
+  toArray,
+  toBase64url,
+  unescapeBytes
+} from '../text/bytes.ts'
+
+export interface StoredValue {
+  readonly bytes: ByteString
+  readonly revision: number
+  /** On the viewer's clock. */
+  readonly expiresAt: number | undefined
+  readonly contentEncoding: string | undefined
+}
+
+export interface Draft {
+  /** With `\xNN` escapes. */
+  readonly key: string
+  readonly text: string
+  /** Whether `text` has `\xNN` escapes too. */
+  readonly isEscaped: boolean
+  readonly ttl: string
+  /** The expiry that is kept, until the user edits `ttl`. */
+  readonly expiresAt: number | undefined
+  /** The revision that the draft replaces, or 0 for a new key. */
+  readonly revision: number
+}
+
+/** Unsaved edits by key, which survive a change of the view. A new key is stored under ''. */
+export const drafts = new Map<ByteString, Draft>()
+
+export const BASE64URL = { encoding: 'base64url' } as const
+
+const pathOf = (key: ByteString): string => `/v1/kv/${toBase64url(key)}`
+
+export function locate(api: Api, key: ByteString, signal: AbortSignal): Promise<KeyLocation> {
+  return api.json('/v1/cluster/locate', { query: { ...BASE64URL, key: toBase64url(key) }, signal })
+}
+
+/** Resolves with null if the key does not exist. */
+export async function readValue(api: Api, key: ByteString): Promise<StoredValue | null> {
+  try {
+    const response = await api.call(pathOf(key), { query: BASE64URL })
+    const { headers } = response
+    const expiresIn = headers.get('keymesh-expires-in')
+    const expiresAt = expiresIn === null ? undefined : Date.now() + Number(expiresIn)
+    const contentEncoding = headers.get('content-encoding') ?? undefined
+    const metadata = {
+      revision: Number(headers.get('keymesh-revision')),
+      expiresAt,
+      contentEncoding
+    }
+    const bytes =
+      contentEncoding === undefined
+        ? fromArray(new Uint8Array(await response.arrayBuffer()))
+        : await readEncoded(api, key)
+    return bytes === undefined ? null : { ...metadata, bytes }
+  } catch (error) {
+    if (!hasCode(error, 'not_found')) throw error
+    return null
+  }
+}
+
+/** The browser would decompress the response to a GET. A transaction returns the stored bytes. */
+async function readEncoded(api: Api, key: ByteString): Promise<ByteString | undefined> {
+  const body = JSON.stringify({ ops: [{ get: { base64: btoa(key) } }] })
+  const { results } = await api.json<{ results: ({ value: JsonKey } | null)[] }>('/v1/txn', {
+    method: 'POST',
+    body
+  })
+  return results[0] ? fromJson(results[0].value) : undefined
+}
+
+export function draftOf(key: ByteString, stored?: StoredValue): Draft {
+  const { bytes = '', revision = 0, expiresAt } = stored ?? {}
+  const text = decodeText(bytes)
+  // A text area would replace carriage returns and invalid bytes, and hide control characters.
+  const isEscaped = HIDDEN.test(text.replace(/[\n\t]/g, ''))
+  const ttl =
+    expiresAt === undefined
+      ? ''
+      : formatDuration(Math.max(1, Math.round((expiresAt - Date.now()) / 1_000)) * 1_000)
+  const editable = isEscaped ? bytes.split('\n').map(escapeBytes).join('\n') : text
+  return { key: escapeBytes(key), text: editable, isEscaped, ttl, expiresAt, revision }
+}
+
+export const bytesOf = ({ text, isEscaped }: Draft): ByteString =>
+  isEscaped ? unescapeBytes(text) : encodeText(text)
+
+/** Rejects with `conflict` unless the key is at the draft's revision. */
+export async function saveDraft(api: Api, draft: Draft): Promise<void> {
+  const key = checkSize('key', unescapeBytes(draft.key), KEY_BYTES_MAX)
+  const body = toArray(checkSize('value', bytesOf(draft), VALUE_BYTES_MAX))
+  const headers = { 'if-match': `"${draft.revision}"` }
+  await api.call(pathOf(key), {
+    method: 'PUT',
+    query: { ...BASE64URL, ttl: ttlOf(draft) },
+    headers,
+    body
+  })
+}
+
+export async function deleteKey(api: Api, key: ByteString, revision: number): Promise<void> {
+  const headers = { 'if-match': `"${revision}"` }
+  await api.call(pathOf(key), { method: 'DELETE', query: BASE64URL, headers })
+}
+
+/** Browsers report only a network error if the node refuses a request that is still being sent. */
+function checkSize(name: string, bytes: ByteString, max: number): ByteString {
+  if (bytes.length <= max) return bytes
+  throw new Error(`the ${name} has ${bytes.length} bytes; the maximum is ${max}`)
+}
+
+/** Also accepts the units as the console prints them. */
+export const parseTime = (text: string): number | undefined =>
+  parseDuration(text.trim().toLowerCase().replace('min', 'm'))
+
+function ttlOf({ ttl, expiresAt = 0 }: Draft): number | undefined {
+  const remainingMs = expiresAt - Date.now()
+  if (remainingMs > 0) return remainingMs
+  if (/^\s*(never)?\s*$/.test(ttl)) return undefined
+  const ms = parseTime(ttl)
+  if (ms === undefined)
+    throw new Error(`the TTL must be a duration such as 30s, 5m or 1h30m, not ${ttl}`)
+  return ms
+}
