@@ -19,10 +19,13 @@ export const CLIENT_SETTINGS: readonly Setting[] = [
   list(
     'seed',
     'ADDRESS',
-    'node to connect to, as HOST:PORT or multiaddr (default 127.0.0.1:7101; 7201 with a token)'
+    'node to connect to, as HOST:PORT, multiaddr or URL (default 127.0.0.1:7101; 7201 with a token)'
   ),
   path('tokenFile', 'FILE', 'file with the token of a user'),
   path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),
+  path('ca', 'FILE', 'certificate of the CA to trust for an https:// seed (PEM)'),
+  path('clientCert', 'FILE', 'certificate to present to an https:// seed (PEM)'),
+  path('clientKey', 'FILE', 'private key of --client-cert (PEM)'),
   duration('timeout', 'time limit for connecting and for each request, up to 10m (default 5s)'),
   flag('noWait', 'fail immediately if no node is reachable, instead of retrying until --timeout'),
   JSON_OUTPUT
@@ -39,12 +42,16 @@ export interface ConnectionSettings {
   readonly seeds: readonly string[] | undefined
   readonly clusterKey: string | undefined
   readonly token?: string | undefined
+  /** The paths of the PEM files for `https://` seeds. */
+  readonly tls?: Readonly<Record<'ca' | 'cert' | 'key', string | undefined>>
   readonly timeoutMs: number
   /** Whether to retry until `timeoutMs` while no node is reachable. */
   readonly waits: boolean
   /** Suppresses notices on standard error; set by `--json`. */
   readonly isQuiet: boolean
 }
+
+export const isUrl = (seed: string): boolean => /^https?:\/\//i.test(seed)
 
 /** Validates the connection settings and reads the token or cluster key. Throws InvalidOptions. */
 export function readConnectionSettings(
@@ -58,10 +65,12 @@ export function readConnectionSettings(
     )
   }
   const token = readSecretSetting('token', values, sources)
+  const file = (name: string) => values.get(name) as string | undefined
   return {
     seeds: values.get('seed') as readonly string[] | undefined,
     clusterKey: token === undefined ? readClusterKey(values, sources) : undefined,
     token,
+    tls: { ca: file('ca'), cert: file('clientCert'), key: file('clientKey') },
     timeoutMs,
     waits: values.get('noWait') !== true,
     isQuiet: values.get('json') === true

@@ -4,7 +4,7 @@ import { backendOf, openKeyMesh } from '../client/keymesh.ts'
 import type { ClusterView } from '../protocol/cluster-map.ts'
 import { errorOf } from '../protocol/errors.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
-import type { ConnectionSettings } from './client-settings.ts'
+import { type ConnectionSettings, isUrl } from './client-settings.ts'
 import { printMessage } from './output.ts'
 
 /** Connects, runs `work` and closes. Rejects with KeyMeshError or `signal.reason`. */
@@ -50,7 +50,10 @@ export async function fetchView(
 }
 
 async function open(connection: ConnectionSettings, signal: AbortSignal) {
-  const { seeds, clusterKey, timeoutMs, waits, isQuiet } = connection
+  const seeds = connection.seeds?.some(isUrl)
+    ? await (await import('./url-seeds.ts')).resolveUrlSeeds(connection, signal)
+    : connection.seeds
+  const { clusterKey, timeoutMs, waits, isQuiet } = connection
   // Import the client only now: libp2p is slow to load and would delay usage errors.
   const { openClient } = await import('../client/connect.ts')
   const options = {

@@ -15,6 +15,7 @@ export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace'>
 export interface Backend {
   /** Undefined while the node is starting. */
   readonly access?: AccessControl
+  readonly nodeId?: NodeId
   call(
     operation: CallOperation,
     options: RequestOptions,

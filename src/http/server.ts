@@ -311,6 +311,7 @@ function createHandlers(
     lockState: (request, reply) => locks.state(request, reply),
     redisValue: (request, reply) => getRedisValue(backend(request), request, reply),
     cluster: (request, reply) => cluster.state(request, reply),
+    seeds: (request, reply) => cluster.seeds(request, reply),
     setCluster: (request, reply) => cluster.set(request, reply),
     upgradeCluster: (request, reply) => cluster.upgrade(request, reply),
     drain: (request, reply) => cluster.change('drain', request, reply),

@@ -20,6 +20,7 @@ export const SCENARIOS = [
   'redis-cli',
   'web-application',
   'users',
+  'tls',
   'enable-auth',
   'change-users',
   'audit',

@@ -46,6 +46,7 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   putFile: 'user',
   deleteFile: 'user',
   openapi: 'user',
+  seeds: 'user',
   livez: 'user',
   healthz: 'user',
   readyz: 'user',

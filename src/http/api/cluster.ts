@@ -160,3 +160,18 @@ export const NODE_RESPONSE = {
   description: 'The node after the change. Its replicas move in the background.',
   content: json(NODE)
 } as const satisfies ResponseShape
+
+const addresses = (description: string) =>
+  ({ type: 'array', items: { type: 'string' }, description }) as const
+
+export const SEEDS_RESPONSE = {
+  description: 'The libp2p addresses of this node, each with the node id.',
+  content: json({
+    type: 'object',
+    required: ['seeds', 'tokenSeeds'],
+    properties: {
+      seeds: addresses('For nodes, and for clients without a token.'),
+      tokenSeeds: addresses('For clients with a token. Empty until the cluster has users.')
+    }
+  })
+} as const satisfies ResponseShape

@@ -1,5 +1,11 @@
 import { VALUE_BYTES_MAX } from '../../protocol/limits.ts'
-import { CLUSTER_RESPONSE, NODE_RESPONSE, SETTINGS_BODY, SETTINGS_RESPONSE } from './cluster.ts'
+import {
+  CLUSTER_RESPONSE,
+  NODE_RESPONSE,
+  SEEDS_RESPONSE,
+  SETTINGS_BODY,
+  SETTINGS_RESPONSE
+} from './cluster.ts'
 import { FILE_ENDPOINTS } from './files.ts'
 import {
   ACQUIRE_RESPONSE,
@@ -378,6 +384,13 @@ export const API = {
       }
     },
     errors: []
+  },
+  seeds: {
+    ...PROBE,
+    path: '/v1/seeds',
+    summary: 'Get the addresses at which clients connect to this node',
+    responses: { 200: SEEDS_RESPONSE },
+    errors: ['unavailable']
   },
   livez: {
     ...PROBE,

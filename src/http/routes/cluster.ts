@@ -52,6 +52,17 @@ export class ClusterRoutes {
     this.#bodies = bodies
   }
 
+  seeds(request: FastifyRequest, reply: FastifyReply): void {
+    const backend = this.#backend(request)
+    const { nodeId, access } = backend
+    const record = backend.map()?.nodes.find(({ id }) => id === nodeId)
+    const listener = access?.policy.listeners.find(({ node }) => node === nodeId)
+    const withId = (addresses: readonly string[] = []): string[] =>
+      addresses.map((address) => `${address}/p2p/${nodeId}`)
+    if (record === undefined) sendError(reply, NO_MAP)
+    else reply.send({ seeds: withId(record.addresses), tokenSeeds: withId(listener?.addresses) })
+  }
+
   state(request: FastifyRequest, reply: FastifyReply): void {
     READERS.cluster(request)
     const view = this.#backend(request).view()

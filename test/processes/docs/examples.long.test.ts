@@ -114,3 +114,22 @@ test('users are set up, audited and recovered', async () => {
   await terminal.run('keymesh status', /1 of 1 up/)
   await terminal.run('! keymesh status --token-file lost.token', /unauthenticated/)
 })
+
+test('the command line connects through an https:// seed', async () => {
+  const [node, clients, http] = await freePorts(3)
+  const terminal = openTerminal(
+    { ':7101': `:${node}`, ':8101': `:${http}` },
+    { KEYMESH_TIMEOUT: '30s', KEYMESH_CLIENT_LISTEN: `127.0.0.1:${clients}` }
+  )
+  await terminal.runExample(scenario('tls'))
+  await terminal.run(`export KEYMESH_SEED=https://127.0.0.1:${http}`)
+  await terminal.run('! keymesh get greeting', /SELF_SIGNED_CERT.*--ca FILE/)
+  await terminal.run('! keymesh get greeting --ca node.pem', /holds no certificate/)
+  await terminal.run(`! keymesh get greeting --seed http://127.0.0.1:${http}`, /use https:/)
+  await terminal.run('export KEYMESH_CA=node.crt')
+  await terminal.run(`! keymesh get greeting --seed https://localhost:${http}`, /certificate lists/)
+  await terminal.runExample(scenario('users'))
+  await terminal.run('keymesh get greeting --token-file root.token', /hello/)
+  await terminal.run('keymesh auth enable')
+  await terminal.run('! keymesh get greeting --token-file ada.token', /forbidden/)
+})

@@ -1,0 +1,135 @@
+import { once } from 'node:events'
+import { get as getHttp, type IncomingMessage } from 'node:http'
+import { get as getHttps, type RequestOptions } from 'node:https'
+import { setTimeout as pause } from 'node:timers/promises'
+import { createSecureContext, type SecureContextOptions } from 'node:tls'
+import { errorMessage } from '../platform/errors.ts'
+import { errorOf, failure, invalid, KeyMeshError } from '../protocol/errors.ts'
+import { parseCertificate, readPemFile } from '../tls/certificate-files.ts'
+import { type ConnectionSettings, isUrl } from './client-settings.ts'
+
+const RETRY_MS = 200
+const RESPONSE_BYTES_MAX = 65_536
+const CLIENT_CERTIFICATE_ADVICE = 'check --client-cert and --client-key'
+
+/** TLS errors that a retry cannot fix, by error code, with the advice for each. */
+const TLS_ADVICE: readonly (readonly [code: RegExp, advice: string])[] = [
+  [/SELF_SIGNED|^UNABLE_TO_|CERT_SIGNATURE/, 'pass the certificate of its CA with --ca FILE'],
+  [/ALTNAME/, 'use a host name that the certificate lists'],
+  [/^CERT_/, "replace the node's certificate"],
+  [/^ERR_SSL_.*ALERT/, CLIENT_CERTIFICATE_ADVICE],
+  [/^EPROTO$|^ERR_SSL_/, 'use http:// for a node without --tls-cert']
+]
+
+/**
+ * Replaces the URLs among the seeds with the libp2p addresses of the first of those nodes that
+ * responds. The addresses contain the node id, so Noise authenticates the same node as TLS did.
+ */
+export async function resolveUrlSeeds(
+  connection: ConnectionSettings,
+  signal: AbortSignal
+): Promise<string[]> {
+  const { seeds = [], timeoutMs } = connection
+  const urls = seeds.filter(isUrl).map(parseUrl)
+  const others = seeds.filter((seed) => !isUrl(seed))
+  const tls = await readTlsOptions(connection)
+  const finished = new AbortController()
+  const timer = setTimeout(() => finished.abort(), timeoutMs)
+  const options = { ...tls, agent: false, signal: AbortSignal.any([signal, finished.signal]) }
+  const settings = { ...connection, waits: connection.waits && others.length === 0 }
+  try {
+    return [...(await Promise.any(urls.map((url) => lookUp(url, options, settings)))), ...others]
+  } catch (error) {
+    signal.throwIfAborted()
+    const errors: KeyMeshError[] = (error as AggregateError).errors
+    const mistake = errors.find(({ code }) => code !== 'unavailable')
+    if (mistake === undefined && others.length > 0) return others
+    throw mistake ?? errorOf(failure('unavailable', errors.map(errorMessage).join('; ')))
+  } finally {
+    clearTimeout(timer)
+    finished.abort()
+  }
+}
+
+/** The message omits the URL, because it may contain a password. */
+function parseUrl(seed: string): URL {
+  const url = URL.parse(seed)
+  if (url === null || url.username !== '' || url.password !== '') {
+    throw invalid('--seed: a URL must have the form https://HOST:PORT')
+  }
+  return new URL('/v1/seeds', url)
+}
+
+async function readTlsOptions({ tls }: ConnectionSettings): Promise<SecureContextOptions> {
+  const read = (option: string, file: string | undefined) =>
+    file === undefined ? undefined : readPemFile(option, file)
+  try {
+    const ca = await read('--ca', tls?.ca)
+    if (tls?.ca !== undefined) parseCertificate('--ca', tls.ca, ca ?? '')
+    const cert = await read('--client-cert', tls?.cert)
+    const key = (await read('--client-key', tls?.key)) ?? cert
+    // The empty passphrase keeps OpenSSL from prompting for one.
+    const options = { ca, cert, key, passphrase: '' }
+    createSecureContext(options)
+    return options
+  } catch (cause) {
+    const advice = codeOf(cause).startsWith('ERR_OSSL') ? `; ${CLIENT_CERTIFICATE_ADVICE}` : ''
+    throw invalid(errorMessage(cause) + advice, { cause })
+  }
+}
+
+/** Rejects with KeyMeshError. */
+async function lookUp(
+  url: URL,
+  options: RequestOptions & { readonly signal: AbortSignal },
+  { token, waits }: ConnectionSettings
+): Promise<string[]> {
+  let reason = 'no response before --timeout'
+  do {
+    try {
+      return seedsIn(await fetchJson(url, options), url, token !== undefined)
+    } catch (cause) {
+      if (cause instanceof KeyMeshError) throw cause
+      if (options.signal.aborted) break
+      const code = codeOf(cause)
+      const [, advice] = TLS_ADVICE.find(([pattern]) => pattern.test(code)) ?? []
+      if (advice !== undefined) throw invalid(`TLS to ${url.origin} failed (${code}); ${advice}`)
+      // A node closes the connection without an alert if it refuses a client certificate.
+      const mayBeRefused = code === 'ECONNRESET' && options.cert !== undefined
+      reason = mayBeRefused ? `${code}; ${CLIENT_CERTIFICATE_ADVICE}` : code || errorMessage(cause)
+      if (waits) await pause(RETRY_MS)
+    }
+  } while (waits)
+  throw errorOf(failure('unavailable', `cannot use ${url.origin}: ${reason}`))
+}
+
+async function fetchJson(url: URL, options: RequestOptions): Promise<unknown> {
+  const request = (url.protocol === 'https:' ? getHttps : getHttp)(url, options)
+  const [response] = (await once(request, 'response')) as [IncomingMessage]
+  request.on('error', (error) => response.destroy(error))
+  let text = ''
+  for await (const chunk of response.setEncoding('utf8')) {
+    text += chunk
+    if (text.length > RESPONSE_BYTES_MAX) break
+  }
+  const { statusCode = 0 } = response
+  if (statusCode >= 500) throw new Error(`the node is not ready (status ${statusCode})`)
+  if (text.includes('requires TLS')) throw invalid(`${url.origin} requires TLS; use https://`)
+  try {
+    return JSON.parse(text)
+  } catch {
+    throw noSeeds(url)
+  }
+}
+
+function seedsIn(body: unknown, url: URL, hasToken: boolean): string[] {
+  const seeds: unknown = Object(body)[hasToken ? 'tokenSeeds' : 'seeds']
+  if (!Array.isArray(seeds)) throw noSeeds(url)
+  if (seeds.length > 0) return seeds.map(String)
+  throw new Error('the node has no client address; it opens one when the cluster has users')
+}
+
+const noSeeds = ({ origin }: URL): KeyMeshError =>
+  invalid(`${origin} does not serve /v1/seeds; pass the --listen address of a node as --seed`)
+
+const codeOf = (error: unknown): string => String(Object(error).code ?? '')
