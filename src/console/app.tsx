@@ -1,5 +1,6 @@
 import type { FunctionComponent } from 'preact'
 import { useEffect, useLayoutEffect, useMemo, useState } from 'preact/hooks'
+import type { Identity } from '../protocol/inspection/api.ts'
 import { ClusterView } from './cluster/cluster-view.tsx'
 import { downNodes, nodeNames } from './cluster/nodes.ts'
 import { Notice } from './components/layout.tsx'
@@ -18,7 +19,7 @@ import { clock, sentence } from './text/format.ts'
 
 type View = readonly [
   FunctionComponent<{ parameters: Parameters }>,
-  (parameters: Parameters) => Subscription
+  (parameters: Parameters, identity?: Identity) => Subscription
 ]
 
 const VIEWS: Readonly<Record<ViewName, View>> = {
@@ -32,10 +33,10 @@ const VIEWS: Readonly<Record<ViewName, View>> = {
 export function App({ connection }: { connection: Connection }) {
   const { view, parameters } = useRoute()
   const [Content, subscriptionOf] = VIEWS[view]
-  const state = useConnection(connection, subscriptionOf(parameters))
+  const state = useConnection(connection, subscriptionOf(parameters, connection.state.live.whoami))
   const { whoami: identity, cluster } = state.live
   const nameOf = useMemo(() => nodeNames(cluster, identity), [cluster, identity])
-  const session = identity && { ...state, identity, nameOf }
+  const session = identity && { ...state, identity, nameOf, reloadLocks: connection.reloadLocks }
   const down = cluster === undefined ? 0 : downNodes(cluster).length
   useEffect(() => {
     document.title = `${down > 0 ? `${down} down · ` : ''}${TITLES[view]} · KeyMesh`

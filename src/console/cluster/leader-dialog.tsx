@@ -16,7 +16,7 @@ export function LeaderDialog({ cluster, partition, onClose }: LeaderDialogProps)
   const [chosen, choose] = useState('')
   const group = cluster.partitions.find((each) => String(each.partition) === text.trim())
   const followers = cluster.nodes
-    .filter(({ id, state }) => state === 'up' && id !== group?.leader)
+    .filter(({ id, state, reachable }) => reachable && state === 'up' && id !== group?.leader)
     .filter(({ id }) => group?.replicas.some(({ node, voter }) => voter && node === id))
     .map(({ id }) => [id, nameOf(id)] as const)
   const [node = '', name] = followers.find(([id]) => id === chosen) ?? followers[0] ?? []

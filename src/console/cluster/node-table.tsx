@@ -93,7 +93,7 @@ function ChosenDialog({
 function actionsFor(node: NodeStatus, hasSpare: boolean): (NodeAction | 'Restart')[] {
   const actions = [
     ['Restart', !node.reachable],
-    ['Drain', hasSpare && node.state === 'up'],
+    ['Drain', hasSpare && node.reachable && node.state === 'up'],
     ['Undrain', isLeaving(node)],
     ['Remove', node.state === 'draining' || (hasSpare && node.state !== 'removing')]
   ] as const

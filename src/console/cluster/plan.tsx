@@ -71,6 +71,10 @@ export function Progress({ plan }: { plan: MovePlan }) {
   const total = useRef(0)
   total.current = Math.max(total.current, plan.moves.length)
   const running = plan.moves.filter((move) => move.running).slice(0, MOVES_SHOWN)
+  const started = running.reduce(
+    (sum, move) => sum + Math.min(1, move.sentBytes / Math.max(1, move.bytes)),
+    0
+  )
   const moves = plural(plan.moves.length, 'move')
   const note = `${moves}, ${size(plan.bytes)} and about ${estimate(plan)} to go`
   return (
@@ -78,7 +82,7 @@ export function Progress({ plan }: { plan: MovePlan }) {
       <progress
         aria-label="Finished moves"
         max={total.current}
-        value={total.current - plan.moves.length}
+        value={total.current - plan.moves.length + started}
       />
       <ul class="moves">
         {running.map(({ partition, from, to, bytes, sentBytes }) => {

@@ -4,6 +4,7 @@ import type {
   KeyChange,
   LiveEvents,
   LiveTopics,
+  LockList,
   Rates
 } from '../../protocol/inspection/api.ts'
 import { Api, ApiError, hasCode, type Query, readEvents } from './api.ts'
@@ -84,6 +85,28 @@ export class Connection {
     const status = this.state.status === 'signed-out' ? 'signed-out' : 'connecting'
     this.#update({ ...initialState(new Api(this.state.api.url, token)), status })
     this.#restart()
+  }
+
+  /**
+   * Shows the effect of a release at once. A large cluster streams locks only every few seconds.
+   */
+  readonly reloadLocks = async (): Promise<void> => {
+    const { key, encoding, ...list } = this.#subscription.query ?? {}
+    for (const [topic, query] of [
+      ['lock', { key }],
+      ['locks', list]
+    ] as const) {
+      const event = await this.state.api
+        .json<LockList>('/v1/locks', { query: { ...query, encoding } })
+        .then(
+          (data): LiveEvent => ({ name: topic, data }),
+          (error): LiveEvent => ({
+            name: 'failure',
+            data: { topic, code: 'unavailable', message: errorMessage(error) }
+          })
+        )
+      this.#update(applyEvent(this.state, event))
+    }
   }
 
   dismissLostNode(): void {
@@ -204,6 +227,11 @@ function applyEvent(state: ConnectionState, { name, data }: LiveEvent): Partial<
     return { ...received, samples: [...kept, { ...data.rates, time: data.time }] }
   }
   if (name !== 'changes') return received
-  const changes = [...data.changes.toReversed(), ...state.changes].slice(0, CHANGES_MAX)
+  // A reopened stream may repeat its last event.
+  const fresh = data.changes.filter(
+    (change) =>
+      !state.changes.some(({ key, revision }) => key === change.key && revision === change.revision)
+  )
+  const changes = [...fresh.toReversed(), ...state.changes].slice(0, CHANGES_MAX)
   return { ...received, changes, skippedChanges: state.skippedChanges + data.skipped }
 }

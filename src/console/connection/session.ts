@@ -9,6 +9,7 @@ import type { ConnectionState } from './connection.ts'
 export interface Session extends ConnectionState {
   readonly identity: Identity
   readonly nameOf: (node: string) => string
+  readonly reloadLocks: () => Promise<void>
 }
 
 export const SessionContext = createContext<Session | undefined>(undefined)

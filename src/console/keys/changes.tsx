@@ -6,22 +6,21 @@ import { linkTo, type Parameters } from '../route.ts'
 import { escapeBytes, fromBase64url } from '../text/bytes.ts'
 import { count, size } from '../text/format.ts'
 
-/** Following starts on request, because the node must then watch every partition. */
 export function Changes({ parameters }: { parameters: Parameters }) {
   const { changes, skippedChanges, failures } = useSession()
-  const { follow, prefix } = parameters
+  const { paused, prefix } = parameters
   const toggle = (): void =>
-    location.replace(linkTo('keys', { ...parameters, follow: follow ? '' : 1 }))
+    location.replace(linkTo('keys', { ...parameters, paused: paused ? '' : 1 }))
   const scope = prefix ? 'under this prefix' : 'of all keys'
   const note = skippedChanges > 0 ? `${scope}; ${count(skippedChanges)} not shown` : scope
   return (
     <Section
       title="Live changes"
       note={note}
-      action={<Button onClick={toggle}>{follow ? 'Pause' : 'Follow'}</Button>}
+      action={<Button onClick={toggle}>{paused ? 'Resume' : 'Pause'}</Button>}
     >
       <Problem message={failures.changes} />
-      {follow && changes.length === 0 && <p class="aside">Waiting for a change…</p>}
+      {!paused && changes.length === 0 && <p class="aside">Waiting for a change…</p>}
       <table class="list tail">
         <tbody>
           {changes.map((change) => {

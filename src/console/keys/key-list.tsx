@@ -19,6 +19,7 @@ import { count, duration, plural, size } from '../text/format.ts'
 import { BASE64URL } from './records.ts'
 
 const COLUMNS = { Key: '', Size: 'number', Revision: 'number is-extra', TTL: 'number is-extra' }
+const LIVE_KEYS_MAX = 100
 const QUALIFIERS = { exact: '', estimate: 'about ', 'at-least': 'at least ' } as const
 
 const describe = ({ keys, accuracy }: KeyCount): string =>
@@ -38,11 +39,19 @@ function readPage(api: Api, { prefix = '', start, cursor }: Parameters, signal: 
 
 export function KeyList({ parameters, version }: { parameters: Parameters; version: number }) {
   const { prefix, start, cursor } = parameters
+  const { changes } = useSession()
+  // A list of few keys follows the live changes. A long one would move under the pointer.
+  const isSmall = useRef(false)
+  const change = isSmall.current ? changes[0] : undefined
   const {
     value: page,
     error,
     isLoading
-  } = useLoad((api, signal) => readPage(api, parameters, signal), [prefix, start, cursor, version])
+  } = useLoad(
+    (api, signal) => readPage(api, parameters, signal),
+    [prefix, start, cursor, version, change]
+  )
+  isSmall.current = page !== undefined && page.total.keys <= LIVE_KEYS_MAX
   if (page === undefined)
     return (
       <div>
@@ -63,12 +72,16 @@ export function KeyList({ parameters, version }: { parameters: Parameters; versi
     <section aria-label="Keys" aria-busy={isLoading}>
       <LinkTable columns={COLUMNS}>
         {page.folders.map((folder) => (
-          <FolderRow prefix={fromBase64url(folder.prefix)} follow={parameters.follow}>
+          <FolderRow
+            key={folder.prefix}
+            prefix={fromBase64url(folder.prefix)}
+            paused={parameters.paused}
+          >
             {describe(folder)}
           </FolderRow>
         ))}
         {page.entries.map((entry) => (
-          <KeyRow entry={entry} parameters={parameters} />
+          <KeyRow key={entry.key} entry={entry} parameters={parameters} />
         ))}
       </LinkTable>
       <Pager key={prefix} page={page} parameters={parameters} isLoading={isLoading} />
@@ -91,13 +104,13 @@ export function ReadablePrefixes() {
 
 function FolderRow({
   prefix,
-  follow,
+  paused,
   children
-}: Parent & { prefix: ByteString; follow?: string | undefined }) {
+}: Parent & { prefix: ByteString; paused?: string | undefined }) {
   return (
     <tr>
       <th scope="row">
-        <a href={linkTo('keys', { prefix: escapeBytes(prefix), follow })}>
+        <a href={linkTo('keys', { prefix: escapeBytes(prefix), paused })}>
           <Icon name="folder" />
           <ShortKey bytes={prefix} />
         </a>

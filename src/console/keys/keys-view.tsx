@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks'
+import type { Identity } from '../../protocol/inspection/api.ts'
 import { KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { Button, Search } from '../components/controls.tsx'
 import { Detail, Notice } from '../components/layout.tsx'
@@ -16,8 +17,12 @@ import { BASE64URL, draftOf } from './records.ts'
 export const streamKey = (text: string): string =>
   toBase64url(unescapeBytes(text).slice(0, KEY_BYTES_MAX))
 
-export function keysSubscription({ prefix = '', follow }: Parameters): Subscription {
-  return { topics: follow ? ['changes'] : [], query: { ...BASE64URL, prefix: streamKey(prefix) } }
+export function keysSubscription(
+  { prefix = '', paused }: Parameters,
+  identity?: Identity
+): Subscription {
+  const isLive = !paused && identity && isAllowed(identity, 'read', unescapeBytes(prefix))
+  return { topics: isLive ? ['changes'] : [], query: { ...BASE64URL, prefix: streamKey(prefix) } }
 }
 
 export function KeysView({ parameters }: { parameters: Parameters }) {
@@ -61,7 +66,7 @@ export function KeysView({ parameters }: { parameters: Parameters }) {
 
 function Header({ parameters, onRefresh }: { parameters: Parameters; onRefresh: () => void }) {
   const { identity } = useSession()
-  const { prefix = '', follow } = parameters
+  const { prefix = '', paused } = parameters
   const parent = prefix.slice(0, -1).replace(/[^:/]*$/, '')
   return (
     <header class="head">
@@ -69,7 +74,7 @@ function Header({ parameters, onRefresh }: { parameters: Parameters; onRefresh: 
       <Search
         label="Keys that start with…"
         value={prefix}
-        onValue={(text) => location.replace(linkTo('keys', { prefix: text, follow }))}
+        onValue={(text) => location.replace(linkTo('keys', { prefix: text, paused }))}
       >
         {prefix && <a href={linkTo('keys')}>All keys</a>}
         {parent && <a href={linkTo('keys', { prefix: parent })}>Up</a>}

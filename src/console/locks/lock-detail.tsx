@@ -89,7 +89,7 @@ function Timeline({ lock: { holders, queue } }: { lock: ListedLock }) {
 }
 
 function ReleaseDialog({ name, lock, onClose }: Closable & { name: ByteString; lock: ListedLock }) {
-  const { api } = useSession()
+  const { api, reloadLocks } = useSession()
   const { holders } = lock
   const [index, setIndex] = useState('0')
   const holder = holders[Number(index)]
@@ -109,7 +109,9 @@ function ReleaseDialog({ name, lock, onClose }: Closable & { name: ByteString; l
       }
       confirm="Release the lock"
       isDangerous
-      onConfirm={() => api.call(`/v1/locks/${toBase64url(name)}`, { method: 'DELETE', query })}
+      onConfirm={() =>
+        api.call(`/v1/locks/${toBase64url(name)}`, { method: 'DELETE', query }).then(reloadLocks)
+      }
       onClose={onClose}
     >
       {holders.length > 1 && (

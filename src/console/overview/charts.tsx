@@ -4,6 +4,7 @@ import { Segments } from '../components/controls.tsx'
 import { Section } from '../components/layout.tsx'
 import { type Session, useSession } from '../connection/session.ts'
 import { clock, latency, rate } from '../text/format.ts'
+import { pointerShare } from './pointer.ts'
 
 interface ChartSpec {
   readonly title: string
@@ -106,9 +107,7 @@ function Chart({ spec: { title, lines, format }, series, point, onPoint }: Chart
         viewBox={`0 0 ${width} 100`}
         preserveAspectRatio="none"
         aria-hidden="true"
-        onPointerMove={({ offsetX, currentTarget }) =>
-          onPoint(Math.round((offsetX / currentTarget.clientWidth) * width))
-        }
+        onPointerMove={(event) => onPoint(Math.round(pointerShare(event) * width))}
       >
         {lines.map((name, i) => (
           <Line values={series.valuesOf(name)} top={Math.max(1, max * 1.08)} index={i} />

@@ -8,6 +8,7 @@ import { UserText } from '../components/user-text.tsx'
 import { useSession } from '../connection/session.ts'
 import { count, duration, percent, plural, rate } from '../text/format.ts'
 import { cellOf, type Partition } from './map-layout.ts'
+import { type PointerAt, pointerShare } from './pointer.ts'
 
 interface Grid {
   readonly columns: readonly (readonly Partition[])[]
@@ -108,14 +109,14 @@ function Cells({
   grid: Grid
   cells: ComponentChildren
 }) {
-  const pick = ({ offsetX, currentTarget }: { offsetX: number; currentTarget: Element }): void => {
-    const column = columns[Math.floor((offsetX / currentTarget.clientWidth) * columns.length)]
+  const pick = (event: PointerAt): void => {
+    const column = columns[Math.floor(pointerShare(event) * columns.length)]
     const weakest = column?.reduce((a, b) => (b.liveReplicas < a.liveReplicas ? b : a))
     if (weakest !== undefined) choose(weakest.partition)
   }
   const style = { '--columns': String(columns.length), '--selected': String(selected) }
   return (
-    <td class="map-cells" style={style} onPointerMove={pick} onPointerDown={pick}>
+    <td class="map-cells" style={style} onPointerDown={pick}>
       {cells}
     </td>
   )
@@ -124,9 +125,9 @@ function Cells({
 export function LoadRow({ grid }: { grid: Grid }) {
   const requests = useSession().live.load?.requests.map((value) => value ?? 0) ?? []
   const loads = grid.columns.map((column) =>
-    sum(column.map(({ partition }) => requests[partition] ?? 0))
+    Math.max(...column.map(({ partition }) => requests[partition] ?? 0))
   )
-  const top = Math.max(1, ...loads)
+  const top = Math.max(1, ...requests)
   const peak = Math.max(0, ...requests)
   const cells = loads.map((load) => (
     <i class={load === top ? 'cell leads' : 'cell load'} style={{ height: percent(load / top) }} />
@@ -140,7 +141,7 @@ export function LoadRow({ grid }: { grid: Grid }) {
       <Cells grid={grid} cells={cells} />
       <td class="map-note" colSpan={5}>
         {peak > 0
-          ? `Busiest: partition ${requests.indexOf(peak)}, with ${percent(peak / sum(requests))}`
+          ? `Busiest: partition ${requests.indexOf(peak)}, ${rate(peak)} requests/s`
           : 'No requests'}
       </td>
     </tr>
