@@ -1,6 +1,7 @@
 import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
 import { LOCK_MUTANTS } from './locks.ts'
+import { MQTT_MUTANTS } from './mqtt.ts'
 import type { Mutant } from './mutant.ts'
 import { PLACEMENT_MUTANTS } from './placement.ts'
 import { RAFT_MUTANTS } from './raft.ts'
@@ -28,6 +29,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...TRANSACTION_MUTANTS,
   ...RANGE_MUTANTS,
   ...REDIS_MUTANTS,
+  ...MQTT_MUTANTS,
   ...LOCK_MUTANTS,
   ...WATCH_MUTANTS
 ].sort((a, b) => numberOf(a) - numberOf(b))

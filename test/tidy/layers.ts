@@ -12,7 +12,7 @@ export const LAYERS: readonly (readonly string[])[] = [
   ['redis'],
   ['client', 'placement'],
   ['files'],
-  ['backup', 'http'],
+  ['aedes', 'backup', 'http'],
   ['s3'],
   ['server'],
   ['cli', 'node', 'simulation'],
@@ -36,6 +36,7 @@ export const PURE_FILES: ReadonlySet<string> = new Set([
 export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
   'src/files/index.ts',
+  'src/aedes/index.ts',
   'src/node/index.ts',
   'src/testing/index.ts',
   'src/cli/main.ts',
@@ -81,6 +82,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^@noble\/hashes\/legacy\.js$/, /^src\/redis\/scripting\/sha1\.ts$/],
   [/^@noble\/hashes\/sha2\.js$/, /^src\/protocol\/ranges\//],
   [/^preact(\/hooks)?$/, /^src\/console\//],
+  [/^qlobber$/, /^src\/aedes\//],
   [/^commander$/, /^src\/cli\//],
   [/^csv-parse(\/sync)?$/, /^src\/cli\/transfer\//],
   [/^msgpackr(\/pack)?$/, /^src\/(protocol|transport|client)\//],
@@ -95,6 +97,7 @@ export const PURE_MODULES: ReadonlySet<string> = new Set([
   'mrmime',
   'msgpackr',
   'msgpackr/pack',
+  'qlobber',
   'xxhash-wasm',
   'tinyqueue',
   'typebox/schema',
@@ -107,6 +110,9 @@ export const ASYNC_LOADERS: ReadonlySet<string> = new Set(['src/protocol/partiti
 
 /** These files use only deterministic functions of Node.js modules, so they are not adapters. */
 export const DETERMINISTIC_FILES: ReadonlySet<string> = new Set([
+  'src/aedes/api.ts',
+  'src/aedes/emitter.ts',
+  'src/aedes/persistence.ts',
   'src/auth/cryptography.ts',
   'src/files/chunks.ts'
 ])

@@ -1,0 +1,62 @@
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import { join } from 'node:path'
+import { Aedes, type PublishPacket } from 'aedes'
+import { connect, type KeyMesh } from 'keymesh'
+import { emitter, persistence } from 'keymesh/aedes'
+import { startNode } from '../launch.ts'
+import { freePorts } from '../ports.ts'
+import type { Sandbox } from '../sandbox.ts'
+import { accept, type Reading } from './pipeline.ts'
+
+const READY_MS_MAX = 60_000
+
+/** A gateway: an MQTT broker with a KeyMesh cluster of one node. */
+export interface Edge {
+  readonly kv: KeyMesh
+  readonly mqttUrl: string
+  /** Kills the node with SIGKILL and starts it again. */
+  restartNode(): Promise<void>
+  close(): Promise<void>
+}
+
+export async function startEdge(sandbox: Sandbox): Promise<Edge> {
+  const [p2pPort = 0] = await freePorts(1)
+  const topology = { nodes: 1, replicas: 1, partitions: 1 }
+  const plan = { data: join(sandbox.directory, 'edge'), topology, httpPort: 0, p2pPort }
+  const args = ['--bootstrap', '--replicas', '1', '--partitions', '1']
+  let node = sandbox.add(startNode(plan, 1, args))
+  await node.ready(READY_MS_MAX)
+  const kv = await connect({ seeds: await node.listening(), timeout: READY_MS_MAX })
+  const store = async (packet: PublishPacket) => await accept(kv, parseReading(packet))
+  const broker = await Aedes.createBroker({
+    mq: emitter(kv),
+    persistence: persistence(kv),
+    // This is the only hook that aedes calls before it sends PUBACK.
+    authorizePublish: (_, packet, done) => void store(packet).then(() => done(), done)
+  })
+  const server = createServer({ noDelay: true }, (socket) => broker.handle(socket))
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  return {
+    kv,
+    mqttUrl: `mqtt://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    restartNode: async () => {
+      node.kill('SIGKILL')
+      await node.exited()
+      node = sandbox.add(startNode(plan, 1, args))
+      await node.ready(READY_MS_MAX)
+    },
+    close: async () => {
+      server.close()
+      await new Promise<void>((resolve) => broker.close(resolve))
+      await kv.close()
+    }
+  }
+}
+
+function parseReading({ topic, payload }: PublishPacket): Reading {
+  const device = /^sensors\/([\w-]+)$/.exec(topic)?.[1]
+  const { time, value } = JSON.parse(payload.toString())
+  if (device && Number.isSafeInteger(time) && Number.isFinite(value)) return { device, time, value }
+  throw new Error('a reading needs the topic sensors/DEVICE and the payload {"time":MS,"value":N}')
+}

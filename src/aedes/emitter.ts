@@ -1,0 +1,225 @@
+import { setImmediate } from 'node:timers'
+import { Qlobber } from 'qlobber'
+import type { KeyMesh } from '../client/api.ts'
+import { checkInteger, checkNames } from '../client/arguments.ts'
+import { errorCode } from '../platform/errors.ts'
+import { errorOf, failure, invalid } from '../protocol/errors.ts'
+import { TTL_MS_MAX } from '../protocol/limits.ts'
+import type { Emitter, EmitterOptions, Listener, Message } from './api.ts'
+import type { Broker } from './broker.ts'
+import { decodeMessage, encodeMessage } from './layout.ts'
+import { MessageLog } from './message-log.ts'
+import { PublishOrder } from './publish-order.ts'
+import { Store } from './store.ts'
+import { checkTopic, MQTT_SYNTAX } from './topics.ts'
+
+const SYNTAX_OPTIONS = ['separator', 'wildcardOne', 'wildcardSome', 'matchEmptyLevels']
+const RETENTION_MS_MIN = 1_000
+const RETENTION_MS_DEFAULT = 120_000
+/** While listeners are handling this much, further messages wait in the cluster. */
+const HANDLING_BYTES_MAX = 16 * 1024 * 1024
+
+type Done = (error?: Error) => void
+
+interface Emitted {
+  readonly message: Message
+  readonly encoded: Uint8Array
+  readonly number: number
+  readonly done: Done | undefined
+}
+
+/** Passes each message to the local listeners and, through the message log, to other emitters. */
+export class ClusterEmitter implements Emitter {
+  readonly ready: Promise<void>
+  readonly prefix: string
+  current = 0
+  closed = false
+  readonly #log: MessageLog
+  readonly #listeners
+  readonly #separator: string
+  readonly #whenClosed = Promise.withResolvers<void>()
+  #broker: Broker | undefined
+  #order: PublishOrder | undefined
+  #waiting: Emitted[] = []
+  #waitingBytes = 0
+  #unstored = 0
+  #handlingBytes = 0
+  #onHandled: (() => void) | undefined
+  #isReady = false
+  #isScheduled = false
+  #isClosing = false
+  #error: Error | undefined
+
+  constructor(kv: KeyMesh, options: EmitterOptions) {
+    checkNames(options, ['prefix', 'timeout', 'retention', ...SYNTAX_OPTIONS])
+    const retentionMs = checkInteger(options.retention, 'retention', RETENTION_MS_MIN, TTL_MS_MAX)
+    const store = new Store(kv, options)
+    this.prefix = store.prefix
+    this.#separator = options.separator ?? MQTT_SYNTAX.separator
+    this.#listeners = new Qlobber<Listener>({
+      separator: this.#separator,
+      wildcard_one: options.wildcardOne ?? MQTT_SYNTAX.wildcard_one,
+      wildcard_some: options.wildcardSome ?? MQTT_SYNTAX.wildcard_some,
+      match_empty_levels: options.matchEmptyLevels ?? MQTT_SYNTAX.match_empty_levels
+    })
+    this.#log = new MessageLog(store, retentionMs ?? RETENTION_MS_DEFAULT, {
+      receive: (messages) => this.#receive(messages),
+      onGap: () => this.#disconnectSessions(),
+      fail: (error) => this.#fail(error as Error)
+    })
+    this.ready = this.#log.open()
+    const start = (): void => {
+      this.#isReady = true
+      this.#schedule()
+    }
+    this.ready.then(start, (error) => this.#stop(error))
+  }
+
+  /** The persistence calls this, because aedes does not pass the broker to its emitter. */
+  attach(broker: Broker, onClosed: () => void): PublishOrder {
+    if (this.#broker) throw invalid('the emitter belongs to another broker; create one for each')
+    this.#broker = broker
+    this.#order = new PublishOrder(broker, () => this.#schedule())
+    void this.#whenClosed.promise.then(onClosed)
+    return this.#order
+  }
+
+  on(filter: string, listener: Listener, done?: Done): this {
+    if (typeof listener !== 'function') throw invalid('the listener must be a function')
+    this.#listeners.add(checkTopic(filter, this.#separator), listener)
+    if (done) this.ready.then(() => done(), done)
+    return this
+  }
+
+  removeListener(filter: string, listener: Listener | undefined, done?: () => void): this {
+    this.#listeners.remove(filter, listener)
+    if (done) setImmediate(done)
+    return this
+  }
+
+  removeAllListeners(filter: string, done?: () => void): this {
+    return this.removeListener(filter, undefined, done)
+  }
+
+  emit(message: Message, done?: Done): this {
+    try {
+      if (this.#error) throw this.#error
+      checkTopic(message?.topic, this.#separator)
+      const number = this.#order?.numberOf(message) ?? 0
+      const encoded = encodeMessage(message)
+      this.#log.checkCapacity(this.#waitingBytes + encoded.length)
+      this.#waiting.push({ message, encoded, number, done })
+      this.#waitingBytes += encoded.length
+      this.#schedule()
+    } catch (error) {
+      if (done) setImmediate(done, error as Error)
+      else if (!this.closed) throw error
+    }
+    return this
+  }
+
+  close(done?: () => void): this {
+    this.#isClosing = true
+    // A closing broker may still be storing the wills of its clients, which it emits afterwards.
+    if (this.#order?.isIdle !== false) this.#refuseMessages()
+    void this.#whenClosed.promise.then(done)
+    this.#schedule()
+    return this
+  }
+
+  #refuseMessages(): void {
+    this.closed = true
+    this.#error ??= errorOf(failure('closed', 'the emitter is closed'))
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    setImmediate(() => {
+      this.#isScheduled = false
+      if (this.#isReady) this.#flush()
+      if (!this.#isClosing || this.#order?.isIdle === false) return
+      this.#refuseMessages()
+      if (this.#waiting.length + this.#unstored > 0) return
+      this.#log.close()
+      this.#whenClosed.resolve()
+    })
+  }
+
+  #flush(): void {
+    const limit = this.#order?.takeLimit() ?? Number.POSITIVE_INFINITY
+    const due = this.#waiting.filter(({ number }) => number < limit)
+    this.#waiting = this.#waiting.filter(({ number }) => number >= limit)
+    for (const emitted of due.sort((a, b) => a.number - b.number)) this.#send(emitted)
+  }
+
+  #send({ message, encoded, done }: Emitted): void {
+    let steps = 2
+    let failed: Error | undefined
+    const step = (): void => {
+      if (--steps === 0) done?.(failed)
+    }
+    const onStored = (error: unknown): void => {
+      failed = error as Error | undefined
+      if (--this.#unstored === 0 && this.#isClosing) this.#schedule()
+      step()
+    }
+    this.#waitingBytes -= encoded.length
+    this.#unstored++
+    this.#log.append(encoded).then(onStored, onStored)
+    this.#dispatch(message, step)
+  }
+
+  async #receive(messages: readonly Uint8Array[]): Promise<void> {
+    for (const encoded of messages) {
+      while (this.#handlingBytes > HANDLING_BYTES_MAX) {
+        await new Promise<void>((resolve) => {
+          this.#onHandled = resolve
+        })
+      }
+      if (this.closed) return
+      const { length } = encoded
+      this.#handlingBytes += length
+      this.#dispatch(decodeMessage<Message>(encoded), () => {
+        this.#handlingBytes -= length
+        this.#onHandled?.()
+        this.#onHandled = undefined
+      })
+    }
+  }
+
+  #dispatch(message: Message, done: () => void): void {
+    // A listener may remove itself, which would change qlobber's own array.
+    const listeners = [...this.#listeners.match(message.topic)]
+    let left = listeners.length + 1
+    const handled = (): void => {
+      if (--left !== 0) return
+      this.current--
+      done()
+    }
+    this.current++
+    for (const listener of listeners) listener.call(this, message, handled)
+    handled()
+  }
+
+  /** When these clients reconnect, they get the messages that they missed from their queues. */
+  #disconnectSessions(): void {
+    for (const client of Object.values(this.#broker?.clients ?? {})) {
+      if (!client.clean) client.close()
+    }
+  }
+
+  #stop(error: Error): void {
+    this.#error = error
+    for (const { done } of this.#waiting.splice(0)) done?.(error)
+    this.#schedule()
+  }
+
+  /** An emitter that receives no more messages must not go unnoticed. */
+  #fail(error: Error): void {
+    this.#stop(error)
+    if (errorCode(error) === 'closed') return
+    if (this.#broker?.emit === undefined) throw error
+    this.#broker.emit('error', error)
+  }
+}

@@ -1,0 +1,66 @@
+import type { Client, Packet } from './api.ts'
+import { connectionOf } from './broker.ts'
+import { clientKeys, decodeMessage, encodeMessage } from './layout.ts'
+import type { SessionWriter } from './session-writer.ts'
+import type { Store } from './store.ts'
+
+/** The QoS 2 packets that clients have sent but not released. They reveal retransmissions. */
+export class IncomingPackets {
+  readonly #store: Store
+  readonly #writer: SessionWriter
+  readonly #lastReads = new WeakMap<Client, Promise<unknown>>()
+  readonly #storing = new Set<string>()
+
+  constructor(store: Store, writer: SessionWriter) {
+    this.#writer = writer
+    this.#store = store
+  }
+
+  /** Calls for one client settle in order, because aedes publishes the packets in that order. */
+  async get(client: Client, { messageId }: Packet): Promise<Packet> {
+    const read = this.#store.get(clientKeys(client.id).incoming + messageId)
+    const turn = Promise.allSettled([this.#lastReads.get(client), read]).then(() => {})
+    this.#lastReads.set(client, turn)
+    await turn
+    const entry = await read.catch((error) => disconnect(client, error))
+    if (entry === undefined) throw new Error('no such packet')
+    return decodeMessage(entry.value)
+  }
+
+  /**
+   * Rejects if the packet is already stored. Two copies can both pass `get`, for example at two
+   * brokers, and only one of them may be published.
+   */
+  async add(client: Client, packet: Packet): Promise<void> {
+    const key = clientKeys(client.id).incoming + packet.messageId
+    const value = encodeMessage({ ...packet, length: undefined })
+    if (!this.#storing.has(key)) {
+      this.#storing.add(key)
+      const isNew = await this.#writer
+        .write(client, [{ put: key, value }], { key, exists: false })
+        .finally(() => this.#storing.delete(key))
+      if (isNew) return
+    }
+    throw new Error(`the QoS 2 packet ${packet.messageId} is already being published`)
+  }
+
+  async delete(client: Client, { messageId }: Packet): Promise<void> {
+    const { incoming } = clientKeys(client.id)
+    await this.#writer
+      .write(client, [{ delete: incoming + messageId }])
+      .catch((error) => disconnect(client, error))
+  }
+
+  async clear(client: Client): Promise<void> {
+    await this.#store.deletePrefix(clientKeys(client.id).incoming)
+  }
+}
+
+/**
+ * aedes answers PUBREL with PUBCOMP even after an error. The client would then reuse an identifier
+ * that is still stored, and its new message would be discarded as a retransmission.
+ */
+function disconnect(client: Client, error: unknown): never {
+  connectionOf(client)?.emit('error', error)
+  throw error
+}

@@ -1,0 +1,250 @@
+import { Readable } from 'node:stream'
+import type { KeyMesh } from '../client/api.ts'
+import { checkInteger, checkNames } from '../client/arguments.ts'
+import { invalid } from '../protocol/errors.ts'
+import { TTL_MS_MAX } from '../protocol/limits.ts'
+import type {
+  Client,
+  ClientSubscription,
+  Packet,
+  Persistence,
+  PersistenceOptions,
+  Recipient,
+  Subscription
+} from './api.ts'
+import { abandon, type Broker, type Connection, connectionOf, skipDelivery } from './broker.ts'
+import { Deliveries } from './deliveries.ts'
+import { ClusterEmitter } from './emitter.ts'
+import { IncomingPackets } from './incoming.ts'
+import { checkSize, clientKeys, ID_BYTES_MAX, STARTS } from './layout.ts'
+import type { PublishOrder } from './publish-order.ts'
+import { enqueue } from './queue.ts'
+import { findRetained, storeRetained } from './retained.ts'
+import { SessionWriter } from './session-writer.ts'
+import { Store } from './store.ts'
+import { Subscriptions } from './subscriptions.ts'
+import { abandonedWills, deleteWill, getWill, putWill } from './wills.ts'
+
+/** The product of the two is the range of safe integers. */
+const PACKETS_PER_START = 2 ** 38
+const STARTS_MAX = 2 ** 15
+
+/** Maps the calls of aedes to the modules that store each kind of state. */
+export class ClusterPersistence implements Persistence {
+  readonly #store: Store
+  readonly #queueTtl: number | undefined
+  readonly #subscriptions: Subscriptions
+  readonly #writer: SessionWriter
+  readonly #incoming: IncomingPackets
+  readonly #deliveries = new WeakMap<Client, Deliveries>()
+  readonly #adding = new Map<readonly Subscription[], { client: Client; added: Promise<void> }>()
+  #broker: Broker | undefined
+  #order: PublishOrder | undefined
+
+  constructor(kv: KeyMesh, options: PersistenceOptions) {
+    checkNames(options, ['prefix', 'timeout', 'queueTtl'])
+    this.#queueTtl = checkInteger(options.queueTtl, 'queueTtl', 1, TTL_MS_MAX)
+    this.#store = new Store(kv, options)
+    this.#subscriptions = new Subscriptions(this.#store)
+    this.#writer = new SessionWriter(this.#store)
+    this.#incoming = new IncomingPackets(this.#store, this.#writer)
+  }
+
+  get broker(): Broker {
+    if (this.#broker !== undefined) return this.#broker
+    throw invalid(
+      'the persistence is not set up; pass it to Aedes.createBroker of aedes 1 or newer'
+    )
+  }
+
+  /** aedes before version 1 assigns this property, and would then wait for callbacks forever. */
+  set broker(_: Broker) {
+    throw invalid('keymesh/aedes needs aedes 1 or newer')
+  }
+
+  async setup(broker: Broker): Promise<void> {
+    if (this.#broker)
+      throw invalid('the persistence belongs to another broker; create one for each')
+    this.#broker = broker
+    checkSize('broker id', broker.id, ID_BYTES_MAX)
+    if (broker.mq instanceof ClusterEmitter) await this.#attach(broker.mq)
+    else await this.#store.claim()
+    if (broker.opts?.id !== undefined) {
+      // A broker with a fixed id must not repeat the numbers of packets that are still queued.
+      const starts = await this.#store.kv.increment(STARTS + broker.id, 1, this.#store.options)
+      broker.counter = (starts.value % STARTS_MAX) * PACKETS_PER_START
+    }
+    await this.#subscriptions.open()
+  }
+
+  storeRetained(packet: Packet): Promise<void> {
+    return this.#inOrder(packet, () => storeRetained(this.#store, packet))
+  }
+
+  createRetainedStream(filter: string): Readable {
+    return this.createRetainedStreamCombi([filter])
+  }
+
+  createRetainedStreamCombi(filters: readonly string[]): Readable {
+    // aedes does not listen for errors of this stream.
+    return Readable.from(findRetained(this.#store, filters)).on('error', (error) => {
+      if (!this.broker.closed) this.broker.emit?.('error', error)
+    })
+  }
+
+  /** aedes passes the whole list of a SUBSCRIBE packet once for each of its filters. */
+  addSubscriptions(client: Client, subscriptions: readonly Subscription[]): Promise<void> {
+    const running = this.#adding.get(subscriptions)
+    if (running?.client === client) return running.added
+    const added = this.#subscriptions
+      .add(client.id, subscriptions)
+      .finally(() => this.#adding.delete(subscriptions))
+    this.#adding.set(subscriptions, { client, added })
+    return added
+  }
+
+  removeSubscriptions(client: Client, filters: readonly string[]): Promise<void> {
+    return this.#subscriptions.remove(client.id, filters)
+  }
+
+  subscriptionsByClient(client: Client): Promise<Subscription[]> {
+    return this.#subscriptions.ofClient(client.id)
+  }
+
+  subscriptionsByTopic(topic: string): Promise<ClientSubscription[]> {
+    return this.#inOrder(undefined, () => this.#subscriptions.match(topic))
+  }
+
+  /** Also deletes the queue, which aedes would do one packet at a time. */
+  async cleanSubscriptions(client: Client): Promise<void> {
+    await this.#subscriptions.removeAll(client.id)
+    await this.#store.deletePrefix(clientKeys(client.id).outgoing)
+  }
+
+  async countOffline(): Promise<{ subsCount: number; clientsCount: number }> {
+    const all = await this.#subscriptions.all()
+    return {
+      subsCount: all.filter(({ qos }) => qos > 0).length,
+      clientsCount: new Set(all.map(({ clientId }) => clientId)).size
+    }
+  }
+
+  getClientList(filter: string): Readable {
+    return Readable.from(this.#subscribersOf(filter))
+  }
+
+  outgoingEnqueue(recipient: Recipient, packet: Packet): Promise<void> {
+    return this.outgoingEnqueueCombi([recipient], packet)
+  }
+
+  outgoingEnqueueCombi(recipients: readonly Recipient[], packet: Packet): Promise<void> {
+    return this.#inOrder(packet, () => enqueue(this.#store, recipients, packet, this.#queueTtl))
+  }
+
+  async outgoingUpdate(client: Client, packet: Packet): Promise<void> {
+    if (packet.cmd === 'pubrel')
+      return await this.#deliveriesOf(client).release(packet.messageId ?? 0)
+    // Before CONNACK, nothing may be sent. The packet will be read from the queue afterwards.
+    const isEarly = connectionOf(client) !== undefined && !this.#deliveries.has(client)
+    if (isEarly || !(await this.#deliveriesOf(client).begin(packet))) await skipDelivery(packet)
+  }
+
+  async outgoingClearMessageId(client: Client, { messageId }: Packet): Promise<Packet | undefined> {
+    // aedes passes no identifier for a packet that it did not forward, for example as the second
+    // match of overlapping subscriptions. The packet must stay queued for the first match.
+    if (messageId === undefined || connectionOf(client)?.clean) return undefined
+    return await this.#deliveriesOf(client).acknowledge(messageId)
+  }
+
+  outgoingStream(client: Client): Readable {
+    const connection = connectionOf(client)
+    const isEmpty = connection?.clean || connection?.closed
+    return Readable.from(isEmpty ? [] : this.#deliveriesOf(client).replay())
+  }
+
+  incomingStorePacket(client: Client, packet: Packet): Promise<void> {
+    return this.#incoming.add(client, packet)
+  }
+
+  incomingGetPacket(client: Client, packet: Packet): Promise<Packet> {
+    return this.#incoming.get(client, packet)
+  }
+
+  incomingDelPacket(client: Client, packet: Packet): Promise<void> {
+    return this.#incoming.delete(client, packet)
+  }
+
+  async cleanIncoming(client: Client): Promise<void> {
+    // aedes also calls this when it closes a connection that failed to authenticate.
+    if (connectionOf(client)?._authorized !== false) await this.#incoming.clear(client)
+  }
+
+  async putWill(client: Client, packet: Packet): Promise<void> {
+    const origin = { clientId: client.id, brokerId: this.broker.id }
+    await putWill(this.#store, Object.assign(packet, origin))
+  }
+
+  getWill(client: Client): Promise<Packet | undefined> {
+    return getWill(this.#store, client.id)
+  }
+
+  async delWill(client: Client & { readonly brokerId?: string }): Promise<Packet | undefined> {
+    const connection = connectionOf(client)
+    if (connection !== undefined) return await this.#onConnect(connection)
+    const current = this.broker.clients?.[client.id]
+    // The client has reconnected to this broker, so the stored will is that of the new connection.
+    if (client.brokerId === this.broker.id && current?.will && !current.closed) return undefined
+    return await deleteWill(this.#store, client.id, client.brokerId)
+  }
+
+  streamWill(liveBrokers: Readonly<Record<string, unknown>> = {}): Readable {
+    return Readable.from(abandonedWills(this.#store, liveBrokers))
+  }
+
+  destroy(): Promise<void> {
+    this.#subscriptions.close()
+    return Promise.resolve()
+  }
+
+  async #attach(emitter: ClusterEmitter): Promise<void> {
+    const [own, other] = [this.#store.prefix, emitter.prefix].map((one) => JSON.stringify(one))
+    if (own !== other) {
+      throw invalid(`the persistence has the prefix ${own} and the emitter ${other}; use the same`)
+    }
+    // aedes closes its emitter, but not its persistence.
+    this.#order = emitter.attach(this.broker, () => this.#subscriptions.close())
+    await emitter.ready
+  }
+
+  /**
+   * aedes calls `delWill` with each authenticated connection before CONNACK. It would leave a
+   * rejection unhandled. It would also register a connection that has closed meanwhile, and so
+   * disconnect the client's next one.
+   */
+  async #onConnect(connection: Connection): Promise<undefined> {
+    try {
+      if (!connection.closed && !connection.clean) await this.#writer.takeOver(connection)
+      if (!connection.closed) await deleteWill(this.#store, connection.id, undefined)
+    } catch (error) {
+      connection.emit('error', error)
+    }
+    if (connection.closed) await abandon()
+  }
+
+  #inOrder<T>(packet: Packet | undefined, step: () => Promise<T>): Promise<T> {
+    return this.#order?.during(packet, step) ?? step()
+  }
+
+  #deliveriesOf(client: Client): Deliveries {
+    const deliveries =
+      this.#deliveries.get(client) ?? new Deliveries(this.#store, this.#writer, client)
+    this.#deliveries.set(client, deliveries)
+    return deliveries
+  }
+
+  async *#subscribersOf(filter: string): AsyncIterable<string> {
+    for (const { topic, clientId } of await this.#subscriptions.all()) {
+      if (topic === filter) yield clientId
+    }
+  }
+}

@@ -1,0 +1,43 @@
+import type { Packet, Recipient } from './api.ts'
+import { brokerOfName, clientKeys, encodeMessage, packetName } from './layout.ts'
+import type { Store } from './store.ts'
+
+/** Adds the packet once to the queue of each client, with the highest QoS that it subscribed to. */
+export async function enqueue(
+  store: Store,
+  recipients: readonly Recipient[],
+  packet: Packet,
+  ttl: number | undefined
+): Promise<void> {
+  const qosByClient = new Map<string, number>()
+  for (const { clientId, qos = 2 } of recipients) {
+    const granted = Math.min(qos, packet.qos ?? 0)
+    qosByClient.set(clientId, Math.max(granted, qosByClient.get(clientId) ?? 0))
+  }
+  // These fields describe the transfer from the publisher.
+  const cleared = { retain: false, dup: false, messageId: undefined, length: undefined }
+  const valueByQos: Uint8Array[] = []
+  const writes = [...qosByClient].map(([clientId, qos]) => {
+    const { queued } = clientKeys(clientId)
+    valueByQos[qos] ??= encodeMessage({ ...packet, ...cleared, qos })
+    const op = { put: queued + packetName(packet), value: valueByQos[qos] }
+    return store.write(queued, [ttl === undefined ? op : { ...op, ttl }])
+  })
+  await Promise.all(writes)
+}
+
+/**
+ * Returns the names of a client's queued packets, oldest first. Revisions decide how the brokers
+ * interleave. The packets of one broker follow its numbers, because a retained message takes longer
+ * to reach the queue than the others.
+ */
+export async function queuedNames(store: Store, clientId: string): Promise<string[]> {
+  const { queued } = clientKeys(clientId)
+  const rows = (await store.keys(queued)).map(({ key, revision }) => {
+    const name = key.slice(queued.length)
+    return { name, revision, broker: brokerOfName(name) }
+  })
+  const newestFirst = Map.groupBy(rows.toReversed(), ({ broker }) => broker)
+  rows.sort((a, b) => a.revision - b.revision)
+  return rows.flatMap(({ broker }) => newestFirst.get(broker)?.pop()?.name ?? [])
+}

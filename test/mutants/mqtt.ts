@@ -1,0 +1,35 @@
+import type { Edit, Mutant } from './mutant.ts'
+
+const BROKERS = 'test/simulation/mqtt/brokers.test.ts'
+
+function mutant(id: string, description: string, edit: Edit): Mutant {
+  return { id, description, detectedBy: BROKERS, edits: [edit] }
+}
+
+export const MQTT_MUTANTS: readonly Mutant[] = [
+  mutant('M640', 'an MQTT message overtakes one that is still being stored', {
+    file: 'src/aedes/publish-order.ts',
+    from: 'this.#storing.add(hold)',
+    to: ''
+  }),
+  mutant('M641', 'a broker matches topics against outdated subscriptions', {
+    file: 'src/aedes/subscriptions.ts',
+    from: 'while (this.#revision < latest)',
+    to: 'while (latest < 0)'
+  }),
+  mutant('M642', 'a replaced MQTT connection still changes its session', {
+    file: 'src/aedes/session-writer.ts',
+    from: 'this.#fences.set(client, { key, value })',
+    to: ''
+  }),
+  mutant('M643', 'a broker skips the messages that its watch has missed', {
+    file: 'src/aedes/message-log.ts',
+    from: 'else await this.#receive(batch)',
+    to: ''
+  }),
+  mutant('M644', 'a broker sends a message from the emitter that it has sent from the queue', {
+    file: 'src/aedes/deliveries.ts',
+    from: '!this.#byName.has(name) && ',
+    to: ''
+  })
+]
