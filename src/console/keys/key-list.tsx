@@ -59,15 +59,7 @@ export function KeyList({ parameters, version }: { parameters: Parameters; versi
       </div>
     )
   const isEmpty = page.folders.length + page.entries.length === 0
-  if (isEmpty && !(page.cursor ?? cursor ?? start)) {
-    if (prefix) return <Empty title="No key starts with this prefix" />
-    return (
-      <Empty title="No keys yet">
-        <p>Write one with “New key”, or from a terminal:</p>
-        <Command text="npx keymesh put greeting hello" />
-      </Empty>
-    )
-  }
+  if (isEmpty && !(page.cursor ?? cursor ?? start)) return <NoKeys prefix={prefix} />
   return (
     <section aria-label="Keys" aria-busy={isLoading}>
       <LinkTable columns={COLUMNS}>
@@ -86,6 +78,16 @@ export function KeyList({ parameters, version }: { parameters: Parameters; versi
       </LinkTable>
       <Pager key={prefix} page={page} parameters={parameters} isLoading={isLoading} />
     </section>
+  )
+}
+
+function NoKeys({ prefix }: { prefix: string | undefined }) {
+  if (prefix) return <Empty title="No key starts with this prefix" />
+  return (
+    <Empty title="No keys yet">
+      <p>Write one with “New key”, or from a terminal:</p>
+      <Command text="npx keymesh put greeting hello" />
+    </Empty>
   )
 }
 
