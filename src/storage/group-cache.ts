@@ -47,6 +47,8 @@ export class GroupCache implements Table {
   #flushNumber = 1
   /** The changes of the flush in progress. */
   #flushing: readonly Slot[] | undefined
+  /** The last key that the store lacked. Whatever changes the store must reset it. */
+  #missingKey: Uint8Array | undefined
   #touched = false
   /** Whether the group's stored state is being replaced or dropped. */
   #switching = false
@@ -89,6 +91,7 @@ export class GroupCache implements Table {
     const stored = this.#store.get(stateKey(this.#prefix, key))
     if (stored !== undefined && !this.#isIntact(key, stored)) throw this.damageFault()
     if (stored !== undefined) this.#records.addClean(key, stored)
+    else this.#missingKey = key
     return stored
   }
 
@@ -99,6 +102,7 @@ export class GroupCache implements Table {
     const added = this.#records.set(key, value, this.#flushNumber)
     if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - before
     else {
+      if (key === this.#missingKey) added.mayBeStored = false
       this.#dirty.push(added)
       this.#dirtyBytes += slotBytes(added)
     }
@@ -133,13 +137,17 @@ export class GroupCache implements Table {
     this.#dirty = []
     this.#dirtyBytes = 0
     this.#flushNumber++
+    this.#missingKey = undefined
     this.#touched = false
     if (!this.#live) {
       this.#live = true
       batch.push(this.pointerWrite({ generation: this.#generation, live: true }))
     }
-    for (const { key, value } of slots) {
-      batch.push({ key: stateKey(this.#prefix, key), value })
+    for (const slot of slots) {
+      const { key, value } = slot
+      // A key that was created and deleted between two flushes, as in a queue, needs no tombstone.
+      slot.mayBeStored ||= value !== undefined
+      if (slot.mayBeStored) batch.push({ key: stateKey(this.#prefix, key), value })
     }
   }
 
@@ -178,6 +186,7 @@ export class GroupCache implements Table {
     this.#dirtyBytes = 0
     this.#flushing = undefined
     this.#records.clear()
+    this.#missingKey = undefined
     this.#touched = false
     this.#switching = false
   }

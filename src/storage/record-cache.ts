@@ -6,6 +6,8 @@ export interface Slot {
   value: Uint8Array | undefined
   /** The number of the flush that writes `value`, or 0 if it was read from the store. */
   flush: number
+  /** False only if the store is known to lack the key, and no flush has taken a value for it. */
+  mayBeStored: boolean
 }
 
 /** The approximate memory of a slot without its key (stored twice) and value. */
@@ -20,6 +22,10 @@ export function keyText(key: Uint8Array): string {
 
 export function slotBytes({ key, value }: Slot): number {
   return SLOT_BYTES + 2 * key.length + (value?.length ?? 0)
+}
+
+function cleanCopy(key: Uint8Array, value: Uint8Array, flush: number): Slot {
+  return { key: stateSlab.copy(key), value: stateSlab.copy(value), flush, mayBeStored: true }
 }
 
 /**
@@ -57,7 +63,7 @@ export class RecordMap {
   addClean(key: Uint8Array, value: Uint8Array): void {
     if (value.length > RECORD_BYTES_MAX) return
     // Copy both: LevelDB's buffers are off-heap, and the key may be a view into a frame.
-    const slot = { key: stateSlab.copy(key), value: stateSlab.copy(value), flush: 0 }
+    const slot = cleanCopy(key, value, 0)
     this.#young.set(this.#lastText, slot)
     this.#lastKey = undefined
     this.#addBytes(slotBytes(slot))
@@ -71,7 +77,7 @@ export class RecordMap {
   set(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot | undefined {
     const slot = this.find(key)
     if (slot === undefined) {
-      const added = { key, value, flush }
+      const added = { key, value, flush, mayBeStored: true }
       this.#young.set(this.#lastText, added)
       this.#lastSlot = added
       return added
@@ -88,7 +94,7 @@ export class RecordMap {
     let bytes = 0
     for (const slot of slots) {
       if (slot.flush > flush) continue
-      if (slot.value !== undefined && slot.value.length > RECORD_BYTES_MAX) this.#evict(slot)
+      if (!slot.mayBeStored || (slot.value?.length ?? 0) > RECORD_BYTES_MAX) this.#evict(slot)
       else bytes += slotBytes(slot)
     }
     this.#addBytes(bytes)
@@ -126,7 +132,7 @@ export class RecordMap {
     // Copy the record, so that it does not keep an otherwise unused slab alive.
     const { key, value, flush } = slot
     const isClean = flush <= this.#durable && value !== undefined
-    const moved = isClean ? { key: stateSlab.copy(key), value: stateSlab.copy(value), flush } : slot
+    const moved = isClean ? cleanCopy(key, value, flush) : slot
     this.#young.set(text, moved)
     return moved
   }

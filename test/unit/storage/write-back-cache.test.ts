@@ -1,9 +1,12 @@
 import { expect, test } from 'vitest'
+import type { StateWrite } from '../../../src/platform/state-store.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { PROTOCOL_VERSION } from '../../../src/protocol/handshake.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
 import { StoreNewer } from '../../../src/storage/errors.ts'
+import { GroupCache } from '../../../src/storage/group-cache.ts'
+import { RecordCache } from '../../../src/storage/record-cache.ts'
 import { staleMarkerKey, stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
 import {
   type GroupView,
@@ -49,6 +52,24 @@ test('reads see every write immediately, flushed or not', () => {
   expect(harness.scan(1)).toEqual({ a: '1' })
   harness.flush()
   expect(harness.scan(1)).toEqual({})
+})
+
+test('a key that never reached the store gets no tombstone', () => {
+  const deps = { cache: new RecordCache(0), isIntact: () => true, onDirty: () => {} }
+  const table = new GroupCache(1, { ...deps, store: new CacheHarness('tombstones').store })
+  const key = utf8('job')
+  const flush = (...values: (string | undefined)[]): number => {
+    const batch: StateWrite[] = []
+    for (const value of values) table.set(key, value === undefined ? undefined : utf8(value))
+    table.freeze(batch)
+    table.onFlushed()
+    return batch.filter(({ value }) => value === undefined).length
+  }
+  table.get(key)
+  expect(flush('new', undefined)).toBe(0)
+  table.get(key)
+  flush('stored')
+  expect(flush('changed', undefined)).toBe(1)
 })
 
 test('a flush prepares each dirty group and includes the resulting writes', () => {
