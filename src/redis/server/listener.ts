@@ -8,6 +8,7 @@ import type { ServerDeps } from './client.ts'
 import type { ClientSocket } from './connection.ts'
 import { REDIS_SERVER_METRICS, ServerStats } from './metrics.ts'
 import { RedisServer } from './redis-server.ts'
+import { readInput } from './socket-input.ts'
 
 /** TCP keepalive detects a client whose machine has disappeared. */
 const SOCKET_OPTIONS = {
@@ -64,7 +65,7 @@ export class RedisListener {
       certificates?.attach(
         tls.createServer({ ...SOCKET_OPTIONS, ...certificates.serverOptions }, onSocket),
         TLS_REQUIRED
-      ) ?? net.createServer(SOCKET_OPTIONS, onSocket)
+      ) ?? net.createServer({ ...SOCKET_OPTIONS, pauseOnConnect: true }, onSocket)
     this.#listener.on('connection', (socket: Socket) => {
       this.stats.openConnections = this.#sockets.add(socket).size
       socket.once('close', () => {
@@ -102,10 +103,10 @@ export class RedisListener {
   }
 }
 
-function attach(socket: Socket, server: RedisServer): void {
+function attach(accepted: Socket, server: RedisServer): void {
+  const socket: Socket = readInput(accepted, (chunk) => connection?.onData(chunk))
   const connection = server.accept(adapt(socket))
   if (connection === undefined) return
-  socket.on('data', (chunk: Buffer) => connection.onData(chunk))
   socket.on('drain', () => connection.onDrain())
   socket.on('end', () => connection.onInputEnd())
   socket.on('close', () => connection.onClose())
