@@ -35,7 +35,11 @@ export function storeBatch(
     if (typeof result === 'string') return result
     admitted.push(result)
   }
-  for (const write of batch.writes) keys.apply(write, context)
+  for (const write of batch.writes) {
+    // A batch deletes an absent key only if it has also created it, which `WATCH` must notice.
+    if (keys.apply(write, context).type === 'absent')
+      keys.creations.record(write.key, context.index)
+  }
   for (const [at, { seq, replies }] of batch.answers.entries()) {
     const session = admitted[at] as Session
     // A later command of the batch may have acknowledged this one.

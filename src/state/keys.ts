@@ -10,6 +10,7 @@ import type { PageChange, PagedFields, PageSet } from '../protocol/evaluation/pa
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { KeyResult } from '../protocol/result.ts'
 import { stateSlab, transientSlab } from '../protocol/slab.ts'
+import { KeyCreations } from './key-creations.ts'
 import { hashItem, type MultisetHash } from './multiset-hash.ts'
 import { Pages } from './pages.ts'
 import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.ts'
@@ -74,7 +75,6 @@ interface StoredKey {
 
 /** The longest safe integer as text: -9007199254740991. */
 const DIGITS_MAX = 17
-const BUCKETS = 1_024
 
 interface Content {
   readonly value: Uint8Array
@@ -105,11 +105,9 @@ export class Keys {
   listener: ChangeListener | undefined
   readonly expiries: ExpiryIndex
   readonly pages: Pages
+  readonly creations: KeyCreations
   readonly #table: Table
   readonly #hash: MultisetHash
-
-  /** For each bucket, the last log index at which one of its keys was created. */
-  readonly #createdAt: Float64Array
 
   constructor(
     table: Table,
@@ -121,21 +119,13 @@ export class Keys {
     this.expiries = new ExpiryIndex(table, hash)
     this.pages = new Pages(table, hash)
     this.count = saved.count
-    this.#createdAt = new Float64Array(BUCKETS).fill(saved.appliedIndex)
+    this.creations = new KeyCreations(saved.appliedIndex)
   }
 
   /** Returns undefined if the key is absent or has expired at `time`. */
   read(key: Uint8Array, time: number): KeyRecord | undefined {
     const stored = this.#table.get(dataLookup(key))
     return stored === undefined ? undefined : unlessExpired(decodeRecord(stored), time)
-  }
-
-  /**
-   * An upper bound of the log index at which `key` was last created. It is not exact, because it is
-   * tracked per hash bucket and starts at the applied index when the state is opened.
-   */
-  absentSince(key: Uint8Array): number {
-    return this.#createdAt[bucketOf(key)] as number
   }
 
   apply(operation: DataOperation, context: CommandContext): KeyResult {
@@ -223,7 +213,7 @@ export class Keys {
       if (!isExpired) listener?.({ position, rowKey, record: undefined, revision, expired: false })
       return
     }
-    if (next.created === next.revision) this.#createdAt[bucketOf(key)] = context.index
+    if (next.created === next.revision) this.creations.record(key, context.index)
     const record = this.#write(rowKey, stored, next)
     listener?.({ position, rowKey, record, revision: next.revision, expired: false })
   }
@@ -280,9 +270,12 @@ export function decodeRecord(bytes: Uint8Array): KeyRecord {
   if ((version & FLAGS) === 0) {
     return { value: reader.raw(reader.remaining), revision, created }
   }
-  const expiry = version & HAS_EXPIRY ? { expiresAt: reader.varint() } : {}
-  const more = version & HAS_ATTRIBUTES ? { attributes: readAttributes(reader) } : {}
-  return { value: reader.raw(reader.remaining), revision, created, ...expiry, ...more }
+  const expiresAt = version & HAS_EXPIRY ? reader.varint() : undefined
+  const attributes = version & HAS_ATTRIBUTES ? readAttributes(reader) : undefined
+  const value = reader.raw(reader.remaining)
+  if (attributes === undefined) return { value, revision, created, expiresAt: expiresAt as number }
+  if (expiresAt === undefined) return { value, revision, created, attributes }
+  return { value, revision, created, expiresAt, attributes }
 }
 
 export function withoutValue(stored: Uint8Array): Uint8Array {
@@ -372,13 +365,6 @@ function contextAfterExpiry({ type }: DataOperation, context: CommandContext): C
   return type === 'put' || type === 'increment'
     ? { ...context, number: context.nextNumber() }
     : context
-}
-
-/** FNV-1a. */
-function bucketOf(key: Uint8Array): number {
-  let hash = 0x811c9dc5
-  for (const byte of key) hash = Math.imul(hash ^ byte, 0x01000193)
-  return (hash >>> 0) % BUCKETS
 }
 
 function expiry(ttlMs: number | undefined, time: number): number | undefined {

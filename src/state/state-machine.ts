@@ -299,7 +299,12 @@ export class StateMachine {
   }
 
   absentSince(key: Uint8Array): Index {
-    return this.#keys.absentSince(key)
+    return this.#keys.creations.boundOf(key)
+  }
+
+  /** Keeps the creation of other keys from raising `absentSince(key)`. */
+  trackAbsence(key: Uint8Array): void {
+    this.#keys.creations.track(key)
   }
 
   /** Defined only in the system group. Returns the same object until the map changes. */

@@ -2,6 +2,7 @@ import type { Edit, Mutant } from './mutant.ts'
 
 const FAULTS = 'test/simulation/redis/faults.test.ts'
 const COMMANDS = 'test/simulation/redis/commands.test.ts'
+const CACHE = 'test/unit/storage/write-back-cache.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
   return { id, description, detectedBy, edits: [edit] }
@@ -47,5 +48,15 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     file: 'src/state/pages.ts',
     from: 'this.#write(setKey(UNREFERENCED_PREFIX, next), undefined)',
     to: ''
+  }),
+  mutant('M408', 'WATCH misses a key that is created and deleted again', COMMANDS, {
+    file: 'src/state/key-creations.ts',
+    from: 'if (this.#byHash.has(hash)) this.#byHash.set(hash, index)',
+    to: ''
+  }),
+  mutant('M409', 'the deletion of a stored key is not flushed', CACHE, {
+    file: 'src/storage/group-cache.ts',
+    from: 'this.#flushNumber++\n    this.#missingKey = undefined',
+    to: 'this.#flushNumber++'
   })
 ]

@@ -1,7 +1,7 @@
 import type { ByteString } from './reply.ts'
 
 export function toByteString(bytes: Uint8Array): ByteString {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1')
+  return Buffer.prototype.latin1Slice.call(bytes, 0, bytes.length)
 }
 
 export function toBytes(text: ByteString): Buffer {

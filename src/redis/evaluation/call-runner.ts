@@ -29,6 +29,7 @@ import {
   type RedisKey,
   spreadPrefix
 } from '../key-layout.ts'
+import { type Budget, execution } from '../lua/execution.ts'
 import {
   type Call,
   type Completed,
@@ -86,7 +87,7 @@ export interface SharedState {
 /** One attempt to run one call. It checks each key that is used, and collects the side effects. */
 export class CallRunner implements DatabaseContext, Catalog {
   database: number
-  onLongCommand?: () => void
+  budget?: Budget
   readonly changed: RedisKey[] = []
   readonly #shared: SharedState
   readonly #call: Call
@@ -128,8 +129,7 @@ export class CallRunner implements DatabaseContext, Catalog {
     if (watched === undefined) return this.#dispatch(commands[0] ?? [])
     for (const key of watched) {
       this.onRead(key.database, key.key)
-      const revision = shared.draft.committedRevision(key.database, key.key)
-      if (revision !== key.revision || shared.hasChanged(key)) return NULL_ARRAY
+      if (shared.draft.isOutdated(key) || shared.hasChanged(key)) return NULL_ARRAY
     }
     let bytes = 0
     return commands.map((argv, index) => {
@@ -208,7 +208,8 @@ export class CallRunner implements DatabaseContext, Catalog {
   onWork(units: number): void {
     this.#workUnits += units
     if (this.#workUnits > WORK_UNITS_MAX) this.abort(TOO_MUCH_WORK)
-    this.onLongCommand?.()
+    // A long command counts towards the limits of the script that has called it, if any.
+    execution.check()
   }
 
   #authorize(permission: Permission, database: number, key: ByteString): void {

@@ -5,6 +5,8 @@ import type { RedisKey } from '../key-layout.ts'
 /** Revision 0 means that the key is absent. */
 export interface WatchedKey extends RedisKey {
   readonly revision: number
+  /** The log index at which the key had this revision. */
+  readonly applied: number
 }
 
 /** The unit of atomic evaluation: one command, or the commands of one `MULTI`. */

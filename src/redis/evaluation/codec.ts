@@ -7,7 +7,7 @@ import {
   type TaggedReply
 } from '../engine/reply.ts'
 
-const TAG = { string: 0, number: 1, bigint: 2, null: 3, array: 4 } as const
+const TAG = { string: 0, number: 1, bigint: 2, null: 3, array: 4, count: 5 } as const
 /** A tagged reply is encoded as FIRST_KIND plus its index here, so never reorder these. */
 const KINDS: readonly TaggedReply['kind'][] = [
   'status',
@@ -74,11 +74,16 @@ export class Encoder {
   reply(reply: Reply): this {
     if (typeof reply === 'string') this.number(TAG.string).string(reply)
     else if (reply === null) this.number(TAG.null)
-    else if (typeof reply === 'number') this.number(TAG.number).fields.f64(reply)
+    else if (typeof reply === 'number') this.#integer(reply)
     else if (typeof reply === 'bigint') this.number(TAG.bigint).string(`${reply}`)
     else if (isArrayReply(reply)) this.number(TAG.array).list(reply, writeReply)
     else this.#tagged(reply)
     return this
+  }
+
+  #integer(value: number): void {
+    if (value >= 0 && Number.isSafeInteger(value)) this.number(TAG.count).number(value)
+    else this.number(TAG.number).fields.f64(value)
   }
 
   #tagged(reply: TaggedReply): void {
@@ -149,6 +154,7 @@ export class Decoder {
     const tag = this.number()
     if (tag === TAG.string) return this.string()
     if (tag === TAG.null) return null
+    if (tag === TAG.count) return this.number()
     if (tag === TAG.number) return this.fields.f64()
     if (tag === TAG.array) return this.#replies()
     if (tag !== TAG.bigint) return this.#tagged(KINDS[tag - FIRST_KIND])

@@ -1,5 +1,6 @@
 import type { Argv, Blocked, CommandSpec } from '../engine/command.ts'
 import type { ByteString, Reply } from '../engine/reply.ts'
+import type { Budget } from '../lua/execution.ts'
 
 /**
  * Ends the evaluation of a call and discards its writes. Nothing but the evaluator may catch it,
@@ -35,8 +36,8 @@ export interface CallContext {
   /** Constant during the call. */
   readonly nowMs: number
   readonly catalog: Catalog
-  /** Is called regularly during long commands, so that a script can enforce its limits. */
-  onLongCommand?: () => void
+  /** The limits that the scripts of this call share. Its first script sets them. */
+  budget?: Budget
   /** The time for which this call has been running. */
   elapsedMs(): number
   /** Looks up a command that `run` accepts, by its name in any case. */

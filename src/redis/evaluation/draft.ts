@@ -12,7 +12,7 @@ import { KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { type ByteString, errorReply } from '../engine/reply.ts'
 import type { DatabaseRows, Head } from '../engine/rows.ts'
 import type { KeyLayout } from '../key-layout.ts'
-import { completed } from './call.ts'
+import { completed, type WatchedKey } from './call.ts'
 import { Interruption } from './context.ts'
 
 /** `undefined` stands for a page that does not exist. */
@@ -27,13 +27,15 @@ export interface CommittedKey extends KeyRevision {
   pages: PageMap | undefined
 }
 
-/** The committed rows below a draft. Both methods may throw an Interruption. */
+/** The committed rows below a draft. Loading may throw an Interruption. */
 export interface RowSource {
   /** The group time at which the rows are read, and the applied index if they are local. */
   readonly time: number
   readonly applied: number
   load(storedKey: ByteString, group: GroupId): CommittedKey
   loadPage(owner: CommittedKey, page: number): Uint8Array | undefined
+  /** For a key that was loaded as absent, a log index after which it was not created. */
+  absentSince(key: CommittedKey): number
 }
 
 /** The new state of a key. */
@@ -86,6 +88,13 @@ export class Draft {
     return this.#find(database, key).committed.revision
   }
 
+  /** Whether a change of the key has been committed since it was watched. */
+  isOutdated({ database, key, revision, applied }: WatchedKey): boolean {
+    const { committed } = this.#find(database, key)
+    if (committed.revision !== revision) return true
+    return revision === 0 && this.#source.absentSince(committed) > applied
+  }
+
   setSavepoint(): void {
     this.#saved.clear()
   }
@@ -102,7 +111,7 @@ export class Draft {
     let bytes = 0
     for (const { committed, edit } of this.#used) {
       bytes += committed.key.length + 10
-      if (edit === undefined || (edit.head ?? committed.head) === undefined) reads.push(committed)
+      if (edit === undefined) reads.push(committed)
       else {
         const write = writeOf(committed.key, edit)
         bytes += dataOperationSize(write)

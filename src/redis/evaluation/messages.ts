@@ -42,6 +42,9 @@ export interface DatabaseSize {
   readonly isOversized: boolean
 }
 
+/** `watch` reads the revisions, and makes the leader track whether absent keys are created. */
+export type FetchMode = 'heads' | 'revisions' | 'watch'
+
 /** The body of an `evaluate` or `await-keys` request. */
 export type Query =
   | { readonly type: 'read'; readonly program: Program }
@@ -50,7 +53,7 @@ export type Query =
       readonly type: 'fetch'
       readonly storedKeys: readonly ByteString[]
       readonly pages: readonly number[]
-      readonly isRevisionOnly: boolean
+      readonly mode: FetchMode
     }
   /**
    * Runs the program's only call as soon as it no longer blocks. An empty reply ends the poll, but
@@ -81,6 +84,7 @@ const OUTCOMES: readonly Outcome['type'][] = [
   'held',
   'unplaced'
 ]
+const FETCH_MODES: readonly FetchMode[] = ['heads', 'revisions', 'watch']
 const BLOCKED_TYPES: readonly Blocked['type'][] = ['list', 'zset', 'stream']
 
 export const encodeProgram = (program: Program): Uint8Array =>
@@ -94,7 +98,7 @@ export function encodeQuery(query: Query): Uint8Array {
       return writeProgram(encoder, query.program).finish()
     case 'fetch':
       encoder.strings(query.storedKeys).list(query.pages, writeNumber)
-      return encoder.boolean(query.isRevisionOnly).finish()
+      return encoder.number(FETCH_MODES.indexOf(query.mode)).finish()
     case 'wait': {
       const { session, seq, ackedUpTo, knownApplied } = query.id
       writeSession(encoder.fields, session)
@@ -123,7 +127,7 @@ export function decodeQuery(bytes: Uint8Array): Query {
         type,
         storedKeys,
         pages: decoder.list(readNumber),
-        isRevisionOnly: decoder.boolean()
+        mode: decoder.choice(FETCH_MODES)
       }
     }
     case 'wait': {
@@ -166,7 +170,7 @@ export function decodeOutcomes(bytes: Uint8Array): Outcomes {
 /** An upper bound of the encoded size. */
 export function callBytes({ commands, principal, watched, resumes, inputs }: Call): number {
   let bytes = replyBytes(commands) * (resumes === undefined ? 1 : 4) + 3 * principal.length
-  if (watched !== undefined) for (const { key } of watched) bytes += key.length + 12
+  if (watched !== undefined) for (const { key } of watched) bytes += key.length + 20
   if (inputs !== undefined) bytes += replyBytes([...inputs])
   return bytes
 }
@@ -212,8 +216,8 @@ const writeArgv = (encoder: Encoder, argv: Argv): Encoder => encoder.strings(arg
 const readArgv = (decoder: Decoder): Argv => decoder.strings()
 
 function writeWatched(encoder: Encoder, watched: readonly WatchedKey[]): void {
-  encoder.list(watched, (_, { database, key, revision }) => {
-    encoder.number(database).string(key).number(revision)
+  encoder.list(watched, (_, { database, key, revision, applied }) => {
+    encoder.number(database).string(key).number(revision).number(applied)
   })
 }
 
@@ -221,7 +225,8 @@ function readWatched(decoder: Decoder): readonly WatchedKey[] {
   return decoder.list(() => ({
     database: decoder.number(CATALOG_DATABASE),
     key: decoder.string(),
-    revision: decoder.number()
+    revision: decoder.number(),
+    applied: decoder.number()
   }))
 }
 

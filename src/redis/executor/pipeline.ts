@@ -12,7 +12,7 @@ import { DistributedCall } from './distributed-call.ts'
 import { NODE_COMMANDS } from './node-commands.ts'
 import { failureReply, REQUEST_BYTES_TARGET, type Run } from './partition-client.ts'
 import { submitRun } from './plain-calls.ts'
-import { fetchKeys } from './remote-rows.ts'
+import { fetchKeys, type KeyFetch } from './remote-rows.ts'
 import { Task, type TaskOwner } from './task.ts'
 
 const WINDOW_MAX = 1_024
@@ -21,6 +21,7 @@ const UNKNOWN_REVISION = Number.MAX_SAFE_INTEGER
 
 interface Watch extends RedisKey {
   revision: number
+  applied: number
 }
 
 class TaskRun implements Run {
@@ -104,7 +105,7 @@ export class Pipeline implements RedisSession, TaskOwner {
     const added: Watch[] = []
     for (const key of keys) {
       if (this.#watched.has(`${database} ${key}`)) continue
-      const watch = { database, key, revision: UNKNOWN_REVISION }
+      const watch = { database, key, revision: UNKNOWN_REVISION, applied: 0 }
       this.#watched.set(`${database} ${key}`, watch)
       added.push(watch)
     }
@@ -286,11 +287,11 @@ export class Pipeline implements RedisSession, TaskOwner {
     const byStoredKey = new Map(
       watches.map((watch) => [layout.storedKey(watch.database, watch.key), watch])
     )
-    const onKey = (storedKey: ByteString, { revision }: { readonly revision: number }): void => {
+    const onKey: KeyFetch['onKey'] = (storedKey, { revision }, { applied }) => {
       const watch = byStoredKey.get(storedKey)
-      if (watch !== undefined) watch.revision = revision
+      if (watch !== undefined) Object.assign(watch, { revision, applied })
     }
-    const request = { storedKeys: byStoredKey.keys(), isRevisionOnly: true, onKey }
+    const request = { storedKeys: byStoredKey.keys(), mode: 'watch', onKey } as const
     fetchKeys(this.deps, request, (failed) =>
       done(failed === undefined ? OK : failureReply(failed))
     )

@@ -6,14 +6,21 @@ import { ELSEWHERE } from '../evaluation/call.ts'
 import { interrupt } from '../evaluation/call-runner.ts'
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
 import type { FetchedKey, FetchedRows } from '../evaluation/fetched-rows.ts'
+import type { FetchMode } from '../evaluation/messages.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { forAll, groupBy } from './partition-client.ts'
 
 type Done = (failed: Failure | undefined) => void
 
-interface KeyFetch {
+interface RemoteKey extends CommittedKey {
+  /** The log index at which the key was read. */
+  readonly applied: number
+  readonly absentSince: number
+}
+
+export interface KeyFetch {
   readonly storedKeys: Iterable<ByteString>
-  readonly isRevisionOnly: boolean
+  readonly mode: FetchMode
   onKey(storedKey: ByteString, fetched: FetchedKey, rows: FetchedRows): void
 }
 
@@ -29,8 +36,7 @@ const TOO_LARGE = failure(
 export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch, done: Done): void {
   const fetchFrom = (group: GroupId, keys: readonly ByteString[], onEnded: Done): void => {
     const storedKeys = keys.slice(0, KEYS_PER_FETCH_MAX)
-    const { isRevisionOnly } = request
-    client.fetch(group, { storedKeys, pages: [], isRevisionOnly }, (answer) => {
+    client.fetch(group, { storedKeys, pages: [], mode: request.mode }, (answer) => {
       if (!answer.ok) return onEnded(answer.failure)
       const rows = answer.value
       for (const [at, fetched] of rows.keys.entries()) request.onKey(keys[at] ?? '', fetched, rows)
@@ -54,7 +60,7 @@ export class RemoteRows implements RowSource {
   /** Set when a key is found to have changed since it was fetched. */
   isOutdated = false
   readonly #deps: ExecutorDeps
-  readonly #keys = new Map<ByteString, CommittedKey & { readonly applied: number }>()
+  readonly #keys = new Map<ByteString, RemoteKey>()
   #missing: ((done: Done) => void) | undefined
   /** Grows with each missing page, so that reading a whole collection takes few repetitions. */
   #pagesPerFetch = 4
@@ -68,12 +74,16 @@ export class RemoteRows implements RowSource {
     return [...this.#keys.keys()]
   }
 
-  load(storedKey: ByteString): CommittedKey {
+  load(storedKey: ByteString): RemoteKey {
     return this.#keys.get(storedKey) ?? this.#miss((done) => this.fetch([storedKey], done))
   }
 
   loadPage(owner: CommittedKey, page: number): never {
     return this.#miss((done) => this.#fetchPages(owner, page, done))
+  }
+
+  absentSince({ storedKey }: CommittedKey): number {
+    return this.load(storedKey).absentSince
   }
 
   #miss(fetch: (done: Done) => void): never {
@@ -90,23 +100,15 @@ export class RemoteRows implements RowSource {
   }
 
   fetch(storedKeys: Iterable<ByteString>, done: Done): void {
-    const onKey: KeyFetch['onKey'] = (storedKey, { revision, head, pageSet }, rows) => {
+    const onKey: KeyFetch['onKey'] = (storedKey, fetched, rows) => {
       const { time, applied } = rows
       this.time = Math.min(this.time, time)
-      this.#bytes += head?.bytes.length ?? 0
+      this.#bytes += fetched.head?.bytes.length ?? 0
       if (this.#bytes > BYTES_MAX) return
       const key = toBytes(storedKey)
-      this.#keys.set(storedKey, {
-        storedKey,
-        key,
-        revision,
-        head,
-        pageSet,
-        pages: undefined,
-        applied
-      })
+      this.#keys.set(storedKey, { ...fetched, storedKey, key, pages: undefined, applied })
     }
-    fetchKeys(this.#deps, { storedKeys, isRevisionOnly: false, onKey }, (failed) => {
+    fetchKeys(this.#deps, { storedKeys, mode: 'heads', onKey }, (failed) => {
       done(failed ?? this.#sizeFailure)
     })
   }
@@ -121,7 +123,7 @@ export class RemoteRows implements RowSource {
       if (first?.revision !== revision || absentSince > first.applied) this.isOutdated = true
     }
     const storedKeys = this.#keys.size > 1 ? this.storedKeys : []
-    fetchKeys(this.#deps, { storedKeys, isRevisionOnly: true, onKey }, done)
+    fetchKeys(this.#deps, { storedKeys, mode: 'revisions', onKey }, done)
   }
 
   #fetchPages(owner: CommittedKey, missing: number, done: Done): void {
@@ -137,7 +139,7 @@ export class RemoteRows implements RowSource {
 
   #fetchListedPages(owner: CommittedKey, pages: readonly number[], done: Done): void {
     const { client, settings } = this.#deps
-    const query = { storedKeys: [owner.storedKey], pages, isRevisionOnly: true }
+    const query = { storedKeys: [owner.storedKey], pages, mode: 'revisions' } as const
     client.fetch(settings.layout.groupOfStored(owner.storedKey), query, (answer) => {
       if (!answer.ok) return done(answer.failure)
       const rows = answer.value

@@ -214,7 +214,7 @@ export class Task {
     const { deps } = this.#owner
     const retries = this.#heldRetries++
     if (retries >= HELD_RETRIES_MAX) this.#isDistributed = true
-    const request = { storedKeys: [storedKey], isRevisionOnly: true, onKey: () => {} }
+    const request = { storedKeys: [storedKey], mode: 'revisions', onKey: () => {} } as const
     const fetch = (): void => fetchKeys(deps, request, (failed) => this.#retryUnless(failed))
     if (retries === 0) fetch()
     else deps.context.timers.after(backOff(retries, deps.random, HELD_BACK_OFF), fetch)

@@ -37,6 +37,10 @@ export class LocalRows implements RowSource {
     return this.#replica.state.pages.read(pageSet, page)
   }
 
+  absentSince({ key }: CommittedKey): number {
+    return this.#replica.state.absentSince(key)
+  }
+
   /**
    * A read must not report an expiry before the log has reached that time, because a later leader
    * with a slower clock would return the key again. A write commits the time with its own entry.

@@ -44,7 +44,8 @@ function serveFetch(replica: Replica, query: Fetch, responder: Responder): void 
       awaitKey(replica, key, responder, () => serveFetch(replica, query, responder))
       return
     }
-    const head = query.isRevisionOnly ? undefined : fetched.head
+    if (query.mode === 'watch' && fetched.revision === 0) state.trackAbsence(key)
+    const head = query.mode === 'heads' ? fetched.head : undefined
     keys.push({ ...fetched, head })
     bytes += (head?.bytes.length ?? 0) + 48
   }

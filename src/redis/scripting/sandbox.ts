@@ -28,8 +28,6 @@ import { redisLibrary, type ScriptCall } from './redis-library.ts'
 
 const ERROR_BYTES_MAX = 16_384
 
-const budgets = new WeakMap<CallContext, Budget>()
-
 export interface Invocation {
   readonly context: CallContext
   /** The SHA-1 of the script or the name of the function, for error messages. */
@@ -100,14 +98,9 @@ export class Sandbox {
   }
 
   #withinLimits<T>(context: CallContext, body: () => T): T {
-    let budget = budgets.get(context)
-    if (budget === undefined) {
-      budget = new Budget(() => context.elapsedMs(), this.#measure)
-      budgets.set(context, budget)
-      context.onLongCommand = () => execution.check()
-    }
+    context.budget ??= new Budget(() => context.elapsedMs(), this.#measure)
     try {
-      return execution.run(this.#chunkName, budget, body)
+      return execution.run(this.#chunkName, context.budget, body)
     } catch (error) {
       if (!(error instanceof LimitError)) throw error
       return context.abort(`ERR ${error.message}; it was stopped, and nothing was written`)

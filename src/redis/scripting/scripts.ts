@@ -2,6 +2,7 @@ import type { MeasureUsage } from '../../platform/resource-usage.ts'
 import { fail } from '../engine/arguments.ts'
 import type { Argv } from '../engine/command.ts'
 import type { Reply } from '../engine/reply.ts'
+import { BoundedCache } from '../evaluation/bounded-cache.ts'
 import type { CallContext } from '../evaluation/context.ts'
 import type { LuaFunction, Value } from '../lua/values.ts'
 import {
@@ -13,7 +14,7 @@ import {
 } from './declarations.ts'
 import { Sandbox } from './sandbox.ts'
 import { sha1Hex } from './sha1.ts'
-import { SourceCache } from './source-cache.ts'
+import { CACHED_SOURCE_BYTES_MAX, ENTRY_BYTES, SourceCache } from './source-cache.ts'
 
 /** The catalog stores each script under this prefix and its SHA-1. */
 export const SCRIPT_PREFIX = 'script:'
@@ -30,6 +31,8 @@ interface Script {
 export class Scripts {
   readonly #sandbox: Sandbox
   readonly #compiled = new SourceCache<Script>()
+  /** A lookup by source compares the whole text, which can take longer than the script runs. */
+  readonly #bySha = new BoundedCache<Script>(CACHED_SOURCE_BYTES_MAX)
 
   constructor(measure: MeasureUsage) {
     this.#sandbox = new Sandbox('user_script', measure)
@@ -52,10 +55,15 @@ export class Scripts {
   }
 
   runStored(context: CallContext, argv: Argv, isReadOnly: boolean): Reply {
+    const sha = argv[1] as string
     const source =
-      this.sourceOf(context, argv[1] as string) ??
-      fail('NOSCRIPT No matching script. Please use EVAL.')
-    return this.#run(context, this.#compile(context, source), argv, isReadOnly)
+      this.sourceOf(context, sha) ?? fail('NOSCRIPT No matching script. Please use EVAL.')
+    let script = this.#bySha.get(sha)
+    if (script === undefined) {
+      script = this.#compile(context, source)
+      this.#bySha.set(script.sha, script, ENTRY_BYTES + source.length)
+    }
+    return this.#run(context, script, argv, isReadOnly)
   }
 
   #run(

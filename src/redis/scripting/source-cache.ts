@@ -1,6 +1,6 @@
-const SOURCE_BYTES_MAX = 4 * 1024 * 1024
+export const CACHED_SOURCE_BYTES_MAX = 4 * 1024 * 1024
 /** Even an empty script takes memory once it is compiled. */
-const ENTRY_BYTES = 1_024
+export const ENTRY_BYTES = 1_024
 
 /** Keeps what was derived from a source text. When the cache is full, the oldest entries go. */
 export class SourceCache<T> {
@@ -14,7 +14,7 @@ export class SourceCache<T> {
     this.#entries.set(source, derived)
     this.#bytes += ENTRY_BYTES + source.length
     for (const oldest of this.#entries.keys()) {
-      if (this.#bytes <= SOURCE_BYTES_MAX) break
+      if (this.#bytes <= CACHED_SOURCE_BYTES_MAX) break
       this.#entries.delete(oldest)
       this.#bytes -= ENTRY_BYTES + oldest.length
     }

@@ -205,6 +205,24 @@ describe.each([
     expect([a.exec('incr a'), a.run('get a')]).toEqual([null, '2'])
   })
 
+  test.each([
+    ['one after the other', () => [b.run('set a 1'), b.run('del a')]],
+    ['in one batch', () => b.exec('rpush a 1', 'lpop a')],
+    ['by an expiry', () => [b.run('set a 1 px 50'), cluster.run(100)]]
+  ])('WATCH detects that an absent key is created and deleted %s', (_, change) => {
+    a.watch('a', 'b', 'c')
+    change()
+    c.watch('a')
+    expect([a.exec('incr n'), c.exec('incr n')]).toEqual([null, [1]])
+  })
+
+  test('WATCH of an absent key ignores other keys and writes without effect', () => {
+    a.watch(...numbered('{t}absent', 20))
+    b.run(['mset', ...numbered('{t}other', 1_000)])
+    b.pipeline(['del {t}absent1', 'zadd {t}absent1 xx 1 m', 'sunionstore {t}absent1 {t}none'])
+    expect(a.exec('incr n')).toEqual([1])
+  })
+
   test('transactions on the same keys all commit', () => {
     const commands = numbered('k', 4).map((key) => ['incr', key])
     const pending = [a, b, c].flatMap((each) =>

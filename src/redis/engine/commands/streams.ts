@@ -18,6 +18,7 @@ import {
 // Trimming with `~` removes whole blocks of entries, as in Redis.
 const BLOCK_ENTRIES_MAX = 100
 const SMALL_ENTRY_BYTES_MAX = 24
+const LONG_STREAM_ENTRIES = 20 * BLOCK_ENTRIES_MAX
 const TRIM_LIMIT_DEFAULT = 100 * BLOCK_ENTRIES_MAX
 
 export const STREAM_COMMANDS: readonly Definition[] = [
@@ -48,9 +49,11 @@ export function entryReply(entry: StreamEntry): Reply {
 
 /**
  * Redis's blocks have a fixed number of entries only if the entries are small, which is judged here
- * by the newest one. Larger entries are trimmed one by one.
+ * by the newest one. Larger entries are trimmed one by one, except in a long stream, where
+ * that would rewrite its first page with each `XADD`.
  */
-export function entriesPerBlock({ lastEntry = [0n] }: Stream): number {
+export function entriesPerBlock({ lastEntry = [0n], entries }: Stream): number {
+  if (entries.size > LONG_STREAM_ENTRIES) return BLOCK_ENTRIES_MAX
   return tupleBytes(lastEntry) <= SMALL_ENTRY_BYTES_MAX ? BLOCK_ENTRIES_MAX : 1
 }
 

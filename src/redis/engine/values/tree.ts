@@ -11,7 +11,7 @@ import {
 } from './page.ts'
 import { HEAD, type PagedValue } from './paged-value.ts'
 
-// Every changed page is written to the log in full, which favors small pages.
+// Every changed page is encoded, hashed and stored in full, which favors small pages.
 const PAGE_ENTRIES_MAX = 64
 /** A leaf with a single item may be larger. */
 const LEAF_BYTES_MAX = 4096

@@ -43,7 +43,7 @@ test('a reply survives encoding, and its size is not underestimated', () => {
 test('a damaged query is decoded or reported as malformed', () => {
   const call = {
     ...newCall(3, [['get', 'k\xff']], 'Zoë'),
-    watched: [{ database: 1, key: 'w', revision: 7 }],
+    watched: [{ database: 1, key: 'w', revision: 7, applied: 9 }],
     inputs: new Map<string, Reply>([['name', [1n, 'x']]])
   }
   const query = { type: 'read', program: { settings: DEFAULT_SETTINGS, runs: [[call]] } } as const

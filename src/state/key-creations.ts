@@ -1,0 +1,49 @@
+import type { Index } from '../raft/types.ts'
+
+const BUCKETS = 1_024
+const TRACKED_MAX = 16_384
+
+/**
+ * Knows an upper bound of the log index at which each key was last created, because an absent key
+ * has no revision that could show this. The bounds are kept only in memory, and may differ between
+ * replicas.
+ */
+export class KeyCreations {
+  /** All keys of a bucket share one bound. */
+  readonly #byBucket: Float64Array
+  /** The bounds of tracked keys by their hashes, from the least recently tracked on. */
+  readonly #byHash = new Map<number, Index>()
+
+  constructor(appliedIndex: Index) {
+    this.#byBucket = new Float64Array(BUCKETS).fill(appliedIndex)
+  }
+
+  record(key: Uint8Array, index: Index): void {
+    const hash = hashOf(key)
+    this.#byBucket[hash % BUCKETS] = index
+    if (this.#byHash.has(hash)) this.#byHash.set(hash, index)
+  }
+
+  boundOf(key: Uint8Array): Index {
+    const hash = hashOf(key)
+    return this.#byHash.get(hash) ?? (this.#byBucket[hash % BUCKETS] as Index)
+  }
+
+  /** From now on, the other keys of its bucket do not raise the bound of `key`. */
+  track(key: Uint8Array): void {
+    const [hash, bound] = [hashOf(key), this.boundOf(key)]
+    this.#byHash.delete(hash)
+    if (this.#byHash.set(hash, bound).size < TRACKED_MAX) return
+    for (const oldest of this.#byHash.keys()) {
+      if (this.#byHash.size <= TRACKED_MAX / 2) break
+      this.#byHash.delete(oldest)
+    }
+  }
+}
+
+/** FNV-1a. */
+function hashOf(key: Uint8Array): number {
+  let hash = 0x811c9dc5
+  for (const byte of key) hash = Math.imul(hash ^ byte, 0x01000193)
+  return hash >>> 0
+}
