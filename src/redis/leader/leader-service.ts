@@ -21,6 +21,7 @@ import { CATALOG_DATABASE, KeyLayout, NO_PLACEMENTS } from '../key-layout.ts'
 import { ChangePolls } from './change-polls.ts'
 import type { DatabaseSizes } from './database-sizes.ts'
 import { LocalRows } from './local-rows.ts'
+import { ReadQueue } from './read-queue.ts'
 import { evaluateReads, fetchRows } from './reads.ts'
 import { WriteQueue, type WriteQueueDeps } from './write-queue.ts'
 
@@ -44,6 +45,7 @@ interface LeaderDeps extends WriteQueueDeps {
 }
 
 interface Partition {
+  readonly reads: ReadQueue
   readonly writes: WriteQueue
   readonly polls: ChangePolls
 }
@@ -95,7 +97,8 @@ export class LeaderService {
   }
 
   tick(now: number): void {
-    for (const [replica, { writes, polls }] of this.#partitions) {
+    for (const [replica, { reads, writes, polls }] of this.#partitions) {
+      reads.tick(now)
       writes.tick(now)
       polls.tick(now)
       if (!replica.mayServe && writes.isIdle) this.#partitions.delete(replica)
@@ -138,7 +141,7 @@ export class LeaderService {
       const evaluation = new Evaluation(deps, { source, layout, isReadOnly: true })
       responder.respond(evaluateReads(evaluation, program))
     }
-    replica.leaderReads.confirm(responder, () => deps.slices.run(evaluate))
+    this.#partition(replica).reads.add({ responder, run: () => deps.slices.run(evaluate) })
   }
 
   /** A client may run only data commands, and only with its own permissions. */
@@ -159,7 +162,11 @@ export class LeaderService {
     if (partition === undefined) {
       const layout = new KeyLayout(NO_PLACEMENTS, this.#deps.partitions())
       const writes = new WriteQueue(replica, this.#deps, layout)
-      partition = { writes, polls: new ChangePolls(replica) }
+      partition = {
+        reads: new ReadQueue(replica, this.#deps.timers),
+        writes,
+        polls: new ChangePolls(replica)
+      }
       this.#partitions.set(replica, partition)
     }
     return partition
