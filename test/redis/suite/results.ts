@@ -7,6 +7,14 @@ export const EXCLUDED_TAGS: Readonly<Record<string, string>> = {
   'needs:config-maxmemory': 'sets maxmemory'
 }
 
+/**
+ * These tests count as failed but do not run, because they would leave keys watched for the next.
+ */
+export const SKIPPED_TESTS = {
+  pattern: '/^SWAPDB is able to touch',
+  reason: 'SWAPDB is not supported'
+}
+
 export interface UnitResult {
   readonly passed: number
   /** The name and the first line of the message of each failed test. */
@@ -25,7 +33,13 @@ export function parseOutput(output: string): UnitResult {
   const isInTest = ([, name = '']: RegExpExecArray): boolean => / in tests\/\S+\.tcl$/.test(name)
   return {
     passed: output.match(/^\[ok\]: /gm)?.length ?? 0,
-    failed: errors.map(([, name, message]) => `${name?.replace(/ in tests\/.*/, '')}: ${message}`),
+    failed: [
+      ...errors.map(([, name, message]) => `${name?.replace(/ in tests\/.*/, '')}: ${message}`),
+      ...Array.from(
+        output.matchAll(/^\[skip\]: (.*)/gm),
+        ([, name]) => `${name}: ${SKIPPED_TESTS.reason}`
+      )
+    ],
     leftOut: ignored.map(([, name = 'a block of tests', tag = '', reason]) => ({
       name,
       reason: reason ?? EXCLUDED_TAGS[tag] ?? tag

@@ -17,6 +17,7 @@ import {
   formatResult,
   parseOutput,
   percentPassed,
+  SKIPPED_TESTS,
   type UnitResult
 } from './results.ts'
 import { copySuite, downloadSource } from './source.ts'
@@ -79,6 +80,7 @@ async function runUnit(sandbox: Sandbox, unit: string, verbose: boolean): Promis
     ['tests/test_helper.tcl', '--single', `${folder}/${unit}`, '--clients', '1'],
     ['--host', HOST, '--port', `${port}`, '--baseport', `${suitePort}`],
     ['--durable', '--ignore-encoding', '--ignore-digest', '--timeout', `${TEST_SECONDS_MAX}`],
+    ['--skiptest', SKIPPED_TESTS.pattern],
     ...Object.keys(EXCLUDED_TAGS).map((tag) => ['--tags', `-${tag}`])
   ].flat()
   const env = { ...process.env, TERM: 'dumb' }
