@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
+import process from 'node:process'
 import { HOST } from '../peers/peer.ts'
 
 export function encode(...argv: readonly string[]): string {
@@ -8,26 +9,30 @@ export function encode(...argv: readonly string[]): string {
   return text
 }
 
+interface Pending {
+  readonly resolve: (isAnswered: true) => void
+  readonly reject: (error: Error) => void
+  linesLeft: number
+}
+
+const buffer = Buffer.allocUnsafe(64 * 1024)
+
 /**
- * A minimal RESP2 client, so that the generator takes little CPU from the servers. It has one
- * request in flight, and finds the end of the reply by counting lines.
+ * A minimal RESP2 client, so that the generator takes little CPU from the servers. It finds the end
+ * of a reply by counting lines. Requests that are sent together share one write.
  */
 export class Connection {
   readonly #socket: Socket
-  #pending = Promise.withResolvers<string>()
-  #received = ''
-  #linesLeft = 0
+  readonly #pending: Pending[] = []
+  #output = ''
 
   private constructor(port: number) {
-    const buffer = Buffer.allocUnsafe(4_096)
     const callback = (length: number): boolean => {
       this.#onText(buffer.toString('latin1', 0, length))
       return true
     }
     this.#socket = connect({ host: HOST, port, noDelay: true, onread: { buffer, callback } })
-    this.#socket.on('close', () =>
-      this.#pending.reject(new Error('the server closed the connection'))
-    )
+    this.#socket.on('close', () => this.#fail('the server closed the connection'))
   }
 
   static async open(port: number, database: number): Promise<Connection> {
@@ -38,22 +43,34 @@ export class Connection {
   }
 
   /** Rejects if a reply is an error or null. */
-  send(request: string, replyLines: number): Promise<string> {
-    this.#pending = Promise.withResolvers()
-    this.#received = ''
-    this.#linesLeft = replyLines
-    this.#socket.write(request, 'latin1')
-    return this.#pending.promise
+  send(request: string, replyLines: number): Promise<true> {
+    if (this.#output === '') process.nextTick(this.#flush)
+    this.#output += request
+    return new Promise((resolve, reject) =>
+      this.#pending.push({ resolve, reject, linesLeft: replyLines })
+    )
   }
 
   close(): void {
     this.#socket.destroy()
   }
 
+  readonly #flush = (): void => {
+    if (this.#socket.destroyed) this.#fail('the connection is closed')
+    else this.#socket.write(this.#output, 'latin1')
+    this.#output = ''
+  }
+
   #onText(text: string): void {
-    this.#received += text
-    for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) this.#linesLeft--
-    if (/^\$?-/m.test(this.#received)) this.#pending.reject(new Error(this.#received))
-    else if (this.#linesLeft === 0) this.#pending.resolve(this.#received)
+    // Only errors and null contain a minus sign.
+    if (text.includes('-')) this.#fail(text)
+    for (let at = text.indexOf('\n'); at >= 0; at = text.indexOf('\n', at + 1)) {
+      const oldest = this.#pending[0]
+      if (oldest !== undefined && --oldest.linesLeft === 0) this.#pending.shift()?.resolve(true)
+    }
+  }
+
+  #fail(message: string): void {
+    for (const { reject } of this.#pending.splice(0)) reject(new Error(message))
   }
 }

@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { Queue, Worker } from 'bullmq'
+import { Redis } from 'ioredis'
 import { runClosedLoop } from '../load/closed-loop.ts'
 import { filled, type Job, keysOf, type Outcome, randomIndexes } from '../load/job.ts'
 import { Window } from '../load/window.ts'
@@ -19,6 +20,8 @@ export type Destination =
       readonly ports: readonly number[]
       readonly database: number
       readonly waitsForReplica: boolean
+      /** Whether the callers share one connection, as they do in a Node.js program. */
+      readonly isPipelined?: boolean
     }
   | { readonly keyPrefix: string }
 
@@ -79,16 +82,19 @@ function runClient(job: RedisJob, prefix: string): Promise<Outcome> {
 
 async function runCommands(
   job: RedisJob,
-  { ports, database, waitsForReplica }: Server,
+  { ports, database, waitsForReplica, isPipelined }: Server,
   request: () => string
 ): Promise<Outcome> {
   const idle: Connection[] = []
-  while (idle.length < job.inFlight)
-    idle.push(await Connection.open(ports[idle.length % ports.length] ?? 0, database))
+  while (idle.length < job.inFlight) {
+    const node = idle.length % ports.length
+    const shared = isPipelined ? idle[0] : undefined
+    idle.push(shared ?? (await Connection.open(ports[node] ?? 0, database)))
+  }
   const isRead = job.command === 'get'
   const suffix = waitsForReplica && !isRead ? WAIT : ''
   const lines = (isRead ? 2 : 1) + (suffix === '' ? 0 : WAIT_REPLY_LINES)
-  const call = async (): Promise<string> => {
+  const call = async (): Promise<true> => {
     const connection = idle.pop() as Connection
     try {
       return await connection.send(request() + suffix, lines)
@@ -101,12 +107,28 @@ async function runCommands(
   return outcome
 }
 
-/**
- * Each caller adds a job, and waits until the worker has completed it.
- */
-async function runJobs(job: RedisJob, { ports, database }: Server): Promise<Outcome> {
-  const connection = { host: HOST, port: ports[0] ?? 0, db: database }
-  const queue = new Queue('bench', { connection })
+/** BullMQ writes only with scripts. If required, the reply to each waits for a `WAITAOF`. */
+function connectQueue({ ports, database, waitsForReplica }: Server): Redis {
+  const client = new Redis({
+    host: HOST,
+    port: ports[0] ?? 0,
+    db: database,
+    maxRetriesPerRequest: null
+  })
+  if (!waitsForReplica) return client
+  const send = client.sendCommand.bind(client)
+  client.sendCommand = (command, stream) => {
+    const reply = send(command, stream)
+    if (!command.name.startsWith('eval')) return reply
+    return Promise.all([reply, client.call('WAITAOF', 1, 1, 0)]).then(([result]) => result)
+  }
+  return client
+}
+
+/** Each caller adds a job, and waits until the worker has completed it. */
+async function runJobs(job: RedisJob, server: Server): Promise<Outcome> {
+  const [producer, connection] = [connectQueue(server), connectQueue(server)]
+  const queue = new Queue('bench', { connection: producer })
   const worker = new Worker('bench', async () => {}, { connection, concurrency: job.inFlight })
   const waiting = new Map<string | undefined, () => void>()
   worker.on('completed', ({ id }) => waiting.get(id)?.())
@@ -133,5 +155,6 @@ async function runJobs(job: RedisJob, { ports, database }: Server): Promise<Outc
   const outcome = await window.measure(job)
   await Promise.all(producers)
   await Promise.all([worker.close(), queue.close()])
+  await Promise.all([producer.quit(), connection.quit()])
   return outcome
 }

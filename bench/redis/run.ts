@@ -8,14 +8,15 @@ import {
   type Target
 } from '../compare/measure.ts'
 import { FLAGS, FLAGS_HELP, type Options, optionsOf } from '../compare/options.ts'
-import { conditions, withRange, writeJson } from '../compare/report.ts'
+import { conditions, writeJson } from '../compare/report.ts'
 import type { Outcome } from '../load/job.ts'
-import { digits, spread, whole } from '../rig/figures.ts'
+import { whole } from '../rig/figures.ts'
 import { Generator } from '../rig/generator.ts'
 import { machineOf } from '../rig/machine.ts'
 import { markdown } from '../rig/markdown.ts'
 import { versionOf } from '../rig/server.ts'
 import type { Destination, RedisJob, RedisLoad, RedisSettings } from './generator.ts'
+import { SYSTEMS, tableOf } from './report.ts'
 import { run, type Servers, SPREAD_DATABASE, startCluster, startRedis } from './servers.ts'
 
 // `npm run bench:redis`: the Redis interface, Redis and the KeyMesh client, alternating in one run.
@@ -36,11 +37,17 @@ const STRING_LOADS = ['set', 'get'] as const
 const LOADS = [...STRING_LOADS, 'incr', 'lpush', 'zadd', 'bullmq'] as const
 const CHOICES = [...LOADS, 'redis-benchmark'] as const
 /** Each load's share of `--warm-puts`. */
-const WARM_SHARES = { set: 0.2, get: 0.1, incr: 0.03, lpush: 0.06, zadd: 0.06, bullmq: 0.02 }
-const WARM_CONNECTIONS = 200
+const WARM_SHARES = { set: 0.2, get: 0.2, incr: 0.03, lpush: 0.06, zadd: 0.06, bullmq: 0.1 }
+/** Few connections make many batches, which warms the code that runs once per batch too. */
+const WARM_CONNECTIONS = 50
+/** Redis has no compiler to warm up, so only the generator needs its calls. */
+const REDIS_WARM_SHARE = 0.1
+/** This makes a run last about a minute, but leaves the nodes only partly warm. */
+const QUICK = '--warm-puts 60000 --rounds 1 --seconds 0.5'
 const GENERATOR = new URL('./generator.ts', import.meta.url)
 const HELP = `npm run bench:redis -- [options]
   --loads LIST         any of ${CHOICES.join()} (default: all)
+  --full               use the defaults below instead of ${QUICK}
 ${FLAGS_HELP.replace(/--in-flight.*/, '--in-flight 50,500   connections, calls or jobs')}
 Needs redis-server 7.2 or later on the PATH, or Redis or Valkey in BENCH_REDIS.`
 
@@ -51,9 +58,11 @@ if (options !== undefined)
 function parseOptions(args: readonly string[]): RedisOptions | undefined {
   const more = {
     'in-flight': { type: 'string', default: '50,500' },
+    full: { type: 'boolean', default: false },
     loads: { type: 'string', default: CHOICES.join() }
   } as const
-  const values = parseFlags(args, { ...FLAGS, ...more }, HELP)
+  const defaults = args.includes('--full') ? [] : QUICK.split(' ')
+  const values = parseFlags([...defaults, ...args], { ...FLAGS, ...more }, HELP)
   if (values.help) return undefined
   const withInFlight = (count: string): Options => optionsOf({ ...values, 'in-flight': count })
   return {
@@ -78,21 +87,28 @@ async function compare(sandbox: Sandbox, options: RedisOptions): Promise<number>
     if (!options.loads.includes('redis-benchmark')) continue
     console.log(`${await standardBenchmark([cluster, redis], { ...options, inFlight })}\n`)
   }
-  console.log(`Median (min-max) of ${options.rounds} rounds of ${options.seconds} s.`)
+  console.log(
+    `${redis.title}. Median (min-max) of ${options.rounds} rounds of ${options.seconds} s.`
+  )
   console.log('CPU is that of all servers + that of the generator.')
-  console.log('BullMQ and redis-benchmark send no WAITAOF, so Redis syncs only one copy for them.')
+  console.log('redis-benchmark sends no WAITAOF, so Redis syncs only one copy for it.')
   writeJson(machine, options, { connections: results })
   return 0
 }
 
 function systemsOf(cluster: Servers, redis: Servers): readonly System[] {
-  const nodes = { ports: cluster.ports, waitsForReplica: false }
+  const primary = { ports: redis.ports, database: 0, waitsForReplica: true }
+  const single = { ports: cluster.ports, database: 0, waitsForReplica: false }
+  const spread = { ...single, database: SPREAD_DATABASE }
   return [
-    [redis.title, redis, { ports: redis.ports, database: 0, waitsForReplica: true }, LOADS],
-    ['KeyMesh, one partition', cluster, { ...nodes, database: 0 }, LOADS],
-    ['KeyMesh client, one partition', cluster, { keyPrefix: '{bench}' }, STRING_LOADS],
-    ['KeyMesh, spread', cluster, { ...nodes, database: SPREAD_DATABASE }, STRING_LOADS],
-    ['KeyMesh client, all partitions', cluster, { keyPrefix: '' }, STRING_LOADS]
+    [SYSTEMS.redis, redis, primary, LOADS],
+    [SYSTEMS.redisWithoutWait, redis, { ...primary, waitsForReplica: false }, ['bullmq']],
+    [SYSTEMS.single, cluster, single, LOADS],
+    [SYSTEMS.singlePipelined, cluster, { ...single, isPipelined: true }, STRING_LOADS],
+    [SYSTEMS.singleClient, cluster, { keyPrefix: '{bench}' }, STRING_LOADS],
+    [SYSTEMS.spread, cluster, spread, STRING_LOADS],
+    [SYSTEMS.spreadPipelined, cluster, { ...spread, isPipelined: true }, STRING_LOADS],
+    [SYSTEMS.spreadClient, cluster, { keyPrefix: '' }, STRING_LOADS]
   ]
 }
 
@@ -106,12 +122,10 @@ async function warmTargets(
   for (const command of LOADS) {
     const isChosen = options.loads.includes(command)
     if (!isChosen && !(command === 'set' && options.loads.includes('get'))) continue
-    const calls = Math.max(
-      options.warmPuts * WARM_SHARES[command],
-      command === 'set' ? options.keys : 1
-    )
     for (const [name, { pids }, destination, loads] of systems) {
       if (!loads.includes(command)) continue
+      const share = WARM_SHARES[command] * (name === SYSTEMS.redis ? REDIS_WARM_SHARE : 1)
+      const calls = Math.max(options.warmPuts * share, command === 'set' ? options.keys : 1)
       const target: Target = {
         name,
         api: command,
@@ -125,22 +139,6 @@ async function warmTargets(
   return targets
 }
 
-function tableOf(all: readonly Sample[]): string {
-  const groups = Map.groupBy(all, ({ api, name }) => `${api}\t${name}`)
-  const rows = Array.from(groups, ([label, samples]) => {
-    const median = (field: 'p99Ms' | 'nodesMicros' | 'clientMicros'): number =>
-      spread(samples.map((sample) => sample[field])).median
-    const cpu = `${whole(median('nodesMicros'))} + ${whole(median('clientMicros'))}`
-    return [
-      ...label.split('\t'),
-      withRange(samples.map(({ perSecond }) => perSecond)),
-      digits(median('p99Ms')),
-      cpu
-    ]
-  })
-  return markdown(['load', 'system', 'per second', 'p99 ms', 'CPU µs'], rows)
-}
-
 /** Runs `redis-benchmark` against the first port of each system. */
 async function standardBenchmark(all: readonly Servers[], options: Options): Promise<string> {
   if (versionOf('redis-benchmark', ['--version']) === undefined)
@@ -150,7 +148,7 @@ async function standardBenchmark(all: readonly Servers[], options: Options): Pro
   const rows: string[][] = []
   for (const { title, ports } of all) {
     const args = ['-p', ports[0], '-c', inFlight, '-r', keys, '-d', valueBytes, '-t', tests]
-    args.push('-n', Math.ceil(25_000 * seconds), '--csv')
+    args.push('-n', Math.ceil(15_000 * seconds), '--csv')
     const { stdout } = await run('redis-benchmark', args.map(String))
     const rates = tests.map((test) => new RegExp(`^"${test}","([\\d.]+)"`, 'im').exec(stdout)?.[1])
     rows.push([title, ...rates.map((rate) => whole(Number(rate)))])
