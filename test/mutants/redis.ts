@@ -3,6 +3,7 @@ import type { Edit, Mutant } from './mutant.ts'
 const FAULTS = 'test/simulation/redis/faults.test.ts'
 const COMMANDS = 'test/simulation/redis/commands.test.ts'
 const CACHE = 'test/unit/storage/write-back-cache.test.ts'
+const READS = 'test/unit/redis/read-queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
   return { id, description, detectedBy, edits: [edit] }
@@ -58,5 +59,10 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     file: 'src/storage/group-cache.ts',
     from: 'this.#flushNumber++\n    this.#missingKey = undefined',
     to: 'this.#flushNumber++'
+  }),
+  mutant('M410', 'a Redis read joins a round that began before it', READS, {
+    file: 'src/redis/leader/read-queue.ts',
+    from: 'for (const read of reads) read.run()',
+    to: 'for (const read of [...reads, ...this.#waiting.splice(0)]) read.run()'
   })
 ]

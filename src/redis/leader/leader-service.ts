@@ -163,7 +163,7 @@ export class LeaderService {
       const layout = new KeyLayout(NO_PLACEMENTS, this.#deps.partitions())
       const writes = new WriteQueue(replica, this.#deps, layout)
       partition = {
-        reads: new ReadQueue(replica, this.#deps.timers),
+        reads: new ReadQueue(replica.leaderReads, this.#deps.timers),
         writes,
         polls: new ChangePolls(replica)
       }

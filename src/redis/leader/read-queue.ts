@@ -1,6 +1,6 @@
 import type { Timers } from '../../platform/clock.ts'
 import type { Responder } from '../../replication/commands.ts'
-import type { Replica } from '../../replication/replica.ts'
+import type { LeaderReads } from '../../replication/leader-reads.ts'
 
 interface Read {
   readonly responder: Responder
@@ -13,14 +13,14 @@ interface Read {
  * A read never joins a round that began before the read arrived.
  */
 export class ReadQueue {
-  readonly #replica: Replica
-  readonly #timers: Timers
+  readonly #leader: Pick<LeaderReads, 'confirm'>
+  readonly #timers: Pick<Timers, 'soon'>
   #waiting: Read[] = []
   #isConfirming = false
 
-  constructor(replica: Replica, timers: Timers) {
+  constructor(leader: Pick<LeaderReads, 'confirm'>, timers: Pick<Timers, 'soon'>) {
     this.#timers = timers
-    this.#replica = replica
+    this.#leader = leader
   }
 
   /** Runs the read once the state is known to be current, or sends the failure to its responder. */
@@ -43,7 +43,7 @@ export class ReadQueue {
       for (const { responder } of reads) responder.respond(failure)
       this.#schedule()
     }
-    this.#replica.leaderReads.confirm({ respond, isExpired: () => false }, () => {
+    this.#leader.confirm({ respond, isExpired: () => false }, () => {
       for (const read of reads) read.run()
       this.#schedule()
     })
