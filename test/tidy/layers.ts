@@ -53,7 +53,7 @@ export const ENTRIES: readonly string[] = [
 export const ADAPTER_PATHS: readonly RegExp[] = [
   /^src\/console\//,
   /^src\/(platform|storage|tls|http|s3|cli)\//,
-  /^src\/redis\/server\/listener\.ts$/,
+  /^src\/redis\/server\/(listener|socket-input)\.ts$/,
   /^src\/transport\/(?!(transport|traffic|errors)\.ts$)/
 ]
 

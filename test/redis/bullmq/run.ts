@@ -29,13 +29,15 @@ const LEFT_OUT: Readonly<Record<string, string>> = {
   'child-pool.test.ts': 'it tests child processes and uses no server'
 }
 
-const HELP = `npm run test:bullmq -- [--source DIR] [--only NAME,NAME]
+const HELP = `npm run test:bullmq -- [--source DIR] [--only NAME,NAME] [--tests REGEX]
   --source DIR   a checkout of ${REPOSITORY}; default: download ${TAG}
-  --only NAME    run only the test files whose names contain NAME`
+  --only NAME    run only the test files whose names contain NAME
+  --tests REGEX  run only the tests whose names match`
 
 const FLAGS = {
   source: { type: 'string' },
   only: { type: 'string' },
+  tests: { type: 'string' },
   help: { type: 'boolean', default: false }
 } as const
 
@@ -56,11 +58,13 @@ interface FileResult {
 }
 
 function parseOptions(args: readonly string[]): Options | undefined {
-  const { source, only, help } = parseFlags(args, FLAGS, HELP)
+  const { source, only, tests, help } = parseFlags(args, FLAGS, HELP)
   if (source !== undefined && !existsSync(join(source, 'tests', 'worker.test.ts'))) {
     throw new UserError(`--source: ${source} does not contain the tests of BullMQ 6`)
   }
-  return help ? undefined : { source, filters: only?.split(',') ?? [] }
+  const filters = only?.split(',') ?? []
+  if (tests !== undefined) filters.push(`--testNamePattern=${tests}`)
+  return help ? undefined : { source, filters }
 }
 
 function download(directory: string): string {
@@ -137,7 +141,7 @@ async function main({ source, filters }: Options, sandbox: NodeSandbox): Promise
   for (const [name, reason] of Object.entries(LEFT_OUT)) console.log(`left out: ${name}: ${reason}`)
   for (const { status, fullName } of tests) {
     if (status !== 'passed' && status !== 'failed')
-      console.log(`left out: ${fullName}: BullMQ skips it`)
+      console.log(`left out: ${fullName}: BullMQ or --tests skips it`)
   }
   for (const failure of failures) console.log(`failed: ${failure}`)
   console.log(`${passed} passed, ${failures.length} failed`)
