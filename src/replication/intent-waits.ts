@@ -1,11 +1,11 @@
 import { probe } from '../platform/code-probe.ts'
-import type { Command } from '../protocol/command.ts'
+import { type Command, decodeCommand, type Operation } from '../protocol/command.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import { groupName } from '../protocol/ids.ts'
 import type { AnchoredTransaction } from '../protocol/transaction.ts'
 import type { Intent, PreparedPart } from '../state/intents.ts'
 import type { KeyRecord } from '../state/keys.ts'
-import { transactionName } from '../state/row-keys.ts'
+import { keyText, transactionName } from '../state/row-keys.ts'
 import type { Blocker } from '../state/transactions.ts'
 import { isTwoPhase, type ReplyContent, type Responder, rejected } from './commands.ts'
 import type { ReplicaView } from './replica-view.ts'
@@ -38,12 +38,16 @@ interface BlockingTransaction {
   readonly ref: AnchoredTransaction
   readonly since: number
   waiting: BlockedRequest[]
+  /** The keys of the starved writes in `waiting`, by `keyText`. */
+  readonly reserved: Set<string>
 }
 
 /** The maximum number of requests per group that wait for transactions. */
 const WAITING_MAX = 10_000
 /** A group with this many commands in one tick will probably have another soon. */
 const BUSY_COMMANDS_MIN = 3
+/** A write that has had to wait this many times is starved. */
+const STARVED_AFTER_WAITS = 8
 const RETRY_LATER = { waitMs: 100 } as const
 
 /**
@@ -61,6 +65,7 @@ export class IntentWaits {
   #count = 0
   /** The decisions from RESOLVE commands that have arrived but are not applied yet. */
   readonly #decisions = new WeakMap<PreparedPart, TransactionStatus>()
+  readonly #waitCounts = new WeakMap<Responder, number>()
   #deferred: (() => void)[] = []
   #commandsInTick = 0
   #isBusy = false
@@ -104,8 +109,12 @@ export class IntentWaits {
     this.#deferred.push(submit)
   }
 
-  /** Whether the transaction's RESOLVE has arrived, so that a write can follow it in the log. */
-  isResolving(blocker: Blocker): boolean {
+  /**
+   * Whether the transaction's RESOLVE has arrived, so that a write can follow it in the log. A
+   * starved write must not: it would give up its reservation while other readers may remain.
+   */
+  canFollow(blocker: Blocker, responder: Responder): boolean {
+    if (this.#isStarved(responder)) return false
     const part = 'anchor' in blocker ? this.#replica.state.transactions.part(blocker) : undefined
     return part !== undefined && this.#decisions.has(part)
   }
@@ -129,12 +138,47 @@ export class IntentWaits {
     const name = transactionName(ref)
     let blocking = this.#blocking.get(name)
     if (blocking === undefined) {
-      blocking = { ref, since: this.#now(), waiting: [] }
+      blocking = { ref, since: this.#now(), waiting: [], reserved: new Set() }
       this.#blocking.set(name, blocking)
     }
     blocking.waiting.push({ responder, resume })
     this.#count++
     this.#submitDeferred()
+  }
+
+  /**
+   * Like `wait`, for a command. Read locks are shared, so overlapping transactions could hold a key
+   * forever. A starved write therefore reserves its keys, and `rejectionOf` keeps new readers out.
+   */
+  waitToWrite(
+    ref: AnchoredTransaction,
+    command: Uint8Array,
+    responder: Responder,
+    resume: () => void
+  ): void {
+    this.#waitCounts.set(responder, (this.#waitCounts.get(responder) ?? 0) + 1)
+    this.wait(ref, responder, resume)
+    if (!this.#isStarved(responder)) return
+    const reserved = this.#blocking.get(transactionName(ref))?.reserved
+    for (const key of writtenKeys(decodeCommand(command).operation)) reserved?.add(keyText(key))
+  }
+
+  #isStarved(responder: Responder): boolean {
+    return (this.#waitCounts.get(responder) ?? 0) >= STARVED_AFTER_WAITS
+  }
+
+  /** Rejects a PREPARE that would take a read lock on a reserved key. Its transaction retries. */
+  rejectionOf(operation: Operation): ReplyContent | undefined {
+    if (operation.type !== 'prepare') return undefined
+    const { checks, writes } = operation.work
+    for (const { reserved } of this.#blocking.values()) {
+      if (reserved.size === 0) continue
+      const isReserved = ({ key }: { key: Uint8Array }): boolean => reserved.has(keyText(key))
+      if (checks.some((check) => 'key' in check && isReserved(check)) && !writes.some(isReserved)) {
+        return rejected('overloaded', 'a write is waiting for a key that the transaction reads')
+      }
+    }
+    return undefined
   }
 
   /** Calls `answer` with the key's record, or `retry` if the read must start over. */
@@ -208,5 +252,21 @@ export class IntentWaits {
     this.#blocking.clear()
     this.#count = 0
     for (const { waiting } of all) for (const { responder } of waiting) responder.respond(answer)
+  }
+}
+
+function writtenKeys(operation: Operation): readonly Uint8Array[] {
+  switch (operation.type) {
+    case 'put':
+    case 'delete':
+    case 'increment':
+    case 'touch':
+      return [operation.key]
+    case 'once':
+      return [operation.operation.key]
+    case 'transact':
+      return operation.parts.flatMap(({ writes }) => writes.map(({ key }) => key))
+    default:
+      return []
   }
 }

@@ -242,16 +242,17 @@ export class Replica implements ReplicaView {
       return
     }
     const { diskSpace } = this.#deps
-    const rejection = diskSpace.isLow
+    const noSpace = diskSpace.isLow
       ? diskSpaceRejection(this, effectOnSpace(command.operation), diskSpace)
       : undefined
+    const rejection = noSpace ?? this.intentWaits.rejectionOf(command.operation)
     if (rejection !== undefined) {
       responder.respond(rejection)
       return
     }
     if (this.writePause.defer(command.operation, bytes, responder)) return
     const blocker = blockerOf(this.state, command.operation)
-    if (blocker !== undefined && !this.intentWaits.isResolving(blocker))
+    if (blocker !== undefined && !this.intentWaits.canFollow(blocker, responder))
       this.#waitFor(blocker, bytes, responder)
     else if (isTwoPhase(command)) this.#deps.coordinate(this, command, responder)
     else {
@@ -275,7 +276,8 @@ export class Replica implements ReplicaView {
   readonly #waitFor: OnBlocked = (blocker, bytes, responder) => {
     if ('lockedKey' in blocker) {
       this.lockWaits.waitForUnlock(blocker.lockedKey, { bytes, responder })
-    } else this.intentWaits.wait(blocker, responder, () => this.mutate(bytes, responder))
+    } else
+      this.intentWaits.waitToWrite(blocker, bytes, responder, () => this.mutate(bytes, responder))
   }
 
   /** Ends a turn: submits the turn's proposal and handles every Ready. */
