@@ -3,21 +3,12 @@ import type { Consistency, Entry, KeyEntry, KeyMesh, ScanOptions } from '../../c
 import { jsonBytes } from '../../http/json-bytes.ts'
 import { withClient } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
-import { OutputError, writeStdout } from '../output.ts'
-import { EXIT, type Invocation, type StreamedResult, toCommandFailure } from '../result.ts'
+import type { Invocation, StreamedResult } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
+import { jsonList, type ListFormat, lines, printItems } from '../streamed-output.ts'
 import { formatBytes } from '../table.ts'
 
 type ScanItem = Entry<Uint8Array> | KeyEntry
-
-interface OutputFormat {
-  readonly header: string
-  entry(item: ScanItem, isFirst: boolean): string
-  readonly footer: string
-}
-
-/** Output is written in chunks of this size. The scan waits for each write (backpressure). */
-const CHUNK_CHARACTERS = 64 * 1024
 
 /** Prints entries as they arrive. */
 export async function scan({ values, connection, signal }: Invocation): Promise<StreamedResult> {
@@ -28,64 +19,26 @@ export async function scan({ values, connection, signal }: Invocation): Promise<
   const format = isJson ? jsonFormat(isBase64url) : textFormat(isBase64url)
   return await withClient(connection, signal, async (kv, call) => {
     const entries = startScan(kv, values, { ...range, ...call, consistency })
-    return await printEntries(entries, format, isJson)
+    return await printItems(entries, format)
   })
 }
 
-async function printEntries(
-  entries: AsyncIterableIterator<ScanItem>,
-  format: OutputFormat,
-  isJson: boolean
-): Promise<StreamedResult> {
-  let text = format.header
-  let isFirst = true
-  try {
-    for await (const item of entries) {
-      text += format.entry(item, isFirst)
-      isFirst = false
-      if (text.length < CHUNK_CHARACTERS) continue
-      const chunk = text
-      text = ''
-      if (!(await writeStdout(chunk))) return { type: 'streamed', exitCode: EXIT.done }
-    }
-  } catch (error) {
-    const failure = error instanceof OutputError || isFirst ? undefined : toCommandFailure(error)
-    if (isJson && failure !== undefined) {
-      // Part of the JSON document may be printed already, so the error becomes its last field.
-      await writeStdout(`${text}],${JSON.stringify(failure.json).slice(1)}\n`)
-      return { type: 'streamed', exitCode: failure.exitCode }
-    }
-    if (!isFirst && !(error instanceof OutputError)) await writeStdout(text)
-    throw error
-  }
-  await writeStdout(text + format.footer)
-  return { type: 'streamed', exitCode: EXIT.done }
-}
-
-function jsonFormat(isBase64url: boolean): OutputFormat {
-  return {
-    header: '{"entries":[',
-    entry: (item, isFirst) => {
-      const { keyBytes, revision, expiresIn } = item
-      const key = isBase64url ? base64url(keyBytes) : jsonBytes(keyBytes)
-      const value = 'value' in item ? { value: jsonBytes(item.value) } : {}
-      const expiry = expiresIn === undefined ? {} : { expiresIn }
-      return (isFirst ? '' : ',') + JSON.stringify({ key, ...value, revision, ...expiry })
-    },
-    footer: ']}\n'
-  }
+function jsonFormat(isBase64url: boolean): ListFormat<ScanItem> {
+  return jsonList('entries', (item) => {
+    const { keyBytes, revision, expiresIn } = item
+    const key = isBase64url ? base64url(keyBytes) : jsonBytes(keyBytes)
+    const value = 'value' in item ? { value: jsonBytes(item.value) } : {}
+    const expiry = expiresIn === undefined ? {} : { expiresIn }
+    return JSON.stringify({ key, ...value, revision, ...expiry })
+  })
 }
 
 /** Formats one line per entry: the key, a tab, the value. */
-function textFormat(isBase64url: boolean): OutputFormat {
-  return {
-    header: '',
-    entry: (item) => {
-      const key = isBase64url ? base64url(item.keyBytes) : formatBytes(item.keyBytes)
-      return 'value' in item ? `${key}\t${formatBytes(item.value)}\n` : `${key}\n`
-    },
-    footer: ''
-  }
+function textFormat(isBase64url: boolean): ListFormat<ScanItem> {
+  return lines((item) => {
+    const key = isBase64url ? base64url(item.keyBytes) : formatBytes(item.keyBytes)
+    return 'value' in item ? `${key}\t${formatBytes(item.value)}` : key
+  })
 }
 
 function base64url(bytes: Uint8Array): string {
