@@ -13,7 +13,6 @@ import { manageChild, runInSandbox, type Sandbox } from '../../cluster/sandbox.t
 import { writeBackupFile } from '../../src/backup/file-format.ts'
 import type { Batches } from '../../src/backup/merge.ts'
 import type { BackupRecord } from '../../src/protocol/backup/records.ts'
-import { rounded } from '../rig/figures.ts'
 import { CURRENT_BUILD, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
 
@@ -63,7 +62,7 @@ async function run(sandbox: Sandbox): Promise<number> {
   })) {
     console.log(`| \`${command}\` | ${await keymesh(...command.split(' '), file)} |`)
   }
-  console.log(`\nThe file has ${rounded(statSync(output).size / MIB)} MiB.\n`)
+  console.log(`\nThe file has ${Math.ceil(statSync(output).size / MIB)} MiB.\n`)
   if (Number(values.rounds) === 0) return 0
   const kv = await openClient(seeds)
   const phases = { 'without a backup': newSamples(), 'during a backup': newSamples() }
@@ -80,7 +79,7 @@ async function run(sandbox: Sandbox): Promise<number> {
   )
   console.log('| --- | ---: | ---: | ---: |')
   for (const call of ['put', 'get'] as const) {
-    const ms = (samples: Samples, share: number) => `${rounded(samples[call].at(share))} ms`
+    const ms = (samples: Samples, share: number) => `${samples[call].at(share).toFixed(1)} ms`
     const cells = Object.values(phases).map(
       (samples) => `${ms(samples, 0.5)}, ${ms(samples, 0.99)}`
     )
@@ -122,7 +121,7 @@ async function measureCommand(sandbox: Sandbox, seeds: readonly string[], args: 
   if (peak > memoryMiB) throw new Error(`keymesh ${args[0]} needed more than ${memoryMiB} MiB`)
   if (code !== 0) throw new Error(`keymesh ${args.join(' ')} exited with ${code}`)
   const seconds = (performance.now() - startedAt) / 1_000
-  return `${rounded(seconds)} s | ${Math.round(peak)} MiB`
+  return `${seconds.toFixed(1)} s | ${Math.round(peak)} MiB`
 }
 
 /** Linux records the peak of the resident memory, so a peak between two samples counts too. */

@@ -146,12 +146,14 @@ export class Caller {
   }
 
   #repeatsRange({ action, outcome, requestId }: Omit<AuditEvent, 'user' | keyof Origin>): boolean {
-    const need = action.needs.find((each) => 'span' in each)
-    if (action.category === 'write' || need === undefined) return false
-    const { start, end } = need.span
+    const { category, needs } = action
+    if (category === 'write' || needs.some((need) => 'key' in need)) return false
+    const spans = needs.flatMap((need) => ('span' in need ? need.span : []))
+    if (spans.length === 0) return false
+    const bounds = spans.flatMap(({ start, end }) => [hex(start), end && hex(end)])
     // The requests of one scan have the same id over HTTP, but different ids from a libp2p client.
     const request = this.origin.via === 'client' ? '' : requestId
-    const id = [action.call, outcome, request, hex(start), end && hex(end)].join()
+    const id = [action.call, outcome, request, bounds].join()
     const at = this.#context.clock.monotonic()
     if (id === this.#lastRange.id && at < this.#lastRange.at + SAME_RANGE_MS) return true
     this.#lastRange = { id, at }

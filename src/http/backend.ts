@@ -14,8 +14,8 @@ export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace'>
 
 export interface Backend {
   /** Undefined while the node is starting. */
-  readonly access?: AccessControl
-  readonly nodeId?: NodeId
+  readonly access?: AccessControl | undefined
+  readonly nodeId?: NodeId | undefined
   call(
     operation: CallOperation,
     options: RequestOptions,

@@ -30,7 +30,7 @@ interface Refusal {
  * Returns a backend that does only what `caller` may do. Every member is listed, so that a new
  * method of Backend does not compile until it is checked or passed on here.
  */
-export function guardBackend(backend: Backend, caller: Caller): Backend {
+export function guardBackend(backend: Backend, caller: Caller): Required<Backend> {
   const run = runnerFor(caller)
   return {
     call: (call, options, done) => {
@@ -76,6 +76,8 @@ export function guardBackend(backend: Backend, caller: Caller): Backend {
 /** These methods reach no keys. HttpAccess checks the endpoints that show their results. */
 function uncheckedMethodsOf(backend: Backend) {
   return {
+    access: backend.access,
+    nodeId: backend.nodeId,
     onStopping: () => backend.onStopping(),
     isShedding: () => backend.isShedding(),
     shedMs: (kind, key) => backend.shedMs(kind, key),
@@ -86,7 +88,8 @@ function uncheckedMethodsOf(backend: Backend) {
     time: () => backend.time(),
     notReadyReasons: () => backend.notReadyReasons(),
     isReachable: (node) => backend.isReachable(node),
-    metrics: () => backend.metrics()
+    metrics: () => backend.metrics(),
+    machineMetrics: backend.machineMetrics
   } satisfies Partial<Backend>
 }
 

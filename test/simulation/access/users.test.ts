@@ -11,7 +11,7 @@ import { partitionOf } from '../../../src/protocol/partitioning.ts'
 import { spanOfPrefix } from '../../../src/protocol/scan.ts'
 import { encodeWatchQuery } from '../../../src/protocol/watch.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import type { NodeServer } from '../../../src/server/node.ts'
+import { type NodeServer, readinessProblems } from '../../../src/server/node.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { IDENTITY_KEY, roleOf, tokenOf, USERS, userOf } from '../../unit/auth/users.ts'
 import { routerContext } from '../harness/callers.ts'
@@ -277,9 +277,19 @@ test('the audit log has logins, writes, refusals and changes, and can be require
   secured.isAuditDiskFull = true
   expect(secured.codeOf(ada, put('ada/{k}1'))).toBe('ok')
   expect(secured.codeOf(ada, put('ada/{k}2'))).toBe('unavailable')
+  expect(secured.servers.flatMap(readinessProblems)).toContain('the audit log cannot be written')
   secured.isAuditDiskFull = false
   secured.cluster.run(200)
   expect(secured.codeOf(ada, put('ada/{k}3'))).toBe('ok')
   const written = secured.audit.filter(({ event }) => event === 'write').flatMap(({ keys }) => keys)
   expect(written).toEqual(['ada/k', 'ada/{k}1', 'ada/{k}3'])
+
+  // Only an exact repetition of a range is left out.
+  const caller = secured.servers[0]?.access.anonymous({ address: 'repeats', via: 'client' })
+  const range = (prefix: string) =>
+    ({ permission: 'read', span: spanOfPrefix(utf8(prefix)) }) as const
+  for (const others of [[], [], [range('b')], [{ permission: 'read', key: utf8('c') } as const]]) {
+    caller?.authorize({ call: 'transaction', category: 'read', needs: [range('a'), ...others] })
+  }
+  expect(secured.audit.filter(({ address }) => address === 'repeats')).toHaveLength(3)
 })
