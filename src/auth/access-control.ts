@@ -191,13 +191,17 @@ export class AccessControl {
       return isExpired(account.token, this.#deps.time()) ? EXPIRED : account.permissions
     }
     const refusal = checkNeeds('', resolve(), [])
-    if (refusal !== undefined) return this.rejectLogin(refusal, origin)
+    if (refusal !== undefined) return this.#reject(undefined, refusal, origin)
     return this.#accept({ user: user ?? ANONYMOUS, principal: user ?? '', resolve }, origin)
   }
 
-  /** Counts and audits a login that the caller of this method has refused. */
-  rejectLogin(failed: Failure, origin: LoginOrigin): LoginResult {
-    return this.#reject(undefined, failed, origin)
+  /** Counts and audits a wrong S3 signature. Returns how many ms to delay the refusal. */
+  onFailedLogin(origin: LoginOrigin): number {
+    const now = this.#deps.clock.monotonic()
+    const waitMs = this.#throttle.waitMs(origin.address, now)
+    if (waitMs <= LOGIN_WAIT_MS_MAX) this.#throttle.onFailure(origin.address, now)
+    this.#reject(undefined, INVALID, origin)
+    return Math.min(waitMs, LOGIN_WAIT_MS_MAX)
   }
 
   /** Checks a user whom another node has authenticated. An empty `principal` may do everything. */

@@ -27,12 +27,20 @@ export type FileContent =
   | Iterable<Uint8Array | string>
   | AsyncIterable<Uint8Array | string>
 
-export interface DeleteFileOptions extends FileCallOptions {
+interface ChangeOptions extends FileCallOptions {
   /** Rejects with `ConflictError` unless the file has this `etag`. `*` matches any file. */
   ifMatch?: string
 }
 
-export interface WriteFileOptions extends DeleteFileOptions {
+export interface DeleteFileOptions extends ChangeOptions {
+  /**
+   * Deletes the chunks now, which also works on a full disk. It is not atomic: readers fail, and
+   * after any error the file may be unreadable until it is deleted again.
+   */
+  immediate?: boolean
+}
+
+export interface WriteFileOptions extends ChangeOptions {
   /** Rejects with `ConflictError` if the file exists. */
   ifNoneMatch?: '*'
   /** The media type. By default it is derived from the extension of the path. */

@@ -1,6 +1,6 @@
 import type { Tx } from '../client/api.ts'
 import { ConflictError } from '../protocol/errors.ts'
-import { collectIfDue } from './collector.ts'
+import { collectIfDue, deleteExtents } from './collector.ts'
 import { type Attributes, type FileRecord, fileKey, INLINE_BYTES_MAX } from './layout.ts'
 import { releaseExtents } from './marks.ts'
 import type { Store } from './store.ts'
@@ -39,6 +39,17 @@ export async function writeFile(store: Store, file: NewFile): Promise<FileRecord
 export function deleteFile(store: Store, target: Target): Promise<boolean> {
   collectIfDue(store)
   return store.records.transaction((tx) => replaceFile(store, tx, target, undefined), store.call)
+}
+
+/** Like `deleteFile`, but sends only deletes. The record goes last, so that no chunk can leak. */
+export async function deleteImmediately(store: Store, target: Target): Promise<boolean> {
+  const key = fileKey(target.path)
+  const entry = await store.records.getEntry(key, store.strong)
+  const record = checkCondition(store, target, entry)
+  if (entry === undefined || record === undefined) return false
+  await deleteExtents(store, record.extents)
+  await store.deleteIfUnchanged(key, entry.revision)
+  return true
 }
 
 /** Writes or deletes a record, and releases the chunks of the previous one, if there was one. */

@@ -1,16 +1,16 @@
+import { errorCode } from '../platform/errors.ts'
 import {
   CHUNK_BYTES,
   chunkCount,
   chunkKey,
   type Extent,
   leaseKey,
-  type Mark,
   markKey,
   type PartRecord,
   partPrefix
 } from './layout.ts'
 import { markOps, type StoredMark, scanMarks } from './marks.ts'
-import { bestEffort, type Store } from './store.ts'
+import type { Store } from './store.ts'
 import { mapConcurrently } from './window.ts'
 
 const DELETES_IN_FLIGHT_MAX = 8
@@ -21,8 +21,8 @@ const CHECKPOINT_CHUNKS = 1_024
 export async function collect(store: Store, isImmediate = false): Promise<number> {
   let chunks = 0
   for await (const stored of scanMarks(store)) {
-    const ignoresLease = isImmediate && !stored.mark.isOpen
-    if (ignoresLease || !stored.isLeased) chunks += await collectMark(store, stored, ignoresLease)
+    const isDue = (isImmediate && !stored.mark.isOpen) || (await hasExpired(store, stored))
+    if (isDue) chunks += await collectMark(store, stored)
   }
   return chunks
 }
@@ -32,33 +32,62 @@ export function collectIfDue(store: Store): void {
   const { state, records } = store
   if (records.runtime.monotonic() < state.collectAt) return
   state.collectAt = Number.POSITIVE_INFINITY
-  void bestEffort(collect(store.withSignal(undefined))).then(() => {
+  // No caller waits for this run. The next one retries, and `files.collect` reports the cause.
+  void Promise.allSettled([collect(store.withSignal(undefined))]).then(() => {
     state.collectAt = records.runtime.monotonic() + store.renewalMs
   })
 }
 
-async function collectMark(store: Store, stored: StoredMark, ignoresLease: boolean) {
-  const { records, call, state } = store
+/** A scan is no snapshot, so it can miss the lease of a mark that has just been written. */
+async function hasExpired({ records, strong }: Store, { id, isLeased }: StoredMark) {
+  return !isLeased && !(await records.has(leaseKey(id), strong))
+}
+
+/** Deletes all chunks of `extents`, and counts those that existed. */
+export function deleteExtents(store: Store, extents: readonly Extent[]): Promise<number> {
+  return deleteChunks(store, takeChunks([...extents], Number.POSITIVE_INFINITY))
+}
+
+async function collectMark(store: Store, stored: StoredMark): Promise<number> {
   const { id, mark } = stored
-  const key = markKey(id)
   const extents = [...mark.extents]
-  const hasNoLease = ignoresLease ? [] : [{ key: leaseKey(id), exists: false }]
-  let checks = [{ key, revision: stored.revision }, ...hasNoLease]
+  let { revision } = stored
   let deleted = 0
   do {
-    // A closed mark keeps the upload from committing. The lease keeps other collectors away.
-    const closed: Mark = { ...mark, isOpen: false, extents }
-    const saved = await records.txn({ if: checks, ops: markOps(id, closed, state.graceMs) }, call)
-    if (!saved.committed) return deleted
-    checks = [{ key, revision: saved.results[0].revision }]
+    const saved = await closeMark(store, { id, mark: { ...mark, extents }, revision })
+    if (saved === undefined) return deleted
+    revision = saved
     deleted += await deleteChunks(store, takeChunks(extents, CHECKPOINT_CHUNKS))
   } while (extents.length > 0)
   if (mark.multipart !== undefined) {
     deleted += await deleteParts(store, id, new Set(mark.multipart.usedParts))
   }
   // A writer that has added chunks meanwhile rewrites the mark, which must then remain.
-  await records.txn({ if: checks, ops: [{ delete: key }, { delete: leaseKey(id) }] }, call)
+  await store.deleteIfUnchanged(markKey(id), revision)
+  await store.records.delete(leaseKey(id), store.call)
   return deleted
+}
+
+/**
+ * Ensures that the upload can no longer commit, and saves the remaining extents with a lease that
+ * keeps other collectors away. Returns the mark's revision, or undefined if the mark has changed.
+ */
+async function closeMark(
+  { records, state, call, strong }: Store,
+  { id, mark, revision }: Omit<StoredMark, 'isLeased'>
+): Promise<number | undefined> {
+  const key = markKey(id)
+  try {
+    const ops = markOps(id, { ...mark, isOpen: false }, state.graceMs)
+    const saved = await records.txn({ if: [{ key, revision }], ops }, call)
+    return saved.committed ? saved.results[0].revision : undefined
+  } catch (error) {
+    if (errorCode(error) !== 'unavailable') throw error
+    // A node with a full disk accepts only plain deletes. This one waits for a commit in progress,
+    // and no later commit can succeed without the lease.
+    await records.delete(leaseKey(id), call)
+    return (await records.getEntry(key, strong))?.revision === revision ? revision : undefined
+  }
 }
 
 async function deleteParts(store: Store, id: string, used: ReadonlySet<number>): Promise<number> {
@@ -66,8 +95,7 @@ async function deleteParts(store: Store, id: string, used: ReadonlySet<number>):
   let deleted = 0
   const parts = records.scan<PartRecord>({ prefix: partPrefix(id), ...strong })
   for await (const { key, value } of parts) {
-    const unused = used.has(value.number) ? [] : [...value.extents]
-    deleted += await deleteChunks(store, takeChunks(unused, Number.POSITIVE_INFINITY))
+    if (!used.has(value.number)) deleted += await deleteExtents(store, value.extents)
     await records.delete(key, call)
   }
   return deleted

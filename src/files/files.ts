@@ -19,7 +19,7 @@ import {
   checkSwitch,
   conditionOf
 } from './arguments.ts'
-import { deleteFile, writeFile } from './changes.ts'
+import { deleteFile, deleteImmediately, writeFile } from './changes.ts'
 import { collect } from './collector.ts'
 import { withContent } from './content.ts'
 import { download } from './download.ts'
@@ -67,9 +67,10 @@ function filesOf(base: Store): Files {
       return record && storedFile(base, path, record)
     },
     delete: async (name, options = {}) => {
-      const store = storeFor(base, options, ['ifMatch'])
+      const store = storeFor(base, options, ['ifMatch', 'immediate'])
       const target = { path: checkPath(name), condition: conditionOf(options) }
-      return { existed: await deleteFile(store, target) }
+      const remove = checkSwitch(options.immediate, 'immediate') ? deleteImmediately : deleteFile
+      return { existed: await remove(store, target) }
     },
     list: (folder = '', options = {}) => list(base, folder, options),
     collect: async (options = {}) => {

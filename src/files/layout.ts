@@ -12,6 +12,8 @@ import type { LayerLayout } from '../client/claim-prefix.ts'
 // Each extent belongs to exactly one file, part or mark, and changes its owner in a transaction.
 // Leases expire by the cluster's clock, so the clocks of clients decide nothing.
 
+/** `claimPrefix` writes this key. */
+export const CLAIM_KEY = '.layer'
 export const FILES = 'm/'
 export const MARKS = 'u/'
 export const BUCKETS = 'b/'
@@ -60,7 +62,7 @@ export interface PartRecord extends Content {
 }
 
 export interface Mark {
-  /** Only an open upload can become a file. A closed one is never reopened. */
+  /** An upload is live while its mark is open and has a lease. It never becomes live again. */
   readonly isOpen: boolean
   /** While the upload is open, the sizes are upper bounds. */
   readonly extents: readonly Extent[]
@@ -82,5 +84,9 @@ export const leaseKey = (id: string): string => `${MARKS}{${id}}lease`
 export const partPrefix = (id: string): string => `p/{${id}}`
 export const partKey = (id: string, number: number): string =>
   partPrefix(id) + String(number).padStart(5, '0')
+
+export const isExtentList = (value: unknown): value is readonly Extent[] =>
+  Array.isArray(value) &&
+  value.every((extent) => Array.isArray(extent) && Number.isSafeInteger(extent[1]))
 
 export const chunkCount = (size: number): number => Math.ceil(size / CHUNK_BYTES)

@@ -4,9 +4,8 @@ import type { FileInfo, FolderEntry } from './api.ts'
 import { FILES, type FileRecord, fileKey } from './layout.ts'
 import type { Store } from './store.ts'
 
-/** Reading past this many files of a subfolder costs about as much as starting a new scan. */
-const SKIPPED_MAX = 128
-const SCAN_ENTRIES = 1_024
+/** Each new scan skips the rest of the subfolder in which the previous one ended. */
+const SCAN_ENTRIES = 512
 
 export interface ListQuery {
   readonly prefix: string
@@ -33,20 +32,17 @@ export async function* listEntries(store: Store, query: ListQuery): AsyncGenerat
   for (let hasMore = true; hasMore; ) {
     const range = { prefix: fileKey(prefix), start: startAfter(last, query), limit: SCAN_ENTRIES }
     let scanned = 0
-    let skipped = 0
     for await (const entry of store.records.scan({ ...range, ...store.strong })) {
       scanned++
       const file = entry.key.slice(FILES.length)
       const folder = folderOf(file, query)
-      skipped = folder === last ? skipped + 1 : 0
-      if (skipped === SKIPPED_MAX) break
-      if (skipped > 0) continue
+      if (folder === last) continue
       last = folder ?? file
       const name = last.slice(prefix.length)
       if (folder !== undefined) yield { kind: 'folder', name, path: folder }
       else yield { kind: 'file', name, ...infoOf(file, store.checkRecord(file, entry.value)) }
     }
-    hasMore = scanned === SCAN_ENTRIES || skipped === SKIPPED_MAX
+    hasMore = scanned === SCAN_ENTRIES
   }
 }
 

@@ -1,5 +1,5 @@
 import type { Tx } from '../client/api.ts'
-import { type Extent, leaseKey, MARKS, type Mark, markKey } from './layout.ts'
+import { type Extent, isExtentList, leaseKey, MARKS, type Mark, markKey } from './layout.ts'
 import type { Store } from './store.ts'
 
 export interface StoredMark {
@@ -22,6 +22,12 @@ export function putMark(tx: Tx, id: string, mark: Mark, ttl: number): void {
   tx.put(leaseKey(id), null, { ttl })
 }
 
+/** Returns the mark only if its upload is live. Otherwise its chunks may have been deleted. */
+export async function readLiveMark(tx: Tx, id: string): Promise<Mark | undefined> {
+  const [mark, lease] = await tx.getMany<Mark>([markKey(id), leaseKey(id)])
+  return mark?.isOpen && lease !== undefined ? mark : undefined
+}
+
 /** Passes extents to the collector. The mark has the id of the first, where readers can find it. */
 export function releaseExtents(store: Store, tx: Tx, extents: readonly Extent[] = []): void {
   const [id] = extents[0] ?? []
@@ -35,7 +41,8 @@ export async function* scanMarks(store: Store): AsyncGenerator<StoredMark> {
     const id = key.slice(key.indexOf('{') + 1, key.indexOf('}'))
     // A lease sorts directly before its mark.
     const isLeased = previous === leaseKey(id)
-    if (key === markKey(id)) yield { id, mark: entry.value, revision, isLeased }
+    if (key === markKey(id) && isExtentList(entry.value?.extents))
+      yield { id, mark: entry.value, revision, isLeased }
     previous = key
   }
 }

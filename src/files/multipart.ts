@@ -14,7 +14,7 @@ import {
   partKey,
   partPrefix
 } from './layout.ts'
-import { markOps, putMark, releaseExtents } from './marks.ts'
+import { markOps, putMark, readLiveMark, releaseExtents } from './marks.ts'
 import type { Store } from './store.ts'
 import { upload } from './upload.ts'
 
@@ -116,7 +116,7 @@ export class MultipartUpload {
   }
 
   async #read(tx: Tx): Promise<Multipart> {
-    return this.#checkMark(await tx.get<Mark>(markKey(this.id)))
+    return this.#checkMark(await readLiveMark(tx, this.id))
   }
 
   #checkMark(mark: Mark | undefined): Multipart {

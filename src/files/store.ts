@@ -1,9 +1,9 @@
 import type { CallOptions, KeyMesh } from '../client/api.ts'
 import { claimPrefix, isClaimed } from '../client/claim-prefix.ts'
 import { bytes, json } from '../client/codecs.ts'
-import { errorOf, failure, KeyMeshError } from '../protocol/errors.ts'
+import { ConflictError, errorOf, failure, KeyMeshError } from '../protocol/errors.ts'
 import { hex } from '../protocol/ids.ts'
-import { type FileRecord, fileKey, LAYOUT } from './layout.ts'
+import { CLAIM_KEY, type FileRecord, fileKey, isExtentList, LAYOUT } from './layout.ts'
 
 /** A transfer should outlast an election, because all of it is lost if one request fails. */
 export const REQUEST_TIMEOUT_MS = 30_000
@@ -59,9 +59,9 @@ export class Store {
     this.state.isClaimed ||= await isClaimed(this.#root, this.state.prefix, LAYOUT, this.call)
   }
 
-  /** Must precede the first write. */
+  /** Must precede each new file, because somebody may have deleted all keys of the store. */
   async claim(): Promise<void> {
-    if (this.state.isClaimed) return
+    if (this.state.isClaimed && (await this.records.has(CLAIM_KEY, this.strong))) return
     await claimPrefix(this.#root, this.state.prefix, LAYOUT, this.call)
     this.state.isClaimed = true
   }
@@ -73,9 +73,18 @@ export class Store {
 
   checkRecord(path: string, value: unknown): FileRecord {
     const { etag, extents } = (value ?? {}) as Partial<FileRecord>
-    if (typeof etag === 'string' && Array.isArray(extents)) return value as FileRecord
+    if (typeof etag === 'string' && isExtentList(extents)) return value as FileRecord
     const key = JSON.stringify(this.state.prefix + fileKey(path))
     throw errorOf(failure('undecodable', `keymesh/files did not write the key ${key}; remove it`))
+  }
+
+  /** Uses no transaction, which a node with a full disk would refuse. */
+  async deleteIfUnchanged(key: string, ifRevision: number): Promise<void> {
+    try {
+      await this.records.delete(key, { ...this.call, ifRevision })
+    } catch (error) {
+      if (!(error instanceof ConflictError)) throw error
+    }
   }
 
   newId(): string {

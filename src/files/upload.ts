@@ -10,7 +10,7 @@ import {
   type Mark,
   markKey
 } from './layout.ts'
-import { markOps } from './marks.ts'
+import { markOps, readLiveMark } from './marks.ts'
 import { bestEffort, type Store } from './store.ts'
 import { RequestWindow } from './window.ts'
 
@@ -21,8 +21,7 @@ const RESERVATION_BYTES = 64 * CHUNK_BYTES
 
 const EXPIRED = failure(
   'timeout',
-  'the upload was out of contact with the cluster for too long, and its chunks were collected; ' +
-    'write the file again'
+  'the upload has expired, because it lost contact with the cluster; write the file again'
 )
 
 /**
@@ -106,11 +105,9 @@ class ExtentWriter {
     while (this.#writes.size > 0) await this.#writes.take()
   }
 
-  /** Rejects if the collector has closed the mark, because chunks may then be missing. */
   async removeMark(tx: Tx): Promise<void> {
     if (this.#reservedBytes === 0) return
-    const mark = await tx.get<Mark>(markKey(this.id))
-    if (mark?.isOpen !== true) throw errorOf(EXPIRED)
+    if ((await readLiveMark(tx, this.id)) === undefined) throw errorOf(EXPIRED)
     tx.delete(markKey(this.id))
     tx.delete(leaseKey(this.id))
   }
@@ -129,7 +126,7 @@ class ExtentWriter {
     const isFirst = this.#reservedBytes === 0
     const reserved = this.#reservedBytes + RESERVATION_BYTES
     const ops = markOps(this.id, this.#openMark(reserved), state.graceMs)
-    const { committed } = await records.txn({ if: isFirst ? [] : [this.#isUnchanged()], ops }, call)
+    const { committed } = await records.txn({ if: isFirst ? [] : this.#liveChecks(), ops }, call)
     if (!committed) throw errorOf(EXPIRED)
     this.#reservedBytes = reserved
     if (isFirst) this.#scheduleRenewal()
@@ -141,14 +138,17 @@ class ExtentWriter {
     this.stopRenewing = records.runtime.after(renewalMs, () => {
       const ops = [{ put: leaseKey(this.id), value: null, ttl: state.graceMs }]
       this.#scheduleRenewal()
-      const renewal = records.txn({ if: [this.#isUnchanged()], ops })
+      const renewal = records.txn({ if: this.#liveChecks(), ops })
       // After other failures, the next renewal is still in time.
       renewal.catch(({ code }: KeyMeshError) => code === 'closed' && this.stopRenewing())
     })
   }
 
-  #isUnchanged() {
-    return { key: markKey(this.id), value: this.#openMark(this.#reservedBytes) }
+  #liveChecks() {
+    return [
+      { key: markKey(this.id), value: this.#openMark(this.#reservedBytes) },
+      { key: leaseKey(this.id), exists: true }
+    ]
   }
 
   #openMark(size: number): Mark {

@@ -1,9 +1,10 @@
 import type { Socket } from 'node:net'
+import { setTimeout as delay } from 'node:timers/promises'
 import type { AccessControl } from '../auth/access-control.ts'
 import type { Caller } from '../auth/caller.ts'
 import { type Backend, NO_MAP } from '../http/backend.ts'
 import { clientOf } from '../http/files/stores.ts'
-import { errorOf, failure } from '../protocol/errors.ts'
+import { errorOf } from '../protocol/errors.ts'
 import { AccessKeys, decryptSecret, type MasterKeys, type StoredKey } from './access-keys.ts'
 import { S3Error } from './errors.ts'
 import type { S3Request } from './request.ts'
@@ -36,10 +37,8 @@ export class Authenticator {
     if (access === undefined || access.epoch === 0) throw errorOf(NO_MAP)
     const { socket } = request.raw
     const origin = { address: socket.remoteAddress ?? '', via: 's3', requestId } as const
-    const { key, signatures } = await this.#verify(request).catch((error: unknown) => {
-      if (error instanceof S3Error) {
-        access.rejectLogin(failure('unauthenticated', error.message), origin)
-      }
+    const { key, signatures } = await this.#verify(request).catch(async (error: unknown) => {
+      if (error instanceof S3Error) await delay(access.onFailedLogin(origin))
       throw error
     })
     const known = this.#logins.get(socket)

@@ -1,4 +1,4 @@
-import { PREFIX_DEFAULT } from '../files/layout.ts'
+import { CLAIM_KEY, PREFIX_DEFAULT } from '../files/layout.ts'
 import type { Backend } from '../http/backend.ts'
 import type { Cancel } from '../platform/clock.ts'
 import { errorMessage } from '../platform/errors.ts'
@@ -10,7 +10,7 @@ import type { startS3Server } from '../s3/listener.ts'
 const COLLECT_INTERVAL_MS = 300_000
 const READ_MARKER = {
   kind: 'get',
-  key: utf8(`${PREFIX_DEFAULT}.layer`),
+  key: utf8(PREFIX_DEFAULT + CLAIM_KEY),
   consistency: 'strong'
 } as const
 

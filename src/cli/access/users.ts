@@ -48,6 +48,7 @@ export async function set(invocation: Invocation): Promise<CommandResult> {
 export async function remove(invocation: Invocation): Promise<CommandResult> {
   const name = checkName(invocation.args[0])
   await applyChange(invocation, () => ({ type: 'user remove', name }))
+  await (await import('../files/access-keys.ts')).removeKeysOf(name, invocation)
   return doneWith({ name, removed: true }, `removed user ${name}`)
 }
 

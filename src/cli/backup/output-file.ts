@@ -19,7 +19,11 @@ export type Write = (bytes: Uint8Array) => Promise<void>
  * Runs `work`, which writes the file. A regular file gets its name only when it is complete and
  * durable, so a failure leaves an earlier file of that name intact.
  */
-export async function withOutput<T>(path: string, work: (write: Write) => Promise<T>): Promise<T> {
+export async function withOutput<T>(
+  path: string,
+  work: (write: Write) => Promise<T>,
+  mode = 0o600
+): Promise<T> {
   if (path === STANDARD_STREAM) {
     if (!process.stdout.isTTY) return await work(writeToPipe)
     throw new InvalidOptions('standard output is a terminal; redirect it, or name a file')
@@ -40,7 +44,7 @@ export async function withOutput<T>(path: string, work: (write: Write) => Promis
   }
   const target = status === undefined ? path : realpathSync(path)
   const partial = `${target}.${randomBytes(4).toString('hex')}${PARTIAL_SUFFIX}`
-  const handle = await open(partial, 'wx', 0o600).catch(refuse)
+  const handle = await open(partial, 'wx', mode).catch(refuse)
   let unsyncedBytes = 0
   const write = async (bytes: Uint8Array): Promise<void> => {
     await handle.writeFile(bytes)

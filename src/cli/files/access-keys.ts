@@ -1,11 +1,12 @@
 import { openFiles } from '../../files/files.ts'
 import { PREFIX_DEFAULT } from '../../files/layout.ts'
-import { errorOf, failure } from '../../protocol/errors.ts'
+import { errorOf, failure, KeyMeshError } from '../../protocol/errors.ts'
 import { type AccessKeyInfo, AccessKeys } from '../../s3/access-keys.ts'
 import { checkS3MasterKey, InvalidOptions } from '../../server/options.ts'
 import { checkName, doneWith, fetchPolicy } from '../access/changes.ts'
 import { withClient } from '../connection.ts'
 import { readS3MasterKey } from '../node/start-settings.ts'
+import { printMessage } from '../output.ts'
 import type { CommandResult, Invocation } from '../result.ts'
 import { escapeControls, formatTable } from '../table.ts'
 
@@ -34,6 +35,20 @@ async function checkUser(invocation: Invocation): Promise<string | null> {
   const user = checkName(given, '--user')
   if (users.some(({ name }) => name === user)) return user
   throw new InvalidOptions(`--user: there is no user ${user}; see "keymesh user list"`)
+}
+
+/** A later user of the same name must not inherit the keys of one who has been removed. */
+export async function removeKeysOf(user: string, { connection, signal }: Invocation) {
+  try {
+    await withClient(connection, signal, async (kv, call) => {
+      const keys = new AccessKeys(kv, call)
+      for (const key of await keys.list()) if (key.user === user) await keys.remove(key.id)
+    })
+  } catch (error) {
+    if (!(error instanceof KeyMeshError)) throw error
+    const advice = 'check "keymesh s3 list-keys" before you use the name again'
+    printMessage(`S3 access keys of ${user}, if any, are still stored (${error.code}); ${advice}`)
+  }
 }
 
 export async function list({ connection, signal }: Invocation): Promise<CommandResult> {

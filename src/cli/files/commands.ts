@@ -51,7 +51,11 @@ Exits with 1 if PATH does not exist.`,
     args: [['PATH', 'the file in the store']],
     summary: 'delete a file',
     description: 'Deletes a file. Exits with 1 if it does not exist.',
-    options: options(CLIENT_SETTINGS, [IF_MATCH, PREFIX]),
+    options: options(CLIENT_SETTINGS, [
+      IF_MATCH,
+      flag('immediate', 'delete its chunks now, which works on a full disk but is not atomic'),
+      PREFIX
+    ]),
     examples: ['keymesh files delete notes/hello.txt'],
     run: async (invocation) => (await import('./manage.ts')).remove(invocation)
   },

@@ -33,7 +33,8 @@ function formatEntry(entry: FolderEntry): string {
 
 export async function remove(invocation: Invocation): Promise<CommandResult> {
   const [path = ''] = invocation.args
-  const options = { ...textOption(invocation, 'ifMatch'), signal: invocation.signal }
+  const immediate = invocation.values.get('immediate') === true
+  const options = { ...textOption(invocation, 'ifMatch'), immediate, signal: invocation.signal }
   const result = await withFiles(invocation, (files) => files.delete(path, options))
   if (!result.existed) throw noSuchFile(path)
   return doneWith(result, `deleted ${escapeControls(path)}`)

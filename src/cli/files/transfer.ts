@@ -9,7 +9,7 @@ import { DiskFault } from '../../platform/disk.ts'
 import { errorMessage } from '../../platform/errors.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { doneWith } from '../access/changes.ts'
-import { STANDARD_STREAM, withOutput } from '../backup/output-file.ts'
+import { STANDARD_STREAM, type Write, withOutput } from '../backup/output-file.ts'
 import { writeStdout } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
@@ -58,9 +58,10 @@ export function get(invocation: Invocation): Promise<CommandResult | StreamedRes
       }
       const local = isDirectory(target) ? join(target, basename(path)) : target
       if (isDirectory(local)) throw new InvalidOptions(`cannot write ${local}: it is a directory`)
-      await withOutput(local, async (write) => {
+      const copy = async (write: Write): Promise<void> => {
         for await (const piece of read()) await write(piece)
-      })
+      }
+      await withOutput(local, copy, existsSync(local) ? statSync(local).mode & 0o777 : 0o666)
       return doneWith(file, `wrote ${escapeControls(local)}: ${formatCount(file.size, 'byte')}`)
     })
   })

@@ -57,6 +57,7 @@ export class Transfers {
     const { store, path, record } = file
     const { status, range, headers } = planResponse(response, file)
     if (status !== 304 && response.req.method !== 'HEAD') {
+      response.strictContentLength = true
       await this.run(range.end - range.start, async () => {
         // The headers wait for the first chunk, so that most failures get an error status.
         for await (const piece of download(store, path, record, range)) {

@@ -2,6 +2,7 @@ import { checkAttributes } from '../../files/arguments.ts'
 import type { Attributes, FileRecord } from '../../files/layout.ts'
 import { pickHeaders, STORED_HEADERS } from '../../http/files/transfers.ts'
 import { utf8Text } from '../../protocol/bytes.ts'
+import { CHECKSUMS } from '../checksums.ts'
 import { S3Error } from '../errors.ts'
 import { type S3Request, toHeaderValue } from '../request.ts'
 
@@ -26,7 +27,7 @@ export function attributesOf({ key, headers }: S3Request): Attributes {
 /** Returns the metadata, the checksums and the headers that the query overrides. */
 export function objectHeadersOf({ query, headers }: S3Request, record: FileRecord) {
   const wantsChecksums = headers['x-amz-checksum-mode'] === 'ENABLED' && !headers.range
-  const result: Record<string, string> = wantsChecksums ? { ...record.checksums } : {}
+  const result = pickHeaders(record.checksums ?? {}, wantsChecksums ? [...CHECKSUMS.keys()] : [])
   for (const [name, value] of Object.entries(record.metadata ?? {})) {
     // As in S3, text that is not printable ASCII is sent as an encoded word (RFC 2047).
     const encoded = `=?UTF-8?B?${Buffer.from(value).toString('base64')}?=`
