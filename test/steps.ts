@@ -23,6 +23,7 @@ const MUTANT_SHARDS = 3
 /** The Debian packages that parts of `npm run test:long` need. */
 export const SYSTEM_PACKAGES: Readonly<Record<string, readonly string[]>> = {
   console: ['chromium'],
+  files: ['rclone', 'restic'],
   'redis-programs': ['lua5.1', 'python3-celery', 'python3-redis', 'redis-tools', 'ruby-sidekiq']
 }
 

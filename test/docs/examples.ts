@@ -19,6 +19,8 @@ export const SCENARIOS = [
   'recover',
   'redis-cli',
   'web-application',
+  's3-node',
+  's3-clients',
   'users',
   'tls',
   'enable-auth',

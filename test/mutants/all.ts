@@ -1,5 +1,6 @@
 import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
+import { FILE_MUTANTS } from './files.ts'
 import { LOCK_MUTANTS } from './locks.ts'
 import { MQTT_MUTANTS } from './mqtt.ts'
 import type { Mutant } from './mutant.ts'
@@ -23,6 +24,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...STATE_MUTANTS,
   ...SCAN_MUTANTS,
   ...BACKUP_MUTANTS,
+  ...FILE_MUTANTS,
   ...ROUTING_MUTANTS,
   ...SERVER_MUTANTS,
   ...PLACEMENT_MUTANTS,

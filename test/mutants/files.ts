@@ -1,0 +1,49 @@
+import type { Mutant } from './mutant.ts'
+
+const API = 'test/simulation/files/api.test.ts'
+const COLLECTOR = 'test/simulation/files/collector.test.ts'
+
+export const FILE_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M760',
+    detectedBy: COLLECTOR,
+    description: 'an upload commits although its chunks were collected',
+    edits: [
+      {
+        file: 'src/files/upload.ts',
+        from: '(await readLiveMark(tx, this.id)) === undefined',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M761',
+    detectedBy: COLLECTOR,
+    description: 'the collector deletes chunks without closing their mark',
+    edits: [{ file: 'src/files/collector.ts', from: '...mark, isOpen: false', to: '...mark' }]
+  },
+  {
+    id: 'M762',
+    detectedBy: COLLECTOR,
+    description: 'an upload discards its chunks although its commit may have succeeded',
+    edits: [{ file: 'src/files/upload.ts', from: '!isCommitting || isNotApplied', to: 'true' }]
+  },
+  {
+    id: 'M763',
+    detectedBy: COLLECTOR,
+    description: 'the collector deletes the parts of a completed upload',
+    edits: [{ file: 'src/files/collector.ts', from: 'used.has(value.number)', to: 'false' }]
+  },
+  {
+    id: 'M764',
+    detectedBy: API,
+    description: 'a chunk is returned without checking its hash',
+    edits: [{ file: 'src/files/download.ts', from: ' && isIntact(key, chunk)', to: '' }]
+  },
+  {
+    id: 'M765',
+    detectedBy: COLLECTOR,
+    description: 'an upload commits without its lease',
+    edits: [{ file: 'src/files/marks.ts', from: ' && lease !== undefined', to: '' }]
+  }
+]
