@@ -11,6 +11,11 @@ export interface KeyRange {
   readonly gte: Uint8Array
   readonly lt: Uint8Array
   readonly reverse?: boolean
+  /**
+   * Returns a later key if the rows between this row and that key are not needed. It is a hint for
+   * forward reads, which a store may ignore.
+   */
+  readonly skip?: ((key: Uint8Array, value: Uint8Array) => Uint8Array | undefined) | undefined
 }
 
 /** The approximate maximum size of a page returned by `StateView.page`. */

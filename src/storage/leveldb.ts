@@ -9,11 +9,13 @@ import {
   type StateView,
   type StateWrite
 } from '../platform/state-store.ts'
+import { compareBytes } from '../protocol/bytes.ts'
 import { syncDirectoryNow } from './directory-sync.ts'
 import { REPLACE_NODE, StoreLocked, StoreUnsupported } from './errors.ts'
 import { spaceUnder } from './files.ts'
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>
+type LevelIterator = Iterator<Level, Uint8Array, Uint8Array>
 type Entry = readonly [key: Uint8Array, value: Uint8Array]
 /** Wraps a callback so that it is not called after the store is closed. */
 type CallbackFilter = <Args extends unknown[]>(
@@ -24,6 +26,9 @@ type CallbackFilter = <Args extends unknown[]>(
 const WRITES_PER_TURN = 500
 /** A page is read in pieces of this many rows, each in its own turn of the event loop. */
 const ROWS_PER_TURN = 128
+/** The second row after a seek shows whether another seek is worthwhile. */
+const PROBE_ROWS = 2
+const READ_AHEAD_ROWS = 16
 /**
  * A closed iterator keeps a native copy of the rows of its last read until a full garbage
  * collection, which that memory does not trigger. After a larger page than this, one row is
@@ -182,12 +187,12 @@ function write(
 function openView(level: Level, unlessClosed: CallbackFilter): StateView {
   const snapshot = level.snapshot()
   return {
-    page: ({ gte, lt, reverse = false }: KeyRange, limit, done) => {
+    page: ({ gte, lt, reverse = false, skip }: KeyRange, limit, done) => {
       const report = unlessClosed(done)
       const bounds = { gte, lt, reverse }
       const iterator = level.iterator({ ...bounds, snapshot, highWaterMarkBytes: PAGE_BYTES })
       const entries: Entry[] = []
-      const reading = readPage(iterator, limit, entries).finally(() => iterator.close())
+      const reading = readPage(iterator, limit, entries, skip).finally(() => iterator.close())
       settle(reading, 'read the state store', (failed) => report(failed, entries))
     },
     release: () => {
@@ -200,10 +205,22 @@ function openView(level: Level, unlessClosed: CallbackFilter): StateView {
 }
 
 async function readPage(
-  iterator: Iterator<Level, Uint8Array, Uint8Array>,
+  iterator: LevelIterator,
   limit: number,
-  entries: Entry[]
+  entries: Entry[],
+  skip: KeyRange['skip']
 ): Promise<void> {
+  const bytes = await (skip === undefined
+    ? readRows(iterator, limit, entries)
+    : readSkipping(iterator, limit, entries, skip))
+  const last = entries.at(-1)
+  if (last === undefined || bytes <= RETAINED_BYTES_MAX) return
+  iterator.seek(last[0])
+  await iterator.nextv(1)
+}
+
+/** Resolves to the size of the entries. */
+async function readRows(iterator: LevelIterator, limit: number, entries: Entry[]): Promise<number> {
   let bytes = 0
   while (entries.length < limit && bytes < PAGE_BYTES) {
     const rows = await iterator.nextv(Math.min(ROWS_PER_TURN, limit - entries.length))
@@ -214,8 +231,32 @@ async function readPage(
       bytes += key.length + value.length
     }
   }
-  const last = entries.at(-1)
-  if (last === undefined || bytes <= RETAINED_BYTES_MAX) return
-  iterator.seek(last[0])
-  await iterator.nextv(1)
+  return bytes
+}
+
+/** Like `readRows`. It seeks only if the rows that it has read end in a skipped one. */
+async function readSkipping(
+  iterator: LevelIterator,
+  limit: number,
+  entries: Entry[],
+  skip: NonNullable<KeyRange['skip']>
+): Promise<number> {
+  let bytes = 0
+  let next: Uint8Array | undefined
+  for (let count = PROBE_ROWS; entries.length < limit && bytes < PAGE_BYTES; ) {
+    const rows = await iterator.nextv(Math.min(count, limit - entries.length))
+    if (rows.length === 0) break
+    let isSkipping = false
+    for (const [key, value] of rows) {
+      isSkipping = next !== undefined && compareBytes(key, next) < 0
+      if (isSkipping) continue
+      const entry = [toUint8Array(key), toUint8Array(value)] as const
+      entries.push(entry)
+      bytes += key.length + value.length
+      next = skip(...entry)
+    }
+    count = isSkipping ? PROBE_ROWS : READ_AHEAD_ROWS
+    if (isSkipping && next !== undefined) iterator.seek(next)
+  }
+  return bytes
 }

@@ -88,9 +88,26 @@ export function readRange(
       else end(subKeyOf(last))
     })
   }
+  read(storedRange(group, range, changes))
+}
+
+/** Adds the group's prefix to the keys of `range`. */
+function storedRange(group: GroupCache, range: KeyRange, changes: readonly Change[]): KeyRange {
+  const { gte, lt, reverse = false, skip } = range
   const { prefix } = group
   const stored = { gte: stateKey(prefix, gte).slice(), lt: stateKey(prefix, lt).slice(), reverse }
-  read(stored)
+  if (skip === undefined) return stored
+  const changed = new Set(changes.map(([key]) => keyText(key)))
+  return {
+    ...stored,
+    skip: (key, value) => {
+      const subKey = subKeyOf(key)
+      // An outdated row is not returned, so it cannot stand for the rows after it.
+      if (changed.has(keyText(subKey)) || !group.isIntact(subKey, value)) return undefined
+      const next = skip(subKey, value)
+      return next && stateKey(prefix, next)
+    }
+  }
 }
 
 /** Tracks how much one range read has taken from the store. */

@@ -94,8 +94,9 @@ function verifyingReads(store: StateStore, tables: TableVerifier): StateStore {
     return value
   }
   const verifying = (view: StateView): StateView => ({
+    // A page that skips rows could span many tables, which would all have to be verified at once.
     page: (range, limit, done) =>
-      view.page(range, limit, (failed, entries) => {
+      view.page({ ...range, skip: undefined }, limit, (failed, entries) => {
         const reached = isLastPage(entries, limit) ? undefined : entries.at(-1)?.[0]
         const [first = range.gte, last = range.lt] = range.reverse
           ? [reached, undefined]
