@@ -4,7 +4,7 @@ import { UserError } from '../../cluster/arguments.ts'
 import { NodeProcess, waitForLeaders } from '../../cluster/nodes.ts'
 import { freePorts } from '../../cluster/ports.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
-import type { ClusterStatus } from '../../src/http/cluster-status.ts'
+import type { ClusterStatus } from '../../src/protocol/inspection/api.ts'
 import { partitionOf } from '../../src/protocol/partitioning.ts'
 
 const READY_MS_MAX = 60_000

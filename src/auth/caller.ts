@@ -1,5 +1,6 @@
 import type { Cancel, Clock } from '../platform/clock.ts'
 import type { TransientMap } from '../platform/transient-map.ts'
+import type { Role } from '../protocol/access/policy.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
 import { hex } from '../protocol/ids.ts'
 import type { Accounts } from './accounts.ts'
@@ -71,6 +72,12 @@ export class Caller {
     this.#resolve = resolve
     this.#permissions = resolve()
     this.#generation = context.generation
+  }
+
+  get roles(): readonly Role[] {
+    const { users, roles } = this.#context.accounts.policy
+    const user = users.find(({ name }) => name === this.principal)
+    return roles.filter(({ name }) => user?.roles.includes(name))
   }
 
   /** Returns why the caller may not do this. Unlike `authorize`, it leaves no audit line. */

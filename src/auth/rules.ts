@@ -95,6 +95,7 @@ const KEYLESS_ACTIONS = {
   prospect: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
   policy: { call: 'read users', category: 'read', needs: ADMIN },
   'await-keys': NODES_ONLY,
+  inspect: NODES_ONLY,
   clients: { call: 'auth status', category: 'other', needs: ADMIN }
 } as const satisfies Record<string, Action>
 

@@ -1,4 +1,6 @@
 import type { AccessControl } from '../auth/access-control.ts'
+import type { Caller } from '../auth/caller.ts'
+import type { ClusterDeps } from '../inspection/ports.ts'
 import type { FencedChange, FencedOutcome } from '../operations/fenced-write.ts'
 import type { LockOutcome, LockSpec } from '../operations/lock-renewal.ts'
 import type { TransactionOutcome, TransactionRequest } from '../operations/transaction-steps.ts'
@@ -16,6 +18,10 @@ export interface Backend {
   /** Undefined while the node is starting. */
   readonly access?: AccessControl | undefined
   readonly nodeId?: NodeId | undefined
+  /** The caller whose permissions this backend enforces, if any. */
+  readonly caller?: Caller
+  /** This is not guarded: whoever uses it must check `caller`. */
+  readonly inspection?: ClusterDeps | undefined
   call(
     operation: CallOperation,
     options: RequestOptions,

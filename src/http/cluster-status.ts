@@ -1,49 +1,18 @@
 import { systemReplicas } from '../placement/planner.ts'
-import type { ClusterView, NodeRecord, Placement } from '../protocol/cluster-map.ts'
+import type { ClusterView, Placement } from '../protocol/cluster-map.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../protocol/ids.ts'
-import type { DiskLevel } from '../protocol/limits.ts'
+import type { ClusterStatus, GroupStatus, NodeStatus } from '../protocol/inspection/api.ts'
 import { candidateNodes } from '../state/cluster.ts'
 
-interface GroupStatus {
-  /** The leader's node id, or null if no reachable leader is known. */
-  readonly leader: string | null
-  readonly replicas: readonly { readonly node: string; readonly voter: boolean }[]
-  readonly state: 'serving' | 'degraded' | 'unavailable'
-  readonly moving?: { readonly to: readonly string[]; readonly sentBytes: number }
-}
-
-export type NodeStatus = Omit<NodeRecord, 'storeId'> & {
-  readonly disk: DiskLevel
-  /** `leads` and `replicas` count partitions and exclude the system group. */
-  readonly leads: number
-  readonly replicas: number
-  /** The highest cluster version that the node supports, if known. */
-  readonly version?: number
-}
-
-/** The body of `GET /v1/cluster`. */
-export interface ClusterStatus {
-  readonly clusterId: string
-  readonly epoch: number
-  readonly settings: SettingsStatus
-  /** Set if all nodes support a version above the cluster version. */
-  readonly upgradeTo?: number
-  /** A node that is `up` in the map but unreachable is reported as `down`. */
-  readonly nodes: readonly NodeStatus[]
-  readonly moves: { readonly running: number; readonly waiting: number }
-  readonly system: GroupStatus
-  readonly partitions: readonly (GroupStatus & { readonly partition: number })[]
-}
-
-type SettingsStatus = ClusterView['map']['settings'] & { readonly clusterVersion: number }
-
+/** `isLinked` reflects a failure at once, and `isReachable` only after a grace period. */
 export function clusterStatus(
   view: ClusterView,
-  isReachable: (node: NodeId) => boolean = () => true
+  isReachable: (node: NodeId) => boolean = () => true,
+  isLinked = isReachable
 ): ClusterStatus {
   const { map, moving, waiting } = view
   const candidates = candidateNodes(map.nodes)
-  const statusOf = groupReader(view, isReachable)
+  const statusOf = groupReader(view, isReachable, isLinked)
   const system = map.placements.find(({ group }) => group === SYSTEM_GROUP)
   const partitions = map.placements
     .filter((placement) => placement !== system)
@@ -56,23 +25,24 @@ export function clusterStatus(
     epoch: map.epoch,
     settings: settingsStatus(view),
     ...upgradeOf(view),
-    nodes: nodesOf(view, partitions, isReachable),
+    nodes: nodesOf(view, partitions, isReachable, isLinked),
     moves: { running: moving.length, waiting },
     system:
       system === undefined
-        ? { leader: null, replicas: [], state: 'unavailable' }
+        ? { leader: null, replicas: [], liveReplicas: 0, state: 'unavailable' }
         : statusOf(system, systemReplicas(candidates)),
     partitions
   }
 }
 
-export function settingsStatus({ map }: ClusterView): SettingsStatus {
+export function settingsStatus({ map }: ClusterView): ClusterStatus['settings'] {
   return { ...map.settings, clusterVersion: map.clusterVersion }
 }
 
 function groupReader(
   { leaders, moving }: ClusterView,
-  isReachable: (node: NodeId) => boolean
+  isReachable: (node: NodeId) => boolean,
+  isLinked: (node: NodeId) => boolean
 ): (placement: Placement, targetReplicas: number) => GroupStatus {
   const moves = new Map(moving.map((move) => [move.group, move]))
   return ({ group, members }, targetReplicas) => {
@@ -82,16 +52,18 @@ function groupReader(
     const replicas = (move ?? { members }).members.map(({ node, voter }) => ({ node, voter }))
     const isFullyReplicated = replicas.filter(({ voter }) => voter).length >= targetReplicas
     const state = leader === null ? 'unavailable' : isFullyReplicated ? 'serving' : 'degraded'
-    if (move === undefined) return { leader, replicas, state }
+    const liveReplicas = replicas.filter(({ node, voter }) => voter && isLinked(node)).length
+    if (move === undefined) return { leader, replicas, liveReplicas, state }
     const to = members.map(({ node }) => node)
-    return { leader, replicas, state, moving: { to, sentBytes: move.sentBytes } }
+    return { leader, replicas, liveReplicas, state, moving: { to, sentBytes: move.sentBytes } }
   }
 }
 
 function nodesOf(
   { map, low, full, versions }: ClusterView,
   partitions: readonly GroupStatus[],
-  isReachable: (node: NodeId) => boolean
+  isReachable: (node: NodeId) => boolean,
+  isLinked: (node: NodeId) => boolean
 ): readonly NodeStatus[] {
   const leads = new Map<string, number>()
   const replicas = new Map<string, number>()
@@ -106,6 +78,7 @@ function nodesOf(
     zone,
     ...(machine === undefined ? {} : { machine }),
     state: state === 'up' && !isReachable(id) ? 'down' : state,
+    reachable: isLinked(id),
     disk: full.includes(id) ? 'full' : low.includes(id) ? 'low' : 'ok',
     leads: leads.get(id) ?? 0,
     replicas: replicas.get(id) ?? 0,

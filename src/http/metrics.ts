@@ -23,6 +23,10 @@ import { beginTrace } from './tracing.ts'
 /** The status that nginx logs when the client disconnects before the response is sent. */
 const CLIENT_CLOSED_STATUS = '499'
 
+const DATA_ENDPOINTS = (Object.keys(API) as EndpointName[]).filter((name) =>
+  /^\/v1\/(kv|txn|locks\/)/.test(API[name].path)
+)
+
 const errorCodes = new WeakMap<ServerResponse, string>()
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
@@ -80,6 +84,18 @@ export class HttpMetrics {
       beginTrace(request, reply, this.#verbose)
       next()
     })
+  }
+
+  /**
+   * Yields the error codes of the endpoints for keys, transactions and locks, with their counts.
+   */
+  *errors(): Iterable<readonly [code: string, count: number]> {
+    for (const name of DATA_ENDPOINTS) {
+      for (const [outcome, count] of this.requests.kinds.get(internalPath(name))?.outcomes ?? []) {
+        const code = count > 0 ? outcome.split(' ')[1] : undefined
+        if (code !== undefined) yield [code, count]
+      }
+    }
   }
 
   /** Counts a request that was rejected before it reached Fastify. */

@@ -29,7 +29,7 @@ export function rangeOf(
   })
 }
 
-function decodeBound(text: string, name: string, encoding: Encoding): Uint8Array {
+export function decodeBound(text: string, name: string, encoding: Encoding): Uint8Array {
   const bound = encoding === undefined ? utf8(text) : readBase64url(text, name)
   if (bound.length <= KEY_BYTES_MAX) return bound
   const message = `${name} has ${bound.length} bytes; the maximum is ${KEY_BYTES_MAX}`

@@ -13,6 +13,7 @@ import { failure } from '../protocol/errors.ts'
 import type { Certificates } from '../tls/certificates.ts'
 import { type BackendOf, HttpAccess } from './access/http-access.ts'
 import type { FILE_ENDPOINTS } from './api/files.ts'
+import type { InspectionEndpoint } from './api/inspection.ts'
 import { openApiDocument } from './api/openapi.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
@@ -23,6 +24,7 @@ import { Connections, closeGracefully, finalResponse } from './connections.ts'
 import { serveDirectly } from './direct/connection.ts'
 import { DirectRoutes } from './direct/routes.ts'
 import { uploading } from './files/uploading.ts'
+import { InspectionLoader } from './inspection/loader.ts'
 import { LoadShedder } from './load-shedding.ts'
 import { HttpMetrics, ownMetrics, sendMetrics } from './metrics.ts'
 import { QUEUED_MAX, RequestPipeline } from './pipeline.ts'
@@ -106,6 +108,8 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   if (origins !== undefined) serveConsole(app, origins, address.host)
   const watches = new WatchRoutes(backendOf)
   const bodies = new RequestBodies()
+  const inspection = new InspectionLoader({ backend: backendOf, bodies, logger })
+  addRoutes(app, { ...createKeyHandlers(backendOf, bodies, inspection), ...inspection.handlers })
   addRoutes(app, createHandlers(backendOf, metrics, watches, bodies))
   addRoutes(app, createFileHandlers(backendOf, logger))
   addErrorHandlers(app, logger)
@@ -119,10 +123,12 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
     url: new URL(`${certificates === undefined ? 'http' : 'https'}://${authority}`),
     serve: (nodeBackend) => {
       backend = nodeBackend
+      if (backend.inspection) backend.inspection.traffic.httpErrors = () => metrics.errors()
     },
     metrics: () => ownMetrics(metrics, backend),
     stop: async (graceMs) => {
       watches.end()
+      inspection.end()
       backend.onStopping()
       await connections.end(graceMs)
       await app.close()
@@ -280,20 +286,13 @@ function addRoutes<N extends EndpointName>(
   }
 }
 
-function createHandlers(
+function createKeyHandlers(
   backend: BackendOf,
-  metrics: HttpMetrics,
-  watches: WatchRoutes,
-  bodies: RequestBodies
-): Omit<Handlers, FileEndpoint> {
+  bodies: RequestBodies,
+  inspection: InspectionLoader
+) {
   const keys = new KeyRoutes(backend, bodies)
-  const locks = new LockRoutes(backend, bodies)
-  const transactions = new TransactionRoutes(backend, bodies)
-  const scans = new ScanRoutes(backend)
-  const cluster = new ClusterRoutes(backend, bodies)
-  const readOpenApiRequest = requestReader(API.openapi)
-  const document = Buffer.from(JSON.stringify(openApiDocument(API)))
-  const live: Handler = (_request, reply) => void reply.send({ live: true })
+  const scans = new ScanRoutes(backend, (reply) => inspection.handle('scan', reply))
   return {
     get: (request, reply) => keys.get(request, reply),
     put: (request, reply) => keys.put(request, reply),
@@ -301,7 +300,23 @@ function createHandlers(
     increment: (request, reply) => keys.increment(request, reply),
     touch: (request, reply) => keys.touch(request, reply),
     scan: (request, reply) => scans.read(request, reply),
-    deleteRange: (request, reply) => scans.delete(request, reply),
+    deleteRange: (request, reply) => scans.delete(request, reply)
+  } satisfies Partial<Handlers>
+}
+
+function createHandlers(
+  backend: BackendOf,
+  metrics: HttpMetrics,
+  watches: WatchRoutes,
+  bodies: RequestBodies
+): Omit<Handlers, FileEndpoint | InspectionEndpoint | keyof ReturnType<typeof createKeyHandlers>> {
+  const locks = new LockRoutes(backend, bodies)
+  const transactions = new TransactionRoutes(backend, bodies)
+  const cluster = new ClusterRoutes(backend, bodies)
+  const readOpenApiRequest = requestReader(API.openapi)
+  const document = Buffer.from(JSON.stringify(openApiDocument(API)))
+  const live: Handler = (_request, reply) => void reply.send({ live: true })
+  return {
     watch: (request, reply) => watches.watch(request, reply),
     txn: (request, reply) => transactions.run(request, reply),
     txnState: (request, reply) => transactions.state(request, reply),

@@ -93,6 +93,7 @@ const REQUESTS: Since<RequestKind> = {
   'await-keys': 2,
   prospect: 1,
   policy: 2,
+  inspect: 2,
   clients: 2
 }
 
@@ -133,6 +134,8 @@ export const PAGES_SINCE = COMMANDS.evaluate
 
 /** The first version in which one request can scan several groups. */
 export const SCANS_SINCE = REQUESTS.scans
+
+export const INSPECTION_SINCE = REQUESTS.inspect
 
 export const BACKUPS_SINCE = COMMANDS.backup
 

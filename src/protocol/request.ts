@@ -26,6 +26,7 @@ export type Consistency = 'strong' | 'session' | 'eventual'
  * - `policy`: nothing → ClusterMap with its policy, as a strong read of the system group.
  * - `clients`: nothing → ClientReport, from any node.
  * - `backup`: BackupQuery → BackupReply, from the leader.
+ * - `inspect`: Query → its report (inspection/queries.ts), from any node to any node.
  */
 export type RequestKind =
   | 'get'
@@ -45,6 +46,7 @@ export type RequestKind =
   | 'prospect'
   | 'policy'
   | 'clients'
+  | 'inspect'
 
 /** A request from a router to a node, on a client link or a link between nodes. */
 export interface Request {
@@ -116,7 +118,8 @@ const KINDS: readonly RequestKind[] = [
   'policy',
   'clients',
   'backup',
-  'scans'
+  'scans',
+  'inspect'
 ]
 const CONSISTENCIES: readonly Consistency[] = ['strong', 'session', 'eventual']
 const OUTCOMES: readonly ReplyOutcome[] = ['ok', 'rejected', 'unknown']

@@ -42,6 +42,19 @@ interface BlockingTransaction {
   readonly reserved: Set<string>
 }
 
+/** How many requests wait for something, and how long the first has waited. */
+export interface Blockage {
+  readonly blocked: number
+  readonly blockedMs: number
+}
+
+export function blockageOf(
+  queue: { readonly since: number; readonly waiting: readonly unknown[] } | undefined,
+  now: number
+): Blockage {
+  return { blocked: queue?.waiting.length ?? 0, blockedMs: now - (queue?.since ?? now) }
+}
+
 /** The maximum number of requests per group that wait for transactions. */
 const WAITING_MAX = 10_000
 /** A group with this many commands in one tick will probably have another soon. */
@@ -82,6 +95,10 @@ export class IntentWaits {
 
   get count(): number {
     return this.#count
+  }
+
+  blockedBy(ref: AnchoredTransaction): Blockage {
+    return blockageOf(this.#blocking.get(transactionName(ref)), this.#now())
   }
 
   /**

@@ -24,6 +24,7 @@ import {
   rejected,
   resultReply
 } from './commands.ts'
+import { type Blockage, blockageOf } from './intent-waits.ts'
 import type { HostCounts } from './ports.ts'
 import type { ReplicaView } from './replica-view.ts'
 
@@ -50,6 +51,7 @@ interface PendingCommand {
 
 interface BlockedWrites {
   readonly key: Uint8Array
+  readonly since: number
   waiting: PendingCommand[]
 }
 
@@ -91,6 +93,15 @@ export class LockWaits implements LockListener {
 
   get count(): number {
     return this.#count
+  }
+
+  remainingMs(entry: LockEntry): number {
+    return this.#timers.remainingMs(entry, this.#now())
+  }
+
+  /** The writes that wait for the pessimistic lock on `key`. */
+  blockedOn(key: Uint8Array): Blockage {
+    return blockageOf(this.#blockedWrites.get(keyText(key)), this.#now())
   }
 
   onTtlStart(lock: LockName, entry: LockEntry): void {
@@ -151,7 +162,8 @@ export class LockWaits implements LockListener {
     if (this.#rejectIfCannotWait(write.responder)) return
     const name = keyText(key)
     const blocked = this.#blockedWrites.get(name)
-    if (blocked === undefined) this.#blockedWrites.set(name, { key: key.slice(), waiting: [write] })
+    if (blocked === undefined)
+      this.#blockedWrites.set(name, { key: key.slice(), since: this.#now(), waiting: [write] })
     else blocked.waiting.push(write)
     this.#count++
   }

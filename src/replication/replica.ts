@@ -90,6 +90,8 @@ export class Replica implements ReplicaView {
   state: StateMachine
   /** Whether the host will call `advance` at the end of this turn. Only the host sets this. */
   isDirty = false
+  /** In this term, an operator has chosen this replica over the preferred leader. */
+  pinnedTerm: Term = 0
   readonly checkpoints = new Checkpoints()
   readonly intentWaits: IntentWaits
   readonly lockWaits: LockWaits

@@ -127,6 +127,12 @@ export class Watches {
     return { changes, bytes: this.#bytes }
   }
 
+  /** Unlike a watch, this passes over changes that are no longer in the history. */
+  retainedAfter(replica: Replica, position: number): Iterable<HistoryEntry> {
+    const history = this.#histories.get(replica)?.history
+    return history?.after(Math.max(position, history.compactedUpTo)) ?? []
+  }
+
   onOpened(replica: Replica): void {
     const { state } = replica
     const history = new History(state.counter)

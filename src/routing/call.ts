@@ -138,6 +138,7 @@ export function loadClassOf({ kind }: Pick<CallOperation, 'kind'>): LoadClass {
     case 'prospect':
     case 'policy':
     case 'clients':
+    case 'inspect':
       return 'get'
     default:
       return 'mutate'
@@ -156,6 +157,7 @@ export function needsLeader({ operation }: Pick<Call, 'operation'>): boolean {
   return (
     operation.kind !== 'watch' &&
     operation.kind !== 'clients' &&
+    operation.kind !== 'inspect' &&
     consistencyOf(operation) === 'strong'
   )
 }
@@ -318,7 +320,8 @@ export function newCall(
 
 function hedgeDelayOf(operation: CallOperation, timeoutMs: number): number {
   // Long polls and requests for a particular node are never hedged.
-  if (operation.kind === 'watch' || operation.kind === 'clients') return timeoutMs
+  const { kind } = operation
+  if (kind === 'watch' || kind === 'clients' || kind === 'inspect') return timeoutMs
   if (isLongPoll({ operation })) return Number.POSITIVE_INFINITY
   // Under load, a page often takes longer than READ_HEDGE_MS, and hedging would double that load.
   return needsLeader({ operation }) || operation.kind === 'scan' ? HEDGE_MS : READ_HEDGE_MS
@@ -337,6 +340,7 @@ function bodyOf(operation: CallOperation): Uint8Array | undefined {
       return operation.command
     case 'evaluate':
     case 'await-keys':
+    case 'inspect':
       return operation.body
     case 'watch':
       return operation.query

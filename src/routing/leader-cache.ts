@@ -89,6 +89,7 @@ export class LeaderCache {
       case 'prospect':
       case 'policy':
       case 'clients':
+      case 'inspect':
         return this.of(SYSTEM_GROUP)
       case 'outcome':
         return this.of(operation.of.anchor)

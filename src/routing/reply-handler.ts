@@ -129,7 +129,7 @@ export class ReplyHandler {
       for (const { group, applied } of outcome.pages)
         this.#deps.leaders.observeApplied(group, applied, node)
     }
-    if (call.operation.kind !== 'watch') {
+    if (call.operation.kind !== 'watch' && call.operation.kind !== 'inspect') {
       this.#deps.throttle.onAccepted(node, loadClassOf(call.operation))
     }
     if (needsLeader(call)) this.#deps.leaders.confirmLeader(route, node)
@@ -189,7 +189,7 @@ export class ReplyHandler {
       this.#dispatcher.fail(call, failed ?? failure('unavailable', `${code}: ${message}`), now)
       return
     }
-    switch (retryActionOf(reply.code)) {
+    switch (call.operation.kind === 'inspect' ? 'stop' : retryActionOf(reply.code)) {
       case 'redirect':
         this.#redirect(context, now)
         return

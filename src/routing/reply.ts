@@ -63,6 +63,7 @@ export function decodeOutcome(
       return { ok: true, kind: 'position', position: decodePosition(body), group, applied }
     case 'policy':
     case 'clients':
+    case 'inspect':
       return { ok: true, kind: operation.kind, body, group, applied }
     case 'prospect':
       return { ok: true, kind: 'prospect', placement: decodePlacementStatus(body), group, applied }

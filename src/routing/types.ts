@@ -97,6 +97,7 @@ export type CallOperation =
   | { readonly kind: 'policy' }
   /** Sent only to `node`. */
   | { readonly kind: 'clients'; readonly node: NodeId }
+  | { readonly kind: 'inspect'; readonly node: NodeId; readonly body: Uint8Array }
 
 /** `group`, `applied` and `observedExpiry` let the caller maintain its own `MinApplied`. */
 export type CallOutcome =
@@ -167,7 +168,7 @@ export type CallOutcome =
     }
   | {
       readonly ok: true
-      readonly kind: 'policy' | 'clients'
+      readonly kind: 'policy' | 'clients' | 'inspect'
       readonly body: Uint8Array
       readonly group: GroupId
       readonly applied: number

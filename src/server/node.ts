@@ -12,6 +12,7 @@ import { ClientLinks, createAccessControl, withoutPolicy } from './access/client
 import { ClusterClock } from './cluster/cluster-clock.ts'
 import { checkSuperseded } from './cluster/duplicate-cluster.ts'
 import { Formation } from './cluster/formation.ts'
+import { Inspection } from './cluster/inspection.ts'
 import { LeaderTable } from './cluster/leader-table.ts'
 import { LeaderBalancer, LeaderEvictor } from './cluster/leadership-transfer.ts'
 import { LinkLog } from './cluster/link-log.ts'
@@ -86,6 +87,7 @@ export class NodeServer implements NodeComponents {
   readonly redis: RedisLoader = new RedisLoader(this, () => this.#deps)
   readonly services: ReplicaServices
   readonly linkLog: LinkLog
+  readonly inspection: Inspection
   readonly requestLog: RequestLog
   readonly time: ClusterClock
   readonly diskMonitor: DiskMonitor
@@ -151,10 +153,8 @@ export class NodeServer implements NodeComponents {
         isClosed() || this.#messages.requests.onLocalRequest(request, onReply),
       cancel: (id) => isClosed() || this.requestHandler.cancel(transport.self, id)
     })
-    this.localClient = openLocalClient(this.localTransport, {
-      ...rawDeps,
-      timers: faultGuard.clientTimers(rawDeps.timers)
-    })
+    const clientTimers = faultGuard.clientTimers(rawDeps.timers)
+    this.localClient = openLocalClient(this.localTransport, { ...rawDeps, timers: clientTimers })
     this.call = this.requestLog.instrument(this.localClient)
     this.forwarder = this.#createForwarder()
     this.linkLog = new LinkLog(options.logger)
@@ -163,6 +163,7 @@ export class NodeServer implements NodeComponents {
     this.#balancer = new LeaderBalancer(this.host, this.peerLinks, clock)
     this.placementLoop = this.#createPlacementLoop()
     this.localReplicas = this.#createLocalReplicas()
+    this.inspection = new Inspection(this, options)
   }
 
   /** Infinity while there is no cluster map, so that no set of nodes counts as a majority. */
@@ -275,6 +276,7 @@ export class NodeServer implements NodeComponents {
       map: () => this.membership.map,
       view: (from, principal) => this.#encodedView(from, principal),
       clientReport: (from) => this.clientLinks.report(from),
+      inspect: (body, responder) => this.inspection.serve(body, responder),
       latestMap: () => this.#latestMap(),
       placementStatus: (from) => this.#encodedPlacementStatus(from),
       isStoreBehind: () => this.diskMonitor.isBehind,
@@ -453,6 +455,7 @@ export class NodeServer implements NodeComponents {
       this.#messages.broadcastStatus()
       this.formation.logWaitReason()
       this.time.tick()
+      this.inspection.tick(now)
     }
     if (now >= this.#balanceAt && !this.#stopping) {
       this.#balanceAt = now + BALANCE_MS

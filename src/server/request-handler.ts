@@ -78,6 +78,7 @@ interface RequestHandlerDeps {
   /** Returns the ClusterView encoded for `from`, or undefined if there is no map yet. */
   view(from: PeerId, principal: string): Uint8Array | undefined
   clientReport(from: PeerId): Uint8Array
+  inspect(body: Uint8Array, responder: Responder): void
   /** Returns the system group's map and sends it to all nodes. This node must lead that group. */
   latestMap(): ClusterMap
   /** Returns the PlacementStatus encoded for `from`. This node must lead the system group. */
@@ -327,7 +328,7 @@ export class RequestHandler implements RequestTracker {
   }
 
   #isInternal({ kind, body }: Request): boolean {
-    return kind === 'mutate' && isNodeOnlyType(operationTypeOf(body))
+    return kind === 'mutate' ? isNodeOnlyType(operationTypeOf(body)) : kind === 'inspect'
   }
 
   #admit(request: Request): 'bytes' | 'requests' | undefined {
@@ -389,6 +390,10 @@ export class RequestHandler implements RequestTracker {
     }
     if (kind === 'clients') {
       responder.respond(ok(0, this.#deps.clientReport(responder.from)))
+      return
+    }
+    if (kind === 'inspect') {
+      this.#deps.inspect(body, responder)
       return
     }
     if (kind === 'watch' || kind === 'scans') {
@@ -526,7 +531,11 @@ function validate(request: Request, deps: RequestHandlerDeps): ReplyContent | un
   }
   // Moves can change the map faster than a distant sender fetches it, so a request is served if an
   // old map still leads to a replica. The epoch in the reply makes the sender fetch the new map.
-  if (request.epoch < map.epoch && deps.host.get(request.group) === undefined) {
+  if (
+    request.epoch < map.epoch &&
+    request.kind !== 'inspect' &&
+    deps.host.get(request.group) === undefined
+  ) {
     probe('server: receives a request with an old epoch')
     const message = `the request has map epoch ${request.epoch}; the current epoch is ${map.epoch}`
     return rejected('wrong_epoch', message)

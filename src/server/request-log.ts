@@ -1,3 +1,4 @@
+import { RequestRecords } from '../inspection/recording/requests.ts'
 import type { Clock } from '../platform/clock.ts'
 import type { Logger, LogLevel } from '../platform/logger.ts'
 import { OperationMetrics } from '../platform/metrics.ts'
@@ -48,6 +49,7 @@ export class RequestLog {
   shed = 0
   /** The number of requests and calls that have ended. */
   finished = 0
+  readonly records = new RequestRecords()
   readonly #clock: Clock
   readonly #host: ReplicaHost
   readonly #logger: Logger
@@ -69,11 +71,17 @@ export class RequestLog {
   record(record: FinishedRequest): void {
     const { caller, request, result, startedAt } = record
     const now = this.#clock.monotonic()
-    this.stats[caller].record(kindOf(request), result, now - startedAt)
+    const kind = kindOf(request)
+    this.stats[caller].record(kind, result, now - startedAt)
+    this.records.load?.count(request.group, kind, result)
     this.finished++
     if (result === 'overloaded') this.shed++
-    if (now - startedAt >= this.#slowMs && !isLongPoll(request)) {
-      this.#slowRequests.log('warn', 'slow request', () => this.#requestFields(record, now))
+    if (now - startedAt >= this.#slowMs && !isLongPoll(request) && kind !== 'inspect') {
+      this.#slowRequests.log('warn', 'slow request', () => {
+        const fields = this.#requestFields(record, now)
+        this.records.addSlow(fields, keyOfRequest(request), now)
+        return fields
+      })
     } else if (this.#verbose) {
       this.#logger.log('debug', 'request', this.#requestFields(record, now))
     }
@@ -105,7 +113,12 @@ export class RequestLog {
     this.finished++
     if (!outcome.ok && outcome.failure.code === 'overloaded') this.shed++
     if (tookMs >= this.#slowMs && !isLongPoll(operation)) {
-      this.#slowCalls.log('warn', 'slow call', () => callFields(operation, call, outcome, tookMs))
+      this.#slowCalls.log('warn', 'slow call', () => {
+        const fields = callFields(operation, call, outcome, tookMs)
+        // A call that succeeded is recorded by the node that served it.
+        if (!outcome.ok) this.records.addSlow(fields, keyOfCall(operation), startedAt + tookMs)
+        return fields
+      })
     } else if (this.#verbose) {
       this.#logger.log('debug', 'call', callFields(operation, call, outcome, tookMs))
     }
@@ -198,6 +211,7 @@ function groupFields(operation: CallOperation, outcome: CallOutcome): Fields {
 function kindOf({ kind, consistency, body }: Request): string {
   if (kind === 'mutate') return operationTypeOf(body) ?? 'garbled'
   if (kind === 'scans') return 'scan'
+  if (kind === 'evaluate') return 'evaluate-read'
   if (kind !== 'get' || consistency === 'strong') return kind
   return consistency === 'session' ? 'get-session' : 'get-eventual'
 }

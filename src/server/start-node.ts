@@ -236,6 +236,7 @@ export function createHttpBackend(server: NodeServer, metrics: () => string): Ba
   const { locks } = context
   return {
     access: server.access,
+    inspection: server.inspection.deps,
     nodeId: server.membership.identity.nodeId,
     call: server.call,
     transact: (request, call, done) => runTransaction(context, request, call, done),

@@ -136,6 +136,11 @@ export class Locks {
     for (const [lock, entry] of this.entries()) listener.onTtlStart(lock, entry)
   }
 
+  /** Includes the free locks that are retained. */
+  all(): Iterable<LockRecord> {
+    return this.#locks.values()
+  }
+
   *entries(): Iterable<readonly [LockRecord, LockEntry]> {
     for (const lock of this.#locks.values()) {
       for (const entry of lock.holders) yield [lock, entry]

@@ -11,6 +11,7 @@ export const LAYERS: readonly (readonly string[])[] = [
   ['auth'],
   ['redis'],
   ['client', 'placement'],
+  ['inspection'],
   ['files'],
   ['aedes', 'backup', 'http'],
   ['s3'],

@@ -1,5 +1,5 @@
 import { toPromise } from '../../client/promises.ts'
-import { type NodeStatus, settingsStatus } from '../../http/cluster-status.ts'
+import { settingsStatus } from '../../http/cluster-status.ts'
 import {
   changeCluster,
   fetchPlacementStatus,
@@ -12,6 +12,7 @@ import type { OperatorChange, PlacementStatus } from '../../protocol/cluster-ope
 import { errorOf, failure } from '../../protocol/errors.ts'
 import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
 import type { NodeId } from '../../protocol/ids.ts'
+import type { NodeStatus } from '../../protocol/inspection/api.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { withRouter } from '../connection.ts'

@@ -1,5 +1,6 @@
-import { type ClusterStatus, clusterStatus } from '../../http/cluster-status.ts'
+import { clusterStatus } from '../../http/cluster-status.ts'
 import type { ClusterView } from '../../protocol/cluster-map.ts'
+import type { ClusterStatus } from '../../protocol/inspection/api.ts'
 import { withoutPeerId } from '../../transport/transport.ts'
 import { fetchView } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'

@@ -33,6 +33,8 @@ interface Refusal {
 export function guardBackend(backend: Backend, caller: Caller): Required<Backend> {
   const run = runnerFor(caller)
   return {
+    caller,
+    inspection: backend.inspection,
     call: (call, options, done) => {
       if (releasesIdempotencyLock(call)) return backend.call(call, options, done)
       const own = call.kind === 'outcome' ? { ...call, of: toggleMask(caller, call.of) } : call

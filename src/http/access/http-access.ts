@@ -7,6 +7,7 @@ import type { Caller } from '../../auth/caller.ts'
 import type { Action } from '../../auth/permissions.ts'
 import { TOKEN_PREFIX } from '../../auth/token.ts'
 import { type Failure, failure } from '../../protocol/errors.ts'
+import { INSPECTION_PERMISSIONS } from '../api/inspection.ts'
 import type { EndpointName } from '../api/table.ts'
 import { type Backend, NO_MAP } from '../backend.ts'
 import { endpointOf } from '../request.ts'
@@ -27,6 +28,7 @@ export type BackendOf = (request: FastifyRequest) => Backend
 
 /** With `user`, every caller passes, and the guarded backend checks the keys. */
 const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
+  ...INSPECTION_PERMISSIONS,
   get: 'user',
   put: 'user',
   delete: 'user',
@@ -59,7 +61,13 @@ const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   removeNode: 'admin'
 }
 
-const LONG_RUNNING: readonly (EndpointName | undefined)[] = ['watch', 'lock', 'getFile', 'putFile']
+const LONG_RUNNING: readonly (EndpointName | undefined)[] = [
+  'watch',
+  'live',
+  'lock',
+  'getFile',
+  'putFile'
+]
 
 const CROSS_SITE = failure(
   'forbidden',

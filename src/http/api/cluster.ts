@@ -58,7 +58,7 @@ const epoch = {
 } as const
 
 const NODE = strictObject(
-  ['id', 'addresses', 'http', 'zone', 'state', 'disk', 'leads', 'replicas'],
+  ['id', 'addresses', 'http', 'zone', 'state', 'reachable', 'disk', 'leads', 'replicas'],
   {
     id: node,
     addresses: { type: 'array', items: { type: 'string' } },
@@ -73,6 +73,10 @@ const NODE = strictObject(
       description:
         'A `draining` or `removing` node is moving its replicas to other nodes. A `removed` ' +
         'node cannot rejoin.'
+    },
+    reachable: {
+      type: 'boolean',
+      description: 'Whether the responding node has a link to it. `state` follows after 10 s.'
     },
     disk: {
       enum: DISK_LEVELS,
@@ -100,6 +104,7 @@ const group = {
     description: 'The current replicas. A replica that is not a voter is still catching up.',
     items: strictObject(['node', 'voter'], { node, voter: { type: 'boolean' } })
   },
+  liveReplicas: { ...count, description: 'The number of voters on reachable nodes.' },
   state: {
     enum: ['serving', 'degraded', 'unavailable'],
     description: 'A `degraded` partition has too few replicas; an `unavailable` one has no leader.'
@@ -116,7 +121,7 @@ const group = {
   }
 } as const
 
-const requiredGroupFields = ['leader', 'replicas', 'state'] as const
+const requiredGroupFields = ['leader', 'replicas', 'liveReplicas', 'state'] as const
 
 export const CLUSTER_RESPONSE = {
   description: 'The cluster as the responding node sees it.',

@@ -1,6 +1,7 @@
 import { CODES, type Code } from '../../protocol/errors.ts'
 import { TRACE_HEADER } from '../tracing.ts'
 import { PATH_PARAMETER } from './files.ts'
+import { PARTITION_PARAMETER } from './inspection.ts'
 import { DATABASE_PARAMETER } from './redis.ts'
 import { PROBLEM, RESPONSE_HEADERS } from './schemas.ts'
 import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
@@ -98,6 +99,7 @@ function operation(operationId: string, endpoint: Endpoint): object {
     ...(path.includes('{key}') ? [KEY_PARAMETER] : []),
     ...(path.includes('{path}') ? [PATH_PARAMETER] : []),
     ...(path.includes('{id}') ? [ID_PARAMETER] : []),
+    ...(path.includes('{partition}') ? [PARTITION_PARAMETER] : []),
     ...parametersIn('query', query),
     ...parametersIn('header', headers),
     ...TRACE_PARAMETERS

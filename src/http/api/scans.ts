@@ -1,3 +1,4 @@
+import { LISTED_ENTRY_FIELDS, LISTING_FIELDS } from './inspection-bodies.ts'
 import { json, revision, strictObject } from './schemas.ts'
 import type { ResponseShape } from './types.ts'
 
@@ -44,6 +45,16 @@ export const reverse = {
   description: 'Return the keys in descending order.'
 } as const
 
+export const delimiter = {
+  type: 'string',
+  pattern: '^[\\s\\S]{0,16}$',
+  title: 'up to 16 characters',
+  description:
+    'Lists one level, with sizes instead of values. Keys that have one of these characters ' +
+    'after `prefix` are grouped into `folders`. If it is empty, no keys are grouped. A listing ' +
+    'has `eventual` consistency and at most 1,000 items per page.'
+} as const
+
 const bytes = {
   oneOf: [{ type: 'string' }, strictObject(['base64'], { base64: { type: 'string' } })]
 } as const
@@ -56,8 +67,9 @@ export const SCAN_RESPONSE = {
         type: 'array',
         items: strictObject(['key', 'revision'], {
           key: bytes,
-          value: { ...bytes, description: 'Absent with `keysOnly`.' },
+          value: { ...bytes, description: 'Absent with `keysOnly` or `delimiter`.' },
           revision,
+          ...LISTED_ENTRY_FIELDS,
           expiresIn: {
             type: 'integer',
             minimum: 0,
@@ -65,6 +77,7 @@ export const SCAN_RESPONSE = {
           }
         })
       },
+      ...LISTING_FIELDS,
       cursor: {
         type: 'string',
         description: 'The cursor for the next page; absent on the last page.'

@@ -3,7 +3,8 @@ import {
   CONTENT_ENCODING_LENGTH_MAX,
   TIMEOUT_MS_DEFAULT,
   TIMEOUT_MS_MAX,
-  TTL_MS_MAX
+  TTL_MS_MAX,
+  VALUE_BYTES_MAX
 } from '../../protocol/limits.ts'
 import { TOKEN_PATTERN } from '../session-token.ts'
 import type { Endpoint, Parameters, ResponseShape } from './types.ts'
@@ -97,6 +98,18 @@ const session = {
     '`consistency=session`, a read returns nothing older than the client has seen.'
 } as const
 
+const byteCount = {
+  type: 'integer',
+  minimum: 0,
+  maximum: VALUE_BYTES_MAX,
+  title: `a whole number of bytes from 0 to ${VALUE_BYTES_MAX}`
+} as const
+
+export const PART_QUERY = {
+  offset: { ...byteCount, description: 'Skip this many bytes of the value.' },
+  length: { ...byteCount, description: 'Return at most this many bytes of the value.' }
+} as const satisfies Parameters
+
 export const KEY_QUERY = { timeout, encoding } as const satisfies Parameters
 
 export const SESSION_HEADERS = { 'keymesh-session': session } as const satisfies Parameters
@@ -109,6 +122,10 @@ export const RESPONSE_HEADERS = {
   'keymesh-revision': { description: 'The revision of the key.', schema: revision },
   'keymesh-expires-in': {
     description: 'The remaining TTL in ms, if the key has one.',
+    schema: { type: 'integer', minimum: 0 }
+  },
+  'keymesh-size': {
+    description: 'With `offset` or `length`, the size of the whole value in bytes.',
     schema: { type: 'integer', minimum: 0 }
   },
   'keymesh-redis-type': {
@@ -182,7 +199,7 @@ export const PROBLEM = strictObject(['error'], {
 export const GET_RESPONSE = {
   description: 'The value.',
   content: ['application/octet-stream', {}],
-  headers: [...KEY_RESPONSE_HEADERS, 'keymesh-staleness-ms', 'Content-Encoding']
+  headers: [...KEY_RESPONSE_HEADERS, 'keymesh-size', 'keymesh-staleness-ms', 'Content-Encoding']
 } as const satisfies ResponseShape
 
 export const WRITE_RESPONSE = {

@@ -7,6 +7,7 @@ import {
   SETTINGS_RESPONSE
 } from './cluster.ts'
 import { FILE_ENDPOINTS } from './files.ts'
+import { INSPECTION_API } from './inspection.ts'
 import {
   ACQUIRE_RESPONSE,
   fenceKey,
@@ -22,6 +23,7 @@ import { GET_REDIS_VALUE } from './redis.ts'
 import {
   cursor,
   DELETE_RANGE_RESPONSE,
+  delimiter,
   keysOnly,
   lastEventId,
   limit,
@@ -42,6 +44,7 @@ import {
   json,
   KEY_QUERY,
   LIVENESS_RESPONSES,
+  PART_QUERY,
   READINESS_RESPONSES,
   readIfNoneMatch,
   SESSION_HEADERS,
@@ -110,6 +113,7 @@ export const API = {
     summary: 'Read a value',
     query: {
       ...KEY_QUERY,
+      ...PART_QUERY,
       consistency
     },
     headers: { ...SESSION_HEADERS, 'if-none-match': readIfNoneMatch },
@@ -202,10 +206,10 @@ export const API = {
       'A page is a consistent read of each partition, but not a snapshot across partitions. ' +
       'A page may be shorter than `limit`, or empty: the scan ends only with a response that ' +
       'has no cursor. Above 1,000 partitions, the default `timeout` is 5 ms per partition.',
-    query: { ...KEY_QUERY, consistency, ...RANGE, limit, cursor, keysOnly, reverse },
+    query: { ...KEY_QUERY, consistency, ...RANGE, limit, cursor, keysOnly, reverse, delimiter },
     headers: SESSION_HEADERS,
     responses: { 200: SCAN_RESPONSE },
-    errors: ['unavailable', 'timeout']
+    errors: ['too_few_nodes', 'unavailable', 'timeout']
   },
   deleteRange: {
     method: 'DELETE',
@@ -358,6 +362,7 @@ export const API = {
     description: 'The state of the node is `removing` until it has no replicas, then `removed`.',
     errors: [...NODE_ENDPOINT.errors, 'too_few_nodes']
   },
+  ...INSPECTION_API,
   openapi: {
     method: 'GET',
     path: '/openapi.json',

@@ -11,7 +11,7 @@ import { BadRequest } from '../bad-request.ts'
 import { LEADER_OVERLOADED } from '../load-shedding.ts'
 import { internalPath, requestReader } from '../request.ts'
 import { failureResponse, internalFailure, type ResponseParts } from '../response.ts'
-import { recordResponse, writeResultResponse } from '../routes/key-responses.ts'
+import { isPart, recordResponse, writeResultResponse } from '../routes/key-responses.ts'
 import { conditionOf } from '../routes/keys.ts'
 import { firstToken } from '../session-token.ts'
 import { newTraceId, parseTraceId, TRACE_HEADER } from '../tracing.ts'
@@ -106,7 +106,7 @@ function readRequest(head: RequestHead, value: Uint8Array): KeyRequest | undefin
   if (method === 'GET') {
     const { query, headers, timeoutMs } = GET.read(request)
     const { consistency = 'strong' } = query
-    if (!hasOnlyConditions(headers) || consistency === 'session') return undefined
+    if (!hasOnlyConditions(headers) || consistency === 'session' || isPart(query)) return undefined
     const key = decodeUrlKey(keyText, query.encoding)
     return { path: GET.path, operation: { kind: 'get', key, consistency }, timeoutMs }
   }

@@ -6,11 +6,12 @@ import type { ClusterView } from '../../protocol/cluster-map.ts'
 import type { OperatorChange } from '../../protocol/cluster-operation.ts'
 import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
 import type { IdempotentRequest } from '../../protocol/idempotency.ts'
+import type { ClusterStatus } from '../../protocol/inspection/api.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { NO_MAP } from '../backend.ts'
 import type { RequestBodies } from '../body.ts'
-import { type ClusterStatus, clusterStatus, settingsStatus } from '../cluster-status.ts'
+import { clusterStatus, settingsStatus } from '../cluster-status.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
@@ -136,6 +137,7 @@ export class ClusterRoutes {
   }
 
   #statusOf(request: FastifyRequest, view: ClusterView): ClusterStatus {
-    return clusterStatus(view, (node) => this.#backend(request).isReachable(node))
+    const backend = this.#backend(request)
+    return clusterStatus(view, (node) => backend.isReachable(node), backend.inspection?.isLinked)
   }
 }

@@ -28,6 +28,25 @@ export function recordResponse(
   return ok(headers, Buffer.from(value.buffer, value.byteOffset, value.length))
 }
 
+interface Part {
+  readonly offset?: number
+  readonly length?: number
+}
+
+export const isPart = ({ offset, length }: Part): boolean => (offset ?? length) !== undefined
+
+/** Cuts a part out of a `recordResponse`. A part of a compressed value has no Content-Encoding. */
+export function partOf(response: ResponseParts, part: Part): ResponseParts {
+  const { body } = response
+  if (!isPart(part) || !Buffer.isBuffer(body)) return response
+  const { offset = 0, length = body.length } = part
+  const { 'content-encoding': _, ...headers } = response.headers
+  return ok(
+    { ...headers, 'keymesh-size': String(body.length) },
+    body.subarray(offset, offset + length)
+  )
+}
+
 export function writeResultResponse(operation: DataOperation, result: KeyResult): ResponseParts {
   switch (result.type) {
     case 'written': {

@@ -33,7 +33,7 @@ import { hideExpired, inSession, sessionHeaders } from '../session-token.ts'
 import { type Change, runChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 import { decodeHeaderKey } from '../url-keys.ts'
-import { recordResponse, writeResultResponse } from './key-responses.ts'
+import { partOf, recordResponse, writeResultResponse } from './key-responses.ts'
 
 const READERS = {
   get: keyRequestReader(API.get),
@@ -110,7 +110,8 @@ export class KeyRoutes {
     const operation = { kind: 'get', key, consistency } as const
     this.#run(reply, { operation, timeoutMs }, (outcome) => {
       if (!outcome.ok) sendError(reply, outcome.failure)
-      else if (outcome.kind === 'get') send(reply, recordResponse(outcome.record, ifNoneMatch))
+      else if (outcome.kind === 'get')
+        send(reply, partOf(recordResponse(outcome.record, ifNoneMatch), query))
     })
   }
 

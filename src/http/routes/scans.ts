@@ -61,14 +61,21 @@ interface PageFormat {
 
 export class ScanRoutes {
   readonly #backend: BackendOf
+  readonly #list: (reply: FastifyReply) => void
   readonly #slots = new ScanSlots(realClock, realTimers)
 
-  constructor(backend: BackendOf) {
+  /** `list` serves the scans that have a delimiter. */
+  constructor(backend: BackendOf, list: (reply: FastifyReply) => void) {
+    this.#list = list
     this.#backend = backend
   }
 
   read(request: FastifyRequest, reply: FastifyReply): void {
     const { query } = READERS.scan(request)
+    if (query.delimiter !== undefined) {
+      this.#list(reply)
+      return
+    }
     const { encoding, cursor = '', keysOnly = false, reverse = false } = query
     const { consistency = 'strong', limit = PAGE_ENTRIES_DEFAULT } = query
     const range = rangeOf(query, encoding)

@@ -58,8 +58,7 @@ export class WatchRoutes {
     const spec = { ...watchTarget(query, encoding), timeoutMs, from }
     if (request.method === 'HEAD') {
       // Fastify would add a Content-Length, which a stream does not have.
-      reply.hijack()
-      reply.raw.writeHead(200, { ...pendingHeaders(reply), ...HEADERS }).end()
+      startEventStream(reply).end()
       return
     }
     const stream = new EventStream(reply, {
@@ -204,8 +203,7 @@ class EventStream {
   #sendHeaders(): void {
     if (this.#headersSent) return
     this.#headersSent = true
-    this.#reply.hijack()
-    this.#response.writeHead(200, { ...pendingHeaders(this.#reply), ...HEADERS })
+    startEventStream(this.#reply)
   }
 
   #close(): void {
@@ -215,6 +213,11 @@ class EventStream {
     this.#watcher?.close()
     this.#options.onEnd()
   }
+}
+
+export function startEventStream(reply: FastifyReply): ServerResponse {
+  reply.hijack()
+  return reply.raw.writeHead(200, { ...pendingHeaders(reply), ...HEADERS })
 }
 
 /** Returns the headers set by hooks, which Fastify does not send for a hijacked reply. */

@@ -71,7 +71,7 @@ export interface ClusterStatus {
 }
 
 /** An answer that is merged from all nodes. */
-interface Gathered {
+interface Merged {
   readonly time: number
   /** The ids of the nodes that did not answer. Their share is missing from the answer. */
   readonly unreachable: readonly string[]
@@ -101,7 +101,7 @@ export interface NodeStats {
 }
 
 /** `GET /v1/cluster/stats` */
-export interface ClusterStats extends Gathered {
+export interface ClusterStats extends Merged {
   readonly rates: Rates
   /** The nodes that answered. */
   readonly nodes: readonly NodeStats[]
@@ -112,7 +112,7 @@ export interface ClusterStats extends Gathered {
 }
 
 /** `GET /v1/cluster/load`. The lists are indexed by partition, with null where none answered. */
-export interface ClusterLoad extends Gathered {
+export interface ClusterLoad extends Merged {
   /** Requests per second. */
   readonly requests: readonly (number | null)[]
   readonly bytes: readonly (number | null)[]
@@ -125,7 +125,7 @@ export interface ClusterLoad extends Gathered {
 }
 
 /** `GET /v1/cluster/history`. Point i begins at `start + i * stepMs`; the last is incomplete. */
-export interface ClusterHistory extends Gathered {
+export interface ClusterHistory extends Merged {
   readonly start: number
   readonly stepMs: number
   /** 60 points each, with null where no responding node was running. */
@@ -151,7 +151,7 @@ export type EventDetails =
 export type ClusterEvent = EventDetails & { readonly time: number; readonly message: string }
 
 /** `GET /v1/cluster/events?limit=`, newest first. */
-export interface ClusterEvents extends Gathered {
+export interface ClusterEvents extends Merged {
   readonly events: readonly ClusterEvent[]
 }
 
@@ -174,7 +174,7 @@ export interface SlowRequest {
 }
 
 /** `GET /v1/cluster/slow?limit=`, newest first. */
-export interface SlowRequests extends Gathered {
+export interface SlowRequests extends Merged {
   readonly requests: readonly SlowRequest[]
 }
 

@@ -42,7 +42,7 @@ export class LeaderBalancer {
   }
 
   #transferToPreferred(replica: Replica, now: number): boolean {
-    if (!replica.isLeader) return false
+    if (!replica.isLeader || replica.pinnedTerm === replica.raft.currentTerm) return false
     const { raft, locations } = replica
     const [first] = locations.placement.members
     // Match by node id, because the map and the Raft configuration may have different replica ids

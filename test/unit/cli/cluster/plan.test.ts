@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
-import { computePlan, planResult } from '../../../../src/cli/cluster/plan.ts'
+import { planResult } from '../../../../src/cli/cluster/plan.ts'
+import { computePlan } from '../../../../src/placement/preview.ts'
 import type { ClusterView } from '../../../../src/protocol/cluster-map.ts'
 import type { OperatorChange, PlacementStatus } from '../../../../src/protocol/cluster-operation.ts'
 import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../state/cluster-maps.ts'

@@ -142,6 +142,7 @@ CCCC3333  down   ok    -          0         2  http://10.0.0.1:8103  /ip4/10.0.0
 `)
   expect(status.nodes[1]).toEqual({
     id: B,
+    reachable: true,
     addresses: [`/ip4/10.0.0.1/tcp/7102/p2p/${B}`],
     http: 'http://10.0.0.1:8102',
     zone: '',

@@ -1,0 +1,145 @@
+import type { Action } from '../../auth/permissions.ts'
+import { rangeAction } from '../../auth/rules.ts'
+import {
+  readChanges,
+  readLocks,
+  readSlowRequests,
+  readTransactions
+} from '../../inspection/cluster/activity.ts'
+import { readEvents } from '../../inspection/cluster/events.ts'
+import { readHistory, readLoad, statsOf } from '../../inspection/cluster/figures.ts'
+import { readPlan } from '../../inspection/cluster/moves.ts'
+import type { NodeReports, Survey } from '../../inspection/cluster/survey.ts'
+import { keyBytes } from '../../inspection/queries.ts'
+import type { GroupId } from '../../protocol/ids.ts'
+import type { LiveTopics } from '../../protocol/inspection/api.ts'
+import { spanOfPrefix } from '../../protocol/scan.ts'
+import { clusterStatus } from '../cluster-status.ts'
+import { lockListAction, monitorAction, type Viewer } from './viewer.ts'
+
+export type TopicName = keyof LiveTopics
+
+export interface TopicContext {
+  readonly viewer: Viewer
+  readonly survey: Survey
+  /** The reports of all nodes. The topics of one round share a single request for them. */
+  readonly stats: () => Promise<NodeReports<'stats'>>
+  /** Kept from one reading of the topic to the next. */
+  readonly positions: Map<GroupId, number>
+}
+
+export interface Topic<T = unknown> {
+  readonly action: (viewer: Viewer) => Action
+  /** The topic is read once in this many rounds, or every second if this is 0. */
+  readonly rounds: number
+  /**
+   * Streams share a reading if this is equal. It must cover all that `read` takes from a viewer.
+   */
+  readonly variant?: (viewer: Viewer) => unknown
+  /** The topic is not read again while this stays the same. */
+  readonly version?: (context: TopicContext) => unknown
+  readonly read: (context: TopicContext) => T | Promise<T>
+}
+
+/** A user's permissions can change with every epoch of the cluster map. */
+function permissionsOf({ backend }: Viewer): string {
+  const user = backend.caller?.principal ?? ''
+  return user && `${user} ${backend.map()?.epoch}`
+}
+
+const displayOf = (viewer: Viewer) => [permissionsOf(viewer), viewer.query.encoding, viewer.limit]
+
+const clusterVersion = ({ viewer }: TopicContext): string =>
+  `${viewer.backend.map()?.epoch} ${viewer.deps.events.version}`
+
+const countsOf =
+  (name: 'events' | 'slow') =>
+  async ({ stats }: TopicContext): Promise<string> =>
+    Array.from((await stats()).reports.values(), (report) => [
+      report.startedAt,
+      report[name]
+    ]).join()
+
+export const TOPICS: { readonly [Name in TopicName]: Topic<LiveTopics[Name]> } = {
+  whoami: {
+    action: () => ({ call: 'whoami', category: 'other', needs: [] }),
+    rounds: 0,
+    variant: permissionsOf,
+    version: ({ viewer }) => viewer.backend.map()?.epoch,
+    read: ({ viewer }) => viewer.identity()
+  },
+  cluster: {
+    action: () => monitorAction('cluster'),
+    rounds: 0,
+    version: clusterVersion,
+    read: ({ viewer: { backend, deps }, survey }) =>
+      clusterStatus(survey.view, (node) => backend.isReachable(node), deps.isLinked)
+  },
+  stats: {
+    action: () => monitorAction('stats'),
+    rounds: 1,
+    read: async ({ survey, stats }) => statsOf(survey, await stats())
+  },
+  load: { action: () => monitorAction('load'), rounds: 5, read: ({ survey }) => readLoad(survey) },
+  history: {
+    action: () => monitorAction('history'),
+    rounds: 10,
+    read: ({ survey }) => readHistory(survey)
+  },
+  events: {
+    action: () => monitorAction('events'),
+    rounds: 1,
+    variant: ({ limit }) => limit,
+    version: countsOf('events'),
+    read: async ({ viewer, survey, stats }) => readEvents(survey, await stats(), viewer.limit)
+  },
+  slow: {
+    action: () => monitorAction('list slow requests', 'read'),
+    rounds: 5,
+    variant: displayOf,
+    version: countsOf('slow'),
+    read: ({ viewer, survey }) => readSlowRequests(survey, viewer.limit, viewer)
+  },
+  plan: {
+    action: () => monitorAction('plan'),
+    rounds: 1,
+    version: clusterVersion,
+    read: ({ survey }) => readPlan(survey, { changes: [], added: [] })
+  },
+  locks: {
+    action: () => lockListAction(undefined),
+    rounds: 2,
+    variant: (viewer) => [displayOf(viewer), viewer.prefix, viewer.query.sort, viewer.query.offset],
+    read: ({ viewer, survey }) => readLocks(survey, viewer.lockFilter(undefined), viewer)
+  },
+  lock: {
+    action: ({ key }) => lockListAction(key),
+    rounds: 0,
+    variant: ({ key, query }) => [key, query.encoding],
+    read: ({ viewer, survey }) => readLocks(survey, viewer.lockFilter(viewer.key), viewer)
+  },
+  transactions: {
+    action: () => monitorAction('list transactions', 'read'),
+    rounds: 2,
+    variant: displayOf,
+    read: ({ viewer, survey }) => readTransactions(survey, viewer.limit, viewer)
+  },
+  changes: {
+    action: ({ prefix }) => rangeAction('watch', spanOfPrefix(keyBytes(prefix))),
+    rounds: 1,
+    variant: ({ prefix, query }) => [prefix, query.encoding],
+    read: ({ viewer, survey, positions }) => readChanges(survey, viewer.prefix, positions, viewer)
+  }
+}
+
+/** Returns the parts of a context that all topics of one round can share. */
+export function roundOf(survey: Survey): Pick<TopicContext, 'survey' | 'stats'> {
+  let stats: Promise<NodeReports<'stats'>> | undefined
+  return {
+    survey,
+    stats: () => {
+      stats ??= survey.allNodes('stats', {})
+      return stats
+    }
+  }
+}

@@ -1,0 +1,117 @@
+import { type GroupId, groupOfPartition } from '../../protocol/ids.ts'
+import type {
+  JsonKey,
+  LiveTopics,
+  LockList,
+  SlowRequests,
+  TransactionList
+} from '../../protocol/inspection/api.ts'
+import { partitionOf } from '../../protocol/partitioning.ts'
+import { LISTED_KEYS_MAX } from '../node/transactions.ts'
+import { LOCK_ORDERS } from '../ordering.ts'
+import { type KeyText, keyBytes, type LockFilter } from '../queries.ts'
+import type { Survey } from './survey.ts'
+
+const CHANGES_MAX = 60
+
+/** How keys are shown to one caller. */
+export interface KeyDisplay {
+  format(key: KeyText): JsonKey
+  mayRead(key: KeyText): boolean
+}
+
+export async function readLocks(
+  survey: Survey,
+  { offset, ...filter }: LockFilter & { readonly offset: number },
+  { format }: KeyDisplay
+): Promise<LockList> {
+  const { partitions } = survey.view.map.settings
+  const wanted = filter.isExact
+    ? filter.prefixes.map((key) => groupOfPartition(partitionOf(keyBytes(key), partitions)))
+    : survey.allGroups
+  const limit = offset + filter.limit
+  const { reports, missing } = await survey.groups(wanted, 'locks', (groups) => ({
+    ...filter,
+    limit,
+    groups
+  }))
+  const sorted = reports.flatMap(({ locks }) => locks).sort(LOCK_ORDERS[filter.sort])
+  return {
+    time: survey.deps.time(),
+    locks: sorted.slice(offset, limit).map((lock) => ({ ...lock, key: format(lock.key) })),
+    held: reports.reduce((sum, { held }) => sum + held, 0),
+    waiting: reports.reduce((sum, { waiting }) => sum + waiting, 0),
+    missingPartitions: missing.length
+  }
+}
+
+export async function readTransactions(
+  survey: Survey,
+  limit: number,
+  { format, mayRead }: KeyDisplay
+): Promise<TransactionList> {
+  const { reports, missing } = await survey.groups(survey.allGroups, 'transactions', (groups) => ({
+    groups,
+    limit
+  }))
+  const states = new Map(reports.flatMap(({ decisions }) => decisions))
+  const rows = reports.flatMap(({ parts }) => parts).sort((a, b) => a.since - b.since)
+  const oldest = [...Map.groupBy(rows, ({ id }) => id)].slice(0, limit)
+  const transactions = oldest.map(([id, parts]) => ({
+    id,
+    state: states.get(id) ?? parts[0]?.state ?? 'pending',
+    since: Math.min(...parts.map(({ since }) => since)),
+    partitions: parts.flatMap(({ partitions }) => partitions).sort((a, b) => a - b),
+    keys: parts
+      .flatMap(({ keys }) => keys)
+      .slice(0, LISTED_KEYS_MAX)
+      .flatMap(({ key, access }) => (mayRead(key) ? [{ key: format(key), access }] : [])),
+    keyCount: parts.reduce((sum, { keyCount }) => sum + keyCount, 0),
+    blocked: parts.reduce((sum, { blocked }) => sum + blocked, 0),
+    blockedMs: Math.round(Math.max(...parts.map(({ blockedMs }) => blockedMs)))
+  }))
+  return { time: survey.deps.time(), transactions, missingPartitions: missing.length }
+}
+
+export async function readSlowRequests(
+  survey: Survey,
+  limit: number,
+  { format, mayRead }: KeyDisplay
+): Promise<SlowRequests> {
+  const { reports, unreachable } = await survey.allNodes('slow', { limit })
+  const requests = [...reports]
+    .flatMap(([node, records]) => records.map((record) => ({ node, ...record })))
+    .sort((a, b) => b.time - a.time)
+    .slice(0, limit)
+    .map(({ key, ...request }) =>
+      key !== undefined && mayRead(key) ? { ...request, key: format(key) } : request
+    )
+  return { time: survey.deps.time(), unreachable, requests }
+}
+
+/** Returns the changes after `positions`, which it advances. A group without one begins now. */
+export async function readChanges(
+  survey: Survey,
+  prefix: KeyText,
+  positions: Map<GroupId, number>,
+  { format }: KeyDisplay
+): Promise<LiveTopics['changes']> {
+  const { allGroups } = survey
+  const { reports } = await survey.groups(allGroups, 'changes', (groups) => {
+    const after = groups.map((group) => positions.get(group) ?? null)
+    return {
+      groups,
+      prefix,
+      after,
+      limit: Math.ceil((CHANGES_MAX * groups.length) / allGroups.length)
+    }
+  })
+  for (const report of reports) for (const [group, at] of report.positions) positions.set(group, at)
+  const time = survey.deps.time()
+  return {
+    changes: reports.flatMap(({ changes }) =>
+      changes.map((row) => ({ ...row, time, key: format(row.key) }))
+    ),
+    skipped: reports.reduce((sum, { skipped }) => sum + skipped, 0)
+  }
+}

@@ -1,0 +1,45 @@
+import { startsWith } from '../../protocol/bytes.ts'
+import type { Replica } from '../../replication/replica.ts'
+import type { Watches } from '../../replication/watches.ts'
+import { decodeRecord, type KeyChange } from '../../state/keys.ts'
+import { dataKey, keyText, userKeyOf } from '../../state/row-keys.ts'
+import { type ChangeRow, keyBytes, type Queries, type Reports } from '../queries.ts'
+
+/**
+ * Returns the latest changes from the histories that serve watches. Unlike a watch, this sends no
+ * values and only counts the changes beyond `limit`, so it stays cheap under any write load.
+ */
+export function reportChanges(
+  watches: Watches,
+  replicas: readonly Replica[],
+  { prefix, after, limit }: Queries['changes']
+): Reports['changes'] {
+  const rowPrefix = dataKey(keyBytes(prefix))
+  const lists = replicas.map((replica, i) => {
+    const list: KeyChange[] = []
+    for (const { change } of watches.retainedAfter(replica, after[i] ?? replica.state.counter)) {
+      if (startsWith(change.rowKey, rowPrefix)) list.push(change)
+    }
+    return list
+  })
+  const total = lists.reduce((sum, list) => sum + list.length, 0)
+  // Partitions have no common order, so each contributes its latest change in turn.
+  const latest: KeyChange[] = []
+  while (latest.length < Math.min(limit, total))
+    latest.push(...lists.flatMap((list) => list.pop() ?? []))
+  const changes = latest.slice(0, limit).reverse().map(rowOf)
+  const positions = replicas.map(
+    ({ group, state }, i) => [group, Math.max(state.counter, after[i] ?? 0)] as const
+  )
+  return {
+    changes,
+    skipped: total - changes.length,
+    positions: positions.filter(([, at], i) => at !== after[i])
+  }
+}
+
+function rowOf({ rowKey, record, revision, expired }: KeyChange): ChangeRow {
+  const key = keyText(userKeyOf(rowKey))
+  if (record === undefined) return { type: expired ? 'expire' : 'delete', key, revision, size: 0 }
+  return { type: 'put', key, revision, size: decodeRecord(record).value.length }
+}

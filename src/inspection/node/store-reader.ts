@@ -1,0 +1,69 @@
+import type { KeyRange } from '../../platform/state-store.ts'
+import { type GroupId, groupName } from '../../protocol/ids.ts'
+import { type ReplyContent, type Responder, rejected } from '../../replication/commands.ts'
+import type { Replica } from '../../replication/replica.ts'
+import type { RangeOptions, RangePage } from '../../storage/range-read.ts'
+import type { ReporterDeps } from '../ports.ts'
+
+/** Reads share the thread pool with the syncs of the log, so only a few run at a time. */
+const READS_MAX = 3
+
+export const notReadable = (group: GroupId): ReplyContent =>
+  rejected('unavailable', `this node has no readable replica of ${groupName(group)}`)
+
+/**
+ * Reads the store for one request. No callback runs after the request has ended, and a replica
+ * that leaves the node ends the request.
+ */
+export class StoreReader {
+  readonly #deps: ReporterDeps
+  readonly #responder: Responder
+
+  constructor(deps: ReporterDeps, responder: Responder) {
+    this.#deps = deps
+    this.#responder = responder
+  }
+
+  read(replica: Replica, options: RangeOptions, done: (page: RangePage) => void): void {
+    if (!this.#mayContinue(replica)) return
+    this.#deps.cache.readRange(replica.group, options, (fault, page) => {
+      // The node's FaultGuard catches this and stops the node.
+      if (fault !== undefined) throw fault
+      if (this.#mayContinue(replica)) done(page)
+    })
+  }
+
+  estimateBytes(replica: Replica, range: KeyRange, done: (bytes: number) => void): void {
+    if (this.#mayContinue(replica)) this.#deps.cache.estimateBytes(replica.group, range, done)
+  }
+
+  #mayContinue({ group, isReadable }: Replica): boolean {
+    const { host, clock } = this.#deps
+    if (host.isStopped || this.#responder.isExpired(clock.monotonic())) return false
+    if (!isReadable) this.#responder.respond(notReadable(group))
+    return isReadable
+  }
+}
+
+/** Runs all tasks, a few at a time. `run` may append to `tasks`, and may finish synchronously. */
+export function runTasks<T>(
+  tasks: readonly T[],
+  run: (task: T, finish: () => void) => void,
+  done: () => void
+): void {
+  let started = 0
+  let finished = 0
+  let isStarting = false
+  const finish = (): void => {
+    finished++
+    if (!isStarting) startMore()
+  }
+  const startMore = (): void => {
+    isStarting = true
+    while (started < tasks.length && started - finished < READS_MAX)
+      run(tasks[started++] as T, finish)
+    isStarting = false
+    if (finished === tasks.length) done()
+  }
+  startMore()
+}

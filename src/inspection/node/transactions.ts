@@ -1,0 +1,73 @@
+import { partitionOfGroup } from '../../protocol/ids.ts'
+import { formatTransactionId } from '../../protocol/transaction.ts'
+import type { Replica } from '../../replication/replica.ts'
+import { keyText } from '../../state/row-keys.ts'
+import type { Reports, TransactionRow } from '../queries.ts'
+
+export const LISTED_KEYS_MAX = 16
+const DECISIONS_MAX = 2_000
+
+/** Reports all parts of the `limit` oldest transactions. */
+export function reportTransactions(
+  replicas: readonly Replica[],
+  limit: number
+): Reports['transactions'] {
+  const rows = replicas.flatMap((replica) => [
+    ...preparedParts(replica),
+    ...pessimisticLocks(replica)
+  ])
+  const byId = Map.groupBy(
+    rows.sort((a, b) => a.since - b.since),
+    ({ id }) => id
+  )
+  const decisions = replicas
+    .flatMap(({ group, state }) =>
+      Array.from(state.transactions.records(), (record) => ({ group, record }))
+    )
+    .sort((a, b) => a.record.time - b.record.time)
+    .slice(0, DECISIONS_MAX)
+    .map(
+      ({ group, record }) =>
+        [formatTransactionId({ ...record.id, anchor: group }), record.state] as const
+    )
+  return { parts: [...byId.values()].slice(0, limit).flat(), decisions }
+}
+
+function* preparedParts({ group, state, intentWaits }: Replica): Iterable<TransactionRow> {
+  for (const { ref, time, holds } of state.transactions.parts()) {
+    yield {
+      id: formatTransactionId(ref),
+      state: 'pending',
+      since: time,
+      partitions: [partitionOfGroup(group)],
+      keys: holds
+        .slice(0, LISTED_KEYS_MAX)
+        .map(({ key, type }) => ({ key: keyText(key), access: type })),
+      keyCount: holds.length,
+      ...intentWaits.blockedBy(ref)
+    }
+  }
+}
+
+/** A transaction gets its id when it commits, so each of its earlier locks is listed on its own. */
+function* pessimisticLocks({ group, state, clock, lockWaits }: Replica): Iterable<TransactionRow> {
+  if (!state.locks.hasPessimisticLocks) return
+  const now = clock.peek()
+  const partition = partitionOfGroup(group)
+  for (const { guard, key, holders, queue } of state.locks.all()) {
+    if (!guard) continue
+    for (const { token, since, shared } of holders) {
+      const writes = lockWaits.blockedOn(key)
+      yield {
+        id: `lock-${partition}-${token}`,
+        state: 'locking',
+        since,
+        partitions: [partition],
+        keys: [{ key: keyText(key), access: shared ? 'read' : 'write' }],
+        keyCount: 1,
+        blocked: queue.length + writes.blocked,
+        blockedMs: Math.max(writes.blockedMs, now - (queue[0]?.since ?? now))
+      }
+    }
+  }
+}

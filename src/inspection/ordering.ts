@@ -1,0 +1,53 @@
+import { compareKeys, type KeyText, type LockOrder } from './queries.ts'
+
+/** Keeps the first `limit` of the items that it is given, in order. */
+export class FirstItems<T> {
+  readonly items: T[] = []
+  readonly #limit: number
+  readonly #compare: (a: T, b: T) => number
+
+  constructor(limit: number, compare: (a: T, b: T) => number) {
+    this.#limit = limit
+    this.#compare = compare
+  }
+
+  /** The last item, once the limit is reached. No item after it can be added. */
+  get bound(): T | undefined {
+    return this.items[this.#limit - 1]
+  }
+
+  /** If there already is an equal item, returns that and adds nothing. */
+  add(item: T): T | undefined {
+    const { items, bound } = this
+    if (bound !== undefined && this.#compare(item, bound) > 0) return undefined
+    let low = 0
+    for (let high = items.length; low < high; ) {
+      const middle = (low + high) >>> 1
+      const order = this.#compare(items[middle] as T, item)
+      if (order === 0) return items[middle]
+      if (order < 0) low = middle + 1
+      else high = middle
+    }
+    items.splice(low, 0, item)
+    if (items.length > this.#limit) items.pop()
+    return undefined
+  }
+}
+
+export const byKey = (a: { readonly key: KeyText }, b: { readonly key: KeyText }): number =>
+  compareKeys(a.key, b.key)
+
+interface RankedLock {
+  readonly key: KeyText
+  readonly waiterCount: number
+  readonly holders: readonly { readonly since: number }[]
+}
+
+const byAge = (a: RankedLock, b: RankedLock): number =>
+  (a.holders[0]?.since ?? 0) - (b.holders[0]?.since ?? 0) || byKey(a, b)
+
+export const LOCK_ORDERS: Readonly<Record<LockOrder, (a: RankedLock, b: RankedLock) => number>> = {
+  key: byKey,
+  age: byAge,
+  waiters: (a, b) => b.waiterCount - a.waiterCount || byAge(a, b)
+}

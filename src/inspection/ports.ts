@@ -1,0 +1,39 @@
+import type { Clock, Timers } from '../platform/clock.ts'
+import type { DiskSpace } from '../platform/disk.ts'
+import type { ClusterView } from '../protocol/cluster-map.ts'
+import type { GroupId, NodeId } from '../protocol/ids.ts'
+import type { DatabaseSize } from '../redis/evaluation/messages.ts'
+import type { ReplicaHost } from '../replication/replica-host.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
+import type { WriteBackCache } from '../storage/write-back-cache.ts'
+import type { EventLog } from './recording/events.ts'
+import type { RequestRecords } from './recording/requests.ts'
+import type { TrafficHistory } from './recording/traffic.ts'
+
+/** What a node needs to query all nodes of its cluster. */
+export interface ClusterDeps {
+  readonly self: NodeId
+  readonly clock: Clock
+  readonly timers: Timers
+  readonly call: RequestRouter['call']
+  readonly events: EventLog
+  readonly traffic: TrafficHistory
+  /** The cluster time. */
+  time(): number
+  view(): ClusterView | undefined
+  /** Also true for this node. */
+  isLinked(node: NodeId): boolean
+}
+
+/** What a node needs to answer queries about itself. */
+export interface ReporterDeps extends ClusterDeps {
+  readonly host: ReplicaHost
+  readonly cache: Pick<WriteBackCache, 'readRange' | 'estimateBytes'>
+  readonly requests: RequestRecords
+  /** Monotonic. */
+  readonly startedAt: number
+  diskSpace(): DiskSpace
+  mayLead(node: NodeId, group: GroupId): boolean
+  /** The Redis databases whose only partition this node leads. */
+  databaseSizes(): Iterable<readonly [database: number, size: DatabaseSize]>
+}

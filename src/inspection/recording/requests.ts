@@ -1,0 +1,49 @@
+import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../protocol/ids.ts'
+import type { SlowRequest } from '../../protocol/inspection/api.ts'
+import { keyText } from '../../state/row-keys.ts'
+import { RecentItems } from './recent-items.ts'
+import { COUNTED_KINDS } from './traffic.ts'
+
+export const SLOW_REQUESTS_MAX = 100
+const KEY_BYTES_MAX = 128
+const COPIED_FIELDS = ['kind', 'code', 'tookMs', 'trace', 'turnMs', 'syncMs', 'roundMs', 'restMs']
+
+/** `key` is in the form of `keyText`, and `time` is monotonic until the record leaves the node. */
+export type SlowRecord = Omit<SlowRequest, 'node' | 'key'> & { readonly key?: string }
+
+/** What the request log passes on for inspection. */
+export class RequestRecords {
+  readonly slow = new RecentItems<SlowRecord>(SLOW_REQUESTS_MAX)
+  /** Set only while somebody reads the load of the partitions. */
+  load: GroupLoad | undefined
+
+  /** `fields` are those of the request's log line. */
+  addSlow(
+    fields: Readonly<Record<string, unknown>>,
+    key: Uint8Array | undefined,
+    now: number
+  ): void {
+    const { group = SYSTEM_GROUP } = fields
+    this.slow.add({
+      ...(Object.fromEntries(COPIED_FIELDS.map((name) => [name, fields[name]])) as SlowRecord),
+      ...(group === SYSTEM_GROUP ? {} : { partition: partitionOfGroup(Number(group)) }),
+      ...(key === undefined ? {} : { key: keyText(key.subarray(0, KEY_BYTES_MAX)) }),
+      time: now
+    })
+  }
+}
+
+/** The successful requests of each group since the monotonic time `since`. */
+export class GroupLoad {
+  readonly counts = new Map<GroupId, number>()
+  readonly since: number
+
+  constructor(since: number) {
+    this.since = since
+  }
+
+  count(group: GroupId, kind: string, result: string): void {
+    if (result !== 'ok' || !(COUNTED_KINDS.has(kind) || kind === 'prepare')) return
+    this.counts.set(group, (this.counts.get(group) ?? 0) + 1)
+  }
+}

@@ -1,0 +1,194 @@
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { assert, expect, test } from 'vitest'
+import {
+  readChanges,
+  readLocks,
+  readSlowRequests,
+  readTransactions
+} from '../../../src/inspection/cluster/activity.ts'
+import { readEvents } from '../../../src/inspection/cluster/events.ts'
+import { readHistory, readLoad, statsOf } from '../../../src/inspection/cluster/figures.ts'
+import { readFolder } from '../../../src/inspection/cluster/folders.ts'
+import { readPlan, transferLeader } from '../../../src/inspection/cluster/moves.ts'
+import { Survey } from '../../../src/inspection/cluster/survey.ts'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { partitionOf } from '../../../src/protocol/partitioning.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+import type { ClusterOptions } from '../../../src/simulation/cluster.ts'
+import {
+  awaitResult,
+  fill,
+  replicaCounts,
+  requestChange,
+  startCluster
+} from '../harness/cluster.ts'
+
+const DISPLAY = { format: (key: string) => key, mayRead: () => true }
+const ALL_KEYS = { prefix: '', start: '', end: '', delimiters: ['1'], limit: 100 }
+const ALL_LOCKS = { prefixes: [''], isExact: false, sort: 'waiters', offset: 0, limit: 9 } as const
+
+const put = (key: string) => ({ type: 'put', key: utf8(key), value: utf8('v') }) as const
+const acquire = (key: string, owner: string, guard = false): CallOperation => ({
+  kind: 'lock',
+  operation: {
+    type: 'acquire',
+    key: utf8(key),
+    owner,
+    guard,
+    shared: false,
+    wait: true,
+    ttlMs: 60_000
+  }
+})
+
+/** `inspect` runs a call on the first node, and the simulator until that call has ended. */
+async function start(seed: string, nodes = 3, options: Partial<ClusterOptions> = {}) {
+  const cluster = startCluster(seed, nodes, 0, options)
+  for (const { server } of cluster.nodes) await server?.inspection.load()
+  cluster.run(2_000)
+  const server = cluster.nodes[0]?.server
+  assert(server !== undefined)
+  const inspect = async <T>(read: (survey: Survey) => Promise<T>): Promise<T> => {
+    const result = read(new Survey(server.inspection.deps, 5_000))
+    const settled = Promise.allSettled([result])
+    while (!(await Promise.race([settled, nextTurn()]))) cluster.run(5)
+    return await result
+  }
+  const send = (operation: CallOperation, done: (outcome: CallOutcome) => void = () => {}) =>
+    cluster.clients[0]?.call(operation, 10_000, done)
+  const call = (operation: CallOperation) =>
+    awaitResult<CallOutcome>(cluster, (done) => send(operation, done))
+  return { cluster, server, inspect, send, call }
+}
+
+test('keys, locks and events stay visible while nodes fail', async () => {
+  const { cluster, inspect, call } = await start('failures')
+  fill(cluster, 20)
+  for (const key of ['b', 'a', 'c']) call(acquire(key, 'first'))
+  for (const owner of ['second', 'third']) call(acquire('c', owner))
+  cluster.run(1_000)
+  const down: string[] = []
+  for (const node of cluster.nodes.slice(1)) {
+    node.kill(false)
+    down.push(node.name)
+    const page = await inspect((survey) => readFolder(survey, survey.allGroups, ALL_KEYS))
+    expect(page).toMatchObject({ folders: [{ key: 'k1', keys: 11 }], total: { keys: 20 } })
+    cluster.run(7_000)
+    expect(await inspect((survey) => readLocks(survey, ALL_LOCKS, DISPLAY))).toMatchObject({
+      locks: [{ key: 'c', queue: [{ owner: 'second' }] }, { key: 'b' }, { key: 'a' }],
+      held: 3,
+      waiting: 2,
+      missingPartitions: 0
+    })
+    const reports = await inspect((survey) => survey.allNodes('stats', {}))
+    const stats = await inspect((survey) => Promise.resolve(statsOf(survey, reports)))
+    expect([stats.unreachable, Object.keys(stats.downSince)]).toEqual([down, down])
+    const { events } = await inspect((survey) => readEvents(survey, reports, 100))
+    const messages = events
+      .filter(({ type }) => type === 'node-unreachable')
+      .map((one) => one.message)
+    expect(messages.reverse()).toEqual(down.map((name) => `Node ${name} became unreachable`))
+  }
+})
+
+test('a listing fails instead of omitting a partition', async () => {
+  const { cluster, inspect } = await start('no replica', 3, { replicas: 1 })
+  cluster.nodes[1]?.kill()
+  await expect(inspect((survey) => readFolder(survey, survey.allGroups, ALL_KEYS))).rejects.toThrow(
+    'no replica of partition'
+  )
+  const { missingPartitions } = await inspect((survey) => readLocks(survey, ALL_LOCKS, DISPLAY))
+  expect(missingPartitions).toBeGreaterThan(0)
+})
+
+test('load and round trips are measured only while somebody reads them', async () => {
+  const { cluster, server, inspect, call } = await start('load')
+  expect(server.requestLog.records.load).toBeUndefined()
+  await inspect(readLoad)
+  await inspect((survey) => survey.allNodes('stats', {}))
+  call({ kind: 'mutate', operation: put('hot') })
+  cluster.run(2_000)
+  const { requests, keys, bytes } = await inspect(readLoad)
+  const isHot = requests.map((_, partition) => partition === partitionOf(utf8('hot'), 8))
+  for (const list of [requests, keys, bytes]) expect(list.map(Boolean)).toEqual(isHot)
+  const { reports } = await inspect((survey) => survey.allNodes('stats', {}))
+  expect(Object.keys(reports.get('node2')?.roundTripMs ?? {})).toEqual(['node1', 'node3'])
+  cluster.run(32_000)
+  const { finished } = server.requestLog
+  cluster.run(22_000)
+  expect(server.requestLog).toMatchObject({ finished, records: { load: undefined } })
+  expect((await inspect(readHistory)).series.writes.filter(Boolean)).toHaveLength(1)
+})
+
+test('the tail shows or counts every change once', async () => {
+  const { cluster, inspect } = await start('tail')
+  const positions = new Map<number, number>()
+  const read = () => inspect((survey) => readChanges(survey, 'k1', positions, DISPLAY))
+  fill(cluster, 2)
+  expect(await read()).toEqual({ changes: [], skipped: 0 })
+  fill(cluster, 200)
+  const { changes, skipped } = await read()
+  expect([changes.length + skipped, skipped > 0]).toEqual([111, true])
+  fill(cluster, 2)
+  expect(await read()).toMatchObject({ changes: [{ type: 'put', key: 'k1', size: 2 }], skipped: 0 })
+})
+
+test('open transactions are listed with the requests that they block', async () => {
+  const { cluster, server, inspect, send, call } = await start('open', 1, {
+    replicas: 1,
+    slowMs: 300
+  })
+  const list = async (display = DISPLAY) =>
+    (await inspect((survey) => readTransactions(survey, 9, display))).transactions
+  call(acquire('c', '', true))
+  for (const { disk } of cluster.nodes) disk.syncDelayMs = 400
+  send({ kind: 'transact', checks: [], writes: [put('a'), put('b')], inOrder: false })
+  cluster.runTo(2_000, () =>
+    [...server.host.replicas()].some(({ state }) => state.transactions.counts.parts > 0)
+  )
+  for (const key of ['a', 'b', 'c']) send({ kind: 'mutate', operation: put(key) })
+  cluster.run(50)
+  expect(await list()).toMatchObject([
+    { state: 'locking', keys: [{ key: 'c' }], blocked: 1 },
+    { state: 'pending', keys: [{ access: 'write' }], blocked: 1 }
+  ])
+  const hidden = { ...DISPLAY, mayRead: () => false }
+  expect((await list(hidden)).flatMap(({ keys }) => keys)).toEqual([])
+  cluster.run(4_000)
+  expect(await list()).toMatchObject([{ state: 'locking' }])
+  const slow = async (display = DISPLAY) =>
+    (await inspect((survey) => readSlowRequests(survey, 99, display))).requests
+  expect(await slow()).toContainEqual(
+    expect.objectContaining({ kind: 'put', key: 'a', partition: 6 })
+  )
+  expect((await slow(hidden)).filter((request) => 'key' in request)).toEqual([])
+})
+
+test('a chosen leader stays, and a drain does what its plan has shown', async () => {
+  const { cluster, server, inspect } = await start('moves', 4)
+  fill(cluster, 40)
+  const node = server.view()?.map.placements[1]?.members[2]?.node ?? ''
+  await inspect((survey) => transferLeader(survey, 0, node))
+  cluster.run(10_000)
+  expect(server.view()?.leaders[1]).toBe(node)
+  const grown = await inspect((survey) => readPlan(survey, { changes: [], added: [''] }))
+  expect(grown.nodes.at(-1)).toEqual({ id: 'new-1', now: 0, later: grown.copies })
+  const drain = { type: 'drain', node } as const
+  const plan = await inspect((survey) => readPlan(survey, { changes: [drain], added: [] }))
+  expect(plan.copies).toBe(replicaCounts(cluster)[node])
+  expect(Math.min(grown.copies, plan.bytes, plan.estimatedMs)).toBeGreaterThan(0)
+  expect(requestChange(cluster, drain)).toBe('')
+  cluster.runTo(60_000, () => replicaCounts(cluster)[node] === 0)
+  expect(replicaCounts(cluster)).toEqual(
+    Object.fromEntries(plan.nodes.map(({ id, later }) => [id, later]))
+  )
+})
+
+test('clients and clusters of version 1 cannot inspect', async () => {
+  const { call } = await start('client')
+  expect(call({ kind: 'inspect', node: 'node2', body: utf8('{"type":"stats"}') })).toMatchObject({
+    failure: { message: 'only nodes may send this command' }
+  })
+  const { inspect } = await start('old', 3, { version: 1 })
+  await expect(inspect(readHistory)).rejects.toThrow('keymesh cluster upgrade')
+})
