@@ -1,5 +1,5 @@
 import { errorOf, failure } from '../protocol/errors.ts'
-import { Feed, type KeyChange } from './feed.ts'
+import { bookmarkOf, Feed, type KeyChange } from './feed.ts'
 import { decode, encode, MESSAGES } from './layout.ts'
 import type { Store } from './store.ts'
 
@@ -96,6 +96,9 @@ export class MessageLog {
       await this.#store.kv.put(key, encode(batch.messages), options).then(() => resolve(), reject)
       this.#pendingBytes -= batch.bytes
     }
+    // A follower learns of a commit with the next entry, or up to 100 ms later. This write provides
+    // that entry for the watches that followers serve. If it fails, they only wait that long.
+    await Promise.allSettled([this.#store.kv.batch([bookmarkOf(MESSAGES)])])
   }
 
   async #apply(change: KeyChange): Promise<void> {

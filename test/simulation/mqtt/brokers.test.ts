@@ -242,3 +242,18 @@ scenario('wrong options and foreign keys are refused', async ({ kv }) => {
   const options = { mq, persistence: persistence(kv, { prefix: 'used/' }) }
   await expect(startBroker(kv, 'c', options)).rejects.toThrow('holds the key "used/key"')
 })
+
+test('a message reaches other emitters without waiting for a tick of the cluster', async () => {
+  await simulate({ seed: 1, partitions: 1 }, async ({ clients: [kv], monotonic }) => {
+    const sender = emitter(kv)
+    // Watches choose their replicas at random, so some of these read from followers.
+    const receivers = Array.from({ length: 6 }, () => emitter(kv))
+    await Promise.all([sender, ...receivers].map(({ ready }) => ready))
+    const startedAt = monotonic()
+    for (const topic of '0123456789') {
+      sender.emit({ topic })
+      await Promise.all(receivers.map((one) => new Promise((resolve) => one.on(topic, resolve))))
+    }
+    expect((monotonic() - startedAt) / 10).toBeLessThan(50)
+  })
+})
