@@ -112,5 +112,17 @@ function refusalOf({ context, isReadOnly }: ScriptCall, argv: Argv): string | un
   if (isReadOnly && (command.flags.includes('write') || command.group === 'pubsub')) {
     return 'ERR Write commands are not allowed from read-only scripts.'
   }
+  if (command.name.startsWith('xread') && hasBlockOption(argv)) {
+    return `ERR ${name} command is not allowed with BLOCK option from scripts`
+  }
   return undefined
+}
+
+function hasBlockOption(argv: Argv): boolean {
+  for (let at = 1; at < argv.length; at++) {
+    const word = argv[at]?.toLowerCase()
+    if (word === 'block' || word === 'streams') return word === 'block'
+    if (word === 'group') at += 2
+  }
+  return false
 }

@@ -85,3 +85,10 @@ test('function libraries are loaded, called, dumped and restored, and keep no st
   expect(run('function', 'restore', dump)).toEqual(OK)
   expect(run('fcall', 'next', '0', '2')).toBe(2)
 })
+
+test('a script may read a stream, but not with BLOCK', () => {
+  const call = (command: string) =>
+    scriptRunner()('eval', 'return redis.call(unpack(ARGV))', '0', ...command.split(' '))
+  expect(() => call('xread COUNT 1 BLOCK 0 STREAMS s $')).toThrow('not allowed with BLOCK')
+  expect(call('xreadgroup GROUP block block STREAMS block >')).toContain('STREAMS')
+})
