@@ -167,11 +167,11 @@ export class MapManager {
   }
 }
 
-export class NodeRemoved extends UnusableData {}
+const REMOVED =
+  'this node was removed from the cluster and its data was moved to other nodes. To join again ' +
+  'as a new node, start it with an empty data directory'
 
-function removedError(): NodeRemoved {
-  return new NodeRemoved(
-    'this node was removed from the cluster and its data was moved to other nodes. To join ' +
-      'again as a new node, start it with an empty data directory'
-  )
-}
+const removedError = (): UnusableData => new UnusableData(REMOVED)
+
+export const isRemovedError = (error: unknown): boolean =>
+  error instanceof UnusableData && error.message === REMOVED

@@ -7,7 +7,7 @@ import { machinesOf } from '../../../placement/planner.ts'
 import { type Logger, silentLogger } from '../../../platform/logger.ts'
 import { realClock } from '../../../platform/system.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../../protocol/limits.ts'
-import { NodeRemoved } from '../../../server/cluster/map-manager.ts'
+import { isRemovedError } from '../../../server/cluster/map-manager.ts'
 import type { NodeServer } from '../../../server/node.ts'
 import type { NodeOptions } from '../../../server/options.ts'
 import { type RunningNode, startNode } from '../../../server/start-node.ts'
@@ -92,7 +92,7 @@ class NodeWorker {
 
   /** The supervisor then deletes the data directory. That of process 1 contains the others. */
   async #exitIfRemoved(error: unknown): Promise<void> {
-    if (!(error instanceof NodeRemoved) || this.#settings.number === 1) return
+    if (!isRemovedError(error) || this.#settings.number === 1) return
     await new Promise((resolve) => send({ type: 'removed' }, resolve))
     process.exit(0)
   }
