@@ -21,6 +21,7 @@ import {
   WARM_UP
 } from './node/start-settings.ts'
 import { anyText, count, duration, flag, list, setting } from './settings.ts'
+import { TABLE_COMMANDS } from './tables/commands.ts'
 import { TRANSFER_COMMANDS } from './transfer/commands.ts'
 
 const BASE64URL = flag('base64url', 'read keys as unpadded base64url, for binary keys')
@@ -427,6 +428,7 @@ it is spread before its first write. Exits with 1 if it is too late for that.`,
 export const GROUPS: Readonly<Record<string, string>> = {
   cluster: 'inspect and change the cluster',
   ...FILE_GROUPS,
+  table: 'inspect tables and drop their indexes',
   ...ACCESS_GROUPS,
   redis: 'inspect Redis databases'
 }
@@ -453,6 +455,7 @@ export const COMMANDS: readonly CliCommand[] = [
   upgrade,
   ...BACKUP_COMMANDS,
   ...TRANSFER_COMMANDS,
+  ...TABLE_COMMANDS,
   ...FILE_COMMANDS,
   ...ACCESS_COMMANDS.map(
     ({ settings = CLIENT_SETTINGS, flags = [], ...command }): ClientCommand => ({

@@ -26,6 +26,7 @@ export const SCENARIOS = [
   'enable-auth',
   'change-users',
   'audit',
+  'tables',
   'lost-tokens',
   'export',
   'backup'

@@ -13,6 +13,7 @@ import { SCAN_MUTANTS } from './scans.ts'
 import { SERVER_MUTANTS } from './server.ts'
 import { STATE_MUTANTS } from './state.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
+import { TABLE_MUTANTS } from './tables.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
 import { WATCH_MUTANTS } from './watches.ts'
 
@@ -30,6 +31,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...PLACEMENT_MUTANTS,
   ...TRANSACTION_MUTANTS,
   ...RANGE_MUTANTS,
+  ...TABLE_MUTANTS,
   ...REDIS_MUTANTS,
   ...MQTT_MUTANTS,
   ...LOCK_MUTANTS,

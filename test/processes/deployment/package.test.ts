@@ -39,6 +39,7 @@ test('publint and attw report no problems', async () => {
     ['./files', 'dist/files/index.d.ts'],
     ['./aedes', 'dist/aedes/index.d.ts'],
     ['./node', 'dist/node/index.d.ts'],
+    ['./tables', 'dist/tables/index.d.ts'],
     ['./testing', 'dist/testing/index.d.ts'],
     ['./package.json', 'package.json']
   ])

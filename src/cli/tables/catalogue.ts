@@ -1,0 +1,54 @@
+import { errorOf, failure } from '../../protocol/errors.ts'
+import { type Descriptor, type Index, readCatalogue } from '../../tables/catalogue.ts'
+import { dropIndex } from '../../tables/migration.ts'
+import { StoredTable } from '../../tables/stored-table.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type Column, escapeControls, formatTable } from '../table.ts'
+import { prefixOf, withStore } from './store.ts'
+
+const COLUMNS: readonly Column<readonly [string, Descriptor]>[] = [
+  { header: 'TABLE', cell: ([name]) => escapeControls(name) },
+  { header: 'KEY', cell: ([, { key }]) => escapeControls(key.join(',')) },
+  { header: 'SHARD-BY', cell: ([, { shardBy }]) => escapeControls(shardBy.join(',')) },
+  { header: 'SHARDS', cell: ([, { tags }]) => tags.length },
+  { header: 'INDEXES', cell: ([, { indexes }]) => indexes.map(formatIndex).join('\n') }
+]
+
+export async function list(invocation: Invocation): Promise<CommandResult> {
+  const tables = [...(await withStore(invocation, readCatalogue))]
+  const none = `there are no tables with the prefix ${JSON.stringify(prefixOf(invocation))}`
+  return {
+    exitCode: EXIT.done,
+    plain: () => (tables.length === 0 ? none : formatTable(COLUMNS, tables)),
+    json: () => ({
+      tables: tables.map(([name, { key, shardBy, tags, columns, indexes }]) => ({
+        name,
+        key,
+        shardBy,
+        shards: tags.length,
+        columns,
+        indexes: indexes.map(({ id: _id, ...index }) => index)
+      }))
+    })
+  }
+}
+
+export async function drop(invocation: Invocation): Promise<CommandResult> {
+  const [name = '', index = ''] = invocation.args
+  await withStore(invocation, async (store, options) => {
+    const table = await StoredTable.open(store, name, options)
+    if (await dropIndex(table, index, options)) return
+    const others = table.descriptor.indexes.map((other) => other.name).join(', ') || 'none'
+    throw errorOf(failure('not_found', `the table ${name} has no index ${index}; it has ${others}`))
+  })
+  return {
+    exitCode: EXIT.done,
+    plain: () => `dropped the index ${index} of the table ${name}`,
+    json: () => ({ table: name, dropped: index })
+  }
+}
+
+function formatIndex({ name, on, unique, state }: Index): string {
+  const notes = `${unique ? ' unique' : ''}${state === 'ready' ? '' : ` ${state}`}`
+  return escapeControls(`${name}(${on.join(',')})${notes}`)
+}

@@ -1,0 +1,57 @@
+import { CLIENT_SETTINGS } from '../client-settings.ts'
+import { type CliCommand, options } from '../command-spec.ts'
+import { anyText, count, flag } from '../settings.ts'
+
+const PREFIX = anyText('prefix', 'P', 'the prefix that was passed to openTables (default tables/)')
+const TABLE = ['TABLE', 'the name of the table'] as const
+
+export const TABLE_COMMANDS: readonly CliCommand[] = [
+  {
+    kind: 'client',
+    name: 'table list',
+    args: [],
+    summary: 'list the tables and their indexes',
+    description: 'Lists the tables that programs have created with keymesh/tables.',
+    options: options(CLIENT_SETTINGS, [PREFIX]),
+    examples: ['keymesh table list'],
+    run: async (invocation) => (await import('./catalogue.ts')).list(invocation)
+  },
+  {
+    kind: 'client',
+    name: 'table rows',
+    args: [TABLE],
+    summary: 'print the rows of a table',
+    description: 'Prints each row as a line of JSON, in the order of the primary key.',
+    options: options(CLIENT_SETTINGS, [
+      PREFIX,
+      count('limit', 'N', 'print at most N rows'),
+      flag('reverse', 'print the rows in descending order')
+    ]),
+    examples: ['keymesh table rows orders --limit 10'],
+    run: async (invocation) => (await import('./rows.ts')).rows(invocation)
+  },
+  {
+    kind: 'client',
+    name: 'table drop-index',
+    args: [TABLE, ['INDEX', 'the name of the index']],
+    summary: 'remove an index',
+    description: `Removes an index while programs continue to write. A program that still defines
+the index builds it again when it starts. Run the command again if it was
+interrupted. Exits with 1 if there is no such index.`,
+    options: options(CLIENT_SETTINGS, [PREFIX]),
+    examples: ['keymesh table drop-index orders byStatus'],
+    run: async (invocation) => (await import('./catalogue.ts')).drop(invocation)
+  },
+  {
+    kind: 'client',
+    name: 'sql',
+    args: [['QUERY', "one SELECT statement in SQLite's dialect"]],
+    summary: 'query a local copy of tables with SQL',
+    description: `Copies the tables that the query names into a temporary SQLite database, and runs
+the query there. The copy is read-only and a moment behind the cluster. It is
+not a snapshot, and it must fit on this machine's disk.`,
+    options: options(CLIENT_SETTINGS, [PREFIX]),
+    examples: ["keymesh sql 'SELECT status, count(*) FROM orders GROUP BY status'"],
+    run: async (invocation) => (await import('./sql.ts')).sql(invocation)
+  }
+]

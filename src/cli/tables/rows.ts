@@ -1,0 +1,23 @@
+import { ROW_CODEC } from '../../tables/row.ts'
+import { StoredTable } from '../../tables/stored-table.ts'
+import type { Invocation, StreamedResult } from '../result.ts'
+import { jsonList, lines, printItems } from '../streamed-output.ts'
+import { rowJson } from './row-json.ts'
+import { withStore } from './store.ts'
+
+/** Prints rows as they arrive. */
+export function rows(invocation: Invocation): Promise<StreamedResult> {
+  const { args, values } = invocation
+  const limit = values.get('limit') as number | undefined
+  const range = {
+    reverse: values.get('reverse') === true,
+    ...(limit === undefined ? {} : { limit })
+  }
+  const isJson = values.get('json') === true
+  const format = ({ value }: { value: Uint8Array }): string => rowJson(ROW_CODEC.decode(value))
+  return withStore(invocation, async (store, options) => {
+    const { layout } = await StoredTable.open(store, args[0] ?? '', options)
+    const entries = store.scan({ prefixes: layout.rowPrefixes, ...range, ...options })
+    return await printItems(entries, isJson ? jsonList('rows', format) : lines(format))
+  })
+}

@@ -1,0 +1,80 @@
+import { Buffer } from 'node:buffer'
+import process from 'node:process'
+import type { StatementSync } from 'node:sqlite'
+import type { CallOptions } from '../../client/api.ts'
+import { readCatalogue, type Store } from '../../tables/catalogue.ts'
+import { Layout } from '../../tables/layout.ts'
+import { ROW_CODEC } from '../../tables/row.ts'
+import { printMessage, writeStdout } from '../output.ts'
+import { EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import { jsonList, printItems } from '../streamed-output.ts'
+import { escapeControls, formatTable } from '../table.ts'
+import { rowJson } from './row-json.ts'
+import {
+  COPY_NOTICE,
+  distinctName,
+  explainSqlError,
+  type SourceTable,
+  SqliteCopy
+} from './sqlite-copy.ts'
+import { withStore } from './store.ts'
+
+type Cells = readonly unknown[]
+
+export async function sql(invocation: Invocation): Promise<StreamedResult> {
+  // Node.js would warn that its SQLite module is experimental, which a user cannot act on.
+  process.removeAllListeners('warning')
+  using copy = new SqliteCopy(invocation.args[0] ?? '')
+  const statement = await withStore(invocation, async (store, options) => {
+    return await copy.prepare(await listTables(store, options))
+  }).catch((error: unknown) => Promise.reject(explainSqlError(error)))
+  // SQLite blocks the event loop, so only a signal without a listener can end a slow query.
+  process.removeAllListeners('SIGINT').removeAllListeners('SIGTERM')
+  invocation.signal.throwIfAborted()
+  const taken = new Set<string>()
+  const names = statement.columns().map(({ name }) => distinctName(name, taken))
+  if (invocation.values.get('json') === true) {
+    const format = (cells: Cells): string =>
+      rowJson(Object.fromEntries(names.map((name, i) => [name, cells[i]])))
+    return await printItems(run(statement), jsonList('rows', format))
+  }
+  const rows = [...run(statement)]
+  printMessage(`${COPY_NOTICE}; ${copy.rowCount} ${copy.rowCount === 1 ? 'row' : 'rows'} copied`)
+  const columns = names.map((name, i) => ({
+    header: escapeControls(name),
+    cell: (cells: Cells) => formatValue(cells[i])
+  }))
+  await writeStdout(`${formatTable(columns, rows)}\n`)
+  return { type: 'streamed', exitCode: EXIT.done }
+}
+
+async function listTables(store: Store, options: CallOptions): Promise<SourceTable[]> {
+  return Array.from(await readCatalogue(store, options), ([name, descriptor]) => {
+    const { columns, key, indexes } = descriptor
+    return {
+      name,
+      columns: [...new Set([...columns, ...key, ...indexes.flatMap(({ on }) => on)])],
+      async *rows() {
+        const prefixes = new Layout(name, descriptor).rowPrefixes
+        for await (const { value } of store.scan({ prefixes, ...options }))
+          yield ROW_CODEC.decode(value)
+      }
+    }
+  })
+}
+
+function* run(statement: StatementSync): Generator<Cells> {
+  try {
+    yield* statement.iterate() as Iterable<unknown> as Iterable<Cells>
+  } catch (error) {
+    throw explainSqlError(error)
+  }
+}
+
+function formatValue(value: unknown): string | number {
+  if (value === null) return 'NULL'
+  if (typeof value === 'number') return value
+  if (typeof value === 'bigint' && Number.isSafeInteger(Number(value))) return Number(value)
+  if (value instanceof Uint8Array) return `x'${Buffer.from(value).toString('hex')}'`
+  return escapeControls(String(value))
+}

@@ -1,0 +1,142 @@
+import process from 'node:process'
+import type { DatabaseSync, SQLInputValue, StatementSync } from 'node:sqlite'
+import { isError } from '../../platform/errors.ts'
+import { invalid } from '../../protocol/errors.ts'
+import { cellsOf, type Row } from '../../tables/row.ts'
+import { rowJson } from './row-json.ts'
+
+/** A table of the cluster. Its rows are read only if the query needs them. */
+export interface SourceTable {
+  readonly name: string
+  readonly columns: readonly string[]
+  rows(): AsyncIterable<Row>
+}
+
+export const COPY_NOTICE = 'SQL runs on a local copy, which is read-only and a moment behind'
+
+/** White space, comments and empty statements. */
+const FILLER = /^(?:[\s;]|--[^\n]*|\/\*.*?\*\/)*/s
+const QUERY = /^(select|with|values|explain)\b/i
+const SQLITE_READONLY = 8
+
+/** A temporary SQLite database for one query. It moves to a file when it outgrows its cache. */
+export class SqliteCopy implements Disposable {
+  readonly #query: string
+  readonly #database: DatabaseSync
+  readonly #copied = new Set<SourceTable>()
+  rowCount = 0
+
+  /** Throws invalid_argument unless the statement is a query. */
+  constructor(query: string) {
+    this.#query = query.replace(FILLER, '')
+    if (this.#query === '') throw invalid('the query is empty; pass a SELECT statement')
+    if (!QUERY.test(this.#query)) {
+      const word = JSON.stringify(/^\S{1,20}/.exec(this.#query)?.[0])
+      throw invalid(`the query must begin with SELECT or WITH, not ${word}; ${COPY_NOTICE}`)
+    }
+    this.#database = openDatabase()
+  }
+
+  /** Copies each table that SQLite reports as missing, until the query compiles. */
+  async prepare(tables: readonly SourceTable[]): Promise<StatementSync> {
+    for (;;) {
+      const result = this.#compile()
+      if (typeof result !== 'string') return result
+      const table =
+        tables.find(({ name }) => name === result) ??
+        tables.find(({ name }) => foldCase(name) === foldCase(result))
+      if (table === undefined || this.#copied.has(table)) {
+        const names = tables.map(({ name }) => name).join(', ') || 'none'
+        throw invalid(`there is no table ${result}; the tables with this prefix are: ${names}`)
+      }
+      this.#copied.add(table)
+      await this.#copy(table)
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#database.close()
+  }
+
+  /** Returns the statement, or the name of a missing table. */
+  #compile(): StatementSync | string {
+    try {
+      const statement = this.#database.prepare(this.#query)
+      if (this.#query.slice(statement.sourceSQL.length).replace(FILLER, '') !== '') {
+        throw invalid('the query has several statements; pass one at a time')
+      }
+      this.#database.exec('PRAGMA query_only = ON')
+      statement.setReadBigInts(true)
+      statement.setReturnArrays(true)
+      return statement
+    } catch (error) {
+      const missing = isError(error) && /^no such table: (?:main\.)?(.*)$/s.exec(error.message)?.[1]
+      if (typeof missing === 'string') return missing
+      throw error
+    }
+  }
+
+  /** Adds a column whenever a row has one that the catalogue does not list. */
+  async #copy(source: SourceTable): Promise<void> {
+    const table = quote(source.name)
+    const columns: string[] = []
+    const known = new Set<string>()
+    const sqlNames = new Set<string>()
+    const declare = (column: string): string => {
+      columns.push(column)
+      known.add(column)
+      return quote(distinctName(column, sqlNames))
+    }
+    const prepareInsert = (): StatementSync =>
+      this.#database.prepare(`INSERT INTO ${table} VALUES (${columns.map(() => '?')})`)
+    this.#database.exec(`BEGIN; CREATE TABLE ${table} (${source.columns.map(declare)})`)
+    let insert = prepareInsert()
+    for await (const row of source.rows()) {
+      for (const column of Object.keys(row).filter((name) => !known.has(name))) {
+        this.#database.exec(`ALTER TABLE ${table} ADD COLUMN ${declare(column)}`)
+        insert = prepareInsert()
+      }
+      insert.run(...cellsOf(row, columns).map(toSqlValue))
+      this.rowCount++
+    }
+    this.#database.exec('COMMIT')
+  }
+}
+
+/** Returns `name`, with a suffix if SQLite would confuse it with one in `taken`, and adds it. */
+export function distinctName(name: string, taken: Set<string>): string {
+  let result = name
+  for (let n = 1; taken.has(foldCase(result)); n++) result = `${name}:${n}`
+  taken.add(foldCase(result))
+  return result
+}
+
+/** Converts an error of SQLite to one for the user, and returns others unchanged. */
+export function explainSqlError(error: unknown): unknown {
+  if (!isError(error) || !('errcode' in error)) return error
+  if (error.errcode === SQLITE_READONLY) return invalid(`the query writes; ${COPY_NOTICE}`)
+  return invalid(`SQLite: ${error.message}`, { cause: error })
+}
+
+const quote = (name: string): string => `"${name.replaceAll('"', '""').replaceAll('\0', ' ')}"`
+
+/** SQLite ignores the case of ASCII letters only. */
+const foldCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
+
+function toSqlValue(value: unknown): SQLInputValue {
+  if (value === undefined || value === null) return null
+  if (typeof value === 'string' || value instanceof Uint8Array) return value
+  if (typeof value === 'boolean') return BigInt(value)
+  // Node.js binds every number as REAL, which SQLite would convert to text such as "1.0".
+  if (typeof value === 'number') return Number.isSafeInteger(value) ? BigInt(value) : value
+  if (typeof value === 'bigint') return BigInt.asIntN(64, value) === value ? value : String(value)
+  return value instanceof Date ? value.toISOString() : rowJson(value)
+}
+
+function openDatabase(): DatabaseSync {
+  const sqlite: typeof import('node:sqlite') | undefined = process.getBuiltinModule('node:sqlite')
+  if (sqlite?.StatementSync.prototype.setReturnArrays === undefined) {
+    throw invalid(`keymesh sql needs Node.js 22.16, or 24 or later; this is ${process.version}`)
+  }
+  return new sqlite.DatabaseSync('')
+}

@@ -1,0 +1,21 @@
+import type { CallOptions } from '../../client/api.ts'
+import { isClaimed } from '../../client/claim-prefix.ts'
+import { LAYOUT, PREFIX_DEFAULT, type Store } from '../../tables/catalogue.ts'
+import { withClient } from '../connection.ts'
+import type { Invocation } from '../result.ts'
+
+export const prefixOf = ({ values }: Invocation): string =>
+  (values.get('prefix') as string | undefined) ?? PREFIX_DEFAULT
+
+/** Connects and runs `work` on the keys below `--prefix`. Rejects if they are not tables. */
+export function withStore<T>(
+  invocation: Invocation,
+  work: (store: Store, options: CallOptions) => Promise<T>
+): Promise<T> {
+  const { connection, signal } = invocation
+  return withClient(connection, signal, async (kv, options) => {
+    const prefix = prefixOf(invocation)
+    await isClaimed(kv, prefix, LAYOUT, options)
+    return await work(kv.namespace(prefix), { ...options, timeout: connection.timeoutMs })
+  })
+}

@@ -1,0 +1,22 @@
+export type {
+  Bounds,
+  Issue,
+  OpenOptions,
+  Page,
+  Query,
+  RowOf,
+  Schema,
+  Table,
+  TableDefinition,
+  TableOptions,
+  Tables,
+  TablesTx,
+  TableTx,
+  TableTypes,
+  UniqueValues,
+  Update,
+  Where
+} from './api.ts'
+export { defineTable } from './definition.ts'
+export { DuplicateError, InvalidRowError } from './errors.ts'
+export { openTables } from './open-tables.ts'

@@ -1,0 +1,65 @@
+import { invalid } from '../protocol/errors.ts'
+import type { Page } from './api.ts'
+import { type Index, isMaintained } from './catalogue.ts'
+import { IndexDroppedError } from './errors.ts'
+import { Executor, type Source } from './executor.ts'
+import { type CheckedQuery, checkQuery } from './query.ts'
+import type { Reader } from './reader.ts'
+import { cellOf, describeColumns, describeNames, isMissing, isObject, type Row } from './row.ts'
+
+export async function findRows(source: Source, query: CheckedQuery): Promise<Page<Row>> {
+  const { limit } = query
+  const executor = await Executor.prepare(source, query)
+  try {
+    // One more row shows whether there is a next page.
+    const matches = await executor.take(limit + 1)
+    const rows = matches.slice(0, limit).map(({ row }) => row)
+    const last = matches.length > limit ? matches[limit - 1] : undefined
+    return last === undefined ? { rows } : { rows, next: executor.cursorAfter(last) }
+  } catch (error) {
+    if (error instanceof IndexDroppedError) return await findRows(source, query)
+    throw error
+  }
+}
+
+export async function* scanRows(source: Source, query: CheckedQuery): AsyncGenerator<Row> {
+  let remaining = query.limit
+  const executor = await Executor.prepare(source, query)
+  for await (const batch of executor.batches(remaining)) {
+    for (const { row } of batch) {
+      yield row
+      if (--remaining === 0) return
+    }
+  }
+}
+
+/** Reads a row by a unique value, or by its primary key from `rows`. */
+export async function getRow(
+  source: Source,
+  key: unknown,
+  rows: Pick<Reader, 'getEntry'> = source.reader
+): Promise<Row | undefined> {
+  const { table, schema } = source
+  if (isObject(key) && !hasValues(key, table.descriptor.key)) return await getUnique(source, key)
+  const entry = await rows.getEntry(table.layout.addressOf(key).key)
+  return entry && schema.decode(entry.value)
+}
+
+async function getUnique(source: Source, values: Row): Promise<Row | undefined> {
+  const { table, reader } = source
+  const isNamed = (index: Index): boolean =>
+    index.unique && isMaintained(index) && hasValues(values, index.on)
+  if (!table.descriptor.indexes.some(isNamed)) await table.reload(reader)
+  if (!table.descriptor.indexes.some(isNamed)) {
+    throw invalid(
+      `get needs the key ${describeNames(table.descriptor.key)} of the table ${table.name} or ` +
+        `the columns of a unique index, not ${describeColumns(values, Object.keys(values))}`
+    )
+  }
+  return (await findRows(source, checkQuery({ where: values, limit: 1 }))).rows[0]
+}
+
+/** An object is not a value here: `where` would take it for a range. */
+function hasValues(row: Row, columns: readonly string[]): boolean {
+  return columns.every((name) => !isMissing(cellOf(row, name)) && !isObject(cellOf(row, name)))
+}

@@ -1,0 +1,112 @@
+import type { Mutant } from './mutant.ts'
+
+const INDEXES = 'test/simulation/tables/indexes.test.ts'
+
+export const TABLE_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M620',
+    detectedBy: INDEXES,
+    description: 'an insert does not check the version of its shard',
+    edits: [
+      {
+        file: 'src/tables/writes.ts',
+        from: '[table.versionCheck(address.shard, descriptor)]',
+        to: '[]'
+      }
+    ]
+  },
+  {
+    id: 'M621',
+    detectedBy: INDEXES,
+    description: 'a transaction does not check the versions of its shards',
+    edits: [
+      {
+        file: 'src/tables/table-transaction.ts',
+        from: 'if (!writtenShards.has(shard))',
+        to: 'if (false)'
+      }
+    ]
+  },
+  {
+    id: 'M622',
+    detectedBy: INDEXES,
+    description: 'a writer does not raise a shard that a dead builder left behind',
+    edits: [
+      {
+        file: 'src/tables/transaction.ts',
+        from: 'raiseShards(writtenShards,',
+        to: 'raiseShards([],'
+      }
+    ]
+  },
+  {
+    id: 'M623',
+    detectedBy: INDEXES,
+    description: 'a builder indexes a row that has changed',
+    edits: [
+      { file: 'src/tables/backfill.ts', from: 'tx.check({ key: address.key, revision })', to: '' }
+    ]
+  },
+  {
+    id: 'M624',
+    detectedBy: INDEXES,
+    description: 'a builder writes to an index that was dropped',
+    edits: [
+      {
+        file: 'src/tables/backfill.ts',
+        from: 'tx.check(table.versionCheck(this.#shard, descriptor))',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M625',
+    detectedBy: INDEXES,
+    description: 'a builder assumes that a changed row holds its unique value',
+    edits: [
+      {
+        file: 'src/tables/backfill.ts',
+        from: '({ claim }) => claim !== undefined',
+        to: '() => false'
+      }
+    ]
+  },
+  {
+    id: 'M626',
+    detectedBy: INDEXES,
+    description: 'a writer skips unchanged values while an index is built',
+    edits: [
+      { file: 'src/tables/writes.ts', from: "isSame && index.state === 'ready'", to: 'isSame' }
+    ]
+  },
+  {
+    id: 'M627',
+    detectedBy: INDEXES,
+    description: 'a writer deletes the claim of another row',
+    edits: [{ file: 'src/tables/writes.ts', from: 'return isOwner ?', to: 'return true ?' }]
+  },
+  {
+    id: 'M628',
+    detectedBy: INDEXES,
+    description: 'a query reads an index that was dropped',
+    edits: [
+      {
+        file: 'src/tables/stored-table.ts',
+        from: 'if (!isCurrent) await this.reload(reader)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M629',
+    detectedBy: 'test/simulation/tables/busy-table.test.ts',
+    description: 'overlapping read locks starve a write',
+    edits: [
+      {
+        file: 'src/replication/intent-waits.ts',
+        from: 'STARVED_AFTER_WAITS = 8',
+        to: 'STARVED_AFTER_WAITS = Infinity'
+      }
+    ]
+  }
+]
