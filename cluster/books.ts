@@ -1,83 +1,38 @@
+import { formatCount } from './progress.ts'
 import {
-  accountKey,
-  type InitialState,
+  type Books,
+  CUSTOMERS,
+  type OrderResult,
+  PRODUCTS,
   priceOf,
-  type Receipt,
   range,
-  stockKey,
-  tillKey
+  type Shop
 } from './shop.ts'
 
-/** A consistent snapshot of all stock levels, tills and customer accounts. */
-export interface Books {
-  readonly stock: readonly number[]
-  readonly tills: readonly number[]
-  readonly accounts: readonly number[]
-}
+const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0)
 
-interface TransactionResponse {
-  readonly results: readonly ({ readonly value: string } | null)[]
-}
-
-const READ_MS_MAX = 30_000
-
-/** Reads all keys in one HTTP transaction. */
-export async function readBooks(url: string, initial: InitialState): Promise<Books> {
-  const products = range(initial.products)
-  const keys = [
-    ...products.map(stockKey),
-    ...products.map(tillKey),
-    ...range(initial.customers).map(accountKey)
-  ]
-  const response = await fetch(`${url}/v1/txn?timeout=${READ_MS_MAX}`, {
-    method: 'POST',
-    body: JSON.stringify({ ops: keys.map((get) => ({ get })) })
-  })
-  if (!response.ok) throw new Error(`${response.status} ${await response.text()}`)
-  const { results } = (await response.json()) as TransactionResponse
-  // A missing key becomes NaN, which fails the comparisons of the audit.
-  const numbers = results.map((one) => Number(one?.value))
-  const [tillsAt, accountsAt] = [products.length, 2 * products.length]
-  return {
-    stock: numbers.slice(0, tillsAt),
-    tills: numbers.slice(tillsAt, accountsAt),
-    accounts: numbers.slice(accountsAt)
-  }
-}
-
-/** Describes every difference between the books and the receipts. */
-export function findDiscrepancies(
-  books: Books,
-  initial: InitialState,
-  receipts: readonly Receipt[]
-): string[] {
+/** Compares the results of the orders with the receipts, and those with stock and money. */
+export async function audit(db: Books, { initial }: Shop, results: readonly OrderResult[]) {
+  const read = async (table: Books['stock']) => (await table.find()).rows.map((row) => row.amount)
+  const [stock = [], tills = [], accounts = []] = await Promise.all(
+    [db.stock, db.tills, db.accounts].map(read)
+  )
   const discrepancies: string[] = []
-  const sold = range(initial.products).map(() => 0)
-  for (const { product, units } of receipts) sold[product] = (sold[product] ?? 0) + units
-  for (const [product, units] of sold.entries()) {
-    const left = books.stock[product] as number
-    const paid = books.tills[product] as number
-    if (left + units !== initial.units || left < 0) {
-      discrepancies.push(
-        `product ${product}: ${left} left + ${units} sold; the initial stock was ` +
-          `${initial.units}`
-      )
+  const placed = new Set(range(results.length).filter((id) => results[id] === 'placed'))
+  const sales: number[] = []
+  for (const product of range(PRODUCTS)) {
+    const { rows } = await db.receipts.find({ where: { product } })
+    for (const { id } of rows) if (!placed.delete(id)) discrepancies.push(`extra receipt ${id}`)
+    const [sold, left, paid] = [sum(rows.map(({ units }) => units)), stock[product], tills[product]]
+    if (left !== initial.units - sold || paid !== sold * priceOf(product)) {
+      discrepancies.push(`product ${product}: ${left} left and ${paid} paid after ${sold} sold`)
     }
-    if (paid !== units * priceOf(product)) {
-      discrepancies.push(
-        `product ${product}: ${paid} was paid for ${units} units at ${priceOf(product)} each`
-      )
-    }
+    sales.push(sold)
   }
-  const money = sum(books.tills) + sum(books.accounts)
-  const initialMoney = initial.customers * initial.money
-  if (money !== initialMoney)
-    discrepancies.push(`tills and accounts hold ${money}; expected ${initialMoney}`)
-  if (books.accounts.some((account) => account < 0))
-    discrepancies.push('an account has a negative balance')
-  return discrepancies
-}
-
-export function sum(numbers: readonly number[]): number {
-  return numbers.reduce((a, b) => a + b, 0)
+  for (const id of placed) discrepancies.push(`order ${id} was placed but has no receipt`)
+  const lost = CUSTOMERS * initial.money - sum(tills) - sum(accounts)
+  if (lost !== 0) discrepancies.push(`tills and accounts are short of ${lost}`)
+  const [left, sold, paid, kept] = [stock, sales, tills, accounts].map(sum).map(formatCount)
+  const totals = `${left} units left + ${sold} sold; ${paid} in the tills + ${kept} with customers`
+  return { totals, discrepancies }
 }

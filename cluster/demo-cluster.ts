@@ -36,6 +36,10 @@ export class DemoCluster {
     return await connect({ seeds: await Promise.all(this.#nodes.map((node) => node.listening())) })
   }
 
+  async connectThrough(node: number): Promise<Client.KeyMesh> {
+    return await connect({ seeds: await (this.#nodes[node] as NodeProcess).listening() })
+  }
+
   killLastNode(): void {
     this.#nodes.at(-1)?.kill('SIGKILL')
   }

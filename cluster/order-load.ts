@@ -1,5 +1,5 @@
 import { startProgressBar } from './progress.ts'
-import { type Order, type OrderResult, priceOf, range, type Shop } from './shop.ts'
+import { type Order, type OrderResult, PRODUCTS, range, type Shop } from './shop.ts'
 
 /** Number of orders in flight. */
 const CONCURRENCY = 24
@@ -63,9 +63,6 @@ async function checkSnapshots(
   end.then(stop, stop)
   let snapshots = 0
   let mismatches = 0
-  while (!isDone) {
-    const { sold, paid, product } = await shop.readProduct(snapshots++)
-    if (paid !== sold * priceOf(product)) mismatches++
-  }
+  while (!isDone) if (!(await shop.isBalanced(snapshots++ % PRODUCTS))) mismatches++
   return { snapshots, mismatches }
 }

@@ -1,20 +1,19 @@
 import { parseArgs } from 'node:util'
+import { openTables } from 'keymesh/tables'
 import { UserError } from './arguments.ts'
-import { findDiscrepancies, readBooks, sum } from './books.ts'
-import { DemoCluster, isRetryable, NODES } from './demo-cluster.ts'
-import { type Incident, type OrderReport, placeOrders } from './order-load.ts'
+import { audit } from './books.ts'
+import { DemoCluster, NODES } from './demo-cluster.ts'
+import { type OrderReport, placeOrders } from './order-load.ts'
 import { formatCount } from './progress.ts'
 import { runInSandbox, type Sandbox } from './sandbox.ts'
-import { type InitialState, type Order, type OrderResult, range, Shop } from './shop.ts'
+import { CUSTOMERS, type Order, type OrderResult, PRODUCTS, range, Shop, TABLES } from './shop.ts'
 
-// `npm run demo:orders` places orders, each a transaction across partitions, while one of three
+// `npm run demo:orders` places orders, each a transaction over four tables, while one of three
 // nodes is killed and restarted. An audit then checks stock, payments and receipts.
 
 /** Fractions of the orders that are complete when the last node is killed and restarted. */
 const KILL_AT = 0.3
 const RESTART_AT = 0.6
-const PRODUCTS = 100
-const CUSTOMERS = 200
 const ORDERS_MAX = 1_000_000
 
 async function main(sandbox: Sandbox): Promise<number> {
@@ -22,35 +21,21 @@ async function main(sandbox: Sandbox): Promise<number> {
   const cluster = await new DemoCluster(sandbox).start()
   const kv = await cluster.connect()
   try {
-    const shop = new Shop(kv, initialStateFor(orders), isRetryable)
-    const discrepancies = await runOrders(shop, orders, cluster.urls, [
+    const shop = new Shop(await openTables(kv, TABLES), initialStateFor(orders))
+    await shop.open()
+    console.log(`${PRODUCTS} products, ${formatCount(shop.initial.units)} units of each; \
+${CUSTOMERS} customers with ${formatCount(shop.initial.money)} each; ${NODES} nodes`)
+    const report = await placeOrders(shop, orders, [
       { at: KILL_AT, run: async () => cluster.killLastNode() },
       { at: RESTART_AT, run: () => cluster.restartLastNode() }
     ])
-    for (const discrepancy of discrepancies) console.log(`  ${discrepancy}`)
-    console.log(discrepancies.length === 0 ? '\nthe books balance' : '\nthe books do not balance')
-    return discrepancies.length === 0 ? 0 : 1
+    printReport(shop, report)
+    const isBalanced = await auditThroughEachNode(cluster, shop, report)
+    console.log(isBalanced ? '\nthe books balance' : '\nthe books do not balance')
+    return isBalanced ? 0 : 1
   } finally {
     await kv.close()
   }
-}
-
-/** Returns the discrepancies that the audit finds. `urls` is read after the last order. */
-async function runOrders(
-  shop: Shop,
-  orders: readonly Order[],
-  urls: readonly string[],
-  incidents: readonly Incident[]
-): Promise<readonly string[]> {
-  await shop.open()
-  const { units, money } = shop.initial
-  console.log(
-    `${PRODUCTS} products, ${formatCount(units)} units of each; ${CUSTOMERS} customers with ` +
-      `${formatCount(money)} each; ${NODES} nodes`
-  )
-  const report = await placeOrders(shop, orders, incidents)
-  printReport(shop, report)
-  return await audit(shop, urls, orders, report)
 }
 
 function parseOrderCount(): number {
@@ -74,10 +59,10 @@ function generateOrders(orders: number): readonly Order[] {
  * An average order buys 2 units at 12.5 each. Stock and money fall slightly short of that, so some
  * orders are declined.
  */
-function initialStateFor({ length }: readonly Order[]): InitialState {
+function initialStateFor({ length }: readonly Order[]): Shop['initial'] {
   const units = Math.ceil((length * 2 * 0.97) / PRODUCTS)
   const money = Math.ceil((length * 24.5) / CUSTOMERS)
-  return { products: PRODUCTS, units, customers: CUSTOMERS, money }
+  return { units, money }
 }
 
 function printReport(
@@ -96,39 +81,19 @@ were retried by the demo
   ${formatCount(snapshots)} snapshots of stock and till were checked meanwhile`)
 }
 
-/**
- * Compares the results of the orders, the stored receipts, and the books as each node reads them.
- */
-async function audit(
-  shop: Shop,
-  urls: readonly string[],
-  orders: readonly Order[],
-  { results, mismatches }: OrderReport
-): Promise<readonly string[]> {
-  const discrepancies =
-    mismatches === 0 ? [] : [`stock and till disagreed in ${mismatches} snapshots`]
-  const storedReceipts = await shop.receipts(orders)
-  for (const [id, receipt] of storedReceipts.entries()) {
-    const result = results[id]
-    if ((receipt !== undefined) === (result === 'placed')) continue
-    discrepancies.push(`order ${id} returned "${result}" but has ${receipt ? 'a' : 'no'} receipt`)
+/** Audits the books once for each node, with a new client that has only that node as its seed. */
+async function auditThroughEachNode(cluster: DemoCluster, shop: Shop, report: OrderReport) {
+  let isBalanced = report.mismatches === 0
+  if (!isBalanced) console.log(`  stock and till disagreed in ${report.mismatches} snapshots`)
+  for (const node of range(NODES)) {
+    const kv = await cluster.connectThrough(node)
+    const { totals, discrepancies } = await openTables(kv, TABLES)
+      .then((db) => audit(db, shop, report.results))
+      .finally(() => kv.close())
+    console.log([`  through node ${node + 1}: ${totals}`, ...discrepancies].join('\n    '))
+    isBalanced &&= discrepancies.length === 0
   }
-  const receipts = storedReceipts.filter((one) => one !== undefined)
-  const sold = formatCount(sum(receipts.map(({ units }) => units)))
-  for (const [i, url] of urls.entries()) {
-    const books = await readBooks(url, shop.initial)
-    const [stock, tills, accounts] = [books.stock, books.tills, books.accounts]
-      .map(sum)
-      .map(formatCount)
-    console.log(
-      `  through node ${i + 1}: ${stock} units left + ${sold} sold; ${tills} in the tills + ` +
-        `${accounts} with customers`
-    )
-    for (const discrepancy of findDiscrepancies(books, shop.initial, receipts)) {
-      discrepancies.push(`through node ${i + 1}: ${discrepancy}`)
-    }
-  }
-  return discrepancies
+  return isBalanced
 }
 
 await runInSandbox(main)
