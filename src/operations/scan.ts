@@ -122,6 +122,7 @@ export class ScanStream {
   readonly #pageBytes: number
   #remaining: number
   #inFlight = 0
+  #pagesReceived = 0
   #failure: Failure | undefined
   /** The highest applied index read from each group. */
   readonly observed = new Map<GroupId, number>()
@@ -261,6 +262,9 @@ export class ScanStream {
       source.entries = source.entries.length === 0 ? entries : [...source.entries, ...entries]
       source.rest = restAfter(rest, next, this.#query.reverse)
       source.entriesMax = Math.min(SCAN_ENTRIES_MAX, source.entriesMax * PAGE_GROWTH)
+      // No entry can be returned until every source has answered once.
+      const awaited = this.#sources.length - ++this.#pagesReceived
+      if (awaited > 0 && awaited === this.#inFlight) return
     }
     this.#advance()
   }

@@ -158,13 +158,15 @@ export class Scans {
     const readAt = this.#host.clock.monotonic()
     const ageMs = consistency === 'eventual' ? this.#ageMs(replica, point) : 0
     const timing = { point, readAt, ageMs }
-    if (isEmpty(scan)) {
-      this.#buildPage(NO_KEYS, scan, timing)
+    const options = rangeOptionsOf(request, point)
+    const cached = isEmpty(scan) ? NO_KEYS : this.#readCached(replica, options)
+    if (cached !== undefined) {
+      this.#buildPage(cached, scan, timing)
       return
     }
     const cost = request.entriesMax > SMALL_ENTRIES_MAX ? LARGE_PAGE_COST : 1
     this.#readCost += cost
-    this.#cache.readRange(replica.group, rangeOptionsOf(request, point), (fault, rows) => {
+    this.#cache.readRange(replica.group, options, (fault, rows) => {
       if (this.#host.isStopped) return
       if (fault !== undefined) {
         this.#fatal(fault)
@@ -180,6 +182,10 @@ export class Scans {
       this.#buildPage(rows, scan, timing)
       this.#release(cost)
     })
+  }
+
+  #readCached({ group }: Replica, options: RangeOptions): RangePage | undefined {
+    return options.cachesKeys ? this.#cache.readCachedRange(group, options) : undefined
   }
 
   #buildPage(
@@ -292,8 +298,9 @@ function rangeOptionsOf(request: ScanRequest, { now }: ReadPoint): RangeOptions 
     return rowKey.length - DATA_PREFIX.length + (keysOnly ? 0 : value.length) + ENTRY_BYTES
   }
   const size = { max: bytesMax, of: pageBytesOf }
+  const cachesKeys = entriesMax <= SMALL_ENTRIES_MAX
   const projection = keysOnly ? { project: withoutValue } : {}
-  return { range: { gte, lt, reverse }, limit: entriesMax, size, ...projection }
+  return { range: { gte, lt, reverse }, limit: entriesMax, size, cachesKeys, ...projection }
 }
 
 function readPointOf({ replica, request, consistency }: Scan): ReadPoint {

@@ -6,6 +6,7 @@ import type { GroupId } from '../protocol/ids.ts'
 import { groupName } from '../protocol/ids.ts'
 import type { Table } from '../state/rows.ts'
 import { REPLACE_NODE } from './errors.ts'
+import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
 import { type RecordCache, RecordMap, type Slot, slotBytes } from './record-cache.ts'
 import {
   decodePointer,
@@ -25,6 +26,7 @@ const NONE: readonly Slot[] = []
 export interface GroupCacheDeps {
   readonly store: StateStore
   readonly cache: RecordCache
+  readonly keyOrderBudget: KeyOrderBudget
   readonly isIntact: (key: Uint8Array, record: Uint8Array) => boolean
   readonly onDirty: () => void
 }
@@ -32,6 +34,7 @@ export interface GroupCacheDeps {
 /** One group's unflushed changes and cached records, layered over its records in the store. */
 export class GroupCache implements Table {
   readonly group: GroupId
+  readonly keyOrder: KeyOrderCache
   readonly #store: StateStore
   readonly #records: RecordMap
   readonly #isIntact: GroupCacheDeps['isIntact']
@@ -57,6 +60,7 @@ export class GroupCache implements Table {
   constructor(group: GroupId, deps: GroupCacheDeps) {
     const { store } = deps
     this.group = group
+    this.keyOrder = new KeyOrderCache(deps.keyOrderBudget)
     this.#store = store
     this.#records = new RecordMap(deps.cache)
     this.#isIntact = deps.isIntact
@@ -98,6 +102,7 @@ export class GroupCache implements Table {
   set(key: Uint8Array, value: Uint8Array | undefined): void {
     if (this.#switching) panic(`group ${this.group} was changed while its state is being replaced`)
     if (this.#dirty.length === 0) this.#onDirty()
+    this.keyOrder.onChange(key, value)
     const before = this.#records.find(key)?.value?.length ?? 0
     const added = this.#records.set(key, value, this.#flushNumber)
     if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - before
@@ -187,6 +192,7 @@ export class GroupCache implements Table {
     this.#flushing = undefined
     this.#records.clear()
     this.#missingKey = undefined
+    this.keyOrder.clear()
     this.#touched = false
     this.#switching = false
   }

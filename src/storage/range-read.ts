@@ -1,9 +1,10 @@
 import type { DiskFault } from '../platform/disk.ts'
 import { isLastPage, type KeyRange, PAGE_BYTES, type StateStore } from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
+import { keyAfter } from '../protocol/scan.ts'
 import { transientSlab } from '../protocol/slab.ts'
 import type { Change, GroupCache } from './group-cache.ts'
-import { keyText } from './record-cache.ts'
+import { isCacheable, keyText } from './record-cache.ts'
 import { PREFIX_BYTES, rangeAfter, stateKey, subKeyOf } from './store-keys.ts'
 
 /** One page of a key range, read at a single moment and sorted in the range's direction. */
@@ -24,6 +25,8 @@ export interface RangeOptions {
   /** The keys do not include the group prefix. */
   readonly range: KeyRange
   readonly limit: number
+  /** Remembers the keys of the page for `readCachedRange`, unless it has large values. */
+  readonly cachesKeys?: boolean
   /** Ends the read early, soon after the sizes of the entries add up to more than `max`. */
   readonly size?: {
     readonly max: number
@@ -55,15 +58,19 @@ export function readRange(
   const order = reverse ? descending : ascending
   const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
   const budget = new ReadBudget(options, changes)
+  const endFill = options.cachesKeys && !range.skip ? group.keyOrder.beginFill(range) : undefined
   const view = store.view()
   const entries: (readonly [Uint8Array, Uint8Array])[] = []
   const fail = (fault: DiskFault | undefined): void => {
     view.release()
+    endFill?.()
     done(fault, EMPTY_PAGE)
   }
   const end = (last: Uint8Array | undefined): void => {
     view.release()
-    done(undefined, merge(entries, changes, { last, order, reverse }))
+    const page = merge(entries, changes, { last, order, reverse })
+    endFill?.(budget.hasLargeValues ? undefined : page.entries.map(([key]) => key), page.next)
+    done(undefined, page)
   }
   const read = (rest: KeyRange): void => {
     const pageLimit = budget.nextRows
@@ -110,6 +117,22 @@ function storedRange(group: GroupCache, range: KeyRange, changes: readonly Chang
   }
 }
 
+/** Reads a page without an iterator, or returns undefined if its keys are not cached. */
+export function readCachedRange(
+  group: GroupCache,
+  { range, limit }: RangeOptions
+): RangePage | undefined {
+  const entries = group.keyOrder.find(range, limit)?.map((text) => {
+    const key = transientSlab.allocate(text.length)
+    for (let i = 0; i < text.length; i++) key[i] = text.charCodeAt(i)
+    const value = group.get(key)
+    if (value === undefined) throw group.damageFault()
+    return [key, value] as const
+  })
+  const last = entries?.[limit - 1]?.[0]
+  return entries && { entries, next: last === undefined || range.reverse ? last : keyAfter(last) }
+}
+
 /** Tracks how much one range read has taken from the store. */
 class ReadBudget {
   readonly #options: RangeOptions
@@ -118,14 +141,17 @@ class ReadBudget {
   #rows = 0
   #bytes = 0
   #size = 0
+  hasLargeValues: boolean
 
   constructor(options: RangeOptions, changes: readonly Change[]) {
     this.#options = options
+    this.hasLargeValues = changes.some(([, value]) => value !== undefined && !isCacheable(value))
     this.#changed = new Set(options.size && changes.map(([key]) => keyText(key)))
   }
 
   count(subKey: Uint8Array, value: Uint8Array): void {
     this.#rows++
+    this.hasLargeValues ||= !isCacheable(value)
     this.#bytes += PREFIX_BYTES + subKey.length + value.length
     if (this.#changed.size > 0 && this.#changed.has(keyText(subKey))) return
     this.#size += this.#options.size?.of(subKey, value) ?? 0

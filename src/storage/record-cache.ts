@@ -15,6 +15,8 @@ const SLOT_BYTES = 96
 /** Larger records are not cached, because they would evict many others. */
 const RECORD_BYTES_MAX = 4 * 1024
 
+export const isCacheable = (record: Uint8Array): boolean => record.length <= RECORD_BYTES_MAX
+
 /** Converts a key to a Map key with one character per byte (0.1 µs for 28 bytes). */
 export function keyText(key: Uint8Array): string {
   return Buffer.prototype.latin1Slice.call(key, 0, key.length)

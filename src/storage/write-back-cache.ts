@@ -8,7 +8,14 @@ import type { DiskLevel } from '../protocol/limits.ts'
 import type { Table } from '../state/rows.ts'
 import { StoreNewer } from './errors.ts'
 import { GroupCache, type GroupCacheDeps } from './group-cache.ts'
-import { type RangeCallback, type RangeOptions, readRange } from './range-read.ts'
+import { KeyOrderBudget } from './key-order-cache.ts'
+import {
+  type RangeCallback,
+  type RangeOptions,
+  type RangePage,
+  readCachedRange,
+  readRange
+} from './range-read.ts'
 import { RecordCache } from './record-cache.ts'
 import { CompactionScheduler, StaleDataCleaner } from './store-cleanup.ts'
 import {
@@ -70,6 +77,7 @@ export interface SnapshotWriter {
   abort(): void
 }
 
+const KEY_ORDER_BYTES = 4 * 1024 * 1024
 const SCAN_ENTRIES = 1024
 const CACHE_BYTES = 16 * 1024 * 1024
 
@@ -84,6 +92,7 @@ export class WriteBackCache {
   readonly #cleaner: StaleDataCleaner
   readonly #compactions: CompactionScheduler
   readonly #recordCache: RecordCache
+  readonly #keyOrderBudget = new KeyOrderBudget(KEY_ORDER_BYTES)
   readonly #onFault: (fault: DiskFault) => void
   readonly #isIntact: GroupCacheDeps['isIntact']
   readonly #groups = new Map<GroupId, GroupCache>()
@@ -209,6 +218,13 @@ export class WriteBackCache {
     readRange(this.#store, this.#group(group), options, done)
   }
 
+  /**
+   * Like `readRange`, if earlier reads with `cachesKeys` have covered the page. Throws DiskFault.
+   */
+  readCachedRange(group: GroupId, options: RangeOptions): RangePage | undefined {
+    return readCachedRange(this.#group(group), options)
+  }
+
   /** Estimates the disk space of a range of the group's rows. */
   estimateBytes(
     group: GroupId,
@@ -287,7 +303,13 @@ export class WriteBackCache {
     if (found === undefined) {
       const onDirty = (): void => void this.#dirty.add(group)
       const isIntact = this.#isIntact
-      const deps = { store: this.#store, cache: this.#recordCache, isIntact, onDirty }
+      const deps = {
+        store: this.#store,
+        cache: this.#recordCache,
+        keyOrderBudget: this.#keyOrderBudget,
+        isIntact,
+        onDirty
+      }
       found = new GroupCache(group, deps)
       this.#groups.set(group, found)
     }

@@ -63,5 +63,11 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
         to: '.varint(0 * revision)'
       }
     ]
+  },
+  {
+    id: 'M605',
+    detectedBy: 'test/unit/storage/key-order-cache.test.ts',
+    description: 'the keys of a page are cached although a write overtook the read',
+    edits: [{ file: 'src/storage/key-order-cache.ts', from: ' || fill.isOutdated', to: '' }]
   }
 ]

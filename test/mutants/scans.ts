@@ -3,6 +3,7 @@ import type { Mutant } from './mutant.ts'
 export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     id: 'M140',
+    detectedBy: 'test/unit/storage/range-read.test.ts',
     description: 'a page omits the writes of a flush in progress',
     edits: [
       {
@@ -14,13 +15,14 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M141',
+    detectedBy: 'test/unit/storage/range-read.test.ts',
     description: 'a range read collects the cached changes after the store read, not before',
     edits: [
       {
         file: 'src/storage/range-read.ts',
-        from: '    done(undefined, merge(entries, changes, { last, order, reverse }))',
+        from: '    const page = merge(entries, changes, { last, order, reverse })',
         to: `    const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
-    done(undefined, merge(entries, changes, { last, order, reverse }))`
+    const page = merge(entries, changes, { last, order, reverse })`
       }
     ]
   },

@@ -2,13 +2,26 @@ import { expect, test } from 'vitest'
 import { PAGE_BYTES } from '../../../src/platform/state-store.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
-import type { RangePage } from '../../../src/storage/range-read.ts'
+import type { RangeOptions, RangePage } from '../../../src/storage/range-read.ts'
 import { CacheHarness } from './cache-harness.ts'
 
 // Range reads start at random moments while random writes and flushes continue.
 
 const KEYS = 40
 const keyOf = (n: number): string => `k${String(n).padStart(2, '0')}`
+
+function readBothWays(
+  { cache }: CacheHarness,
+  options: RangeOptions,
+  check: (page: RangePage, isCached: boolean) => void
+): void {
+  const cached = cache.readCachedRange(1, options)
+  if (cached !== undefined) check(cached, true)
+  cache.readRange(1, options, (fault, page) => {
+    expect(fault).toBeUndefined()
+    check(page, false)
+  })
+}
 
 test('a range read shows the state at the time of the call', () => {
   for (let seed = 0; seed < 60; seed++) {
@@ -42,14 +55,13 @@ test('a range read shows the state at the time of the call', () => {
         const range = { gte: utf8(keyOf(low)), lt: utf8(keyOf(high)), reverse }
         const then = [...model].sort(([a], [b]) => (a < b ? -1 : 1))
         begun++
-        harness.cache.readRange(1, { range, limit }, (fault, page) => {
-          expect(fault).toBeUndefined()
+        readBothWays(harness, { range, limit, cachesKeys: true }, (page, isCached) => {
           const span = spanOf(page, { low: keyOf(low), high: keyOf(high), reverse })
           const within = then.filter(([key]) => key >= span.low && key < span.high)
           expect(textOf(page)).toEqual(reverse ? within.reverse() : within)
           if (page.next === undefined) expect(span).toEqual({ low: keyOf(low), high: keyOf(high) })
           else expect(span.high > span.low).toBe(true)
-          checked++
+          if (!isCached) checked++
         })
       } else harness.run(random.below(4))
     }
