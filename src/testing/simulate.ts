@@ -95,7 +95,10 @@ class Run {
     const clients = (await Promise.all(connecting)) as unknown as Simulation['clients']
     this.#startedAt = sim.now
     main.timers.after(timeLimit, () => {
-      throw new Error(`the program did not finish within the timeLimit of ${timeLimit} ms`)
+      throw new Error(
+        `the program did not finish within the timeLimit of ${timeLimit} ms; ` +
+          'it may wait for a lock or a change that never comes'
+      )
     })
     new RandomFaults(cluster, injector, faults).start()
     return {
