@@ -6,6 +6,7 @@ import { Simulator } from '../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
 import { StoreNewer } from '../../../src/storage/errors.ts'
 import { GroupCache } from '../../../src/storage/group-cache.ts'
+import { KeyOrderBudget } from '../../../src/storage/key-order-cache.ts'
 import { RecordCache } from '../../../src/storage/record-cache.ts'
 import { staleMarkerKey, stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
 import {
@@ -55,7 +56,12 @@ test('reads see every write immediately, flushed or not', () => {
 })
 
 test('a key that never reached the store gets no tombstone', () => {
-  const deps = { cache: new RecordCache(0), isIntact: () => true, onDirty: () => {} }
+  const deps = {
+    keyOrderBudget: new KeyOrderBudget(0),
+    cache: new RecordCache(0),
+    isIntact: () => true,
+    onDirty: () => {}
+  }
   const table = new GroupCache(1, { ...deps, store: new CacheHarness('tombstones').store })
   const key = utf8('job')
   const flush = (...values: (string | undefined)[]): number => {
