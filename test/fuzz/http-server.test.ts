@@ -18,7 +18,7 @@ import { type FuzzedRequest, fuzzedRequest } from './http-requests.ts'
 // Sends almost valid requests and corrupted bytes to the HTTP server of an in-process node.
 // Responses must match /openapi.json and never have status 500, and the node must keep serving.
 
-/** Lock and watch requests can block indefinitely, so the test disconnects after this time. */
+/** Lock requests and streams can block indefinitely, so the test disconnects after this time. */
 const HANG_UP_MS = 40
 /** A watch or a lock wait survives a half-close, so a raw socket is destroyed after this time. */
 const DESTROY_MS = 200
@@ -80,7 +80,8 @@ const fillPlaceholders = (text: string): string =>
 async function statusOf({ call, method, path, headers, body }: FuzzedRequest): Promise<number> {
   // A fuzzed method can turn a request to any lock endpoint into an acquire.
   const isAcquire = method === API.lock.method && API[call].path === API.lock.path
-  const signal = isAcquire || call === 'watch' ? AbortSignal.timeout(HANG_UP_MS) : undefined
+  const isStream = call === 'watch' || call === 'live'
+  const signal = isAcquire || isStream ? AbortSignal.timeout(HANG_UP_MS) : undefined
   const filled = Object.entries(headers).map(([name, text]) => [name, fillPlaceholders(text)])
   const parts = { headers: Object.fromEntries(filled), body, ...(signal && { signal }) }
   try {

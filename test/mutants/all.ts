@@ -1,6 +1,7 @@
 import { ACCESS_MUTANTS } from './access.ts'
 import { BACKUP_MUTANTS } from './backups.ts'
 import { FILE_MUTANTS } from './files.ts'
+import { INSPECTION_MUTANTS } from './inspection.ts'
 import { LOCK_MUTANTS } from './locks.ts'
 import { MQTT_MUTANTS } from './mqtt.ts'
 import type { Mutant } from './mutant.ts'
@@ -34,6 +35,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...TABLE_MUTANTS,
   ...REDIS_MUTANTS,
   ...MQTT_MUTANTS,
+  ...INSPECTION_MUTANTS,
   ...LOCK_MUTANTS,
   ...WATCH_MUTANTS
 ].sort((a, b) => numberOf(a) - numberOf(b))

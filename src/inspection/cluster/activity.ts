@@ -6,7 +6,7 @@ import type {
   SlowRequests,
   TransactionList
 } from '../../protocol/inspection/api.ts'
-import { partitionOf } from '../../protocol/partitioning.ts'
+import { partitionOf, partitionOfPrefix } from '../../protocol/partitioning.ts'
 import { LISTED_KEYS_MAX } from '../node/transactions.ts'
 import { LOCK_ORDERS } from '../ordering.ts'
 import { type KeyText, keyBytes, type LockFilter } from '../queries.ts'
@@ -96,14 +96,15 @@ export async function readChanges(
   positions: Map<GroupId, number>,
   { format }: KeyDisplay
 ): Promise<LiveTopics['changes']> {
-  const { allGroups } = survey
-  const { reports } = await survey.groups(allGroups, 'changes', (groups) => {
+  const single = partitionOfPrefix(keyBytes(prefix), survey.view.map.settings.partitions)
+  const wanted = single === undefined ? survey.allGroups : [groupOfPartition(single)]
+  const { reports } = await survey.groups(wanted, 'changes', (groups) => {
     const after = groups.map((group) => positions.get(group) ?? null)
     return {
       groups,
       prefix,
       after,
-      limit: Math.ceil((CHANGES_MAX * groups.length) / allGroups.length)
+      limit: Math.ceil((CHANGES_MAX * groups.length) / wanted.length)
     }
   })
   for (const report of reports) for (const [group, at] of report.positions) positions.set(group, at)

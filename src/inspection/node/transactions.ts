@@ -34,7 +34,9 @@ export function reportTransactions(
 }
 
 function* preparedParts({ group, state, intentWaits }: Replica): Iterable<TransactionRow> {
-  for (const { ref, time, holds } of state.transactions.parts()) {
+  for (const { ref, time, holds: keys, ranges = [] } of state.transactions.parts()) {
+    // A scanned range is listed under its first key.
+    const holds = [...keys, ...ranges.map(({ start }) => ({ type: 'read', key: start }) as const)]
     yield {
       id: formatTransactionId(ref),
       state: 'pending',

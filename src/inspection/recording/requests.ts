@@ -43,7 +43,9 @@ export class GroupLoad {
   }
 
   count(group: GroupId, kind: string, result: string): void {
-    if (result !== 'ok' || !(COUNTED_KINDS.has(kind) || kind === 'prepare')) return
+    // A batch of scans covers many groups, and names only one of them.
+    if (result !== 'ok' || kind === 'scans' || !(COUNTED_KINDS.has(kind) || kind === 'prepare'))
+      return
     this.counts.set(group, (this.counts.get(group) ?? 0) + 1)
   }
 }

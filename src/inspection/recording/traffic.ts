@@ -17,7 +17,7 @@ const fieldsOf = (field: number, kinds: string) =>
 
 /** The kinds of requests that applications make, with the field that counts each. */
 export const COUNTED_KINDS: ReadonlyMap<string, number> = new Map([
-  ...fieldsOf(FIELD.reads, 'get get-session get-eventual scan lock evaluate-read'),
+  ...fieldsOf(FIELD.reads, 'get get-session get-eventual scan scans lock evaluate-read'),
   ...fieldsOf(FIELD.writes, 'put delete increment touch once evaluate acquire renew release'),
   ...fieldsOf(FIELD.transactions, 'transact')
 ])

@@ -22,6 +22,7 @@ import {
   requestChange,
   startCluster
 } from '../harness/cluster.ts'
+import { Connection } from '../redis/connection.ts'
 
 const DISPLAY = { format: (key: string) => key, mayRead: () => true }
 const ALL_KEYS = { prefix: '', start: '', end: '', delimiters: ['1'], limit: 100 }
@@ -118,6 +119,18 @@ test('load and round trips are measured only while somebody reads them', async (
   cluster.run(22_000)
   expect(server.requestLog).toMatchObject({ finished, records: { load: undefined } })
   expect((await inspect(readHistory)).series.writes.filter(Boolean)).toHaveLength(1)
+})
+
+test('a Redis database that has outgrown its partition causes a warning', async () => {
+  const { cluster, inspect } = await start('redis', 1, {
+    replicas: 1,
+    limits: { redisDatabaseBytesMax: 1_000 }
+  })
+  new Connection(cluster).run(['set', 'large', 'x'.repeat(2_000)])
+  cluster.run(12_000)
+  expect((await inspect(readLoad)).warnings).toMatchObject([
+    { partition: partitionOf(utf8('redis:0'), 8), message: expect.stringContaining('--spread') }
+  ])
 })
 
 test('the tail shows or counts every change once', async () => {

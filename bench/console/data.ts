@@ -1,0 +1,71 @@
+import { loadHash, partitionOf } from '../../src/protocol/partitioning.ts'
+import { type Cluster, openClient } from '../rig/keymesh.ts'
+
+export const FOLDERS = [
+  'user:',
+  'cart:',
+  'config/',
+  'job:',
+  'order:',
+  'seat:',
+  'session:',
+  'stock:'
+]
+
+const BATCH_KEYS = 500
+const TIMEOUT_MS = 120_000
+const LOCK_TTL_MS = 3_600_000
+
+export function keyOf(i: number): string {
+  const folder = FOLDERS[i % FOLDERS.length]
+  return `${folder}${Math.floor(i / FOLDERS.length)}${folder === 'cart:' ? ':items' : ''}`
+}
+
+const valueFor = (i: number) =>
+  Buffer.from(JSON.stringify({ id: i, token: crypto.randomUUID(), note: 'x'.repeat(30) }))
+
+async function forEach<T>(
+  items: IterableIterator<T>,
+  workers: number,
+  run: (item: T) => Promise<unknown>
+): Promise<void> {
+  const work = async (): Promise<void> => {
+    for (const item of items) await run(item)
+  }
+  await Promise.all(Array.from({ length: workers }, work))
+}
+
+/** Each batch has keys of one partition, so that it needs no two-phase commit. */
+function* batchesOf(keys: number, partitions: number): Generator<number[]> {
+  const open = Array.from({ length: partitions }, (): number[] => [])
+  for (let i = 0; i < keys; i++) {
+    const batch = open[partitionOf(Buffer.from(keyOf(i)), partitions)] as number[]
+    if (batch.push(i) === BATCH_KEYS) yield batch.splice(0)
+  }
+  yield* open.filter((batch) => batch.length > 0)
+}
+
+export async function fillCluster(
+  { seeds, urls }: Cluster,
+  { partitions, keys, locks }: Readonly<Record<'partitions' | 'keys' | 'locks', number>>
+): Promise<void> {
+  await loadHash()
+  const kv = await openClient(seeds)
+  await forEach(batchesOf(keys, partitions), 4, (batch) =>
+    kv.batch(
+      batch.map((i) => ({ put: keyOf(i), value: valueFor(i) })),
+      { timeout: TIMEOUT_MS }
+    )
+  )
+  await kv.close()
+  // A lock that is taken over HTTP stays held without a client that renews it.
+  await forEach(new Array(locks).keys(), 64, async (i) => {
+    const body = JSON.stringify({ owner: `worker-${i}`, ttl: LOCK_TTL_MS })
+    const response = await fetch(
+      `${urls[i % urls.length]}/v1/locks/lock:${i}?timeout=${TIMEOUT_MS}`,
+      { method: 'POST', body }
+    )
+    const text = await response.text()
+    if (!response.ok) throw new Error(`cannot acquire a lock: ${text}`)
+  })
+}

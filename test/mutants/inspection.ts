@@ -1,0 +1,20 @@
+import type { Mutant } from './mutant.ts'
+
+const detectedBy = 'test/simulation/cluster/inspection.test.ts'
+
+export const INSPECTION_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M820',
+    detectedBy,
+    description: 'a client may send the queries that nodes trust',
+    edits: [{ file: 'src/server/request-handler.ts', from: ": kind === 'inspect'", to: ': false' }]
+  },
+  {
+    id: 'M821',
+    detectedBy,
+    description: 'a listing omits the partitions that do not answer',
+    edits: [
+      { file: 'src/inspection/cluster/survey.ts', from: 'missing[0] === undefined', to: 'true' }
+    ]
+  }
+]
