@@ -8,6 +8,7 @@ import type { KeyRecord } from '../state/keys.ts'
 import { keyText, transactionName } from '../state/row-keys.ts'
 import type { Blocker } from '../state/transactions.ts'
 import { isTwoPhase, type ReplyContent, type Responder, rejected } from './commands.ts'
+import { RangeReservations } from './ranges/reservations.ts'
 import type { ReplicaView } from './replica-view.ts'
 
 /** `unknown` means that the anchor has no record or did not reply. */
@@ -78,6 +79,7 @@ export class IntentWaits {
   #count = 0
   /** The decisions from RESOLVE commands that have arrived but are not applied yet. */
   readonly #decisions = new WeakMap<PreparedPart, TransactionStatus>()
+  readonly #ranges = new RangeReservations()
   readonly #waitCounts = new WeakMap<Responder, number>()
   #deferred: (() => void)[] = []
   #commandsInTick = 0
@@ -180,19 +182,28 @@ export class IntentWaits {
     for (const key of writtenKeys(decodeCommand(command).operation)) reserved?.add(keyText(key))
   }
 
+  readonly #reservedKeys = (): readonly string[] =>
+    [...this.#blocking.values()].flatMap(({ reserved }) => [...reserved])
+
   #isStarved(responder: Responder): boolean {
     return (this.#waitCounts.get(responder) ?? 0) >= STARVED_AFTER_WAITS
   }
 
-  /** Rejects a PREPARE that would take a read lock on a reserved key. Its transaction retries. */
+  /** Rejects a command that would take a read lock on a reserved key. Its transaction retries. */
   rejectionOf(operation: Operation): ReplyContent | undefined {
+    const { state } = this.#replica
+    if (this.#ranges.mustRefuse(state, operation, this.#reservedKeys)) {
+      const message = 'a write is waiting for a range that the transaction has scanned'
+      return rejected('overloaded', message, { applied: state.applied.index })
+    }
     if (operation.type !== 'prepare') return undefined
     const { checks, writes } = operation.work
     for (const { reserved } of this.#blocking.values()) {
       if (reserved.size === 0) continue
       const isReserved = ({ key }: { key: Uint8Array }): boolean => reserved.has(keyText(key))
       if (checks.some((check) => 'key' in check && isReserved(check)) && !writes.some(isReserved)) {
-        return rejected('overloaded', 'a write is waiting for a key that the transaction reads')
+        const message = 'a write is waiting for a key that the transaction reads'
+        return rejected('overloaded', message, { applied: state.applied.index })
       }
     }
     return undefined

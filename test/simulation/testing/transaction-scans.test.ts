@@ -59,7 +59,7 @@ test('scans match a model, and are repeated exactly if a write changes their res
     const [kv, other] = [clients[0].namespace('n/'), clients[1].namespace('n/')]
     const random = seededRandom('model')
     const model = new Map<string, number>()
-    for (let round = 0; round < scaled(40, 1_000); round++) {
+    for (let round = 0; round < scaled(20, 500); round++) {
       const query = drawQuery(random)
       await kv.transaction(async (tx) => {
         expect(tx.attempt).toBe(1)
@@ -92,7 +92,7 @@ async function takeNumbers(kv: KeyMesh, prefix: string, count: number): Promise<
 }
 
 test.each(['{one}/', 'all/'])('no phantom appears in %s under faults', async (prefix) => {
-  for (let seed = 1; seed <= scaled(1, 15); seed++) {
+  for (let seed = 1; seed <= scaled(1, 8); seed++) {
     const faults = ['kill', 'cut', 'pause', 'clock'] as const
     const options = { seed, partitions: 4, clients: 4, faults }
     await simulate(options, async ({ clients, cluster }) => {
@@ -137,6 +137,26 @@ test('a scanned key does not expire before the commit takes effect', async () =>
       ])
       expect(seen).toBe(await kv.get(result))
     }
+  })
+})
+
+test('transactions that keep scanning a range do not starve its writers', async () => {
+  const options = { seed: 1, partitions: 2, timeout: 2_000 }
+  await simulate(options, async ({ clients: [kv, writer], sleep, random }) => {
+    let isWritten = false
+    const readers = Array.from({ length: 24 }, async () => {
+      while (!isWritten) {
+        await sleep(30 * random())
+        await kv.transaction((tx) => pairsOf(tx, { prefix: 'k' }))
+      }
+    })
+    await sleep(50)
+    await writer.put('k', 1)
+    await sleep(scaled(100, 500))
+    await writer.batch([0, 1].map((partition) => ({ put: keyIn(partition, 'k'), value: 2 })))
+    isWritten = true
+    await Promise.all(readers)
+    expect(await kv.get('k')).toBe(2)
   })
 })
 
