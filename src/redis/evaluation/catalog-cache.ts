@@ -2,9 +2,14 @@ import type { Clock } from '../../platform/clock.ts'
 import type { ByteString } from '../engine/reply.ts'
 import { BoundedCache } from './bounded-cache.ts'
 
+/** The catalog stores each script under this prefix and its SHA-1. */
+export const SCRIPT_PREFIX = 'script:'
+
 const BYTES_MAX = 32 * 1024 * 1024
 /** A node that misses the announcement of a change uses the old entry for at most this long. */
 const AGE_MS_MAX = 10_000
+/** A script never changes, so a node can miss only its removal. */
+const SCRIPT_AGE_MS_MAX = 600_000
 /** Calls that arrive this soon after a change may carry entries that were read before it. */
 const SETTLE_MS = 250
 
@@ -27,7 +32,8 @@ export class CatalogCache {
   set(name: string, value: ByteString): void {
     const now = this.#clock.monotonic()
     if (now < this.#settledAt || this.get(name, now) === value) return
-    this.#entries.set(name, { value, expiresAt: now + AGE_MS_MAX }, value.length + 128)
+    const expiresAt = now + (name.startsWith(SCRIPT_PREFIX) ? SCRIPT_AGE_MS_MAX : AGE_MS_MAX)
+    this.#entries.set(name, { value, expiresAt }, value.length + 128)
   }
 
   clear(): void {

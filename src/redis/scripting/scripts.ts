@@ -3,6 +3,7 @@ import { fail } from '../engine/arguments.ts'
 import type { Argv } from '../engine/command.ts'
 import type { Reply } from '../engine/reply.ts'
 import { BoundedCache } from '../evaluation/bounded-cache.ts'
+import { SCRIPT_PREFIX } from '../evaluation/catalog-cache.ts'
 import type { CallContext } from '../evaluation/context.ts'
 import type { LuaFunction, Value } from '../lua/values.ts'
 import {
@@ -16,8 +17,6 @@ import { Sandbox } from './sandbox.ts'
 import { sha1Hex } from './sha1.ts'
 import { CACHED_SOURCE_BYTES_MAX, ENTRY_BYTES, SourceCache } from './source-cache.ts'
 
-/** The catalog stores each script under this prefix and its SHA-1. */
-export const SCRIPT_PREFIX = 'script:'
 const SHA1_DIGITS = 40
 
 interface Script {

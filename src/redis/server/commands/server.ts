@@ -1,7 +1,7 @@
 import { integerAtLeast, NOT_POSITIVE, oneOf } from '../../engine/arguments.ts'
 import type { Argv } from '../../engine/command.ts'
 import { OK, type Reply } from '../../engine/reply.ts'
-import { SCRIPT_PREFIX } from '../../scripting/scripts.ts'
+import { SCRIPT_PREFIX } from '../../evaluation/catalog-cache.ts'
 import { subcommands } from '../../subcommands.ts'
 import type { Client, Command } from '../client.ts'
 import { commandGroup } from './definition.ts'
