@@ -1,0 +1,95 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { expect, onTestFinished, test } from 'vitest'
+import { runCommand } from '../command.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import { FOREIGN_HOST } from './chromium.ts'
+import {
+  button,
+  expectAccessible,
+  expectText,
+  field,
+  link,
+  region,
+  useBrowser
+} from './console-page.ts'
+
+const open = useBrowser()
+const SINGLE = ['--bootstrap', '--partitions', '1']
+
+test('a user signs in, and is offered only what the role allows', async () => {
+  await using sandbox = new NodeSandbox()
+  const node = sandbox.start('node', SINGLE)
+  const url = await node.ready(READY_MS_MAX)
+  const keymesh = async (line: string): Promise<string> => {
+    const run = await runCommand([
+      ...line.split(' '),
+      '--timeout',
+      '60s',
+      '--seed',
+      await node.listening()
+    ])
+    expect(run.code, run.stderr).toBe(0)
+    return run.stdout.toString()
+  }
+  await put(url, 'cart:1', 'tea')
+  await keymesh('role add admin --admin')
+  await keymesh('user add root --role admin')
+  await keymesh('role add support --read cart:')
+  const token = await keymesh('user add ada --role support')
+  const page = await open(`${url}/ui/`)
+  await expectText(page.getByRole('main'), 'All data is available')
+  await keymesh('auth enable')
+  await page.getByLabel('Token').fill('wrong')
+  await button(page, 'Sign in').click()
+  await expectText(page.getByRole('alert'), 'token')
+  await expectAccessible(page)
+  await page.getByLabel('Token').fill(token)
+  await button(page, 'Sign in').click()
+  await link(page, 'Browse your keys').click()
+  await link(page, 'cart:').click()
+  await link(page, 'cart:1').click()
+  await page.reload()
+  await expectText(region(page, 'Value'), 'tea')
+  expect(await button(page, /Edit|Delete|New key/).count()).toBe(0)
+  await link(page, 'Query').click()
+  await field(page, 'key').fill('secret')
+  await button(page, 'Send').click()
+  await expectText(region(page, 'Response'), '403 Forbidden')
+  expect(await page.content()).not.toContain(token.trim())
+  await button(page, 'Sign out ada').click()
+  await page.reload()
+  await button(page, 'Sign in').waitFor()
+})
+
+test('other sites can neither write nor read through a node without a token', async () => {
+  await using sandbox = new NodeSandbox()
+  const url = await sandbox.start('node', SINGLE).ready(READY_MS_MAX)
+  await put(url, 'script', 'window.leaked = true')
+  const site = createServer((_, response) => {
+    response
+      .setHeader('content-type', 'text/html')
+      .end(`<script src="${url}/v1/kv/script"></script>`)
+  })
+  onTestFinished(() => void site.close())
+  await once(site.listen(0, '127.0.0.1'), 'listening')
+  const increment = (origin: string): string =>
+    `fetch('${origin}/v1/kv/n/increment', { method: 'POST', mode: 'no-cors' }).catch(String)`
+  for (const host of [FOREIGN_HOST, '127.0.0.1']) {
+    const page = await open(`http://${host}:${(site.address() as AddressInfo).port}`)
+    await page.evaluate(increment(url))
+    expect(await page.evaluate('window.leaked')).toBeUndefined()
+  }
+  const rebound = await open(`${url.replace('127.0.0.1', FOREIGN_HOST)}/livez`)
+  await rebound.evaluate(increment(''))
+  expect((await get(url, 'n')).status).toBe(404)
+  await (await open(`${url}/ui/`)).evaluate(increment(url))
+  expect((await get(url, 'n')).text).toBe('1')
+})
+
+test('--no-ui turns the console off', async () => {
+  await using sandbox = new NodeSandbox()
+  const url = await sandbox.start('node', [...SINGLE, '--no-ui']).ready(READY_MS_MAX)
+  expect((await fetch(`${url}/ui/`)).status).toBe(404)
+})

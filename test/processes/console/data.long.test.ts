@@ -1,0 +1,192 @@
+import { execFileSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import process from 'node:process'
+import { gzipSync } from 'node:zlib'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
+import {
+  button,
+  expectAccessible,
+  expectText,
+  field,
+  link,
+  region,
+  textOf,
+  useBrowser
+} from './console-page.ts'
+
+const open = useBrowser()
+const sandbox = new NodeSandbox()
+let url: string
+
+beforeAll(async () => {
+  url = await sandbox.start('node', ['--bootstrap', '--partitions', '4']).ready(READY_MS_MAX)
+})
+afterAll(() => sandbox[Symbol.asyncDispose]())
+
+async function post(path: string, body: object): Promise<void> {
+  const response = await fetch(`${url}/v1/${path}?timeout=60000`, {
+    method: 'POST',
+    body: JSON.stringify(body)
+  })
+  expect(response.status, await response.text()).toBe(200)
+}
+
+test('keys are browsed by folder, by page and with the keyboard', async () => {
+  const ops = Array.from({ length: 150 }, (_, i) => ({
+    put: `user:${100 + i}`,
+    value: `{"id":9007199254740${100 + i}1}`
+  }))
+  await post('txn', { ops })
+  const page = await open(url)
+  await link(page, 'Keys').click()
+  await link(page, 'user:').click()
+  await button(page, 'Next').click()
+  await link(page, 'user:249').waitFor()
+  await button(page, 'Previous').click()
+  await link(page, 'user:100').press('ArrowDown')
+  await page.keyboard.press('Enter')
+  await expectText(region(page, 'Value'), '"id": 90071992547401011')
+  await field(page, 'Go to').fill('248')
+  await page.keyboard.press('Enter')
+  await expectText(page.getByRole('rowheader'), /^user:248 user:249$/)
+  await expectAccessible(page)
+  await link(page, 'user:248').press('/')
+  await page.keyboard.press('End')
+  await page.keyboard.type('177')
+  await expectText(page.getByRole('rowheader'), /^user:177$/)
+})
+
+test('an edit overwrites no concurrent change, and keeps the text and the TTL', async () => {
+  await put(url, 'title?ttl=3600000', 'first')
+  const page = await open(`${url}/ui/#keys?key=title`)
+  await button(page, 'Edit').click()
+  await field(page, 'Value').fill('mine')
+  await link(page, 'Query').click()
+  await button(page, 'Send').waitFor()
+  await put(url, 'title', 'theirs')
+  await page.goBack()
+  await button(page, 'Save').click()
+  await expectText(region(page, 'Stored value'), 'theirs')
+  expect((await get(url, 'title')).text).toBe('theirs')
+  await expectAccessible(page)
+  await button(page, /^Overwrite/).click()
+  await expectText(region(page, 'Key'), /Expires in .*Download.* mine$/)
+})
+
+test('creating and deleting are conditional too', async () => {
+  await put(url, 'taken', 'old')
+  const page = await open(`${url}/ui/#keys`)
+  await button(page, 'New key').click()
+  await field(page, 'Key').fill('taken')
+  await button(page, 'Save').click()
+  await expectText(region(page, 'New key'), 'already exists')
+  await field(page, 'Key').fill('fresh')
+  await field(page, 'TTL').fill('soon')
+  await button(page, 'Save').click()
+  await expectText(region(page, 'New key'), 'must be a duration')
+  await field(page, 'TTL').fill('50 min')
+  await button(page, 'Save').click()
+  await button(page, 'Delete…').click()
+  await put(url, 'fresh', 'changed')
+  await button(page, 'Delete the key').click()
+  await expectText(page.getByRole('dialog'), 'the condition failed')
+  await button(page, 'Cancel').click()
+  await expectText(region(page, 'Value'), 'changed')
+  await button(page, 'Delete…').click()
+  await button(page, 'Delete the key').click()
+  await expectText(region(page, 'Key'), 'does not exist')
+})
+
+test('markup, control characters, invalid UTF-8 and long lines stay text', async () => {
+  const markup = '<img src=x onerror=alert(1)>'
+  const binary = Buffer.from('odd:\xff\r\n\\x41\0', 'latin1')
+  const encoded = { base64: binary.toString('base64') }
+  const ops = [
+    { put: `odd:${markup}`, value: markup },
+    { put: 'odd:\u202egnp', value: 'x'.repeat(1024 * 1024) },
+    { put: encoded, value: encoded }
+  ]
+  await post('txn', { ops })
+  const page = await open(`${url}/ui/#keys?prefix=odd:`)
+  await link(page, /img/).click()
+  await expectText(region(page, 'Value'), markup)
+  expect(await page.locator('img').count()).toBe(0)
+  await link(page, /U\+202E/).click()
+  await expectText(region(page, 'Key'), 'first 4.0 KiB of 1.0 MiB')
+  await expectAccessible(page)
+  await link(page, /\\xff/).click()
+  await expectText(region(page, 'Value'), '6f 64 64 3a ff 0d 0a')
+  await button(page, 'Edit').click()
+  await field(page, 'Value').fill(`${await field(page, 'Value').inputValue()}!`)
+  await button(page, 'Save').click()
+  await expectText(region(page, 'Value'), '00 21')
+  const [download] = await Promise.all([
+    page.waitForEvent('download'),
+    button(page, 'Download').click()
+  ])
+  expect(readFileSync(await download.path())).toEqual(Buffer.concat([binary, Buffer.from('!')]))
+})
+
+test('a compressed value is shown as it is stored', async () => {
+  await fetch(`${url}/v1/kv/page`, {
+    method: 'PUT',
+    headers: { 'content-encoding': 'gzip' },
+    body: gzipSync('hello')
+  })
+  const page = await open(`${url}/ui/#keys?key=page`)
+  await expectText(region(page, 'Value'), '1f 8b')
+  expect(await button(page, 'Edit').count()).toBe(0)
+})
+
+test('changes under a prefix appear live', async () => {
+  const page = await open(`${url}/ui/#keys?prefix=job:`)
+  const changes = region(page, 'Live changes')
+  const writeAndRead = async (): Promise<string> => {
+    await put(url, 'unrelated', '')
+    await put(url, 'job:1', '')
+    return await textOf(changes)
+  }
+  await expect.poll(writeAndRead, { interval: 500 }).toContain('job:1')
+  expect(await textOf(changes)).not.toContain('unrelated')
+  await link(region(page, 'Keys'), 'job:1').waitFor()
+})
+
+test('a lock shows its holder and queue, and passes on when it is released', async () => {
+  const acquire = (owner: string) => post('locks/report', { owner, ttl: 600_000, wait: 600_000 })
+  await acquire('writer')
+  const waiter = acquire('<b>next</b>')
+  const page = await open(`${url}/ui/#locks`)
+  await link(page, 'report').click()
+  await expectText(region(page, 'Lock'), /Held by writer .* 1 <b>next<\/b>/)
+  await expectAccessible(page)
+  await button(page, 'Release…').click()
+  await expectText(page.getByRole('dialog'), 'The lock passes to <b>next</b>')
+  await expectText(page.locator(':focus'), /^Cancel$/)
+  await button(page, 'Release the lock').click()
+  await waiter
+  await expectText(region(page, 'Lock'), /Held by <b>next.* Nobody is waiting/)
+})
+
+test('a query, its curl command and its TypeScript all do the same', async () => {
+  const [key, value] = ["it's a/../b?", '@file $HOME "\\ `x` \'\nü']
+  const take = async (): Promise<string> => {
+    const { text } = await get(url, encodeURIComponent(key))
+    await put(url, encodeURIComponent(key), '')
+    return text
+  }
+  const page = await open(`${url}/ui/#query?call=put`)
+  const code = region(page, 'Code')
+  await field(page, 'key').fill(key)
+  await field(page, 'body').fill(value)
+  await button(page, 'Send').click()
+  await expectText(region(page, 'Response'), /200 OK.*"revision"/)
+  expect(await take()).toBe(value)
+  execFileSync('bash', ['-c', await textOf(code)], { stdio: 'pipe' })
+  expect(await take()).toBe(value)
+  await button(page, 'TypeScript').click()
+  await expectText(code, 'kv.put')
+  execFileSync(process.execPath, ['--input-type=module', '-e', await textOf(code)])
+  expect(await take()).toBe(value)
+  await expectAccessible(page)
+})
