@@ -231,8 +231,37 @@ export class IntentWaits {
       } else if (this.#canWaitFor(ref)) this.wait(ref, responder, callbacks.retry)
       else callbacks.retry()
     }
-    const decision = this.#decisions.get(intent.part)
-    if (decision === undefined) this.#resolver.queryStatus(ref, onStatus)
+    this.#queryStatus(intent.part, onStatus)
+  }
+
+  /**
+   * Calls `done` once the transactions that have committed so far are resolved in this group. It
+   * ignores those whose anchor does not respond, because they may stay prepared for long. Calls
+   * `retry` instead if this replica no longer leads.
+   */
+  afterCommitted(responder: Responder, done: () => void, retry: () => void): void {
+    const parts = [...this.#replica.state.transactions.parts()]
+    const committed: AnchoredTransaction[] = []
+    const proceed = (): void => {
+      const { transactions } = this.#replica.state
+      const ref = committed.find((one) => transactions.part(one) !== undefined)
+      if (ref === undefined) done()
+      else if (this.#canWaitFor(ref)) this.wait(ref, responder, proceed)
+      else retry()
+    }
+    let unanswered = parts.length
+    if (unanswered === 0) done()
+    for (const part of parts) {
+      this.#queryStatus(part, (status) => {
+        if (status === 'committed') committed.push(part.ref)
+        if (--unanswered === 0 && !responder.isExpired(this.#now())) proceed()
+      })
+    }
+  }
+
+  #queryStatus(part: PreparedPart, onStatus: (status: TransactionStatus) => void): void {
+    const decision = this.#decisions.get(part)
+    if (decision === undefined) this.#resolver.queryStatus(part.ref, onStatus)
     else onStatus(decision)
   }
 

@@ -1,5 +1,6 @@
 import { probe } from '../platform/code-probe.ts'
 import { encodeRead } from '../protocol/read.ts'
+import { encodePosition } from '../protocol/watch.ts'
 import type { Index } from '../raft/types.ts'
 import type { KeyRecord } from '../state/keys.ts'
 import { ok, type ReplyContent, type Responder } from './commands.ts'
@@ -35,6 +36,17 @@ export class LeaderReads {
 
   get(key: Uint8Array, responder: Responder): void {
     this.confirm(responder, () => this.serve(key, responder))
+  }
+
+  /** Replies with a watch position that follows every acknowledged write. */
+  position(responder: Responder): void {
+    const respond = (): void => {
+      const { applied, counter } = this.#replica.state
+      responder.respond(ok(applied.index, encodePosition(counter)))
+    }
+    this.confirm(responder, () =>
+      this.#replica.intentWaits.afterCommitted(responder, respond, () => this.position(responder))
+    )
   }
 
   /** Calls `run` once ReadIndex shows that the state is current, or replies `not_leader`. */

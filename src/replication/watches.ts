@@ -45,6 +45,7 @@ const STALE_MS = 5_000
 const EVICTED_RATIO = 1 / 8
 const NONE: readonly WatchedChange[] = []
 const RETRY_MS = 500
+const ALL_KEYS: KeySpan = { start: new Uint8Array(0), end: undefined }
 
 interface WatchesOptions {
   readonly clock: Clock
@@ -170,7 +171,7 @@ export class Watches {
     if (current === undefined) return
     if (this.#waiting.size > 0) {
       this.#refreshIfDue(replica.group, current)
-      this.#completeChanged(replica.group, current.history)
+      this.#completeChanged(replica.group, current)
     }
     this.#matchedUpTo.set(replica.group, current.state.counter)
     current.term = current.state.applied.term
@@ -268,8 +269,10 @@ export class Watches {
   }
 
   /** Answers the polls that the group's latest changes concern. Other polls are not examined. */
-  #completeChanged(group: GroupId, history: History): void {
-    for (const { change } of history.after(this.#matchedUpTo.get(group) ?? 0)) {
+  #completeChanged(group: GroupId, { history, state }: ReplicaHistory): void {
+    const matchedUpTo = this.#matchedUpTo.get(group) ?? 0
+    if (state.restores.hasBegunSince(matchedUpTo, ALL_KEYS)) this.#completeAll(group)
+    for (const { change } of history.after(matchedUpTo)) {
       for (const waiting of this.#waiting.overlapping(changedKey(change))) {
         const { bytesMax, positions } = waiting.request
         const isNew = positions.some((one) => one.group === group && one.after < change.position)

@@ -8,7 +8,6 @@ import { KEY_BYTES_MAX, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
 import { isLockMaintenanceType } from '../protocol/lock.ts'
 import { pageCountOf } from '../protocol/ranges/scan-batch.ts'
 import type { Request } from '../protocol/request.ts'
-import { encodePosition } from '../protocol/watch.ts'
 import type { BackupReads } from '../replication/backup/reads.ts'
 import {
   ok,
@@ -423,7 +422,7 @@ export class RequestHandler implements RequestTracker {
     else if (kind === 'outcome') this.#outcome(replica, body, responder)
     else if (kind === 'scan') this.#scan(replica, request, responder)
     else if (kind === 'backup') this.#deps.backupReads.handle(replica, body, responder)
-    else if (kind === 'position') this.#position(replica, responder)
+    else if (kind === 'position') replica.leaderReads.position(responder)
     else if (kind === 'prospect' || kind === 'policy') this.#readSystemGroup(replica, responder)
     else if (kind !== 'get') this.#lock(replica, request, responder)
     else this.#get(replica, request, responder)
@@ -457,13 +456,6 @@ export class RequestHandler implements RequestTracker {
     if (request === undefined) return
     const { consistency, minApplied: index } = envelope
     this.#deps.scans.answer({ replica, request, consistency, index, responder })
-  }
-
-  #position(replica: Replica, responder: Responder): void {
-    replica.leaderReads.confirm(responder, () => {
-      const { applied, counter } = replica.state
-      responder.respond(ok(applied.index, encodePosition(counter)))
-    })
   }
 
   #readSystemGroup(replica: Replica, responder: ActiveRequest): void {

@@ -101,5 +101,17 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
         to: ''
       }
     ]
+  },
+  {
+    id: 'M190',
+    detectedBy: 'test/simulation/requests/unresolved-intents.test.ts',
+    description: 'a new watch starts before the writes of a committed transaction',
+    edits: [
+      {
+        file: 'src/replication/intent-waits.ts',
+        from: "if (status === 'committed') committed.push(part.ref)",
+        to: ''
+      }
+    ]
   }
 ]

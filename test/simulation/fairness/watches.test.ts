@@ -186,3 +186,17 @@ test.each(['evicted their history', 'restarted'])('long polls move to nodes that
   many.cluster.run(4_000)
   expect(many.results()).toEqual(['a1'])
 })
+
+test.each([
+  ['a', 'compacted'],
+  ['b', 'a1']
+])('a waiting poll does not skip a restore of the prefix %s', (prefix, result) => {
+  const many = new ManyWatches()
+  many.start(1)
+  const restore = { source: 'f'.repeat(32), prefix: utf8(prefix), counter: 1_000 }
+  const operation = { type: 'begin-restore', ...restore } as const
+  expect(call(many.cluster, { kind: 'mutate', group: 1, operation }).ok).toBe(true)
+  many.put('a1')
+  many.cluster.run(10_000)
+  expect(many.results()).toEqual([result])
+})

@@ -115,6 +115,13 @@ test('a read does not wait for a transaction that has no record yet', () => {
   expect(pair.read()).toBe('new')
 })
 
+test('a new watch does not wait for an undecided transaction', () => {
+  const pair = new Pair()
+  pair.prepare()
+  const outcome = pair.call({ kind: 'position', group: groupOf(pair.otherKey, PARTITIONS) })
+  expect([outcome?.ok, pair.hasIntent]).toEqual([true, true])
+})
+
 test('a participant soon notices that client and coordinator died before DECIDE', () => {
   const pair = new Pair()
   pair.prepare()

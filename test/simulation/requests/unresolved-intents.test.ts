@@ -61,3 +61,12 @@ test('a strong scan returns the value of an acknowledged commit', () => {
   assert(outcome.ok && outcome.kind === 'scan')
   expect(outcome.page.entries.map(({ value }) => utf8Text(value))).toEqual(['new'])
 })
+
+test('a new watch starts after the writes of an acknowledged commit', () => {
+  const { cluster, key } = startWithIntent()
+  const prepared = cluster.nodes[0]?.server?.host.get(groupOf(key))?.state.counter as number
+  const outcome = call(cluster, { kind: 'position', group: groupOf(key) })
+  assert(outcome.ok && outcome.kind === 'position')
+  // The next command of the partition is the RESOLVE.
+  expect(outcome.position).toBeGreaterThan(prepared)
+})
