@@ -20,13 +20,14 @@ export interface GroupStatus {
   /** Returns undefined for the leader itself. */
   readonly progress: (replica: ReplicaId) => ProgressView | undefined
   readonly isDamaged: IsDamaged
+  readonly machineOf: (node: NodeId) => NodeId
 }
 
 type IsDamaged = (node: NodeId) => boolean
 
 export type MembershipStep =
   | { readonly type: 'change'; readonly configuration: Configuration }
-  /** Transfers leadership, because the leader itself is the only member left to remove. */
+  /** Transfers leadership, because the leader itself is the next member to remove. */
   | { readonly type: 'transfer'; readonly to: ReplicaId }
 
 export interface LogPosition {
@@ -46,8 +47,14 @@ export interface KnownConfiguration extends LogPosition {
 export class MembershipChanger {
   readonly #host: ReplicaHost
   readonly #isDamaged: (node: NodeId, group: GroupId) => boolean
+  readonly #machineOf: GroupStatus['machineOf']
 
-  constructor(host: ReplicaHost, isDamaged: (node: NodeId, group: GroupId) => boolean) {
+  constructor(
+    host: ReplicaHost,
+    isDamaged: (node: NodeId, group: GroupId) => boolean,
+    machineOf: GroupStatus['machineOf']
+  ) {
+    this.#machineOf = machineOf
     this.#host = host
     this.#isDamaged = isDamaged
   }
@@ -81,7 +88,13 @@ export class MembershipChanger {
     const { configuration, configurationIndex } = raft
     const log = { configuration, configurationIndex, lastIndex: raft.status.lastIndex }
     const isDamaged = (node: NodeId): boolean => this.#isDamaged(node, group)
-    const status = { self: id, ...log, progress: raft.progress.bind(raft), isDamaged }
+    const status = {
+      self: id,
+      ...log,
+      progress: raft.progress.bind(raft),
+      isDamaged,
+      machineOf: this.#machineOf
+    }
     const step = nextStep(status, locations.placement.members)
     if (step === undefined) return
     if (step.type === 'transfer') {
@@ -97,7 +110,7 @@ export class MembershipChanger {
 /**
  * The next step towards the members in `placement`, or undefined if the group is done or must wait.
  * New replicas join as learners and are promoted once they have caught up. A move adds at most one
- * surplus voter, and the leader is removed last.
+ * surplus voter, and the leader is removed last unless it shares a machine with another voter.
  */
 export function nextStep(
   status: GroupStatus,
@@ -118,7 +131,7 @@ export function nextStep(
   const voters = members.filter((member) => member.voter)
   const surplus = voters.filter((member) => !isAmong(desired, member))
   if (voters.length > desired.length) {
-    const others = surplus.filter(({ replica }) => replica !== self)
+    const others = firstToRemove(status, surplus).filter(({ replica }) => replica !== self)
     return others.length > 0
       ? removeVoter(status, others, desired)
       : transferLeadership(status, voters)
@@ -169,6 +182,21 @@ function desiredMembers(
 
 const isAmong = (members: readonly Member[], { replica }: Member): boolean =>
   members.some((member) => member.replica === replica)
+
+/**
+ * Selects the inactive voters and those that share a machine with another voter, if there are any.
+ * Removing a different voter first could leave a majority on one machine until the next copy is
+ * complete.
+ */
+function firstToRemove(status: GroupStatus, surplus: readonly Member[]): readonly Member[] {
+  const { configuration, machineOf } = status
+  const sharesMachine = (one: Member): boolean =>
+    configuration.members.some(
+      (other) => other.voter && other !== one && machineOf(other.node) === machineOf(one.node)
+    )
+  const first = surplus.filter((one) => !isActive(status, one.replica) || sharesMachine(one))
+  return first.length > 0 ? first : surplus
+}
 
 /** Removes a candidate, preferably an inactive voter. Returns undefined if that is unsafe now. */
 function removeVoter(

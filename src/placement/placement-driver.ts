@@ -4,7 +4,7 @@ import type { PlacementChange, PlacementTarget } from '../protocol/cluster-opera
 import { type GroupId, groupOfPartition, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import type { PlannedNode } from './balancing.ts'
-import { plan, planSystem } from './planner.ts'
+import { machinesOf, plan, planSystem } from './planner.ts'
 
 /** The system leader's view of the cluster. These are hints; safety does not depend on them. */
 export interface ClusterHealth {
@@ -70,12 +70,17 @@ export class PlacementDriver {
     }
   }
 
-  /** Proposes to mark a dead node as down, if enough other nodes remain to take its replicas. */
+  /**
+   * Proposes to mark a dead node as down, if enough nodes and machines remain to take its replicas.
+   */
   #markDown({ map, now, isLinked }: ClusterHealth): PlacementChange | undefined {
     const { replaceAfterMs, replicas } = map.settings
     const candidates = candidateNodes(map.nodes)
     if (candidates.length <= replicas) return undefined
-    const dead = candidates.find(({ id, addresses }) => {
+    const machines = machinesOf(candidates)
+    const dead = candidates.find(({ id, machine = id, addresses }) => {
+      // With two replicas on one machine, a write could be acknowledged by that machine alone.
+      if (machines.size === replicas && machines.get(machine)?.length === 1) return false
       const unreachableMs = now - (this.#unreachableSince.get(id) ?? now)
       if (unreachableMs >= replaceAfterMs) return true
       if (unreachableMs < TAKEN_OVER_MS || addresses.length === 0) return false

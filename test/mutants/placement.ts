@@ -88,5 +88,11 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
         to: 'if (!this.#verify(entries, last) && entries.length < 0) {'
       }
     ]
+  },
+  {
+    id: 'M191',
+    detectedBy: 'test/unit/placement/membership-change.test.ts',
+    description: 'a move leaves a majority of the voters on one machine',
+    edits: [{ file: 'src/placement/membership-change.ts', from: ' || sharesMachine(one)', to: '' }]
   }
 ]

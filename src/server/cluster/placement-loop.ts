@@ -73,7 +73,9 @@ export class PlacementLoop {
 
   constructor(deps: PlacementLoopDeps) {
     this.#deps = deps
-    this.#membershipChanger = new MembershipChanger(deps.host, deps.isDamaged)
+    const machineOf = (node: NodeId): NodeId =>
+      deps.map()?.nodes.find(({ id }) => id === node)?.machine ?? node
+    this.#membershipChanger = new MembershipChanger(deps.host, deps.isDamaged, machineOf)
   }
 
   get report(): LeaderReport {

@@ -69,3 +69,13 @@ test('a node record keeps zone and machine apart', () => {
     expect(decodeNodeRecord(encodeNodeRecord({ ...node, ...place }))).toEqual({ ...node, ...place })
   }
 })
+
+test.each([[[4, 4, 4]], [[8, 2, 2]], [[8, 1, 1, 1]]])(
+  'no machine of %j has a majority of five replicas',
+  (counts) => {
+    const nodes = nodesOf(counts.map((processes) => ({ zone: '', processes })))
+    const { desired } = plan({ nodes, settings: { partitions: 64, replicas: 5 }, current: [] })
+    const shares = desired.flatMap((ids) => [...Map.groupBy(ids, machineOf).values()])
+    expect(Math.max(...shares.map(({ length }) => length))).toBe(2)
+  }
+)

@@ -4,7 +4,10 @@ import type { Member } from '../../../src/protocol/cluster-map.ts'
 
 // One example for each kind of membership step and each reason to wait.
 
-/** Parses `1a 2b 3c?`: replica ids with their nodes. A question mark denotes a learner. */
+/**
+ * Parses `1a 2b 3c?`: replica ids with their nodes. A question mark denotes a learner. The nodes
+ * `a` and `A` are on one machine.
+ */
 const read = (text: string): Member[] =>
   text.split(' ').map((word) => ({
     replica: Number.parseInt(word, 10),
@@ -33,6 +36,7 @@ function stepOf({ has, wants, leader = 1, silent = [], damaged, match = {} }: Si
     configurationIndex: 900,
     lastIndex: 1_000,
     isDamaged: (node: string) => node === damaged,
+    machineOf: (node: string) => node.toLowerCase(),
     progress: (replica: number) => {
       if (replica === leader) return undefined
       const reached = match[replica] ?? 1_000
@@ -65,6 +69,21 @@ const CASES: readonly (readonly [string, Situation, string])[] = [
   ],
   ['promotes once the dead voter is gone', { has: '1a 2b 4d?', wants: '1a 2b 4d' }, '1a 2b 4d'],
   ['removes the surplus voter after a promotion', { has: '1a 3c 2b', wants: '1a 3c' }, '1a 3c'],
+  [
+    'removes the voter on the machine of the new one',
+    { has: '1a 2b 3c 5B? 6C', wants: '1a 5B 6C' },
+    '1a 5B? 6C 2b'
+  ],
+  [
+    'hands over if the new voter is on its own machine',
+    { has: '4A 5B? 3c 1a 2b', wants: '4A 5B 3c' },
+    'to 4'
+  ],
+  [
+    'removes an inactive voter before one that shares a machine',
+    { has: '4A 5B? 3c 1a 2b', wants: '4A 5B 3c', silent: [2] },
+    '4A 5B? 3c 1a'
+  ],
   ['removes inactive voters first', { has: '1a 2b 3c', wants: '1a', silent: [3] }, '1a 2b'],
   [
     'keeps a voter that the majority needs',

@@ -199,6 +199,7 @@ export class MovingGroup {
       configurationIndex,
       lastIndex: this.#last,
       isDamaged: this.#isDamaged,
+      machineOf: (node) => node,
       progress: (replica) => {
         if (replica === this.#leader) return undefined
         const node = members.find((member) => member.replica === replica)?.node ?? ''

@@ -47,3 +47,18 @@ test('movesMax holds even if an existing member is low on disk space', () => {
   expect(decide(placed, 'b')).toBe(SETTINGS.movesMax)
   expect(decide(placed, 'b')).toBe(0)
 })
+
+test.each([
+  ['a', 'mark-down'],
+  ['c', undefined]
+])('the replicas of %s are replaced only if they stay on separate machines', (dead, type) => {
+  const all = ['a', 'b', 'c']
+  const nodes = [...all.map((id) => nodeRecord(id)), nodeRecord('A', { machine: 'a' })]
+  const map = clusterMap(nodes, [all, all])
+  const isLinked = (node: string): boolean => node !== dead
+  const driver = new PlacementDriver()
+  driver.observeLinks({ map, now: 0, isLinked })
+  const health = { isSettled: () => undefined, isDamaged: () => false, hasDiskSpace: () => true }
+  const now = map.settings.replaceAfterMs
+  expect(driver.decide({ ...health, map, now, isLinked })?.type).toBe(type)
+})
