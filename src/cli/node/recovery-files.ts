@@ -6,20 +6,23 @@ import type { StateStore } from '../../platform/state-store.ts'
 import { systemRandom } from '../../platform/system.ts'
 import { loadHash } from '../../protocol/partitioning.ts'
 import { checkDataDirectory, RECOVERED_DIRECTORY } from '../../server/data/data-directory.ts'
+import { readIdentity } from '../../server/data/identity.ts'
 import { type Recovery, recoverCluster } from '../../server/data/recovery.ts'
+import type { SurvivingNode } from '../../server/data/recovery-source.ts'
 import { closeStore } from '../../server/lifecycle.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { syncDirectoryNow } from '../../storage/directory-sync.ts'
 import { StoreLocked } from '../../storage/errors.ts'
 import { openFiles } from '../../storage/files.ts'
 import { openLevel } from '../../storage/leveldb.ts'
+import { directoryOf, processNumbers } from './processes/layout.ts'
 
 /*
  * A recovery creates these directories next to `log` and `state`:
  *
  *   recovery-XXXXXX     the new cluster under construction; safe to delete after a crash
  *   recovered           the complete new cluster, about to replace `log` and `state`
- *   before-recovery-N   the previous `log` and `state`
+ *   before-recovery-N   the previous `log`, `state` and `process-N`
  */
 const WORK_PREFIX = 'recovery-'
 const BACKUP_PREFIX = 'before-recovery-'
@@ -39,22 +42,25 @@ interface StagedRecovery {
 /** Builds the new cluster without changing the existing data. Throws InvalidOptions. */
 export async function stageRecovery(data: string): Promise<StagedRecovery> {
   checkData(data)
+  const siblings = siblingsIn(data)
   await loadHash()
   const work = fs.mkdtempSync(path.join(data, WORK_PREFIX))
-  let lock: StateStore | undefined
+  const locks: StateStore[] = []
   const discard = async (): Promise<void> => {
-    if (lock !== undefined) await closeStore(lock)
+    await Promise.all(locks.map(closeStore))
     fs.rmSync(work, { recursive: true, force: true })
   }
   try {
-    lock = await lockStateStore(path.join(data, 'state'), work, data)
+    for (const number of [1, ...siblings]) {
+      const state = path.join(directoryOf(data, number), 'state')
+      locks.push(await lockStateStore(state, directoryOf(work, number), data))
+    }
     for (const name of fs.readdirSync(data)) {
       const leftover = path.join(data, name)
       if (name.startsWith(WORK_PREFIX) && leftover !== work)
         fs.rmSync(leftover, { recursive: true, force: true })
     }
-    copyState(path.join(data, 'state'), path.join(work, 'state'))
-    const recovery = await buildCluster(data, work)
+    const recovery = await buildCluster(data, work, siblings)
     return {
       recovery,
       commit: async (report) => {
@@ -62,7 +68,7 @@ export async function stageRecovery(data: string): Promise<StagedRecovery> {
         chownTree(work, fs.statSync(path.join(data, 'log')))
         syncTree(work)
         move(work, path.join(data, RECOVERED_DIRECTORY))
-        return await swapDirectories(data, lock)
+        return await swapDirectories(data, locks)
       },
       discard
     }
@@ -81,10 +87,25 @@ export function readInterruptedReport(data: string): string | undefined {
 /** Completes an interrupted `commit` and returns the backup directory. */
 export async function resumeRecovery(data: string): Promise<string> {
   const work = path.join(data, RECOVERED_DIRECTORY)
-  return await swapDirectories(
-    data,
+  return await swapDirectories(data, [
     await lockStateStore(path.join(work, 'old', 'state'), work, data)
-  )
+  ])
+}
+
+/** The subdirectories that `--processes` has created. */
+function processNames(data: string): string[] {
+  return processNumbers(data, 0).map((number) => directoryOf('', number))
+}
+
+/** The numbers of the other processes that have joined the cluster of process 1. */
+function siblingsIn(data: string): number[] {
+  const clusterOf = (number: number): string | undefined => {
+    const directory = directoryOf(data, number)
+    checkDataDirectory(directory)
+    const log = path.join(directory, 'log')
+    return fs.existsSync(log) ? readIdentity(openFiles(log))?.clusterId : undefined
+  }
+  return processNumbers(data, 0).filter((number) => clusterOf(number) === clusterOf(1))
 }
 
 /** Throws InvalidOptions unless `data` is a node's data directory on a single file system. */
@@ -94,7 +115,7 @@ function checkData(data: string): void {
   }
   const directory = fs.statSync(data, { throwIfNoEntry: false })
   if (directory?.isDirectory() !== true) refuse(`there is no directory ${data}`)
-  for (const name of ['log', 'state']) {
+  for (const name of ['log', 'state', ...processNames(data)]) {
     const part = path.join(data, name)
     const stats = fs.lstatSync(part, { throwIfNoEntry: false })
     if (stats === undefined)
@@ -156,18 +177,32 @@ function copyState(from: string, to: string): void {
   }
 }
 
-async function buildCluster(data: string, work: string): Promise<Recovery> {
-  const store = await openLevel(path.join(work, 'state'))
+async function buildCluster(
+  data: string,
+  work: string,
+  siblingNumbers: readonly number[]
+): Promise<Recovery> {
+  const stores: StateStore[] = []
+  const open = async (number: number): Promise<SurvivingNode> => {
+    const directory = directoryOf(data, number)
+    const copy = path.join(directoryOf(work, number), 'state')
+    copyState(path.join(directory, 'state'), copy)
+    const store = await openLevel(copy)
+    stores.push(store)
+    return { disk: openFiles(path.join(directory, 'log')), store }
+  }
   try {
-    const disk = openFiles(path.join(data, 'log'))
+    const own = await open(1)
+    const siblings: SurvivingNode[] = []
+    for (const number of siblingNumbers) siblings.push(await open(number))
     const target = openFiles(path.join(work, 'log'))
     const result = await new Promise<Recovery | Error>((resolve) => {
-      recoverCluster({ disk, store, target, random: systemRandom() }, resolve)
+      recoverCluster({ ...own, siblings, target, random: systemRandom() }, resolve)
     })
     if (isError(result)) throw result
     return result
   } catch (error) {
-    await closeStore(store)
+    await Promise.all(stores.map(closeStore))
     throw error
   }
 }
@@ -176,7 +211,7 @@ async function buildCluster(data: string, work: string): Promise<Recovery> {
  * Replaces the old `log` and `state` directories; safe to run again after a crash. `log` is moved
  * out first and moved in last, so no node can start on a mix of old and new data.
  */
-async function swapDirectories(data: string, lock: StateStore | undefined): Promise<string> {
+async function swapDirectories(data: string, locks: readonly StateStore[]): Promise<string> {
   const from = path.join(data, RECOVERED_DIRECTORY)
   const old = path.join(from, 'old')
   const [log, state] = ['log', 'state'] as const
@@ -184,6 +219,7 @@ async function swapDirectories(data: string, lock: StateStore | undefined): Prom
   const exists = (...names: readonly string[]): boolean => fs.existsSync(path.join(...names))
   if (exists(from, log)) {
     if (exists(data, log)) move(path.join(data, log), path.join(old, log))
+    for (const name of processNames(data)) move(path.join(data, name), path.join(old, name))
     if (exists(from, state)) {
       if (exists(data, state)) move(path.join(data, state), path.join(old, state))
       move(path.join(from, state), path.join(data, state))
@@ -194,7 +230,7 @@ async function swapDirectories(data: string, lock: StateStore | undefined): Prom
   while (exists(data, BACKUP_PREFIX + number)) number++
   const backup = path.join(data, BACKUP_PREFIX + number)
   if (exists(old, log)) move(old, backup)
-  if (lock !== undefined) await closeStore(lock)
+  await Promise.all(locks.map(closeStore))
   fs.rmSync(from, { recursive: true, force: true })
   return backup
 }

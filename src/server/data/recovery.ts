@@ -2,7 +2,7 @@ import { initialPlacement } from '../../placement/planner.ts'
 import { assert } from '../../platform/assert.ts'
 import type { Disk, DiskFault } from '../../platform/disk.ts'
 import type { Random } from '../../platform/random.ts'
-import type { StateStore, StateWrite } from '../../platform/state-store.ts'
+import type { StateWrite } from '../../platform/state-store.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import type { ClusterMap, NodeRecord } from '../../protocol/cluster-map.ts'
 import {
@@ -16,34 +16,29 @@ import {
 import { LOG_NUMBER_MAX, NUMBERS_PER_CLUSTER } from '../../protocol/limits.ts'
 import { encodeConfiguration } from '../../raft/codec.ts'
 import type { Entry, Index, Term } from '../../raft/types.ts'
-import { isIntactRow } from '../../state/keys.ts'
 import { clusterVersionIn } from '../../state/log-entry.ts'
 import type { StateLimits, StateMachine } from '../../state/state-machine.ts'
-import { openLog, type RecoveredGroup } from '../../storage/log.ts'
-import { readOnlyDisk } from '../../storage/log-recovery.ts'
-import { WriteBackCache } from '../../storage/write-back-cache.ts'
+import { openLog } from '../../storage/log.ts'
+import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import { Decisions, type ResolutionCounts, resolveAll } from '../../two-phase-commit/recovery.ts'
 import { FaultGuard } from '../fault-guard.ts'
-import { NODE_LIMITS } from '../limits.ts'
-import {
-  type Identity,
-  readBootstrapMap,
-  readIdentity,
-  readMap,
-  saveIdentity,
-  saveMap,
-  UnusableData
-} from './identity.ts'
+import { type Identity, readBootstrapMap, saveIdentity, saveMap, UnusableData } from './identity.ts'
 import { incarnationKey, LOG_END_KEY, recordWrite } from './node-records.ts'
 import { INITIAL_POSITION, initializeState, openState, termAt } from './open-replicas.ts'
-import { openVerifiedLog } from './replica-services.ts'
+import {
+  copyRows,
+  openSource,
+  type RecoverySource,
+  replicasOf,
+  type StoredReplica,
+  type SurvivingNode
+} from './recovery-source.ts'
 import { verifyState } from './state-verifier.ts'
 
-interface RecoveryDeps {
-  /** The log, identity and maps of the surviving node. They are only read. */
-  readonly disk: Disk
-  /** A copy of the surviving node's store; it becomes the store of the new cluster. */
-  readonly store: StateStore
+/** The store of the surviving node becomes that of the new cluster. */
+interface RecoveryDeps extends SurvivingNode {
+  /** The other nodes of the same cluster that `--processes` ran on this machine. */
+  readonly siblings?: readonly SurvivingNode[]
   /** An empty disk that receives the log, identity and map of the new cluster. */
   readonly target: Disk
   readonly random: Random
@@ -78,18 +73,17 @@ const NO_REPLICA = 'this disk has no replica of the partition'
 const NO_STATE = 'its replica on this disk had not received its state yet'
 const STATE_TOO_OLD = 'its state on this disk is older than its log'
 
-interface Survivor {
+interface Survivor extends StoredReplica {
   readonly state: StateMachine
-  readonly start: RecoveredGroup['start']
   readonly committed: Index
 }
 
 type Done = (result: Recovery | Error) => void
 
 /**
- * Builds a single-node cluster from one node of a cluster that has permanently lost its majority.
- * Calls `done` once the result is durable, or with UnusableData, LogCorrupt or DiskFault. Throws
- * StoreNewer.
+ * Builds a single-node cluster from one machine of a cluster that has permanently lost its
+ * majority. Calls `done` once the result is durable, or with UnusableData, LogCorrupt or DiskFault.
+ * Throws StoreNewer.
  *
  * The whole log is applied, because an acknowledged write may come after the last entry that this
  * node knows to be committed.
@@ -103,7 +97,11 @@ export function recoverCluster(deps: RecoveryDeps, done: Done): void {
   }
   const store = guard.store(deps.store)
   const target = guard.disk(deps.target)
-  guard.run(() => new ClusterRecovery({ ...deps, store, target }, fatal).run(done))
+  const siblings = (deps.siblings ?? []).map((node) => ({
+    ...node,
+    store: guard.store(node.store)
+  }))
+  guard.run(() => new ClusterRecovery({ ...deps, store, siblings, target }, fatal).run(done))
 }
 
 class ClusterRecovery {
@@ -111,7 +109,7 @@ class ClusterRecovery {
   readonly #fatal: (fault: Error) => void
   readonly #identity: Identity
   readonly #cache: WriteBackCache
-  readonly #logs: ReadonlyMap<GroupId, RecoveredGroup>
+  readonly #sources: readonly RecoverySource[]
   #map: ClusterMap
   readonly #survivors = new Map<GroupId, Survivor>()
   readonly #empty = new Map<GroupId, StateMachine>()
@@ -121,20 +119,13 @@ class ClusterRecovery {
   #clusterVersion = 1
 
   constructor(deps: RecoveryDeps, fatal: (fault: Error) => void) {
-    const { disk, store } = deps
+    const own = openSource(deps, fatal)
     this.#deps = deps
     this.#fatal = fatal
-    this.#identity = readMemberIdentity(disk)
-    const map = readMap(disk)
-    if (map === undefined)
-      throw new UnusableData('log/cluster-map is missing from the data directory')
-    this.#map = map
-    const log = openVerifiedLog(
-      { disk: readOnlyDisk(disk), store, limits: NODE_LIMITS },
-      this.#identity
-    )
-    this.#logs = new Map(log.groups().map((known) => [known.group, known]))
-    this.#cache = new WriteBackCache(store, { onFault: fatal, isIntact: isIntactRow })
+    this.#identity = own.identity
+    this.#cache = own.cache
+    this.#sources = [own, ...(deps.siblings ?? []).map((node) => openSource(node, fatal))]
+    this.#map = this.#sources.map(({ map }) => map).reduce((a, b) => (b.epoch > a.epoch ? b : a))
   }
 
   run(done: Done): void {
@@ -152,17 +143,35 @@ class ClusterRecovery {
       return
     }
     const next = (): void => this.#openAll(rest, stored, done)
-    const known = this.#logs.get(group)
-    const onLost = (reason: string): void =>
-      this.#resetGroup(group, reason, stored.has(group), next)
-    if (known === undefined || known.replica === 0) onLost(NO_REPLICA)
-    else this.#open(known, onLost, next)
+    const tryEach = ([replica, ...others]: readonly StoredReplica[], reason: string): void => {
+      if (replica === undefined) this.#resetGroup(group, reason, stored.has(group), next)
+      else this.#adopt(replica, (problem) => tryEach(others, problem), next)
+    }
+    tryEach(replicasOf(group, this.#sources), NO_REPLICA)
+  }
+
+  /** Uses `replica` if it is intact. That of a sibling is then copied into the new store. */
+  #adopt(replica: StoredReplica, onLost: (reason: string) => void, done: () => void): void {
+    const cache = this.#cache
+    const onBadCopy = (reason: string): void =>
+      this.#fatal(new UnusableData(`cannot copy ${groupName(replica.group)}: ${reason}`))
+    this.#open(replica, onLost, (state) => {
+      if (replica.cache === cache) {
+        this.#survivors.set(replica.group, { ...replica, state, committed: state.applied.index })
+        done()
+        return
+      }
+      copyRows(replica, cache, (fault) => {
+        if (fault === undefined) this.#adopt({ ...replica, cache }, onBadCopy, done)
+        else this.#fatal(fault)
+      })
+    })
   }
 
   #open(
-    { group, start }: RecoveredGroup,
+    { group, start, disk, cache }: StoredReplica,
     onLost: (reason: string) => void,
-    done: () => void
+    done: (state: StateMachine) => void
   ): void {
     // If the state is damaged, only this group is lost. A read error aborts the whole recovery.
     const onFault = (fault: Error): void => {
@@ -173,29 +182,22 @@ class ClusterRecovery {
       const { index } = state.applied
       if (index === 0 && start.snapshot.index === 0) onLost(NO_STATE)
       else if (index === 0 && start.snapshot.index === INITIAL_POSITION.index) {
-        initializeState({ bootstrapMap: () => this.#bootstrapMap() }, group, state, start.snapshot)
-        this.#survivors.set(group, { state, start, committed: INITIAL_POSITION.index })
-        done()
+        initializeState({ bootstrapMap: () => bootstrapMapOn(disk) }, group, state, start.snapshot)
+        done(state)
       } else if (index < start.snapshot.index) onLost(STATE_TOO_OLD)
-      else {
-        this.#survivors.set(group, { state, start, committed: index })
-        done()
-      }
+      else done(state)
     }
-    const deps = { cache: this.#cache, fatal: onFault }
-    verifyState(deps, group, () => this.#openState(group, onOpened, onFault))
+    const deps = { cache, fatal: onFault }
+    verifyState(deps, group, () => this.#openState(group, onOpened, deps))
   }
 
-  #openState(group: GroupId, onOpened: (state: StateMachine) => void, fatal = this.#fatal): void {
+  #openState(
+    group: GroupId,
+    onOpened: (state: StateMachine) => void,
+    deps = { cache: this.#cache, fatal: this.#fatal }
+  ): void {
     const { stateLimits } = this.#deps
-    openState({ cache: this.#cache, stateLimits, fatal, isClosed: () => false }, group, onOpened)
-  }
-
-  #bootstrapMap(): ClusterMap {
-    const map = readBootstrapMap(this.#deps.disk)
-    if (map === undefined)
-      throw new UnusableData('log/founding-map is missing from the data directory')
-    return map
+    openState({ ...deps, stateLimits, isClosed: () => false }, group, onOpened)
   }
 
   #resetGroup(group: GroupId, reason: string, isStored: boolean, done: () => void): void {
@@ -212,7 +214,7 @@ class ClusterRecovery {
 
   #addResult(group: GroupId, result: Omit<RecoveredPartition, 'partition' | 'differed'>): void {
     if (group === SYSTEM_GROUP) return
-    const differed = result.lost === undefined && this.#identity.damaged.includes(group)
+    const differed = this.#survivors.get(group)?.differed ?? false
     this.#partitions.push({ partition: partitionOfGroup(group), differed, ...result })
   }
 
@@ -300,7 +302,7 @@ class ClusterRecovery {
     for (const { state } of this.#survivors.values()) {
       index = Math.max(index, state.counter, state.applied.index)
     }
-    for (const { start } of this.#logs.values()) {
+    for (const { start } of this.#sources.flatMap(({ logs }) => [...logs.values()])) {
       index = Math.max(index, start.lastIndex)
       term = Math.max(term, start.hardState.term)
     }
@@ -335,7 +337,7 @@ class ClusterRecovery {
     const onFlushed = (): void => {
       saveMap(target, map)
       saveIdentity(target, identity)
-      log.close(() => this.#cache.close(done))
+      log.close(() => closeAll(this.#sources, done))
     }
     log.commit((fault) => {
       if (fault === undefined) this.#flush(onFlushed, this.#nodeRecords(log.durableSequence))
@@ -365,16 +367,16 @@ class ClusterRecovery {
   }
 }
 
-function readMemberIdentity(disk: Disk): Identity {
-  const identity = readIdentity(disk)
-  if (identity === undefined)
-    throw new UnusableData(
-      'the directory is not the data directory of a node: log/identity.json is missing'
-    )
-  if (identity.clusterId === '') {
-    throw new UnusableData('the node belongs to no cluster: there is nothing to recover')
-  }
-  return identity
+function bootstrapMapOn(disk: Disk): ClusterMap {
+  const map = readBootstrapMap(disk)
+  if (map === undefined)
+    throw new UnusableData('log/founding-map is missing from the data directory')
+  return map
+}
+
+function closeAll([source, ...rest]: readonly RecoverySource[], done: () => void): void {
+  if (source === undefined) done()
+  else source.cache.close(() => closeAll(rest, done))
 }
 
 function singleNodeMap(before: ClusterMap, node: NodeRecord, clusterId: ClusterId): ClusterMap {

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
+import { recover } from '../../../src/cli/node/recover.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 
 const POLL = { timeout: 60_000, interval: 200 }
@@ -68,4 +69,22 @@ test('replicas on one machine cause a warning, and workers end with the supervis
   const second = sandbox.start('data', args)
   await second.ready(READY_MS_MAX)
   await stop(second)
+})
+
+test('a recovery keeps the partitions of all processes', async () => {
+  await using sandbox = new NodeSandbox()
+  const args = ['--bootstrap', '--partitions', '4', '--replicas', '1', '--processes', '2']
+  const old = sandbox.start('data', args)
+  const url = await old.ready(READY_MS_MAX)
+  await expect
+    .poll(() => samples(url, 'keymesh_groups_led'), POLL)
+    .toContain('keymesh_groups_led{process="2"} 2')
+  for (const key of KEYS) await put(url, key, key)
+  await stop(old)
+  const data = join(sandbox.directory, 'data')
+  expect((await recover(new Map([['data', data]]))).exitCode).toBe(0)
+  expect(existsSync(join(data, 'before-recovery-1', 'process-2', 'log'))).toBe(true)
+  const recovered = sandbox.start('data', args)
+  await expectKeys(await recovered.ready(READY_MS_MAX))
+  await stop(recovered)
 })

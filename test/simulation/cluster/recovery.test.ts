@@ -17,8 +17,8 @@ import { runTrial } from '../harness/recovery-trial.ts'
 // Goal: a new cluster can be recovered from one disk. Tokens, revisions and positions that the old
 // cluster issued after the last entry on that disk are invalid in the new one.
 
-function recover(fixture: RecoveryFixture, number: number): Recovery {
-  const result = fixture.recover(number)
+function recover(fixture: RecoveryFixture, number: number, ...siblings: number[]): Recovery {
+  const result = fixture.recover(number, ...siblings)
   if (result instanceof Error) throw result
   return result
 }
@@ -49,6 +49,28 @@ test('the recovered cluster has the data of the survivor and can grow', () => {
   fixture.node(2).kill()
   expect(fixture.get(fixture.client(4, 5), 'k1')).toBe('new')
   expect(fixture.ends).toEqual([])
+})
+
+test.each([
+  ['one replica, before any flush', 1, 0],
+  ['one replica', 1, 3_000],
+  ['an outdated replica in the first process', 3, 3_000]
+])('a machine is recovered from all its processes: %s', (seed, replicas, idleMs) => {
+  const fixture = new RecoveryFixture(seed, replicas)
+  fixture.boot(1, 2, 3)
+  const old = fixture.client(1, 2, 3)
+  const keys = Array.from({ length: 20 }, (_, i) => `k${i}`)
+  for (const key of keys) fixture.put(old, key, 'old')
+  fixture.run(idleMs)
+  if (replicas > 1) fixture.node(1).kill()
+  for (const key of keys.slice(10)) expect(fixture.put(old, key, 'new')).toBeGreaterThan(0)
+  for (const node of fixture.nodes) node.kill()
+  expect(recover(fixture, 1, 2, 3).partitions.filter(({ lost }) => lost)).toEqual([])
+  fixture.boot(1)
+  const client = fixture.client(1)
+  expect(keys.map((key) => fixture.get(client, key))).toEqual(
+    keys.map((_, i) => (i < 10 ? 'old' : 'new'))
+  )
 })
 
 test('counters keep their type even if the stored map predates the upgrade', () => {

@@ -92,18 +92,20 @@ export class RecoveryFixture {
     return outcome.result.type === 'written' ? outcome.result.revision : outcome.result.type
   }
 
-  /** Recovers a new cluster from the disk of a node, which must be down. */
-  recover(number: number): Recovery | Error {
+  /** Recovers a new cluster from the disks of a node and its siblings, which must be down. */
+  recover(number: number, ...siblingNumbers: readonly number[]): Recovery | Error {
     const { disk, store, name } = this.node(number)
     const process = this.sim.spawn(`recovery of ${name} at ${this.sim.now}`)
     const before = store.image()
     const target = new SimulatedDisk(this.sim, `new disk of ${name} at ${this.sim.now}`)
     store.attach(process)
     target.attach(process)
+    const siblings = siblingNumbers.map((sibling) => this.node(sibling))
+    for (const sibling of siblings) sibling.store.attach(process)
     let result: Recovery | Error | undefined
     runInProcess(() => {
       const { random } = process
-      recoverCluster({ disk, store, target, random }, (outcome) => {
+      recoverCluster({ disk, store, siblings, target, random }, (outcome) => {
         result = outcome
       })
     })

@@ -23,7 +23,9 @@ export const directoryOf = (data: string, number: number): string =>
 /** Returns the numbers from 1 to `count`, and those of surplus processes that still have data. */
 export function processNumbers(data: string, count: number): number[] {
   const names = existsSync(path.join(data, 'format')) ? readdirSync(data) : []
-  const existing = names.flatMap((name) => /^process-([1-9]\d?)$/.exec(name)?.[1] ?? []).map(Number)
+  const existing = names
+    .flatMap((name) => /^process-([2-9]|[1-9]\d)$/.exec(name)?.[1] ?? [])
+    .map(Number)
   const requested = Array.from({ length: count }, (_, i) => i + 1)
   return [...new Set([...requested, ...existing])].sort((a, b) => a - b)
 }
