@@ -81,12 +81,18 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M163',
+    detectedBy: 'test/unit/replication/read-index.test.ts',
     description: 'learners and removed voters count toward a read quorum',
     edits: [
       {
         file: 'src/replication/read-index.ts',
         from: 'if (!member.voter || member.replica === replica.id) continue',
         to: 'if (member.replica === replica.id) continue'
+      },
+      {
+        file: 'src/replication/read-index.ts',
+        from: 'member.voter && member.node === node',
+        to: 'member.node === node'
       },
       {
         file: 'src/replication/read-index.ts',

@@ -95,3 +95,13 @@ test('an unconfirmed read is retried once and then fails', () => {
   fixture.rounds.endTurn(600)
   expect([fixture.requests.length, fixture.failed, fixture.served]).toEqual([4, 1, 0])
 })
+
+test('a voter that was removed during the round does not count', () => {
+  const fixture = new Fixture([voter(1), voter(2), voter(3)])
+  fixture.read()
+  fixture.members = [voter(1), voter(2)]
+  fixture.reply(3)
+  expect(fixture.served).toBe(0)
+  fixture.reply(2)
+  expect(fixture.served).toBe(1)
+})
