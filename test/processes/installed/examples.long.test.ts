@@ -1,0 +1,59 @@
+import { execFile } from 'node:child_process'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify, stripVTControlCharacters } from 'node:util'
+import { afterAll, assert, beforeAll, describe, expect, test } from 'vitest'
+import { waitForLeaders } from '../../../cluster/nodes.ts'
+import { outputPattern, parseExamples } from '../../docs/examples.ts'
+import { substitute } from '../docs/terminal.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+
+// Runs the first example of each layer's page in a project outside the checkout. npm installs the
+// package there, so a dependency that is declared only for development fails the test.
+
+const PAGES = ['simulation', 'tables', 'files', 'mqtt']
+/** What the examples import besides KeyMesh. */
+const PACKAGES = ['zod', 'aedes', 'mqtt']
+const INSTALL_MS_MAX = 180_000
+
+const run = promisify(execFile)
+const sandbox = new NodeSandbox()
+const project = sandbox.directory
+
+beforeAll(async () => {
+  // Skip the scripts: a build would empty `dist`, which other tests are using.
+  const pack = ['pack', '--ignore-scripts', '--silent', '--pack-destination', project]
+  const tarball = join(project, (await run('npm', pack)).stdout.trim())
+  const { devDependencies } = JSON.parse(readFileSync('package.json', 'utf8'))
+  const others = PACKAGES.map((name) => `${name}@${devDependencies[name]}`)
+  const flags = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund']
+  writeFileSync(join(project, 'package.json'), '{}')
+  await run('npm', ['install', ...flags, tarball, ...others], { cwd: project })
+}, INSTALL_MS_MAX)
+afterAll(() => sandbox[Symbol.asyncDispose]())
+
+function toCommonJs(code: string): string {
+  const body = code.replace(/^import (.+) from ('.+')$/gm, 'const $1 = require($2);')
+  return `async function main() {\n${body}}\nmain()\n`
+}
+
+describe.each(['mjs', 'cjs'])('in a file with the extension %s', (extension) => {
+  let seed = ''
+  beforeAll(async () => {
+    const node = sandbox.start(extension, ['--bootstrap', '--partitions', '4'])
+    await waitForLeaders(await node.ready(READY_MS_MAX), READY_MS_MAX)
+    seed = `127.0.0.1:${(await node.listening()).split('/')[4]}`
+  })
+
+  test.each(PAGES)('the example of docs/%s.md works as shown', async (page) => {
+    const path = `docs/${page}.md`
+    const examples = parseExamples({ path, text: readFileSync(path, 'utf8') })
+    const example = examples.find(({ kind }) => kind === 'program')
+    assert(example?.output, `${path} has no program with output`)
+    const code = substitute(example.code, { '127.0.0.1:7101': seed })
+    const file = join(project, `${page}.${extension}`)
+    writeFileSync(file, extension === 'mjs' ? code : toCommonJs(code))
+    const { stdout } = await run(process.execPath, [file], { cwd: project, timeout: 90_000 })
+    expect(stripVTControlCharacters(stdout)).toMatch(outputPattern(example.output))
+  })
+})
