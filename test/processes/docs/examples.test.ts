@@ -16,6 +16,8 @@ const SEPARATOR = '--- end of example'
 const PRELUDE = `import { ConflictError, lockAll, msgpack } from 'keymesh'
 import { kv } from './shared.js'
 `
+/** The declarations of the package `mqtt` refer to these. */
+const BROWSER_TYPES = '/// <reference lib="dom" />'
 const SHARED = `import { connect } from 'keymesh'
 export const kv = await connect({ seeds: '127.0.0.1:7101', timeout: 20_000 })
 `
@@ -60,7 +62,7 @@ test('the programs compile against the package and work as shown', async () => {
   const programs = examples.filter(({ kind }) => kind === 'program')
   write('shared.ts', SHARED)
   // One process runs all programs, because loading the package takes most of the time.
-  const main = [PRELUDE, 'process.chdir(import.meta.dirname)']
+  const main = [BROWSER_TYPES, PRELUDE, 'process.chdir(import.meta.dirname)']
   for (const [i, { code }] of programs.entries()) {
     write(`example-${i}.ts`, code.startsWith('import ') ? code : PRELUDE + code)
     main.push(`await import('./example-${i}.js')`, `console.log('${SEPARATOR}')`)
