@@ -1,5 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
+import { connect } from 'node:net'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Queue, Worker } from 'bullmq'
 import { Redis } from 'ioredis'
 import { runClosedLoop } from '../load/closed-loop.ts'
@@ -43,6 +45,7 @@ const COLLECTIONS = 16
 const JOBS_PER_SLOT = 4
 const WAIT = encode('WAITAOF', '1', '1', '0')
 const WAIT_REPLY_LINES = 3
+const ACK_REQUEST_MS = 2
 
 const settings = settingsOf<RedisSettings>()
 const keys = keysOf(settings.keys)
@@ -63,13 +66,30 @@ const REQUESTS: Record<Exclude<RedisLoad, 'bullmq'>, () => string> = {
   zadd: () => encode('ZADD', `scores/${writes++ % COLLECTIONS}`, `${draw()}`, randomKey())
 }
 
-serve((job: RedisJob) => {
+serve(async (job: RedisJob) => {
   const { command, destination } = job
   if ('keyPrefix' in destination) return runClient(job, destination.keyPrefix)
-  return command === 'bullmq'
-    ? runJobs(job, destination)
-    : runCommands(job, destination, REQUESTS[command])
+  const isWaiting = destination.waitsForReplica && command !== 'get'
+  const stop = isWaiting ? requestAcknowledgements(destination) : undefined
+  const outcome =
+    command === 'bullmq'
+      ? runJobs(job, destination)
+      : runCommands(job, destination, REQUESTS[command])
+  return await outcome.finally(stop)
 })
+
+/**
+ * In Redis 7.2, a `WAITAOF` that directly follows its write takes a whole second, unless another
+ * one makes the primary ask its replica again. This keeps sending one that cannot be satisfied.
+ */
+function requestAcknowledgements({ ports }: Server): () => void {
+  const socket = connect({ host: HOST, port: ports[0] ?? 0, noDelay: true }).resume()
+  const timer = setInterval(() => socket.write(encode('WAITAOF', '0', '2', '1')), ACK_REQUEST_MS)
+  return () => {
+    clearInterval(timer)
+    socket.destroy()
+  }
+}
 
 function runClient(job: RedisJob, prefix: string): Promise<Outcome> {
   const bytes = filled(settings.valueBytes)
@@ -107,7 +127,10 @@ async function runCommands(
   return outcome
 }
 
-/** BullMQ writes only with scripts. If required, the reply to each waits for a `WAITAOF`. */
+/**
+ * BullMQ writes only with scripts. If required, the reply to each waits for a later `WAITAOF`. The
+ * scripts of a turn share it, because it blocks the connection.
+ */
 function connectQueue({ ports, database, waitsForReplica }: Server): Redis {
   const client = new Redis({
     host: HOST,
@@ -117,10 +140,15 @@ function connectQueue({ ports, database, waitsForReplica }: Server): Redis {
   })
   if (!waitsForReplica) return client
   const send = client.sendCommand.bind(client)
+  let synced: Promise<unknown> | undefined
   client.sendCommand = (command, stream) => {
     const reply = send(command, stream)
     if (!command.name.startsWith('eval')) return reply
-    return Promise.all([reply, client.call('WAITAOF', 1, 1, 0)]).then(([result]) => result)
+    synced ??= nextTurn().then(() => {
+      synced = undefined
+      return client.call('WAITAOF', 1, 1, 0)
+    })
+    return Promise.all([reply, synced]).then(([result]) => result)
   }
   return client
 }
@@ -155,6 +183,7 @@ async function runJobs(job: RedisJob, server: Server): Promise<Outcome> {
   const outcome = await window.measure(job)
   await Promise.all(producers)
   await Promise.all([worker.close(), queue.close()])
+  await nextTurn()
   await Promise.all([producer.quit(), connection.quit()])
   return outcome
 }
