@@ -42,7 +42,7 @@ const WARM_SHARES = { set: 0.2, get: 0.2, incr: 0.03, lpush: 0.06, zadd: 0.06, b
 const WARM_CONNECTIONS = 50
 /** Redis has no compiler to warm up, so only the generator needs its calls. */
 const REDIS_WARM_SHARE = 0.1
-/** This makes a run last about a minute, but leaves the nodes only partly warm. */
+/** This keeps a run short, but leaves the nodes only partly warm. */
 const QUICK = '--warm-puts 60000 --rounds 1 --seconds 0.5'
 const GENERATOR = new URL('./generator.ts', import.meta.url)
 const HELP = `npm run bench:redis -- [options]
