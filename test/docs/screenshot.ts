@@ -41,7 +41,7 @@ const sandbox = new NodeSandbox()
 try {
   const { nodes, url, seeds } = await startCluster(sandbox)
   const page = await browser.newPage({
-    viewport: { width: 1400, height: 900 },
+    viewport: { width: 1400, height: 730 },
     deviceScaleFactor: 1.5,
     reducedMotion: 'reduce'
   })

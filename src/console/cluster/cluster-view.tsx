@@ -23,8 +23,8 @@ export function ClusterView() {
         <Notice tone="locks">Your roles may see the cluster, but not change it.</Notice>
       )}
       <Problem message={failures.stats ?? failures.plan} />
-      {plan && plan.moves.length > 0 && <Progress plan={plan} />}
       <NodeTable cluster={cluster} />
+      {plan && plan.moves.length > 0 && <Progress plan={plan} />}
       <div class="thirds">
         <Settings cluster={cluster} />
         <SlowRequests />

@@ -139,7 +139,8 @@ export class Connection {
   async #follow(api: Api, stopped: AbortSignal): Promise<never> {
     const attempt = new AbortController()
     const signal = AbortSignal.any([stopped, attempt.signal])
-    let timer = setTimeout(() => attempt.abort(), SILENCE_MS_MAX)
+    const onSilence = (): void => attempt.abort(new Error(`no response from ${api.url}`))
+    let timer = setTimeout(onSilence, SILENCE_MS_MAX)
     try {
       const whoami = await this.#identify(api, signal)
       const wanted: Topic[] = ['whoami', 'cluster', ...this.#subscription.topics]
@@ -150,7 +151,7 @@ export class Connection {
       for await (const event of readEvents(response)) {
         signal.throwIfAborted()
         clearTimeout(timer)
-        timer = setTimeout(() => attempt.abort(), SILENCE_MS_MAX)
+        timer = setTimeout(onSilence, SILENCE_MS_MAX)
         this.#update(applyEvent(this.state, event as LiveEvent))
       }
       throw new ApiError('unavailable', 'the node closed the stream')

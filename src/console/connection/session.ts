@@ -3,7 +3,7 @@ import { useContext, useEffect, useState } from 'preact/hooks'
 import { errorMessage } from '../../platform/errors.ts'
 import type { Identity } from '../../protocol/inspection/api.ts'
 import { type ByteString, fromJson } from '../text/bytes.ts'
-import type { Api } from './api.ts'
+import { type Api, hasCode } from './api.ts'
 import type { ConnectionState } from './connection.ts'
 
 export interface Session extends ConnectionState {
@@ -36,7 +36,10 @@ export interface Loaded<T> {
   readonly isLoading: boolean
 }
 
-/** Calls `load` again when `inputs` change, and after the page has reconnected. */
+const TRANSIENT_CODES = ['unavailable', 'timeout', 'overloaded']
+const RETRY_MS = 2_000
+
+/** Calls `load` again when `inputs` change, after a reconnect, and after a transient error. */
 export function useLoad<T>(
   load: (api: Api, signal: AbortSignal) => Promise<T>,
   inputs: readonly unknown[]
@@ -49,12 +52,17 @@ export function useLoad<T>(
     const finish = (outcome: typeof result): void => {
       if (!running.signal.aborted) setResult({ ...outcome, inputs: wanted })
     }
-    if (status === 'live') {
+    const attempt = (): void => {
+      if (running.signal.aborted) return
       load(api, running.signal).then(
         (value) => finish({ value }),
-        (error) => finish({ error: errorMessage(error) })
+        (error) => {
+          finish({ error: errorMessage(error) })
+          if (TRANSIENT_CODES.some((code) => hasCode(error, code))) setTimeout(attempt, RETRY_MS)
+        }
       )
     }
+    if (status === 'live') attempt()
     return () => running.abort()
   }, [api, status, wanted])
   return { ...result, isLoading: result.inputs !== wanted }

@@ -19,7 +19,6 @@ import { count, duration, plural, size } from '../text/format.ts'
 import { BASE64URL } from './records.ts'
 
 const COLUMNS = { Key: '', Size: 'number', Revision: 'number is-extra', TTL: 'number is-extra' }
-const LIVE_KEYS_MAX = 100
 const QUALIFIERS = { exact: '', estimate: 'about ', 'at-least': 'at least ' } as const
 
 const describe = ({ keys, accuracy }: KeyCount): string =>
@@ -40,9 +39,9 @@ function readPage(api: Api, { prefix = '', start, cursor }: Parameters, signal: 
 export function KeyList({ parameters, version }: { parameters: Parameters; version: number }) {
   const { prefix, start, cursor } = parameters
   const { changes } = useSession()
-  // A list of few keys follows the live changes. A long one would move under the pointer.
-  const isSmall = useRef(false)
-  const change = isSmall.current ? changes[0] : undefined
+  // Only an empty list follows the live changes, because rows would move under the pointer.
+  const wasEmpty = useRef(false)
+  const change = wasEmpty.current ? changes[0] : undefined
   const {
     value: page,
     error,
@@ -51,7 +50,7 @@ export function KeyList({ parameters, version }: { parameters: Parameters; versi
     (api, signal) => readPage(api, parameters, signal),
     [prefix, start, cursor, version, change]
   )
-  isSmall.current = page !== undefined && page.total.keys <= LIVE_KEYS_MAX
+  wasEmpty.current = page?.total.keys === 0
   if (page === undefined)
     return (
       <div>

@@ -1,4 +1,4 @@
-import { formatDuration, parseDuration } from '../../cli/units.ts'
+import { parseDuration } from '../../cli/units.ts'
 import type { JsonKey, KeyLocation } from '../../protocol/inspection/api.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../protocol/limits.ts'
 import { type Api, hasCode } from '../connection/api.ts'
@@ -14,6 +14,7 @@ import {
   toBase64url,
   unescapeBytes
 } from '../text/bytes.ts'
+import { duration } from '../text/format.ts'
 
 export interface StoredValue {
   readonly bytes: ByteString
@@ -86,10 +87,7 @@ export function draftOf(key: ByteString, stored?: StoredValue): Draft {
   const text = decodeText(bytes)
   // A text area would replace carriage returns and invalid bytes, and hide control characters.
   const isEscaped = HIDDEN.test(text.replace(/[\n\t]/g, ''))
-  const ttl =
-    expiresAt === undefined
-      ? ''
-      : formatDuration(Math.max(1, Math.round((expiresAt - Date.now()) / 1_000)) * 1_000)
+  const ttl = expiresAt === undefined ? '' : duration(Math.max(1_000, expiresAt - Date.now()))
   const editable = isEscaped ? bytes.split('\n').map(escapeBytes).join('\n') : text
   return { key: escapeBytes(key), text: editable, isEscaped, ttl, expiresAt, revision }
 }

@@ -71,6 +71,7 @@ test('a ready node prints usage examples after its log', async () => {
   expect(before).toMatch(
     /INFO {2}ready\n\nConsole: http.*\/ui\/\n\nWrite, then read:\n {2}curl -X PUT .*\n {2}curl /
   )
+  expect(before).toMatch(/curl -X PUT http:.*\n {2}curl http/)
   expect(after).toMatch(/INFO {2}stopping: signal SIGINT\n.* INFO {2}stopped\n$/)
 })
 

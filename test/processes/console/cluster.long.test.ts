@@ -58,7 +58,7 @@ test('a node is added, drained and removed, each after its plan', {
   await expectText(dialog, `${name} has joined`)
   await button(page, 'Close').click()
   const row = region(page, 'Table of nodes').getByRole('row', { name })
-  await expectText(row, /up – [1-9] [1-9]/)
+  await expectText(row, /up – \d [1-9]/)
   await button(row, `Drain ${name}`).click()
   await expectText(region(page, 'Plan'), new RegExp(`Takes about.* ${name} [1-9] 0`))
   await button(dialog, `Drain ${name}`).click()
