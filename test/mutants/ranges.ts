@@ -42,7 +42,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M603',
-    detectedBy: SCANS,
+    detectedBy: LOCKS,
     description: 'a scanned key may expire between the verification and the commit',
     edits: [
       {

@@ -117,29 +117,6 @@ test('a key that expires during the callback causes a retry', async () => {
   })
 })
 
-test('a scanned key does not expire before the commit takes effect', async () => {
-  await simulate({ seed: 1, partitions: 2 }, async ({ clients: [kv, other], sleep }) => {
-    const [lease, result] = ['lease', 'result'].map((name, partition) =>
-      keyIn(partition, name)
-    ) as [string, string]
-    for (let ttl = 10; ttl < scaled(30, 100); ttl++) {
-      await kv.batch([{ delete: result }, { put: lease, value: 1, ttl: 200 + (ttl % 50) }])
-      await sleep(190)
-      const observe = async () => {
-        while (await other.has(lease));
-        return await other.get(result)
-      }
-      const [seen] = await Promise.all([
-        observe(),
-        kv.transaction(async (tx) => {
-          if ((await pairsOf(tx, { prefix: lease })).length > 0) tx.put(result, 'held')
-        })
-      ])
-      expect(seen).toBe(await kv.get(result))
-    }
-  })
-})
-
 test('transactions that keep scanning a range do not starve its writers', async () => {
   const options = { seed: 1, partitions: 2, timeout: 2_000 }
   await simulate(options, async ({ clients: [kv, writer], sleep, random }) => {

@@ -1,4 +1,7 @@
+import { Readable } from 'node:stream'
 import { expect, test } from 'vitest'
+import { PendingWrites } from '../../../src/client/pending-writes.ts'
+import { TransactionScan } from '../../../src/client/transaction-scan.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { commandSince } from '../../../src/protocol/formats.ts'
 import { rangeDigest } from '../../../src/protocol/ranges/range-check.ts'
@@ -50,4 +53,21 @@ test('a range check needs two phases and cluster version 2', () => {
   const operation = transact(scanOf('a'))
   expect(new PartitionFixture().result(1, operation)).toMatchObject({ type: 'refused' })
   expect(commandSince(operation)).toBe(2)
+})
+
+test('the checks of a scan keep its keys from expiring until the decision', async () => {
+  const fixture = new PartitionFixture()
+  const lease = { key: utf8('lease'), value: utf8('held') }
+  fixture.run(1, { type: 'put', ...lease, ttlMs: 60_000 })
+  const span = { start: utf8(''), end: undefined }
+  const query = { span, groups: [1], reverse: false, keysOnly: false, limit: undefined }
+  const scan = new TransactionScan({ ...query, consistency: 'strong' }, new PendingWrites(), 1)
+  const read = () => Readable.from([{ ...lease, revision: 1, expiresInMs: 60_000 }])
+  await scan.entries({ read, onAdvance: () => {} }, (entry) => entry).next()
+  const isVisibleLater = () =>
+    fixture.machine.transactions.read(lease.key, Number.MAX_SAFE_INTEGER) !== undefined
+  fixture.run(2, prepare({ checks: scan.checks(), writes: [] }))
+  expect(isVisibleLater()).toBe(true)
+  fixture.run(2, resolve(true))
+  expect(isVisibleLater()).toBe(false)
 })
