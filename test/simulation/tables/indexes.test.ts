@@ -5,6 +5,7 @@ import type { Descriptor } from '../../../src/tables/catalogue.ts'
 import { defineTable, openTables } from '../../../src/tables/index.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
+import { scaled } from '../../scale.ts'
 import { range } from './bank.ts'
 import { recount } from './recount.ts'
 
@@ -67,8 +68,8 @@ test('a process that dies at any step of a build or a drop blocks nobody', () =>
   run(async (sim) => {
     const [kv, other] = sim.clients
     let hasDied = true
-    let writes = 0
-    for (; hasDied; writes++) {
+    let writes = 1
+    for (; hasDied; writes += scaled(4, 1)) {
       const prefix = `${writes}/`
       const old = await fill(kv, 3, prefix)
       hasDied = await dieAfter(other, writes, async (mortal) => {
