@@ -103,11 +103,11 @@ test('reading a Redis key needs the permission for its stored key', async () => 
   expect(outcome).toMatchObject({ failure: { code: 'forbidden' } })
 })
 
-test('only the probes work without a token', async () => {
+test('only the probes and the seeds work without a token', async () => {
   expect(await anonymousWatch.text()).toContain('"unauthenticated"')
   for (const { method, path } of Object.values<Endpoint>(API)) {
     const { status } = await call('', `${method} ${path.replace(/\{\w+\}/, 'x')}`)
-    expect(status, path).toBe(/^\/(live|health|ready)z$/.test(path) ? 200 : 401)
+    expect(status, path).toBe(/^\/(livez|healthz|readyz|v1\/seeds)$/.test(path) ? 200 : 401)
   }
   await waitForLeaders(`${node.http?.origin}`, 0)
   await expect(connect({ seeds: node.p2p, timeout })).rejects.toThrow(/requires a token/)
