@@ -48,6 +48,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M165',
+    detectedBy: 'test/unit/state/transactions.test.ts',
     description: 'a session is evicted while it has an unfinished transaction',
     edits: [
       {
