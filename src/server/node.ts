@@ -468,7 +468,7 @@ export class NodeServer implements NodeComponents {
     this.#learnFromSystemGroup()
     this.clientLinks.tick(now)
     this.localReplicas.tick(now)
-    this.redis.service?.tick(now)
+    if (this.membership.map !== undefined && !this.#stopping) this.redis.service?.tick(now)
     if (!this.#stopping) this.placementLoop.tick(now)
     if (!this.#stopping) this.transactions.tick(this.host)
     if (!this.#stopping) this.#registration.tick(this.#location())

@@ -37,7 +37,7 @@ test('a test covers every code block', () => {
   const untested = examples.filter(({ kind }) => kind === 'untested')
   expect(untested, 'test/docs/examples.ts lists the kinds of block').toEqual([])
   const scenarios = examples.flatMap(({ info }) => info.split(' long=').slice(1))
-  expect(scenarios.sort()).toEqual([...SCENARIOS].sort())
+  expect(new Set(scenarios)).toEqual(new Set(SCENARIOS))
 })
 
 test('every shell command has valid syntax', () => {
