@@ -64,9 +64,11 @@ export async function isClaimed<V>(
         `needs "${markerOf(layout)}"; choose another prefix`
     )
   }
-  const keys = await Promise.all(gapsOf(layout).map((gap) => firstKey(store, gap, options)))
-  const key = keys.find((found) => found !== undefined)
-  if (key !== undefined) throw foreignKey(prefix, key, layout)
+  // Each scan reads every partition, so all of them at once would overload a single node.
+  for (const gap of gapsOf(layout)) {
+    const key = await firstKey(store, gap, options)
+    if (key !== undefined) throw foreignKey(prefix, key, layout)
+  }
   return true
 }
 
