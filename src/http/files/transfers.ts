@@ -12,8 +12,8 @@ const TRANSFERS_MAX = 256
 const SMALL_BYTES = 64 * 1024
 /** A client that neither sends nor reads for this time is disconnected. */
 const PAUSE_MS_MAX = 60_000
-/** Browsers run no scripts from these types, and refuse to show them in a sandbox. */
-const PASSIVE_TYPE = /^((audio|video)\/[\w.-]+|application\/pdf)$/
+/** A page keeps its origin, so that it can load images and videos, but it runs no scripts. */
+const SANDBOX = 'sandbox allow-same-origin'
 
 export interface FileResponse {
   readonly store: Store
@@ -108,10 +108,8 @@ function planResponse(response: ServerResponse, { record, headers: overrides }: 
     ...overrides,
     'x-content-type-options': 'nosniff'
   }
-  // An uploaded page must not run scripts with the origin of the API.
-  if (!PASSIVE_TYPE.test(headers['content-type'] ?? '')) {
-    headers['content-security-policy'] = 'sandbox'
-  }
+  // Some browsers refuse to show a PDF in a sandbox.
+  if (headers['content-type'] !== 'application/pdf') headers['content-security-policy'] = SANDBOX
   const whole = { start: 0, end: size }
   if (verdict === 'not-modified') return { status: 304, range: whole, headers }
   const range = rangeOf(request, record) ?? whole

@@ -71,9 +71,12 @@ test('browsers get the media type, and uploaded pages are sandboxed', async () =
     Object.fromEntries((await fetch(url(path), { method: 'HEAD' })).headers)
   const video = await head('a.mp4')
   expect(video).toMatchObject({ 'content-type': 'video/mp4', 'content-length': '600000', etag })
-  for (const type of ['text/html', 'image/svg+xml', 'video/mp4, text/html']) {
+  for (const type of ['text/html', 'image/svg+xml', 'application/pdf, text/html']) {
     await put('page', { 'content-type': type })
-    const protection = { 'content-security-policy': 'sandbox', 'x-content-type-options': 'nosniff' }
+    const protection = {
+      'content-security-policy': 'sandbox allow-same-origin',
+      'x-content-type-options': 'nosniff'
+    }
     expect(await head('page')).toMatchObject({ 'content-type': type, ...protection })
   }
 })
