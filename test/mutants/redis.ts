@@ -64,5 +64,10 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     file: 'src/redis/leader/read-queue.ts',
     from: 'for (const read of reads) read.run()',
     to: 'for (const read of [...reads, ...this.#waiting.splice(0)]) read.run()'
+  }),
+  mutant('M411', 'a key that has not been fetched counts as absent', COMMANDS, {
+    file: 'src/redis/executor/remote-rows.ts',
+    from: 'if (keys.length > 0) this.fetch',
+    to: 'if (2 * keys.length === this.#missingKeysMax) this.fetch'
   })
 ]

@@ -25,7 +25,9 @@ export interface KeyFetch {
 }
 
 const KEYS_PER_FETCH_MAX = 1_024
+const MISSING_KEYS_MAX = 4_096
 const PAGES_PER_FETCH_MAX = 4_096
+const ABSENT = { revision: 0, head: undefined, pageSet: '', applied: 0, absentSince: 0 }
 const BYTES_MAX = 256 * 1024 * 1024
 const TOO_LARGE = failure(
   'invalid_argument',
@@ -49,9 +51,9 @@ export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch,
 }
 
 /**
- * Rows of any partitions, as the source of a draft. A row that has not been fetched interrupts the
- * evaluation, which is repeated after `fetchMissing`. The rows are from different moments, so the
- * result counts only if their revisions are confirmed afterwards.
+ * Rows of any partitions, as the source of a draft. An evaluation that needs a row that has not
+ * been fetched must be discarded, and repeated after `fetchMissing`. The rows are from different
+ * moments, so the result counts only if their revisions are confirmed afterwards.
  */
 export class RemoteRows implements RowSource {
   /** The earliest time of any fetch. No fetched key had expired by then. */
@@ -61,7 +63,10 @@ export class RemoteRows implements RowSource {
   isOutdated = false
   readonly #deps: ExecutorDeps
   readonly #keys = new Map<ByteString, RemoteKey>()
-  #missing: ((done: Done) => void) | undefined
+  readonly #missingKeys: ByteString[] = []
+  #missingPage: { readonly owner: CommittedKey; readonly page: number } | undefined
+  /** Doubles whenever an evaluation is missing this many keys. */
+  #missingKeysMax = 1
   /** Grows with each missing page, so that reading a whole collection takes few repetitions. */
   #pagesPerFetch = 4
   #bytes = 0
@@ -74,29 +79,37 @@ export class RemoteRows implements RowSource {
     return [...this.#keys.keys()]
   }
 
+  /**
+   * A key that has not been fetched is reported as absent, so that the evaluation goes on and names
+   * further keys. Otherwise `SORT BY`, or a script that loops over keys, would run once per key.
+   */
   load(storedKey: ByteString): RemoteKey {
-    return this.#keys.get(storedKey) ?? this.#miss((done) => this.fetch([storedKey], done))
+    const fetched = this.#keys.get(storedKey)
+    if (fetched !== undefined) return fetched
+    if (this.#missingKeys.push(storedKey) < this.#missingKeysMax)
+      return { ...ABSENT, storedKey, key: toBytes(storedKey), pages: undefined }
+    this.#missingKeysMax = Math.min(MISSING_KEYS_MAX, 2 * this.#missingKeysMax)
+    return interrupt(ELSEWHERE)
   }
 
   loadPage(owner: CommittedKey, page: number): never {
-    return this.#miss((done) => this.#fetchPages(owner, page, done))
+    this.#missingPage = { owner, page }
+    return interrupt(ELSEWHERE)
   }
 
   absentSince({ storedKey }: CommittedKey): number {
     return this.load(storedKey).absentSince
   }
 
-  #miss(fetch: (done: Done) => void): never {
-    this.#missing = fetch
-    return interrupt(ELSEWHERE)
-  }
-
-  /** Fetches the row that the last evaluation was missing. Returns false if it had all. */
+  /** Fetches rows that the last evaluation was missing. Returns false if it had all. */
   fetchMissing(done: Done): boolean {
-    const fetch = this.#missing
-    this.#missing = undefined
-    fetch?.(done)
-    return fetch !== undefined
+    const keys = this.#missingKeys.splice(0)
+    const missing = this.#missingPage
+    this.#missingPage = undefined
+    if (keys.length > 0) this.fetch(keys, done)
+    else if (missing !== undefined) this.#fetchPages(missing.owner, missing.page, done)
+    else return false
+    return true
   }
 
   fetch(storedKeys: Iterable<ByteString>, done: Done): void {
