@@ -31,7 +31,7 @@ export interface Catalog {
  * have no other effects. Every method may throw an Interruption.
  */
 export interface CallContext {
-  /** The selected database. A script that changes it must restore it. */
+  /** The selected database. A script cannot change it. */
   database: number
   /** Constant during the call. */
   readonly nowMs: number

@@ -1,5 +1,5 @@
 import { type Argv, hasValidArity } from '../engine/command.ts'
-import { formatDouble } from '../engine/numbers.ts'
+import { formatDouble, parseInteger } from '../engine/numbers.ts'
 import { errorReply, isTagged, type Reply } from '../engine/reply.ts'
 import type { CallContext } from '../evaluation/context.ts'
 import { execution } from '../lua/execution.ts'
@@ -115,7 +115,28 @@ function refusalOf({ context, isReadOnly }: ScriptCall, argv: Argv): string | un
   if (command.name.startsWith('xread') && hasBlockOption(argv)) {
     return `ERR ${name} command is not allowed with BLOCK option from scripts`
   }
+  if (usesOtherDatabase(command.name, argv, context.database)) {
+    return `ERR a script can use only the database of its connection, which is ${context.database}`
+  }
   return undefined
+}
+
+function usesOtherDatabase(name: string, argv: Argv, database: number): boolean {
+  switch (name) {
+    case 'flushall':
+      return true
+    case 'select':
+    case 'move':
+      return isOtherNumber(argv.at(-1) as string, database)
+    case 'copy':
+      return argv.slice(3).some((option) => isOtherNumber(option, database))
+    default:
+      return false
+  }
+}
+
+function isOtherNumber(text: string, expected: number): boolean {
+  return (parseInteger(text) ?? expected) !== expected
 }
 
 function hasBlockOption(argv: Argv): boolean {

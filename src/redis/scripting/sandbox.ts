@@ -72,7 +72,6 @@ export class Sandbox {
 
   /** Converts the result of `body` to a reply, and a Lua error to a ReplyError. */
   run({ context, name, isReadOnly, variables }: Invocation, body: () => Results): Reply {
-    const { database } = context
     const state = {
       context,
       isReadOnly,
@@ -93,7 +92,6 @@ export class Sandbox {
       )
     } finally {
       this.#state = undefined
-      if (context.database !== database) context.database = database
     }
   }
 

@@ -173,6 +173,30 @@ describe.each([
     expect(c.exec('exists a', 'select 5', 'scard a')).toEqual([0, 'OK', 2_000])
   })
 
+  test('SORT and scripts use thousands of keys that they do not name', () => {
+    const ids = numbered('', 2_000)
+    a.run(['rpush', 'ids', ...ids])
+    a.run(['mset', ...ids.flatMap((id) => [`w${id}`, `${ids.length - Number(id)}`])])
+    const script = `for i = 0, 499 do
+      if redis.call('del', 'w' .. i) == 0 then redis.call('incr', 'absent') end
+    end`
+    const calls = [b.send('sort ids by w* limit 0 2'), b.send(['eval', script, '0'])]
+    // This simulated time is too short for one round trip per key.
+    cluster.run(500)
+    expect(calls.map(({ reply }) => reply)).toEqual([['1999', '1998'], null])
+    expect(c.run('mget absent w499 w500')).toEqual([null, null, '1500'])
+  })
+
+  test('a script is confined to its database', () => {
+    const run = (command: string) =>
+      a.run(['eval', 'return redis.call(unpack(ARGV))', '0', ...command.split(' ')])
+    a.run('set k v')
+    for (const command of ['SELECT 5', 'move k 5', 'copy k k replace DB 5', 'flushall'])
+      expect(run(command)).toMatch(/^-ERR a script can use only the database of its connection/)
+    const allowed = [`select ${database}`, `copy k 5 db ${database}`, 'flushdb']
+    expect(allowed.map(run)).toEqual(['OK', 1, 'OK'])
+  })
+
   test('GET and SET handle other types, long values, TTLs and errors', () => {
     const long = 'x'.repeat(1_100_000)
     const cases = [
