@@ -3,14 +3,24 @@ import { isRangeCheck, type LockCheck, type Work } from '../../protocol/transact
 import { keyText } from '../../state/row-keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 
+interface Reservation {
+  readonly lock: LockCheck
+  /** Whether the writer needs range locks too, which other reservations can refuse. */
+  readonly hasScanned: boolean
+}
+
 /**
  * Keeps overlapping range locks from starving writers, by refusing new locks on a range that has a
  * reserved key. A part of a two-phase commit cannot wait for a range, so it reserves the keys on
  * which it holds pessimistic locks, for as long as it holds them. This affects only liveness.
+ *
+ * Writers that have scanned must not refuse each other forever. Within a group they ignore each
+ * other's reservations, and each gives up its own as soon as no range blocks it there. Groups are
+ * prepared in ascending order, so the holder in the lowest group always gets that far.
  */
 export class RangeReservations {
   /** By `keyText`. */
-  readonly #locks = new Map<string, LockCheck>()
+  readonly #reservations = new Map<string, Reservation>()
 
   /**
    * Call for each command before it is proposed. `waitingKeys` returns the keys of the starved
@@ -22,27 +32,40 @@ export class RangeReservations {
     waitingKeys: () => readonly string[]
   ): boolean {
     if (!('work' in operation)) return false
-    for (const [key, lock] of this.#locks)
-      if (!state.locks.isHeld(lock, lock.token)) this.#locks.delete(key)
+    for (const [key, { lock }] of this.#reservations)
+      if (!state.locks.isHeld(lock, lock.token)) this.#reservations.delete(key)
     const { work } = operation
-    if (!work.checks.some(isRangeCheck)) {
-      this.#reserve(state, work)
-      return false
-    }
+    const hasScanned = work.checks.some(isRangeCheck)
+    if (hasScanned && this.#scansReservedKey(work, waitingKeys())) return true
+    if (state.locks.hasPessimisticLocks) this.#update(state, work, hasScanned)
+    return false
+  }
+
+  #scansReservedKey(work: Work, waiting: readonly string[]): boolean {
     // A waiting write may be waiting for this transaction's own pessimistic lock.
-    const own = new Set(work.writes.map(({ key }) => keyText(key)))
-    const reserved = [...this.#locks.keys(), ...waitingKeys()].filter((key) => !own.has(key))
+    const own = writtenKeys(work)
+    const isHolder = [...own].some((key) => this.#reservations.has(key))
+    const binding = [...this.#reservations].filter(([, it]) => !(isHolder && it.hasScanned))
+    const reserved = [...binding.map(([key]) => key), ...waiting].filter((key) => !own.has(key))
     return work.checks.filter(isRangeCheck).some(({ start, end }) => {
       const [from, to] = [keyText(start), end && keyText(end)]
       return reserved.some((key) => key >= from && (to === undefined || key < to))
     })
   }
 
-  #reserve({ locks, transactions }: StateMachine, work: Work): void {
-    const blocker = locks.hasPessimisticLocks ? transactions.blockerOfWork(work) : undefined
-    if (blocker === undefined || !transactions.part(blocker)?.ranges?.length) return
-    for (const check of work.checks) {
-      if (check.type === 'lock' && check.guard) this.#locks.set(keyText(check.key), check)
+  #update({ transactions }: StateMachine, work: Work, hasScanned: boolean): void {
+    const blocker = transactions.blockerOfWork(work)
+    const isBlocked = blocker !== undefined && Boolean(transactions.part(blocker)?.ranges?.length)
+    if (!isBlocked && !hasScanned) return
+    const own = writtenKeys(work)
+    for (const lock of work.checks) {
+      if (lock.type !== 'lock' || !lock.guard) continue
+      const key = keyText(lock.key)
+      if (isBlocked && own.has(key)) this.#reservations.set(key, { lock, hasScanned })
+      else this.#reservations.delete(key)
     }
   }
 }
+
+const writtenKeys = ({ writes }: Work): Set<string> =>
+  new Set(writes.map(({ key }) => keyText(key)))
