@@ -278,6 +278,11 @@ export interface Tx<V = unknown> {
   check(condition: Check<V>): void
   /** Makes the transaction reject with `fenced` unless the lock is still held at the commit. */
   require(lock: Fence): void
+  /**
+   * Discards all writes and conditions of this attempt, including later ones. Unlike after a throw,
+   * the callback still runs again if something that it has read has changed.
+   */
+  rollback(): void
   /** Returns a view of this transaction that prepends `prefix` to every key. */
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Tx<W>
   /** Aborted when the transaction is cancelled or times out. */

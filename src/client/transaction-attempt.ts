@@ -41,6 +41,7 @@ export class Attempt {
   readonly #scans: TransactionScan[] = []
   #scannedKeys = 0
   #isEnded = false
+  #isRolledBack = false
 
   constructor(retryLoop: RetryLoop, signal: AbortSignal, number: number) {
     this.#retryLoop = retryLoop
@@ -74,6 +75,15 @@ export class Attempt {
   get writes(): PendingWrites {
     this.#assertOpen()
     return this.#writes
+  }
+
+  get isRolledBack(): boolean {
+    return this.#isRolledBack
+  }
+
+  rollback(): void {
+    this.#assertOpen()
+    this.#isRolledBack = true
   }
 
   end(): PendingWrites {
@@ -238,6 +248,10 @@ export class TxView<V> implements Tx<V> {
 
   require(lock: Fence): void {
     this.#attempt.require(lockCheck(this.#namespace, checkFence(lock)))
+  }
+
+  rollback(): void {
+    this.#attempt.rollback()
   }
 
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Tx<W> {

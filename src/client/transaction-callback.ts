@@ -30,7 +30,7 @@ import { planOf } from '../routing/transaction-plan.ts'
 import type { CallOutcome } from '../routing/types.ts'
 import type { Tx } from './api.ts'
 import type { Namespace } from './namespace.ts'
-import type { PendingWrites } from './pending-writes.ts'
+import { PendingWrites } from './pending-writes.ts'
 import { abortError, unexpectedReply } from './promises.ts'
 import { partitionCount } from './scan.ts'
 import { Attempt, TxView } from './transaction-attempt.ts'
@@ -108,10 +108,14 @@ class CallbackRunner {
       const result = await this.#call(attempt, callback)
       const pending = attempt.end()
       const { readSet, fences, conditions } = attempt
-      const input = { pending, readSet, fences, conditions, scanned: attempt.scanChecks() }
+      const effects = attempt.isRolledBack
+        ? { pending: new PendingWrites(), fences: [], conditions: [] }
+        : { pending, fences, conditions }
+      const input = { ...effects, readSet, scanned: attempt.scanChecks() }
       const commit = await this.#commit(input, number)
       if (commit.committed) return result
-      if (commit.why === 'moved' && conditions.length > 0) await this.#rejectFailedCondition(input)
+      if (commit.why === 'moved' && input.conditions.length > 0)
+        await this.#rejectFailedCondition(input)
       const checked = [...keysOf(readSet), ...keysOf(conditions)]
       await this.#waitForRetry(commit.why, keyModesOf(checked, keysOf(pending.all())))
     }

@@ -69,5 +69,17 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/unit/storage/key-order-cache.test.ts',
     description: 'the keys of a page are cached although a write overtook the read',
     edits: [{ file: 'src/storage/key-order-cache.ts', from: ' || fill.isOutdated', to: '' }]
+  },
+  {
+    id: 'M606',
+    detectedBy: SCANS,
+    description: 'a transaction commits its writes after a rollback',
+    edits: [
+      {
+        file: 'src/client/transaction-attempt.ts',
+        from: 'this.#isRolledBack = true',
+        to: 'this.#isRolledBack = false'
+      }
+    ]
   }
 ]

@@ -120,6 +120,7 @@ export interface Tx<V = unknown> {
   scan(options: TxScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   check(condition: Check<V>): void
   require(lock: Fence): void
+  rollback(): void
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Tx<W>
   readonly signal: AbortSignal
   readonly attempt: number

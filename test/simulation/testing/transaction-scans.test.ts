@@ -137,6 +137,43 @@ test('transactions that keep scanning a range do not starve its writers', async 
   })
 })
 
+test('writers that scan are starved neither by readers nor by each other', async () => {
+  await simulate({ seed: 1, partitions: 2 }, async ({ clients: [kv, writer], sleep, random }) => {
+    let isWritten = false
+    const readers = Array.from({ length: 24 }, async () => {
+      while (!isWritten) {
+        await sleep(30 * random())
+        await kv.transaction((tx) => pairsOf(tx, { prefix: 'k' }))
+      }
+    })
+    await sleep(50)
+    const writes = [0, 1, 0, 1].map((partition, i) => {
+      const count = async (tx: Tx) =>
+        tx.put(keyIn(partition, `k${i}`), (await pairsOf(tx, { prefix: 'k' })).length)
+      return writer.transaction(count, { timeout: 5_000 })
+    })
+    await Promise.all(writes)
+    isWritten = true
+    await Promise.all(readers)
+    expect((await pairsOf(kv, {})).map(([, count]) => count).sort()).toEqual([0, 1, 2, 3])
+  })
+})
+
+test('a rollback discards writes and conditions, and still validates the reads', async () => {
+  await simulate(SMALL, async ({ clients: [kv, other] }) => {
+    const seen = await kv.transaction(async (tx) => {
+      const pairs = await pairsOf(tx, {})
+      if (tx.attempt === 1) await other.put('new', 1)
+      tx.put('before', 1)
+      tx.check({ key: 'absent', exists: true })
+      tx.rollback()
+      tx.put('after', 1)
+      return pairs
+    })
+    expect([seen, await pairsOf(kv, {})]).toEqual([[['new', 1]], [['new', 1]]])
+  })
+})
+
 function keyIn(partition: number, name: string): string {
   return partitionOf(name, 2) === partition ? name : keyIn(partition, `${name}+`)
 }
