@@ -31,7 +31,13 @@ export interface Definition {
 
 /** The part of Standard JSON Schema that lists the columns. */
 interface JsonSchemaSource {
-  readonly jsonSchema?: { output(options: object): { readonly properties?: object } }
+  readonly jsonSchema?: { output(options: object): JsonSchema }
+}
+
+interface JsonSchema {
+  readonly properties?: object
+  readonly patternProperties?: object
+  readonly additionalProperties?: unknown
 }
 
 const SHARDS_MAX = 256
@@ -75,16 +81,32 @@ export function defineTable<
   if (!shardBy.every((column) => key.includes(column))) {
     throw invalid(`shardBy ${describeNames(shardBy)} must be part of the key ${describeNames(key)}`)
   }
+  const { properties = {}, patternProperties, additionalProperties } = jsonSchemaOf(schema)
   const definition: Definition = {
     schema,
     key,
     shardBy,
     shards: checkShards(options.shards),
     indexes: Object.entries(checkObject(indexes, 'indexes')).map(checkIndex),
-    columns: columnsOf(schema),
+    columns: Object.keys(properties),
     upgrade: upgrade as Definition['upgrade']
   }
+  if (additionalProperties === false && patternProperties === undefined) checkDeclared(definition)
   return definition
+}
+
+/** A stored key cannot be corrected, and an index on a column that no row has finds nothing. */
+function checkDeclared({ key, indexes, columns }: Definition): void {
+  const check = (subject: string, names: readonly string[]): void => {
+    const unknown = names.find((name) => !columns.includes(name))
+    if (unknown === undefined) return
+    throw invalid(
+      `${subject} has the column ${describeCell(unknown)}, but the schema has only ` +
+        describeNames(columns)
+    )
+  }
+  check('the key', key)
+  for (const { name, on } of indexes) check(`the index ${name}`, on)
 }
 
 export function checkDefinition(name: string, value: unknown): Definition {
@@ -132,14 +154,14 @@ function checkIndex([name, value]: readonly [string, unknown]): IndexDefinition 
   return { name, on: checkColumns(options.on, `the index ${name}`), unique }
 }
 
-function columnsOf(schema: Schema): readonly string[] {
+function jsonSchemaOf(schema: Schema): JsonSchema {
   const { jsonSchema } = schema['~standard'] as JsonSchemaSource
   // Zod needs this option for dates and bigints.
   const options = { target: 'draft-2020-12', libraryOptions: { unrepresentable: 'any' } }
   try {
-    return Object.keys(jsonSchema?.output(options).properties ?? {})
+    return jsonSchema?.output(options) ?? {}
   } catch {
     // The standard lets a validator throw if JSON Schema cannot express its rules.
-    return []
+    return {}
   }
 }

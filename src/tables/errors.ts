@@ -16,6 +16,13 @@ export class DuplicateError extends ConflictError {
   }
 }
 
+/** `update` found no row with its key. */
+export class MissingRowError extends KeyMeshError {
+  constructor(table: string, key: string) {
+    super(failure('not_found', `the table ${table} has no row ${key}`))
+  }
+}
+
 /** The schema rejected a row. Its code is `invalid_argument`. */
 export class InvalidRowError extends KeyMeshError {
   override readonly name = 'InvalidRowError'

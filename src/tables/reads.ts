@@ -40,7 +40,8 @@ export async function getRow(
   rows: Pick<Reader, 'getEntry'> = source.reader
 ): Promise<Row | undefined> {
   const { table, schema } = source
-  if (isObject(key) && !hasValues(key, table.descriptor.key)) return await getUnique(source, key)
+  if (isObject(key) && !hasValues(key, table.descriptor.key))
+    return await getUnique(source, { ...key })
   const entry = await rows.getEntry(table.layout.addressOf(key).key)
   return entry && schema.decode(entry.value)
 }

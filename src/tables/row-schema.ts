@@ -1,7 +1,15 @@
 import { invalid } from '../protocol/errors.ts'
 import type { Definition } from './definition.ts'
 import { InvalidRowError } from './errors.ts'
-import { checkObject, describeCell, hasSameCell, isObject, ROW_CODEC, type Row } from './row.ts'
+import {
+  checkObject,
+  describeCell,
+  hasSameCell,
+  isObject,
+  ROW_CODEC,
+  type Row,
+  shallowCopy
+} from './row.ts'
 
 /** Applies the validator and the `upgrade` function of a table to its rows. */
 export class RowSchema {
@@ -35,7 +43,7 @@ export class RowSchema {
   /** Returns the validator's output. Rejects with InvalidRowError. */
   async validate(input: unknown): Promise<Row> {
     // Some validators return their input, which the caller may reuse for its next row.
-    const copy = isObject(input) ? { ...input } : input
+    const copy = shallowCopy(input)
     const result = await this.#definition.schema['~standard'].validate(copy)
     if (result.issues !== undefined) throw new InvalidRowError(this.#table, result.issues)
     return checkObject(result.value, 'a row')

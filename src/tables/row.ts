@@ -23,6 +23,9 @@ export const isMissing = (value: unknown): boolean => value === undefined || val
 export const isObject = (value: unknown): value is Row =>
   typeof value === 'object' && value !== null && builtinTypeOf(value) === 'Object'
 
+/** Copies an argument that is used later, because the caller may reuse it for its next call. */
+export const shallowCopy = (value: unknown): unknown => (isObject(value) ? { ...value } : value)
+
 export function checkObject(value: unknown, subject: string): Row {
   if (isObject(value)) return value
   throw invalid(`${subject} must be an object, not ${describeCell(value)}`)

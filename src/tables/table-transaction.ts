@@ -1,14 +1,14 @@
 import type { Entry, Tx } from '../client/api.ts'
 import { equalBytes } from '../protocol/bytes.ts'
-import { errorOf, failure, invalid } from '../protocol/errors.ts'
+import { invalid } from '../protocol/errors.ts'
 import type { Page, TableTx, TableTypes } from './api.ts'
 import type { Descriptor } from './catalogue.ts'
-import { DuplicateError } from './errors.ts'
+import { DuplicateError, MissingRowError } from './errors.ts'
 import type { Source } from './executor.ts'
 import type { Address } from './layout.ts'
 import { checkQuery } from './query.ts'
 import { findRows, getRow } from './reads.ts'
-import { describeColumns, ROW_CODEC, type Row } from './row.ts'
+import { describeColumns, ROW_CODEC, type Row, shallowCopy } from './row.ts'
 import type { RowSchema } from './row-schema.ts'
 import type { StoredTable } from './stored-table.ts'
 import { writeRow } from './writes.ts'
@@ -40,11 +40,13 @@ export class TableTransaction implements TableTx<TableTypes> {
   }
 
   get(key: unknown): Promise<Row | undefined> {
-    return this.#read(() => getRow(this.#source, key))
+    const ownKey = shallowCopy(key)
+    return this.#read(() => getRow(this.#source, ownKey))
   }
 
-  find(query?: unknown): Promise<Page<Row>> {
-    return this.#read(() => findRows(this.#source, checkQuery(query)))
+  async find(query?: unknown): Promise<Page<Row>> {
+    const checked = checkQuery(query)
+    return await this.#read(() => findRows(this.#source, checked))
   }
 
   insert(input: unknown): Promise<Row> {
@@ -70,15 +72,15 @@ export class TableTransaction implements TableTx<TableTypes> {
   }
 
   update(key: unknown, change: unknown): Promise<Row> {
-    return this.#write(key, async (address, stored) => {
-      if (stored !== undefined) return await this.#update(address, stored, change)
-      const message = `the table ${this.table.name} has no row ${this.#describeKey(key as Row)}`
-      throw errorOf(failure('not_found', message))
+    const [ownKey, ownChange] = [key, change].map(shallowCopy)
+    return this.#write(ownKey, async (address, stored) => {
+      if (stored !== undefined) return await this.#update(address, stored, ownChange)
+      throw new MissingRowError(this.table.name, this.#describeKey(ownKey as Row))
     })
   }
 
   delete(key: unknown): Promise<boolean> {
-    return this.#write(key, async (address, stored) => {
+    return this.#write(shallowCopy(key), async (address, stored) => {
       if (stored !== undefined) await this.#replace(address, stored, undefined)
       return stored !== undefined
     })

@@ -9,7 +9,7 @@ import { dropIndex, migrate } from './migration.ts'
 import { checkQuery } from './query.ts'
 import { inBatches, readerOf } from './reader.ts'
 import { findRows, getRow, scanRows } from './reads.ts'
-import { ROW_CODEC, type Row } from './row.ts'
+import { ROW_CODEC, type Row, shallowCopy } from './row.ts'
 import { RowFeed } from './row-feed.ts'
 import type { OpenTable, TableTransaction } from './table-transaction.ts'
 import { transact } from './transaction.ts'
@@ -57,11 +57,13 @@ export class TableClient implements Table<TableTypes> {
   }
 
   update(key: unknown, change: unknown, options?: CallOptions): Promise<Row> {
-    return this.#transact((tx) => tx.update(key, change), options)
+    const [ownKey, ownChange] = [key, change].map(shallowCopy)
+    return this.#transact((tx) => tx.update(ownKey, ownChange), options)
   }
 
   delete(key: unknown, options?: CallOptions): Promise<boolean> {
-    return this.#transact((tx) => tx.delete(key), options)
+    const ownKey = shallowCopy(key)
+    return this.#transact((tx) => tx.delete(ownKey), options)
   }
 
   async migrate(options?: CallOptions): Promise<void> {

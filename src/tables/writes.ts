@@ -65,7 +65,7 @@ async function indexWrites(tx: Tx<Uint8Array>, change: RowChange, index: Index):
   const previous = before && table.layout.indexKeys(index, address, before)
   const old = previous === undefined || 'code' in previous ? undefined : previous
   const next = after && table.layout.indexKeys(index, address, after)
-  if (next !== undefined && 'code' in next) return await refuse(tx, table, index, errorOf(next))
+  if (next !== undefined && 'code' in next) return await refuse(tx, change, index, errorOf(next))
   const isSame = old !== undefined && next !== undefined && equalBytes(old.entry, next.entry)
   // During a build the old entry may not exist yet, and the builder skips rows that have changed.
   if (isSame && index.state === 'ready') return []
@@ -81,7 +81,7 @@ async function indexWrites(tx: Tx<Uint8Array>, change: RowChange, index: Index):
     `the table ${table.name} already has a row with ${describeColumns(after as Row, index.on)}, ` +
     `and its index ${index.name} is unique`
   const place = { table: table.name, index: index.name, revision: owner.revision }
-  return await refuse(tx, table, index, new DuplicateError(message, place))
+  return await refuse(tx, change, index, new DuplicateError(message, place))
 }
 
 async function removals(
@@ -99,11 +99,13 @@ async function removals(
 /** Throws `error`, unless the index that objects to the row has been dropped meanwhile. */
 async function refuse(
   tx: Tx<Uint8Array>,
-  table: StoredTable,
+  { table, address }: RowChange,
   index: Index,
   error: Error
 ): Promise<Write[]> {
   await table.reload(tx)
   if (table.maintains(index)) throw error
+  // Queries trust the index until the shard is raised, and would miss a row without an entry.
+  await table.raiseShards([address.shard], { signal: tx.signal })
   return []
 }

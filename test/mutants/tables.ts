@@ -108,5 +108,13 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
         to: 'STARVED_AFTER_WAITS = Infinity'
       }
     ]
+  },
+  {
+    id: 'M630',
+    detectedBy: INDEXES,
+    description: 'a writer omits an entry of a dropped index that queries still trust',
+    edits: [
+      { file: 'src/tables/writes.ts', from: 'raiseShards([address.shard]', to: 'raiseShards([]' }
+    ]
   }
 ]

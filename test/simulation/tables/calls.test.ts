@@ -7,7 +7,8 @@ import {
   openTables,
   type Query,
   type RowOf,
-  type Tables
+  type Tables,
+  type TablesTx
 } from '../../../src/tables/index.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
@@ -248,3 +249,59 @@ test('tables stay below their prefix, and refuse one with other keys', () =>
     await expect(open('c/')).rejects.toThrow('holds "keymesh/other, format 1"')
     await expect(open('tables/inner/')).rejects.toThrow('lies within "tables/"')
   }))
+
+test('a duplicate or missing row that follows from an outdated read causes a retry', () =>
+  run(async (db, { clients: [, kv] }) => {
+    const other = await openTables(kv, { orders })
+    const latest = { where: { customer: 'ada' }, reverse: true, limit: 1 }
+    await db.orders.insert(ADA)
+    const inserted = await db.transaction(async (tx, { attempt }) => {
+      const next = { ...ADA, id: ((await tx.orders.find(latest)).rows[0] as Order).id + 1 }
+      if (attempt === 1) await other.orders.insert(next)
+      return await tx.orders.insert(next)
+    })
+    const updated = await db.transaction(async (tx, { attempt }) => {
+      const row = (await tx.orders.find(latest)).rows[0] as Order
+      if (attempt === 1) await other.orders.delete(row)
+      return await tx.orders.update(row, { status: 'paid' })
+    })
+    expect([inserted.id, updated.id]).toEqual([3, 2])
+    const duplicate = db.transaction((tx) =>
+      Promise.all([BOB, ADA, { ...BOB, id: 3 }].map((row) => tx.orders.insert(row)))
+    )
+    await expect(duplicate).rejects.toThrow('already has the row')
+    expect((await db.orders.find()).rows).toHaveLength(2)
+  }))
+
+test('a caller may reuse an argument for its next call', () =>
+  run(async (db) => {
+    const [key, change] = [{ ...ADA }, { total: 0 }]
+    const forEachId = <R>(call: () => Promise<R>) =>
+      Promise.all(
+        range(3).map((id) => {
+          key.id = id
+          change.total = id
+          return call()
+        })
+      )
+    const exercise = async (table: TablesTx<{ orders: typeof orders }>['orders']) => {
+      const rows = range(3).map((id) => ({ id, total: id }))
+      await forEachId(() => table.insert(key))
+      await forEachId(() => table.update(key, change))
+      expect(await forEachId(() => table.get(key))).toMatchObject(rows)
+      const pages = await forEachId(() => table.find({ where: key }))
+      expect(pages.flatMap((page) => page.rows)).toMatchObject(rows)
+      expect(await forEachId(() => table.delete(key))).toEqual([true, true, true])
+    }
+    await exercise(db.orders)
+    await db.transaction((tx) => exercise(tx.orders))
+  }))
+
+test('a key or index needs columns that the schema allows', () => {
+  // @ts-expect-error
+  expect(() => defineTable({ schema, key: 'ID' })).toThrow('the key has the column "ID"')
+  const indexes = { byCity: 'address.city' } as const
+  // @ts-expect-error
+  expect(() => defineTable({ schema, key: 'id', indexes })).toThrow('the index byCity has')
+  expect(() => defineTable({ schema: schema.loose(), key: 'id', indexes })).not.toThrow()
+})

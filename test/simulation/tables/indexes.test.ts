@@ -170,3 +170,17 @@ test('an interrupted build continues near the row that it had reached', () =>
     expect(pages).toBe(4)
     await recount(kv)
   }))
+
+test('a query finds a duplicate that an interrupted drop of a unique index has allowed', () =>
+  run(async ({ clients: [kv, other] }) => {
+    const indexes = { byValue: { on: 'value', unique: true } } as const
+    const tables = { items: defineTable({ ...base, shards: 1, indexes }) }
+    const [writer, reader] = [await openTables(kv, tables), await openTables(kv, tables)]
+    await writer.items.insert({ id: 1, value: 1 })
+    const drop = async (mortal: KeyMesh) =>
+      (await openTables(mortal, tables)).items.dropIndex('byValue')
+    expect(await dieAfter(other, 1, drop)).toBe(true)
+    await writer.items.insert({ id: 2, value: 1 })
+    const { rows } = await reader.items.find({ where: { value: { gt: 0 } }, allowScan: true })
+    expect(rows).toHaveLength(2)
+  }))
