@@ -246,7 +246,13 @@ test('status, nodes and partitions describe a one-node cluster', async () => {
   const partitions = await keymesh(['cluster', 'partitions', '--json'])
   expect(JSON.parse(partitions.stdout).partitions).toEqual(
     [0, 1, 2, 3].map((partition) => {
-      return { partition, leader: id, replicas: [{ node: id, voter: true }], state: 'serving' }
+      return {
+        partition,
+        leader: id,
+        replicas: [{ node: id, voter: true }],
+        liveReplicas: 1,
+        state: 'serving'
+      }
     })
   )
 })

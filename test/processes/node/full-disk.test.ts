@@ -99,7 +99,12 @@ test('deleting keys frees disk space', async ({ skip }) => {
   const acknowledged = await writeUntilRefused(url)
   expect(acknowledged.size).toBeGreaterThan(10)
   for (const key of acknowledged.keys()) {
-    expect((await request(url, `/v1/kv/${key}`, { method: 'DELETE' })).status).toBe(200)
+    // A flush or compaction can briefly make a low disk full, and a full disk refuses deletes.
+    await until(`${key} is deleted`, async () => {
+      const { status, text } = await request(url, `/v1/kv/${key}`, { method: 'DELETE' })
+      expect(status, text).toBe(text.includes('are full') ? 503 : 200)
+      return status === 200
+    })
   }
   await until('the disk has enough free space', async () => (await levels([url]))[0] === 0)
   expect((await request(url, '/v1/kv/key', { method: 'PUT', body: 'v' })).status).toBe(200)
