@@ -5,6 +5,7 @@ import type { OperatorChange } from '../../protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../protocol/ids.ts'
 import { candidateNodes } from '../../state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
+import { newestMap } from '../invariants/placement.ts'
 import type { Process } from '../simulator.ts'
 import { between, canLose, type DurationRange, pick } from './fault.ts'
 
@@ -121,13 +122,4 @@ export class MembershipFaults {
     client.call({ kind: 'mutate', group: SYSTEM_GROUP, operation }, TIMEOUT_MS, () => {})
     return true
   }
-}
-
-export function newestMap({ intactNodes }: SimulatedCluster): ClusterMap | undefined {
-  let newest: ClusterMap | undefined
-  for (const { server } of intactNodes) {
-    const map = server?.membership.map
-    if (map !== undefined && map.epoch > (newest?.epoch ?? 0)) newest = map
-  }
-  return newest
 }

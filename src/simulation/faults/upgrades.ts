@@ -2,9 +2,9 @@ import type { Random } from '../../platform/random.ts'
 import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../protocol/ids.ts'
 import type { SimulatedCluster } from '../cluster.ts'
+import { newestMap } from '../invariants/placement.ts'
 import type { Process } from '../simulator.ts'
 import { between, type DurationRange, pick } from './fault.ts'
-import { newestMap } from './membership.ts'
 
 const PAUSE_MS: DurationRange = [100, 4_000]
 const TIMEOUT_MS = 3_000

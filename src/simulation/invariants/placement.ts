@@ -3,7 +3,6 @@ import type { ClusterMap, Placement } from '../../protocol/cluster-map.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../protocol/ids.ts'
 import { candidateNodes } from '../../state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
-import { newestMap } from '../faults/membership.ts'
 import type { SimulatedNode } from '../node.ts'
 
 /** Maximum replica count of a node relative to the average; see placement/balancing.ts. */
@@ -91,4 +90,13 @@ function overloaded(
     if (held.length > most) return `${name} holds ${held.length} partitions, more than ${most}`
   }
   return undefined
+}
+
+export function newestMap({ intactNodes }: SimulatedCluster): ClusterMap | undefined {
+  let newest: ClusterMap | undefined
+  for (const { server } of intactNodes) {
+    const map = server?.membership.map
+    if (map !== undefined && map.epoch > (newest?.epoch ?? 0)) newest = map
+  }
+  return newest
 }
