@@ -35,7 +35,7 @@ export type Listener = (this: Emitter, message: Message, done: () => void) => vo
 
 /** An mqemitter whose messages reach the listeners of all emitters with the same prefix. */
 export interface Emitter {
-  /** Resolves when the emitter receives the messages of others. */
+  /** Resolves once this emitter is able to receive messages from other emitters. */
   readonly ready: Promise<void>
   /** The number of messages that listeners are handling. */
   readonly current: number

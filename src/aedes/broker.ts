@@ -35,9 +35,8 @@ export function connectionOf(client: Client): Connection | undefined {
 }
 
 /**
- * Keeps aedes from sending a packet for which it has called `outgoingUpdate`. If that call
- * resolves, aedes sends the packet, and if it rejects, aedes disconnects the client. So the packet
- * is reported as written instead.
+ * Makes aedes skip a packet after it has called `outgoingUpdate`. Reports the packet as written and
+ * never settles: resolving would send the packet, and rejecting would disconnect the client.
  */
 export function skipDelivery(packet: Packet & { writeCallback?(): void }): Promise<never> {
   if (packet.writeCallback === undefined) return Promise.reject(new Error('no such packet'))
@@ -45,7 +44,10 @@ export function skipDelivery(packet: Packet & { writeCallback?(): void }): Promi
   return abandon()
 }
 
-/** Never settles, so that aedes does not continue. The promise is collected with its callbacks. */
+/**
+ * Returns a promise that never settles, so that aedes does not continue. Nothing leaks: the promise
+ * and its callbacks are garbage-collected.
+ */
 export function abandon(): Promise<never> {
   return new Promise(() => {})
 }

@@ -14,7 +14,10 @@ const PAGE_PACKETS = 64
 interface Sent {
   readonly messageId: number
   readonly qos: number
-  /** The client has the QoS 2 packet, so PUBREL is sent again instead of it. */
+  /**
+   * Whether the client has confirmed receipt of this QoS 2 packet. If so, a retry sends PUBREL
+   * instead of the packet.
+   */
   isReleased: boolean
 }
 
@@ -36,7 +39,7 @@ export class Deliveries {
   readonly #keys
   readonly #byName = new Map<string, Delivery>()
   readonly #byId = new Map<number | undefined, Delivery>()
-  /** The payloads, by packet name, that `replay` has yielded and aedes has not sent yet. */
+  /** The payloads that `replay` has yielded but aedes has not sent yet, keyed by packet name. */
   readonly #replaying = new Map<string, Packet['payload']>()
   readonly #replayed: Promise<void>
   #loaded: Promise<void> | undefined
@@ -59,7 +62,8 @@ export class Deliveries {
   async *replay(): AsyncIterable<Packet> {
     await this.#load()
     const queued = new Set(await queuedNames(this.#store, this.#client.id))
-    // These packets were released or have expired. At QoS 2, the client holds their identifiers.
+    // These packets have left the queue because they were released or expired. At QoS 2, send
+    // PUBREL so that the client frees their identifiers.
     const unqueued = [...this.#byName.values()].filter(({ name }) => !queued.has(name))
     for (const { messageId, qos } of unqueued) {
       if (qos === 2) yield { cmd: 'pubrel', messageId }
@@ -77,7 +81,8 @@ export class Deliveries {
   async begin(packet: Packet): Promise<boolean> {
     const name = packetName(packet)
     const { payload } = packet
-    // aedes copies packets but not payloads, so the payload shows that this one is from `replay`.
+    // Recognize a packet from `replay` by its payload object: aedes copies packets, but not
+    // payloads.
     if (payload !== undefined && this.#replaying.get(name) === payload) {
       this.#replaying.delete(name)
       return this.#byName.get(name)?.isReleased === false
@@ -125,7 +130,10 @@ export class Deliveries {
     for (const delivery of rows.sort((a, b) => a.revision - b.revision)) this.#add(delivery)
   }
 
-  /** aedes would record the packets one at a time. Doing it here takes one write for a page. */
+  /**
+   * Records the packet's delivery here, so that a whole page of packets shares one write. aedes
+   * would record them one at a time.
+   */
   async #prepare(packet: Packet): Promise<Packet | undefined> {
     const name = packetName(packet)
     if (this.#connection !== undefined) {

@@ -16,7 +16,9 @@ import { checkTopic, MQTT_SYNTAX } from './topics.ts'
 const SYNTAX_OPTIONS = ['separator', 'wildcardOne', 'wildcardSome', 'matchEmptyLevels']
 const RETENTION_MS_MIN = 1_000
 const RETENTION_MS_DEFAULT = 120_000
-/** While listeners are handling this much, further messages wait in the cluster. */
+/**
+ * While listeners are handling this many bytes of messages, further messages wait in the cluster.
+ */
 const HANDLING_BYTES_MAX = 16 * 1024 * 1024
 
 type Done = (error?: Error) => void
@@ -75,7 +77,10 @@ export class ClusterEmitter implements Emitter {
     this.ready.then(start, (error) => this.#stop(error))
   }
 
-  /** The persistence calls this, because aedes does not pass the broker to its emitter. */
+  /**
+   * Connects this emitter to its broker. The persistence object calls this, because aedes does not
+   * pass the broker to the emitter.
+   */
   attach(broker: Broker, onClosed: () => void): PublishOrder {
     if (this.#broker) throw invalid('the emitter belongs to another broker; create one for each')
     this.#broker = broker
@@ -120,7 +125,8 @@ export class ClusterEmitter implements Emitter {
 
   close(done?: () => void): this {
     this.#isClosing = true
-    // A closing broker may still be storing the wills of its clients, which it emits afterwards.
+    // Keep accepting messages while writes are pending. A closing broker first stores its clients'
+    // wills and then emits them.
     if (this.#order?.isIdle !== false) this.#refuseMessages()
     void this.#whenClosed.promise.then(done)
     this.#schedule()
@@ -215,7 +221,10 @@ export class ClusterEmitter implements Emitter {
     this.#schedule()
   }
 
-  /** An emitter that receives no more messages must not go unnoticed. */
+  /**
+   * Stops the emitter. Unless the error is `closed`, emits it on the broker, or throws it if there
+   * is no broker to report to.
+   */
   #fail(error: Error): void {
     this.#stop(error)
     if (errorCode(error) === 'closed') return

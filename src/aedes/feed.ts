@@ -11,11 +11,14 @@ export interface FeedReader {
   load(revision: number): Promise<void>
   /** Receives the changes after the revision of the last `load`, in commit order. */
   apply(change: KeyChange): Promise<void> | void
-  /** The feed has ended after it became ready, without a call of `close`. */
+  /** Called if the feed ends with an error after it became ready. `close` does not trigger it. */
   fail(error: unknown): void
 }
 
-/** This write has no content. Its revision marks a position among the changes below `prefix`. */
+/**
+ * Returns a put of an empty value. The revision of that put marks a position among the changes
+ * under `prefix`.
+ */
 export const bookmarkOf = (prefix: string) => ({ put: `${prefix}~`, value: new Uint8Array(0) })
 
 /** Follows the keys below a prefix within one partition, also across restarts of the cluster. */

@@ -4,7 +4,10 @@ import { clientKeys, decodeMessage, encodeMessage } from './layout.ts'
 import type { SessionWriter } from './session-writer.ts'
 import type { Store } from './store.ts'
 
-/** The QoS 2 packets that clients have sent but not released. They reveal retransmissions. */
+/**
+ * Stores the QoS 2 packets from clients until their PUBREL arrives, so that retransmissions can be
+ * recognized.
+ */
 export class IncomingPackets {
   readonly #store: Store
   readonly #writer: SessionWriter
@@ -16,7 +19,10 @@ export class IncomingPackets {
     this.#store = store
   }
 
-  /** Calls for one client settle in order, because aedes publishes the packets in that order. */
+  /**
+   * Calls for one client settle in the order they were made, because aedes publishes each packet as
+   * its call settles.
+   */
   async get(client: Client, { messageId }: Packet): Promise<Packet> {
     const read = this.#store.get(clientKeys(client.id).incoming + messageId)
     const turn = Promise.allSettled([this.#lastReads.get(client), read]).then(() => {})
@@ -57,8 +63,8 @@ export class IncomingPackets {
 }
 
 /**
- * aedes answers PUBREL with PUBCOMP even after an error. The client would then reuse an identifier
- * that is still stored, and its new message would be discarded as a retransmission.
+ * Disconnects the client, because aedes would send PUBCOMP despite the error. The client would then
+ * reuse an id that is still stored, and its new message would be dropped as a duplicate.
  */
 function disconnect(client: Client, error: unknown): never {
   connectionOf(client)?.emit('error', error)

@@ -38,7 +38,7 @@ export class MessageLog {
   /** Includes the batch that is being written. */
   #pendingBytes = 0
   #sequence = 0
-  /** All batches up to this revision have been received, or precede this reader. */
+  /** Every batch up to this revision was either received, or written before this reader started. */
   #revision: number | undefined
   #lastKey: string | undefined
 
@@ -96,8 +96,8 @@ export class MessageLog {
       await this.#store.kv.put(key, encode(batch.messages), options).then(() => resolve(), reject)
       this.#pendingBytes -= batch.bytes
     }
-    // A follower learns of a commit with the next entry, or up to 100 ms later. This write provides
-    // that entry for the watches that followers serve. If it fails, they only wait that long.
+    // Write once more, so that watches on followers see the messages at once: followers learn of a
+    // commit with the next entry. If this write fails, the delay is at most 100 ms.
     await Promise.allSettled([this.#store.kv.batch([bookmarkOf(MESSAGES)])])
   }
 

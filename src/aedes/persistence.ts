@@ -25,7 +25,10 @@ import { Store } from './store.ts'
 import { Subscriptions } from './subscriptions.ts'
 import { abandonedWills, deleteWill, getWill, putWill } from './wills.ts'
 
-/** The product of the two is the range of safe integers. */
+/**
+ * Each start of a broker gets its own range of packet numbers. PACKETS_PER_START * STARTS_MAX is
+ * 2^53, so all numbers are safe integers.
+ */
 const PACKETS_PER_START = 2 ** 38
 const STARTS_MAX = 2 ** 15
 
@@ -70,7 +73,8 @@ export class ClusterPersistence implements Persistence {
     if (broker.mq instanceof ClusterEmitter) await this.#attach(broker.mq)
     else await this.#store.claim()
     if (broker.opts?.id !== undefined) {
-      // A broker with a fixed id must not repeat the numbers of packets that are still queued.
+      // Use a new range of packet numbers at each start. With a fixed id, the broker would
+      // otherwise reuse the numbers of packets that are still queued.
       const starts = await this.#store.kv.increment(STARTS + broker.id, 1, this.#store.options)
       broker.counter = (starts.value % STARTS_MAX) * PACKETS_PER_START
     }
@@ -150,8 +154,8 @@ export class ClusterPersistence implements Persistence {
   }
 
   async outgoingClearMessageId(client: Client, { messageId }: Packet): Promise<Packet | undefined> {
-    // aedes passes no identifier for a packet that it did not forward, for example as the second
-    // match of overlapping subscriptions. The packet must stay queued for the first match.
+    // Without a `messageId`, aedes has skipped this delivery, for example as a duplicate from
+    // overlapping subscriptions. Keep the packet queued for the delivery that was sent.
     if (messageId === undefined || connectionOf(client)?.clean) return undefined
     return await this.#deliveriesOf(client).acknowledge(messageId)
   }
@@ -217,9 +221,9 @@ export class ClusterPersistence implements Persistence {
   }
 
   /**
-   * aedes calls `delWill` with each authenticated connection before CONNACK. It would leave a
-   * rejection unhandled. It would also register a connection that has closed meanwhile, and so
-   * disconnect the client's next one.
+   * aedes calls this through `delWill`, after authentication and before CONNACK. aedes handles no
+   * rejection here. If it registered a connection that has closed, the client would lose its next
+   * one.
    */
   async #onConnect(connection: Connection): Promise<undefined> {
     try {

@@ -11,7 +11,7 @@ export class PublishOrder {
   readonly #onProgress: () => void
   /** The packets that are in a call of the persistence. */
   readonly #storing = new Set<{ readonly counter: number }>()
-  /** The lowest number of the packets that have left such a call since the last `takeLimit`. */
+  /** The lowest packet number removed from `#storing` since the last `takeLimit`. */
   #lowestStored = Number.POSITIVE_INFINITY
 
   constructor(broker: Broker, onProgress: () => void) {
@@ -24,10 +24,9 @@ export class PublishOrder {
   }
 
   /**
-   * Returns the number that this broker gave the packet, or else its latest number.
-   *
-   * When aedes publishes the will of a dead broker's client, it combines the dead broker's id with
-   * a number of its own. Such a packet gets a distinct id here, so that it is not a duplicate.
+   * Returns the number that this broker gave the packet, or else the broker's latest number. aedes
+   * publishes the will of a dead broker's client with the dead broker's id but this broker's
+   * counter. This method changes that `brokerId`, so that the will does not look like a duplicate.
    */
   numberOf(packet: Packet): number {
     const { id, counter } = this.#broker
@@ -37,8 +36,8 @@ export class PublishOrder {
   }
 
   /**
-   * Holds back later packets while `step` runs. Without `packet`, the step belongs to the latest
-   * packet or to one that has just finished another step.
+   * Holds back the packets after `packet` while `step` runs. If `packet` is undefined, assumes the
+   * oldest packet that has just finished a step, or else the latest packet.
    */
   async during<T>(packet: Packet | undefined, step: () => Promise<T>): Promise<T> {
     const counter = packet
@@ -56,8 +55,8 @@ export class PublishOrder {
   }
 
   /**
-   * Returns the number below which all packets have been emitted or have failed. Call it directly
-   * from the event loop: aedes passes a packet from one step to the next in microtasks.
+   * Returns a packet number; all lower packets have been emitted or have failed. Do not call it
+   * from a microtask, where aedes may be moving a packet between two steps.
    */
   takeLimit(): number {
     this.#lowestStored = Number.POSITIVE_INFINITY

@@ -14,7 +14,7 @@ export async function enqueue(
     const granted = Math.min(qos, packet.qos ?? 0)
     qosByClient.set(clientId, Math.max(granted, qosByClient.get(clientId) ?? 0))
   }
-  // These fields describe the transfer from the publisher.
+  // Reset the fields that apply only to the hop from the publisher to the broker.
   const cleared = { retain: false, dup: false, messageId: undefined, length: undefined }
   const valueByQos: Uint8Array[] = []
   const writes = [...qosByClient].map(([clientId, qos]) => {
@@ -27,9 +27,9 @@ export async function enqueue(
 }
 
 /**
- * Returns the names of a client's queued packets, oldest first. Revisions decide how the brokers
- * interleave. The packets of one broker follow its numbers, because a retained message takes longer
- * to reach the queue than the others.
+ * Returns the names of a client's queued packets, oldest first. Packets of different brokers are
+ * interleaved by revision. Those of one broker are sorted by packet number, because retained
+ * messages are queued late.
  */
 export async function queuedNames(store: Store, clientId: string): Promise<string[]> {
   const { queued } = clientKeys(clientId)

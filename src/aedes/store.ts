@@ -72,9 +72,9 @@ export class Store {
   }
 
   /**
-   * Applies `ops` if all `checks` hold, and otherwise resolves with the first one that failed. The
-   * writes of one queue are applied and resolved in order, which concurrent calls of the client are
-   * not. Writes that wait together share a transaction, whose checks precede all its operations.
+   * Applies `ops` if all `checks` hold. Otherwise resolves with the first failed check. Unlike
+   * concurrent client calls, the writes of one queue are applied and resolved in order. Queued
+   * writes share a transaction, which runs all checks before any operation.
    */
   write(
     queueName: string,

@@ -12,7 +12,7 @@ const BOOKMARK = bookmarkOf(SUBSCRIPTIONS)
 
 /**
  * The subscriptions of persistent sessions. Each broker matches topics against a copy in memory.
- * Every change also writes the bookmark, so one read shows whether that copy is up to date.
+ * Every change also writes the BOOKMARK key, so reading it shows whether the copy is current.
  */
 export class Subscriptions {
   readonly #store: Store
@@ -88,7 +88,10 @@ export class Subscriptions {
     await Promise.all(ops.map((op) => this.#store.write(SUBSCRIPTIONS, [op, BOOKMARK])))
   }
 
-  /** Callers share a read that has not started yet, and continue in the order of their calls. */
+  /**
+   * Brings the local copy up to date. Calls share the next read until it starts, and resolve in
+   * call order.
+   */
   #sync(): Promise<void> {
     if (this.#nextSync === undefined) {
       const start = (): Promise<void> => {

@@ -5,7 +5,8 @@ import type { Store } from './store.ts'
 import { checkTopic } from './topics.ts'
 
 export async function putWill(store: Store, will: Packet & { clientId: string }): Promise<void> {
-  // A will that cannot be published would be an error of the broker that inherits it.
+  // Reject an invalid topic now. Otherwise the error would occur later, in whichever broker
+  // publishes the will.
   if (will.retain) checkRetainedTopic(will.topic)
   else checkTopic(will.topic)
   const keys = clientKeys(will.clientId)
@@ -26,7 +27,7 @@ export async function deleteWill(
   clientId: string,
   brokerId: string | undefined
 ): Promise<Packet | undefined> {
-  // aedes calls this for every new connection, and a read is cheaper than a write.
+  // Read first, to avoid a write if no will is stored. aedes calls this for every new connection.
   if (brokerId === undefined && (await getWill(store, clientId)) === undefined) return undefined
   const { will, willBroker } = clientKeys(clientId)
   const { results } = await store.kv.txn(

@@ -75,7 +75,10 @@ export class AccessControl {
   readonly #context: CallerContext
   readonly #adminHash: Uint8Array | undefined
   readonly #throttle = new LoginThrottle()
-  /** The addresses that have logged in with the HTTP token. Failures of others never delay them. */
+  /**
+   * The addresses that have logged in with the HTTP token. Failed logins by other callers never
+   * delay these addresses.
+   */
   readonly #adminAddresses = new Map<string, true>()
   readonly #tokenless = new Map<string, Origin & { readonly at: number }>()
   #map: ClusterMap | undefined
@@ -249,7 +252,10 @@ export class AccessControl {
     for (const recheck of this.#context.rechecks.values()) recheck()
   }
 
-  /** Nodes join, fail and leave without a request from any user. */
+  /**
+   * Audits node joins and state changes by comparing the maps, because they can happen without a
+   * user's request.
+   */
   #recordNodeChanges(before: ClusterMap, after: ClusterMap): void {
     const states = new Map(before.nodes.map(({ id, state }) => [id, state]))
     for (const { id: node, state, addresses } of after.nodes) {

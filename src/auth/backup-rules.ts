@@ -7,8 +7,8 @@ import type { Action, Need } from './permissions.ts'
 const ADMIN: Need = { permission: 'admin' }
 
 /**
- * A backup needs `read` on its prefix, and a partition serves it nothing beyond that prefix. A
- * restore needs `admin`, because it raises the revisions of all keys.
+ * A backup needs `read` on its prefix; partitions return no keys outside that prefix. A restore
+ * needs `admin`, because it raises the revisions of all keys.
  */
 export function backupAction(request: BackupOperation | BackupQuery): Action {
   switch (request.type) {
@@ -16,7 +16,7 @@ export function backupAction(request: BackupOperation | BackupQuery): Action {
     case 'cut':
     case 'rows': {
       const needs = [{ permission: 'read', span: spanOfPrefix(request.prefix) }] as const
-      // A backup is audited when it reads its cuts, and not again for each page.
+      // Audit a backup as a read only at its initial `cut` queries, not for every page of rows.
       return { call: 'backup', category: request.type === 'cut' ? 'read' : 'other', needs }
     }
     case 'sources':

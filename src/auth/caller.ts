@@ -32,7 +32,8 @@ const NOT_AUDITED = failure(
   'this node refuses requests because it cannot write its audit log; use another node'
 )
 /**
- * Scans, backups and restores call each partition. Equal calls within this time get one audit line.
+ * Identical range requests within this time share one audit line, because a scan, backup or restore
+ * sends one to each partition.
  */
 const SAME_RANGE_MS = 1_000
 
@@ -127,7 +128,8 @@ export class Caller {
     const { rechecks } = this.#context
     const recheck = (): void => {
       const refusal = this.check(action.needs)
-      // An earlier recheck may have ended this action.
+      // Skip the refusal if this recheck is no longer registered: an earlier recheck may have ended
+      // the action.
       if (refusal === undefined || !rechecks.delete(recheck)) return
       this.recordRefusal(action, refusal, requestId)
       onRefusal(refusal)
@@ -158,7 +160,8 @@ export class Caller {
     const spans = needs.flatMap((need) => ('span' in need ? need.span : []))
     if (spans.length === 0) return false
     const bounds = spans.flatMap(({ start, end }) => [hex(start), end && hex(end)])
-    // The requests of one scan have the same id over HTTP, but different ids from a libp2p client.
+    // Ignore the request id of a libp2p client, because each request of its scan has a new one.
+    // Over HTTP they share one id.
     const request = this.origin.via === 'client' ? '' : requestId
     const id = [action.call, outcome, request, bounds].join()
     const at = this.#context.clock.monotonic()

@@ -2,26 +2,32 @@
 const FREE_FAILURES = 3
 const DELAY_MS_MIN = 125
 const DELAY_MS_MAX = 1_000
-/** This is below the default timeout of clients, so that they still learn why they failed. */
+/**
+ * The longest wait for a login. It is below the clients' default timeout, so that they get the
+ * reason for a refusal before they time out.
+ */
 export const LOGIN_WAIT_MS_MAX = 3_000
 const FORGET_MS = 60_000
 const ADDRESSES_MAX = 10_000
 
 interface Failures {
   readonly count: number
-  /** When the last of them is answered. */
+  /** When the latest failed login gets its delayed answer. */
   readonly until: number
 }
 
 /**
- * Spaces the logins of an address after it has failed. Attempts queue behind each other, so
- * parallel connections do not allow more guesses than one.
+ * Delays logins from an address after failed attempts. The attempts of one address share a queue,
+ * so parallel connections do not speed up guessing.
  */
 export class LoginThrottle {
   /** Ordered by the time of the last failure. */
   readonly #failures = new Map<string, Failures>()
 
-  /** How long an attempt from `address` must wait for its answer, whether it is right or wrong. */
+  /**
+   * How long to delay the answer to a login from `address`. The delay applies to valid and invalid
+   * credentials alike.
+   */
   waitMs(address: string, now: number): number {
     const { count, until } = this.#failuresOf(address, now)
     if (count < FREE_FAILURES) return 0

@@ -3,7 +3,9 @@ import { compareBytes, equalBytes, utf8Text } from '../protocol/bytes.ts'
 import { hex } from '../protocol/ids.ts'
 import { type KeySpan, keyAfter, spanOfPrefix } from '../protocol/scan.ts'
 
-/** A permission that a call requires. No user has `node`, not even an admin. */
+/**
+ * A permission that a call requires. Only nodes have the permission `node`; even an admin lacks it.
+ */
 export type Need =
   | { readonly permission: KeyPermission | 'read or write'; readonly key: Uint8Array }
   | { readonly permission: KeyPermission; readonly span: KeySpan }

@@ -99,13 +99,16 @@ const KEYLESS_ACTIONS = {
   clients: { call: 'auth status', category: 'other', needs: ADMIN }
 } as const satisfies Record<string, Action>
 
-/** Both branches are checked, because a refusal must not depend on the data. */
+/**
+ * Requires the permissions for both branches, so that a refusal cannot depend on the stored data.
+ */
 export function transactionAction(request: TransactionRequest): Action {
   return workAction(request.if, [...request.steps, ...request.otherwise])
 }
 
 export function fencedAction({ fence, operation }: FencedChange): Action {
-  // A write that the fence rejects reports the revision of the key.
+  // Require the read permission too, because a write that the fence rejects reveals the key's
+  // revision.
   const read = { type: 'get', key: operation.key } as const
   return { ...workAction([fence], [operation, read]), call: operation.type }
 }
@@ -158,7 +161,8 @@ function actionOfCommand(operation: Operation): Action {
       return redisAction('write', operation.program)
     case 'change-cluster':
       return changeAction(operation.change)
-    // With an idempotency key of its own choice, a client could read another user's response.
+    // `claim` and `once` are restricted: a client that chose the idempotency key could read another
+    // user's stored response.
     case 'claim':
     case 'once':
     case 'tick':
@@ -248,7 +252,7 @@ function checkNeed(check: WorkCheck): Need {
 function stepNeeds(step: DataOperation | TransactionStep): readonly Need[] {
   const read = { permission: 'read', key: step.key } as const
   const write = { permission: 'write', key: step.key } as const
-  // A put that names a set of pages could take over the pages of another key.
+  // A put with `paged` requires an admin, because it could take over the pages of another key.
   if ('paged' in step && step.paged !== undefined) return [write, ...ADMIN]
   switch (step.type) {
     case 'get':

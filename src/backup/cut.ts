@@ -35,11 +35,11 @@ export type CutOutcome =
 type OnOutcomes = (outcomes: readonly CallOutcome[]) => void
 
 const ATTEMPTS_MAX = 10
-/** The limit of the write pause doubles with each attempt. */
+/** How long the first attempt may pause writes. The limit doubles with each further attempt. */
 const FIRST_PAUSE_MS = 500
 const RETRY = { firstMs: 100, maxMs: 10_000, jitter: 'equal' } as const
 const RENEW_MS = BACKUP_LEASE_MS / 10
-/** A partition that misses the release ends the backup when the lease expires. */
+/** A release may safely time out: the partition then ends the backup when the lease expires. */
 const RELEASE_TIMEOUT_MS = 3_000
 
 const UNSTABLE = failure(
@@ -136,7 +136,10 @@ export class ClusterCut {
     })
   }
 
-  /** Like `#broadcast`, but ends `take` if any call fails. */
+  /**
+   * Like `#broadcast`, but if any call fails, the running `take()` fails too and `proceed` is not
+   * called.
+   */
   #run(operationOf: (group: number) => CallOperation, proceed: OnOutcomes): void {
     this.#broadcast(operationOf, (outcomes) => {
       const failed = outcomes.find((outcome) => !outcome.ok)

@@ -35,7 +35,7 @@ function mergeBuffered<A extends Keyed, B extends Keyed>(
   while (first.item !== undefined && second.item !== undefined) {
     const order = compareBytes(first.item.key, second.item.key)
     if (order !== 0) merged.push(order < 0 ? first.item : second.item)
-    // On equal keys only the fallback advances, because it may have more items with that key.
+    // If the keys are equal, advance only `second`, because it may have more items with that key.
     if (order < 0) first.advance()
     else second.advance()
   }

@@ -27,7 +27,10 @@ const READS_IN_FLIGHT_MAX = 4
 const ENTRIES_MAX = 512
 const EVERYTHING = { start: new Uint8Array(0), end: undefined } as const
 
-/** Reads the data of a moment in key order, by serving the page requests of a ScanStream. */
+/**
+ * Reads the data as of a backup's point in time, in key order. It supplies the pages that a
+ * ScanStream requests.
+ */
 export class MomentReader {
   readonly #context: BackupContext
   readonly #moment: Moment
@@ -89,7 +92,7 @@ export class MomentReader {
     return { type: 'rows', id, prefix, owner, start, knownUpTo, entriesMax, bytesMax }
   }
 
-  /** The timeout begins when the request gets its turn. */
+  /** The timeout excludes the time spent waiting for the concurrency limiter. */
   #read(group: GroupId, query: RowsQuery, done: (outcome: CallOutcome) => void): Cancel {
     const options = { timeoutMs: this.#options.timeoutMs, queues: true }
     let cancel: Cancel = () => this.#limiter.release(slot)

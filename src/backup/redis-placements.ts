@@ -25,11 +25,14 @@ const UNSPREAD = new KeyLayout(NO_PLACEMENTS, 1)
 export const isRedisSettings = (key: Uint8Array): boolean => equalBytes(key, SETTINGS_KEY)
 
 /**
- * Places the Redis databases whose keys a restore or import writes. Redis commands find a key only
- * under the right placement, so changing a placement would hide the keys that the cluster has.
+ * Sets the placement of each Redis database that a restore or import writes to. An existing
+ * placement is never changed, because Redis commands would no longer find the existing keys.
  */
 export class RedisPlacements {
-  /** For each database that has keys, the placements that they need. Tagged keys suit both. */
+  /**
+   * For each database that has keys, the placements that those keys need. A key with a hash tag
+   * works with either placement.
+   */
   readonly #needed = new Map<number, Set<string>>()
   #saved: Settings | undefined
 
@@ -49,8 +52,8 @@ export class RedisPlacements {
   }
 
   /**
-   * Rejects with KeyMeshError if the settings in the input contradict those of the cluster. Without
-   * such settings, keys may only look like Redis keys, so a contradiction is returned as a warning.
+   * Stores the placements. If the input has Redis settings, a conflict rejects with KeyMeshError.
+   * Otherwise conflicts are returned as warnings, since the keys may only look like Redis keys.
    */
   async apply(context: Pick<BackupContext, 'call'>, timeoutMs: number): Promise<readonly string[]> {
     if (this.#saved === undefined && this.#needed.size === 0) return []

@@ -35,7 +35,7 @@ export interface RestoreTarget {
 const BUFFER_BYTES = 4 * 1024 * 1024
 const COMMAND_BYTES = 256 * 1024
 const COMMANDS_IN_FLIGHT_MAX = 8
-/** More numbers than a partition can issue in a millisecond. */
+/** An upper bound on how much a partition's counter can grow in one millisecond. */
 const NUMBERS_PER_MS = 1_024
 /** The start of the year 2026. */
 const CLOCK_ORIGIN_MS = 1_767_225_600_000
@@ -50,7 +50,8 @@ export function restoredCounter(
   cluster: ClusterId,
   now: number
 ): number {
-  // A cluster is above its own numbers already, and repeated jumps would use up the range.
+  // When restoring into the same cluster, do not jump past `backup.counter`. The cluster has
+  // already reached it, and a jump at every restore would exhaust the counter's range.
   const isOwn = backup.cluster === cluster
   const jumps = isOwn ? 1 : Math.floor(backup.counter / NUMBERS_PER_CLUSTER) + 2
   const elapsedMs = Math.max(0, now - backup.time)
@@ -164,7 +165,7 @@ export class Restorer {
   }
 }
 
-/** How many of the first records go into one command. */
+/** Returns how many records, from the start of `records`, fit into one command. */
 function commandLength(records: readonly BackupRecord[]): number {
   let [count, bytes] = [0, 0]
   for (const record of records) {

@@ -41,8 +41,8 @@ export async function fetchView(
     const { view } = router
     if (view === undefined) throw new TypeError('the connected client has no cluster view')
     if (view.refusal === undefined) return view
-    // The node has left out the status. An explicit request for it puts the refusal in the audit
-    // log.
+    // The caller may not see the cluster's status. Request it explicitly, so that the refusal
+    // appears in the audit log.
     const { timeoutMs } = connection
     await new Promise((resolve) => router.call({ kind: 'prospect' }, { timeoutMs }, resolve))
     throw errorOf(view.refusal)

@@ -1,6 +1,6 @@
-// Runs the bundle that scripts/bundle.js makes of main.ts, with a cache of its compiled code. The
-// compile cache of Node.js saves much less, because it omits functions that are compiled on their
-// first call. Importing these modules would also load their lazily initialized exports.
+// Runs the bundle of main.ts (see scripts/bundle.js) and caches its compiled code. Node's own
+// compile cache saves much less time, because it omits lazily compiled functions.
+// `getBuiltinModule` is used because `import` would also load each module's lazy exports.
 const fs = process.getBuiltinModule('node:fs')
 const { createRequire } = process.getBuiltinModule('node:module')
 const { tmpdir } = process.getBuiltinModule('node:os')
@@ -9,7 +9,7 @@ const { Script } = process.getBuiltinModule('node:vm')
 const { crc32 } = process.getBuiltinModule('node:zlib')
 
 const BUNDLE = join(import.meta.dirname, 'bundle.js')
-/** The commands that scripts call often. Each has its own cache, because each runs other code. */
+/** The commands that scripts call often. Each runs different code, so each has its own cache. */
 const CACHED_COMMANDS = ['get', 'put', 'delete', 'scan', 'txn', 'lock', 'cluster']
 const CHECKSUM_BYTES = 4
 const OWNER_ONLY = 0o600
@@ -75,7 +75,8 @@ async function runBundle(): Promise<void> {
   const script = new Script(source.toString('latin1'), { filename: BUNDLE, cachedData })
   if (file !== undefined && (cachedData === undefined || script.cachedDataRejected)) {
     process.once('exit', (exitCode) => {
-      // With a higher exit code, the command may have ended before it ran its usual code.
+      // Write no cache after an exit code above 1: the command may have failed before its usual
+      // code was compiled.
       if (exitCode > 1) return
       ignoringFileErrors(() => writeCache(file, source, script.createCachedData()))
     })

@@ -110,8 +110,8 @@ export interface ScanOptions extends TxScanOptions, ReadOptions {}
 /** Options of `tx.scan`. */
 export interface TxScanOptions extends Range {
   /**
-   * Scans the same range below each of these prefixes, and orders the entries by the rest of their
-   * keys. `prefix`, `start` and `end` apply to that rest. No prefix may begin with another one.
+   * Scans the same range under each of these prefixes. The order, `prefix`, `start` and `end` all
+   * refer to the part of each key after these prefixes. No prefix may begin with another one.
    */
   prefixes?: readonly Key[]
   /** Maximum number of entries. Default: no limit. */
@@ -279,8 +279,8 @@ export interface Tx<V = unknown> {
   /** Makes the transaction reject with `fenced` unless the lock is still held at the commit. */
   require(lock: Fence): void
   /**
-   * Discards all writes and conditions of this attempt, including later ones. Unlike after a throw,
-   * the callback still runs again if something that it has read has changed.
+   * Discards all writes and conditions of this attempt, including later ones. The callback still
+   * runs again if something that it read has changed. A throw would prevent that retry.
    */
   rollback(): void
   /** Returns a view of this transaction that prepends `prefix` to every key. */

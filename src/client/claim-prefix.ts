@@ -8,9 +8,15 @@ import { bytes, describeValue } from './codecs.ts'
 export interface LayerLayout {
   /** The name of the layer's export, such as `tables`. */
   readonly name: string
-  /** The version of its keys and values. */
+  /**
+   * In each of the layer's keys, one of these strings follows the prefix. No section may be a
+   * prefix of another.
+   */
   readonly format: number
-  /** Each of its keys continues the prefix with one of these. None may begin with another. */
+  /**
+   * Each key of the layer starts with the prefix, followed by one of these strings. No section may
+   * be a prefix of another.
+   */
   readonly sections: readonly string[]
 }
 
@@ -37,7 +43,8 @@ export async function claimPrefix<V>(
     { if: [{ key, exists: false }], ops: [{ put: key, value: utf8(markerOf(layout)) }] },
     options
   )
-  // Another process was faster, and may belong to a different layer.
+  // Another process claimed the prefix first. `isClaimed` throws if that claim is for a different
+  // layer.
   if (!committed) await isClaimed(kv, prefix, layout, options)
 }
 
@@ -64,7 +71,8 @@ export async function isClaimed<V>(
         `needs "${markerOf(layout)}"; choose another prefix`
     )
   }
-  // Each scan reads every partition, so all of them at once would overload a single node.
+  // Scan the gaps one at a time. Each scan reads every partition, so parallel scans would overload
+  // a single-node cluster.
   for (const gap of gapsOf(layout)) {
     const key = await firstKey(store, gap, options)
     if (key !== undefined) throw foreignKey(prefix, key, layout)
@@ -85,7 +93,10 @@ export function checkPrefix(prefix: unknown): asserts prefix is string {
   }
 }
 
-/** A store within the prefix of another one would keep the outer store from starting. */
+/**
+ * Rejects if `prefix` is inside the prefix of another store. Keys written there would keep the
+ * outer store from starting.
+ */
 async function checkNotNested(root: Store, prefix: string, options: CallOptions): Promise<void> {
   const characters = [...prefix]
   while (characters.pop() !== undefined) {

@@ -50,8 +50,8 @@ interface ConnectObserver {
 const WARNING_ADDRESSES_MAX = 10
 
 /**
- * Clients with the same seeds connect at most eight at a time. The timeout of a waiting client runs
- * only while none of those before it succeeds.
+ * At most eight clients with the same seeds connect at a time. A queued client does not time out as
+ * long as clients ahead of it keep connecting successfully.
  */
 const connecting = new TaskQueues(8, realClock)
 

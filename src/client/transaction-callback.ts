@@ -174,8 +174,8 @@ class CallbackRunner {
   }
 
   /**
-   * An abort does not say which check failed, so this reads the keys. A failed condition is final
-   * only if the reads are unchanged, because the callback may have derived it from them.
+   * Reads the keys to find a failed condition, since an abort does not name one. Rejects only if
+   * the callback's reads are still current, because a stale read may have produced the condition.
    */
   async #rejectFailedCondition({ readSet, conditions, scanned }: CommitInput): Promise<void> {
     const current = await this.#read(distinct(keysOf(conditions)))
@@ -200,7 +200,10 @@ class CallbackRunner {
     })
   }
 
-  /** Nodes compare bytes, but a codec may encode a number differently than `increment` does. */
+  /**
+   * If a value condition matches the record last read, substitutes the record's bytes. Nodes
+   * compare bytes, and a codec may encode a number differently than `increment` does.
+   */
   #withStoredEncoding(condition: KeyCondition): KeyCondition {
     const record = this.#lastRead?.get(nameOfKey(condition.key))?.record
     const isSameValue =

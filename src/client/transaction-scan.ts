@@ -40,7 +40,10 @@ export class TransactionScan {
   /** The writes that the scan has not reached yet, in reverse scan order. */
   readonly #ownWrites: OwnWrite[] = []
   readonly #seen = new Map<ScanPrefix | undefined, KeyRevision[]>()
-  /** A range lock does not keep a key from expiring, but a check of the key's revision does. */
+  /**
+   * Revision checks for the scanned keys that have a TTL. Such a check keeps the key from expiring,
+   * which a range lock does not.
+   */
   readonly #expiring: KeyCheck[] = []
   #reached: Position | 'nothing' | 'end' = 'nothing'
 
@@ -71,7 +74,8 @@ export class TransactionScan {
     const source = read({
       ...this.#query,
       prefixes: this.#prefixes,
-      // Each write can hide one stored key, and an increment needs the stored value.
+      // Read one extra key per pending write, since each can hide a stored key. Also read the
+      // values if a pending increment needs one.
       limit: limit === undefined ? undefined : limit + own.length,
       keysOnly: keysOnly && own.every(({ pending }) => pending.replacesStored)
     })
@@ -129,14 +133,14 @@ export class TransactionScan {
     })
   }
 
-  /** The part of the span below `prefix` that the scan has passed. */
+  /** The part of the span that the scan has read so far, among the keys with `prefix`. */
   #coveredSpan(prefix: ScanPrefix): KeySpan | undefined {
     const { span, reverse } = this.#query
     const reached = this.#reached
     if (reached === 'nothing') return undefined
     if (reached === 'end') return span
-    // Below a longer prefix, the key may exceed the maximum length. It is cut to that length, which
-    // leaves the same valid keys on each side of the bound.
+    // Truncate the key so that prefix and key together fit in KEY_BYTES_MAX. This moves no valid
+    // key to the other side of the bound.
     const key = reached.key.subarray(0, KEY_BYTES_MAX - prefix.bytes.length)
     const isPassed = this.#compare({ prefix, key }, reached) <= 0
     if (reverse) return { start: isPassed ? key : keyAfter(key), end: span.end }

@@ -27,7 +27,10 @@ export function checkPath(path: unknown): string {
   return name
 }
 
-/** A new file must have a path that browsers and file systems leave unchanged. */
+/**
+ * Like `checkPath`, but also rejects empty, `.` and `..` segments, which browsers and file systems
+ * would normalize away.
+ */
 export function checkNewPath(path: unknown): string {
   const name = checkPath(path)
   const quoted = JSON.stringify(name)
@@ -38,7 +41,7 @@ export function checkNewPath(path: unknown): string {
   return name
 }
 
-/** Returns the text with which the paths in the folder begin. */
+/** Returns the folder's path prefix: empty for the root, and otherwise ending in `/`. */
 export function checkFolder(folder: unknown): string {
   const name = checkName(folder)
   return name === '' || name.endsWith('/') ? name : `${name}/`

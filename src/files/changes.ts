@@ -41,7 +41,10 @@ export function deleteFile(store: Store, target: Target): Promise<boolean> {
   return store.records.transaction((tx) => replaceFile(store, tx, target, undefined), store.call)
 }
 
-/** Like `deleteFile`, but sends only deletes. The record goes last, so that no chunk can leak. */
+/**
+ * Like `deleteFile`, but its only writes are deletes. The file's record is deleted last, so that a
+ * failure leaves no orphaned chunks.
+ */
 export async function deleteImmediately(store: Store, target: Target): Promise<boolean> {
   const key = fileKey(target.path)
   const entry = await store.records.getEntry(key, store.strong)

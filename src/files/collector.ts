@@ -17,7 +17,10 @@ const DELETES_IN_FLIGHT_MAX = 8
 /** Progress is saved after this many chunks, so that an interrupted collector repeats little. */
 const CHECKPOINT_CHUNKS = 1_024
 
-/** Deletes the chunks of marks without a lease, and counts them. Any number may run at once. */
+/**
+ * Deletes the chunks of each mark whose lease has expired, and returns the number of chunks.
+ * Several collectors may run at once.
+ */
 export async function collect(store: Store, isImmediate = false): Promise<number> {
   let chunks = 0
   for await (const stored of scanMarks(store)) {
@@ -32,13 +35,17 @@ export function collectIfDue(store: Store): void {
   const { state, records } = store
   if (records.runtime.monotonic() < state.collectAt) return
   state.collectAt = Number.POSITIVE_INFINITY
-  // No caller waits for this run. The next one retries, and `files.collect` reports the cause.
+  // Ignore errors, because no caller waits for this collection. The next collection retries, and an
+  // explicit `files.collect` reports errors.
   void Promise.allSettled([collect(store.withSignal(undefined))]).then(() => {
     state.collectAt = records.runtime.monotonic() + store.renewalMs
   })
 }
 
-/** A scan is no snapshot, so it can miss the lease of a mark that has just been written. */
+/**
+ * Whether the mark has no lease. If the scan found none, reads the lease again, because a scan can
+ * miss one that was just written.
+ */
 async function hasExpired({ records, strong }: Store, { id, isLeased }: StoredMark) {
   return !isLeased && !(await records.has(leaseKey(id), strong))
 }
@@ -62,7 +69,8 @@ async function collectMark(store: Store, stored: StoredMark): Promise<number> {
   if (mark.multipart !== undefined) {
     deleted += await deleteParts(store, id, new Set(mark.multipart.usedParts))
   }
-  // A writer that has added chunks meanwhile rewrites the mark, which must then remain.
+  // Keep the mark if it has changed: a writer may have added chunks that still have to be
+  // collected.
   await store.deleteIfUnchanged(markKey(id), revision)
   await store.records.delete(leaseKey(id), store.call)
   return deleted
@@ -83,8 +91,8 @@ async function closeMark(
     return saved.committed ? saved.results[0].revision : undefined
   } catch (error) {
     if (errorCode(error) !== 'unavailable') throw error
-    // A node with a full disk accepts only plain deletes. This one waits for a commit in progress,
-    // and no later commit can succeed without the lease.
+    // Fall back to a plain delete of the lease, which works even on a full disk. The delete waits
+    // for any commit in progress, and later commits fail without the lease.
     await records.delete(leaseKey(id), call)
     return (await records.getEntry(key, strong))?.revision === revision ? revision : undefined
   }

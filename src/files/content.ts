@@ -52,7 +52,8 @@ async function* bytesOf(pieces: AsyncGenerator<unknown>, signal: AbortSignal | u
     }
   } finally {
     signal?.removeEventListener('abort', onAbort)
-    // A waiting source closes only when it continues. The caller already has the first error.
+    // Close the source without awaiting it, because a pending read delays the close. Ignore errors
+    // from closing: the caller already has the original error.
     pieces.return(undefined).catch(() => {})
   }
 }

@@ -72,7 +72,7 @@ async function readChunk(store: Store, key: string): Promise<Uint8Array | undefi
   return undefined
 }
 
-/** Keeps the chunks of a version that has been replaced. This needs the write permission. */
+/** Postpones the deletion of a replaced version's chunks. Requires the write permission. */
 async function extendGrace({ records, strong, call, state }: Store, version: string) {
   const key = leaseKey(version)
   const remainingMs = (await records.getEntry(key, strong))?.expiresIn

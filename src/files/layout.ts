@@ -27,7 +27,10 @@ export const PREFIX_DEFAULT = 'files/'
 /** Larger chunks are no faster, and delay the small writes of other clients. */
 export const CHUNK_BYTES = 256 * 1024
 export const HASH_BYTES = 32
-/** A file up to this size is stored in its record. Listings transfer it, so it must be small. */
+/**
+ * A file up to this size is stored in its record, without chunks. The limit is small because
+ * listings transfer whole records.
+ */
 export const INLINE_BYTES_MAX = 4 * 1024
 
 /** A sequence of immutable chunks. All but the last have CHUNK_BYTES. */
@@ -62,7 +65,10 @@ export interface PartRecord extends Content {
 }
 
 export interface Mark {
-  /** An upload is live while its mark is open and has a lease. It never becomes live again. */
+  /**
+   * An upload is live while this is true and the mark has a lease. Once an upload stops being live,
+   * it never becomes live again.
+   */
   readonly isOpen: boolean
   /** While the upload is open, the sizes are upper bounds. */
   readonly extents: readonly Extent[]

@@ -4,7 +4,10 @@ import type { FileInfo, FolderEntry } from './api.ts'
 import { FILES, type FileRecord, fileKey } from './layout.ts'
 import type { Store } from './store.ts'
 
-/** Each new scan skips the rest of the subfolder in which the previous one ended. */
+/**
+ * The number of entries per scan. If a scan ends inside a subfolder, the next scan starts after
+ * that subfolder.
+ */
 const SCAN_ENTRIES = 512
 
 export interface ListQuery {
@@ -25,7 +28,10 @@ export function infoOf(path: string, record: FileRecord): FileInfo {
   return { path, size, etag, type, modified, metadata }
 }
 
-/** Folders are not stored. The time depends on the entries listed, not on what folders contain. */
+/**
+ * Lists files and folders. Folders are derived from the file paths. The cost grows with the number
+ * of entries listed, not with the contents of subfolders.
+ */
 export async function* listEntries(store: Store, query: ListQuery): AsyncGenerator<FolderEntry> {
   const { prefix } = query
   let last = query.after

@@ -9,7 +9,10 @@ export interface StoredMark {
   readonly isLeased: boolean
 }
 
-/** The writes that store a mark, and protect it for `ttl` milliseconds. */
+/**
+ * Returns the writes that store a mark and its lease. The lease keeps the chunks from being
+ * collected for `ttl` milliseconds.
+ */
 export function markOps(id: string, mark: Mark, ttl: number) {
   return [
     { put: markKey(id), value: mark },
@@ -22,13 +25,19 @@ export function putMark(tx: Tx, id: string, mark: Mark, ttl: number): void {
   tx.put(leaseKey(id), null, { ttl })
 }
 
-/** Returns the mark only if its upload is live. Otherwise its chunks may have been deleted. */
+/**
+ * Returns the mark of an upload that is open and still has its lease. Otherwise returns undefined,
+ * because the upload's chunks may have been deleted.
+ */
 export async function readLiveMark(tx: Tx, id: string): Promise<Mark | undefined> {
   const [mark, lease] = await tx.getMany<Mark>([markKey(id), leaseKey(id)])
   return mark?.isOpen && lease !== undefined ? mark : undefined
 }
 
-/** Passes extents to the collector. The mark has the id of the first, where readers can find it. */
+/**
+ * Marks extents for garbage collection. The mark is stored under the id of the first extent, so
+ * that readers can find it.
+ */
 export function releaseExtents(store: Store, tx: Tx, extents: readonly Extent[] = []): void {
   const [id] = extents[0] ?? []
   if (id !== undefined) putMark(tx, id, { isOpen: false, extents }, store.state.graceMs)

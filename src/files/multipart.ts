@@ -51,7 +51,7 @@ export class MultipartUpload {
     this.#path = path
   }
 
-  /** Rejects with UnknownUploadError, as the methods that change the upload do. */
+  /** Rejects with UnknownUploadError unless the upload is open. */
   async checkOpen(): Promise<void> {
     this.#checkMark(await this.#store.records.get<Mark>(markKey(this.id), this.#store.strong))
   }
@@ -64,7 +64,8 @@ export class MultipartUpload {
       const part = { ...content, number, modified: this.#store.records.runtime.now() }
       tx.put(key, part)
       releaseExtents(this.#store, tx, previous?.extents)
-      // The new revision of the mark makes a concurrent `complete` read the parts again.
+      // Rewrite the upload's mark, so that a concurrent `complete` conflicts and reads the parts
+      // again.
       putMark(tx, this.id, { isOpen: true, extents: [], multipart }, IDLE_MS_MAX)
       return part
     })
@@ -110,7 +111,10 @@ export class MultipartUpload {
     return records.transaction(async (tx) => this.#close(tx, await this.#read(tx)), call)
   }
 
-  /** One transaction cannot delete all parts, so the collector does that. */
+  /**
+   * Closes the upload. The collector deletes its parts later, because they may be too many for one
+   * transaction.
+   */
   #close(tx: Tx, multipart: Multipart): void {
     putMark(tx, this.id, { isOpen: false, extents: [], multipart }, this.#store.state.graceMs)
   }

@@ -15,7 +15,7 @@ export class StoreState {
   readonly prefix: string
   readonly graceMs: number
   isClaimed = false
-  /** The monotonic time from which a change starts the collector. */
+  /** The first change after this monotonic time starts the garbage collector. */
   collectAt = 0
 
   constructor(prefix: string, graceMs = GRACE_MS_DEFAULT) {
@@ -59,7 +59,10 @@ export class Store {
     this.state.isClaimed ||= await isClaimed(this.#root, this.state.prefix, LAYOUT, this.call)
   }
 
-  /** Must precede each new file, because somebody may have deleted all keys of the store. */
+  /**
+   * Claims the store's key prefix. Call before writing each new file, because somebody may have
+   * deleted all keys, including the claim.
+   */
   async claim(): Promise<void> {
     if (this.state.isClaimed && (await this.records.has(CLAIM_KEY, this.strong))) return
     await claimPrefix(this.#root, this.state.prefix, LAYOUT, this.call)
@@ -78,7 +81,7 @@ export class Store {
     throw errorOf(failure('undecodable', `keymesh/files did not write the key ${key}; remove it`))
   }
 
-  /** Uses no transaction, which a node with a full disk would refuse. */
+  /** Uses a conditional delete, because a node with a full disk would refuse a transaction. */
   async deleteIfUnchanged(key: string, ifRevision: number): Promise<void> {
     try {
       await this.records.delete(key, { ...this.call, ifRevision })

@@ -14,9 +14,15 @@ import { markOps, readLiveMark } from './marks.ts'
 import { bestEffort, type Store } from './store.ts'
 import { RequestWindow } from './window.ts'
 
-/** More concurrent chunks are hardly faster, and delay the small writes of other clients. */
+/**
+ * The limit on concurrent chunk writes. A higher limit is hardly faster, and delays the small
+ * writes of other clients.
+ */
 const WRITES_IN_FLIGHT_MAX = 2
-/** A mark covers this much more than has been written, so that it is rarely updated. */
+/**
+ * An upload's mark, which lists its chunks for the collector, reserves this many bytes ahead, so
+ * that it rarely needs an update.
+ */
 const RESERVATION_BYTES = 64 * CHUNK_BYTES
 
 const EXPIRED = failure(
@@ -25,8 +31,8 @@ const EXPIRED = failure(
 )
 
 /**
- * Stores `source`, and then runs `commit` in a transaction, which must give the content an owner.
- * Content of up to `inlineBytesMax` gets no chunks.
+ * Stores `source`, then runs `commit` in a transaction. `commit` must write a record that refers to
+ * the content. Content of up to `inlineBytesMax` is kept inline, without chunks.
  */
 export async function upload<R>(
   store: Store,
@@ -45,10 +51,12 @@ export async function upload<R>(
     }, store.call)
   } catch (error) {
     const isNotApplied = error instanceof KeyMeshError && error.outcome === 'not_applied'
-    // If the commit may have succeeded, a new mark could make the collector destroy a file.
+    // Discard the chunks only if the commit certainly did not happen. Otherwise the collector could
+    // delete the chunks of a stored file.
     if (!isCommitting || isNotApplied) await writer.discard()
     if (isCommitting || !(error instanceof UnknownOutcomeError)) throw error
-    // Only a chunk or the mark is in doubt. The file is certainly unchanged.
+    // The commit has not started, so the file is unchanged. The unknown outcome concerns only a
+    // chunk or the upload's `Mark`.
     store.call.signal?.throwIfAborted()
     const message = 'the file was not written, because a chunk was not confirmed in time; retry'
     throw errorOf(failure('unavailable', message), { cause: error })
@@ -78,7 +86,10 @@ async function writeContent(
   return { size, etag, extents: [[writer.id, size]] }
 }
 
-/** Writes the chunks of one extent. Its mark covers each chunk before that chunk is sent. */
+/**
+ * Writes the chunks of one extent. Before a chunk is sent, the size recorded in the upload's `Mark`
+ * already includes that chunk.
+ */
 class ExtentWriter {
   readonly id: string
   readonly #store: Store
@@ -112,7 +123,10 @@ class ExtentWriter {
     tx.delete(leaseKey(this.id))
   }
 
-  /** Closes the mark. If it was collected, restores it for the chunks that were written since. */
+  /**
+   * Marks the written chunks for deletion. If the collector has already removed the upload's mark,
+   * this recreates it, so that chunks written since then are deleted too.
+   */
   async discard(): Promise<void> {
     if (this.#sentBytes === 0) return
     await this.#writes.settle()
@@ -139,7 +153,8 @@ class ExtentWriter {
       const ops = [{ put: leaseKey(this.id), value: null, ttl: state.graceMs }]
       this.#scheduleRenewal()
       const renewal = records.txn({ if: this.#liveChecks(), ops })
-      // After other failures, the next renewal is still in time.
+      // Stop renewing only if the client is closed. After any other failure, the next renewal still
+      // comes before the lease expires.
       renewal.catch(({ code }: KeyMeshError) => code === 'closed' && this.stopRenewing())
     })
   }

@@ -23,7 +23,10 @@ export class RequestWindow<T> {
   }
 }
 
-/** Yields the results in order, with at most `concurrency` requests running or waiting. */
+/**
+ * Calls `start` for each item and yields the results in order. At most `concurrency` items have
+ * been started but not yet yielded.
+ */
 export async function* mapConcurrently<I, T>(
   items: Iterable<I>,
   concurrency: number,

@@ -18,9 +18,15 @@ export interface Backend {
   /** Undefined while the node is starting. */
   readonly access?: AccessControl | undefined
   readonly nodeId?: NodeId | undefined
-  /** The caller whose permissions this backend enforces, if any. */
+  /**
+   * Access through this field bypasses the permission checks, so the code that uses it must check
+   * `caller`.
+   */
   readonly caller?: Caller
-  /** This is not guarded: whoever uses it must check `caller`. */
+  /**
+   * Calls through `inspection` skip the permission checks, so the code that uses it must check
+   * `caller`.
+   */
   readonly inspection?: ClusterDeps | undefined
   call(
     operation: CallOperation,

@@ -80,8 +80,8 @@ export class RequestPipeline {
   }
 
   /**
-   * Whether Node.js has answered all its requests on `socket`, and the client reads the responses.
-   * This is false before the first request, because only that one stops the header timeout.
+   * Whether Node.js has answered all requests on `socket` and no output is buffered. False before
+   * the first request, which Node.js must parse itself to stop its header timeout.
    */
   isBetweenRequests(socket: Socket): boolean {
     const queue = this.#queues.get(socket)

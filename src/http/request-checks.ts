@@ -85,8 +85,8 @@ function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessC
 }
 
 /**
- * A page on another port of this host counts as `same-site`. It sends no `Origin` when it embeds a
- * value as a script or an image. Its links are harmless.
+ * True for `cross-site` requests, and for `same-site` ones except navigations. A page on another
+ * port is `same-site`, and can embed a value as a script or image without sending `Origin`.
  */
 function isFromOtherSite(headers: IncomingHttpHeaders): boolean {
   const site = headers['sec-fetch-site']

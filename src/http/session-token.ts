@@ -38,7 +38,10 @@ type MinAppliedByGroup = ReadonlyMap<GroupId, MinApplied>
 
 export interface SessionState {
   readonly minApplied: MinAppliedByGroup
-  /** Set if some groups did not fit into the token. Combines the expiries observed in them. */
+  /**
+   * Set if some groups did not fit into the token. `observedExpiry` merges the expiries observed in
+   * those groups.
+   */
   readonly omitted?: { readonly observedExpiry: ObservedExpiry | undefined } | undefined
 }
 
@@ -127,8 +130,8 @@ export function stateAfter(
   for (const { group, applied, observedExpiry } of groups) {
     const previous = latest.get(group) ?? minApplied.get(group)
     const merged = mergeExpiries(previous?.observedExpiry, observedExpiry)
-    // If the token omits some groups, an eventual read adds no new group to it. The client may
-    // already have seen a later index of that group.
+    // Do not add a group after an eventual read if the token already omits groups. This group may
+    // be one of those, and the client may have seen a later index of it.
     if (previous === undefined && omitted !== undefined && isEventual)
       omittedExpiry = mergeExpiries(omittedExpiry, merged)
     else

@@ -19,7 +19,10 @@ const REQUEST_ID = /^[A-Za-z0-9._:=+/-]{1,64}$/
 
 type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
 
-/** Reads the trace id and echoes it in the response. With `always`, generates a missing id. */
+/**
+ * Reads the trace id and echoes it in the response. If the request has none and `always` is true,
+ * generates one.
+ */
 export function beginTrace(request: FastifyRequest, reply: FastifyReply, always: boolean): void {
   const trace = parseTraceId(request.headers)
   if (trace !== '') setTrace(request, reply, trace)

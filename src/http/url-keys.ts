@@ -26,7 +26,10 @@ export function decodeUrlKey(text: string, encoding: Encoding): Uint8Array {
   return key
 }
 
-/** V8 keeps a short array on its heap, while a TextEncoder always allocates native memory. */
+/**
+ * Encodes ASCII text without TextEncoder, which always allocates native memory. A short array stays
+ * on the V8 heap.
+ */
 function asciiBytes(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length)
   for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i)

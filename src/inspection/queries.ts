@@ -65,7 +65,7 @@ export interface Queries {
   readonly transactions: Groups & { readonly limit: number }
   readonly list: Groups & ListFilter
   readonly count: Groups & { readonly tasks: readonly CountTask[] }
-  /** `after` has a position for each group, or null to begin now. */
+  /** `after` has one position per group. Null stands for the group's current position. */
   readonly changes: Groups & {
     readonly prefix: KeyText
     readonly after: readonly (number | null)[]

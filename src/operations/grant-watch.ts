@@ -118,7 +118,8 @@ export class GrantWatch {
   #onOutcome(watched: WatchedEntry, outcome: CallOutcome): void {
     if (outcome.ok && outcome.kind === 'await-grant')
       this.#end(watched, outcome.result, outcome.applied)
-    // A waiter that has lost its place tries to acquire the lock again, which reports the denial.
+    // Treat denied access as `lost`. The waiter then tries to acquire the lock again, and that
+    // attempt reports the denial.
     else if (!outcome.ok && isDenial(outcome.failure)) this.#end(watched, { type: 'lost' }, 0)
     else watched.stop = this.#context.timers.after(POLL_RETRY_MS, () => this.#poll(watched))
   }

@@ -110,8 +110,8 @@ export class KeyQueues {
   }
 
   /**
-   * Returns the previous holder's write if it was sent after `slot` was requested. The value was
-   * then current at some moment of the slot's transaction, as that of a strong read would be.
+   * Returns the previous holder's write if it was sent after `slot` was requested. Such a value is
+   * as good as a strong read: it was current at some moment during the slot's transaction.
    */
   takeLastWrite(key: string, slot: QueueSlot): CommittedWrite | undefined {
     const queue = this.#queues.get(key)

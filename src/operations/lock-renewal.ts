@@ -250,7 +250,8 @@ export class Renewals {
     const call = { timeoutMs, admitted: true }
     this.#context.call({ kind: 'lock', operation }, call, (outcome) => {
       this.#renewing.delete(group)
-      // The denial may concern only some of the locks, and the others must not be lost with them.
+      // After a permission error, renew each lock separately, because the caller may still be
+      // allowed to hold some of them.
       if (!outcome.ok && isDenial(outcome.failure) && entries.length > 1) {
         for (const entry of entries) this.#send(group, [entry], now)
       } else if (this.#onOutcome(entries, outcome, now)) this.#renewMore(group)

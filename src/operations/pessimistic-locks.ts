@@ -52,7 +52,7 @@ export class PessimisticLocks {
   }
 
   /**
-   * Acquires as many more locks as are already held, or one if none is. Stops at the first failure.
+   * Doubles the number of held locks, or acquires the first lock. Stops at the first failure.
    * `done` may be called synchronously, and is not called after `release`.
    */
   acquireMore(options: RequestOptions, done: (hasMore: boolean) => void): void {

@@ -62,7 +62,7 @@ function verifyRange(verification: Verification, check: RangeCheck, done: Done):
       else if (next === undefined)
         done(equalBytes(rangeDigest(found), digest) ? undefined : 'moved')
       else if (clock.monotonic() >= deadline) done('ended')
-      // Deleted and expired keys can take up a page, so the pages grow.
+      // Request a larger page each time, because deleted and expired keys can fill a whole page.
       else readFrom(next, 8 * entriesMax)
     })
   }

@@ -33,8 +33,7 @@ const COMMIT_MS_MIN = 50
 const HOLD_MS_MAX = 2_000
 
 /**
- * A locally generated abort. It is returned without sending the commit if another transaction's
- * locks would make the commit fail.
+ * The outcome of a commit that is not sent, because another transaction's locks would make it fail.
  */
 const ABORTED_BY_LOCK: CallOutcome = {
   ok: true,
@@ -167,7 +166,10 @@ export class RetryLoop {
     })
   }
 
-  /** What the transaction ahead in the key's queue wrote, if that can replace a strong read. */
+  /**
+   * Returns what the previous transaction in the key's queue wrote, which saves a strong read.
+   * Returns undefined if the key must be read.
+   */
   takeHandedOver(key: Uint8Array): ReadKey | undefined {
     const slot = this.#uncontendedSlot
     if (slot === undefined) return undefined
@@ -177,7 +179,10 @@ export class RetryLoop {
     return write && { key, record: write.record, group: write.group, applied: write.applied }
   }
 
-  /** After an abort, other clients probably write the keys too, so local values are outdated. */
+  /**
+   * The transaction's queue slot, or undefined after an abort. An abort suggests that other clients
+   * write the keys too, so locally known values are outdated.
+   */
   get #uncontendedSlot(): QueueSlot | undefined {
     return this.#aborts === 0 ? this.#queueEntry?.slot : undefined
   }

@@ -15,7 +15,10 @@ const PAGE_BYTES_MAX = 256 * 1024
 /** The first pages are small, because many scans stop early. */
 const FIRST_PAGE_ENTRIES = 64
 const PAGE_GROWTH = 4
-/** A stream needs few spare entries, because it continues where a group's page has ended. */
+/**
+ * Extra entries requested from each group beyond its share of the limit. A streaming scan needs
+ * few, because it can fetch the group's next page.
+ */
 const STREAM_SPARE_ENTRIES = 2
 
 export const PAGES_IN_FLIGHT_MAX = 128
@@ -33,7 +36,9 @@ export interface ScanQuery {
   readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
 }
 
-/** One of several prefixes below which a scan reads the same span. */
+/**
+ * One prefix of a scan with several prefixes. The scan reads the same key span under each prefix.
+ */
 export interface ScanPrefix {
   readonly bytes: Uint8Array
   readonly groups: readonly GroupId[]
@@ -41,8 +46,8 @@ export interface ScanPrefix {
 
 export interface StreamQuery extends ScanQuery {
   /**
-   * Replaces `groups`. The span and the keys of the entries then omit the prefixes. Equal keys are
-   * returned in the order of this list.
+   * Prefixes to scan instead of `groups`. The span and the returned keys are relative to each
+   * prefix. Equal keys are returned in the order of this list.
    */
   readonly prefixes?: readonly ScanPrefix[] | undefined
 }
@@ -235,7 +240,8 @@ export class ScanStream {
     const { start, end } = prefix === undefined ? rest : prefixedSpan(prefix.bytes, rest)
     const scan = { start, end, reverse, keysOnly, entriesMax, bytesMax: this.#pageBytes }
     const session = minApplied === undefined ? {} : { minApplied }
-    // Later pages are large, and a reader should get each as soon as it is ready.
+    // Batch only the requests for first pages. Later pages are large, so each should be delivered
+    // as soon as it is ready.
     const batch = rest === this.#query.span && this.#sources.length > 1 ? this : undefined
     const operation = { kind: 'scan', group, scan, batch, consistency, ...session } as const
     const { trace } = this.#options

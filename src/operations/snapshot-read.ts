@@ -139,8 +139,8 @@ class ReadValidator {
   }
 
   /**
-   * Reads the keys once more. If the two reads differ, a transaction checks that the second is
-   * still current. That is the last resort, because intents on busy keys often block it.
+   * Reads the keys once more. If the two reads differ, validates the second with a transaction. A
+   * transaction is the last resort, because intents on busy keys often block it.
    */
   #rereadOrTransact(first: ReadSet): void {
     this.#readAll(first, (second) => {

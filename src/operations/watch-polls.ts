@@ -11,7 +11,10 @@ import type { CallContext } from './call-context.ts'
 
 /** A node may hold an idle poll for `holdMs`; the poll times out `graceMs` later. */
 export const POLL_TIMES = { holdMs: SHORT_HOLD_MS, graceMs: 3_000 }
-/** The polls to one node beyond this number are held for LONG_HOLD_MS. */
+/**
+ * Once this many short polls to one node are in flight, further polls use LONG_HOLD_MS if they
+ * allow it.
+ */
 const SHORT_POLLS_MAX = 8
 
 type Context = Pick<CallContext, 'call' | 'clock' | 'timers'>
@@ -78,7 +81,10 @@ export class WatchPolls {
     return cancel
   }
 
-  /** A heartbeat is a short poll of no group. If it times out, the long polls fail too. */
+  /**
+   * Schedules a heartbeat: a short poll with an empty list of groups. If the heartbeat times out,
+   * the node's long polls fail too.
+   */
   #scheduleHeartbeat(polls: NodePolls, delayMs: number): void {
     const { clock, timers } = this.#context
     let isStopped = false
@@ -91,7 +97,8 @@ export class WatchPolls {
         if (isStopped) return
         const lateMs = clock.monotonic() - dueAt
         this.#scheduleHeartbeat(polls, Math.max(0, -lateMs))
-        // An early failure is a rejection, which shows that the node responds.
+        // Fail the long polls only if the heartbeat timed out. An early failure is a rejection, so
+        // the node is still responding.
         if (ok || lateMs < graceMs / 2) return
         for (const fail of [...polls.long.values()]) fail()
       })

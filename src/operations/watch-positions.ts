@@ -6,7 +6,7 @@ import type { CallOutcome } from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
 
 const READS_IN_FLIGHT_MAX = 64
-/** The watches that start in one turn of the event loop. */
+/** The maximum number of watches that start in one turn of the event loop. */
 const STARTS_PER_TURN = 32
 
 type Context = Pick<CallContext, 'call' | 'timers'>

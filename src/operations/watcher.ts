@@ -251,7 +251,10 @@ export class Watcher {
     return { type: 'progress', cursor: this.cursor }
   }
 
-  /** Fails with `compacted` if this cluster was restored from the cursor's cluster. */
+  /**
+   * Fails the watch because its cursor is not from this cluster. The error is `compacted` if a
+   * backup of the cursor's cluster was restored here, and `invalid` otherwise.
+   */
   #refuseForeignCursor(cursor: string, group: GroupId, invalid: Failure): void {
     const operation = { kind: 'backup', group, query: { type: 'sources' } } as const
     const { timeoutMs } = this.#spec

@@ -184,9 +184,9 @@ const isAmong = (members: readonly Member[], { replica }: Member): boolean =>
   members.some((member) => member.replica === replica)
 
 /**
- * Selects the inactive voters and those that share a machine with another voter, if there are any.
- * Removing a different voter first could leave a majority on one machine until the next copy is
- * complete.
+ * Returns the surplus voters that are inactive or share a machine with another voter. If there are
+ * none, returns all of `surplus`. Any other order could temporarily leave a majority on one
+ * machine.
  */
 function firstToRemove(status: GroupStatus, surplus: readonly Member[]): readonly Member[] {
   const { configuration, machineOf } = status

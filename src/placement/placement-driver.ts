@@ -79,7 +79,8 @@ export class PlacementDriver {
     if (candidates.length <= replicas) return undefined
     const machines = machinesOf(candidates)
     const dead = candidates.find(({ id, machine = id, addresses }) => {
-      // With two replicas on one machine, a write could be acknowledged by that machine alone.
+      // Keep a machine's last node if there is no spare machine. Replacing the node would put two
+      // replicas on one machine, which could then acknowledge a write alone.
       if (machines.size === replicas && machines.get(machine)?.length === 1) return false
       const unreachableMs = now - (this.#unreachableSince.get(id) ?? now)
       if (unreachableMs >= replaceAfterMs) return true

@@ -86,7 +86,8 @@ function spreadOverMachines(
 ): NodeId[][] {
   const machines = machinesOf(nodes)
   if (machines.size === nodes.length) return assign(nodes, current, replicas)
-  // With too few machines, each one gets a replica of every partition, and so does each zone.
+  // With fewer machines than replicas, treat each machine as a zone. Every machine, and thus every
+  // real zone, then gets a replica of each partition.
   if (machines.size < replicas) {
     return assign(
       nodes.map((node) => ({ ...node, zone: machineOf(node) })),

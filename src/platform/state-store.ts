@@ -12,8 +12,8 @@ export interface KeyRange {
   readonly lt: Uint8Array
   readonly reverse?: boolean
   /**
-   * Returns a later key if the rows between this row and that key are not needed. It is a hint for
-   * forward reads, which a store may ignore.
+   * Given a row, returns a later key to skip to, or undefined to skip nothing. Applies only to
+   * forward reads. A store may ignore this hint.
    */
   readonly skip?: ((key: Uint8Array, value: Uint8Array) => Uint8Array | undefined) | undefined
 }
@@ -47,7 +47,7 @@ export interface StateStore {
   close(done: () => void): void
 }
 
-/** Passes the result of verifying all rows from one process to the next. */
+/** Remembers across restarts that all rows have been verified. */
 export interface StoreVerification {
   /**
    * Whether an earlier process has verified the rows. If so, every read fails with a DiskFault if
@@ -55,8 +55,8 @@ export interface StoreVerification {
    */
   readonly isInherited: boolean
   /**
-   * Records that the rows are intact. If the verification is inherited, this also starts to check
-   * all files in the background. `onFault` is called at most once.
+   * Records that the rows are intact. If an earlier process verified them (`isInherited`), also
+   * starts checking all files in the background. `onFault` is called at most once.
    */
   confirm(onFault: (fault: DiskFault) => void): void
   /** Makes the next process verify all rows before it uses them. */

@@ -18,8 +18,8 @@ export class TaskQueues {
   }
 
   /**
-   * `task` receives the time for which it has waited since the last success of another task. If
-   * `signal` aborts during the wait, the result rejects with its reason.
+   * Queues `task`. `stalledMs` is how long it waited, counting only the time since another task
+   * last succeeded. If `signal` aborts during the wait, rejects with the signal's reason.
    */
   async run<T>(
     name: string,

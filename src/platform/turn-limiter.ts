@@ -32,7 +32,7 @@ export class TurnLimiter {
     this.#spent += cost
     if (this.#spent < this.#budget || this.#isScheduled) return
     this.#isScheduled = true
-    // Unlike a timer, `soon` could run in the same turn.
+    // Use a timer, because `soon` could run the callback in the same turn.
     this.#timers.after(0, () => this.#resume())
   }
 

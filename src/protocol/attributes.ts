@@ -8,7 +8,10 @@ export interface Attributes {
   readonly isCounter?: true
   /** As in the header Content-Encoding (RFC 9110, section 8.4). */
   readonly contentEncoding?: string
-  /** The value is the root of a Redis collection, or of a long string, that has these pages. */
+  /**
+   * Identifies the pages that hold the rest of a Redis collection or long string. The value itself
+   * is only the root.
+   */
   readonly pageSet?: PageSet
 }
 

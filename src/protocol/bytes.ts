@@ -196,7 +196,7 @@ export class ByteReader {
       const byte = this.u8()
       value += (byte & 0x7f) * scale
       if (byte < 0x80) {
-        // V8 stores the result of `| 0` inline, and other numbers in an object of their own.
+        // `| 0` lets V8 store the value as a small integer instead of allocating a heap number.
         if (value <= 0x7fff_ffff) return value | 0
         if (value > Number.MAX_SAFE_INTEGER) throw new Malformed('a varint exceeds 2^53 - 1')
         return value

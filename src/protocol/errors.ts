@@ -133,7 +133,9 @@ export function failure(code: Code, message: string, outcome: Outcome = 'not_app
   return { code, message, outcome }
 }
 
-/** Whether the caller lacks a valid token or a permission, which every node would report too. */
+/**
+ * Whether the caller lacks a valid token or a permission. Retrying at another node would not help.
+ */
 export const isDenial = ({ code }: { readonly code: string }): boolean =>
   code === 'unauthenticated' || code === 'forbidden'
 

@@ -18,7 +18,9 @@ export type DataOperation =
       readonly ttlMs?: number
       readonly ifRevision?: number
       readonly contentEncoding?: string
-      /** Set for the keys of Redis commands. It excludes the other optional fields. */
+      /**
+       * Set for the keys of Redis commands. If it is set, the other optional fields must be absent.
+       */
       readonly paged?: PagedFields
     }
   | { readonly type: 'delete'; readonly key: Uint8Array; readonly ifRevision?: number }

@@ -57,7 +57,10 @@ export interface WatchPage {
   readonly changes: readonly WatchedChange[]
 }
 
-/** The usual `holdMs`. A node ends a longer poll after this time if its positions get too old. */
+/**
+ * The usual `holdMs`. A poll with a longer `holdMs` also ends after this time if the poll's
+ * positions are getting too old.
+ */
 export const SHORT_HOLD_MS = 2_000
 /** The longest time for which a node holds a poll. */
 export const LONG_HOLD_MS = 30_000

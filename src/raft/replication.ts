@@ -27,7 +27,10 @@ export function mayReplicate(core: Core): boolean {
   return false
 }
 
-/** The highest index that this replica does not have to send to any follower. */
+/**
+ * The index up to which entries have been sent to all followers. On a replica that is not the
+ * leader, the last log index.
+ */
 export function sentToAll({ leaderState, log }: Core): Index {
   if (leaderState === undefined) return log.last
   let index = log.last

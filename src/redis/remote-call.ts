@@ -18,7 +18,7 @@ import {
   withPlacement
 } from './settings.ts'
 
-/** Data commands that use only `key`. They must have at most 8 MiB together. */
+/** Data commands that use only `key`. Their total size must not exceed 8 MiB. */
 export interface KeyCommands extends RedisKey {
   readonly commands: readonly Argv[]
   readonly isWrite: boolean
@@ -50,7 +50,10 @@ export class RemoteRedis {
     this.#router = router
   }
 
-  /** `done` gets one reply per command. If the whole call is refused, each is that error. */
+  /**
+   * `done` gets one reply per command. If the whole call is refused, every command gets the same
+   * error reply.
+   */
   call(request: KeyCommands, options: RequestOptions, done: Done): void {
     const router = this.#router
     const deadline = router.clock.monotonic() + options.timeoutMs
@@ -97,7 +100,8 @@ export class RemoteRedis {
       done({ ok: true, value: isArrayReply(reply) ? reply : request.commands.map(() => reply) })
     } else if (outcome?.type !== 'held') fail(TOO_LARGE)
     else {
-      // A strong read commits the expiry of the key, if that is what the leader is missing.
+      // Do a strong read before the retry. If the key is held because its expiry is uncommitted,
+      // the read commits that expiry.
       const read = { kind: 'get', key: toBytes(outcome.storedKey), consistency: 'strong' } as const
       this.#router.call(read, this.#optionsOf(attempt), (result) => {
         const waitMs = backOff(attempt.retries++, random)

@@ -17,7 +17,7 @@ export function redisNeeds(body: Uint8Array, isWrite: boolean): readonly Need[] 
 }
 
 function programNeeds({ settings, runs }: Program): readonly Need[] {
-  // Stored keys do not depend on the number of partitions.
+  // Any partition count works here, because `storedKey` does not depend on it.
   const layout = new KeyLayout(settings.placements, 1)
   return runs.flat().flatMap(({ database, commands }) =>
     commands.flatMap((argv): Need[] => {

@@ -146,7 +146,8 @@ export class RedisService implements RedisExecutor {
       this.#refreshAt = now + REFRESH_MS
       this.databaseSizes.update(cache.layout, now)
       if (this.#listener === undefined) return
-      // A leader reports expired keys only if it has read the settings since it started.
+      // If expiry events are on, make all nodes read the settings. A restarted leader reports no
+      // expired keys until it has read them.
       if (cache.settings.events.includes('x')) this.broadcast.announce({ type: 'settings-changed' })
     })
   }

@@ -4,7 +4,10 @@ import type { Args } from './engine/definition.ts'
 import type { Reply } from './engine/reply.ts'
 import { type Subcommand, withSubcommands } from './engine/subcommands.ts'
 
-/** The arity counts all words, but `args` are only those after the subcommand's name. */
+/**
+ * `arity` counts all words, including the command and subcommand names. `args` holds only the words
+ * after those names.
+ */
 type Entry<Context, Result> = readonly [
   arity: number,
   run: (context: Context, args: Argv) => Result

@@ -51,7 +51,7 @@ interface TypeReader {
 
 const after = (cursor: string, count: number): string => String(Number(cursor) + count)
 
-/** Ranges include one more element than the page, which shows whether another page follows. */
+/** Range commands request one extra element, to detect whether another page follows. */
 const READERS: Readonly<Record<ValueType, TypeReader>> = {
   string: {
     command: ({ key, cursor }) => ['getrange', key, cursor, after(cursor, STRING_PAGE_BYTES)],
@@ -110,7 +110,8 @@ export function readValue(
 ): void {
   const { database, key } = request
   const read = (query: PageQuery): void => {
-    // Sending the commands of all types takes one round trip, and the type cannot change between.
+    // Send the read command of every type together with TYPE. That takes one round trip, and the
+    // type cannot change between the commands.
     const reads = Object.values(READERS).map(({ command }) => command(query))
     const commands = [['type', key], ['pttl', key], ...reads]
     remote.call({ database, key, commands, isWrite: false }, options, (replies) => {

@@ -74,10 +74,11 @@ export function mustDropAppend(
   return sizes.reduce((sum, size) => sum + size, 0) > diskSpace.spareBytes
 }
 
-/** The type by which `diskSpaceRejection` judges the operation. */
+/** Maps the operation to a type with a similar effect on disk space, for `diskSpaceRejection`. */
 export function effectOnSpace(operation: Operation): Operation['type'] {
   if (operation.type === 'sweep-pages') return 'sweep'
-  // A backup must be possible when disks run low, and it takes little space for a short time.
+  // Treat a backup like a sweep, so that it is allowed when disk space is low. A backup needs
+  // little space, and only briefly.
   if (operation.type === 'backup' || operation.type === 'purge-backup') return 'sweep'
   if (operation.type !== 'store-batch') return operation.type
   return operation.writes.every(({ type }) => type === 'delete') ? 'delete' : 'put'

@@ -174,8 +174,8 @@ export class FollowerReads {
 }
 
 /**
- * Serves a `session` read. A key that has expired only by the clock is left to the leader. The
- * leader commits the current time before it answers, so the session never sees the key again.
+ * Serves a `session` read. If a key's TTL has run out but the expiry is not committed, the leader
+ * must answer. It commits the current time first, so the key cannot reappear.
  */
 function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responder): void {
   if (!replica.isReadable) {

@@ -58,7 +58,10 @@ export function blockageOf(
 
 /** The maximum number of requests per group that wait for transactions. */
 const WAITING_MAX = 10_000
-/** A group with this many commands in one tick will probably have another soon. */
+/**
+ * A group counts as busy after this many commands in one tick: another command will probably arrive
+ * soon.
+ */
 const BUSY_COMMANDS_MIN = 3
 /** A write that has had to wait this many times is starved. */
 const STARVED_AFTER_WAITS = 8
@@ -104,8 +107,8 @@ export class IntentWaits {
   }
 
   /**
-   * Call for each command before it is proposed. Returns true if the command is a RESOLVE that the
-   * caller should pass to `defer`. Other commands are preceded by all deferred ones.
+   * Call before proposing each command. Returns true for a RESOLVE that the caller should pass to
+   * `defer`. A command outside two-phase commit causes the deferred ones to be submitted first.
    */
   onCommand(command: Command): boolean {
     const { operation } = command
@@ -122,15 +125,18 @@ export class IntentWaits {
     return this.#isBusy && this.#count === 0 && !locks.hasPessimisticLocks
   }
 
-  /** `submit` must offer the command again. It is not deferred a second time. */
+  /**
+   * Delays a RESOLVE until the next log entry. `submit` must then resubmit the command, which is
+   * not deferred again.
+   */
   defer(submit: () => void): void {
     probe('replication: a RESOLVE waits for the next entry')
     this.#deferred.push(submit)
   }
 
   /**
-   * Whether the transaction's RESOLVE has arrived, so that a write can follow it in the log. A
-   * starved write must not: it would give up its reservation while other readers may remain.
+   * Whether a write may be proposed now, because the blocker's RESOLVE is ahead of it. False for a
+   * starved write, which would lose its reservation while other readers may hold the key.
    */
   canFollow(blocker: Blocker, responder: Responder): boolean {
     if (this.#isStarved(responder)) return false
@@ -166,8 +172,8 @@ export class IntentWaits {
   }
 
   /**
-   * Like `wait`, for a command. Read locks are shared, so overlapping transactions could hold a key
-   * forever. A starved write therefore reserves its keys, and `rejectionOf` keeps new readers out.
+   * Like `wait`, for a write. A starved write reserves its keys, and `rejectionOf` then rejects new
+   * readers. Otherwise overlapping transactions could keep a key read-locked forever.
    */
   waitToWrite(
     ref: AnchoredTransaction,

@@ -32,7 +32,10 @@ const READ_COST_MAX = 16
 const LARGE_PAGE_COST = 4
 /** The largest page that counts as small. A scan over many partitions requests small pages. */
 const SMALL_ENTRIES_MAX = 64
-/** A batch can exceed this size only with large values, which are then requested alone. */
+/**
+ * The size limit of the reply to a batch, which only large values reach. Pages that do not fit are
+ * requested again separately.
+ */
 const BATCH_BYTES_MAX = 4 * 1024 * 1024
 const NO_KEYS: RangePage = { entries: [], next: undefined }
 /** The maximum number of transactions whose status is queried for one page. */
@@ -232,8 +235,8 @@ export class Scans {
   }
 
   /**
-   * Finds the first key whose transaction may have committed before the page was read. Only a
-   * transaction that is now known to be pending or aborted is ruled out.
+   * Finds the first key whose transaction may have committed before the page was read. That is
+   * assumed unless the transaction is now known to be pending or aborted.
    */
   #findUncertain(
     conflicts: readonly HeldKey[],

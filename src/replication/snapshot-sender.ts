@@ -288,13 +288,19 @@ export class RateLimiter {
     this.#options = options
   }
 
-  /** Calls `send` when the rate allows, possibly at once. `send` returns its `costOf`. */
+  /**
+   * Calls `send` when the rate allows, possibly at once. `send` must return the cost of the chunk
+   * that it sent; see `costOf`.
+   */
   enqueue(send: () => number): void {
     this.#waiting.push(send)
     if (!this.#isRunning) this.#run()
   }
 
-  /** The bytes that a chunk counts as. */
+  /**
+   * The cost of a chunk against the rate limit, in bytes. A chunk of many small rows costs more
+   * than its size.
+   */
   costOf(bytes: number, rows: number): number {
     const perRow = Math.min(BYTES_PER_ROW, this.#options.bytesPerSecond() / ROWS_PER_SECOND_MIN)
     return Math.max(bytes, rows * perRow)

@@ -174,8 +174,8 @@ export class Snapshots {
       return
     }
     if (receiver !== undefined && !receiver.matches(chunk)) {
-      // Ignore a chunk of another transfer, unless it is that transfer's first chunk, its term is
-      // not older, and the current transfer is incomplete.
+      // The first chunk of another transfer replaces an incomplete transfer, unless the chunk has
+      // an older term. In all other cases the chunk is ignored.
       if (receiver.isComplete || chunk.sequence !== 0 || chunk.term < receiver.first.term) {
         probe('replication: a chunk of another transfer is ignored')
         return

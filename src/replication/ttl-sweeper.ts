@@ -8,7 +8,7 @@ import { leaderCommand, type ReplyContent } from './commands.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
-/** The keys that all sweeps of a node are reading or deleting at the same time. */
+/** The maximum number of keys that a node's sweeps may be reading or deleting at once. */
 const KEYS_IN_FLIGHT_MAX = 256
 const PAGE_KEYS = 128
 /** A sweep starts with a short page, so that many groups with few expired keys run together. */
@@ -16,8 +16,8 @@ const FIRST_PAGE_KEYS = 32
 /** No sweep starts once the node has proposed to delete this many keys since the last tick. */
 const KEYS_PER_TICK = 256
 /**
- * Keys that expired n times this long ago count as 1/n towards both limits. Sweeping thus speeds up
- * until it keeps up with a steady load.
+ * A key that expired n * OVERDUE_MS ago counts as 1/n of a key towards the limits above. Sweeping
+ * thus speeds up until it keeps up with a steady load.
  */
 const OVERDUE_MS = 60_000
 const SPEEDUP_MAX = 8
@@ -158,7 +158,7 @@ function findExpired(
     const { expiresAt, key } = readExpiryKey(row)
     if (expiresAt > now) return { keys, next: expiresAt, hasHeldKeys, resumeFrom: undefined }
     bytes += key.length
-    // The page can be longer than `limit`, which does not apply to unflushed rows.
+    // Check `limit` again: the page may exceed it, because the read does not count unflushed rows.
     if (keys.length === limit || (keys.length > 0 && bytes > KEY_BYTES_MAX))
       return { keys, next: now, hasHeldKeys, resumeFrom: row }
     if (transactions.holderOf(key) === undefined) keys.push(key)

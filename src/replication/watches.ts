@@ -25,12 +25,15 @@ const WAITING_MAX = 10_000
 /** The maximum number of watched groups, summed over all pending watches. */
 const WATCHED_GROUPS_MAX = 200_000
 /**
- * The polls that are examined or answered in one turn of the event loop. A poll counts once more
- * for each of the following amounts that it involves.
+ * The maximum number of polls examined or answered per turn. A large poll counts as several: each
+ * amount in POLL_COST counts as one more poll.
  */
 const POLLS_PER_TURN = 128
 const POLL_COST = { groups: 64, changes: 256, bytes: 16 * 1024 }
-/** Long polls are answered when new changes have filled this fraction of a history limit. */
+/**
+ * Waiting long polls are answered whenever new changes have filled this fraction of the watch
+ * history's capacity.
+ */
 const TURNOVER_MAX = 1 / 4
 /** Caps the page size that a client may request. */
 const PAGE_BYTES_MAX = 256 * 1024
@@ -66,9 +69,12 @@ interface PendingWatch {
 interface ReplicaHistory {
   readonly history: History
   readonly state: StateMachine
-  /** This history's contribution to `Watches.#bytes`. */
+  /**
+   * The size of the changes added since the last `refresh`, as a fraction of the group's history
+   * limits.
+   */
   countedBytes: number
-  /** The fraction of the group's history limits that changes have filled since `refresh`. */
+  /** The changes added since the last `refresh`, as a fraction of the group's history limits. */
   turnover: number
   /** The term and the configuration index of the state at the last call of `onApplied`. */
   term: number
@@ -104,7 +110,9 @@ export class Watches {
   readonly #waiting = new IntervalTree<PendingWatch>()
   /** The waiting polls that only validate their positions. */
   readonly #probes = new Set<PendingWatch>()
-  /** For each group, the position up to which no change concerns any of the waiting polls. */
+  /**
+   * For each group, the position up to which changes have been checked and match no waiting poll.
+   */
   readonly #matchedUpTo = new Map<GroupId, number>()
   readonly #limiter: TurnLimiter
   #refreshedAt = Number.NEGATIVE_INFINITY
@@ -128,7 +136,10 @@ export class Watches {
     return { changes, bytes: this.#bytes }
   }
 
-  /** Unlike a watch, this passes over changes that are no longer in the history. */
+  /**
+   * Returns the changes after `position` that are still in the history. Unlike a watch, it does not
+   * fail if some were compacted.
+   */
   retainedAfter(replica: Replica, position: number): Iterable<HistoryEntry> {
     const history = this.#histories.get(replica)?.history
     return history?.after(Math.max(position, history.compactedUpTo)) ?? []
@@ -180,9 +191,9 @@ export class Watches {
   }
 
   /**
-   * Limits the waiting polls to SHORT_HOLD_MS, so that their clients get recent positions. Call it
-   * when the history of another replica may soon not reach back to the old ones. A client would
-   * then be unable to fail over to that replica.
+   * Limits waiting polls to SHORT_HOLD_MS, so that their clients get recent positions. Call it
+   * before other replicas may evict the clients' current positions from their histories, which
+   * would prevent failover.
    */
   refresh(): void {
     this.#refreshedAt = this.#options.clock.monotonic()
@@ -290,7 +301,10 @@ export class Watches {
     }
   }
 
-  /** A new leader or member often follows a restart or a snapshot, which both clear a history. */
+  /**
+   * Calls `refresh` once enough history has been replaced. Also calls it after a change of leader
+   * or members, which often means that a restart or snapshot has cleared a replica's history.
+   */
   #refreshIfDue(group: GroupId, tracked: ReplicaHistory): void {
     const { historyChangesMax, historyBytesMax, nodeHistoryBytesMax } = this.#options.limits
     const { history, state, countedBytes, term, configurationIndex } = tracked
@@ -323,7 +337,8 @@ export class Watches {
       const pages = this.#pages(request, skipTo).pages.map((page, i): WatchPage => {
         const { group, after } = request.positions[i] as GroupPosition
         if (this.#isAhead(group, after, requestedAt)) return { ...page, verdict: 'ahead' }
-        // Let the client advance before it has to fail over. Its next poll gets the other verdict.
+        // Report `ok` if the page advances the position, so that the client keeps that progress.
+        // Its next poll gets the real verdict and fails over.
         return page.verdict !== 'ok' && page.upTo > after ? { ...page, verdict: 'ok' } : page
       })
       this.#respond(responder, pages)

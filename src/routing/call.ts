@@ -323,7 +323,8 @@ function hedgeDelayOf(operation: CallOperation, timeoutMs: number): number {
   const { kind } = operation
   if (kind === 'watch' || kind === 'clients' || kind === 'inspect') return timeoutMs
   if (isLongPoll({ operation })) return Number.POSITIVE_INFINITY
-  // Under load, a page often takes longer than READ_HEDGE_MS, and hedging would double that load.
+  // Scans use the longer delay. Under load, a page often takes longer than READ_HEDGE_MS, and
+  // hedging would double the load.
   return needsLeader({ operation }) || operation.kind === 'scan' ? HEDGE_MS : READ_HEDGE_MS
 }
 

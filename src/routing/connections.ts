@@ -210,7 +210,7 @@ export class Connections {
     if (fullAddresses.some((address) => this.#isDialling(address, now))) return 'dialling'
     const free = fullAddresses.filter((address) => this.#canDial(address, now))
     if (this.#start(free.slice(0, 1), node, now)) return 'dialling'
-    // Without any link, all addresses in the map may be out of date.
+    // If no node is connected, dial the seeds: all addresses in the map may be out of date.
     if (this.#links.size === 0) {
       probe('routing: the client falls back to its seeds')
       this.dialSeeds(now)

@@ -29,8 +29,8 @@ import type { LocalNode, RouterOptions, RouterTransport } from './types.ts'
 /** A link with pending requests and no incoming frame for this time is presumed dead. */
 const SILENCE_MS = 3_000
 /**
- * A silent link stays open for this many more timers of RECHECK_MS. This process may have been too
- * busy to send its requests or to read the replies, and it does both between any two timers.
+ * How many times a silent link is rechecked, RECHECK_MS apart, before it is closed. If this process
+ * was merely busy, it sends its requests and reads the replies between the checks.
  */
 const RECHECKS = 4
 const RECHECK_MS = 100
@@ -103,7 +103,10 @@ export class NodeLinks {
     if (!mayBatch || !this.#batches.add(sent, request)) this.#send(sent, request)
   }
 
-  /** Returns whether the request was sent. `pages` is set if it stands for other requests. */
+  /**
+   * Returns whether the request was sent. If `request` is a batch, `pages` lists the requests in
+   * it.
+   */
   #send(sent: SentRequest, request: Request, pages?: readonly SentRequest[]): boolean {
     const rejection = this.#checkVersion(sent.link, request)
     if (rejection === undefined && this.#write(sent, request)) return true

@@ -182,7 +182,7 @@ export class ReplyHandler {
     const { call, reply } = context
     call.rejection = reply
     if (call.operation.kind === 'watch' && reply.code !== 'wrong_epoch') {
-      // The watcher chooses another replica itself.
+      // Fail the call instead of retrying it, because the watcher chooses another replica itself.
       const { code, message } = reply
       const isFinal = code === 'invalid_argument' || isDenial(reply)
       const failed = isFinal ? rejectionFailure(call, reply) : undefined

@@ -72,7 +72,10 @@ export class ScanBatches {
     }
   }
 
-  /** Cancels any request. A batch is cancelled with the last of its pages. */
+  /**
+   * Cancels a request, batched or not. A batch is cancelled only once all its pages have been
+   * cancelled.
+   */
   cancel(sent: SentRequest): void {
     const page = this.#pages.get(sent)
     if (page !== undefined) {
@@ -118,7 +121,10 @@ export class ScanBatches {
   }
 }
 
-/** A batch is as slow as its slowest page, so retries and searches for a leader go alone. */
+/**
+ * Returns the batch that the request may join, if any. Retries and requests that search for a
+ * leader are sent alone, because they would delay the whole batch.
+ */
 function batchOf({ owner, node, link }: SentRequest): object | undefined {
   if (owner.type !== 'call' || owner.operation.kind !== 'scan' || node !== link) return undefined
   const isRetry = owner.attempt > 0 || owner.copies.length > 1

@@ -6,10 +6,7 @@ export interface Ticket {
   readonly session: Session
   readonly seq: number
   readonly groups: readonly GroupId[]
-  /**
-   * Every mutation of this session that involves one of `groups` has ended, up to this sequence
-   * number.
-   */
+  /** Up to this sequence number, the session has no unfinished mutation in any of `groups`. */
   readonly ackedUpTo: number
 }
 

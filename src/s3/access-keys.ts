@@ -14,7 +14,10 @@ export interface AccessKeyInfo {
   readonly created: string
 }
 
-/** Signature V4 needs the secret itself, so a hash of it would not do. */
+/**
+ * An access key with its secret. The secret is encrypted rather than hashed, because Signature V4
+ * needs the original.
+ */
 export interface StoredKey extends AccessKeyInfo {
   /** The nonce, the authentication tag and the encrypted secret, in base64. */
   readonly encrypted: string
@@ -23,7 +26,10 @@ export interface StoredKey extends AccessKeyInfo {
 /** The first key encrypts. All of them decrypt. */
 export type MasterKeys = readonly [Uint8Array, ...Uint8Array[]]
 
-/** The keys are outside the file stores, whose users must not be able to remove or restore them. */
+/**
+ * Access keys are stored outside the file stores, so that the users of a file store cannot remove
+ * or restore an access key.
+ */
 const PREFIX = 's3-keys/'
 const ID_START = 'KM'
 const ID = /^KM[0-9A-F]{18}$/
@@ -103,6 +109,9 @@ function decrypt(masterKey: Uint8Array, key: StoredKey): string | undefined {
   }
 }
 
-/** The key depends on the user and the store, so changing them makes the record useless. */
+/**
+ * Derives the key that encrypts the secret. If someone alters the record's id, user or prefix, the
+ * secret can no longer be decrypted.
+ */
 const cipherKeyOf = (masterKey: Uint8Array, { id, user, prefix }: AccessKeyInfo): Uint8Array =>
   derive(masterKey, 's3 access key', JSON.stringify([id, user, prefix]))

@@ -7,7 +7,7 @@ export interface Checksum {
   digest(): Buffer
 }
 
-/** The checksums by the name of their header, whose value is the digest in base64. */
+/** The checksum algorithms by header name. Each header carries its digest in base64. */
 export const CHECKSUMS: ReadonlyMap<string, () => Checksum> = new Map([
   ['x-amz-checksum-crc32', () => createCrc32(crc32)],
   ['x-amz-checksum-crc32c', () => createCrc32(crc32c.buf)],

@@ -34,7 +34,8 @@ export class S3Handler {
   async handle(raw: IncomingMessage, response: ServerResponse): Promise<void> {
     const trace = parseTraceId(raw.headers) || newTraceId()
     response.setHeader('x-amz-request-id', trace)
-    // Every page may use a presigned URL: a browser never adds a signature by itself.
+    // Allow all origins, so that any web page can use a presigned URL. This is safe because a
+    // browser never signs a request by itself.
     response.setHeader('access-control-allow-origin', '*')
     response.setHeader('access-control-expose-headers', '*')
     try {

@@ -19,7 +19,10 @@ export interface S3Options {
 
 export type S3Server = Pick<HttpServer, 'url' | 'serve' | 'stop'>
 
-/** S3 gets this share of the HTTP API's connection limit, so that the store keeps enough files. */
+/**
+ * S3's connection limit, as a fraction of the HTTP API's. It leaves enough file descriptors for the
+ * store.
+ */
 const CONNECTION_SHARE = 1 / 4
 
 /** Rejects if it cannot listen. */

@@ -42,7 +42,10 @@ export class Payload {
     }
   }
 
-  /** Like `read`, for a request whose checksum headers do not describe its body. */
+  /**
+   * Like `read`, but ignores the checksum headers. Use it when those headers describe something
+   * other than the request body.
+   */
   readSigned(): AsyncIterable<Uint8Array> {
     const { payloadHash } = this.#signatures
     if (payloadHash === UNSIGNED_PAYLOAD) return this.#body

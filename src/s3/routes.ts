@@ -49,8 +49,8 @@ const ROUTES: Readonly<Record<string, Operation>> = {
 }
 
 /**
- * These query parameters are arguments. Any other selects the operation, so that an unknown request
- * such as `PUT ?acl` is refused and does not overwrite the object.
+ * Query parameters that are only arguments. All other parameters select the operation, so an
+ * unsupported request such as `PUT ?acl` is refused instead of overwriting the object.
  */
 const ARGUMENTS = [
   /^(x-|response-|max-)|marker$/i,

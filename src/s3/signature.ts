@@ -71,7 +71,7 @@ function checkTime(time: string, expires: string | undefined, now: number): void
 
 /** An unsigned `x-amz-copy-source` would turn a URL for one upload into access to all objects. */
 function checkSignedHeaders({ raw }: S3Request, signed: readonly string[]): void {
-  // The hash of the payload is always part of the signed text.
+  // x-amz-content-sha256 is exempt, because the signature always covers the payload's hash.
   const sensitive = Object.keys(raw.headers).filter((name) =>
     /^x-amz-(?!content-sha256$)/.test(name)
   )

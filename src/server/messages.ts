@@ -228,8 +228,8 @@ export class MessageHandler {
   }
 
   /**
-   * Ignores the frame unless it says that this node has the address of a missing member of the
-   * peer's cluster.
+   * Handles a frame from a refused peer. Only one message matters: that this node's address belongs
+   * to a missing member of the peer's cluster.
    */
   #onRefusedPeerFrame(peer: PeerId, clusterId: ClusterId, { kind, head }: Frame): void {
     if (kind !== FRAME.refused) return

@@ -373,7 +373,8 @@ function checkClientAddresses(
     refuse(`client-listen: ${taken} is the address for nodes; choose another port`)
   const clientListen = given.length > 0 ? given : listen.map((address) => clientAddressOf(address))
   const port = portOf(clientListen[0] ?? '')
-  // A free port is not known in advance, so it cannot be combined with the announced hosts.
+  // Derive the client addresses from the announced ones. Omit those with port 0, whose real port is
+  // not known yet.
   const derived = announce
     .map((address) => clientAddressOf(address, given.length > 0 ? port : undefined))
     .filter((address) => port !== 0 && portOf(address) !== 0)
@@ -383,7 +384,11 @@ function checkClientAddresses(
   }
 }
 
-/** Without `port`, raises the port by CLIENT_PORT_OFFSET, or picks a free port if that fails. */
+/**
+ * Returns `address` with its port set to `port`. The default is the old port plus
+ * CLIENT_PORT_OFFSET. If the old port is 0 or the sum is too large, the default is 0 (any free
+ * port).
+ */
 function clientAddressOf(address: string, port?: number): string {
   const raised = portOf(address) + CLIENT_PORT_OFFSET
   const usable = raised > CLIENT_PORT_OFFSET && raised <= PORT_MAX ? raised : 0

@@ -47,7 +47,10 @@ export class RedisLoader {
     else if (this.#waiting.push(run) === 1) this.#load()
   }
 
-  /** Returns false if the request is not for the Redis service, and need not wait for it either. */
+  /**
+   * Returns true if the Redis service serves or postpones the request. Otherwise the caller must
+   * handle it.
+   */
   intercepts(replica: Replica, request: Request, responder: Responder & { from: NodeId }): boolean {
     const { kind, body } = request
     if (kind === 'mutate' && operationTypeOf(body) !== 'evaluate') {

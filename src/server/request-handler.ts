@@ -355,7 +355,8 @@ export class RequestHandler implements RequestTracker {
     if (kind !== 'mutate' || group === SYSTEM_GROUP) return undefined
     // Transaction decisions and lock maintenance bypass the limit: they unblock other requests.
     const type = operationTypeOf(body)
-    // A backup's `confirm` must not queue behind the writes that wait for it.
+    // Backup commands bypass the limit too. Writes are paused until a backup's `confirm`, so
+    // `confirm` must not queue behind them.
     if (type === 'backup') return undefined
     return isDecisionType(type) || isLockMaintenanceType(type) ? undefined : this.#mutations
   }
@@ -521,8 +522,8 @@ function validate(request: Request, deps: RequestHandlerDeps): ReplyContent | un
     const message = `the request is for another cluster; this node is in cluster ${map.clusterId}`
     return rejected('wrong_cluster', message)
   }
-  // Moves can change the map faster than a distant sender fetches it, so a request is served if an
-  // old map still leads to a replica. The epoch in the reply makes the sender fetch the new map.
+  // Reject an old epoch only if this node has no replica of the group: moves can change the map
+  // faster than a distant sender fetches it. The reply's epoch makes the sender fetch the new map.
   if (
     request.epoch < map.epoch &&
     request.kind !== 'inspect' &&

@@ -115,7 +115,7 @@ export class RequestLog {
     if (tookMs >= this.#slowMs && !isLongPoll(operation)) {
       this.#slowCalls.log('warn', 'slow call', () => {
         const fields = callFields(operation, call, outcome, tookMs)
-        // A call that succeeded is recorded by the node that served it.
+        // Record only failed calls here. A successful call is recorded by the node that served it.
         if (!outcome.ok) this.records.addSlow(fields, keyOfCall(operation), startedAt + tookMs)
         return fields
       })

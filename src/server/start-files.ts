@@ -17,7 +17,10 @@ const READ_MARKER = {
 export const openS3: typeof startS3Server = async (options) =>
   (await import('../s3/listener.ts')).startS3Server(options)
 
-/** Collects the unused chunks of the default file store, also if nobody writes to it any more. */
+/**
+ * Periodically deletes the unused chunks of the default file store, even if nobody writes to that
+ * store any more.
+ */
 export function scheduleFileCollection(
   backend: Backend,
   logger: Logger,

@@ -34,9 +34,15 @@ import { Resolver } from '../two-phase-commit/resolver.ts'
 const STATUS_TIMEOUT_MS = 2_000
 /** Writes to the scanned ranges of a transaction wait while the ranges are verified. */
 const VERIFY_TIMEOUT_MS = 2_000
-/** The interval at which a participant checks whether its older parts still have a coordinator. */
+/**
+ * How often a participant checks that transactions it prepared a while ago still have a
+ * coordinator.
+ */
 const ORPHAN_CHECK_MS_MAX = 250
-/** Limits each check of a partition, because under overload all parts are old. */
+/**
+ * The maximum number of transactions queried per partition in one such check. Under overload, every
+ * prepared transaction is old enough to be queried.
+ */
 const ORPHAN_QUERIES_MAX = 16
 
 /** These timeouts affect only liveness; any values are safe. */
@@ -89,7 +95,8 @@ export class TransactionService implements TransactionDeps {
     const outcome = state.transactions.outcome(id)
     const knownApplied = this.coordinator.awaitingDecision(group, id)?.knownApplied
     if (outcome.type !== 'gone' || knownApplied === undefined) return outcome
-    // The coordinator may be running a late copy of a transaction that committed long ago.
+    // Report `pending` only if no outcome can have been evicted. The coordinator may be running a
+    // delayed duplicate of a transaction that committed long ago.
     const at = { knownApplied, index: state.applied.index }
     return state.transactions.mayHaveForgotten(id, at) ? outcome : { type: 'pending' }
   }

@@ -65,7 +65,10 @@ export class SimulatedNode {
   http = ''
   /** Supplies the client address and the audit log each time the node starts. */
   access: ((process: Process) => AccessDeps) | undefined
-  /** The error of the wall clock at each start at which the node did not know the cluster time. */
+  /**
+   * How far the wall clock was off at startup. Has one entry for each time the node started without
+   * knowing the cluster time.
+   */
   readonly initialClockErrors: number[] = []
   readonly #sim: Simulator
   readonly #network: SimulatedNetwork

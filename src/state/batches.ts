@@ -29,20 +29,22 @@ export function storeBatch(
   for (const answer of batch.answers) {
     const session = sessions.find(answer.session)
     if (session !== undefined && storedResult(session, answer.seq) !== undefined) return OUTDATED
-    // Sessions are ordered by the counter value of their last use, so each needs its own.
+    // Take a new counter value for each session, because sessions are ordered by the counter value
+    // of their last use.
     const used = { index: context.index, time: context.time, number: context.nextNumber() }
     const result = sessions.admit(session, answer, used)
     if (typeof result === 'string') return result
     admitted.push(result)
   }
   for (const write of batch.writes) {
-    // A batch deletes an absent key only if it has also created it, which `WATCH` must notice.
+    // A delete of an absent key means that the batch both created and deleted the key. Record the
+    // creation, so that `WATCH` detects it.
     if (keys.apply(write, context).type === 'absent')
       keys.creations.record(write.key, context.index)
   }
   for (const [at, { seq, replies }] of batch.answers.entries()) {
     const session = admitted[at] as Session
-    // A later command of the batch may have acknowledged this one.
+    // Skip the result if the `ackedUpTo` of a later command in this batch already covers it.
     if (storedResult(session, seq) !== undefined) continue
     sessions.storeResult(session, seq, { type: 'evaluated', replies: new Uint8Array(replies) })
   }

@@ -4,14 +4,16 @@ const BUCKETS = 1_024
 const TRACKED_MAX = 16_384
 
 /**
- * Knows an upper bound of the log index at which each key was last created, because an absent key
- * has no revision that could show this. The bounds are kept only in memory, and may differ between
- * replicas.
+ * Keeps an upper bound on the log index at which each key was last created, since an absent key has
+ * no revision to check. The bounds are only in memory, and may differ between replicas.
  */
 export class KeyCreations {
   /** All keys of a bucket share one bound. */
   readonly #byBucket: Float64Array
-  /** The bounds of tracked keys by their hashes, from the least recently tracked on. */
+  /**
+   * The index since which each tracked key has not been created, by key hash. The least recently
+   * tracked key comes first.
+   */
   readonly #byHash = new Map<number, Index>()
 
   constructor(appliedIndex: Index) {
@@ -29,7 +31,10 @@ export class KeyCreations {
     return this.#byHash.get(hash) ?? (this.#byBucket[hash % BUCKETS] as Index)
   }
 
-  /** From now on, the other keys of its bucket do not raise the bound of `key`. */
+  /**
+   * Gives `key` its own bound, so that creating other keys in the same bucket no longer raises that
+   * bound.
+   */
   track(key: Uint8Array): void {
     const [hash, bound] = [hashOf(key), this.boundOf(key)]
     this.#byHash.delete(hash)

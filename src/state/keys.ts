@@ -406,7 +406,10 @@ function sum(current: KeyRecord | undefined, by: number): number | undefined {
   return Number.isSafeInteger(after) ? after : undefined
 }
 
-/** Parses the value as an integer. Returns undefined if it is encoded in any way. */
+/**
+ * Parses the value as an integer. Returns undefined if it is not one, or if it has a content
+ * encoding or pages.
+ */
 export function integerIn({ value, attributes }: Content): number | undefined {
   return attributes === undefined || attributes.isCounter ? canonicalInteger(value) : undefined
 }

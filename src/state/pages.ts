@@ -31,7 +31,7 @@ export const UNREFERENCED_SPAN = { gte: UNREFERENCED_PREFIX, lt: Uint8Array.of(0
  * Invariant: a page set with rows has either an owner row or a marker.
  */
 export class Pages {
-  /** False only if the table is known to have no marker. The sweeper resets it. */
+  /** False only if no page set is marked as unreferenced. The sweeper sets this to false. */
   mayHaveUnreferenced = true
   readonly #table: Table
   readonly #hash: MultisetHash
@@ -56,8 +56,8 @@ export class Pages {
   }
 
   /**
-   * Records that `key` now refers to `next` instead of `previous`. A rename changes two keys, and
-   * the owner row makes the result independent of their order.
+   * Records that `key` now refers to `next` instead of `previous`. Releases `previous` only if
+   * `key` still owns it, so that a rename can update its two keys in either order.
    */
   reassign(key: Uint8Array, previous: PageSet | undefined, next: PageSet | undefined): void {
     if (previous && equalBytes(this.#read(setKey(PAGE_PREFIX, previous)) ?? NO_BYTES, key)) {

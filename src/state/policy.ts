@@ -96,7 +96,10 @@ function problemOf(policy: Policy): string | undefined {
   return policy.isEnabled && adminsOf(policy).length === 0 ? LAST_ADMIN : undefined
 }
 
-/** A node registers its client address only after it has received and stored the users. */
+/**
+ * Returns why authentication cannot be enabled yet, or undefined. Every node must have registered
+ * its client address, which proves that the node has stored the users.
+ */
 function refuseEnabling(policy: Policy, map: ClusterMap, now: number): string | undefined {
   if (adminsOf(policy).every(({ token }) => isExpired(token, now))) return NO_ADMIN
   const listening = new Set(policy.listeners.map(({ node }) => node))

@@ -109,7 +109,10 @@ export function lockText({ guard, key }: LockName): string {
   return (guard ? '\u0101' : '\u0100') + keyText(key)
 }
 
-/** One command looks its transaction up in several maps, and V8 hashes each new string again. */
+/**
+ * Caches the last name. A command looks up its transaction in several maps, and reusing the string
+ * saves V8 from hashing it again.
+ */
 let lastNamed = { session: '', seq: 0, name: '-0' }
 
 export function transactionName({ session, seq }: TransactionId): string {

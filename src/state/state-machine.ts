@@ -302,7 +302,7 @@ export class StateMachine {
     return this.#keys.creations.boundOf(key)
   }
 
-  /** Keeps the creation of other keys from raising `absentSince(key)`. */
+  /** Tracks `key` individually, so that creating other keys does not raise `absentSince(key)`. */
   trackAbsence(key: Uint8Array): void {
     this.#keys.creations.track(key)
   }

@@ -243,7 +243,10 @@ export class Transactions {
     return result
   }
 
-  /** Commits the transaction if the anchor's part can run now. The others must be prepared. */
+  /**
+   * Commits the transaction if the anchor's part can run now. All other participants must already
+   * be prepared.
+   */
   decide(
     id: TransactionId,
     { work, votes }: { readonly work: Work; readonly votes: readonly Vote[] },
@@ -346,7 +349,9 @@ export class Transactions {
     return { type: 'done' }
   }
 
-  /** Requires: none is pending, and no part is prepared. */
+  /**
+   * Removes all transaction records. Requires: no transaction is pending or prepared in this group.
+   */
   clear(): void {
     assert(this.#prepared.count === 0, 'a part of a transaction is not resolved')
     for (const record of [...this.#records.all()]) {

@@ -50,7 +50,9 @@ export class GroupCache implements Table {
   #flushNumber = 1
   /** The changes of the flush in progress. */
   #flushing: readonly Slot[] | undefined
-  /** The last key that the store lacked. Whatever changes the store must reset it. */
+  /**
+   * The last key that a lookup did not find in the store. Must be reset whenever the store changes.
+   */
   #missingKey: Uint8Array | undefined
   #touched = false
   /** Whether the group's stored state is being replaced or dropped. */

@@ -18,9 +18,7 @@ const KEY_BYTES = 40
 /** Limits the time to merge runs or to insert a key. */
 const RUN_KEYS_MAX = 8_192
 
-/**
- * The memory limit that the groups of a node share. When it is exceeded, all of them start over.
- */
+/** The memory limit shared by all key order caches of a node. Exceeding it clears all of them. */
 export class KeyOrderBudget {
   readonly #bytesMax: number
   readonly #users = new Set<KeyOrderCache>()
@@ -68,8 +66,8 @@ export class KeyOrderCache {
   }
 
   /**
-   * Call before reading `range`. The returned function must be called afterwards, with the keys of
-   * the page and the bound of the next page if they are to be cached.
+   * Call before reading `range`, and always call the returned function afterwards. To cache the
+   * page, pass that function the page's keys and the bound of the next page.
    */
   beginFill(range: KeyRange): (keys?: readonly Uint8Array[], next?: Uint8Array) => void {
     const fill = { gte: keyText(range.gte), lt: keyText(range.lt), isOutdated: false }

@@ -30,9 +30,9 @@ const ROWS_PER_TURN = 128
 const PROBE_ROWS = 2
 const READ_AHEAD_ROWS = 16
 /**
- * A closed iterator keeps a native copy of the rows of its last read until a full garbage
- * collection, which that memory does not trigger. After a larger page than this, one row is
- * therefore read again, which frees the others.
+ * After a page above this size, one row is read again to free the iterator's native copy of its
+ * last read. Even a closed iterator keeps that copy until a full garbage collection, and native
+ * memory does not trigger one.
  */
 const RETAINED_BYTES_MAX = 16 * 1024
 /**
@@ -234,7 +234,10 @@ async function readRows(iterator: LevelIterator, limit: number, entries: Entry[]
   return bytes
 }
 
-/** Like `readRows`. It seeks only if the rows that it has read end in a skipped one. */
+/**
+ * Like `readRows`, but omits the rows that `skip` excludes. Seeks ahead only if the last row of a
+ * read was skipped.
+ */
 async function readSkipping(
   iterator: LevelIterator,
   limit: number,

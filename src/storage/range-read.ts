@@ -36,9 +36,14 @@ export interface RangeOptions {
   readonly project?: (value: Uint8Array) => Uint8Array
 }
 
-/** A read with `project` stops after this many bytes from the store, others after PAGE_BYTES. */
+/**
+ * The maximum bytes taken from the store by a read with `project`. Other reads stop at PAGE_BYTES.
+ */
 const PROJECTED_BYTES_MAX = 16 * PAGE_BYTES
-/** The rows of the first read from the store, which show how many more will fit into the page. */
+/**
+ * The number of rows in the first read from the store. Their size is used to estimate how many more
+ * rows fit into the page.
+ */
 const FIRST_ROWS = 128
 /** The rows that one read verifies in one turn of the event loop. */
 const ROWS_PER_STEP_MAX = 1_024
@@ -109,7 +114,8 @@ function storedRange(group: GroupCache, range: KeyRange, changes: readonly Chang
     ...stored,
     skip: (key, value) => {
       const subKey = subKeyOf(key)
-      // An outdated row is not returned, so it cannot stand for the rows after it.
+      // Do not skip ahead from a changed or damaged row. That row is not returned, so the caller
+      // may still need the rows after it.
       if (changed.has(keyText(subKey)) || !group.isIntact(subKey, value)) return undefined
       const next = skip(subKey, value)
       return next && stateKey(prefix, next)
@@ -136,7 +142,10 @@ export function readCachedRange(
 /** Tracks how much one range read has taken from the store. */
 class ReadBudget {
   readonly #options: RangeOptions
-  /** The stored rows of these keys are outdated, so they take no space in the page. */
+  /**
+   * The keys with unflushed changes. Their stored rows are outdated, and do not count towards the
+   * page size.
+   */
   readonly #changed: ReadonlySet<string>
   #rows = 0
   #bytes = 0

@@ -6,7 +6,10 @@ export interface Slot {
   value: Uint8Array | undefined
   /** The number of the flush that writes `value`, or 0 if it was read from the store. */
   flush: number
-  /** False only if the store is known to lack the key, and no flush has taken a value for it. */
+  /**
+   * False only if the key is known to be absent from the store, and no flush has begun to write a
+   * value for it.
+   */
   mayBeStored: boolean
 }
 

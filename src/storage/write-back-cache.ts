@@ -219,7 +219,8 @@ export class WriteBackCache {
   }
 
   /**
-   * Like `readRange`, if earlier reads with `cachesKeys` have covered the page. Throws DiskFault.
+   * A synchronous `readRange`. Returns undefined unless earlier reads with `cachesKeys` have cached
+   * the page's keys. Throws DiskFault.
    */
   readCachedRange(group: GroupId, options: RangeOptions): RangePage | undefined {
     return readCachedRange(this.#group(group), options)

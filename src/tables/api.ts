@@ -135,7 +135,10 @@ export interface Table<T extends TableTypes> {
   insert(row: T['input'], options?: CallOptions): Promise<T['row']>
   /** Adds a row, or replaces the one with the same key. */
   upsert(row: T['input'], options?: CallOptions): Promise<T['row']>
-  /** Changes a row, or rejects with `not_found`. A function runs again after a conflict. */
+  /**
+   * Changes a row, or rejects with `not_found`. If `change` is a function, it is called again after
+   * a conflict.
+   */
   update(key: T['key'], change: Update<T['row']>, options?: CallOptions): Promise<T['row']>
   /** Deletes a row, and resolves with whether it existed. */
   delete(key: T['key'], options?: CallOptions): Promise<boolean>

@@ -10,7 +10,7 @@ import { inBatches, type Reader, readerOf } from './reader.ts'
 import { describeColumns, hasSameCell, ROW_CODEC, type Row } from './row.ts'
 import { isApplied, type StoredTable } from './stored-table.ts'
 
-/** A row whose entry may be missing. */
+/** A row whose index entry may be missing. */
 interface Pending extends IndexKeys {
   readonly address: Address
   readonly revision: number
@@ -18,7 +18,10 @@ interface Pending extends IndexKeys {
 }
 
 const PAGE_ROWS = 128
-/** Each claim may add a partition to the transaction, during which writers of the page wait. */
+/**
+ * A unique index uses smaller pages. Each unique value may add a partition to the page's
+ * transaction, and writes to the page's rows wait for that transaction.
+ */
 const UNIQUE_PAGE_ROWS = 32
 
 /**
@@ -32,7 +35,7 @@ export class Backfill {
   readonly #options: CallOptions
   readonly #reader: Reader
   readonly #violations: KeyMeshError[] = []
-  /** All rows with a lower id have their entries. */
+  /** All rows with an id below this one have been indexed. */
   #checkpoint = EMPTY
 
   constructor(table: StoredTable, index: Index, shard: number, options: CallOptions) {
@@ -49,7 +52,8 @@ export class Backfill {
     const saved = await this.#reader.getEntry(layout.checkpointKey(this.#index, this.#shard))
     this.#checkpoint = saved?.value ?? EMPTY
     const prefixes = [layout.rowPrefix(this.#shard)]
-    // Rows that are appended from now on have their entries, and must not prolong the build.
+    // End the scan at the current last row, so that appends cannot prolong the build. New rows are
+    // indexed by their writers.
     let end = EMPTY
     for await (const { keyBytes } of this.#reader.scan({ prefixes, reverse: true, limit: 1 })) {
       end = keyAfter(tupleOfKey(keyBytes))
@@ -76,7 +80,10 @@ export class Backfill {
     }
   }
 
-  /** Omits the rows that already hold their claim, and those that are duplicates. */
+  /**
+   * Splits the rows into those to write now and those to retry. Omits rows that already own their
+   * unique value, and rows reported as duplicates.
+   */
   async #checkClaims(
     rows: readonly Pending[]
   ): Promise<{ writable: Pending[]; deferred: Pending[] }> {
@@ -113,7 +120,10 @@ export class Backfill {
     return isApplied(commit)
   }
 
-  /** Whoever changed a row has written its entry, but may have found its claim taken. */
+  /**
+   * Rereads a row, and returns it if it still needs indexing. The writer of a changed row has added
+   * the index entry, but may have failed to claim the unique value.
+   */
   async #reread(row: Pending): Promise<Pending[]> {
     const entry = await this.#reader.getEntry(row.address.key)
     if (entry === undefined) return []
@@ -121,7 +131,10 @@ export class Backfill {
     return this.#toPending(entry).filter(({ claim }) => claim !== undefined)
   }
 
-  /** Resolves with false if the two rows do not have the same value at one moment. */
+  /**
+   * Rereads both rows together. If they still have the same indexed values, records a violation and
+   * resolves with true.
+   */
   async #reportDuplicate(pending: Pending, owner: Entry<Uint8Array>): Promise<boolean> {
     const { name: table, layout, store, descriptor } = this.#table
     const index = this.#index
@@ -130,7 +143,8 @@ export class Backfill {
       addresses.map(({ key }) => key),
       { ...this.#options, consistency: 'strong' }
     )
-    // The claims of a dropped index are out of date, and would never match the rows.
+    // Fail if the index was dropped. Its claims on unique values are then outdated, and would never
+    // match the rows.
     await this.#table.confirm(index, this.#reader)
     const rows = values.flatMap((value) => (value === undefined ? [] : [ROW_CODEC.decode(value)]))
     const holders = rows.filter((row) => index.on.every((on) => hasSameCell(row, pending.row, on)))

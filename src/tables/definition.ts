@@ -95,7 +95,10 @@ export function defineTable<
   return definition
 }
 
-/** A stored key cannot be corrected, and an index on a column that no row has finds nothing. */
+/**
+ * Throws if the primary key or an index names a column that the schema lacks. Such a key could not
+ * be corrected later, and such an index would find nothing.
+ */
 function checkDeclared({ key, indexes, columns }: Definition): void {
   const check = (subject: string, names: readonly string[]): void => {
     const unknown = names.find((name) => !columns.includes(name))

@@ -36,7 +36,10 @@ export interface Match {
   readonly revision: number
   /** The row's tuple in the index that was read. */
   readonly tuple: Uint8Array
-  /** The result is sorted by this. It differs from `tuple` if the index has another order. */
+  /**
+   * The row's sort key in the result. It differs from `tuple` if the index is not in the query's
+   * order.
+   */
   readonly position: Uint8Array
 }
 
@@ -93,7 +96,7 @@ export class Executor {
     else yield* this.#scan(after ? spanAfter(span, after.position, reverse) : span, count)
   }
 
-  /** Returns undefined if the row is not part of the result, disregarding the limit. */
+  /** Returns undefined if the row does not match the query. The query's limit is ignored. */
   match(entry: StoredRow | undefined): Match | undefined {
     if (entry === undefined) return undefined
     const { stored, row } = this.#source.schema.decodeBoth(entry.value)
@@ -127,7 +130,8 @@ export class Executor {
       ])
       if (match !== undefined) return [match]
       if (claim === undefined) return []
-      // A transaction may have moved the value to another row between the two reads.
+      // Read the claim again and retry if it changed: a transaction may have moved the unique value
+      // to another row meanwhile.
       const { revision } = claim
       claim = await reader.getEntry(key)
       if (claim?.revision === revision) return []
@@ -158,7 +162,10 @@ export class Executor {
     yield* this.#scan(spanAfter(span, tupleOfKey(last.keyBytes), reverse), Number.POSITIVE_INFINITY)
   }
 
-  /** Reads the rows of index entries, and omits those that no longer have that entry. */
+  /**
+   * Reads the row that each index entry points to. The result is undefined for a row that is gone
+   * or no longer matches its entry.
+   */
   async #follow(index: Index, entries: readonly StoredRow[]): Promise<(Match | undefined)[]> {
     const { table, reader } = this.#source
     const reads = entries.map(async ({ keyBytes }) => {

@@ -32,7 +32,8 @@ export interface IndexKeys {
 /** The value of every index entry. */
 export const EMPTY: Uint8Array = new Uint8Array(0)
 
-// An index entry holds both tuples, and has to fit into a key together with the prefixes.
+// Size limits for the encoded primary key and indexed values. The key of an index entry must fit
+// both, plus its prefixes.
 const ID_BYTES_MAX = 1_024
 const INDEXED_BYTES_MAX = 2_048
 
@@ -85,8 +86,8 @@ export class Layout {
   }
 
   /**
-   * If equal values always fall into the same shard, the claim is stored there, and a write needs
-   * one partition only. Otherwise the tag is empty, which places the claim by its whole key.
+   * The key that reserves `values` in a unique index. If they determine the shard, the key is
+   * stored there, so a write needs only one partition. Otherwise the whole key is hashed.
    */
   claimKey(index: Index, values: Uint8Array): Uint8Array {
     const parts = splitTuple(values)

@@ -35,7 +35,8 @@ export class LiveResult {
     })
     if (relevant.length === 0) return undefined
     for await (const batch of inBatches(relevant, READS_MAX)) {
-      // An event can be older than the result, so using its value could bring back a deleted row.
+      // Read the rows again instead of using the events' values. An event can be older than the
+      // result, and could bring back a deleted row.
       const reads = batch.map(([, { keyBytes }]) => this.#source.reader.getEntry(keyBytes))
       const matches = (await Promise.all(reads)).map((entry) => executor.match(entry))
       for (const [name] of batch) this.#matches.delete(name)

@@ -54,7 +54,8 @@ async function build(table: StoredTable, index: Index, options: CallOptions): Pr
   const to = violations.length > 0 ? 'dropping' : 'ready'
   await setState(table, index, { from: ['building'], to }, options)
   await purge(table, options)
-  // Despite violations, another process may have finished the build after the rows were corrected.
+  // Test the index's state rather than `violations`: the rows may have been corrected since, and
+  // another process may have finished the build.
   if (!table.maintains(index)) throw buildError(table.name, index.name, violations)
 }
 

@@ -44,7 +44,7 @@ export async function openTables<D extends Definitions, V = unknown>(
   }
   if (migrate) for (const client of clients.values()) await client.migrate(call)
   const transaction = transactionOf({ kv, prefix, tables })
-  // The types of the rows are those of the validators, which the compiler cannot follow here.
+  // The cast is needed because the compiler cannot infer the row types from the validators here.
   return { ...Object.fromEntries(clients), transaction } as unknown as Tables<D, V>
 }
 

@@ -101,7 +101,8 @@ function pointOf(
 ): Uint8Array | undefined {
   if (index?.unique === false || equal.length < length) return undefined
   const values = equal.slice(0, length)
-  // Only null is encoded in one byte, and any number of rows may have it.
+  // A value that includes null is not unique, so it identifies no single row. Null is the only
+  // value with a one-byte encoding.
   return values.some((value) => value.length === 1) ? undefined : concatBytes(values)
 }
 

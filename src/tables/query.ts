@@ -126,7 +126,7 @@ function spanOf(path: string, operator: string, bound: unknown): Span {
 }
 
 function encodeOperand(path: string, value: unknown): Uint8Array {
-  // Ignoring the condition instead would turn a caller's bug into a query for all rows.
+  // Reject undefined. Ignoring the condition would turn a caller's bug into a query for all rows.
   if (value === undefined) {
     throw invalid(`${path} is undefined; omit it, or use null to find rows without a value`)
   }

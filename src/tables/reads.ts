@@ -33,7 +33,10 @@ export async function* scanRows(source: Source, query: CheckedQuery): AsyncGener
   }
 }
 
-/** Reads a row by a unique value, or by its primary key from `rows`. */
+/**
+ * Reads a row by its primary key or by a unique index. `rows` is used only for reads by primary
+ * key.
+ */
 export async function getRow(
   source: Source,
   key: unknown,
@@ -60,7 +63,10 @@ async function getUnique(source: Source, values: Row): Promise<Row | undefined> 
   return (await findRows(source, checkQuery({ where: values, limit: 1 }))).rows[0]
 }
 
-/** An object is not a value here: `where` would take it for a range. */
+/**
+ * Whether `row` has a value in each of `columns`. Objects do not count, because `where` would treat
+ * them as ranges.
+ */
 function hasValues(row: Row, columns: readonly string[]): boolean {
   return columns.every((name) => !isMissing(cellOf(row, name)) && !isObject(cellOf(row, name)))
 }

@@ -11,7 +11,7 @@ const EVENT_OVERHEAD_BYTES = 256
 
 /** Collects changed rows until a live query is ready for them. */
 export class Subscription {
-  /** The latest change of each row. Undefined if any row may have changed. */
+  /** The latest change of each row. Undefined if it is unknown which rows have changed. */
   #backlog: Map<string, RowEvent> | undefined = new Map()
   #bytes = 0
   #failure: { readonly error: unknown } | undefined
@@ -64,7 +64,10 @@ export class RowFeed {
     this.#table = table
   }
 
-  /** Invalidates the subscription once no change can be missed. Returns a function that ends it. */
+  /**
+   * Adds the subscription, and invalidates it once the watch has started, so that it misses no
+   * change. Returns a function that unsubscribes.
+   */
   subscribe(subscription: Subscription): () => void {
     const watch = this.#watch ?? this.#start()
     watch.subscriptions.add(subscription)

@@ -61,8 +61,8 @@ export class RowSchema {
   }
 
   /**
-   * A validator may strip columns that newer code added, or transform a value a second time. Such
-   * columns keep their values, unless the validator computes them from a column that has changed.
+   * Returns the old values of columns that only the validator changed, such as by stripping an
+   * unknown column or transforming a value again. Omits those computed from an updated column.
    */
   async #columnsToKeep(before: Row, input: Row, output: Row): Promise<Row> {
     const altered = Object.entries(before).filter(

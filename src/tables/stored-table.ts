@@ -36,7 +36,10 @@ export class StoredTable {
     this.layout = new Layout(name, this.#descriptor)
   }
 
-  /** Creates a missing table from `initial`. Without it, rejects with `not_found`. */
+  /**
+   * Opens a table. A missing table is created from `initial`. If the table is missing and `initial`
+   * is not given, rejects with `not_found`.
+   */
   static async open(
     store: Store,
     name: string,
@@ -84,12 +87,18 @@ export class StoredTable {
     }
   }
 
-  /** The condition of every write to a shard. */
+  /**
+   * Returns the check that every write to a shard includes: the shard must have the writer's
+   * descriptor version.
+   */
   versionCheck(shard: number, { version }: Descriptor): Check<Uint8Array> {
     return { key: this.layout.versionKey(shard), value: utf8(String(version)) }
   }
 
-  /** Reloads the descriptor, and ensures that the shards have at least the returned version. */
+  /**
+   * Reloads the table's descriptor, raises each shard's version to at least the descriptor's
+   * version, and returns that version.
+   */
   async raiseShards(shards: Iterable<number>, options: CallOptions): Promise<number> {
     const reader = readerOf(this.store, options)
     await this.reload(reader)
@@ -112,8 +121,8 @@ export class StoredTable {
   }
 
   /**
-   * Rejects with IndexDroppedError unless the index still exists, which proves that the entries
-   * read before this call were complete. For the entries of one shard, its version is enough.
+   * Rejects with IndexDroppedError if the index was dropped, since entries read earlier may then be
+   * incomplete. With `shard`, reloads the descriptor only if that shard has a newer version.
    */
   async confirm(index: Index, reader: Reader, shard?: number): Promise<void> {
     const isCurrent =

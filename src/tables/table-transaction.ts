@@ -127,7 +127,10 @@ export class TableTransaction implements TableTx<TableTypes> {
     return read
   }
 
-  /** Runs writes one at a time, because each depends on the rows and claims of those before it. */
+  /**
+   * Runs writes one at a time, because each must see the rows and unique values that earlier writes
+   * stored.
+   */
   #write<R>(key: unknown, run: (address: Address, stored: Stored) => Promise<R>): Promise<R> {
     const fetched = this.#prefetch(key)
     const earlier = [fetched, this.#lastWrite, ...this.#readsSinceWrite]
@@ -147,7 +150,10 @@ export class TableTransaction implements TableTx<TableTypes> {
     return write.then()
   }
 
-  /** The transaction caches what it reads, so concurrent writes share one round trip. */
+  /**
+   * Reads the row into the transaction's cache ahead of its write, so that concurrent writes share
+   * one round trip.
+   */
   async #prefetch(key: unknown): Promise<Address> {
     const address = this.table.layout.addressOf(await key)
     await this.#tx.getEntry(address.key)

@@ -16,8 +16,8 @@ type Callback<V, R> = (views: readonly TableTransaction[], keys: Tx<V>) => Promi
 type Outcome<R> = { readonly result: R } | { readonly error: Error }
 
 /**
- * Like `kv.transaction`, but also runs the callback again if a shard has another version than the
- * descriptor that the writes followed.
+ * Like `kv.transaction`, but also retries if the writes used a table descriptor whose version
+ * differs from a shard's version.
  */
 export async function transact<V, R>(
   scope: Scope<V>,
@@ -36,7 +36,8 @@ async function commit<V, R>(
 ): Promise<Outcome<R>> {
   const raised = new Set<string>()
   for (;;) {
-    // This is empty while the callback runs, so that its own errors never cause a retry.
+    // The tables being committed. Empty while the callback runs, so that an error thrown by the
+    // callback never causes a retry.
     let committing: readonly TableTransaction[] = []
     try {
       return await kv.transaction(async (keys) => {
@@ -54,15 +55,15 @@ async function commit<V, R>(
         const version = await table.raiseShards(writtenShards, options)
         for (const shard of writtenShards) raised.add(`${table.name}/${shard}/${version}`)
       }
-      // If all versions were already right, then a condition of the callback has failed.
+      // No shard version was outdated, so the failed condition must be one that the callback set.
       if (raised.size === known) throw error
     }
   }
 }
 
 /**
- * A row may be a duplicate or missing only because the attempt took its key from an outdated read.
- * Such an error is therefore returned, and reaches the caller only if the reads are still valid.
+ * Runs the callback once. A duplicate-row or missing-row error is returned, not thrown, because a
+ * stale read may have caused it. The user gets that error only if the reads prove valid.
  */
 async function attempt<V, R>(
   run: Callback<V, R>,

@@ -33,7 +33,7 @@ export function encodeValue(value: unknown): Uint8Array | undefined {
   }
 }
 
-/** Returns undefined if one of the values has no order. */
+/** Returns undefined if one of the values is not sortable. */
 export function encodeTuple(values: readonly unknown[]): Uint8Array | undefined {
   const parts = values.map(encodeValue)
   return parts.every((part) => part !== undefined) ? concatBytes(parts) : undefined
@@ -51,7 +51,10 @@ export function splitTuple(tuple: Uint8Array): Uint8Array[] {
   return parts
 }
 
-/** IEEE 754 numbers sort as bytes once the sign bit is flipped, or all bits if it is set. */
+/**
+ * Encodes a double so that byte order matches numeric order. A negative number has all bits
+ * flipped; any other has only its sign bit flipped.
+ */
 function encodeNumber(type: number, value: number): Uint8Array | undefined {
   if (Number.isNaN(value)) return undefined
   // Adding zero turns -0 into 0.

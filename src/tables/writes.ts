@@ -10,7 +10,10 @@ import type { StoredTable } from './stored-table.ts'
 /** The change of one row. Undefined stands for a row that does not exist. */
 export interface RowChange {
   readonly table: StoredTable
-  /** Decides which indexes are maintained. The commit requires its version. */
+  /**
+   * Determines which indexes are updated. The commit fails unless the shard has this descriptor's
+   * version.
+   */
   readonly descriptor: Descriptor
   readonly address: Address
   /** The row as it is stored, without `upgrade`. */
@@ -22,8 +25,8 @@ export interface RowChange {
 type Write = readonly [key: Uint8Array, value?: Uint8Array]
 
 /**
- * Writes a row in one request, without reading. Resolves with false, having written nothing, if a
- * key is taken or the descriptor is out of date. `replaces` requires a table without indexes.
+ * Writes a row in one request, without reading. If a key is taken or the descriptor is outdated,
+ * writes nothing and resolves with false. Set `replaces` only for a table without indexes.
  */
 export async function writeBlindly(
   table: StoredTable,
@@ -53,7 +56,8 @@ export async function writeRow(tx: Tx<Uint8Array>, change: RowChange): Promise<v
   const row: Write = after === undefined ? [address.key] : [address.key, ROW_CODEC.encode(after)]
   const indexes = descriptor.indexes.filter(isMaintained)
   const entries = await Promise.all(indexes.map((index) => indexWrites(tx, change, index)))
-  // The row comes first, because only its value can be too large.
+  // Write the row before its index entries. Only the row can be too large, and that error must
+  // leave no partial write.
   for (const [key, value] of [row, ...entries.flat()]) {
     if (value === undefined) tx.delete(key)
     else tx.put(key, value)
@@ -67,7 +71,8 @@ async function indexWrites(tx: Tx<Uint8Array>, change: RowChange, index: Index):
   const next = after && table.layout.indexKeys(index, address, after)
   if (next !== undefined && 'code' in next) return await refuse(tx, change, index, errorOf(next))
   const isSame = old !== undefined && next !== undefined && equalBytes(old.entry, next.entry)
-  // During a build the old entry may not exist yet, and the builder skips rows that have changed.
+  // Skip an unchanged entry only if the index is ready. During a build the entry may not exist yet,
+  // and the builder skips rows that have changed.
   if (isSame && index.state === 'ready') return []
   const writes = old === undefined || isSame ? [] : await removals(tx, index, address, old)
   if (next === undefined) return writes
@@ -75,7 +80,8 @@ async function indexWrites(tx: Tx<Uint8Array>, change: RowChange, index: Index):
   if (next.claim === undefined) return writes
   const owner = await tx.getEntry(next.claim)
   if (owner === undefined) return [...writes, [next.claim, address.id]]
-  // A duplicate that is older than the index fails the build, and not this write.
+  // Allow the write if the indexed value is unchanged or this row owns it. Duplicates that predate
+  // the index are reported by the index build.
   if (isSame || equalBytes(owner.value, address.id)) return writes
   const message =
     `the table ${table.name} already has a row with ${describeColumns(after as Row, index.on)}, ` +
@@ -91,12 +97,15 @@ async function removals(
   { entry, claim }: IndexKeys
 ): Promise<Write[]> {
   if (claim === undefined) return [[entry]]
-  // During a build, another row with the same value may hold the claim.
+  // Delete the claim on the unique value only if this row owns it. While the index is being built,
+  // another row with the same value may be the owner.
   const isOwner = index.state === 'ready' || equalBytes((await tx.get(claim)) ?? EMPTY, id)
   return isOwner ? [[entry], [claim]] : [[entry]]
 }
 
-/** Throws `error`, unless the index that objects to the row has been dropped meanwhile. */
+/**
+ * Handles a row that violates `index`. Throws `error`, unless the index has been dropped meanwhile.
+ */
 async function refuse(
   tx: Tx<Uint8Array>,
   { table, address }: RowChange,
@@ -105,7 +114,8 @@ async function refuse(
 ): Promise<Write[]> {
   await table.reload(tx)
   if (table.maintains(index)) throw error
-  // Queries trust the index until the shard is raised, and would miss a row without an entry.
+  // Raise the shard's version first. Until then, queries still use the index, and would miss this
+  // row because it has no index entry.
   await table.raiseShards([address.shard], { signal: tx.signal })
   return []
 }

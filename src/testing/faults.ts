@@ -62,7 +62,9 @@ export class RandomFaults {
   }
 }
 
-/** Leaves a node alone that the program has killed. */
+/**
+ * Kills the node and returns a function that restarts it. Does nothing if the node is already down.
+ */
 function killTemporarily(node: TestNode): Cancel | undefined {
   if (!node.isRunning) return undefined
   node.kill()

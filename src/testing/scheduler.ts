@@ -51,7 +51,10 @@ export class Scheduler {
     this.#outcome.reject(reason)
   }
 
-  /** Fails the run if a real event caused this call. The error's stack shows the caller. */
+  /**
+   * Fails the run if this call was triggered from outside the simulation, for example by real I/O.
+   * The error's stack shows the caller.
+   */
   checkCaller(): void {
     if (this.#isInside || this.#isEnded) return
     const problem =

@@ -45,7 +45,10 @@ interface YamuxStream extends Layer, Pick<Stream, 'send' | 'dispatchEvent' | 'ad
 }
 
 const LAYER_FIELDS = 'readStatus writeStatus readBuffer writeBuffer writableNeedsDrain onData'
-/** The fields of the interfaces above, by the path of the object that must have them. */
+/**
+ * The libp2p internals that must exist. Maps the path of each object to its required fields, as
+ * declared in the interfaces above.
+ */
 const INTERNALS = {
   stream: `${LAYER_FIELDS} streamId state sendWindowCapacity recvWindowCapacity sendWindowUpdate`,
   muxer: 'decoder.buffer',
@@ -118,7 +121,10 @@ class FastPath {
     }
   }
 
-  /** Data that would exhaust the window or fill the socket needs the flow control of libp2p. */
+  /**
+   * Whether the data can bypass libp2p. Data that would exhaust the send window or fill the socket
+   * cannot, because it needs flow control.
+   */
   #canSend(stream: YamuxStream, length: number): boolean {
     const { writableLength, writableHighWaterMark } = this.#tcp.socket
     return (

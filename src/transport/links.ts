@@ -36,8 +36,8 @@ export const PROTOCOL = {
 } as const
 
 /**
- * All clients of a process dial an address at most eight at a time. A handshake takes milliseconds
- * of CPU on both sides, so hundreds at once would all time out, and would delay other requests.
+ * Limits the clients of this process to eight concurrent dials per address. A handshake takes
+ * milliseconds of CPU on both sides, so hundreds at once would time out and delay other requests.
  */
 const clientDials = new TaskQueues(8, realClock)
 

@@ -21,7 +21,10 @@ const PREPARE_MS = 4_000
 const RESOLVE_MS = 4_000
 /** While this many transactions are active, the coordinator takes over no orphaned ones. */
 const RUNNING_MAX = 4_096
-/** With this many resolved records, FORGET shares the entry of the anchor's next DECIDE. */
+/**
+ * Once an anchor has this many resolved records, a FORGET for them is sent in the same log entry as
+ * its next DECIDE.
+ */
 const FORGET_BATCH_MIN = 8
 const WRONG_ANCHOR: CommandOutcome = {
   type: 'refused',
@@ -288,10 +291,9 @@ export class Coordinator {
   }
 
   /**
-   * The last-agent optimization: the anchor never prepares, which saves it an entry and its
-   * intents. Answering as soon as all parts are prepared would save a round instead. But a new
-   * leader could then decide only with all participants, so losing one could block the keys of the
-   * others.
+   * The anchor decides without preparing, which saves a log entry and its intents (last-agent
+   * optimization). Replying once all parts are prepared would save a round instead, but a new
+   * leader would need every participant to decide. Losing one could block the others' keys.
    */
   #decide(running: ActiveTransaction, command: Transact, operation: TransactionOperation): void {
     const { anchor } = running
@@ -376,7 +378,8 @@ export class Coordinator {
   #onResolved(running: ActiveTransaction): void {
     this.counts.resolvedMs.observe(this.#endPhase(running))
     this.#running.delete(running.name)
-    // Recovery from a single disk takes FORGET after DECIDE as proof of a commit.
+    // Send no FORGET for a transaction without a record: recovery from a single disk would take a
+    // FORGET after its DECIDE as proof that it committed.
     if (running.anchor.record(running.id) === undefined) return
     const ids = this.#forgettable.get(running.anchor.group) ?? new Map()
     ids.set(running.name, running.id)

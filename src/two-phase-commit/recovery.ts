@@ -22,7 +22,10 @@ export type SurvivingGroups = ReadonlyMap<GroupId, StateMachine>
 export interface ResolutionCounts {
   readonly committed: number
   readonly aborted: number
-  /** Committed transactions that lost writes because a part is not on this disk. */
+  /**
+   * The number of committed transactions that lost writes, because a participant's prepared part is
+   * missing from this disk.
+   */
   readonly incomplete: number
 }
 
@@ -67,8 +70,8 @@ export class Decisions {
   }
 
   /**
-   * DECIDE commits only if its checks hold, which the log does not show. But only then does it
-   * create a record, so a later FORGET proves the commit.
+   * Infers commits from FORGET commands. DECIDE creates a record only if it commits, so a FORGET of
+   * that record proves the commit. DECIDE alone does not, as its checks may fail.
    */
   #addForgotten(body: Uint8Array): void {
     for (const command of commandsIn(body, ['create', 'decide', 'forget'])) {
@@ -84,8 +87,8 @@ export class Decisions {
   }
 
   /**
-   * Keeps each DECIDE in an entry from committing a transaction that a participant has aborted.
-   * Call it before applying the entry. The entry itself may well be committed, with a failed check.
+   * Call before applying an entry. Aborts each transaction that has a DECIDE in it but is known to
+   * have aborted. The entry may still be committed, since a DECIDE can fail its checks.
    */
   abortBeforeDecide(body: Uint8Array, state: StateMachine, groups: SurvivingGroups): void {
     for (const id of commandsIn(body, ['decide'])) {

@@ -78,8 +78,8 @@ export class Resolver {
   }
 
   /**
-   * Pushes the transaction unless its anchor reports it as pending. A coordinator that fails before
-   * DECIDE leaves no record for the next leader to find.
+   * Ends the transaction with `push`, unless its anchor reports it as pending. This is needed
+   * because a coordinator that fails before DECIDE leaves no record for the next leader.
    */
   pushIfOrphaned(ref: AnchoredTransaction, group: GroupId): void {
     if (this.#queries.has(transactionName(ref))) return

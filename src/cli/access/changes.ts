@@ -65,7 +65,8 @@ export async function awaitEnforcement(
       await delay(POLL_MS)
     }
   } catch (error) {
-    // The change is committed, so the command must succeed: its output may be a new token.
+    // Do not fail the command: the change is already committed, and the output may contain a new
+    // token that the user needs.
     if (!(error instanceof KeyMeshError)) throw error
     if (!isQuiet && !isDenial(error))
       printMessage(`the change is stored, but not confirmed by the nodes: ${error.message}`)
@@ -83,7 +84,10 @@ export function currentPolicyOf(map: ClusterMap): Policy {
 const notConfirmed = (node: NodeId): string =>
   `node ${node} has not confirmed the change, or has no client address; see "keymesh auth status"`
 
-/** Finds the nodes that do not serve tokens under `map` yet, and those that do not respond. */
+/**
+ * Returns the nodes that lack `map` or a required client address (`behind`), and the nodes that do
+ * not respond (`silent`).
+ */
 async function nodesWithout(
   router: RequestRouter,
   map: ClusterMap

@@ -56,7 +56,7 @@ function readDataDirectory(data: string): {
   }
 }
 
-/** While authentication is enabled, there always is such a role. */
+/** Returns a role with the admin permission. One always exists while authentication is enabled. */
 function adminRoleOf({ roles }: Policy): Role {
   const role = roles.find(({ admin }) => admin)
   if (role !== undefined) return role

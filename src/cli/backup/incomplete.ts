@@ -1,8 +1,8 @@
 import { type Code, errorOf, failure, KeyMeshError } from '../../protocol/errors.ts'
 
 /**
- * Some keys may have been written, so the outcome is unknown. A refusal keeps its exit code,
- * because another run would not help.
+ * Builds the error for an unfinished restore or import. The outcome is unknown, as some keys may be
+ * written. `forbidden` and `invalid_argument` keep their code: a rerun would not help.
  */
 export function incomplete(
   work: 'restore' | 'import',

@@ -46,7 +46,10 @@ export class InputFiles implements AsyncDisposable {
     return files
   }
 
-  /** Returns a chain for each of `given` on which none of the others builds, oldest first. */
+  /**
+   * Returns one chain per file in `given`, oldest first. Skips a file that is already in the chain
+   * of a newer file.
+   */
   async chainsOf(given: readonly BackupFile[]): Promise<readonly Chain[]> {
     const chains: Chain[] = []
     const used = new Set<string>()
@@ -70,7 +73,7 @@ export class InputFiles implements AsyncDisposable {
       const base =
         given.find(({ header }) => header.id === id) ??
         (await this.#find(id, dirname(file.path), path))
-      // Counters rise along a chain, so this check also rules out a cycle.
+      // A base must have a lower counter than the backup built on it. This also rules out a cycle.
       if (base === undefined || base.header.counter >= file.header.counter) {
         const problem =
           `${file.name} has only the changes since ${path}, which is missing, damaged or ` +

@@ -82,7 +82,10 @@ export async function restore(invocation: Invocation): Promise<CommandResult> {
   })
 }
 
-/** A series of backups has several chains if `--since` once had to write a full backup. */
+/**
+ * Returns the newest chain of backups. There are several chains if `--since` ever had to write a
+ * full backup, which starts a new chain.
+ */
 function newestChain(chains: readonly Chain[]): Chain {
   const chain = chains.at(-1) as Chain
   const { name, header } = chain.newest

@@ -84,7 +84,10 @@ function checkBase({ files, newest }: Chain, path: string, prefix: Uint8Array): 
   }
 }
 
-/** Returns undefined, and says why, if the changes since the earlier backup cannot be found. */
+/**
+ * Returns the base of an incremental backup, or undefined for a full backup. If the earlier backups
+ * cannot be used, prints the reason.
+ */
 async function baseOf({ chain, path }: Job, cluster: ClusterId): Promise<BackupOptions['base']> {
   if (chain === undefined) return undefined
   const { newest } = chain

@@ -66,7 +66,10 @@ async function prepare({ args, values }: Invocation): Promise<Schedule> {
   return { directory, everyMs, keep }
 }
 
-/** Returns false after reporting a failure that may pass, such as an outage or a full disk. */
+/**
+ * Saves one backup. If it fails for a possibly temporary reason, such as an outage or a full disk,
+ * reports that and returns false.
+ */
 async function saveOnce(plan: Schedule, invocation: Invocation): Promise<boolean> {
   const isJson = invocation.values.get('json') === true
   const name = `keymesh-${new Date().toISOString().replace(/[-:]/g, '')}.backup`
@@ -85,8 +88,8 @@ async function saveOnce(plan: Schedule, invocation: Invocation): Promise<boolean
 }
 
 /**
- * Deletes only backups of the same cluster and prefix as `latest`. So if a lost cluster is replaced
- * by an empty one, its last backups are not displaced by empty ones.
+ * Deletes old backups, but only those with the same cluster and prefix as `latest`. This keeps the
+ * backups of a lost cluster after an empty cluster has replaced it.
  */
 async function prune({ directory, keep }: Schedule, latest: string): Promise<void> {
   const own = await peekHeader(join(directory, latest))

@@ -15,7 +15,7 @@ export function withFiles<T>(
   )
 }
 
-/** Returns an object with the flag of this name, or an empty object if it was not given. */
+/** Returns `{ [name]: value }` if the flag was given, and otherwise `{}`. */
 export function textOption<N extends string>({ values }: Invocation, name: N) {
   const value = values.get(name)
   return (value === undefined ? {} : { [name]: value }) as { [K in N]?: string }

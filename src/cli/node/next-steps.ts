@@ -5,7 +5,7 @@ import { withoutPeerId } from '../../transport/transport.ts'
 
 const SEEDS_SHOWN = 3
 
-/** A node, or a supervisor of several nodes, which has no server of its own. */
+/** A node, or a supervisor of several nodes. A supervisor has no `server`. */
 export type StartedNode = Pick<RunningNode, 'http' | 'p2p' | 'ready' | 'stop'> &
   Partial<RunningNode>
 

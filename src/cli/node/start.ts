@@ -84,7 +84,10 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
   }
 }
 
-/** A new node warms up while it waits for its cluster. One with data first opens its replicas. */
+/**
+ * A new node warms up while it waits for its cluster. A node that is already a member opens its
+ * replicas first, and then warms up.
+ */
 async function warmUpNode({ server, ready }: StartedNode, logger: Logger, signal: AbortSignal) {
   if (server === undefined) return
   if (server.membership.isMember) await Promise.allSettled([ready])

@@ -23,7 +23,7 @@ import { formatRoundedSize } from '../units.ts'
 interface DatabaseRow {
   readonly database: number
   readonly placement: 'unset' | 'single' | 'spread'
-  /** These are present only for the placement `single`. */
+  /** `partition`, `bytes` and `oversized` are set only if `placement` is `single`. */
   readonly partition?: number
   readonly bytes?: number
   readonly oversized?: boolean
@@ -69,7 +69,10 @@ function parseDatabase(text: string): number {
   throw new InvalidOptions(`N: must be from 0 to ${DATABASES - 1}, not ${JSON.stringify(text)}`)
 }
 
-/** First spreads the database `toSpread`, if that is given and has no placement yet. */
+/**
+ * Reads the key layout. If the database `toSpread` has no placement yet, first sets it to be spread
+ * over all partitions.
+ */
 async function readLayout(
   router: RequestRouter,
   { connection, signal }: Invocation,

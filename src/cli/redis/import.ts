@@ -20,7 +20,10 @@ import { writeValue } from './value-writer.ts'
 
 const KEYS_IN_FLIGHT_MAX = 64
 
-/** What an import leaves behind, by the line of INFO that shows it. */
+/**
+ * Warnings about data that is not imported. Each applies if its pattern matches the source's INFO
+ * output.
+ */
 const WARNINGS: readonly (readonly [RegExp, string])[] = [
   [/^cluster_enabled:1/m, 'is part of a Redis Cluster; import from each of its primaries'],
   [/subexpiry=[1-9]/, 'has hash fields with expiry times; the imported fields do not expire'],
@@ -47,7 +50,8 @@ export async function importRedis(invocation: Invocation): Promise<CommandResult
     for (const [sign, text] of WARNINGS) if (sign.test(info)) printMessage(`${source.name} ${text}`)
     if (dryRun) return await new Importer(invocation, source, undefined).run(address.database)
     return await withRouter(connection, signal, (router) => {
-      // A large key would be deleted before all of it has been read.
+      // Refuse to import a cluster into itself: a large key would be deleted before all of it has
+      // been read.
       if (info.includes(`keymesh_cluster_id:${router.view?.map.clusterId}`)) {
         throw new InvalidOptions('--from names a node of the cluster that would be written to')
       }

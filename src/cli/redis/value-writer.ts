@@ -25,7 +25,7 @@ interface NewValue {
   readonly appends?: boolean
 }
 
-/** Rejects with ReplyError if the value is refused, and otherwise with KeyMeshError. */
+/** Rejects with ReplyError if the value is refused. Any other failure rejects with KeyMeshError. */
 export async function writeValue(
   destination: Destination,
   { target, writes, ttlMs, appends }: NewValue

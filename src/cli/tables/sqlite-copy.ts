@@ -103,7 +103,10 @@ export class SqliteCopy implements Disposable {
   }
 }
 
-/** Returns `name`, with a suffix if SQLite would confuse it with one in `taken`, and adds it. */
+/**
+ * Returns `name`, with a numeric suffix if `taken` already contains it (ignoring case, like
+ * SQLite). Adds the result to `taken`.
+ */
 export function distinctName(name: string, taken: Set<string>): string {
   let result = name
   for (let n = 1; taken.has(foldCase(result)); n++) result = `${name}:${n}`

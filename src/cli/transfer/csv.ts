@@ -42,8 +42,8 @@ function writeRow(fields: Fields): string {
 }
 
 /**
- * Finds the line that names the key column. It may follow comments, and titles with fewer cells,
- * such as the `sep=;` of Excel.
+ * Finds the header: the line that names the key column. Comments and lines with fewer cells, such
+ * as Excel's `sep=;`, may precede it.
  */
 function findHeader({ start, keyField }: Input): Header | undefined {
   const lines = start.split(LINE_END, HEADER_LINE_MAX)
@@ -109,7 +109,10 @@ async function* readBelow(header: Header, chunks: AsyncIterable<Buffer>): AsyncI
 const isEmptyRow = (cells: readonly string[]): boolean =>
   cells.length === 1 ? cells[0]?.trim() === '' : cells.every((cell) => cell === '')
 
-/** With `relaxQuotes`, a quote that is not closed takes in all rows up to the next quote. */
+/**
+ * Detects an unclosed quote. With `relaxQuotes`, the parser puts all rows up to the next quote into
+ * one cell.
+ */
 const hasOpenQuote = (cell: string, raw: string): boolean =>
   LINE_END.test(cell) && !raw.includes(`"${cell.replaceAll('"', '""')}"`)
 

@@ -99,7 +99,8 @@ class ObjectSplitter {
   }
 
   /**
-   * A missing quote or brace also ends the object, so that the following lines are still checked.
+   * Whether the current object ends before `character`. If a closing quote or brace is missing, the
+   * object ends at a line break, so that later lines are still checked.
    */
   #endsBefore(character: string): boolean {
     if (this.#state === 'between') return false

@@ -60,7 +60,8 @@ async function write(record: CheckedRecord, writer: Writer): Promise<void> {
   const expiry = ttlMs === undefined ? {} : { ttlMs }
   const encoding = contentEncoding === undefined ? {} : { contentEncoding }
   const ifRevision = await mutate({ type: 'put', key, value, ...expiry, ...encoding }, writer)
-  // Only an increment marks a value as a counter. It is skipped if the key has changed meanwhile.
+  // Increment by 0, because only an increment marks a value as a counter. The increment has no
+  // effect if the key has changed since the put.
   if (type === 'counter') await mutate({ type: 'increment', key, by: 0, ifRevision }, writer)
 }
 

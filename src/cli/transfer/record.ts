@@ -20,7 +20,10 @@ const FIELDS = [...EXPORTED_FIELDS, 'ttl'] as const
 /** `Expires At` and `expires_at` both mean `expiresAt`. */
 const normalize = (name: string): string => name.toLowerCase().replace(/[\s_-]/g, '')
 const FIELDS_BY_NAME = new Map(FIELDS.map((name) => [normalize(name), name]))
-/** Ignoring such a field would store a wrong value, or keep a key forever. */
+/**
+ * Unknown fields that match this pattern are rejected. Ignoring them could store a wrong value or
+ * lose an expiry.
+ */
 const MISNAMED = /expir|^ttl|base64|encoding/i
 const TYPES = ['counter', 'string', 'list', 'set', 'hash', 'zset', 'stream'] as const
 

@@ -66,7 +66,7 @@ function mismatch(expected: string, json: unknown): never {
 const itemsOf = (json: unknown): readonly unknown[] =>
   Array.isArray(json) ? json : mismatch('an array', json)
 
-/** The numbers of `parseExactly` are objects without a prototype, so they do not pass. */
+/** `parseExactly` represents numbers as objects without a prototype, which `instanceof` rejects. */
 const objectOf = (json: unknown): Row =>
   json instanceof Object ? (json as Row) : mismatch('an object', json)
 

@@ -49,7 +49,8 @@ export class ScratchLoad {
   }
 
   #request(number: number): string {
-    // Squares make some keys repeat early, so that gets find values and puts replace them.
+    // Squaring the number makes some keys repeat early, so that gets find values and puts replace
+    // them.
     const head = `/v1/kv/warm-up/${(number * number) % KEYS} HTTP/1.1\r\n${this.#headers}`
     if (number % GET_PERIOD === 0) return `GET ${head}\r\n`
     return `PUT ${head}content-length: ${VALUE.length}\r\n\r\n${VALUE}`

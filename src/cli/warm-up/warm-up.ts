@@ -16,7 +16,10 @@ export interface WarmUpOptions {
 
 /** The warm-up ends at the first of these limits. The CPU time is that of the whole process. */
 const LIMITS = { requests: 20_000, cpuMs: 8_000, durationMs: 60_000 }
-/** A node with more real work than this in one interval is busy, and that work warms it up. */
+/**
+ * A node counts as busy if it does more real work than this in one interval. A busy node needs no
+ * warm-up requests.
+ */
 const IDLE_WORK_MAX = 5
 const INTERVAL_MS = 100
 

@@ -13,7 +13,10 @@ export const isLocal = (node: NodeStatus): boolean => isLoopback(seedOf(node).sp
 
 const portOf = (address: string): number => Number(/[:/](\d+)$/.exec(address)?.[1] ?? 0)
 
-/** A cluster on loopback grows on the same machine, so its new node takes the next ports. */
+/**
+ * Builds the command that starts a new node. If the cluster listens on loopback, the new node
+ * shares the machine, so it gets ports above those of the other nodes.
+ */
 export function joinCommand(
   seed: NodeStatus,
   nodes: readonly NodeStatus[],

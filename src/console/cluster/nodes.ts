@@ -26,7 +26,10 @@ export function seedOf({ addresses }: Pick<NodeStatus, 'addresses'>): string {
   return address?.replace(/\/p2p\/.*/, '') ?? ''
 }
 
-/** Nodes have no names. This uses the host or the HTTP address if it is unique, or else the id. */
+/**
+ * Chooses a display name for each node: its host if that is unique, else its HTTP address if that
+ * is unique, else its short id.
+ */
 export function nodeNames(cluster: ClusterStatus | undefined, identity?: Identity): NameOf {
   const endpoints = identity?.endpoints.map(({ node, http }) => ({ id: node, http, addresses: [] }))
   const nodes = cluster === undefined ? (endpoints ?? []) : membersOf(cluster)

@@ -88,7 +88,8 @@ export class Connection {
   }
 
   /**
-   * Shows the effect of a release at once. A large cluster streams locks only every few seconds.
+   * Fetches the locks now, so that a released lock disappears at once. A large cluster streams its
+   * locks only every few seconds.
    */
   readonly reloadLocks = async (): Promise<void> => {
     const { key, encoding, ...list } = this.#subscription.query ?? {}
@@ -181,7 +182,8 @@ export class Connection {
 
   #nextUrl(failed: string): string {
     const isLocal = (url: string): boolean => isLoopback(new URL(url).hostname)
-    // The loopback address of a remote node would lead to the viewer's own machine.
+    // Skip loopback addresses unless the console is served from one, because they would point to
+    // the browser's own machine.
     const others = (this.state.live.whoami?.endpoints ?? [])
       .map(({ http }) => http)
       .filter((url) => isLocal(this.#home) || !isLocal(url))

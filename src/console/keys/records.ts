@@ -31,7 +31,7 @@ export interface Draft {
   /** Whether `text` has `\xNN` escapes too. */
   readonly isEscaped: boolean
   readonly ttl: string
-  /** The expiry that is kept, until the user edits `ttl`. */
+  /** The key's current expiry time. Saving keeps it unless the user has edited `ttl`. */
   readonly expiresAt: number | undefined
   /** The revision that the draft replaces, or 0 for a new key. */
   readonly revision: number
@@ -113,7 +113,10 @@ export async function deleteKey(api: Api, key: ByteString, revision: number): Pr
   await api.call(pathOf(key), { method: 'DELETE', query: BASE64URL, headers })
 }
 
-/** Browsers report only a network error if the node refuses a request that is still being sent. */
+/**
+ * Checks the size before sending. If the node refused the request during the upload, the browser
+ * would report only a network error.
+ */
 function checkSize(name: string, bytes: ByteString, max: number): ByteString {
   if (bytes.length <= max) return bytes
   throw new Error(`the ${name} has ${bytes.length} bytes; the maximum is ${max}`)

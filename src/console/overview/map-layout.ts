@@ -4,7 +4,10 @@ export type Partition = ClusterStatus['partitions'][number]
 
 const COLUMNS_MAX = 64
 
-/** The labels of the roles that a replica can have. A cell for several replicas shows the first. */
+/**
+ * The label of each replica role. A cell that covers several replicas shows whichever of their
+ * roles comes first in this list.
+ */
 export const ROLES = {
   missing: 'out of reach',
   stranded: 'no leader',
@@ -18,7 +21,10 @@ export type Role = keyof typeof ROLES
 
 export const ROLE_ORDER = Object.keys(ROLES) as readonly Role[]
 
-/** Sorts the partitions by their preferred leaders, so that an election moves no column. */
+/**
+ * Groups the partitions into columns. They are sorted by preferred rather than current leader, so
+ * that elections do not reorder the columns.
+ */
 export function columnsOf(
   partitions: readonly Partition[],
   nodes: readonly NodeStatus[]

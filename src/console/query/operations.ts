@@ -79,7 +79,10 @@ export function operationsOf({ paths }: OpenApi): Operation[] {
 export const groupOf = ({ path }: Operation): string =>
   GROUPS.find(([, paths]) => paths.test(path))?.[0] ?? 'Node'
 
-/** Returns the permission that the call needs, if the user has it for no key at all. */
+/**
+ * Returns the permission that the user lacks for this operation, if any. A key permission counts as
+ * granted if the user has it for any prefix.
+ */
 export function missingPermission(operation: Operation, identity: Identity): string | undefined {
   const { method, path } = operation
   const group = groupOf(operation)
@@ -95,7 +98,8 @@ export function missingPermission(operation: Operation, identity: Identity): str
 export function inputProblem({ parameters }: Operation, inputs: Inputs): string | undefined {
   for (const { name } of parameters.filter((parameter) => parameter.in === 'path')) {
     if (!inputs[name]) return `the ${name} is missing`
-    // The browser would resolve such a segment, and so send a different call.
+    // Reject `.` and `..`: the browser would resolve them as path segments and request a different
+    // URL.
     if (/^\.\.?$/.test(inputs[name]))
       return `the ${name} "${inputs[name]}" must be sent in base64url`
   }

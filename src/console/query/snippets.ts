@@ -2,11 +2,16 @@ import { quoteArgument } from '../text/format.ts'
 import { isJson } from '../text/json.ts'
 import { type HttpRequest, type Inputs, type Operation, requestOf } from './operations.ts'
 
-/** Where the code connects to. It reads the token from the environment and never contains it. */
+/**
+ * The node that a generated snippet connects to. A snippet never contains the token, but reads it
+ * from the environment.
+ */
 export interface Target {
   readonly url: string
   readonly hasToken: boolean
-  /** Undefined unless the client library needs nothing but this address. */
+  /**
+   * The seed address for the client library. Set only if this address alone is enough to connect.
+   */
   readonly seed: string | undefined
 }
 
@@ -65,7 +70,7 @@ export function curlOf(
     `curl ${method === 'GET' ? '' : `-X ${method} `}${quoteArgument(url + target)}`,
     ...(hasToken ? ['-H "Authorization: Bearer $KEYMESH_TOKEN"'] : []),
     ...Object.entries(headers).map(([name, value]) => `-H ${quoteArgument(`${name}: ${value}`)}`),
-    // The other data options would read a file if the body starts with `@`.
+    // Use --data-raw, because --data treats a body that starts with `@` as a file name.
     ...(body === undefined ? [] : [`--data-raw ${quoteArgument(body)}`])
   ]
   return lines.join(' \\\n  ')

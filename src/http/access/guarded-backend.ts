@@ -75,7 +75,10 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
   }
 }
 
-/** These methods reach no keys. HttpAccess checks the endpoints that show their results. */
+/**
+ * The methods that need no permission check here, because they access no keys. HttpAccess checks
+ * the endpoints that expose their results.
+ */
 function uncheckedMethodsOf(backend: Backend) {
   return {
     access: backend.access,
@@ -95,7 +98,10 @@ function uncheckedMethodsOf(backend: Backend) {
   } satisfies Partial<Backend>
 }
 
-/** The returned function checks an operation, audits it, and cancels it if the right to it ends. */
+/**
+ * Returns a function that authorizes, runs and audits an operation. The operation is cancelled if
+ * the caller loses the permission.
+ */
 function runnerFor(caller: Caller) {
   return <O extends Outcome>(
     action: Action,
@@ -115,7 +121,8 @@ function runnerFor(caller: Caller) {
     const stopChecking = caller.onRevoked(action, onRevoked, trace)
     const cancel = start((outcome) => {
       stopChecking()
-      // A write that may have been applied keeps its outcome, because a refusal would deny that.
+      // Report the revoked permission only if the call was not applied, because a refusal tells the
+      // caller that nothing was written.
       if (refusal !== undefined && !outcome.ok && outcome.failure.outcome === 'not_applied') {
         done({ ok: false, failure: refusal })
         return
@@ -166,7 +173,8 @@ function guardWatch(
 }
 
 /**
- * A route takes a `guard` lock only on the caller's own idempotency key, which needs no permission.
+ * Such a release needs no permission: the only pessimistic (`guard`) lock that a route takes is on
+ * the caller's own idempotency key.
  */
 function releasesIdempotencyLock(call: CallOperation): boolean {
   return call.kind === 'lock' && call.operation.type === 'release' && call.operation.guard
@@ -174,7 +182,7 @@ function releasesIdempotencyLock(call: CallOperation): boolean {
 
 /**
  * Converts between a transaction's real id and the id that the user sees. All HTTP callers of a
- * node share one session, so real ids would let a user count up to the transactions of others.
+ * node share one session, so a real id would let a user guess the ids of other users.
  */
 function toggleMask(caller: Caller, id: TransactionRef): TransactionRef {
   const mask = caller.scoped('transaction', id.seq, id.anchor)

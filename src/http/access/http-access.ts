@@ -26,7 +26,10 @@ import { guardBackend } from './guarded-backend.ts'
 
 export type BackendOf = (request: FastifyRequest) => Backend
 
-/** With `user`, every caller passes, and the guarded backend checks the keys. */
+/**
+ * The permission that each endpoint needs. `user` admits any authenticated caller; the guarded
+ * backend then checks access to the keys.
+ */
 const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
   ...INSPECTION_PERMISSIONS,
   get: 'user',
@@ -75,8 +78,8 @@ const CROSS_SITE = failure(
 )
 
 /**
- * Authenticates HTTP requests, and gives each one the backend of its caller. Without users and
- * audit log, only the HTTP token or the origin is checked.
+ * Authenticates HTTP requests, and gives each a backend with its caller's permissions. If neither
+ * users nor an audit log are enabled, checks only the HTTP token or the origin.
  */
 export class HttpAccess {
   readonly #backend: () => Backend
@@ -104,7 +107,7 @@ export class HttpAccess {
     if (backend.access?.isActive !== true) {
       return this.#checkWithoutUsers(headers, url) === undefined ? backend : undefined
     }
-    // An audited request needs the request id that `admit` assigns.
+    // With an audit log, every request must go through `admit`, which assigns the request id.
     if (backend.access.audit !== undefined || isCrossSiteBasic(headers)) return undefined
     return this.#validLogin(socket, headers.authorization ?? '')?.backend
   }
@@ -127,14 +130,15 @@ export class HttpAccess {
     else done(this.#checkWithoutUsers(headers, originalUrl))
   }
 
-  /** The backend of a request that `admit` has passed. */
+  /** Returns the backend for a request that `admit` has accepted. */
   backendOf(request: FastifyRequest): Backend {
     const login = loginOf(request.raw)
     if (login !== undefined) return login.backend
     const backend = this.#backend()
     const { access } = backend
     if (access === undefined || this.#hasHttpToken) return backend
-    // The request arrived before this node knew of users, but it must end if tokens are required.
+    // The request was admitted without a token. Guard its backend, so that the request is stopped
+    // if tokens become required.
     const endpoint = endpointOf(request)
     const mayNeedToken = access.isActive || LONG_RUNNING.includes(endpoint)
     return mayNeedToken ? guardBackend(backend, access.anonymous(originOf(request))) : backend

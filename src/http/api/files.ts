@@ -20,8 +20,8 @@ export const LIST_LIMIT = {
 
 const etags = { type: 'string', title: 'a list of ETags, or *' } as const
 
-// Range and the conditions on dates are not listed, because all other endpoints would then reject
-// these headers.
+// The Range header and the date-based conditional headers are omitted here. Listing them would make
+// all other endpoints reject them.
 const COMMON = {
   path: '/v1/files/{path}',
   query: {

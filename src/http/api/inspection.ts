@@ -226,7 +226,10 @@ export const INSPECTION_API = {
 
 export type InspectionEndpoint = keyof typeof INSPECTION_API
 
-/** With `user`, the route itself checks or filters the keys. */
+/**
+ * The permission that each endpoint needs. `user` admits any authenticated caller; the route then
+ * checks or filters the keys itself.
+ */
 export const INSPECTION_PERMISSIONS = {
   whoami: 'user',
   listLocks: 'user',

@@ -66,7 +66,10 @@ export interface ResponseShape {
 
 export interface Endpoint {
   readonly method: Method
-  /** A `{name}` parameter also matches slashes. Adjacent parameters reach the route as one. */
+  /**
+   * A `{name}` parameter also matches slashes. The handler receives adjacent parameters joined into
+   * one value.
+   */
   readonly path: `/${string}`
   readonly summary: string
   readonly description?: string

@@ -39,7 +39,10 @@ export function serveDirectly(deps: DirectDeps): void {
   })
 }
 
-/** Returns undefined if Node.js has changed its listeners. It then serves all requests itself. */
+/**
+ * Finds the socket listeners of Node.js's HTTP parser. Returns undefined if this Node.js version
+ * has different ones; Node.js then serves all requests.
+ */
 function parserOf(socket: Socket): Parser | undefined {
   const onData = socket.listeners('data').find(({ name }) => name === 'bound socketOnData')
   const onEnd = socket.listeners('end').find(({ name }) => name === 'bound socketOnEnd')
@@ -101,7 +104,10 @@ class DirectConnection {
     this.#parser.onData(chunk)
   }
 
-  /** The parser closes a half-closed connection, so it is told only after the response. */
+  /**
+   * Handles the end of the client's input. During a call, the parser is told only after the
+   * response, because the parser would close the connection.
+   */
   #onEnd(): void {
     this.#hasEnded = true
     if (this.#call === undefined) this.#parser.onEnd()

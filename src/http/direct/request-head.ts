@@ -35,7 +35,10 @@ export class HeadReader {
   #lastText = ''
   #lastFields: Fields | undefined
 
-  /** Returns undefined unless `chunk` starts with a complete head of that form. */
+  /**
+   * Returns undefined unless `chunk` starts with a complete request head that this class
+   * recognizes.
+   */
   read(chunk: Buffer): RequestHead | undefined {
     const text = chunk.toString('latin1', 0, HEAD_BYTES_MAX)
     const line = REQUEST_LINE.exec(text)
@@ -54,7 +57,8 @@ export class HeadReader {
 }
 
 function parseFields(text: string): Fields | undefined {
-  // An object without a prototype is a hash table, so new header names do not make V8 recompile.
+  // Use an object without a prototype. V8 stores it as a hash table, so new header names cause no
+  // recompilation.
   const headers: IncomingHttpHeaders = Object.create(null)
   for (const line of text.split('\r\n')) {
     const field = FIELD_LINE.exec(line)

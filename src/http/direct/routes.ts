@@ -80,7 +80,8 @@ export class DirectRoutes {
       if (trace !== '') response.headers[TRACE_HEADER] = trace
       done(response)
     }
-    // A query may allow a follower to answer. The router then throttles the call, if necessary.
+    // Shed load here only if the URL has no query string. A query string may allow a follower read,
+    // so throttling is then left to the router.
     const admitted = backend.isShedding() && !head.url.includes('?')
     const { key } = operation.kind === 'get' ? operation : operation.operation
     if (admitted && backend.shedMs(operation.kind, key) > 0) {
@@ -125,7 +126,7 @@ function readRequest(head: RequestHead, value: Uint8Array): KeyRequest | undefin
   return { path, operation: { kind: 'mutate', operation }, timeoutMs }
 }
 
-/** `headers` holds those headers of the request that its endpoint defines. */
+/** `headers` contains only the request headers that the endpoint declares. */
 function hasOnlyConditions(headers: object): boolean {
   for (const name in headers) if (name !== 'if-match' && name !== 'if-none-match') return false
   return true

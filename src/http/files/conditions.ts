@@ -38,7 +38,10 @@ function includesTag(list: string, etag: string): boolean {
   return list.split(',').some((tag) => ['*', etag, `"${etag}"`].includes(tag.trim()))
 }
 
-/** Returns undefined for the whole file, which also answers a request for several ranges. */
+/**
+ * Parses the Range header. Returns undefined if the whole file should be sent. A request for
+ * several ranges gets the whole file.
+ */
 export function rangeOf(
   { range = '', 'if-range': ifRange }: IncomingHttpHeaders,
   { size, etag, modified }: Version

@@ -7,12 +7,18 @@ import { evaluateConditions, rangeOf } from './conditions.ts'
 import { DISCONNECTED } from './stores.ts'
 import { uploading } from './uploading.ts'
 
-/** A transfer holds about 1 MiB. Those up to SMALL_BYTES do not count. */
+/**
+ * The limit of concurrent transfers, each of which buffers about 1 MiB. Transfers of at most
+ * SMALL_BYTES are not counted.
+ */
 const TRANSFERS_MAX = 256
 const SMALL_BYTES = 64 * 1024
 /** A client that neither sends nor reads for this time is disconnected. */
 const PAUSE_MS_MAX = 60_000
-/** A page keeps its origin, so that it can load images and videos, but it runs no scripts. */
+/**
+ * Prevents a served HTML file from running scripts. The file keeps its origin, so that it can load
+ * images and videos.
+ */
 const SANDBOX = 'sandbox allow-same-origin'
 
 export interface FileResponse {
@@ -140,7 +146,10 @@ export function pickHeaders(
   )
 }
 
-/** Prepares an error response. Clients that send the whole body first can then still read it. */
+/**
+ * Discards the rest of the request body. Call it before an error response, because some clients
+ * read the response only after sending the whole body.
+ */
 export function discardBody(response: ServerResponse): void {
   if (!response.req.complete) response.setHeader('connection', 'close')
   response.req.resume()
@@ -155,7 +164,8 @@ function drained(response: ServerResponse): Promise<void> {
       if (socket.destroyed) reject(errorOf(DISCONNECTED))
       else resolve()
     }
-    // A pipelined response that waits for an earlier one gets no 'close' event.
+    // The timer calls `finish` itself, because a pipelined response gets no 'close' event while it
+    // waits for an earlier response.
     const timer = setTimeout(() => {
       socket.destroy()
       finish()

@@ -11,7 +11,10 @@ import { roundOf, TOPICS, type Topic, type TopicName } from './topics.ts'
 import type { Viewer } from './viewer.ts'
 
 const TICK_MS = 1_000
-/** A round takes one request per node, so it lasts one second for every so many nodes. */
+/**
+ * A round of readings lasts ceil(nodes / NODES_PER_TICK) ticks. Larger clusters are read less
+ * often, because a round sends a request to every node.
+ */
 const NODES_PER_TICK = 4
 /** The topics that are ready within this time are sent in one write. */
 const BATCH_MS = 100
@@ -19,7 +22,9 @@ const STALLED_TICKS_MAX = 30
 
 type Round = ReturnType<typeof roundOf>
 
-/** The latest reading of one variant of a topic. All streams that follow it share it. */
+/**
+ * The latest data of one variant of a topic, shared by all streams that subscribe to that variant.
+ */
 interface Feed {
   event: Buffer | undefined
   version: unknown
@@ -176,7 +181,10 @@ function newFeed(): Feed {
   return { event: undefined, version: undefined, isReading: false, usedAt: 0, positions: new Map() }
 }
 
-/** Returns whether the caller may read the topic. Only a change of the answer is audited. */
+/**
+ * Returns whether the caller may read the topic. Repeated checks are audited only if the result
+ * changes.
+ */
 function authorize({ viewer, output }: Stream, subscription: Subscription): boolean {
   const { caller } = viewer.backend
   const { name, action, isRefused } = subscription

@@ -24,7 +24,10 @@ export interface TopicContext {
   readonly survey: Survey
   /** The reports of all nodes. The topics of one round share a single request for them. */
   readonly stats: () => Promise<NodeReports<'stats'>>
-  /** Kept from one reading of the topic to the next. */
+  /**
+   * The position up to which each group's changes have been read. It is kept between readings of
+   * the topic.
+   */
   readonly positions: Map<GroupId, number>
 }
 
@@ -33,7 +36,8 @@ export interface Topic<T = unknown> {
   /** The topic is read once in this many rounds, or every second if this is 0. */
   readonly rounds: number
   /**
-   * Streams share a reading if this is equal. It must cover all that `read` takes from a viewer.
+   * Viewers with the same variant share one result of `read`. The variant must therefore include
+   * every property of the viewer that `read` uses.
    */
   readonly variant?: (viewer: Viewer) => unknown
   /** The topic is not read again while this stays the same. */

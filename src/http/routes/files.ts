@@ -118,7 +118,10 @@ export class FileRoutes {
   }
 }
 
-/** `requestReader` rejects this header in writes, because keys have no modification time. */
+/**
+ * Removes If-Unmodified-Since. `requestReader` would reject that header in a write, because keys
+ * have no modification time.
+ */
 function withoutDateCondition({ headers, originalUrl }: FastifyRequest) {
   return { originalUrl, headers: { ...headers, 'if-unmodified-since': undefined } }
 }

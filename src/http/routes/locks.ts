@@ -134,7 +134,10 @@ export class LockRoutes {
   }
 }
 
-/** If the client disconnects first, stops waiting or releases the lock again. */
+/**
+ * Acquires a lock. If the client disconnects before the response, cancels the wait, or releases the
+ * lock if it was already granted.
+ */
 function acquireWhileConnected(
   { raw }: FastifyReply,
   backend: Backend,

@@ -23,7 +23,10 @@ const FILES: ReadonlyMap<string, readonly [name: string, type: string]> = new Ma
   ['/ui/inter.woff2', ['inter.woff2', 'font/woff2']]
 ])
 
-/** Keeps the policy below the header limits of proxies. */
+/**
+ * The most nodes to list in the Content-Security-Policy header, so that it stays within the size
+ * limits of proxies.
+ */
 const POLICY_NODES_MAX = 32
 
 const NOT_BUILT = failure(
@@ -37,7 +40,10 @@ interface LoadedFile {
   readonly etag: string
 }
 
-/** Includes the root path if a browser requests it. Programs get a 404 there. */
+/**
+ * Whether the request is for the console. `/` counts only if the request asks for HTML, so other
+ * clients get a 404 there.
+ */
 export function isConsoleRequest({ method, url = '', headers }: IncomingMessage): boolean {
   if (url.startsWith('/v1/') || (method !== 'GET' && method !== 'HEAD')) return false
   const path = pathOf(url)
@@ -45,7 +51,10 @@ export function isConsoleRequest({ method, url = '', headers }: IncomingMessage)
   return path === CONSOLE_ROUTE || FILES.has(path)
 }
 
-/** The files need no token, because they contain the sign-in form. They are read on first use. */
+/**
+ * Serves the console's files, reading each on first use. They require no token, because they
+ * contain the sign-in form.
+ */
 export function serveConsole(app: FastifyInstance, origins: ConsoleOrigins, host: string): void {
   const checkHost = createAccessCheck(host, undefined)
   const loaded = new Map<string, LoadedFile>()
@@ -111,7 +120,10 @@ function securityHeaders(members: readonly URL[]): Record<string, string> {
   }
 }
 
-/** A policy cannot name an IPv6 address or a host with an underscore, so it names only the port. */
+/**
+ * Formats a URL for the Content-Security-Policy. A host that the policy cannot express, such as an
+ * IPv6 address or a name with an underscore, becomes `*`.
+ */
 function policySource({ protocol, hostname, port, origin }: URL): string {
   return /^[a-z0-9.-]+$/.test(hostname) ? origin : `${protocol}//*${port && `:${port}`}`
 }

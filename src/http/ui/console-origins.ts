@@ -29,8 +29,8 @@ export class ConsoleOrigins {
   }
 
   /**
-   * Users may know a node by another name than the one it announces. Any name is accepted if a
-   * token is required, because browsers never add a bearer token to a request on their own.
+   * Whether `origin` is a node of this cluster. If a token is required, any host name matches,
+   * since nodes may have aliases. That is safe: browsers never add a bearer token on their own.
    */
   includes(origin: string): boolean {
     const page = URL.parse(origin)

@@ -89,7 +89,10 @@ export async function readSlowRequests(
   return { time: survey.deps.time(), unreachable, requests }
 }
 
-/** Returns the changes after `positions`, which it advances. A group without one begins now. */
+/**
+ * Returns the changes after `positions`, and advances `positions`. A group that has no position yet
+ * starts at its current state.
+ */
 export async function readChanges(
   survey: Survey,
   prefix: KeyText,

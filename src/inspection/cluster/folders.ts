@@ -74,8 +74,8 @@ function totalOf(shown: KeyCount, isWhole: boolean, counted: KeyCount | undefine
 }
 
 /**
- * Counts each folder in one of its partitions first. That shows whether all the others can be
- * counted too. If not, a few stand for the rest, because hashing spreads keys evenly.
+ * Counts each folder's keys in one partition first, to estimate the cost of a full count. If that
+ * is too high, extrapolates from a few partitions, since hashing spreads keys evenly.
  */
 async function countFolders(
   survey: Survey,

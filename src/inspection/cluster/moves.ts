@@ -14,7 +14,10 @@ import type { Survey } from './survey.ts'
 
 /** The time that the configuration changes of a move take, whatever its size. */
 const MOVE_MS = 500
-/** With any change in its list, `computePlan` plans from the start. */
+/**
+ * A no-op change that makes `computePlan` compute a new plan. With no changes, `computePlan` would
+ * only list the running and waiting moves.
+ */
 const NO_CHANGE: OperatorChange = { type: 'set', settings: {} }
 
 export interface PlanRequest {
@@ -58,7 +61,10 @@ export async function readPlan(survey: Survey, { changes, added }: PlanRequest):
   }
 }
 
-/** Adds the new nodes. Learners are left out, because their data has yet to arrive. */
+/**
+ * Returns `placement` with one hypothetical node per element of `zones`. Removes the learners from
+ * moving groups, because they do not have the data yet.
+ */
 function prepare(placement: PlacementStatus, zones: readonly string[]): PlacementStatus {
   const { view } = placement
   const added = zones.map((zone, i) => {
@@ -75,7 +81,10 @@ function prepare(placement: PlacementStatus, zones: readonly string[]): Placemen
 const remainingBytes = (moves: MovePlan['moves']): number =>
   moves.reduce((sum, { bytes, sentBytes }) => sum + bytes - sentBytes, 0)
 
-/** Leaders send the snapshots. Each node has its own rate limit, and `movesMax` send at a time. */
+/**
+ * Estimates how long the moves will take. Each node has one rate limit for the snapshots of all
+ * groups that it leads, and at most `movesMax` moves run at once.
+ */
 function estimateMs(moves: MovePlan['moves'], { map, leaders }: ClusterView): number {
   const { movesMax, moveBytesPerSecond } = map.settings
   const bySender = Map.groupBy(moves, ({ partition }) => leaders[groupOf(partition)])
@@ -100,7 +109,8 @@ export async function transferLeader(
     `node ${node} has not taken over partition ${partition} in time; ` +
     'it may be lagging or low on disk space, or the partition may have no majority'
   for (;;) {
-    // The new leader must know first, or it would return the partition to the preferred leader.
+    // Tell the new leader before the current one. Otherwise the new leader would hand the partition
+    // back to the preferred leader.
     const report = await survey.node(node, 'lead', query)
     if (report?.isLeader) return { partition, leader: node }
     if (report !== undefined)

@@ -23,7 +23,8 @@ export function reportChanges(
     return list
   })
   const total = lists.reduce((sum, list) => sum + list.length, 0)
-  // Partitions have no common order, so each contributes its latest change in turn.
+  // Take changes from the partitions round-robin, newest first, because there is no order across
+  // partitions.
   const latest: KeyChange[] = []
   while (latest.length < Math.min(limit, total))
     latest.push(...lists.flatMap((list) => list.pop() ?? []))

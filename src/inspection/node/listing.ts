@@ -19,7 +19,7 @@ import { runTasks, type StoreReader } from './store-reader.ts'
 
 const FIRST_ROWS = 16
 const ROWS_MAX = 256
-/** The store knows sizes only to a block of 4 KiB, so smaller samples cannot be extrapolated. */
+/** The smallest sample to extrapolate from. The store reports sizes with a granularity of 4 KiB. */
 const SAMPLE_BYTES_MIN = 16 * 1024
 
 interface Cursor {
@@ -33,9 +33,8 @@ const isLive = (stored: Uint8Array, now: number): boolean =>
   now < (decodeRecord(stored).expiresAt ?? Number.POSITIVE_INFINITY)
 
 /**
- * Finds the first keys and folders of some replicas. A folder costs one seek in each partition,
- * however many keys it has. Once the page is full, the other partitions are read only up to its
- * end.
+ * Lists one page of keys and folders from several replicas. A folder of any size costs one seek per
+ * partition. Once the page is full, further reads stop at the page's last key.
  */
 export class Listing {
   readonly #reader: StoreReader
@@ -111,7 +110,10 @@ export class Listing {
     })
   }
 
-  /** The last row only shows where the next page begins, so its groups need not be complete. */
+  /**
+   * Once the page is full, makes later reads stop before its last row. That row only marks the
+   * start of the next page, so its list of groups may be incomplete.
+   */
   #narrow(): void {
     const { bound } = this.#rows
     if (bound !== undefined) this.#lt = rowsBelow(bound.key)[0]
@@ -134,7 +136,10 @@ export class Listing {
   }
 }
 
-/** Beyond `rowsMax` keys, extrapolates from the disk space of the keys that it has counted. */
+/**
+ * Counts the keys under `prefix`. If there are more than `rowsMax`, estimates the total from the
+ * disk space that the counted keys take.
+ */
 export function countKeys(
   reader: StoreReader,
   replica: Replica,

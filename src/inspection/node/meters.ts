@@ -48,7 +48,10 @@ export class LoadMeter {
   }
 }
 
-/** Measures the round-trip time to the other nodes. The first results follow the first reading. */
+/**
+ * Measures the round-trip time to the other nodes. Measuring starts with the first call of `read`,
+ * so that call returns no times.
+ */
 export class RoundTripMeter {
   readonly #deps: ReporterDeps
   readonly #times = new Map<NodeId, number>()

@@ -20,7 +20,10 @@ import { notReadable, runTasks, StoreReader } from './store-reader.ts'
 import { reportTransactions } from './transactions.ts'
 
 const REPORT_BYTES_MAX = 8 * 1024 * 1024
-/** A partition accepts no writes until the new leader has caught up, so it must be close. */
+/**
+ * The maximum lag of a follower that receives the leadership. The partition accepts no writes while
+ * that follower catches up.
+ */
 const TRANSFER_LAG_ENTRIES_MAX = 256
 
 interface Context<T extends QueryType> {
@@ -128,7 +131,10 @@ export class Reporter {
     }
   }
 
-  /** Does this node's share of making `node` the leader. Returns whether this node leads. */
+  /**
+   * Performs this node's part in transferring leadership to `node`. Returns whether this node is
+   * the leader.
+   */
   #lead({ group, node }: Queries['lead']): boolean {
     const { host, self, mayLead } = this.#deps
     const replica = host.get(group)
@@ -160,7 +166,8 @@ function followerLag(replicas: Iterable<Replica>): Readonly<Record<NodeId, numbe
   for (const { raft } of replicas) {
     if (!raft.isLeader) continue
     for (const { replica, node } of raft.configuration.members) {
-      // A new leader does not know the position of a follower until that has answered.
+      // Assume no lag for a follower that has not answered this leader yet, because its match index
+      // is unknown.
       const match = raft.progress(replica)?.match || raft.commit
       if (match < raft.commit) lag[node] = (lag[node] ?? 0) + raft.commit - match
     }

@@ -61,7 +61,10 @@ export class PartitionSizes {
   }
 }
 
-/** Large values end a sample early. Such a sample says nothing about the other rows. */
+/**
+ * Estimates the size of `keys` rows from the median of a sample. If large values cut the sample
+ * short, it is not representative, so only the sampled rows count.
+ */
 function extrapolate({ entries }: RangePage, keys: number): number {
   const sizes = entries.map(([key, value]) => key.length + value.length).sort((a, b) => a - b)
   const median = sizes.length < SAMPLE_ROWS ? 0 : (sizes[sizes.length >> 1] as number)

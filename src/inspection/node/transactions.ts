@@ -51,7 +51,10 @@ function* preparedParts({ group, state, intentWaits }: Replica): Iterable<Transa
   }
 }
 
-/** A transaction gets its id when it commits, so each of its earlier locks is listed on its own. */
+/**
+ * Lists each holder of a pessimistic lock as a separate row. Locks cannot be grouped by
+ * transaction, because a transaction has no id until it commits.
+ */
 function* pessimisticLocks({ group, state, clock, lockWaits }: Replica): Iterable<TransactionRow> {
   if (!state.locks.hasPessimisticLocks) return
   const now = clock.peek()

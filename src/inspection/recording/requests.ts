@@ -8,10 +8,13 @@ export const SLOW_REQUESTS_MAX = 100
 const KEY_BYTES_MAX = 128
 const COPIED_FIELDS = ['kind', 'code', 'tookMs', 'trace', 'turnMs', 'syncMs', 'roundMs', 'restMs']
 
-/** `key` is in the form of `keyText`, and `time` is monotonic until the record leaves the node. */
+/**
+ * `key` is encoded with `keyText`. `time` is on the monotonic clock, and is converted when the node
+ * reports the record.
+ */
 export type SlowRecord = Omit<SlowRequest, 'node' | 'key'> & { readonly key?: string }
 
-/** What the request log passes on for inspection. */
+/** The slow requests and partition load that the request log records for the inspection API. */
 export class RequestRecords {
   readonly slow = new RecentItems<SlowRecord>(SLOW_REQUESTS_MAX)
   /** Set only while somebody reads the load of the partitions. */
@@ -43,7 +46,7 @@ export class GroupLoad {
   }
 
   count(group: GroupId, kind: string, result: string): void {
-    // A batch of scans covers many groups, and names only one of them.
+    // Do not count `scans`: such a request covers many groups, and `group` is only one of them.
     if (result !== 'ok' || kind === 'scans' || !(COUNTED_KINDS.has(kind) || kind === 'prepare'))
       return
     this.counts.set(group, (this.counts.get(group) ?? 0) + 1)

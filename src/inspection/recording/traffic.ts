@@ -34,8 +34,8 @@ export interface HourReport {
 type RequestStats = Readonly<Record<'client' | 'peer' | 'self', OperationMetrics>>
 
 /**
- * The requests that one node served in the last hour, in 21 KiB. It samples the counters of the
- * metrics, so it adds no work to a request.
+ * One node's request counts for the last hour, which take 21 KiB of memory. They are sampled from
+ * the metrics counters, so requests do no extra work.
  */
 export class TrafficHistory {
   /** The number of HTTP responses so far, by error code. */
@@ -90,7 +90,8 @@ export class TrafficHistory {
         if (field === undefined) continue
         addCounts(totals, [outcomes.get('ok') ?? 0], field)
         addCounts(totals, latency.counts, FIELD.latency)
-        // Nodes retry their own requests. What fails in the end is among the HTTP errors.
+        // Count only the errors of client requests. Nodes retry their own requests, and the final
+        // failures are counted as HTTP errors below.
         if (metrics === stats.client) addErrors(totals, outcomes)
       }
     }

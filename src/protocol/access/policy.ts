@@ -41,7 +41,7 @@ export interface Policy {
   readonly isEnabled: boolean
   /**
    * The private Ed25519 keys with which nodes prove that they belong to the cluster. New tokens
-   * contain the public key of the first. The others came with restored users.
+   * contain the public half of the first key. The other keys were restored from backups of users.
    */
   readonly identityKeys: readonly Uint8Array[]
   readonly roles: readonly Role[]

@@ -4,7 +4,10 @@ import { type ClusterId, readSession, writeSession } from '../ids.ts'
 import { KEY_BYTES_MAX, LOG_NUMBER_MAX } from '../limits.ts'
 import { type BackupRecord, readRecord, recordSize, writeRecord } from './records.ts'
 
-/** Names a backup in all partitions. The prefix is part of the name, for permission checks. */
+/**
+ * Identifies a backup in all partitions. It includes the key prefix, so that permissions can be
+ * checked.
+ */
 export interface BackupRef {
   /** 32 random hex digits. */
   readonly id: string
@@ -29,9 +32,12 @@ export interface BackupStep extends BackupRef {
 /** Proposed by the leader to delete what a backup or restore left after its lease ended. */
 export interface PurgeBackup {
   readonly type: 'purge-backup'
-  /** The counter at the backup's cut, or 0 for no backup. */
+  /**
+   * The group's revision counter at the moment that the backup captured, or 0 if there is no
+   * backup.
+   */
   readonly position: number
-  /** The keys of the original rows. */
+  /** The keys of the rows whose saved copies are to be deleted. */
   readonly rows: readonly Uint8Array[]
   readonly isLast: boolean
 }
@@ -44,10 +50,16 @@ export interface BeginRestore {
   readonly counter: number
 }
 
-/** Applies the records up to the first whose key is held. The result `counted` says how many. */
+/**
+ * Applies the records in order, and stops before the first one whose key a transaction holds. The
+ * `counted` result is the number of records applied.
+ */
 export interface Restore {
   readonly type: 'restore'
-  /** The previous record was a page. The result is `absent` if its lease has ended since. */
+  /**
+   * Whether the record before `records` was a page. If that page's lease has since ended, the
+   * result is `absent`.
+   */
   readonly followsPage: boolean
   readonly records: readonly BackupRecord[]
 }
@@ -67,7 +79,7 @@ export const BACKUP_LEASE_MS = 5 * 60_000
 export const BACKUPS_MAX = 16
 /** The number of rows or records in one command. */
 export const BACKUP_BATCH_MAX = 1_024
-/** Half of the counter's range always remains for later writes. */
+/** The highest counter that a restore may set. It leaves half of the range for later writes. */
 export const RESTORED_COUNTER_MAX = LOG_NUMBER_MAX / 2
 
 export function isBackupOperation(operation: {

@@ -8,10 +8,16 @@ import { type Content, readContent, writeContent } from './records.ts'
 /** Reads keys as they were at the cut, in order. */
 export interface RowsQuery extends BackupRef {
   readonly type: 'rows'
-  /** If set, the query reads the pages of this key instead. Their keys are their numbers (u64). */
+  /**
+   * If set, the query reads the pages of `owner.key` instead. Each returned row then has its page
+   * number (u64) as its key.
+   */
   readonly owner: { readonly key: Uint8Array; readonly pageSet: string } | undefined
   readonly start: Uint8Array
-  /** The values of keys up to this revision are left out, because the caller has them. */
+  /**
+   * A key's value is omitted if its revision is at most this number, because the caller already has
+   * the value.
+   */
   readonly knownUpTo: number
   readonly entriesMax: number
   readonly bytesMax: number
@@ -27,7 +33,10 @@ export type BackupQuery =
 export interface Cut {
   /** The partition's counter. */
   readonly position: number
-  /** Every later write has a higher revision. Prepared writes keep this below `position`. */
+  /**
+   * Every write applied after the cut has a higher revision than this. It is below `position` if
+   * there are prepared writes.
+   */
   readonly settledUpTo: number
   readonly time: number
   /** The number of keys; 0 for a backup of a prefix, whose owner may not learn of other keys. */
@@ -41,10 +50,13 @@ export interface Version {
   readonly content: Content
 }
 
-/** A row at the cut. An undefined version means that the row is absent. */
+/** A row as it was when the backup began. An undefined version means that the row is absent. */
 export interface RowVersions<V> {
   readonly stored: V | undefined
-  /** Replaces `stored` if some partition's cut lists the transaction as committed. */
+  /**
+   * A prepared write. `next` replaces `stored` if `transaction` is in `Cut.committed` of any
+   * partition.
+   */
   readonly intent: { readonly transaction: string; readonly next: V | undefined } | undefined
 }
 

@@ -17,7 +17,9 @@ export interface KeyRevision {
   readonly revision: number
 }
 
-/** The result of one `evaluate` command, with that command's numbers; see Command. */
+/**
+ * The result of one `evaluate` command. All fields except `replies` are copied from its Command.
+ */
 export interface Answer {
   readonly session: SessionId
   readonly seq: number
@@ -36,7 +38,7 @@ export interface StoreBatch {
   readonly reads: readonly KeyRevision[]
   /** At most one write per key. */
   readonly writes: readonly DataOperation[]
-  /** The revision that each written key had. */
+  /** For each write, the revision of its key before the write. */
   readonly revisions: readonly number[]
   readonly answers: readonly Answer[]
 }
@@ -46,7 +48,7 @@ export interface SweepPages {
   readonly type: 'sweep-pages'
   readonly pageSet: PageSet
   readonly pages: readonly number[]
-  /** Whether the set has no other pages. */
+  /** Whether `pages` are the last remaining pages of the page set. */
   readonly isLast: boolean
 }
 

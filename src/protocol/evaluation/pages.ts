@@ -27,14 +27,20 @@ export interface PagedFields {
   readonly pages: readonly PageChange[]
 }
 
-/** A page starts with counts that change with every edit, so this much is always sent. */
+/**
+ * The size of a page's header. A page difference always includes the header, because its counts
+ * change with every edit.
+ */
 const HEADER_BYTES = 8
 const CHANGE = { delete: 0, replace: 1, splice: 2 } as const
 const HAS_EXPIRY = 1
 const HAS_PAGE_SET = 2
 export const NO_PAGES: readonly PageChange[] = []
 
-/** Describes `next` by the range in which it differs from `stored`. */
+/**
+ * Returns the change from `stored` to `next`: only the byte range that differs, or the whole page
+ * if they share too little.
+ */
 export function pageDifference(page: number, stored: Uint8Array, next: Uint8Array): PageChange {
   const common = Math.min(stored.length, next.length) - HEADER_BYTES
   let before = 0
@@ -73,7 +79,7 @@ export function writePageSet(writer: ByteWriter, pageSet: PageSet): void {
 }
 
 export function readPageSet(reader: ByteReader): PageSet {
-  // A page set has the form of a session id, whose decoder has a cache.
+  // Reuse `readSession` and its cache: a page set id has the same format as a session id.
   return reader.boolean() ? readSession(reader) : ''
 }
 

@@ -166,7 +166,10 @@ export interface SlowRequest {
   /** The first 128 bytes of the key. Absent if the caller may not read it. */
   readonly key?: JsonKey
   readonly trace?: string
-  /** The time before, during and after the log sync or the leader's confirmation, if known. */
+  /**
+   * The phases of the request, if known. `syncMs` is the log sync of a write, and `roundMs` the
+   * leadership check of a read. `turnMs` is the time before either, and `restMs` the time after.
+   */
   readonly turnMs?: number
   readonly syncMs?: number
   readonly roundMs?: number
@@ -246,10 +249,15 @@ export interface OpenTransaction {
   readonly state: 'locking' | 'pending' | 'committed' | 'aborted'
   readonly since: number
   readonly partitions: readonly number[]
-  /** Up to 16 of the `keyCount` keys that it holds, without those that the caller may not read. */
+  /**
+   * Up to 16 of the keys that the transaction holds. Keys that the caller may not read are omitted.
+   */
   readonly keys: readonly { readonly key: JsonKey; readonly access: 'read' | 'write' | 'lock' }[]
   readonly keyCount: number
-  /** The number of requests that wait for it, and how long the first has waited. */
+  /**
+   * The number of requests that wait for the transaction, and how long the first of them has
+   * waited.
+   */
   readonly blocked: number
   readonly blockedMs: number
 }
@@ -297,9 +305,9 @@ export interface KeyChange {
 }
 
 /**
- * The server-sent events of `GET /v1/live?topics=a,b`, by name. A topic is sent at once and then
- * repeatedly. `prefix`, `sort`, `offset` and `encoding` apply to `locks`, `key` to `lock`, and
- * `prefix` to `changes`.
+ * The server-sent events of `GET /v1/live?topics=a,b`. Each topic is sent at once and then
+ * repeatedly. `locks` takes `prefix`, `sort`, `offset` and `encoding`. `lock` takes `key`.
+ * `changes` takes `prefix`.
  */
 export interface LiveTopics {
   readonly whoami: Identity

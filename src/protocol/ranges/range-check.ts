@@ -3,9 +3,12 @@ import { type ByteReader, ByteWriter, Malformed } from '../bytes.ts'
 import type { GroupId } from '../ids.ts'
 import { BOUND_BYTES_MAX, type KeySpan, type ScanEntry } from '../scan.ts'
 
-/** The keys that the scans of one transaction may read. The commit reads them again. */
+/** The maximum number of keys that one transaction may scan. The commit reads them all again. */
 export const SCANNED_KEYS_MAX = 10_000
-/** The range checks of one transaction. A scan needs one for each partition that it reads. */
+/**
+ * The maximum number of range checks per transaction. A scan needs one for each partition that it
+ * reads.
+ */
 export const RANGE_CHECKS_MAX = 4_096
 const DIGEST_BYTES = 32
 

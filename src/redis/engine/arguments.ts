@@ -96,7 +96,10 @@ export class ArgumentReader {
     return this.take(this.remaining)
   }
 
-  /** Skips the next argument if it is `keyword`, in any case, and `values` arguments follow it. */
+  /**
+   * Consumes the next argument if it equals `keyword`, ignoring case, and at least `values` more
+   * arguments follow. Returns whether it did.
+   */
   accept(keyword: string, values = 0): boolean {
     const text = this.#argv[this.#at]
     if (text?.length !== keyword.length || this.remaining <= values) return false

@@ -49,7 +49,10 @@ export const DATA_COMMANDS: ReadonlyMap<string, DataCommand> = new Map(
   )
 )
 
-/** Exceptions from the rows and hooks of `db` pass through. */
+/**
+ * Runs a command, and converts ReplyError and Malformed to error replies. Other exceptions, such as
+ * those from the rows and hooks of `db`, propagate.
+ */
 export function runCommand(db: Keyspace, command: DataCommand, argv: Argv): Reply | Blocked {
   db.reportsMisses = command.flags.includes('readonly')
   try {

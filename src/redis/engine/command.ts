@@ -16,7 +16,10 @@ export interface CommandSpec {
   readonly arity: number
   /** Redis's flags, such as `write`, `readonly` and `blocking`. */
   readonly flags: readonly string[]
-  /** A function finds keys whose positions depend on other arguments. It never throws. */
+  /**
+   * The positions of the keys. If the positions depend on other arguments, a function that returns
+   * the keys and never throws.
+   */
   readonly keys: KeyRange | ((argv: Argv) => ByteString[])
 }
 

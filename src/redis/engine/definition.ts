@@ -10,7 +10,7 @@ export type Args = readonly [Arg, Arg, Arg, Arg, Arg, Arg, ...Arg[]]
 
 export type Implementation = (db: Keyspace, args: Args) => Reply | Blocked
 
-/** A row of the command table, which adds the group. */
+/** A command without its `group`, which the command table fills in. */
 export type Definition = Omit<DataCommand, 'group'>
 
 export const FIRST_KEY: KeyRange = [1, 1, 1]

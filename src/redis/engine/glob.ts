@@ -28,7 +28,10 @@ export function matchesGlob(pattern: ByteString, text: ByteString): boolean {
   return patternAt >= pattern.length
 }
 
-/** Returns the position after the pattern element at `at`, if that matches the character. */
+/**
+ * Matches `character` against the pattern element at `at`. Returns the position after that element,
+ * or NO_MATCH.
+ */
 function matchCharacter(pattern: ByteString, at: number, character: string): number {
   if (pattern[at] === '?') return at + 1
   if (pattern[at] === '[') return matchClass(pattern, at + 1, character)

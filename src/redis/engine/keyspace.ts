@@ -32,7 +32,10 @@ export interface KeyspaceHooks {
   onRead(database: number, key: ByteString): void
   onChange(database: number, key: ByteString): void
   onEvent(database: number, classLetter: string, event: string, key: ByteString): void
-  /** Reports the work since the last report, about once per millisecond of a long command. */
+  /**
+   * Called about once per millisecond during a long command. `units` is the work done since the
+   * previous call.
+   */
   onWork(units: number): void
 }
 
@@ -80,8 +83,8 @@ export class Keyspace {
   }
 
   /**
-   * Accounts for work whose amount depends on stored data. A unit is about the cost of reading one
-   * byte. Lookups and trees do this themselves.
+   * Counts work whose amount depends on stored data. One unit is about the cost of reading one
+   * byte. Key lookups and tree operations already charge for their own work.
    */
   charge(units: number): void {
     const total = this.#unreportedWork + units

@@ -26,7 +26,7 @@ export function isInt64(value: bigint): boolean {
   return value >= INT64_MIN && value <= INT64_MAX
 }
 
-/** Returns a number if that is exact. */
+/** Converts `value` to a number if it is a safe integer. */
 export function narrow(value: bigint): number | bigint {
   const rounded = Number(value)
   return Number.isSafeInteger(rounded) ? rounded : value

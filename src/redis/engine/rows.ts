@@ -20,7 +20,9 @@ export interface Head {
  */
 export interface DatabaseRows {
   head(key: ByteString): Head | undefined
-  /** An encoded head keeps the key's pages. A plain string or `undefined` drops them. */
+  /**
+   * Keeps the key's pages if `head.isEncoded`. Drops them if `head` is a plain string or undefined.
+   */
   setHead(key: ByteString, head: Head | undefined): void
   page(key: ByteString, page: number): Uint8Array | undefined
   /** Page numbers should count up from 0 or 1, because remote pages are fetched in ranges. */

@@ -2,7 +2,10 @@ import { ArgumentReader, fail, signedCount } from './arguments.ts'
 import type { Argv } from './command.ts'
 import type { Keyspace } from './keyspace.ts'
 
-/** Bounds a sample with repetitions, whose size does not depend on the stored data. */
+/**
+ * The size limit of a sample that may repeat elements. The size of the collection does not limit
+ * such a sample.
+ */
 const SAMPLE_SIZE_MAX = 1_000_000
 
 interface Indexed<T> {

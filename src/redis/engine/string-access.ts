@@ -6,7 +6,9 @@ import { overwrite, PagedString } from './values/paged-string.ts'
 export const STRING_BYTES_MAX = 512 * 1024 * 1024
 /** Bounds the memory that reading one string takes. */
 const READ_BYTES_MAX = 16 * 1024 * 1024
-/** A longer string is split into pages when a part of it changes, so that edits stay cheap. */
+/**
+ * A string above this size is split into pages when part of it is edited, so that edits stay cheap.
+ */
 const EDITED_PLAIN_BYTES_MAX = 64 * 1024
 
 export function readRange(value: StringValue, start = 0, end = value.length): ByteString {
@@ -50,7 +52,9 @@ export function writeRange(
   return length
 }
 
-/** Unlike in lists, a last index before the start of a string selects its first position. */
+/**
+ * Clamps a negative end index to the first position of the string. List commands do not do this.
+ */
 export function clampLastIndex(last: number, length: number): number {
   return Math.max(last, -length)
 }

@@ -6,7 +6,10 @@ import { type Reply, statusReply } from './reply.ts'
 
 type Run<Context, Result> = (context: Context, args: Args) => Result | Reply
 
-/** `usage` begins with the subcommand's name. The arity counts both names. */
+/**
+ * `usage` begins with the subcommand's name. `arity` includes the names of the command and the
+ * subcommand.
+ */
 export type Subcommand<Context = Keyspace, Result = Blocked> = readonly [
   usage: string,
   arity: number,

@@ -157,7 +157,8 @@ export class CallRunner implements DatabaseContext, Catalog {
     const command = commands.find(argv[0])
     if (command === undefined) return errorReply(`ERR unknown command '${argv[0]?.slice(0, 128)}'`)
     if (command.spec.group === 'stream' && !command.isReadOnly && this.#call.principal !== '') {
-      // As in Redis, changes to consumer groups are not reported as changes of the key.
+      // Check the write permission in advance, because a change to a consumer group does not count
+      // as a change of the key (as in Redis).
       for (const key of commandKeys(command.spec, argv))
         this.#authorize('write', this.database, key)
     }
@@ -187,7 +188,8 @@ export class CallRunner implements DatabaseContext, Catalog {
   }
 
   onRead(database: number, key: ByteString): void {
-    // The sender has confirmed only for the call's own database that it is still unplaced.
+    // Reading another database requires that it has a placement. The call's own database may lack
+    // one, because the sender has confirmed that none is set yet.
     if (database !== this.#call.database) this.#requirePlacement(database)
     if (database !== CATALOG_DATABASE) this.#authorize('read', database, key)
   }

@@ -15,17 +15,22 @@ export interface Call {
   readonly commands: readonly Argv[]
   /** Empty if the caller may use all keys. */
   readonly principal: string
-  /** Present exactly if the call is a transaction. */
+  /** Defined if and only if the call is a transaction. */
   readonly watched: readonly WatchedKey[] | undefined
-  /** Present if the call continues a blocking command, whose `retry` is then its only command. */
+  /**
+   * Set if the call resumes a blocking command. The call's only command is then `resumes.retry`.
+   */
   readonly resumes: Blocked | undefined
   /** The values of the inputs that earlier attempts were missing, by `inputName`. */
   readonly inputs: ReadonlyMap<string, Reply> | undefined
 }
 
-/** Something from outside the partition that the node of the connection must supply. */
+/**
+ * Data that a call needs from outside its partition. The node that the client is connected to
+ * supplies it.
+ */
 export type Input =
-  /** A catalog entry, which is first stored if `value` is given. */
+  /** The catalog entry `name`. If `value` is given, the node stores that value first. */
   | { readonly type: 'catalog'; readonly name: string; readonly value: ByteString | undefined }
   /** The keys of a database that match a glob pattern. */
   | { readonly type: 'keys'; readonly database: number; readonly pattern: ByteString }
@@ -34,7 +39,10 @@ export interface Message {
   readonly channel: ByteString
   readonly payload: ByteString
   readonly isSharded: boolean
-  /** The position in a transaction's reply that gets the number of receivers. */
+  /**
+   * In a transaction, the index in the reply array at which to put the number of subscribers that
+   * received the message.
+   */
   readonly replyIndex?: number | undefined
 }
 
@@ -59,11 +67,19 @@ export interface Waiting {
 /** Why a call could not be evaluated. It has had no effect. */
 export type Obstacle =
   | Input
-  /** The node of the connection must evaluate the call, usually because it spans partitions. */
+  /**
+   * The call must be evaluated on the node that the client is connected to, usually because the
+   * call spans partitions.
+   */
   | { readonly type: 'elsewhere' }
-  /** A transaction holds the key, or its expiry is not committed yet. */
+  /**
+   * The key is held by a transaction, or the key has expired and that expiry is not committed yet.
+   */
   | { readonly type: 'held'; readonly storedKey: ByteString }
-  /** The database must get its placement first. */
+  /**
+   * The call cannot run until the database has a placement, which determines the partitions of its
+   * keys.
+   */
   | { readonly type: 'unplaced'; readonly database: number }
 
 export type Outcome = Completed | Waiting | Obstacle

@@ -8,12 +8,12 @@ export const SCRIPT_PREFIX = 'script:'
 const BYTES_MAX = 32 * 1024 * 1024
 /** A node that misses the announcement of a change uses the old entry for at most this long. */
 const AGE_MS_MAX = 10_000
-/** A script never changes, so a node can miss only its removal. */
+/** Scripts are cached for longer, because a script can be removed but never changed. */
 const SCRIPT_AGE_MS_MAX = 600_000
 /** Calls that arrive this soon after a change may carry entries that were read before it. */
 const SETTLE_MS = 250
 
-/** The scripts and function libraries that calls have brought to this node. */
+/** This node's cache of the scripts and function libraries that it has received with calls. */
 export class CatalogCache {
   readonly #clock: Clock
   readonly #entries = new BoundedCache<{ value: ByteString; expiresAt: number }>(BYTES_MAX)

@@ -25,7 +25,7 @@ const KINDS: readonly TaggedReply['kind'][] = [
 ]
 const FIRST_KIND = 8
 const DEPTH_MAX = 1_100
-/** The most that a value adds to the encoding, apart from its characters. */
+/** The maximum encoded size of a value, not counting the characters of a string. */
 const VALUE_BYTES_MAX = 24
 
 /**

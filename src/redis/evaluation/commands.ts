@@ -5,10 +5,13 @@ import { type ByteString, isTagged, OK, type Reply, statusReply } from '../engin
 import { DATABASES } from '../engine/rows.ts'
 import type { CallContext, ContextCommand } from './context.ts'
 
-/** What the commands of this file need in addition to the context of scripts. */
+/** Extends the context that scripts use with the methods that this file's commands need. */
 export interface DatabaseContext extends CallContext {
   random(): number
-  /** The matching keys as of some moment shortly before the call, with the call's own changes. */
+  /**
+   * Lists the keys that matched `pattern` shortly before the call, adjusted for the call's own
+   * writes.
+   */
   listKeys(database: number, pattern: ByteString): readonly ByteString[]
   clearDatabase(database: number): void
   publish(channel: ByteString, payload: ByteString, isSharded: boolean): void
@@ -33,8 +36,8 @@ const WRITE = ['write']
 const PUBLISH = ['pubsub', 'may_replicate', 'fast']
 
 /**
- * The forms that these commands have inside `MULTI` and scripts. On their own, the commands that
- * cover a database or publish a message are run by executor/node-commands.ts.
+ * These implementations are used inside `MULTI` and scripts. Elsewhere, executor/node-commands.ts
+ * runs the commands that cover a whole database or publish a message.
  */
 const DATABASE_COMMANDS: readonly (readonly [
   name: string,
@@ -60,7 +63,10 @@ const DATABASE_COMMANDS: readonly (readonly [
 /** All commands that can be part of a call. */
 export class CommandTable {
   readonly specs = new Map<string, CommandSpec>()
-  /** By the name in lower and in upper case, so that most lookups convert nothing. */
+  /**
+   * Each command is stored under its lower-case and its upper-case name, so that most lookups need
+   * no case conversion.
+   */
   readonly #commands = new Map<string, Command>()
 
   constructor(scriptCommands: readonly ContextCommand[]) {

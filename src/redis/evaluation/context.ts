@@ -50,6 +50,9 @@ export interface CallContext {
 
 /** A command that needs more than the keys of a database, such as `EVAL`. */
 export interface ContextCommand extends CommandSpec {
-  /** The arity has been checked. It may throw a `ReplyError`. */
+  /**
+   * Runs the command. The caller has already checked the number of arguments. May throw a
+   * `ReplyError`.
+   */
   run(context: CallContext, argv: Argv): Reply | Blocked
 }

@@ -29,12 +29,18 @@ export interface CommittedKey extends KeyRevision {
 
 /** The committed rows below a draft. Loading may throw an Interruption. */
 export interface RowSource {
-  /** The group time at which the rows are read, and the applied index if they are local. */
+  /**
+   * The group time at which the rows are read. `applied` is the replica's applied index, or 0 for
+   * remote rows.
+   */
   readonly time: number
   readonly applied: number
   load(storedKey: ByteString, group: GroupId): CommittedKey
   loadPage(owner: CommittedKey, page: number): Uint8Array | undefined
-  /** For a key that was loaded as absent, a log index after which it was not created. */
+  /**
+   * For a key that was loaded as absent, returns an upper bound of the log index at which it was
+   * last created.
+   */
   absentSince(key: CommittedKey): number
 }
 
@@ -42,7 +48,10 @@ export interface RowSource {
 interface KeyEdit {
   head: Head | undefined
   pageSet: PageSet
-  /** Holds the pages that are not in `pages`. After a rename it is another key. */
+  /**
+   * The committed key from which the pages not in `pages` are read. After a rename, this is the
+   * source key.
+   */
   pageOwner: CommittedKey | undefined
   pages: PageMap | undefined
 }
@@ -70,7 +79,7 @@ export class Draft {
   readonly #keys: Map<ByteString, DraftKey>[] = []
   readonly #used: DraftKey[] = []
   readonly #databases: DatabaseRows[] = []
-  /** The edits at the savepoint, for the keys that have changed since. */
+  /** For each key changed since the savepoint, the edit that the key had at the savepoint. */
   readonly #saved = new Map<DraftKey, KeyEdit | undefined>()
 
   constructor(source: RowSource, layout: KeyLayout, random: Random) {

@@ -18,7 +18,10 @@ export interface Step {
   readonly events: string
   outcome: Outcome
   changed: readonly RedisKey[]
-  /** Chosen when the call first needs a random number, so that a repetition gets the same ones. */
+  /**
+   * Chosen when the call first needs a random number. If the call runs again, it gets the same
+   * random numbers.
+   */
   seed: number | undefined
 }
 
@@ -52,7 +55,10 @@ export class Evaluation implements SharedState {
   readonly draft: Draft
   keyspace: Keyspace
   readonly #seed: number | undefined
-  /** The steps that were not interrupted. Those from `#savedSteps` on follow the savepoint. */
+  /**
+   * The steps that ran without interruption. The first `#savedSteps` of them ran before the
+   * savepoint.
+   */
   readonly #steps: Step[] = []
   #savedSteps = 0
   /** For each database, the keys changed by the first `#indexedSteps` steps. Built on demand. */
@@ -80,7 +86,8 @@ export class Evaluation implements SharedState {
   }
 
   /**
-   * Returns undefined if the evaluation must be repeated, with fewer calls if there were several.
+   * Returns the changes, or undefined if the evaluation must be repeated. An evaluation of several
+   * calls must then be repeated with fewer calls.
    */
   finish(): Changes | undefined {
     this.#flush()
@@ -124,8 +131,8 @@ export class Evaluation implements SharedState {
   }
 
   /**
-   * A bug in a command does not end the process: the draft is discarded, so no state is in doubt,
-   * and the retries of the command would otherwise end one leader after another.
+   * Converts an exception to an outcome. A bug in a command gives an error reply, which is safe
+   * because its writes are discarded. Exiting would let retries crash one leader after another.
    */
   #outcomeOf(error: unknown): Outcome {
     if (error instanceof Interruption) return error.reason as Outcome
@@ -143,7 +150,8 @@ export class Evaluation implements SharedState {
     this.#indexedSteps = 0
     for (const step of this.#steps.splice(this.#savedSteps)) {
       const { type } = step.outcome
-      // A repetition ends differently if, for example, a script now reaches its time limit.
+      // Run the step again and check that its outcome has the same type. It may not, for example if
+      // a script now reaches its time limit.
       this.#isValid &&= this.#attempt(step) && step.outcome.type === type
     }
     this.#flush()

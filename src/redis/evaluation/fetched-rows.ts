@@ -4,7 +4,7 @@ import { Decoder, Encoder, readNumber, writeNumber } from './codec.ts'
 
 export interface FetchedKey {
   readonly revision: number
-  /** For an absent key, a log index after which it was not created. Otherwise 0. */
+  /** If the key is absent: a log index since which it has not been created. Otherwise 0. */
   readonly absentSince: number
   readonly head: Head | undefined
   readonly pageSet: PageSet

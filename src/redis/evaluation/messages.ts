@@ -29,7 +29,7 @@ export interface Program {
 
 export type Outcomes = readonly (readonly Outcome[])[]
 
-/** The numbers by which a session recognizes the copies of a command. */
+/** Identifies a command within its session, so that retries can be recognized. */
 export type CommandId = Omit<Answer, 'replies'>
 
 export interface StoredRevision {
@@ -48,7 +48,7 @@ export type FetchMode = 'heads' | 'revisions' | 'watch'
 /** The body of an `evaluate` or `await-keys` request. */
 export type Query =
   | { readonly type: 'read'; readonly program: Program }
-  /** Reads the heads of the keys and pages of the first key; see fetched-rows.ts. */
+  /** Reads the head of each key, and the given `pages` of the first key; see fetched-rows.ts. */
   | {
       readonly type: 'fetch'
       readonly storedKeys: readonly ByteString[]
@@ -56,9 +56,9 @@ export type Query =
       readonly mode: FetchMode
     }
   /**
-   * Runs the program's only call as soon as it no longer blocks. An empty reply ends the poll, but
-   * not the wait. A program without calls and with the same `id` ends the wait: its answer is that
-   * of whichever program ran first.
+   * Runs the program's only call once it no longer blocks. After an empty reply, the call is still
+   * waiting. To end the wait, send a program with the same `id` and no calls. It gets the answer of
+   * whichever program ran first.
    */
   | {
       readonly type: 'wait'
@@ -67,7 +67,10 @@ export type Query =
       readonly program: Program
     }
   | { readonly type: 'size'; readonly database: number }
-  /** Gets an empty reply when a key has another revision, or when the poll ends. */
+  /**
+   * A long poll. It gets an empty reply when any key's revision differs from the given one, or when
+   * it times out.
+   */
   | { readonly type: 'await-change'; readonly keys: readonly StoredRevision[] }
 
 /** A leader answers a long poll after this time, so that the sender can detect a dead leader. */

@@ -27,7 +27,7 @@ export interface RedisSession {
   close(): void
 }
 
-/** What the Redis server of a node does for the whole cluster. */
+/** The callbacks through which a node's Redis server receives cluster-wide messages and queries. */
 export interface NodeListener {
   /** Delivers a message to this node's subscribers, and returns their number. */
   onMessage(channel: ByteString, message: ByteString, isSharded: boolean): number
@@ -40,7 +40,10 @@ export interface RedisExecutor {
   /** The commands that `run` and `exec` accept, by their names in lower case. */
   readonly commands: ReadonlyMap<string, CommandSpec>
   openSession(): RedisSession
-  /** The stored key, by the placements that this node knows so far. */
+  /**
+   * Returns the key under which a Redis key is stored, using the database placements that this node
+   * currently knows.
+   */
   storedKey(database: number, key: ByteString): Uint8Array
   listen(listener: NodeListener): void
   /** Collects the answers of all reachable nodes that have a listener, including this one. */

@@ -12,7 +12,10 @@ import { readMessage, writeMessage } from '../evaluation/messages.ts'
 export type Announcement =
   /** Each node answers with the number of receivers of each message. */
   | { readonly type: 'publish'; readonly messages: readonly Message[] }
-  /** For the node's Redis server, or for its table of `SCAN` cursors. */
+  /**
+   * A `query` goes to the node's Redis server. A `cursor` goes to the node's table of `SCAN`
+   * cursors.
+   */
   | { readonly type: 'query' | 'cursor'; readonly argv: Argv }
   | { readonly type: 'settings-changed' | 'catalog-changed' }
 
@@ -51,7 +54,10 @@ export class Broadcast {
   readonly #deps: BroadcastDeps
   readonly #handle: Handler
   readonly #rounds = new Map<number, Round>()
-  /** Nodes that let a round time out. No round waits for them until they send something again. */
+  /**
+   * Nodes that did not answer a broadcast in time. Later broadcasts do not wait for such a node
+   * until it sends something again.
+   */
   readonly #silent = new Set<NodeId>()
   #nextId: number
 

@@ -18,9 +18,12 @@ import type { ExecutorDeps } from './deps.ts'
 import { failureReply, UNQUEUED_OPTIONS } from './partition-client.ts'
 import { RemoteRows } from './remote-rows.ts'
 
-/** After this many attempts, a call that only reads is committed as a transaction too. */
+/**
+ * A read-only call gets this many attempts without a log entry. After that, it commits as a
+ * transaction, like a write.
+ */
 const UNLOGGED_ATTEMPTS_MAX = 2
-/** If a call has listed no more keys than this, they are fetched before it uses them. */
+/** The keys that a call lists by pattern are prefetched if there are at most this many. */
 const LISTED_PREFETCH_MAX = 4_096
 
 /**
@@ -57,7 +60,10 @@ export class DistributedCall {
     return this.#call.commands.every(([name]) => this.#deps.commands.find(name)?.isReadOnly)
   }
 
-  /** Never empty, because the first fetch also supplies the time. */
+  /**
+   * The keys to fetch before evaluating the call. There is always at least one, because the first
+   * fetch also supplies the time.
+   */
   #expectedKeys(): readonly ByteString[] {
     const { database, commands, watched = [], inputs } = this.#call
     const { layout } = this.#deps.settings

@@ -52,7 +52,10 @@ export class KeyScan {
     else this.#segments = layout.isUnset(database) ? 0 : layout.partitions + 1
   }
 
-  /** Passes all keys to `onKeys`, one partition's at a time. It must call `proceed` for more. */
+  /**
+   * Passes all keys to `onKeys` in pages, each from a single partition. `onKeys` must call
+   * `proceed` to continue the scan.
+   */
   forEach(onKeys: (keys: readonly ByteString[], proceed: OnEnded) => void, done: OnEnded): void {
     let nextSegment = 0
     let firstError: Reply | undefined
@@ -97,7 +100,8 @@ export class KeyScan {
           if (page.next !== undefined) return onSegmentUnfinished(page.next)
           segment++
         }
-        // Most databases have no keys outside their home, so empty segments are read in parallel.
+        // Read more segments in parallel in each round. They are probably empty, because most
+        // databases have keys only in their home partition.
         if (segment >= this.#segments) finish()
         else readFrom({ segment, from: '' }, Math.min(SEGMENTS_IN_FLIGHT_MAX, 4 * width))
       })
@@ -137,7 +141,8 @@ export class KeyScan {
     const storedPrefix = segment === 0 ? homePrefix(database) : spreadPrefix(database)
     const span = spanOfPrefix(new Uint8Array(toBytes(storedPrefix + this.#prefix)))
     const start = from > this.#prefix ? toBytes(storedPrefix + from) : span.start
-    // Filtering the result would not be enough: the cursor would show that other keys match.
+    // Scan only the ranges that the user may read. If the result were filtered instead, the cursor
+    // would reveal that other keys match.
     const [readable, following] = this.#deps.access.readableParts(principal, { ...span, start })
     if (readable === undefined) {
       this.#deps.context.timers.soon(() => done({ ok: true, value: NO_KEYS }))
@@ -168,7 +173,8 @@ export class KeyScan {
   #isSelected(key: ByteString, storedPrefix: ByteString): boolean {
     const { database, pattern, principal } = this.#selection
     const storedKey = this.#deps.settings.layout.storedKey(database, key)
-    // A plain put can store a key under the prefix at which no Redis command would look for it.
+    // Skip a key that is stored under the wrong prefix. A plain put can create such a key, but no
+    // Redis command would find it.
     if (!storedKey.startsWith(storedPrefix) || !matchesGlob(pattern, key)) return false
     return this.#deps.denial(principal, 'read', storedKey) === undefined
   }

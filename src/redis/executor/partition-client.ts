@@ -24,7 +24,7 @@ export const CALL_OPTIONS: RequestOptions = { timeoutMs: 10_000, queues: true }
 /** For requests that other calls may be waiting for, which must not queue behind those calls. */
 export const UNQUEUED_OPTIONS: RequestOptions = { timeoutMs: CALL_OPTIONS.timeoutMs }
 const POLL_OPTIONS: RequestOptions = { timeoutMs: POLL_MS + 1_000, admitted: true }
-/** A run joins a request only if the request stays below this size. */
+/** Another `Run` is added to a request only if the request stays below this size. */
 export const REQUEST_BYTES_TARGET = 512 * 1024
 const TEMPORARY_CODES = new Set(['unavailable', 'timeout', 'overloaded', 'contention', 'closed'])
 
@@ -38,7 +38,10 @@ export interface Run {
   readonly calls: readonly Call[]
   readonly isReadOnly: boolean
   readonly bytes: number
-  /** Receives the outcomes of the first calls. The others were not evaluated. */
+  /**
+   * Receives the outcomes in the order of `calls`. If there are fewer outcomes than calls, the
+   * remaining calls were not evaluated.
+   */
   onOutcomes(outcomes: readonly Outcome[]): void
 }
 
@@ -49,11 +52,14 @@ interface OpenRequest {
   bytes: number
 }
 
-/** Sends requests to the leaders. The runs of all connections in one turn share their requests. */
+/**
+ * Sends calls to the partition leaders. Calls submitted in the same turn are batched into requests,
+ * across all connections.
+ */
 export class PartitionClient {
   readonly #context: CallContext
   readonly #settings: () => Settings
-  /** Writes are listed under their group, and reads under its negative. */
+  /** The requests not yet sent. The key is `group` for writes and `-group` for reads. */
   #open = new Map<number, OpenRequest>()
 
   constructor(context: CallContext, settings: () => Settings) {

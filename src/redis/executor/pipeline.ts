@@ -16,7 +16,7 @@ import { fetchKeys, type KeyFetch } from './remote-rows.ts'
 import { Task, type TaskOwner } from './task.ts'
 
 const WINDOW_MAX = 1_024
-/** No key has this revision, so a transaction fails if its `WATCH` has failed. */
+/** The revision recorded for a failed `WATCH`. It matches no key, so the transaction fails too. */
 const UNKNOWN_REVISION = Number.MAX_SAFE_INTEGER
 
 interface Watch extends RedisKey {
@@ -49,11 +49,10 @@ class TaskRun implements Run {
 }
 
 /**
- * Runs the calls of one connection in order. It works in rounds: consecutive calls for one
- * partition are sent together, and the next round begins when all their attempts have ended.
- *
- * In a spread database nearly every call has another partition. There, a round also takes simple
- * commands for different partitions, so that only the commands of each partition keep their order.
+ * Runs the calls of one connection in order, in rounds. A round sends consecutive calls for one
+ * partition together. The next round begins when all their attempts have ended. If a database is
+ * spread over partitions, consecutive calls rarely share one. A round then also takes simple
+ * commands for different partitions, and keeps their order only within each partition.
  */
 export class Pipeline implements RedisSession, TaskOwner {
   principal = ''
@@ -65,7 +64,10 @@ export class Pipeline implements RedisSession, TaskOwner {
   #watched = new Map<string, Watch>()
   /** The unfinished attempts of this round, or 1 while the next round is scheduled. */
   #attempts = 0
-  /** The most calls in a round. It shrinks when rounds stop early, which bounds the resending. */
+  /**
+   * The maximum number of calls per round. It shrinks when a round leaves calls unanswered, so that
+   * fewer calls have to be resent.
+   */
   #window = WINDOW_MAX
   #answeredInRound = 0
   #sentInRound = 0
@@ -217,7 +219,10 @@ export class Pipeline implements RedisSession, TaskOwner {
     }
   }
 
-  /** Returns false if not even the first task can be evaluated by a leader. */
+  /**
+   * Sends the next tasks to their leaders. Returns false if `first` cannot be evaluated by a
+   * leader.
+   */
   #sendRuns(first: Task): boolean {
     const { database } = first.call
     const runs = new Map<GroupId, TaskRun>()

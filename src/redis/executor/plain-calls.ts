@@ -14,8 +14,8 @@ const MS_PER_UNIT: ReadonlyMap<string, number> = new Map([
 const ORDINARY_TTL = /^[1-9]\d{0,9}$/
 
 /**
- * Sends a run to its leader. In a spread database few calls share a partition, so evaluating them
- * in batches saves nothing. There, a simple `GET` or `SET` is sent as a plain get or put instead.
+ * Sends a run to its leader. If the database is spread over partitions, a single simple `GET` or
+ * `SET` goes as a plain get or put, because too few calls share a partition to batch them.
  */
 export function submitRun(deps: ExecutorDeps, run: Run): void {
   const call = run.calls.length === 1 ? run.calls[0] : undefined
@@ -27,7 +27,8 @@ export function submitRun(deps: ExecutorDeps, run: Run): void {
   deps.context.call(operation, CALL_OPTIONS, (outcome) => {
     if (!outcome.ok) {
       const fail = (): void => run.onOutcomes([completed(failureReply(outcome.failure))])
-      // The failure is deferred, so that a long pipeline of them cannot overflow the stack.
+      // Report the failure asynchronously, so that a long pipeline of failing calls cannot overflow
+      // the stack.
       deps.context.timers.soon(fail)
     } else if (outcome.kind !== 'get') run.onOutcomes([completed(OK)])
     else if (outcome.record?.attributes?.pageSet !== undefined) deps.client.submit(run)

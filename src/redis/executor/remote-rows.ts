@@ -65,9 +65,15 @@ export class RemoteRows implements RowSource {
   readonly #keys = new Map<ByteString, RemoteKey>()
   readonly #missingKeys: ByteString[] = []
   #missingPage: { readonly owner: CommittedKey; readonly page: number } | undefined
-  /** Doubles whenever an evaluation is missing this many keys. */
+  /**
+   * An evaluation is interrupted once it has asked for this many unfetched keys. The limit then
+   * doubles, up to MISSING_KEYS_MAX.
+   */
   #missingKeysMax = 1
-  /** Grows with each missing page, so that reading a whole collection takes few repetitions. */
+  /**
+   * Grows whenever a page is missing, so that a call that reads a whole collection is evaluated
+   * only a few times.
+   */
   #pagesPerFetch = 4
   #bytes = 0
 
@@ -80,8 +86,8 @@ export class RemoteRows implements RowSource {
   }
 
   /**
-   * A key that has not been fetched is reported as absent, so that the evaluation goes on and names
-   * further keys. Otherwise `SORT BY`, or a script that loops over keys, would run once per key.
+   * Reports an unfetched key as absent, so that the evaluation continues and reveals which other
+   * keys it needs. Otherwise `SORT BY` or a looping script would restart for each key.
    */
   load(storedKey: ByteString): RemoteKey {
     const fetched = this.#keys.get(storedKey)
@@ -127,8 +133,8 @@ export class RemoteRows implements RowSource {
   }
 
   /**
-   * Reads all revisions again. If none has changed, the keys had the fetched state together, at the
-   * moment when this began. Otherwise this sets `isOutdated`.
+   * Reads all revisions again, and sets `isOutdated` if any has changed. If none has, the fetched
+   * rows form a snapshot as of the start of this call.
    */
   confirm(done: Done): void {
     const onKey: KeyFetch['onKey'] = (storedKey, { revision, absentSince }) => {

@@ -12,8 +12,8 @@ export interface Lease {
 }
 
 /**
- * Numbers the waits of blocking commands. A partition keeps all results of a session that follow
- * its oldest unfinished command, so waits avoid sharing a session, above all with ordinary writes.
+ * Provides separate sessions for blocking commands. A partition keeps all results after a session's
+ * oldest unfinished command, so a long wait in a shared session would pile them up.
  */
 export class SessionPool {
   readonly #random: Random

@@ -13,12 +13,12 @@ import { CALL_OPTIONS } from './partition-client.ts'
 type Done = (failed: Failure | undefined) => void
 
 /**
- * This node's copy of the Redis settings. A placement never changes once it is set, so only the
- * commands of an unplaced database need a refresh first.
+ * This node's copy of the Redis settings. A command needs a refresh first only if its database has
+ * no placement yet, because a placement never changes once set.
  */
 export class SettingsCache {
   settings = DEFAULT_SETTINGS
-  /** Its number of partitions is valid after the first refresh. */
+  /** The layout's partition count is a placeholder until the first refresh. */
   layout = new KeyLayout(NO_PLACEMENTS, 1)
   readonly #context: CallContext
   readonly #partitions: () => number

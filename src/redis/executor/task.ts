@@ -23,15 +23,21 @@ import { failureReply } from './partition-client.ts'
 import { fetchKeys } from './remote-rows.ts'
 import { awaitChange, LeaderWait, type OnWaitEnded, type Wait } from './waits.ts'
 
-/** A wait is renewed after this time, so that its session can discard older results. */
+/**
+ * A blocking command restarts its wait after this time, so that the stored results of its session
+ * can be discarded.
+ */
 const WAIT_MS_MAX = 10_000
 const HELD_BACK_OFF: BackOffPolicy = { firstMs: 1, maxMs: 64, jitter: 'full' }
-/** A call that finds a key held this often runs as a transaction, which queues for the key. */
+/**
+ * After this many retries on keys that transactions hold, the call runs as a transaction itself, so
+ * that it can queue for the keys.
+ */
 const HELD_RETRIES_MAX = 16
 
 export interface TaskOwner {
   readonly deps: ExecutorDeps
-  /** Whether messages and changes of the catalog stay unannounced. */
+  /** If true, published messages and catalog changes are not broadcast. */
   readonly isQuiet: boolean
   /** Called when an attempt has ended. The task then has its reply, or needs another attempt. */
   onAttemptEnded(): void
@@ -47,7 +53,8 @@ interface Blocking {
 }
 
 /**
- * One call of a connection. It removes the obstacles that its attempts meet until it has a reply.
+ * One call of a connection, retried until it has a reply. After each failed attempt, the task deals
+ * with the cause, such as a missing input or a held key.
  */
 export class Task {
   call: Call
@@ -56,7 +63,7 @@ export class Task {
   isReadOnly = true
   /** Whether the settings were read after the call arrived. */
   hasFreshSettings = false
-  /** Replaces the evaluation of the call, for work that this node does itself. */
+  /** If set, this node runs the function instead of evaluating the call. */
   action: ((done: OnReply) => void) | undefined
   readonly #owner: TaskOwner
   #isDistributed = false
@@ -112,7 +119,7 @@ export class Task {
     blocking.wait?.end()
   }
 
-  /** Makes sure that the call does not wait for an element that nobody would receive. */
+  /** Ends any blocking wait and prevents new ones, because nobody would receive the element. */
   abandon(): void {
     this.#isAbandoned = true
     this.unblock()
@@ -208,7 +215,10 @@ export class Task {
         : new LeaderWait(deps, { group, call: this.call, since: blocking.since, applied }, onEnded)
   }
 
-  /** A fetch returns once the key has no intent. The back-off covers locks, which it ignores. */
+  /**
+   * Fetches the key, which waits until it has no intent, and then retries the call. A fetch does
+   * not wait for locks, so repeated attempts also back off.
+   */
   #awaitRelease(storedKey: ByteString): void {
     probe('redis: a call waits for a held key')
     const { deps } = this.#owner

@@ -14,14 +14,17 @@ const RETRY_MS = 100
 export type OnWaitEnded = (outcome: Outcome | undefined) => void
 
 export interface Wait {
-  /** Makes the wait end soon. The call may still turn out to have run. */
+  /** Requests an early end of the wait. The blocked call may still run before the wait ends. */
   end(): void
 }
 
 interface BlockedCall {
   readonly group: GroupId
   readonly call: Call
-  /** The group time at which the call first blocked, and a recent applied index. */
+  /**
+   * `since` is the group time at which the call first blocked. `applied` is a recent applied index
+   * of the group.
+   */
   readonly since: number
   readonly applied: number
 }
@@ -87,8 +90,8 @@ export class LeaderWait implements Wait {
 }
 
 /**
- * Waits until one of the keys may have changed, without running anything. This serves the blocking
- * commands that only read, and those whose keys are in several partitions.
+ * Waits until one of the keys may have changed, but does not run the command. Used for blocking
+ * commands that are read-only or span several partitions.
  */
 export function awaitChange(
   deps: ExecutorDeps,

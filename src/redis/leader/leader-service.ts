@@ -181,7 +181,10 @@ function decodeWrite(bytes: Uint8Array): Write {
   return { type: 'write', id: command, program: decodeProgram(command.operation.program) }
 }
 
-/** A wait has a session of its own, so the sender's router must not try to replace that session. */
+/**
+ * Reports `session_expired` as `unavailable`, so that the sender's router does not renumber the
+ * command. A blocking command uses its own session, not the router's.
+ */
 function withoutRenumbering(responder: Responder): Responder {
   return {
     respond: (reply) => {

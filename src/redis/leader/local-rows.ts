@@ -42,8 +42,8 @@ export class LocalRows implements RowSource {
   }
 
   /**
-   * A read must not report an expiry before the log has reached that time, because a later leader
-   * with a slower clock would return the key again. A write commits the time with its own entry.
+   * Whether access to `key` must wait. A read also waits for the log to reach a passed expiry time,
+   * or a new leader with a slower clock could revive the key. A write logs that time itself.
    */
   #isHeld(key: Uint8Array, hasJustExpired: boolean): boolean {
     const { transactions } = this.#replica.state

@@ -20,13 +20,17 @@ const ABSENT: FetchedKey = { revision: 0, absentSince: 0, head: undefined, pageS
 export function evaluateReads(evaluation: Evaluation, program: Program): ReplyContent {
   const batch = new Batch(evaluation, BATCH_CALLS_MAX)
   const steps = batch.run(program)
-  // Only the last reply can be too large to send. The caller then computes it from the rows.
+  // If the replies are too large to send, the caller must fetch the rows and evaluate the last call
+  // itself. A large reply ends the batch, so it is always the last.
   const tooLarge = batch.replyBytes > REPLY_BYTES_MAX ? steps.flat().at(-1) : undefined
   if (tooLarge !== undefined) tooLarge.outcome = ELSEWHERE
   return ok(evaluation.source.applied, encodeOutcomes(outcomesOf(steps)))
 }
 
-/** Answers with a strong read of the rows, once no transaction or expiry leaves them in doubt. */
+/**
+ * Answers with a strong read of the rows. First waits for any transaction that holds them, and for
+ * any due expiry to be committed.
+ */
 export function fetchRows(replica: Replica, query: Fetch, responder: Responder): void {
   replica.leaderReads.confirm(responder, () => serveFetch(replica, query, responder))
 }
@@ -61,7 +65,10 @@ function serveFetch(replica: Replica, query: Fetch, responder: Responder): void 
   responder.respond(ok(applied, encodeFetchedRows({ time, applied, keys, pages })))
 }
 
-/** Returns undefined if the key has an intent, or has expired later than the log's time. */
+/**
+ * Returns undefined if the key has an intent, or if it has expired by `time` but the expiry is not
+ * committed yet.
+ */
 function readKey({ state }: Replica, key: Uint8Array, time: number): FetchedKey | undefined {
   if (state.transactions.intentOn(key) !== undefined) return undefined
   const record = state.read(key)
@@ -81,7 +88,8 @@ function awaitKey(
   if (!replica.isLeader) responder.respond(replica.notLeader())
   else if (holder !== undefined) replica.intentWaits.wait(holder, responder, retry)
   else {
-    // An ordinary read of an expired key commits the current time.
+    // Read the expired key in the ordinary way, then retry. That read commits the current time,
+    // which makes the expiry final.
     replica.leaderReads.serve(key, {
       respond: (reply) => (reply.outcome === 'ok' ? retry() : responder.respond(reply)),
       isExpired: (now) => responder.isExpired(now)

@@ -40,10 +40,13 @@ export interface WriteRequest {
 }
 
 interface Queued extends WriteRequest {
-  /** Equal for all copies of a request. */
+  /** Identifies the request. Retries have the same name. */
   readonly name: string
   readonly receivedAt: number
-  /** Set after a batch with this request was rejected, to find the request that caused it. */
+  /**
+   * Whether the request gets a batch of its own. Set after a shared batch was rejected, to find the
+   * request at fault.
+   */
   isAlone: boolean
 }
 
@@ -52,7 +55,7 @@ export interface WriteQueueDeps extends EvaluationDeps {
   readonly host: { readonly isStopped: boolean }
 }
 
-/** A batch with the requests that it answers, by their names. */
+/** A batch and the requests that it answers. `members` is keyed by request name. */
 interface OpenBatch {
   readonly batch: Batch
   readonly members: Map<string, { readonly request: Queued; steps: readonly Step[][] }>
@@ -72,14 +75,17 @@ const SEQ_REUSED = rejected('invalid_argument', 'the sequence number belongs to 
 export class WriteQueue {
   readonly #replica: Replica
   readonly #deps: WriteQueueDeps
-  /** The layout of the latest batch. A batch takes only requests that assume its layout. */
+  /** The key layout of the latest batch. All requests in a batch must assume the same layout. */
   #layout: KeyLayout
   #queue: Queued[] = []
   readonly #blocked = new WaitLists<Queued>()
   readonly #blockedByName = new Map<string, Queued>()
   /** The keys that have changed since their blocked calls were last tried. */
   readonly #readyKeys = new Set<ByteString>()
-  /** Other writes wait here after they have outdated a batch, so that they cannot starve it. */
+  /**
+   * After a non-Redis write has invalidated a batch, further non-Redis writes wait here, so that
+   * the retry of the batch cannot starve.
+   */
   #postponed: (() => void)[] | undefined
   #callsMax = BATCH_CALLS_MAX
   /** Whether a batch is scheduled or in the log. */
@@ -174,7 +180,10 @@ export class WriteQueue {
     return open
   }
 
-  /** Answers the request and returns false if it has expired or has already run. */
+  /**
+   * Returns false if the request has expired or has already run. A request that has already run is
+   * answered from its session.
+   */
   #mustRun({ id, responder }: Queued, { batch }: OpenBatch): boolean {
     if (responder.isExpired(batch.evaluation.startedAt)) return false
     const { state } = this.#replica
@@ -220,11 +229,12 @@ export class WriteQueue {
   }
 
   /**
-   * If the batch fills up first, the remaining calls are tried when the key changes again, which
-   * includes the changes of this batch, or at their next poll.
+   * Retries the calls blocked on the key until the batch is full. The rest are retried at their
+   * next poll or at the key's next change, which may come from this batch.
    */
   #serveKey(storedKey: ByteString, open: OpenBatch): void {
-    // The readers of a stream wait for different entries, but an empty list is empty for all.
+    // Once a call still blocks, skip the other calls that wait for the same type of value. Streams
+    // are exempt, because their readers wait for different entries.
     const emptyTypes = new Set<string | undefined>()
     for (const request of [...this.#blocked.of(storedKey)]) {
       const type = request.program.runs[0]?.[0]?.resumes?.type
@@ -324,7 +334,10 @@ export class WriteQueue {
     } else for (const { responder } of requests) responder.respond(reply)
   }
 
-  /** Blocked calls go first, so that they are waiting again when the others are repeated. */
+  /**
+   * Puts requests back at the front of the queue. Blocked calls go first, so that they resume
+   * waiting before the other calls run again.
+   */
   #requeue(requests: readonly Queued[]): void {
     const sorted = requests.toSorted((a, b) => Number(b.waits) - Number(a.waits))
     this.#queue = [...sorted, ...this.#queue]

@@ -63,7 +63,10 @@ export function generate(chunk: FunctionBody): { code: string; constants: readon
 class CodeGenerator {
   readonly constants = new Map<unknown, number>()
 
-  /** The variable `held` stores an operand that is needed twice, with no Lua code in between. */
+  /**
+   * Each generated function has a temporary, `held`, for an operand that is used twice. One is
+   * enough, because no Lua code runs between the two uses.
+   */
   function({ parameters, isVariadic, body }: FunctionBody): string {
     const names = [...parameters.map(nameOf), ...(isVariadic ? ['...varargs'] : [])]
     const code = this.#block(body)

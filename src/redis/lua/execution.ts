@@ -32,7 +32,10 @@ export class Budget {
     this.#measure = measure
   }
 
-  /** Measures at most once per millisecond, so a typical script is never measured. */
+  /**
+   * Enforces the time and memory limits. Usage is measured at most once per millisecond, so a
+   * typical script ends before the first measurement.
+   */
   check(): void {
     const elapsedMs = this.elapsedMs()
     if (elapsedMs - this.#measuredAtMs < 1) return
@@ -108,7 +111,10 @@ export class Execution {
     return line === undefined || line === 0 ? '' : `${this.chunkName}:${line}: `
   }
 
-  /** Overflows a nearly full stack now, so that it cannot overflow halfway through a command. */
+  /**
+   * Forces a stack overflow now if the stack is nearly full, so that none happens halfway through a
+   * command.
+   */
   reserveStack(): void {
     if (this.#callerLines.length > SAFE_DEPTH)
       Reflect.apply(Function.prototype, null, STACK_RESERVE)

@@ -49,7 +49,10 @@ export function assign(object: Value, key: Value, value: Value, origin?: string)
   raise('loop in settable')
 }
 
-/** A value that cannot be called fails only after its arguments have been evaluated. */
+/**
+ * Returns a function that calls `value`. If `value` is not callable, that function raises the
+ * error, so the arguments are evaluated first.
+ */
 export function callable(value: Value, origin?: string): LuaFunction {
   return typeof value === 'function' ? value : callMetamethod(value, origin)
 }
@@ -105,7 +108,10 @@ export function length(value: Value, origin?: string): number {
   return value instanceof Table ? value.list.length : typeError('get length of', value, origin)
 }
 
-/** V8 copies the bytes only when the result is first read, and the reader is charged for that. */
+/**
+ * Charges nothing for copying, because V8 copies the bytes only when the result is first read. The
+ * operation that reads it is charged instead.
+ */
 export function concatenate(a: Value, b: Value, origins?: Origins): Value {
   const left = typeof a === 'number' ? numberText(a) : a
   const right = typeof b === 'number' ? numberText(b) : b

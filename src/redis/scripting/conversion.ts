@@ -16,7 +16,10 @@ import { pairsOf } from '../pairs.ts'
 
 // Converts between replies and Lua values by the rules in Redis's manual.
 
-/** A table that contains itself ends in an error reply at this depth. */
+/**
+ * Tables nested this deeply become an error reply. This stops the recursion if a table contains
+ * itself.
+ */
 const REPLY_DEPTH_MAX = 64
 /** Each element counts as this many bytes towards the size of a reply. */
 const ELEMENT_BYTES = 16

@@ -18,7 +18,10 @@ export const WRITE_FLAG_ERROR = 'ERR Can not execute a script with write flag us
 export interface Shebang {
   readonly engine: string
   readonly options: readonly string[]
-  /** It begins with a line break, so that line numbers stay correct. */
+  /**
+   * The source after the shebang. It keeps that line's line break, so that line numbers stay
+   * correct.
+   */
   readonly code: string
 }
 

@@ -91,7 +91,10 @@ function runCommand(call: ScriptCall, values: readonly Value[]): Reply {
   return reply
 }
 
-/** An integer never gets an exponent, because commands would not accept it as an integer. */
+/**
+ * Formats a number as a command argument. 64-bit integers are written in full, because commands
+ * reject an integer with an exponent.
+ */
 function numberArgument(value: number): string {
   if (Number.isSafeInteger(value)) return String(value)
   return Number.isInteger(value) && Math.abs(value) < 2 ** 63

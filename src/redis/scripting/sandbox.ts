@@ -47,7 +47,8 @@ interface RunState extends ScriptCall {
 /** Runs Lua code within its limits. All shared tables are read-only, so runs are independent. */
 export class Sandbox {
   /**
-   * The table `redis`. It is passed as a variable, because a library that is loading has another.
+   * The Lua table `redis`. It is passed as a variable, because a function library gets a different
+   * `redis` table while it loads.
    */
   readonly redis = redisLibrary(() => this.#current)
   readonly #chunkName: string

@@ -30,7 +30,10 @@ interface Script {
 export class Scripts {
   readonly #sandbox: Sandbox
   readonly #compiled = new SourceCache<Script>()
-  /** A lookup by source compares the whole text, which can take longer than the script runs. */
+  /**
+   * Caches scripts by SHA-1 too, because a lookup by source compares the whole text and can take
+   * longer than running the script.
+   */
   readonly #bySha = new BoundedCache<Script>(CACHED_SOURCE_BYTES_MAX)
 
   constructor(measure: MeasureUsage) {

@@ -69,7 +69,7 @@ export interface ClientLink extends Subscriber {
   disconnect(reason: DisconnectReason): void
 }
 
-/** The state that commands give to a connection. */
+/** The per-connection state that commands read and change. */
 export class Client {
   readonly id: number
   readonly server: ServerState

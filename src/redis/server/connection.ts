@@ -10,17 +10,25 @@ import { ProtocolError, RequestParser, sizeOf } from './request-parser.ts'
 import { auditAll, enqueue, isDataOnly, isQueued } from './transactions.ts'
 
 const MIB = 1024 * 1024
-/** The number of commands in flight grows from the first to the second value as replies arrive. */
+/**
+ * The limit on commands in flight starts at WINDOW_START, and grows to WINDOW_MAX as replies
+ * arrive.
+ */
 const WINDOW_START = 32
 const WINDOW_MAX = 1_024
-/** This limits both the commands in flight and the expected size of their replies. */
+/**
+ * Limits the bytes of the commands in flight and, separately, the expected bytes of their replies.
+ */
 const WINDOW_BYTES_MAX = 8 * MIB
 const COMMANDS_PER_TURN_MAX = 4_096
 /** No command starts while this much output is unsent. */
 const OUTPUT_BYTES_HIGH = MIB
 const SUBSCRIBER_OUTPUT_BYTES_MAX = 32 * MIB
 const INPUT_BYTES_HIGH = MIB
-/** Synchronous clients send a whole pipeline before they read, so their input must be buffered. */
+/**
+ * Limits the input buffered for a client that is not reading replies. Synchronous clients send a
+ * whole pipeline before they read.
+ */
 const UNREAD_PIPELINE_BYTES_MAX = 256 * MIB
 const UNREAD_PIPELINE_MS_MAX = 60_000
 
@@ -202,7 +210,8 @@ export class Connection implements ClientLink {
       // Closing now could lose an element that a blocking command has just taken.
       this.client.session.unblock()
     } else if (oldest.request.command.flags.includes('blocking')) {
-      // A client that may be gone must not take an element from a list.
+      // End the connection, so that the blocking command does not take an element for a client that
+      // may be gone.
       this.#end()
     }
   }

@@ -1,4 +1,7 @@
-/** A word ends at a space or with a quoted part. */
+/**
+ * Matches one word: unquoted text, then an optional quoted part, then whitespace or the end of the
+ * line.
+ */
 const WORD = /([^ \t\r"']*)(?:"((?:[^"\\]|\\.)*)"|'((?:\\'|[^'])*)')?(?:[ \t\r]+|$)/sy
 const ESCAPE = /\\(?:x([\da-fA-F]{2})|(.))/gs
 const CONTROLS: Readonly<Record<string, string>> = { a: '\x07', b: '\b', n: '\n', r: '\r', t: '\t' }

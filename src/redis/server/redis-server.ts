@@ -49,7 +49,8 @@ export class RedisServer {
       settings: new Map()
     }
     this.#state = state
-    // Each node counts from a random number, so that an id identifies a client in the cluster.
+    // Start the client ids at a random number, so that different nodes are unlikely to use the same
+    // id.
     this.#lastClientId = Number.parseInt(deps.runId.slice(0, 12), 16)
     deps.executor.listen({
       onMessage: (channel, message, isSharded) =>

@@ -81,7 +81,10 @@ function discard(client: Client): Reply {
   return OK
 }
 
-/** Runs the data commands atomically, and then the others. `SELECT` belongs to both kinds. */
+/**
+ * Runs the data commands atomically, and then the commands that this node handles locally. `SELECT`
+ * runs in both passes.
+ */
 async function execMixed(client: Client): Promise<Reply> {
   const { requests, hasFailed } = client.transaction ?? fail('ERR EXEC without MULTI')
   client.transaction = undefined

@@ -32,7 +32,8 @@ export class BackupPurger {
       if (this.#busy.size >= PURGES_MAX) return
       if (!replica.mayServe || !replica.raft.committedInTerm || this.#busy.has(replica)) continue
       const { backups, restores, time } = replica.state
-      // Rows are listed only after the state has seen the lease end. Until then, more can be added.
+      // Purge a backup only once its lease has expired by the state machine's time. Until then,
+      // writes can still save rows for it.
       const ended = backups.all.find(({ expiresAt }) => expiresAt <= time)
       const now = replica.clock.peek()
       const isDue = backups.all.some(({ expiresAt }) => expiresAt <= now)

@@ -28,7 +28,7 @@ import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from 
 import type { Replica } from '../replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
 
-/** The rows that a query covers. Their keys in the reply lack the first `headBytes`. */
+/** The rows that a query covers. The reply omits the first `headBytes` bytes of each row key. */
 interface RowRange {
   readonly gte: Uint8Array
   readonly lt: Uint8Array
@@ -81,7 +81,10 @@ export class BackupReads {
     else this.#readRows(replica, backup, query, responder)
   }
 
-  /** Both ranges are read at the same moment, so every row that has changed is also saved. */
+  /**
+   * Reads the current rows and the old versions saved for the backup. Both reads see the same
+   * moment, so every changed row has a saved version.
+   */
   #readRows(replica: Replica, backup: OpenBackup, query: RowsQuery, responder: Responder): void {
     const { index } = replica.state.applied
     const rows = rangeOf(query)
@@ -113,7 +116,10 @@ function leaseEnded({ group }: Replica): ReplyContent {
   )
 }
 
-/** Whether the requested pages, if any, belong to a key below the backup's prefix. */
+/**
+ * Whether `owner` names a key with the backup's prefix, and a page set of that key. True if the
+ * query has no `owner`.
+ */
 function hasOwner({ state }: Replica, backup: OpenBackup, { owner }: RowsQuery): boolean {
   if (owner === undefined) return true
   if (!startsWith(owner.key, backup.prefix)) return false

@@ -3,7 +3,10 @@ import type { ReplyContent, Responder } from '../commands.ts'
 
 /** The longest pause. It is below the default timeout of a call. */
 const BUDGET_MS_MAX = 3_000
-/** The pause time earned per millisecond without a pause, so that backups cannot starve writes. */
+/**
+ * The pause budget grows by this many ms for each ms without a pause. The budget keeps backups from
+ * starving writes.
+ */
 const BUDGET_RATE = 0.2
 
 /**
@@ -13,7 +16,7 @@ const BUDGET_RATE = 0.2
 export class WritePause {
   readonly #now: () => number
   readonly #mutate: (bytes: Uint8Array, responder: Responder) => void
-  /** The latest end of the pause, by backup id. */
+  /** The time by which each backup's pause must end, keyed by backup id. */
   readonly #deadlines = new Map<string, number>()
   /** Admission control limits the length of this queue. */
   readonly #deferred: { readonly bytes: Uint8Array; readonly responder: Responder }[] = []
@@ -64,7 +67,8 @@ export class WritePause {
   #updateBudget(): number {
     const now = this.#now()
     const change = (now - this.#budgetAt) * (this.#deadlines.size > 0 ? -1 : BUDGET_RATE)
-    // The lower bound keeps a suspended process from refusing pauses for a long time afterwards.
+    // Limit how far the budget can go negative. Otherwise a process that was suspended during a
+    // pause would refuse new pauses for a long time.
     this.#budgetMs = Math.max(-BUDGET_MS_MAX, Math.min(BUDGET_MS_MAX, this.#budgetMs + change))
     this.#budgetAt = now
     return now

@@ -5,7 +5,10 @@ import type { StateMachine } from '../../state/state-machine.ts'
 
 interface Reservation {
   readonly lock: LockCheck
-  /** Whether the writer needs range locks too, which other reservations can refuse. */
+  /**
+   * Whether the writer has scanned a range. It then needs range locks, which may be refused because
+   * of another writer's reservation.
+   */
   readonly hasScanned: boolean
 }
 
@@ -42,7 +45,8 @@ export class RangeReservations {
   }
 
   #scansReservedKey(work: Work, waiting: readonly string[]): boolean {
-    // A waiting write may be waiting for this transaction's own pessimistic lock.
+    // Ignore the keys that this transaction writes: other writes to them may be waiting for this
+    // transaction's own pessimistic lock.
     const own = writtenKeys(work)
     const isHolder = [...own].some((key) => this.#reservations.has(key))
     const binding = [...this.#reservations].filter(([, it]) => !(isHolder && it.hasScanned))

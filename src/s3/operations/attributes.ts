@@ -15,7 +15,7 @@ export function attributesOf({ key, headers }: S3Request): Attributes {
       name.slice(METADATA.length),
       utf8Text(Buffer.from(String(value), 'latin1')) ?? value
     ])
-  // `aws-chunked` describes the request, not the object.
+  // Do not store the `aws-chunked` encoding: it describes the request, not the object.
   const codings = headers['content-encoding']?.split(',').filter((c) => c.trim() !== 'aws-chunked')
   const metadata = Object.fromEntries(fields)
   return {
@@ -24,7 +24,10 @@ export function attributesOf({ key, headers }: S3Request): Attributes {
   }
 }
 
-/** Returns the metadata, the checksums and the headers that the query overrides. */
+/**
+ * Returns an object's response headers: its metadata, its checksums if requested, and any overrides
+ * from `response-*` query parameters.
+ */
 export function objectHeadersOf({ query, headers }: S3Request, record: FileRecord) {
   const wantsChecksums = headers['x-amz-checksum-mode'] === 'ENABLED' && !headers.range
   const result = pickHeaders(record.checksums ?? {}, wantsChecksums ? [...CHECKSUMS.keys()] : [])

@@ -30,7 +30,8 @@ export async function createBucket({ store, bucket, headers, payload }: Context)
     const rule = '3 to 63 lower-case letters, digits, dots and hyphens'
     throw new S3Error('InvalidBucketName', `a bucket name must have ${rule}, not ${quote(bucket)}`)
   }
-  // An upload with the bucket in the host name looks like this request, and must not succeed.
+  // Reject a body that is not a bucket configuration. An upload with the bucket in the host name
+  // looks like CreateBucket, and must not be reported as successful.
   if (Number(headers['content-length']) > 0 || headers['transfer-encoding'] !== undefined) {
     await readXml(payload.read(), 'CreateBucketConfiguration').catch((error: unknown) => {
       if (!(error instanceof S3Error)) throw error

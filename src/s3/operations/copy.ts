@@ -12,7 +12,7 @@ import type { Context, Result } from './context.ts'
 import { partNumberOf, uploadOf } from './multipart.ts'
 import { checkVersion, findObject } from './objects.ts'
 
-// A copy writes new chunks, because each extent has a single owner.
+// A copy writes new chunks, because two files cannot share chunks.
 
 export const COPY_SOURCE = 'x-amz-copy-source'
 const CONDITIONS = ['if-match', 'if-none-match', 'if-modified-since', 'if-unmodified-since']
@@ -70,7 +70,10 @@ function sourceRange(context: Context, size: number): ByteRange {
   throw new S3Error('InvalidArgument', message)
 }
 
-/** As S3 does, sends spaces during a long copy. An error then arrives with the status 200. */
+/**
+ * Sends spaces during a long copy to keep the connection alive, as S3 does. Once that has begun,
+ * even an error has the status 200.
+ */
 async function awaitCopy(
   response: ServerResponse,
   copying: Promise<Pick<FileRecord, 'etag' | 'modified'>>

@@ -32,7 +32,10 @@ export async function getObject(context: Context): Promise<undefined> {
   await transfers.send(response, { store, path: pathOf(context), record, headers })
 }
 
-/** Tools read the tags of an object before they copy it. */
+/**
+ * Always returns an empty tag set. The operation exists because S3 tools read an object's tags
+ * before they copy it.
+ */
 export async function getObjectTagging(context: Context): Promise<Result> {
   await findObject(context.store, context)
   return { xml: { Tagging: { TagSet: '' } } }

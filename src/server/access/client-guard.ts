@@ -31,7 +31,10 @@ interface ClientGuardDeps {
 /** Checks and audits the requests on the link of one libp2p client. */
 export class ClientGuard {
   readonly #deps: ClientGuardDeps
-  /** For each audited request or long poll, the function to call with its reply, if any. */
+  /**
+   * The function to call when an audited request or long poll ends, by request id. It receives the
+   * reply, if there is one.
+   */
   readonly #open = new Map<number, (answer?: ReplyContent) => void>()
   #session: { readonly id: string; readonly scoped: Uint8Array | undefined } | undefined
   /** Whether the client has read or written keys. Operator commands do not. */
@@ -52,15 +55,16 @@ export class ClientGuard {
     const { kind } = request
     const isLongPoll = kind === 'watch' || kind === 'await-grant'
     if (!access.isActive) {
-      // A long poll may still be open when authentication is enabled.
+      // Track long polls anyway, because authentication may be enabled while they are open.
       if (isLongPoll) this.#track(request, { call: kind, category: 'other', needs: [] }, '')
       return request.principal === '' ? request : { ...request, principal: '' }
     }
-    // A client without a token gives up when it gets the map, so this is its only refusal.
+    // Check access at the first map request, so that a refusal is audited. A client without a token
+    // sends nothing more once it has the map.
     if (kind === 'map' && request.epoch === 0)
       caller.authorize(CONNECT, requestIdOf(peer, request.id))
-    // Routers retry these two kinds silently. They are answered so that the call behind them is
-    // sent, and fails with the real reason.
+    // Always allow these two kinds, because routers would silently retry a refusal. The client then
+    // sends its actual call, whose refusal reaches the caller.
     if (kind === 'map' || kind === 'basis') return { ...request, principal }
     const action = caller.withKeys(actionOfRequest(request))
     if (request.epoch > access.epoch && caller.check(action.needs) !== undefined) {
@@ -101,7 +105,8 @@ export class ClientGuard {
       this.#open.delete(id)
       refuse(request, rejected(code, message))
     }
-    // A write is not interrupted, because it may already be in the log.
+    // Cancel the request if its permission is revoked. Writes are exempt, because they may already
+    // be in the log.
     const stop = kind === 'mutate' ? undefined : caller.onRevoked(action, onRevoked, requestId)
     this.#open.set(id, (answer) => {
       stop?.()

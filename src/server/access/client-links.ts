@@ -39,7 +39,10 @@ export class ClientLinks {
     })
   }
 
-  /** The client address stays closed until the cluster has had a user. */
+  /**
+   * Opens the listener for clients with tokens only after the cluster's first user has been
+   * created.
+   */
   tick(now: number): void {
     this.#access.tick()
     if (this.#access.policy.identityKeys.length > 0) this.#listener?.tick(now)
@@ -114,7 +117,10 @@ export class ClientLinks {
     return { map, leaders, unreachable, low: [], full: [], moving: [], waiting: 0, refusal }
   }
 
-  /** Encodes the callers that have no token, other than `requester`. */
+  /**
+   * Returns an encoded report of the clients that use no token. The connection of `requester` is
+   * not counted.
+   */
   report(requester: PeerId): Uint8Array {
     const now = this.#deps.clock.monotonic()
     const clients = new Map<string, TokenlessClient>()

@@ -85,7 +85,9 @@ export class TokenListener {
     else this.#register(this.#transport)
   }
 
-  /** The address closes in the background. A successor that finds it still in use retries. */
+  /**
+   * Closes the listener in the background. A new listener retries if the address is still in use.
+   */
   stop(): void {
     const transport = this.#transport
     this.#isStopped = true

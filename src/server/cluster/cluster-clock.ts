@@ -47,8 +47,8 @@ interface SortedReadings {
    */
   readonly voting: readonly number[]
   /**
-   * The times in `known`, plus the other reported times, unless they are more than SKEW_MS_MAX
-   * before the time that this node stored before its reboot.
+   * The times in `known`, plus the unconfirmed times. An unconfirmed time is omitted if it is more
+   * than SKEW_MS_MAX earlier than the time that this node stored before rebooting.
    */
   readonly plausible: readonly number[]
 }
@@ -202,8 +202,8 @@ export class ClusterClock implements TrustedClock {
   }
 
   /**
-   * A node that has only its wall clock would otherwise keep a lag of up to SKEW_MS_MAX for good. A
-   * lead that small is not corrected, because a delayed status message looks the same.
+   * Whether this node has only its wall clock and lags nodes that know the cluster time. Even a lag
+   * below SKEW_MS_MAX counts. So small a lead does not: a delayed status message looks the same.
    */
   #isBehindKnownTime(median: number): boolean {
     return !this.#isKnown && this.#others.known.length > 0 && median - this.#offset > CLOCK_STEP_MS

@@ -29,8 +29,8 @@ interface Claim {
   readonly bootstrapMap: ClusterMap | undefined
   readonly isFormedByThisProcess: boolean
   /**
-   * Whether at least two nodes of the other cluster have reported that this node has a missing
-   * member's address.
+   * Whether at least two nodes of the other cluster report that this node's address belongs to one
+   * of their missing members.
    */
   readonly hasSecondClaimant: boolean
 }

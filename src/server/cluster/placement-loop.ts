@@ -12,14 +12,20 @@ import type { RequestRouter } from '../../routing/request-router.ts'
 
 const DECIDE_MS = 1_000
 /**
- * While groups wait to move, the driver decides at every tick, but not within this time after a
- * change. Every change makes all nodes save the map, and all clients fetch it.
+ * The pause after a placement change, since each change makes all nodes save the map and all
+ * clients fetch it. Outside this pause, the driver runs at every tick while moves are pending.
  */
 const AFTER_CHANGE_MS = 250
-/** A move takes at least four steps, so it also advances between ticks. */
+/**
+ * Moves advance up to this many times per tick, STEP_MS apart, because each move needs at least
+ * four steps.
+ */
 const STEPS_PER_TICK = 4
 const STEP_MS = 25
-/** Moves that take longer than this gain little from quick steps and decisions. */
+/**
+ * The shorter intervals (STEP_MS and AFTER_CHANGE_MS) apply only for this long after a change.
+ * Longer moves gain little from them.
+ */
 const SMALL_MOVE_MS_MAX = 5_000
 const TIMEOUT_MS = 5_000
 
@@ -129,7 +135,10 @@ export class PlacementLoop {
     this.#decide(map, now)
   }
 
-  /** Reports progress at once, because the driver waits for it before it starts further moves. */
+  /**
+   * Advances the running moves. Reports any progress immediately, because the placement driver
+   * waits for that report before it starts further moves.
+   */
   #advanceMoves(steps: number): void {
     const { host, clock, timers, map, reportToDriver } = this.#deps
     if (host.isStopped) return

@@ -64,8 +64,8 @@ function readMemberIdentity(disk: Disk): Identity {
 }
 
 /**
- * The replicas of `group`: first the consistent ones, each time starting with the most up-to-date
- * log.
+ * Returns the replicas of `group`, best first. Consistent replicas come before damaged ones. Within
+ * each kind, the most up-to-date log comes first.
  */
 export function replicasOf(group: GroupId, sources: readonly RecoverySource[]): StoredReplica[] {
   const replicas = sources.flatMap(({ disk, cache, logs, identity }) => {

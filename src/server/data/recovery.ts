@@ -35,7 +35,7 @@ import {
 } from './recovery-source.ts'
 import { verifyState } from './state-verifier.ts'
 
-/** The store of the surviving node becomes that of the new cluster. */
+/** The new cluster reuses the surviving node's store. */
 interface RecoveryDeps extends SurvivingNode {
   /** The other nodes of the same cluster that `--processes` ran on this machine. */
   readonly siblings?: readonly SurvivingNode[]
@@ -150,7 +150,10 @@ class ClusterRecovery {
     tryEach(replicasOf(group, this.#sources), NO_REPLICA)
   }
 
-  /** Uses `replica` if it is intact. That of a sibling is then copied into the new store. */
+  /**
+   * Uses `replica` if it is intact. A replica from another process of this machine is first copied
+   * into the new store.
+   */
   #adopt(replica: StoredReplica, onLost: (reason: string) => void, done: () => void): void {
     const cache = this.#cache
     const onBadCopy = (reason: string): void =>

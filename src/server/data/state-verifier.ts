@@ -29,7 +29,10 @@ interface StateVerifierDeps extends VerifyDeps, Pick<NodeDeps, 'store' | 'timers
 export class StateVerifier {
   readonly #deps: StateVerifierDeps
   readonly #verification: StoreVerification | undefined
-  /** The groups to verify in the background; undefined if a group must be verified first. */
+  /**
+   * The groups to verify in the background. Undefined if every group must be verified before it is
+   * opened.
+   */
   #deferred: GroupId[] | undefined
 
   constructor(deps: StateVerifierDeps) {

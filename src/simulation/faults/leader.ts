@@ -32,8 +32,7 @@ const DELAY_MS_MAX = 40
 interface Target {
   readonly node: SimulatedNode
   /**
-   * The leader's term or the coordinator's transaction, as a unique name. Each name is targeted
-   * only once.
+   * Identifies the leader's term or the coordinator's transaction. Each id is targeted only once.
    */
   readonly id: string
 }

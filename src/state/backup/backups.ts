@@ -97,7 +97,8 @@ export class Backups implements Table {
   }
 
   run(operation: BackupStep, parts: Parts, context: CommandPosition): KeyResult {
-    // Steps change no data, so concurrent backups do not invalidate each other's cuts.
+    // Do not count this step as a change of the partition. It writes no data, so it must not make
+    // the `confirm` of a concurrent backup fail.
     for (const backup of this.all) {
       if (backup.unchangedUpTo === context.number - 1) backup.unchangedUpTo = context.number
     }
@@ -150,7 +151,10 @@ export class Backups implements Table {
     return DONE
   }
 
-  /** Saves the rows that the intent would write, next to those that it would replace. */
+  /**
+   * Saves two versions of each row that the intent affects: the current one, and the one that a
+   * commit would write.
+   */
   #saveIntent(backup: OpenBackup, key: Uint8Array, { part, next }: Intent): void {
     const written = new Map<string, readonly [Uint8Array, Uint8Array | undefined]>()
     const draft: Table = {
@@ -176,7 +180,10 @@ export class Backups implements Table {
   }
 }
 
-/** All pages are covered, because a page's row does not say which key it had at the cut. */
+/**
+ * Whether the backup includes the row. Page rows are always included, because they do not record
+ * which key owned them when the backup was taken.
+ */
 function covers({ prefix }: OpenBackup, rowKey: Uint8Array): boolean {
   if (rowKey[0] === PAGE_PREFIX[0]) return true
   return rowKey[0] === DATA_PREFIX[0] && startsWith(userKeyOf(rowKey), prefix)

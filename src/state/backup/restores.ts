@@ -57,7 +57,8 @@ export class Restores {
       const by = transactions.blockerOfLock(lock)
       if (by !== undefined) return { by }
     }
-    // The counter rises first, so that waiters who get these locks receive high tokens.
+    // Raise the counter before releasing the locks, so that the next holders get their fencing
+    // tokens from the raised counter.
     const position = raiseCounter(counter)
     for (const [lock, { token }] of holders) locks.release(lock, token, context)
     const { registry } = this.#rows
@@ -70,14 +71,18 @@ export class Restores {
     return { type: 'done' }
   }
 
-  /** Stops at a held key instead of waiting for all keys at once, which might never happen. */
+  /**
+   * Writes the records up to the first key that a transaction holds. Waiting until all keys are
+   * free at once might take forever.
+   */
   write({ records, followsPage }: Restore, context: CommandContext): KeyResult | Blocked {
     const { transactions } = this.#deps
     const [first] = records
     const by = first && transactions.blockerOf(first.key)
     if (by !== undefined) return { by }
     if (followsPage && !this.#unstage(first)) return { type: 'absent' }
-    // The command's own number is left for the expiry of a key that is overwritten.
+    // Take a new revision for the restored keys. If one overwrites an expired key, that expiry uses
+    // the command's own, lower revision.
     const revision = context.nextNumber()
     let count = 0
     for (const record of records) {
@@ -124,7 +129,10 @@ export class Restores {
     this.#rows.saveRegistry()
   }
 
-  /** Returns false if the earlier pages of the record's key are gone. */
+  /**
+   * Removes the record's page set from `registry.staged`. Returns false if it is not listed there,
+   * which means that the pages restored so far are gone.
+   */
   #unstage(record: BackupRecord | undefined): boolean {
     if (record === undefined || record.type === 'delete') return false
     const pageSet = record.type === 'page' ? record.pageSet : record.attributes?.pageSet

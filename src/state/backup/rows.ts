@@ -17,9 +17,11 @@ import { BACKUP_PREFIX, DATA_PREFIX } from '../row-keys.ts'
 import type { Table } from '../rows.ts'
 
 export interface OpenBackup extends BackupRef {
-  /** The counter at the cut. It is part of the keys of the backup's rows. */
+  /**
+   * The group's revision counter when the backup began. The keys of the backup's rows contain it.
+   */
   readonly position: number
-  /** From the cut up to this counter, only commands of backups were applied. */
+  /** Between `position` and this counter value, the group applied only backup commands. */
   unchangedUpTo: number
   /** The end of the lease, in group time. */
   expiresAt: number

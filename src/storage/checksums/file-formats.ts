@@ -88,8 +88,8 @@ function readTableFile(reader: ByteReader): TableFile {
 }
 
 /**
- * Checks that the write-ahead logs, oldest first, lack no batch before the last one. LevelDB would
- * silently skip such a batch and apply the later ones.
+ * Checks that the batches in the write-ahead logs (given oldest first) have no gap. LevelDB would
+ * silently skip a missing batch and apply the later ones.
  */
 export function checkWriteAheadLogs(files: readonly Uint8Array[]): void {
   let expected: bigint | undefined
@@ -143,7 +143,7 @@ export function checkTable(file: Uint8Array, { bytes, span }: TableFile): void {
 /** Finds and checks the data blocks of one table. */
 export class TableIndex {
   readonly #fileBytes: number
-  /** Has an entry for each data block, whose key separates that block from the next. */
+  /** One entry per data block. The entry's key separates its block from the next block. */
   readonly #index: Uint8Array
 
   /** Checks all blocks other than the data blocks. The table's footer points to two indexes. */
@@ -151,7 +151,8 @@ export class TableIndex {
     this.#fileBytes = fileBytes
     const end = new ByteReader(read(fileBytes - FOOTER_BYTES, fileBytes))
     const footer = new ByteReader(end.raw(FOOTER_BYTES))
-    // The first index has one entry, for the Bloom filter.
+    // The footer first points to LevelDB's metaindex block, whose only entry locates the Bloom
+    // filter.
     const filters = uncompressed(this.#checkedBlock(read, footer))
     this.#checkedBlock(read, indexEntry(filters, 0).location)
     this.#index = uncompressed(this.#checkedBlock(read, footer))

@@ -1,9 +1,7 @@
 import fs from 'node:fs'
 import path from 'node:path'
 
-/**
- * The names of the hard links that keep tables readable until they are verified start with this.
- */
+/** The name prefix of the hard links that keep table files readable until they are verified. */
 export const LINK_PREFIX = 'unverified-'
 
 export const fileName = (number: number, extension: 'ldb' | 'log'): string =>

@@ -14,15 +14,14 @@ import {
 } from './file-formats.ts'
 import { currentManifest, fileName } from './file-names.ts'
 
-/** The indexes of unverified tables that stay in memory. One has about 20 KiB. */
+/** The most indexes of unverified tables to keep in memory. Each takes about 20 KiB. */
 const INDEXES_MAX = 2_000
 
 /**
- * Verifies the tables that existed before the store was opened: each block at the latest when a
- * read depends on it. The methods return a fault instead of throwing it.
- *
- * A compaction copies damaged data to a new table with valid checksums, and deletes the old table.
- * Each table is therefore kept under a hard link until it is verified.
+ * Verifies the LevelDB tables that existed before the store was opened. Each block is verified
+ * before a read relies on it. Methods return faults instead of throwing. A hard link keeps each
+ * table until it is verified, because a compaction would copy damaged data to a new table with
+ * valid checksums and delete the old one.
  */
 export class TableVerifier {
   readonly #directory: string
@@ -63,7 +62,10 @@ export class TableVerifier {
     return fault
   }
 
-  /** Verifies the tables that were compacted. Their damage could have spread to other ranges. */
+  /**
+   * Verifies the tables that a compaction has replaced, because it could have spread damage from
+   * them to other key ranges.
+   */
   verifyCompacted(): DiskFault | undefined {
     if (this.isDone) return undefined
     try {
@@ -99,7 +101,8 @@ export class TableVerifier {
       fs.linkSync(path.join(this.#directory, name), this.#linkOf(table))
       this.#unverified.add(table)
     } catch {
-      // The file system has no hard links, so the verification cannot wait.
+      // Verify the table now: without a hard link, a compaction could delete it before it is
+      // verified.
       checkTable(this.#read(name), table)
     }
   }

@@ -19,7 +19,9 @@ import type { TableVerifier } from './table-verifier.ts'
  * that opens the store starts a new manifest, and so invalidates this file.
  */
 const MARKER = 'VERIFIED'
-/** A smaller store is verified row by row at every start, which takes less than a second. */
+/**
+ * A store below this size is verified row by row at every start, which takes less than a second.
+ */
 const INHERIT_BYTES_MIN = 4 * 1024 * 1024
 /** The pause between tables that are verified in the background. One takes about 3 ms. */
 const PAUSE_MS = 10
@@ -30,14 +32,15 @@ interface VerifiedLevelOptions extends LevelOptions {
 }
 
 /**
- * Like `openLevel`, but spares the caller from verifying all rows again if an earlier process has
- * done that. The store then verifies the checksums that LevelDB writes but does not check.
+ * Like `openLevel`, but remembers whether an earlier process verified all rows. If so, the caller
+ * can skip that work, and the store verifies the checksums that LevelDB writes but ignores.
  */
 export async function openVerifiedLevel(
   directory: string,
   { inheritBytesMin = INHERIT_BYTES_MIN, ...options }: VerifiedLevelOptions = {}
 ): Promise<StateStore & { readonly verification: StoreVerification }> {
-  // Another process may hold the store's lock, so this one must not touch that one's links yet.
+  // Give this process's file links a unique prefix. Existing links must stay for now, because they
+  // may belong to another process that holds the store's lock.
   const linkPrefix = `${LINK_PREFIX}${crypto.randomUUID().slice(0, 8)}-`
   const tables = await inheritVerification(directory, linkPrefix, inheritBytesMin)
   let store: StateStore
@@ -60,7 +63,10 @@ export async function openVerifiedLevel(
   return { ...(tables === undefined ? store : verifyingReads(store, tables)), verification, close }
 }
 
-/** Returns undefined in any case of doubt. Verifying the rows then shows whether data is lost. */
+/**
+ * Returns a table verifier if the previous process's verification can be reused. Otherwise returns
+ * undefined, and the rows must be verified to detect data loss.
+ */
 async function inheritVerification(
   directory: string,
   linkPrefix: string,
@@ -94,7 +100,8 @@ function verifyingReads(store: StateStore, tables: TableVerifier): StateStore {
     return value
   }
   const verifying = (view: StateView): StateView => ({
-    // A page that skips rows could span many tables, which would all have to be verified at once.
+    // Ignore `skip`: with it, one page could span many LevelDB tables, which would all have to be
+    // verified at once.
     page: (range, limit, done) =>
       view.page({ ...range, skip: undefined }, limit, (failed, entries) => {
         const reached = isLastPage(entries, limit) ? undefined : entries.at(-1)?.[0]
@@ -113,7 +120,7 @@ class Verification implements StoreVerification {
   readonly isInherited: boolean
   readonly #directory: string
   readonly #tables: TableVerifier | undefined
-  /** The name of this process's manifest, from `confirm` until `revoke`. */
+  /** The name of this process's LevelDB manifest. Set by `confirm` and cleared by `revoke`. */
   #confirmed: string | undefined
   #isStopped = false
   #timer: NodeJS.Timeout | undefined
@@ -143,7 +150,7 @@ class Verification implements StoreVerification {
 
   revoke(): void {
     this.#confirmed = undefined
-    // If the marker cannot be removed, the next process finds the damage as this one did.
+    // Ignore a failure to remove the marker: the next process would detect the damage again.
     ignoringFileErrors(() => {
       fs.rmSync(path.join(this.#directory, MARKER), { force: true })
       syncDirectoryNow(this.#directory)
@@ -155,7 +162,10 @@ class Verification implements StoreVerification {
     clearTimeout(this.#timer)
   }
 
-  /** The next process can verify the remaining tables, but not those that were compacted. */
+  /**
+   * Verifies the tables that compaction has replaced, and writes the marker if they are intact. The
+   * next process can verify only the tables that remain.
+   */
   onClosed(): void {
     if (this.#tables === undefined || this.#tables.verifyCompacted() !== undefined) return
     this.#writeMarker()

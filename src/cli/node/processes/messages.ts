@@ -7,7 +7,10 @@ export interface WorkerSettings {
   readonly options: NodeOptions
   /** The node id of process 1; undefined for process 1 itself. */
   readonly machine: NodeId | undefined
-  /** A surplus node removes itself from the cluster. */
+  /**
+   * Whether this process's number exceeds the configured process count. If so, its node removes
+   * itself from the cluster.
+   */
   readonly isSurplus: boolean
   readonly logLevel: LogLevel
   readonly timeoutMs: number
@@ -23,7 +26,10 @@ export interface Listening {
   readonly s3: string | undefined
 }
 
-/** A worker answers `scrape` with its own metrics, and the supervisor with those of all workers. */
+/**
+ * A worker answers `scrape` with its own metrics. The supervisor answers `scrape` with the metrics
+ * of all workers.
+ */
 type MetricsMessage =
   | { readonly type: 'scrape' }
   | { readonly type: 'metrics'; readonly text: string }

@@ -11,7 +11,10 @@ import { mergeMetrics } from './merge-metrics.ts'
 import type { Listening, ToSupervisor, ToWorker, WorkerSettings } from './messages.ts'
 
 const PROGRAM = fileURLToPath(new URL('../../../../bin/keymesh.js', import.meta.url))
-/** The delay before a restart doubles until the process has run for RESTART_MS_MAX. */
+/**
+ * The restart delay doubles after each exit, up to RESTART_MS_MAX. It is reset if the process ran
+ * for longer than RESTART_MS_MAX.
+ */
 const RESTART_MS_MIN = 100
 const RESTART_MS_MAX = 30_000
 /** A scrape omits processes that do not answer in this time. */
@@ -68,7 +71,8 @@ export class Supervisor {
 
   /** Resolves when process 1 listens. If it exits first, this process exits with the same code. */
   async open(stopping: AbortSignal): Promise<StartedNode> {
-    // The options travel by IPC: they contain secrets, and a pipe can be read only once.
+    // Workers get their options by IPC, not as arguments. The options contain secrets, and some may
+    // come from a pipe, which can be read only once.
     cluster.setupPrimary({
       exec: PROGRAM,
       args: ['start'],
@@ -153,7 +157,10 @@ export class Supervisor {
     this.#startWaiting(({ options }) => existsSync(options.data))
   }
 
-  /** An older node would ignore machines, and could put all replicas of a partition on this one. */
+  /**
+   * Starts the waiting processes if the cluster version supports machines. An older node could put
+   * all replicas of a partition on this machine.
+   */
   #onClusterVersion(version: number): void {
     if (version >= MACHINES_SINCE) {
       this.#startWaiting(() => true)

@@ -16,7 +16,7 @@ import { start } from '../start.ts'
 import type { ToSupervisor, ToWorker, WorkerSettings } from './messages.ts'
 
 const POLL_MS = 1_000
-/** Exists while the node is being removed because of a lower `--processes`. */
+/** This file exists while the node is being removed because `--processes` was lowered. */
 const SURPLUS_FILE = 'surplus'
 
 /** Runs one node of `keymesh start --processes`, with the settings that the supervisor sends. */
@@ -90,7 +90,10 @@ class NodeWorker {
     return this.#scrape.promise
   }
 
-  /** The supervisor then deletes the data directory. That of process 1 contains the others. */
+  /**
+   * If the node was removed, notifies the supervisor and exits. The supervisor then deletes the
+   * data directory. Process 1 is exempt, because its directory contains all the others.
+   */
   async #exitIfRemoved(error: unknown): Promise<void> {
     if (!isRemovedError(error) || this.#settings.number === 1) return
     await new Promise((resolve) => send({ type: 'removed' }, resolve))
@@ -113,7 +116,10 @@ class NodeWorker {
     this.#hadTooFewMachines = hasTooFew
   }
 
-  /** Removes a surplus node from the cluster, or cancels that if the node is needed again. */
+  /**
+   * If this node is surplus, requests its removal from the cluster. If the node is needed again,
+   * cancels the removal.
+   */
   #updateMembership(server: NodeServer, lastReason = ''): void {
     const { isSurplus, options } = this.#settings
     const marker = path.join(options.data, SURPLUS_FILE)

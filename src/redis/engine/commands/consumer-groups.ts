@@ -46,7 +46,10 @@ export interface OpenGroup {
   readonly group: ConsumerGroup
 }
 
-/** `context` ends the error message. */
+/**
+ * Fails with NOGROUP if the stream or group is missing. `context` is appended to that error
+ * message.
+ */
 export function openGroup(
   db: Keyspace,
   key: ByteString,
@@ -192,7 +195,9 @@ interface Claim {
   readonly consumer: ByteString
   readonly idleMsMin: number
   deliveredAtMs: number
-  /** Replaces the delivery count, unless it is negative. */
+  /**
+   * The new delivery count of each claimed entry. A negative value means that no count was given.
+   */
   deliveries: number
   /** Also claims entries that are not pending. */
   isForced?: boolean
@@ -276,7 +281,7 @@ function xautoclaim(db: Keyspace, args: Args): Reply {
   }
   const open = openGroup(db, args[1], args[2])
   const attempts = count * ATTEMPTS_PER_CLAIM
-  // The extra id is the cursor if all attempts are used.
+  // Fetch one extra entry. Its id becomes the cursor if all the others are examined.
   const pending = open.group.listPending({ firstId, count: attempts + 1 })
   const ids = pending.slice(0, attempts).map(({ id }) => id)
   const { claimed, deleted, examined } = claimEntries(db, open, claim, { ids, count })

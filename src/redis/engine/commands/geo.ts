@@ -135,7 +135,7 @@ function startSearch(db: Keyspace, key: ByteString): Search {
 function readCenter(reader: ArgumentReader, { set }: Search, origin: Origin): Position {
   if (origin === 'fromlonlat') return readPosition(reader)
   const [position] = positionsOf(set, [reader.next()])
-  // Without the key there are no results, wherever the center is.
+  // If the key does not exist, any center will do, because the search finds nothing.
   return position ?? (set ? fail('ERR could not decode requested zset member') : [0, 0])
 }
 

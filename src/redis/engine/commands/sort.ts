@@ -14,7 +14,9 @@ export const SORT_COMMANDS: readonly Definition[] = [
   reads('sort_ro', -2, (db, args) => sort(db, args[1], parseOptions(args, false)))
 ]
 
-/** Includes the element's share of the sorting. */
+/**
+ * The work units charged for one pattern lookup. They also cover the cost of sorting that element.
+ */
 const LOOKUP_UNITS = 256
 
 interface Options {

@@ -36,7 +36,10 @@ interface Query {
   readonly count: number
 }
 
-/** What the name of a command determines. Its options cannot change that. */
+/**
+ * The settings that a command's name implies, such as reverse order for `ZREVRANGE`. The command's
+ * options cannot override them.
+ */
 interface Preset {
   readonly kind?: RangeKind
   readonly isReversed?: boolean

@@ -62,7 +62,8 @@ export function openSortedSet(db: Keyspace, key: ByteString): SortedSet | undefi
 }
 
 /**
- * Replaces the key with distinct members, or deletes it if there are none. Returns their number.
+ * Stores `members`, which must be distinct, as the key's new value. Deletes the key if `members` is
+ * empty. Returns the number of members.
  */
 export function storeSortedSet(
   db: Keyspace,

@@ -63,7 +63,8 @@ function streamInfo(db: Keyspace, args: Args): Reply {
   const isFull = reader.accept('full')
   const count = isFull && reader.accept('count', 1) ? integer(reader.next()) : FULL_COUNT_DEFAULT
   if (reader.remaining > 0) failSubcommandSyntax(args)
-  // There is no radix tree, but clients expect its two fields.
+  // Derive the `radix-tree-*` fields from the entry count. KeyMesh has no radix tree, but clients
+  // expect them.
   const blocks = Math.ceil(stream.entries.size / entriesPerBlock(stream))
   return record({
     length: stream.entries.size,

@@ -48,16 +48,16 @@ export function entryReply(entry: StreamEntry): Reply {
 }
 
 /**
- * Redis's blocks have a fixed number of entries only if the entries are small, which is judged here
- * by the newest one. Larger entries are trimmed one by one, except in a long stream, where
- * that would rewrite its first page with each `XADD`.
+ * How many entries are trimmed together, imitating Redis's blocks. If the newest entry is large,
+ * this is 1. A long stream always uses full blocks, because trimming single entries would rewrite
+ * its first page with each `XADD`.
  */
 export function entriesPerBlock({ lastEntry = [0n], entries }: Stream): number {
   if (entries.size > LONG_STREAM_ENTRIES) return BLOCK_ENTRIES_MAX
   return tupleBytes(lastEntry) <= SMALL_ENTRY_BYTES_MAX ? BLOCK_ENTRIES_MAX : 1
 }
 
-/** Parses a counter that is stored as a double, and must therefore be a safe integer. */
+/** Parses a counter and caps it at the largest safe integer, because it is stored as a double. */
 export function parseCounter(text: ByteString, error?: string): number {
   return Math.min(integer(text, error), Number.MAX_SAFE_INTEGER)
 }

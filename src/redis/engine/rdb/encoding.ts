@@ -7,7 +7,7 @@ import type { ByteString } from '../reply.ts'
 const LENGTH_14 = 0x40
 const LENGTH_32 = 0x80
 const LENGTH_64 = 0x81
-/** This byte and the next two begin a string that is stored as an integer of 1, 2 or 4 bytes. */
+/** The tags 0xc0, 0xc1 and 0xc2 mark a string that is stored as an integer of 1, 2 or 4 bytes. */
 const INTEGER_STRING = 0xc0
 const COMPRESSED_STRING = 0xc3
 
@@ -104,7 +104,10 @@ export class RdbReader {
     return items
   }
 
-  /** Accounts for decoded bytes that the payload does not contain literally. */
+  /**
+   * Counts bytes that decoding adds, for example by decompression. Throws if their total exceeds
+   * the limit.
+   */
   countExpansion(bytes: number): void {
     this.#decompressedBytes += bytes
     check(this.#decompressedBytes <= DECOMPRESSED_BYTES_MAX, 'the value is too large')

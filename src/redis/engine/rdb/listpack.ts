@@ -54,7 +54,10 @@ function encodeElement(element: ByteString | number | bigint): ByteString {
   return String.fromCharCode(STRING_32) + littleEndian(element.length, 4) + element
 }
 
-/** Groups of 7 bits. From two groups on, Redis takes another one at the highest value that fits. */
+/**
+ * Encodes `size` with 7 bits per byte. As in Redis, the largest value that fits in n bytes takes n
+ * + 1 bytes if n >= 2.
+ */
 function encodeSize(size: number): ByteString {
   let text = ''
   let rest = size

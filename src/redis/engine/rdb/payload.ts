@@ -38,7 +38,10 @@ const TYPES = {
   stream: 21
 } as const
 
-/** Redis refuses a newer version, so each type states the oldest that can hold it. */
+/**
+ * A payload declares the oldest RDB version that supports its type, because Redis rejects versions
+ * newer than its own.
+ */
 const VERSION = 8
 const STREAM_VERSION = 11
 const VERSION_BYTES = 2

@@ -126,7 +126,8 @@ function readNode(reader: RdbReader, stream: Stream): void {
     take(1)
     if (flags & IS_DELETED) continue
     check(id > stream.lastId, 'the ids of the stream are not ascending')
-    // The payload holds shared names once, but they are stored with every entry.
+    // Count the shared field names again for each entry: the payload holds them once, but KeyMesh
+    // stores them with every entry.
     if (flags & HAS_SHARED_FIELDS) for (const name of names) reader.countExpansion(name.length)
     stream.add([id, ...fields])
   }

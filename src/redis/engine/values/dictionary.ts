@@ -4,7 +4,7 @@ import { Tree } from './tree.ts'
 
 /** Up to this size, Redis keeps insertion order and scans in one call. Programs rely on both. */
 export const SMALL_COLLECTION_SIZE_MAX = 128
-/** With a longer element, Redis scans in pages whatever the size. */
+/** If any element is longer than this, Redis scans even a small collection in pages. */
 const SHORT_ELEMENT_BYTES_MAX = 64
 const LONG_ELEMENTS_MAX = 16
 /** Bounds the pages that a linear search reads. */
@@ -104,7 +104,10 @@ export class Dictionary {
   }
 }
 
-/** Returns at least `count` items if there are that many, and never separates equal hashes. */
+/**
+ * Returns the next `count` items, or fewer at the end. The page is extended if necessary, so that
+ * items with the same hash stay together.
+ */
 export function scanByHash<T extends readonly [number, ByteString, ByteString | number]>(
   tree: Tree<T>,
   cursor: number,

@@ -26,7 +26,8 @@ export function toScore([longitude, latitude]: Position, latitudeMax = LATITUDE_
 /** Returns the center of the score's cell. */
 export function toPosition(score: number): Position {
   let [column, row] = [0, 0]
-  // Redis uses one more bit for positions that are exactly on the upper limit.
+  // Decode one extra bit per axis. Redis sets it for a coordinate that is exactly at the upper
+  // limit.
   for (
     let bit = 0, rest = Math.floor(score);
     bit <= AXIS_BITS;

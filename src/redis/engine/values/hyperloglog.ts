@@ -56,7 +56,7 @@ export function addElements(
     const raised = updates.filter(([index, rank]) => rank > denseRegister(stored, index))
     if (raised.length === 0) return undefined
     const bytes = toBytes(stored)
-    // In ascending order, the highest rank of a register is written last.
+    // Sort by rank, so that the highest rank wins if a register has several updates.
     for (const update of raised.sort((a, b) => a[1] - b[1])) setDenseRegister(bytes, ...update)
     bytes[HEADER_BYTES - 1] = STALE
     return toByteString(bytes)

@@ -26,8 +26,8 @@ export interface Child {
   /** The number of items in this subtree. */
   count: number
   /**
-   * It is greater than all items of earlier children, and not greater than any item of this one.
-   * It has no meaning for the first child and in trees without a key.
+   * A lower bound for this child's items, greater than all items of earlier children. Unused for
+   * the first child and in trees without a key.
    */
   separator: Tuple
 }

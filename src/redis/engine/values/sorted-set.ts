@@ -13,8 +13,8 @@ type OrderedMembers = Pick<
 >
 
 /**
- * A tree ordered by score and member. Once that outgrows the head, a second tree maps members to
- * their scores.
+ * Stores members in a tree ordered by score, then member. Once that tree no longer fits in the
+ * key's own row, a second tree maps members to scores.
  */
 export class SortedSet {
   readonly #ordered: Tree<ScoredMember>

@@ -80,13 +80,16 @@ export class Stream {
     return new ConsumerGroup(this.#value, row)
   }
 
-  /** Moves the group past the entry that follows its last one. */
+  /** Advances the group to `id`, which must be the next entry after `group.lastId`. */
   advance(group: ConsumerGroup, id: StreamId): void {
     const isNext = this.#hasValidCounter(group) && group.lastId >= this.firstId
     group.moveTo(id, isNext ? group.entriesRead + 1 : this.entriesAddedUpTo(id))
   }
 
-  /** The number of entries that the group has yet to read. As in Redis, deletions can hide it. */
+  /**
+   * The number of entries that the group has yet to read. As in Redis, it can be unknown
+   * (undefined) after entries were deleted.
+   */
   lag(group: ConsumerGroup): number | undefined {
     const { firstId, entries } = this
     if (entries.size === 0) return 0
@@ -101,7 +104,10 @@ export class Stream {
     return entriesRead !== UNKNOWN && (this.maxDeletedId === 0n || this.maxDeletedId < lastId)
   }
 
-  /** The number is known only at the two ends of the stream. */
+  /**
+   * Returns how many entries were ever added up to and including `id`. The count is known only at
+   * the two ends of the stream, and is UNKNOWN elsewhere.
+   */
   entriesAddedUpTo(id: StreamId): number {
     if (id === this.lastId) return this.entriesAdded
     const { firstId } = this

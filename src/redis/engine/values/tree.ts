@@ -16,7 +16,7 @@ const PAGE_ENTRIES_MAX = 64
 /** A leaf with a single item may be larger. */
 const LEAF_BYTES_MAX = 4096
 
-/** The work that a command typically does with each item of a range. */
+/** The typical cost of processing one item of a range, in the units of `Keyspace.charge`. */
 const ITEM_UNITS = 32
 
 const NO_SEPARATOR: Tuple = []
@@ -130,7 +130,7 @@ export class Tree<T extends Tuple> {
     return item
   }
 
-  /** Requires: the tree has no key. */
+  /** Requires: `keyLength` is 0, so that items are ordered only by position. */
   insertAt(position: number, item: T): void {
     this.#splice(this.#seekPosition(position), 0, item)
   }
@@ -330,7 +330,10 @@ function entryCount(page: Page): number {
   return page.kind === 'leaf' ? page.items.length : page.children.length
 }
 
-/** Returns 1 for a page that has reached one of its limits. */
+/**
+ * Returns how full the page is, by entries or by bytes, whichever is higher. 1 means that it is at
+ * the limit.
+ */
 function fill(page: Page): number {
   const bytes = page.kind === 'leaf' ? page.bytes : 0
   return Math.max(entryCount(page) / PAGE_ENTRIES_MAX, bytes / LEAF_BYTES_MAX)

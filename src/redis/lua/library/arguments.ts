@@ -22,7 +22,10 @@ export class Arguments {
     return toNumber(this.values[at] ?? fallback) ?? this.expected(at, 'number')
   }
 
-  /** The result is small enough that counting up or down from it is exact. */
+  /**
+   * Reads an integer argument and clamps it to ±2^52, so that counting up or down from it stays
+   * exact.
+   */
   integer(at: number, fallback?: number): number {
     return Math.max(-(2 ** 52), Math.min(2 ** 52, Math.trunc(this.number(at, fallback)) || 0))
   }

@@ -6,7 +6,10 @@ import { StringBuilder } from './string-builder.ts'
 
 // The interface of lua-cmsgpack. msgpackr cannot be used, because it treats strings as UTF-8.
 
-/** Deeper tables are encoded as nil, which also ends cycles. */
+/**
+ * Tables nested deeper than this are encoded as nil. That also stops the recursion for a cyclic
+ * table.
+ */
 const NESTING_MAX = 16
 
 export const MSGPACK_LIBRARY = library({
@@ -66,7 +69,10 @@ function encodeNumber(value: number): string {
   return tagged(value < 0 ? 0xd0 : 0xcc, value, 1)
 }
 
-/** Uses the first format that fits. Each following tag stands for twice as many bytes. */
+/**
+ * Encodes an integer in the smallest format that fits. Format `tag` has `size` bytes, `tag + 1` has
+ * twice as many, and so on.
+ */
 function tagged(tag: number, value: number, size: number): string {
   const range = 256 ** size
   if (value >= range || value < -range / 2) return tagged(tag + 1, value, size * 2)

@@ -70,7 +70,7 @@ function substring(text: string, start: number, end: number): string {
   return text.slice(Math.max(0, absolute(start, text) - 1), absolute(end, text))
 }
 
-/** Changes the case of the 26 ASCII letters that begin with `firstLetter`. */
+/** Flips the case of a-z if `firstLetter` is `a`, or of A-Z if it is `A`. */
 function switchCase(text: string, firstLetter: string): string {
   const low = firstLetter.charCodeAt(0)
   const bytes = Buffer.from(text, 'latin1')

@@ -56,7 +56,8 @@ export const CONFIG_COMMANDS = commandGroup('server', {
     arity: -2,
     runLocally: subcommands<Client, LocalResult>({
       get: [-3, get],
-      // The other statistics are also Prometheus counters, which must never decrease.
+      // Resets only the error counts. The other statistics double as Prometheus counters, which
+      // must never decrease.
       resetstat: [
         2,
         ({ server }) => {

@@ -52,7 +52,8 @@ export const CONNECTION_COMMANDS = commandGroup('connection', {
 /** The token identifies the user, so a user name is ignored. */
 async function logIn(client: Client, token: string): Promise<Reply> {
   const { access, hasToken } = client.server
-  // A node without tokens admits everyone, also a program that still has the password of Redis.
+  // A node without tokens accepts any password, so that a program can keep sending its old Redis
+  // password.
   if (!hasToken && access.policy.users.length === 0) return OK
   const result = await new Promise<LoginResult>((resolve) =>
     access.login(token, { ...client.caller.origin, requestId: client.requestId() }, resolve)

@@ -3,10 +3,10 @@ import { subcommands } from '../../subcommands.ts'
 import type { Client, LocalResult, ServerState } from '../client.ts'
 import { commandGroup, fieldsReply, type Queries, queryCluster, textReply } from './definition.ts'
 
-// Every node serves every key. `CLUSTER` and `SENTINEL` exist so that clients learn the addresses
-// of the other nodes. They present one master, because clients would add up the results of `SCAN`
-// and `DBSIZE` from several. It is the reachable node that has run the longest, so the nodes agree
-// on it and clients do not move again when a node returns.
+// Every node serves every key. `CLUSTER` and `SENTINEL` only tell clients the other nodes'
+// addresses. Both report a single master, because clients would add up `SCAN` and `DBSIZE` results
+// from several. The master is the longest-running reachable node, so all nodes agree and clients
+// stay put when a node returns.
 
 const SLOTS = 16_384
 /** `SENTINEL MASTERS` lists these names. The other subcommands accept any name. */

@@ -42,7 +42,10 @@ export const SCRIPT_FLUSH: Command = {
   }
 }
 
-/** The number of replicas, apart from the first, that have every acknowledged write on disk. */
+/**
+ * The number of replicas that are sure to have each acknowledged write on disk, minus one for the
+ * leader.
+ */
 function syncedReplicas({ server }: Client, argv: Argv): number {
   for (const text of argv.slice(1)) integerAtLeast(text, 0, NOT_POSITIVE)
   const sizes = server
