@@ -126,6 +126,23 @@ export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMI
   }
 }
 
+/** A process with at least this much memory uses the default limits. */
+const MEMORY_BYTES_AMPLE = 2048 * MIB
+/** The memory for code, thread stacks and the caches that have a fixed size. */
+const MEMORY_BYTES_FIXED = 256 * MIB
+const MEMORY_FACTOR_MIN = 1 / 8
+
+/**
+ * Lowers `unflushedBytesMax` for a process with little memory. Unflushed changes need several
+ * times their size, because LevelDB copies each flush twice while new changes accumulate.
+ */
+export function limitsForMemory(memoryBytes: number): NodeLimits {
+  if (memoryBytes >= MEMORY_BYTES_AMPLE) return NODE_LIMITS
+  const factor = (memoryBytes - MEMORY_BYTES_FIXED) / (MEMORY_BYTES_AMPLE - MEMORY_BYTES_FIXED)
+  const scaled = NODE_LIMITS.unflushedBytesMax * Math.max(factor, MEMORY_FACTOR_MIN)
+  return { ...NODE_LIMITS, unflushedBytesMax: Math.floor(scaled) }
+}
+
 /** The initial ClusterSettings of a new cluster. */
 export const MOVE_DEFAULTS = {
   replaceAfterMs: 5 * 60_000,

@@ -10,6 +10,7 @@ import { Watcher } from '../operations/watcher.ts'
 import { DiskFault, isOutOfSpace, isTemporaryFault } from '../platform/disk.ts'
 import { errorCode, errorMessage } from '../platform/errors.ts'
 import { type Logger, silentLogger } from '../platform/logger.ts'
+import { memoryLimit } from '../platform/memory-limit.ts'
 import type { StateStore } from '../platform/state-store.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../platform/system.ts'
 import type { ClusterSettings } from '../protocol/cluster-map.ts'
@@ -38,7 +39,7 @@ import {
 } from './data/data-directory.ts'
 import { UnusableData } from './data/identity.ts'
 import { closeStore, Lifecycle, type NodeResources, stopTransport } from './lifecycle.ts'
-import { limitsForDisk, type NodeLimits } from './limits.ts'
+import { limitsForDisk, limitsForMemory, type NodeLimits } from './limits.ts'
 import { createLocalContext } from './local-client.ts'
 import { NODE_METRICS } from './metrics.ts'
 import { NodeServer, readinessProblems } from './node.ts'
@@ -105,7 +106,7 @@ export async function startNode(
   const { listenMs, machine, machineMetrics } = internal
   const logger = options.logger ?? silentLogger
   const checked = await prepareStart(options, logger)
-  const limits = limitsForDisk(spaceUnder(checked.data).totalBytes)
+  const limits = limitsForDisk(spaceUnder(checked.data).totalBytes, limitsForMemory(memoryLimit()))
   const resources = await openResources(checked, limits, logger)
   const { transport, http } = resources
   const onFatal = options.onFatal ?? (() => {})

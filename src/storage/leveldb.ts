@@ -158,13 +158,23 @@ function settle(
 
 /**
  * Writes a synced batch: after a power failure, an unsynced LevelDB may not even hold a prefix of
- * its writes. Uses a chained batch, which takes less main-thread time than an array batch.
+ * its writes.
+ *
+ * Many writes use a chained batch, which takes less main-thread time per write. A few writes use an
+ * array, because their values may be large, and only a garbage collection frees a chained batch.
  */
 function write(
   level: Level,
   batch: readonly StateWrite[],
   done: (fault: DiskFault | undefined) => void
 ): void {
+  if (batch.length <= WRITES_PER_TURN) {
+    const operations = batch.map(({ key, value }) =>
+      value === undefined ? { type: 'del' as const, key } : { type: 'put' as const, key, value }
+    )
+    settle(level.batch(operations, { sync: true }), 'write to the state store', done)
+    return
+  }
   const chain = level.batch()
   const add = (from: number): void => {
     const to = Math.min(from + WRITES_PER_TURN, batch.length)

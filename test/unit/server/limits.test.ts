@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { limitsForDisk, NODE_LIMITS } from '../../../src/server/limits.ts'
+import { limitsForDisk, limitsForMemory, NODE_LIMITS } from '../../../src/server/limits.ts'
 
 const MIB = 1024 * 1024
 
@@ -38,4 +38,15 @@ test('the limits for a small disk are consistent and leave space for data', () =
     expect(uncommittedBytesMax).toBeLessThanOrEqual(logBytesMax / 8)
     for (const value of Object.values(limits)) expect(Number.isSafeInteger(value)).toBe(true)
   }
+})
+
+test.each([
+  [128, 12],
+  [512, 13],
+  [1_024, 41],
+  [2_048, 96],
+  [65_536, 96]
+])('a process with %i MiB of memory keeps up to %i MiB unflushed', (memoryMiB, unflushedMiB) => {
+  const limits = limitsForDisk(Number.POSITIVE_INFINITY, limitsForMemory(memoryMiB * MIB))
+  expect(Math.floor(limits.unflushedBytesMax / MIB)).toBe(unflushedMiB)
 })
