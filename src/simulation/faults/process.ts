@@ -81,8 +81,7 @@ export function injectProcessFault(
     }
     case 'clock-jump': {
       const drawn = pick(random, JUMPS_MS_MAX)
-      // Keep the jump small if any node runs an old version. Such a node uses the wall clock, so a
-      // jump of hours would expire its idempotency keys.
+      // Keep jumps small beside old versions, which expire idempotency keys by the wall clock.
       const isMixed = cluster.nodes.some(({ version }) => version !== undefined)
       const ms = JUMP_MS_MIN + random.below(isMixed ? JUMPS_MS_MAX[0] : drawn)
       const isForward = random.below(2) === 0
