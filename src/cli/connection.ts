@@ -41,7 +41,7 @@ export async function fetchView(
     const { view } = router
     if (view === undefined) throw new TypeError('the connected client has no cluster view')
     if (view.refusal === undefined) return view
-    // The caller may not see the cluster's status. Request it explicitly, so that the refusal
+    // The caller is not allowed to see the status. Request it anyway, so that the refusal
     // appears in the audit log.
     const { timeoutMs } = connection
     await new Promise((resolve) => router.call({ kind: 'prospect' }, { timeoutMs }, resolve))

@@ -80,7 +80,7 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
   return values
 }
 
-/** Treats a blank environment variable as unset, unless its value names an existing file. */
+/** A variable with only white space and quotes counts as unset, unless a file has that name. */
 function readVariable(environment: Sources['environment'], name: string): string | undefined {
   const text = environment[variableOf(name)] ?? ''
   return unquote(text) !== '' || existsSync(text) ? text : undefined

@@ -31,7 +31,8 @@ export interface Format {
   readonly name: string
   /**
    * Whether `value` survives encoding and decoding. `converted` means that it is from another
-   * JavaScript realm and must be copied first. Undefined means that it depends on the contents.
+   * JavaScript realm and must be copied first. Undefined means that the caller must check the
+   * value's items or properties.
    */
   roundTrips(value: unknown): boolean | 'converted' | undefined
 }

@@ -280,7 +280,10 @@ function keysOf(all: { values(): Iterable<{ readonly key: Uint8Array }> }): read
   return Array.from(all.values(), ({ key }) => key)
 }
 
-/** The modes for the key queues: exclusive for a key both read and written, otherwise shared. */
+/**
+ * How to lock each key in this client's queues: exclusive if it is read and written, shared if it
+ * is only read or only written.
+ */
 function firstAttemptModes(readSet: ReadSet, pending: PendingWrites): KeyModes {
   const modes = new Map<string, LockMode>()
   for (const name of readSet.keys()) modes.set(name, 'shared')

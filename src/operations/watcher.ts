@@ -308,7 +308,7 @@ export class Watcher {
     const serving = new Set<NodeId>()
     for (const { node } of this.#feeds) if (node !== undefined) serving.add(node)
     let isIdle = false
-    // Inside a node, each access to `view` builds a new view.
+    // Fetch the map at most once: inside a node, `context.view` is rebuilt on every access.
     let map: ClusterMap | undefined
     for (const feed of this.#feeds) {
       // Until the watch starts, a poll only confirms the feed's starting position. Repeating it

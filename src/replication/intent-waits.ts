@@ -39,7 +39,7 @@ interface BlockingTransaction {
   readonly ref: AnchoredTransaction
   readonly since: number
   waiting: BlockedRequest[]
-  /** The keys of the starved writes in `waiting`, by `keyText`. */
+  /** The keys (as `keyText`) of writes that have waited too often. They get no new read locks. */
   readonly reserved: Set<string>
 }
 

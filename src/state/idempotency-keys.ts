@@ -156,9 +156,8 @@ export class IdempotencyKeys {
       probe('state: an idempotency key is claimed by another request')
       return { type: 'not-run', why: 'reused' }
     }
-    // Keep the key claimed for longer: this retry may still run in another partition, up to its
-    // `notAfter` deadline.
     if (this.#isEarly(request, time)) return { type: 'not-run', why: 'early' }
+    // Extend the claim, because this retry may run in another partition until `notAfter`.
     this.#extend(request, known)
     if (known.result?.type !== 'known') return DONE
     probe('state: a retried transaction gets its stored result')

@@ -86,7 +86,7 @@ export class TableTransaction implements TableTx<TableTypes> {
     })
   }
 
-  /** Stores the result of `upgrade`, and resolves with whether it differs from the stored row. */
+  /** Rewrites the row if the table's `upgrade` function changes it. Resolves to true if so. */
   upgrade(key: Row): Promise<boolean> {
     return this.#write(key, async (address, stored) => {
       if (stored === undefined || !this.#source.schema.needsUpgrade(stored.value)) return false

@@ -22,7 +22,7 @@ const SEEDS_MAX = 3
 interface NewToken {
   readonly name: string
   readonly token: StoredToken
-  /** The cluster adopts this key if it has no identity yet. */
+  /** The private key with which nodes identify their cluster. Used only if there is none yet. */
   readonly identityKey: Uint8Array
 }
 

@@ -235,7 +235,8 @@ export class ClusterClock implements TrustedClock {
     const { known, voting, plausible } = this.#others
     if (this.#isKnown) return agreedMedian(voting, this.#offset)
     if (known.length > 0) return agreedMedian(known.slice(1), known[0] as number)
-    // A new node waits for a majority of clocks, unless a peer runs version 1, which never waits.
+    // A new node waits until a majority of clocks agree. It skips the wait if `voting` has peers:
+    // these run version 1, which does not wait either.
     const needsMajority = this.#beforeReboot === undefined && voting.length === 0
     return agreedMedian(plausible, this.#offset, needsMajority ? this.#nodeCount() : 0)
   }

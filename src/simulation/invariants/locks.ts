@@ -44,7 +44,7 @@ const FREE_LOCK: LockState = {
   holders: [],
   queue: []
 }
-/** Owners with this name prefix request a lock only once, so a second entry is a duplicate. */
+/** Owners with this prefix request a lock only once, so they must not be in its queue twice. */
 export const UNIQUE_OWNER_PREFIX = 'once '
 
 interface Removals {

@@ -48,8 +48,8 @@ const TOO_MANY: KeyResult = { type: 'refused', reason: 'overloaded: too many bac
 
 /**
  * The open backups of one partition. Keys and pages are written through this table, which saves
- * each row before its first change after a cut (copy-on-write). Saved rows are replicated state, so
- * a backup survives restarts, elections and moves.
+ * each row before its first change after a backup begins (copy-on-write). Saved rows are replicated
+ * state, so a backup survives restarts, elections and moves.
  */
 export class Backups implements Table {
   readonly #table: Table

@@ -54,7 +54,7 @@ export class Tree<T extends Tuple> {
     return itemCount(this.#root)
   }
 
-  /** The number of pages directly below the root. It is 0 while all items are in the head. */
+  /** The number of pages directly below the root, or 0 if the root is a leaf. */
   get width(): number {
     const root = this.#root
     return root.kind === 'leaf' ? 0 : root.children.length
