@@ -8,7 +8,7 @@ import type { DevNode } from './dev-process.ts'
 const DEV_NODES_MAX = 9
 const HOST = '127.0.0.1'
 const P2P_PORT = 7101
-const HTTP_PORT = 8101
+const PORT_MAX = 65_535
 /** Redis's own port is left free, in case Redis runs on the same machine. */
 const REDIS_PORT = 6101
 /** The names that a node, `keymesh recover` and `keymesh dev` create in a data directory. */
@@ -19,7 +19,7 @@ interface DevRequest {
   readonly data: string
   /** Defaults to the number of nodes that already have data. */
   readonly nodes: number | undefined
-  /** Defaults to HTTP_PORT, or to a free port if that is in use. */
+  /** Defaults to port 8101, or to a free port if that is in use. */
   readonly http: string | undefined
   /** Defaults to REDIS_PORT, or to a free port if that is in use or `http` is set. */
   readonly redis?: string | undefined
@@ -34,21 +34,24 @@ export async function planDev(request: DevRequest): Promise<readonly DevNode[]> 
   const endpoint = checkLoopback('http', http ?? NODE_DEFAULTS.http)
   const firstListen = checkListen(request.listen)
   const count = checkCount(data, request.nodes)
-  const ports = new FreePorts()
+  const ports = new FreePorts([
+    http === undefined ? undefined : endpoint?.port,
+    checkLoopback('redis', request.redis ?? 0)?.port,
+    Number(firstListen?.split('/')[4])
+  ])
   const httpOf = async (number: number): Promise<string> => {
     if (endpoint === undefined) return 'off'
     // An explicitly requested port is never replaced by a free one.
     if (number === 1 && http !== undefined) return http
     const { host, port } = endpoint
-    return `${host}:${await ports.reserve(host, (port || HTTP_PORT) + number - 1)}`
+    return `${host}:${await ports.reserve(host, port && port + number - 1)}`
   }
   const redisOf = planRedis(request, ports)
   const listenOf = async (number: number): Promise<string> => {
-    if (number > 1 || firstListen === undefined) {
-      return `/ip4/${HOST}/tcp/${await ports.reserve(HOST, P2P_PORT + number - 1)}`
-    }
-    const [, family, host = '', , port] = firstListen.split('/')
-    return port === '0' ? `/${family}/${host}/tcp/${await ports.reserve(host, 0)}` : firstListen
+    const [, family = 'ip4', host = HOST, , text = P2P_PORT] = firstListen?.split('/') ?? []
+    const port = Number(text)
+    if (number === 1 && firstListen !== undefined && port !== 0) return firstListen
+    return `/${family}/${host}/tcp/${await ports.reserve(host, port && port + number - 1)}`
   }
   try {
     const nodes: DevNode[] = []
@@ -152,11 +155,18 @@ function isMember(directory: string): boolean {
 /** Reserves ports by listening on them until `release`, so that no port is chosen twice. */
 class FreePorts {
   readonly #servers: Server[] = []
+  readonly #requested: readonly (number | undefined)[]
+
+  /** The ports in `requested` are left for the first node. */
+  constructor(requested: readonly (number | undefined)[]) {
+    this.#requested = requested
+  }
 
   /** Reserves `port`, or any free port if `port` is in use. */
   async reserve(host: string, port: number): Promise<number> {
     const name = host.replace(/^\[(.*)\]$/, '$1')
-    return (await this.#listen(name, port)) ?? (await this.#listen(name, 0)) ?? 0
+    const preferred = port > PORT_MAX || this.#requested.includes(port) ? 0 : port
+    return (await this.#listen(name, preferred)) ?? (await this.#listen(name, 0)) ?? 0
   }
 
   release(): void {

@@ -29,3 +29,14 @@ test('a file is rejected as the data directory', async () => {
     message: expect.stringContaining('not a directory')
   })
 })
+
+test.each([0, 34_567, 65_535])('with port %i, no node takes a default port', async (port) => {
+  const nodes = await planDev({ ...DEFAULTS, nodes: 3, http: '0', listen: `127.0.0.1:${port}` })
+  expect(JSON.stringify(nodes)).not.toMatch(/[:/][678]10\d"/)
+})
+
+test('the other nodes avoid the ports that are requested for the first', async () => {
+  const adjacent = { listen: '127.0.0.1:24567', http: '24568', redis: '24569' }
+  const [, ...others] = await planDev({ ...DEFAULTS, nodes: 3, ...adjacent })
+  expect(JSON.stringify(others)).not.toMatch(/[:/]2456[789]"/)
+})
