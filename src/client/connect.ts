@@ -31,6 +31,14 @@ const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
 ]
 const TOKEN_SEED_DEFAULT = '/ip4/127.0.0.1/tcp/7201'
 const SEED_DEFAULT = '/ip4/127.0.0.1/tcp/7101'
+/**
+ * An HTTP token contains no public key with which the client could verify a node. If the node
+ * proved that it knows the token instead, anyone could use that proof to guess the token offline.
+ */
+const HTTP_TOKEN_ADVICE =
+  "A node's HTTP token works only on its HTTP and Redis ports. Get a token from " +
+  '"keymesh user add", or run "keymesh auth recover NAME --data DIR" on a node for an admin ' +
+  'token. Before "keymesh auth enable", connect without a token'
 
 interface ClientConnection {
   /** A started router that has received the cluster map. */
@@ -135,8 +143,10 @@ async function openTokenTransport(text: unknown): Promise<RouterTransport> {
   const token = parseToken(text.trim())
   if (token === undefined) {
     const message =
-      `the token is malformed: it has ${text.trim().length} characters. A token from ` +
-      `"keymesh user add" has ${TOKEN_LENGTH} and begins with ${TOKEN_PREFIX}`
+      text.includes(TOKEN_PREFIX) || text.trim() === ''
+        ? `the token is malformed: it has ${text.trim().length} characters. A token from ` +
+          `"keymesh user add" has ${TOKEN_LENGTH} and begins with ${TOKEN_PREFIX}`
+        : `the token is not a user's token, which begins with ${TOKEN_PREFIX}. ${HTTP_TOKEN_ADVICE}`
     throw errorOf(failure('unauthenticated', message))
   }
   return new TokenTransport(

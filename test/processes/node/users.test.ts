@@ -117,6 +117,16 @@ test('only the probes and the seeds work without a token', async () => {
   await expect(connectAs('nobody')).rejects.toMatchObject({ code: 'unauthenticated' })
 })
 
+test('a client that is given an HTTP token says how to get the right one', async () => {
+  await expect(connect({ seeds: node.p2p, token: 'hunter2' })).rejects.toMatchObject({
+    code: 'unauthenticated',
+    message: expect.stringMatching(/HTTP token works only .* "keymesh auth recover /)
+  })
+  await expect(connect({ seeds: node.p2p, token: token('ada').slice(0, -1) })).rejects.toThrow(
+    'it has 89 characters'
+  )
+})
+
 test('HTTP refuses everything outside the prefix, whether or not the key exists', async () => {
   const at = ({ method, path }: Endpoint) =>
     `${method} ${path.replace('{key}', 'bob/k').replace(/\{\w+\}/, 'x')}`
