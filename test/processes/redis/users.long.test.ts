@@ -43,6 +43,14 @@ test('a client must log in', async () => {
   await client.expect(/^-NOAUTH .* \+OK \$1 1$/)
 })
 
+test('an old Redis password works as long as no token is required', async () => {
+  using client = new RawClient(url)
+  await keymesh('auth disable')
+  await client.send('auth km1_typo; auth old; get other').expect(/^-WRONGPASS .* \+OK \$1 1$/)
+  await keymesh('auth enable')
+  await client.send('get other; auth old').expect(/^-NOAUTH .* -WRONGPASS /)
+})
+
 test.each([
   'get other',
   'mset app:a 1 other 2',

@@ -1,4 +1,5 @@
 import type { LoginResult } from '../../../auth/access-control.ts'
+import { TOKEN_PREFIX } from '../../../auth/token.ts'
 import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../../engine/arguments.ts'
 import type { Argv } from '../../engine/command.ts'
 import { OK, type Reply, statusReply } from '../../engine/reply.ts'
@@ -52,9 +53,10 @@ export const CONNECTION_COMMANDS = commandGroup('connection', {
 /** The token identifies the user, so a user name is ignored. */
 async function logIn(client: Client, token: string): Promise<Reply> {
   const { access, hasToken } = client.server
-  // A node without tokens accepts any password, so that a program can keep sending its old Redis
-  // password.
-  if (!hasToken && access.policy.users.length === 0) return OK
+  // Until tokens are required, a program can keep sending its old Redis password. It then counts
+  // as a caller without a token.
+  const isUserToken = access.policy.users.length > 0 && token.includes(TOKEN_PREFIX)
+  if (!(hasToken || access.isEnabled || isUserToken || client.isLoggedIn)) return OK
   const result = await new Promise<LoginResult>((resolve) =>
     access.login(token, { ...client.caller.origin, requestId: client.requestId() }, resolve)
   )
