@@ -13,6 +13,8 @@ export interface RedisSession {
   principal: string
   /** Whether a blocking command is waiting. */
   readonly isBlocked: boolean
+  /** Called when a blocking command starts to wait. */
+  onBlocked: (() => void) | undefined
   run(database: number, argv: Argv, done: OnReply): void
   /**
    * Runs the commands atomically, and forgets the watched keys. The reply is an array of their

@@ -56,6 +56,7 @@ class TaskRun implements Run {
  */
 export class Pipeline implements RedisSession, TaskOwner {
   principal = ''
+  onBlocked: (() => void) | undefined
   readonly deps: ExecutorDeps
   readonly isQuiet: boolean
   /** The tasks from `#head` on have not been answered. */

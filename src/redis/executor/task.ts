@@ -39,6 +39,7 @@ export interface TaskOwner {
   readonly deps: ExecutorDeps
   /** If true, published messages and catalog changes are not broadcast. */
   readonly isQuiet: boolean
+  readonly onBlocked: (() => void) | undefined
   /** Called when an attempt has ended. The task then has its reply, or needs another attempt. */
   onAttemptEnded(): void
 }
@@ -213,6 +214,7 @@ export class Task {
       group === undefined
         ? awaitChange(deps, this.call.database, waiting, onEnded)
         : new LeaderWait(deps, { group, call: this.call, since: blocking.since, applied }, onEnded)
+    this.#owner.onBlocked?.()
   }
 
   /**

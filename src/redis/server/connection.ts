@@ -31,6 +31,11 @@ const INPUT_BYTES_HIGH = MIB
  */
 const UNREAD_PIPELINE_BYTES_MAX = 256 * MIB
 const UNREAD_PIPELINE_MS_MAX = 60_000
+/**
+ * Limits how long commands still start after their socket has closed. Without it, they could
+ * outlast an outage and overwrite what the client has written since.
+ */
+const RUN_AFTER_CLOSE_MS_MAX = 10_000
 
 export interface ClientSocket {
   readonly remoteHost: string
@@ -41,6 +46,16 @@ export interface ClientSocket {
   /** Closes the socket once the output has been sent. */
   end(): void
   destroy(): void
+}
+
+const CLOSED_SOCKET: ClientSocket = {
+  remoteHost: '',
+  remotePort: 0,
+  unsentBytes: () => 0,
+  write: () => {},
+  setReading: () => {},
+  end: () => {},
+  destroy: () => {}
 }
 
 /** A command that the executor has not answered yet. */
@@ -65,7 +80,7 @@ export class Connection implements ClientLink {
   readonly remotePort: number
   readonly client: Client
   readonly #server: ServerState
-  readonly #socket: ClientSocket
+  #socket: ClientSocket
   readonly #parser = new RequestParser()
   readonly #inFlight: InFlight[] = []
   #inFlightBytes = 0
@@ -78,6 +93,7 @@ export class Connection implements ClientLink {
   #hasInputEnded = false
   #state: 'open' | 'quitting' | 'closed' = 'open'
   #cancelStallTimer: Cancel | undefined
+  #cancelCloseTimer: Cancel | undefined
 
   constructor(id: number, server: ServerState, socket: ClientSocket) {
     this.remoteHost = socket.remoteHost
@@ -100,13 +116,24 @@ export class Connection implements ClientLink {
   /** The client will send nothing more, but may still read the replies. */
   onInputEnd(): void {
     this.#hasInputEnded = true
+    this.client.session.onBlocked = () => this.#schedule()
     this.#advance()
   }
 
+  /** As in Redis, the commands that have arrived still run. Their replies are discarded. */
   onClose(): void {
     if (this.#state === 'closed') return
+    this.#socket = CLOSED_SOCKET
+    this.#cancelCloseTimer = this.#server.timers.after(RUN_AFTER_CLOSE_MS_MAX, () =>
+      this.disconnect('slow_reader')
+    )
+    this.onInputEnd()
+  }
+
+  #release(): void {
     this.#state = 'closed'
     this.#cancelStallTimer?.()
+    this.#cancelCloseTimer?.()
     this.#server.clients.delete(this.client.id)
     this.client.session.close()
     this.client.unsubscribeAll()
@@ -135,7 +162,7 @@ export class Connection implements ClientLink {
         count
       })
     }
-    this.onClose()
+    this.#release()
     this.#socket.destroy()
   }
 
@@ -203,13 +230,14 @@ export class Connection implements ClientLink {
   }
 
   #endIfDone(needsInput: boolean): void {
-    const [oldest] = this.#inFlight
-    if (oldest === undefined) {
+    if (this.#state === 'quitting' && this.#socket === CLOSED_SOCKET) {
+      this.#end()
+    } else if (this.#inFlight.length === 0) {
       if (!this.#isSuspended && (needsInput || this.#state === 'quitting')) this.#end()
     } else if (!this.#hasInputEnded) {
       // Closing now could lose an element that a blocking command has just taken.
       this.client.session.unblock()
-    } else if (oldest.request.command.flags.includes('blocking')) {
+    } else if (this.client.session.isBlocked) {
       // End the connection, so that the blocking command does not take an element for a client that
       // may be gone.
       this.#end()
@@ -217,7 +245,7 @@ export class Connection implements ClientLink {
   }
 
   #end(): void {
-    this.onClose()
+    this.#release()
     this.#socket.end()
   }
 

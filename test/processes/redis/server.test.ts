@@ -74,6 +74,23 @@ test('a long pipeline is answered in order, also after the end of the input', as
   await client.expect(counts.join(' '))
 })
 
+test('a pipeline runs although its client closes without reading', async () => {
+  const { socket } = new RawClient(node.redis)
+  socket.pause().write('incr unanswered\r\n'.repeat(1_000), () => socket.destroy())
+  await expect.poll(() => redis.get('unanswered')).toBe('1000')
+})
+
+test('after the end of the input, commands run until one blocks', async () => {
+  using client = new RawClient(node.redis)
+  client.send('rpush ended a; ping; blpop ended 0; blpop ended 0; rpush ended b').socket.end()
+  await client.closed
+  await client.expect(':1 +PONG *2 $5 ended $1 a')
+  using reader = new RawClient(node.redis)
+  await redis.xadd('ended', '1-1', 'a', 'b')
+  reader.send('xread streams ended 0').socket.end()
+  await reader.expect(/ 1-1 /)
+})
+
 longTest('a client may send a whole pipeline before it reads', async () => {
   using client = new RawClient(node.redis)
   const pipeline = `${`echo ${'a'.repeat(50_000)}\r\n`.repeat(1_000)}incr unread\r\nquit\r\n`
