@@ -316,3 +316,26 @@ export function putU32(bytes: Uint8Array, offset: number, value: number): void {
   bytes[offset + 2] = value >>> 8
   bytes[offset + 3] = value
 }
+
+/** Up to this length ASCII is read byte by byte, which is faster than a call of the decoder. */
+const SHORT_TEXT = 48
+
+/** Decodes `length` bytes at `start` as UTF-8. The range must be in bounds. Throws Malformed. */
+export function textAt(bytes: Uint8Array, start: number, length: number): string {
+  if (length === 0) return ''
+  const end = start + length
+  if (length <= SHORT_TEXT) {
+    const units = new Array<number>(length)
+    let i = start
+    for (; i < end; i++) {
+      const byte = bytes[i] as number
+      if (byte >= 0x80) break
+      units[i - start] = byte
+    }
+    // Appending one character at a time would build a rope that V8 must flatten later.
+    if (i === end) return String.fromCharCode(...units)
+  }
+  const text = utf8Text(bytes.subarray(start, end))
+  if (text === undefined) throw new Malformed('a text field is not UTF-8')
+  return text
+}

@@ -1,5 +1,5 @@
 import { Packr, RESERVE_START_SPACE } from 'msgpackr/pack'
-import { Malformed, utf8Text } from './bytes.ts'
+import { Malformed, textAt } from './bytes.ts'
 
 /** The nesting limit for arrays. The deepest KeyMesh format has five levels. */
 const DEPTH_MAX = 16
@@ -13,9 +13,6 @@ const ELEMENTS_MAX = 131_072
 const packr = new Packr({ useRecords: false, structuredClone: false, int64AsType: 'number' })
 
 const float = new DataView(new ArrayBuffer(8))
-
-/** Up to this length ASCII is read byte by byte, which is faster than a call of the decoder. */
-const SHORT_TEXT = 48
 
 const HEX_ID = /^[0-9a-f]{32}$/
 
@@ -178,26 +175,6 @@ class Unpacker {
     this.#offset = start + length
     return start
   }
-}
-
-/** Decodes `length` bytes at `start` as UTF-8. The range must be in bounds. Throws Malformed. */
-export function textAt(bytes: Uint8Array, start: number, length: number): string {
-  if (length === 0) return ''
-  const end = start + length
-  if (length <= SHORT_TEXT) {
-    const units = new Array<number>(length)
-    let i = start
-    for (; i < end; i++) {
-      const byte = bytes[i] as number
-      if (byte >= 0x80) break
-      units[i - start] = byte
-    }
-    // Appending one character at a time would build a rope that V8 must flatten later.
-    if (i === end) return String.fromCharCode(...units)
-  }
-  const text = utf8Text(bytes.subarray(start, end))
-  if (text === undefined) throw new Malformed('a text field is not UTF-8')
-  return text
 }
 
 // Each `as…` function validates one element of an unpacked head, or throws Malformed.
