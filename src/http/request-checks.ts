@@ -15,7 +15,12 @@ interface ParserError extends Error {
 /** The web pages that may call from another origin. */
 export interface TrustedOrigins {
   includes(origin: string): boolean
+  /** Whether a node of the cluster announces this host name. */
+  hasHost?(name: string): boolean
 }
+
+/** IP addresses, names without a dot, and domains that nobody can register in the public DNS. */
+const PRIVATE_HOST = /^([\d.]+|[^.]+|.+\.(localhost|local|internal|home\.arpa))$/
 
 /** Requires `token` if it is set. Otherwise allows all clients except untrusted web pages. */
 export function createAccessCheck(
@@ -46,11 +51,15 @@ function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessC
   const listenName = parseUrl(
     `http://${listenHost.includes(':') ? `[${listenHost}]` : listenHost}`
   )?.hostname
-  // Accept any Host header when listening on a non-loopback address (--insecure), because any name
-  // could refer to this machine.
-  const allowsAnyHost = !isLoopback(listenName ?? '')
+  const isExposed = !isLoopback(listenName ?? '')
+  const isOwnHost = (name: string): boolean =>
+    name === listenName ||
+    isLoopback(name) ||
+    (isExposed && (PRIVATE_HOST.test(name) || trusted.hasHost?.(name) === true))
   let lastAllowedHost: string | undefined
   return (headers, url) => {
+    // Programs may use any name for a node that listens beyond loopback (--insecure).
+    if (isExposed && !isFromBrowser(headers)) return undefined
     const { origin } = headers
     const isTrusted = origin !== undefined && trusted.includes(origin)
     if (!isTrusted && isFromOtherSite(headers)) {
@@ -63,15 +72,8 @@ function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessC
     // Fast path: nearly all requests name the same host and have no origin.
     if (authority === lastAllowedHost && origin === undefined) return undefined
     const host = authority === undefined ? undefined : parseUrl(`http://${authority}`)
-    const isAllowed =
-      allowsAnyHost || host?.hostname === listenName || isLoopback(host?.hostname ?? '')
-    if (authority !== undefined && !isAllowed) {
-      return failure(
-        'forbidden',
-        `Host ${quoteValue(authority)} is not allowed on a node without a token; use localhost ` +
-          'or a loopback address'
-      )
-    }
+    if (authority !== undefined && !isOwnHost(host?.hostname ?? ''))
+      return foreignHost(authority, isExposed)
     if (origin !== undefined && !isTrusted && (!host || parseUrl(origin)?.host !== host.host)) {
       return failure(
         'forbidden',
@@ -82,6 +84,26 @@ function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessC
     lastAllowedHost = authority ?? lastAllowedHost
     return undefined
   }
+}
+
+function foreignHost(authority: string, isExposed: boolean): Failure {
+  const advice = isExposed
+    ? 'in a browser, use its IP address or the host name that it announces'
+    : 'use localhost or a loopback address'
+  return failure(
+    'forbidden',
+    `Host ${quoteValue(authority)} is not allowed on a node without a token; ${advice}`
+  )
+}
+
+/**
+ * Browsers send `Origin` with every write, but `Sec-Fetch-*` only over TLS or to loopback. Their
+ * other reads are recognized by `Accept-Language`. The `fetch` of Node.js sends that header too,
+ * but with `Sec-Fetch-Mode`, which a page cannot add.
+ */
+function isFromBrowser(headers: IncomingHttpHeaders): boolean {
+  if (headers.origin !== undefined || headers['sec-fetch-site'] !== undefined) return true
+  return headers['accept-language'] !== undefined && headers['sec-fetch-mode'] === undefined
 }
 
 /**

@@ -1,4 +1,4 @@
-import { hash } from 'node:crypto'
+import { hash, randomBytes } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { promisify } from 'node:util'
@@ -29,6 +29,8 @@ const FILES: ReadonlyMap<string, readonly [name: string, type: string]> = new Ma
  */
 const POLICY_NODES_MAX = 32
 
+const NONCE_BYTES = 18
+
 const NOT_BUILT = failure(
   'unknown_route',
   'the files of the console are missing from this installation; run "npm run build"'
@@ -56,12 +58,12 @@ export function isConsoleRequest({ method, url = '', headers }: IncomingMessage)
  * contain the sign-in form.
  */
 export function serveConsole(app: FastifyInstance, origins: ConsoleOrigins, host: string): void {
-  const checkHost = createAccessCheck(host, undefined)
+  const checkHost = createAccessCheck(host, undefined, origins)
   const loaded = new Map<string, LoadedFile>()
   app.get(CONSOLE_ROUTE, async (request, reply) => {
     const { headers, originalUrl } = request
     // Only the host is checked, because other sites may link to the console.
-    const refusal = checkHost({ host: headers.host }, originalUrl)
+    const refusal = checkHost({ host: headers.host, 'sec-fetch-site': 'none' }, originalUrl)
     if (refusal !== undefined && !origins.requiresToken) return refuse(reply, refusal)
     const [name, type] = FILES.get(pathOf(originalUrl)) ?? []
     // A relative location also works below the path prefix of a proxy.
@@ -69,8 +71,10 @@ export function serveConsole(app: FastifyInstance, origins: ConsoleOrigins, host
     const file = loaded.get(name) ?? (await load(name))
     if (file === undefined) return refuse(reply, NOT_BUILT)
     loaded.set(name, file)
-    reply.headers({ 'content-type': type, ...securityHeaders(origins.members()) })
-    return sendFile(request, reply, file)
+    const nonce = randomBytes(NONCE_BYTES).toString('base64')
+    reply.headers({ 'content-type': type, ...securityHeaders(origins.members(), nonce) })
+    if (name !== 'index.html') return sendFile(request, reply, file)
+    return reply.send(file.plain.toString().replaceAll('{nonce}', nonce))
   })
 }
 
@@ -98,12 +102,16 @@ function sendFile({ headers }: FastifyRequest, reply: FastifyReply, file: Loaded
   return reply.header('content-encoding', 'gzip').send(file.gzipped)
 }
 
-function securityHeaders(members: readonly URL[]): Record<string, string> {
+/**
+ * Scripts and styles need the nonce of the page. `'self'` would also allow the files and values
+ * that users have stored, and a path cannot be named because a proxy may change the URL.
+ */
+function securityHeaders(members: readonly URL[], nonce: string): Record<string, string> {
   const sources = [...new Set(members.map(policySource))].slice(0, POLICY_NODES_MAX)
   const policy = [
     "default-src 'none'",
-    "script-src 'self'",
-    "style-src 'self'",
+    `script-src 'nonce-${nonce}'`,
+    `style-src 'nonce-${nonce}'`,
     "img-src 'self'",
     "font-src 'self'",
     ["connect-src 'self'", ...sources].join(' '),

@@ -28,6 +28,10 @@ export class ConsoleOrigins {
     return nodes.flatMap(({ state, http }) => (state === 'removed' ? [] : (URL.parse(http) ?? [])))
   }
 
+  hasHost(name: string): boolean {
+    return this.members().some(({ hostname }) => hostname === name)
+  }
+
   /**
    * Whether `origin` is a node of this cluster. If a token is required, any host name matches,
    * since nodes may have aliases. That is safe: browsers never add a bearer token on their own.

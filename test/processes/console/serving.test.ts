@@ -45,10 +45,12 @@ test('all files are served without a token, and have less than 150 kB together',
 test('the policy allows only own files and connections to members', async () => {
   const response = await fetch(`${await serve()}/ui`)
   const policy = response.headers.get('content-security-policy')?.split('; ')
+  const [, nonce] = /<script src="console.js" nonce="(.{24})"/.exec(await response.text()) ?? []
+  expect(await (await fetch(response.url)).text()).not.toContain(nonce)
   expect(policy).toEqual(
     expect.arrayContaining([
       "default-src 'none'",
-      "script-src 'self'",
+      `script-src 'nonce-${nonce}'`,
       "frame-ancestors 'none'",
       `connect-src 'self' ${MEMBER}`
     ])

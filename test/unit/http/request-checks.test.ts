@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
+import { createAccessCheck } from '../../../src/http/request-checks.ts'
 import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
 import { FakeBackend, startTestServer } from './fake-backend.ts'
@@ -78,6 +79,20 @@ test('any host is allowed with a token or on a non-loopback address', async () =
   const insecure = await open('0.0.0.0')
   expect((await send(read('host: kv-1\r\n'), insecure)).status).toBe(404)
   await Promise.all([secured.stop(0), insecure.stop(0)])
+})
+
+test('beyond loopback, browsers may use only names that a foreign site cannot have', () => {
+  const members = { includes: () => false, hasHost: (name: string) => name === 'kv.example' }
+  const check = createAccessCheck('0.0.0.0', undefined, members)
+  const browser = { 'accept-language': '*' }
+  for (const host of ['192.0.2.7:8101', '[2001:db8::1]', 'kv-1', 'kv.internal', 'kv.example'])
+    expect(check({ ...browser, host }, '/'), host).toBeUndefined()
+  for (const host of ['other.example', '192.0.2.7.example', 'kv.internal.example']) {
+    for (const program of [{}, { ...browser, 'sec-fetch-mode': 'cors' }])
+      expect(check({ ...program, host }, '/'), host).toBeUndefined()
+    for (const page of [browser, { origin: `http://${host}` }, { 'sec-fetch-site': 'same-origin' }])
+      expect(check({ ...page, host }, '/')?.code, host).toBe('forbidden')
+  }
 })
 
 test('an absolute URL is served and its host is checked', async () => {
