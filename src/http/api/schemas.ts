@@ -128,6 +128,12 @@ export const RESPONSE_HEADERS = {
     description: 'With `offset` or `length`, the size of the whole value in bytes.',
     schema: { type: 'integer', minimum: 0 }
   },
+  'keymesh-value-type': {
+    description:
+      '`counter` if an increment wrote the value. `redis` if the value is only the head of a ' +
+      'Redis collection or long string, which `GET /v1/redis/{database}/{key}` reads.',
+    schema: { enum: ['counter', 'redis'] }
+  },
   'keymesh-redis-type': {
     description: 'The type of the Redis key.',
     schema: { enum: ['string', 'hash', 'list', 'set', 'zset', 'stream'] }
@@ -199,7 +205,13 @@ export const PROBLEM = strictObject(['error'], {
 export const GET_RESPONSE = {
   description: 'The value.',
   content: ['application/octet-stream', {}],
-  headers: [...KEY_RESPONSE_HEADERS, 'keymesh-size', 'keymesh-staleness-ms', 'Content-Encoding']
+  headers: [
+    ...KEY_RESPONSE_HEADERS,
+    'keymesh-size',
+    'keymesh-value-type',
+    'keymesh-staleness-ms',
+    'Content-Encoding'
+  ]
 } as const satisfies ResponseShape
 
 export const WRITE_RESPONSE = {

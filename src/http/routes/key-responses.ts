@@ -24,6 +24,8 @@ export function recordResponse(
   }
   const contentEncoding = attributes?.contentEncoding
   if (contentEncoding !== undefined) headers['content-encoding'] = contentEncoding
+  if (attributes?.isCounter) headers['keymesh-value-type'] = 'counter'
+  else if (attributes?.pageSet !== undefined) headers['keymesh-value-type'] = 'redis'
   headers['content-type'] = 'application/octet-stream'
   return ok(headers, Buffer.from(value.buffer, value.byteOffset, value.length))
 }
