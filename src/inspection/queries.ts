@@ -42,6 +42,8 @@ export interface ListFilter {
   readonly end: KeyText
   readonly delimiters: readonly KeyText[]
   readonly limit: number
+  /** After this time, a node starts no more reads and reports what it has found. */
+  readonly partialAfterMs?: number | undefined
 }
 
 export interface CountTask {
@@ -115,8 +117,12 @@ export interface Reports {
     readonly parts: readonly TransactionRow[]
     readonly decisions: readonly (readonly [id: string, state: OpenTransaction['state']])[]
   }
-  /** `keys` counts all keys of the groups. */
-  readonly list: { readonly rows: readonly (EntryRow | FolderRow)[]; readonly keys: number }
+  /** `keys` counts all keys of the groups, and `unfinished` the groups that were not fully read. */
+  readonly list: {
+    readonly rows: readonly (EntryRow | FolderRow)[]
+    readonly keys: number
+    readonly unfinished: number
+  }
   readonly count: readonly (KeyCount & { readonly prefix: KeyText })[]
   readonly changes: {
     readonly changes: readonly ChangeRow[]

@@ -145,6 +145,12 @@ export class Watches {
     return history?.after(Math.max(position, history.compactedUpTo)) ?? []
   }
 
+  /** Whether `retainedAfter` returns every change after `position`. */
+  retainsAllAfter(replica: Replica, position: number): boolean {
+    const tracked = this.#histories.get(replica)
+    return tracked?.state === replica.state && position >= tracked.history.compactedUpTo
+  }
+
   onOpened(replica: Replica): void {
     const { state } = replica
     const history = new History(state.counter)

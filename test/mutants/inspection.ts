@@ -16,5 +16,23 @@ export const INSPECTION_MUTANTS: readonly Mutant[] = [
     edits: [
       { file: 'src/inspection/cluster/survey.ts', from: 'missing[0] === undefined', to: 'true' }
     ]
+  },
+  {
+    id: 'M822',
+    detectedBy,
+    description: 'a cached listing is used although changes have left the history',
+    edits: [
+      {
+        file: 'src/inspection/node/listing-cache.ts',
+        from: '!this.#watches.retainsAllAfter(replica, position)',
+        to: 'false'
+      }
+    ]
+  },
+  {
+    id: 'M823',
+    detectedBy,
+    description: 'a cached folder outlives its last key',
+    edits: [{ file: 'src/inspection/node/listing-cache.ts', from: ' || proof.key === key', to: '' }]
   }
 ]

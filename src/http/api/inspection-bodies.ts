@@ -202,7 +202,8 @@ const keyCount = { keys: count, accuracy: { enum: ['exact', 'estimate', 'at-leas
 
 export const LISTING_FIELDS = {
   folders: described(list(object({ prefix: key, ...keyCount })), 'Only with `delimiter`.'),
-  total: described(object(keyCount), 'Only with `delimiter`: all keys with the prefix.')
+  total: described(object(keyCount), 'Only with `delimiter`: all keys with the prefix.'),
+  missingPartitions: described(count, 'Set if `partialAfter` has ended the listing early.')
 }
 
 export const LISTED_ENTRY_FIELDS = {

@@ -55,6 +55,16 @@ export const delimiter = {
     'has `eventual` consistency and at most 1,000 items per page.'
 } as const
 
+export const partialAfter = {
+  type: 'integer',
+  minimum: 1,
+  maximum: 60_000,
+  title: 'a number of ms from 1 to 60000',
+  description:
+    'With `delimiter`: stop reading after this many ms. An incomplete page has ' +
+    '`missingPartitions` and no cursor. Repeat the request without this parameter to complete it.'
+} as const
+
 const bytes = {
   oneOf: [{ type: 'string' }, strictObject(['base64'], { base64: { type: 'string' } })]
 } as const

@@ -27,6 +27,7 @@ import {
   keysOnly,
   lastEventId,
   limit,
+  partialAfter,
   RANGE,
   reverse,
   SCAN_RESPONSE,
@@ -206,7 +207,17 @@ export const API = {
       'A page is a consistent read of each partition, but not a snapshot across partitions. ' +
       'A page may be shorter than `limit`, or empty: the scan ends only with a response that ' +
       'has no cursor. Above 1,000 partitions, the default `timeout` is 5 ms per partition.',
-    query: { ...KEY_QUERY, consistency, ...RANGE, limit, cursor, keysOnly, reverse, delimiter },
+    query: {
+      ...KEY_QUERY,
+      consistency,
+      ...RANGE,
+      limit,
+      cursor,
+      keysOnly,
+      reverse,
+      delimiter,
+      partialAfter
+    },
     headers: SESSION_HEADERS,
     responses: { 200: SCAN_RESPONSE },
     errors: ['too_few_nodes', 'unavailable', 'timeout']

@@ -197,19 +197,21 @@ export class InspectionRoutes {
       start: keyText(start),
       end: end === undefined ? '' : keyText(end),
       delimiters: Array.from(delimiter, (character) => keyText(utf8(character))),
-      limit: Math.min(viewer.limit, LISTED_MAX)
+      limit: Math.min(viewer.limit, LISTED_MAX),
+      partialAfterMs: query.partialAfter
     }
     const survey = viewer.survey()
     // The counts cover the whole prefix, so the caller must be allowed to read all of it.
     const span = spanOfPrefix(keyBytes(prefix))
     const groups = groupsOf({ ...range, span }, survey.view.map.settings.partitions)
-    const { folders, entries, total, next } = await viewer.perform(rangeAction('scan', span), () =>
-      readFolder(survey, groups, filter)
+    const { folders, entries, next, ...counts } = await viewer.perform(
+      rangeAction('scan', span),
+      () => readFolder(survey, groups, filter)
     )
     return {
       folders: folders.map(({ key, ...count }) => ({ prefix: format(key), ...count })),
       entries: entries.map((entry) => ({ ...entry, key: format(entry.key) })),
-      total,
+      ...counts,
       ...(next === undefined ? {} : { cursor: encodeCursor({ start: keyBytes(next), end }, false) })
     }
   }

@@ -76,6 +76,7 @@ export class ScanRoutes {
       this.#list(reply)
       return
     }
+    if (query.partialAfter !== undefined) throw new BadRequest('partialAfter needs a delimiter')
     const { encoding, cursor = '', keysOnly = false, reverse = false } = query
     const { consistency = 'strong', limit = PAGE_ENTRIES_DEFAULT } = query
     const range = rangeOf(query, encoding)

@@ -26,6 +26,8 @@ export interface FolderPage {
   readonly total: KeyCount
   /** The start of the next page. */
   readonly next: KeyText | undefined
+  /** Set if `partialAfterMs` has ended the listing early. */
+  readonly missingPartitions?: number
 }
 
 /** `groups` are all groups that can have keys with the prefix. */
@@ -51,6 +53,8 @@ export async function readFolder(
   const rows = merged.items.slice(0, filter.limit)
   const entries = rows.filter((row) => 'size' in row)
   const found = rows.filter((row) => 'groups' in row)
+  const unfinished = reports.reduce((sum, report) => sum + report.unfinished, 0)
+  if (unfinished > 0) return partialPage(entries, found, unfinished)
   const prefixEnd = keyText(spanOfPrefix(keyBytes(prefix)).end ?? new Uint8Array(0))
   const isWhole = next === undefined && start === prefix && end === prefixEnd
   const [folders, [counted]] = await Promise.all([
@@ -59,12 +63,28 @@ export async function readFolder(
   ])
   const shown = sumOf([...folders, { keys: entries.length, accuracy: 'exact' }])
   const stored = sumOf(reports.map(({ keys }) => ({ keys, accuracy: 'exact' })))
+  // Only a caller who may list all keys may learn their number.
+  const keysMax = prefix === '' ? stored.keys : Number.POSITIVE_INFINITY
   return {
-    folders,
+    folders: folders.map((folder) =>
+      folder.accuracy === 'estimate' ? { ...folder, keys: Math.min(folder.keys, keysMax) } : folder
+    ),
     entries,
     next,
     total: totalOf(shown, isWhole, prefix === '' ? stored : counted)
   }
+}
+
+/** A partial page has no cursor, because continuing from it would skip the missing rows. */
+function partialPage(
+  entries: readonly EntryRow[],
+  found: readonly FolderRow[],
+  missingPartitions: number
+): FolderPage {
+  const accuracy = 'at-least' as const
+  const folders = found.map(({ key, groups }) => ({ key, keys: groups.length, accuracy }))
+  const total = sumOf([...folders, { keys: entries.length, accuracy }])
+  return { folders, entries, total, next: undefined, missingPartitions }
 }
 
 function totalOf(shown: KeyCount, isWhole: boolean, counted: KeyCount | undefined): KeyCount {

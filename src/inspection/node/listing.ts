@@ -1,10 +1,10 @@
-import { compareBytes } from '../../protocol/bytes.ts'
 import { partitionOfGroup } from '../../protocol/ids.ts'
 import type { KeyCount } from '../../protocol/inspection/api.ts'
 import { spanOfPrefix } from '../../protocol/scan.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { decodeRecord, withoutValue } from '../../state/keys.ts'
 import { dataSpan, keyText, userKeyOf } from '../../state/row-keys.ts'
+import type { RangePage } from '../../storage/range-read.ts'
 import { byKey, FirstItems } from '../ordering.ts'
 import {
   type CountTask,
@@ -15,6 +15,7 @@ import {
   type ListFilter,
   type Reports
 } from '../queries.ts'
+import type { CachedListing, FoundKey, Progress } from './listing-cache.ts'
 import { runTasks, type StoreReader } from './store-reader.ts'
 
 const FIRST_ROWS = 16
@@ -24,7 +25,7 @@ const SAMPLE_BYTES_MIN = 16 * 1024
 
 interface Cursor {
   readonly replica: Replica
-  readonly gte: Uint8Array
+  readonly progress: Progress
   readonly rows: number
 }
 
@@ -40,35 +41,52 @@ export class Listing {
   readonly #reader: StoreReader
   readonly #filter: ListFilter
   readonly #rows: FirstItems<EntryRow | FolderRow>
-  readonly #cursors: Cursor[]
-  readonly #keys: number
+  readonly #cache: CachedListing
+  readonly #cursors: Cursor[] = []
+  readonly #unfinished = new Set<Replica>()
   readonly #folderEnds = new Map<KeyText, Uint8Array>()
-  #lt: Uint8Array
+  /** The range of row keys to read, as text. */
+  readonly #gte: string
+  #lt: string
 
-  constructor(reader: StoreReader, replicas: readonly Replica[], filter: ListFilter) {
+  constructor(reader: StoreReader, cache: CachedListing, filter: ListFilter) {
     const { start, end, limit } = filter
     const [gte, lt] = dataSpan({
       start: keyBytes(start),
       end: end === '' ? undefined : keyBytes(end)
     })
     this.#reader = reader
+    this.#cache = cache
     this.#filter = filter
     this.#rows = new FirstItems<EntryRow | FolderRow>(limit, byKey)
-    this.#cursors = replicas.map((replica) => ({ replica, gte, rows: FIRST_ROWS }))
-    this.#keys = replicas.reduce((sum, { state }) => sum + state.keyCount, 0)
-    this.#lt = lt
+    this.#gte = keyText(gte)
+    this.#lt = keyText(lt)
   }
 
-  run(done: (report: Reports['list']) => void): void {
+  run(replicas: readonly Replica[], done: (report: Reports['list']) => void): void {
+    const keys = replicas.reduce((sum, { state }) => sum + state.keyCount, 0)
+    for (const replica of replicas.filter(({ state }) => state.keyCount > 0)) {
+      const unread = { position: replica.state.counter, found: [], next: this.#gte }
+      const progress = this.#cache.get(replica) ?? unread
+      this.#add(replica, progress.found)
+      this.#cursors.push({ replica, progress, rows: FIRST_ROWS })
+    }
+    this.#narrow()
     runTasks(
       this.#cursors,
       (cursor, finish) => this.#advance(cursor, finish),
-      () => done({ rows: this.#rows.items, keys: this.#keys })
+      () => done({ rows: this.#rows.items, keys, unfinished: this.#unfinished.size })
     )
   }
 
-  #advance({ replica, gte, rows }: Cursor, finish: () => void): void {
-    if (replica.state.keyCount === 0 || compareBytes(gte, this.#lt) >= 0) {
+  #advance({ replica, progress, rows }: Cursor, finish: () => void): void {
+    const lt = this.#lt
+    const isFinished = progress.next >= lt
+    if (
+      isFinished ||
+      this.#reader.elapsedMs >= (this.#filter.partialAfterMs ?? Number.POSITIVE_INFINITY)
+    ) {
+      if (!isFinished) this.#unfinished.add(replica)
       finish()
       return
     }
@@ -77,37 +95,49 @@ export class Listing {
       const folder = this.#folderOf(keyText(userKeyOf(rowKey)))
       return folder !== undefined && isLive(stored, now) ? this.#endOf(folder) : undefined
     }
-    this.#reader.read(replica, { range: { gte, lt: this.#lt, skip }, limit: rows }, (page) => {
-      const live = page.entries.filter(([, stored]) => isLive(stored, now))
-      for (const [rowKey, stored] of live)
-        this.#add(replica, keyText(userKeyOf(rowKey)), stored, now)
+    const range = { gte: keyBytes(progress.next), lt: keyBytes(lt), skip }
+    this.#reader.read(replica, { range, limit: rows }, (page) => {
+      const found = this.#keysOf(page, now)
+      const folder = found.at(-1)?.folder
+      const reached = page.next === undefined ? lt : keyText(page.next)
+      const afterFolder = folder === undefined ? reached : keyText(this.#endOf(folder))
+      const next = afterFolder > reached ? afterFolder : reached
+      const advanced = { position: progress.position, found: [...progress.found, ...found], next }
+      this.#cache.set(replica, advanced)
+      this.#add(replica, found)
       this.#narrow()
-      if (page.next !== undefined) {
-        const last = live.at(-1)
-        const afterFolder = (last && skip(...last)) ?? page.next
-        const next = compareBytes(afterFolder, page.next) > 0 ? afterFolder : page.next
-        this.#cursors.push({ replica, gte: next, rows: Math.min(2 * rows, ROWS_MAX) })
-      }
+      this.#cursors.push({ replica, progress: advanced, rows: Math.min(2 * rows, ROWS_MAX) })
       finish()
     })
   }
 
-  #add({ group }: Replica, key: KeyText, stored: Uint8Array, now: number): void {
-    const folder = this.#folderOf(key)
-    if (folder !== undefined) {
-      const known = this.#rows.add({ key: folder, groups: [group] }) as FolderRow | undefined
-      if (known !== undefined && known.groups.at(-1) !== group) known.groups.push(group)
-      return
+  /** Leaves out expired keys, and all but the first key of each folder. */
+  #keysOf({ entries }: RangePage, now: number): readonly FoundKey[] {
+    const found: FoundKey[] = []
+    for (const [rowKey, stored] of entries) {
+      const key = keyText(userKeyOf(rowKey))
+      const folder = this.#folderOf(key)
+      if (folder !== undefined && folder === found.at(-1)?.folder) continue
+      const { value, revision, expiresAt } = decodeRecord(stored)
+      if (expiresAt === undefined || now < expiresAt)
+        found.push({ key, folder, size: value.length, revision, expiresAt })
     }
-    const { value, revision, expiresAt } = decodeRecord(stored)
-    const expiry = expiresAt === undefined ? {} : { expiresIn: Math.ceil(expiresAt - now) }
-    this.#rows.add({
-      key,
-      size: value.length,
-      revision,
-      ...expiry,
-      partition: partitionOfGroup(group)
-    })
+    return found
+  }
+
+  #add({ group, clock }: Replica, found: readonly FoundKey[]): void {
+    for (const { key, folder, size, revision, expiresAt } of found) {
+      if (folder === undefined) {
+        const expiry =
+          expiresAt === undefined
+            ? {}
+            : { expiresIn: Math.max(0, Math.ceil(expiresAt - clock.peek())) }
+        this.#rows.add({ key, size, revision, ...expiry, partition: partitionOfGroup(group) })
+      } else {
+        const known = this.#rows.add({ key: folder, groups: [group] }) as FolderRow | undefined
+        known?.groups.push(group)
+      }
+    }
   }
 
   /**
@@ -116,7 +146,7 @@ export class Listing {
    */
   #narrow(): void {
     const { bound } = this.#rows
-    if (bound !== undefined) this.#lt = rowsBelow(bound.key)[0]
+    if (bound !== undefined) this.#lt = keyText(rowsBelow(bound.key)[0])
   }
 
   #endOf(folder: KeyText): Uint8Array {
@@ -157,7 +187,8 @@ export function countKeys(
     }
     reader.estimateBytes(replica, { gte, lt: next }, (countedBytes) => {
       reader.estimateBytes(replica, { gte, lt }, (bytes) => {
-        const estimate = Math.min(replica.state.keyCount, (keys * bytes) / countedBytes)
+        // Do not cap this at the partition's number of keys, which the caller may not know.
+        const estimate = (keys * bytes) / countedBytes
         done(
           countedBytes < SAMPLE_BYTES_MIN
             ? { keys, accuracy: 'at-least' }

@@ -13,6 +13,7 @@ import {
 } from '../queries.ts'
 import { reportChanges } from './changes.ts'
 import { countKeys, Listing } from './listing.ts'
+import { ListingCache } from './listing-cache.ts'
 import { reportLocks } from './locks.ts'
 import { LoadMeter, RoundTripMeter } from './meters.ts'
 import { PartitionSizes } from './sizes.ts'
@@ -41,16 +42,19 @@ export class Reporter {
   readonly #load: LoadMeter
   readonly #roundTrips: RoundTripMeter
   readonly #sizes = new PartitionSizes()
+  readonly #listings: ListingCache
   readonly #startTime: number
 
   constructor(deps: ReporterDeps) {
     this.#deps = deps
     this.#load = new LoadMeter(deps)
     this.#roundTrips = new RoundTripMeter(deps)
+    this.#listings = new ListingCache(deps.host.watches)
     this.#startTime = this.#timeOf(deps.startedAt)
   }
 
   tick(now: number): void {
+    this.#listings.tick(now)
     this.#load.tick(now)
     this.#roundTrips.tick(now)
   }
@@ -95,7 +99,10 @@ export class Reporter {
     transactions: ({ limit }, { replicas, done }) => done(reportTransactions(replicas, limit)),
     changes: (query, { replicas, done }) =>
       done(reportChanges(this.#deps.host.watches, replicas, query)),
-    list: (filter, { reader, replicas, done }) => new Listing(reader, replicas, filter).run(done),
+    list: (filter, { reader, replicas, done }) => {
+      const cached = this.#listings.of(filter, this.#deps.clock.monotonic())
+      new Listing(reader, cached, filter).run(replicas, done)
+    },
     count: ({ tasks, groups }, { reader, replicas, done }) => {
       const counts: Reports['count'][number][] = []
       runTasks(

@@ -6,6 +6,8 @@ import { runTasks, type StoreReader } from './store-reader.ts'
 
 const ALL_ROWS = { gte: Uint8Array.of(0), lt: Uint8Array.of(0xff) }
 const SAMPLE_ROWS = 16
+/** A report samples the rows of this many partitions. Hashing makes the others similar. */
+const SAMPLED_PARTITIONS_MAX = 4
 const REFRESH_MS = 60_000
 /** A partition is measured again at once if its number of keys has changed by this share. */
 const CHANGE_SHARE = 0.1
@@ -30,14 +32,23 @@ export class PartitionSizes {
     now: number,
     done: (report: Reports['sizes']) => void
   ): void {
-    runTasks(
-      replicas.filter((replica) => this.#isOutdated(replica, now)),
-      (replica, finish) => this.#measure(reader, replica, now, finish),
-      () =>
-        done(
-          replicas.map((one) => [one.group, one.state.keyCount, this.#sizes.get(one)?.bytes ?? 0])
-        )
-    )
+    const outdated = replicas
+      .filter((replica) => this.#isOutdated(replica, now))
+      .sort((a, b) => b.state.keyCount - a.state.keyCount)
+    const respond = (): void =>
+      done(replicas.map((one) => [one.group, one.state.keyCount, this.#sizes.get(one)?.bytes ?? 0]))
+    sampleRowBytes(reader, outdated.slice(0, SAMPLED_PARTITIONS_MAX), (rowBytes) => {
+      const typical = medianOf([...rowBytes.values()])
+      const measure = (replica: Replica, finish: () => void): void =>
+        reader.estimateBytes(replica, ALL_ROWS, (storedBytes) => {
+          const { keyCount: keys, applied } = replica.state
+          const sampled = Math.round(keys * (rowBytes.get(replica) ?? typical))
+          const bytes = keys === 0 ? 0 : Math.max(storedBytes, sampled)
+          this.#sizes.set(replica, { at: now, applied: applied.index, keys, bytes })
+          finish()
+        })
+      runTasks(outdated, measure, respond)
+    })
   }
 
   #isOutdated(replica: Replica, now: number): boolean {
@@ -47,26 +58,34 @@ export class PartitionSizes {
     if (Math.abs(keyCount - size.keys) > CHANGE_SHARE * size.keys) return true
     return applied.index !== size.applied && now - size.at >= REFRESH_MS
   }
-
-  #measure(reader: StoreReader, replica: Replica, at: number, finish: () => void): void {
-    const { keyCount: keys, applied } = replica.state
-    const [gte, lt] = dataSpan({ start: new Uint8Array(0), end: undefined })
-    reader.read(replica, { range: { gte, lt }, limit: SAMPLE_ROWS }, (page) => {
-      reader.estimateBytes(replica, ALL_ROWS, (storedBytes) => {
-        const bytes = keys === 0 ? 0 : Math.max(storedBytes, extrapolate(page, keys))
-        this.#sizes.set(replica, { at, applied: applied.index, keys, bytes })
-        finish()
-      })
-    })
-  }
 }
+
+/** Estimates the average size of a row in each replica. */
+function sampleRowBytes(
+  reader: StoreReader,
+  replicas: readonly Replica[],
+  done: (rowBytes: ReadonlyMap<Replica, number>) => void
+): void {
+  const rowBytes = new Map<Replica, number>()
+  const [gte, lt] = dataSpan({ start: new Uint8Array(0), end: undefined })
+  const sample = (replica: Replica, finish: () => void): void =>
+    reader.read(replica, { range: { gte, lt }, limit: SAMPLE_ROWS }, (page) => {
+      const keys = Math.max(1, replica.state.keyCount)
+      rowBytes.set(replica, extrapolate(page, keys) / keys)
+      finish()
+    })
+  runTasks(replicas, sample, () => done(rowBytes))
+}
+
+const medianOf = (values: readonly number[]): number =>
+  values.toSorted((a, b) => a - b)[(values.length - 1) >> 1] ?? 0
 
 /**
  * Estimates the size of `keys` rows from the median of a sample. If large values cut the sample
  * short, it is not representative, so only the sampled rows count.
  */
 function extrapolate({ entries }: RangePage, keys: number): number {
-  const sizes = entries.map(([key, value]) => key.length + value.length).sort((a, b) => a - b)
-  const median = sizes.length < SAMPLE_ROWS ? 0 : (sizes[sizes.length >> 1] as number)
+  const sizes = entries.map(([key, value]) => key.length + value.length)
+  const median = sizes.length < SAMPLE_ROWS ? 0 : medianOf(sizes)
   return sizes.reduce((sum, size) => sum + size, median * Math.max(0, keys - sizes.length))
 }

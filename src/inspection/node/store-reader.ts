@@ -18,10 +18,16 @@ export const notReadable = (group: GroupId): ReplyContent =>
 export class StoreReader {
   readonly #deps: ReporterDeps
   readonly #responder: Responder
+  readonly #startedAt: number
 
   constructor(deps: ReporterDeps, responder: Responder) {
     this.#deps = deps
     this.#responder = responder
+    this.#startedAt = deps.clock.monotonic()
+  }
+
+  get elapsedMs(): number {
+    return this.#deps.clock.monotonic() - this.#startedAt
   }
 
   read(replica: Replica, options: RangeOptions, done: (page: RangePage) => void): void {

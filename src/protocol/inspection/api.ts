@@ -275,6 +275,11 @@ export interface KeyCount {
   readonly accuracy: 'exact' | 'estimate' | 'at-least'
 }
 
+/**
+ * The console's `partialAfter`: it shows the rows found in this time while it waits for the rest.
+ */
+export const FIRST_ROWS_MS = 150
+
 /** `GET /v1/kv?delimiter=&prefix=&start=&cursor=&limit=&encoding=`. Both lists are sorted. */
 export interface KeyListing {
   readonly folders: readonly ({ readonly prefix: JsonKey } & KeyCount)[]
@@ -287,6 +292,8 @@ export interface KeyListing {
   }[]
   /** All keys with the prefix, at any depth. */
   readonly total: KeyCount
+  /** Set if `partialAfter` has ended the listing early. Such a page has no cursor. */
+  readonly missingPartitions?: number
   readonly cursor?: string
 }
 

@@ -120,7 +120,9 @@ test('each level is complete, whether its keys are flushed, unflushed or deleted
   await Promise.all([write('delete', keys.filter(isDeleted)), write('put', ['new:1'])])
   keys = [...keys.filter((key) => !isDeleted(key)), 'new:1']
   for (const [prefix, limit] of [
+    ['', 3],
     ['', 50],
+    ['', 20],
     ['\xff', 7],
     ['a/a', 1],
     ['none', 9]
@@ -165,6 +167,7 @@ test('every call matches its schema', async () => {
 test.each([
   ['GET /v1/live?topics=stats,nope', 'topics must be a comma-separated list of whoami'],
   ['GET /v1/live?topics=lock', 'needs the parameter key'],
+  ['GET /v1/kv?partialAfter=5', 'needs a delimiter'],
   ['GET /v1/cluster/locate', 'key is missing'],
   ['GET /v1/cluster/plan?drain=x', 'there is no node x'],
   ['GET /v1/kv?delimiter=:&consistency=strong', 'cannot be combined'],
@@ -211,4 +214,43 @@ test('users see only what their roles allow, also in streams that are open', asy
   expect(await ada('"held":0', 'event: stats')).toContain('event: stats')
   await change({ type: 'user remove', name: 'ada' })
   expect(await ada()).toContain('unauthenticated')
+})
+
+test('the keys and locks of others change no answer to a user with one prefix', async () => {
+  await write('put', ['bob/a', 'bob/b/1'])
+  const { cursor } = await get('/v1/kv?delimiter=/&limit=1', 'root')
+  const paths = [
+    ...Object.values(INSPECTION_API)
+      .filter(({ method, path }) => method === 'GET' && path !== '/v1/live')
+      .map(({ path }) => path),
+    ...[
+      '',
+      'bo',
+      'bob0',
+      'bob/',
+      'bob/&limit=1',
+      'bob/&start=a&end=z',
+      `bob/&cursor=${cursor}`
+    ].map((rest) => `/v1/kv?delimiter=/&prefix=${rest}`),
+    ...['prefix=bo', 'prefix=bob0', 'key=bob0', 'offset=1'].map((query) => `/v1/locks?${query}`),
+    '/v1/cluster/locate?key=bob0',
+    '/v1/kv/bob0?length=0'
+  ]
+  const readAll = () =>
+    Promise.all(
+      paths.map(async (path) =>
+        (await send(`GET ${path}`, undefined, 'bob')).text.replace(/"(time|expiresIn)":\d+/g, '')
+      )
+    )
+  const before = await readAll()
+  expect(before.join()).toContain('"prefix":"bob/b/"')
+  const tail = await follow('topics=changes&prefix=bob/', 'bob')
+  await tail('event: changes')
+  await write('put', ['bob', 'bob.', 'bob0', 'bob0/1', 'carol/1'])
+  await send('POST /v1/locks/bob0', { ttl: 600_000 }, 'root')
+  expect(await readAll()).toEqual(before)
+  await write('put', ['bob/last'])
+  expect((await tail('bob/last')).match(/"key":"[^"]*"|"skipped":[^0]/g)).toEqual([
+    '"key":"bob/last"'
+  ])
 })

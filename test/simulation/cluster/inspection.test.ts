@@ -92,6 +92,38 @@ test('keys, locks and events stay visible while nodes fail', async () => {
   }
 })
 
+test('a repeated listing reads only the partitions whose rows may have changed', async () => {
+  const { cluster, inspect, call } = await start('cache', 1, {
+    replicas: 1,
+    limits: { historyChangesMax: 4 }
+  })
+  const list = (partialAfterMs?: number) =>
+    inspect((survey) =>
+      readFolder(survey, survey.allGroups, { ...ALL_KEYS, delimiters: [':'], partialAfterMs })
+    )
+  const expectRows = async (names: string, unread: number | undefined): Promise<void> => {
+    // With no time to read, only the cache can answer.
+    expect((await list(0)).missingPartitions).toBe(unread)
+    const { folders, entries } = await list()
+    expect([...folders, ...entries].map(({ key }) => key).join(' ')).toBe(names)
+  }
+  const write = (...keys: string[]): void => {
+    for (const key of keys) call({ kind: 'mutate', operation: put(key) })
+  }
+  write('a:{a}1', 'b:{a}1', 'c:{42}')
+  await expectRows('a: b: c:', 2)
+  write('a:{a}0', 'a:{a}2')
+  await expectRows('a: b: c:', undefined)
+  call({ kind: 'mutate', operation: { type: 'delete', key: utf8('b:{a}1') } })
+  await expectRows('a: c:', 1)
+  write('d:{a}', ...new Array<string>(6).fill('a:{a}2'))
+  await expectRows('a: c: d:', 1)
+  call({ kind: 'mutate', operation: { ...put('a'), ttlMs: 500 } })
+  await expectRows('a: c: d: a', 1)
+  cluster.run(500)
+  await expectRows('a: c: d:', 1)
+})
+
 test('a listing fails instead of omitting a partition', async () => {
   const { cluster, inspect } = await start('no replica', 3, { replicas: 1 })
   cluster.nodes[1]?.kill()
