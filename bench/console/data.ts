@@ -35,14 +35,15 @@ async function forEach<T>(
   await Promise.all(Array.from({ length: workers }, work))
 }
 
-/** Each batch has keys of one partition, so that it needs no two-phase commit. */
+/**
+ * Each batch has keys of one partition, so that it needs no two-phase commit. The partitions are
+ * filled one after the other, which leaves LevelDB little to compact.
+ */
 function* batchesOf(keys: number, partitions: number): Generator<number[]> {
-  const open = Array.from({ length: partitions }, (): number[] => [])
-  for (let i = 0; i < keys; i++) {
-    const batch = open[partitionOf(Buffer.from(keyOf(i)), partitions)] as number[]
-    if (batch.push(i) === BATCH_KEYS) yield batch.splice(0)
-  }
-  yield* open.filter((batch) => batch.length > 0)
+  const byPartition = Array.from({ length: partitions }, (): number[] => [])
+  for (let i = 0; i < keys; i++)
+    byPartition[partitionOf(Buffer.from(keyOf(i)), partitions)]?.push(i)
+  for (const numbers of byPartition) while (numbers.length > 0) yield numbers.splice(0, BATCH_KEYS)
 }
 
 export async function fillCluster(
@@ -50,8 +51,10 @@ export async function fillCluster(
   { partitions, keys, locks }: Readonly<Record<'partitions' | 'keys' | 'locks', number>>
 ): Promise<void> {
   await loadHash()
+  // Hashing blocks this process for seconds, so it is done before the client connects.
+  const batches = [...batchesOf(keys, partitions)]
   const kv = await openClient(seeds)
-  await forEach(batchesOf(keys, partitions), 4, (batch) =>
+  await forEach(batches.values(), 8, (batch) =>
     kv.batch(
       batch.map((i) => ({ put: keyOf(i), value: valueFor(i) })),
       { timeout: TIMEOUT_MS }

@@ -1,26 +1,37 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
+import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
-import type { ClusterStatus, KeyListing } from '../../src/protocol/inspection/api.ts'
+import { checkTopology } from '../../cluster/topology.ts'
+import {
+  type ClusterStatus,
+  FIRST_ROWS_MS,
+  type KeyListing
+} from '../../src/protocol/inspection/api.ts'
 import { type Cluster, startKeyMesh } from '../rig/keymesh.ts'
 import { markdown } from '../rig/markdown.ts'
 import { FOLDERS, fillCluster, keyOf } from './data.ts'
 
-// `npm run bench:console -- --nodes 12 --partitions 1024 --keys 3000000`: measures how long the
-// calls of each view take, and how much CPU time open pages cost. Needs Linux.
+const HELP = `npm run bench:console -- [--nodes 12 --partitions 1024 --keys 3000000 --seconds 30]
+Times the calls of each view of the console, and measures the CPU time of open pages. Needs Linux.
+  --nodes N        nodes, all on this machine (default 3)
+  --partitions N   partitions (default 64)
+  --keys N         keys, in ${FOLDERS.length} folders (default 100000)
+  --locks N        held locks (default 10000)
+  --pages N        open pages (default 10)
+  --seconds N      length of each of the four CPU measurements; 0 skips them (default 10)`
 
-const { values } = parseArgs({
-  options: {
-    nodes: { type: 'string', default: '3' },
-    partitions: { type: 'string', default: '64' },
-    keys: { type: 'string', default: '100000' },
-    locks: { type: 'string', default: '10000' },
-    pages: { type: 'string', default: '10' },
-    /** The length of each of the five windows in which CPU time is measured. */
-    seconds: { type: 'string', default: '10' }
-  }
-})
+const FLAGS = {
+  nodes: { type: 'string', default: '3' },
+  partitions: { type: 'string', default: '64' },
+  keys: { type: 'string', default: '100000' },
+  locks: { type: 'string', default: '10000' },
+  pages: { type: 'string', default: '10' },
+  seconds: { type: 'string', default: '10' },
+  help: { type: 'boolean', default: false }
+} as const
+
+type Options = Readonly<Record<Exclude<keyof typeof FLAGS, 'help'>, number>>
 
 const REPEATS = 5
 const SETTLE_MS = 2_000
@@ -31,6 +42,19 @@ const ALL_VIEWS = [
   'locks,lock,transactions&key=lock:0',
   'stats,plan,slow,events'
 ]
+
+function parseOptions(args: readonly string[]): Options | undefined {
+  const { help, ...flags } = parseFlags(args, FLAGS, HELP)
+  if (help) return undefined
+  const numbers = Object.entries(flags).map(([name, text]) => {
+    if (!/^\d+$/.test(text)) throw new UserError(`--${name} must be a whole number; got ${text}`)
+    return [name, Number(text)]
+  })
+  const options: Options = Object.fromEntries(numbers)
+  if (options.keys === 0) throw new UserError('--keys must be at least 1')
+  checkTopology({ nodes: options.nodes, partitions: options.partitions })
+  return options
+}
 
 function viewsOf({ nodes, settings }: ClusterStatus): Record<string, readonly string[]> {
   const change = nodes.length > settings.replicas ? `drain=${nodes[0]?.id}` : 'add=1'
@@ -50,22 +74,35 @@ function viewsOf({ nodes, settings }: ClusterStatus): Record<string, readonly st
 async function get<T>({ urls }: Cluster, path: string): Promise<T> {
   const response = await fetch(`${urls[0]}/v1/${path}`)
   const text = await response.text()
-  if (!response.ok || /"unreachable":\["|"missingPartitions":[1-9]/.test(text)) {
+  const isIncomplete = /"unreachable":\["|"missingPartitions":[1-9]/.test(text)
+  if (!response.ok || (isIncomplete && !path.includes('partialAfter'))) {
     throw new Error(`${path} failed or is incomplete: ${text.slice(0, 300)}`)
   }
   return JSON.parse(text)
 }
 
+/**
+ * Makes the calls as the console does. Returns the ms until the view has content, and all of it.
+ */
+async function loadView(cluster: Cluster, paths: readonly string[]): Promise<[number, number]> {
+  const startedAt = performance.now()
+  const early = (path: string) =>
+    path.includes('delimiter') ? `${path}&partialAfter=${FIRST_ROWS_MS}` : path
+  const answers = await Promise.all(
+    paths.map((path) => get<Partial<KeyListing>>(cluster, early(path)))
+  )
+  const firstMs = performance.now() - startedAt
+  for (const [i, path] of paths.entries())
+    if (answers[i]?.missingPartitions) await get(cluster, path)
+  return [firstMs, performance.now() - startedAt]
+}
+
 async function timeView(cluster: Cluster, paths: readonly string[]): Promise<string[]> {
-  const times: number[] = []
-  for (let i = 0; i <= REPEATS; i++) {
-    const startedAt = performance.now()
-    await Promise.all(paths.map((path) => get(cluster, path)))
-    times.push(performance.now() - startedAt)
-  }
-  const [first = 0, ...later] = times
+  const first = await loadView(cluster, paths)
+  const later: number[] = []
+  for (let i = 0; i < REPEATS; i++) later.push((await loadView(cluster, paths))[1])
   later.sort((a, b) => a - b)
-  return [first, later[REPEATS >> 1] ?? 0, Math.max(...later)].map((ms) => `${ms.toFixed(0)} ms`)
+  return [...first, later[REPEATS >> 1] ?? 0, Math.max(...later)].map((ms) => `${ms.toFixed(0)} ms`)
 }
 
 /** The scheduler counts nanoseconds. `cpuMicros` has steps of 10 ms, which is too coarse here. */
@@ -76,9 +113,13 @@ function cpuMs(pid: number): number {
 }
 
 /** Returns the percentage of a core that each node uses. The pages are spread over `views`. */
-async function measureCpu({ nodes, urls }: Cluster, views: readonly string[]): Promise<number[]> {
+async function measureCpu(
+  { nodes, urls }: Cluster,
+  views: readonly string[],
+  { pages, seconds }: Options
+): Promise<number[]> {
   const readers = await Promise.all(
-    Array.from({ length: views.length === 0 ? 0 : Number(values.pages) }, async (_, i) => {
+    Array.from({ length: views.length === 0 ? 0 : pages }, async (_, i) => {
       const { body, ok } = await fetch(
         `${urls[0]}/v1/live?topics=whoami,cluster,${views[i % views.length]}`
       )
@@ -91,57 +132,55 @@ async function measureCpu({ nodes, urls }: Cluster, views: readonly string[]): P
   })
   await delay(SETTLE_MS)
   const before = nodes.map(({ pid }) => cpuMs(pid))
-  const ms = 1_000 * Number(values.seconds)
+  const ms = 1_000 * seconds
   await delay(ms)
   const shares = nodes.map(({ pid }, i) => (100 * (cpuMs(pid) - (before[i] ?? 0))) / ms)
   await Promise.all([...readers.map((reader) => reader.cancel()), ...reading])
   return shares
 }
 
-/** Each window with pages is compared with the windows without pages before and after it. */
-async function printCost(cluster: Cluster): Promise<void> {
+/** The windows with pages are compared with a window without pages before and after them. */
+async function printCost(cluster: Cluster, options: Options): Promise<void> {
   const cells = ([own = 0, ...others]: readonly number[]) =>
     [own, others.reduce((sum, share) => sum + share / others.length, 0)].map(
       (share) => `${share.toFixed(2)} %`
     )
-  const rows: string[][] = []
-  let before = await measureCpu(cluster, [])
-  for (const [name, views] of [
-    ['the overview', [OVERVIEW]],
-    ['all views', ALL_VIEWS]
-  ] as const) {
-    const open = await measureCpu(cluster, views)
-    const after = await measureCpu(cluster, [])
-    const added = open.map((share, i) => share - ((before[i] ?? 0) + (after[i] ?? 0)) / 2)
-    rows.push([`added by ${values.pages} pages of ${name}`, ...cells(added)])
-    before = after
+  const before = await measureCpu(cluster, [], options)
+  const open = {
+    'the overview': await measureCpu(cluster, [OVERVIEW], options),
+    'all views': await measureCpu(cluster, ALL_VIEWS, options)
   }
+  const after = await measureCpu(cluster, [], options)
+  const idle = before.map((share, i) => (share + (after[i] ?? 0)) / 2)
+  const rows = Object.entries(open).map(([name, shares]) => [
+    `added by ${options.pages} pages of ${name}`,
+    ...cells(shares.map((share, i) => share - (idle[i] ?? 0)))
+  ])
   const head = ['share of a core', 'the node of the pages', 'each other node']
-  console.log(markdown(head, [['idle', ...cells(before)], ...rows]))
+  console.log(markdown(head, [['idle', ...cells(idle)], ...rows]))
 }
 
-async function run(sandbox: Sandbox): Promise<number> {
-  const { nodes, partitions, keys, locks } = values
-  const cluster = await startKeyMesh(sandbox, Number(nodes), Number(partitions))
-  await fillCluster(cluster, {
-    partitions: Number(partitions),
-    keys: Number(keys),
-    locks: Number(locks)
-  })
+async function run(sandbox: Sandbox, options: Options): Promise<number> {
+  const { nodes, partitions, keys, locks } = options
+  const report = (step: string) =>
+    console.error(`${(performance.now() / 1_000).toFixed(0)} s: ${step}`)
+  const cluster = await startKeyMesh(sandbox, nodes, partitions)
+  report('the cluster has started')
+  await fillCluster(cluster, options)
+  report('the keys and locks are written')
   await delay(SETTLE_MS)
   console.log(`${nodes} nodes, ${partitions} partitions, ${keys} keys, ${locks} locks\n`)
   const rows: string[][] = []
   for (const [view, paths] of Object.entries(viewsOf(await get(cluster, 'cluster')))) {
     rows.push([view, ...(await timeView(cluster, paths))])
   }
-  console.log(markdown(['view', 'first call', 'then: median', 'slowest'], rows))
+  console.log(markdown(['view', 'first answer', 'complete', 'then: median', 'slowest'], rows))
   const { folders } = await get<KeyListing>(cluster, 'kv?delimiter=:/')
-  const errors = folders.map((folder) =>
-    Math.abs((folder.keys * FOLDERS.length) / Number(keys) - 1)
-  )
+  const errors = folders.map((folder) => Math.abs((folder.keys * FOLDERS.length) / keys - 1))
   console.log(`\nFolder counts are off by at most ${(100 * Math.max(...errors)).toFixed(0)} %.\n`)
-  if (Number(values.seconds) > 0) await printCost(cluster)
+  if (options.seconds > 0) await printCost(cluster, options)
   return 0
 }
 
-await runInSandbox(run)
+const parsed = parseCommandLine(parseOptions, HELP)
+if (parsed !== undefined) await runInSandbox((sandbox) => run(sandbox, parsed))

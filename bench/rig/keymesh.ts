@@ -26,7 +26,7 @@ export function buildAt(root: URL): Build {
 
 export const CURRENT_BUILD = buildAt(new URL('../../', import.meta.url))
 
-const READY_MS_MAX = 60_000
+const READY_MS_MAX = 180_000
 const FILLING = 128
 
 /**
