@@ -8,6 +8,7 @@ import type { RangePage } from '../../storage/range-read.ts'
 import { byKey, FirstItems } from '../ordering.ts'
 import {
   type CountTask,
+  compareKeys,
   type EntryRow,
   type FolderRow,
   type KeyText,
@@ -101,7 +102,7 @@ export class Listing {
       const folder = found.at(-1)?.folder
       const reached = page.next === undefined ? lt : keyText(page.next)
       const afterFolder = folder === undefined ? reached : keyText(this.#endOf(folder))
-      const next = afterFolder > reached ? afterFolder : reached
+      const next = compareKeys(afterFolder, reached) > 0 ? afterFolder : reached
       const advanced = { position: progress.position, found: [...progress.found, ...found], next }
       this.#cache.set(replica, advanced)
       this.#add(replica, found)
