@@ -82,7 +82,8 @@ export class ClusterEmitter implements Emitter {
    * pass the broker to the emitter.
    */
   attach(broker: Broker, onClosed: () => void): PublishOrder {
-    if (this.#broker) throw invalid('the emitter belongs to another broker; create one for each')
+    if (this.#broker)
+      throw invalid('the emitter is already used by another broker; create one emitter per broker')
     this.#broker = broker
     this.#order = new PublishOrder(broker, () => this.#schedule())
     void this.#whenClosed.promise.then(onClosed)

@@ -36,7 +36,8 @@ const HTTP_TOKEN: Credentials = {
 }
 const INVALID = failure(
   'unauthenticated',
-  'the token is not valid; it may have been renewed, or its user removed'
+  'the token is not valid; it may have been replaced by a new one, or its user may have been ' +
+    'removed'
 )
 const EXPIRED = failure(
   'unauthenticated',
@@ -44,7 +45,8 @@ const EXPIRED = failure(
 )
 const KEY_WITHOUT_USER = failure(
   'unauthenticated',
-  'the access key belongs to no current user; create one with "keymesh s3 add-key --user NAME"'
+  'the access key belongs to no current user; create a new key with "keymesh s3 add-key ' +
+    '--user NAME"'
 )
 const THROTTLED: Failure = {
   ...failure(
@@ -56,7 +58,7 @@ const THROTTLED: Failure = {
 const TOKEN_ADVICE: Readonly<Partial<Record<Origin['via'], string>>> = {
   client:
     '; set KEYMESH_TOKEN or the token option, and connect to the client address of a node ' +
-    '(port 7201 by default). The cluster key admits only nodes',
+    '(port 7201 by default). Clients cannot log in with the cluster key',
   http: '; send "Authorization: Bearer TOKEN"'
 }
 

@@ -129,7 +129,7 @@ export class AuditLog {
     const fields = { missingLines: dropped, refusesRequests: this.refusesRequests }
     if (isFailing)
       logger.log('error', 'cannot write the audit log', { reason: this.#problem, ...fields })
-    else logger.log('warn', 'the audit log is written again', fields)
+    else logger.log('warn', 'the audit log is writable again', fields)
   }
 
   #flush(): void {

@@ -28,8 +28,8 @@ export interface BackupSummary {
 type CurrentRecord = BackupRecord | { readonly type: 'known'; readonly key: Uint8Array }
 
 const REVISIONS_WENT_BACK =
-  'the earlier backup has higher revisions than the cluster, whose data directories must have ' +
-  'been replaced by older copies. Make a full backup'
+  "the earlier backup has higher revisions than the cluster, so the cluster's data " +
+  'directories must have been replaced by older copies. Make a full backup'
 
 /** Writes a backup of one moment. Rejects with KeyMeshError, `signal.reason` or `write`'s error. */
 export async function createBackup(

@@ -49,8 +49,8 @@ const UNSTABLE = failure(
 )
 const TOO_MANY = failure(
   'overloaded',
-  `${BACKUPS_MAX} backups are in progress, which is the maximum. A backup whose process was ` +
-    `killed counts for ${BACKUP_LEASE_MS / 60_000} minutes`
+  `${BACKUPS_MAX} backups are in progress, which is the maximum. A killed backup still ` +
+    `counts as in progress for ${BACKUP_LEASE_MS / 60_000} minutes`
 )
 
 /**

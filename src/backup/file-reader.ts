@@ -93,7 +93,7 @@ export class BackupReader {
       throw new Malformed('the records are out of order')
     }
     if (!startsWith(record.key, this.header.prefix)) {
-      throw new Malformed('a key lacks the prefix of the backup')
+      throw new Malformed('a key does not begin with the prefix of the backup')
     }
     this.#last = record
     this.counts[record.type]++
@@ -175,7 +175,7 @@ class BlockReader {
     const end = this.offset
     if ((await this.#read(1)).length === 0) return
     const { name } = this.#source
-    throw new InvalidBackup(`${name} has other data after the end of the backup at byte ${end}`)
+    throw new InvalidBackup(`${name} has extra data after the backup, which ends at byte ${end}`)
   }
 
   async #readExactly(length: number): Promise<Uint8Array> {

@@ -62,7 +62,7 @@ export class MomentReader {
     /** A node reads `entriesMax` rows from disk even if fewer fit into the reply. */
     const entriesMax = new Map<GroupId, number>()
     const call: ScanContext['call'] = (operation, _, done) => {
-      assert(operation.kind === 'scan', `a scan made a ${operation.kind} call`)
+      assert(operation.kind === 'scan', `expected a scan call, got ${operation.kind}`)
       const { group, scan } = operation
       const query = this.#queryOf(group, scan, owner, entriesMax.get(group) ?? scan.entriesMax)
       return this.#read(group, query, (outcome) => {

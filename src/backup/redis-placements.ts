@@ -88,9 +88,9 @@ export class RedisPlacements {
       const [state, prefixOf] =
         actual === PLACEMENT.spread ? ['spread', homePrefix] : ['not spread', spreadPrefix]
       return (
-        `Redis database ${database} is ${state} in this cluster, so Redis clients cannot see the ` +
-        `keys below "${prefixOf(database)}"; use a new cluster, or move them to an unused ` +
-        'database with --prefix and --to-prefix'
+        `Redis database ${database} is ${state} in this cluster, so Redis clients cannot see ` +
+        `the keys below "${prefixOf(database)}"; restore them into a new cluster, or into an ` +
+        'unused database with --prefix and --to-prefix'
       )
     })
   }

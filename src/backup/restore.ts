@@ -61,8 +61,8 @@ export function restoredCounter(
   )
   if (counter <= RESTORED_COUNTER_MAX) return counter
   throw invalid(
-    `revisions would continue at ${counter}; the maximum is ${RESTORED_COUNTER_MAX}. Check the ` +
-      'clock of this machine'
+    `after the restore, revisions would start at ${counter}; the maximum is ` +
+      `${RESTORED_COUNTER_MAX}. Check the clock of this machine`
   )
 }
 

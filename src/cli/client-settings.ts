@@ -19,7 +19,8 @@ export const CLIENT_SETTINGS: readonly Setting[] = [
   list(
     'seed',
     'ADDRESS',
-    'node to connect to, as HOST:PORT, multiaddr or URL (default 127.0.0.1:7101; 7201 with a token)'
+    'node to connect to, as HOST:PORT, multiaddr or URL (default 127.0.0.1:7101, or port ' +
+      '7201 if a token is set)'
   ),
   path('tokenFile', 'FILE', 'file with the token of a user'),
   path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),

@@ -28,7 +28,7 @@ const BASE64URL = flag('base64url', 'read keys as unpadded base64url, for binary
 const IF_REVISION = count(
   'ifRevision',
   'R',
-  'change the key only if it is at revision R (0 means that it must not exist)'
+  'change the key only if it is at revision R (0 means that the key must not exist)'
 )
 const PREFIX = setting('prefix', 'P', 'delete all keys that begin with P (not atomic)')
 const ANY_PREFIX = anyText('prefix', 'P', 'select keys that begin with P, which may be empty')
@@ -90,8 +90,9 @@ const recover: LocalCommand = {
   summary: 'rebuild a cluster that has lost its majority',
   description: `Turns the data directory of a stopped node into a new single-node cluster.
 Writes that did not reach this node are lost, so use it only if the majority of
-the nodes cannot come back. The old data is kept in DIR/before-recovery-N. Exits
-with 1, and changes nothing, if --accept-data-loss is needed.`,
+the nodes cannot come back. The old data is kept in DIR/before-recovery-N. If
+partitions are missing or damaged, it changes nothing and exits with 1, unless
+you pass --accept-data-loss.`,
   options: {
     settings: [DATA, JSON_OUTPUT],
     flags: [
@@ -195,7 +196,11 @@ and any new value, separated by tabs. Exits with 1 if the cursor of --from is
 too old.`,
   options: options(CLIENT_SETTINGS, [
     ANY_PREFIX,
-    setting('from', 'CURSOR', 'resume after the event with this cursor, as printed by --json'),
+    setting(
+      'from',
+      'CURSOR',
+      'resume after the event with this cursor (--json prints the cursors)'
+    ),
     flag('base64url', 'read and print keys as unpadded base64url')
   ]),
   examples: [
@@ -248,9 +253,9 @@ const lock: ClientCommand = {
   args: [KEY, ['[COMMAND...]', 'the command and its arguments, after --']],
   summary: 'run a command while holding a lock',
   description: `Acquires the lock of KEY, runs COMMAND, and releases the lock. COMMAND gets
-KEYMESH_LOCK_KEY and KEYMESH_LOCK_TOKEN in its environment, to fence its writes
-with. Signals are forwarded to COMMAND, and it gets SIGTERM if the lock is lost.
-Exits with the exit code of COMMAND, or with 1 if --wait runs out.`,
+KEYMESH_LOCK_KEY and KEYMESH_LOCK_TOKEN in its environment, so that it can fence
+its writes. Signals are forwarded to COMMAND. If the lock is lost, COMMAND gets
+SIGTERM. Exits with the exit code of COMMAND, or with 1 if --wait runs out.`,
   options: options(CLIENT_SETTINGS, [
     duration('ttl', 'time until the lock expires if keymesh stops renewing it (default 10s)'),
     duration('wait', 'how long to wait for the lock; 0s fails immediately (default: no limit)'),
@@ -272,7 +277,7 @@ const status: ClientCommand = {
   summary: 'show the health of the cluster',
   description: `Reports the cluster as healthy, degraded (a node is down, a disk is almost full
 or replicas are missing) or unavailable (a partition has no leader). Exits with
-1 if it is unavailable, and with 3 if no node responds.`,
+1 if the cluster is unavailable, and with 3 if no node responds.`,
   options: options(CLIENT_SETTINGS, []),
   examples: ['keymesh status', 'keymesh status --json'],
   run: async (invocation) => (await import('./cluster/status.ts')).status(invocation)
@@ -301,7 +306,10 @@ const partitions: ClientCommand = {
 }
 
 const WAIT = flag('wait', 'print progress until all moves have finished')
-const NODE = ['NODE', 'node id, id suffix as in `cluster nodes`, or host name'] as const
+const NODE = [
+  'NODE',
+  'the id of a node, the id suffix that `cluster nodes` shows, or its host name'
+] as const
 
 const plan: ClientCommand = {
   kind: 'client',
@@ -403,7 +411,7 @@ const redisGet: ClientCommand = {
 does not exist.`,
   options: options(CLIENT_SETTINGS, [
     count('database', 'N', 'the database, 0 to 15 (default 0)'),
-    flag('pages', 'print a value of any size, with one line for each page of a collection'),
+    flag('pages', 'print a value of any size; a collection is printed as one line per page'),
     BASE64URL
   ]),
   examples: ['keymesh redis get cart:7', 'keymesh redis get jobs --database 1 --pages'],
@@ -416,8 +424,11 @@ const redisDatabase: ClientCommand = {
   args: [['[N]', 'the number of the database, 0 to 15 (default: all)']],
   summary: 'show or choose the placement of Redis databases',
   description: `Shows where Redis databases are placed. A database stays in one partition unless
-it is spread before its first write. Exits with 1 if it is too late for that.`,
-  options: options(CLIENT_SETTINGS, [flag('spread', 'place each key of database N by its name')]),
+it is spread before its first write. Exits with 1 if --spread is given for a
+database that is already in one partition.`,
+  options: options(CLIENT_SETTINGS, [
+    flag('spread', 'spread the keys of database N over all partitions')
+  ]),
   examples: [
     'keymesh redis database',
     'keymesh redis database 1 --spread  # for sessions or a cache'

@@ -9,7 +9,11 @@ const CONFIG_BYTES_MAX = 1024 * 1024
 /** The size limit of a key or token file. A bearer token must fit into an HTTP header. */
 const SECRET_BYTES_MAX = 16 * 1024
 
-export const CONFIG = path('config', 'FILE', 'JSON file with settings, named in camelCase')
+export const CONFIG = path(
+  'config',
+  'FILE',
+  'JSON file with settings; write their names in camelCase'
+)
 
 type SettingKind = 'text' | 'texts' | 'list' | 'count' | 'switch' | 'choice' | 'duration'
 

@@ -22,7 +22,9 @@ export function readSmallFile(file: string, bytesMax: number, pipeMsMax = PIPE_M
       const read = readSome(descriptor, bytes.subarray(length))
       if (read === 0) return bytes.subarray(0, length)
       if (read === 'later' && performance.now() >= deadline) {
-        throw new Error(`the pipe is still open after ${pipeMsMax} ms`)
+        throw new Error(
+          `the program that writes to the pipe did not close it within ${pipeMsMax} ms`
+        )
       }
       if (read === 'later') sleepSync()
       else length += read

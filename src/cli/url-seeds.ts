@@ -14,7 +14,10 @@ const CLIENT_CERTIFICATE_ADVICE = 'check --client-cert and --client-key'
 
 /** TLS errors that a retry cannot fix, by error code, with the advice for each. */
 const TLS_ADVICE: readonly (readonly [code: RegExp, advice: string])[] = [
-  [/SELF_SIGNED|^UNABLE_TO_|CERT_SIGNATURE/, 'pass the certificate of its CA with --ca FILE'],
+  [
+    /SELF_SIGNED|^UNABLE_TO_|CERT_SIGNATURE/,
+    "pass the certificate of the node's CA with --ca FILE"
+  ],
   [/ALTNAME/, 'use a host name that the certificate lists'],
   [/^CERT_/, "replace the node's certificate"],
   [/^ERR_SSL_.*ALERT/, CLIENT_CERTIFICATE_ADVICE],
@@ -84,7 +87,7 @@ async function lookUp(
   options: RequestOptions & { readonly signal: AbortSignal },
   { token, waits }: ConnectionSettings
 ): Promise<string[]> {
-  let reason = 'no response before --timeout'
+  let reason = 'no response before --timeout expired'
   do {
     try {
       return seedsIn(await fetchJson(url, options), url, token !== undefined)

@@ -67,8 +67,8 @@ export async function isClaimed<V>(
   }
   if (marker !== markerOf(layout)) {
     throw invalid(
-      `the prefix ${JSON.stringify(prefix)} holds ${JSON.stringify(marker)}, but this program ` +
-        `needs "${markerOf(layout)}"; choose another prefix`
+      `the prefix ${JSON.stringify(prefix)} is marked as ${JSON.stringify(marker)}, but this ` +
+        `program needs "${markerOf(layout)}"; choose another prefix`
     )
   }
   // Scan the gaps one at a time. Each scan reads every partition, so parallel scans would overload

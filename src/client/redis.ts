@@ -19,7 +19,10 @@ export interface RedisReaderDeps {
 }
 
 const CANCELLED = failure('timeout', 'the read was cancelled')
-const REPLACED = failure('not_found', 'the key was deleted or replaced while its pages were read')
+const REPLACED = failure(
+  'not_found',
+  'the key was deleted or replaced while its pages were being read'
+)
 
 /** The readers of one client share what it knows about the placement of the databases. */
 const remotes = new WeakMap<CallContext, RemoteRedis>()

@@ -29,7 +29,7 @@ export function runtimeOf(deps: Pick<CallContext, 'clock' | 'timers' | 'random'>
       }),
     after: (ms, run) => {
       if (typeof run !== 'function')
-        throw invalid('the second argument of after must be a function')
+        throw invalid('the second argument of after() must be a function')
       return timers.after(checkDelay(ms), run)
     },
     random: () => (random.below(2 ** 21) * 2 ** 32 + random.below(2 ** 32)) / 2 ** 53,

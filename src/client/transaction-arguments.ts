@@ -92,7 +92,7 @@ export function parseCheck<V>(namespace: Namespace<V>, check: unknown): Conditio
   const [name] = names
   if (names.length !== 1 || name === undefined) {
     throw invalid(
-      'a condition must have lock and token, or key and exactly one of ' +
+      'a condition must have either "lock" and "token", or "key" and exactly one of ' +
         `${CHECK_FIELDS.join(', ')}`
     )
   }

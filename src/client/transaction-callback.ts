@@ -252,8 +252,8 @@ class CallbackRunner {
     if (length <= RANGE_CHECKS_MAX && parts <= TRANSACTION_GROUPS_MAX) return undefined
     const message =
       `the transaction scans ${length} ranges in ${parts} partitions; the maximum is ` +
-      `${RANGE_CHECKS_MAX} in ${TRANSACTION_GROUPS_MAX}. A scan counts once for each partition, ` +
-      'so use a prefix with a {tag}'
+      `${RANGE_CHECKS_MAX} ranges in ${TRANSACTION_GROUPS_MAX} partitions. A scan counts as ` +
+      'one range per partition; to scan only one partition, use a prefix with a {tag}'
     return failure('too_large', message)
   }
 

@@ -36,7 +36,9 @@ export function checkNewPath(path: unknown): string {
   const quoted = JSON.stringify(name)
   if (name.endsWith('/')) throw invalid(`the path ${quoted} is a folder; add the name of the file`)
   if (name.split('/').some((segment) => /^\.{0,2}$/.test(segment))) {
-    throw invalid(`the path ${quoted} has a segment that is empty, "." or ".."; remove it`)
+    throw invalid(
+      `the path ${quoted} has a segment that is empty, "." or ".."; remove that segment`
+    )
   }
   return name
 }
@@ -53,7 +55,10 @@ export function checkAttributes(
 ): Attributes {
   const chosen = type === undefined || type === '' ? typeOfPath(path) : type
   if (typeof chosen !== 'string' || !TYPE.test(chosen)) {
-    throw invalid('the type must have at most 256 printable ASCII characters, such as image/jpeg')
+    throw invalid(
+      'the type must be a media type such as image/jpeg, with at most 256 printable ASCII ' +
+        'characters'
+    )
   }
   return { type: chosen, metadata: metadata === undefined ? undefined : checkMetadata(metadata) }
 }

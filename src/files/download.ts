@@ -84,9 +84,16 @@ async function extendGrace({ records, strong, call, state }: Store, version: str
 async function unreadable(store: Store, path: string, version: string, key: string) {
   const file = `the file ${JSON.stringify(path)}`
   if ((await store.file(path))?.extents[0]?.[0] !== version) {
-    const message = `${file} was replaced or deleted, and this version is gone; open it again`
+    const message =
+      `${file} was replaced or deleted, and the version that you opened is gone; open the file ` +
+      'again'
     return errorOf(failure('not_found', message))
   }
   const chunk = `its chunk ${store.state.prefix}${key} is missing or does not match its hash`
-  return errorOf(failure('undecodable', `${file} is damaged: ${chunk}; write or restore the file`))
+  return errorOf(
+    failure(
+      'undecodable',
+      `${file} is damaged: ${chunk}; upload the file again, or restore it from a backup`
+    )
+  )
 }

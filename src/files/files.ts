@@ -38,7 +38,9 @@ const GRACE_MS_MAX = 86_400_000
  */
 export async function openFiles<V>(kv: KeyMesh<V>, options: FilesOptions = {}): Promise<Files> {
   if (typeof kv?.namespace !== 'function') {
-    throw invalid('the first argument of openFiles must be a client, as from "await connect()"')
+    throw invalid(
+      'the first argument of openFiles must be a client, such as the result of "await connect()"'
+    )
   }
   checkNames(options, ['prefix', 'timeout', 'grace', 'signal'])
   const { prefix = PREFIX_DEFAULT } = options

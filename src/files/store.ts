@@ -78,7 +78,12 @@ export class Store {
     const { etag, extents } = (value ?? {}) as Partial<FileRecord>
     if (typeof etag === 'string' && isExtentList(extents)) return value as FileRecord
     const key = JSON.stringify(this.state.prefix + fileKey(path))
-    throw errorOf(failure('undecodable', `keymesh/files did not write the key ${key}; remove it`))
+    throw errorOf(
+      failure(
+        'undecodable',
+        `the key ${key} is in the file store, but keymesh/files did not write it; remove the key`
+      )
+    )
   }
 
   /** Uses a conditional delete, because a node with a full disk would refuse a transaction. */

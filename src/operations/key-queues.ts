@@ -158,7 +158,7 @@ export class KeyQueues {
     if (!waiter.isGranted) this.#waiting--
     for (const key of waiter.modes.keys()) {
       const queue = this.#queues.get(key)
-      assert(queue !== undefined, 'each key of a waiter has a queue')
+      assert(queue !== undefined, 'a key of the waiter has no queue')
       queue.waiters.delete(waiter)
       if (queue.lastWrite?.writer !== waiter) queue.lastWrite = undefined
       if (!waiter.blockedOn.has(key)) queue.holders--

@@ -343,7 +343,8 @@ export class Watcher {
     if (isAnyCompacted) return COMPACTED
     return failure(
       'unavailable',
-      'no replica of a watched partition is reachable and up to date; retry from the last cursor'
+      'a watched partition has no replica that is reachable and up to date; retry from the ' +
+        'last cursor'
     )
   }
 

@@ -54,7 +54,7 @@ interface LeaderPath {
  * The hash ring breaks ties. The result does not depend on the order of `nodes`.
  */
 export function plan({ nodes, settings, current }: PlanInput): Plan {
-  assert(nodes.length > 0, 'a plan needs at least one node')
+  assert(nodes.length > 0, 'cannot plan a placement without nodes')
   const { partitions } = settings
   const replicas = Math.min(settings.replicas, nodes.length)
   const sorted = [...nodes].sort((a, b) => (a.id < b.id ? -1 : a.id > b.id ? 1 : 0))

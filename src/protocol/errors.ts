@@ -232,7 +232,8 @@ export class UndecodableError extends KeyMeshError {
     const reason = isError(cause) && cause.name === 'RangeError' ? ` (${cause.message})` : ''
     const message =
       `the codec cannot decode the value of ${JSON.stringify(key)} (${size})${reason}; read ` +
-      `it with the codec that wrote it, such as text, or use the error's .bytes`
+      'it with the codec that wrote it, such as the text codec, or take the raw value from ' +
+      'error.bytes'
     const fullMessage = context.written ? `the writes were applied, but ${message}` : message
     const outcome = context.written ? 'unknown' : 'not_applied'
     super({ code: 'undecodable', message: fullMessage, outcome }, { cause })

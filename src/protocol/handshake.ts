@@ -106,7 +106,9 @@ export function decodeHello(bytes: Uint8Array): Hello {
   if (version === 1) reader.end()
   const client = (flags & CLIENT) !== 0
   if (client !== (nodeId === ''))
-    throw new Malformed('a hello must have a node id if and only if it comes from a node')
+    throw new Malformed(
+      'the hello comes from a node but has no node id, or from a client but has one'
+    )
   const bootstrap = (flags & BOOTSTRAP) !== 0
   const incarnation = { bootCount, bootNonce, durableSequence, epoch }
   const location = { addresses, http, zone }

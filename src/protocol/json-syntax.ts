@@ -61,7 +61,7 @@ export function findJsonError(text: string): string | undefined {
       expected = open.length === 0 ? 'end of file' : 'comma'
     } else if (expected === 'property name' && first === '"') {
       const name = JSON.parse(token) as string
-      if (within?.has(name)) duplicate ??= `has ${JSON.stringify(name)} twice: again ${at(offset)}`
+      if (within?.has(name)) duplicate ??= `has ${JSON.stringify(name)} a second time ${at(offset)}`
       within?.add(name)
       expected = 'colon'
     } else if (expected === 'colon' && first === ':') {
@@ -70,7 +70,7 @@ export function findJsonError(text: string): string | undefined {
       expected = within === undefined ? 'value' : 'property name'
     } else if (expected === 'value' && (first === '{' || first === '[')) {
       open.push(first === '{' ? new Set() : undefined)
-      if (open.length > LEVELS_MAX) return `has more than ${LEVELS_MAX} levels ${at(offset)}`
+      if (open.length > LEVELS_MAX) return `nests more than ${LEVELS_MAX} levels ${at(offset)}`
       expected = first === '{' ? 'property name' : 'value'
     } else if (expected === 'value' && first !== '' && !':,]}'.includes(first)) {
       expected = open.length === 0 ? 'end of file' : 'comma'

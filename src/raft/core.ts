@@ -78,7 +78,7 @@ export interface Core {
 export function newCore(options: RaftOptions, start: RaftStart): Core {
   assert(options.electionTicks > options.heartbeatTicks, 'electionTicks must exceed heartbeatTicks')
   assert(options.heartbeatTicks >= 1, 'heartbeatTicks must be at least 1')
-  assert(options.self >= 1, 'replica ids start at 1')
+  assert(options.self >= 1, `the replica id must be at least 1, got ${options.self}`)
   const log = new RaftLog(start, options.tailBytesMax)
   // After a crash, the snapshot's term may be higher than the stored term. Adopting it with no vote
   // is safe: had this replica voted in that term, it would have stored the term first.

@@ -14,8 +14,9 @@ export type Placements = string
 export const NO_PLACEMENTS: Placements = PLACEMENT.unset.repeat(DATABASES)
 
 export const OVERSIZED_ADVICE =
-  'one leader serves it, and it moves as a whole. Use several databases, give keys a {tag}, or ' +
-  'copy independent keys to a new database after "keymesh redis database N --spread"'
+  'a single leader serves all its keys, and they can only move together. Use several ' +
+  'databases, or give keys a {tag}. If the keys are independent, run "keymesh redis database ' +
+  'N --spread" on an unused database, then copy them there'
 
 const NAMES = [...Array.from({ length: DATABASES }, (_, index) => `${index}`), 'catalog']
 const HOME_PREFIXES = NAMES.map((name) => `{redis:${name}}`)

@@ -49,7 +49,7 @@ export function readSettings(
 ): void {
   caller.call({ kind: 'get', key: SETTINGS_KEY, consistency: 'strong' }, options, (outcome) => {
     if (!outcome.ok) return done(outcome)
-    assert(outcome.kind === 'get', 'a get has the outcome of a get')
+    assert(outcome.kind === 'get', `expected a get result, got ${outcome.kind}`)
     const { record, applied } = outcome
     const text = record === undefined ? NO_PLACEMENTS : toByteString(record.value)
     const settings = parseSettings(text)

@@ -29,6 +29,6 @@ export function subcommands<Context, Result>(
 }
 
 function failUnsupported([name, subcommand]: Args): never {
-  const advice = `${name.toUpperCase()} HELP lists those that KeyMesh supports`
+  const advice = `run ${name.toUpperCase()} HELP to list the subcommands that KeyMesh supports`
   return fail(`ERR unknown subcommand '${subcommand}'; ${advice}`)
 }

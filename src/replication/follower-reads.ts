@@ -200,9 +200,9 @@ function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responde
 
 function sessionAheadRejection({ group, state }: Replica, index: Index): ReplyContent {
   const message =
-    `the session has seen index ${index} of ${groupName(group)}, which is only at index ` +
-    `${state.applied.index}; the cluster may have been restored from a backup. Start a new ` +
-    'session: reconnect the client, or omit the keymesh-session header'
+    `the session has seen index ${index} of ${groupName(group)}, but that partition is only ` +
+    `at index ${state.applied.index}; the cluster may have been restored from a backup. ` +
+    'Start a new session: reconnect the client, or omit the keymesh-session header'
   return rejected('invalid_argument', message)
 }
 

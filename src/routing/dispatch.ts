@@ -159,7 +159,7 @@ export class Dispatcher {
     }
     assert(
       operation.kind === 'transact' && plan !== undefined,
-      `only mutations are encoded with a sequence number, but this is a ${operation.kind} call`
+      `expected a write or a planned transaction, got a ${operation.kind} call`
     )
     const parts = plan.map(({ group, checks, writes }) => {
       return { group, knownApplied: knownAppliedOf(this.#deps.leaders.of(group)), checks, writes }

@@ -39,7 +39,7 @@ export class Semaphore {
 
   /** Frees the slot but starts no queued call. Call `grantQueued` for that when it is safe. */
   release(slot: Slot): void {
-    assert(slot.state !== 'released', 'a slot is released only once')
+    assert(slot.state !== 'released', 'the slot was already released')
     if (slot.state === 'granted') this.#holders--
     else this.#queue.delete(slot)
     slot.state = 'released'

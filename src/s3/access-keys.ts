@@ -54,8 +54,8 @@ export class AccessKeys {
     const others = await this.#all()
     if (others.length > 0 && others.every((key) => decryptSecret(masterKeys, key) === undefined)) {
       throw invalid(
-        'the existing access keys were encrypted with another master key; use the file that the ' +
-          'nodes have, or remove those keys first'
+        'the existing access keys were encrypted with another master key; use the same ' +
+          'master key file as the nodes, or remove the existing access keys first'
       )
     }
     // The id and the secret have the lengths that AWS uses, which some clients check.

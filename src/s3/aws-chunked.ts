@@ -44,7 +44,7 @@ async function* readChunks(reader: BodyReader, signatures: Signatures | undefine
     }
     if (hash !== undefined) signatures?.verifyChunk(hash.digest('hex'), signature)
     if (size === 0) break
-    if ((await reader.line()) !== '') throw incomplete('a chunk does not end after its size')
+    if ((await reader.line()) !== '') throw incomplete('a chunk is longer than its declared size')
   }
 }
 
@@ -77,7 +77,7 @@ class BodyReader {
 
   /** Returns at least one byte. */
   async bytes(countMax: number): Promise<Uint8Array> {
-    if (!(await this.#fill())) throw incomplete('it ends within a chunk')
+    if (!(await this.#fill())) throw incomplete('it ends in the middle of a chunk')
     const piece = this.#buffered.subarray(0, countMax)
     this.#buffered = this.#buffered.subarray(piece.length)
     return piece

@@ -36,7 +36,10 @@ export class Payload {
     for (const [name, checksum] of checksums) {
       const actual = checksum.digest().toString('base64')
       if (actual !== (headerOf(this.#request, name) ?? this.#trailers.get(name))) {
-        throw new S3Error('BadDigest', `${name} does not match the body, which has ${actual}`)
+        throw new S3Error(
+          'BadDigest',
+          `${name} does not match the body, whose checksum is ${actual}`
+        )
       }
       if (name !== 'content-md5') this.checksums[name] = actual
     }
@@ -73,7 +76,10 @@ export class Payload {
     }
     const expected = headerOf(this.#request, 'x-amz-decoded-content-length')
     if (expected === undefined || Number(expected) === size) return
-    throw new S3Error('IncompleteBody', `the body has ${size} bytes, not ${quote(expected)}`)
+    throw new S3Error(
+      'IncompleteBody',
+      `the body has ${size} bytes, but its declared length is ${quote(expected)}`
+    )
   }
 
   #announcedChecksums(): Map<string, Checksum> {

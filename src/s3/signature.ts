@@ -58,8 +58,8 @@ function checkTime(time: string, expires: string | undefined, now: number): void
   if (!TIME.test(time) || Number.isNaN(ageMs)) malformed('X-Amz-Date must be YYYYMMDDTHHMMSSZ')
   if ((expires === undefined ? Math.abs(ageMs) : -ageMs) > SKEW_MINUTES_MAX * 60_000) {
     const message =
-      `the request was signed at ${time}, but the node's time is ${new Date(now).toISOString()}; ` +
-      `they may differ by ${SKEW_MINUTES_MAX} minutes`
+      `the request was signed at ${time}, but the node's time is ` +
+      `${new Date(now).toISOString()}; the maximum difference is ${SKEW_MINUTES_MAX} minutes`
     throw new S3Error('RequestTimeTooSkewed', message)
   }
   if (expires === undefined) return
@@ -112,7 +112,7 @@ export class SignatureChain {
   #verify(algorithm: string, lines: readonly string[], signature: string): void {
     const expected = hmac(this.#key, [algorithm, this.#context, ...lines].join('\n'))
     if (!isSameHeader(signature, expected.toString('hex'))) {
-      const advice = 'check the secret key, and that no proxy changes the Host header'
+      const advice = 'check the secret key, and make sure that no proxy changes the Host header'
       throw new S3Error('SignatureDoesNotMatch', `the signature is wrong; ${advice}`)
     }
     this.#previous = signature

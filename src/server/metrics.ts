@@ -61,7 +61,7 @@ const DATABASE_METRICS: readonly Metric<MetricsSource>[] = (
     [
       'oversized',
       'isOversized',
-      'Whether that Redis database has outgrown its partition (1) or not (0).'
+      'Whether a single-partition Redis database has outgrown its partition (1) or not (0).'
     ]
   ] as const
 ).map(([suffix, field, help]) =>

@@ -415,7 +415,10 @@ export class NodeServer implements NodeComponents {
     const result = this.membership.checkHandshake(link)
     if (result.type === 'accept') this.#messages.onLinkUp(link, result.hello)
     else if (result.type === 'refuse') this.#refuse(link, result)
-    else this.#fail(new UnusableData('two nodes were started with --bootstrap: use exactly one'))
+    else
+      this.#fail(
+        new UnusableData('two nodes were started with --bootstrap: pass it to exactly one node')
+      )
   }
 
   #refuse(link: Link, refusal: LinkRefusal): void {

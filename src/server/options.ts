@@ -182,10 +182,16 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
   if (options.insecure !== true) {
     const exposed = listen.find((address) => !isLoopback(hostOf(address)))
     if (exposed !== undefined && keys.clusterKey === undefined) {
-      refuse(`listen: ${exposed} is reachable from other machines: set a cluster key or --insecure`)
+      refuse(
+        `listen: ${exposed} is reachable from other machines: set a cluster key, or pass ` +
+          '--insecure'
+      )
     }
     if (http !== undefined && !isLoopback(http.host) && httpToken === undefined) {
-      refuse(`http: ${http.host} is reachable from other machines: set an HTTP token or --insecure`)
+      refuse(
+        `http: ${http.host} is reachable from other machines: set an HTTP token, or pass ` +
+          '--insecure'
+      )
     }
   }
   return {
@@ -238,12 +244,14 @@ function checkFormation(options: NodeOptions, isEphemeral: boolean): FormationOp
     refuse(`partitions: must be a power of two, not ${partitions}`)
   }
   if (expect > 1 && bootstrap !== true) {
-    const detail = bootstrap === 'auto' ? ', not with auto, which waits for all seeds' : ''
+    const detail =
+      bootstrap === 'auto' ? ', not with --bootstrap auto (auto always waits for all seeds)' : ''
     refuse(`expect: can be used only with --bootstrap${detail}`)
   }
   if (bootstrap === 'auto' && (options.seeds ?? []).length === 0) {
     refuse(
-      'bootstrap: auto requires the addresses of all initial nodes as seeds, including this node'
+      'bootstrap: auto requires seeds; list the addresses of all initial nodes, including ' +
+        'this one'
     )
   }
   return {
@@ -312,7 +320,7 @@ function checkRedis({ redis = 'off', httpToken, insecure }: NodeOptions): HttpAd
   const address = checkHostPort('redis', redis)
   if (address === undefined || isLoopback(address.host) || httpToken !== undefined || insecure)
     return address
-  const advice = 'set an HTTP token, which Redis clients send as their password, or --insecure'
+  const advice = 'set an HTTP token (Redis clients send it as their password), or pass --insecure'
   refuse(`redis: ${address.host} is reachable from other machines: ${advice}`)
 }
 
@@ -325,8 +333,8 @@ export function checkS3MasterKey(key: NodeOptions['s3MasterKey']): MasterKeys {
   const { clusterKey: current, oldClusterKey: old } = parseClusterKeys(key) ?? {}
   if (current !== undefined) return old === undefined ? [current] : [current, old]
   refuse(
-    's3: needs a master key of 64 hex digits, which encrypts the access keys; run ' +
-      '`openssl rand -hex 32 > s3.key` once per cluster, and pass --s3-master-key-file s3.key'
+    's3: needs a master key (64 hex digits) to encrypt the access keys; run `openssl rand ' +
+      '-hex 32 > s3.key` once per cluster, and pass --s3-master-key-file s3.key'
   )
 }
 
@@ -370,7 +378,7 @@ function checkClientAddresses(
   const given = checkAddresses('client-listen', options.clientListen ?? [], 0)
   const taken = given.find((address) => portOf(address) !== 0 && listen.includes(address))
   if (taken !== undefined)
-    refuse(`client-listen: ${taken} is the address for nodes; choose another port`)
+    refuse(`client-listen: ${taken} is already used by --listen; choose another port`)
   const clientListen = given.length > 0 ? given : listen.map((address) => clientAddressOf(address))
   const port = portOf(clientListen[0] ?? '')
   // Derive the client addresses from the announced ones. Omit those with port 0, whose real port is
@@ -419,7 +427,7 @@ function checkAudit(options: NodeOptions): CheckedOptions['audit'] {
 function checkZone(zone: string): string {
   const zoneBytes = new TextEncoder().encode(zone).length
   if (zoneBytes > ZONE_BYTES_MAX) {
-    refuse(`zone: has ${zoneBytes} bytes; the maximum is ${ZONE_BYTES_MAX}`)
+    refuse(`zone: the name has ${zoneBytes} bytes; the maximum is ${ZONE_BYTES_MAX}`)
   }
   if (/\p{Cc}/u.test(zone)) refuse('zone: must be one line of text')
   return zone

@@ -67,8 +67,8 @@ export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   replicaMax(
     'keymesh_group_sessions_kept_max',
-    'Highest number of client sessions in one replica, counting only replicas that cannot ' +
-      'evict a session because all were used in the last ten minutes.',
+    'Highest number of client sessions in one replica, counting only replicas whose sessions ' +
+      'were all used in the last ten minutes and so cannot be evicted.',
     ({ state, clock }) => state.sessions.activeCount(clock.peek())
   ),
   replicaSum(

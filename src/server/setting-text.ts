@@ -43,6 +43,6 @@ export function cleanPath(
   if (!exists(path)) {
     throw new InvalidOptions(`${subject} ${problem}; correct the path, or create it first`)
   }
-  warn(`${subject} exists and is used, but its name ${problem}; consider renaming it`)
+  warn(`${subject} exists and will be used, but its name ${problem}; consider renaming it`)
   return path
 }

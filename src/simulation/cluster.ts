@@ -209,8 +209,8 @@ export class SimulatedCluster {
         const { parts, records } = state.transactions.counts
         if (parts + records > 0)
           return (
-            `group ${group} on ${name} has ${parts} prepared transactions and ${records} ` +
-            'transaction records'
+            `group ${group} on ${name} still has ${parts} prepared transactions and ` +
+            `${records} transaction records`
           )
       }
     }
@@ -220,7 +220,8 @@ export class SimulatedCluster {
   oversizedLog(bytes: number): string | undefined {
     for (const { name, server } of this.intactNodes) {
       const logBytes = server?.services.log.bytes ?? 0
-      if (logBytes > bytes) return `the log of ${name} has ${logBytes} bytes`
+      if (logBytes > bytes)
+        return `the log of ${name} has ${logBytes} bytes; expected at most ${bytes}`
     }
     return undefined
   }

@@ -139,7 +139,10 @@ export function storeProblem({ name, server, store }: SimulatedNode): string | u
         check.add(at, record)
         const { expiresAt = time } = at[0] === DATA_PREFIX[0] ? decodeRecord(record) : {}
         if (expiresAt < time - EXPIRY_DELAY_MS_MAX) {
-          return `${name}, group ${group}: a stored key expired ${time - expiresAt} ms ago`
+          return (
+            `${name}, group ${group}: a key is still stored although it expired ` +
+            `${time - expiresAt} ms ago`
+          )
         }
       }
       found.set(group, check.finish().index)

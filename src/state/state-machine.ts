@@ -314,7 +314,10 @@ export class StateMachine {
 
   /** Sets the bootstrap map, which must be equal on all members, before any entry is applied. */
   seedClusterMap(map: ClusterMap): void {
-    assert(this.#cluster !== undefined, 'only the system group has a cluster map')
+    assert(
+      this.#cluster !== undefined,
+      'a partition was asked for the cluster map, which only the system group has'
+    )
     assert(
       this.#cluster.map === undefined && this.#counter === 0,
       'the bootstrap map can be set only on an empty state'

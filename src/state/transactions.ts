@@ -355,7 +355,7 @@ export class Transactions {
   clear(): void {
     assert(this.#prepared.count === 0, 'a part of a transaction is not resolved')
     for (const record of [...this.#records.all()]) {
-      assert(record.state !== 'pending', 'the transaction is pending')
+      assert(record.state !== 'pending', 'expected a decided transaction, but it is still pending')
       this.#records.remove(record)
       this.#sessions.unpin(record.id.session)
     }

@@ -17,8 +17,8 @@ export function segmentDamaged(file: string, offset: number, reason: string): Lo
 
 export function logTruncated(last: number, durable: number): LogCorrupt {
   return new LogCorrupt(
-    `the log ends at record ${last}, but record ${durable} was durable: part of the log was ` +
-      `lost or restored from an older copy. ${DATA_LOST}`
+    `the log ends at record ${last}, but record ${durable} had already been synced: part of ` +
+      `the log was lost or restored from an older copy. ${DATA_LOST}`
   )
 }
 

@@ -47,20 +47,22 @@ export function noPlanError(
   )
   if (building !== undefined) {
     const problem = `the index ${building.name} of the table ${table} is still being built`
-    return errorOf(failure('unavailable', `${problem}; retry later, or finish it with migrate()`))
+    return errorOf(
+      failure('unavailable', `${problem}; retry later, or call migrate() to finish the index`)
+    )
   }
   const [range] = query.conditions.keys()
   const [order] = query.orderBy
   const hasEquality = [...query.conditions.values()].some(({ isEquality }) => isEquality)
   if (!hasEquality && range !== undefined && order !== undefined && !query.conditions.has(order)) {
     return invalid(
-      `no index can serve both a range of ${range} and the order of ${order}; order by ${range} ` +
-        `with an index on ${describeNames([range])}, or pass allowScan: true`
+      `no index can both filter by a range of ${range} and sort by ${order}; order by ` +
+        `${range} and use an index on ${describeNames([range])}, or pass allowScan: true`
     )
   }
   return invalid(
-    `no index of the table ${table} fits this query; add ${suggestIndex(descriptor, query)} to ` +
-      'its indexes, or pass allowScan: true to read the whole table'
+    `no index of the table ${table} fits this query; add ${suggestIndex(descriptor, query)} ` +
+      `to the table's indexes, or pass allowScan: true to read the whole table`
   )
 }
 

@@ -56,8 +56,9 @@ async function getUnique(source: Source, values: Row): Promise<Row | undefined> 
   if (!table.descriptor.indexes.some(isNamed)) await table.reload(reader)
   if (!table.descriptor.indexes.some(isNamed)) {
     throw invalid(
-      `get needs the key ${describeNames(table.descriptor.key)} of the table ${table.name} or ` +
-        `the columns of a unique index, not ${describeColumns(values, Object.keys(values))}`
+      `get() needs either the key ${describeNames(table.descriptor.key)} of the table ` +
+        `${table.name} or the columns of a unique index, not ` +
+        `${describeColumns(values, Object.keys(values))}`
     )
   }
   return (await findRows(source, checkQuery({ where: values, limit: 1 }))).rows[0]

@@ -25,7 +25,7 @@ export class RowSchema {
   decode(bytes: Uint8Array): Row {
     const { upgrade } = this.#definition
     const stored = ROW_CODEC.decode(bytes)
-    return upgrade === undefined ? stored : checkObject(upgrade(stored), 'the result of upgrade')
+    return upgrade === undefined ? stored : checkObject(upgrade(stored), 'the result of upgrade()')
   }
 
   /** Returns the row both as it is stored and as the program sees it. */
@@ -82,7 +82,7 @@ const withoutUndefined = (row: Row): Row =>
 function checkResult(result: unknown): Row {
   if (isObject(result)) return result
   throw invalid(
-    `the function passed to update must return the new row, not ${describeCell(result)}; use ` +
-      'db.transaction for asynchronous work'
+    `the function passed to update() must return the new row, not ${describeCell(result)}; ` +
+      'use db.transaction for asynchronous work'
   )
 }

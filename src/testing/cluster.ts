@@ -56,7 +56,7 @@ export class ClusterControl implements TestCluster {
   }
 
   cut(members: readonly (TestNode | KeyMesh)[]): () => void {
-    if (!Array.isArray(members)) throw invalid('cut needs an array of nodes and clients')
+    if (!Array.isArray(members)) throw invalid('cut() needs an array of nodes and clients')
     const side = members.map((it) => (this.nodes.includes(it) ? it : this.#clientOf(it)).name)
     const all = [...this.nodes, ...this.#processes.values()].map(({ name }) => name)
     const others = all.filter((name) => !side.includes(name))

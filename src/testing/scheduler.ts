@@ -59,7 +59,8 @@ export class Scheduler {
     if (this.#isInside || this.#isEnded) return
     const problem =
       this.#externalCalls > 0
-        ? 'the function passed to external() used the simulation, which is stopped while it runs'
+        ? 'the function passed to external() used the simulation; the simulation is paused ' +
+          'until that function finishes'
         : `the program waited for something outside the simulation. ${ADVICE}`
     this.fail(new Error(problem))
   }
@@ -130,8 +131,8 @@ export class Scheduler {
     this.#activeAt = sim.now
     for (const { isAlive } of this.#pending) if (isAlive()) return
     throw new Error(
-      'the program waits for something outside the simulation, for a killed client, or for a ' +
-        `promise that never settles. ${ADVICE}`
+      'the program is stuck: it is waiting for something outside the simulation, for a ' +
+        `killed client, or for a promise that never settles. ${ADVICE}`
     )
   }
 }

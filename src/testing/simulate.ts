@@ -28,7 +28,7 @@ export async function simulate<R>(
   options: SimulateOptions,
   program: (simulation: Simulation) => R | Promise<R>
 ): Promise<SimulationResult<R>> {
-  if (typeof program !== 'function') throw invalid('simulate needs options and a function')
+  if (typeof program !== 'function') throw invalid('simulate() needs options and a function')
   const settings = checkSettings(options, process.env.KEYMESH_TEST_SEED || String(randomInt(1e9)))
   await loadHash()
   return await new Run(settings).execute(program)
@@ -96,8 +96,8 @@ class Run {
     this.#startedAt = sim.now
     main.timers.after(timeLimit, () => {
       throw new Error(
-        `the program did not finish within the timeLimit of ${timeLimit} ms; ` +
-          'it may wait for a lock or a change that never comes'
+        `the program did not finish within the timeLimit of ${timeLimit} ms; it may be ` +
+          'waiting for a lock or a change that never comes'
       )
     })
     new RandomFaults(cluster, injector, faults).start()

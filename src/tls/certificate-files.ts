@@ -58,7 +58,9 @@ export function checkPem(pem: Pem, files: TlsFiles): X509Certificate {
     () => createPrivateKey({ key: pem.key, passphrase: '' })
   )
   if (!certificate.checkPrivateKey(key)) {
-    throw new InvalidCertificate(`tls-key: ${files.key} is not the key of ${files.cert}`)
+    throw new InvalidCertificate(
+      `tls-key: ${files.key} does not match the certificate in ${files.cert}`
+    )
   }
   if (files.clientCa !== undefined) parseCertificate('tls-client-ca', files.clientCa, pem.ca ?? '')
   orInvalid(`tls-cert: OpenSSL refuses ${files.cert}`, () => createSecureContext(pem))

@@ -12,9 +12,12 @@ export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
   'not-keymesh': 'the server is not a KeyMesh node',
   incompatible: 'the node runs an incompatible version of KeyMesh',
   self: 'the address belongs to this node',
-  'not-client-address': 'this is the address for nodes; by default the client port is 100 higher',
-  'wrong-identity': 'the node is not in the cluster of the token, so the token was not sent',
-  'wrong-token': 'the token has expired or been renewed, or its user has been removed'
+  'not-client-address':
+    'this is the address for nodes; with a token, use the client port (by default, this port + ' +
+    '100)',
+  'wrong-identity':
+    'the node is not in the cluster that issued the token, so the token was not sent',
+  'wrong-token': 'the token has expired or been replaced, or its user has been removed'
 }
 
 type ListenProblem =

@@ -69,7 +69,7 @@ export async function awaitEnforcement(
     // token that the user needs.
     if (!(error instanceof KeyMeshError)) throw error
     if (!isQuiet && !isDenial(error))
-      printMessage(`the change is stored, but not confirmed by the nodes: ${error.message}`)
+      printMessage(`the change is stored, but the nodes have not confirmed it: ${error.message}`)
   }
   return map
 }

@@ -51,7 +51,8 @@ export const ACCESS_COMMANDS: readonly AccessCommand[] = [
     name: 'role set',
     args: ROLE,
     summary: 'replace the permissions of a role',
-    description: 'Replaces all permissions of a role atomically, also for open connections.',
+    description: `Replaces all permissions of a role atomically. Open connections are affected
+too.`,
     flags: PERMISSIONS,
     examples: ['keymesh role set app --read app/ --read config/ --write app/'],
     run: async (invocation) => (await import('./roles.ts')).put('role set', invocation)
@@ -77,7 +78,7 @@ export const ACCESS_COMMANDS: readonly AccessCommand[] = [
     args: USER,
     summary: 'create a user and print the token',
     description: `Creates a user, and prints only the token on standard output. The cluster keeps
-just its hash, so the token cannot be shown again.`,
+only a hash of the token, so it cannot be shown again.`,
     flags: [ROLES, EXPIRES],
     examples: [
       'keymesh user add ada --role app > ada.token',
@@ -98,7 +99,7 @@ just its hash, so the token cannot be shown again.`,
     name: 'user token',
     args: USER,
     summary: 'renew the token of a user',
-    description: 'Prints a new token. The old one stops working, also on open connections.',
+    description: 'Prints a new token. The old one stops working, even on open connections.',
     flags: [EXPIRES],
     examples: ['keymesh user token ada --expires 90d > ada.token'],
     run: async (invocation) => (await import('./users.ts')).renew(invocation)
@@ -115,14 +116,14 @@ just its hash, so the token cannot be shown again.`,
     name: 'user remove',
     args: USER,
     summary: 'remove a user',
-    description: 'Removes a user. The token stops working, also on open connections.',
+    description: 'Removes a user. The token stops working, even on open connections.',
     examples: ['keymesh user remove ada'],
     run: async (invocation) => (await import('./users.ts')).remove(invocation)
   },
   {
     name: 'auth status',
     args: [],
-    summary: 'show client addresses and callers without a token',
+    summary: 'show client addresses, and which callers have no token',
     description: `Shows whether tokens are required, the client address of each node, and the
 callers that still use the cluster key or no credentials.`,
     examples: ['keymesh auth status'],
@@ -132,8 +133,8 @@ callers that still use the cluster key or no credentials.`,
     name: 'auth enable',
     args: [],
     summary: 'refuse callers without a token',
-    description: `Requires a token from every caller. The cluster key then admits only nodes.
-Exits with 1 if there is no admin, or if a node does not accept tokens yet.`,
+    description: `Requires a token from every caller. Only nodes can then log in with the cluster
+key. Exits with 1 if there is no admin, or if a node does not accept tokens yet.`,
     examples: ['keymesh auth enable'],
     run: async (invocation) => (await import('./auth.ts')).enable(invocation)
   },
@@ -148,10 +149,10 @@ Exits with 1 if there is no admin, or if a node does not accept tokens yet.`,
   {
     name: 'auth recover',
     args: USER,
-    summary: 'get an admin token with the data directory of a node',
-    description: `Creates or replaces the user NAME as an admin, and prints the token. It logs in
-with the private key in the data directory of a node. The cluster must be
-running.`,
+    summary: "get an admin token by using a node's data directory",
+    description: `Creates or replaces the user NAME as an admin, and prints the token. The command
+logs in with the private key in the data directory of a node. The cluster must
+be running.`,
     settings: [
       DATA,
       ...CLIENT_SETTINGS.filter(({ name }) => name === 'timeout' || name === 'json')

@@ -31,7 +31,7 @@ function credentialsIn(data: string): {
   const seeds = policy.listeners.flatMap(({ addresses }) => addresses)
   if (identityKey === undefined || seeds.length === 0) {
     throw new InvalidOptions(
-      `data: the node in ${data} knows no users, so its cluster needs no token`
+      `data: the node in ${data} has no users, so you need no token to use its cluster`
     )
   }
   const token = formatToken({
@@ -51,7 +51,8 @@ function readDataDirectory(data: string): {
     const map = readMap({ size: (name) => read(name).length, read })
     return { nodeKey, policy: map === undefined ? EMPTY_POLICY : currentPolicyOf(map) }
   } catch (cause) {
-    const advice = 'give the data directory of a node, and run this command as its owner'
+    const advice =
+      'give the data directory of a node, and run this command as the owner of that directory'
     throw new InvalidOptions(`data: ${errorMessage(cause)}; ${advice}`, { cause })
   }
 }
@@ -61,6 +62,7 @@ function adminRoleOf({ roles }: Policy): Role {
   const role = roles.find(({ admin }) => admin)
   if (role !== undefined) return role
   throw new InvalidOptions(
-    'there is no admin role, and no token is needed to run "keymesh role add admin --admin"'
+    'there is no admin role; create one with "keymesh role add admin --admin" (you need no ' +
+      'token for that)'
   )
 }

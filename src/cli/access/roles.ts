@@ -23,7 +23,7 @@ export async function put(
   }
   if (permissionsOf(role).length === 0) {
     throw new InvalidOptions(
-      'the role has no permission; give --read, --write, --lock, --monitor or --admin'
+      'a role needs at least one permission; pass --read, --write, --lock, --monitor or --admin'
     )
   }
   await applyChange(invocation, () => ({ type, role }))
@@ -66,7 +66,8 @@ function prefixesOf(
     }
     if (/\*$|,/.test(text) && !connection.isQuiet) {
       printMessage(
-        `${source} ${text}: * and commas are part of the prefix; give each prefix its own ${source}`
+        `${source} ${text}: "*" and "," are matched literally; for several prefixes, repeat ` +
+          `${source}`
       )
     }
     return prefix

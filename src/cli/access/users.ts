@@ -95,7 +95,7 @@ export async function issueToken(
 function rolesOf({ values }: Invocation): readonly string[] {
   const roles = values.get('role') as readonly string[] | undefined
   if (roles === undefined)
-    throw new InvalidOptions('--role: give at least one; see "keymesh role list"')
+    throw new InvalidOptions('--role: give at least one role; see "keymesh role list"')
   return [...new Set(roles)].map((role) => checkName(role, '--role'))
 }
 

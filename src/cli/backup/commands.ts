@@ -8,7 +8,7 @@ const FILES = ['FILE...', 'the backup; - reads standard input'] as const
 const backup: CliCommand = {
   kind: 'client',
   name: 'backup',
-  args: [['FILE', 'the file to write; - is standard output. With --every, a directory']],
+  args: [['FILE', 'the file to write (- for standard output), or a directory if --every is given']],
   summary: 'save all data as of one moment',
   description: `Saves the keys of all partitions as they were at one moment, while the cluster
 keeps serving. The file appears only when it is complete. Unless --timeout is
@@ -17,7 +17,7 @@ given, each request waits up to a minute for its partition.`,
     anyText('prefix', 'P', 'save only keys that begin with P'),
     setting('since', 'FILE', 'save only the changes since this earlier backup'),
     flag('withUsers', 'also save users and roles'),
-    duration('every', 'write a full backup at once, and again every TIME until Ctrl-C'),
+    duration('every', 'write a full backup now, and again every TIME until Ctrl-C'),
     count('keep', 'N', 'with --every, keep only the newest N backups (default: all)'),
     BASE64URL
   ]),
@@ -51,13 +51,13 @@ const restore: CliCommand = {
   args: [FILES],
   summary: 'write a backup into a cluster',
   description: `Checks the backup, then writes its keys over those in the cluster. Other keys
-stay. Locks and watches on the restored range end. The earlier backups of an
-incremental one need not be named if they are in its directory. An interrupted
-restore can be run again.`,
+stay. The restore ends all locks and watches on the restored range. For an
+incremental backup, earlier backups in the same directory are found
+automatically. An interrupted restore can be run again.`,
   options: options(CLIENT_SETTINGS, [
-    anyText('prefix', 'P', 'restore only keys that begin with P (default: that of the backup)'),
+    anyText('prefix', 'P', "restore only keys that begin with P (default: the backup's prefix)"),
     anyText('toPrefix', 'Q', 'replace the prefix P of each key with Q'),
-    flag('deleteOthers', 'delete the keys below the prefix that the backup does not have'),
+    flag('deleteOthers', 'delete keys that have the prefix but are not in the backup'),
     flag('yes', 'do not ask before deleting keys'),
     flag('withUsers', 'restore the users of the backup even if a prefix is given'),
     BASE64URL

@@ -76,7 +76,7 @@ export class InputFiles implements AsyncDisposable {
       // A base must have a lower counter than the backup built on it. This also rules out a cycle.
       if (base === undefined || base.header.counter >= file.header.counter) {
         const problem =
-          `${file.name} has only the changes since ${path}, which is missing, damaged or ` +
+          `${file.name} builds on the earlier backup ${path}, which is missing, damaged or ` +
           'overwritten by another backup'
         return { files, newest, problem }
       }
@@ -138,7 +138,9 @@ export class InputFiles implements AsyncDisposable {
 /** Throws InvalidBackup if a file of the chain is missing. */
 export function requireComplete({ problem }: Chain): void {
   if (problem === undefined) return
-  throw new InvalidBackup(`${problem}. Put that backup into the same directory, or name it too`)
+  throw new InvalidBackup(
+    `${problem}. Put that backup into the same directory, or pass its path as another argument`
+  )
 }
 
 export function readersOf({ files }: Chain): Promise<readonly BackupReader[]> {

@@ -78,5 +78,7 @@ export async function withDiskFault<T>(action: string, run: () => Promise<T>): P
 
 async function writeToPipe(bytes: Uint8Array): Promise<void> {
   if (await writeStdout(bytes)) return
-  throw new OutputError('the backup is incomplete: the reader of standard output has exited')
+  throw new OutputError(
+    'the backup is incomplete: the program that was reading standard output has exited'
+  )
 }

@@ -96,7 +96,8 @@ function newestChain(chains: readonly Chain[]): Chain {
       !equalBytes(older.header.prefix, header.prefix)
     ) {
       throw new InvalidOptions(
-        `${older.name} and ${name} have different clusters or prefixes; restore one at a time`
+        `${older.name} and ${name} are backups of different clusters or prefixes; restore ` +
+          'one at a time'
       )
     }
     printMessage(`skipping ${older.name}, because ${name} is newer and does not build on it`)
@@ -149,7 +150,7 @@ function usersToRestore({ values, chain }: Job, { users }: Totals): Uint8Array |
 async function confirmDeletion(job: Job, count: number): Promise<boolean> {
   const { args, values, selection, connection, signal } = job
   const below = selection.to.length === 0 ? '' : ` below ${quoteKey(selection.to)}`
-  const keys = `${formatCount(count, 'key')}${below} that the backup does not have`
+  const keys = `${formatCount(count, 'key')}${below} not found in the backup`
   if (values.get('yes') === true) {
     if (!connection.isQuiet) printMessage(`deleting ${keys}`)
     return true
@@ -177,13 +178,15 @@ async function restoreUsers(
   await importUsers(router, users, connection.timeoutMs)
   await awaitEnforcement(router, connection)
   if (policyOf(before).isEnabled || connection.isQuiet) return
-  printMessage('this cluster still serves callers without a token; run "keymesh auth enable"')
+  printMessage(
+    'this cluster still serves callers without a token; to refuse them, run "keymesh auth enable"'
+  )
 }
 
 function resultOf({ restored, expired, deleted, users }: Totals, time: string): CommandResult {
   const facts = [
     `restored ${formatCount(restored, 'key')}${users ? ' and the users' : ''} as of ${time}`,
-    ...(expired > 0 ? [`${formatCount(expired, 'key')} expired since`] : []),
+    ...(expired > 0 ? [`${formatCount(expired, 'key')} expired since then`] : []),
     ...(deleted > 0 ? [`deleted ${formatCount(deleted, 'other key')}`] : [])
   ]
   return {

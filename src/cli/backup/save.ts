@@ -27,7 +27,8 @@ interface Job {
 export async function backup(invocation: Invocation): Promise<CommandResult | StreamedResult> {
   const { args, values } = invocation
   const [path = ''] = args
-  if (path === '') throw new InvalidOptions('FILE is empty; use - for standard output')
+  if (path === '')
+    throw new InvalidOptions('the file name is empty; give a path, or - for standard output')
   if (values.has('keep')) throw new InvalidOptions('--keep needs --every')
   const result = await saveTo(path, invocation)
   if (path !== STANDARD_STREAM) return result
@@ -74,7 +75,7 @@ function checkBase({ files, newest }: Chain, path: string, prefix: Uint8Array): 
   const saved = newest.header.prefix
   if (!equalBytes(saved, prefix)) {
     throw new InvalidOptions(
-      `--prefix: is ${quoteKey(prefix)}, but ${newest.name} has the prefix ${quoteKey(saved)}`
+      `--prefix is ${quoteKey(prefix)}, but ${newest.name} has the prefix ${quoteKey(saved)}`
     )
   }
   if (!existsSync(path)) return
@@ -96,6 +97,6 @@ async function baseOf({ chain, path }: Job, cluster: ClusterId): Promise<BackupO
   if (problem === undefined) {
     return { chain: await readersOf(chain), path: relative(dirname(path), newest.path) }
   }
-  printMessage(`writing a full backup, because it is not known what was deleted: ${problem}`)
+  printMessage(`writing a full backup instead of an incremental one: ${problem}`)
   return undefined
 }

@@ -51,7 +51,8 @@ async function prepare({ args, values }: Invocation): Promise<Schedule> {
   const everyMs = values.get('every') as number
   const keep = (values.get('keep') as number | undefined) ?? Number.POSITIVE_INFINITY
   if (values.has('since')) throw new InvalidOptions('--every and --since cannot be combined')
-  if (directory === STANDARD_STREAM) throw new InvalidOptions('--every needs a directory, not -')
+  if (directory === STANDARD_STREAM)
+    throw new InvalidOptions('--every needs a directory, not "-" (standard output)')
   if (keep === 0) throw new InvalidOptions('--keep: must be at least 1')
   if (everyMs < EVERY_MS_MIN) {
     throw new InvalidOptions(`--every: must be at least 1s, not ${formatDuration(everyMs)}`)

@@ -37,5 +37,7 @@ export function readPrefix(values: SettingValues, name: string): Uint8Array | un
   const flag = `--${kebab(name)}`
   const prefix = parseKeyPart(flag, text, values.get('base64url') === true)
   if (prefix.length <= KEY_BYTES_MAX) return prefix
-  throw new InvalidOptions(`${flag}: has ${prefix.length} bytes; the maximum is ${KEY_BYTES_MAX}`)
+  throw new InvalidOptions(
+    `${flag}: the prefix has ${prefix.length} bytes; the maximum is ${KEY_BYTES_MAX}`
+  )
 }

@@ -217,8 +217,8 @@ export function resolveNodeName(nodes: readonly NodeRecord[], name: string): Nod
   const [first] = matches
   if (first === undefined) {
     const message =
-      `no node has the id, id suffix or host name ${JSON.stringify(name)}; see keymesh cluster ` +
-      'nodes'
+      `no node has the id, id suffix or host name ${JSON.stringify(name)}; see "keymesh ` +
+      'cluster nodes"'
     throw errorOf(failure('unknown_node', message))
   }
   if (matches.length === 1) return first

@@ -55,7 +55,7 @@ export function planResult(planned: ClusterPlan, { settings }: ClusterMap): Comm
   ).length
   const summary =
     partitionMoves.length === 0
-      ? 'no partition moves'
+      ? 'no partitions would move'
       : `${partitionMoves.length} of ${settings.partitions} partitions would move, ` +
         `${settings.movesMax} at a time; replicas to copy: ${copies}`
   const columns = [

@@ -30,7 +30,7 @@ async function checkUser(invocation: Invocation): Promise<string | null> {
   const { users, isEnabled } = await fetchPolicy(invocation)
   if (given === undefined) {
     if (!isEnabled) return null
-    throw new InvalidOptions('--user: is required, because authentication is enabled')
+    throw new InvalidOptions('--user is required, because authentication is enabled')
   }
   const user = checkName(given, '--user')
   if (users.some(({ name }) => name === user)) return user
@@ -46,8 +46,10 @@ export async function removeKeysOf(user: string, { connection, signal }: Invocat
     })
   } catch (error) {
     if (!(error instanceof KeyMeshError)) throw error
-    const advice = 'check "keymesh s3 list-keys" before you use the name again'
-    printMessage(`S3 access keys of ${user}, if any, are still stored (${error.code}); ${advice}`)
+    const advice = 'check "keymesh s3 list-keys" before you reuse this user name'
+    printMessage(
+      `could not remove any S3 access keys that ${user} may have (${error.code}); ${advice}`
+    )
   }
 }
 

@@ -11,10 +11,11 @@ const COMMANDS: readonly Omit<ClientCommand, 'kind'>[] = [
     name: 'files put',
     args: [
       ['FILE', 'the local file, or - for standard input'],
-      ['[PATH]', 'its path in the store, or a folder that ends with / (default: its name)']
+      ['[PATH]', 'the destination path, or a folder that ends with / (default: the name of FILE)']
     ],
     summary: 'upload a file',
-    description: 'Stores a file of any size. It replaces an earlier file only once it is complete.',
+    description: `Stores a file of any size. An existing file is replaced only when the upload is
+complete.`,
     options: options(CLIENT_SETTINGS, [
       setting('type', 'TYPE', 'media type (default: derived from the extension of PATH)'),
       IF_MATCH,
@@ -31,8 +32,8 @@ const COMMANDS: readonly Omit<ClientCommand, 'kind'>[] = [
       ['[FILE]', 'the local file or directory (default: standard output)']
     ],
     summary: 'download a file',
-    description: `Reads a file and verifies each chunk. FILE is replaced only once it is complete.
-Exits with 1 if PATH does not exist.`,
+    description: `Reads a file and verifies each chunk. FILE is replaced only when the download is
+complete. Exits with 1 if PATH does not exist.`,
     options: options(CLIENT_SETTINGS, [PREFIX]),
     examples: ['keymesh files get notes/hello.txt hello.txt'],
     run: async (invocation) => (await import('./transfer.ts')).get(invocation)
@@ -42,7 +43,10 @@ Exits with 1 if PATH does not exist.`,
     args: [['[FOLDER]', 'the folder (default: the root)']],
     summary: 'list a folder',
     description: 'Prints the time, size in bytes and path of each entry, one per line.',
-    options: options(CLIENT_SETTINGS, [flag('recursive', 'list the files at any depth'), PREFIX]),
+    options: options(CLIENT_SETTINGS, [
+      flag('recursive', 'also list the files in all subfolders'),
+      PREFIX
+    ]),
     examples: ['keymesh files list notes'],
     run: async (invocation) => (await import('./manage.ts')).list(invocation)
   },
@@ -53,7 +57,7 @@ Exits with 1 if PATH does not exist.`,
     description: 'Deletes a file. Exits with 1 if it does not exist.',
     options: options(CLIENT_SETTINGS, [
       IF_MATCH,
-      flag('immediate', 'delete its chunks now, which works on a full disk but is not atomic'),
+      flag('immediate', 'free the space now; works even on a full disk, but is not atomic'),
       PREFIX
     ]),
     examples: ['keymesh files delete notes/hello.txt'],
@@ -64,9 +68,12 @@ Exits with 1 if PATH does not exist.`,
     args: [],
     summary: 'delete unused chunks',
     description: `Deletes the chunks of files that were replaced, deleted or abandoned at least
-ten minutes ago. Nodes and writers also do this by themselves.`,
+ten minutes ago. Nodes and writers also do this automatically.`,
     options: options(CLIENT_SETTINGS, [
-      flag('immediate', 'include files that were just replaced or deleted; their readers may fail'),
+      flag(
+        'immediate',
+        'include files that were just replaced or deleted; downloads of them may fail'
+      ),
       PREFIX
     ]),
     examples: ['keymesh files collect --immediate'],
@@ -80,7 +87,7 @@ ten minutes ago. Nodes and writers also do this by themselves.`,
 variables. A key without --user works only while authentication is disabled.`,
     options: options(
       [...CLIENT_SETTINGS, S3_MASTER_KEY_FILE],
-      [setting('user', 'NAME', 'the user whose permissions the key has'), PREFIX]
+      [setting('user', 'NAME', 'give the access key the permissions of this user'), PREFIX]
     ),
     examples: ['keymesh s3 add-key --s3-master-key-file s3.key > s3.env'],
     run: async (invocation) => (await import('./access-keys.ts')).add(invocation)
@@ -98,7 +105,8 @@ variables. A key without --user works only while authentication is disabled.`,
     name: 's3 remove-key',
     args: [['ID', 'the id of the access key']],
     summary: 'remove an access key',
-    description: 'Removes a key. All nodes then refuse it and the URLs that it has presigned.',
+    description: `Removes an access key. All nodes then refuse the key and any URLs presigned with
+it.`,
     options: options(CLIENT_SETTINGS, []),
     examples: ['keymesh s3 remove-key KM3F9A0C51D27E64B8A1'],
     run: async (invocation) => (await import('./access-keys.ts')).remove(invocation)

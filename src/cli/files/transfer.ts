@@ -21,7 +21,9 @@ export async function put(invocation: Invocation): Promise<CommandResult> {
   const [file = '', target = ''] = args
   const isFolder = /^\.?$|\/$/.test(target)
   if (isFolder && file === STANDARD_STREAM) {
-    throw new InvalidOptions('PATH: standard input has no name; give the whole path of the file')
+    throw new InvalidOptions(
+      'PATH must include a file name when the content comes from standard input'
+    )
   }
   const path = checkNewPath(isFolder ? target.replace(/^\.$/, '') + basename(file) : target)
   const options = {
@@ -44,7 +46,9 @@ export function get(invocation: Invocation): Promise<CommandResult | StreamedRes
   const [path = '', target = STANDARD_STREAM] = args
   const isStream = target === STANDARD_STREAM
   if (isStream && connection.isQuiet) {
-    throw new InvalidOptions('--json: name a FILE, because the result goes to standard output')
+    throw new InvalidOptions(
+      '--json needs a FILE to download to, because the JSON result uses standard output'
+    )
   }
   const isQuiet = connection.isQuiet || (isStream && process.stdout.isTTY === true)
   return withFiles(invocation, async (files) => {
@@ -74,7 +78,7 @@ const isDirectory = (path: string): boolean =>
 async function openInput(file: string): Promise<{ stream: Readable; size: number }> {
   const refuse = (cause: unknown): never => {
     const reason = errorMessage(cause).replace(/, open '.*/s, '')
-    const usage = 'the first argument is the local file'
+    const usage = 'the first argument must be the local file'
     throw new InvalidOptions(`cannot read ${file}: ${reason}; ${usage}`, { cause })
   }
   const handle = file === STANDARD_STREAM ? undefined : await open(file).catch(refuse)

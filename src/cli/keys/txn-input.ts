@@ -26,11 +26,11 @@ export function parseLines(text: string, isBase64url: boolean): TransactionReque
     const first = parser.verb()
     if (first === undefined) continue
     if (first === 'else') {
-      if (branch === otherwise) parser.fail('else may appear only once')
+      if (branch === otherwise) parser.fail('"else" may appear only once')
       parser.expectEnd()
       branch = otherwise
     } else if (first === 'if') {
-      if (branch === otherwise) parser.fail('conditions must come before else')
+      if (branch === otherwise) parser.fail('conditions must come before "else"')
       checks.push(parser.check())
     } else branch.push(parser.step(first))
   }
@@ -91,7 +91,9 @@ class LineParser {
       case 'lock':
         return { type: 'lock', key, guard: false, token: this.#token() }
       default:
-        return this.fail('expected revision R, exists, absent, = VALUE or lock TOKEN after the key')
+        return this.fail(
+          'expected "revision R", "exists", "absent", "= VALUE" or "lock TOKEN" after the key'
+        )
     }
   }
 

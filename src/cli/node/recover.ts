@@ -145,10 +145,10 @@ function formatReport(report: Report, now: number): readonly string[] {
     '',
     newest === 0
       ? `This disk has no log entry of cluster ${oldClusterId}.`
-      : `Lost: all writes to cluster ${oldClusterId} after this disk's last entry, which is ` +
-        `${age(newest)} old.`,
-    `Possibly uncommitted log entries that were applied: ${uncommitted}.`,
-    `Undecided transactions: ${committed} committed, ${aborted} aborted.`,
+      : `Lost: all writes to cluster ${oldClusterId} made after the last log entry on this ` +
+        `disk. That entry is ${age(newest)} old.`,
+    `Log entries that were applied but may not have been committed: ${uncommitted}.`,
+    `Open transactions resolved by the recovery: ${committed} committed, ${aborted} aborted.`,
     ...(incomplete === 0
       ? []
       : [`Committed transactions that lost some of their writes: ${incomplete}.`]),
@@ -176,7 +176,7 @@ function nextSteps(report: Report, isRefused: boolean): readonly string[] {
   return [
     '',
     `${data} is now cluster ${clusterId}, with one node. The old data is in ${kept}.`,
-    'Stop all other nodes of the old cluster, and give them empty data directories to rejoin.',
+    'Stop all other nodes of the old cluster. To rejoin, each needs an empty data directory.',
     'Do not recover a second disk: the two clusters would issue the same revisions and ' +
       'fencing tokens.',
     '  keymesh start --data DIR …                    starts this node',

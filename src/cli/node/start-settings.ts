@@ -39,7 +39,11 @@ export const LOG_LEVEL = choice(
 )
 
 export const WARM_UP: Setting = {
-  ...choice('warmUp', ['on', 'off'], 'spend a few idle seconds on optimizing code (default on)'),
+  ...choice(
+    'warmUp',
+    ['on', 'off'],
+    'use a few idle seconds after startup to warm up the JIT compiler (default on)'
+  ),
   value: 'MODE'
 }
 
@@ -65,7 +69,8 @@ export const START_SETTINGS: readonly Setting[] = [
   count(
     'expect',
     'N',
-    'with --bootstrap (not auto), form the cluster once it has N nodes (default 1)'
+    'wait for N nodes before forming the cluster (default 1). Requires --bootstrap, and ' +
+      'cannot be combined with --bootstrap auto'
   ),
   count(
     'replicas',
@@ -75,8 +80,8 @@ export const START_SETTINGS: readonly Setting[] = [
   count(
     'partitions',
     'P',
-    'partitions of a new cluster, a power of two up to 4096; cannot be changed later ' +
-      `(default ${NODE_DEFAULTS.partitions})`
+    'number of partitions in a new cluster, a power of two up to 4096; cannot be changed ' +
+      `later (default ${NODE_DEFAULTS.partitions})`
   ),
   {
     ...count('processes', 'N', 'run N nodes on this machine; auto runs one per core (default 1)'),
@@ -85,9 +90,13 @@ export const START_SETTINGS: readonly Setting[] = [
   HTTP,
   path('httpTokenFile', 'FILE', 'file with the bearer token that HTTP clients must send'),
   flag('noUi', 'do not serve the console at /ui/'),
-  path('tlsCert', 'FILE', 'PEM certificate chain; all listeners except libp2p then require TLS'),
-  path('tlsKey', 'FILE', 'PEM private key of --tls-cert'),
-  path('tlsClientCa', 'FILE', 'PEM CA certificates; TLS clients need a certificate signed by one'),
+  path('tlsCert', 'FILE', 'certificate chain (PEM); turns on TLS for all listeners except libp2p'),
+  path('tlsKey', 'FILE', 'private key of --tls-cert (PEM)'),
+  path(
+    'tlsClientCa',
+    'FILE',
+    'require TLS clients to present a certificate signed by a CA in this file (PEM)'
+  ),
   REDIS,
   S3,
   S3_MASTER_KEY_FILE,
@@ -97,17 +106,23 @@ export const START_SETTINGS: readonly Setting[] = [
   list(
     'clientListen',
     'ADDRESS',
-    'address for clients with a token, opened once there are users (default: --listen port + 100)'
+    'address to listen on for clients that use a token; opens once the cluster has users ' +
+      '(default: --listen port + 100)'
   ),
   list(
     'clientAnnounce',
     'ADDRESS',
-    'address that clients with a token dial (default: derived from --announce)'
+    'address to advertise to clients that use a token (default: derived from --announce)'
   ),
-  path('audit', 'FILE', 'append logins, refusals and changes to FILE, or to stderr, as JSON lines'),
-  flag('auditReads', 'also audit each read'),
-  flag('auditWrites', 'also audit each write'),
-  flag('auditHashKeys', 'audit the SHA-256 of keys instead of the keys'),
+  path(
+    'audit',
+    'FILE',
+    'append an audit log (JSON lines) to FILE or stderr. It records logins, refused requests, ' +
+      'and changes to users, roles and the cluster'
+  ),
+  flag('auditReads', 'also record each read of a key in the audit log'),
+  flag('auditWrites', 'also record each write to a key in the audit log'),
+  flag('auditHashKeys', 'replace each key in the audit log with its SHA-256 hash'),
   flag('auditRequired', 'refuse requests while the audit log cannot be written'),
   count(
     'slowMs',
@@ -152,7 +167,7 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
   const token = tokenFile === undefined ? undefined : readSecret('http-token-file', tokenFile)
   // Warn about a quoted token, but keep the quotes: existing clients may be sending them.
   if (/^(["']).*\1$/.test(token ?? '')) {
-    sources.warn?.(`http-token-file: the quotes in ${tokenFile} are part of the token`)
+    sources.warn?.(`http-token-file: the quotes in ${tokenFile} are treated as part of the token`)
   }
   const node: NodeOptions = {
     data: text('data') ?? NODE_DEFAULTS.data,

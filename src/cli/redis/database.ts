@@ -41,7 +41,9 @@ export async function database(invocation: Invocation): Promise<CommandResult> {
   const chosen = args[0] === undefined ? undefined : parseDatabase(args[0])
   const spreads = values.get('spread') === true
   if (spreads && chosen === undefined)
-    throw new InvalidOptions('--spread: needs the number of a database')
+    throw new InvalidOptions(
+      '--spread needs a database number, as in "keymesh redis database 1 --spread"'
+    )
   const databases =
     chosen === undefined ? Array.from({ length: DATABASES }, (_, index) => index) : [chosen]
   const rows = await withRouter(connection, signal, async (router) => {
@@ -50,8 +52,8 @@ export async function database(invocation: Invocation): Promise<CommandResult> {
   })
   if (spreads && rows[0]?.placement !== 'spread') {
     const message =
-      `database ${chosen} has been written to, so it stays in one partition; choose one that ` +
-      '"keymesh redis database" lists as unset'
+      `database ${chosen} has been written to, so it can no longer be spread; choose a ` +
+      'database that "keymesh redis database" lists as unset'
     throw errorOf(failure('conflict', message))
   }
   for (const row of rows.filter(({ oversized }) => oversized)) {

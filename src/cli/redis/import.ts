@@ -26,8 +26,8 @@ const KEYS_IN_FLIGHT_MAX = 64
  */
 const WARNINGS: readonly (readonly [RegExp, string])[] = [
   [/^cluster_enabled:1/m, 'is part of a Redis Cluster; import from each of its primaries'],
-  [/subexpiry=[1-9]/, 'has hash fields with expiry times; the imported fields do not expire'],
-  [/^db(1[6-9]|[2-9]\d|\d{3,}):/m, 'has keys in databases above 15, which are not imported'],
+  [/subexpiry=[1-9]/, 'has hash fields with expiry times; these fields are imported without them'],
+  [/^db(1[6-9]|[2-9]\d|\d{3,}):/m, 'has keys in databases above 15; these keys are not imported'],
   [/^number_of_libraries:[1-9]/m, 'has function libraries; load them again with FUNCTION LOAD']
 ]
 
@@ -53,7 +53,10 @@ export async function importRedis(invocation: Invocation): Promise<CommandResult
       // Refuse to import a cluster into itself: a large key would be deleted before all of it has
       // been read.
       if (info.includes(`keymesh_cluster_id:${router.view?.map.clusterId}`)) {
-        throw new InvalidOptions('--from names a node of the cluster that would be written to')
+        throw new InvalidOptions(
+          '--from points to the destination cluster; give the URL of the Redis server to copy ' +
+            'from'
+        )
       }
       return new Importer(invocation, source, new RemoteRedis(router)).run(address.database)
     })

@@ -78,7 +78,8 @@ export class SourceConnection implements Disposable {
     const length = Number(line.slice(1))
     if (length < 0) return null
     if (line.startsWith('$')) {
-      if (length > BULK_BYTES_MAX) this.#fail(`an element has ${length} bytes`)
+      if (length > BULK_BYTES_MAX)
+        this.#fail(`an element has ${length} bytes; the maximum is ${BULK_BYTES_MAX}`)
       while (this.#unread.length < length + 2) await this.#receive()
       return this.#take(length)
     }

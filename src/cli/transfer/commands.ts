@@ -34,10 +34,10 @@ const importCommand: CliCommand = {
 invalid, nothing is written. An interrupted import can be run again. With --from
 redis://HOST:PORT, copies the keys of a Redis server with their types and TTLs.`,
   options: options(CLIENT_SETTINGS, [
-    setting('from', 'URL', 'copy the keys of a Redis server instead of a file'),
+    setting('from', 'URL', 'import from a Redis server instead of a file'),
     setting('key', 'FIELD', 'use this field as the key, and store the whole row as JSON'),
     anyText('prefix', 'P', 'import only keys that begin with P'),
-    anyText('toPrefix', 'Q', 'put Q before each key, in place of P'),
+    anyText('toPrefix', 'Q', 'prepend Q to each key; if --prefix is given, Q replaces P'),
     format('input format (default: detected from the content)'),
     setting('encoding', 'NAME', 'character encoding, such as windows-1252 (default UTF-8)'),
     flag('dryRun', 'check the input without connecting to the cluster')

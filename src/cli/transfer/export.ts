@@ -118,8 +118,8 @@ async function* redisRows(
   const found = redisKeyOf(toByteString(entry.key))
   if (found === undefined) {
     throw new InvalidOptions(
-      `the key ${formatBytes(entry.key)} holds a Redis value outside the Redis databases, which ` +
-        'cannot be exported; choose another --prefix, or use "keymesh backup"'
+      `cannot export the key ${formatBytes(entry.key)}: it holds a Redis value but is not in ` +
+        'a Redis database; choose another --prefix, or use "keymesh backup"'
     )
   }
   const deps = {

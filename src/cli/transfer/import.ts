@@ -39,7 +39,10 @@ export async function importFile(invocation: Invocation): Promise<CommandResult>
   const reader = new RecordReader(source, invocation)
   await withProgress({ label: 'checking', isQuiet }, (progress) => reader.check(progress))
   for (const name of reader.ignoredFields) {
-    printMessage(`the field ${quote(name)} is ignored; --key FIELD stores whole rows`)
+    printMessage(
+      `the field ${quote(name)} is ignored; to store whole rows, name the key field with --key ` +
+        'FIELD'
+    )
   }
   if (!dryRun) {
     await withRouter(connection, signal, async (router) => {

@@ -147,7 +147,10 @@ function bytesOf(fields: Fields, name: 'key' | 'value'): Uint8Array {
     const given =
       text ??
       base64 ??
-      refuse(`the ${name} is missing; --key FIELD stores rows that have other fields`)
+      refuse(
+        `the ${name} is missing; to import rows with other field names, name the key field ` +
+          'with --key FIELD'
+      )
     if (!given.isWellFormed()) refuse(`the ${name} has an unpaired surrogate; use ${name}Base64`)
     return utf8(given)
   }

@@ -46,7 +46,9 @@ const COLLECTIONS = {
 export function redisWritesOf({ key, value, type, appends }: KeyRecord): RedisWrites | undefined {
   const target = type && redisKeyOf(toByteString(key))
   if (type === undefined || type === 'counter' || (type === 'string' && target === undefined)) {
-    return appends ? refuse('append needs a Redis key and its type') : undefined
+    return appends
+      ? refuse('"append" is allowed only for a Redis key with a Redis type')
+      : undefined
   }
   if (target === undefined) refuse(`the type ${type} needs a Redis key, such as {redis:0}name`)
   if (type === 'string') {

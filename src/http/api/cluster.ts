@@ -76,7 +76,9 @@ const NODE = strictObject(
     },
     reachable: {
       type: 'boolean',
-      description: 'Whether the responding node has a link to it. `state` follows after 10 s.'
+      description:
+        'Whether the responding node has a link to this node. `state` reflects a change after ' +
+        '10 s.'
     },
     disk: {
       enum: DISK_LEVELS,

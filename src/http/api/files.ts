@@ -55,17 +55,22 @@ export const FILE_ENDPOINTS = {
       'If-Range, If-Modified-Since and If-Unmodified-Since apply too.',
     query: {
       ...COMMON.query,
-      recursive: { type: 'boolean', description: 'For a folder: list the files at any depth.' },
+      recursive: {
+        type: 'boolean',
+        description: 'For a folder: also list the files in all subfolders.'
+      },
       after: {
         type: 'string',
         title: 'a path',
-        description: 'For a folder: the `next` of the previous page.'
+        description: 'For a folder: the `next` field of the previous page.'
       },
       limit: LIST_LIMIT
     },
     responses: {
       200: {
-        description: 'The file. For a folder, JSON with `entries` and, if there are more, `next`.',
+        description:
+          'The content of the file. For a folder, JSON with `entries`, plus `next` if more ' +
+          'pages follow.',
         content: ['application/octet-stream', {}]
       },
       206: {

@@ -14,7 +14,7 @@ const cursor = {
   type: 'string',
   pattern: '^(0|[1-9]\\d{0,14}|\\d{1,20}-\\d{1,20})$',
   title: '0 or the cursor of the previous page',
-  description: 'Reads one page of the value. Begin with 0.'
+  description: 'Reads one page of the value. Pass 0 for the first page.'
 } as const
 
 export const GET_REDIS_VALUE = {

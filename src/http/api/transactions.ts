@@ -28,7 +28,7 @@ const CONDITION = {
       minimum: 0,
       maximum: Number.MAX_SAFE_INTEGER,
       title: 'a revision',
-      description: 'The revision that the key must have; 0 means that it must not exist.'
+      description: 'The revision that the key must have; 0 means that the key must not exist.'
     },
     exists: { type: 'boolean', title: 'true or false' },
     value,

@@ -136,13 +136,13 @@ function responseOf({ operation, head, backend }: DirectCall, outcome: CallOutco
   if (!outcome.ok) return failureResponse(outcome.failure)
   let response: ResponseParts
   if (operation.kind === 'get') {
-    assert(outcome.kind === 'get', 'a get has the outcome of another kind of call')
+    assert(outcome.kind === 'get', `expected a get result, got ${outcome.kind}`)
     response = recordResponse(outcome.record, head.headers['if-none-match'])
     if (operation.consistency === 'eventual') {
       response.headers['keymesh-staleness-ms'] = String(outcome.stalenessMs)
     }
   } else {
-    assert(outcome.kind === 'mutate', 'a write has the outcome of another kind of call')
+    assert(outcome.kind === 'mutate', `expected a write result, got ${outcome.kind}`)
     response = writeResultResponse(operation.operation, outcome.result)
   }
   response.headers['keymesh-session'] = firstToken(outcome, backend.clusterId())

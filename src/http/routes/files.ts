@@ -62,7 +62,7 @@ export class FileRoutes {
     const path = checkPath(name)
     const record = await store.file(path)
     if (record === undefined) {
-      const message = `the file ${quote(path)} does not exist; to list a folder, end with a slash`
+      const message = `the file ${quote(path)} does not exist; to list a folder, append a slash`
       throw errorOf(failure('not_found', message))
     }
     const common = reply.getHeaders() as Record<string, string>

@@ -122,7 +122,10 @@ export async function transferLeader(
 function checkTransfer({ view: { map }, deps }: Survey, partition: number, node: NodeId): void {
   const nodes = map.placements[groupOfPartition(partition)]?.members.map((member) => member.node)
   if (nodes === undefined)
-    throw invalid(`there is no partition ${partition}; the last is ${map.settings.partitions - 1}`)
+    throw invalid(
+      `there is no partition ${partition}; the highest partition number is ` +
+        `${map.settings.partitions - 1}`
+    )
   if (!map.nodes.some(({ id }) => id === node))
     throw errorOf(failure('unknown_node', `there is no node ${JSON.stringify(node)}`))
   if (!nodes.includes(node)) {

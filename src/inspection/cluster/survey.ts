@@ -39,7 +39,7 @@ export class Survey {
 
   get view(): ClusterView {
     this.#view ??= this.deps.view()
-    assert(this.#view !== undefined, 'a survey needs a cluster map')
+    assert(this.#view !== undefined, 'cannot survey the nodes without a cluster map')
     return this.#view
   }
 

@@ -61,7 +61,8 @@ export const EMPTY_POLICY: Policy = {
 export const SECRET_BYTES = 32
 export const POLICY_BYTES_MAX = 1024 * 1024
 export const IDENTITY_KEYS_MAX = 64
-export const NAME_RULE = '1 to 64 letters, digits and . _ @ + -, beginning with a letter or digit'
+export const NAME_RULE =
+  '1 to 64 letters, digits or the symbols "._@+-", beginning with a letter or digit'
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._@+-]{0,63}$/
 const VERSION = 1
@@ -86,7 +87,8 @@ export function encodePolicy(policy: Policy): Uint8Array {
 /** Throws Malformed. */
 export function decodePolicy(bytes: Uint8Array): Policy {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== VERSION) throw new Malformed('unknown version of the users and roles')
+  if (reader.u8() !== VERSION)
+    throw new Malformed('the users and roles have an unknown format version')
   const policy = {
     isEnabled: reader.boolean(),
     identityKeys: readList(reader, readSecret, IDENTITY_KEYS_MAX),

@@ -102,7 +102,7 @@ export function readEvaluationOperation(reader: ByteReader, kind: number): Evalu
   if (kind === EVALUATION_OPERATION.evaluate) return { type: 'evaluate', program: reader.bytes() }
   if (kind === EVALUATION_OPERATION['store-batch']) return readBatch(reader)
   const pageSet = readPageSet(reader)
-  if (pageSet === '') throw new Malformed('a sweep of pages names no page set')
+  if (pageSet === '') throw new Malformed('the command to sweep pages has an empty page set id')
   const isLast = reader.boolean()
   const pages = Array.from({ length: reader.count(SWEEP_BATCH_MAX) }, () => reader.varint())
   return { type: 'sweep-pages', pageSet, pages, isLast }

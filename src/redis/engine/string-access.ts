@@ -13,7 +13,9 @@ const EDITED_PLAIN_BYTES_MAX = 64 * 1024
 
 export function readRange(value: StringValue, start = 0, end = value.length): ByteString {
   if (end - start <= READ_BYTES_MAX) return value.slice(start, end)
-  return fail(`ERR the string has ${end - start} bytes to read; use GETRANGE to read it in parts`)
+  return fail(
+    `ERR cannot read ${end - start} bytes at once; use GETRANGE to read the string in parts`
+  )
 }
 
 export function readString(db: Keyspace, key: ByteString): ByteString | undefined {

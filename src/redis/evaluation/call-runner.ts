@@ -53,7 +53,8 @@ const REPLY_TOO_LARGE = `ERR the replies have more than ${TRANSACTION_REPLY_BYTE
 /** About a second of work, or reading three million small elements. See `Keyspace.charge`. */
 const WORK_UNITS_MAX = 512 * 1024 * 1024
 const TOO_MUCH_WORK =
-  'ERR the command processes too much data at once and changed nothing; do it in parts'
+  'ERR the command processes too much data at once; split it into smaller commands. Nothing ' +
+  'was changed'
 
 export type Permission = 'read' | 'write'
 

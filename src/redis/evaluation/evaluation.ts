@@ -189,7 +189,7 @@ export class Evaluation implements SharedState {
 export function uncommittableReply(bytes: number | undefined): Reply {
   if (bytes === undefined) return INTERNAL_ERROR.reply
   return errorReply(
-    `ERR the changes and the reply of the command have ${bytes} bytes; the maximum is ` +
+    `ERR the command's changes and reply together have ${bytes} bytes; the maximum is ` +
       `${CHANGE_BYTES_MAX}. Nothing was changed`
   )
 }

@@ -125,7 +125,7 @@ export class DistributedCall {
     else {
       this.#loop.transact({ checks, writes }, (result) => {
         if (!result.ok) return this.#fail(result.failure)
-        assert(result.kind === 'transact', 'a transaction ends with a decision')
+        assert(result.kind === 'transact', `expected a transaction result, got ${result.kind}`)
         if (result.decision.type === 'committed') this.#finish(outcome)
         else this.#retry(result.decision.why)
       })

@@ -160,7 +160,7 @@ export class KeyScan {
     const operation = { kind: 'scan', group, scan, consistency: 'strong' } as const
     this.#deps.context.call(operation, CALL_OPTIONS, (outcome) => {
       if (!outcome.ok) return done(outcome)
-      assert(outcome.kind === 'scan', 'a scan ends with a page')
+      assert(outcome.kind === 'scan', `expected a scan result, got ${outcome.kind}`)
       const { entries, next = following?.start } = outcome.page
       const keys = entries
         .map(({ key }) => redisKey(key))

@@ -57,7 +57,9 @@ export function deleteKeys(
   }
   new KeyScan(deps, { database, pattern, principal: '' }).forEach(onKeys, (error) => {
     if (error === undefined || !isTagged(error) || error.kind !== 'error') return done(error)
-    done(errorReply(`ERR only some of the keys may have been deleted (${error.text})`))
+    done(
+      errorReply(`ERR the command failed, but may have deleted some of the keys (${error.text})`)
+    )
   })
 }
 

@@ -140,7 +140,7 @@ export function decodeAnswer<T>(
   decode: (body: Uint8Array) => T
 ): Fallible<T> {
   if (!outcome.ok) return outcome
-  assert(outcome.kind === 'evaluate', `a Redis request has the outcome of a ${outcome.kind} call`)
+  assert(outcome.kind === 'evaluate', `expected the result of a Redis command, got ${outcome.kind}`)
   try {
     return { ok: true, value: decode(outcome.body) }
   } catch (error) {

@@ -83,7 +83,7 @@ export class LeaderWait implements Wait {
     const answer = decodeAnswer(outcome, decodeOutcomes)
     if (answer.ok) this.#done(answer.value[0]?.[0])
     else {
-      const reason = `the end of the wait was not confirmed (${answer.failure.code})`
+      const reason = `the result of the blocking command did not arrive (${answer.failure.code})`
       this.#done(completed(failureReply(unknownOutcome(reason))))
     }
   }

@@ -116,7 +116,9 @@ export class LeaderService {
       const partition = this.#partition(replica)
       const endsWait = query.type === 'wait' && query.program.runs.length === 0
       if (blockedIn(partition) >= BLOCKED_MAX && !endsWait) {
-        const message = `${groupName(replica.group)} has ${BLOCKED_MAX} blocked commands already`
+        const message =
+          `${groupName(replica.group)} has reached its limit of ` +
+          `${BLOCKED_MAX} blocked commands`
         responder.respond(rejected('unavailable', message))
       } else if (query.type === 'wait') {
         partition.writes.submit({ ...query, responder: withoutRenumbering(responder), waits: true })

@@ -151,7 +151,8 @@ export function dumpLibraries(context: CallContext): Reply {
 }
 
 function parseDump(payload: string): string[] {
-  const invalid = 'ERR payload version or checksum are wrong; only dumps of KeyMesh can be restored'
+  const invalid =
+    'ERR payload version or checksum are wrong; only dumps made by KeyMesh can be restored'
   let sources: unknown
   try {
     sources = JSON.parse(payload.slice(0, CATALOG_BYTES_MAX))

@@ -119,7 +119,7 @@ function refusalOf({ context, isReadOnly }: ScriptCall, argv: Argv): string | un
     return `ERR ${name} command is not allowed with BLOCK option from scripts`
   }
   if (usesOtherDatabase(command.name, argv, context.database)) {
-    return `ERR a script can use only the database of its connection, which is ${context.database}`
+    return `ERR a script can use only the database of its connection (database ${context.database})`
   }
   return undefined
 }

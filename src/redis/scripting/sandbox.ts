@@ -107,7 +107,7 @@ export class Sandbox {
   }
 
   get #current(): RunState {
-    assert(this.#state !== undefined, 'Lua code runs outside a script')
+    assert(this.#state !== undefined, 'Lua code was called while no script was running')
     return this.#state
   }
 

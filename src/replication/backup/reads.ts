@@ -42,7 +42,10 @@ const READS_MAX = 16
 const VERSION_BYTES = 16
 const NO_VALUE = new Uint8Array(0)
 const BUSY = rejected('overloaded', 'too many backups are reading from this node', { waitMs: 50 })
-const NOT_THE_OWNER = rejected('invalid_argument', 'the backup has no key with these pages')
+const NOT_THE_OWNER = rejected(
+  'invalid_argument',
+  'the requested pages belong to no key in the backup'
+)
 
 /** Serves the `backup` requests for the partitions that this node leads. */
 export class BackupReads {
@@ -111,8 +114,8 @@ export class BackupReads {
 function leaseEnded({ group }: Replica): ReplyContent {
   return rejected(
     'unavailable',
-    `${groupName(group)} has dropped the backup, because it was not renewed for ` +
-      `${BACKUP_LEASE_MS / 60_000} minutes. Start the backup again`
+    `${groupName(group)} has dropped the backup, because the backup's lease was not renewed ` +
+      `for ${BACKUP_LEASE_MS / 60_000} minutes. Start the backup again`
   )
 }
 

@@ -15,7 +15,7 @@ const NAME = /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/
 export async function checkBucket(store: Store, bucket: string): Promise<void> {
   if (await store.records.has(BUCKETS + bucket, store.strong)) return
   if (await hasFiles(store, bucket)) return
-  const advice = 'create it, and make the client use path-style URLs'
+  const advice = 'create it, and check that the client uses path-style URLs'
   throw new S3Error('NoSuchBucket', `the bucket ${quote(bucket)} does not exist; ${advice}`)
 }
 

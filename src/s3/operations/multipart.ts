@@ -46,7 +46,8 @@ export async function completeUpload(context: Context): Promise<Result> {
     number: Number(textOf(part, 'PartNumber')),
     etag: textOf(part, 'ETag')?.trim().replaceAll('"', '')
   }))
-  if (listed.length === 0) throw new S3Error('MalformedXML', 'name at least one Part')
+  if (listed.length === 0)
+    throw new S3Error('MalformedXML', 'the request must list at least one Part')
   if (listed.some(({ number }, i) => number <= (listed[i - 1]?.number ?? -1))) {
     throw new S3Error('InvalidPartOrder', 'the part numbers must be in ascending order')
   }
@@ -54,7 +55,7 @@ export async function completeUpload(context: Context): Promise<Result> {
     listed.map(({ number, etag }) => {
       const part = parts.get(number)
       if (part !== undefined && part.etag === etag) return part
-      throw new S3Error('InvalidPart', `part ${number} is missing or has another ETag`)
+      throw new S3Error('InvalidPart', `part ${number} is missing or its ETag does not match`)
     })
   const { etag } = await uploadOf(context).complete(select, writeConditionOf(headers))
   const Location = `${'encrypted' in raw.socket ? 'https' : 'http'}://${headers.host}${urlPath}`

@@ -65,7 +65,10 @@ export async function deleteObjects({ store, bucket, payload }: Context): Promis
   const root = await readXml(payload.read(), 'Delete')
   const objects = childrenOf(root, 'Object')
   if (objects.length > PAGE_ENTRIES_MAX || objects.some((object) => !textOf(object, 'Key'))) {
-    throw new S3Error('MalformedXML', `name at most ${PAGE_ENTRIES_MAX} objects, each with a Key`)
+    throw new S3Error(
+      'MalformedXML',
+      `the request must list at most ${PAGE_ENTRIES_MAX} objects, each with a Key`
+    )
   }
   await checkBucket(store, bucket)
   const outcomes = mapConcurrently(objects, DELETES_IN_FLIGHT_MAX, async (object): Promise<Xml> => {

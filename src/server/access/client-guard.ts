@@ -69,7 +69,10 @@ export class ClientGuard {
     const action = caller.withKeys(actionOfRequest(request))
     if (request.epoch > access.epoch && caller.check(action.needs) !== undefined) {
       // The client has seen a newer cluster map, which may grant the permission.
-      refuse(request, rejected('wrong_epoch', 'this node does not have the latest users yet'))
+      refuse(
+        request,
+        rejected('wrong_epoch', 'this node has not received the latest users and roles yet')
+      )
       return undefined
     }
     const requestId =

@@ -7,7 +7,7 @@ export const ACCESS_METRICS: readonly Metric<MetricsSource>[] = [
   ),
   labelled(
     'counter',
-    { name: 'keymesh_auth_logins_total', help: 'Tokens presented.', labels: ['result'] },
+    { name: 'keymesh_auth_logins_total', help: 'Login attempts with a token.', labels: ['result'] },
     ({ server }) => samplesOf(server.access.logins)
   ),
   labelled(

@@ -146,7 +146,7 @@ export class Formation {
     const others = hellos.filter(({ nodeId }) => nodes.has(nodeId))
     const mismatch = others.find(({ nodeId }) => !this.#hasSamePeers(nodeId, nodes))
     if (mismatch !== undefined)
-      return { waitsFor: [`node ${mismatch.nodeId} to reach the same nodes`] }
+      return { waitsFor: [`node ${mismatch.nodeId} to reach the same nodes as this node`] }
     const [first] = others
     if (first === undefined || self < first.nodeId) return others
     return { waitsFor: [`node ${first.nodeId} to form the cluster`] }

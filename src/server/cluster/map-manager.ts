@@ -105,7 +105,7 @@ export class MapManager {
     this.#joining ??= clusterId
     if (clusterId === this.#joining) return true
     const joining = `this node is joining cluster ${this.#joining}`
-    const advice = `only cluster ${clusterId} is reachable now. To join it, restart the node`
+    const advice = `only cluster ${clusterId} is reachable now. Restart the node to join it instead`
     if (membership.map === undefined) fatal(new Error(`${joining}, but ${advice}`))
     else logger.log('warn', 'cluster map rejected', { reason: `${joining}, not ${clusterId}` })
     return false

@@ -58,18 +58,25 @@ export class AnswerInvariants {
     const prefix = `${session} observed index ${applied} of group ${group}`
     const committed = this.#commits.of(group).terms.last
     if (applied > committed) {
-      throw new Violation(`${prefix} (${kind}, ${consistency}), but only ${committed} is committed`)
+      throw new Violation(
+        `${prefix} (${kind}, ${consistency}), but the commit index is only ${committed}`
+      )
     }
     const own = this.#historyOf(session)
     if (consistency !== 'eventual') {
       const minApplied = own.before(group, called)
       if (applied < minApplied)
-        throw new Violation(`${prefix} (${consistency}) after its session observed ${minApplied}`)
+        throw new Violation(
+          `${prefix} (${consistency}) although its session had already observed index ` +
+            `${minApplied}`
+        )
     }
     if (consistency === 'strong') {
       const minApplied = this.#global.before(group, called)
       if (applied < minApplied) {
-        throw new Violation(`${prefix} (${kind}, strong) after a caller observed ${minApplied}`)
+        throw new Violation(
+          `${prefix} (${kind}, strong) although a caller had already observed index ${minApplied}`
+        )
       }
     }
     own.raise(group, now, applied)

@@ -123,7 +123,8 @@ export class CommitInvariants {
       const { index, term } = entry
       if (index !== view.applied + 1) {
         throw new Violation(
-          `group ${group}: replica ${id} applied entry ${index} after ${view.applied}`
+          `group ${group}: replica ${id} applied entry ${index} out of order, after entry ` +
+            `${view.applied}`
         )
       }
       if (terms.at(index) !== term || !this.#terms.isKnown(group, entry)) {
@@ -198,7 +199,9 @@ export class CommitInvariants {
         )
       }
       if (term === undefined) {
-        throw new Violation(`group ${group}: replica ${id} committed ${i} without having the entry`)
+        throw new Violation(
+          `group ${group}: replica ${id} committed entry ${i} without having the entry`
+        )
       }
       terms.put(i, term)
       commitTerms.push(currentTerm)

@@ -119,11 +119,13 @@ export class DurabilityInvariants {
       const have = voters.length - without.length
       if (have >= majority(voters.length)) return undefined
       const names = without.map(({ node }) => node).join(', ')
-      return `on ${have} of ${voters.length} voters only, not on ${names}`
+      return `only ${have} of ${voters.length} voters have it on disk (missing on ${names})`
     })
     if (shortfalls.includes(undefined)) return
     const entry = `the committed entry ${index} of term ${term}`
-    throw new Violation(`group ${group}: ${entry} is durable ${shortfalls.join('; ')}`)
+    throw new Violation(
+      `group ${group}: ${entry} is not durable on a majority: ${shortfalls.join('; ')}`
+    )
   }
 
   #checkVote(
@@ -135,7 +137,8 @@ export class DurabilityInvariants {
     const before = this.#votes.get(key)
     if (before !== undefined && before !== to) {
       throw new Violation(
-        `group ${group}: replica ${from} votes for ${before} and for ${to} in term ${term}`
+        `group ${group}: replica ${from} votes twice in term ${term}: for ${before} and for ` +
+          `${to}`
       )
     }
     this.#votes.set(key, to)

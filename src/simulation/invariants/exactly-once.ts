@@ -169,7 +169,7 @@ function check({ group, id, state }: ReplicaView, { key, totals }: Counter): voi
   const actual = record === undefined ? 0 : Number(utf8Text(record.value))
   if (actual === expected) return
   throw new Violation(
-    `group ${group}: replica ${id} has ${textOf(key)} = ${actual} at index ${index}; the ` +
+    `group ${group}: replica ${id} has ${textOf(key)} = ${actual} at index ${index}, but the ` +
       `increments add up to ${expected}`
   )
 }

@@ -43,7 +43,9 @@ export class KeyHistories {
       const versions = this.#of(key)
       const before = (versions.at(-1) as Version).revision
       if (revision <= before) {
-        throw new Violation(`${key} got revision ${revision} after revision ${before}`)
+        throw new Violation(
+          `the revision of ${key} did not increase: ${before} was followed by ${revision}`
+        )
       }
       versions.push({ at, revision, exists })
     }
@@ -71,7 +73,9 @@ export class KeyHistories {
     const [alone] = checked.filter((_, i) => spans[i]?.length === 0)
     if (alone !== undefined) throw new Violation(this.#describeBadRead(alone))
     const all = checked.map(([key, revision]) => `${key} at ${revision}`).join(', ')
-    throw new Violation(`a snapshot returned ${all}, which never coexisted during the read`)
+    throw new Violation(
+      `a snapshot returned revisions that never coexisted during the read: ${all}`
+    )
   }
 
   /** Returns the intervals since `startedAt` in which the key had `revision`. */
@@ -93,8 +97,9 @@ export class KeyHistories {
     const now = versions.at(-1) as Version
     const last = `${now.exists ? 'revision' : 'deleted at'} ${now.revision}`
     return was
-      ? `a strong read returned ${what} for ${key}, which was stale (latest: ${last})`
-      : `a strong read returned ${what} for ${key}, which was never committed (latest: ${last})`
+      ? `a strong read of ${key} was stale: it returned ${what} (latest: ${last})`
+      : `a strong read of ${key} returned a state that was never committed: ${what} (latest: ` +
+          `${last})`
   }
 
   #of(key: string): Version[] {

@@ -168,7 +168,8 @@ function transitionProblem(previous: LockState, current: LockState): string | un
   const known = new Set(previous.holders.map(({ ticket }) => ticket))
   for (const { ticket, token, shared } of current.holders) {
     if (known.has(ticket)) continue
-    if (token <= previous.token) return `token ${token} was granted after ${previous.token}`
+    if (token <= previous.token)
+      return `token ${token} was granted out of order, after token ${previous.token}`
     // Even a shared request must not overtake an earlier waiter.
     const overtaken = current.queue.find((other) => other.ticket < ticket)
     if (overtaken !== undefined) {

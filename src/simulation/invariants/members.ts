@@ -51,12 +51,15 @@ export class MembershipInvariants {
     const key = `${group}/${id}`
     const firstNode = this.#nodes.get(key) ?? node
     if (firstNode !== node)
-      throw new Violation(`group ${group}: replica ${id} is on ${firstNode} and ${node}`)
+      throw new Violation(
+        `group ${group}: replica ${id} exists on two nodes, ${firstNode} and ${node}`
+      )
     this.#nodes.set(key, node)
     const promised = this.#promised.get(key) ?? 0
     if (isIntact && raft.currentTerm < promised) {
       throw new Violation(
-        `group ${group}: replica ${id} restarted on ${node} below its earlier term ${promised}`
+        `group ${group}: replica ${id} restarted on ${node} with a term below its earlier ` +
+          `term ${promised}`
       )
     }
     const { firstIndex, configuration } = raft.status
@@ -125,7 +128,7 @@ export class MembershipInvariants {
     const removed = [...oldVoters].filter((replica) => !newVoters.has(replica))
     const prefix = `group ${group}: replica ${id}`
     if (!raft.committedInTerm) {
-      throw new Violation(`${prefix} changes members before it has committed in its term`)
+      throw new Violation(`${prefix} changes members before it has committed an entry in its term`)
     }
     if (added.length + removed.length > 1) {
       throw new Violation(`${prefix} changes ${added.length + removed.length} voters at once`)
@@ -135,7 +138,10 @@ export class MembershipInvariants {
     for (const { node, replica } of added) {
       if (this.#durability.has(node, group, { index: addedAt, term: raft.term(addedAt) ?? 0 }))
         continue
-      throw new Violation(`${prefix} promotes ${replica}, which lacks the entry that added it`)
+      throw new Violation(
+        `${prefix} promotes replica ${replica} before that replica has stored the entry that ` +
+          'added it'
+      )
     }
   }
 }

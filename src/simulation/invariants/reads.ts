@@ -58,8 +58,9 @@ export class ReadInvariants {
         }
         if (state.applied.index < committed) {
           throw new Violation(
-            `group ${group}: replica ${id} serves a strong read at ${state.applied.index}, ` +
-              `but ${committed} was committed when the read arrived`
+            `group ${group}: replica ${id} serves a strong read at index ` +
+              `${state.applied.index}, but index ${committed} was already committed when the ` +
+              'read arrived'
           )
         }
         const configurations = [configuration, ...this.#members.since(group, count)]

@@ -54,7 +54,8 @@ export class TermInvariants {
     if (at < 0 || at > run.hashes.length || before !== expected) {
       throw new Violation(
         `group ${group}: replica ${id} has entry ${index} of term ${term} after term ` +
-          `${before}; in other logs the term starts at ${run.first}, after term ${run.before}`
+          `${before}, but in other logs term ${term} starts at index ${run.first}, after term ` +
+          `${run.before}`
       )
     }
     const hash = hashOf(entry)

@@ -102,7 +102,7 @@ test('a key ends when it or its user is removed, also on an open connection', as
 })
 
 test('a key that could not work is not created', async () => {
-  expect(await node.keymesh('s3 add-key', 2)).toContain('--user: is required')
+  expect(await node.keymesh('s3 add-key', 2)).toContain('--user is required')
   expect(await node.keymesh('s3 add-key --user nobody', 2)).toContain('no user nobody')
   writeFileSync(node.path('s3.key'), 'cd'.repeat(32))
   expect(await node.keymesh('s3 add-key --user root', 2)).toContain('another master key')

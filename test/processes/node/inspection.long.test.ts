@@ -171,7 +171,7 @@ test.each([
   ['GET /v1/cluster/locate', 'key is missing'],
   ['GET /v1/cluster/plan?drain=x', 'there is no node x'],
   ['GET /v1/kv?delimiter=:&consistency=strong', 'cannot be combined'],
-  ['POST /v1/cluster/partitions/4/leader', 'the last is 3'],
+  ['POST /v1/cluster/partitions/4/leader', 'the highest partition number is 3'],
   ['POST /v1/cluster/partitions/-1/leader', 'must be a whole number'],
   ['POST /v1/cluster/partitions/0/leader', 'there is no node']
 ])('%s names its mistake', async (line, message) => {

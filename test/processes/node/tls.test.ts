@@ -68,7 +68,7 @@ test('unusable files are refused at startup with the cause', async () => {
   const own = createCertificate(sandbox.directory, 'node')
   const other = createCertificate(sandbox.directory, 'other')
   const cases = [
-    [{ tlsKey: other.keyFile }, /other.key is not the key of .*node.crt/],
+    [{ tlsKey: other.keyFile }, /other.key does not match the certificate in .*node.crt/],
     [{ tlsKey: own.certFile }, /holds no unencrypted private key/],
     [{ tlsCert: own.keyFile }, /tls-cert: .* holds no certificate/],
     [{ tlsClientCa: own.keyFile }, /tls-client-ca: .* holds no certificate/],

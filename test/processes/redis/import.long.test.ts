@@ -70,7 +70,7 @@ test('a wrong source is refused without showing the password', async () => {
     [`:secret@127.0.0.1:${closedPort}`, 3, 'ECONNREFUSED'],
     [`:secret@${new URL(source.http).host}`, 3, 'cannot read from'],
     [`:secret/@${source.address}`, 2, 'percent-encode'],
-    [target.address, 2, 'would be written to']
+    [target.address, 2, 'points to the destination cluster']
   ] as const) {
     const run = await importFrom(address)
     expect(run).toMatchObject({ code, stderr: expect.stringContaining(message) })

@@ -114,7 +114,7 @@ test('detects a term that starts at different indexes in two logs', () => {
   expect(() => {
     request(cluster, 'put')
     request(cluster, 'put')
-  }).toThrow(/in other logs the term starts at/)
+  }).toThrow(/in other logs term \d+ starts at/)
 })
 
 test('detects a leader that lacks a committed entry', () => {
@@ -187,7 +187,9 @@ test('detects an entry that is applied out of order', () => {
   for (const at of [index, last]) {
     const entries = log?.entries(1, at, at + 1, 1_000) ?? []
     expect(entries).toHaveLength(1)
-    expect(() => observer.onApplied(replica, entries)).toThrow(/applied entry \d+ after \d+/)
+    expect(() => observer.onApplied(replica, entries)).toThrow(
+      /applied entry \d+ out of order, after entry \d+/
+    )
   }
 })
 
@@ -226,7 +228,7 @@ test('detects a committed entry that a majority has lost', () => {
     const disk = new SimulatedDisk(new Simulator('empty'), name)
     cluster.invariants.onDiskReplaced({ name, disk, store })
   }
-  expect(() => cluster.run(2_000)).toThrow(/is durable on 1 of 3 voters only, not on/)
+  expect(() => cluster.run(2_000)).toThrow(/only 1 of 3 voters have it on disk \(missing on/)
 })
 
 test('detects a command that all replicas apply twice', () => {
@@ -244,7 +246,7 @@ test('detects a command that all replicas apply twice', () => {
       return answers.slice(0, commands.length)
     }
   }
-  expect(() => request(cluster, 'increment')).toThrow(/count = 14 at index \d+; .* add up to 7/)
+  expect(() => request(cluster, 'increment')).toThrow(/count = 14 at index \d+, but .* add up to 7/)
 })
 
 test('detects a node that keeps running after its disk failed', () => {
@@ -269,16 +271,20 @@ test('detects uncommitted and non-monotonic answers', () => {
     group: 1,
     called: now
   } as const
-  expect(() => answers.onAnswer({ ...result, applied: applied + 1 }, now)).toThrow(/is committed/)
+  expect(() => answers.onAnswer({ ...result, applied: applied + 1 }, now)).toThrow(
+    /the commit index is only/
+  )
   answers.onAnswer({ ...result, applied }, now)
   const late = { ...result, applied: applied - 1 }
   // This call is concurrent with the first answer, so it may be older.
   answers.onAnswer(late, now + 1)
   const next = { ...late, called: now + 2 }
   expect(() => answers.onAnswer({ ...next, consistency: 'session' }, now + 3)).toThrow(
-    /its session observed/
+    /its session had already observed/
   )
-  expect(() => answers.onAnswer({ ...next, session: 'b' }, now + 3)).toThrow(/a caller observed/)
+  expect(() => answers.onAnswer({ ...next, session: 'b' }, now + 3)).toThrow(
+    /a caller had already observed/
+  )
   answers.onAnswer({ ...next, session: 'c', consistency: 'session' }, now + 3)
   answers.onAnswer({ ...next, consistency: 'eventual' }, now + 3)
 })

@@ -77,7 +77,7 @@ test('detects the promotion of a replica that lacks its membership entry', () =>
   const { members } = fixture.replica.raft.configuration
   const stranger = { replica: 99, node: 'node9', voter: true }
   expect(changeMembers(fixture, [...members, stranger])).toThrow(
-    /promotes 99, which lacks the entry/
+    /promotes replica 99 before that replica has stored the entry/
   )
 })
 
@@ -91,7 +91,7 @@ test('detects a replica on two nodes and a replica that lost its term', () => {
   const { cluster, leader, replica } = setUp('twice')
   const other = cluster.nodes.find((node) => node !== leader) as SimulatedNode
   expect(() => cluster.invariants.observerOf(other).onOpened(replica)).toThrow(
-    /is on node\d and node\d/
+    /exists on two nodes, node\d and node\d/
   )
   Object.defineProperty(replica.raft, 'currentTerm', { value: 0 })
   expect(() => cluster.invariants.observerOf(leader).onOpened(replica)).toThrow(

@@ -71,7 +71,7 @@ test('detects a strong read that misses committed entries', () => {
   put(cluster)
   expect(early).not.toThrow()
   expect(confirmedRead(cluster, follower)).toThrow(
-    /serves a strong read at \d+, but \d+ was committed/
+    /serves a strong read at index \d+, but index \d+ was already committed/
   )
   expect(confirmedRead(cluster, leader)).not.toThrow()
 })

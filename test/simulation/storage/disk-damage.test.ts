@@ -83,7 +83,7 @@ test('detects a log truncated at a record boundary', () => {
   victim.disk.truncateAtRest(name, ends.at(-4) ?? 0)
   victim.markDiskLost('cut')
   victim.boot()
-  expectRefused(fixture, /the log ends at record \d+, but record \d+ was durable/)
+  expectRefused(fixture, /the log ends at record \d+, but record \d+ had already been synced/)
 })
 
 test('detects a bit flip in the newest batch once it is recorded as durable', () => {
@@ -96,7 +96,7 @@ test('detects a bit flip in the newest batch once it is recorded as durable', ()
   victim.disk.flipBit(name, ((ends.at(-1) ?? 0) - 1) * 8)
   victim.markDiskLost('rot')
   victim.boot()
-  expectRefused(fixture, /was durable/)
+  expectRefused(fixture, /had already been synced/)
 })
 
 /** Copies the victim's disk and lets the peers see newer writes. The result restores the copy. */

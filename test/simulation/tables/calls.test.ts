@@ -65,9 +65,11 @@ test('wrong calls do not compile, and name their cause', () =>
     // @ts-expect-error
     await expect(table.insert({ ...BOB, status: 'x' })).rejects.toThrow(/orders: status: /)
     // @ts-expect-error
-    await expect(table.get({ id: 1 })).rejects.toThrow("get needs the key ['customer', 'id']")
+    await expect(table.get({ id: 1 })).rejects.toThrow(
+      "get() needs either the key ['customer', 'id']"
+    )
     // @ts-expect-error
-    await expect(table.get({ invoice: { gt: '' } })).rejects.toThrow('get needs the key')
+    await expect(table.get({ invoice: { gt: '' } })).rejects.toThrow('get() needs either the key')
     // @ts-expect-error
     await expect(table.delete({ id: 1 })).rejects.toThrow('the key column customer')
     // @ts-expect-error
@@ -246,7 +248,7 @@ test('tables stay below their prefix, and refuse one with other keys', () =>
     await claimPrefix(kv, 'c/', { name: 'other', format: 1, sections: [] })
     await expect(open('a/')).rejects.toThrow('holds the key "a/mine"')
     await expect(open('b/')).rejects.toThrow('holds the key "b/r/mine"')
-    await expect(open('c/')).rejects.toThrow('holds "keymesh/other, format 1"')
+    await expect(open('c/')).rejects.toThrow('is marked as "keymesh/other, format 1"')
     await expect(open('tables/inner/')).rejects.toThrow('lies within "tables/"')
   }))
 

@@ -77,7 +77,7 @@ test.each<[string, (simulation: Simulation) => unknown, string]>([
   [
     'a call in external',
     ({ clients, external }) => external(() => clients[0].get('a')),
-    'is stopped'
+    'is paused'
   ]
 ])('a program that waits for %s is reported', async (_, program, message) => {
   expect((await failureOf({ ...SMALL, timeLimit: 40_000 }, program)).message).toContain(message)

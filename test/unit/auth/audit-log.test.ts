@@ -85,7 +85,7 @@ test('a full disk loses whole lines, which are counted and reported', () => {
   expect(audit).toMatchObject({ linesWritten: 2, linesDropped: 3, isFailing: false })
   expect(logged).toEqual([
     ['cannot write the audit log', 2],
-    ['the audit log is written again', 3]
+    ['the audit log is writable again', 3]
   ])
 })
 

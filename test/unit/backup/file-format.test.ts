@@ -54,7 +54,7 @@ test('truncation and damage at any byte are reported with their place', async ()
     const damaged = file.with(at, (file[at] as number) ^ (1 << (at % 8)))
     await expect(read(damaged)).rejects.toThrow(`at byte ${place}`)
   }
-  await expect(read(concatBytes([file, utf8('\n')]))).rejects.toThrow('data after the end')
+  await expect(read(concatBytes([file, utf8('\n')]))).rejects.toThrow('extra data after')
 })
 
 test('a missing block is detected although all others are intact', async () => {
@@ -67,7 +67,7 @@ test('a missing block is detected although all others are intact', async () => {
 test.each([
   ['out of order', RECORDS.toReversed()],
   ['records are missing', [PAGE]],
-  ['lacks the prefix', [{ type: 'delete', key: utf8('x') }]]
+  ['does not begin with the prefix', [{ type: 'delete', key: utf8('x') }]]
 ] as const)('valid checksums do not hide invalid records: %s', async (message, records) => {
   await expect(read(await fileOf(records))).rejects.toThrow(message)
 })

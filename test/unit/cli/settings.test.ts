@@ -99,7 +99,7 @@ test('a directory that exists under the literal name is used, with a warning', (
   expect(read(literal)).toBe(literal.trim())
   mkdirSync(literal)
   expect(read(literal)).toBe(literal)
-  expect(warnings).toEqual([expect.stringContaining('exists and is used')])
+  expect(warnings).toEqual([expect.stringContaining('exists and will be used')])
 })
 
 test.each([

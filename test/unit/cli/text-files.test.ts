@@ -42,7 +42,7 @@ test.runIf(isUnix)('reading a pipe that stays open times out', async () => {
   // The shell keeps the pipe open without writing to it.
   const mute = spawn('sh', ['-c', `exec 3<>${pipe}; echo open; cat`])
   await new Promise((resolve) => mute.stdout.once('data', resolve))
-  expect(() => readSmallFile(pipe, BYTES_MAX, 50)).toThrow('the pipe is still open after 50 ms')
+  expect(() => readSmallFile(pipe, BYTES_MAX, 50)).toThrow('did not close it within 50 ms')
   const ended = new Promise((resolve) => mute.once('exit', resolve))
   mute.kill()
   await ended
@@ -83,7 +83,7 @@ test.each([
   ['{ "a": 1 } // b', 'invalid comment token at line 1, column 12'],
   ['{ a: 1 }', 'invalid symbol at line 1, column 3'],
   ['', 'value expected at line 1, column 1'],
-  ['{"a":1,\r"a":2}', 'has "a" twice: again at line 2, column 1']
+  ['{"a":1,\r"a":2}', 'has "a" a second time at line 2, column 1']
 ])('%j is rejected with the line and column', (text, message) => {
   expect(() => parseJson(text, 'x')).toThrow(message)
 })

@@ -34,7 +34,7 @@ test.each([
   ],
   ["{'by':5}", 'the body is not JSON: invalid symbol at line 1, column 2'],
   ['by=5', 'the body is not JSON: invalid symbol at line 1, column 1'],
-  ['{"by":5,"by":6}', 'the body has "by" twice: again at line 1, column 9']
+  ['{"by":5,"by":6}', 'the body has "by" a second time at line 1, column 9']
 ])('%s is rejected: %s', (text, line) => {
   expect(() => increment(utf8(text))).toThrow(new BadRequest(line))
 })

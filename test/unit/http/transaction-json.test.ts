@@ -150,8 +150,11 @@ test.each([
   ['{"if":[{"lock":"a"}]}', `if.0 ${CONDITION}`],
   ['{"if":[{"lock":"a","token":0}]}', 'if.0.token must be a lock token, not 0'],
   ['{"if":[{"lock":"","token":3}]}', 'if.0.lock: the key is empty; it must have at least 1 byte'],
-  ['{"ops":[{"get":"a"}],"ops":[]}', 'the body has "ops" twice: again at line 1, column 22'],
-  ['{"ops":[{"get":"a","g\\u0065t":"b"}]}', 'the body has "get" twice: again at line 1, column 20'],
+  ['{"ops":[{"get":"a"}],"ops":[]}', 'the body has "ops" a second time at line 1, column 22'],
+  [
+    '{"ops":[{"get":"a","g\\u0065t":"b"}]}',
+    'the body has "get" a second time at line 1, column 20'
+  ],
   ['{"ops":[{"__proto__":{"put":"a"},"get":"b"}]}', 'unknown field "__proto__" in ops.0'],
   ['{"__proto__":{"ops":[]}}', 'unknown field "__proto__" in the body'],
   ['{"ops":[{"put":"a","value":{"__proto__":{"base64":""}}}]}', `ops.0.value ${VALUE}`],
@@ -197,7 +200,7 @@ describe('size limits', () => {
       expect(errorOf(text)).toMatch(/^too_large: the body has too many fields and items/)
     }
     expect(errorOf('['.repeat(60_000))).toMatch(
-      /^invalid_argument: the body has more than 500 levels at/
+      /^invalid_argument: the body nests more than 500 levels at/
     )
     const deep = `${'['.repeat(30_000)}${']'.repeat(30_000)}`
     expect(errorOf(`{"ops":${deep}}`)).toMatch(/^invalid_argument: ops.0/)

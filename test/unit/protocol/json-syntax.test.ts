@@ -37,5 +37,7 @@ test('a syntax error is reported exactly when JSON.parse fails', () => {
 })
 
 test('excessive nesting is reported with its position', () => {
-  expect(findJsonError('[\n'.repeat(60_000))).toBe('has more than 500 levels at line 501, column 1')
+  expect(findJsonError('[\n'.repeat(60_000))).toBe(
+    'nests more than 500 levels at line 501, column 1'
+  )
 })

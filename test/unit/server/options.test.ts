@@ -26,8 +26,8 @@ test('by default a node listens on loopback and does not bootstrap', () => {
 test('bootstrap auto requires seeds and excludes expect', () => {
   const seeds = ['/ip4/10.0.0.1/tcp/7101']
   expect(check({ bootstrap: 'auto', seeds }).formation.bootstrap).toBe('auto')
-  expect(() => check({ bootstrap: 'auto' })).toThrow(/auto requires the addresses/)
-  expect(() => check({ bootstrap: 'auto', seeds, expect: 3 })).toThrow(/not with auto/)
+  expect(() => check({ bootstrap: 'auto' })).toThrow(/auto requires seeds/)
+  expect(() => check({ bootstrap: 'auto', seeds, expect: 3 })).toThrow(/not with --bootstrap auto/)
 })
 
 test.each([

@@ -40,7 +40,8 @@ export function optionsOf(options: NodeOptions, number: number): NodeOptions {
   const zoneBytes = Buffer.byteLength(zone)
   if (zoneBytes > MACHINE_ZONE_BYTES_MAX) {
     throw new InvalidOptions(
-      `zone: has ${zoneBytes} bytes; the maximum with --processes is ${MACHINE_ZONE_BYTES_MAX}`
+      `zone: the name has ${zoneBytes} bytes; the maximum with --processes is ` +
+        `${MACHINE_ZONE_BYTES_MAX}`
     )
   }
   const shift = (address: string): string =>

@@ -109,7 +109,9 @@ class NodeWorker {
     const machines = machinesOf(nodes).size
     const hasTooFew = machines < Math.min(settings.replicas, nodes.length)
     if (hasTooFew && !this.#hadTooFewMachines) {
-      const advice = 'add machines: losing one machine now loses several replicas of a partition'
+      const advice =
+        'one machine holds several replicas of a partition, so they would fail together; add ' +
+        'machines'
       const fields = { machines, replicas: settings.replicas, advice }
       this.#logger.log('warn', 'replicas share a machine', fields)
     }

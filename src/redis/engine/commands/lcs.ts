@@ -49,7 +49,10 @@ function lcs(db: Keyspace, args: Args): Reply {
 function findMatches(db: Keyspace, a: ByteString, b: ByteString): Match[] {
   const product = a.length * b.length
   if (product > LENGTH_PRODUCT_MAX) {
-    fail(`ERR the product of the two lengths is ${product}; the maximum is ${LENGTH_PRODUCT_MAX}`)
+    fail(
+      `ERR the product of the two string lengths is ${product}; the maximum is ` +
+        `${LENGTH_PRODUCT_MAX}`
+    )
   }
   const width = b.length + 1
   const lengths = new Uint16Array((a.length + 1) * width)

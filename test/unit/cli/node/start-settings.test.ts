@@ -145,7 +145,7 @@ test('quotes in a token file stay part of the token, with a warning', () => {
   const sources = { flags: {}, environment: {}, warn: (line: string) => warnings.push(line) }
   const values = new Map([['httpTokenFile', file('quoted-token', '"token"\n')]])
   expect(startSettings(values, sources).node.httpToken).toBe('"token"')
-  expect(warnings).toEqual([expect.stringContaining('are part of the token')])
+  expect(warnings).toEqual([expect.stringContaining('are treated as part of the token')])
 })
 
 test('a list in the config file may be empty', () => {

@@ -73,12 +73,16 @@ test('a vote must be synced and unique in its term', () => {
   invariants.onSend('a', 1, vote(2, 5))
   log.setHardState(1, { term: 5, vote: 3 })
   sync()
-  expect(() => invariants.onSend('a', 1, vote(3, 5))).toThrow(/votes for 2 and for 3 in term 5/)
+  expect(() => invariants.onSend('a', 1, vote(3, 5))).toThrow(
+    /votes twice in term 5: for 2 and for 3/
+  )
   log.setHardState(1, { term: 6, vote: 1 })
   sync()
   const request = { type: 'vote', from: 1, to: 3, term: 6, lastIndex: 1, lastTerm: 1 } as const
   invariants.onSend('a', 1, { ...request, transfer: false })
-  expect(() => invariants.onSend('a', 1, vote(3, 6))).toThrow(/votes for 1 and for 3 in term 6/)
+  expect(() => invariants.onSend('a', 1, vote(3, 6))).toThrow(
+    /votes twice in term 6: for 1 and for 3/
+  )
 })
 
 test('acknowledged entries must be synced', () => {
@@ -144,6 +148,6 @@ test('detects a committed entry on a minority', () => {
   const { invariants } = setUp()
   const committed = { group: 1, index: 1, term: 1, configurations: [configuration] }
   expect(() => invariants.checkDurable(committed)).toThrow(
-    /durable on 1 of 3 voters only, not on b, c/
+    /only 1 of 3 voters have it on disk \(missing on b, c\)/
   )
 })

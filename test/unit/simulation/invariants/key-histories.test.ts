@@ -25,9 +25,9 @@ test('a read may return any version that was current since its start', () => {
   keys.record([gone('a', 6)])
   for (const revision of [1, 5, 0]) keys.checkRead([['a', revision]], startedAt)
   expect(() => keys.checkRead([['a', 3]], startedAt)).toThrow(
-    /revision 3 for a, which was never committed/
+    /of a returned a state that was never committed: revision 3/
   )
-  expect(() => keys.checkRead([['a', 5]], keys.now())).toThrow(/which was stale/)
+  expect(() => keys.checkRead([['a', 5]], keys.now())).toThrow(/of a was stale/)
   expect(keys.revisionOf('a')).toBe(0)
 })
 
@@ -55,8 +55,8 @@ test('the versions in a snapshot must have coexisted', () => {
     expect(snapshot(a, b, c)).not.toThrow()
   }
   // Each of these versions existed, but not at the same time.
-  expect(snapshot(1, 1, 0)).toThrow(/which never coexisted/)
-  expect(snapshot(0, 0, 1)).toThrow(/which never coexisted/)
+  expect(snapshot(1, 1, 0)).toThrow(/that never coexisted/)
+  expect(snapshot(0, 0, 1)).toThrow(/that never coexisted/)
 })
 
 test('a key that was created and deleted was not absent in between', () => {
@@ -109,7 +109,7 @@ test('revisions must increase, also across deletions', () => {
   const keys = new KeyHistories()
   keys.record([is('a', 4)])
   keys.record([gone('a', 7)])
-  expect(() => keys.record([is('a', 7)])).toThrow(/a got revision 7 after revision 7/)
+  expect(() => keys.record([is('a', 7)])).toThrow(/of a did not increase: 7 was followed by 7/)
 })
 
 test('keys with a TTL are not checked', () => {

@@ -94,7 +94,7 @@ test('detects a decreasing token and a queue out of order', () => {
   fixture.acquire()
   const fall = (): void =>
     void Object.assign(fixture.entries[0] as LockEntry, { ticket: 99, token: 1 })
-  expect(() => fixture.run(TICK, fall)).toThrow(/token 1 was granted after 2/)
+  expect(() => fixture.run(TICK, fall)).toThrow(/token 1 was granted out of order, after token 2/)
   const queue = new Fixture()
   for (let i = 0; i < 3; i++) queue.acquire()
   expect(() => queue.run(TICK, () => queue.lock.queue.reverse())).toThrow(/queued out of order/)

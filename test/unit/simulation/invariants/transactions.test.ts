@@ -212,12 +212,12 @@ test('detects dirty and stale reads', () => {
   create()
   prepare()
   expect(() => invariants.checkRead([['a', 1]], invariants.beginRead())).toThrow(
-    /which was never committed/
+    /that was never committed/
   )
   commit()
   invariants.checkRead([['a', 1]], invariants.beginRead())
   expect(() => invariants.checkRead([['b', 0]], invariants.beginRead())).toThrow(
-    /nothing for b, which was stale/
+    /of b was stale: it returned nothing/
   )
 })
 
