@@ -22,7 +22,7 @@ test('slots are granted in FIFO order, skipping cancelled waiters', () => {
   release(semaphore, slots[3])
   expect(grants).toEqual([3, 4, 5])
   expect(semaphore.waiting).toBe(0)
-  expect(() => release(semaphore, slots[3])).toThrow('once')
+  expect(() => release(semaphore, slots[3])).toThrow('already released')
 })
 
 test('10,000 synchronous releases do not overflow the stack', () => {
