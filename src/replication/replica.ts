@@ -40,6 +40,8 @@ const NONE: readonly Message[] = []
 /** The number of entries between saved digests. All replicas save them at the same indexes. */
 const CHECKPOINT_ENTRIES = 1_000
 const CHECKPOINTS_MAX = 4
+/** How long requests may wait for a leadership transfer. After 1 s, callers try other nodes. */
+const TRANSFER_WAIT_MS_MAX = 500
 
 export interface ReplicaDeps {
   readonly clock: Clock
@@ -105,6 +107,7 @@ export class Replica implements ReplicaView {
   readonly #unsynced = new UnsyncedBatches()
   #lastLeaderTerm: Term = 0
   #hasSeenLeader = false
+  #transferStartedAt = Number.NEGATIVE_INFINITY
   #damage: string | undefined
   /** Committed entries wait here while a snapshot is being installed. */
   #installing: Entry[] | undefined
@@ -193,8 +196,15 @@ export class Replica implements ReplicaView {
   }
 
   transfer(to: ReplicaId): void {
+    if (this.mayServe) this.#transferStartedAt = this.#deps.clock.monotonic()
     this.raft.step({ type: 'transfer', to })
     this.#deps.markDirty(this)
+  }
+
+  /** Whether this replica has just begun a leadership transfer, and does not know the result. */
+  get awaitsNewLeader(): boolean {
+    if (!this.raft.transferring && this.raft.leader !== 0) return false
+    return this.#deps.clock.monotonic() - this.#transferStartedAt < TRANSFER_WAIT_MS_MAX
   }
 
   receive(from: NodeId, message: Message): void {

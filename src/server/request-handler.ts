@@ -31,6 +31,7 @@ import {
   SCAN_PAGE_BOUNDS
 } from './admission-control.ts'
 import type { Caller } from './cluster/peer-links.ts'
+import { TransferWaits } from './cluster/transfer-waits.ts'
 import type { RedisLoader } from './redis-loader.ts'
 import type { RequestLog } from './request-log.ts'
 
@@ -181,6 +182,7 @@ export class RequestHandler implements RequestTracker {
   readonly #mutations: AdmissionLimiter
   readonly #mutationBytes: AdmissionLimiter
   readonly #queues = { get: this.#createQueue(), mutate: this.#createQueue() } as const
+  readonly #transferWaits = new TransferWaits<ActiveRequest>((active) => this.#resume(active))
   #inFlight = 0
   #inFlightBytes = 0
   #closing = false
@@ -219,8 +221,9 @@ export class RequestHandler implements RequestTracker {
 
   /** Returns whether any queued request was started. */
   startQueued(): boolean {
+    const hasReleased = this.#transferWaits.release()
     const hasStartedWrites = this.#queues.mutate.startQueued()
-    return this.#queues.get.startQueued() || hasStartedWrites
+    return this.#queues.get.startQueued() || hasStartedWrites || hasReleased
   }
 
   get inFlight(): number {
@@ -310,7 +313,8 @@ export class RequestHandler implements RequestTracker {
     // A stopping node still completes the calls that its local client has accepted.
     if (this.#closing && this.#deps.callerOf(from) !== 'self') {
       probe('server: receives a request while stopping')
-      return rejected('not_leader', 'this node is stopping')
+      const leader = this.#deps.leaderOf(request.group) ?? ''
+      return rejected('not_leader', 'this node is stopping', { leader })
     }
     if (this.#isInternal(request) && this.#deps.callerOf(from) === 'client') {
       probe('server: a client sends an internal command')
@@ -362,9 +366,11 @@ export class RequestHandler implements RequestTracker {
   }
 
   #createQueue(): RequestQueue<ActiveRequest> {
-    return new RequestQueue((active) => {
-      if (!active.isExpired(this.#now())) this.#serve(active.request, active)
-    })
+    return new RequestQueue((active) => this.#resume(active))
+  }
+
+  #resume(active: ActiveRequest): void {
+    if (!active.isExpired(this.#now())) this.#serve(active.request, active)
   }
 
   /** Only writes and strong reads on a leader are queued. */
@@ -410,6 +416,7 @@ export class RequestHandler implements RequestTracker {
       )
       return
     }
+    if (this.#transferWaits.hold(replica, responder)) return
     if (kind === 'basis') responder.respond(ok(replica.state.applied.index, EMPTY))
     else if (kind === 'mutate' && this.#isSessionTableFull(replica, responder))
       responder.respond(tooManySessions(replica))

@@ -7,7 +7,7 @@ import type { PeerLinks } from './peer-links.ts'
 
 /** A preferred leader must be linked for this long before leadership returns to it. */
 const STABLE_LINK_MS = 3_000
-/** The limit on transfers started per tick, since each transfer briefly rejects writes. */
+/** The limit on transfers started per tick, since each transfer briefly delays requests. */
 const TRANSFERS_MAX = 8
 
 const HANDOVER_MS_MAX = 2_000
@@ -108,6 +108,7 @@ export class LeaderEvictor {
   transferAll(): boolean {
     let isPending = false
     for (const replica of this.#host.replicas()) {
+      isPending ||= replica.awaitsNewLeader
       if (!replica.isLeader) continue
       const transferee = this.#chooseTransferee(replica)
       if (transferee === undefined) continue

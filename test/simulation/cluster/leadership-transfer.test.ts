@@ -1,0 +1,88 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import type { ReplyContent } from '../../../src/replication/commands.ts'
+import type { Replica } from '../../../src/replication/replica.ts'
+import type { CallOperation } from '../../../src/routing/types.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+
+// Goal: a leadership transfer delays a call by the election and one redirect, without a back-off.
+// Method: call steadily with a constant network latency and slow syncs, and measure each call.
+
+const GROUP = 1
+const KEY = utf8('key')
+const CALLS = {
+  put: { kind: 'mutate', operation: { type: 'put', key: KEY, value: KEY } },
+  get: { kind: 'get', key: KEY, consistency: 'strong' }
+} as const
+const SYNC_MS = 20
+const CALL_EVERY_MS = 10
+
+function startCluster() {
+  const knobs = { latencyMs: [1, 1] as const }
+  const shape = { nodes: 3, replicas: 3, partitions: 1, clients: 1, limits: {}, knobs }
+  const cluster = new SimulatedCluster(new Simulator('transfer'), shape)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  cluster.run(6_000)
+  slowestOf(cluster, CALLS.put, 1)
+  for (const { disk } of cluster.nodes) disk.syncDelayMs = SYNC_MS
+  const leader = cluster.nodes.find((node) => replicaOn(node).isLeader) as SimulatedNode
+  const follower = cluster.nodes.find((node) => node !== leader) as SimulatedNode
+  return { cluster, leader, follower }
+}
+
+const replicaOn = ({ server }: SimulatedNode) => server?.host.get(GROUP) as Replica
+
+/** Makes `count` calls at a steady rate, and returns the longest latency. */
+function slowestOf(cluster: SimulatedCluster, call: CallOperation, count: number): number {
+  const latencies: number[] = []
+  for (let i = 0; i < count; i++) {
+    const startedAt = cluster.sim.now
+    cluster.clients[0]?.call(call, 5_000, (outcome) => {
+      expect(outcome).toMatchObject({ ok: true })
+      latencies.push(cluster.sim.now - startedAt)
+    })
+    cluster.run(CALL_EVERY_MS)
+  }
+  expect(cluster.runTo(5_000, () => latencies.length === count)).toBe(true)
+  return Math.max(...latencies)
+}
+
+/** Sends a strong read straight to the node, and waits for the reply. */
+function readAt(cluster: SimulatedCluster, { server }: SimulatedNode): ReplyContent | undefined {
+  const { clusterId = '', epoch = 0 } = server?.membership.map ?? {}
+  const envelope = { id: 1, clusterId, epoch, group: GROUP, principal: '', trace: '' }
+  const request = { ...envelope, ...CALLS.get, timeoutMs: 5_000, minApplied: 0, body: KEY }
+  let reply: ReplyContent | undefined
+  server?.requestHandler.handle('caller', request, (content) => {
+    reply = content
+  })
+  cluster.runTo(5_000, () => reply !== undefined)
+  return reply
+}
+
+test('a request that arrives during a transfer is redirected to the new leader', () => {
+  const { cluster, leader, follower } = startCluster()
+  replicaOn(leader).transfer(replicaOn(follower).id)
+  const { nodeId } = follower.server?.membership.identity ?? {}
+  expect(readAt(cluster, leader)).toMatchObject({ code: 'not_leader', leader: nodeId })
+})
+
+test('a request does not wait long for a transfer that is stuck', () => {
+  const { cluster, leader, follower } = startCluster()
+  const { id } = replicaOn(follower)
+  follower.kill()
+  replicaOn(leader).transfer(id)
+  const startedAt = cluster.sim.now
+  expect(readAt(cluster, leader)).toMatchObject({ code: 'not_leader', leader: '' })
+  expect(cluster.sim.now - startedAt).toBeLessThan(700)
+})
+
+test.for(['put', 'get'] as const)('a %s does not back off while its leader stops', (kind) => {
+  const { cluster, leader } = startCluster()
+  leader.server?.stop(() => leader.kill(false))
+  // The two votes, the new leader's first entry and the put take one sync each.
+  expect(slowestOf(cluster, CALLS[kind], 20)).toBeLessThan(5 * SYNC_MS)
+})
