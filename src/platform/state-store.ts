@@ -47,6 +47,9 @@ export interface StateStore {
   close(done: () => void): void
 }
 
+/** Verifies all rows in the background. `isVerified` is false if that is not possible now. */
+export type RowCheck = (done: (isVerified: boolean) => void) => void
+
 /** Remembers across restarts that all rows have been verified. */
 export interface StoreVerification {
   /**
@@ -56,9 +59,10 @@ export interface StoreVerification {
   readonly isInherited: boolean
   /**
    * Records that the rows are intact. If an earlier process verified them (`isInherited`), also
-   * starts checking all files in the background. `onFault` is called at most once.
+   * starts checking all files in the background. `onFault` is called at most once. The store calls
+   * `verifyRows` if it could not check a file that a compaction has copied.
    */
-  confirm(onFault: (fault: DiskFault) => void): void
+  confirm(onFault: (fault: DiskFault) => void, verifyRows?: RowCheck): void
   /** Makes the next process verify all rows before it uses them. */
   revoke(): void
 }

@@ -143,6 +143,10 @@ export class WriteBackCache {
     return [...this.#dirty].filter((group) => this.#group(group).dirty)
   }
 
+  get isReceivingSnapshot(): boolean {
+    return [...this.#groups.values()].some((group) => group.receiving)
+  }
+
   table(group: GroupId): GroupTable {
     return this.#group(group)
   }

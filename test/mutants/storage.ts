@@ -155,8 +155,56 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/storage/checksums/verified-store.ts',
-        from: 'marked !== currentManifest(directory) || ',
+        from: 'marker?.manifest !== name',
+        to: 'marker === undefined'
+      }
+    ]
+  },
+  {
+    id: 'M180',
+    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    description: 'damage that a compaction has copied is served after a restart',
+    edits: [
+      {
+        file: 'src/storage/checksums/compaction-verifier.ts',
+        from: 'checkTable(readFrom(this.#links.pathOf(table.number), 0, this.#buffer), table)',
+        to: 'readFrom(this.#links.pathOf(table.number), 0)'
+      }
+    ]
+  },
+  {
+    id: 'M181',
+    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    description: 'damage that a compaction has copied is served after a crash',
+    edits: [
+      {
+        file: 'src/storage/checksums/compaction-verifier.ts',
+        from: 'checkTable(readFrom(path.join(directory, link), 0), table)',
         to: ''
+      }
+    ]
+  },
+  {
+    id: 'M182',
+    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    description: 'a compacted table that could not be read counts as verified',
+    edits: [
+      {
+        file: 'src/storage/checksums/compaction-verifier.ts',
+        from: 'this.#missed?.first ?? this.#position',
+        to: 'this.#position'
+      }
+    ]
+  },
+  {
+    id: 'M183',
+    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    description: 'a row check covers compactions that happened after it began',
+    edits: [
+      {
+        file: 'src/storage/checksums/compaction-verifier.ts',
+        from: 'last < first ? undefined : { first, last }',
+        to: 'undefined'
       }
     ]
   },

@@ -11,6 +11,7 @@ import { type Recovery, recoverCluster } from '../../server/data/recovery.ts'
 import type { SurvivingNode } from '../../server/data/recovery-source.ts'
 import { closeStore } from '../../server/lifecycle.ts'
 import { InvalidOptions } from '../../server/options.ts'
+import { LINK_PREFIX } from '../../storage/checksums/file-names.ts'
 import { syncDirectoryNow } from '../../storage/directory-sync.ts'
 import { StoreLocked } from '../../storage/errors.ts'
 import { openFiles } from '../../storage/files.ts'
@@ -164,7 +165,7 @@ function link(original: string, name: string): void {
 function copyState(from: string, to: string): void {
   fs.mkdirSync(to)
   for (const name of fs.readdirSync(from)) {
-    if (name === 'LOCK' || name.startsWith('LOG')) continue
+    if (name === 'LOCK' || name.startsWith('LOG') || name.startsWith(LINK_PREFIX)) continue
     const [original, copy] = [path.join(from, name), path.join(to, name)]
     if (!/\.(ldb|sst)$/.test(name)) fs.copyFileSync(original, copy)
     else {

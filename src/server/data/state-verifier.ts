@@ -24,7 +24,7 @@ interface StateVerifierDeps extends VerifyDeps, Pick<NodeDeps, 'store' | 'timers
 /**
  * Verifies the rows of every replica once per start. That happens before the replica opens, unless
  * the store guarantees that its files are intact. The rows are then verified in the background,
- * because a compaction in an earlier process may have copied damaged data into an intact file.
+ * because checksums do not cover damage that arose in memory before they were computed.
  */
 export class StateVerifier {
   readonly #deps: StateVerifierDeps
@@ -54,15 +54,29 @@ export class StateVerifier {
   onAllOpen(): void {
     const groups = this.#deferred
     this.#deferred = undefined
-    this.#verification?.confirm(this.#deps.fatal)
+    this.#verification?.confirm(this.#deps.fatal, (done) => this.#verifyAgain(done))
     if (groups !== undefined) this.#verifyInBackground(groups)
   }
 
-  #verifyInBackground([group, ...rest]: readonly GroupId[]): void {
+  #verifyAgain(done: (isVerified: boolean) => void): void {
+    const { cache, fatal, isClosed } = this.#deps
+    // The rows of a partly received snapshot cannot be verified, but will be used later.
+    if (isClosed() || cache.isReceivingSnapshot) {
+      done(false)
+      return
+    }
+    cache.storedGroups((fault, groups) => {
+      if (fault === undefined) this.#verifyInBackground(groups, () => done(true))
+      else fatal(fault)
+    })
+  }
+
+  #verifyInBackground([group, ...rest]: readonly GroupId[], done?: () => void): void {
     const { cache, fatal, timers, logger, isClosed } = this.#deps
     if (isClosed()) return
     if (group === undefined) {
       logger.log('info', 'data verified', {})
+      done?.()
       return
     }
     const schedule = (read: () => void): void => {
@@ -70,7 +84,7 @@ export class StateVerifier {
         if (!isClosed()) read()
       })
     }
-    verifyState({ cache, fatal, schedule }, group, () => this.#verifyInBackground(rest))
+    verifyState({ cache, fatal, schedule }, group, () => this.#verifyInBackground(rest, done))
   }
 }
 

@@ -13,11 +13,16 @@ export interface TableFile {
   readonly span: KeySpan
 }
 
-export interface Manifest {
-  /** The number of the oldest write-ahead log whose batches are not in a table yet. */
-  readonly logNumber: number
-  /** The tables in use, by file number. */
-  readonly tables: ReadonlyMap<number, TableFile>
+interface TableChanges {
+  readonly added: TableFile[]
+  /** The tables that compactions have read and replaced, in order. */
+  readonly compacted: TableFile[]
+}
+
+interface LogRecord {
+  readonly fragments: readonly Uint8Array[]
+  /** The offset of the next record in the file. */
+  readonly next: number
 }
 
 const LOG_BLOCK_BYTES = 32 * 1024
@@ -42,25 +47,66 @@ const FOOTER_BYTES = 48
 /** Compression type u8 and checksum u32. */
 const BLOCK_TRAILER_BYTES = 5
 
+/** The state that the records of a manifest describe. LevelDB only appends to that file. */
+export class Manifest {
+  /** The number of the oldest write-ahead log whose batches are not in a table yet. */
+  logNumber = 0
+  /** The tables in use, by file number. */
+  readonly tables: Map<number, TableFile> = new Map()
+  /** How much of the file is applied. */
+  bytes = 0
+
+  /** Applies the complete records of `tail`, which is the file from the offset `bytes` on. */
+  append(tail: Uint8Array): TableChanges {
+    const changes: TableChanges = { added: [], compacted: [] }
+    for (const { fragments, next } of logRecords(tail, this.bytes)) {
+      const { logNumber, added, deleted } = readEdit(new ByteReader(concatBytes(fragments)))
+      for (const table of added) {
+        // A table that only moves to another level is deleted and added by the same record.
+        if (deleted.delete(table.number)) continue
+        this.tables.set(table.number, table)
+        changes.added.push(table)
+      }
+      for (const number of deleted) {
+        const table = this.tables.get(number)
+        if (table === undefined) throw new Malformed(`the deleted table ${number} is unknown`)
+        this.tables.delete(number)
+        changes.compacted.push(table)
+      }
+      this.logNumber = logNumber ?? this.logNumber
+      this.bytes = next
+    }
+    return changes
+  }
+}
+
 export function readManifest(file: Uint8Array): Manifest {
-  const tables = new Map<number, TableFile>()
-  let logNumber = 0
-  const reader = new ByteReader(concatBytes([...logRecords(file)].flat()))
+  const manifest = new Manifest()
+  manifest.append(file)
+  return manifest
+}
+
+interface ManifestEdit {
+  logNumber?: number
+  readonly added: TableFile[]
+  readonly deleted: Set<number>
+}
+
+function readEdit(reader: ByteReader): ManifestEdit {
+  const edit: ManifestEdit = { added: [], deleted: new Set() }
   while (reader.remaining > 0) {
     const field = reader.varint()
     // Every field starts with an integer: its value, a length or a level.
     const value = reader.varint()
     switch (field) {
       case FIELD.logNumber:
-        logNumber = value
+        edit.logNumber = value
         break
-      case FIELD.addedTable: {
-        const table = readTableFile(reader)
-        tables.set(table.number, table)
+      case FIELD.addedTable:
+        edit.added.push(readTableFile(reader))
         break
-      }
       case FIELD.deletedTable:
-        tables.delete(reader.varint())
+        edit.deleted.add(reader.varint())
         break
       case FIELD.comparator:
         reader.raw(value)
@@ -76,7 +122,7 @@ export function readManifest(file: Uint8Array): Manifest {
         throw new Malformed(`the manifest has the unknown field ${field}`)
     }
   }
-  return { logNumber, tables }
+  return edit
 }
 
 function readTableFile(reader: ByteReader): TableFile {
@@ -95,7 +141,7 @@ export function checkWriteAheadLogs(files: readonly Uint8Array[]): void {
   let expected: bigint | undefined
   for (const [i, file] of files.entries()) {
     if (i > 0 && expected === undefined) throw new Malformed('the oldest log has no batch')
-    for (const fragments of logRecords(file)) {
+    for (const { fragments } of logRecords(file)) {
       const starts = fragments.slice(0, 2).map((part) => part.subarray(0, BATCH_HEADER_BYTES))
       const header = viewOf(new ByteReader(concatBytes(starts)).raw(BATCH_HEADER_BYTES))
       const sequence = header.getBigUint64(0, true)
@@ -105,30 +151,33 @@ export function checkWriteAheadLogs(files: readonly Uint8Array[]): void {
   }
 }
 
-/** Yields the fragments of each record. Ignores a last record that a crash has left incomplete. */
-function* logRecords(file: Uint8Array): Generator<readonly Uint8Array[], void> {
+/**
+ * `file` starts at `offset` of the log. Ignores a last record that is still being written, or that
+ * a crash has left incomplete.
+ */
+function* logRecords(file: Uint8Array, offset = 0): Generator<LogRecord, void> {
   const view = viewOf(file)
   let fragments: Uint8Array[] = []
   for (let at = 0; at + FRAGMENT_HEADER_BYTES <= file.length; ) {
-    const blockEnd = at - (at % LOG_BLOCK_BYTES) + LOG_BLOCK_BYTES
+    const blockEnd = at - ((offset + at) % LOG_BLOCK_BYTES) + LOG_BLOCK_BYTES
     const start = at + FRAGMENT_HEADER_BYTES
     const end = start + view.getUint16(at + 4, true)
-    if (end > blockEnd) throw new Malformed(`the record at offset ${at} is too long`)
+    if (end > blockEnd) throw new Malformed(`the record at offset ${offset + at} is too long`)
     if (end > file.length) return
     if (checksumOf(file.subarray(start - 1, end)) !== view.getUint32(at, true)) {
-      throw new Malformed(`the record at offset ${at} does not match its checksum`)
+      throw new Malformed(`the record at offset ${offset + at} does not match its checksum`)
     }
     const type = file[start - 1]
     const isContinuation = type === FRAGMENT.middle || type === FRAGMENT.last
     if (isContinuation !== fragments.length > 0) {
-      throw new Malformed(`the record at offset ${at} is out of order`)
+      throw new Malformed(`the record at offset ${offset + at} is out of order`)
     }
     fragments.push(file.subarray(start, end))
+    at = blockEnd - end < FRAGMENT_HEADER_BYTES ? blockEnd : end
     if (type === FRAGMENT.whole || type === FRAGMENT.last) {
-      yield fragments
+      yield { fragments, next: offset + at }
       fragments = []
     }
-    at = blockEnd - end < FRAGMENT_HEADER_BYTES ? blockEnd : end
   }
 }
 

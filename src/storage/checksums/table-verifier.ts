@@ -1,13 +1,14 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { DiskFault, diskDamage } from '../../platform/disk.ts'
+import { DiskFault } from '../../platform/disk.ts'
 import { errorCode, errorMessage } from '../../platform/errors.ts'
 import { Malformed } from '../../protocol/bytes.ts'
-import { REPLACE_NODE } from '../errors.ts'
 import { IntervalTree } from '../interval-tree.ts'
+import { damagedFile } from './file-errors.ts'
 import {
   checkTable,
   checkWriteAheadLogs,
+  type Manifest,
   readManifest,
   type TableFile,
   TableIndex
@@ -32,13 +33,12 @@ export class TableVerifier {
   #manifestBytes = 0
 
   /**
-   * Verifies the manifest and the write-ahead logs. The store must not be open yet, because opening
+   * Verifies the write-ahead logs. The store must not be open yet, because opening
    * replaces these files. Throws Malformed or an error of the file system.
    */
-  constructor(directory: string, linkPrefix: string) {
+  constructor(directory: string, linkPrefix: string, { logNumber, tables }: Manifest) {
     this.#directory = directory
     this.#linkPrefix = linkPrefix
-    const { logNumber, tables } = readManifest(this.#read(currentManifest(directory)))
     const newerLogs = fs
       .readdirSync(directory)
       .map((name) => Number(/^(\d+)\.log$/.exec(name)?.[1] ?? 0))
@@ -55,7 +55,7 @@ export class TableVerifier {
 
   /** Call after reading the keys from `first` to `last`, and before using the result. */
   verifyRange(first: Uint8Array, last: Uint8Array): DiskFault | undefined {
-    let fault = this.verifyCompacted()
+    let fault = this.#verifyCompacted()
     for (const table of this.#unverified.overlapping(first, last)) {
       fault ??= this.#verifyBlocks(table, first, last)
     }
@@ -66,7 +66,7 @@ export class TableVerifier {
    * Verifies the tables that a compaction has replaced, because it could have spread damage from
    * them to other key ranges.
    */
-  verifyCompacted(): DiskFault | undefined {
+  #verifyCompacted(): DiskFault | undefined {
     if (this.isDone) return undefined
     try {
       this.#manifest ??= currentManifest(this.#directory)
@@ -150,9 +150,7 @@ export class TableVerifier {
 
   #faultOf(name: string, cause: unknown): DiskFault {
     const file = path.join(this.#directory, name)
-    if (cause instanceof Malformed) {
-      return diskDamage(`${file} is damaged: ${cause.message}. ${REPLACE_NODE}`, { cause })
-    }
+    if (cause instanceof Malformed) return damagedFile(file, cause)
     if (errorCode(cause) === '') throw cause
     return new DiskFault(`cannot verify ${file}: ${errorMessage(cause)}`, { cause })
   }

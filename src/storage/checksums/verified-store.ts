@@ -1,34 +1,40 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { DiskFault } from '../../platform/disk.ts'
-import { errorCode, errorMessage } from '../../platform/errors.ts'
+import type { Cancel, Timers } from '../../platform/clock.ts'
+import type { DiskFault } from '../../platform/disk.ts'
 import {
   isLastPage,
+  type RowCheck,
   type StateStore,
   type StateView,
   type StoreVerification
 } from '../../platform/state-store.ts'
+import { realTimers } from '../../platform/system.ts'
 import { Malformed } from '../../protocol/bytes.ts'
-import { syncDirectoryNow } from '../directory-sync.ts'
 import { type LevelOptions, openLevel } from '../leveldb.ts'
+import { CompactionVerifier, verifyLeftovers } from './compaction-verifier.ts'
+import { ignoringFileErrors, isFileError } from './file-errors.ts'
+import { Manifest } from './file-formats.ts'
 import { currentManifest, LINK_PREFIX } from './file-names.ts'
-import type { TableVerifier } from './table-verifier.ts'
+import { readMarker, removeMarker, writeMarker } from './marker.ts'
+import { TableLinks } from './table-links.ts'
+import { TableVerifier } from './table-verifier.ts'
 
-/**
- * Holds the name of the manifest under which the store was last known to be intact. Any program
- * that opens the store starts a new manifest, and so invalidates this file.
- */
-const MARKER = 'VERIFIED'
 /**
  * A store below this size is verified row by row at every start, which takes less than a second.
  */
 const INHERIT_BYTES_MIN = 4 * 1024 * 1024
 /** The pause between tables that are verified in the background. One takes about 3 ms. */
 const PAUSE_MS = 10
+/** The rows are verified this long after a compacted table was missed, because more may follow. */
+const ROW_CHECK_DELAY_MS = 60_000
 
 interface VerifiedLevelOptions extends LevelOptions {
   /** Overrides INHERIT_BYTES_MIN, for tests. */
   readonly inheritBytesMin?: number
+  /** Deleted tables are kept for verification only while twice this much disk space is free. */
+  readonly diskLowBytes?: number
+  readonly timers?: Timers
 }
 
 /**
@@ -37,59 +43,86 @@ interface VerifiedLevelOptions extends LevelOptions {
  */
 export async function openVerifiedLevel(
   directory: string,
-  { inheritBytesMin = INHERIT_BYTES_MIN, ...options }: VerifiedLevelOptions = {}
+  options: VerifiedLevelOptions = {}
 ): Promise<StateStore & { readonly verification: StoreVerification }> {
+  const { inheritBytesMin = INHERIT_BYTES_MIN, diskLowBytes = 0, timers = realTimers } = options
   // Give this process's file links a unique prefix. Existing links must stay for now, because they
   // may belong to another process that holds the store's lock.
-  const linkPrefix = `${LINK_PREFIX}${crypto.randomUUID().slice(0, 8)}-`
-  const tables = await inheritVerification(directory, linkPrefix, inheritBytesMin)
+  const prefix = `${LINK_PREFIX}${crypto.randomUUID().slice(0, 8)}-`
+  const links = new TableLinks({ directory, prefix, freeBytesMin: 2 * diskLowBytes })
+  let bytes = storedBytes(directory, inheritBytesMin)
+  // A small store compacts so rarely that it needs no thread to watch it.
+  const isLarge = (): boolean => bytes >= inheritBytesMin
+  const watching = isLarge() ? links.watch() : undefined
+  const release = async (): Promise<void> => {
+    await links.stopWatching()
+    removeLinks(directory, (name) => name.startsWith(prefix))
+  }
+  let tables: TableVerifier | undefined
   let store: StateStore
   try {
+    if (isLarge()) tables = inheritVerification(directory, prefix, links)
+    await watching
     store = await openLevel(directory, options)
   } catch (error) {
-    removeLinks(directory, (name) => name.startsWith(linkPrefix))
+    await release()
     throw error
   }
-  removeLinks(directory, (name) => tables === undefined || !name.startsWith(linkPrefix))
-  const verification = new Verification(directory, tables)
+  removeLinks(directory, (name) => !name.startsWith(prefix))
+  const verification = new Verification(directory, tables, links, timers)
+  const write: StateStore['write'] = (batch, done) => {
+    if (!isLarge()) for (const { key, value } of batch) bytes += key.length + (value?.length ?? 0)
+    if (isLarge()) void links.watch()
+    links.onChange?.()
+    store.write(batch, done)
+  }
   const close = (done: () => void): void => {
     verification.stop()
     store.close(() => {
       verification.onClosed()
-      removeLinks(directory, (name) => name.startsWith(linkPrefix))
-      done()
+      void release().then(done)
     })
   }
-  return { ...(tables === undefined ? store : verifyingReads(store, tables)), verification, close }
+  const reads = tables === undefined ? store : verifyingReads(store, tables)
+  return { ...reads, verification, write, close }
 }
 
 /**
  * Returns a table verifier if the previous process's verification can be reused. Otherwise returns
  * undefined, and the rows must be verified to detect data loss.
  */
-async function inheritVerification(
+function inheritVerification(
   directory: string,
   linkPrefix: string,
-  bytesMin: number
-): Promise<TableVerifier | undefined> {
+  links: TableLinks
+): TableVerifier | undefined {
   try {
-    const marked = fs.readFileSync(path.join(directory, MARKER), 'latin1')
-    if (marked !== currentManifest(directory) || !hasBytes(directory, bytesMin)) return undefined
-    const { TableVerifier } = await import('./table-verifier.ts')
-    return new TableVerifier(directory, linkPrefix)
+    const name = currentManifest(directory)
+    const marker = readMarker(directory)
+    if (marker?.manifest !== name) return undefined
+    const manifest = new Manifest()
+    const { compacted } = manifest.append(fs.readFileSync(path.join(directory, name)))
+    if (marker.verifiedCount > compacted.length) return undefined
+    if (!verifyLeftovers(directory, compacted.slice(marker.verifiedCount))) return undefined
+    for (const table of manifest.tables.keys()) links.add(table)
+    return new TableVerifier(directory, linkPrefix, manifest)
   } catch (error) {
-    if (error instanceof Malformed || isFileError(error)) return undefined
-    throw error
+    if (!(error instanceof Malformed || isFileError(error))) throw error
+    removeLinks(directory, (name) => name.startsWith(linkPrefix))
+    return undefined
   }
 }
 
-function hasBytes(directory: string, bytesMin: number): boolean {
+/** Stops counting at `bytesMax`. */
+function storedBytes(directory: string, bytesMax: number): number {
   let bytes = 0
-  for (const name of fs.readdirSync(directory)) {
-    bytes += fs.statSync(path.join(directory, name)).size
-    if (bytes >= bytesMin) return true
-  }
-  return false
+  ignoringFileErrors(() => {
+    for (const name of fs.readdirSync(directory)) {
+      if (!name.startsWith(LINK_PREFIX)) bytes += fs.statSync(path.join(directory, name)).size
+      if (bytes >= bytesMax) return
+    }
+  })
+  return bytes
 }
 
 function verifyingReads(store: StateStore, tables: TableVerifier): StateStore {
@@ -120,62 +153,87 @@ class Verification implements StoreVerification {
   readonly isInherited: boolean
   readonly #directory: string
   readonly #tables: TableVerifier | undefined
-  /** The name of this process's LevelDB manifest. Set by `confirm` and cleared by `revoke`. */
-  #confirmed: string | undefined
+  readonly #timers: Timers
+  readonly #compactions: CompactionVerifier
+  /** Defined if the caller verifies all rows before it calls `confirm`. */
+  readonly #endFirstRowCheck: (() => void) | undefined
+  /** The arguments of `confirm`, until `revoke`. */
+  #confirmed: { onFault(fault: DiskFault): void; verifyRows: RowCheck | undefined } | undefined
   #isStopped = false
-  #timer: NodeJS.Timeout | undefined
+  #cancelTableCheck: Cancel | undefined
+  /** Stays set until the row check has ended. */
+  #cancelRowCheck: Cancel | undefined
 
-  constructor(directory: string, tables: TableVerifier | undefined) {
+  constructor(
+    directory: string,
+    tables: TableVerifier | undefined,
+    links: TableLinks,
+    timers: Timers
+  ) {
+    this.#timers = timers
     this.isInherited = tables !== undefined
     this.#directory = directory
     this.#tables = tables
+    this.#compactions = new CompactionVerifier(directory, links, () => this.#onProgress())
+    this.#compactions.drain()
+    if (!this.isInherited) this.#endFirstRowCheck = this.#compactions.beginRowCheck()
+    links.onChange = () => this.#compactions.poll()
   }
 
-  confirm(onFault: (fault: DiskFault) => void): void {
+  confirm(onFault: (fault: DiskFault) => void, verifyRows?: RowCheck): void {
     const tables = this.#tables
     const proceed = (fault?: DiskFault): void => {
       if (this.#isStopped) return
-      if (fault !== undefined) onFault(fault)
-      else if (tables === undefined || tables.isDone) this.#writeMarker()
-      else this.#timer = setTimeout(() => tables.verifyNext(proceed), PAUSE_MS)
+      if (fault !== undefined) this.#fail(fault)
+      else if (tables?.isDone === false) {
+        this.#cancelTableCheck = this.#timers.after(PAUSE_MS, () => tables.verifyNext(proceed))
+      }
     }
-    try {
-      this.#confirmed = currentManifest(this.#directory)
-    } catch (cause) {
-      onFault(new DiskFault(`cannot read the state store: ${errorMessage(cause)}`, { cause }))
-      return
-    }
+    this.#endFirstRowCheck?.()
+    this.#confirmed = { onFault, verifyRows }
+    this.#onProgress()
     proceed()
   }
 
   revoke(): void {
     this.#confirmed = undefined
-    // Ignore a failure to remove the marker: the next process would detect the damage again.
-    ignoringFileErrors(() => {
-      fs.rmSync(path.join(this.#directory, MARKER), { force: true })
-      syncDirectoryNow(this.#directory)
-    })
+    removeMarker(this.#directory)
   }
 
   stop(): void {
     this.#isStopped = true
-    clearTimeout(this.#timer)
+    this.#cancelTableCheck?.()
+    this.#cancelRowCheck?.()
   }
 
-  /**
-   * Verifies the tables that compaction has replaced, and writes the marker if they are intact. The
-   * next process can verify only the tables that remain.
-   */
   onClosed(): void {
-    if (this.#tables === undefined || this.#tables.verifyCompacted() !== undefined) return
-    this.#writeMarker()
+    this.#compactions.drain()
+    this.#confirmed = undefined
   }
 
-  /** A marker that is lost or cannot be written only makes the next start slower. */
-  #writeMarker(): void {
-    const manifest = this.#confirmed
-    if (manifest === undefined) return
-    ignoringFileErrors(() => fs.writeFileSync(path.join(this.#directory, MARKER), manifest))
+  #onProgress(): void {
+    if (this.#confirmed === undefined) return
+    const { fault, marker, hasMissedTables } = this.#compactions
+    if (fault !== undefined) this.#fail(fault)
+    else if (marker !== undefined) writeMarker(this.#directory, marker)
+    if (hasMissedTables && !this.#isStopped) {
+      this.#cancelRowCheck ??= this.#timers.after(ROW_CHECK_DELAY_MS, () => this.#verifyRows())
+    }
+  }
+
+  #verifyRows(): void {
+    const endRowCheck = this.#compactions.beginRowCheck()
+    this.#confirmed?.verifyRows?.((isVerified) => {
+      this.#cancelRowCheck = undefined
+      if (isVerified) endRowCheck()
+      this.#onProgress()
+    })
+  }
+
+  #fail(fault: DiskFault): void {
+    const confirmed = this.#confirmed
+    this.revoke()
+    if (!this.#isStopped) confirmed?.onFault(fault)
   }
 }
 
@@ -183,18 +241,8 @@ class Verification implements StoreVerification {
 function removeLinks(directory: string, isUnused: (name: string) => boolean): void {
   ignoringFileErrors(() => {
     for (const name of fs.readdirSync(directory)) {
-      if (name.startsWith(LINK_PREFIX) && isUnused(name)) fs.rmSync(path.join(directory, name))
+      if (!name.startsWith(LINK_PREFIX) || !isUnused(name)) continue
+      ignoringFileErrors(() => fs.unlinkSync(path.join(directory, name)))
     }
   })
 }
-
-function ignoringFileErrors(run: () => void): void {
-  try {
-    run()
-  } catch (error) {
-    if (!isFileError(error)) throw error
-  }
-}
-
-/** Matches the codes of system calls, such as ENOENT, but not those of Node.js itself. */
-const isFileError = (error: unknown): boolean => /^E[A-Z]+$/.test(errorCode(error))

@@ -7,12 +7,17 @@ import { Sandbox } from '../../../cluster/sandbox.ts'
 
 const WAIT_MS = 60_000
 
-test('a large store is verified after the start, unless damage was found in it', async () => {
-  await using sandbox = new Sandbox()
+function starter(sandbox: Sandbox): () => NodeProcess {
   const data = join(sandbox.directory, 'data')
   const addresses = ['--listen', '/ip4/127.0.0.1/tcp/0', '--http', '127.0.0.1:0']
   const args = ['--data', data, ...addresses, '--bootstrap', '--partitions', '2']
-  const start = () => sandbox.add(new NodeProcess(args, join(sandbox.directory, 'node.log')))
+  return () => sandbox.add(new NodeProcess(args, join(sandbox.directory, 'node.log')))
+}
+
+test('a large store is verified after the start, unless damage was found in it', async () => {
+  await using sandbox = new Sandbox()
+  const data = join(sandbox.directory, 'data')
+  const start = starter(sandbox)
   const body = randomBytes(500_000)
   let node = start()
   const url = await node.ready(WAIT_MS)
@@ -39,4 +44,35 @@ test('a large store is verified after the start, unless damage was found in it',
     node = start()
     expect([await node.exited(), node.log]).toEqual([2, expect.stringContaining(message)])
   }
+})
+
+test('a key that is damaged and then compacted is never served after a restart', async () => {
+  await using sandbox = new Sandbox()
+  const state = join(sandbox.directory, 'data', 'state')
+  const start = starter(sandbox)
+  let node = start()
+  let url = await node.ready(WAIT_MS)
+  const body = randomBytes(500_000)
+  const put = (key: string) =>
+    fetch(`${url}/v1/kv/${key}?timeout=${WAIT_MS}`, { method: 'PUT', body })
+  await put('the-damaged-key')
+  // A start moves the rows from LevelDB's log to a table.
+  node.kill('SIGTERM')
+  await node.exited()
+  node = start()
+  url = await node.ready(WAIT_MS)
+  const table = join(state, fs.readdirSync(state).find((name) => /^\d+\.ldb$/.test(name)) as string)
+  const bytes = fs.readFileSync(table)
+  bytes.write('X', bytes.indexOf('damaged-key'))
+  fs.writeFileSync(table, bytes, { flag: 'r+' })
+
+  // The last put fails if the node exits before it responds.
+  for (let i = 0; i < 1_000 && fs.existsSync(table); i++) await Promise.allSettled([put(`key${i}`)])
+  expect([await node.exited(), node.log]).toEqual([2, expect.stringContaining('.ldb is damaged')])
+  node = start()
+  await expect(node.ready(WAIT_MS)).rejects.toThrow()
+  expect([await node.exited(), node.log]).toEqual([
+    2,
+    expect.stringContaining('does not match its hash')
+  ])
 })

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
-import type { StoreVerification } from '../../../src/platform/state-store.ts'
+import type { RowCheck, StoreVerification } from '../../../src/platform/state-store.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import type { ScanRequest } from '../../../src/protocol/scan.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
@@ -87,6 +87,32 @@ test('a node opens a verified store without reading its keys, and reads them slo
   })
   expect(Math.max(...counts)).toBe(512)
   expect(sum(counts)).toBeGreaterThan(2_000)
+})
+
+test('a store can have all rows verified again, except while a snapshot arrives', () => {
+  const { cluster, node } = filledNode(600)
+  node.kill()
+  let verifyRows: RowCheck | undefined
+  const confirm: StoreVerification['confirm'] = (_, check) => {
+    verifyRows = check
+  }
+  Object.assign(node.store, { verification: { isInherited: false, confirm } })
+  node.boot()
+  cluster.run(1_000)
+  const pages = recordPages(node)
+  const results: [isVerified: boolean, hasReadAll: boolean][] = []
+  const verify = (): void => {
+    verifyRows?.((isVerified) => results.push([isVerified, sum(pages) > 600]))
+    cluster.run(500)
+  }
+  const snapshot = node.server?.services.cache.receive(1)
+  verify()
+  snapshot?.abort()
+  verify()
+  expect(results).toEqual([
+    [false, false],
+    [true, true]
+  ])
 })
 
 test.each([

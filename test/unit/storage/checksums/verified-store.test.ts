@@ -2,14 +2,16 @@ import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { Timers } from '../../../../src/platform/clock.ts'
 import type { DiskFault } from '../../../../src/platform/disk.ts'
 import { seededRandom } from '../../../../src/platform/random.ts'
-import type { KeyRange, StateStore } from '../../../../src/platform/state-store.ts'
+import type { KeyRange, RowCheck, StateStore } from '../../../../src/platform/state-store.ts'
 import { Malformed, utf8 } from '../../../../src/protocol/bytes.ts'
 import { closeStore } from '../../../../src/server/lifecycle.ts'
 import {
   checkTable,
   checkWriteAheadLogs,
+  Manifest,
   readManifest
 } from '../../../../src/storage/checksums/file-formats.ts'
 import { fileName } from '../../../../src/storage/checksums/file-names.ts'
@@ -36,7 +38,7 @@ function filesOf(directory: string, pattern: RegExp): string[] {
 
 beforeAll(async () => {
   for (const letter of ['a', 'b', 'c']) {
-    const store = await open(original)
+    const store = await openVerifiedLevel(original)
     store.verification.confirm(fail)
     for (let i = 10; i < 30; i++) {
       const batch = [{ key: utf8(letter + i), value: valueAt(letter + i) }]
@@ -84,7 +86,7 @@ test('opening verifies no table, and a read only the blocks that may hold its ke
   const store = await open(directory)
   expect(store.verification.isInherited).toBe(true)
   for (const key of ['a29', 'b13', 'b16', 'c10']) expect(store.get(utf8(key))).toEqual(valueAt(key))
-  expect(filesOf(directory, /^unverified/)).toHaveLength(2)
+  expect(filesOf(directory, /^unverified.*ldb/)).toHaveLength(2)
   await closeStore(store)
   expect(filesOf(directory, /^unverified/)).toEqual([])
 })
@@ -118,21 +120,105 @@ test('a compaction hides damage neither from this process nor from the next', as
   const store = await open(directory)
   expect(await compact(store)).toBeUndefined()
   expect(() => store.get(utf8('c10'))).toThrow('is damaged')
-  store.verification.confirm(fail)
+  expect(await new Promise((done) => store.verification.confirm(done))).toMatchObject({
+    isDamage: true
+  })
   await closeStore(store)
   expect(await isInherited(directory)).toBe(false)
 })
 
-test('a crash passes the verification on once all tables are verified', async () => {
+/** Opens a copy as a small store, which looks for compactions only when it writes or closes. */
+async function openUnwatched(verifyRows?: RowCheck) {
+  const directory = copyOf()
+  const scheduled: (() => void)[] = []
+  const after: Timers['after'] = (_, run) => {
+    scheduled.push(run)
+    return () => {}
+  }
+  const store = await openVerifiedLevel(directory, { timers: { after, soon: setImmediate } })
+  store.verification.confirm(fail, verifyRows)
+  return { directory, store, scheduled }
+}
+
+/** Renames the key `b15` to `b14`, in the way that a failing disk could. */
+function damageKey(directory: string): void {
+  const file = filesOf(directory, /^\d+\.ldb$/)[1] as string
+  const bytes = fs.readFileSync(file)
+  bytes.write('b14', bytes.indexOf('b15'))
+  fs.writeFileSync(file, bytes, { flag: 'r+' })
+}
+
+const write = (store: StateStore, ...keys: string[]): Promise<unknown> =>
+  new Promise((done) =>
+    store.write(
+      keys.map((key) => ({ key: utf8(key), value: valueAt(key) })),
+      done
+    )
+  )
+
+test.each([true, false])(
+  'a stop or crash after a compaction passes the verification on: %s',
+  async (isIntact) => {
+    const { directory, store } = await openUnwatched()
+    if (!isIntact) damageKey(directory)
+    await compact(store)
+    expect(store.get(utf8('b15')) !== undefined).toBe(isIntact)
+    const crashed = copyOf(directory)
+    await closeStore(store)
+    expect([await isInherited(directory), await isInherited(crashed)]).toEqual([isIntact, isIntact])
+    expect(filesOf(crashed, /^unverified/)).toEqual([])
+  }
+)
+
+test('a running store reports damage that arose after it had verified the table', async () => {
   const directory = copyOf()
   const store = await open(directory)
-  store.verification.confirm(fail)
-  const early = copyOf(directory)
-  expect(await isInherited(early)).toBe(false)
-  expect(filesOf(early, /^unverified/)).toEqual([])
-  await expect.poll(() => filesOf(directory, /^unverified/), { timeout: 20_000 }).toEqual([])
-  expect(await isInherited(copyOf(directory))).toBe(true)
+  const fault = new Promise<DiskFault>((done) => store.verification.confirm(done))
+  await expect.poll(() => filesOf(directory, /^unverified.*ldb/), { timeout: 20_000 }).toEqual([])
+  damageKey(directory)
+  await compact(store)
+  expect((await fault).message).toMatch(/\d\.ldb is damaged/)
   await closeStore(store)
+})
+
+test('a missed table counts until a row check that began after it has succeeded', async () => {
+  const checks: ((isVerified: boolean) => void)[] = []
+  const { directory, store, scheduled } = await openUnwatched((done) => checks.push(done))
+  const missTables = async (): Promise<void> => {
+    await write(store, 'b10')
+    await new Promise(setImmediate)
+    for (const link of filesOf(directory, /^unverified/)) fs.rmSync(link)
+    await compact(store)
+    await write(store, 'b10')
+    // Each turn of the event loop handles one table.
+    for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
+  }
+  await missTables()
+  for (const outcome of ['postponed', 'outdated', 'verified']) {
+    for (const run of scheduled.splice(0)) run()
+    expect(checks).toHaveLength(1)
+    if (outcome === 'outdated') await missTables()
+    checks.pop()?.(outcome !== 'postponed')
+    expect(await isInherited(copyOf(directory))).toBe(outcome === 'verified')
+  }
+  expect(scheduled).toEqual([])
+  await closeStore(store)
+})
+
+test('a manifest can be read while it grows', async () => {
+  const { directory, store } = await openUnwatched()
+  // The manifest contains these keys, so its records span several blocks.
+  await write(store, 'a'.padEnd(20_000, '0'), 'd'.repeat(20_000))
+  await compact(store)
+  await closeStore(store)
+  const file = fs.readFileSync(filesOf(directory, /^MANIFEST/)[0] as string)
+  const manifest = new Manifest()
+  let compacted = 0
+  for (let end = 0; manifest.bytes < file.length; end += 4_999) {
+    compacted += manifest.append(file.subarray(manifest.bytes, end)).compacted.length
+  }
+  const tables = [...manifest.tables.keys()].map((n) => path.join(directory, fileName(n, 'ldb')))
+  expect([compacted, tables]).toEqual([4, filesOf(directory, /\.ldb$/)])
 })
 
 test('a second attempt to open the store does not disturb its owner', async () => {

@@ -1,0 +1,159 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import type { DiskFault } from '../../platform/disk.ts'
+import { Malformed } from '../../protocol/bytes.ts'
+import { damagedFile, isFileError } from './file-errors.ts'
+import { checkTable, Manifest, type TableFile } from './file-formats.ts'
+import { currentManifest, fileName, LINK_PREFIX } from './file-names.ts'
+import type { Marker } from './marker.ts'
+import type { TableLinks } from './table-links.ts'
+
+/** One table is verified in each turn of the event loop, or more if the queue exceeds this. */
+const QUEUE_BYTES_MAX = 128 * 1024 * 1024
+/** Files up to this size share one buffer. Most tables have just over 2 MiB. */
+const BUFFER_BYTES = 4 * 1024 * 1024
+
+/**
+ * A compaction copies damaged data to a new table and gives it valid checksums. This class verifies
+ * each table after a compaction has read it, which shows that the new tables hold no such data.
+ */
+export class CompactionVerifier {
+  /** The first damage that was found. Nothing is verified after it. */
+  fault: DiskFault | undefined
+  readonly #directory: string
+  readonly #links: TableLinks
+  readonly #onProgress: () => void
+  readonly #manifest = new Manifest()
+  #manifestName: string | undefined
+  readonly #queue: TableFile[] = []
+  #queueBytes = 0
+  /** The number of tables that have left the queue. */
+  #position = 0
+  /** The positions of the first and the last table that could not be read. */
+  #missed: { readonly first: number; readonly last: number } | undefined
+  #turn: NodeJS.Immediate | undefined
+  #buffer: Uint8Array | undefined
+
+  /** The store must be open. */
+  constructor(directory: string, links: TableLinks, onProgress: () => void) {
+    this.#directory = directory
+    this.#links = links
+    this.#onProgress = onProgress
+  }
+
+  get marker(): Marker | undefined {
+    const manifest = this.#manifestName
+    const verifiedCount = this.#missed?.first ?? this.#position
+    return manifest === undefined ? undefined : { manifest, verifiedCount }
+  }
+
+  get hasMissedTables(): boolean {
+    return this.#missed !== undefined
+  }
+
+  /**
+   * Intact rows also show that the earlier compactions copied no damage. Call this before the first
+   * row is read, and the returned function once all rows are verified.
+   */
+  beginRowCheck(): () => void {
+    const first = this.#position
+    return () => {
+      const last = this.#missed?.last ?? -1
+      this.#missed = last < first ? undefined : { first, last }
+    }
+  }
+
+  /** Starts to verify the tables that were compacted since the last call. */
+  poll(): void {
+    this.#turn ??= setImmediate(() => {
+      this.#turn = undefined
+      this.#readManifest()
+      this.#verifyUntil(Math.min(QUEUE_BYTES_MAX, this.#queueBytes - 1))
+      if (this.#queue.length > 0) this.poll()
+    })
+  }
+
+  /** Verifies all tables that were compacted so far, and leaves no work scheduled. */
+  drain(): void {
+    clearImmediate(this.#turn)
+    this.#turn = undefined
+    this.#readManifest()
+    this.#verifyUntil(0)
+  }
+
+  /** After an error of the file system, the next call reads the same records. */
+  #readManifest(): void {
+    this.#attempt(this.#manifestName ?? 'MANIFEST', () => {
+      this.#manifestName ??= currentManifest(this.#directory)
+      const tail = readFrom(path.join(this.#directory, this.#manifestName), this.#manifest.bytes)
+      const { added, compacted } = this.#manifest.append(tail)
+      for (const table of added) this.#links.add(table.number)
+      for (const table of compacted) {
+        this.#queue.push(table)
+        this.#queueBytes += table.bytes
+      }
+    })
+  }
+
+  #verifyUntil(queueBytes: number): void {
+    while (this.#queueBytes > queueBytes) {
+      const table = this.#queue.shift()
+      if (table === undefined) return
+      this.#queueBytes -= table.bytes
+      const isIntact = this.#attempt(fileName(table.number, 'ldb'), () => {
+        this.#buffer ??= new Uint8Array(BUFFER_BYTES)
+        checkTable(readFrom(this.#links.pathOf(table.number), 0, this.#buffer), table)
+      })
+      const last = this.#position++
+      if (!isIntact) this.#missed = { first: this.#missed?.first ?? last, last }
+      this.#onProgress()
+      this.#links.remove(table.number)
+    }
+  }
+
+  /** Returns false if the file `name` is damaged or cannot be read. */
+  #attempt(name: string, read: () => void): boolean {
+    if (this.fault !== undefined) return false
+    try {
+      read()
+      return true
+    } catch (error) {
+      if (isFileError(error)) return false
+      if (!(error instanceof Malformed)) throw error
+      this.fault = damagedFile(path.join(this.#directory, name), error)
+      this.#onProgress()
+      return false
+    }
+  }
+}
+
+/**
+ * Verifies compacted tables through the links that a crashed process has left. Returns false if a
+ * link is missing. Throws Malformed or an error of the file system.
+ */
+export function verifyLeftovers(directory: string, tables: readonly TableFile[]): boolean {
+  const names = fs.readdirSync(directory).filter((name) => name.startsWith(LINK_PREFIX))
+  const links = new Map(names.map((name) => [Number(name.split('-').at(-1)), name]))
+  for (const table of tables) {
+    const link = links.get(table.number)
+    if (link === undefined) return false
+    checkTable(readFrom(path.join(directory, link), 0), table)
+  }
+  return true
+}
+
+/** Reads a file from `offset` to its end, into `buffer` if that is large enough. */
+function readFrom(name: string, offset: number, buffer?: Uint8Array): Uint8Array {
+  const file = fs.openSync(name, 'r')
+  try {
+    const size = Math.max(0, fs.fstatSync(file).size - offset)
+    const bytes = buffer !== undefined && size <= buffer.length ? buffer : new Uint8Array(size)
+    let length = 0
+    for (let count = 1; count > 0 && length < size; length += count) {
+      count = fs.readSync(file, bytes, length, size - length, offset + length)
+    }
+    return bytes.subarray(0, length)
+  } finally {
+    fs.closeSync(file)
+  }
+}

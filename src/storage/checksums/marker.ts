@@ -1,0 +1,46 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import { syncDirectoryNow } from '../directory-sync.ts'
+import { ignoringFileErrors } from './file-errors.ts'
+
+const FILE_NAME = 'VERIFIED'
+const FILE_BYTES = 48
+
+/** Tells the next process that the store was intact, apart from blocks with a wrong checksum. */
+export interface Marker {
+  /** Any program that opens the store starts a new manifest, and so invalidates the marker. */
+  readonly manifest: string
+  /** How many of the manifest's compacted tables, from the first one on, are verified. */
+  readonly verifiedCount: number
+}
+
+/** Returns undefined for a malformed marker. Throws the errors of the file system. */
+export function readMarker(directory: string): Marker | undefined {
+  const text = fs.readFileSync(path.join(directory, FILE_NAME), 'latin1')
+  const [, manifest, count] = /^(\S+) (\d+) +$/.exec(text) ?? []
+  return manifest === undefined ? undefined : { manifest, verifiedCount: Number(count) }
+}
+
+/**
+ * Overwrites the marker in place, without a sync. A marker that is outdated or lost only makes the
+ * next start slower.
+ */
+export function writeMarker(directory: string, { manifest, verifiedCount }: Marker): void {
+  const { O_CREAT, O_WRONLY } = fs.constants
+  ignoringFileErrors(() => {
+    const file = fs.openSync(path.join(directory, FILE_NAME), O_CREAT | O_WRONLY)
+    try {
+      fs.writeSync(file, `${manifest} ${verifiedCount}`.padEnd(FILE_BYTES))
+    } finally {
+      fs.closeSync(file)
+    }
+  })
+}
+
+/** If the marker cannot be removed, the next process finds the damage as this one did. */
+export function removeMarker(directory: string): void {
+  ignoringFileErrors(() => {
+    fs.rmSync(path.join(directory, FILE_NAME), { force: true })
+    syncDirectoryNow(directory)
+  })
+}

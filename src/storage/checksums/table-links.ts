@@ -1,0 +1,95 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import { Worker } from 'node:worker_threads'
+import { ignoringFileErrors } from './file-errors.ts'
+import { fileName } from './file-names.ts'
+
+/** How often to look for new tables if the directory cannot be watched. */
+const POLL_MS = 20
+
+/**
+ * LevelDB can create, compact and delete a table during one long turn of the event loop, so another
+ * thread creates the links. Its code is a string, which needs no support from bundlers.
+ */
+const WATCHER = String.raw`
+const fs = require('node:fs')
+const path = require('node:path')
+const { parentPort, workerData } = require('node:worker_threads')
+const { directory, prefix, freeBytesMin } = workerData
+
+fs.watch(directory, (event, name) => {
+  if (event !== 'rename' || !/^\d+\.ldb$/.test(name)) return
+  const table = path.join(directory, name)
+  const link = path.join(directory, prefix + path.parse(name).name)
+  try {
+    if (fs.existsSync(table)) return fs.linkSync(table, link)
+    const { blocks, bavail, bsize } = fs.statfsSync(directory)
+    if (blocks > 0 && bavail * bsize < freeBytesMin) fs.unlinkSync(link)
+  } catch (error) {
+    // The main thread notices if a link is missing.
+    if (error.syscall === undefined) throw error
+  }
+  parentPort.postMessage('changed')
+})
+parentPort.postMessage('watching')
+`
+
+interface TableLinksOptions {
+  readonly directory: string
+  /** The name of a link is this prefix and the number of its table. */
+  readonly prefix: string
+  /** With less free disk space, a link is removed as soon as LevelDB deletes its table. */
+  readonly freeBytesMin: number
+}
+
+/** Hard links that keep tables readable after LevelDB has deleted them. Any link may be missing. */
+export class TableLinks {
+  /** Called when LevelDB may have deleted a table. */
+  onChange: (() => void) | undefined
+  readonly #options: TableLinksOptions
+  #worker: Worker | undefined
+  #poll: NodeJS.Timeout | undefined
+
+  constructor(options: TableLinksOptions) {
+    this.#options = options
+  }
+
+  pathOf(table: number): string {
+    const { directory, prefix } = this.#options
+    return path.join(directory, prefix + path.parse(fileName(table, 'ldb')).name)
+  }
+
+  add(table: number): void {
+    const file = path.join(this.#options.directory, fileName(table, 'ldb'))
+    ignoringFileErrors(() => fs.linkSync(file, this.pathOf(table)))
+  }
+
+  /** Frees the table's space in the background. A link that remains is removed at the close. */
+  remove(table: number): void {
+    fs.unlink(this.pathOf(table), () => undefined)
+  }
+
+  /** Starts to link each table as soon as LevelDB creates it. Later calls do nothing. */
+  async watch(): Promise<void> {
+    if (this.#worker !== undefined || this.#poll !== undefined) return
+    const onChange = (): void => this.onChange?.()
+    const poll = (): void => {
+      this.#poll = setInterval(onChange, POLL_MS).unref()
+    }
+    try {
+      const options = { eval: true, execArgv: [], env: {}, workerData: this.#options }
+      const worker = new Worker(WATCHER, options).on('message', onChange).once('error', poll)
+      this.#worker = worker
+      await new Promise((resolve) => worker.once('message', resolve).once('exit', resolve))
+    } catch {
+      // The process is not allowed to start another thread.
+      poll()
+    }
+  }
+
+  async stopWatching(): Promise<void> {
+    this.onChange = undefined
+    await this.#worker?.terminate()
+    clearInterval(this.#poll)
+  }
+}
