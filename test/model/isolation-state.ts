@@ -26,6 +26,16 @@ export interface Rules {
   readonly oneStepChecks: boolean
   /** A key does not expire while it has an intent or a read lock. */
   readonly heldKeysStay: boolean
+  /** A range lock also blocks writes to the keys that the scan did not find. */
+  readonly locksCoverGaps: boolean
+  /** A range cannot be locked while it contains an intent. */
+  readonly rangesRefuseIntents: boolean
+  /** The coordinator scans the ranges again, and commits only if the revisions match. */
+  readonly verifyRanges: boolean
+  /** That second scan starts only when the ranges are locked. */
+  readonly verifyAfterLocking: boolean
+  /** A scanned key with a TTL gets a read lock, because a range lock does not stop its expiry. */
+  readonly lockExpiringKeys: boolean
 }
 
 export const RULES: Rules = {
@@ -41,7 +51,12 @@ export const RULES: Rules = {
   writesWaitForIntents: true,
   writesWaitForLocks: true,
   oneStepChecks: true,
-  heldKeysStay: true
+  heldKeysStay: true,
+  locksCoverGaps: true,
+  rangesRefuseIntents: true,
+  verifyRanges: true,
+  verifyAfterLocking: true,
+  lockExpiringKeys: true
 }
 
 export type Key = 'x' | 'y' | 'z'
@@ -53,6 +68,8 @@ export const KEYS: readonly Key[] = ['x', 'y', 'z']
  */
 export interface Plan {
   readonly reads: readonly Key[]
+  /** Whether `reads` are all possible keys of a range, which the transaction scans. */
+  readonly isScan: boolean
   readonly puts: readonly Key[]
   readonly deletes: readonly Key[]
   /** `plain` is a single-key read or write; `expiry` is a deletion by TTL. */
@@ -79,6 +96,8 @@ export interface Cell {
   readonly intent: number
   /** The transactions that hold a read lock on the key. */
   readonly lockedBy: readonly number[]
+  /** The transactions that hold a lock on a range that contains the key. */
+  readonly scannedBy: readonly number[]
 }
 
 export interface Observation {
@@ -104,6 +123,8 @@ export interface TransactionState {
   /** The groups in which the transaction is prepared. */
   readonly prepared: readonly Key[]
   readonly resolved: readonly Key[]
+  /** The keys of the scanned range that the coordinator has found unchanged. */
+  readonly verified: readonly Key[]
   readonly record: 'P' | 'C' | 'A'
 }
 
@@ -119,14 +140,15 @@ export interface State {
 export function initialState({ plans, absent }: Workload): State {
   const cell = (key: Key): Cell =>
     absent.includes(key)
-      ? { value: ABSENT, revision: 0, intent: -1, lockedBy: [] }
-      : { value: INITIAL_VALUE, revision: 1, intent: -1, lockedBy: [] }
+      ? { value: ABSENT, revision: 0, intent: -1, lockedBy: [], scannedBy: [] }
+      : { value: INITIAL_VALUE, revision: 1, intent: -1, lockedBy: [], scannedBy: [] }
   const fresh = { hasBegun: false, second: [], prepared: [], resolved: [], record: 'P' } as const
   return {
     cells: { x: cell('x'), y: cell('y'), z: cell('z') },
     created: { x: 0, y: 0, z: 0 },
     running: plans.map(({ reads }) => ({
       ...fresh,
+      verified: [],
       first: reads.map(() => undefined),
       phase: reads.length > 0 ? 'r' : 'p'
     })),
@@ -161,7 +183,8 @@ export function finish(state: State, t: number, record: 'C' | 'A'): State {
     record,
     phase: '.',
     first: record === 'C' ? observations : [],
-    second: []
+    second: [],
+    verified: []
   })
 }
 

@@ -7,13 +7,22 @@ import { type Key, type Plan, RULES, type Rules } from './isolation-state.ts'
 // Model-checks that concurrent transactions and plain reads and writes are strictly serializable,
 // and that every rule is necessary.
 
-/** `xy>y-z` reads x and y, puts y and deletes z. Prefix `!`: plain operation; `~`: expiry. */
+/**
+ * `xy>y-z` reads x and y, puts y and deletes z. Prefix `!`: plain operation; `~`: expiry; `*`: the
+ * reads are a scan.
+ */
 function plan(text: string): Plan {
   const [, prefix, reads = '', puts = '', deletes = ''] =
-    /^([!~]?)(\w*)>?(\w*)-?(\w*)$/.exec(text) ?? []
+    /^([!~*]?)(\w*)>?(\w*)-?(\w*)$/.exec(text) ?? []
   const kind = prefix === '!' ? 'plain' : prefix === '~' ? 'expiry' : 'transaction'
   const keys = (names: string): readonly Key[] => [...names] as Key[]
-  return { reads: keys(reads), puts: keys(puts), deletes: keys(deletes), kind }
+  return {
+    reads: keys(reads),
+    puts: keys(puts),
+    deletes: keys(deletes),
+    kind,
+    isScan: prefix === '*'
+  }
 }
 
 interface Scenario {
@@ -57,6 +66,8 @@ const SWAPS = {
 }
 const RECREATED = { name: 'a recreated key', plans: 'x>x !-x !>x' }
 const EXPIRY = { name: 'a key that expires', plans: 'x>y ~-x xy' }
+const PHANTOM = { name: 'inserts into two scanned ranges', plans: '*x>y *y>x', absent: 'xy' }
+const SCANNED_EXPIRY = { name: 'a scanned key that expires', plans: '*x>y ~-x xy' }
 
 const SCENARIOS: readonly Scenario[] = [
   SKEW,
@@ -70,6 +81,13 @@ const SCENARIOS: readonly Scenario[] = [
   SWAPS,
   RECREATED,
   EXPIRY,
+  PHANTOM,
+  SCANNED_EXPIRY,
+  { name: 'two inserts into an empty range', plans: '*xy>x *xy>y', absent: 'xy', colocated: 'xy' },
+  { name: 'a plain insert into a scanned range', plans: '*x>y !>x !y', absent: 'x' },
+  { name: 'a scan during swaps', plans: '*xy >x-y >y-x', absent: 'x', isLarge: true },
+  { name: 'a key that appears and expires', plans: '*x>y !>x ~-x xy', absent: 'x', isLarge: true },
+  { name: 'three scans of two groups', plans: '*xy>x *xy-y *xy', absent: 'x', isLarge: true },
   { name: 'write skew during a snapshot', plans: 'x>y y>x xy' },
   { name: 'writers of both keys during a snapshot', plans: 'xy>xy x>xy yx', isLarge: true },
   { name: 'keys that are created and deleted', plans: '!>x !-x >xy xy', absent: 'xy' },
@@ -118,7 +136,12 @@ const DISABLED_RULES: readonly (readonly [Scenario, Partial<Rules>, string])[] =
   [WRITE_UNDER_INTENT, { writesWaitForIntents: false }, LATE],
   [WRITE_UNDER_LOCK, { writesWaitForLocks: false }, LATE],
   [ONE_STEP, { oneStepChecks: false }, LATE],
-  [EXPIRY, { heldKeysStay: false }, UNORDERED]
+  [EXPIRY, { heldKeysStay: false }, UNORDERED],
+  [PHANTOM, { locksCoverGaps: false }, UNORDERED],
+  [PHANTOM, { rangesRefuseIntents: false }, UNORDERED],
+  [PHANTOM, { verifyRanges: false }, UNORDERED],
+  [PHANTOM, { verifyAfterLocking: false }, UNORDERED],
+  [SCANNED_EXPIRY, { lockExpiringKeys: false }, UNORDERED]
 ]
 
 for (const [scenario, without, violation] of DISABLED_RULES) {

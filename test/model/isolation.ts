@@ -16,6 +16,7 @@ import {
   type Rules,
   type State,
   type TransactionState,
+  valueSeen,
   type Workload,
   withTransaction
 } from './isolation-state.ts'
@@ -111,7 +112,7 @@ export class IsolationModel implements Model<State> {
   /** Stores the progress of read `i`, and starts the next phase when all reads are complete. */
   #advanceRead(state: State, t: number, i: number, progress: ReadProgress): State {
     const { phase, first, second } = state.running[t] as TransactionState
-    const { puts, deletes, kind } = this.#workload.plans[t] as Plan
+    const { puts, deletes, kind, isScan } = this.#workload.plans[t] as Plan
     const progresses = (phase === 'r' ? first : second).with(i, progress)
     const isComplete = progresses.every((one) => one !== undefined && !('by' in one))
     if (phase === 'l') {
@@ -124,7 +125,7 @@ export class IsolationModel implements Model<State> {
     }
     const read = withTransaction(state, t, { first: progresses })
     if (!isComplete) return read
-    if (puts.length + deletes.length > 0) return withTransaction(read, t, { phase: 'p' })
+    if (isScan || puts.length + deletes.length > 0) return withTransaction(read, t, { phase: 'p' })
     if (kind === 'plain' || !this.#rules.secondCollect) return finish(read, t, 'C')
     return withTransaction(read, t, { phase: 'l', second: progresses.map(() => undefined) })
   }
@@ -139,7 +140,7 @@ export class IsolationModel implements Model<State> {
     const { prepared } = state.running[t] as TransactionState
     const groups = new Set(keysOf(this.#workload, t).map((key) => groupOf(this.#workload, key)))
     const [only] = groups
-    if (groups.size === 1 && only !== undefined) {
+    if (this.#isOneStep(t) && only !== undefined) {
       const waits = kind !== 'transaction' && this.#refuses(state, t, only)
       if (!waits) to(`run ${t}`, this.#run(begin(state, t), t, only))
       return
@@ -152,8 +153,44 @@ export class IsolationModel implements Model<State> {
         : this.#prepareGroup(from, t, group)
       to(`prepare ${t} ${group}`, next)
     }
-    if (prepared.length === groups.size) to(`commit ${t}`, finish(state, t, 'C'))
+    const isPrepared = prepared.length === groups.size
+    const unverified = this.#unverifiedKeys(state, t)
+    if (isPrepared || !this.#rules.verifyAfterLocking) {
+      for (const key of unverified) to(`verify ${t} ${key}`, this.#verify(state, t, key))
+    }
+    if (isPrepared && unverified.length === 0) to(`commit ${t}`, finish(state, t, 'C'))
     to(`abort ${t}`, finish(state, t, 'A'))
+  }
+
+  #unverifiedKeys(state: State, t: number): readonly Key[] {
+    const { reads, isScan } = this.#workload.plans[t] as Plan
+    const { verified } = state.running[t] as TransactionState
+    return isScan && this.#rules.verifyRanges ? reads.filter((key) => !verified.includes(key)) : []
+  }
+
+  /** Reads one key of a scanned range again. Like any strong read, it sees a committed intent. */
+  #verify(state: State, t: number, key: Key): State {
+    const { verified } = state.running[t] as TransactionState
+    const cell = state.cells[key]
+    const isCommitted = state.running[cell.intent]?.record === 'C'
+    const { revision } = isCommitted ? this.#successor(cell, cell.intent, key) : cell
+    if (revision !== this.#seen(state, t, key)?.revision) return finish(state, t, 'A')
+    return withTransaction(state, t, { verified: [...verified, key].sort() })
+  }
+
+  /** Returns undefined if `t` has not read the key. All its reads must be complete. */
+  #seen(state: State, t: number, key: Key): Observation | undefined {
+    const { reads } = this.#workload.plans[t] as Plan
+    return state.running[t]?.first[reads.indexOf(key)] as Observation | undefined
+  }
+
+  /** Whether the commit has a condition on the key itself, and not only on a range around it. */
+  #checksKey(state: State, t: number, key: Key): boolean {
+    const { plans } = this.#workload
+    const seen = this.#seen(state, t, key)
+    if (!plans[t]?.isScan) return seen !== undefined
+    const hasTtl = plans.some(({ kind, deletes }) => kind === 'expiry' && deletes.includes(key))
+    return hasTtl && valueSeen(seen) !== ABSENT && this.#rules.lockExpiringKeys
   }
 
   /** Checks and applies a single-group plan in one step. */
@@ -166,17 +203,19 @@ export class IsolationModel implements Model<State> {
   }
 
   #refuses(state: State, t: number, group: Key): boolean {
-    const { reads } = this.#workload.plans[t] as Plan
-    const { first } = state.running[t] as TransactionState
+    const { kind } = this.#workload.plans[t] as Plan
     const blockedBy = this.#blockedBy(t)
     const written = this.#writtenKeys(t, group)
     return this.#keysIn(t, group).some((key) => {
-      const { revision, intent, lockedBy } = state.cells[key]
-      const seen = first[reads.indexOf(key)]
-      const moved = seen !== undefined && 'revision' in seen && seen.revision !== revision
+      const { revision, intent, lockedBy, scannedBy } = state.cells[key]
+      const isChecked = this.#checksKey(state, t, key)
+      if (!isChecked && !written.includes(key))
+        return intent >= 0 && this.#rules.rangesRefuseIntents
+      const moved = isChecked && this.#seen(state, t, key)?.revision !== revision
       if (moved && this.#rules.checkRevisions) return true
       if (intent >= 0 && blockedBy.intents) return true
-      return blockedBy.locks && written.includes(key) && lockedBy.some((other) => other !== t)
+      const holders = kind === 'expiry' ? lockedBy : [...lockedBy, ...scannedBy]
+      return blockedBy.locks && written.includes(key) && holders.some((other) => other !== t)
     })
   }
 
@@ -192,16 +231,19 @@ export class IsolationModel implements Model<State> {
   }
 
   #prepareGroup(state: State, t: number, group: Key): State {
-    const { reads } = this.#workload.plans[t] as Plan
+    const { reads, isScan } = this.#workload.plans[t] as Plan
     const { prepared } = state.running[t] as TransactionState
     const cells = { ...state.cells }
     for (const key of this.#keysIn(t, group)) {
-      const { lockedBy } = cells[key]
-      const locks = reads.includes(key) && this.#rules.readLocks
+      const { lockedBy, scannedBy } = cells[key]
+      const locks = this.#checksKey(state, t, key) && this.#rules.readLocks
+      const isFound = valueSeen(this.#seen(state, t, key)) !== ABSENT
+      const isInRange = isScan && reads.includes(key) && (isFound || this.#rules.locksCoverGaps)
       cells[key] = {
         ...cells[key],
         intent: this.#writtenKeys(t, group).includes(key) ? t : cells[key].intent,
-        lockedBy: locks ? [...lockedBy, t].sort() : lockedBy
+        lockedBy: locks ? [...lockedBy, t].sort() : lockedBy,
+        scannedBy: isInRange ? [...scannedBy, t].sort() : scannedBy
       }
     }
     let next: State = { ...state, cells }
@@ -215,12 +257,13 @@ export class IsolationModel implements Model<State> {
     const one = state.running[t] as TransactionState
     let next = state
     for (const key of this.#keysIn(t, group)) {
-      const { intent, lockedBy } = next.cells[key]
+      const { intent, lockedBy, scannedBy } = next.cells[key]
       if (intent === t && one.record === 'C') next = this.#write(next, t, key)
       const cell = {
         ...next.cells[key],
         intent: intent === t ? -1 : intent,
-        lockedBy: lockedBy.filter((other) => other !== t)
+        lockedBy: lockedBy.filter((other) => other !== t),
+        scannedBy: scannedBy.filter((other) => other !== t)
       }
       next = { ...next, cells: { ...next.cells, [key]: cell } }
     }
@@ -250,6 +293,7 @@ export class IsolationModel implements Model<State> {
   }
 
   #isOneStep(t: number): boolean {
+    if (this.#workload.plans[t]?.isScan) return false
     return new Set(keysOf(this.#workload, t).map((key) => groupOf(this.#workload, key))).size === 1
   }
 
