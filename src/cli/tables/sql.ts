@@ -34,13 +34,16 @@ export async function sql(invocation: Invocation): Promise<StreamedResult> {
   invocation.signal.throwIfAborted()
   const taken = new Set<string>()
   const names = statement.columns().map(({ name }) => distinctName(name, taken))
+  const notice = `${COPY_NOTICE}; ${copy.rowCount} ${copy.rowCount === 1 ? 'row' : 'rows'} copied`
   if (invocation.values.get('json') === true) {
     const format = (cells: Cells): string =>
       rowJson(Object.fromEntries(names.map((name, i) => [name, cells[i]])))
-    return await printItems(run(statement), jsonList('rows', format))
+    const result = await printItems(run(statement), jsonList('rows', format))
+    printMessage(notice)
+    return result
   }
   const rows = [...run(statement)]
-  printMessage(`${COPY_NOTICE}; ${copy.rowCount} ${copy.rowCount === 1 ? 'row' : 'rows'} copied`)
+  printMessage(notice)
   const columns = names.map((name, i) => ({
     header: escapeControls(name),
     cell: (cells: Cells) => formatValue(cells[i])
