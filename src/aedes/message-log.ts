@@ -87,7 +87,7 @@ export class MessageLog {
 
   /** Writes one batch at a time, because concurrent puts could commit in any order. */
   async #write(): Promise<void> {
-    const options = { ...this.#store.options, ttl: this.#retentionMs }
+    const options = { ...this.#store.options, retryOverloaded: true, ttl: this.#retentionMs }
     // Let the caller append the other messages of this turn.
     await Promise.resolve()
     for (let batch = this.#pending.shift(); batch; batch = this.#pending.shift()) {

@@ -51,7 +51,7 @@ export class Store {
   }
 
   get(key: string): Promise<Entry<Uint8Array> | undefined> {
-    return this.kv.getEntry(key, { ...this.options, consistency: 'strong' })
+    return this.kv.getEntry(key, { ...this.options, retryOverloaded: true, consistency: 'strong' })
   }
 
   scan(prefix: string): AsyncIterable<Entry<Uint8Array>> {

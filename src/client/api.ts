@@ -40,7 +40,20 @@ export interface CallOptions {
   timeout?: number
 }
 
-/** Options of `get`, `getEntry`, `getMany` and `has`. */
+/** Options of the calls that read or write one key. */
+export interface KeyOptions extends CallOptions {
+  /**
+   * Whether the call retries until its timeout while the node is overloaded. If false, it rejects
+   * with `overloaded` at once. Defaults to the `retryOverloaded` of `connect`. A write with `fence`
+   * is a transaction, and always retries.
+   */
+  retryOverloaded?: boolean
+}
+
+/** Options of `get`, `getEntry` and `has`. */
+export interface GetOptions extends ReadOptions, KeyOptions {}
+
+/** Options of all reads. */
 export interface ReadOptions extends CallOptions {
   /** Defaults to the `consistency` of `connect`. */
   consistency?: Consistency
@@ -56,7 +69,7 @@ export interface Condition {
 }
 
 /** Options of `put`. `increment` and `touch` accept all of them except `ttl`. */
-export interface PutOptions extends CallOptions, Condition {
+export interface PutOptions extends KeyOptions, Condition {
   /** Milliseconds until the key expires. A `put` without `ttl` removes any previous expiry. */
   ttl?: number
   /** Writes only while this lock is held, and otherwise rejects with `fenced`. */
@@ -64,7 +77,7 @@ export interface PutOptions extends CallOptions, Condition {
 }
 
 /** Options of `delete`. */
-export interface DeleteOptions extends CallOptions, Condition {
+export interface DeleteOptions extends KeyOptions, Condition {
   /** Deletes only while this lock is held, and otherwise rejects with `fenced`. */
   fence?: Fence
 }
@@ -297,13 +310,13 @@ export interface Tx<V = unknown> {
  */
 export interface KeyMesh<V = unknown> extends AsyncDisposable {
   /** Reads a value, or undefined if the key does not exist. `T` is not checked at run time. */
-  get<T extends V = V>(key: Key, options?: ReadOptions): Promise<T | undefined>
+  get<T extends V = V>(key: Key, options?: GetOptions): Promise<T | undefined>
   /** Like `get`, but also returns the revision and the remaining TTL. */
-  getEntry<T extends V = V>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined>
+  getEntry<T extends V = V>(key: Key, options?: GetOptions): Promise<Entry<T> | undefined>
   /** Reads values in the order of `keys`. With `strong` consistency, they form one snapshot. */
   getMany<T extends V = V>(keys: readonly Key[], options?: ReadOptions): Promise<(T | undefined)[]>
   /** Checks whether the key exists, without decoding its value. */
-  has(key: Key, options?: ReadOptions): Promise<boolean>
+  has(key: Key, options?: GetOptions): Promise<boolean>
   /**
    * Writes a value of up to 1 MiB when encoded, and resolves when a majority has it on disk. The
    * client retries until `timeout`, and the write is applied at most once.
@@ -459,6 +472,8 @@ export interface ConnectOptions {
   wait?: boolean
   /** The consistency of reads that do not specify one. Default: `strong`. */
   consistency?: Consistency
+  /** Whether calls on one key retry while the node is overloaded. Default: true. */
+  retryOverloaded?: boolean
   /** Cancels `connect`. Has no effect once the client is connected. */
   signal?: AbortSignal
 }

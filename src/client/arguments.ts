@@ -14,6 +14,7 @@ export interface CheckedOptions {
   readonly ttl: number | undefined
   readonly ifRevision: number | undefined
   readonly fence: Fence | undefined
+  readonly retryOverloaded: boolean | undefined
 }
 
 export type OptionName = keyof CheckedOptions
@@ -24,7 +25,8 @@ const NO_OPTIONS: CheckedOptions = {
   consistency: undefined,
   ttl: undefined,
   ifRevision: undefined,
-  fence: undefined
+  fence: undefined,
+  retryOverloaded: undefined
 }
 
 /** A span of keys and their common prefix. */
@@ -55,7 +57,8 @@ export function checkOptions(
     consistency: checkConsistency(input.consistency),
     ttl: checkInteger(input.ttl, 'ttl', 1, TTL_MS_MAX),
     ifRevision: checkInteger(input.ifRevision, 'ifRevision', 0),
-    fence: input.fence === undefined ? undefined : checkFence(input.fence)
+    fence: input.fence === undefined ? undefined : checkFence(input.fence),
+    retryOverloaded: checkFlag(input.retryOverloaded, 'retryOverloaded')
   }
 }
 
@@ -167,6 +170,11 @@ export function checkSignal(signal: unknown): AbortSignal | undefined {
     return signal as AbortSignal
   }
   throw invalid(`signal must be an AbortSignal, not ${describeArgument(signal)}`)
+}
+
+export function checkFlag(value: unknown, name: string): boolean | undefined {
+  if (value === undefined || typeof value === 'boolean') return value
+  throw invalid(`${name} must be true or false, not ${describeArgument(value)}`)
 }
 
 export function checkInteger(

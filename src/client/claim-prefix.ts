@@ -8,10 +8,7 @@ import { bytes, describeValue } from './codecs.ts'
 export interface LayerLayout {
   /** The name of the layer's export, such as `tables`. */
   readonly name: string
-  /**
-   * In each of the layer's keys, one of these strings follows the prefix. No section may be a
-   * prefix of another.
-   */
+  /** The version of the layer's keys and values. A program refuses any other version. */
   readonly format: number
   /**
    * Each key of the layer starts with the prefix, followed by one of these strings. No section may
@@ -148,7 +145,7 @@ function gapsOf({ sections }: LayerLayout): Range[] {
 
 const markerOf = ({ name, format }: LayerLayout): string => `keymesh/${name}, format ${format}`
 
-function foreignKey(prefix: string, key: string, { name }: LayerLayout): KeyMeshError {
+export function foreignKey(prefix: string, key: string, { name }: LayerLayout): KeyMeshError {
   return invalid(
     `the prefix ${JSON.stringify(prefix)} holds the key ${JSON.stringify(prefix + key)}, which ` +
       `keymesh/${name} did not write; choose another prefix, or remove that key`

@@ -15,7 +15,7 @@ import {
   type Transport
 } from '../transport/transport.ts'
 import type { Codec, ConnectOptions, KeyMesh, Multiaddr } from './api.ts'
-import { checkCodec, checkConsistency, checkNames, checkSignal, checkTimeout } from './arguments.ts'
+import { checkCodec, checkConsistency, checkFlag, checkNames, checkSignal, checkTimeout } from './arguments.ts'
 import { jsonOrText } from './codecs.ts'
 import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
 
@@ -26,6 +26,7 @@ const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
   'codec',
   'timeout',
   'consistency',
+  'retryOverloaded',
   'wait',
   'signal'
 ]
@@ -93,7 +94,8 @@ export async function openClient(
   if (keys === undefined) throw invalid('clusterKey must be 64 hex digits or 32 bytes')
   const timeoutMs = checkTimeout(options.timeout) ?? TIMEOUT_MS_DEFAULT
   const consistency = checkConsistency(options.consistency) ?? 'strong'
-  const waits = checkWait(options.wait)
+  const waits = checkFlag(options.wait, 'wait') ?? true
+  const retryOverloaded = checkFlag(options.retryOverloaded, 'retryOverloaded')
   const signal = checkSignal(options.signal)
   signal?.throwIfAborted()
   await loadHash()
@@ -119,7 +121,7 @@ export async function openClient(
     return router
   }
   const router = await connecting.run(`${seeds} ${timeoutMs} ${waits}`, start, signal)
-  return { router, defaults: { timeoutMs, consistency } }
+  return { router, defaults: { timeoutMs, consistency, retryOverloaded } }
 }
 
 /** Emits a process warning, which applications can handle or silence with --disable-warning. */
@@ -207,11 +209,6 @@ function timeoutError(timeoutMs: number, problem: string): Error {
     `could not connect to the cluster within ${timeoutMs} ms (${problem}); ` +
     'check that a node is running at one of the seed addresses'
   return errorOf(failure('unavailable', message))
-}
-
-function checkWait(wait: unknown): boolean {
-  if (wait === undefined || typeof wait === 'boolean') return wait ?? true
-  throw invalid('wait must be true or false')
 }
 
 function checkSeeds(seeds: Multiaddr | readonly Multiaddr[]): readonly Multiaddr[] {

@@ -35,6 +35,7 @@ import type {
   Deleted,
   DeleteOptions,
   Entry,
+  GetOptions,
   Key,
   KeyEntry,
   KeyMesh,
@@ -77,12 +78,19 @@ import { checkWatch, decodeChange, WatchIterator } from './watch.ts'
 export interface Defaults {
   readonly timeoutMs: number
   readonly consistency: Consistency
+  readonly retryOverloaded?: boolean | undefined
 }
 
 const READ_OPTIONS: readonly OptionName[] = ['signal', 'timeout', 'consistency']
-const PUT_OPTIONS: readonly OptionName[] = ['signal', 'timeout', 'ifRevision', 'ttl', 'fence']
-const WRITE_OPTIONS: readonly OptionName[] = ['signal', 'timeout', 'ifRevision', 'fence']
+const GET_OPTIONS: readonly OptionName[] = [...READ_OPTIONS, 'retryOverloaded']
 const CALL_OPTIONS: readonly OptionName[] = ['signal', 'timeout']
+const WRITE_OPTIONS: readonly OptionName[] = [
+  ...CALL_OPTIONS,
+  'ifRevision',
+  'fence',
+  'retryOverloaded'
+]
+const PUT_OPTIONS: readonly OptionName[] = [...WRITE_OPTIONS, 'ttl']
 /** The default timeout of `kv.transaction`, for all attempts together. */
 const CALLBACK_TIMEOUT_MS = 30_000
 const CLOSED = 'the client is closed; connect again'
@@ -145,11 +153,11 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     return this.#shared.runtime
   }
 
-  async get<T extends V = V>(key: Key, options?: ReadOptions): Promise<T | undefined> {
+  async get<T extends V = V>(key: Key, options?: GetOptions): Promise<T | undefined> {
     return (await this.getEntry<T>(key, options))?.value
   }
 
-  async getEntry<T extends V = V>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
+  async getEntry<T extends V = V>(key: Key, options?: GetOptions): Promise<Entry<T> | undefined> {
     const decoder = this.#namespace.decoderFor(key)
     return decoder.entry<T>(await this.#read(key, options))
   }
@@ -168,7 +176,7 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     return decoders.map((decoder, i) => decoder.entry<T>(records[i])?.value)
   }
 
-  async has(key: Key, options?: ReadOptions): Promise<boolean> {
+  async has(key: Key, options?: GetOptions): Promise<boolean> {
     return (await this.#read(key, options)) !== undefined
   }
 
@@ -345,8 +353,8 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     return checkOptions(options, names)
   }
 
-  async #read(key: Key, options: ReadOptions | undefined): Promise<ReadRecord | undefined> {
-    const checked = this.#checkOptions(options, READ_OPTIONS)
+  async #read(key: Key, options: GetOptions | undefined): Promise<ReadRecord | undefined> {
+    const checked = this.#checkOptions(options, GET_OPTIONS)
     const consistency = checked.consistency ?? this.#defaults.consistency
     const fullKey = this.#namespace.fullKey(key)
     const outcome = await this.#call({ kind: 'get', key: fullKey, consistency }, checked)
@@ -406,11 +414,11 @@ class KeyMeshClient<V> implements KeyMesh<V> {
 
   #call(
     operation: CallOperation,
-    { signal, timeout }: CheckedOptions
+    { signal, timeout, retryOverloaded = this.#defaults.retryOverloaded ?? true }: CheckedOptions
   ): Promise<Extract<CallOutcome, { ok: true }>> {
     const timeoutMs = timeout ?? this.#defaults.timeoutMs
     return toPromise(signal, (done: (outcome: CallOutcome) => void) =>
-      this.#context.call(operation, { timeoutMs, queues: true }, done)
+      this.#context.call(operation, { timeoutMs, queues: retryOverloaded }, done)
     )
   }
 }

@@ -19,11 +19,15 @@ export interface ReadOptions extends CallOptions {
 export interface Condition {
   ifRevision?: number
 }
-export interface PutOptions extends CallOptions, Condition {
+export interface KeyOptions extends CallOptions {
+  retryOverloaded?: boolean
+}
+export interface GetOptions extends ReadOptions, KeyOptions {}
+export interface PutOptions extends KeyOptions, Condition {
   ttl?: number
   fence?: Fence
 }
-export interface DeleteOptions extends CallOptions, Condition {
+export interface DeleteOptions extends KeyOptions, Condition {
   fence?: Fence
 }
 export interface Fence {
@@ -126,10 +130,10 @@ export interface Tx<V = unknown> {
   readonly attempt: number
 }
 export interface KeyMesh<V = unknown> extends AsyncDisposable {
-  get<T extends V = V>(key: Key, options?: ReadOptions): Promise<T | undefined>
-  getEntry<T extends V = V>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined>
+  get<T extends V = V>(key: Key, options?: GetOptions): Promise<T | undefined>
+  getEntry<T extends V = V>(key: Key, options?: GetOptions): Promise<Entry<T> | undefined>
   getMany<T extends V = V>(keys: readonly Key[], options?: ReadOptions): Promise<(T | undefined)[]>
-  has(key: Key, options?: ReadOptions): Promise<boolean>
+  has(key: Key, options?: GetOptions): Promise<boolean>
   put<T extends V>(key: Key, value: T, options?: PutOptions): Promise<Written>
   delete(key: Key, options?: DeleteOptions): Promise<Deleted>
   increment(key: Key, by?: number, options?: PutOptions): Promise<Counted>

@@ -11,11 +11,15 @@ interface Fixture {
   readonly settle: <T>(call: Promise<T>) => Promise<T>
 }
 
-function open(): Fixture {
+function open(retryOverloaded?: boolean): Fixture {
   const node = new OneNode()
   node.driver.start(() => {})
   node.run(50)
-  const kv = openKeyMesh(backendOf(node.driver), { timeoutMs: 1_000, consistency: 'strong' })
+  const kv = openKeyMesh(backendOf(node.driver), {
+    timeoutMs: 1_000,
+    consistency: 'strong',
+    retryOverloaded
+  })
   const settle = <T>(call: Promise<T>): Promise<T> => {
     node.run(100)
     return call
@@ -273,4 +277,32 @@ test('the default codec reads values written by json()', async () => {
   const typed = kv.namespace('n:', { codec: json<{ id: number }>() })
   await settle(typed.put('a', { id: 1 }))
   expect(await settle(kv.get('n:a'))).toEqual({ id: 1 })
+})
+
+test.each([
+  [undefined, {}, 'done'],
+  [undefined, { retryOverloaded: false }, 'overloaded'],
+  [false, {}, 'overloaded'],
+  [false, { retryOverloaded: true }, 'done'],
+  [true, { retryOverloaded: 'no' as never }, 'invalid_argument']
+])('retryOverloaded %s in connect and %o in a call: %s', async (initial, options, expected) => {
+  const { node, kv, settle } = open(initial)
+  const calls = [
+    () => kv.put('k', 1, options),
+    () => kv.get('k', options),
+    () => kv.increment('k', 1, options),
+    () => kv.touch('k', null, options),
+    () => kv.delete('k', options)
+  ]
+  for (const call of calls) {
+    node.rejections = 1
+    expect(
+      await settle(
+        call().then(
+          () => 'done',
+          ({ code }) => code
+        )
+      )
+    ).toBe(expected)
+  }
 })

@@ -48,6 +48,8 @@ export class OneNode implements Transport {
   full = false
   /** Makes the node ignore requests. */
   silent = false
+  /** The number of reads and writes that the node will still reject as overloaded. */
+  rejections = 0
   stops = 0
   #handlers: TransportHandlers | undefined
   #linked = false
@@ -139,6 +141,10 @@ export class OneNode implements Transport {
     }
     if (request.kind === 'map') return { ...reply, body: this.#view() }
     if (request.kind === 'basis') return reply
+    if (this.rejections > 0) {
+      this.rejections--
+      return { ...reply, outcome: 'rejected', code: 'overloaded', waitMs: 10 }
+    }
     if (request.kind === 'get') {
       return { ...reply, body: encodeRead(this.records.get(hex(request.body)), this.now) }
     }
