@@ -1,4 +1,4 @@
-import { checkInteger, checkNames } from '../client/arguments.ts'
+import { checkFlag, checkInteger, checkNames } from '../client/arguments.ts'
 import { invalid } from '../protocol/errors.ts'
 import type {
   Column,
@@ -128,11 +128,6 @@ export function checkColumns(value: unknown, subject: string): readonly string[]
   }
   if (new Set(columns).size === columns.length) return columns
   throw invalid(`${subject} has a column twice: ${describeNames(columns)}`)
-}
-
-export function checkFlag(value: unknown, name: string): boolean | undefined {
-  if (value === undefined || typeof value === 'boolean') return value
-  throw invalid(`${name} must be true or false, not ${describeCell(value)}`)
 }
 
 function checkName(name: string, subject: string): void {

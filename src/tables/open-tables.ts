@@ -1,11 +1,12 @@
 import type { CallOptions, KeyMesh, Tx } from '../client/api.ts'
-import { checkNames } from '../client/arguments.ts'
+import { checkFlag, checkNames } from '../client/arguments.ts'
 import { claimPrefix, isClaimed } from '../client/claim-prefix.ts'
 import { bytes } from '../client/codecs.ts'
 import { invalid } from '../protocol/errors.ts'
 import type { Definitions, OpenOptions, Tables } from './api.ts'
 import { checkCompatible, initialDescriptor, LAYOUT, PREFIX_DEFAULT } from './catalogue.ts'
-import { checkDefinition, checkFlag } from './definition.ts'
+import { checkDefinition } from './definition.ts'
+import { checkSections } from './foreign-keys.ts'
 import { describeCell } from './row.ts'
 import { RowSchema } from './row-schema.ts'
 import { StoredTable } from './stored-table.ts'
@@ -32,6 +33,7 @@ export async function openTables<D extends Definitions, V = unknown>(
   )
   await (migrate ? claimPrefix : isClaimed)(kv, prefix, LAYOUT, call)
   const store = kv.namespace(prefix, { codec: bytes })
+  await checkSections(store, prefix, call)
   const tables: OpenTable[] = []
   const clients = new Map<string, TableClient>()
   for (const [name, definition] of checked) {

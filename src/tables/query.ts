@@ -1,8 +1,8 @@
-import { checkInteger, checkNames } from '../client/arguments.ts'
+import { checkFlag, checkInteger, checkNames } from '../client/arguments.ts'
 import { compareBytes } from '../protocol/bytes.ts'
 import { invalid } from '../protocol/errors.ts'
 import { spanOfPrefix } from '../protocol/scan.ts'
-import { checkColumns, checkFlag } from './definition.ts'
+import { checkColumns } from './definition.ts'
 import { cellOf, checkObject, describeCell, isObject, type Row } from './row.ts'
 import { encodeValue, ORDERED_TYPES } from './tuple.ts'
 

@@ -1,6 +1,7 @@
 import type { CallOptions } from '../../client/api.ts'
 import { isClaimed } from '../../client/claim-prefix.ts'
 import { LAYOUT, PREFIX_DEFAULT, type Store } from '../../tables/catalogue.ts'
+import { checkSections } from '../../tables/foreign-keys.ts'
 import { withClient } from '../connection.ts'
 import type { Invocation } from '../result.ts'
 
@@ -16,6 +17,8 @@ export function withStore<T>(
   return withClient(connection, signal, async (kv, options) => {
     const prefix = prefixOf(invocation)
     await isClaimed(kv, prefix, LAYOUT, options)
-    return await work(kv.namespace(prefix), { ...options, timeout: connection.timeoutMs })
+    const store = kv.namespace(prefix)
+    await checkSections(store, prefix, options)
+    return await work(store, { ...options, timeout: connection.timeoutMs })
   })
 }

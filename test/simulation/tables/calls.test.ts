@@ -252,6 +252,19 @@ test('tables stay below their prefix, and refuse one with other keys', () =>
     await expect(open('tables/inner/')).rejects.toThrow('lies within "tables/"')
   }))
 
+test('a foreign key is found among the rows, indexes and catalogue entries', () =>
+  run(async (db, { clients: [kv] }) => {
+    await db.transaction((tx) =>
+      Promise.all(Array.from({ length: 40 }, (_, id) => tx.orders.insert({ ...ADA, id })))
+    )
+    for (const key of ['c/x', 'i/orders/x', 'r/a', 'r/orders/1', 'r/orders/{x}1', 'r/z', 'v/z']) {
+      await kv.put(`tables/${key}`, 1)
+      await expect(openTables(kv, { orders })).rejects.toThrow(`holds the key "tables/${key}"`)
+      await kv.delete(`tables/${key}`)
+    }
+    await openTables(kv, { orders })
+  }))
+
 test('a duplicate or missing row that follows from an outdated read causes a retry', () =>
   run(async (db, { clients: [, kv] }) => {
     const other = await openTables(kv, { orders })
