@@ -231,7 +231,7 @@ function outcomeOfReply({
   applied
 }: ReplyContent): CommandOutcome {
   if (outcome === 'unknown') return { type: 'unknown' }
-  if (outcome === 'rejected') return { type: 'refused', code, message, waitMs }
+  if (outcome === 'rejected') return { type: 'refused', code, message, waitMs, applied }
   return { type: 'result', result: readResult(new ByteReader(body)), applied }
 }
 
@@ -244,7 +244,8 @@ function replyFor(outcome: CommandOutcome): ReplyContent {
     }
     case 'refused':
       return rejected(outcome.code as Code | RoutingCode, outcome.message, {
-        waitMs: outcome.waitMs
+        waitMs: outcome.waitMs,
+        applied: outcome.applied ?? 0
       })
     default:
       return unknown(

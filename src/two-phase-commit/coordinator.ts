@@ -65,6 +65,8 @@ export type CommandOutcome =
       readonly code: string
       readonly message: string
       readonly waitMs: number
+      /** As in `Reply`. Without it, `overloaded` makes the client throttle the whole node. */
+      readonly applied?: number
     }
   | { readonly type: 'unknown' }
 

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/protocol/command.ts'
+import { rangeDigest } from '../../../src/protocol/ranges/range-check.ts'
 import { newCall } from '../../../src/redis/evaluation/call.ts'
 import { decodeOutcomes, encodeProgram } from '../../../src/redis/evaluation/messages.ts'
 import { DEFAULT_SETTINGS, withPlacement } from '../../../src/redis/settings.ts'
@@ -120,6 +121,30 @@ test('a stream of plain writes to a key neither starves Redis commands nor is lo
   isWriting = false
   cluster.run(500)
   expect(remote.run('get k')).toBe(`${plainWrites + 5}`)
+})
+
+test.each([
+  ['rpush z a', 1],
+  ['mset z 1 {a} 1 {b} 1 {c} 1', 'OK']
+])('transactions that keep scanning a range do not starve %s', (command, reply) => {
+  const { cluster, replica, remote } = start()
+  const key = utf8('{redis:0}z')
+  const empty = { start: key, end: undefined, count: 0, digest: rangeDigest([]) }
+  const checks = [{ type: 'range', group: replica.group, ...empty }] as const
+  const scan = { kind: 'transact', checks, writes: [], inOrder: false } as const
+  const [client] = cluster.clients
+  const scanUntil = (isDone: () => boolean): void => {
+    for (let steps = 0; steps < 400 && !isDone(); steps++) {
+      client?.call(scan, 5_000, () => {})
+      cluster.run(5)
+    }
+  }
+  scanUntil(() => replica.state.transactions.blockerOf(key) !== undefined)
+  const pending = remote.send(command)
+  scanUntil(() => pending.reply !== undefined)
+  expect(pending.reply).toBe(reply)
+  // The partition has refused scans in favour of the write, which must not throttle other calls.
+  expect(client?.router.isShedding).toBe(false)
 })
 
 test('a read reports an expiry only after the log has reached its time', () => {
