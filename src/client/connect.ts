@@ -15,7 +15,14 @@ import {
   type Transport
 } from '../transport/transport.ts'
 import type { Codec, ConnectOptions, KeyMesh, Multiaddr } from './api.ts'
-import { checkCodec, checkConsistency, checkFlag, checkNames, checkSignal, checkTimeout } from './arguments.ts'
+import {
+  checkCodec,
+  checkConsistency,
+  checkFlag,
+  checkNames,
+  checkSignal,
+  checkTimeout
+} from './arguments.ts'
 import { jsonOrText } from './codecs.ts'
 import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
 

@@ -1,9 +1,10 @@
 import type { CallOptions, Codec, KeyMesh } from '../client/api.ts'
-import type { LayerLayout } from '../client/claim-prefix.ts'
+import { foreignKey, type LayerLayout } from '../client/claim-prefix.ts'
 import { json } from '../client/codecs.ts'
 import { utf8 } from '../protocol/bytes.ts'
 import { invalid } from '../protocol/errors.ts'
 import { partitionOf } from '../protocol/partitioning.ts'
+import { spanOfPrefix } from '../protocol/scan.ts'
 import type { Definition, IndexDefinition } from './definition.ts'
 import { describeNames } from './row.ts'
 
@@ -37,6 +38,9 @@ export const DESCRIPTOR_CODEC: Codec<Descriptor> = json()
 
 const CATALOGUE = 'c/'
 const SHARDS_DEFAULT = 8
+/** Matches the part of a key that all rows of a table, or all keys of an index, have in common. */
+const SHARED_PREFIX = /^(?:[rv]\/([^/]+)\/\{\1\.(?=\d+\})|i\/[^/]+\/\d+\/(?=[bu]?\{))/
+const PAGE_KEYS = 32
 
 export const descriptorKey = (table: string): string => CATALOGUE + table
 
@@ -51,6 +55,40 @@ export async function readCatalogue(
   const catalogue = store.namespace(CATALOGUE, { codec: DESCRIPTOR_CODEC })
   for await (const { key, value } of catalogue.scan(options)) tables.set(key, value)
   return tables
+}
+
+/**
+ * Rejects if a key in one of the sections of LAYOUT does not have the form of that section. It
+ * skips the rest of each table and index after one page, so the time does not depend on their
+ * sizes.
+ */
+export async function checkSections(
+  store: Store,
+  prefix: string,
+  call: CallOptions
+): Promise<void> {
+  const options = { ...call, consistency: 'strong' } as const
+  for await (const { key, value } of store.scan({ ...options, prefix: CATALOGUE })) {
+    if (!isDescriptor(value)) throw foreignKey(prefix, key, LAYOUT)
+  }
+  for (let skipped: string | undefined = CATALOGUE; skipped !== undefined; ) {
+    const start = spanOfPrefix(utf8(skipped)).end as Uint8Array
+    skipped = undefined
+    const page = store.scan({ ...options, start, limit: PAGE_KEYS, keysOnly: true })
+    for await (const { key } of page) {
+      skipped = SHARED_PREFIX.exec(key)?.[0]
+      if (skipped === undefined) throw foreignKey(prefix, key, LAYOUT)
+    }
+  }
+}
+
+function isDescriptor(value: Uint8Array): boolean {
+  try {
+    const { key, tags, indexes } = DESCRIPTOR_CODEC.decode(value)
+    return [key, tags, indexes].every(Array.isArray)
+  } catch {
+    return false
+  }
 }
 
 /** The descriptor of a new table. It has no rows, so its indexes are ready. */

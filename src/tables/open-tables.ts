@@ -4,9 +4,14 @@ import { claimPrefix, isClaimed } from '../client/claim-prefix.ts'
 import { bytes } from '../client/codecs.ts'
 import { invalid } from '../protocol/errors.ts'
 import type { Definitions, OpenOptions, Tables } from './api.ts'
-import { checkCompatible, initialDescriptor, LAYOUT, PREFIX_DEFAULT } from './catalogue.ts'
+import {
+  checkCompatible,
+  checkSections,
+  initialDescriptor,
+  LAYOUT,
+  PREFIX_DEFAULT
+} from './catalogue.ts'
 import { checkDefinition } from './definition.ts'
-import { checkSections } from './foreign-keys.ts'
 import { describeCell } from './row.ts'
 import { RowSchema } from './row-schema.ts'
 import { StoredTable } from './stored-table.ts'
