@@ -1,4 +1,5 @@
-import type { Client, Packet } from './api.ts'
+import type { Duplex } from 'node:stream'
+import type { Client, Listener, Packet, Subscription } from './api.ts'
 
 // This file lists everything that the layer uses of aedes beyond the persistence interface. The
 // properties are optional, because test suites and tools pass plain objects.
@@ -9,9 +10,17 @@ export interface Broker {
   counter: number
   readonly mq?: unknown
   readonly closed?: boolean
-  readonly opts?: { readonly id?: string }
+  readonly opts?: { readonly id?: string; readonly heartbeatInterval?: number }
+  readonly maxTopicLevels?: number
   readonly clients?: Readonly<Record<string, Connection>>
   emit?(event: 'error', error: unknown): void
+  on?(event: 'subscribe', listener: (added: Subscription[], client: Connection) => void): void
+  authorizePublish?(client: Client | null, packet: Packet, done: (error?: unknown) => void): void
+  authorizeSubscribe?(
+    client: Client,
+    subscription: Subscription,
+    done: (error: unknown, granted?: Subscription | null) => void
+  ): void
 }
 
 /** The object that aedes creates for each connection of a client. */
@@ -20,8 +29,14 @@ export interface Connection extends Client {
   /** True until the messages that were queued before the connection have been sent. */
   readonly connecting: boolean
   readonly closed: boolean
-  readonly will: Packet | null | undefined
-  readonly conn: { once(event: 'close', listener: () => void): void }
+  readonly connackSent: boolean
+  /** The listeners that aedes has added to the emitter, by topic filter. */
+  readonly subscriptions: Readonly<
+    Record<string, { readonly qos: number; readonly func: Listener }>
+  >
+  /** aedes publishes this packet when the connection breaks. */
+  will: Packet | null | undefined
+  readonly conn: Pick<Duplex, 'once' | 'cork' | 'uncork'>
   readonly _authorized: boolean
   /** The next packet identifier. */
   _nextId: number
@@ -32,6 +47,29 @@ export interface Connection extends Client {
 
 export function connectionOf(client: Client): Connection | undefined {
   return 'conn' in client ? (client as Connection) : undefined
+}
+
+/** Asks the broker's hook, with a copy of the subscription because a hook may change it. */
+export function maySubscribe(
+  broker: Broker,
+  client: Client,
+  wanted: Subscription
+): Promise<boolean> {
+  return new Promise((resolve) => {
+    if (broker.authorizeSubscribe === undefined) return resolve(true)
+    broker.authorizeSubscribe(client, { ...wanted }, (error, granted) =>
+      resolve(!error && !!granted)
+    )
+  })
+}
+
+/** Asks the broker's hook, with a copy of the will because a hook may change it. */
+export function mayPublishWill(broker: Broker, will: Packet): Promise<boolean> {
+  return new Promise((resolve) => {
+    if (broker.authorizePublish === undefined) return resolve(true)
+    const client = broker.clients?.[will.clientId ?? ''] ?? null
+    broker.authorizePublish(client, { ...will }, (error) => resolve(!error))
+  })
 }
 
 /**

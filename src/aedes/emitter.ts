@@ -5,12 +5,14 @@ import { checkInteger, checkNames } from '../client/arguments.ts'
 import { errorCode } from '../platform/errors.ts'
 import { errorOf, failure, invalid } from '../protocol/errors.ts'
 import { TTL_MS_MAX } from '../protocol/limits.ts'
+import { type Announcements, NEW_CLIENTS } from './announcements.ts'
 import type { Emitter, EmitterOptions, Listener, Message } from './api.ts'
 import type { Broker } from './broker.ts'
 import { decodeMessage, encodeMessage } from './layout.ts'
 import { MessageLog } from './message-log.ts'
 import { PublishOrder } from './publish-order.ts'
 import { Store } from './store.ts'
+import { Subscribers } from './subscribers.ts'
 import { checkTopic, MQTT_SYNTAX } from './topics.ts'
 
 const SYNTAX_OPTIONS = ['separator', 'wildcardOne', 'wildcardSome', 'matchEmptyLevels']
@@ -28,12 +30,14 @@ interface Emitted {
   readonly encoded: Uint8Array
   readonly number: number
   readonly done: Done | undefined
+  readonly onRevision: ((revision: number) => void) | undefined
 }
 
 /** Passes each message to the local listeners and, through the message log, to other emitters. */
 export class ClusterEmitter implements Emitter {
   readonly ready: Promise<void>
   readonly prefix: string
+  readonly subscribers = new Subscribers()
   current = 0
   closed = false
   readonly #log: MessageLog
@@ -42,6 +46,9 @@ export class ClusterEmitter implements Emitter {
   readonly #whenClosed = Promise.withResolvers<void>()
   #broker: Broker | undefined
   #order: PublishOrder | undefined
+  #announcements: Announcements | undefined
+  /** The listener that aedes has added for NEW_CLIENTS. */
+  #closeMovedClient: Listener | undefined
   #waiting: Emitted[] = []
   #waitingBytes = 0
   #unstored = 0
@@ -65,7 +72,7 @@ export class ClusterEmitter implements Emitter {
       match_empty_levels: options.matchEmptyLevels ?? MQTT_SYNTAX.match_empty_levels
     })
     this.#log = new MessageLog(store, retentionMs ?? RETENTION_MS_DEFAULT, {
-      receive: (messages) => this.#receive(messages),
+      receive: (messages, revision) => this.#receive(messages, revision),
       onGap: () => this.#disconnectSessions(),
       fail: (error) => this.#fail(error as Error)
     })
@@ -81,10 +88,15 @@ export class ClusterEmitter implements Emitter {
    * Connects this emitter to its broker. The persistence object calls this, because aedes does not
    * pass the broker to the emitter.
    */
-  attach(broker: Broker, onClosed: () => void): PublishOrder {
+  attach(broker: Broker, announcements: Announcements, onClosed: () => void): PublishOrder {
     if (this.#broker)
       throw invalid('the emitter is already used by another broker; create one emitter per broker')
     this.#broker = broker
+    this.#announcements = announcements
+    broker.on?.('subscribe', (added, connection) => {
+      const filters = added.map(({ topic }) => topic)
+      this.subscribers.add(connection, filters)
+    })
     this.#order = new PublishOrder(broker, () => this.#schedule())
     void this.#whenClosed.promise.then(onClosed)
     return this.#order
@@ -93,6 +105,7 @@ export class ClusterEmitter implements Emitter {
   on(filter: string, listener: Listener, done?: Done): this {
     if (typeof listener !== 'function') throw invalid('the listener must be a function')
     this.#listeners.add(checkTopic(filter, this.#separator), listener)
+    if (this.#broker && filter === NEW_CLIENTS) this.#closeMovedClient ??= listener
     if (done) this.ready.then(() => done(), done)
     return this
   }
@@ -114,7 +127,8 @@ export class ClusterEmitter implements Emitter {
       const number = this.#order?.numberOf(message) ?? 0
       const encoded = encodeMessage(message)
       this.#log.checkCapacity(this.#waitingBytes + encoded.length)
-      this.#waiting.push({ message, encoded, number, done })
+      const onRevision = this.#announcements?.onEmit(message)
+      this.#waiting.push({ message, encoded, number, done, onRevision })
       this.#waitingBytes += encoded.length
       this.#schedule()
     } catch (error) {
@@ -160,44 +174,49 @@ export class ClusterEmitter implements Emitter {
     for (const emitted of due.sort((a, b) => a.number - b.number)) this.#send(emitted)
   }
 
-  #send({ message, encoded, done }: Emitted): void {
+  #send({ message, encoded, done, onRevision }: Emitted): void {
     let steps = 2
     let failed: Error | undefined
     const step = (): void => {
       if (--steps === 0) done?.(failed)
     }
-    const onStored = (error: unknown): void => {
-      failed = error as Error | undefined
+    const onStored = (revision: number, error?: Error): void => {
+      failed = error
+      onRevision?.(revision)
       if (--this.#unstored === 0 && this.#isClosing) this.#schedule()
       step()
     }
     this.#waitingBytes -= encoded.length
     this.#unstored++
-    this.#log.append(encoded).then(onStored, onStored)
+    this.#log.append(encoded).then(onStored, (error) => onStored(0, error))
     this.#dispatch(message, step)
   }
 
-  async #receive(messages: readonly Uint8Array[]): Promise<void> {
+  async #receive(messages: readonly Uint8Array[], revision: number): Promise<void> {
     for (const encoded of messages) {
       while (this.#handlingBytes > HANDLING_BYTES_MAX) {
         await new Promise<void>((resolve) => {
           this.#onHandled = resolve
         })
       }
+      const message = decodeMessage<Message>(encoded)
+      const connection = this.#announcements?.connectionNamedBy(message)
+      const isOutdated = connection && (await this.#announcements?.isNewer(connection, revision))
       if (this.closed) return
       const { length } = encoded
       this.#handlingBytes += length
-      this.#dispatch(decodeMessage<Message>(encoded), () => {
+      const onHandled = (): void => {
         this.#handlingBytes -= length
         this.#onHandled?.()
         this.#onHandled = undefined
-      })
+      }
+      this.#dispatch(message, onHandled, isOutdated ? this.#closeMovedClient : undefined)
     }
   }
 
-  #dispatch(message: Message, done: () => void): void {
-    // A listener may remove itself, which would change qlobber's own array.
-    const listeners = [...this.#listeners.match(message.topic)]
+  #dispatch(message: Message, done: () => void, skipped?: Listener): void {
+    const matching = this.#listeners.match(message.topic).filter((one) => one !== skipped)
+    const listeners = this.subscribers.select(matching, message)
     let left = listeners.length + 1
     const handled = (): void => {
       if (--left !== 0) return
@@ -218,7 +237,10 @@ export class ClusterEmitter implements Emitter {
 
   #stop(error: Error): void {
     this.#error = error
-    for (const { done } of this.#waiting.splice(0)) done?.(error)
+    for (const { done, onRevision } of this.#waiting.splice(0)) {
+      onRevision?.(0)
+      done?.(error)
+    }
     this.#schedule()
   }
 

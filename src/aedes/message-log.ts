@@ -11,7 +11,7 @@ const READ_AHEAD = 32
 
 export interface LogReader {
   /** Receives the messages of the other writers, each once and in commit order. */
-  receive(messages: readonly Uint8Array[]): Promise<void>
+  receive(messages: readonly Uint8Array[], revision: number): Promise<void>
   /** Messages may have expired before this reader could fetch them. */
   onGap(): void
   fail(error: unknown): void
@@ -19,7 +19,7 @@ export interface LogReader {
 
 interface Batch {
   readonly messages: Uint8Array[]
-  readonly stored: PromiseWithResolvers<void>
+  readonly stored: PromiseWithResolvers<number>
   bytes: number
 }
 
@@ -71,8 +71,8 @@ export class MessageLog {
     throw errorOf(failure('overloaded', `${message} ${PENDING_BYTES_MAX}`))
   }
 
-  /** Resolves when the message is stored. */
-  append(message: Uint8Array): Promise<void> {
+  /** Resolves with the revision at which the message is stored. */
+  append(message: Uint8Array): Promise<number> {
     let batch = this.#pending.at(-1)
     if (batch === undefined || batch.bytes + message.length > BATCH_BYTES_MAX) {
       batch = { messages: [], stored: Promise.withResolvers(), bytes: 0 }
@@ -93,7 +93,8 @@ export class MessageLog {
     for (let batch = this.#pending.shift(); batch; batch = this.#pending.shift()) {
       const { resolve, reject } = batch.stored
       const key = this.#ownPrefix + this.#sequence++
-      await this.#store.kv.put(key, encode(batch.messages), options).then(() => resolve(), reject)
+      const put = this.#store.kv.put(key, encode(batch.messages), options)
+      await put.then(({ revision }) => resolve(revision), reject)
       this.#pendingBytes -= batch.bytes
     }
     // Write once more, so that watches on followers see the messages at once: followers learn of a
@@ -108,7 +109,8 @@ export class MessageLog {
   async #receive(batch: { key: string; value: Uint8Array; revision: number }): Promise<void> {
     this.#revision = batch.revision
     this.#lastKey = batch.key
-    if (!batch.key.startsWith(this.#ownPrefix)) await this.#reader.receive(decode(batch.value))
+    if (batch.key.startsWith(this.#ownPrefix)) return
+    await this.#reader.receive(decode(batch.value), batch.revision)
   }
 
   async #catchUp(end: number): Promise<void> {

@@ -3,6 +3,7 @@ import type { KeyMesh } from '../client/api.ts'
 import { checkInteger, checkNames } from '../client/arguments.ts'
 import { invalid } from '../protocol/errors.ts'
 import { TTL_MS_MAX } from '../protocol/limits.ts'
+import { Announcements } from './announcements.ts'
 import type {
   Client,
   ClientSubscription,
@@ -12,18 +13,27 @@ import type {
   Recipient,
   Subscription
 } from './api.ts'
-import { abandon, type Broker, type Connection, connectionOf, skipDelivery } from './broker.ts'
+import {
+  abandon,
+  type Broker,
+  type Connection,
+  connectionOf,
+  mayPublishWill,
+  maySubscribe,
+  skipDelivery
+} from './broker.ts'
 import { Deliveries } from './deliveries.ts'
 import { ClusterEmitter } from './emitter.ts'
 import { IncomingPackets } from './incoming.ts'
 import { checkSize, clientKeys, ID_BYTES_MAX, STARTS } from './layout.ts'
 import type { PublishOrder } from './publish-order.ts'
 import { enqueue } from './queue.ts'
-import { findRetained, storeRetained } from './retained.ts'
+import { findRetained, sendRetained, storeRetained } from './retained.ts'
 import { SessionWriter } from './session-writer.ts'
 import { Store } from './store.ts'
 import { Subscriptions } from './subscriptions.ts'
-import { abandonedWills, deleteWill, getWill, putWill } from './wills.ts'
+import { isValidFilter } from './topics.ts'
+import { abandonedWills, checkWill, deleteWill, disownWills, getWill, putWill } from './wills.ts'
 
 /**
  * Each start of a broker gets its own range of packet numbers. PACKETS_PER_START * STARTS_MAX is
@@ -42,6 +52,8 @@ export class ClusterPersistence implements Persistence {
   readonly #deliveries = new WeakMap<Client, Deliveries>()
   readonly #adding = new Map<readonly Subscription[], { client: Client; added: Promise<void> }>()
   #broker: Broker | undefined
+  #emitter: ClusterEmitter | undefined
+  #announcements: Announcements | undefined
   #order: PublishOrder | undefined
 
   constructor(kv: KeyMesh, options: PersistenceOptions) {
@@ -75,8 +87,10 @@ export class ClusterPersistence implements Persistence {
     if (broker.opts?.id !== undefined) {
       // Use a new range of packet numbers at each start. With a fixed id, the broker would
       // otherwise reuse the numbers of packets that are still queued.
-      const starts = await this.#store.kv.increment(STARTS + broker.id, 1, this.#store.options)
+      const { kv, options } = this.#store
+      const [starts] = await kv.batch([{ increment: STARTS + broker.id }], options)
       broker.counter = (starts.value % STARTS_MAX) * PACKETS_PER_START
+      await disownWills(this.#store, broker.id)
     }
     await this.#subscriptions.open()
   }
@@ -86,23 +100,34 @@ export class ClusterPersistence implements Persistence {
   }
 
   createRetainedStream(filter: string): Readable {
-    return this.createRetainedStreamCombi([filter])
+    return Readable.from(findRetained(this.#store, [filter]))
   }
 
   createRetainedStreamCombi(filters: readonly string[]): Readable {
     // aedes does not listen for errors of this stream.
-    return Readable.from(findRetained(this.#store, filters)).on('error', (error) => {
+    const stream = Readable.from(findRetained(this.#store, filters)).on('error', (error) => {
       if (!this.broker.closed) this.broker.emit?.('error', error)
     })
+    const emitter = this.#emitter
+    if (emitter === undefined) return stream
+    // aedes pipes the stream to a subscriber. The usual `pipe` would buffer outdated messages.
+    stream.pipe = (sink) => {
+      sendRetained(this.#store, emitter, filters, sink).then(
+        () => sink.end(),
+        (error) => stream.destroy(error)
+      )
+      return sink
+    }
+    return stream
   }
 
   /** aedes passes the whole list of a SUBSCRIBE packet once for each of its filters. */
   addSubscriptions(client: Client, subscriptions: readonly Subscription[]): Promise<void> {
     const running = this.#adding.get(subscriptions)
     if (running?.client === client) return running.added
-    const added = this.#subscriptions
-      .add(client.id, subscriptions)
-      .finally(() => this.#adding.delete(subscriptions))
+    const added = this.#addGranted(client, subscriptions).finally(() =>
+      this.#adding.delete(subscriptions)
+    )
     this.#adding.set(subscriptions, { client, added })
     return added
   }
@@ -186,6 +211,10 @@ export class ClusterPersistence implements Persistence {
   async putWill(client: Client, packet: Packet): Promise<void> {
     const origin = { clientId: client.id, brokerId: this.broker.id }
     await putWill(this.#store, Object.assign(packet, origin))
+    if (!connectionOf(client)?.closed) return
+    // aedes has already published the will, and would now register the closed connection.
+    await this.delWill({ id: client.id, brokerId: this.broker.id })
+    await abandon()
   }
 
   getWill(client: Client): Promise<Packet | undefined> {
@@ -202,7 +231,7 @@ export class ClusterPersistence implements Persistence {
   }
 
   streamWill(liveBrokers: Readonly<Record<string, unknown>> = {}): Readable {
-    return Readable.from(abandonedWills(this.#store, liveBrokers))
+    return Readable.from(this.#dueWills(liveBrokers))
   }
 
   destroy(): Promise<void> {
@@ -215,8 +244,12 @@ export class ClusterPersistence implements Persistence {
     if (own !== other) {
       throw invalid(`the persistence has the prefix ${own} and the emitter ${other}; use the same`)
     }
+    this.#emitter = emitter
+    this.#announcements = new Announcements(this.broker, this.#store.kv.runtime)
     // aedes closes its emitter, but not its persistence.
-    this.#order = emitter.attach(this.broker, () => this.#subscriptions.close())
+    this.#order = emitter.attach(this.broker, this.#announcements, () =>
+      this.#subscriptions.close()
+    )
     await emitter.ready
   }
 
@@ -226,13 +259,45 @@ export class ClusterPersistence implements Persistence {
    * one.
    */
   async #onConnect(connection: Connection): Promise<undefined> {
+    this.#emitter?.subscribers.add(connection, Object.keys(connection.subscriptions))
+    // A connection that is never accepted has no will [MQTT-3.1.2-8].
+    const { will } = connection
+    connection.will = null
     try {
+      if (will) checkWill(will, this.broker.maxTopicLevels)
       if (!connection.closed && !connection.clean) await this.#writer.takeOver(connection)
       if (!connection.closed) await deleteWill(this.#store, connection.id, undefined)
     } catch (error) {
       connection.emit('error', error)
     }
+    if (this.broker.closed) connection.close()
     if (connection.closed) await abandon()
+    connection.will = will
+  }
+
+  /**
+   * aedes passes all filters of a SUBSCRIBE packet as soon as it has granted one. A refused filter
+   * would fill the client's queue, and an invalid one would make its later connections fail.
+   */
+  async #addGranted(client: Client, wanted: readonly Subscription[]): Promise<void> {
+    const { broker } = this
+    const isGranted = (one: Subscription) =>
+      isValidFilter(one.topic, broker.maxTopicLevels) && maySubscribe(broker, client, one)
+    const grants = wanted.length === 1 ? [true] : await Promise.all(wanted.map(isGranted))
+    const granted = wanted.filter((_, i) => grants[i])
+    await this.#subscriptions.add(client.id, granted)
+  }
+
+  /**
+   * Deletes the wills that `authorizePublish` refuses. aedes would keep them and emit `error`,
+   * which would end every broker again after each restart.
+   */
+  async *#dueWills(liveBrokers: object): AsyncIterable<Packet> {
+    for await (const will of abandonedWills(this.#store, liveBrokers)) {
+      if (this.broker.closed || this.#announcements?.areHeartbeatsCurrent === false) return
+      if (await mayPublishWill(this.broker, will)) yield will
+      else await deleteWill(this.#store, will.clientId, will.brokerId)
+    }
   }
 
   #inOrder<T>(packet: Packet | undefined, step: () => Promise<T>): Promise<T> {

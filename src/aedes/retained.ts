@@ -1,8 +1,12 @@
+import type { Writable } from 'node:stream'
 import { Qlobber } from 'qlobber'
-import type { Packet } from './api.ts'
+import type { Emitter, Listener, Packet } from './api.ts'
 import { checkSize, decodeMessage, encodeMessage, RETAINED, TOPIC_BYTES_MAX } from './layout.ts'
 import type { Store } from './store.ts'
 import { checkTopic, isHiddenFrom, MQTT_SYNTAX } from './topics.ts'
+
+/** A retained message that keeps changing is read again at most this often, and then left out. */
+const REREADS_MAX = 3
 
 export function checkRetainedTopic(topic: unknown): string {
   return checkSize('topic of a retained message', checkTopic(topic), TOPIC_BYTES_MAX)
@@ -35,6 +39,38 @@ export async function* findRetained(
       if (matcher.match(topic).length > 0 && !isHiddenFrom(filter, topic))
         yield decodeMessage(value)
     }
+  }
+}
+
+/**
+ * Writes the retained messages to a new subscriber, which already receives live messages. A message
+ * that was replaced since it was read must not follow its successor, so it is read again. For the
+ * same reason, no message may wait in the buffer of `sink`.
+ */
+export async function sendRetained(
+  store: Store,
+  emitter: Emitter,
+  filters: readonly string[],
+  sink: Pick<Writable, 'write'>
+): Promise<void> {
+  const replaced = new Set<string | undefined>()
+  const listener: Listener = ({ topic, retain }, done) => {
+    if (retain) replaced.add(topic)
+    done()
+  }
+  for (const filter of filters) emitter.on(filter, listener)
+  try {
+    for await (const found of findRetained(store, filters)) {
+      let packet: Packet | undefined = found
+      for (let reads = 0; reads < REREADS_MAX && replaced.delete(found.topic); reads++) {
+        const entry = await store.get(RETAINED + found.topic)
+        packet = entry && decodeMessage(entry.value)
+      }
+      if (packet === undefined || replaced.has(found.topic)) continue
+      await new Promise((resolve) => sink.write(packet, resolve))
+    }
+  } finally {
+    for (const filter of filters) emitter.removeListener(filter, listener)
   }
 }
 

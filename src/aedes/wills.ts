@@ -1,19 +1,32 @@
+import type { Op } from '../client/api.ts'
+import { invalid } from '../protocol/errors.ts'
 import type { Packet } from './api.ts'
 import { clientKeys, decodeMessage, encode, encodeMessage, WILLS } from './layout.ts'
 import { checkRetainedTopic } from './retained.ts'
 import type { Store } from './store.ts'
 import { checkTopic } from './topics.ts'
 
-export async function putWill(store: Store, will: Packet & { clientId: string }): Promise<void> {
-  // Reject an invalid topic now. Otherwise the error would occur later, in whichever broker
-  // publishes the will.
-  if (will.retain) checkRetainedTopic(will.topic)
-  else checkTopic(will.topic)
+export type Will = Packet & { readonly clientId: string; readonly brokerId: string }
+
+/** aedes does not check a will, so an error would occur later, in whichever broker publishes it. */
+export function checkWill(will: Packet, levelsMax: number | undefined): void {
+  const topic = checkTopic(will.topic, '/', levelsMax)
+  if (will.retain) checkRetainedTopic(topic)
+  if (topic === '' || /[+#]/.test(topic)) {
+    throw invalid('the topic of a will must not be empty, or contain + or #')
+  }
+}
+
+export async function putWill(store: Store, will: Will): Promise<void> {
+  await store.write(clientKeys(will.clientId).will, putsOf(will))
+}
+
+function putsOf(will: Will): Op<Uint8Array>[] {
   const keys = clientKeys(will.clientId)
-  await store.write(keys.will, [
+  return [
     { put: keys.will, value: encodeMessage(will) },
     { put: keys.willBroker, value: encode(will.brokerId) }
-  ])
+  ]
 }
 
 export async function getWill(store: Store, clientId: string): Promise<Packet | undefined> {
@@ -41,9 +54,24 @@ export async function deleteWill(
 }
 
 /** Yields the wills of the clients whose broker is not among `liveBrokers`. */
-export async function* abandonedWills(store: Store, liveBrokers: object): AsyncIterable<Packet> {
+export async function* abandonedWills(store: Store, liveBrokers: object): AsyncIterable<Will> {
   for await (const { value } of store.scan(WILLS)) {
-    const will = decodeMessage(value)
-    if (!Object.hasOwn(liveBrokers, will.brokerId ?? '')) yield will
+    const will = decodeMessage<Will>(value)
+    if (!Object.hasOwn(liveBrokers, will.brokerId)) yield will
   }
+}
+
+/**
+ * Assigns the wills from an earlier start of a broker to an id that sends no heartbeats. Otherwise
+ * they would never be published, because their broker appears to be alive.
+ */
+export async function disownWills(store: Store, brokerId: string): Promise<void> {
+  const wills: Will[] = []
+  for await (const will of abandonedWills(store, {}))
+    if (will.brokerId === brokerId) wills.push(will)
+  const disown = (will: Will) => {
+    const isOwn = { key: clientKeys(will.clientId).willBroker, value: encode(brokerId) }
+    return store.write(WILLS, putsOf({ ...will, brokerId: `${brokerId}/stopped` }), [isOwn])
+  }
+  await Promise.all(wills.map(disown))
 }

@@ -1,9 +1,10 @@
 import type { Edit, Mutant } from './mutant.ts'
 
 const BROKERS = 'test/simulation/mqtt/brokers.test.ts'
+const PROTOCOL = 'test/simulation/mqtt/protocol.test.ts'
 
-function mutant(id: string, description: string, edit: Edit): Mutant {
-  return { id, description, detectedBy: BROKERS, edits: [edit] }
+function mutant(id: string, description: string, edit: Edit, detectedBy = BROKERS): Mutant {
+  return { id, description, detectedBy, edits: [edit] }
 }
 
 export const MQTT_MUTANTS: readonly Mutant[] = [
@@ -31,5 +32,39 @@ export const MQTT_MUTANTS: readonly Mutant[] = [
     file: 'src/aedes/deliveries.ts',
     from: '!this.#byName.has(name) && ',
     to: ''
-  })
+  }),
+  mutant(
+    'M645',
+    'an MQTT client gets a message before CONNACK',
+    { file: 'src/aedes/subscribers.ts', from: 'connackSent !== false', to: 'connackSent !== null' },
+    PROTOCOL
+  ),
+  mutant(
+    'M646',
+    'a subscription with QoS 0 takes a queued message',
+    {
+      file: 'src/aedes/subscribers.ts',
+      from: 'rankOf(a) - rankOf(b)',
+      to: 'rankOf(b) - rankOf(a)'
+    },
+    PROTOCOL
+  ),
+  mutant(
+    'M647',
+    'a late announcement closes a newer connection',
+    { file: 'src/aedes/announcements.ts', from: 'own > revision', to: 'own < 0' },
+    PROTOCOL
+  ),
+  mutant(
+    'M648',
+    'a replaced retained message follows its successor',
+    { file: 'src/aedes/retained.ts', from: 'if (retain) replaced.add(topic)', to: '' },
+    PROTOCOL
+  ),
+  mutant(
+    'M649',
+    'a refused subscription is stored',
+    { file: 'src/aedes/broker.ts', from: '!error && !!granted', to: '!error' },
+    PROTOCOL
+  )
 ]

@@ -14,6 +14,8 @@ import {
 export class Device {
   /** The packets that an application would get. */
   readonly received: IPublishPacket[] = []
+  /** The number of packets that arrived before CONNACK, which MQTT forbids. */
+  earlyPackets = 0
   acknowledges = true
   isConnected = false
   readonly #options: IConnectPacket
@@ -68,8 +70,9 @@ export class Device {
     this.#stream?.destroy()
   }
 
-  async subscribe(topic: string, qos: QoS): Promise<this> {
-    await this.#request({ cmd: 'subscribe', subscriptions: [{ topic, qos }] })
+  async subscribe(filters: string | string[], qos: QoS): Promise<this> {
+    const subscriptions = [filters].flat().map((topic) => ({ topic, qos }))
+    await this.#request({ cmd: 'subscribe', subscriptions })
     return this
   }
 
@@ -103,6 +106,7 @@ export class Device {
 
   #handle(packet: Packet): void {
     const { cmd, messageId = 0 } = packet
+    if (cmd !== 'connack' && !this.isConnected) this.earlyPackets++
     if (cmd === 'connack') {
       this.isConnected = packet.returnCode === 0
       for (const earlier of this.#unacknowledged.values()) this.#send(earlier)

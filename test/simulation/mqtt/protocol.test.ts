@@ -1,0 +1,154 @@
+import { once } from 'node:events'
+import type { Aedes } from 'aedes'
+import { expect } from 'vitest'
+import type { Packet } from '../../../src/aedes/api.ts'
+import type { KeyMesh, WatchOptions } from '../../../src/client/api.ts'
+import { Device } from './device.ts'
+import { scenario, storeOf, subscriber } from './scenario.ts'
+import { closeBroker, startBroker } from './traffic.ts'
+
+// Rules of MQTT that aedes keeps only if its emitter and persistence respond at once.
+
+function publish(broker: Aedes, topic: string, payload: string, retain = false): Promise<unknown> {
+  const packet = { cmd: 'publish', topic, payload, qos: 0, retain, dup: false } as const
+  return new Promise((done) => broker.publish(packet, done))
+}
+
+const withWill = (topic: string): Device =>
+  new Device(`will ${topic}`, { will: { topic, payload: Buffer.from('gone') } })
+
+function dueWills(broker: Aedes, liveBrokers: Record<string, number>): Promise<unknown[]> {
+  const wills = storeOf(broker).streamWill(liveBrokers)
+  return wills.map(({ topic }: Packet) => topic).toArray()
+}
+
+scenario('a returning client gets no message before CONNACK', async ({ sim, a, b }) => {
+  const device = await subscriber(b, 't')
+  void device.connect(a)
+  while (!device.isConnected) {
+    void publish(a, 't', 'early')
+    await sim.sleep(1)
+  }
+  await publish(a, 't', 'last')
+  await device.through('last')
+  expect(device.earlyPackets).toBe(0)
+})
+
+/** Returns a client whose watches deliver no change until `resumed` resolves. */
+function withDelayedWatches(kv: KeyMesh, resumed: Promise<void>): KeyMesh {
+  const namespace: KeyMesh['namespace'] = (prefix, options) => {
+    const view = kv.namespace(prefix, options)
+    return Object.assign(view.namespace(''), {
+      async *watch(watched: WatchOptions) {
+        for await (const change of view.watch(watched)) {
+          yield change
+          await resumed
+        }
+      }
+    })
+  }
+  return Object.assign(kv.namespace(''), { namespace })
+}
+
+scenario('a broker that lags keeps the newer connection of a client', async ({ sim, kv, a }) => {
+  const resumed = Promise.withResolvers<void>()
+  const lagging = await startBroker(withDelayedWatches(kv, resumed.promise), 'c')
+  const older = await subscriber(a, 't', true)
+  await sim.sleep(100)
+  const newer = await subscriber(lagging, 't', true)
+  resumed.resolve()
+  await sim.sleep(300)
+  expect([older.isClosed, newer.isClosed]).toEqual([true, false])
+  await closeBroker(lagging)
+})
+
+scenario('CONNACK waits until the connection is announced', async ({ sim, kv, a, b }) => {
+  a.once('client', () => sim.cluster.pauseClient(kv, 500))
+  const older = await new Device('x').connect(a)
+  const newer = await new Device('x').connect(b)
+  await sim.sleep(800)
+  expect([older.isClosed, newer.isClosed]).toEqual([true, false])
+})
+
+scenario('refused and invalid filters do not enter the session', async ({ b }) => {
+  b.authorizeSubscribe = (_, wanted, done) => done(null, wanted.topic === 'secret' ? null : wanted)
+  const device = await new Device('x').connect(b)
+  await device.subscribe(['secret', 'a/+'], 1)
+  void device.subscribe(['b/#', 'c/#/d', 'cc+', ''], 1)
+  await device.until(() => device.isClosed)
+  await (await new Device('x').connect(b)).subscribe('e', 1)
+  const stored = await storeOf(b).subscriptionsByClient({ id: 'x' })
+  expect(stored.map(({ topic }) => topic)).toEqual(['a/+', 'b/#', 'e'])
+})
+
+scenario('an overlapping subscription with QoS 0 causes no repeat', async ({ a, b, sensor }) => {
+  const device = await subscriber(b, 't/+')
+  await device.subscribe(['#', 't/#', '+/+'], 0)
+  for (const payload of ['one', 'two', 'three']) {
+    await sensor.publish('t/1', payload, 2)
+    await device.through(payload)
+    await device.connect(a)
+  }
+  expect(device.received.map(({ qos }) => qos)).toEqual([2, 2, 2])
+})
+
+scenario('a retained message does not follow its successor', async ({ a }) => {
+  const topics = [...'abcdefghijkl']
+  await Promise.all(topics.map((topic) => publish(a, topic, topic, true)))
+  const replaced = Promise.withResolvers<unknown>()
+  a.on('subscribe', (_, client) => {
+    // The subscriber's connection stalls after the first message, until two others have changed.
+    const deliver = Reflect.get(client, 'deliverQoS')
+    Reflect.set(client, 'deliverQoS', (packet: Packet, done: () => void) =>
+      deliver(packet, () => replaced.promise.then(() => done()))
+    )
+  })
+  const device = await subscriber(a, '#', true)
+  await device.through('a')
+  replaced.resolve(Promise.all([publish(a, 'b', 'new', true), publish(a, 'c', '', true)]))
+  await device.through('l')
+  const state = new Map(device.received.map(({ topic, payload }) => [topic, `${payload}`]))
+  expect(topics.map((topic) => state.get(topic))).toEqual(topics.with(1, 'new').with(2, ''))
+})
+
+scenario('a will with a wildcard is neither accepted nor published', async ({ a, sensor }) => {
+  const observer = await subscriber(a, '#', true)
+  const [[, error]] = await Promise.all([once(a, 'clientError'), withWill('t/#').connect(a)])
+  expect(error.message).toContain('the topic of a will must not')
+  await sensor.publish('t', 'last', 2)
+  expect(await observer.through('last')).toEqual(['last'])
+})
+
+scenario('a refused will of a dead broker is deleted', async ({ a, b }) => {
+  for (const topic of ['$SYS/x', 't']) await withWill(topic).connect(b)
+  expect(await dueWills(a, { a: 1 })).toEqual(['t'])
+  expect(await storeOf(a).getWill({ id: 'will $SYS/x' })).toBeUndefined()
+})
+
+scenario('wills are due after their broker restarts with the same id', async ({ kv, a, b }) => {
+  await Promise.all([withWill('alive').connect(a), withWill('before').connect(b)])
+  const restarted = await startBroker(kv, 'b')
+  await withWill('after').connect(restarted)
+  expect(await dueWills(a, { a: 1, b: 1 })).toEqual(['before'])
+  await closeBroker(restarted)
+})
+
+scenario('no will is due while an outage explains missing heartbeats', async ({ sim, a, b }) => {
+  await withWill('t').connect(b)
+  Reflect.get(a, 'opts').heartbeatInterval = 2_000
+  await sim.sleep(5_000)
+  for (let heartbeats = 0; heartbeats < 4; heartbeats++) {
+    expect(await dueWills(a, {})).toEqual([])
+    await publish(a, '$SYS/a/heartbeat', 'a')
+    await sim.sleep(3_000)
+  }
+  expect(await dueWills(a, {})).toEqual(['t'])
+})
+
+scenario('a broker that closes drops a client that is connecting', async ({ b }) => {
+  b.authenticate = (_client, _user, _password, done) => {
+    done(null, true)
+    b.close()
+  }
+  expect((await new Device('x').connect(b)).isClosed).toBe(true)
+})
