@@ -7,6 +7,11 @@ import type { PeerLinks } from './peer-links.ts'
 
 /** A preferred leader must be linked for this long before leadership returns to it. */
 const STABLE_LINK_MS = 3_000
+/**
+ * How long leadership stays away from a preferred leader that has given it up. Its node may be
+ * stopping, and a transfer to a node that exits blocks the group for an election timeout.
+ */
+const RETURN_DELAY_MS = 4_000
 /** The limit on transfers started per tick, since each transfer briefly delays requests. */
 const TRANSFERS_MAX = 8
 
@@ -19,6 +24,8 @@ export class LeaderBalancer {
   readonly #peerLinks: PeerLinks
   readonly #clock: Clock
   readonly #linkedSince = new Map<string, number>()
+  /** When each replica was last seen to follow its preferred leader. */
+  readonly #followedAt = new WeakMap<Replica, number>()
 
   constructor(host: ReplicaHost, peerLinks: PeerLinks, clock: Clock) {
     this.#host = host
@@ -36,8 +43,8 @@ export class LeaderBalancer {
     for (const peer of linked) if (!this.#linkedSince.has(peer)) this.#linkedSince.set(peer, now)
     let remaining = TRANSFERS_MAX
     for (const replica of this.#host.replicas()) {
-      if (remaining === 0) return
-      if (this.#transferToPreferred(replica, now)) remaining--
+      if (followsPreferred(replica)) this.#followedAt.set(replica, now)
+      else if (remaining > 0 && this.#transferToPreferred(replica, now)) remaining--
     }
   }
 
@@ -52,6 +59,8 @@ export class LeaderBalancer {
     if (!this.#peerLinks.mayLead(preferred.node, replica.group)) return false
     const since = this.#linkedSince.get(preferred.node)
     if (since === undefined || now - since < STABLE_LINK_MS) return false
+    const followedAt = this.#followedAt.get(replica)
+    if (followedAt !== undefined && now - followedAt < RETURN_DELAY_MS) return false
     const { status } = raft
     const progress = raft.progress(preferred.replica)
     if (status.transferring || !status.committedInTerm || progress === undefined) return false
@@ -61,6 +70,10 @@ export class LeaderBalancer {
     replica.transfer(preferred.replica)
     return true
   }
+}
+
+function followsPreferred({ isLeader, leaderNode, locations }: Replica): boolean {
+  return !isLeader && leaderNode === locations.placement.members[0]?.node
 }
 
 /**

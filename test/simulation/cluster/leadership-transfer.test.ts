@@ -86,3 +86,11 @@ test.for(['put', 'get'] as const)('a %s does not back off while its leader stops
   // The two votes, the new leader's first entry and the put take one sync each.
   expect(slowestOf(cluster, CALLS[kind], 20)).toBeLessThan(5 * SYNC_MS)
 })
+
+test('leadership does not return at once to a node that may be stopping', () => {
+  const { cluster, leader, follower } = startCluster()
+  replicaOn(leader).transfer(replicaOn(follower).id)
+  expect(cluster.runTo(1_000, () => replicaOn(follower).isLeader)).toBe(true)
+  expect(cluster.runTo(3_000, () => !replicaOn(follower).mayServe)).toBe(false)
+  expect(cluster.runTo(5_000, () => replicaOn(leader).isLeader)).toBe(true)
+})
