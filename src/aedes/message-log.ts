@@ -67,7 +67,7 @@ export class MessageLog {
   checkCapacity(bytes: number): void {
     const total = this.#pendingBytes + bytes
     if (total <= PENDING_BYTES_MAX) return
-    const message = `${total} bytes of messages wait for the cluster; the maximum is`
+    const message = `${total} bytes of messages are queued for the cluster; the maximum is`
     throw errorOf(failure('overloaded', `${message} ${PENDING_BYTES_MAX}`))
   }
 

@@ -79,7 +79,9 @@ export class ClusterPersistence implements Persistence {
 
   async setup(broker: Broker): Promise<void> {
     if (this.#broker)
-      throw invalid('the persistence belongs to another broker; create one for each')
+      throw invalid(
+        'the persistence is already used by another broker; create one persistence per broker'
+      )
     this.#broker = broker
     checkSize('broker id', broker.id, ID_BYTES_MAX)
     if (broker.mq instanceof ClusterEmitter) await this.#attach(broker.mq)
@@ -242,7 +244,10 @@ export class ClusterPersistence implements Persistence {
   async #attach(emitter: ClusterEmitter): Promise<void> {
     const [own, other] = [this.#store.prefix, emitter.prefix].map((one) => JSON.stringify(one))
     if (own !== other) {
-      throw invalid(`the persistence has the prefix ${own} and the emitter ${other}; use the same`)
+      throw invalid(
+        `the persistence has the prefix ${own}, but the emitter has ${other}; give both the ` +
+          'same prefix'
+      )
     }
     this.#emitter = emitter
     this.#announcements = new Announcements(this.broker, this.#store.kv.runtime)

@@ -154,7 +154,7 @@ async function openTokenTransport(text: unknown): Promise<RouterTransport> {
     const message =
       text.includes(TOKEN_PREFIX) || text.trim() === ''
         ? `the token is malformed: it has ${text.trim().length} characters. A token from ` +
-          `"keymesh user add" has ${TOKEN_LENGTH} and begins with ${TOKEN_PREFIX}`
+          `"keymesh user add" has ${TOKEN_LENGTH} characters and begins with ${TOKEN_PREFIX}`
         : `the token is not a user's token, which begins with ${TOKEN_PREFIX}. ${HTTP_TOKEN_ADVICE}`
     throw errorOf(failure('unauthenticated', message))
   }

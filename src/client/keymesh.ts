@@ -264,7 +264,7 @@ class KeyMeshClient<V> implements KeyMesh<V> {
   async transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R> {
     const { signal, timeout } = this.#checkOptions(options, CALL_OPTIONS)
     if (typeof run !== 'function')
-      throw invalid('the first argument of transaction must be a function')
+      throw invalid('the first argument of transaction() must be a function')
     const timeoutMs = timeout ?? CALLBACK_TIMEOUT_MS
     return await this.#shared.pending.track(() =>
       runCallback(this.#context, this.#namespace, run, { signal, timeoutMs })

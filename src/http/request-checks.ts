@@ -65,7 +65,7 @@ function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessC
     if (!isTrusted && isFromOtherSite(headers)) {
       return failure(
         'forbidden',
-        'cross-site browser requests are allowed only on a node that has a token'
+        'cross-site browser requests are allowed only if the node requires a token'
       )
     }
     const authority = authorityOf(url) ?? headers.host
@@ -78,7 +78,7 @@ function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessC
       return failure(
         'forbidden',
         `Origin ${quoteValue(origin)} differs from the host; cross-origin requests are ` +
-          'allowed only on a node that has a token'
+          'allowed only if the node requires a token'
       )
     }
     lastAllowedHost = authority ?? lastAllowedHost
@@ -188,7 +188,7 @@ export function parserFailure({ code, reason }: ParserError, headerBytesMax: num
     case 'HPE_INVALID_EOF_STATE':
       return malformed('the connection was closed before the end of the request')
     case 'HPE_CLOSED_CONNECTION':
-      return malformed('data follows a request with Connection: close')
+      return malformed('more data arrived after a request with "Connection: close"')
     case 'HPE_PAUSED_H2_UPGRADE':
       return malformed('HTTP/2 is not supported; use HTTP/1.1')
     case 'HPE_INVALID_CONSTANT':

@@ -443,7 +443,7 @@ export class Watches {
 
 function tooManyWatches(): ReplyContent {
   const message =
-    `too many watches wait on this node; the maximum is ${WAITING_MAX} requests or ` +
+    `too many watches are waiting on this node; the maximum is ${WAITING_MAX} requests or ` +
     `${WATCHED_GROUPS_MAX} watched partitions`
   return rejected('overloaded', message, { waitMs: RETRY_MS })
 }

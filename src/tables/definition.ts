@@ -104,7 +104,7 @@ function checkDeclared({ key, indexes, columns }: Definition): void {
     const unknown = names.find((name) => !columns.includes(name))
     if (unknown === undefined) return
     throw invalid(
-      `${subject} has the column ${describeCell(unknown)}, but the schema has only ` +
+      `${subject} uses the column ${describeCell(unknown)}, but the schema has only ` +
         describeNames(columns)
     )
   }
@@ -124,7 +124,7 @@ export function checkDefinition(name: string, value: unknown): Definition {
 export function checkColumns(value: unknown, subject: string): readonly string[] {
   const columns: unknown[] = Array.isArray(value) ? [...value] : [value]
   if (columns.length === 0 || !columns.every((column) => typeof column === 'string')) {
-    throw invalid(`${subject} must be a column name, or an array with at least one`)
+    throw invalid(`${subject} must be a column name, or a non-empty array of column names`)
   }
   if (new Set(columns).size === columns.length) return columns
   throw invalid(`${subject} has a column twice: ${describeNames(columns)}`)

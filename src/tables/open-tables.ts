@@ -62,7 +62,10 @@ function checkArguments<V>(kv: KeyMesh<V>, definitions: Definitions, options: Op
   const isByName =
     typeof definitions === 'object' && definitions !== null && !Array.isArray(definitions)
   if (!isByName || typeof definitions.prefix === 'string' || Array.isArray(definitions.key)) {
-    throw invalid('openTables needs the tables by name: openTables(kv, { orders }, { prefix })')
+    throw invalid(
+      'openTables needs an object of table definitions, as in openTables(kv, { orders }, { ' +
+        'prefix })'
+    )
   }
   checkNames(options, ['prefix', 'migrate', 'signal', 'timeout'])
   checkFlag(options.migrate, 'migrate')
@@ -71,7 +74,7 @@ function checkArguments<V>(kv: KeyMesh<V>, definitions: Definitions, options: Op
 function transactionOf<V>(scope: Scope<V>) {
   return async <R>(run: (tx: object, keys: Tx<V>) => Promise<R>, options: CallOptions = {}) => {
     if (typeof run !== 'function') {
-      throw invalid('the first argument of transaction must be a function')
+      throw invalid('the first argument of transaction() must be a function')
     }
     return await transact(scope, (views, keys) => run(byName(views), keys), options)
   }

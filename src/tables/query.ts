@@ -87,7 +87,7 @@ export function formatCursor({ indexId, position }: Cursor): string {
 function parseCursor(text: unknown): Cursor {
   const [, id, hex] = (typeof text === 'string' && CURSOR.exec(text)) || []
   if (hex === undefined) {
-    throw invalid(`after must be the "next" of an earlier page, not ${describeCell(text)}`)
+    throw invalid(`"after" must be the "next" cursor of an earlier page, not ${describeCell(text)}`)
   }
   const position = Uint8Array.from(hex.match(/../g) ?? [], (byte) => Number.parseInt(byte, 16))
   return { indexId: Number(id), position }

@@ -12,7 +12,8 @@ export interface SourceTable {
   rows(): AsyncIterable<Row>
 }
 
-export const COPY_NOTICE = 'SQL runs on a local copy, which is read-only and a moment behind'
+export const COPY_NOTICE =
+  'SQL runs on a local copy, which is read-only and may lag behind the cluster'
 
 /** White space, comments and empty statements. */
 const FILLER = /^(?:[\s;]|--[^\n]*|\/\*.*?\*\/)*/s
@@ -117,7 +118,8 @@ export function distinctName(name: string, taken: Set<string>): string {
 /** Converts an error of SQLite to one for the user, and returns others unchanged. */
 export function explainSqlError(error: unknown): unknown {
   if (!isError(error) || !('errcode' in error)) return error
-  if (error.errcode === SQLITE_READONLY) return invalid(`the query writes; ${COPY_NOTICE}`)
+  if (error.errcode === SQLITE_READONLY)
+    return invalid(`the query must not change data; ${COPY_NOTICE}`)
   return invalid(`SQLite: ${error.message}`, { cause: error })
 }
 

@@ -20,7 +20,7 @@ export function ClusterView() {
         <p>{describe(cluster)}</p>
       </header>
       {!identity.admin && (
-        <Notice tone="locks">Your roles may see the cluster, but not change it.</Notice>
+        <Notice tone="locks">Your roles let you see the cluster, but not change it.</Notice>
       )}
       <Problem message={failures.stats ?? failures.plan} />
       <NodeTable cluster={cluster} />

@@ -19,7 +19,7 @@ const ACTIONS = {
   Remove: {
     method: 'DELETE',
     path: '',
-    effect: 'Its replicas move away, and then it exits. It can rejoin only without its data.'
+    effect: 'It exits once its replicas have moved. To rejoin, it needs an empty data directory.'
   }
 } as const
 

@@ -30,7 +30,7 @@ const SETTINGS = [
     ...TIME
   },
   { name: 'movesMax', label: 'Concurrent moves', note: 'Partitions that move at once', ...COUNT },
-  { name: 'moveBytesPerSecond', label: 'Move rate', note: 'Per node and second', ...SIZE }
+  { name: 'moveBytesPerSecond', label: 'Move rate', note: 'Per second, for each node', ...SIZE }
 ] as const
 
 type Setting = (typeof SETTINGS)[number]

@@ -40,7 +40,9 @@ export function KeysView({ parameters }: { parameters: Parameters }) {
     <>
       <Header parameters={parameters} onRefresh={refresh} />
       {!mayList && (
-        <Notice tone="locks">Your roles may read only the prefixes that are listed here.</Notice>
+        <Notice tone="locks">
+          Your roles let you read only the prefixes that are listed here.
+        </Notice>
       )}
       <div class="split">
         {mayList ? <KeyList parameters={parameters} version={version} /> : <ReadablePrefixes />}

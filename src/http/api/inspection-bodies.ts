@@ -22,21 +22,30 @@ const prefixes = described(list(key), 'Key prefixes; the empty prefix stands for
 const missingPartitions = described(count, 'The number of partitions that did not answer.')
 const merged = {
   time,
-  unreachable: described(list(node), 'The nodes that did not answer. Their share is missing.')
+  unreachable: described(
+    list(node),
+    'The nodes that did not answer. The response lacks their data.'
+  )
 }
 
 const rates = (value: object) =>
   object({
-    reads: described(value, 'Per second.'),
-    writes: described(value, 'Per second.'),
-    transactions: described(value, 'Per second.'),
-    errors: described(value, 'Per second. Counts the codes with an HTTP status of 429 or above.'),
+    reads: described(value, 'Reads per second.'),
+    writes: described(value, 'Writes per second.'),
+    transactions: described(value, 'Transactions per second.'),
+    errors: described(
+      value,
+      'Errors per second, counting only error codes with an HTTP status of 429 or above.'
+    ),
     p50Ms: value,
     p99Ms: value
   })
 
 export const IDENTITY = object({
-  user: described({ type: ['string', 'null'] }, "Null if the caller has no user's token."),
+  user: described(
+    { type: ['string', 'null'] },
+    'The name of the user, or null if the caller sent no user token.'
+  ),
   roles: list(text),
   admin: flag,
   monitor: flag,
@@ -56,18 +65,31 @@ export const STATS = object({
       id: node,
       release: text,
       startedAt: time,
-      diskUsed: described(numberOrNull, 'The used share of the file system, from 0 to 1.'),
-      requests: described(number, 'Per second.'),
-      roundTripMs: described(numbersByName, 'By node id. Measuring begins with the first call.')
+      diskUsed: described(
+        numberOrNull,
+        'The fraction of the file system that is in use, from 0 to 1.'
+      ),
+      requests: described(number, 'Requests per second.'),
+      roundTripMs: described(
+        numbersByName,
+        'The round-trip time to each node, keyed by node id. It is measured only after the ' +
+          'first call.'
+      )
     })
   ),
-  lag: described(numbersByName, 'By node id, the committed log entries that it is known to lack.'),
-  downSince: described(numbersByName, 'By node id, since when it has been unreachable.')
+  lag: described(
+    numbersByName,
+    'How many committed log entries each node is known to lack, keyed by node id.'
+  ),
+  downSince: described(
+    numbersByName,
+    'When each unreachable node became unreachable, keyed by node id.'
+  )
 })
 
 export const LOAD = object({
   ...merged,
-  requests: described(list(numberOrNull), 'Per second.'),
+  requests: described(list(numberOrNull), 'Requests per second.'),
   bytes: described(list(numberOrNull), 'The estimated size of one replica.'),
   keys: list(numberOrNull),
   warnings: list(
@@ -80,7 +102,10 @@ export const HISTORY = object({
   start: time,
   stepMs: count,
   series: rates(list(numberOrNull)),
-  errorCodes: described(numbersByName, 'The failed requests of the hour, except `not_found`.')
+  errorCodes: described(
+    numbersByName,
+    'The number of failed requests in the last hour, by error code, except `not_found`.'
+  )
 })
 
 const eventTypes = [
@@ -104,7 +129,10 @@ export const EVENTS = object({
         from: number,
         to: number,
         count,
-        partitions: described(list(count), 'The first eight of the `count` partitions.')
+        partitions: described(
+          list(count),
+          'Up to eight of the affected partitions; `count` is the total.'
+        )
       }
     )
   )
@@ -117,12 +145,18 @@ export const SLOW_REQUESTS = object({
       { time, node, kind: text, code: text, tookMs: number },
       {
         partition: count,
-        key: described(key, 'The first 128 bytes. Absent if the caller may not read the key.'),
+        key: described(
+          key,
+          'The first 128 bytes of the key. Absent if the caller may not read the key.'
+        ),
         trace: text,
-        turnMs: described(number, 'The time before the log sync or the confirmation began.'),
-        syncMs: described(number, 'The time of the log sync of a write.'),
-        roundMs: described(number, 'The time that a read took to confirm the leader.'),
-        restMs: described(number, 'The time after the log sync or the confirmation.')
+        turnMs: described(
+          number,
+          'The time spent before the log sync (for a write) or the leader check (for a read).'
+        ),
+        syncMs: described(number, 'The time that a write spent on the log sync.'),
+        roundMs: described(number, 'The time that a read spent on the leader check.'),
+        restMs: described(number, 'The time spent after the log sync or the leader check.')
       }
     )
   )
@@ -171,7 +205,7 @@ export const LOCKS = object({
     })
   ),
   held: described(count, 'The number of matching locks on all pages.'),
-  waiting: described(count, 'The number of their waiters.'),
+  waiting: described(count, 'The number of waiters for the matching locks.'),
   missingPartitions
 })
 
@@ -182,17 +216,18 @@ export const TRANSACTIONS = object({
       id: text,
       state: described(
         { enum: ['locking', 'pending', 'committed', 'aborted'] },
-        '`locking` stands for one pessimistic lock of a transaction.'
+        'An item in the state `locking` describes one pessimistic lock of a transaction.'
       ),
       since: time,
       partitions: list(count),
       keys: described(
         list(object({ key, access: { enum: ['read', 'write', 'lock'] } })),
-        'Up to 16 of the keys that it holds, without those that the caller may not read.'
+        'Up to 16 keys that the transaction holds. Keys that the caller may not read are ' +
+          'omitted.'
       ),
       keyCount: count,
-      blocked: described(count, 'The number of requests that wait for it.'),
-      blockedMs: described(count, 'How long the first of them has waited.')
+      blocked: described(count, 'The number of requests that wait for the transaction.'),
+      blockedMs: described(count, 'How long the oldest blocked request has waited.')
     })
   ),
   missingPartitions

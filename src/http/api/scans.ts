@@ -50,9 +50,9 @@ export const delimiter = {
   pattern: '^[\\s\\S]{0,16}$',
   title: 'up to 16 characters',
   description:
-    'Lists one level, with sizes instead of values. Keys that have one of these characters ' +
-    'after `prefix` are grouped into `folders`. If it is empty, no keys are grouped. A listing ' +
-    'has `eventual` consistency and at most 1,000 items per page.'
+    'Lists the keys like a directory, with sizes instead of values. Keys that have one of ' +
+    'these characters after `prefix` are grouped into `folders`. An empty `delimiter` groups ' +
+    'no keys. A listing has `eventual` consistency and at most 1,000 items per page.'
 } as const
 
 export const partialAfter = {

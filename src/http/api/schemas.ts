@@ -45,7 +45,7 @@ export const ifMatch = {
   type: 'string',
   pattern: `^${tag}$`,
   title: 'one ETag returned by this API, with its double quotes (such as "17")',
-  description: 'Write only if the key is at this revision; `"0"` means that it must not exist.'
+  description: 'Write only if the key is at this revision; `"0"` means that the key must not exist.'
 } as const
 
 export const writeIfNoneMatch = {

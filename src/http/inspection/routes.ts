@@ -121,7 +121,7 @@ export class InspectionRoutes {
     const { topics = 'cluster,stats', ...query } = requestReader(API.live)(request).query
     const names = [...new Set(itemsOf(topics))] as TopicName[]
     if (names.includes('lock') && query.key === undefined)
-      throw new BadRequest('the topic lock needs the parameter key')
+      throw new BadRequest('the topic "lock" needs the query parameter "key"')
     const viewer = this.#viewerOf(request, query)
     this.#streams ??= new LiveStreams(viewer.deps, (error) => this.#failureOf(error))
     if (this.#streams.size >= STREAMS_MAX) throw limitReached(`${STREAMS_MAX} live streams`)

@@ -72,7 +72,7 @@ export class Reporter {
         reader: new StoreReader(this.#deps, responder),
         done: (report) => respondWith(responder, encodeJson(report))
       })
-    } else responder.respond(rejected('invalid_argument', 'this node does not know the query'))
+    } else responder.respond(rejected('invalid_argument', 'this node does not support the query'))
   }
 
   #handle<T extends QueryType>(type: T, query: Queries[T], context: Context<T>): void {

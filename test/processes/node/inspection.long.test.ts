@@ -166,7 +166,7 @@ test('every call matches its schema', async () => {
 
 test.each([
   ['GET /v1/live?topics=stats,nope', 'topics must be a comma-separated list of whoami'],
-  ['GET /v1/live?topics=lock', 'needs the parameter key'],
+  ['GET /v1/live?topics=lock', 'needs the query parameter'],
   ['GET /v1/kv?partialAfter=5', 'needs a delimiter'],
   ['GET /v1/cluster/locate', 'key is missing'],
   ['GET /v1/cluster/plan?drain=x', 'there is no node x'],

@@ -76,7 +76,9 @@ test('SQL groups and joins, and says that it reads a copy', async () => {
   expect(await keymesh('sql', groups)).toEqual({
     code: 0,
     out: 'status    n  due\nopen    200  NULL\npaid    100  NULL\n',
-    error: expect.stringMatching(/^keymesh: .*read-only and a moment behind; 300 rows copied\n$/)
+    error: expect.stringMatching(
+      /^keymesh: .*read-only and may lag behind the cluster; 300 rows copied\n$/
+    )
   })
   const join = `SELECT o.id, l.id, "a""b", date(at) day, big, list ->> 0 item
     FROM orders o JOIN loose l USING (id)`

@@ -209,7 +209,7 @@ scenario('wrong options and foreign keys are refused', async ({ kv }) => {
   expect(() => persistence(kv, { ttl: 5 } as never)).toThrow('ttl')
   await kv.put('used/key', 1)
   const mq = emitter(kv, { prefix: 'used/' })
-  await expect(startBroker(kv, 'c', { mq })).rejects.toThrow('and the emitter "used/"')
+  await expect(startBroker(kv, 'c', { mq })).rejects.toThrow('but the emitter has "used/"')
   const options = { mq, persistence: persistence(kv, { prefix: 'used/' }) }
   await expect(startBroker(kv, 'c', options)).rejects.toThrow('holds the key "used/key"')
 })

@@ -83,7 +83,7 @@ test('wrong calls do not compile, and name their cause', () =>
     // @ts-expect-error
     expect(() => defineTable({ schema, key: 'id', shardBy: 'total' })).toThrow('part of the key')
     await expect(table.update(ADA, { id: 2 })).rejects.toThrow('the key of a row cannot change')
-    await expect(table.find({ after: 'x' })).rejects.toThrow('"next" of an earlier page')
+    await expect(table.find({ after: 'x' })).rejects.toThrow('"next" cursor of an earlier page')
     await expect(table.insert({ ...BOB, invoice: 'x'.repeat(3_000) })).rejects.toThrow(
       'the maximum is 2048'
     )
@@ -314,9 +314,9 @@ test('a caller may reuse an argument for its next call', () =>
 
 test('a key or index needs columns that the schema allows', () => {
   // @ts-expect-error
-  expect(() => defineTable({ schema, key: 'ID' })).toThrow('the key has the column "ID"')
+  expect(() => defineTable({ schema, key: 'ID' })).toThrow('the key uses the column "ID"')
   const indexes = { byCity: 'address.city' } as const
   // @ts-expect-error
-  expect(() => defineTable({ schema, key: 'id', indexes })).toThrow('the index byCity has')
+  expect(() => defineTable({ schema, key: 'id', indexes })).toThrow('the index byCity uses')
   expect(() => defineTable({ schema: schema.loose(), key: 'id', indexes })).not.toThrow()
 })
