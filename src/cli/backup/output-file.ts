@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync, realpathSync, statSync } from 'node:fs'
 import { open, rename, rm } from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
 import process from 'node:process'
 import { DiskFault, isOutOfSpace, isTemporaryFault } from '../../platform/disk.ts'
 import { errorMessage } from '../../platform/errors.ts'
@@ -13,6 +14,13 @@ export const PARTIAL_SUFFIX = '.partial'
 /** Syncing in steps avoids one long sync, which would delay a node on the same disk. */
 const SYNC_BYTES = 16 * 1024 * 1024
 
+/** With at most 3 bytes per UTF-16 unit and the suffixes, the name stays within 255 bytes. */
+const PARTIAL_NAME_LENGTH_MAX = 79
+
+/** If /dev/stdout were treated as a file, the file to which it is redirected would be replaced. */
+export const isStandardOutput = (path: string): boolean =>
+  [STANDARD_STREAM, '/dev/stdout', '/dev/fd/1', '/proc/self/fd/1'].includes(path)
+
 export type Write = (bytes: Uint8Array) => Promise<void>
 
 /**
@@ -24,7 +32,7 @@ export async function withOutput<T>(
   work: (write: Write) => Promise<T>,
   mode = 0o600
 ): Promise<T> {
-  if (path === STANDARD_STREAM) {
+  if (isStandardOutput(path)) {
     if (!process.stdout.isTTY) return await work(writeToPipe)
     throw new InvalidOptions('standard output is a terminal; redirect it, or name a file')
   }
@@ -43,7 +51,8 @@ export async function withOutput<T>(
     return await work((bytes) => withDiskFault(action, () => device.writeFile(bytes)))
   }
   const target = status === undefined ? path : realpathSync(path)
-  const partial = `${target}.${randomBytes(4).toString('hex')}${PARTIAL_SUFFIX}`
+  const stem = join(dirname(target), basename(target).slice(0, PARTIAL_NAME_LENGTH_MAX))
+  const partial = `${stem}.${randomBytes(4).toString('hex')}${PARTIAL_SUFFIX}`
   const handle = await open(partial, 'wx', mode).catch(refuse)
   let unsyncedBytes = 0
   const write = async (bytes: Uint8Array): Promise<void> => {

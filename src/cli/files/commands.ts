@@ -11,7 +11,10 @@ const COMMANDS: readonly Omit<ClientCommand, 'kind'>[] = [
     name: 'files put',
     args: [
       ['FILE', 'the local file, or - for standard input'],
-      ['[PATH]', 'the destination path, or a folder that ends with / (default: the name of FILE)']
+      [
+        '[PATH]',
+        'the destination path, or a folder that exists or ends with / (default: the name of FILE)'
+      ]
     ],
     summary: 'upload a file',
     description: `Stores a file of any size. An existing file is replaced only when the upload is
@@ -40,7 +43,7 @@ complete. Exits with 1 if PATH does not exist.`,
   },
   {
     name: 'files list',
-    args: [['[FOLDER]', 'the folder (default: the root)']],
+    args: [['[FOLDER]', 'the folder, or one file (default: the root)']],
     summary: 'list a folder',
     description: 'Prints the time, size in bytes and path of each entry, one per line.',
     options: options(CLIENT_SETTINGS, [

@@ -1,11 +1,12 @@
-import type { FolderEntry } from '../../files/api.ts'
+import { basename } from 'node:path/posix'
+import type { Files, FolderEntry } from '../../files/api.ts'
 import { utf8 } from '../../protocol/bytes.ts'
 import { doneWith } from '../access/changes.ts'
 import { writeStdout } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { escapeControls, formatBytes } from '../table.ts'
-import { noSuchFile, textOption, withFiles } from './open.ts'
+import { FOLDER_SYNTAX, noSuchFile, textOption, withFiles } from './open.ts'
 
 const TIME_COLUMNS = 20
 const SIZE_COLUMNS = 13
@@ -15,11 +16,24 @@ export function list(invocation: Invocation): Promise<StreamedResult> {
   const format = values.get('json') === true ? JSON.stringify : formatEntry
   const recursive = values.get('recursive') === true
   return withFiles(invocation, async (files) => {
-    for await (const entry of files.list(args[0], { recursive, signal })) {
+    for await (const entry of entriesAt(files, args[0] ?? '', { recursive, signal })) {
       if (!(await writeStdout(`${format(entry)}\n`))) break
     }
     return { type: 'streamed', exitCode: EXIT.done }
   })
+}
+
+/** As `ls` does, lists the file itself if `path` names a file. */
+async function* entriesAt(
+  files: Files,
+  path: string,
+  options: { readonly recursive: boolean; readonly signal: AbortSignal }
+): AsyncGenerator<FolderEntry> {
+  const file = FOLDER_SYNTAX.test(path)
+    ? undefined
+    : await files.open(path, { signal: options.signal })
+  if (file !== undefined) yield { kind: 'file', name: basename(path), ...file }
+  yield* files.list(path, options)
 }
 
 function formatEntry(entry: FolderEntry): string {
@@ -31,13 +45,15 @@ function formatEntry(entry: FolderEntry): string {
   return `${time.padEnd(TIME_COLUMNS)} ${size.padStart(SIZE_COLUMNS)}  ${path}`
 }
 
-export async function remove(invocation: Invocation): Promise<CommandResult> {
+export function remove(invocation: Invocation): Promise<CommandResult> {
   const [path = ''] = invocation.args
   const immediate = invocation.values.get('immediate') === true
   const options = { ...textOption(invocation, 'ifMatch'), immediate, signal: invocation.signal }
-  const result = await withFiles(invocation, (files) => files.delete(path, options))
-  if (!result.existed) throw noSuchFile(path)
-  return doneWith(result, `deleted ${escapeControls(path)}`)
+  return withFiles(invocation, async (files) => {
+    const result = await files.delete(path, options)
+    if (!result.existed) throw await noSuchFile(files, path, options.signal)
+    return doneWith(result, `deleted ${escapeControls(path)}`)
+  })
 }
 
 export async function collect(invocation: Invocation): Promise<CommandResult> {

@@ -4,6 +4,9 @@ import { errorOf, failure } from '../../protocol/errors.ts'
 import { withClient } from '../connection.ts'
 import type { Invocation } from '../result.ts'
 
+/** Matches the paths that can only name a folder. */
+export const FOLDER_SYNTAX = /^\.?$|\/$/
+
 export function withFiles<T>(
   invocation: Invocation,
   work: (files: Files) => Promise<T>
@@ -21,5 +24,14 @@ export function textOption<N extends string>({ values }: Invocation, name: N) {
   return (value === undefined ? {} : { [name]: value }) as { [K in N]?: string }
 }
 
-export const noSuchFile = (path: string): Error =>
-  errorOf(failure('not_found', `the file ${JSON.stringify(path)} does not exist`))
+export async function isFolder(files: Files, path: string, signal: AbortSignal): Promise<boolean> {
+  for await (const _ of files.list(path, { limit: 1, signal })) return true
+  return false
+}
+
+export async function noSuchFile(files: Files, path: string, signal: AbortSignal): Promise<Error> {
+  const message = (await isFolder(files, path, signal))
+    ? `${JSON.stringify(path)} is a folder; name one of its files, which "keymesh files list" shows`
+    : `the file ${JSON.stringify(path)} does not exist`
+  return errorOf(failure('not_found', message))
+}

@@ -3,29 +3,26 @@ import { open } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import process from 'node:process'
 import type { Readable } from 'node:stream'
+import type { Files } from '../../files/api.ts'
 import { checkNewPath } from '../../files/arguments.ts'
 import { CHUNK_BYTES } from '../../files/layout.ts'
 import { DiskFault } from '../../platform/disk.ts'
 import { errorMessage } from '../../platform/errors.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { doneWith } from '../access/changes.ts'
-import { STANDARD_STREAM, type Write, withOutput } from '../backup/output-file.ts'
+import { isStandardOutput, STANDARD_STREAM, type Write, withOutput } from '../backup/output-file.ts'
 import { writeStdout } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { escapeControls } from '../table.ts'
-import { noSuchFile, textOption, withFiles } from './open.ts'
+import { FOLDER_SYNTAX, isFolder, noSuchFile, textOption, withFiles } from './open.ts'
 
 export async function put(invocation: Invocation): Promise<CommandResult> {
   const { args, values, connection, signal } = invocation
   const [file = '', target = ''] = args
-  const isFolder = /^\.?$|\/$/.test(target)
-  if (isFolder && file === STANDARD_STREAM) {
-    throw new InvalidOptions(
-      'PATH must include a file name when the content comes from standard input'
-    )
-  }
-  const path = checkNewPath(isFolder ? target.replace(/^\.$/, '') + basename(file) : target)
+  const given = checkNewPath(
+    FOLDER_SYNTAX.test(target) ? target.replace(/^\.$/, '') + nameOf(file) : target
+  )
   const options = {
     ...textOption(invocation, 'type'),
     ...textOption(invocation, 'ifMatch'),
@@ -33,18 +30,31 @@ export async function put(invocation: Invocation): Promise<CommandResult> {
     signal
   }
   const { stream, size } = await openInput(file)
-  const info = await withFiles(invocation, (files) =>
-    withProgress({ label: 'uploading', isQuiet: connection.isQuiet }, (progress) =>
-      files.write(path, counted(readInput(file, stream), size, progress), options)
+  return await withFiles(invocation, async (files) => {
+    const isInside = !FOLDER_SYNTAX.test(target) && (await isOnlyFolder(files, given, signal))
+    const path = isInside ? `${given}/${nameOf(file)}` : given
+    const info = await withProgress(
+      { label: 'uploading', isQuiet: connection.isQuiet },
+      (progress) => files.write(path, counted(readInput(file, stream), size, progress), options)
     )
-  ).finally(() => stream.destroy())
-  return doneWith(info, `stored ${escapeControls(path)}: ${formatCount(info.size, 'byte')}`)
+    return doneWith(info, `stored ${escapeControls(path)}: ${formatCount(info.size, 'byte')}`)
+  }).finally(() => stream.destroy())
+}
+
+function nameOf(file: string): string {
+  if (file !== STANDARD_STREAM) return basename(file)
+  throw new InvalidOptions('PATH must include a file name when the content comes from standard input')
+}
+
+/** A file and a folder can have the same path. */
+async function isOnlyFolder(files: Files, path: string, signal: AbortSignal): Promise<boolean> {
+  return (await files.open(path, { signal })) === undefined && (await isFolder(files, path, signal))
 }
 
 export function get(invocation: Invocation): Promise<CommandResult | StreamedResult> {
   const { args, connection, signal } = invocation
   const [path = '', target = STANDARD_STREAM] = args
-  const isStream = target === STANDARD_STREAM
+  const isStream = isStandardOutput(target)
   if (isStream && connection.isQuiet) {
     throw new InvalidOptions(
       '--json needs a FILE to download to, because the JSON result uses standard output'
@@ -53,7 +63,7 @@ export function get(invocation: Invocation): Promise<CommandResult | StreamedRes
   const isQuiet = connection.isQuiet || (isStream && process.stdout.isTTY === true)
   return withFiles(invocation, async (files) => {
     const file = await files.open(path, { signal })
-    if (file === undefined) throw noSuchFile(path)
+    if (file === undefined) throw await noSuchFile(files, path, signal)
     return await withProgress({ label: 'downloading', isQuiet }, async (progress) => {
       const read = () => counted(file.stream({ signal }), file.size, progress)
       if (isStream) {
