@@ -35,6 +35,10 @@ export function createRouter<Name extends string>(
     for (const routeMethod of head ? [method, 'HEAD'] : [method]) {
       if (suffix === undefined) staticRoutes.set(`${routeMethod} ${path}`, { endpoint, key: '' })
       else addRoute(prefixRoutes, prefix, routeMethod, { suffix, endpoint })
+      // The root folder needs no final slash.
+      if (path.endsWith('/{path}')) {
+        staticRoutes.set(`${routeMethod} ${prefix.slice(0, -1)}`, { endpoint, key: '' })
+      }
     }
   }
   prefixRoutes.sort((a, b) => b.prefix.length - a.prefix.length)

@@ -13,6 +13,7 @@ import { LIST_LIMIT } from '../api/files.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quote, quoteValue } from '../bad-request.ts'
 import { writeConditionOf } from '../files/conditions.ts'
+import { verifyDigests } from '../files/digests.ts'
 import { clientOf, Stores } from '../files/stores.ts'
 import { discardBody, pickHeaders, Transfers } from '../files/transfers.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
@@ -54,7 +55,8 @@ export class FileRoutes {
     const name = pathOf(request)
     const store = await this.#open(reply, query)
     if (name === '' || name.endsWith('/')) {
-      const entries = listFolder(store, checkFolder(name), query)
+      const after = query.after ? checkPath(query.after) : ''
+      const entries = listFolder(store, checkFolder(name), { ...query, after })
       const { items, hasMore } = await takePage(entries, query.limit ?? LIST_LIMIT.default)
       reply.send({ entries: items, next: hasMore ? items.at(-1)?.path : undefined })
       return
@@ -75,13 +77,17 @@ export class FileRoutes {
     const { headers, raw } = request
     const path = checkNewPath(pathOf(request))
     const type = headers['content-type'] === CURL_TYPE ? undefined : headers['content-type']
+    if (type?.startsWith('multipart/form-data')) {
+      throw new BadRequest('the body is a form; send the file itself, as "curl -T FILE" does')
+    }
     const attributes = {
       ...checkAttributes(path, { type }),
       headers: pickHeaders(headers, ['content-encoding', 'content-disposition', 'content-language'])
     }
     const file = { path, attributes, condition: writeConditionOf(headers) }
     const store = await this.#open(reply, query)
-    const record = await writeFile(store, { ...file, source: this.#transfers.receive(raw) })
+    const source = verifyDigests(this.#transfers.receive(raw), headers)
+    const record = await writeFile(store, { ...file, source })
     reply.header('etag', `"${record.etag}"`).send(infoOf(path, record))
   }
 
@@ -89,7 +95,13 @@ export class FileRoutes {
     const { query } = readDelete(withoutDateCondition(request))
     const path = checkPath(pathOf(request))
     const target = { path, condition: writeConditionOf(request.headers) }
-    reply.send({ existed: await deleteFile(await this.#open(reply, query), target) })
+    const existed = await deleteFile(await this.#open(reply, query), target)
+    // The name is checked only now, because an S3 client can create a file whose name ends with a
+    // slash.
+    if (!existed && path.endsWith('/')) {
+      throw new BadRequest(`the path ${quote(path)} is a folder; delete each of its files`)
+    }
+    reply.send({ existed })
   }
 
   #open(

@@ -57,6 +57,11 @@ test.each([
   ['PUT', 'a.mp4', { 'content-range': 'bytes 0-0/9' }, 400],
   ['PUT', 'missing', { 'if-match': '*' }, 412],
   ['PUT', 'folder/', {}, 400],
+  ['PUT', 'a.mp4', { 'content-type': 'multipart/form-data; boundary=x' }, 400],
+  ['PUT', 'a.mp4', { 'content-md5': hash('md5', '', 'base64') }, 400],
+  ['PUT', 'a.mp4', { 'content-digest': `sha-256=:${hash('sha256', '', 'base64')}:` }, 400],
+  ['PUT', 'a.mp4', { 'content-digest': 'abc' }, 400],
+  ['DELETE', 'folder/', {}, 400],
   ['DELETE', 'a.mp4', { 'if-match': '"old"' }, 412]
 ])('%s %s with %j is refused with %i', async (method, path, headers, status) => {
   const response = await (method === 'PUT'
@@ -64,6 +69,16 @@ test.each([
     : fetch(url(path), { method, headers }))
   expect(response.status).toBe(status)
   expect(await response.json()).toMatchObject({ error: { outcome: 'not_applied' } })
+})
+
+test('an upload with matching digests is stored and listed', async () => {
+  const digests = {
+    'content-md5': hash('md5', body, 'base64'),
+    'content-digest': `sha-512=:${hash('sha512', body, 'base64')}:`
+  }
+  expect((await put('b', digests)).status).toBe(200)
+  const listed = await fetch(`${node.http}/v1/files?after=/a.mp4&limit=1`)
+  expect(await listed.json()).toMatchObject({ entries: [{ path: 'b' }] })
 })
 
 test('browsers get the media type, and uploaded pages are sandboxed', async () => {
@@ -107,6 +122,18 @@ test('the commands transfer a file, and a damaged one never looks complete', asy
   await expect(fetch(url('cli/local.bin')).then((response) => response.text())).rejects.toThrow()
   await node.keymesh('files delete cli/local.bin')
   expect(await node.keymesh('files get cli/local.bin', 1)).toContain('does not exist')
+})
+
+test('the commands treat folders, long names and /dev/stdout as cp and ls do', async () => {
+  const name = 'n'.repeat(255)
+  writeFileSync(node.path(name), 'hello')
+  await put('docs/first')
+  await node.keymesh(`files put ${node.path(name)} docs`)
+  expect(await node.keymesh(`files list docs/${name}`)).toContain(`5  docs/${name}`)
+  expect(await node.keymesh(`files get docs/${name} /dev/stdout`)).toBe('hello')
+  await node.keymesh(`files get docs/first ${node.path(name)}`)
+  expect(readFileSync(node.path(name)).equals(body)).toBe(true)
+  expect(await node.keymesh('files delete docs', 1)).toContain('is a folder')
 })
 
 test('a node collects the default store although nobody writes', async () => {
