@@ -12,11 +12,14 @@ export interface Target {
   readonly condition?: ((current: FileRecord | undefined) => boolean) | undefined
 }
 
-export interface NewFile extends Target {
+export interface NewContent {
   readonly source: AsyncIterable<Uint8Array>
-  readonly attributes: Attributes
   /** Called after the source has ended. */
   readonly checksums?: () => FileRecord['checksums']
+}
+
+export interface NewFile extends Target, NewContent {
+  readonly attributes: Attributes
 }
 
 export async function writeFile(store: Store, file: NewFile): Promise<FileRecord> {

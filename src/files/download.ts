@@ -18,29 +18,40 @@ export class UnsatisfiableRangeError extends KeyMeshError {
   }
 }
 
+/** One version of a file, which may be read in several ranges. */
+export interface OpenVersion {
+  readonly path: string
+  readonly content: Content
+  /** The monotonic time at which it was opened, or at which a read last extended its grace. */
+  renewedAt: number
+}
+
+export function openVersion({ records }: Store, path: string, content: Content): OpenVersion {
+  return { path, content, renewedAt: records.runtime.monotonic() }
+}
+
 /** Yields the bytes of `range`, each after its chunk has been verified. */
 export async function* download(
   store: Store,
-  path: string,
-  { extents, inline = '' }: Content,
+  file: OpenVersion,
   range: ByteRange
 ): AsyncGenerator<Uint8Array> {
   store.call.signal?.throwIfAborted()
   if (range.start >= range.end) return
+  const { extents, inline = '' } = file.content
   const [version] = extents[0] ?? []
   if (version === undefined) {
     yield Buffer.from(inline, 'base64').subarray(range.start, range.end)
     return
   }
   const { runtime } = store.records
-  let renewedAt = runtime.monotonic()
   yield* mapConcurrently(slicesOf(extents, range), READS_IN_FLIGHT_MAX, async (slice) => {
-    if (runtime.monotonic() >= renewedAt + store.renewalMs) {
-      renewedAt = runtime.monotonic()
+    if (runtime.monotonic() >= file.renewedAt + store.renewalMs) {
+      file.renewedAt = runtime.monotonic()
       await bestEffort(extendGrace(store, version))
     }
     const data = await readChunk(store, slice.key)
-    if (data === undefined) throw await unreadable(store, path, version, slice.key)
+    if (data === undefined) throw await unreadable(store, file.path, version, slice.key)
     return data.subarray(slice.start, slice.end)
   })
 }

@@ -22,7 +22,7 @@ import {
 import { deleteFile, deleteImmediately, writeFile } from './changes.ts'
 import { collect } from './collector.ts'
 import { withContent } from './content.ts'
-import { download } from './download.ts'
+import { download, openVersion } from './download.ts'
 import { type FileRecord, PREFIX_DEFAULT } from './layout.ts'
 import { infoOf, listFolder } from './listing.ts'
 import { REQUEST_TIMEOUT_MS, Store, StoreState } from './store.ts'
@@ -99,12 +99,13 @@ async function* list(base: Store, folder: string, options: ListFilesOptions) {
 }
 
 function storedFile(base: Store, path: string, record: FileRecord): StoredFile {
+  const version = openVersion(base, path, record)
   const read = (options: ReadFileOptions = {}) => {
     const store = storeFor(base, options, ['start', 'end'])
     const start = checkInteger(options.start, 'start', 0) ?? 0
     const given = options.end === Number.POSITIVE_INFINITY ? undefined : options.end
     const end = Math.min(checkInteger(given, 'end', start) ?? record.size, record.size)
-    return { size: Math.max(0, end - start), pieces: download(store, path, record, { start, end }) }
+    return { size: Math.max(0, end - start), pieces: download(store, version, { start, end }) }
   }
   const bytes = async (options?: ReadFileOptions): Promise<Buffer> => {
     const { size, pieces } = read(options)

@@ -43,18 +43,20 @@ export interface Attributes {
   readonly headers?: Readonly<Record<string, string>> | undefined
 }
 
+/** Maps the names of S3's checksum headers to their values. */
+export type Checksums = Readonly<Record<string, string>>
+
 export interface Content {
   readonly size: number
   readonly etag: string
   readonly extents: readonly Extent[]
   /** The content in base64, if there are no extents. */
   readonly inline?: string
+  readonly checksums?: Checksums | undefined
 }
 
 export interface FileRecord extends Attributes, Content {
   readonly modified: number
-  /** The checksum headers that an S3 client sent with the content. */
-  readonly checksums?: Readonly<Record<string, string>> | undefined
   /** The id of the multipart upload that created the file. */
   readonly uploadId?: string
 }
@@ -75,9 +77,16 @@ export interface Mark {
   readonly multipart?: Multipart
 }
 
+/** The checksum that an S3 client chose for a multipart upload. */
+export interface UploadChecksum {
+  readonly header: string
+  readonly type: 'COMPOSITE' | 'FULL_OBJECT'
+}
+
 export interface Multipart {
   readonly path: string
   readonly attributes: Attributes
+  readonly checksum?: UploadChecksum | undefined
   readonly started: number
   /** The numbers of the parts whose extents now belong to the file. */
   readonly usedParts: readonly number[]

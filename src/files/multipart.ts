@@ -1,18 +1,21 @@
 import type { Tx } from '../client/api.ts'
 import { failure, KeyMeshError } from '../protocol/errors.ts'
-import { replaceFile, type Target } from './changes.ts'
+import { type NewContent, replaceFile, type Target } from './changes.ts'
 import { createMd5 } from './chunks.ts'
 import { collectIfDue } from './collector.ts'
 import {
   type Attributes,
+  type Checksums,
   type FileRecord,
   fileKey,
+  leaseKey,
   type Mark,
   type Multipart,
   markKey,
   type PartRecord,
   partKey,
-  partPrefix
+  partPrefix,
+  type UploadChecksum
 } from './layout.ts'
 import { markOps, putMark, readLiveMark, releaseExtents } from './marks.ts'
 import type { Store } from './store.ts'
@@ -22,6 +25,18 @@ import { upload } from './upload.ts'
 export const PARTS_MAX = 10_000
 /** An upload that receives no part for this time is collected. */
 const IDLE_MS_MAX = 7 * 86_400_000
+/**
+ * The lease is renewed at most this often. If every part renewed it, concurrent parts would
+ * conflict with each other.
+ */
+const RENEWAL_MS = 3_600_000
+const LEASE_MS = IDLE_MS_MAX + RENEWAL_MS
+
+/** Chooses the parts of the file, in order, and computes the file's checksums. */
+export type PartSelector = (
+  stored: ReadonlyMap<number, PartRecord>,
+  multipart: Multipart
+) => { readonly parts: readonly PartRecord[]; readonly checksums?: Checksums }
 
 export class UnknownUploadError extends KeyMeshError {
   constructor() {
@@ -35,13 +50,18 @@ export class MultipartUpload {
   readonly #store: Store
   readonly #path: string
 
-  static async create(store: Store, path: string, attributes: Attributes) {
+  static async create(
+    store: Store,
+    path: string,
+    attributes: Attributes,
+    checksum?: UploadChecksum
+  ) {
     const { records, call } = store
     await store.claim()
     collectIfDue(store)
     const id = store.newId()
-    const multipart = { path, attributes, started: records.runtime.now(), usedParts: [] }
-    await records.batch(markOps(id, { isOpen: true, extents: [], multipart }, IDLE_MS_MAX), call)
+    const multipart = { path, attributes, checksum, started: records.runtime.now(), usedParts: [] }
+    await records.batch(markOps(id, { isOpen: true, extents: [], multipart }, LEASE_MS), call)
     return new MultipartUpload(store, path, id)
   }
 
@@ -52,21 +72,26 @@ export class MultipartUpload {
   }
 
   /** Rejects with UnknownUploadError unless the upload is open. */
-  async checkOpen(): Promise<void> {
-    this.#checkMark(await this.#store.records.get<Mark>(markKey(this.id), this.#store.strong))
+  async checkOpen(): Promise<Multipart> {
+    return this.#checkMark(
+      await this.#store.records.get<Mark>(markKey(this.id), this.#store.strong)
+    )
   }
 
-  async writePart(number: number, source: AsyncIterable<Uint8Array>): Promise<PartRecord> {
-    await this.checkOpen()
+  async writePart(number: number, open: (multipart: Multipart) => NewContent): Promise<PartRecord> {
+    const { source, checksums } = open(await this.checkOpen())
     return await upload(this.#store, source, 0, async (tx, content) => {
       const key = partKey(this.id, number)
-      const [multipart, previous] = await Promise.all([this.#read(tx), tx.get<PartRecord>(key)])
-      const part = { ...content, number, modified: this.#store.records.runtime.now() }
+      const [previous, lease] = await Promise.all([
+        tx.get<PartRecord>(key),
+        tx.getEntry(leaseKey(this.id)),
+        this.#read(tx)
+      ])
+      const modified = this.#store.records.runtime.now()
+      const part = { ...content, number, modified, checksums: checksums?.() }
       tx.put(key, part)
       releaseExtents(this.#store, tx, previous?.extents)
-      // Rewrite the upload's mark, so that a concurrent `complete` conflicts and reads the parts
-      // again.
-      putMark(tx, this.id, { isOpen: true, extents: [], multipart }, IDLE_MS_MAX)
+      if ((lease?.expiresIn ?? 0) < IDLE_MS_MAX) tx.put(leaseKey(this.id), null, { ttl: LEASE_MS })
       return part
     })
   }
@@ -78,18 +103,19 @@ export class MultipartUpload {
   }
 
   /** Makes a file of the parts that `select` returns. A repeated call returns the same file. */
-  complete(
-    select: (parts: ReadonlyMap<number, PartRecord>) => readonly PartRecord[],
-    condition?: Target['condition']
-  ): Promise<FileRecord> {
+  complete(select: PartSelector, condition?: Target['condition']): Promise<FileRecord> {
     const { records, call } = this.#store
     return records.transaction(async (tx) => {
       const current = await tx.get<FileRecord>(fileKey(this.#path))
       if (current?.uploadId === this.id) return current
       const multipart = await this.#read(tx)
       const stored = new Map<number, PartRecord>()
-      for await (const part of this.parts()) stored.set(part.number, part)
-      const parts = select(stored)
+      // The scan belongs to the transaction, because a part that is replaced meanwhile loses its
+      // chunks.
+      for await (const { value } of tx.scan<PartRecord>({ prefix: partPrefix(this.id) })) {
+        stored.set(value.number, value)
+      }
+      const { parts, checksums } = select(stored, multipart)
       const md5 = createMd5()
       for (const { etag } of parts) md5.update(etag, 'hex')
       const record = {
@@ -98,6 +124,7 @@ export class MultipartUpload {
         etag: `${md5.digest('hex')}-${parts.length}`,
         extents: parts.flatMap(({ extents }) => extents),
         modified: records.runtime.now(),
+        checksums,
         uploadId: this.id
       }
       await replaceFile(this.#store, tx, { path: this.#path, condition }, record)

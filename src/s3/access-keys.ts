@@ -2,7 +2,7 @@ import { createCipheriv, createDecipheriv, randomBytes } from 'node:crypto'
 import { derive } from '../auth/cryptography.ts'
 import type { CallOptions, KeyMesh } from '../client/api.ts'
 import { claimPrefix } from '../client/claim-prefix.ts'
-import { json } from '../client/codecs.ts'
+import { bytes } from '../client/codecs.ts'
 import { invalid } from '../protocol/errors.ts'
 
 export interface AccessKeyInfo {
@@ -38,13 +38,13 @@ const NONCE_BYTES = 12
 const TAG_BYTES = 16
 
 export class AccessKeys {
-  readonly #keys: KeyMesh<StoredKey>
+  readonly #keys: KeyMesh<Uint8Array>
   readonly #root: KeyMesh
   readonly #call: CallOptions
 
   constructor(kv: Pick<KeyMesh, 'namespace'>, call: CallOptions = {}) {
     this.#root = kv.namespace('')
-    this.#keys = kv.namespace(PREFIX, { codec: json<StoredKey>() })
+    this.#keys = kv.namespace(PREFIX, { codec: bytes })
     this.#call = call
   }
 
@@ -66,13 +66,14 @@ export class AccessKeys {
     const cipher = createCipheriv(CIPHER, cipherKeyOf(masterKeys[0], info), nonce)
     const text = Buffer.concat([cipher.update(secret), cipher.final()])
     const encrypted = Buffer.concat([nonce, cipher.getAuthTag(), text]).toString('base64')
-    await this.#keys.put(id, { ...info, encrypted }, { ...this.#call, ifRevision: 0 })
+    const record = Buffer.from(JSON.stringify({ ...info, encrypted }))
+    await this.#keys.put(id, record, { ...this.#call, ifRevision: 0 })
     return { id, secret }
   }
 
   async find(id: string): Promise<StoredKey | undefined> {
-    const key = ID.test(id) ? await this.#keys.get(id, this.#call) : undefined
-    return key?.id === id ? key : undefined
+    const record = ID.test(id) ? await this.#keys.get(id, this.#call) : undefined
+    return record && parseKey(id, record)
   }
 
   async list(): Promise<AccessKeyInfo[]> {
@@ -86,8 +87,27 @@ export class AccessKeys {
   async #all(): Promise<StoredKey[]> {
     const keys: StoredKey[] = []
     const entries = this.#keys.scan({ prefix: ID_START, ...this.#call })
-    for await (const { value } of entries) keys.push(value)
+    for await (const { key: id, value } of entries) {
+      const key = parseKey(id, value)
+      if (key !== undefined) keys.push(key)
+    }
     return keys
+  }
+}
+
+/**
+ * Returns undefined if the record is not an access key. Such a record grants nothing, and must not
+ * keep an admin from listing and removing the real keys.
+ */
+function parseKey(id: string, record: Uint8Array): StoredKey | undefined {
+  try {
+    const key: StoredKey | null = JSON.parse(Buffer.from(record).toString())
+    if (key?.id !== id) return undefined
+    const texts = [key.user ?? '', key.prefix, key.created, key.encrypted]
+    return texts.every((text) => typeof text === 'string') ? key : undefined
+  } catch (error) {
+    if (error instanceof SyntaxError) return undefined
+    throw error
   }
 }
 

@@ -4,13 +4,15 @@ import type { AccessControl } from '../auth/access-control.ts'
 import type { Caller } from '../auth/caller.ts'
 import { type Backend, NO_MAP } from '../http/backend.ts'
 import { clientOf } from '../http/files/stores.ts'
-import { errorOf } from '../protocol/errors.ts'
+import { errorOf, failure } from '../protocol/errors.ts'
 import { AccessKeys, decryptSecret, type MasterKeys, type StoredKey } from './access-keys.ts'
 import { S3Error } from './errors.ts'
 import type { S3Request } from './request.ts'
-import { parseAuthorization, SignatureChain } from './signature.ts'
+import { isSigned, parseAuthorization, SignatureChain } from './signature.ts'
 
 type LoginOrigin = Parameters<AccessControl['loginAs']>[1]
+
+const NOT_SIGNED = failure('unauthenticated', 'the request is not signed; see "keymesh s3 add-key"')
 
 export interface Identity {
   readonly caller: Caller
@@ -37,6 +39,12 @@ export class Authenticator {
     if (access === undefined || access.epoch === 0) throw errorOf(NO_MAP)
     const { socket } = request.raw
     const origin = { address: socket.remoteAddress ?? '', via: 's3', requestId } as const
+    // An unsigned request, such as the health check of a load balancer, is not a failed login.
+    if (!isSigned(request)) {
+      const action = { call: 'unknown', category: 'other', needs: [] } as const
+      access.anonymous(origin).recordRefusal(action, NOT_SIGNED, requestId)
+      throw errorOf(NOT_SIGNED)
+    }
     const { key, signatures } = await this.#verify(request).catch(async (error: unknown) => {
       if (error instanceof S3Error) await delay(access.onFailedLogin(origin))
       throw error

@@ -1,6 +1,10 @@
 import { createHash } from 'node:crypto'
 import { crc32 } from 'node:zlib'
 import crc32c from 'crc-32/crc32c.js'
+import type { NewContent } from '../files/changes.ts'
+import { quote } from '../http/bad-request.ts'
+import { CrcCombiner } from './crc-combination.ts'
+import { notImplemented } from './errors.ts'
 
 export interface Checksum {
   update(data: Uint8Array): void
@@ -8,7 +12,7 @@ export interface Checksum {
 }
 
 /** The checksum algorithms by header name. Each header carries its digest in base64. */
-export const CHECKSUMS: ReadonlyMap<string, () => Checksum> = new Map([
+const CHECKSUMS: ReadonlyMap<string, () => Checksum> = new Map([
   ['x-amz-checksum-crc32', () => createCrc32(crc32)],
   ['x-amz-checksum-crc32c', () => createCrc32(crc32c.buf)],
   ['x-amz-checksum-crc64nvme', createCrc64],
@@ -18,6 +22,36 @@ export const CHECKSUMS: ReadonlyMap<string, () => Checksum> = new Map([
   ['x-amz-checksum-md5', () => createHash('md5')],
   ['content-md5', () => createHash('md5')]
 ])
+
+export const CHECKSUM_PREFIX = 'x-amz-checksum-'
+/** The header names of the checksums that are stored with an object. */
+export const OBJECT_CHECKSUMS = [...CHECKSUMS.keys()].filter((header) =>
+  header.startsWith(CHECKSUM_PREFIX)
+)
+
+export function createChecksum(header: string): Checksum {
+  const create = CHECKSUMS.get(header)
+  if (create === undefined) throw notImplemented(`the checksum ${quote(header)}`)
+  return create()
+}
+
+/** Computes the checksum with the name `header`, if there is one, while `source` is read. */
+export function withChecksum(
+  source: AsyncIterable<Uint8Array>,
+  header: string | undefined
+): NewContent {
+  if (header === undefined) return { source }
+  const checksum = createChecksum(header)
+  let digest = ''
+  async function* read(): AsyncGenerator<Uint8Array> {
+    for await (const piece of source) {
+      checksum.update(piece)
+      yield piece
+    }
+    digest = checksum.digest().toString('base64')
+  }
+  return { source: read(), checksums: () => ({ [header]: digest }) }
+}
 
 function createCrc32(extend: (data: Uint8Array, crc: number) => number): Checksum {
   let crc = 0
@@ -38,6 +72,12 @@ const TABLE = Array.from({ length: 256 }, (_, byte) => {
 })
 const HIGH = Int32Array.from(TABLE, (crc) => Number(crc >> 32n))
 const LOW = Int32Array.from(TABLE, (crc) => Number(crc & 0xffffffffn))
+
+export const CRC_COMBINERS: ReadonlyMap<string, CrcCombiner> = new Map([
+  ['x-amz-checksum-crc32', new CrcCombiner(32, 0xedb88320n)],
+  ['x-amz-checksum-crc32c', new CrcCombiner(32, 0x82f63b78n)],
+  ['x-amz-checksum-crc64nvme', new CrcCombiner(64, POLYNOMIAL)]
+])
 
 /** Computes with two 32-bit halves, because a BigInt for each byte would be too slow. */
 function createCrc64(): Checksum {

@@ -25,6 +25,7 @@ const STATUSES = {
   NoSuchUpload: 404,
   BucketNotEmpty: 409,
   PreconditionFailed: 412,
+  InvalidPartNumber: 416,
   InvalidRange: 416,
   InternalError: 500,
   NotImplemented: 501,

@@ -56,8 +56,17 @@ export class S3Handler {
     const kv = clientOf(guardBackend(this.#backend, caller), trace)
     const store = await this.#stores.open(kv, { prefix, response })
     const transfers = this.#transfers
-    const payload = new Payload(request, signatures, transfers.receive(raw))
+    const payload = new Payload(request, signatures, this.#receive(raw, response))
     return await operation({ ...request, store, payload, response, transfers })
+  }
+
+  /**
+   * Asks for the body only when the operation reads it. Some clients, such as boto3, would
+   * otherwise send a large body to its end before they notice a refusal.
+   */
+  async *#receive(raw: IncomingMessage, response: ServerResponse): AsyncGenerator<Uint8Array> {
+    if (raw.headers.expect !== undefined && raw.httpVersion === '1.1') response.writeContinue()
+    yield* this.#transfers.receive(raw)
   }
 
   #fail(response: ServerResponse, error: unknown, trace: string): void {

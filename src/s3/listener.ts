@@ -34,6 +34,8 @@ export async function startS3Server(options: S3Options): Promise<S3Server> {
     const run = (): void => void handler.handle(request, response)
     if (!pipeline.enqueue(request, response, run)) request.socket.destroy()
   })
+  // Keep Node.js from sending 100 Continue before the request has been checked.
+  server.on('checkContinue', (request, response) => server.emit('request', request, response))
   // An upload may take any time. `Transfers` limits its pauses.
   server.requestTimeout = 0
   server.maxHeadersCount = 0

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto'
 import { quote } from '../http/bad-request.ts'
 import { decodeChunked } from './aws-chunked.ts'
-import { CHECKSUMS, type Checksum } from './checksums.ts'
-import { notImplemented, S3Error } from './errors.ts'
+import { type Checksum, createChecksum } from './checksums.ts'
+import { S3Error } from './errors.ts'
 import { headerOf, type S3Request } from './request.ts'
 import { type SignatureChain, UNSIGNED_PAYLOAD } from './signature.ts'
 
@@ -14,7 +14,7 @@ const EMPTY_CRC32 = 'AAAAAA=='
 
 /** The body of a request. Reading it fails at the end unless all its hashes and checksums match. */
 export class Payload {
-  /** The verified `x-amz-checksum-` headers, once the body has been read. */
+  /** The `x-amz-checksum-` headers, once the body has been read. */
   readonly checksums: Record<string, string> = {}
   readonly #request: S3Request
   readonly #signatures: SignatureChain
@@ -27,19 +27,20 @@ export class Payload {
     this.#body = body
   }
 
-  async *read(): AsyncGenerator<Uint8Array> {
-    const checksums = this.#announcedChecksums()
+  /** Also computes the checksum with the header name `required`, even if the client sent none. */
+  async *read(required?: string): AsyncGenerator<Uint8Array> {
+    const announced = this.#announcedChecksums()
+    const checksums = new Map(announced)
+    if (required !== undefined) checksums.set(required, createChecksum(required))
     for await (const piece of this.readSigned()) {
       for (const checksum of checksums.values()) checksum.update(piece)
       yield piece
     }
     for (const [name, checksum] of checksums) {
       const actual = checksum.digest().toString('base64')
-      if (actual !== (headerOf(this.#request, name) ?? this.#trailers.get(name))) {
-        throw new S3Error(
-          'BadDigest',
-          `${name} does not match the body, whose checksum is ${actual}`
-        )
+      const expected = headerOf(this.#request, name) ?? this.#trailers.get(name)
+      if (announced.has(name) && actual !== expected) {
+        throw new S3Error('BadDigest', `${name} does not match the body, whose checksum is ${actual}`)
       }
       if (name !== 'content-md5') this.checksums[name] = actual
     }
@@ -88,9 +89,7 @@ export class Payload {
     const checksums = new Map<string, Checksum>()
     for (const name of [...Object.keys(headers), ...trailers.map((text) => text.trim())]) {
       if (!CHECKSUM_HEADER.test(name) || query.get(name) === EMPTY_CRC32) continue
-      const create = CHECKSUMS.get(name)
-      if (create === undefined) throw notImplemented(`the checksum ${quote(name)}`)
-      checksums.set(name, create())
+      checksums.set(name, createChecksum(name))
     }
     return checksums
   }

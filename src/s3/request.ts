@@ -49,6 +49,9 @@ export const pathOf = ({ bucket, key }: ObjectName): string => `${bucket}/${key}
 export const headerOf = ({ headers }: S3Request, name: string): string | undefined =>
   headers[name]?.toString()
 
+export const hasBody = ({ headers }: Pick<S3Request, 'headers'>): boolean =>
+  Number(headers['content-length']) > 0 || headers['transfer-encoding'] !== undefined
+
 /** Node.js represents each byte of a header as one character. */
 export const toHeaderValue = (text: string): string => Buffer.from(text).toString('latin1')
 

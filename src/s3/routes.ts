@@ -25,6 +25,7 @@ import type { S3Request } from './request.ts'
 /** A PUT with a copy source has the method COPY here. */
 const ROUTES: Readonly<Record<string, Operation>> = {
   'GET /': listBuckets,
+  'GET /?bucket-region': listBuckets,
   'PUT /bucket': createBucket,
   'DELETE /bucket': deleteBucket,
   'HEAD /bucket': describeBucket(),
@@ -36,6 +37,8 @@ const ROUTES: Readonly<Record<string, Operation>> = {
   'POST /bucket?delete': deleteObjects,
   'GET /bucket/key': getObject,
   'HEAD /bucket/key': getObject,
+  'GET /bucket/key?partNumber': getObject,
+  'HEAD /bucket/key?partNumber': getObject,
   'GET /bucket/key?tagging': getObjectTagging,
   'PUT /bucket/key': putObject,
   'COPY /bucket/key': copyObject,

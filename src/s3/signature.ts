@@ -1,7 +1,7 @@
 import { createHmac, hash } from 'node:crypto'
 import { isSameHeader } from '../http/access/credentials.ts'
 import { S3Error } from './errors.ts'
-import { headerOf, type S3Request, uriDecode, uriEncode } from './request.ts'
+import { hasBody, headerOf, type S3Request, uriDecode, uriEncode } from './request.ts'
 
 // AWS Signature Version 4, in the Authorization header or in the query of a presigned URL.
 
@@ -24,17 +24,19 @@ export interface Authorization {
   readonly payloadHash: string
 }
 
+/** Also recognizes a URL with Signature Version 2, so that its refusal can name the cause. */
+export const isSigned = ({ headers, query }: S3Request): boolean =>
+  headers.authorization !== undefined || query.has('X-Amz-Algorithm') || query.has('Signature')
+
 /** Checks all that needs no secret. Throws S3Error. */
 export function parseAuthorization(request: S3Request, now: number): Authorization {
   const { authorization } = request.headers
   const { query } = request
   const isPresigned = authorization === undefined
   const algorithm = isPresigned ? query.get('X-Amz-Algorithm') : authorization.split(' ')[0]
-  if (algorithm === null && !query.has('Signature')) {
-    throw new S3Error('AccessDenied', 'the request is not signed; see "keymesh s3 add-key"')
-  }
   if (algorithm !== ALGORITHM) {
-    throw new S3Error('InvalidRequest', `sign the request with Signature Version 4 (${ALGORITHM})`)
+    const advice = "in boto3, set signature_version='s3v4'"
+    throw new S3Error('InvalidRequest', `sign with Signature Version 4 (${ALGORITHM}); ${advice}`)
   }
   const field = (name: string): string =>
     (isPresigned
@@ -49,8 +51,16 @@ export function parseAuthorization(request: S3Request, now: number): Authorizati
   const signedHeaders = field('SignedHeaders').split(';')
   checkSignedHeaders(request, signedHeaders)
   const payloadHash =
-    headerOf(request, 'x-amz-content-sha256') ?? (isPresigned ? UNSIGNED_PAYLOAD : EMPTY_HASH)
+    headerOf(request, 'x-amz-content-sha256') ??
+    (isPresigned ? UNSIGNED_PAYLOAD : hashOfNoBody(request))
   return { keyId, scope, time, signedHeaders, signature: field('Signature'), payloadHash }
+}
+
+/** Older versions of curl omit x-amz-content-sha256, which only a request without a body may do. */
+function hashOfNoBody(request: S3Request): string {
+  if (!hasBody(request)) return EMPTY_HASH
+  const advice = `set it to the SHA-256 of the body, or to ${UNSIGNED_PAYLOAD}`
+  throw new S3Error('InvalidRequest', `the header x-amz-content-sha256 is missing; ${advice}`)
 }
 
 function checkTime(time: string, expires: string | undefined, now: number): void {

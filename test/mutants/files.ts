@@ -45,5 +45,11 @@ export const FILE_MUTANTS: readonly Mutant[] = [
     detectedBy: COLLECTOR,
     description: 'an upload commits without its lease',
     edits: [{ file: 'src/files/marks.ts', from: ' && lease !== undefined', to: '' }]
+  },
+  {
+    id: 'M766',
+    detectedBy: COLLECTOR,
+    description: 'an upload completes with a part that was replaced meanwhile',
+    edits: [{ file: 'src/files/multipart.ts', from: 'tx.scan', to: 'records.scan' }]
   }
 ]

@@ -1,5 +1,10 @@
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
-import { download, UnsatisfiableRangeError } from '../../files/download.ts'
+import {
+  type ByteRange,
+  download,
+  openVersion,
+  UnsatisfiableRangeError
+} from '../../files/download.ts'
 import type { FileRecord } from '../../files/layout.ts'
 import type { Store } from '../../files/store.ts'
 import { errorOf, failure } from '../../protocol/errors.ts'
@@ -25,6 +30,8 @@ export interface FileResponse {
   readonly store: Store
   readonly path: string
   readonly record: FileRecord
+  /** If given, this range is sent instead of the one in the Range header. */
+  readonly range?: ByteRange | undefined
   /** These headers replace the stored ones. */
   readonly headers: Readonly<Record<string, string>>
 }
@@ -66,7 +73,7 @@ export class Transfers {
       response.strictContentLength = true
       await this.run(range.end - range.start, async () => {
         // The headers wait for the first chunk, so that most failures get an error status.
-        for await (const piece of download(store, path, record, range)) {
+        for await (const piece of download(store, openVersion(store, path, record), range)) {
           if (!response.headersSent) response.writeHead(status, headers)
           if (!response.write(piece)) await drained(response)
         }
@@ -98,7 +105,8 @@ export class Transfers {
   }
 }
 
-function planResponse(response: ServerResponse, { record, headers: overrides }: FileResponse) {
+function planResponse(response: ServerResponse, file: FileResponse) {
+  const { record, headers: overrides } = file
   const { size, etag } = record
   const request = response.req.headers
   const verdict = evaluateConditions(request, record)
@@ -118,7 +126,7 @@ function planResponse(response: ServerResponse, { record, headers: overrides }: 
   if (headers['content-type'] !== 'application/pdf') headers['content-security-policy'] = SANDBOX
   const whole = { start: 0, end: size }
   if (verdict === 'not-modified') return { status: 304, range: whole, headers }
-  const range = rangeOf(request, record) ?? whole
+  const range = file.range ?? rangeOf(request, record) ?? whole
   if (range === 'unsatisfiable') {
     response.setHeader('content-range', `bytes */${size}`)
     throw new UnsatisfiableRangeError(size)

@@ -2,9 +2,10 @@ import { checkAttributes } from '../../files/arguments.ts'
 import type { Attributes, FileRecord } from '../../files/layout.ts'
 import { pickHeaders, STORED_HEADERS } from '../../http/files/transfers.ts'
 import { utf8Text } from '../../protocol/bytes.ts'
-import { CHECKSUMS } from '../checksums.ts'
+import { OBJECT_CHECKSUMS } from '../checksums.ts'
 import { S3Error } from '../errors.ts'
 import { type S3Request, toHeaderValue } from '../request.ts'
+import { checksumTypeOf, TYPE_HEADER } from './object-checksums.ts'
 
 const METADATA = 'x-amz-meta-'
 
@@ -29,8 +30,11 @@ export function attributesOf({ key, headers }: S3Request): Attributes {
  * from `response-*` query parameters.
  */
 export function objectHeadersOf({ query, headers }: S3Request, record: FileRecord) {
-  const wantsChecksums = headers['x-amz-checksum-mode'] === 'ENABLED' && !headers.range
-  const result = pickHeaders(record.checksums ?? {}, wantsChecksums ? [...CHECKSUMS.keys()] : [])
+  const wantsChecksums =
+    headers['x-amz-checksum-mode'] === 'ENABLED' && !headers.range && !query.has('partNumber')
+  const result = pickHeaders(record.checksums ?? {}, wantsChecksums ? OBJECT_CHECKSUMS : [])
+  const checksumType = checksumTypeOf(result)
+  if (checksumType !== undefined) result[TYPE_HEADER] = checksumType
   for (const [name, value] of Object.entries(record.metadata ?? {})) {
     // As in S3, text that is not printable ASCII is sent as an encoded word (RFC 2047).
     const encoded = `=?UTF-8?B?${Buffer.from(value).toString('base64')}?=`

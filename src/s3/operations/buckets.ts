@@ -3,7 +3,7 @@ import { listFolder, takePage } from '../../files/listing.ts'
 import type { Store } from '../../files/store.ts'
 import { quote } from '../../http/bad-request.ts'
 import { S3Error } from '../errors.ts'
-import { integerOf } from '../request.ts'
+import { hasBody, integerOf } from '../request.ts'
 import { isoTime, readXml, type Xml } from '../xml.ts'
 import { type Context, type Operation, OWNER, type Result } from './context.ts'
 
@@ -32,7 +32,7 @@ export async function createBucket({ store, bucket, headers, payload }: Context)
   }
   // Reject a body that is not a bucket configuration. An upload with the bucket in the host name
   // looks like CreateBucket, and must not be reported as successful.
-  if (Number(headers['content-length']) > 0 || headers['transfer-encoding'] !== undefined) {
+  if (hasBody({ headers })) {
     await readXml(payload.read(), 'CreateBucketConfiguration').catch((error: unknown) => {
       if (!(error instanceof S3Error)) throw error
       throw new S3Error(error.code, `${error.message}; to upload an object, use path-style URLs`)

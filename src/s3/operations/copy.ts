@@ -1,8 +1,10 @@
 import type { ServerResponse } from 'node:http'
 import { writeFile } from '../../files/changes.ts'
-import { type ByteRange, download } from '../../files/download.ts'
+import { type ByteRange, download, openVersion } from '../../files/download.ts'
 import type { FileRecord } from '../../files/layout.ts'
+import { quote } from '../../http/bad-request.ts'
 import { evaluateConditions, writeConditionOf } from '../../http/files/conditions.ts'
+import { withChecksum } from '../checksums.ts'
 import { S3Error } from '../errors.ts'
 import { headerOf, parseObjectName, pathOf } from '../request.ts'
 import { isoTime, XML_DECLARATION, type Xml } from '../xml.ts'
@@ -10,6 +12,7 @@ import { attributesOf } from './attributes.ts'
 import { checkBucket } from './buckets.ts'
 import type { Context, Result } from './context.ts'
 import { partNumberOf, uploadOf } from './multipart.ts'
+import { checksumElements, requestedChecksum } from './object-checksums.ts'
 import { checkVersion, findObject } from './objects.ts'
 
 // A copy writes new chunks, because two files cannot share chunks.
@@ -23,24 +26,35 @@ export async function copyObject(context: Context): Promise<Result> {
   await checkBucket(store, context.bucket)
   const { path, record } = await findSource(context)
   const { type, metadata, headers, size } = record
-  const replaces = headerOf(context, 'x-amz-metadata-directive') === 'REPLACE'
+  const source = download(store, openVersion(store, path, record), { start: 0, end: size })
+  // The checksum is computed again, because that of a multipart source may depend on its parts.
+  const checksum = requestedChecksum(context) ?? Object.keys(record.checksums ?? {})[0]
   const file = {
     path: pathOf(context),
     condition: writeConditionOf(context.headers),
-    attributes: replaces ? attributesOf(context) : { type, metadata, headers },
-    source: download(store, path, record, { start: 0, end: size }),
-    checksums: () => record.checksums
+    attributes: replacesMetadata(context) ? attributesOf(context) : { type, metadata, headers },
+    ...withChecksum(source, checksum)
   }
   const copying = transfers.run(size, () => writeFile(store, file))
   return { xml: { CopyObjectResult: await awaitCopy(response, copying) } }
+}
+
+function replacesMetadata(context: Context): boolean {
+  const name = 'x-amz-metadata-directive'
+  const directive = headerOf(context, name) || 'COPY'
+  if (directive === 'COPY' || directive === 'REPLACE') return directive === 'REPLACE'
+  throw new S3Error('InvalidArgument', `${name} must be COPY or REPLACE, not ${quote(directive)}`)
 }
 
 export async function uploadPartCopy(context: Context): Promise<Result> {
   const { store, response, transfers } = context
   const { path, record } = await findSource(context)
   const range = sourceRange(context, record.size)
+  const source = download(store, openVersion(store, path, record), range)
   const copying = transfers.run(range.end - range.start, () =>
-    uploadOf(context).writePart(partNumberOf(context), download(store, path, record, range))
+    uploadOf(context).writePart(partNumberOf(context), ({ checksum }) =>
+      withChecksum(source, checksum?.header)
+    )
   )
   return { xml: { CopyPartResult: await awaitCopy(response, copying) } }
 }
@@ -76,12 +90,12 @@ function sourceRange(context: Context, size: number): ByteRange {
  */
 async function awaitCopy(
   response: ServerResponse,
-  copying: Promise<Pick<FileRecord, 'etag' | 'modified'>>
+  copying: Promise<Pick<FileRecord, 'etag' | 'modified' | 'checksums'>>
 ): Promise<Xml> {
   const timer = setInterval(() => {
     if (response.headersSent) response.write(' ')
     else response.writeHead(200, { 'content-type': 'application/xml' }).write(XML_DECLARATION)
   }, KEEP_ALIVE_MS).unref()
-  const { etag, modified } = await copying.finally(() => clearInterval(timer))
-  return { ETag: `"${etag}"`, LastModified: isoTime(modified) }
+  const { etag, modified, checksums } = await copying.finally(() => clearInterval(timer))
+  return { ETag: `"${etag}"`, LastModified: isoTime(modified), ...checksumElements(checksums) }
 }

@@ -1,9 +1,15 @@
 import type { PartRecord } from '../../files/layout.ts'
 import { takePage } from '../../files/listing.ts'
 import { scanMarks } from '../../files/marks.ts'
-import { MultipartUpload, PARTS_MAX, UnknownUploadError } from '../../files/multipart.ts'
+import {
+  MultipartUpload,
+  PARTS_MAX,
+  type PartSelector,
+  UnknownUploadError
+} from '../../files/multipart.ts'
 import { writeConditionOf } from '../../http/files/conditions.ts'
 import { compareBytes, utf8 } from '../../protocol/bytes.ts'
+import { OBJECT_CHECKSUMS } from '../checksums.ts'
 import { notImplemented, S3Error } from '../errors.ts'
 import { integerOf, pathOf } from '../request.ts'
 import { childrenOf, isoTime, readXml, textOf } from '../xml.ts'
@@ -11,8 +17,25 @@ import { attributesOf } from './attributes.ts'
 import { checkBucket } from './buckets.ts'
 import { type Context, OWNER, PAGE_ENTRIES_MAX, type Result } from './context.ts'
 import { keyEncoder } from './list-objects.ts'
+import {
+  ALGORITHM_HEADER,
+  algorithmOf,
+  checksumElements,
+  checksumTypeOf,
+  elementOf,
+  TYPE_HEADER,
+  uploadChecksumOf,
+  verifyObject
+} from './object-checksums.ts'
 
 const OWNERSHIP = { Initiator: OWNER, Owner: OWNER, StorageClass: 'STANDARD' }
+
+/** A part as a CompleteMultipartUpload request describes it. */
+interface ListedPart {
+  readonly number: number
+  readonly etag: string | undefined
+  readonly checksumOf: (header: string) => string | undefined
+}
 
 export function uploadOf(context: Context): MultipartUpload {
   const id = context.query.get('uploadId') ?? ''
@@ -29,13 +52,27 @@ export function partNumberOf(context: Context): number {
 export async function createUpload(context: Context): Promise<Result> {
   const { store, bucket, key } = context
   await checkBucket(store, bucket)
-  const { id } = await MultipartUpload.create(store, pathOf(context), attributesOf(context))
-  return { xml: { InitiateMultipartUploadResult: { Bucket: bucket, Key: key, UploadId: id } } }
+  const checksum = uploadChecksumOf(context)
+  const { id } = await MultipartUpload.create(
+    store,
+    pathOf(context),
+    attributesOf(context),
+    checksum
+  )
+  return {
+    headers: checksum
+      ? { [ALGORITHM_HEADER]: algorithmOf(checksum.header), [TYPE_HEADER]: checksum.type }
+      : {},
+    xml: { InitiateMultipartUploadResult: { Bucket: bucket, Key: key, UploadId: id } }
+  }
 }
 
 export async function uploadPart(context: Context): Promise<Result> {
   const { payload } = context
-  const { etag } = await uploadOf(context).writePart(partNumberOf(context), payload.read())
+  const { etag } = await uploadOf(context).writePart(partNumberOf(context), ({ checksum }) => ({
+    source: payload.read(checksum?.header),
+    checksums: () => payload.checksums
+  }))
   return { headers: { etag: `"${etag}"`, ...payload.checksums } }
 }
 
@@ -44,23 +81,43 @@ export async function completeUpload(context: Context): Promise<Result> {
   const root = await readXml(payload.readSigned(), 'CompleteMultipartUpload')
   const listed = childrenOf(root, 'Part').map((part) => ({
     number: Number(textOf(part, 'PartNumber')),
-    etag: textOf(part, 'ETag')?.trim().replaceAll('"', '')
+    etag: textOf(part, 'ETag')?.trim().replaceAll('"', ''),
+    checksumOf: (header: string) => textOf(part, elementOf(header))?.trim()
   }))
   if (listed.length === 0)
     throw new S3Error('MalformedXML', 'the request must list at least one Part')
   if (listed.some(({ number }, i) => number <= (listed[i - 1]?.number ?? -1))) {
     throw new S3Error('InvalidPartOrder', 'the part numbers must be in ascending order')
   }
-  const select = (parts: ReadonlyMap<number, PartRecord>): PartRecord[] =>
-    listed.map(({ number, etag }) => {
-      const part = parts.get(number)
-      if (part !== undefined && part.etag === etag) return part
-      throw new S3Error('InvalidPart', `part ${number} is missing or its ETag does not match`)
-    })
-  const { etag } = await uploadOf(context).complete(select, writeConditionOf(headers))
+  const select: PartSelector = (stored, { checksum }) => {
+    const parts = listed.map((part) => checkPart(part, stored.get(part.number)))
+    return { parts, checksums: verifyObject(context, parts, checksum) }
+  }
+  const { etag, checksums } = await uploadOf(context).complete(select, writeConditionOf(headers))
   const Location = `${'encrypted' in raw.socket ? 'https' : 'http'}://${headers.host}${urlPath}`
-  const result = { Location, Bucket: bucket, Key: key, ETag: `"${etag}"` }
+  const result = {
+    Location,
+    Bucket: bucket,
+    Key: key,
+    ETag: `"${etag}"`,
+    ...checksumElements(checksums),
+    ChecksumType: checksumTypeOf(checksums)
+  }
   return { xml: { CompleteMultipartUploadResult: result } }
+}
+
+function checkPart({ number, etag, checksumOf }: ListedPart, stored: PartRecord | undefined) {
+  if (stored === undefined || stored.etag !== etag) {
+    throw new S3Error('InvalidPart', `part ${number} is missing or its ETag does not match`)
+  }
+  const wrong = OBJECT_CHECKSUMS.find(
+    (header) => checksumOf(header) && checksumOf(header) !== stored.checksums?.[header]
+  )
+  if (wrong === undefined) return stored
+  throw new S3Error(
+    'InvalidPart',
+    `part ${number} was not uploaded with this ${algorithmOf(wrong)}`
+  )
 }
 
 export async function abortUpload(context: Context): Promise<Result> {
@@ -72,22 +129,25 @@ export async function listParts(context: Context): Promise<Result> {
   const upload = uploadOf(context)
   const after = Math.min(integerOf(context, 'part-number-marker', 0), PARTS_MAX)
   const limit = pageSizeOf(context, 'max-parts')
-  await upload.checkOpen()
+  const { checksum } = await upload.checkOpen()
   const { items, hasMore } = await takePage(upload.parts(after), limit)
   const ListPartsResult = {
     Bucket: context.bucket,
     Key: context.key,
     UploadId: upload.id,
     ...OWNERSHIP,
+    ChecksumAlgorithm: checksum && algorithmOf(checksum.header),
+    ChecksumType: checksum?.type,
     PartNumberMarker: after,
     NextPartNumberMarker: hasMore ? items.at(-1)?.number : undefined,
     MaxParts: limit,
     IsTruncated: hasMore,
-    Part: items.map(({ number, etag, size, modified }) => ({
+    Part: items.map(({ number, etag, size, modified, checksums }) => ({
       PartNumber: number,
       ETag: `"${etag}"`,
       Size: size,
-      LastModified: isoTime(modified)
+      LastModified: isoTime(modified),
+      ...checksumElements(checksums)
     }))
   }
   return { xml: { ListPartsResult } }

@@ -1,4 +1,5 @@
 import { deleteFile, writeFile } from '../../files/changes.ts'
+import type { ByteRange } from '../../files/download.ts'
 import type { FileRecord } from '../../files/layout.ts'
 import type { Store } from '../../files/store.ts'
 import { mapConcurrently } from '../../files/window.ts'
@@ -10,6 +11,7 @@ import { childrenOf, readXml, textOf, type Xml } from '../xml.ts'
 import { attributesOf, objectHeadersOf } from './attributes.ts'
 import { checkBucket } from './buckets.ts'
 import { type Context, PAGE_ENTRIES_MAX, type Result } from './context.ts'
+import { partNumberOf } from './multipart.ts'
 
 const DELETES_IN_FLIGHT_MAX = 8
 
@@ -29,7 +31,26 @@ export async function getObject(context: Context): Promise<undefined> {
   const { store, transfers, response } = context
   const record = await findObject(store, context)
   const headers = objectHeadersOf(context, record)
-  await transfers.send(response, { store, path: pathOf(context), record, headers })
+  const range = context.query.has('partNumber') ? partRange(context, record) : undefined
+  if (range !== undefined && record.uploadId !== undefined) {
+    headers['x-amz-mp-parts-count'] = String(record.extents.length)
+  }
+  await transfers.send(response, { store, path: pathOf(context), record, range, headers })
+}
+
+/** Each part that is not empty has one extent. Returns undefined if the whole object is empty. */
+function partRange(context: Context, { extents, size }: FileRecord): ByteRange | undefined {
+  if (context.headers.range !== undefined) {
+    throw new S3Error('InvalidRequest', 'send either partNumber or Range, not both')
+  }
+  const number = partNumberOf(context)
+  const sizes = extents.length === 0 ? [size] : extents.map(([, bytes]) => bytes)
+  const partSize = sizes[number - 1]
+  if (partSize === undefined) {
+    throw new S3Error('InvalidPartNumber', `the last part is ${sizes.length}, not ${number}`)
+  }
+  const start = sizes.slice(0, number - 1).reduce((sum, bytes) => sum + bytes, 0)
+  return size === 0 ? undefined : { start, end: start + partSize }
 }
 
 /**

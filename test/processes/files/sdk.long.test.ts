@@ -1,4 +1,6 @@
 import { hash } from 'node:crypto'
+import { once } from 'node:events'
+import { request } from 'node:http'
 import { Readable } from 'node:stream'
 import {
   GetObjectCommand,
@@ -116,6 +118,66 @@ test('a multipart upload joins uploaded and copied parts', async () => {
   expect((await complete(Parts)).ETag).toMatch(/^"\w{32}-3"$/)
   await expectObject('parts', Buffer.concat([Body, Buffer.from('234'), Body]))
   await fails(s3.listParts(upload), 'NoSuchUpload')
+
+  const read = (Key: string, PartNumber: number) => s3.getObject({ Bucket, Key, PartNumber })
+  const second = await read('parts', 2)
+  expect(second).toMatchObject({ PartsCount: 3, ContentRange: 'bytes 700000-700002/1400003' })
+  expect(await second.Body?.transformToString()).toBe('234')
+  expect(await (await read('source', 1)).Body?.transformToString()).toBe('0123456789')
+  await fails(read('parts', 4), 'InvalidPartNumber')
+})
+
+test.each([
+  ['CRC32', 'FULL_OBJECT'],
+  ['CRC32C', 'FULL_OBJECT'],
+  ['CRC64NVME', undefined],
+  ['SHA256', undefined]
+] as const)('the %s of a multipart object is verified', async (ChecksumAlgorithm, ChecksumType) => {
+  const field = `Checksum${ChecksumAlgorithm}` as const
+  const at = { Bucket, Key: `whole ${ChecksumAlgorithm}` }
+  const whole = (await s3.putObject({ ...at, Body, ChecksumAlgorithm }))[field]
+  const { UploadId } = await s3.createMultipartUpload({ ...at, ChecksumAlgorithm, ChecksumType })
+  const upload = { ...at, UploadId }
+  const CopySource = `${Bucket}/${at.Key}`
+  await s3.uploadPartCopy({ ...upload, PartNumber: 1, CopySource, CopySourceRange: 'bytes=0-8' })
+  await s3.uploadPart({ ...upload, PartNumber: 2, Body: Body.subarray(9) })
+  const { Parts = [] } = await s3.listParts(upload)
+  const complete = (input: object) =>
+    s3.completeMultipartUpload({ ...upload, MultipartUpload: { Parts }, ...input })
+  await fails(complete({ [field]: Parts[0]?.[field] }), 'BadDigest')
+  await fails(complete({ MpuObjectSize: 9 }), 'InvalidRequest')
+  await fails(complete({ ChecksumSHA1: hash('sha1', '', 'base64') }), 'InvalidRequest')
+  await fails(
+    complete({ MultipartUpload: { Parts: [{ ...Parts[0], [field]: whole }] } }),
+    'InvalidPart'
+  )
+
+  const hashes = [Body.subarray(0, 9), Body.subarray(9)].map((part) =>
+    hash('sha256', part, 'buffer')
+  )
+  const expected =
+    ChecksumAlgorithm === 'SHA256'
+      ? {
+          [field]: `${hash('sha256', Buffer.concat(hashes), 'base64')}-2`,
+          ChecksumType: 'COMPOSITE'
+        }
+      : { [field]: whole, ChecksumType: 'FULL_OBJECT' }
+  expect(await complete({ ...expected, MpuObjectSize: Body.length })).toMatchObject(expected)
+  expect(await s3.headObject({ ...at, ChecksumMode: 'ENABLED' })).toMatchObject(expected)
+  await expectObject(at.Key, Body)
+  expect((await s3.copyObject({ ...at, CopySource })).CopyObjectResult?.[field]).toBe(whole)
+})
+
+test('a refused upload is not asked for its body', async () => {
+  const statusesOf = async (bucket: string) => {
+    const url = await getSignedUrl(s3, new PutObjectCommand({ Bucket: bucket, Key: 'asked' }))
+    const upload = request(url, { method: 'PUT', headers: { expect: '100-continue' } })
+    upload.on('continue', () => upload.end('body'))
+    const [response] = await once(upload, 'response')
+    return { status: response.resume().statusCode, wasAsked: upload.writableEnded }
+  }
+  expect(await statusesOf('missing')).toEqual({ status: 404, wasAsked: false })
+  expect(await statusesOf(Bucket)).toEqual({ status: 200, wasAsked: true })
 })
 
 test('a copy outlives its source, and may replace the metadata', async () => {
@@ -128,6 +190,10 @@ test('a copy outlives its source, and may replace the metadata', async () => {
   await fails(s3.copyObject({ ...to, CopySource, CopySourceIfMatch: '"0"' }), 'PreconditionFailed')
   await s3.copyObject({ ...to, CopySource })
   expect((await s3.headObject(to)).Metadata).toEqual({ n: '1' })
+  await fails(
+    s3.copyObject({ ...to, CopySource, MetadataDirective: 'x' as 'COPY' }),
+    'InvalidArgument'
+  )
   const replace = { MetadataDirective: 'REPLACE', Metadata: { n: '2' } } as const
   await s3.copyObject({ ...to, ...replace, CopySource: `${Bucket}/copy` })
   await s3.deleteObject(from)

@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { request } from 'node:https'
 import { afterAll, beforeAll, expect, test } from 'vitest'
@@ -79,6 +80,32 @@ test('an access key has the permissions of its user, and is audited', async () =
   const stored = await node.keymesh('export --prefix s3-keys/')
   expect(stored).toContain(writer.accessKeyId)
   expect(stored + audit()).not.toContain(writer.secretAccessKey)
+})
+
+test('a wrong signature is audited as a failed login, and a missing one as a refusal', async () => {
+  const lineOf = (id: unknown) => () =>
+    readFileSync(node.path('audit.log'), 'utf8')
+      .split('\n')
+      .find((line) => line.includes(`"${id}"`))
+  const wrong = await s3({ ...keyWithoutUser, secretAccessKey: 'x' })
+    .listBuckets()
+    .catch((error) => error)
+  await expect.poll(lineOf(wrong.$metadata.requestId)).toMatch(/"event":"login".*"unauthenticated"/)
+  const [unsigned] = await once(request(node.endpoint, { ca }).end(), 'response')
+  const line = lineOf(unsigned.resume().headers['x-amz-request-id'])
+  await expect.poll(line).toMatch(/"event":"refusal".*"unauthenticated"/)
+})
+
+test('the user of a store can neither read nor change access keys', async () => {
+  await using kv = await connect({ seeds, token: tokens.writer, timeout: 30_000 })
+  const key = `s3-keys/${keyWithoutUser.accessKeyId}`
+  await expect(kv.get(key)).rejects.toMatchObject({ code: 'forbidden' })
+  await expect(kv.delete(key)).rejects.toMatchObject({ code: 'forbidden' })
+})
+
+test('stray records do not hide the access keys', async () => {
+  for (const value of ['null', 'text']) await node.keymesh(`put s3-keys/KM${value} ${value}`)
+  expect(await node.keymesh('s3 list-keys')).toContain(keyWithoutUser.accessKeyId)
 })
 
 test('a stored key cannot be given to another user', async () => {

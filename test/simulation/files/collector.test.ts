@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import type { Files } from '../../../src/files/api.ts'
 import { openFiles } from '../../../src/files/files.ts'
-import { CHUNK_BYTES, type PartRecord } from '../../../src/files/layout.ts'
+import { CHUNK_BYTES, leaseKey, type PartRecord } from '../../../src/files/layout.ts'
 import { MultipartUpload } from '../../../src/files/multipart.ts'
 import { Store, StoreState } from '../../../src/files/store.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
@@ -124,16 +124,59 @@ scenario('a slow reader keeps its version, and an idle one is told', async (s, f
   await expect(file?.bytes()).rejects.toMatchObject({ code: 'not_found' })
 })
 
+scenario('a reader of many short ranges keeps its version', async (s, files, other) => {
+  await files.write('a', 'x'.repeat(5_000))
+  const file = await files.open('a')
+  await other.delete('a')
+  for (let start = 0; start < 5; start++) {
+    await s.sleep(grace / 2)
+    await other.collect()
+    expect(await file?.text({ start, end: start + 1 })).toBe('x')
+  }
+})
+
+const part = (text: string) => () => ({ source: Readable.from([Buffer.from(text)]) })
+const storeOf = (kv: KeyMesh) => new Store(kv, new StoreState('files/'))
+
+scenario('a part may be replaced while its upload completes', async (s, files) => {
+  const texts: string[] = []
+  for (let ms = 0; !texts.includes('new'); ms++) {
+    const upload = await MultipartUpload.create(storeOf(s.clients[0]), 'a', { type: 'text/plain' })
+    await upload.writePart(1, part('old'))
+    const [replaced] = await Promise.allSettled([
+      new MultipartUpload(storeOf(s.clients[1]), 'a', upload.id).writePart(1, part('new')),
+      s.sleep(ms).then(() => upload.complete((all) => ({ parts: [...all.values()] })))
+    ])
+    await files.collect({ immediate: true })
+    texts.push(replaced.status === 'fulfilled' ? 'new' : 'old')
+    expect(await (await files.open('a'))?.text()).toBe(texts.at(-1))
+  }
+  expect(texts[0]).toBe('old')
+})
+
+scenario('a part renews the lease of its upload only when that is due', async ({ clients }) => {
+  const store = storeOf(clients[0])
+  const upload = await MultipartUpload.create(store, 'a', { type: 'text/plain' })
+  const key = leaseKey(upload.id)
+  await store.records.touch(key, 60_000)
+  await upload.writePart(1, part('a'))
+  const renewed = await store.records.getEntry(key)
+  expect(renewed?.expiresIn).toBeGreaterThan(7 * 86_400_000)
+  await upload.writePart(2, part('b'))
+  expect((await store.records.getEntry(key))?.revision).toBe(renewed?.revision)
+  await upload.abort()
+})
+
 scenario('only the parts that a file uses survive its upload', async ({ clients }, files) => {
-  const store = new Store(clients[0], new StoreState('files/'))
+  const store = storeOf(clients[0])
   const create = () => MultipartUpload.create(store, 'a', { type: 'text/plain' })
   const [upload, aborted] = [await create(), await create()]
-  const part = (text: string) => Readable.from([Buffer.from(text)])
   await Promise.all(['old', 'unused', '', 'def'].map((t, i) => upload.writePart(i + 1, part(t))))
   await upload.writePart(1, part('abc'))
   await aborted.writePart(1, part('x'))
   await aborted.abort()
-  const complete = () => upload.complete((all) => [1, 3, 4].map((n) => all.get(n) as PartRecord))
+  const complete = () =>
+    upload.complete((all) => ({ parts: [1, 3, 4].map((n) => all.get(n) as PartRecord) }))
   expect(await complete()).toEqual(await complete())
   await expect(upload.writePart(1, part('late'))).rejects.toMatchObject({ code: 'not_found' })
   await expect(upload.abort()).rejects.toMatchObject({ code: 'not_found' })

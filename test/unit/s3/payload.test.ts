@@ -3,7 +3,7 @@ import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
 import { decodeChunked } from '../../../src/s3/aws-chunked.ts'
-import { CHECKSUMS } from '../../../src/s3/checksums.ts'
+import { CRC_COMBINERS, createChecksum } from '../../../src/s3/checksums.ts'
 
 const byteByByte = (body: string) => Readable.from([...body].map((c) => Buffer.from(c)))
 
@@ -12,9 +12,19 @@ test.each([
   ['crc32c', 'e3069283'],
   ['crc64nvme', 'ae8b14860a799888']
 ])('%s has its standard check value', (name, expected) => {
-  const checksum = CHECKSUMS.get(`x-amz-checksum-${name}`)?.()
-  for (const part of ['1234', '56789']) checksum?.update(Buffer.from(part))
-  expect(checksum?.digest().toString('hex')).toBe(expected)
+  const checksum = createChecksum(`x-amz-checksum-${name}`)
+  for (const part of ['1234', '56789']) checksum.update(Buffer.from(part))
+  expect(checksum.digest().toString('hex')).toBe(expected)
+})
+
+test.each([...CRC_COMBINERS])('the %s of parts combines to that of the whole', (name, combiner) => {
+  const whole = createChecksum(name)
+  const parts = [5, 0, 1, 65_535, 4_096].map((size) => {
+    const part = createChecksum(name)
+    for (const checksum of [whole, part]) checksum.update(Buffer.alloc(size, String(size)))
+    return { size, digest: part.digest() }
+  })
+  expect(combiner.combine(parts)).toEqual(whole.digest())
 })
 
 test('each chunk and the trailers of a body are passed to the signature check', async () => {
