@@ -60,7 +60,11 @@ export async function isClaimed<V>(
     if (key === undefined) return false
     // Another process may have claimed the prefix and written that key since the first read.
     marker = await readMarker(store, '', options)
-    if (marker === undefined) throw foreignKey(prefix, key, layout)
+    if (marker === undefined) {
+      // The error must not advise the user to remove a key that belongs to another store.
+      await checkNotNested(kv.namespace('', { codec: bytes }), prefix, options)
+      throw key.endsWith(MARKER) ? innerStore(prefix, key) : foreignKey(prefix, key, layout)
+    }
   }
   if (marker !== markerOf(layout)) {
     throw invalid(
@@ -149,5 +153,13 @@ export function foreignKey(prefix: string, key: string, { name }: LayerLayout): 
   return invalid(
     `the prefix ${JSON.stringify(prefix)} holds the key ${JSON.stringify(prefix + key)}, which ` +
       `keymesh/${name} did not write; choose another prefix, or remove that key`
+  )
+}
+
+function innerStore(prefix: string, markerKey: string): KeyMeshError {
+  const inner = JSON.stringify(prefix + markerKey.slice(0, -MARKER.length))
+  return invalid(
+    `the prefix ${JSON.stringify(prefix)} contains the store at ${inner}; use exactly that ` +
+      'prefix, or one outside it'
   )
 }

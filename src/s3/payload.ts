@@ -40,7 +40,10 @@ export class Payload {
       const actual = checksum.digest().toString('base64')
       const expected = headerOf(this.#request, name) ?? this.#trailers.get(name)
       if (announced.has(name) && actual !== expected) {
-        throw new S3Error('BadDigest', `${name} does not match the body, whose checksum is ${actual}`)
+        throw new S3Error(
+          'BadDigest',
+          `${name} does not match the body, whose checksum is ${actual}`
+        )
       }
       if (name !== 'content-md5') this.checksums[name] = actual
     }

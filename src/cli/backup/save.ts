@@ -13,7 +13,7 @@ import { printMessage } from '../output.ts'
 import { withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { type Chain, InputFiles, readersOf } from './input-files.ts'
-import { STANDARD_STREAM, type Write, withOutput } from './output-file.ts'
+import { isStandardOutput, type Write, withOutput } from './output-file.ts'
 import { type FileReport, reportJson, reportLine } from './report.ts'
 import { readPrefix, targetOf } from './target.ts'
 
@@ -31,7 +31,7 @@ export async function backup(invocation: Invocation): Promise<CommandResult | St
     throw new InvalidOptions('the file name is empty; give a path, or - for standard output')
   if (values.has('keep')) throw new InvalidOptions('--keep needs --every')
   const result = await saveTo(path, invocation)
-  if (path !== STANDARD_STREAM) return result
+  if (!isStandardOutput(path)) return result
   // Standard output carries the backup, so the report goes to standard error.
   sinkFor(2).write(`${values.get('json') ? JSON.stringify(result.json()) : result.plain()}\n`)
   return { type: 'streamed', exitCode: EXIT.done }
@@ -65,7 +65,7 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
         progress.bytes += bytes.length
         return write(bytes)
       })
-      const name = job.path === STANDARD_STREAM ? 'standard output' : job.path
+      const name = isStandardOutput(job.path) ? 'standard output' : job.path
       return { ...summary, name, size: progress.bytes, hasUsers }
     })
   })

@@ -43,7 +43,9 @@ export async function put(invocation: Invocation): Promise<CommandResult> {
 
 function nameOf(file: string): string {
   if (file !== STANDARD_STREAM) return basename(file)
-  throw new InvalidOptions('PATH must include a file name when the content comes from standard input')
+  throw new InvalidOptions(
+    'PATH must include a file name when the content comes from standard input'
+  )
 }
 
 /** A file and a folder can have the same path. */

@@ -71,7 +71,10 @@ export function verifyObject(
     const actual = checksums[header] ?? combine(parts, withType(request, header, isFull))
     // Clients may omit the number of parts.
     if (actual !== expected && actual !== `${expected}-${parts.length}`) {
-      throw new S3Error('BadDigest', `${header} does not match the object, whose checksum is ${actual}`)
+      throw new S3Error(
+        'BadDigest',
+        `${header} does not match the object, whose checksum is ${actual}`
+      )
     }
     checksums[header] = actual
   }

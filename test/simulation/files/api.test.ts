@@ -113,4 +113,7 @@ scenario('wrong arguments and foreign keys are refused', async (files, kv) => {
   expect(await toArray(files.list())).toEqual([])
   await kv.put('photos/1', 'mine')
   await expect(openFiles(kv, { prefix: 'photos/' })).rejects.toThrow('"photos/1"')
+  await files.write('a', '')
+  await expect(openFiles(kv, { prefix: 'files' })).rejects.toThrow('the store at "files/"')
+  await expect(openFiles(kv, { prefix: 'files/m/' })).rejects.toThrow('lies within "files/"')
 })
