@@ -105,9 +105,8 @@ function parseKey(id: string, record: Uint8Array): StoredKey | undefined {
     if (key?.id !== id) return undefined
     const texts = [key.user ?? '', key.prefix, key.created, key.encrypted]
     return texts.every((text) => typeof text === 'string') ? key : undefined
-  } catch (error) {
-    if (error instanceof SyntaxError) return undefined
-    throw error
+  } catch {
+    return undefined
   }
 }
 

@@ -22,9 +22,9 @@ const SMALL_BYTES = 64 * 1024
 const PAUSE_MS_MAX = 60_000
 /**
  * Prevents a served HTML file from running scripts. The file keeps its origin, so that it can load
- * images and videos.
+ * images and videos, and its links may start downloads.
  */
-const SANDBOX = 'sandbox allow-same-origin'
+const SANDBOX = 'sandbox allow-same-origin allow-downloads'
 
 export interface FileResponse {
   readonly store: Store

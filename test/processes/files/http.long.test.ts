@@ -89,7 +89,7 @@ test('browsers get the media type, and uploaded pages are sandboxed', async () =
   for (const type of ['text/html', 'image/svg+xml', 'application/pdf, text/html']) {
     await put('page', { 'content-type': type })
     const protection = {
-      'content-security-policy': 'sandbox allow-same-origin',
+      'content-security-policy': 'sandbox allow-same-origin allow-downloads',
       'x-content-type-options': 'nosniff'
     }
     expect(await head('page')).toMatchObject({ 'content-type': type, ...protection })

@@ -174,10 +174,10 @@ test('a refused upload is not asked for its body', async () => {
     const upload = request(url, { method: 'PUT', headers: { expect: '100-continue' } })
     upload.on('continue', () => upload.end('body'))
     const [response] = await once(upload, 'response')
-    return { status: response.resume().statusCode, wasAsked: upload.writableEnded }
+    return { status: response.resume().statusCode, sentBody: upload.writableEnded }
   }
-  expect(await statusesOf('missing')).toEqual({ status: 404, wasAsked: false })
-  expect(await statusesOf(Bucket)).toEqual({ status: 200, wasAsked: true })
+  expect(await statusesOf('missing')).toEqual({ status: 404, sentBody: false })
+  expect(await statusesOf(Bucket)).toEqual({ status: 200, sentBody: true })
 })
 
 test('a copy outlives its source, and may replace the metadata', async () => {
