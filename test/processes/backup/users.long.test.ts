@@ -18,9 +18,12 @@ test('users save only what they may read, and only admins save users or restore'
   await changePolicy(server, { type: 'user import', policy: USERS }, 60_000)
   await expect.poll(() => server.access.policy.listeners).toHaveLength(1)
   const seeds = server.access.policy.listeners.flatMap((listener) => listener.addresses)
-  const as = async (user: string, ...args: string[]): Promise<string> => {
+  const runAs = (user: string, ...args: string[]) => {
     const environment = { KEYMESH_SEED: seeds.join(), KEYMESH_TOKEN: formatToken(tokenOf(user)) }
-    const run = await runCommand([...args, '--json', '--timeout', '60s'], { environment })
+    return runCommand([...args, '--timeout', '60s'], { environment })
+  }
+  const as = async (user: string, ...args: string[]): Promise<string> => {
+    const run = await runAs(user, ...args, '--json')
     return `${run.code} ${run.stdout}`
   }
   for (const key of ['ada/1', 'bob/1']) expect(await as('root', 'put', key, '1')).toMatch(/^0/)
@@ -43,4 +46,12 @@ test('users save only what they may read, and only admins save users or restore'
   expect(await as('root', 'restore', file)).toMatch(/^0 .*"users":true/)
   await expect.poll(names).toContain('ada')
   expect(await as('ada', 'get', 'ada/1')).toMatch(/^0/)
+
+  const notice = 'run "keymesh auth enable"'
+  expect((await runAs('root', 'restore', file)).stderr).toContain(notice)
+  expect(await as('root', 'auth', 'enable')).toMatch(/^0/)
+  expect(await runAs('root', 'restore', file)).toMatchObject({
+    code: 0,
+    stderr: expect.not.stringContaining(notice)
+  })
 })

@@ -52,6 +52,13 @@ test('the package contains no test code', () => {
   expect(folders).not.toContain('faults')
 })
 
+test('the command loads its hash functions and libp2p from its bundle', () => {
+  const bundle = readFileSync(join(consumer.installed, 'dist', 'cli', 'bundle.js'), 'latin1')
+  const loaded = Array.from(bundle.matchAll(/require\("([^"]+)"\)/g), ([, name = '']) => name)
+  expect(loaded).toContain('classic-level')
+  expect(loaded.filter((name) => /^@noble|libp2p/.test(name))).toEqual([])
+})
+
 /** Maps every package file reachable from `entry` to its external imports. */
 function importGraph(entry: string): Map<string, string[]> {
   const found = new Map<string, string[]>()

@@ -4,6 +4,7 @@ import process from 'node:process'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { recover } from '../../../src/cli/node/recover.ts'
+import { runCommand } from '../command.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 
 const POLL = { timeout: 60_000, interval: 200 }
@@ -87,4 +88,28 @@ test('a recovery keeps the partitions of all processes', async () => {
   const recovered = sandbox.start('data', args)
   await expectKeys(await recovered.ready(READY_MS_MAX))
   await stop(recovered)
+})
+
+test('with users, metrics cover all processes, and seeds only the remaining ones', async () => {
+  await using sandbox = new NodeSandbox()
+  const keymesh = async (seed: string, line: string) => {
+    const run = await runCommand([...line.split(' '), '--json', '--seed', seed, '--timeout', '60s'])
+    expect(run.code, `${run.stdout}`).toBe(0)
+    return JSON.parse(`${run.stdout}`)
+  }
+  const args = ['--bootstrap', '--partitions', '2', '--replicas', '1', '--processes', '2']
+  const both = sandbox.start('data', args)
+  const url = await both.ready(READY_MS_MAX)
+  await keymesh(url, 'role add admin --admin')
+  await keymesh(url, 'user add root --role admin')
+  await expect.poll(async () => (await keymesh(url, 'user token root')).seeds, POLL).toHaveLength(2)
+  await expect.poll(() => samples(url, 'keymesh_auth_enabled'), POLL).toHaveLength(2)
+  await stop(both)
+
+  const single = sandbox.start('data', [])
+  const last = await single.ready(READY_MS_MAX)
+  await expect.poll(() => single.log, POLL).toContain('process left the cluster')
+  const { seeds } = await keymesh(last, 'user add ada --role admin')
+  expect(seeds).toEqual([expect.stringMatching(/^127\.0\.0\.1:\d+$/)])
+  await stop(single)
 })
