@@ -2,27 +2,13 @@ import { once } from 'node:events'
 import { get as getHttp, type IncomingMessage } from 'node:http'
 import { get as getHttps, type RequestOptions } from 'node:https'
 import { setTimeout as pause } from 'node:timers/promises'
-import { createSecureContext, type SecureContextOptions } from 'node:tls'
 import { errorMessage } from '../platform/errors.ts'
 import { errorOf, failure, invalid, KeyMeshError } from '../protocol/errors.ts'
-import { parseCertificate, readPemFile } from '../tls/certificate-files.ts'
 import { type ConnectionSettings, isUrl } from './client-settings.ts'
+import { CLIENT_CERTIFICATE_ADVICE, codeOf, readTlsOptions, tlsAdvice } from './client-tls.ts'
 
 const RETRY_MS = 200
 const RESPONSE_BYTES_MAX = 65_536
-const CLIENT_CERTIFICATE_ADVICE = 'check --client-cert and --client-key'
-
-/** TLS errors that a retry cannot fix, by error code, with the advice for each. */
-const TLS_ADVICE: readonly (readonly [code: RegExp, advice: string])[] = [
-  [
-    /SELF_SIGNED|^UNABLE_TO_|CERT_SIGNATURE/,
-    "pass the certificate of the node's CA with --ca FILE"
-  ],
-  [/ALTNAME/, 'use a host name that the certificate lists'],
-  [/^CERT_/, "replace the node's certificate"],
-  [/^ERR_SSL_.*ALERT/, CLIENT_CERTIFICATE_ADVICE],
-  [/^EPROTO$|^ERR_SSL_/, 'use http:// for a node without --tls-cert']
-]
 
 /**
  * Replaces the URLs among the seeds with the libp2p addresses of the first of those nodes that
@@ -63,24 +49,6 @@ function parseUrl(seed: string): URL {
   return new URL('/v1/seeds', url)
 }
 
-async function readTlsOptions({ tls }: ConnectionSettings): Promise<SecureContextOptions> {
-  const read = (option: string, file: string | undefined) =>
-    file === undefined ? undefined : readPemFile(option, file)
-  try {
-    const ca = await read('--ca', tls?.ca)
-    if (tls?.ca !== undefined) parseCertificate('--ca', tls.ca, ca ?? '')
-    const cert = await read('--client-cert', tls?.cert)
-    const key = (await read('--client-key', tls?.key)) ?? cert
-    // The empty passphrase keeps OpenSSL from prompting for one.
-    const options = { ca, cert, key, passphrase: '' }
-    createSecureContext(options)
-    return options
-  } catch (cause) {
-    const advice = codeOf(cause).startsWith('ERR_OSSL') ? `; ${CLIENT_CERTIFICATE_ADVICE}` : ''
-    throw invalid(errorMessage(cause) + advice, { cause })
-  }
-}
-
 /** Rejects with KeyMeshError. */
 async function lookUp(
   url: URL,
@@ -95,7 +63,7 @@ async function lookUp(
       if (cause instanceof KeyMeshError) throw cause
       if (options.signal.aborted) break
       const code = codeOf(cause)
-      const [, advice] = TLS_ADVICE.find(([pattern]) => pattern.test(code)) ?? []
+      const advice = tlsAdvice(code, 'use http:// for a node without --tls-cert')
       if (advice !== undefined) throw invalid(`TLS to ${url.origin} failed (${code}); ${advice}`)
       // A node closes the connection without an alert if it refuses a client certificate.
       const mayBeRefused = code === 'ECONNRESET' && options.cert !== undefined
@@ -134,5 +102,3 @@ function seedsIn(body: unknown, url: URL, hasToken: boolean): string[] {
 
 const noSeeds = ({ origin }: URL): KeyMeshError =>
   invalid(`${origin} does not serve /v1/seeds; pass the --listen address of a node as --seed`)
-
-const codeOf = (error: unknown): string => String(Object(error).code ?? '')

@@ -7,6 +7,7 @@ import type { RedisKey } from '../../redis/key-layout.ts'
 import { RemoteRedis } from '../../redis/remote-call.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { incomplete } from '../backup/incomplete.ts'
+import { readTlsOptions } from '../client-tls.ts'
 import { withRouter } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
 import { printMessage } from '../output.ts'
@@ -31,22 +32,23 @@ const WARNINGS: readonly (readonly [RegExp, string])[] = [
   [/^number_of_libraries:[1-9]/m, 'has function libraries; load them again with FUNCTION LOAD']
 ]
 
-/** `keymesh import --from URL` */
+/** `keymesh import [--from] URL` */
 export async function importRedis(invocation: Invocation): Promise<CommandResult> {
   const { args, values, connection, signal } = invocation
   if (
-    args[0] !== undefined ||
+    (args[0] !== undefined && values.get('from') !== undefined) ||
     values.get('key') !== undefined ||
     values.get('format') !== undefined
   ) {
     throw new InvalidOptions('--from cannot be combined with FILE, --key or --format')
   }
-  const address = parseSourceUrl(values.get('from') as string, process.env.REDISCLI_AUTH)
+  const address = parseSourceUrl(String(values.get('from') ?? args[0]), process.env.REDISCLI_AUTH)
   const dryRun = values.get('dryRun') === true
-  using source = new SourceConnection(address, connection.timeoutMs, signal)
+  const tls = await readTlsOptions(connection)
+  using source = new SourceConnection(address, tls, connection.timeoutMs, signal)
   try {
     await source.logIn(address.credentials)
-    const info = await source.call('info')
+    const info = await readInfo(source)
     for (const [sign, text] of WARNINGS) if (sign.test(info)) printMessage(`${source.name} ${text}`)
     if (dryRun) return await new Importer(invocation, source, undefined).run(address.database)
     return await withRouter(connection, signal, (router) => {
@@ -63,6 +65,18 @@ export async function importRedis(invocation: Invocation): Promise<CommandResult
   } catch (error) {
     if (!(error instanceof ReplyError)) throw error
     throw errorOf(failure('unavailable', `${source.name} replied: ${error.message}`))
+  }
+}
+
+/** A read-only user of Redis may not run INFO, and the import can do without it. */
+async function readInfo(source: SourceConnection): Promise<string> {
+  try {
+    return await source.call('info')
+  } catch (error) {
+    if (!(error instanceof ReplyError && /^(NOPERM|ERR unknown command)/.test(error.message)))
+      throw error
+    printMessage(`${source.name} refuses INFO, so there is no warning about data that is left out`)
+    return ''
   }
 }
 
@@ -99,6 +113,9 @@ class Importer {
       }
     })
     const [keys, failed] = [this.#keys, this.#failed]
+    if (keys === 0 && this.#prefix.endsWith('*') && !isQuiet) {
+      printMessage('--prefix is not a pattern; leave out the *')
+    }
     const rest = failed === 0 ? '' : `; ${formatCount(failed, 'key')} failed`
     return {
       json: () => ({ keys, failed, dryRun }),

@@ -1,11 +1,12 @@
 import { connect, isIP, type Socket } from 'node:net'
-import { connect as connectTls } from 'node:tls'
+import { connect as connectTls, type SecureContextOptions } from 'node:tls'
 import { utf8 } from '../../protocol/bytes.ts'
 import { errorOf, failure } from '../../protocol/errors.ts'
 import { toByteString } from '../../redis/engine/byte-string.ts'
 import { type ByteString, ReplyError } from '../../redis/engine/reply.ts'
 import { encodeReply } from '../../redis/server/reply-encoder.ts'
 import { InvalidOptions } from '../../server/options.ts'
+import { codeOf, tlsAdvice } from '../client-tls.ts'
 import type { SourceAddress } from './source-url.ts'
 
 const LINE_BYTES_MAX = 64 * 1024
@@ -28,12 +29,17 @@ export class SourceConnection implements Disposable {
   #unread: ByteString = ''
   #lastReply: Promise<unknown> = Promise.resolve()
 
-  constructor({ host, port, usesTls }: SourceAddress, timeoutMs: number, signal: AbortSignal) {
+  constructor(
+    { host, port, usesTls }: SourceAddress,
+    tls: SecureContextOptions,
+    timeoutMs: number,
+    signal: AbortSignal
+  ) {
     this.name = `Redis at ${isIP(host) === 6 ? `[${host}]` : host}:${port}`
     this.#timeoutMs = timeoutMs
     this.#signal = signal
     const options = { host, port, signal, ...(isIP(host) ? {} : { servername: host }) }
-    const socket = usesTls ? connectTls(options) : connect(options)
+    const socket = usesTls ? connectTls({ ...options, ...tls }) : connect(options)
     socket.setNoDelay().setEncoding('latin1')
     socket.on('timeout', () => socket.destroy(new Error(`no reply within ${timeoutMs} ms`)))
     this.#socket = socket
@@ -106,12 +112,22 @@ export class SourceConnection implements Disposable {
 
   async #receive(): Promise<void> {
     this.#socket.setTimeout(this.#timeoutMs)
-    const chunk = await this.#chunks
-      .next()
-      .catch(({ message, code }) => this.#fail(message || code))
+    const chunk = await this.#chunks.next().catch((error) => this.#onSocketError(error))
     this.#socket.setTimeout(0)
     if (chunk.done) this.#fail('the server closed the connection')
     this.#unread += chunk.value
+  }
+
+  #onSocketError(error: Error): never {
+    const code = codeOf(error)
+    const advice = tlsAdvice(code, 'use redis:// for a server without TLS')
+    if (advice !== undefined) {
+      throw new InvalidOptions(`TLS to ${this.name} failed (${code}); ${advice}`)
+    }
+    // Redis resets or ignores a connection that does not match its use of TLS.
+    const mayMismatch = !this.#socket.bytesRead && (code === 'ECONNRESET' || code === '')
+    const hint = mayMismatch ? '; check whether the port needs redis:// or rediss://' : ''
+    return this.#fail((error.message || code) + hint)
   }
 
   #fail(reason: string): never {

@@ -44,7 +44,7 @@ redis://HOST:PORT, copies the keys of a Redis server with their types and TTLs.`
   ]),
   examples: ['keymesh import --dry-run users.jsonl', 'keymesh import --to-prefix copy/ users.csv'],
   run: async (invocation) =>
-    invocation.values.get('from') === undefined
+    invocation.values.get('from') === undefined && !/^rediss?:\/\//i.test(invocation.args[0] ?? '')
       ? (await import('./import.ts')).importFile(invocation)
       : (await import('../redis/import.ts')).importRedis(invocation)
 }

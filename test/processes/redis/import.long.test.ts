@@ -1,5 +1,9 @@
+import { once } from 'node:events'
+import { type AddressInfo, connect } from 'node:net'
+import { createServer } from 'node:tls'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
+import { createCertificate } from '../certificates.ts'
 import { NodeSandbox } from '../harness.ts'
 import { numbered, type SampleNode, startSampleNode, writeSamples } from './sample-node.ts'
 
@@ -76,4 +80,25 @@ test('a wrong source is refused without showing the password', async () => {
     expect(run).toMatchObject({ code, stderr: expect.stringContaining(message) })
     expect(run.stderr).not.toContain('secret')
   }
+})
+
+test('a source may need certificates, and may refuse INFO', async () => {
+  const { cert, key, certFile, keyFile } = createCertificate(sandbox.directory, 'proxy')
+  await using proxy = createServer({ cert, key, ca: cert, requestCert: true }, (client) => {
+    const upstream = connect(Number(source.address.split(':')[1]), '127.0.0.1')
+    upstream.pipe(client).on('data', (chunk) => {
+      if (chunk.includes('\ninfo\r')) client.write('-NOPERM no permission\r\n')
+      else upstream.write(chunk)
+    })
+    for (const event of ['error', 'close']) client.on(event, () => upstream.destroy())
+  })
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  await source.redis.set('tls:a', '1')
+  const url = `rediss://127.0.0.1:${(proxy.address() as AddressInfo).port}`
+  expect((await target.keymesh('import', url)).stderr).toContain('with --ca FILE')
+  const files = ['--ca', certFile, '--client-cert', certFile, '--client-key', keyFile]
+  expect(await target.keymesh('import', url, ...files, '--prefix', 'tls:')).toMatchObject({
+    stdout: 'imported 1 key\n',
+    stderr: expect.stringContaining('refuses INFO')
+  })
 })
