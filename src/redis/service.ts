@@ -111,6 +111,10 @@ export class RedisService implements RedisExecutor {
     this.#deps.context.timers.soon(() => this.broadcast.announce({ type: 'query', argv }, done))
   }
 
+  checkQuorum(done: (hasQuorum: boolean) => void): void {
+    this.#deps.settings.refresh((failed) => done(failed === undefined))
+  }
+
   keyspaceEvents(done: OnReply): void {
     const cache = this.#deps.settings
     cache.refresh((failed) =>

@@ -50,6 +50,8 @@ export interface RedisExecutor {
   listen(listener: NodeListener): void
   /** Collects the answers of all reachable nodes that have a listener, including this one. */
   queryNodes(query: Argv, done: (replies: readonly Reply[]) => void): void
+  /** Reports whether this node can make a strong read. */
+  checkQuorum(done: (hasQuorum: boolean) => void): void
   /** The cluster's `notify-keyspace-events`, or an error. */
   keyspaceEvents(done: OnReply): void
   setKeyspaceEvents(flags: ByteString, done: OnReply): void

@@ -8,6 +8,7 @@ import type { Argv, CommandSpec } from '../engine/command.ts'
 import type { ByteString, Reply } from '../engine/reply.ts'
 import type { RedisExecutor, RedisSession } from '../executor/api.ts'
 import type { DisconnectReason, ServerStats } from './metrics.ts'
+import type { SentinelEvents } from './sentinel-events.ts'
 import type { Subscriber, SubscriptionKind, Subscriptions } from './subscriptions.ts'
 
 export interface ServerDeps {
@@ -33,6 +34,7 @@ export interface ServerState extends ServerDeps {
   readonly commands: ReadonlyMap<string, Command>
   readonly clients: Map<number, Client>
   readonly subscriptions: Subscriptions
+  readonly sentinelEvents: SentinelEvents
   readonly settings: Map<string, ByteString>
   readonly stats: ServerStats
 }

@@ -9,7 +9,9 @@ import { INTROSPECTION_COMMANDS } from './commands/introspection.ts'
 import { PUBSUB_COMMANDS, PUBSUB_QUERIES } from './commands/pubsub.ts'
 import { SERVER_COMMANDS } from './commands/server.ts'
 import { type ClientSocket, Connection } from './connection.ts'
+import { findEndpoints } from './endpoints.ts'
 import type { ServerStats } from './metrics.ts'
+import { isSentinelChannel, SentinelEvents } from './sentinel-events.ts'
 import { Subscriptions } from './subscriptions.ts'
 import { TRANSACTION_COMMANDS } from './transactions.ts'
 
@@ -46,6 +48,14 @@ export class RedisServer {
       commands: allCommands(deps.executor.commands.values()),
       clients: new Map(),
       subscriptions: new Subscriptions(),
+      sentinelEvents: new SentinelEvents({
+        timers: deps.timers,
+        findMaster: async () => (await findEndpoints(deps.executor))[0],
+        hasQuorum: () => new Promise((resolve) => deps.executor.checkQuorum(resolve)),
+        // Programs that subscribe to `*` expect only their own messages.
+        publish: (channel, message) =>
+          state.subscriptions.deliver(channel, message, false, isSentinelChannel)
+      }),
       settings: new Map()
     }
     this.#state = state

@@ -32,11 +32,16 @@ export class Subscriptions {
   }
 
   /** Returns the number of receivers. */
-  deliver(channel: ByteString, message: ByteString, isSharded: boolean): number {
+  deliver(
+    channel: ByteString,
+    message: ByteString,
+    isSharded: boolean,
+    allowsPattern?: (pattern: ByteString) => boolean
+  ): number {
     if (isSharded) return send(this.#byKind.shard.get(channel), ['smessage', channel, message])
     let count = send(this.#byKind.channel.get(channel), ['message', channel, message])
     for (const [pattern, subscribers] of this.#byKind.pattern) {
-      if (matchesGlob(pattern, channel))
+      if (matchesGlob(pattern, channel) && allowsPattern?.(pattern) !== false)
         count += send(subscribers, ['pmessage', pattern, channel, message])
     }
     return count

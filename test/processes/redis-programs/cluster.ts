@@ -35,6 +35,11 @@ export class RedisCluster implements AsyncDisposable {
     await this.#at(port).exited()
   }
 
+  /** The node stops responding, but its connections stay open. */
+  freeze(port: number): void {
+    this.#at(port).kill('SIGSTOP')
+  }
+
   /** Returns the ports, beginning with that of the leader of partition 0. */
   async leaderFirst(): Promise<[number, number, number]> {
     const urls = await Promise.all(this.ports.map((port) => this.#httpOf(port)))

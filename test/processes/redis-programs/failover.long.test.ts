@@ -2,6 +2,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import {
   DISCOVERING_WORKLOADS,
   FIXED_ADDRESS_WORKLOADS,
+  HOST,
   openIoredis,
   type Ports
 } from './clients.ts'
@@ -75,14 +76,19 @@ test('programs continue when their node is killed and restarted', async () => {
   })
 })
 
-test('Sentinel and Cluster clients move to another node', async () => {
-  const cluster = await startCluster()
+/** Returns the port of the master, and that of another node. */
+async function findMaster(cluster: RedisCluster): Promise<Ports> {
   const client = openIoredis({ port: cluster.ports[0] })
   await expect.poll(() => client.call('sentinel', 'sentinels', 'keymesh')).toHaveLength(2)
   const port = Number(
     ((await client.call('sentinel', 'get-master-addr-by-name', 'keymesh')) as string[])[1]
   )
-  const workerPort = cluster.ports.find((other) => other !== port) as number
+  return { port, workerPort: cluster.ports.find((other) => other !== port) as number }
+}
+
+test('Sentinel and Cluster clients move to another node', async () => {
+  const cluster = await startCluster()
+  const { port, workerPort } = await findMaster(cluster)
   await runScenario({
     workloads: DISCOVERING_WORKLOADS,
     port,
@@ -90,4 +96,22 @@ test('Sentinel and Cluster clients move to another node', async () => {
     breaksConnections: true,
     fault: () => cluster.kill(port)
   })
+})
+
+test('a Sentinel client leaves a master that hangs', async () => {
+  const cluster = await startCluster()
+  const { port, workerPort } = await findMaster(cluster)
+  const sentinels = [{ host: HOST, port: workerPort }]
+  const client = openIoredis({ sentinels, name: 'shop', failoverDetector: true })
+  const bystander = openIoredis({ port: workerPort })
+  const channels: string[] = []
+  await bystander.on('pmessage', (_, channel) => channels.push(channel)).psubscribe('*')
+  await expect.poll(() => client.pubsub('NUMSUB', '+switch-master')).toEqual(['+switch-master', 3])
+  const load = new Load('sentinel', (key) => client.incr(key))
+  await load.progress()
+  cluster.freeze(port)
+  await load.progress()
+  await load.stop()
+  await client.publish('own', '')
+  await expect.poll(() => channels).toEqual(['own'])
 })

@@ -51,6 +51,13 @@ test('an old Redis password works as long as no token is required', async () => 
   await client.send('get other; auth old').expect(/^-NOAUTH .* -WRONGPASS /)
 })
 
+test('every user may subscribe to the events of Sentinel, but not publish them', async () => {
+  using client = new RawClient(url)
+  client.send(`auth ${token}; publish +sdown a; subscribe +switch-master; psubscribe [-+]sdown`)
+  await client.expect(/^\+OK -NOPERM .* :1 .* :2$/)
+  await client.send('psubscribe +*').expect(/^-NOPERM /)
+})
+
 test.each([
   'get other',
   'mset app:a 1 other 2',

@@ -1,7 +1,9 @@
 import { type ByteString, OK, type Reply } from '../../engine/reply.ts'
 import { subcommands } from '../../subcommands.ts'
 import type { Client, LocalResult, ServerState } from '../client.ts'
-import { commandGroup, fieldsReply, type Queries, queryCluster, textReply } from './definition.ts'
+import { type Endpoint, findEndpoints } from '../endpoints.ts'
+import { MASTER_NAMES } from '../sentinel-events.ts'
+import { commandGroup, fieldsReply, type Queries, textReply } from './definition.ts'
 
 // Every node serves every key. `CLUSTER` and `SENTINEL` only tell clients the other nodes'
 // addresses. Both report a single master, because clients would add up `SCAN` and `DBSIZE` results
@@ -9,10 +11,6 @@ import { commandGroup, fieldsReply, type Queries, queryCluster, textReply } from
 // stay put when a node returns.
 
 const SLOTS = 16_384
-/** `SENTINEL MASTERS` lists these names. The other subcommands accept any name. */
-const MASTER_NAMES = ['keymesh', 'mymaster']
-
-type Endpoint = readonly [host: string, port: number, runId: string, startedAt: number]
 
 interface Topology {
   readonly master: Endpoint
@@ -29,7 +27,12 @@ const endpointOf = ({ host, port, runId, startedAt }: ServerState): Endpoint => 
   startedAt
 ]
 
-export const DISCOVERY_QUERIES: Queries = { endpoint: (server) => [endpointOf(server)] }
+export const DISCOVERY_QUERIES: Queries = {
+  endpoint: (server, [masterName = '']) => {
+    server.sentinelEvents.addName(masterName)
+    return [endpointOf(server)]
+  }
+}
 
 const sentinelReplicas = withTopology(({ master, replicas }) =>
   replicas.map((node) =>
@@ -91,11 +94,7 @@ export const DISCOVERY_COMMANDS = commandGroup('cluster', {
 
 function withTopology(describe: (topology: Topology, name: string) => Reply) {
   return async ({ server }: Client, [name = '']: readonly string[]): Promise<Reply> => {
-    const endpoints = await queryCluster<Endpoint>(server, ['endpoint'])
-    endpoints.sort(
-      ([, , idA, startA], [, , idB, startB]) => startA - startB || (idA < idB ? -1 : 1)
-    )
-    const [master = endpointOf(server), ...replicas] = endpoints
+    const [master = endpointOf(server), ...replicas] = await findEndpoints(server.executor, name)
     return describe({ master, replicas, nodes: [master, ...replicas], ownId: server.runId }, name)
   }
 }

@@ -9,6 +9,7 @@ import { channelName } from '../../key-layout.ts'
 import { subcommands } from '../../subcommands.ts'
 import { authorize } from '../authorization.ts'
 import type { Client, LocalResult } from '../client.ts'
+import { isSentinelChannel } from '../sentinel-events.ts'
 import { SUBSCRIPTION_PREFIXES, type SubscriptionKind } from '../subscriptions.ts'
 import { commandGroup, type Queries, queryCluster } from './definition.ts'
 
@@ -71,6 +72,7 @@ function subscribe(client: Client, kind: SubscriptionKind, argv: Argv): undefine
     if (!server.clients.has(client.id)) return
     if (!client.subscriptions[kind].has(name)) {
       const remove = server.subscriptions.add(kind, name, link)
+      const stopEvents = isSentinelChannel(name) ? server.sentinelEvents.subscribe() : undefined
       const stopWatching = caller.onRevoked(
         readAction(command, kind, [name]),
         () => link.disconnect('revoked'),
@@ -78,6 +80,7 @@ function subscribe(client: Client, kind: SubscriptionKind, argv: Argv): undefine
       )
       client.subscriptions[kind].set(name, () => {
         remove()
+        stopEvents?.()
         stopWatching()
       })
     }
@@ -138,7 +141,7 @@ function readAction(command: string, kind: SubscriptionKind, names: Argv): Actio
   return {
     call: command.toUpperCase(),
     category: 'read',
-    needs: names.map((name) => needOf(kind, name))
+    needs: names.filter((name) => !isSentinelChannel(name)).map((name) => needOf(kind, name))
   }
 }
 
