@@ -2,7 +2,7 @@ import { startProgressBar } from './progress.ts'
 import { type Order, type OrderResult, PRODUCTS, range, type Shop } from './shop.ts'
 
 /** Number of orders in flight. */
-const CONCURRENCY = 24
+const CONCURRENCY = 64
 
 /** An action that runs when the fraction `at` (0 to 1) of the orders is complete. */
 export interface Incident {

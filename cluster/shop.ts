@@ -5,10 +5,13 @@ import { isRetryable } from './demo-cluster.ts'
 
 /** A write that would make a stock or a balance negative is rejected. */
 const amount = z.int().nonnegative()
-const amounts = defineTable({ schema: z.object({ id: z.int(), amount }), key: 'id' })
+/** With few shards, many concurrent orders share each log entry. */
+const shards = 2
+const amounts = defineTable({ schema: z.object({ id: z.int(), amount }), key: 'id', shards })
 const receipts = defineTable({
   schema: z.object({ id: z.int(), product: z.int(), customer: z.int(), units: amount }),
   key: 'id',
+  shards,
   indexes: { byProduct: 'product' }
 })
 export const TABLES = { stock: amounts, tills: amounts, accounts: amounts, receipts }
