@@ -139,19 +139,20 @@ const part = (text: string) => () => ({ source: Readable.from([Buffer.from(text)
 const storeOf = (kv: KeyMesh) => new Store(kv, new StoreState('files/'))
 
 scenario('a part may be replaced while its upload completes', async (s, files) => {
-  const texts: string[] = []
-  for (let ms = 0; !texts.includes('new'); ms++) {
-    const upload = await MultipartUpload.create(storeOf(s.clients[0]), 'a', { type: 'text/plain' })
-    await upload.writePart(1, part('old'))
-    const [replaced] = await Promise.allSettled([
-      new MultipartUpload(storeOf(s.clients[1]), 'a', upload.id).writePart(1, part('new')),
-      s.sleep(ms).then(() => upload.complete((all) => ({ parts: [...all.values()] })))
-    ])
-    await files.collect({ immediate: true })
-    texts.push(replaced.status === 'fulfilled' ? 'new' : 'old')
-    expect(await (await files.open('a'))?.text()).toBe(texts.at(-1))
-  }
-  expect(texts[0]).toBe('old')
+  const upload = await MultipartUpload.create(storeOf(s.clients[1]), 'a', { type: 'text/plain' })
+  await upload.writePart(1, part('old'))
+  // Replace the part after `complete` has read it, and before it commits.
+  const store = storeOf(s.clients[0])
+  const transaction = store.records.transaction.bind(store.records)
+  store.records.transaction = (callback) =>
+    transaction(async (tx) => {
+      const result = await callback(tx)
+      if (tx.attempt === 1) await upload.writePart(1, part('new'))
+      return result
+    })
+  await new MultipartUpload(store, 'a', upload.id).complete((all) => ({ parts: [...all.values()] }))
+  await files.collect({ immediate: true })
+  expect(await (await files.open('a'))?.text()).toBe('new')
 })
 
 scenario('a part renews the lease of its upload only when that is due', async ({ clients }) => {
