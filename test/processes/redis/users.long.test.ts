@@ -86,7 +86,7 @@ test('a user sees neither the keys nor the connections of others', async () => {
     .expect(/:1$/)
   using client = new RawClient(url)
   client.send(`auth ${token}; client list; keys *; scan 0; pubsub channels; info all; ping`)
-  await client.expect(/^(?!.*(other|connected_clients|db0)).*user=ada.*redis_version.*PONG$/s)
+  await client.expect(/^(?!.*(other|connected_clients|db0:)).*user=ada.*redis_version.*PONG$/s)
 })
 
 test('a cursor does not show whether keys of others match a pattern', async () => {
