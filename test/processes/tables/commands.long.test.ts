@@ -83,7 +83,7 @@ test('SQL groups and joins, and says that it reads a copy', async () => {
   const join = `SELECT o.id, l.id, "a""b", date(at) day, big, list ->> 0 item
     FROM orders o JOIN loose l USING (id)`
   const { out, error } = await keymesh('sql', '--json', join)
-  expect(error).toContain('read-only and a moment behind')
+  expect(error).toContain('read-only and may lag behind the cluster')
   expect(JSON.parse(out).rows).toEqual([
     { id: 1, 'id:1': 1, 'a"b': '\x1b[2J', day: '1970-01-01', big: `${ODD.big}`, item: 7 }
   ])
