@@ -20,6 +20,8 @@ export class EventLog {
   /** The first link to a node and the first leader of a group are not events. */
   readonly #everLinked = new Set<NodeId>()
   readonly #everLed = new Set<GroupId>()
+  /** The groups that lost their leader in the last view. A handover looks the same at first. */
+  #justLost: GroupId[] = []
 
   observe(view: ClusterView, isLinked: (node: NodeId) => boolean, time: number): void {
     const before = this.#view ?? { ...view, leaders: [] }
@@ -57,11 +59,12 @@ export class EventLog {
 
   #leaderEvents(before: ClusterView, { leaders }: ClusterView): readonly EventDetails[] {
     const changed: GroupId[] = []
-    const lost: GroupId[] = []
+    const lost = this.#justLost.filter((group) => leaders[group] === '')
+    this.#justLost = []
     for (let group = 0; group < leaders.length; group++) {
       if (leaders[group] === (before.leaders[group] ?? '')) continue
       this.version++
-      if (leaders[group] === '') lost.push(group)
+      if (leaders[group] === '') this.#justLost.push(group)
       else if (this.#everLed.has(group)) changed.push(group)
       else this.#everLed.add(group)
     }

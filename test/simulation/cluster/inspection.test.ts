@@ -11,6 +11,7 @@ import { readHistory, readLoad, statsOf } from '../../../src/inspection/cluster/
 import { readFolder } from '../../../src/inspection/cluster/folders.ts'
 import { readPlan, transferLeader } from '../../../src/inspection/cluster/moves.ts'
 import { Survey } from '../../../src/inspection/cluster/survey.ts'
+import { EventLog } from '../../../src/inspection/recording/events.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { partitionOf } from '../../../src/protocol/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
@@ -132,6 +133,15 @@ test('a listing fails instead of omitting a partition', async () => {
   )
   const { missingPartitions } = await inspect((survey) => readLocks(survey, ALL_LOCKS, DISPLAY))
   expect(missingPartitions).toBeGreaterThan(0)
+})
+
+test('a partition that is briefly without a leader causes no alarm', async () => {
+  const view = (await start('handover', 1, { replicas: 1 })).server.view()
+  assert(view !== undefined)
+  const log = new EventLog()
+  for (const leader of ['a', '', 'b', '', '', ''])
+    log.observe({ ...view, leaders: ['a', leader] }, () => true, 0)
+  expect(log.events.latest(9).map(({ type }) => type)).toEqual(['leaders-lost', 'leaders-changed'])
 })
 
 test('load and round trips are measured only while somebody reads them', async () => {
