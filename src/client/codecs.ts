@@ -1,6 +1,7 @@
 import { isError } from '../platform/errors.ts'
 import { toUint8Array, utf8 } from '../protocol/bytes.ts'
 import { invalid } from '../protocol/errors.ts'
+import { VALUE_DEPTH_MAX } from '../protocol/limits.ts'
 import type { Codec } from './api.ts'
 
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
@@ -23,9 +24,6 @@ const JSON_FORMAT: Format = {
 }
 
 const HUGE_EXPONENT = /^-?\d[\d.]*[eE]\+?\d{3,}$/
-
-/** Maximum nesting depth. Encoding enforces it, so that every stored value can be decoded. */
-export const DEPTH_MAX = 1_000
 
 export interface Format {
   readonly name: string
@@ -154,8 +152,8 @@ class ValueChecker {
       throw this.#notEncodable(path, description)
     }
     if (this.#ancestors.includes(value)) throw this.#notEncodable(path, 'a circular reference')
-    if (this.#ancestors.push(value) > DEPTH_MAX) {
-      throw invalid(`the value is nested deeper than ${DEPTH_MAX} levels; make it flatter`)
+    if (this.#ancestors.push(value) > VALUE_DEPTH_MAX) {
+      throw invalid(`the value is nested deeper than ${VALUE_DEPTH_MAX} levels; make it flatter`)
     }
     if (Array.isArray(value)) this.#checkArray(value, path)
     else this.#checkObject(value as Record<string, unknown>, path)

@@ -1,5 +1,5 @@
 import { ByteReader, Malformed, textAt } from '../protocol/bytes.ts'
-import { DEPTH_MAX } from './codecs.ts'
+import { VALUE_DEPTH_MAX } from '../protocol/limits.ts'
 
 export const UINT8 = 0xcc
 
@@ -147,8 +147,8 @@ class Reader {
   }
 
   #checkContainer(parts: number, depth: number): void {
-    if (depth >= DEPTH_MAX)
-      throw new Malformed(`the value is nested deeper than ${DEPTH_MAX} levels`)
+    if (depth >= VALUE_DEPTH_MAX)
+      throw new Malformed(`the value is nested deeper than ${VALUE_DEPTH_MAX} levels`)
     if (parts > this.#reader.remaining) throw new Malformed('the MessagePack value is truncated')
   }
 

@@ -4,7 +4,12 @@ import type { Identity } from '../protocol/inspection/api.ts'
 import { ClusterView } from './cluster/cluster-view.tsx'
 import { downNodes, nodeNames } from './cluster/nodes.ts'
 import { Notice } from './components/layout.tsx'
-import type { Connection, ConnectionState, Subscription } from './connection/connection.ts'
+import {
+  type Connection,
+  type ConnectionState,
+  nodeUrls,
+  type Subscription
+} from './connection/connection.ts'
 import { SessionContext, useSession } from './connection/session.ts'
 import { KeysView, keysSubscription } from './keys/keys-view.tsx'
 import { drafts } from './keys/records.ts'
@@ -16,6 +21,8 @@ import { QueryView } from './query/query-view.tsx'
 import { type Parameters, useRoute, type ViewName } from './route.ts'
 import { SignIn } from './sign-in.tsx'
 import { clock, sentence } from './text/format.ts'
+
+const CONSOLE_LINKS_MAX = 5
 
 type View = readonly [
   FunctionComponent<{ parameters: Parameters }>,
@@ -31,7 +38,7 @@ const VIEWS: Readonly<Record<ViewName, View>> = {
 }
 
 export function App({ connection }: { connection: Connection }) {
-  const { view, parameters } = useRoute()
+  const { view, parameters } = useRoute(connection.state.live.whoami)
   const [Content, subscriptionOf] = VIEWS[view]
   const state = useConnection(connection, subscriptionOf(parameters, connection.state.live.whoami))
   const { whoami: identity, cluster } = state.live
@@ -88,6 +95,7 @@ function ConnectionNotice({ onDismiss }: { onDismiss: () => void }) {
         <small class="below" aria-live="off">
           {sentence(problem)}
         </small>
+        <OtherConsoles />
       </Notice>
     )
   }
@@ -104,5 +112,28 @@ function ConnectionNotice({ onDismiss }: { onDismiss: () => void }) {
       <b>{nameOf(lostNode)} stopped responding.</b> This page continues through{' '}
       {nameOf(identity.node)}.
     </Notice>
+  )
+}
+
+/**
+ * A page cannot continue through a node whose certificate the browser does not trust, or after its
+ * own node was removed. The user can still open the console there.
+ */
+function OtherConsoles() {
+  const { identity, api } = useSession()
+  const urls = nodeUrls(identity)
+    .filter((url) => url !== api.url)
+    .slice(0, CONSOLE_LINKS_MAX)
+  if (urls.length === 0) return null
+  return (
+    <span class="below">
+      Or open the console of another node:{' '}
+      {urls.map((url, i) => (
+        <>
+          {i > 0 && ', '}
+          <a href={`${url}/ui/${location.hash}`}>{new URL(url).host}</a>
+        </>
+      ))}
+    </span>
   )
 }

@@ -3,7 +3,7 @@ import { downNodes } from './cluster/nodes.ts'
 import { Icon } from './components/icon.tsx'
 import type { Session } from './connection/session.ts'
 import { toggleTheme } from './preferences.ts'
-import { linkTo, VIEW_NAMES, type ViewName } from './route.ts'
+import { linkTo, type ViewName, viewsFor } from './route.ts'
 
 export const TITLES: Readonly<Record<ViewName, string>> = {
   overview: 'Overview',
@@ -28,7 +28,7 @@ export function Navigation({ view, session, onSignOut }: NavigationProps) {
       <Brand clusterId={session?.identity.clusterId} />
       {session && (
         <ul>
-          {VIEW_NAMES.map((name) => (
+          {viewsFor(session.identity).map((name) => (
             <li>
               <a href={linkTo(name)} aria-current={name === view && 'page'}>
                 <Icon name={name} />
@@ -59,7 +59,7 @@ export function Navigation({ view, session, onSignOut }: NavigationProps) {
 function Brand({ clusterId }: { clusterId: string | undefined }) {
   const offsets = [0, 7, 14]
   return (
-    <a class="brand" href={linkTo('overview')}>
+    <a class="brand" href="#/">
       <svg class="mark" viewBox="0 0 19 19" aria-hidden="true">
         {offsets.map((y) =>
           offsets.map((x) => (

@@ -68,3 +68,6 @@ export const NUMBERS_PER_CLUSTER: number = 2 ** 40
 export type DiskLevel = (typeof DISK_LEVELS)[number]
 
 export const DISK_LEVELS = ['ok', 'low', 'full'] as const
+
+/** The nesting limit of the codecs. Encoding enforces it, so that every value can be decoded. */
+export const VALUE_DEPTH_MAX = 1_000

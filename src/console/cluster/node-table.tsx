@@ -113,12 +113,16 @@ function Row({ node, children }: Parent & { node: NodeStatus }) {
       <td class={`is-${tone}`}>
         {label} {downSince && `for ${duration(now - downSince)}`}
       </td>
-      <td>
+      <td data-name="Zone">
         <UserText text={node.zone || '–'} />
       </td>
-      <td class="number">{count(node.leads)}</td>
-      <td class="number">{count(node.replicas)}</td>
-      <td>
+      <td class="number" data-name="Leads">
+        {count(node.leads)}
+      </td>
+      <td class="number" data-name="Replicas">
+        {count(node.replicas)}
+      </td>
+      <td data-name="Disk">
         {typeof stats?.diskUsed === 'number' ? (
           <>
             <Meter share={stats.diskUsed} /> {percent(stats.diskUsed)}
@@ -127,8 +131,8 @@ function Row({ node, children }: Parent & { node: NodeStatus }) {
           '–'
         )}
       </td>
-      <td>{stats?.release ?? '–'}</td>
-      <td>{stats ? duration(now - stats.startedAt, 1) : '–'}</td>
+      <td data-name="Version">{stats?.release ?? '–'}</td>
+      <td data-name="Uptime">{stats ? duration(now - stats.startedAt, 1) : '–'}</td>
       <td class="number acts">{children}</td>
     </tr>
   )

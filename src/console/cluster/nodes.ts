@@ -2,7 +2,7 @@ import type { ClusterStatus, Identity, NodeStatus } from '../../protocol/inspect
 
 export type NameOf = (node: string) => string
 
-const NATURAL = new Intl.Collator('en', { numeric: true })
+export const NATURAL = new Intl.Collator('en', { numeric: true })
 
 /** The end of the id, as `keymesh status` shows it. */
 export const shortId = (id: string): string => id.slice(-8)
@@ -28,7 +28,7 @@ export function seedOf({ addresses }: Pick<NodeStatus, 'addresses'>): string {
 
 /**
  * Chooses a display name for each node: its host if that is unique, else its HTTP address if that
- * is unique, else its short id.
+ * is unique, else its libp2p address, which tells the processes of one machine apart.
  */
 export function nodeNames(cluster: ClusterStatus | undefined, identity?: Identity): NameOf {
   const endpoints = identity?.endpoints.map(({ node, http }) => ({ id: node, http, addresses: [] }))
@@ -38,9 +38,15 @@ export function nodeNames(cluster: ClusterStatus | undefined, identity?: Identit
     return protocol.startsWith('dns') ? host.replace(/\..*/, '') : host.replace(/^127\..*/, '')
   })
   const authorities = nodes.map(({ http }) => http.replace(/^\w+:\/\//, ''))
+  const peers = nodes.map((node, i) => {
+    const [, , host, , port] = seedOf(node).split('/')
+    return port === undefined ? '' : `${hosts[i] || host}:${port}`
+  })
   const unique = (names: string[], i: number): string | undefined =>
     names.filter((name) => name === names[i]).length === 1 ? names[i] : undefined
-  const names = new Map(nodes.map(({ id }, i) => [id, unique(hosts, i) || unique(authorities, i)]))
+  const names = new Map(
+    nodes.map(({ id }, i) => [id, unique(hosts, i) || unique(authorities, i) || unique(peers, i)])
+  )
   return (id) => names.get(id) || shortId(id)
 }
 

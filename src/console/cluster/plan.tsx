@@ -5,6 +5,7 @@ import { Table } from '../components/table.tsx'
 import type { Query } from '../connection/api.ts'
 import { type Loaded, useLoad, useSession } from '../connection/session.ts'
 import { count, duration, list, percent, plural, size } from '../text/format.ts'
+import { NATURAL } from './nodes.ts'
 
 const MOVES_SHOWN = 8
 
@@ -30,7 +31,9 @@ export function Plan({
   if (plan === undefined)
     return isLoading ? <p class="aside">Planning…</p> : <Problem message={error} />
   if (plan.moves.length === 0) return <p>No data has to move.</p>
-  const changed = plan.nodes.filter(({ now, later }) => now !== later)
+  const changed = plan.nodes
+    .filter(({ now, later }) => now !== later)
+    .sort((a, b) => NATURAL.compare(nameOf(a.id), nameOf(b.id)))
   const top = Math.max(...changed.flatMap(({ now, later }) => [now, later]))
   return (
     <section aria-label="Plan" aria-busy={isLoading}>
@@ -41,7 +44,7 @@ export function Plan({
           'Takes about': estimate(plan)
         }}
       />
-      <Table columns={{ Node: '', Replicas: '', Now: 'number', After: 'number' }}>
+      <Table class="list plan" columns={{ Node: '', Replicas: '', Now: 'number', After: 'number' }}>
         {changed.map(({ id, now, later }) => (
           <tr>
             <th scope="row">{id.startsWith('new-') ? 'The new node' : nameOf(id)}</th>

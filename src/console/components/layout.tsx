@@ -2,6 +2,7 @@ import type { ComponentChildren } from 'preact'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import { useSession } from '../connection/session.ts'
 import { clock, sentence } from '../text/format.ts'
+import { useKeptFocus } from './focus.ts'
 import { Icon, type IconName } from './icon.tsx'
 import { UserText } from './user-text.tsx'
 
@@ -33,9 +34,10 @@ export function Section({ title, note, action, children }: SectionProps) {
 /** The panel of the selected row. It scrolls into view, because narrow screens stack the panels. */
 export function Detail({ label, children }: Parent & { label: string }) {
   const panel = useRef<HTMLElement>(null)
+  useKeptFocus(panel, () => panel.current)
   useLayoutEffect(() => void panel.current?.scrollIntoView({ block: 'nearest' }), [])
   return (
-    <section class="detail" aria-label={label} ref={panel}>
+    <section class="detail" aria-label={label} tabIndex={-1} ref={panel}>
       {children}
     </section>
   )

@@ -1,4 +1,5 @@
 import { useLayoutEffect, useRef } from 'preact/hooks'
+import { useKeptFocus } from './focus.ts'
 import type { Parent } from './layout.tsx'
 
 interface TableProps extends Parent {
@@ -27,6 +28,7 @@ export function Table({ columns, class: className = 'list', children }: TablePro
 /** A table whose links are one stop for the Tab key. Arrows, Home and End move among them. */
 export function LinkTable({ columns, children }: TableProps) {
   const container = useRef<HTMLDivElement>(null)
+  useKeptFocus(container, () => container.current?.querySelector('a'))
   useLayoutEffect(() => {
     const element = container.current
     const links = [...(element?.querySelectorAll('a') ?? [])]

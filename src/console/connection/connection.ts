@@ -49,6 +49,17 @@ const USER_TOPICS: readonly Topic[] = ['whoami', 'locks', 'lock', 'changes']
 export const isLoopback = (host: string): boolean =>
   /^(localhost|127(\.\d+){3}|\[?::1\]?)$/.test(host)
 
+/**
+ * The URLs of all nodes. Loopback addresses count only if the page was served from one, because
+ * they would point to the browser's own machine.
+ */
+export function nodeUrls(identity: Identity | undefined): string[] {
+  const urls = new Set(identity?.endpoints.map(({ http }) => http))
+  return [...urls].filter(
+    (url) => isLoopback(location.hostname) || !isLoopback(new URL(url).hostname)
+  )
+}
+
 /** Holds the one live stream of a page, and moves it to another node when it breaks. */
 export class Connection {
   state: ConnectionState
@@ -126,7 +137,9 @@ export class Connection {
       const error = await this.#follow(api, stopped).catch((cause: unknown) => cause)
       if (stopped.aborted) return
       if (hasCode(error, 'unauthenticated')) {
-        const problem = api.hasToken ? errorMessage(error) : ''
+        const source =
+          api.url === this.#home ? '' : `this page now uses ${api.url}, which answers: `
+        const problem = api.hasToken ? source + errorMessage(error) : ''
         return this.#update({ ...initialState(api), status: 'signed-out', problem })
       }
       // A stream that was working is retried once on the same node, since proxies cut long ones.
@@ -170,24 +183,20 @@ export class Connection {
   }
 
   #onConnected(api: Api, whoami: Identity): void {
-    const { live, lostNode } = this.state
+    const { live, lostNode, status } = this.state
     const previous = live.whoami?.node
+    // Where nodes share an address, as with `--processes`, any new stream may reach another node.
+    const hasMoved = status === 'lost' && previous !== whoami.node
     this.#update({
       status: 'live',
       api,
       live: { ...live, whoami },
-      lostNode: previous === whoami.node ? lostNode : previous
+      lostNode: hasMoved ? previous : lostNode
     })
   }
 
   #nextUrl(failed: string): string {
-    const isLocal = (url: string): boolean => isLoopback(new URL(url).hostname)
-    // Skip loopback addresses unless the console is served from one, because they would point to
-    // the browser's own machine.
-    const others = (this.state.live.whoami?.endpoints ?? [])
-      .map(({ http }) => http)
-      .filter((url) => isLocal(this.#home) || !isLocal(url))
-    const urls = [...new Set([this.#home, ...others])]
+    const urls = [...new Set([this.#home, ...nodeUrls(this.state.live.whoami)])]
     return urls[urls.indexOf(failed) + 1] ?? this.#home
   }
 

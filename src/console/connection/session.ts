@@ -39,9 +39,12 @@ export interface Loaded<T> {
 const TRANSIENT_CODES = ['unavailable', 'timeout', 'overloaded']
 const RETRY_MS = 2_000
 
-/** Calls `load` again when `inputs` change, after a reconnect, and after a transient error. */
+/**
+ * Calls `load` again when `inputs` change, after a reconnect, and after a transient error. `load`
+ * can `show` a value before it has finished.
+ */
 export function useLoad<T>(
-  load: (api: Api, signal: AbortSignal) => Promise<T>,
+  load: (api: Api, signal: AbortSignal, show: (value: T) => void) => Promise<T>,
   inputs: readonly unknown[]
 ): Loaded<T> {
   const { api, status } = useSession()
@@ -54,7 +57,7 @@ export function useLoad<T>(
     }
     const attempt = (): void => {
       if (running.signal.aborted) return
-      load(api, running.signal).then(
+      load(api, running.signal, (value) => finish({ value })).then(
         (value) => finish({ value }),
         (error) => {
           finish({ error: errorMessage(error) })

@@ -111,7 +111,7 @@ function Conflict({ draft, theirs }: { draft: Draft; theirs: StoredValue | null 
         {draft.revision === 0 ? 'already exists' : 'changed while you were editing'}. Your text is
         above, and the stored revision {count(theirs.revision)} is below.
       </Notice>
-      <Value label="Stored value" bytes={theirs.bytes} />
+      <Value label="Stored value" bytes={(theirs.redis ?? theirs).bytes} />
     </div>
   )
 }

@@ -17,11 +17,10 @@ interface KeyProps {
 
 /** The value is read again when `version` changes, or when the live changes report the key. */
 export function KeyDetail({ name, version, onChange }: KeyProps & { version: number }) {
-  const { identity, changes } = useSession()
+  const { changes } = useSession()
   const [isEditing, setEditing] = useState(drafts.has(name))
   const reported = changes.find(({ key }) => fromBase64url(key) === name)?.revision
   const { value: stored, error } = useLoad((api) => readValue(api, name), [version, reported])
-  const mayWrite = isAllowed(identity, 'write', name)
   const onDone = (): void => {
     setEditing(false)
     onChange()
@@ -41,28 +40,54 @@ export function KeyDetail({ name, version, onChange }: KeyProps & { version: num
         <Editor id={name} initial={() => draftOf(name, stored ?? undefined)} onDone={onDone} />
       )}
       {stored && !isEditing && (
-        <Value label="Value" bytes={stored.bytes}>
-          {!mayWrite && <small>Your roles may not change this key.</small>}
-          {mayWrite && !stored.contentEncoding && (
-            <Button onClick={() => setEditing(true)}>Edit</Button>
-          )}
-          <button type="button" onClick={() => download(name, stored.bytes)}>
-            Download
-          </button>
-          {mayWrite && <DeleteButton name={name} stored={stored} onChange={onChange} />}
-        </Value>
+        <Content name={name} stored={stored} onChange={onChange} onEdit={() => setEditing(true)} />
       )}
     </Detail>
+  )
+}
+
+function Content({
+  name,
+  stored,
+  onChange,
+  onEdit
+}: KeyProps & { stored: StoredValue; onEdit: () => void }) {
+  const mayWrite = isAllowed(useSession().identity, 'write', name)
+  const { bytes } = stored.redis ?? stored
+  const isWhole = stored.redis?.isWhole ?? true
+  // A put would replace a Redis collection with a string.
+  const isRedis = stored.type === 'redis'
+  return (
+    <>
+      {!isWhole && (
+        <Notice tone="unknown">
+          This is the first page of the value. <code>keymesh redis get --pages</code> reads all of
+          it.
+        </Notice>
+      )}
+      <Value label="Value" bytes={bytes}>
+        {!mayWrite && <small>Your roles do not let you change this key.</small>}
+        {mayWrite && isRedis && <small>Edit it with a Redis client.</small>}
+        {mayWrite && !isRedis && !stored.contentEncoding && <Button onClick={onEdit}>Edit</Button>}
+        {isWhole && (
+          <button type="button" onClick={() => download(name, bytes)}>
+            Download
+          </button>
+        )}
+        {mayWrite && <DeleteButton name={name} stored={stored} onChange={onChange} />}
+      </Value>
+    </>
   )
 }
 
 function KeyFacts({ name, stored }: { name: ByteString; stored: StoredValue }) {
   const { nameOf } = useSession()
   const { value: place, error } = useLoad((api, signal) => locate(api, name, signal), [])
-  const { revision, bytes, expiresAt, contentEncoding } = stored
+  const { revision, bytes, expiresAt, contentEncoding, type, redis } = stored
   const facts = {
     Revision: count(revision),
-    Size: size(bytes.length),
+    Type: redis ? `Redis ${redis.type}` : (type ?? undefined),
+    Size: redis ? undefined : size(bytes.length),
     Expires: expiresAt === undefined ? 'never' : `in ${duration(expiresAt - Date.now())}`,
     Partition: place ? (
       <>

@@ -1,5 +1,5 @@
 import { useRef, useState } from 'preact/hooks'
-import type { KeyCount, KeyListing } from '../../protocol/inspection/api.ts'
+import { FIRST_ROWS_MS, type KeyCount, type KeyListing } from '../../protocol/inspection/api.ts'
 import { Button, Command, Field, Form } from '../components/controls.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Empty, type Parent, Problem } from '../components/layout.tsx'
@@ -24,7 +24,12 @@ const QUALIFIERS = { exact: '', estimate: 'about ', 'at-least': 'at least ' } as
 const describe = ({ keys, accuracy }: KeyCount): string =>
   QUALIFIERS[accuracy] + plural(keys, 'key')
 
-function readPage(api: Api, { prefix = '', start, cursor }: Parameters, signal: AbortSignal) {
+async function readPage(
+  api: Api,
+  { prefix = '', start, cursor }: Parameters,
+  signal: AbortSignal,
+  show: (partial: KeyListing) => void
+) {
   const encode = (text: string): string => toBase64url(unescapeBytes(text))
   const query = {
     ...BASE64URL,
@@ -33,7 +38,11 @@ function readPage(api: Api, { prefix = '', start, cursor }: Parameters, signal: 
     start: start && encode(start),
     cursor
   }
-  return api.json<KeyListing>('/v1/kv', { query, signal })
+  const early = { ...query, partialAfter: FIRST_ROWS_MS }
+  const page = await api.json<KeyListing>('/v1/kv', { query: early, signal })
+  if (page.missingPartitions === undefined) return page
+  show(page)
+  return await api.json<KeyListing>('/v1/kv', { query, signal })
 }
 
 export function KeyList({ parameters, version }: { parameters: Parameters; version: number }) {
@@ -46,21 +55,17 @@ export function KeyList({ parameters, version }: { parameters: Parameters; versi
     value: page,
     error,
     isLoading
-  } = useLoad(
-    (api, signal) => readPage(api, parameters, signal),
+  } = useLoad<KeyListing>(
+    (api, signal, show) => readPage(api, parameters, signal, show),
     [prefix, start, cursor, version, change]
   )
-  wasEmpty.current = page?.total.keys === 0
-  if (page === undefined)
-    return (
-      <div>
-        <Problem message={error} />
-      </div>
-    )
+  const missing = page?.missingPartitions
+  if (!missing) wasEmpty.current = page?.total.keys === 0
+  if (page === undefined) return <div>{error ? <Problem message={error} /> : <Reading />}</div>
   const isEmpty = page.folders.length + page.entries.length === 0
-  if (isEmpty && !(page.cursor ?? cursor ?? start)) return <NoKeys prefix={prefix} />
+  if (isEmpty && !(missing ?? page.cursor ?? cursor ?? start)) return <NoKeys prefix={prefix} />
   return (
-    <section aria-label="Keys" aria-busy={isLoading}>
+    <section aria-label="Keys" aria-busy={isLoading || Boolean(missing)}>
       <LinkTable columns={COLUMNS}>
         {page.folders.map((folder) => (
           <FolderRow
@@ -68,7 +73,7 @@ export function KeyList({ parameters, version }: { parameters: Parameters; versi
             prefix={fromBase64url(folder.prefix)}
             paused={parameters.paused}
           >
-            {describe(folder)}
+            {!missing && describe(folder)}
           </FolderRow>
         ))}
         {page.entries.map((entry) => (
@@ -80,8 +85,25 @@ export function KeyList({ parameters, version }: { parameters: Parameters; versi
   )
 }
 
+const Reading = () => <p class="aside">Reading the keys…</p>
+
 function NoKeys({ prefix }: { prefix: string | undefined }) {
-  if (prefix) return <Empty title="No key starts with this prefix" />
+  if (prefix) {
+    // People type patterns as in Redis, and paste keys with spaces around them.
+    const plain = prefix.replace(/\*.*/, '').trim()
+    return (
+      <Empty title="No key starts with this prefix">
+        {plain !== prefix && (
+          <p>
+            Spaces and <code>*</code> count as part of the key. Try{' '}
+            <a href={linkTo('keys', { prefix: plain })}>
+              {plain ? <ShortKey bytes={unescapeBytes(plain)} /> : 'all keys'}
+            </a>
+          </p>
+        )}
+      </Empty>
+    )
+  }
   return (
     <Empty title="No keys yet">
       <p>Write one with “New key”, or from a terminal:</p>
@@ -93,7 +115,7 @@ function NoKeys({ prefix }: { prefix: string | undefined }) {
 /** Replaces the list where the user may not read the whole prefix. */
 export function ReadablePrefixes() {
   const prefixes = prefixesOf(useSession().identity, 'read')
-  if (prefixes.length === 0) return <Empty title="Your roles may not read any key" />
+  if (prefixes.length === 0) return <Empty title="Your roles do not let you read any key" />
   return (
     <LinkTable columns={COLUMNS}>
       {prefixes.map((prefix) => (
@@ -179,7 +201,11 @@ function Pager({
       class="pager"
       onSubmit={() => open({ start: target.startsWith(prefix) ? target : prefix + target })}
     >
-      <span>{describe(page.total)}</span>
+      <span>
+        {page.missingPartitions
+          ? `Reading ${plural(page.missingPartitions, 'more partition')}…`
+          : describe(page.total)}
+      </span>
       {(page.cursor ?? cursor ?? start) && (
         <Field label="Go to" placeholder={prefix} value={target} onValue={setTarget} />
       )}

@@ -1,7 +1,7 @@
 import { parseDuration } from '../../cli/units.ts'
 import type { JsonKey, KeyLocation } from '../../protocol/inspection/api.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../protocol/limits.ts'
-import { type Api, hasCode } from '../connection/api.ts'
+import { type Api, ApiError, hasCode } from '../connection/api.ts'
 import {
   type ByteString,
   decodeText,
@@ -15,6 +15,7 @@ import {
   unescapeBytes
 } from '../text/bytes.ts'
 import { duration } from '../text/format.ts'
+import { type RedisValue, readRedisValue } from './redis.ts'
 
 export interface StoredValue {
   readonly bytes: ByteString
@@ -22,6 +23,10 @@ export interface StoredValue {
   /** On the viewer's clock. */
   readonly expiresAt: number | undefined
   readonly contentEncoding: string | undefined
+  /** The header `keymesh-value-type`. */
+  readonly type: string | null
+  /** Set if `bytes` are only the head of a Redis value. */
+  readonly redis: RedisValue | undefined
 }
 
 export interface Draft {
@@ -30,6 +35,7 @@ export interface Draft {
   readonly text: string
   /** Whether `text` has `\xNN` escapes too. */
   readonly isEscaped: boolean
+  readonly isCounter: boolean
   readonly ttl: string
   /** The key's current expiry time. Saving keeps it unless the user has edited `ttl`. */
   readonly expiresAt: number | undefined
@@ -59,13 +65,15 @@ export async function readValue(api: Api, key: ByteString): Promise<StoredValue 
     const metadata = {
       revision: Number(headers.get('keymesh-revision')),
       expiresAt,
-      contentEncoding
+      contentEncoding,
+      type: headers.get('keymesh-value-type')
     }
     const bytes =
       contentEncoding === undefined
         ? fromArray(new Uint8Array(await response.arrayBuffer()))
         : await readEncoded(api, key)
-    return bytes === undefined ? null : { ...metadata, bytes }
+    const redis = metadata.type === 'redis' ? await readRedisValue(api, key) : undefined
+    return bytes === undefined ? null : { ...metadata, bytes, redis }
   } catch (error) {
     if (!hasCode(error, 'not_found')) throw error
     return null
@@ -89,7 +97,8 @@ export function draftOf(key: ByteString, stored?: StoredValue): Draft {
   const isEscaped = HIDDEN.test(text.replace(/[\n\t]/g, ''))
   const ttl = expiresAt === undefined ? '' : duration(Math.max(1_000, expiresAt - Date.now()))
   const editable = isEscaped ? bytes.split('\n').map(escapeBytes).join('\n') : text
-  return { key: escapeBytes(key), text: editable, isEscaped, ttl, expiresAt, revision }
+  const isCounter = stored?.type === 'counter'
+  return { key: escapeBytes(key), text: editable, isEscaped, isCounter, ttl, expiresAt, revision }
 }
 
 export const bytesOf = ({ text, isEscaped }: Draft): ByteString =>
@@ -98,6 +107,8 @@ export const bytesOf = ({ text, isEscaped }: Draft): ByteString =>
 /** Rejects with `conflict` unless the key is at the draft's revision. */
 export async function saveDraft(api: Api, draft: Draft): Promise<void> {
   const key = checkSize('key', unescapeBytes(draft.key), KEY_BYTES_MAX)
+  if (key === '') throw new Error('the key is empty')
+  if (draft.isCounter) return await saveCounter(api, key, draft)
   const body = toArray(checkSize('value', bytesOf(draft), VALUE_BYTES_MAX))
   const headers = { 'if-match': `"${draft.revision}"` }
   await api.call(pathOf(key), {
@@ -106,6 +117,29 @@ export async function saveDraft(api: Api, draft: Draft): Promise<void> {
     headers,
     body
   })
+}
+
+/**
+ * Only an increment marks a value as a counter. Without the mark, the msgpack codec misreads it.
+ */
+async function saveCounter(api: Api, name: ByteString, draft: Draft): Promise<void> {
+  const by = /^\s*[-+]?(\d+|\d{1,3}(,\d{3})+)\s*$/.test(draft.text)
+    ? Number(draft.text.replaceAll(',', ''))
+    : undefined
+  if (!Number.isSafeInteger(by))
+    throw new Error(
+      'a counter must be a whole number below 2^53; delete the key to store another value'
+    )
+  const key = { base64: btoa(name) }
+  const body = JSON.stringify({
+    if: [{ key, revision: draft.revision }],
+    ops: [
+      { put: key, value: '0', ttl: ttlOf(draft) },
+      { increment: key, by }
+    ]
+  })
+  const { committed } = await api.json<{ committed: boolean }>('/v1/txn', { method: 'POST', body })
+  if (!committed) throw new ApiError('conflict', 'the counter has changed')
 }
 
 export async function deleteKey(api: Api, key: ByteString, revision: number): Promise<void> {
@@ -129,7 +163,7 @@ export const parseTime = (text: string): number | undefined =>
 function ttlOf({ ttl, expiresAt = 0 }: Draft): number | undefined {
   const remainingMs = expiresAt - Date.now()
   if (remainingMs > 0) return remainingMs
-  if (/^\s*(never)?\s*$/.test(ttl)) return undefined
+  if (/^\s*(never)?\s*$/i.test(ttl)) return undefined
   const ms = parseTime(ttl)
   if (ms === undefined)
     throw new Error(`the TTL must be a duration such as 30s, 5m or 1h30m, not ${ttl}`)

@@ -5,19 +5,21 @@ import { Json, UserLines } from '../components/user-text.tsx'
 import { type ByteString, decodeText, hexDump } from '../text/bytes.ts'
 import { size } from '../text/format.ts'
 import { isJson } from '../text/json.ts'
+import { msgpackAsJson } from '../text/msgpack.ts'
 
-type Format = 'JSON' | 'Number' | 'Text' | 'Bytes'
+type Format = 'JSON' | 'MessagePack' | 'Number' | 'Text' | 'Bytes'
 
 const FIRST_BYTES = 4 * 1024
 const MORE_BYTES = 64 * 1024
 
 /** Shows a long value in parts. `children` are added to the toolbar. */
 export function Value({ label, bytes, children }: Parent & { label: string; bytes: ByteString }) {
-  const formats = useMemo(() => formatsOf(decodeText(bytes)), [bytes])
+  const { formats, unpacked = '' } = useMemo(() => analyze(bytes), [bytes])
   const [chosen, choose] = useState<Format>()
   const [limit, setLimit] = useState(FIRST_BYTES)
   const format = formats.find((each) => each === chosen) ?? formats[0]
-  const content = useMemo(() => contentOf(firstBytes(bytes, limit), format), [bytes, limit, format])
+  const shown = format === 'MessagePack' ? unpacked : bytes
+  const content = useMemo(() => contentOf(firstBytes(shown, limit), format), [shown, limit, format])
   return (
     <div>
       <div class="bar">
@@ -28,10 +30,10 @@ export function Value({ label, bytes, children }: Parent & { label: string; byte
       <Scroll label={label} class={`value is-${format.toLowerCase()}`}>
         {bytes === '' ? <p class="aside">Empty</p> : <pre>{content}</pre>}
       </Scroll>
-      {bytes.length > limit && (
+      {shown.length > limit && (
         <div class="bar">
           <span class="space">
-            Showing the first {size(limit)} of {size(bytes.length)}.
+            Showing the first {size(limit)} of {size(shown.length)}.
           </span>
           <button type="button" onClick={() => setLimit(limit + MORE_BYTES)}>
             Show more
@@ -46,18 +48,27 @@ export function Value({ label, bytes, children }: Parent & { label: string; byte
 const firstBytes = (bytes: ByteString, limit: number): ByteString =>
   bytes.slice(0, limit) + bytes.slice(limit, limit + 3).replace(/[^\x80-\xbf].*/s, '')
 
-/** The first format is the default. */
-function formatsOf(text: string): readonly [Format, ...Format[]] {
-  if (!text.isWellFormed()) return ['Bytes', 'Text']
-  if (/^-?(0|[1-9]\d{0,40})(\.\d+)?$/.test(text)) return ['Number', 'Text', 'Bytes']
-  return isJson(text) ? ['JSON', 'Text', 'Bytes'] : ['Text', 'Bytes']
+/** The first format is the default. `unpacked` is a MessagePack value as JSON. */
+function analyze(bytes: ByteString): { formats: [Format, ...Format[]]; unpacked?: ByteString } {
+  const text = decodeText(bytes)
+  if (/^-?(0|[1-9]\d{0,40})(\.\d+)?$/.test(text)) return { formats: ['Number', 'Text', 'Bytes'] }
+  if (text.isWellFormed())
+    return { formats: isJson(text) ? ['JSON', 'Text', 'Bytes'] : ['Text', 'Bytes'] }
+  const unpacked = msgpackAsJson(bytes)
+  if (unpacked === undefined) return { formats: ['Bytes', 'Text'] }
+  // A few random bytes are often a valid number, but rarely a valid map or array.
+  const isLikely = /^[{[]/.test(unpacked)
+  return {
+    unpacked,
+    formats: isLikely ? ['MessagePack', 'Bytes', 'Text'] : ['Bytes', 'MessagePack', 'Text']
+  }
 }
 
 function contentOf(bytes: ByteString, format: Format) {
   if (format === 'Bytes') return hexDump(bytes)
   if (format === 'Number')
     return bytes.replace(/\d+/, (whole) => whole.replace(/\B(?=(\d{3})+$)/g, ','))
-  return format === 'JSON' ? (
+  return format === 'JSON' || format === 'MessagePack' ? (
     <Json text={decodeText(bytes)} />
   ) : (
     <UserLines text={decodeText(bytes)} />

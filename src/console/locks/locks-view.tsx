@@ -1,4 +1,4 @@
-import type { ListedLock, LockList } from '../../protocol/inspection/api.ts'
+import { type ListedLock, LOCK_OFFSET_MAX, type LockList } from '../../protocol/inspection/api.ts'
 import { Button, Command, Field, Search } from '../components/controls.tsx'
 import { Empty, Notice, Problem } from '../components/layout.tsx'
 import { LinkTable } from '../components/table.tsx'
@@ -24,7 +24,7 @@ const COLUMNS = { Lock: '', 'Held by': 'is-wide', For: 'number is-extra', Waitin
 function positionOf({ sort, offset = '' }: Parameters) {
   return {
     sort: ORDERS.find(([order]) => order === sort)?.[0] ?? 'waiters',
-    offset: /^\d+$/.test(offset) ? Number(offset) : 0
+    offset: /^\d+$/.test(offset) ? Math.min(Number(offset), LOCK_OFFSET_MAX) : 0
   }
 }
 
@@ -51,7 +51,7 @@ export function LocksView({ parameters }: { parameters: Parameters }) {
       </header>
       <Problem message={failures.locks} />
       {!prefixesOf(identity, 'lock').includes('') && (
-        <Notice tone="locks">Only the locks that your roles may use are listed.</Notice>
+        <Notice tone="locks">Only the locks that your roles let you use are listed.</Notice>
       )}
       {missing > 0 && (
         <Notice tone="warn">
@@ -107,7 +107,7 @@ function Locks({ page, parameters }: { page: LockList; parameters: Parameters })
             Previous
           </Button>
         )}
-        {offset + PAGE_LOCKS < page.held && (
+        {offset + PAGE_LOCKS < page.held && offset < LOCK_OFFSET_MAX && (
           <Button onClick={() => open({ offset: offset + PAGE_LOCKS })}>Next</Button>
         )}
       </div>

@@ -27,8 +27,10 @@ interface FieldsProps extends CallProps {
 
 const LANGUAGES = ['curl', 'TypeScript'] as const
 
+const ADVANCED = ['timeout', 'encoding', 'cursor', 'offset', 'length', 'partialAfter']
+
 const isAdvanced = ({ name, in: location }: Parameter): boolean =>
-  location === 'header' ? name !== 'if-match' : ['timeout', 'encoding', 'cursor'].includes(name)
+  location === 'header' ? name !== 'if-match' : ADVANCED.includes(name)
 
 export function CallForm({
   operation,

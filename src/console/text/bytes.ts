@@ -3,6 +3,8 @@ import type { JsonKey } from '../../protocol/inspection/api.ts'
 /** Bytes as a string with one character per byte, so that `<` and `startsWith` compare bytes. */
 export type ByteString = string
 
+const ARGUMENTS_MAX = 8_192
+
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true })
 
 /** The well-formed multi-byte sequences of UTF-8 (RFC 3629, section 4). */
@@ -23,8 +25,12 @@ const NEEDS_ESCAPE = new RegExp(`${HIDDEN.source}|\\\\(?=x[0-9a-fA-F]{2})`, 'gu'
 export const toArray = (bytes: ByteString): Uint8Array<ArrayBuffer> =>
   new Uint8Array(bytes.length).map((_, i) => bytes.charCodeAt(i))
 
-export const fromArray = (array: Uint8Array): ByteString =>
-  Array.from(array, (byte) => String.fromCharCode(byte)).join('')
+export function fromArray(array: Uint8Array): ByteString {
+  let bytes = ''
+  for (let i = 0; i < array.length; i += ARGUMENTS_MAX)
+    bytes += String.fromCharCode(...array.subarray(i, i + ARGUMENTS_MAX))
+  return bytes
+}
 
 export const encodeText = (text: string): ByteString => fromArray(new TextEncoder().encode(text))
 

@@ -1,6 +1,7 @@
 import { EVENTS_MAX } from '../../inspection/recording/events.ts'
 import { SLOW_REQUESTS_MAX } from '../../inspection/recording/requests.ts'
 import type { LiveTopics } from '../../protocol/inspection/api.ts'
+import { LOCK_OFFSET_MAX } from '../../protocol/inspection/api.ts'
 import { SETTINGS_BODY } from './cluster.ts'
 import {
   EVENTS,
@@ -72,7 +73,7 @@ const LOCK_QUERY = {
     default: 'waiters',
     description: 'Most waiters first, longest held first, or in the order of the keys.'
   },
-  offset: wholeNumber(0, 20_000, 'The number of locks to skip.'),
+  offset: wholeNumber(0, LOCK_OFFSET_MAX, 'The number of locks to skip.'),
   limit: limitOf(LISTED_MAX)
 } as const
 

@@ -342,3 +342,6 @@ export interface LiveEvents extends LiveTopics {
     readonly message: string
   }
 }
+
+/** The highest `offset` of `GET /v1/locks`. */
+export const LOCK_OFFSET_MAX = 20_000

@@ -47,7 +47,7 @@ test('a user signs in, and is offered only what the role allows', async () => {
   await expectAccessible(page)
   await page.getByLabel('Token').fill(token)
   await button(page, 'Sign in').click()
-  await link(page, 'Browse your keys').click()
+  await expectText(page.getByRole('navigation').getByRole('listitem'), /^Keys Query$/)
   await link(page, 'cart:').click()
   await link(page, 'cart:1').click()
   await page.reload()
@@ -63,30 +63,38 @@ test('a user signs in, and is offered only what the role allows', async () => {
   await button(page, 'Sign in').waitFor()
 })
 
-test('other sites can neither write nor read through a node without a token', async () => {
-  await using sandbox = new NodeSandbox()
-  const url = await sandbox.start('node', SINGLE).ready(READY_MS_MAX)
-  await put(url, 'script', 'window.leaked = true')
-  const site = createServer((_, response) => {
-    response
-      .setHeader('content-type', 'text/html')
-      .end(`<script src="${url}/v1/kv/script"></script>`)
-  })
-  onTestFinished(() => void site.close())
-  await once(site.listen(0, '127.0.0.1'), 'listening')
-  const increment = (origin: string): string =>
-    `fetch('${origin}/v1/kv/n/increment', { method: 'POST', mode: 'no-cors' }).catch(String)`
-  for (const host of [FOREIGN_HOST, '127.0.0.1']) {
-    const page = await open(`http://${host}:${(site.address() as AddressInfo).port}`)
-    await page.evaluate(increment(url))
-    expect(await page.evaluate('window.leaked')).toBeUndefined()
+test.each([{ flags: [] }, { flags: ['--insecure', '--http', '0.0.0.0:0'] }])(
+  'other sites can neither write nor read through a node without a token: $flags',
+  async ({ flags }) => {
+    await using sandbox = new NodeSandbox()
+    const { port } = new URL(await sandbox.start('node', [...SINGLE, ...flags]).ready(READY_MS_MAX))
+    const url = `http://127.0.0.1:${port}`
+    await put(url, 'script', 'window.leaked = true')
+    const site = createServer((_, response) => {
+      response
+        .setHeader('content-type', 'text/html')
+        .end(`<script src="${url}/v1/kv/script"></script>`)
+    })
+    onTestFinished(() => void site.close())
+    await once(site.listen(0, '127.0.0.1'), 'listening')
+    const increment = (origin: string): string =>
+      `fetch('${origin}/v1/kv/n/increment', { method: 'POST', mode: 'no-cors' }).catch(String)`
+    for (const host of [FOREIGN_HOST, '127.0.0.1']) {
+      const page = await open(`http://${host}:${(site.address() as AddressInfo).port}`)
+      await page.evaluate(increment(url))
+      expect(await page.evaluate('window.leaked')).toBeUndefined()
+    }
+    const rebound = await open(`${url.replace('127.0.0.1', FOREIGN_HOST)}/livez`)
+    await rebound.evaluate(increment(''))
+    for (const headers of ['{}', "{ 'accept-language': '', 'user-agent': 'curl' }"]) {
+      const read = `fetch('/v1/kv/script', { headers: ${headers} }).then(({ status }) => status)`
+      expect(await rebound.evaluate(read)).toBe(403)
+    }
+    expect((await get(url, 'n')).status).toBe(404)
+    await (await open(`${url}/ui/`)).evaluate(increment(url))
+    expect((await get(url, 'n')).text).toBe('1')
   }
-  const rebound = await open(`${url.replace('127.0.0.1', FOREIGN_HOST)}/livez`)
-  await rebound.evaluate(increment(''))
-  expect((await get(url, 'n')).status).toBe(404)
-  await (await open(`${url}/ui/`)).evaluate(increment(url))
-  expect((await get(url, 'n')).text).toBe('1')
-})
+)
 
 test('--no-ui turns the console off', async () => {
   await using sandbox = new NodeSandbox()

@@ -92,4 +92,5 @@ test('a page continues through another node when its own is killed', async () =>
   await expectText(main, 'No data is available')
   await cluster.kill(2)
   await expectText(main, /No connection to .* The state of the cluster is unknown/)
+  expect(await link(main, name).getAttribute('href')).toBe(`${first}/ui/#overview`)
 })

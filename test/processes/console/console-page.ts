@@ -15,7 +15,11 @@ export function useBrowser(): (url: string) => Promise<Page> {
   })
   afterAll(() => browser.close())
   return async (url) => {
-    const page = await browser.newPage({ viewport: DESKTOP, reducedMotion: 'reduce' })
+    const page = await browser.newPage({
+      viewport: DESKTOP,
+      reducedMotion: 'reduce',
+      ignoreHTTPSErrors: true
+    })
     const errors: string[] = []
     page.setDefaultTimeout(READY_MS_MAX)
     page.on('pageerror', ({ message }) => errors.push(message))

@@ -2,7 +2,11 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import process from 'node:process'
 import { gzipSync } from 'node:zlib'
-import { afterAll, beforeAll, expect, test } from 'vitest'
+import { Redis } from 'ioredis'
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
+import type { NodeProcess } from '../../../cluster/nodes.ts'
+import { connect, msgpack } from '../../../src/client/index.ts'
+import type { KeyListing } from '../../../src/protocol/inspection/api.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import {
   button,
@@ -17,10 +21,12 @@ import {
 
 const open = useBrowser()
 const sandbox = new NodeSandbox()
+let node: NodeProcess
 let url: string
 
 beforeAll(async () => {
-  url = await sandbox.start('node', ['--bootstrap', '--partitions', '4']).ready(READY_MS_MAX)
+  node = sandbox.start('node', ['--bootstrap', '--partitions', '4', '--redis', '127.0.0.1:0'])
+  url = await node.ready(READY_MS_MAX)
 })
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
@@ -40,7 +46,8 @@ test('keys are browsed by folder, by page and with the keyboard', async () => {
   await post('txn', { ops })
   const page = await open(url)
   await link(page, 'Keys').click()
-  await link(page, 'user:').click()
+  await link(page, 'user:').press('Enter')
+  await expectText(page.locator(':focus'), /^user:1\d\d$/)
   await button(page, 'Next').click()
   await link(page, 'user:249').waitFor()
   await button(page, 'Previous').click()
@@ -55,6 +62,8 @@ test('keys are browsed by folder, by page and with the keyboard', async () => {
   await page.keyboard.press('End')
   await page.keyboard.type('177')
   await expectText(page.getByRole('rowheader'), /^user:177$/)
+  await page.keyboard.type('*')
+  await expectText(page.getByRole('main'), 'Try user:177')
 })
 
 test('an edit overwrites no concurrent change, and keeps the text and the TTL', async () => {
@@ -137,6 +146,84 @@ test('a compressed value is shown as it is stored', async () => {
   const page = await open(`${url}/ui/#keys?key=page`)
   await expectText(region(page, 'Value'), '1f 8b')
   expect(await button(page, 'Edit').count()).toBe(0)
+})
+
+test('a slow listing shows its first rows, and then all', async () => {
+  for (const key of ['slow:1', 'slow:2']) await put(url, key, '')
+  const page = await open(`${url}/ui/`)
+  const rest = Promise.withResolvers<void>()
+  await page.route(/delimiter/, async (route) => {
+    const json = (await (
+      await fetch(
+        route
+          .request()
+          .url()
+          .replace(/&partialAfter=\d+/, '')
+      )
+    ).json()) as KeyListing
+    if (!route.request().url().includes('partialAfter'))
+      await rest.promise.then(() => route.fulfill({ json }))
+    else
+      await route.fulfill({
+        json: { ...json, entries: json.entries.slice(1), missingPartitions: 3 }
+      })
+  })
+  await page.goto(`${url}/ui/#keys?prefix=slow:`)
+  await expectText(region(page, 'Keys'), /TTL slow:2 .* Reading 3 more partitions/)
+  rest.resolve()
+  await expectText(region(page, 'Keys'), /slow:1 .* slow:2 .* 2 keys/)
+})
+
+test('the msgpack codec can read its values and counters after an edit', async () => {
+  const kv = await connect({
+    seeds: await node.listening(),
+    codec: msgpack(),
+    timeout: READY_MS_MAX
+  })
+  onTestFinished(() => kv.close())
+  await kv.put('packed', { name: 'Ada', id: 2n ** 60n })
+  await kv.increment('count')
+  const page = await open(`${url}/ui/#keys?key=packed`)
+  await expectText(region(page, 'Value'), '"name": "Ada", "id": "1152921504606846976"')
+  await button(page, 'Edit').click()
+  await field(page, 'Value').fill((await field(page, 'Value').inputValue()).replace('Ada', 'Bob'))
+  await button(page, 'Save').click()
+  await expectText(page.locator(':focus'), '"name": "Bob"')
+  expect(await kv.get('packed')).toEqual({ name: 'Bob', id: 2n ** 60n })
+  await page.goto(`${url}/ui/#keys?key=count`)
+  await expectText(region(page, 'Key'), 'Type counter')
+  await button(page, 'Edit').click()
+  await field(page, 'Value').fill('7')
+  await field(page, 'TTL').fill('2h')
+  await kv.increment('count')
+  await button(page, 'Save').click()
+  await button(page, /^Overwrite/).click()
+  await expectText(region(page, 'Key'), /Expires in [12] h.*Download.* 7$/)
+  expect(await kv.get('count')).toBe(7)
+})
+
+test('Redis strings can be edited, and collections can be read and deleted', async () => {
+  const redis = new Redis(await node.listening('redis'))
+  onTestFinished(() => redis.disconnect())
+  await redis.set('text', 'old', 'EX', 3_600)
+  await redis.hset('{tagged}', 'name', 'Ada')
+  await redis.rpush('list', ...Array.from({ length: 1_001 }, (_, i) => `item-${i}`))
+  const page = await open(`${url}/ui/#keys?prefix={redis:0}&key=redis:0:{tagged}`)
+  await expectText(region(page, 'Key'), /Redis hash.*Download.*"name": "Ada"/)
+  expect(await button(page, 'Edit').count()).toBe(0)
+  await link(region(page, 'Keys'), '{redis:0}list').click()
+  await expectText(region(page, 'Key'), /Redis list.*first page.*"item-0"/)
+  await button(page, 'Delete…').click()
+  await button(page, 'Delete the key').click()
+  await expectText(region(page, 'Key'), 'does not exist')
+  expect(await redis.rpush('list', 'again')).toBe(1)
+  await link(region(page, 'Keys'), '{redis:0}text').click()
+  await button(page, 'Edit').click()
+  await field(page, 'Value').fill('new')
+  await button(page, 'Save').click()
+  await expectText(region(page, 'Value'), 'new')
+  expect(await redis.get('text')).toBe('new')
+  expect(await redis.ttl('text')).toBeGreaterThan(0)
 })
 
 test('changes under a prefix appear live', async () => {

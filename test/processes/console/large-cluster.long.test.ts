@@ -12,6 +12,7 @@ test('a large cluster is shown by zone, with its history, moves and transactions
   expect(await map.getByRole('rowheader').count()).toBe(4)
   await button(page, 'zone-1').click()
   await expectText(map, 'node-4 down')
+  await expectText(page.getByRole('status'), 'Redis database 0 has outgrown')
   await expectText(region(page, 'Errors by code'), 'timeout 4')
   await page.getByRole('slider', { name: 'Time' }).press('Home')
   await expectText(region(page, 'Requests'), '40.0 k')

@@ -73,7 +73,9 @@ const TOPICS: Partial<LiveTopics> = {
     requests: wave(1024, 20),
     bytes: wave(1024, 1e6),
     keys: wave(1024, 1_500),
-    warnings: []
+    warnings: [
+      { type: 'redis-database-size', partition: 7, message: 'Redis database 0 has outgrown it' }
+    ]
   },
   locks: LOCKS,
   lock: LOCKS,
