@@ -157,7 +157,7 @@ function serveListeners(server: NodeServer, resources: OpenedNode, deps: ServeDe
   const { checked, disk, logger, machineMetrics } = deps
   const { transport, http, redis } = resources
   const metrics = (): string => renderMetrics(server, resources, disk, logger)
-  const backend = { ...createHttpBackend(server, metrics), machineMetrics }
+  const backend = createHttpBackend(server, metrics, machineMetrics)
   http?.serve(backend)
   resources.s3?.serve(backend)
   deps.lifecycle.onStopping(scheduleFileCollection(backend, logger))
@@ -232,7 +232,11 @@ function checkDialable(name: string, address: string): void {
   if (!isDialable(address)) throw new InvalidOptions(invalidAddressMessage(name, address))
 }
 
-export function createHttpBackend(server: NodeServer, metrics: () => string): Backend {
+export function createHttpBackend(
+  server: NodeServer,
+  metrics: () => string,
+  machineMetrics?: Backend['machineMetrics']
+): Backend {
   const context = createLocalContext(server)
   const { locks } = context
   return {
@@ -260,7 +264,8 @@ export function createHttpBackend(server: NodeServer, metrics: () => string): Ba
     time: () => server.time.now(),
     notReadyReasons: () => readinessProblems(server),
     isReachable: (node) => server.isReachable(node),
-    metrics
+    metrics,
+    machineMetrics
   }
 }
 

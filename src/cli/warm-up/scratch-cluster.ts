@@ -19,15 +19,20 @@ const NODES = 2
 const PARTITIONS = 16
 const HOST = '127.0.0.1'
 const SECRET_BYTES = 32
-/** Short intervals and small buffers make elections, flushes and truncations happen early. */
+/**
+ * Short intervals and small buffers make elections, batches, flushes and truncations happen early.
+ */
 const LIMITS = {
   ...NODE_LIMITS,
   tickMs: 25,
+  busyEntriesPerTick: 10,
   flushMs: 200,
   logEntriesKept: 100,
   tailBytesMax: 4_096,
   diskReserveBytes: 1_024
 }
+/** This is below the election timeout of a node that has already resumed its short ticks. */
+const PAUSED_TICK_MS = 200
 
 /**
  * A cluster inside this process, with its data in memory. It shares only code with the real node.
@@ -36,6 +41,7 @@ const LIMITS = {
 export class ScratchCluster {
   readonly token = randomBytes(SECRET_BYTES).toString('hex')
   readonly #clusterKey = randomBytes(SECRET_BYTES)
+  readonly #limits = { ...LIMITS }
   readonly #servers: NodeServer[] = []
   readonly #seeds: string[] = []
   readonly #closers: (() => Promise<unknown>)[] = []
@@ -60,6 +66,11 @@ export class ScratchCluster {
 
   get isReady(): boolean {
     return this.#servers.every(({ notReadyReasons }) => notReadyReasons.length === 0)
+  }
+
+  /** A paused cluster ticks rarely, so that its heartbeats take little time from the real node. */
+  setPaused(isPaused: boolean): void {
+    this.#limits.tickMs = isPaused ? PAUSED_TICK_MS : LIMITS.tickMs
   }
 
   async close(): Promise<void> {
@@ -90,7 +101,7 @@ export class ScratchCluster {
       disk: meteredDisk(memoryDisk(), realClock, new DiskCounts()),
       boot: machineBoot(),
       random: systemRandom(),
-      limits: LIMITS,
+      limits: this.#limits,
       seeds: [...this.#seeds],
       formation: { bootstrap, expect, partitions: PARTITIONS, replicas: NODES, listenMs: 0 },
       loadRedis: () => assert(false, 'the scratch cluster received a Redis command'),

@@ -60,6 +60,7 @@ async function exercise(cluster: ScratchCluster, options: WarmUpOptions): Promis
         if (load.completed >= requests) break
       } else await pause(INTERVAL_MS)
       isIdle = realWork() - workBefore <= IDLE_WORK_MAX
+      if (load !== undefined) cluster.setPaused(!isIdle)
     }
     return load?.completed ?? 0
   } finally {
