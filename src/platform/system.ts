@@ -33,6 +33,10 @@ export class TurnEnd {
     this.#schedule()
   }
 
+  nextTurn(run: Task): void {
+    this.last(() => this.#defer(() => this.soon(run)))
+  }
+
   #schedule(): void {
     if (this.#isScheduled) return
     this.#isScheduled = true
@@ -85,7 +89,8 @@ export const realTimers: Timers = {
     const timer = setTimeout(run, Math.min(DELAY_MS_MAX, Math.max(0, delayMs)))
     return () => clearTimeout(timer)
   },
-  soon: (run) => turnEnd.soon(run)
+  soon: (run) => turnEnd.soon(run),
+  nextTurn: (run) => turnEnd.nextTurn(run)
 }
 
 function deferByMessageChannel(): (run: () => void) => void {

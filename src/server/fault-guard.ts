@@ -50,7 +50,8 @@ export class FaultGuard {
   timers(timers: Timers): Timers {
     return {
       after: (delayMs, run) => timers.after(delayMs, () => this.run(run)),
-      soon: (run) => timers.soon(() => this.run(run))
+      soon: (run) => timers.soon(() => this.run(run)),
+      nextTurn: (run) => timers.nextTurn(() => this.run(run))
     }
   }
 
@@ -61,7 +62,8 @@ export class FaultGuard {
   clientTimers(timers: Timers): Timers {
     return {
       after: (delayMs, run) => timers.after(delayMs, () => this.#attempt(run)),
-      soon: (run) => timers.soon(() => this.#attempt(run))
+      soon: (run) => timers.soon(() => this.#attempt(run)),
+      nextTurn: (run) => timers.nextTurn(() => this.#attempt(run))
     }
   }
 

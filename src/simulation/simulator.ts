@@ -238,6 +238,9 @@ export class Simulator {
   }
 }
 
+/** Turns take no simulated time, so this short delay puts an event after the current turn. */
+const TURN_MS = 0.01
+
 class SimulatedProcess implements Process {
   readonly name: string
   readonly nameHash: number
@@ -268,7 +271,8 @@ class SimulatedProcess implements Process {
       after: (delayMs, run) => sim.timer(this, virtualMs(delayMs, rate), run),
       soon: (run) => {
         sim.schedule(this, 0, 'soon', run)
-      }
+      },
+      nextTurn: (run) => void sim.timer(this, TURN_MS, run)
     }
     this.pausedUntil = sim.now
   }

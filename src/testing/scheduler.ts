@@ -90,7 +90,8 @@ export class Scheduler {
         cancel()
       }
     }
-    return { after, soon: (run) => void after(0, run) }
+    const soon = (run: () => void): void => void after(0, run)
+    return { after, soon, nextTurn: soon }
   }
 
   /** Stops virtual time until `run` has settled, and delivers its result through `timers`. */

@@ -23,7 +23,13 @@ import {
   type Step,
   uncommittableReply
 } from '../evaluation/evaluation.ts'
-import { type CommandId, encodeOutcomes, POLL_MS, type Program } from '../evaluation/messages.ts'
+import {
+  type CommandId,
+  callBytes,
+  encodeOutcomes,
+  POLL_MS,
+  type Program
+} from '../evaluation/messages.ts'
 import { KeyLayout } from '../key-layout.ts'
 import { BATCH_CALLS_MAX, Batch, outcomesOf } from './batch.ts'
 import { LocalRows } from './local-rows.ts'
@@ -60,6 +66,13 @@ interface OpenBatch {
   readonly batch: Batch
   readonly members: Map<string, { readonly request: Queued; steps: readonly Step[][] }>
 }
+
+/**
+ * Evaluating this many bytes of calls takes about a millisecond. The replies of the previous batch
+ * are then sent first, so that their clients can work meanwhile. Before a smaller batch they wait,
+ * and share a network write with its log entry.
+ */
+const LARGE_BACKLOG_BYTES = 8 * 1024
 
 const NO_CHANGES: Changes = { reads: [], writes: [], written: [], bytes: 0 }
 const SEQ_REUSED = rejected('invalid_argument', 'the sequence number belongs to another command')
@@ -142,8 +155,21 @@ export class WriteQueue {
     if (this.#deps.host.isStopped) return
     if (!this.#replica.mayServe) this.#redirectAll()
     else if (this.#propose(this.#evaluate())) return
+    this.#endBatch()
+  }
+
+  #endBatch(): void {
     this.#isBusy = false
     this.#schedule()
+  }
+
+  get #hasLargeBacklog(): boolean {
+    let bytes = 0
+    for (const { program } of this.#queue) {
+      for (const calls of program.runs) for (const call of calls) bytes += callBytes(call)
+      if (bytes >= LARGE_BACKLOG_BYTES) return true
+    }
+    return false
   }
 
   #redirectAll(): void {
@@ -319,8 +345,8 @@ export class WriteQueue {
         this.#requeue(requests)
       }
       if (result?.type !== 'aborted') this.#resumePostponed()
-      this.#isBusy = false
-      this.#schedule()
+      if (this.#hasLargeBacklog) this.#deps.timers.nextTurn(() => this.#endBatch())
+      else this.#endBatch()
     }
     const command = leaderCommand({ type: 'store-batch', ...batch })
     this.#replica.mutate(command, { respond, isExpired: () => false })

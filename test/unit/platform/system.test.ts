@@ -44,6 +44,15 @@ function manualTurnEnd(): { readonly end: TurnEnd; readonly turns: (() => void)[
   return { end: new TurnEnd((run) => turns.push(run)), turns }
 }
 
+test('a task for the next turn runs after the last tasks of this one', () => {
+  const { end, turns } = manualTurnEnd()
+  const order: string[] = []
+  end.nextTurn(() => order.push('next'))
+  end.soon(() => end.last(() => order.push('last')))
+  for (const turn of turns) turn()
+  expect(order).toEqual(['last', 'next'])
+})
+
 test('nested soon tasks run in the same turn, before last tasks', () => {
   const { end, turns } = manualTurnEnd()
   const order: string[] = []

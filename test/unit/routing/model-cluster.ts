@@ -260,7 +260,8 @@ export class ModelCluster {
     }
     return {
       after: (ms, run) => timers.after(ms, () => wake(run)),
-      soon: (run) => timers.soon(() => wake(run))
+      soon: (run) => timers.soon(() => wake(run)),
+      nextTurn: (run) => timers.nextTurn(() => wake(run))
     }
   }
 

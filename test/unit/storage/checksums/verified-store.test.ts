@@ -135,7 +135,9 @@ async function openUnwatched(verifyRows?: RowCheck) {
     scheduled.push(run)
     return () => {}
   }
-  const store = await openVerifiedLevel(directory, { timers: { after, soon: setImmediate } })
+  const store = await openVerifiedLevel(directory, {
+    timers: { after, soon: setImmediate, nextTurn: setImmediate }
+  })
   store.verification.confirm(fail, verifyRows)
   return { directory, store, scheduled }
 }
