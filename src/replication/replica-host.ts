@@ -181,7 +181,7 @@ export class ReplicaHost implements ReplicaDeps {
     const entries = counts.entriesApplied
     const reads = followerReads.count + watches.counts.delivered
     this.#lastTick = { entries, reads }
-    const isObserved = reads > before.reads || watches.waiting > 0 || watches.onChange !== undefined
+    const isObserved = reads > before.reads || watches.waiting > 0
     const isBusy = entries - before.entries >= this.#options.limits.busyEntriesPerTick
     if (isBusy && !isObserved) probe('replication: followers apply in batches')
     return isBusy && !isObserved

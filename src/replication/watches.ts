@@ -98,7 +98,7 @@ export interface HistoryLimits {
  * state between requests, and a lost or repeated reply does no harm.
  */
 export class Watches {
-  /** Called while an entry is applied, for each change on any replica. It must not write. */
+  /** Called while an entry is applied, for each change on a leader. It must not write. */
   onChange: ((replica: Replica, change: KeyChange) => void) | undefined
   /**
    * `delivered` counts the changes sent to watchers. `compacted` counts the requested positions
@@ -156,7 +156,7 @@ export class Watches {
     const history = new History(state.counter)
     state.listener = (change) => {
       history.add(change)
-      this.onChange?.(replica, change)
+      if (replica.isLeader) this.onChange?.(replica, change)
     }
     this.#bytes -= this.#histories.get(replica)?.countedBytes ?? 0
     const seen = { term: state.applied.term, configurationIndex: state.configurationIndex }
