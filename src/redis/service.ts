@@ -81,7 +81,7 @@ export class RedisService implements RedisExecutor {
       context,
       settings,
       broadcast: this.broadcast,
-      client: new PartitionClient(context, () => settings.settings),
+      client: new PartitionClient(context, host, () => settings.settings),
       cursors: new ScanCursors(random),
       waitSessions: new SessionPool(random),
       runInternal: (database, argv, done) => {
@@ -182,7 +182,6 @@ export class RedisService implements RedisExecutor {
   }
 
   #onChange(replica: Replica, change: KeyChange): void {
-    if (!replica.isLeader) return
     this.leader.onChange(replica, change)
     const { events } = this.#deps.settings.settings
     if (!change.expired || !events.includes('x')) return

@@ -251,6 +251,26 @@ export function followsLeader({ id, raft }: ReadReplica, requested: ConfirmGroup
   return id === requested.to && raft.currentTerm === requested.term
 }
 
+/** The term in which a replica was at some moment after the caller of a read had sent it. */
+export interface Confirmation {
+  readonly replica: ReplicaId
+  readonly term: Term
+}
+
+/**
+ * Whether a leader may serve a read without a round. A node that forwards a read can attach what
+ * its replica would answer in the round. If the two replicas are a majority and in the same term,
+ * no newer leader existed when the read began.
+ */
+export function isConfirmedBy({ raft, state }: ReplicaView, sender: Confirmation): boolean {
+  return (
+    raft.committedInTerm &&
+    state.applied.index >= raft.commit &&
+    sender.term === raft.currentTerm &&
+    raft.isQuorum((replica) => replica === sender.replica)
+  )
+}
+
 export class ApplyWaits {
   /** In ascending order of index. */
   #awaitingApply: ApplyWait[] = []

@@ -3,6 +3,7 @@ import type { Edit, Mutant } from './mutant.ts'
 const FAULTS = 'test/simulation/redis/faults.test.ts'
 const COMMANDS = 'test/simulation/redis/commands.test.ts'
 const CACHE = 'test/unit/storage/write-back-cache.test.ts'
+const ROUND_TRIPS = 'test/simulation/redis/round-trips.test.ts'
 const READS = 'test/unit/redis/read-queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
@@ -69,5 +70,25 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     file: 'src/redis/executor/remote-rows.ts',
     from: 'if (keys.length > 0) this.fetch',
     to: 'if (2 * keys.length === this.#missingKeysMax) this.fetch'
+  }),
+  mutant('M420', 'a sender in a newer term confirms a deposed leader', ROUND_TRIPS, {
+    file: 'src/replication/read-index.ts',
+    from: 'sender.term === raft.currentTerm',
+    to: 'true'
+  }),
+  mutant('M421', 'a sender confirms a leader without a majority', ROUND_TRIPS, {
+    file: 'src/replication/read-index.ts',
+    from: 'replica === sender.replica',
+    to: 'true'
+  }),
+  mutant('M422', 'a sender confirms a leader before its first commit', ROUND_TRIPS, {
+    file: 'src/replication/read-index.ts',
+    from: 'raft.committedInTerm &&',
+    to: ''
+  }),
+  mutant('M423', 'a confirmed read ignores unapplied entries', ROUND_TRIPS, {
+    file: 'src/replication/read-index.ts',
+    from: 'state.applied.index >= raft.commit',
+    to: 'true'
   })
 ]

@@ -2,6 +2,7 @@ import { unreachable } from '../../platform/assert.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import type { Answer } from '../../protocol/evaluation/operations.ts'
 import { readSession, writeSession } from '../../protocol/ids.ts'
+import type { Confirmation } from '../../replication/read-index.ts'
 import type { Argv, Blocked } from '../engine/command.ts'
 import type { ByteString } from '../engine/reply.ts'
 import { arePlacements, CATALOG_DATABASE } from '../key-layout.ts'
@@ -45,9 +46,16 @@ export interface DatabaseSize {
 /** `watch` reads the revisions, and makes the leader track whether absent keys are created. */
 export type FetchMode = 'heads' | 'revisions' | 'watch'
 
+export interface ReadQuery {
+  readonly type: 'read'
+  readonly program: Program
+  /** Present if the sender has a replica of the partition. */
+  readonly confirmation?: Confirmation | undefined
+}
+
 /** The body of an `evaluate` or `await-keys` request. */
 export type Query =
-  | { readonly type: 'read'; readonly program: Program }
+  | ReadQuery
   /** Reads the head of each key, and the given `pages` of the first key; see fetched-rows.ts. */
   | {
       readonly type: 'fetch'
@@ -98,6 +106,7 @@ export function encodeQuery(query: Query): Uint8Array {
   const encoder = new Encoder().number(QUERIES.indexOf(query.type))
   switch (query.type) {
     case 'read':
+      encoder.optional(query.confirmation, writeConfirmation)
       return writeProgram(encoder, query.program).finish()
     case 'fetch':
       encoder.strings(query.storedKeys).list(query.pages, writeNumber)
@@ -123,7 +132,11 @@ export function decodeQuery(bytes: Uint8Array): Query {
   const type = decoder.choice(QUERIES)
   switch (type) {
     case 'read':
-      return { type, program: readProgram(decoder) }
+      return {
+        type,
+        confirmation: decoder.optional(readConfirmation),
+        program: readProgram(decoder)
+      }
     case 'fetch': {
       const storedKeys = decoder.strings()
       return {
@@ -195,6 +208,14 @@ function readProgram(decoder: Decoder): Program {
   const settings = { placements: decoder.string(), events: decoder.string() }
   if (!arePlacements(settings.placements)) throw new Malformed('invalid placements of databases')
   return { settings, runs: decoder.list(() => decoder.list(readCall)) }
+}
+
+function writeConfirmation(encoder: Encoder, { replica, term }: Confirmation): void {
+  encoder.number(replica).number(term)
+}
+
+function readConfirmation(decoder: Decoder): Confirmation {
+  return { replica: decoder.number(), term: decoder.number() }
 }
 
 function writeCall(encoder: Encoder, call: Call): void {

@@ -4,6 +4,8 @@ import type { Cancel } from '../../platform/clock.ts'
 import { Malformed, utf8 } from '../../protocol/bytes.ts'
 import { type Failure, failure } from '../../protocol/errors.ts'
 import type { GroupId } from '../../protocol/ids.ts'
+import type { Confirmation } from '../../replication/read-index.ts'
+import type { ReplicaView } from '../../replication/replica-view.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../../routing/types.ts'
 import { toByteString } from '../engine/byte-string.ts'
 import { errorReply, type Reply } from '../engine/reply.ts'
@@ -45,6 +47,10 @@ export interface Run {
   onOutcomes(outcomes: readonly Outcome[]): void
 }
 
+interface LocalReplicas {
+  get(group: GroupId): ReplicaView | undefined
+}
+
 interface OpenRequest {
   readonly group: GroupId
   readonly isReadOnly: boolean
@@ -58,12 +64,14 @@ interface OpenRequest {
  */
 export class PartitionClient {
   readonly #context: CallContext
+  readonly #replicas: LocalReplicas
   readonly #settings: () => Settings
   /** The requests not yet sent. The key is `group` for writes and `-group` for reads. */
   #open = new Map<number, OpenRequest>()
 
-  constructor(context: CallContext, settings: () => Settings) {
+  constructor(context: CallContext, replicas: LocalReplicas, settings: () => Settings) {
     this.#context = context
+    this.#replicas = replicas
     this.#settings = settings
   }
 
@@ -108,7 +116,9 @@ export class PartitionClient {
 
   #send({ group, isReadOnly, runs }: OpenRequest): void {
     const program = { settings: this.#settings(), runs: runs.map(({ calls }) => calls) }
-    const operation = programOperation(group, program, isReadOnly)
+    const local = this.#replicas.get(group)
+    const confirmation = local && { replica: local.id, term: local.raft.currentTerm }
+    const operation = programOperation(group, program, isReadOnly, confirmation)
     this.#context.call(operation, CALL_OPTIONS, (outcome) => {
       const answer = decodeAnswer(outcome, decodeOutcomes)
       if (!answer.ok) {
@@ -128,10 +138,11 @@ export class PartitionClient {
 export function programOperation(
   group: GroupId,
   program: Program,
-  isReadOnly: boolean
+  isReadOnly: boolean,
+  confirmation?: Confirmation
 ): CallOperation {
   return isReadOnly
-    ? { kind: 'evaluate', group, body: encodeQuery({ type: 'read', program }) }
+    ? { kind: 'evaluate', group, body: encodeQuery({ type: 'read', program, confirmation }) }
     : { kind: 'mutate', group, operation: { type: 'evaluate', program: encodeProgram(program) } }
 }
 

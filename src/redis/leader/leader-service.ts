@@ -1,9 +1,11 @@
 import type { AccessControl } from '../../auth/access-control.ts'
+import { probe } from '../../platform/code-probe.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import { decodeCommand } from '../../protocol/command.ts'
 import { groupName, SYSTEM_GROUP } from '../../protocol/ids.ts'
 import type { Request } from '../../protocol/request.ts'
 import { decodeOrReject, ok, type Responder, rejected } from '../../replication/commands.ts'
+import { isConfirmedBy } from '../../replication/read-index.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { changedKey, type KeyChange } from '../../state/keys.ts'
 import { toByteString } from '../engine/byte-string.ts'
@@ -15,7 +17,8 @@ import {
   decodeQuery,
   encodeSize,
   type Program,
-  type Query
+  type Query,
+  type ReadQuery
 } from '../evaluation/messages.ts'
 import { CATALOG_DATABASE, KeyLayout, NO_PLACEMENTS } from '../key-layout.ts'
 import { ChangePolls } from './change-polls.ts'
@@ -71,7 +74,8 @@ export class LeaderService {
       if (replica.group === SYSTEM_GROUP) throw new Malformed('the system group holds no keys')
       if ((isFromNode && request.principal === '') || query.type === 'size') return query
       if (query.type !== 'read' && query.type !== 'write') throw new Malformed(NODES_ONLY)
-      return { ...query, program: this.#restrict(query.program, request) }
+      const program = this.#restrict(query.program, request)
+      return query.type === 'read' ? { type: 'read', program } : { ...query, program }
     }
     const query = decodeOrReject(request.body, decode, responder)
     const refusal =
@@ -106,7 +110,7 @@ export class LeaderService {
   }
 
   #serveQuery(replica: Replica, query: Query, responder: Responder): void {
-    if (query.type === 'read') this.#read(replica, query.program, responder)
+    if (query.type === 'read') this.#read(replica, query, responder)
     else if (query.type === 'fetch') fetchRows(replica, query, responder)
     else if (query.type === 'size') {
       this.#deps.databaseSizes.measure(query.database, replica.group, (size) =>
@@ -126,7 +130,7 @@ export class LeaderService {
     }
   }
 
-  #read(replica: Replica, program: Program, responder: Responder): void {
+  #read(replica: Replica, { program, confirmation }: ReadQuery, responder: Responder): void {
     const deps = this.#deps
     const { placements } = program.settings
     if (this.#readLayout?.placements !== placements) {
@@ -143,7 +147,11 @@ export class LeaderService {
       const evaluation = new Evaluation(deps, { source, layout, isReadOnly: true })
       responder.respond(evaluateReads(evaluation, program))
     }
-    this.#partition(replica).reads.add({ responder, run: () => deps.slices.run(evaluate) })
+    const run = (): void => deps.slices.run(evaluate)
+    if (confirmation !== undefined && isConfirmedBy(replica, confirmation)) {
+      probe('redis: the sender of a read confirms the leader')
+      run()
+    } else this.#partition(replica).reads.add({ responder, run })
   }
 
   /** A client may run only data commands, and only with its own permissions. */

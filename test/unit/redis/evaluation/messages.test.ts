@@ -46,7 +46,8 @@ test('a damaged query is decoded or reported as malformed', () => {
     watched: [{ database: 1, key: 'w', revision: 7, applied: 9 }],
     inputs: new Map<string, Reply>([['name', [1n, 'x']]])
   }
-  const query = { type: 'read', program: { settings: DEFAULT_SETTINGS, runs: [[call]] } } as const
+  const program = { settings: DEFAULT_SETTINGS, runs: [[call]] }
+  const query = { type: 'read', program, confirmation: { replica: 2, term: 5 } } as const
   const bytes = encodeQuery(query)
   expect(decodeQuery(bytes)).toEqual(query)
   for (const at of bytes.keys()) {

@@ -1,0 +1,76 @@
+import { expect, test } from 'vitest'
+import { isConfirmedBy } from '../../../src/replication/read-index.ts'
+import type { Replica } from '../../../src/replication/replica.ts'
+import type { ClusterOptions } from '../../../src/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { startCluster } from '../harness/cluster.ts'
+import { Connection, homeLeader } from './connection.ts'
+
+/** `remote` is connected to a follower of the home partition, and `local` to its leader. */
+function start(options: Partial<ClusterOptions> = {}) {
+  const cluster = startCluster('redis round trips', 3, 0, { partitions: 1, ...options })
+  cluster.run(2_500)
+  const { leader, replica, others } = homeLeader(cluster)
+  const replicaAt = ({ server }: SimulatedNode) => server?.host.get(replica.group) as Replica
+  const followers = others.map(replicaAt) as [Replica, Replica]
+  const remote = new Connection(cluster, others[0])
+  const local = new Connection(cluster, leader)
+  expect([remote.run('set k old'), local.run('get k')]).toEqual(['OK', 'old'])
+  cluster.run(200)
+  return { cluster, leader, replica, others, followers, remote, local }
+}
+
+const confirms = ({ id, raft }: Replica, leader: Replica): boolean =>
+  isConfirmedBy(leader, { replica: id, term: raft.currentTerm })
+
+test('a read needs a round only if its sender and the leader are no majority', () => {
+  const { leader, remote, local } = start()
+  const rounds = (): number => leader.server?.host.readIndex.rounds ?? Number.NaN
+  const before = rounds()
+  expect([remote.run('get k'), rounds()]).toEqual(['old', before])
+  expect([local.run('get k'), rounds()]).toEqual(['old', before + 1])
+})
+
+test('a sender confirms neither a deposed leader nor one that has not committed yet', () => {
+  const { cluster, leader, replica, others, followers } = start()
+  const [a, b] = followers
+  for (const { name } of others) {
+    cluster.network.clog(name, leader.name, 5_000)
+    cluster.network.clog(leader.name, name, 5_000)
+  }
+  cluster.run(20)
+  for (const follower of followers) follower.leaderGone()
+  for (let steps = 0; steps < 10_000 && !a.isLeader && !b.isLeader; steps++) cluster.run(0.1)
+  const [successor, voter] = a.isLeader ? [a, b] : [b, a]
+  expect([successor.isLeader, confirms(voter, successor)]).toEqual([true, false])
+  expect(cluster.runTo(100, () => confirms(voter, successor))).toBe(true)
+  expect([replica.isLeader, confirms(voter, replica)]).toEqual([true, false])
+})
+
+test('a read waits for a committed write that the leader has not applied', () => {
+  const { cluster, leader, replica, remote, local } = start()
+  leader.disk.hangSyncs()
+  local.send('set k new')
+  expect(cluster.runTo(200, () => replica.raft.commit > replica.state.applied.index)).toBe(true)
+  expect(remote.run('get k')).toBe('new')
+})
+
+test('replies are sent before the leader evaluates a large backlog', () => {
+  const { cluster, leader, replica, local } = start()
+  const other = new Connection(cluster, leader)
+  const { index } = replica.state.applied
+  const small = local.send('set k new')
+  cluster.run(0.01)
+  const large = other.send(['set', 'large', 'x'.repeat(10_000)])
+  while (small.reply === undefined) cluster.run(0.001)
+  expect(replica.raft.status.lastIndex).toBe(index + 1)
+  expect(large.wait()).toBe('OK')
+})
+
+test('a busy follower that serves Redis connections applies entries in batches', () => {
+  const { followers, remote } = start({ limits: { busyEntriesPerTick: 1 } })
+  const [{ raft, state }] = followers
+  const lag = (): number => raft.commit - state.applied.index
+  for (let writes = 0; writes < 100 && lag() < 3; writes++) remote.run('incr count')
+  expect(lag()).toBeGreaterThanOrEqual(3)
+})
