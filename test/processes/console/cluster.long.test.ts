@@ -59,8 +59,13 @@ test('a node is added, drained and removed, each after its plan', {
   await button(page, 'Close').click()
   const row = region(page, 'Table of nodes').getByRole('row', { name })
   await expectText(row, /up – \d [1-9]/)
+  // The row also counts replicas that are still arriving, and a drain would only cancel those.
+  const readStatus = async () => (await fetch(`${cluster.urls[0]}/v1/cluster`)).json()
+  await expect
+    .poll(readStatus, { timeout: READY_MS_MAX, interval: 200 })
+    .toMatchObject({ moves: { running: 0, waiting: 0 } })
   await button(row, `Drain ${name}`).click()
-  await expectText(region(page, 'Plan'), new RegExp(`Takes about.* ${name} [1-9] 0`))
+  await expectText(dialog, new RegExp(`Takes about.* ${name} [1-9] 0`))
   await button(dialog, `Drain ${name}`).click()
   await expectText(row, 'drained – 0 0')
   await region(page, 'Moving replicas').waitFor({ state: 'detached' })
