@@ -66,12 +66,12 @@ const key = { type: 'string', pattern: '[\\s\\S]', title: 'a key' } as const
 const LOCK_QUERY = {
   ...KEY_QUERY,
   prefix: RANGE.prefix,
-  key: { ...key, description: 'Only this lock, with all its holders and waiters.' },
+  key: { ...key, description: 'Return only this lock, with all its holders and waiters.' },
   sort: {
     type: 'string',
     enum: ['waiters', 'age', 'key'],
     default: 'waiters',
-    description: 'Most waiters first, longest held first, or in the order of the keys.'
+    description: 'The sort order: most waiters first, longest held first, or by key.'
   },
   offset: wholeNumber(0, LOCK_OFFSET_MAX, 'The number of locks to skip.'),
   limit: limitOf(LISTED_MAX)
@@ -119,7 +119,7 @@ export const INSPECTION_API = {
     path: '/v1/cluster/history',
     summary: 'Get the request rates, latency and errors of the last hour',
     responses: respondsWith(
-      'One point per minute, or null if no responding node ran then.',
+      'One point per minute. A point is null if none of the responding nodes was running then.',
       HISTORY
     )
   },
@@ -128,8 +128,12 @@ export const INSPECTION_API = {
     path: '/v1/cluster/load',
     summary: 'Get the requests, keys and bytes of each partition',
     description:
-      'Requests are counted since the previous call or, after 30 s without one, for 100 ms.',
-    responses: respondsWith('Lists by partition, with null where no replica answered.', LOAD)
+      'Requests are counted since the previous call. If there was no call in the last 30 s, ' +
+      'they are sampled for 100 ms.',
+    responses: respondsWith(
+      'Arrays with one item per partition. An item is null if no replica answered.',
+      LOAD
+    )
   },
   events: {
     ...READ,
@@ -165,7 +169,7 @@ export const INSPECTION_API = {
     query: {
       timeout,
       drain: nodeList('The nodes to drain.'),
-      undrain: nodeList('The nodes whose draining or removal to cancel.'),
+      undrain: nodeList('The nodes to stop draining or removing.'),
       remove: nodeList('The nodes to remove.'),
       replicas: SETTINGS_BODY.schema.properties.replicas,
       add: wholeNumber(
@@ -199,10 +203,11 @@ export const INSPECTION_API = {
   live: {
     ...READ,
     path: '/v1/live',
-    summary: 'Follow the cluster in one stream',
+    summary: 'Stream live updates about the cluster',
     description:
-      'The topic `locks` takes the parameters of `GET /v1/locks`. `lock` needs `key`, and ' +
-      '`changes` is a sample of the changes of the keys with `prefix`.',
+      'The topic `locks` takes the parameters of `GET /v1/locks`. The topic `lock` needs the ' +
+      'parameter `key`. The topic `changes` sends a sample of the changes to keys that begin ' +
+      'with `prefix`.',
     query: {
       ...LOCK_QUERY,
       topics: {
@@ -215,9 +220,9 @@ export const INSPECTION_API = {
     responses: {
       200: {
         description:
-          'Server-sent events that are named after their topic, with the JSON of the ' +
-          'corresponding call. `heartbeat` comes every second. `failure` has the `topic`, ' +
-          '`code` and `message` of a topic that cannot be read at the moment.',
+          'Server-sent events. Each is named after its topic and has the same JSON as the ' +
+          'corresponding endpoint. A `heartbeat` event is sent every second. If a topic ' +
+          'cannot be read, a `failure` event reports its `topic`, `code` and `message`.',
         content: ['text/event-stream', { type: 'string' }]
       }
     },
