@@ -185,6 +185,8 @@ test('a new leader overwrites the unsynced entries of an isolated one', () => {
   cluster.run(4_000)
   fixture.undo()
   expect(neighbours(fixture).flat()).toHaveLength(6)
+  const isRelinked = (): boolean => [...(alone?.server?.peerLinks.links() ?? [])].length === 2
+  expect(cluster.runTo(10_000, isRelinked)).toBe(true)
   cluster.run(1_000)
   expect(probes).toContain('raft: truncates the log while a write is pending')
   expect(alone?.server?.host.syncAgeMs).toBeGreaterThan(4_000)
