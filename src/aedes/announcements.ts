@@ -11,8 +11,9 @@ const NEW_CLIENT_TOPIC = /^\$SYS\/[^/]*\/new\/clients$/
 const RECOVERY_MS = 10_000
 
 /**
- * Brokers announce their new clients and their heartbeats in `$SYS` messages. aedes assumes that
- * these arrive at once. This class tells when a delay would make it draw a wrong conclusion.
+ * Brokers announce their new clients and their heartbeats in `$SYS` messages, which aedes assumes
+ * to arrive at once. This class detects when a delay would make aedes close a client's newest
+ * connection, or take a live broker for dead.
  */
 export class Announcements {
   readonly #broker: Broker
@@ -36,7 +37,10 @@ export class Announcements {
     return !this.#isHeartbeatOverdue() && this.#runtime.monotonic() >= this.#recoveredAt
   }
 
-  /** For an announcement, returns a function to call with its revision, or with 0 if it is lost. */
+  /**
+   * If `message` is this broker's heartbeat or announces one of its clients, returns a callback.
+   * Pass it the revision at which the message was stored, or 0 if storing failed.
+   */
   onEmit(message: Message): ((revision: number) => void) | undefined {
     if (!message.topic.startsWith('$SYS/')) return undefined
     if (message.topic === `$SYS/${this.#broker.id}/heartbeat`) return this.#onHeartbeat
@@ -57,7 +61,10 @@ export class Announcements {
     return NEW_CLIENT_TOPIC.test(topic) ? this.#broker.clients?.[String(payload)] : undefined
   }
 
-  /** Whether the client was announced by this broker later than by another one at `revision`. */
+  /**
+   * Whether `connection` was announced after `revision`, or is no longer the client's connection to
+   * this broker. In both cases, the announcement at `revision` must close nothing.
+   */
   async isNewer(connection: Connection, revision: number): Promise<boolean> {
     const own = (await this.#revisions.get(connection)) ?? 0
     return own > revision || this.#broker.clients?.[connection.id] !== connection
@@ -70,7 +77,7 @@ export class Announcements {
     this.#heartbeatStoredAt = now
   }
 
-  /** The lower limit keeps an ordinary slow write from counting as an outage. */
+  /** Allows at least one second, so that an ordinary slow write does not count as an outage. */
   #isHeartbeatOverdue(): boolean {
     const intervalMs = this.#broker.opts?.heartbeatInterval ?? Number.POSITIVE_INFINITY
     return this.#runtime.monotonic() - this.#heartbeatStoredAt > Math.max(1_000, 2 * intervalMs)

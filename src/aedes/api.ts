@@ -24,7 +24,9 @@ export interface PersistenceOptions extends StoreOptions {
   queueTtl?: number
 }
 
-/** The other properties may hold anything that the `msgpack` codec stores. */
+/**
+ * A message for an emitter. Besides `topic`, it may hold anything that the `msgpack` codec stores.
+ */
 export interface Message {
   topic: string
   [property: string]: unknown
@@ -59,7 +61,10 @@ export interface Packet {
   dup?: boolean
   messageId?: number | undefined
   clientId?: string
-  /** The broker that published the packet. Together with `brokerCounter`, it identifies it. */
+  /**
+   * The broker that published the packet. `brokerId` and `brokerCounter` together identify a
+   * packet.
+   */
   brokerId?: string
   brokerCounter?: number
 }

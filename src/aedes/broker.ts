@@ -1,8 +1,8 @@
 import type { Duplex } from 'node:stream'
 import type { Client, Listener, Packet, Subscription } from './api.ts'
 
-// This file lists everything that the layer uses of aedes beyond the persistence interface. The
-// properties are optional, because test suites and tools pass plain objects.
+// This file declares the parts of aedes that `keymesh/aedes` uses beyond the persistence interface.
+// Most properties of `Broker` are optional, because test suites and tools pass plain objects.
 
 export interface Broker {
   readonly id: string

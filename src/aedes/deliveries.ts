@@ -77,7 +77,10 @@ export class Deliveries {
     }
   }
 
-  /** Records that aedes is about to send the packet. Resolves with false if it must not. */
+  /**
+   * Records that aedes is about to send the packet. Resolves with false if aedes must skip the
+   * packet.
+   */
   async begin(packet: Packet): Promise<boolean> {
     const name = packetName(packet)
     const { payload } = packet
@@ -97,7 +100,7 @@ export class Deliveries {
   /** Handles PUBREC. */
   async release(messageId: number): Promise<void> {
     await this.#load()
-    // aedes sends a retained message to a new subscriber without queueing it.
+    // An unknown id belongs to a retained message, which aedes sends to new subscribers unqueued.
     const name = `retained/${messageId}`
     const delivery = this.#byId.get(messageId) ?? { name, messageId, qos: 2, isReleased: true }
     delivery.isReleased = true
@@ -150,11 +153,12 @@ export class Deliveries {
     return packet
   }
 
-  /** Resolves with false if the packet is no longer queued. */
+  /** Stores that the packet is being sent. Resolves with false if it is no longer queued. */
   async #record(packet: Packet): Promise<boolean> {
     const name = packetName(packet)
     const isQueued = { key: this.#keys.queued + name, exists: true }
-    // aedes has lowered the QoS to that of the subscription, so no acknowledgement will come.
+    // The subscription has QoS 0, so no acknowledgement will come. Remove the packet from the queue
+    // now.
     if (!packet.qos) return await this.#write([{ delete: isQueued.key }], isQueued)
     const messageId = this.#unusedId(packet.messageId)
     packet.messageId = messageId
@@ -165,7 +169,10 @@ export class Deliveries {
     return isRecorded
   }
 
-  /** aedes starts each connection at a random identifier, which the session may still be using. */
+  /**
+   * Returns `proposed`, or another identifier if an unacknowledged packet has that one. This can
+   * happen because aedes starts each connection at a random identifier.
+   */
   #unusedId(proposed: number | undefined): number {
     const connection = this.#connection
     if (connection === undefined) return proposed ?? 0

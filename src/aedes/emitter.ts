@@ -228,7 +228,10 @@ export class ClusterEmitter implements Emitter {
     handled()
   }
 
-  /** When these clients reconnect, they get the messages that they missed from their queues. */
+  /**
+   * Disconnects the clients with persistent sessions. When they reconnect, their queues supply the
+   * messages that they missed.
+   */
   #disconnectSessions(): void {
     for (const client of Object.values(this.#broker?.clients ?? {})) {
       if (!client.clean) client.close()

@@ -5,7 +5,7 @@ import { errorOf, failure } from '../protocol/errors.ts'
 import { VALUE_BYTES_MAX } from '../protocol/limits.ts'
 import type { Packet } from './api.ts'
 
-// The keys and values below the prefix. docs/mqtt.md has a table of them.
+// The layout of the keys and values that `keymesh/aedes` stores. docs/mqtt.md has a table.
 
 export const STARTS = 'b/'
 export const MESSAGES = 'm/{mqtt.messages}'
@@ -23,7 +23,7 @@ export const LAYOUT: LayerLayout = {
 export const PREFIX_BYTES_MAX = 256
 export const ID_BYTES_MAX = 512
 export const TOPIC_BYTES_MAX = 2_048
-/** A payload of this size fits in one value together with the longest topic of MQTT. */
+/** A payload of this size fits in one value together with the longest topic that MQTT allows. */
 const PAYLOAD_BYTES_MAX = 960_000
 /** Leaves space for the header of a batch. */
 const MESSAGE_BYTES_MAX = VALUE_BYTES_MAX - 16

@@ -12,7 +12,7 @@ const READ_AHEAD = 32
 export interface LogReader {
   /** Receives the messages of the other writers, each once and in commit order. */
   receive(messages: readonly Uint8Array[], revision: number): Promise<void>
-  /** Messages may have expired before this reader could fetch them. */
+  /** Called when messages may have expired before this reader could fetch them. */
   onGap(): void
   fail(error: unknown): void
 }

@@ -72,7 +72,10 @@ export class ClusterPersistence implements Persistence {
     )
   }
 
-  /** aedes before version 1 assigns this property, and would then wait for callbacks forever. */
+  /**
+   * Throws, because only aedes before version 1 assigns this property. Those versions would wait
+   * forever for callbacks that this class never calls.
+   */
   set broker(_: Broker) {
     throw invalid('keymesh/aedes needs aedes 1 or newer')
   }
@@ -106,13 +109,14 @@ export class ClusterPersistence implements Persistence {
   }
 
   createRetainedStreamCombi(filters: readonly string[]): Readable {
-    // aedes does not listen for errors of this stream.
+    // Forward errors to the broker, because aedes does not listen for them on this stream.
     const stream = Readable.from(findRetained(this.#store, filters)).on('error', (error) => {
       if (!this.broker.closed) this.broker.emit?.('error', error)
     })
     const emitter = this.#emitter
     if (emitter === undefined) return stream
-    // aedes pipes the stream to a subscriber. The usual `pipe` would buffer outdated messages.
+    // Replace `pipe`, which aedes uses to feed a subscriber. The standard `pipe` buffers messages,
+    // and they could become outdated in the buffer.
     stream.pipe = (sink) => {
       sendRetained(this.#store, emitter, filters, sink).then(
         () => sink.end(),
@@ -123,7 +127,10 @@ export class ClusterPersistence implements Persistence {
     return stream
   }
 
-  /** aedes passes the whole list of a SUBSCRIBE packet once for each of its filters. */
+  /**
+   * aedes calls this once per filter of a SUBSCRIBE packet, each time with the whole list. Those
+   * calls share one write.
+   */
   addSubscriptions(client: Client, subscriptions: readonly Subscription[]): Promise<void> {
     const running = this.#adding.get(subscriptions)
     if (running?.client === client) return running.added
@@ -206,7 +213,8 @@ export class ClusterPersistence implements Persistence {
   }
 
   async cleanIncoming(client: Client): Promise<void> {
-    // aedes also calls this when it closes a connection that failed to authenticate.
+    // aedes also calls this for a connection that failed to authenticate, which must not clear the
+    // real client's packets.
     if (connectionOf(client)?._authorized !== false) await this.#incoming.clear(client)
   }
 
@@ -214,7 +222,8 @@ export class ClusterPersistence implements Persistence {
     const origin = { clientId: client.id, brokerId: this.broker.id }
     await putWill(this.#store, Object.assign(packet, origin))
     if (!connectionOf(client)?.closed) return
-    // aedes has already published the will, and would now register the closed connection.
+    // The connection closed during the write, and aedes has published its will. Delete the will and
+    // never resolve, or aedes would register the closed connection.
     await this.delWill({ id: client.id, brokerId: this.broker.id })
     await abandon()
   }
@@ -227,7 +236,7 @@ export class ClusterPersistence implements Persistence {
     const connection = connectionOf(client)
     if (connection !== undefined) return await this.#onConnect(connection)
     const current = this.broker.clients?.[client.id]
-    // The client has reconnected to this broker, so the stored will is that of the new connection.
+    // Keep the stored will if it belongs to a new connection of the client to this broker.
     if (client.brokerId === this.broker.id && current?.will && !current.closed) return undefined
     return await deleteWill(this.#store, client.id, client.brokerId)
   }
@@ -251,7 +260,8 @@ export class ClusterPersistence implements Persistence {
     }
     this.#emitter = emitter
     this.#announcements = new Announcements(this.broker, this.#store.kv.runtime)
-    // aedes closes its emitter, but not its persistence.
+    // Close the subscriptions together with the emitter, because aedes never closes its
+    // persistence.
     this.#order = emitter.attach(this.broker, this.#announcements, () =>
       this.#subscriptions.close()
     )
@@ -259,13 +269,14 @@ export class ClusterPersistence implements Persistence {
   }
 
   /**
-   * aedes calls this through `delWill`, after authentication and before CONNACK. aedes handles no
-   * rejection here. If it registered a connection that has closed, the client would lose its next
-   * one.
+   * aedes calls this through `delWill`, after authentication and before CONNACK. It never rejects,
+   * because aedes would not handle that. If the connection has closed, it never resolves either:
+   * aedes would register the closed connection in place of the client's next one.
    */
   async #onConnect(connection: Connection): Promise<undefined> {
     this.#emitter?.subscribers.add(connection, Object.keys(connection.subscriptions))
-    // A connection that is never accepted has no will [MQTT-3.1.2-8].
+    // Remove the will for now: it must not be published if the connection is refused
+    // [MQTT-3.1.2-8].
     const { will } = connection
     connection.will = null
     try {
@@ -281,8 +292,9 @@ export class ClusterPersistence implements Persistence {
   }
 
   /**
-   * aedes passes all filters of a SUBSCRIBE packet as soon as it has granted one. A refused filter
-   * would fill the client's queue, and an invalid one would make its later connections fail.
+   * Stores only the valid, authorized filters. aedes passes all filters of a SUBSCRIBE packet as
+   * soon as it has granted one. A refused filter would fill the client's queue, and an invalid one
+   * would make the client's later connections fail.
    */
   async #addGranted(client: Client, wanted: readonly Subscription[]): Promise<void> {
     const { broker } = this
@@ -294,8 +306,9 @@ export class ClusterPersistence implements Persistence {
   }
 
   /**
-   * Deletes the wills that `authorizePublish` refuses. aedes would keep them and emit `error`,
-   * which would end every broker again after each restart.
+   * Yields the wills that dead brokers left behind, but deletes those that `authorizePublish`
+   * refuses. aedes would keep such a will and emit `error`, crashing every broker after each
+   * restart.
    */
   async *#dueWills(liveBrokers: object): AsyncIterable<Packet> {
     for await (const will of abandonedWills(this.#store, liveBrokers)) {

@@ -9,7 +9,7 @@ import type { Broker } from './broker.ts'
 export class PublishOrder {
   readonly #broker: Broker
   readonly #onProgress: () => void
-  /** The packets that are in a call of the persistence. */
+  /** The packet number of each persistence call in progress. */
   readonly #storing = new Set<{ readonly counter: number }>()
   /** The lowest packet number removed from `#storing` since the last `takeLimit`. */
   #lowestStored = Number.POSITIVE_INFINITY

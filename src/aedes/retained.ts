@@ -5,7 +5,7 @@ import { checkSize, decodeMessage, encodeMessage, RETAINED, TOPIC_BYTES_MAX } fr
 import type { Store } from './store.ts'
 import { checkTopic, isHiddenFrom, MQTT_SYNTAX } from './topics.ts'
 
-/** A retained message that keeps changing is read again at most this often, and then left out. */
+/** The maximum number of rereads of a retained message. If it still changes, it is not sent. */
 const REREADS_MAX = 3
 
 export function checkRetainedTopic(topic: unknown): string {
@@ -43,9 +43,9 @@ export async function* findRetained(
 }
 
 /**
- * Writes the retained messages to a new subscriber, which already receives live messages. A message
- * that was replaced since it was read must not follow its successor, so it is read again. For the
- * same reason, no message may wait in the buffer of `sink`.
+ * Writes the retained messages to a new subscriber, which already receives live messages. An old
+ * message must not arrive after the one that replaced it. So a topic that changes meanwhile is read
+ * again, and no message waits in the buffer of `sink`.
  */
 export async function sendRetained(
   store: Store,

@@ -19,8 +19,8 @@ interface Write {
 }
 
 /**
- * The keys below the prefix. aedes ignores some errors of its persistence and treats others as
- * fatal, so by default a request waits as long as the client allows.
+ * Reads and writes the keys under `prefix`. The default timeout is the longest possible, because
+ * aedes ignores some persistence errors and treats others as fatal.
  */
 export class Store {
   readonly kv: KeyMesh<Uint8Array>

@@ -18,8 +18,8 @@ export class Subscribers {
     // aedes restores subscriptions before it sends CONNACK, which must be the first packet
     // [MQTT-3.2.0-1]. A skipped message with QoS 1 or 2 is sent from the queue afterwards.
     const ready = matching.filter((one) => this.#owners.get(one)?.connection.connackSent !== false)
-    // aedes sends a message through the first of a client's matching subscriptions. If that had QoS
-    // 0, the message would stay queued for the others, and be sent again at the next connection.
+    // Put QoS 0 subscriptions last. aedes sends a message through a client's first matching
+    // subscription. At QoS 0, the message would stay queued and be sent again after a reconnect.
     const rankOf = (listener: Listener): number => Number(this.#owners.get(listener)?.qos === 0)
     return message.qos ? ready.sort((a, b) => rankOf(a) - rankOf(b)) : ready
   }

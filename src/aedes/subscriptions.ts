@@ -22,7 +22,7 @@ export class Subscriptions {
    * Holds only the subscriptions with QoS 1 or 2, because no messages are queued for the others.
    */
   readonly #matcher = new QlobberDedup<ClientSubscription>(MQTT_SYNTAX)
-  /** The copy includes all changes up to this revision. */
+  /** `#byKey` and `#matcher` include all changes up to this revision. */
   #revision = 0
   #onChange: (() => void) | undefined
   #error: unknown

@@ -8,7 +8,10 @@ import { checkTopic } from './topics.ts'
 
 export type Will = Packet & { readonly clientId: string; readonly brokerId: string }
 
-/** aedes does not check a will, so an error would occur later, in whichever broker publishes it. */
+/**
+ * Throws if the will's topic is invalid. aedes does not check it, so the error would otherwise
+ * occur later, in whichever broker publishes the will.
+ */
 export function checkWill(will: Packet, levelsMax: number | undefined): void {
   const topic = checkTopic(will.topic, '/', levelsMax)
   if (will.retain) checkRetainedTopic(topic)
@@ -34,7 +37,10 @@ export async function getWill(store: Store, clientId: string): Promise<Packet | 
   return entry && decodeMessage(entry.value)
 }
 
-/** With `brokerId`, keeps a will that the client has since registered at another broker. */
+/**
+ * Deletes and returns the client's will. With `brokerId`, does so only if that broker stored the
+ * will.
+ */
 export async function deleteWill(
   store: Store,
   clientId: string,

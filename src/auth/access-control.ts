@@ -20,7 +20,7 @@ interface AccessControlDeps {
   readonly timers: Timers
   /** The cluster time, which decides when tokens expire. */
   readonly time: () => number
-  /** The node's HTTP token. */
+  /** The token that gives admin rights on this node's HTTP API. */
   readonly adminToken?: string | undefined
   readonly audit?: AuditLog | undefined
 }
@@ -187,7 +187,7 @@ export class AccessControl {
     else this.#deps.timers.after(waitMs, () => done(result))
   }
 
-  /** Admits a caller who has proved to hold an S3 access key, which may belong to no user. */
+  /** Logs in the owner of a verified S3 access key. `user` is undefined if the key has no owner. */
   loginAs(user: string | undefined, origin: LoginOrigin): LoginResult {
     const resolve = (): Permissions | Failure => {
       if (user === undefined) return this.isEnabled ? KEY_WITHOUT_USER : ADMIN_PERMISSIONS

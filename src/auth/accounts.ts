@@ -21,7 +21,8 @@ export interface Account {
 /** The parentheses keep this name apart from the names of users. */
 const RECOVERY_USER = '(recovery)'
 /**
- * This many bytes of a hash select the account. The whole hash is then compared in constant time.
+ * Accounts are looked up by this many leading bytes of the token's hash. The whole hash is then
+ * compared in constant time.
  */
 const INDEX_BYTES = 16
 
@@ -64,7 +65,7 @@ export class Accounts {
     return account !== undefined && isSameHash(account.token.hash, hash) ? account : undefined
   }
 
-  /** Also returns an account whose token has expired. */
+  /** Returns the account that has this token, even if the token has expired. */
   withToken(text: string): Account | undefined {
     const token = parseToken(text)
     if (token === undefined) return undefined

@@ -42,7 +42,7 @@ export async function fetchFullMap(router: Router, timeoutMs: number): Promise<C
   return decodeClusterMap(outcome.body)
 }
 
-/** Resolves with the failure if `node` does not report. */
+/** Asks `node` for a report on its clients. If the request fails, resolves with the failure. */
 export async function fetchClientReport(
   router: Router,
   node: NodeId,

@@ -33,7 +33,7 @@ export interface AuditSettings {
   readonly hashesKeys: boolean
   /** Whether requests are refused while lines cannot be written. */
   readonly isRequired: boolean
-  /** Decodes `Action.redisBody`. Throws Malformed. */
+  /** Returns the key permissions that the commands in `Action.redisBody` need. Throws Malformed. */
   readonly redisNeeds?: (body: Uint8Array, isWrite: boolean) => readonly Need[]
 }
 
@@ -97,7 +97,7 @@ export class AuditLog {
     this.#pending.push(line)
     this.#pendingBytes += line.length
     if (this.isFailing || this.#isScheduled) return
-    // A required line is written before the caller gets its response.
+    // If auditing is required, write the line now, before the caller gets its response.
     if (this.#deps.isRequired) this.#flush()
     else {
       this.#isScheduled = true

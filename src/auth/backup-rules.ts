@@ -16,7 +16,8 @@ export function backupAction(request: BackupOperation | BackupQuery): Action {
     case 'cut':
     case 'rows': {
       const needs = [{ permission: 'read', span: spanOfPrefix(request.prefix) }] as const
-      // Audit a backup as a read only at its initial `cut` queries, not for every page of rows.
+      // Audit only the `cut` queries, which a backup sends at its start, and not every page of
+      // rows.
       return { call: 'backup', category: request.type === 'cut' ? 'read' : 'other', needs }
     }
     case 'sources':

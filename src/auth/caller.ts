@@ -37,7 +37,10 @@ const NOT_AUDITED = failure(
  */
 const SAME_RANGE_MS = 1_000
 
-/** The permission check. Every interface ends up here. */
+/**
+ * Returns the refusal, or undefined if `permissions` meet all `needs`. All protocols use this
+ * check.
+ */
 export function checkNeeds(
   user: string,
   permissions: Permissions | Failure,
@@ -81,7 +84,10 @@ export class Caller {
     return roles.filter(({ name }) => user?.roles.includes(name))
   }
 
-  /** Returns why the caller may not do this. Unlike `authorize`, it leaves no audit line. */
+  /**
+   * Returns a refusal unless the caller meets all `needs`. Unlike `authorize`, writes no audit
+   * line.
+   */
   check(needs: readonly Need[]): Failure | undefined {
     if (this.#generation !== this.#context.generation) {
       this.#generation = this.#context.generation
@@ -90,7 +96,10 @@ export class Caller {
     return checkNeeds(this.user, this.#permissions, needs)
   }
 
-  /** Returns the refusal, if any. Otherwise run the action, and then call `record`. */
+  /**
+   * Audits and returns the refusal if a permission is missing, and also refuses while a required
+   * audit log is failing. If the result is undefined, run the action and then call `record`.
+   */
   authorize(action: Action, requestId = ''): Failure | undefined {
     const refusal = this.check(action.needs)
     if (refusal !== undefined) {

@@ -3,8 +3,8 @@ const FREE_FAILURES = 3
 const DELAY_MS_MIN = 125
 const DELAY_MS_MAX = 1_000
 /**
- * The longest wait for a login. It is below the clients' default timeout, so that they get the
- * reason for a refusal before they time out.
+ * The longest delay of the answer to a login. It is below the clients' default timeout, so that
+ * they get the reason for a refusal before they time out.
  */
 export const LOGIN_WAIT_MS_MAX = 3_000
 const FORGET_MS = 60_000
@@ -47,7 +47,9 @@ export class LoginThrottle {
   }
 }
 
-/** Stores `value` for an address, and drops the address that was set longest ago if necessary. */
+/**
+ * Stores `value` as the newest entry, and evicts the oldest if there are more than ADDRESSES_MAX.
+ */
 export function setNewest<V>(byAddress: Map<string, V>, address: string, value: V): void {
   byAddress.delete(address)
   byAddress.set(address, value)

@@ -111,7 +111,7 @@ export function targetOf({ start, end }: KeySpan): SpanTarget {
   return prefixEnd !== undefined && equalBytes(end, prefixEnd) ? { prefix: start } : { start, end }
 }
 
-/** Uses only what the caller sent, so that a refusal says nothing about the stored data. */
+/** Describes `need` for a refusal. Uses only what the caller sent, so it reveals no stored data. */
 export function describeNeed(need: Need): string {
   const permission = `the ${need.permission} permission`
   const target = 'span' in need ? targetOf(need.span) : need

@@ -20,7 +20,7 @@ import type { Action, Need } from './permissions.ts'
 // The permissions that each call needs. Every switch is exhaustive, so a new kind of request,
 // command or check does not compile until it has a rule here.
 
-/** Every user may read the placement of the Redis databases, which routing a Redis key needs. */
+/** Every user may read this key, because routing a Redis command requires these settings. */
 const REDIS_SETTINGS_KEY = utf8('{redis:catalog}settings')
 const ADMIN: readonly Need[] = [{ permission: 'admin' }]
 const NODES_ONLY: Action = { call: 'internal', category: 'other', needs: [{ permission: 'node' }] }
@@ -90,7 +90,7 @@ const KEYLESS_ACTIONS = {
   map: { call: 'map', category: 'other', needs: [] },
   basis: { call: 'basis', category: 'other', needs: [] },
   position: { call: 'position', category: 'other', needs: [] },
-  // Transaction ids are private to each user, so a user can name only their own transactions.
+  // Needs no permission: transaction ids are private, so users can ask only about their own.
   outcome: { call: 'outcome', category: 'other', needs: [] },
   prospect: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
   policy: { call: 'read users', category: 'read', needs: ADMIN },
@@ -123,7 +123,8 @@ export function rangeAction(call: string, span: KeySpan): Action {
 }
 
 /**
- * A transaction takes a shared pessimistic lock to read a key, and an exclusive one to write it.
+ * A `guard` is a transaction's pessimistic lock on a key. It needs the `read` permission if it is
+ * shared, and `write` otherwise. All other locks need `lock`.
  */
 export function acquireAction({
   key,
@@ -193,7 +194,10 @@ function batchAction(batch: Uint8Array): Action {
   return { call: 'scan', category: 'read', needs }
 }
 
-/** A poll without positions returns no changes. It only tests whether the node responds. */
+/**
+ * A watch poll without positions returns no changes, so it needs no permission. It only tests
+ * whether the node responds.
+ */
 function pollAction(query: Uint8Array): Action {
   const { span, positions } = decodeWatchQuery(query)
   return positions.length === 0
@@ -201,7 +205,9 @@ function pollAction(query: Uint8Array): Action {
     : rangeAction('watch', span)
 }
 
-/** The leader checks each key that a Redis command touches, with `checkPrincipal`. */
+/**
+ * `needs` is empty because the leader checks each key as the command runs, with `checkPrincipal`.
+ */
 function redisAction(category: 'read' | 'write', redisBody: Uint8Array): Action {
   return { call: `redis ${category}`, category, needs: [], redisBody }
 }
@@ -252,7 +258,8 @@ function checkNeed(check: WorkCheck): Need {
 function stepNeeds(step: DataOperation | TransactionStep): readonly Need[] {
   const read = { permission: 'read', key: step.key } as const
   const write = { permission: 'write', key: step.key } as const
-  // A put with `paged` requires an admin, because it could take over the pages of another key.
+  // Require an admin for `paged`, which could take over the pages of another key's Redis
+  // collection.
   if ('paged' in step && step.paged !== undefined) return [write, ...ADMIN]
   switch (step.type) {
     case 'get':

@@ -12,7 +12,9 @@ import { batchesOf, deletionsOf } from './scan-batches.ts'
 
 export interface BackupOptions extends CutOptions {
   readonly cluster: ClusterId
-  /** Makes the backup incremental. The chain must have the same cluster and prefix. */
+  /**
+   * The earlier backups that an incremental backup builds on. Their cluster and prefix must match.
+   */
   readonly base?: { readonly chain: readonly BackupReader[]; readonly path: string } | undefined
   readonly users?: Uint8Array | undefined
   readonly signal?: AbortSignal
@@ -31,7 +33,7 @@ const REVISIONS_WENT_BACK =
   "the earlier backup has higher revisions than the cluster, so the cluster's data " +
   'directories must have been replaced by older copies. Make a full backup'
 
-/** Writes a backup of one moment. Rejects with KeyMeshError, `signal.reason` or `write`'s error. */
+/** Writes a point-in-time backup. Rejects with KeyMeshError, `signal.reason` or `write`'s error. */
 export async function createBackup(
   context: BackupContext,
   options: BackupOptions,
@@ -68,8 +70,9 @@ export async function createBackup(
 }
 
 /**
- * Deletions and expiries are found by comparing the keys with those of the earlier backups. The
- * cluster therefore keeps no tombstones, and any time may pass between two backups.
+ * Yields a deletion for every key in the earlier backups. Merging with the current keys leaves only
+ * those for keys that are gone. So the cluster needs no tombstones, and any time may pass between
+ * two backups.
  */
 function deletionsOfChain(chain: readonly BackupReader[]): Batches<BackupRecord> {
   return deletionsOf(mapBatches(readChain(chain), (all) => all.filter((one) => one.type === 'put')))

@@ -22,7 +22,10 @@ export interface CutOptions {
   readonly timeoutMs: number
 }
 
-/** The cuts of all partitions, which together show the cluster at one moment. */
+/**
+ * The cluster at one point in time. It consists of one cut, a position in its history, per
+ * partition.
+ */
 export interface Moment extends BackupRef {
   /** Indexed by partition. */
   readonly cuts: readonly Cut[]
@@ -54,11 +57,11 @@ const TOO_MANY = failure(
 )
 
 /**
- * Fixes one moment in all partitions, and keeps its data readable until `release`.
- *
- * `confirm` is sent only after every partition has answered `begin`, and succeeds only in a
- * partition that has not changed since. So all partitions were at their cuts at the same time:
- * between the last reply to `begin` and the first `confirm`. No clock is involved.
+ * Takes a consistent snapshot of all partitions, and keeps it readable until `release`. Each
+ * partition pauses writes and fixes its snapshot at `begin`. `confirm` is sent only after all have
+ * answered, and succeeds only in a partition that has not changed since. So all snapshots were
+ * current at the same time: between the last reply to `begin` and the first `confirm`. No clock is
+ * involved.
  */
 export class ClusterCut {
   readonly #context: BackupContext
@@ -86,8 +89,8 @@ export class ClusterCut {
   }
 
   /**
-   * Starts by releasing the previous attempt. The first attempt does so too, because that finds all
-   * leaders before any writes are paused.
+   * Starts by sending `release`, to end the previous attempt. The first attempt sends it too, in
+   * order to find all leaders before any writes are paused.
    */
   #attempt(attempt: number): void {
     const { random, timers } = this.#context
@@ -191,7 +194,9 @@ export class ClusterCut {
   }
 }
 
-/** The steps of a backup change no key, so an unknown outcome is of no concern to the user. */
+/**
+ * Reports an unknown outcome as `unavailable`: a backup changes no key, so a retry is always safe.
+ */
 function asBackupFailure(failed: Failure): Failure {
   if (failed.outcome !== 'unknown') return failed
   const message = failed.message.replace(CODES.unknown_outcome.advice, CODES.unavailable.advice)

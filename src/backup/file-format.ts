@@ -14,7 +14,7 @@ export const BLOCK = { header: 1, users: 2, records: 3, end: 4 } as const
 export const BLOCK_HEAD_BYTES = 13
 /** The limit for a block's payload, both compressed and uncompressed. */
 export const BLOCK_BYTES_MAX = 4 * 1024 * 1024
-/** A block of records ends with the record that reaches this size. */
+/** A block of records is closed once it has at least this many bytes. */
 const BLOCK_BYTES = 256 * 1024
 const COMPRESSION = { level: 1 } as const
 /** The largest time that a Date can hold. */
@@ -25,7 +25,7 @@ export interface BackupHeader {
   readonly cluster: ClusterId
   /** The moment of the backup, in Unix ms. */
   readonly time: number
-  /** The highest counter of any partition. */
+  /** The highest revision counter of any partition. */
   readonly counter: number
   readonly prefix: Uint8Array
   /** Set in an incremental backup. `path` is relative to the directory of this backup. */

@@ -110,8 +110,8 @@ function mayFollow(last: BackupRecord, record: BackupRecord): boolean {
 }
 
 /**
- * Returns the records that a full backup would have at the moment of the last reader. `chain` is a
- * full backup followed by the incremental ones that build on it.
+ * Merges a full backup and the incremental ones that follow it in `chain`. Yields the records that
+ * a full backup would contain if taken at the time of the last one.
  */
 export function readChain(chain: readonly BackupReader[]): Batches<BackupRecord> {
   const merge = (readers: readonly BackupReader[]): Batches<BackupRecord> => {
@@ -149,7 +149,10 @@ class BlockReader {
     )
   }
 
-  /** Reads and decodes a block. Adds the block's place to any Malformed error of `decode`. */
+  /**
+   * Reads and decodes a block. Turns Malformed into InvalidBackup, with the block's number and
+   * offset.
+   */
   async next<T>(decode: (kind: number, content: Uint8Array) => T): Promise<T> {
     const place = `block ${++this.#number}, which begins at byte ${this.offset}`
     try {
@@ -199,7 +202,7 @@ class BlockReader {
 function inflate(payload: Uint8Array): Uint8Array {
   try {
     const content = inflateRawSync(payload, { maxOutputLength: BLOCK_BYTES_MAX })
-    // A plain array is returned because the `slice` of a Buffer does not copy.
+    // Return a Uint8Array instead of the Buffer, whose `slice` would not copy.
     return new Uint8Array(content.buffer, content.byteOffset, content.length)
   } catch (cause) {
     throw new Malformed(`it cannot be decompressed (${errorMessage(cause)})`, { cause })

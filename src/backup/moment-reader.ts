@@ -51,7 +51,10 @@ export class MomentReader {
     return this.#stream(groups, undefined)
   }
 
-  /** The key of each entry is the page number, as a u64. */
+  /**
+   * Streams the pages of the Redis collection at `key`. Each entry's key is the page number, as a
+   * u64.
+   */
   pages(key: Uint8Array, pageSet: string): ScanStream {
     const group = groupOfPartition(partitionOf(key, this.#moment.cuts.length))
     return this.#stream([group], { key, pageSet })
@@ -59,7 +62,10 @@ export class MomentReader {
 
   #stream(groups: readonly GroupId[], owner: RowsQuery['owner']): ScanStream {
     const { clock, timers } = this.#context
-    /** A node reads `entriesMax` rows from disk even if fewer fit into the reply. */
+    /**
+     * How many rows to request from each group. It follows the size of the last reply, because a
+     * node reads that many rows from disk even if fewer fit into the reply.
+     */
     const entriesMax = new Map<GroupId, number>()
     const call: ScanContext['call'] = (operation, _, done) => {
       assert(operation.kind === 'scan', `expected a scan call, got ${operation.kind}`)

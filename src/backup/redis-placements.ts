@@ -21,12 +21,15 @@ import type { BackupContext } from './cut.ts'
 const [HOME_START, SPREAD_START] = [utf8('{redis:'), utf8('redis:')]
 const UNSPREAD = new KeyLayout(NO_PLACEMENTS, 1)
 
-/** This key is never written or deleted like the others; RedisPlacements merges it. */
+/**
+ * A restore does not overwrite or delete the Redis settings key. RedisPlacements merges it instead.
+ */
 export const isRedisSettings = (key: Uint8Array): boolean => equalBytes(key, SETTINGS_KEY)
 
 /**
- * Sets the placement of each Redis database that a restore or import writes to. An existing
- * placement is never changed, because Redis commands would no longer find the existing keys.
+ * Sets the placement (one partition, or spread over all) of each Redis database that a restore or
+ * import writes to. An existing placement is never changed, because Redis commands would no longer
+ * find the existing keys.
  */
 export class RedisPlacements {
   /**

@@ -35,15 +35,15 @@ export interface RestoreTarget {
 const BUFFER_BYTES = 4 * 1024 * 1024
 const COMMAND_BYTES = 256 * 1024
 const COMMANDS_IN_FLIGHT_MAX = 8
-/** An upper bound on how much a partition's counter can grow in one millisecond. */
+/** An upper bound on how much a partition's revision counter can grow in one millisecond. */
 const NUMBERS_PER_MS = 1_024
 /** The start of the year 2026. */
 const CLOCK_ORIGIN_MS = 1_767_225_600_000
 
 /**
- * Returns a counter above every number that the backup's cluster has issued, before or after the
- * backup. It also rises with time, so that it exceeds the numbers of clusters that were restored
- * earlier. Throws KeyMeshError.
+ * Returns the minimum for the revision counters after a restore. In another cluster, it exceeds
+ * every revision that the backup's cluster has issued, even after the backup. It rises with time,
+ * to exceed the revisions of clusters that were restored earlier. Throws KeyMeshError.
  */
 export function restoredCounter(
   backup: Pick<BackupHeader, 'cluster' | 'time' | 'counter'>,
@@ -71,9 +71,9 @@ export class Restorer {
   readonly #context: BackupContext
   readonly #target: RestoreTarget
   readonly #groups: readonly GroupId[]
-  /** The groups whose last written record is a page. */
+  /** The groups whose last written record is a page of a Redis collection. */
   readonly #afterPage = new Set<GroupId>()
-  /** The new page set of the key that is being read. */
+  /** The new id under which the pages of the current Redis collection are stored. */
   #pageSet: string | undefined
 
   constructor(context: BackupContext, target: RestoreTarget) {
@@ -93,7 +93,7 @@ export class Restorer {
     return mergeByKey(records, deletionsOf(others))
   }
 
-  /** Raises the counters of all partitions. Must precede `write`. */
+  /** Raises the revision counters of all partitions. Must precede `write`. */
   async begin(backup: BackupHeader): Promise<void> {
     const { cluster, prefix } = this.#target
     const counter = restoredCounter(backup, cluster, this.#context.clock.wall())
@@ -125,8 +125,8 @@ export class Restorer {
   }
 
   /**
-   * Copies the record, because a view would keep its whole block in memory. Pages get a new page
-   * set, because the cluster may still use the one in the backup.
+   * Copies the record, because a view would keep its whole file block in memory. A Redis collection
+   * gets a new `pageSet` id, because the cluster may still use the id in the backup.
    */
   #prepare(record: BackupRecord): BackupRecord {
     const key = transientSlab.copy(record.key)

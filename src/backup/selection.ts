@@ -13,8 +13,8 @@ export interface Selection {
 const QUOTED_BYTES_MAX = 80
 
 /**
- * Narrows the requested prefix to that of the backup. Otherwise `--delete-others` would delete keys
- * about which the backup says nothing. Throws KeyMeshError.
+ * Narrows `prefix` to `saved`, the prefix that was backed up. Otherwise `--delete-others` would
+ * delete keys that the backup does not cover. Throws KeyMeshError.
  */
 export function selectionOf(saved: Uint8Array, prefix = saved, toPrefix = prefix): Selection {
   const from = prefix.length > saved.length ? prefix : saved
@@ -27,7 +27,7 @@ export function selectionOf(saved: Uint8Array, prefix = saved, toPrefix = prefix
   return { from, to: concatBytes([toPrefix, from.subarray(prefix.length)]) }
 }
 
-/** Keeps the order of the records. Rejects with KeyMeshError if a new key is invalid. */
+/** Filters and renames the records, in order. Rejects with KeyMeshError if a new key is invalid. */
 export function select(
   records: Batches<BackupRecord>,
   selection: Selection

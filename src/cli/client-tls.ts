@@ -17,7 +17,7 @@ const TLS_ADVICE: readonly (readonly [code: RegExp, advice: string])[] = [
   [/^ERR_SSL_.*ALERT/, CLIENT_CERTIFICATE_ADVICE]
 ]
 
-/** `withoutTls` is the advice for a server that does not speak TLS. */
+/** Returns advice for a TLS error code. That is `withoutTls` if the server does not speak TLS. */
 export function tlsAdvice(code: string, withoutTls: string): string | undefined {
   const [, advice] = TLS_ADVICE.find(([pattern]) => pattern.test(code)) ?? []
   return advice ?? (/^EPROTO$|^ERR_SSL_/.test(code) ? withoutTls : undefined)

@@ -55,7 +55,7 @@ export function readStdinValue(signal: AbortSignal): Promise<Uint8Array> {
 /** Reads all of standard input. Rejects with `too_large` as soon as it exceeds `limit`. */
 export async function readStdin(signal: AbortSignal, limit: SizeLimit): Promise<Uint8Array> {
   signal.throwIfAborted()
-  // Node.js reads a directory as an empty file, which would silently store an empty value.
+  // Reject a directory: Node.js would read it as empty input, and an empty value would be stored.
   if (fstatSync(STDIN).isDirectory()) {
     throw new InvalidOptions('standard input is a directory; use a file or a pipe')
   }

@@ -40,7 +40,7 @@ export class LogSink {
   readonly #options: LogSinkOptions
   readonly #buffer: Buffer[] = []
   #bufferedBytes = 0
-  /** Whether the first buffer is the remainder of a partly written line. */
+  /** Whether `#buffer[0]` is the remainder of a partly written line. */
   #isPartial = false
   #dropped = 0
   #unreported = 0

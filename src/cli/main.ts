@@ -80,7 +80,8 @@ async function reportError(error: unknown, state: RunState): Promise<number> {
   const interrupted: unknown = signal?.reason
   if (!(interrupted instanceof Interrupted)) {
     const exitCode = await printFailure(error, json)
-    // The missing file may appear later, so exit with 1, which lets a supervisor restart the node.
+    // If a node lacks a file, exit with 1 so that a supervisor restarts it: the file may appear
+    // later.
     return isNode && isMissingFile(error) ? 1 : exitCode
   }
   // Print any error other than the interruption: it may say that a write's outcome is unknown.
@@ -107,11 +108,14 @@ function readVersion(): string {
   return version
 }
 
-/** Returns a signal that aborts on SIGHUP, SIGINT or SIGTERM. A repeat kills the process. */
+/**
+ * Returns an AbortSignal for SIGHUP, SIGINT and SIGTERM. Receiving the same one twice kills the
+ * process.
+ */
 function abortOnSignals(): AbortSignal {
   const controller = new AbortController()
   for (const name of Object.keys(SIGNAL_EXIT_CODES) as (keyof typeof SIGNAL_EXIT_CODES)[]) {
-    // bin/keymesh.js has installed the listener that ignores SIGHUP.
+    // Under `nohup`, leave SIGHUP to the listener in bin/keymesh.js, which ignores it.
     if (name === 'SIGHUP' && ignoresHangUp()) continue
     process.once(name, () => {
       controller.abort(new Interrupted(name))

@@ -11,7 +11,7 @@ const BAR_COLUMNS = 20
 const DEFAULT_COLUMNS = 80
 const CLEAR_LINE = '\r\x1b[K'
 
-/** The work updates these fields, and the display reads them at its own pace. */
+/** The running task updates these fields, and `withProgress` prints them periodically. */
 export interface Progress {
   keys: number
   bytes: number
@@ -46,7 +46,10 @@ export async function withProgress<T>(
   }
 }
 
-/** With `columns`, the line has a bar and is cut so that the terminal does not wrap it. */
+/**
+ * Given the terminal's width in `columns`, adds a bar and truncates the line so that it does not
+ * wrap.
+ */
 export function formatProgress(
   label: string,
   { keys, bytes, fraction }: Progress,

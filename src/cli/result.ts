@@ -48,7 +48,7 @@ export interface Invocation {
 /** Returns undefined for an unexpected error, which indicates a bug. */
 export function toCommandFailure(error: unknown): CommandFailure | undefined {
   if (error instanceof InvalidOptions) {
-    // Usage errors quote their input, which may be a token in the wrong place.
+    // Redact tokens: usage errors quote their input, which may be a misplaced token.
     const message = error.message.replace(/km1_[\w-]{40,}/g, 'km1_…')
     const code = 'invalid_argument'
     const json = { error: { code, message, outcome: 'not_applied', retryable: false } }

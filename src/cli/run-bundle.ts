@@ -23,8 +23,8 @@ function cacheFile(): string | undefined {
 }
 
 /**
- * V8 runs cached code without verifying it. So the file must be private to this user, and its
- * checksum covers both the code and the source.
+ * V8 runs cached code without verifying it. So accept the file only if it is private to this user,
+ * and its checksum matches both the compiled code and `source`.
  */
 function readCache(file: string, source: Buffer): Buffer | undefined {
   const { O_NOFOLLOW, O_NONBLOCK } = fs.constants
@@ -75,8 +75,8 @@ async function runBundle(): Promise<void> {
   const script = new Script(source.toString('latin1'), { filename: BUNDLE, cachedData })
   if (file !== undefined && (cachedData === undefined || script.cachedDataRejected)) {
     process.once('exit', (exitCode) => {
-      // Write no cache after an exit code above 1: the command may have failed before its usual
-      // code was compiled.
+      // An exit code above 1 may mean an early failure. Too little code would be compiled to cache
+      // it.
       if (exitCode > 1) return
       ignoringFileErrors(() => writeCache(file, source, script.createCachedData()))
     })

@@ -84,7 +84,10 @@ export function resolveSettings(sources: Sources, spec: OptionSpec): SettingValu
   return values
 }
 
-/** A variable with only white space and quotes counts as unset, unless a file has that name. */
+/**
+ * A value of only white space and quotes counts as unset, unless it is the name of an existing
+ * file.
+ */
 function readVariable(environment: Sources['environment'], name: string): string | undefined {
   const text = environment[variableOf(name)] ?? ''
   return unquote(text) !== '' || existsSync(text) ? text : undefined

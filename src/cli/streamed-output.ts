@@ -8,7 +8,10 @@ export interface ListFormat<T> {
   readonly footer: string
 }
 
-/** Output is written in chunks of this size. The source waits for each write (backpressure). */
+/**
+ * Output is written in chunks of this size. No further items are read while a chunk is being
+ * written.
+ */
 const CHUNK_CHARACTERS = 64 * 1024
 
 /** One JSON object, whose field `name` is the array of items. */

@@ -49,7 +49,7 @@ function sleepSync(): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, PIPE_POLL_MS)
 }
 
-/** Decodes UTF-8 without its byte order mark. Throws InvalidOptions for other encodings. */
+/** Decodes UTF-8 and strips any byte order mark. Throws InvalidOptions for other encodings. */
 export function decodeTextFile(bytes: Uint8Array, source: string): string {
   const fault = findEncodingError(bytes)
   if (fault !== undefined) throw new InvalidOptions(`${source} ${fault}; save it as UTF-8`)

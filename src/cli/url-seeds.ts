@@ -11,8 +11,8 @@ const RETRY_MS = 200
 const RESPONSE_BYTES_MAX = 65_536
 
 /**
- * Replaces the URLs among the seeds with the libp2p addresses of the first of those nodes that
- * responds. The addresses contain the node id, so Noise authenticates the same node as TLS did.
+ * Asks all URL seeds for their libp2p addresses, and replaces the URLs with the first answer. The
+ * addresses contain the node id, so libp2p authenticates the same node as TLS did.
  */
 export async function resolveUrlSeeds(
   connection: ConnectionSettings,
@@ -65,7 +65,8 @@ async function lookUp(
       const code = codeOf(cause)
       const advice = tlsAdvice(code, 'use http:// for a node without --tls-cert')
       if (advice !== undefined) throw invalid(`TLS to ${url.origin} failed (${code}); ${advice}`)
-      // A node closes the connection without an alert if it refuses a client certificate.
+      // A reset may mean that the node refused the client certificate, as it sends no TLS alert for
+      // that.
       const mayBeRefused = code === 'ECONNRESET' && options.cert !== undefined
       reason = mayBeRefused ? `${code}; ${CLIENT_CERTIFICATE_ADVICE}` : code || errorMessage(cause)
       if (waits) await pause(RETRY_MS)

@@ -17,7 +17,10 @@ export type Multiaddr = string
 export interface Codec<V> {
   encode(value: V): Uint8Array
   decode(bytes: Uint8Array): V
-  /** Converts a counter written by `increment`. If omitted, `decode` gets its decimal digits. */
+  /**
+   * Converts a counter written by `increment`. If omitted, `decode` gets the counter as decimal
+   * text.
+   */
   decodeCounter?(value: number): V
 }
 
@@ -123,8 +126,8 @@ export interface ScanOptions extends TxScanOptions, ReadOptions {}
 /** Options of `tx.scan`. */
 export interface TxScanOptions extends Range {
   /**
-   * Scans the same range under each of these prefixes. The order, `prefix`, `start` and `end` all
-   * refer to the part of each key after these prefixes. No prefix may begin with another one.
+   * Scans the same range under each of these prefixes. Sorting and the options `prefix`, `start`
+   * and `end` apply to the rest of each key. No entry of this list may begin with another entry.
    */
   prefixes?: readonly Key[]
   /** Maximum number of entries. Default: no limit. */
@@ -229,8 +232,9 @@ export interface LockOptions extends CallOptions {
   /** A label of up to 128 bytes that other clients see as `LockedError.owner`. */
   owner?: string
   /**
-   * Re-enters this lock, which must be on the same key. The key stays locked until all its `Lock`
-   * objects are released. Cannot be combined with `ttl`, `wait`, `shared` or `owner`.
+   * A lock that the caller already holds on the same key, to re-enter it. The key stays locked
+   * until all its `Lock` objects are released. Cannot be combined with `ttl`, `wait`, `shared` or
+   * `owner`.
    */
   within?: Lock
 }
@@ -270,8 +274,8 @@ export interface Tx<V = unknown> {
   /** Reads several keys concurrently, and returns their values in order. */
   getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]>
   /**
-   * Like `kv.scan`, with the writes that the attempt made before this call. The transaction runs
-   * again if a key is added, changed or deleted in the part of the range that the loop has reached.
+   * Like `kv.scan`, but also sees this attempt's earlier writes. The transaction runs again if
+   * another writer adds, changes or deletes a key in the part of the range that was iterated.
    */
   scan<T extends V = V>(
     options?: TxScanOptions & { keysOnly?: false }
@@ -292,8 +296,8 @@ export interface Tx<V = unknown> {
   /** Makes the transaction reject with `fenced` unless the lock is still held at the commit. */
   require(lock: Fence): void
   /**
-   * Discards all writes and conditions of this attempt, including later ones. The callback still
-   * runs again if something that it read has changed. A throw would prevent that retry.
+   * Discards all writes and conditions of this attempt, including later ones. Unlike throwing, this
+   * still lets the callback run again if something that it read has changed.
    */
   rollback(): void
   /** Returns a view of this transaction that prepends `prefix` to every key. */
@@ -445,7 +449,7 @@ export interface RedisDatabase {
   get<T extends RedisValue = RedisValue>(key: Key, options?: CallOptions): Promise<T | undefined>
   /** Like `get`, but also returns the type and the remaining TTL. */
   getEntry(key: Key, options?: CallOptions): Promise<RedisEntry | undefined>
-  /** Reads a value of any size in parts. Together they are not a snapshot. */
+  /** Reads a value of any size in parts. The value may change between two parts. */
   pages(key: Key, options?: CallOptions): AsyncIterableIterator<RedisEntry>
 }
 

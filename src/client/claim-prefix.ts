@@ -4,15 +4,15 @@ import { spanOfPrefix } from '../protocol/scan.ts'
 import type { CallOptions, KeyMesh, Range } from './api.ts'
 import { bytes, describeValue } from './codecs.ts'
 
-/** Describes the keys that a layer, such as tables or files, stores below its prefix. */
+/** Describes the keys that a layer (a library such as `keymesh/tables`) stores under its prefix. */
 export interface LayerLayout {
-  /** The name of the layer's export, such as `tables`. */
+  /** The layer's import path without `keymesh/`, such as `tables`. */
   readonly name: string
   /** The version of the layer's keys and values. A program refuses any other version. */
   readonly format: number
   /**
-   * Each key of the layer starts with the prefix, followed by one of these strings. No section may
-   * be a prefix of another.
+   * Each key of the layer starts with the layer's prefix, followed by one of these strings. None of
+   * these strings may begin with another.
    */
   readonly sections: readonly string[]
 }
@@ -24,7 +24,7 @@ type Store = KeyMesh<Uint8Array>
 
 /**
  * Reserves `prefix` for a layer, unless that is already done. Rejects with `invalid_argument` if
- * the prefix holds keys that the layer did not write, or lies within the prefix of another store.
+ * the prefix holds keys that the layer did not write, or lies within another reserved prefix.
  */
 export async function claimPrefix<V>(
   kv: KeyMesh<V>,
@@ -58,10 +58,11 @@ export async function isClaimed<V>(
   if (marker === undefined) {
     const key = await firstKey(store, {}, options)
     if (key === undefined) return false
-    // Another process may have claimed the prefix and written that key since the first read.
+    // Read the marker again: another process may just have claimed the prefix and written `key`.
     marker = await readMarker(store, '', options)
     if (marker === undefined) {
-      // The error must not advise the user to remove a key that belongs to another store.
+      // Check for nesting first, so that the error never advises removing a key of an enclosing
+      // store.
       await checkNotNested(kv.namespace('', { codec: bytes }), prefix, options)
       throw key.endsWith(MARKER) ? innerStore(prefix, key) : foreignKey(prefix, key, layout)
     }
@@ -72,8 +73,8 @@ export async function isClaimed<V>(
         `program needs "${markerOf(layout)}"; choose another prefix`
     )
   }
-  // Scan the gaps one at a time. Each scan reads every partition, so parallel scans would overload
-  // a single-node cluster.
+  // Look for foreign keys in the ranges that the layer does not use. Scan one at a time: each scan
+  // reads every partition, so parallel scans would overload a single-node cluster.
   for (const gap of gapsOf(layout)) {
     const key = await firstKey(store, gap, options)
     if (key !== undefined) throw foreignKey(prefix, key, layout)
@@ -95,8 +96,8 @@ export function checkPrefix(prefix: unknown): asserts prefix is string {
 }
 
 /**
- * Rejects if `prefix` is inside the prefix of another store. Keys written there would keep the
- * outer store from starting.
+ * Rejects if `prefix` lies within an already claimed prefix. The layer that owns the outer prefix
+ * would find foreign keys there, and refuse to open.
  */
 async function checkNotNested(root: Store, prefix: string, options: CallOptions): Promise<void> {
   const characters = [...prefix]
@@ -105,7 +106,7 @@ async function checkNotNested(root: Store, prefix: string, options: CallOptions)
     try {
       if ((await readMarker(root, outer, options)) === undefined) continue
     } catch (error) {
-      // A caller whose role covers only this prefix cannot read the shorter ones.
+      // Skip the check if the caller lacks permission to read the shorter prefixes.
       if (error instanceof KeyMeshError && error.code === 'forbidden') return
       throw error
     }

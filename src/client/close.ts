@@ -15,7 +15,7 @@ interface CloseDeps {
   readonly locks: LockManager
 }
 
-/** Releases the locks only after pending operations end, because fenced writes need them. */
+/** Waits for pending operations before it releases the locks, which fenced writes still need. */
 export function closeGracefully(
   { context, backend, pending, locks }: CloseDeps,
   reason: Failure

@@ -40,8 +40,8 @@ const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
 const TOKEN_SEED_DEFAULT = '/ip4/127.0.0.1/tcp/7201'
 const SEED_DEFAULT = '/ip4/127.0.0.1/tcp/7101'
 /**
- * An HTTP token contains no public key with which the client could verify a node. If the node
- * proved that it knows the token instead, anyone could use that proof to guess the token offline.
+ * `connect` refuses a node's HTTP token, which has no public key for verifying the node. Nor may
+ * the node prove that it knows the token: anyone could use that proof to guess the token offline.
  */
 const HTTP_TOKEN_ADVICE =
   "A node's HTTP token works only on its HTTP and Redis ports. Get a token from " +

@@ -36,7 +36,10 @@ export interface Locks extends AsyncDisposable {
   release(): Promise<void>
 }
 
-/** One handle of a lock. `within` creates more; the lock is held until all are released. */
+/**
+ * A handle of a held lock. Each re-entry with the `within` option adds a handle, and the lock is
+ * held until all handles are released.
+ */
 export class LockHandle implements Lock {
   readonly key: Key
   readonly token: number

@@ -69,7 +69,7 @@ const msOf = (date: object): number => (date as { getTime(): number }).getTime()
 
 /**
  * Deep-copies a value and drops undefined properties. Objects from another JavaScript realm (such
- * as a `vm` context) become objects of this realm.
+ * as a `vm` context) are rebuilt with this realm's classes.
  */
 function normalize(value: unknown): unknown {
   if (value === undefined) return null

@@ -26,8 +26,8 @@ export class Namespace<V> {
   child<W>(prefix: Key, options: { codec?: Codec<W> } | undefined): Namespace<W> {
     if (options !== undefined) checkNames(options, ['codec'])
     const fullKey = new Uint8Array([...this.#prefix, ...keyPart(prefix)])
-    // The cast is needed to inherit the parent's codec. Without a codec option, the type W defaults
-    // to V.
+    // Without a codec option, inherit the parent's codec. The cast is safe if W keeps its default,
+    // V.
     return new Namespace(checkCodec(options?.codec) ?? (this.codec as unknown as Codec<W>), fullKey)
   }
 

@@ -59,7 +59,10 @@ export class PendingWrites {
     }
   }
 
-  /** Returns undefined if the key has no buffered write. Later writes do not affect the result. */
+  /**
+   * Returns the effect of the writes to `key` that are buffered so far, or undefined if there are
+   * none.
+   */
   get(key: Uint8Array): PendingValue | undefined {
     const pending = this.#byName.get(nameOfKey(key))
     if (pending === undefined) return undefined

@@ -13,8 +13,8 @@ export function placementHash(key: Key): bigint {
 }
 
 /**
- * The partition of a key, from 0 to `partitions` - 1: the top bits of `placementHash`. Keys in
- * different partitions are therefore also apart in every cluster that has more partitions.
+ * The partition of a key, from 0 to `partitions` - 1: the top bits of `placementHash`. So two keys
+ * that are in different partitions stay so for any larger `partitions`.
  */
 export function partitionOf(key: Key, partitions: number): number {
   return Number((placementHash(key) * BigInt(checkPartitions(partitions))) >> 64n)

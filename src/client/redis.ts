@@ -12,7 +12,7 @@ import { toPromise } from './promises.ts'
 export interface RedisReaderDeps {
   readonly context: CallContext
   readonly timeoutMs: number
-  /** What to use instead when a value is too large for one call. */
+  /** The call or flag that the error message recommends if a value is too large to read at once. */
   readonly pagingCall: string
   fullKey(key: Key): Uint8Array
   checkOptions(options: CallOptions | undefined): Partial<CheckedOptions>
@@ -24,7 +24,10 @@ const REPLACED = failure(
   'the key was deleted or replaced while its pages were being read'
 )
 
-/** The readers of one client share what it knows about the placement of the databases. */
+/**
+ * One RemoteRedis per client, so that its readers share the cached mapping of databases to
+ * partitions.
+ */
 const remotes = new WeakMap<CallContext, RemoteRedis>()
 
 export class RedisReader implements RedisDatabase {
@@ -67,7 +70,7 @@ export class RedisReader implements RedisDatabase {
     const { signal, timeout: timeoutMs = this.#deps.timeoutMs } = checkOptions(options)
     const target = { database: this.#database, key: toByteString(fullKey(key)) }
     const request = cursor === undefined ? { ...target, pagingCall } : { ...target, cursor }
-    // Programs that read no Redis keys do not load these modules.
+    // Import lazily, so that programs that read no Redis keys never load these modules.
     const { RemoteRedis } = await import('../redis/remote-call.ts')
     const { readValue } = await import('../redis/value-reader.ts')
     const remote = remotes.get(context) ?? new RemoteRedis(context)

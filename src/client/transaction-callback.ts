@@ -43,7 +43,10 @@ interface CallbackOptions {
 
 type CommitResult =
   | { readonly committed: true }
-  /** `behind`: no commit was sent, because other transactions of this client use the keys. */
+  /**
+   * `behind`: no commit was sent, because the transaction must queue behind others of this client
+   * that use the same keys.
+   */
   | { readonly committed: false; readonly why: AbortReason | 'behind' }
 
 interface CommitInput {
@@ -77,7 +80,7 @@ class CallbackRunner {
   readonly #controller = new AbortController()
   /** Rejects when the caller aborts, or when the timeout passes while the callback is running. */
   readonly #stopped: Promise<never>
-  /** What `#rejectFailedCondition` read most recently. */
+  /** The last read of the keys in `tx.check` conditions, made after a failed commit. */
   #lastRead: ReadSet | undefined
   #stop: (reason: unknown) => void = () => {}
   readonly #onAbort = (): void => this.#stop(this.#options.signal?.reason)
@@ -145,14 +148,18 @@ class CallbackRunner {
       if (isBehind) return Promise.resolve({ committed: false, why: 'behind' })
       return this.#transact(input)
     }
-    // Only a commit checks fences, conditions and ranges, so it is needed even without writes.
+    // Commit even without writes, because only a commit verifies locks, conditions and scanned
+    // ranges.
     if (fences.length + conditions.length + scanned.length > 0) return this.#transact(input)
     // A single read is already atomic.
     if (readSet.size <= 1) return Promise.resolve({ committed: true })
     return this.#validateReads(input)
   }
 
-  /** Acquires the keys in this client's `KeyQueues`. Returns false if it would have to wait. */
+  /**
+   * Locks the keys against this client's other transactions. Returns false if that would mean
+   * waiting.
+   */
   #tryEnterQueues(modes: KeyModes): boolean {
     if (this.#retryLoop.mustQueue(() => modes)) return false
     this.#retryLoop.acquireKeys(modes, () => {})
@@ -161,7 +168,7 @@ class CallbackRunner {
 
   /**
    * Validates a read-only attempt by reading its keys again. On busy keys this succeeds more often
-   * than a commit, which is blocked if another transaction has an intent on any of the keys.
+   * than a commit, which is blocked by any other transaction's uncommitted write to them.
    */
   async #validateReads(input: CommitInput): Promise<CommitResult> {
     const { readSet } = input
@@ -174,8 +181,9 @@ class CallbackRunner {
   }
 
   /**
-   * Reads the keys to find a failed condition, since an abort does not name one. Rejects only if
-   * the callback's reads are still current, because a stale read may have produced the condition.
+   * Rejects with ConflictError if a `tx.check` condition fails. An abort does not say which, so
+   * this reads their keys. If the callback's reads are stale, resolves instead: a retry may set
+   * other conditions.
    */
   async #rejectFailedCondition({ readSet, conditions, scanned }: CommitInput): Promise<void> {
     const current = await this.#read(distinct(keysOf(conditions)))
@@ -201,8 +209,8 @@ class CallbackRunner {
   }
 
   /**
-   * If a value condition matches the record last read, substitutes the record's bytes. Nodes
-   * compare bytes, and a codec may encode a number differently than `increment` does.
+   * If a value condition holds for the last read of its key, makes it expect exactly the stored
+   * bytes. Nodes compare bytes, and a codec may encode a number differently than `increment` does.
    */
   #withStoredEncoding(condition: KeyCondition): KeyCondition {
     const record = this.#lastRead?.get(nameOfKey(condition.key))?.record
@@ -281,8 +289,8 @@ function keysOf(all: { values(): Iterable<{ readonly key: Uint8Array }> }): read
 }
 
 /**
- * How to lock each key in this client's queues: exclusive if it is read and written, shared if it
- * is only read or only written.
+ * How to lock each key against this client's other transactions: exclusive if it is read and
+ * written, shared if it is only read or only written.
  */
 function firstAttemptModes(readSet: ReadSet, pending: PendingWrites): KeyModes {
   const modes = new Map<string, LockMode>()

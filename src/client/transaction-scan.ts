@@ -37,12 +37,12 @@ export class TransactionScan {
   readonly #query: StreamQuery
   readonly #prefixes: readonly ScanPrefix[]
   readonly #partitions: number
-  /** The writes that the scan has not reached yet, in reverse scan order. */
+  /** The transaction's buffered writes that the scan has not reached yet, in reverse scan order. */
   readonly #ownWrites: OwnWrite[] = []
   readonly #seen = new Map<ScanPrefix | undefined, KeyRevision[]>()
   /**
-   * Revision checks for the scanned keys that have a TTL. Such a check keeps the key from expiring,
-   * which a range lock does not.
+   * Revision checks for the scanned keys that have a TTL. Unlike a range check, a revision check
+   * keeps its key from expiring during the commit.
    */
   readonly #expiring: KeyCheck[] = []
   #reached: Position | 'nothing' | 'end' = 'nothing'
@@ -139,8 +139,8 @@ export class TransactionScan {
     const reached = this.#reached
     if (reached === 'nothing') return undefined
     if (reached === 'end') return span
-    // Truncate the key so that prefix and key together fit in KEY_BYTES_MAX. This moves no valid
-    // key to the other side of the bound.
+    // Truncate the bound so that it fits in KEY_BYTES_MAX together with `prefix`. No stored key is
+    // longer, so the span still covers the same keys.
     const key = reached.key.subarray(0, KEY_BYTES_MAX - prefix.bytes.length)
     const isPassed = this.#compare({ prefix, key }, reached) <= 0
     if (reverse) return { start: isPassed ? key : keyAfter(key), end: span.end }

@@ -34,8 +34,8 @@ interface ChangeOptions extends FileCallOptions {
 
 export interface DeleteFileOptions extends ChangeOptions {
   /**
-   * Deletes the chunks now, which also works on a full disk. It is not atomic: readers fail, and
-   * after any error the file may be unreadable until it is deleted again.
+   * Frees the space now instead of after `grace`, and works even on a full disk. It is not atomic:
+   * running reads fail, and an error may leave an unreadable file. In that case, repeat the delete.
    */
   immediate?: boolean
 }
@@ -105,10 +105,16 @@ export interface Files {
    * await files.write('photos/cat.jpg', createReadStream('cat.jpg'), { ifNoneMatch: '*' })
    */
   write(path: string, content: FileContent, options?: WriteFileOptions): Promise<FileInfo>
-  /** Returns the current version, or undefined if there is no such file. It needs no closing. */
+  /**
+   * Returns the file's current version, or undefined if there is no such file. Nothing has to be
+   * closed.
+   */
   open(path: string, options?: FileCallOptions): Promise<StoredFile | undefined>
   delete(path: string, options?: DeleteFileOptions): Promise<{ readonly existed: boolean }>
-  /** Lists a folder, by default the root, in the byte order of the paths. It is no snapshot. */
+  /**
+   * Lists a folder, by default the root, in the byte order of the paths. The list is not a
+   * snapshot.
+   */
   list(folder?: string, options?: ListFilesOptions): AsyncIterableIterator<FolderEntry>
   /** Deletes the chunks that no file or upload needs, and counts them. */
   collect(options?: CollectOptions): Promise<{ readonly chunks: number }>

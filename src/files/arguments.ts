@@ -7,7 +7,7 @@ import type { Attributes } from './layout.ts'
 
 const PATH_BYTES_MAX = 2_048
 const METADATA_BYTES_MAX = 8 * 1024
-/** Types and metadata names are sent as HTTP headers (RFC 9110, 5.6.2). */
+/** Metadata names and media types must be valid in HTTP headers (RFC 9110, 5.6.2). */
 const HEADER_NAME = /^[a-z0-9!#$%&'*+.^_`|~-]+$/
 const TYPE = /^[\x20-\x7e]{1,256}$/
 
@@ -64,7 +64,7 @@ export function checkAttributes(
 }
 
 function typeOfPath(path: string): string {
-  // `lookup` reads a plain object, so an extension such as `.constructor` yields no string.
+  // `lookup` indexes a plain object, so it returns a function for the extension `.constructor`.
   const type: unknown = path.includes('.') && lookup(path)
   if (typeof type !== 'string') return 'application/octet-stream'
   return type.startsWith('text/') ? `${type}; charset=utf-8` : type

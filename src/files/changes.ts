@@ -26,7 +26,7 @@ export async function writeFile(store: Store, file: NewFile): Promise<FileRecord
   const { records } = store
   await store.claim()
   collectIfDue(store)
-  // The commit checks the condition again. This check only saves a useless transfer.
+  // Fail early, to avoid a useless upload. The commit checks the condition again.
   if (file.condition !== undefined) {
     checkCondition(store, file, await records.getEntry(fileKey(file.path), store.strong))
   }
@@ -45,8 +45,8 @@ export function deleteFile(store: Store, target: Target): Promise<boolean> {
 }
 
 /**
- * Like `deleteFile`, but its only writes are deletes. The file's record is deleted last, so that a
- * failure leaves no orphaned chunks.
+ * Deletes the file and its chunks now. It writes no new key, so it works on a full disk. The file's
+ * record is deleted last, so that a failure leaves no orphaned chunks.
  */
 export async function deleteImmediately(store: Store, target: Target): Promise<boolean> {
   const key = fileKey(target.path)
@@ -58,7 +58,10 @@ export async function deleteImmediately(store: Store, target: Target): Promise<b
   return true
 }
 
-/** Writes or deletes a record, and releases the chunks of the previous one, if there was one. */
+/**
+ * Writes the file's record, or deletes it if `record` is undefined. Schedules the previous
+ * version's chunks for deletion, and returns whether there was such a version.
+ */
 export async function replaceFile(
   store: Store,
   tx: Tx,

@@ -5,7 +5,9 @@ export const createMd5 = (): Hash => createHash('md5')
 
 export const dataOf = (chunk: Uint8Array): Uint8Array => chunk.subarray(HASH_BYTES)
 
-/** The hash covers the key, so that a chunk of another file or position is detected too. */
+/**
+ * The hash includes the key, so a chunk that belongs to another file or position fails the check.
+ */
 const hashOf = (key: string, chunk: Uint8Array): Buffer =>
   createHash('sha256').update(`${key}\n`).update(dataOf(chunk)).digest()
 

@@ -18,8 +18,8 @@ const DELETES_IN_FLIGHT_MAX = 8
 const CHECKPOINT_CHUNKS = 1_024
 
 /**
- * Deletes the chunks of each mark whose lease has expired, and returns the number of chunks.
- * Several collectors may run at once.
+ * Deletes unused chunks and counts them. A mark lists chunks that belong to no file, and they are
+ * due once its lease key has expired. Several collectors may run at once.
  */
 export async function collect(store: Store, isImmediate = false): Promise<number> {
   let chunks = 0
@@ -43,8 +43,8 @@ export function collectIfDue(store: Store): void {
 }
 
 /**
- * Whether the mark has no lease. If the scan found none, reads the lease again, because a scan can
- * miss one that was just written.
+ * Whether the lease key that protects the mark's chunks is gone. If the scan saw no lease, reads
+ * the key directly, because a scan can miss one that was just written.
  */
 async function hasExpired({ records, strong }: Store, { id, isLeased }: StoredMark) {
   return !isLeased && !(await records.has(leaseKey(id), strong))
@@ -69,16 +69,16 @@ async function collectMark(store: Store, stored: StoredMark): Promise<number> {
   if (mark.multipart !== undefined) {
     deleted += await deleteParts(store, id, new Set(mark.multipart.usedParts))
   }
-  // Keep the mark if it has changed: a writer may have added chunks that still have to be
-  // collected.
+  // Delete the mark only if it is unchanged: a writer may have listed more chunks in it.
   await store.deleteIfUnchanged(markKey(id), revision)
   await store.records.delete(leaseKey(id), store.call)
   return deleted
 }
 
 /**
- * Ensures that the upload can no longer commit, and saves the remaining extents with a lease that
- * keeps other collectors away. Returns the mark's revision, or undefined if the mark has changed.
+ * Closes the mark, so that its upload can no longer commit. Also saves which chunks remain, and
+ * renews the lease to keep other collectors away. Returns the mark's new revision, or undefined if
+ * someone else has changed the mark.
  */
 async function closeMark(
   { records, state, call, strong }: Store,
@@ -91,8 +91,8 @@ async function closeMark(
     return saved.committed ? saved.results[0].revision : undefined
   } catch (error) {
     if (errorCode(error) !== 'unavailable') throw error
-    // Fall back to a plain delete of the lease, which works even on a full disk. The delete waits
-    // for any commit in progress, and later commits fail without the lease.
+    // The disk may be full, so stop the upload by deleting its lease instead. The delete waits for
+    // any commit in progress, and later commits fail without the lease.
     await records.delete(leaseKey(id), call)
     return (await records.getEntry(key, strong))?.revision === revision ? revision : undefined
   }

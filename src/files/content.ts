@@ -4,8 +4,8 @@ import { invalid } from '../protocol/errors.ts'
 import type { FileContent } from './api.ts'
 
 /**
- * Calls `use` with the bytes of `content`. As `stream.pipeline` does, it reports the errors of a
- * stream and closes it, also if `use` fails before it has read anything.
+ * Calls `use` with a function that reads `content`. Like `stream.pipeline`, it reports a stream's
+ * errors and closes the stream, even if `use` fails before reading anything.
  */
 export async function withContent<R>(
   content: FileContent,
@@ -13,12 +13,12 @@ export async function withContent<R>(
 ): Promise<R> {
   const stream = content instanceof Readable ? content : undefined
   if (stream?.readableEnded) throw invalid('the stream has already been read; open a new one')
-  // The iterator throws this error later. Without a listener, it would end the process now.
+  // Keep an early stream error from crashing the process. Reading the stream throws it later.
   stream?.on('error', () => {})
   try {
     return await use((signal) => bytesOf(piecesOf(content), signal))
   } catch (error) {
-    // Destroying an HTTP request would close its socket before the caller can respond.
+    // Do not destroy an HTTP request: that would close its socket before the caller can respond.
     if (stream !== undefined && !('httpVersion' in stream)) stream.destroy()
     throw error
   }

@@ -22,7 +22,9 @@ export class UnsatisfiableRangeError extends KeyMeshError {
 export interface OpenVersion {
   readonly path: string
   readonly content: Content
-  /** The monotonic time at which it was opened, or at which a read last extended its grace. */
+  /**
+   * The monotonic time of the open, or of the last attempt to postpone the deletion of its chunks.
+   */
   renewedAt: number
 }
 
@@ -74,7 +76,10 @@ function* slicesOf(
   }
 }
 
-/** A chunk never changes, so the nearest replica can serve it unless that replica is behind. */
+/**
+ * Tries the nearest replica first, since chunks never change. Falls back to a strong read if the
+ * chunk is missing or damaged there.
+ */
 async function readChunk(store: Store, key: string): Promise<Uint8Array | undefined> {
   for (const consistency of ['eventual', 'strong'] as const) {
     const chunk = await store.chunks.get(key, { ...store.call, consistency })

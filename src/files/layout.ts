@@ -33,7 +33,7 @@ export const HASH_BYTES = 32
  */
 export const INLINE_BYTES_MAX = 4 * 1024
 
-/** A sequence of immutable chunks. All but the last have CHUNK_BYTES. */
+/** A sequence of immutable chunks with `size` bytes in total. All but the last hold CHUNK_BYTES. */
 export type Extent = readonly [id: string, size: number]
 
 export interface Attributes {
@@ -68,11 +68,13 @@ export interface PartRecord extends Content {
 
 export interface Mark {
   /**
-   * An upload is live while this is true and the mark has a lease. Once an upload stops being live,
-   * it never becomes live again.
+   * The upload can commit only while this is true and its lease key exists. Once either has ended,
+   * the upload cannot be resumed.
    */
   readonly isOpen: boolean
-  /** While the upload is open, the sizes are upper bounds. */
+  /**
+   * The chunks that no file or part refers to. While `isOpen` is true, the sizes are upper bounds.
+   */
   readonly extents: readonly Extent[]
   readonly multipart?: Multipart
 }

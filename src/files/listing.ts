@@ -12,7 +12,10 @@ const SCAN_ENTRIES = 512
 
 export interface ListQuery {
   readonly prefix: string
-  /** Paths that contain this text after the prefix are listed as one folder. It may be empty. */
+  /**
+   * Paths that are equal up to the first delimiter after `prefix` form one folder. '' disables
+   * folders.
+   */
   readonly delimiter: string
   /** The path of the last entry that the caller already has, or an empty string. */
   readonly after: string

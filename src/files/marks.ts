@@ -10,8 +10,8 @@ export interface StoredMark {
 }
 
 /**
- * Returns the writes that store a mark and its lease. The lease keeps the chunks from being
- * collected for `ttl` milliseconds.
+ * Returns the writes that store a mark, which lists chunks for the garbage collector, and its
+ * lease. The lease keeps those chunks from being collected for `ttl` milliseconds.
  */
 export function markOps(id: string, mark: Mark, ttl: number) {
   return [
@@ -35,8 +35,8 @@ export async function readLiveMark(tx: Tx, id: string): Promise<Mark | undefined
 }
 
 /**
- * Marks extents for garbage collection. The mark is stored under the id of the first extent, so
- * that readers can find it.
+ * Marks a file's extents for garbage collection. The mark gets the id of the first extent, so that
+ * a running download can find the mark's lease and extend it.
  */
 export function releaseExtents(store: Store, tx: Tx, extents: readonly Extent[] = []): void {
   const [id] = extents[0] ?? []

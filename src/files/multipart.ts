@@ -21,13 +21,13 @@ import { markOps, putMark, readLiveMark, releaseExtents } from './marks.ts'
 import type { Store } from './store.ts'
 import { upload } from './upload.ts'
 
-/** The extents of this many parts fit in one record. */
+/** The limit keeps the file's record, which lists all parts, within one value. */
 export const PARTS_MAX = 10_000
-/** An upload that receives no part for this time is collected. */
+/** An upload that receives no part for this long expires, and its parts are deleted. */
 const IDLE_MS_MAX = 7 * 86_400_000
 /**
- * The lease is renewed at most this often. If every part renewed it, concurrent parts would
- * conflict with each other.
+ * A new part postpones the upload's expiry at most this often. If every part did so, the
+ * transactions of concurrent parts would conflict.
  */
 const RENEWAL_MS = 3_600_000
 const LEASE_MS = IDLE_MS_MAX + RENEWAL_MS
@@ -110,8 +110,8 @@ export class MultipartUpload {
       if (current?.uploadId === this.id) return current
       const multipart = await this.#read(tx)
       const stored = new Map<number, PartRecord>()
-      // The scan belongs to the transaction, because a part that is replaced meanwhile loses its
-      // chunks.
+      // Scan within the transaction, so that it retries if a part is replaced meanwhile. Otherwise
+      // the file would refer to the old part's chunks, which get deleted.
       for await (const { value } of tx.scan<PartRecord>({ prefix: partPrefix(this.id) })) {
         stored.set(value.number, value)
       }

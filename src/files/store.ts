@@ -5,17 +5,17 @@ import { ConflictError, errorOf, failure, KeyMeshError } from '../protocol/error
 import { hex } from '../protocol/ids.ts'
 import { CLAIM_KEY, type FileRecord, fileKey, isExtentList, LAYOUT } from './layout.ts'
 
-/** A transfer should outlast an election, because all of it is lost if one request fails. */
+/** Long enough to outlast a leader election, because one failed request aborts a whole transfer. */
 export const REQUEST_TIMEOUT_MS = 30_000
 const GRACE_MS_DEFAULT = 600_000
 const ID_BYTES = 16
 
-/** What a process remembers about one prefix. */
+/** The state that a process keeps for one file store, shared by all calls. */
 export class StoreState {
   readonly prefix: string
   readonly graceMs: number
   isClaimed = false
-  /** The first change after this monotonic time starts the garbage collector. */
+  /** The first file write or delete after this monotonic time starts the garbage collector. */
   collectAt = 0
 
   constructor(prefix: string, graceMs = GRACE_MS_DEFAULT) {
@@ -24,13 +24,13 @@ export class StoreState {
   }
 }
 
-/** The keys of a store, as one call sees them: with its client, time limit and signal. */
+/** Access to the keys of a file store, with the timeout and abort signal of one API call. */
 export class Store {
   readonly records: KeyMesh
   readonly chunks: KeyMesh<Uint8Array>
   readonly state: StoreState
   readonly call: CallOptions
-  /** The options of reads, which must not depend on the client's default consistency. */
+  /** `call` with strong consistency, so that reads do not depend on the client's default. */
   readonly strong: CallOptions & { readonly consistency: 'strong' }
   readonly #root: KeyMesh
 
@@ -43,7 +43,10 @@ export class Store {
     this.strong = { ...this.call, consistency: 'strong' }
   }
 
-  /** How often a running transfer renews its lease. */
+  /**
+   * How often a running upload or download renews the lease that keeps its chunks from being
+   * deleted.
+   */
   get renewalMs(): number {
     return Math.floor(this.state.graceMs / 4)
   }
@@ -54,7 +57,10 @@ export class Store {
     return new Store(this.#root, this.state, signal === undefined ? call : { ...call, signal })
   }
 
-  /** Rejects if the prefix holds foreign keys. It needs only the read permission. */
+  /**
+   * Rejects if the prefix holds keys that `keymesh/files` did not write. Needs only the read
+   * permission.
+   */
   async verify(): Promise<void> {
     this.state.isClaimed ||= await isClaimed(this.#root, this.state.prefix, LAYOUT, this.call)
   }
@@ -100,7 +106,9 @@ export class Store {
   }
 }
 
-/** Waits for maintenance whose failure is harmless, because a later attempt makes up for it. */
+/**
+ * Awaits `work` and ignores any KeyMeshError. Use it for maintenance that is attempted again later.
+ */
 export async function bestEffort(work: Promise<unknown>): Promise<void> {
   try {
     await work

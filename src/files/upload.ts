@@ -20,8 +20,8 @@ import { RequestWindow } from './window.ts'
  */
 const WRITES_IN_FLIGHT_MAX = 2
 /**
- * An upload's mark, which lists its chunks for the collector, reserves this many bytes ahead, so
- * that it rarely needs an update.
+ * Before writing chunks, an upload records them for the garbage collector. It records this many
+ * bytes at a time, so that few updates are needed.
  */
 const RESERVATION_BYTES = 64 * CHUNK_BYTES
 
@@ -55,8 +55,8 @@ export async function upload<R>(
     // delete the chunks of a stored file.
     if (!isCommitting || isNotApplied) await writer.discard()
     if (isCommitting || !(error instanceof UnknownOutcomeError)) throw error
-    // The commit has not started, so the file is unchanged. The unknown outcome concerns only a
-    // chunk or the upload's `Mark`.
+    // Do not report an unknown outcome: the commit has not started, so the file is certainly
+    // unchanged.
     store.call.signal?.throwIfAborted()
     const message = 'the file was not written, because a chunk was not confirmed in time; retry'
     throw errorOf(failure('unavailable', message), { cause: error })
@@ -87,8 +87,8 @@ async function writeContent(
 }
 
 /**
- * Writes the chunks of one extent. Before a chunk is sent, the size recorded in the upload's `Mark`
- * already includes that chunk.
+ * Writes the chunks of one upload. Each chunk is listed in the upload's `Mark` before it is sent,
+ * so that the garbage collector finds it if the upload fails.
  */
 class ExtentWriter {
   readonly id: string

@@ -17,7 +17,7 @@ export class RequestWindow<T> {
     return this.#pending.shift() as Promise<T>
   }
 
-  /** Waits for the remaining requests after the work has failed for another reason. */
+  /** Waits for the remaining requests and ignores their results and errors. */
   async settle(): Promise<void> {
     await Promise.allSettled(this.#pending.splice(0))
   }

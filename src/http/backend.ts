@@ -18,10 +18,7 @@ export interface Backend {
   /** Undefined while the node is starting. */
   readonly access?: AccessControl | undefined
   readonly nodeId?: NodeId | undefined
-  /**
-   * Access through this field bypasses the permission checks, so the code that uses it must check
-   * `caller`.
-   */
+  /** The caller whose permissions this backend enforces. Absent if it enforces none. */
   readonly caller?: Caller
   /**
    * Calls through `inspection` skip the permission checks, so the code that uses it must check
@@ -52,7 +49,7 @@ export interface Backend {
   ): OpenWatch | undefined
   /** Fails pending lock waits, so that they do not delay the shutdown. */
   onStopping(): void
-  /** Whether requests to any node are being throttled. */
+  /** Whether this node is throttling its requests to at least one overloaded node. */
   isShedding(): boolean
   /**
    * Returns how many ms a request for `key` must back off because its leader is overloaded. If the

@@ -23,7 +23,10 @@ const EMPTY = new Uint8Array(0)
 export class RequestBodies {
   readonly #reader = new BodyReader(BODIES_BYTES_MAX)
 
-  /** Counts a body that was not read by this class. Returns false if it would exceed the limit. */
+  /**
+   * Counts a body that was read elsewhere toward BODIES_BYTES_MAX. Returns false if it does not
+   * fit.
+   */
   tryReserve(bytes: number): boolean {
     return this.#reader.tryReserve(bytes)
   }
@@ -125,7 +128,8 @@ class BodyReader {
     const onEnd = (): void => finish({ type: 'bytes', bytes: copyChunks(chunks, length) })
     const onClose = (): void => finish({ type: 'aborted' })
     let stopTimer = (): void => clearImmediate(immediate)
-    // Start the timer one event-loop turn later. Most bodies are complete by then and need none.
+    // Start the timer one event-loop turn later. Most bodies are complete by then, which saves the
+    // timer.
     const immediate = setImmediate(() => {
       stopTimer = realTimers.after(timeoutMs, () => finish({ type: 'late' }))
     })

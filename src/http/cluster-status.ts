@@ -4,7 +4,9 @@ import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { ClusterStatus, GroupStatus, NodeStatus } from '../protocol/inspection/api.ts'
 import { candidateNodes } from '../state/cluster.ts'
 
-/** `isLinked` reflects a failure at once, and `isReachable` only after a grace period. */
+/**
+ * When a node fails, `isLinked` turns false at once, and `isReachable` only after a grace period.
+ */
 export function clusterStatus(
   view: ClusterView,
   isReachable: (node: NodeId) => boolean = () => true,

@@ -103,7 +103,10 @@ export class HttpMetrics {
     this.requests.record(path, errorOutcome(code), 0)
   }
 
-  /** Ends a request on the direct path. `sent` is undefined if the client has disconnected. */
+  /**
+   * Counts a finished request that bypassed Fastify. `sent` is undefined if the client has
+   * disconnected.
+   */
   recordDirect(path: string, sent: SentResponse | undefined, startedAt: number): void {
     this.direct++
     const status = sent === undefined ? CLIENT_CLOSED_STATUS : String(sent.status)

@@ -16,7 +16,10 @@ interface QueuedExchange extends Exchange {
 interface ConnectionQueue {
   readonly active: Set<ServerResponse>
   reads: number
-  /** Whether a request is running on the direct path, where it has no ServerResponse. */
+  /**
+   * Whether a request is being served straight from the socket. It has no ServerResponse in
+   * `active`.
+   */
   isDirect: boolean
   /** The running write, if any. No other request on the connection runs at the same time. */
   write: IncomingMessage | undefined

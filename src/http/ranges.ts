@@ -24,7 +24,7 @@ export function rangeOf(
   return resolveRange(NO_PREFIX, {
     ...(prefix === undefined ? {} : { prefix: decodeBound(prefix, 'prefix', encoding) }),
     ...(start === undefined ? {} : { start: decodeBound(start, 'start', encoding) }),
-    // HTML forms send an unset field as an empty string.
+    // Treat an empty `end` as absent, because HTML forms send unset fields as empty strings.
     ...(end === undefined || end === '' ? {} : { end: decodeBound(end, 'end', encoding) })
   })
 }

@@ -58,7 +58,7 @@ function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessC
     (isExposed && (PRIVATE_HOST.test(name) || trusted.hasHost?.(name) === true))
   let lastAllowedHost: string | undefined
   return (headers, url) => {
-    // Programs may use any name for a node that listens beyond loopback (--insecure).
+    // If the node listens beyond loopback (--insecure), only requests from browsers are checked.
     if (isExposed && !isFromBrowser(headers)) return undefined
     const { origin } = headers
     const isTrusted = origin !== undefined && trusted.includes(origin)
@@ -97,9 +97,9 @@ function foreignHost(authority: string, isExposed: boolean): Failure {
 }
 
 /**
- * Browsers send `Origin` with every write, but `Sec-Fetch-*` only over TLS or to loopback. Their
- * other reads are recognized by `Accept-Language`. The `fetch` of Node.js sends that header too,
- * but with `Sec-Fetch-Mode`, which a page cannot add.
+ * Browsers send `Origin` with every write, but `Sec-Fetch-*` only over TLS or to loopback. A read
+ * with neither is recognized by `Accept-Language`. Node.js's `fetch` sends that too, but together
+ * with `Sec-Fetch-Mode`, which a web page cannot forge.
  */
 function isFromBrowser(headers: IncomingHttpHeaders): boolean {
   if (headers.origin !== undefined || headers['sec-fetch-site'] !== undefined) return true

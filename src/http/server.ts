@@ -45,7 +45,7 @@ import { CONSOLE_ROUTE, isConsoleRequest, serveConsole } from './ui/console-file
 import { allowConsoleOrigins, ConsoleOrigins } from './ui/console-origins.ts'
 
 interface HttpOptions {
-  /** The processes of `--processes` share an address unless it is `exclusive`. */
+  /** With `--processes`, all processes listen on the same socket unless `exclusive` is set. */
   readonly address: { readonly host: string; readonly port: number; readonly exclusive?: boolean }
   readonly token: string | undefined
   readonly certificates?: Certificates | undefined
@@ -63,7 +63,7 @@ export interface HttpServer {
   stop(graceMs: number): Promise<void>
 }
 
-/** Fits two percent-encoded 4 KiB keys (path and fence header) and the other headers. */
+/** Fits two percent-encoded 4 KiB keys, one in the path and one in a header, plus other headers. */
 const HEADER_BYTES_MAX = 40 * 1024
 const HEADERS_TIMEOUT_MS = 10_000
 /** Allows for a 1 MiB body on a slow network. */
@@ -136,7 +136,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   }
 }
 
-/** Resolves to the host and port, as a URL has them. */
+/** Starts listening, and resolves to `host:port` for use in a URL. */
 async function listen(app: FastifyInstance, address: HttpOptions['address']): Promise<string> {
   app.server.maxConnections = connectionLimit(openFilesMax())
   // Disable the limit on the number of headers. Some Node.js versions silently drop the excess
@@ -173,7 +173,8 @@ function createApp(
       if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && uploading.has(socket)) return
       logger.log('debug', 'cannot parse HTTP request', { reason: error.code ?? error.message })
       if (error.code === 'ECONNRESET') socket.destroy()
-      // No request has arrived. Send no error, which the client would take for its first response.
+      // No request has arrived, so close silently. The client would mistake an error for the
+      // response to its first request.
       else if (socket.bytesRead === 0) closeGracefully(socket)
       else
         pipeline.end(socket, (needsResponse) =>
@@ -347,7 +348,7 @@ function createHandlers(
   }
 }
 
-/** A node that serves no files does not load their modules. */
+/** Creates handlers that import the file modules on the first file request. */
 function createFileHandlers(backend: BackendOf, logger: Logger): Pick<Handlers, FileEndpoint> {
   let routes: Promise<FileRoutes> | undefined
   const handle: Handler = async (request, reply) => {
@@ -377,8 +378,8 @@ function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
 }
 
 /**
- * Returns the maximum number of HTTP connections. The limit leaves file descriptors free, because
- * the store fails if they run out.
+ * Returns the maximum number of HTTP connections. It leaves some file descriptors free, because the
+ * node's storage fails if they run out.
  */
 export function connectionLimit(filesMax: number): number {
   const remaining = Math.max(filesMax - RESERVED_FILES, Math.floor(filesMax * FILE_SHARE_MIN))

@@ -130,8 +130,8 @@ export function stateAfter(
   for (const { group, applied, observedExpiry } of groups) {
     const previous = latest.get(group) ?? minApplied.get(group)
     const merged = mergeExpiries(previous?.observedExpiry, observedExpiry)
-    // Do not add a group after an eventual read if the token already omits groups. This group may
-    // be one of those, and the client may have seen a later index of it.
+    // Do not record the index of an eventual read for a group that the token may have omitted. The
+    // client may already have seen a higher index of that group.
     if (previous === undefined && omitted !== undefined && isEventual)
       omittedExpiry = mergeExpiries(omittedExpiry, merged)
     else
@@ -200,7 +200,7 @@ export function inSession(
   }
 }
 
-/** The group of the read's key. Without a cluster map, returns 0, which is no partition's group. */
+/** Returns the group that stores `key`, or 0 (the system group) if there is no cluster map yet. */
 function groupOf({ key }: Read, { map }: TokenCluster): GroupId {
   const partitions = map()?.settings.partitions
   return partitions === undefined ? 0 : groupOfPartition(partitionOf(key, partitions))

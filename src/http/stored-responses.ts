@@ -67,9 +67,10 @@ export function runChange(
 }
 
 /**
- * Locks the idempotency key, claims it, runs the change, stores the response, and only then
- * responds. Failures are not stored. If the node crashes before it stores the response, or the
- * change outlasts the lock, a retry runs the change again, so every change must tolerate that.
+ * Runs a change under an idempotency key: locks the key, looks for a stored response, runs the
+ * change, stores its response, and only then responds. Failures are not stored. If the node crashes
+ * before it stores the response, or the change outlasts the lock, a retry runs the change again, so
+ * every change must tolerate that.
  */
 class IdempotentChange {
   readonly #deps: ChangeDeps

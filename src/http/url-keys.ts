@@ -27,8 +27,8 @@ export function decodeUrlKey(text: string, encoding: Encoding): Uint8Array {
 }
 
 /**
- * Encodes ASCII text without TextEncoder, which always allocates native memory. A short array stays
- * on the V8 heap.
+ * Encodes ASCII text. Avoids TextEncoder, which always allocates native memory, whereas a short
+ * `new Uint8Array` stays on the V8 heap.
  */
 function asciiBytes(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length)

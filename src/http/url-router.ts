@@ -35,7 +35,7 @@ export function createRouter<Name extends string>(
     for (const routeMethod of head ? [method, 'HEAD'] : [method]) {
       if (suffix === undefined) staticRoutes.set(`${routeMethod} ${path}`, { endpoint, key: '' })
       else addRoute(prefixRoutes, prefix, routeMethod, { suffix, endpoint })
-      // The root folder needs no final slash.
+      // Also match without the final slash, as the empty file path (the root folder).
       if (path.endsWith('/{path}')) {
         staticRoutes.set(`${routeMethod} ${prefix.slice(0, -1)}`, { endpoint, key: '' })
       }

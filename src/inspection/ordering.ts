@@ -1,6 +1,6 @@
 import { compareKeys, type KeyText, type LockOrder } from './queries.ts'
 
-/** Keeps the first `limit` of the items that it is given, in order. */
+/** A sorted list that keeps only the `limit` smallest items. */
 export class FirstItems<T> {
   readonly items: T[] = []
   readonly #limit: number
@@ -11,7 +11,7 @@ export class FirstItems<T> {
     this.#compare = compare
   }
 
-  /** The last item, once the limit is reached. No item after it can be added. */
+  /** The largest item, once the list is full. Larger items are then ignored. */
   get bound(): T | undefined {
     return this.items[this.#limit - 1]
   }

@@ -21,7 +21,7 @@ export interface ClusterDeps {
   /** The cluster time. */
   time(): number
   view(): ClusterView | undefined
-  /** Also true for this node. */
+  /** Whether this node is connected to `node`, or is `node` itself. */
   isLinked(node: NodeId): boolean
 }
 
@@ -30,10 +30,10 @@ export interface ReporterDeps extends ClusterDeps {
   readonly host: ReplicaHost
   readonly cache: Pick<WriteBackCache, 'readRange' | 'estimateBytes'>
   readonly requests: RequestRecords
-  /** Monotonic. */
+  /** When the node started, on the monotonic clock. */
   readonly startedAt: number
   diskSpace(): DiskSpace
   mayLead(node: NodeId, group: GroupId): boolean
-  /** The Redis databases whose only partition this node leads. */
+  /** The sizes of the single-partition Redis databases whose partition this node leads. */
   databaseSizes(): Iterable<readonly [database: number, size: DatabaseSize]>
 }

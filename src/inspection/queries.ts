@@ -67,7 +67,9 @@ export interface Queries {
   readonly transactions: Groups & { readonly limit: number }
   readonly list: Groups & ListFilter
   readonly count: Groups & { readonly tasks: readonly CountTask[] }
-  /** `after` has one position per group. Null stands for the group's current position. */
+  /**
+   * `after` holds, per group, the revision after which to report changes. Null means from now on.
+   */
   readonly changes: Groups & {
     readonly prefix: KeyText
     readonly after: readonly (number | null)[]

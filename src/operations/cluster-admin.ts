@@ -37,8 +37,8 @@ interface AdminContext {
 
 /**
  * Applies an operator's change, which is idempotent, and returns the new placement status. An
- * `upgrade` first finds the leader with a status request, which every version supports. If the
- * leader is too old for the upgrade, the error can then name that node.
+ * `upgrade` first finds the leader with a status request, which every version supports, so that the
+ * error can name the leader if it is too old for the upgrade.
  */
 export function changeCluster(
   context: AdminContext,

@@ -37,8 +37,8 @@ class WatchedEntry {
 }
 
 /**
- * Long-polls until queued lock requests are granted. Locks are granted in queue order, so only this
- * client's first waiter polls. A failed poll is harmless: renewals also report grants.
+ * Long-polls until queued lock requests are granted. A lock is granted in queue order, so only this
+ * client's first waiter for it polls. A failed poll is harmless: renewals also report grants.
  */
 export class GrantWatch {
   readonly #context: BaseContext

@@ -6,9 +6,9 @@ import type { QueueSlot } from './key-queues.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
 /**
- * Lets the transactions that are queued behind `writer` start from the values that it puts, which
- * saves each of them a round of reads. Call this before sending the commit, and pass its outcome to
- * the returned function.
+ * Passes the values in `writes` to the transactions queued behind `writer`, which saves them a
+ * round of reads. Call this before sending the commit, and then call the returned function with the
+ * commit's outcome.
  */
 export function handOver(
   { keyQueues, view }: CallContext,

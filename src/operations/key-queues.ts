@@ -110,8 +110,9 @@ export class KeyQueues {
   }
 
   /**
-   * Returns the previous holder's write if it was sent after `slot` was requested. Such a value is
-   * as good as a strong read: it was current at some moment during the slot's transaction.
+   * Removes the previous holder's write to `key`, and returns it if it was sent after `slot` was
+   * requested. Such a value is as good as a strong read: it was current at some moment during the
+   * slot's transaction.
    */
   takeLastWrite(key: string, slot: QueueSlot): CommittedWrite | undefined {
     const queue = this.#queues.get(key)
@@ -206,8 +207,8 @@ function grant(queue: KeyQueue, mode: LockMode): void {
 }
 
 /**
- * Keys whose pessimistic lock this client recently had to wait for. A commit without the lock would
- * be aborted, and would delay the lock holders.
+ * Keys whose pessimistic lock this client recently had to wait for. Transactions lock them before
+ * committing, because a commit without the lock would probably abort and delay the lock holders.
  */
 export class ContendedKeys {
   /** Expiry time by key name, oldest first. */

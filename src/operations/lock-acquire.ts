@@ -42,7 +42,7 @@ interface LockReply extends ReplyInfo {
 export class LockRequest {
   readonly #deps: LockDeps
   readonly #spec: LockSpec
-  /** The timeout applies to each request, not to the wait for the lock. */
+  /** The timeout applies to each network request, not to the whole wait for the lock. */
   readonly #options: RequestOptions
   readonly #done: (outcome: LockOutcome) => void
   /** When the wait for the lock ends, on the monotonic clock. */
@@ -118,8 +118,8 @@ export class LockRequest {
   }
 
   /**
-   * Schedules another attempt after a temporary failure, if the request has joined the lock's queue
-   * and has wait time left. Returns whether it did.
+   * Schedules another attempt after a temporary failure, if the request has been in the lock's
+   * queue and has wait time left. Returns whether an attempt was scheduled.
    */
   #scheduleRetry(failed: Failure): boolean {
     if (this.#holder === undefined || this.#remainingWaitMs <= ACQUIRE_RETRY_MS) return false
@@ -184,7 +184,7 @@ export class LockRequest {
     else if (status.type === 'lost') this.#reacquire()
   }
 
-  /** Starts over after the entry has expired or an acquire has failed. */
+  /** Starts over after the queue entry or lock has expired, or an acquire has failed. */
   #reacquire(): void {
     probe('operations: an entry in a lock queue is lost')
     this.#stop()

@@ -42,8 +42,8 @@ export class LockManager {
   }
 
   /**
-   * `done` is called once, possibly synchronously, and immediately on cancellation. The grant is
-   * not renewed until it is passed to `hold`.
+   * Calls `done` once, possibly synchronously. Cancelling calls it immediately, with a failure. A
+   * granted lock is not renewed until it is passed to `hold`.
    */
   acquire(spec: LockSpec, options: RequestOptions, done: (outcome: LockOutcome) => void): Cancel {
     if (this.#closeReason !== undefined) {

@@ -140,7 +140,7 @@ class RenewedEntry implements LeasedEntry, Renewal, TimerEntry {
   }
 }
 
-/** Renews the lock entries of one client, batched into one command per group. */
+/** Renews the leases of one client's lock holders and waiters, in one command per group. */
 export class Renewals {
   readonly #context: BaseContext
   readonly #timerQueue = new TimerQueue<RenewedEntry>()
@@ -289,7 +289,7 @@ export class Renewals {
     }
     for (const [i, entry] of entries.entries()) {
       const status = reply.statuses[i]
-      // The entry was stopped or has expired while the request was in flight.
+      // Skip an entry that was stopped or has expired while the request was in flight.
       if (status === undefined || !this.#has(entry)) continue
       if (status.type === 'lost' || status.type === 'granted') this.#drop(entry)
       else {

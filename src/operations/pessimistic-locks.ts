@@ -42,8 +42,8 @@ export class PessimisticLocks {
   }
 
   /**
-   * Whether every lock that `modes` needs was requested in the same mode, and no acquired lock has
-   * been lost.
+   * Whether these locks can be reused for `modes`: they were created for all of its keys, in the
+   * same modes, and no acquired lock has been lost.
    */
   cover(modes: KeyModes): boolean {
     const needed = lockableKeys(modes)

@@ -12,8 +12,9 @@ interface Verification extends Pick<ScanContext, 'call' | 'clock'> {
 }
 
 /**
- * Scans the ranges of a transaction. Calls `done` once, with a reason if a range
- * has changed or cannot be read. While the transaction is pending, scans ignore its intents.
+ * Scans the ranges that a transaction has read again, to check that they are unchanged. Calls
+ * `done` once, with a reason if a range has changed or cannot be read. The scans do not see the
+ * transaction's own pending writes.
  */
 export function verifyRanges(
   verification: Verification,

@@ -27,14 +27,12 @@ const PESSIMISTIC_AFTER = 3
 /** A retry needs this much time left to commit; with less, its outcome would likely be unknown. */
 const COMMIT_MS_MIN = 50
 /**
- * A transaction releases its keys after this time, because its callback may be slow, or may be
- * waiting for another transaction on the same keys.
+ * A transaction holds its locks and its place in the key queues for at most this long, because its
+ * callback may be slow, or may be waiting for another transaction on the same keys.
  */
 const HOLD_MS_MAX = 2_000
 
-/**
- * The outcome of a commit that is not sent, because another transaction's locks would make it fail.
- */
+/** Reported instead of sending a commit that would probably fail on another transaction's locks. */
 const ABORTED_BY_LOCK: CallOutcome = {
   ok: true,
   kind: 'transact',
@@ -180,8 +178,8 @@ export class RetryLoop {
   }
 
   /**
-   * The transaction's queue slot, or undefined after an abort. An abort suggests that other clients
-   * write the keys too, so locally known values are outdated.
+   * The transaction's slot in the key queues. Undefined after an abort, which suggests that other
+   * clients write the keys too, so values passed between local transactions would be outdated.
    */
   get #uncontendedSlot(): QueueSlot | undefined {
     return this.#aborts === 0 ? this.#queueEntry?.slot : undefined
@@ -215,7 +213,7 @@ export class RetryLoop {
       if (error === undefined && needsLocks) this.#lockKeys(modes, { onReady, afterBackOff })
       else afterBackOff(error)
     }
-    // Skip the key queues while holding locks: a transaction ahead may be waiting for them.
+    // Do not queue again while holding locks: a transaction ahead may be waiting for those locks.
     if (this.#locks?.cover(modes)) next(undefined)
     // Join the key queues before the back-off, so that transactions retry in the order in which
     // they were aborted.
@@ -223,8 +221,8 @@ export class RetryLoop {
   }
 
   /**
-   * Tries to lock the keys. If it gains at least one lock, the transaction retries immediately.
-   * Otherwise it retries after the back-off.
+   * Tries to acquire pessimistic locks. Calls `onReady` for an immediate retry if at least one new
+   * lock was acquired, and otherwise `afterBackOff`.
    */
   #lockKeys(
     modes: KeyModes,
@@ -259,7 +257,7 @@ export class RetryLoop {
 
   /**
    * Reserves the keys, waiting for conflicting transactions of this client. The keys are released
-   * by `end`, by `releaseKeys`, or by a later call that needs more keys.
+   * by `end`, by `releaseKeys`, or by a later `acquireKeys` that needs more keys.
    */
   acquireKeys(modes: KeyModes, onReady: OnReady): void {
     const error = this.#stopReason()

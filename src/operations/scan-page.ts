@@ -195,7 +195,7 @@ class PageReader {
     return restAfter(this.#span, bound, this.#query.reverse) ?? this.#span
   }
 
-  /** Returns false if the limit on rounds is reached, or if fetching again would not help. */
+  /** Starts another round of requests. Returns false if no rounds are left or none would help. */
   #fetchMore(bound: Uint8Array | undefined, count: number): boolean {
     const { reverse, limit } = this.#query
     if (count === 0) {

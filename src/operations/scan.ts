@@ -153,7 +153,7 @@ export class ScanStream {
     })
   }
 
-  /** The previous call must have completed. */
+  /** Passes the next batch to `done`. Do not call it again before that batch has arrived. */
   next(done: (batch: ScanBatch) => void): void {
     this.#onBatch = done
     this.#advance()
@@ -268,7 +268,7 @@ export class ScanStream {
       source.entries = source.entries.length === 0 ? entries : [...source.entries, ...entries]
       source.rest = restAfter(rest, next, this.#query.reverse)
       source.entriesMax = Math.min(SCAN_ENTRIES_MAX, source.entriesMax * PAGE_GROWTH)
-      // No entry can be returned until every source has answered once.
+      // Wait for the first pages still in flight: no entry can be returned before all have arrived.
       const awaited = this.#sources.length - ++this.#pagesReceived
       if (awaited > 0 && awaited === this.#inFlight) return
     }

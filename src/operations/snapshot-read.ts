@@ -129,7 +129,8 @@ class ReadValidator {
   }
 
   /**
-   * Validates `reads` after `acquire` has blocked this client's own transactions on the same keys.
+   * Waits, through `acquire`, until no other transaction of this client writes the keys. Then reads
+   * and validates them again.
    */
   #validateQueued(reads: ReadSet, acquire: (proceed: OnReady) => void): void {
     acquire((error) => {
@@ -139,8 +140,8 @@ class ReadValidator {
   }
 
   /**
-   * Reads the keys once more. If the two reads differ, validates the second with a transaction. A
-   * transaction is the last resort, because intents on busy keys often block it.
+   * Reads the keys once more. If the two reads differ, validates the second with a transaction.
+   * That is the last resort, because other transactions' pending writes often block it.
    */
   #rereadOrTransact(first: ReadSet): void {
     this.#readAll(first, (second) => {
@@ -233,7 +234,7 @@ export function hasSameRevisions(first: ReadSet, second: ReadSet): boolean {
   })
 }
 
-/** Converts a failure for a read, which changes nothing and so never has an unknown outcome. */
+/** Turns an unknown outcome into a `timeout`, since a read cannot have changed anything. */
 export function asReadFailure(failed: Failure): Failure {
   return failed.outcome === 'unknown' ? failure('timeout', failed.message) : failed
 }
@@ -327,7 +328,7 @@ class ParallelReader {
   }
 }
 
-/** Returns the records in the order of `keys`. Strong reads form a snapshot. */
+/** Reads the records in the order of `keys`. Strong reads all come from one point in time. */
 export function readMany(
   context: CallContext,
   {

@@ -46,7 +46,7 @@ const NONE_HELD: HeldLocks = new Set()
 
 const OBSERVE_TIMEOUT_MS = 1_000
 
-/** The retry delay when a partition cannot store more idempotency keys, which expire slowly. */
+/** The retry delay when a partition cannot store more idempotency keys until old ones expire. */
 const FULL_RETRY_MS = 10_000
 
 type Done = (outcome: TransactionOutcome) => void
@@ -138,8 +138,8 @@ class TransactionRunner {
         this.#onCommitted(steps, NO_READS, committed)
       )
       if (aborted === undefined) return
-      // `not_a_number` may hide a failed condition in another group, because only one group's abort
-      // reason is reported.
+      // These abort reasons may mean that a condition failed. That includes `not_a_number`, because
+      // only one group's reason is reported, and the condition may be in another group.
       const mayBeCondition =
         aborted === 'moved' || aborted === 'fenced' || aborted === 'not_a_number'
       if (mayBeCondition && checks.length > 0) {
@@ -485,8 +485,8 @@ function failedOutcome(why: Failure): TransactionOutcome {
 }
 
 /**
- * Reads the applied index of each key's group. Omits groups that do not reply within
- * OBSERVE_TIMEOUT_MS, because the transaction is rejected either way.
+ * Reads the applied index of each key's group. Best effort: omits groups that do not reply within
+ * OBSERVE_TIMEOUT_MS.
  */
 function observeGroups(
   loop: RetryLoop,

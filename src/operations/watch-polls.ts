@@ -12,8 +12,8 @@ import type { CallContext } from './call-context.ts'
 /** A node may hold an idle poll for `holdMs`; the poll times out `graceMs` later. */
 export const POLL_TIMES = { holdMs: SHORT_HOLD_MS, graceMs: 3_000 }
 /**
- * Once this many short polls to one node are in flight, further polls use LONG_HOLD_MS if they
- * allow it.
+ * Once this many short polls to one node are in flight, further polls with `mayHoldLong` use
+ * LONG_HOLD_MS.
  */
 const SHORT_POLLS_MAX = 8
 
@@ -22,7 +22,7 @@ type Done = (outcome: CallOutcome) => void
 
 interface Poll extends WatchQuery {
   readonly node: NodeId
-  /** Any group of `positions`. */
+  /** Any one of the polled groups. */
   readonly group: GroupId
   readonly graceMs: number
   /** Whether `holdMs` may be raised to LONG_HOLD_MS. */
@@ -82,8 +82,8 @@ export class WatchPolls {
   }
 
   /**
-   * Schedules a heartbeat: a short poll with an empty list of groups. If the heartbeat times out,
-   * the node's long polls fail too.
+   * Schedules a heartbeat: a short poll that watches no groups. If the heartbeat times out, fails
+   * all long polls to that node.
    */
   #scheduleHeartbeat(polls: NodePolls, delayMs: number): void {
     const { clock, timers } = this.#context

@@ -26,10 +26,10 @@ import {
 import { POLL_TIMES, WatchPolls } from './watch-polls.ts'
 import { PositionReader } from './watch-positions.ts'
 
-/** The fraction of the timeout that a starting watch spends on one node. */
+/** The fraction of its timeout that a starting watch waits for one node before trying another. */
 const START_SHARE = 1 / 4
 const START_MS_MIN = 250
-/** Errors that every other node would return too. */
+/** Errors that end the watch without failover, because every other node would return them too. */
 const FINAL_CODES: readonly string[] = [
   'closed',
   'forbidden',
@@ -41,15 +41,15 @@ const COMPACTED = failure('compacted', CODES.compacted.advice)
 const PAGE_BYTES = 256 * 1024
 /** Polling pauses while this many bytes are buffered. */
 const BUFFER_BYTES = 256 * 1024
-/** The interval between progress items: half the documented maximum, to allow for delays. */
+/** How often a watch emits a `progress` item: twice as often as documented, to allow for delays. */
 const PROGRESS_MS = 5_000
 /** The retry interval while no replica of a group can be polled. */
 const IDLE_RETRY_MS = 100
 
 const MISS_RETRY_MS = 400
 /**
- * After one replica reports `compacted`, the watch waits this long for the unavailable replicas,
- * which may still have the changes. That is enough for a healthy replica to find the leader.
+ * After one replica reports `compacted`, the watch waits this long for unavailable replicas, which
+ * may still have the changes. The wait is long enough for a healthy replica to find its leader.
  */
 const UNAVAILABLE_MS = 3_000
 
@@ -163,7 +163,7 @@ export class Watcher {
     this.#picker = new NodePicker(spec.preferredNode, context.random)
   }
 
-  /** Undefined until all changes before the failure have been taken. */
+  /** Why the watch failed. Undefined until `take` has returned all buffered changes. */
   get failure(): Failure | undefined {
     return this.#taken < this.#buffer.length ? undefined : this.#failure
   }
@@ -311,8 +311,8 @@ export class Watcher {
     // Fetch the map at most once: inside a node, `context.view` is rebuilt on every access.
     let map: ClusterMap | undefined
     for (const feed of this.#feeds) {
-      // Until the watch starts, a poll only confirms the feed's starting position. Repeating it
-      // would return immediately and cause a busy loop.
+      // Before the watch starts, skip feeds whose starting position is already confirmed. Another
+      // poll for them would return immediately and cause a busy loop.
       if (feed.isInFlight || (feed.isConfirmed && !this.#isStarted)) continue
       if (feed.node === undefined) {
         map ??= this.#context.view?.map
@@ -372,7 +372,7 @@ export class Watcher {
   }
 
   #poll(node: NodeId, planned: readonly GroupFeed[]): void {
-    // A previous poll may have completed synchronously and polled these feeds already.
+    // Leave out feeds that were polled meanwhile, after an earlier poll completed synchronously.
     const feeds = planned.filter((feed) => !feed.isInFlight && feed.node === node)
     // Least recently served first, because the reply may fill up before it covers all feeds.
     feeds.sort((a, b) => a.lastPage - b.lastPage)
@@ -431,7 +431,7 @@ export class Watcher {
     if (changes.length > 0) feed.lastPage = ++this.#pageCount
     for (const [i, change] of changes.entries()) {
       const { position, ordinal, key, value } = change
-      // Already delivered by an earlier watch that stopped in the middle of a transaction.
+      // Skip changes that an earlier watch delivered before it stopped within a transaction.
       if (position === feed.after + 1 && ordinal < feed.skip) continue
       const next = changes[i + 1]
       const isLastOfPosition = next?.position !== position
@@ -506,8 +506,8 @@ export function recordMiss(
   now: number
 ): void {
   const before = feed.misses.get(node)
-  // Restart the UNAVAILABLE_MS wait when a node first replies `compacted`, because that reply
-  // proves that the group has a leader.
+  // Restart the UNAVAILABLE_MS wait when a node first replies `compacted`. Only from then on is the
+  // group known to have a leader, which the other replicas need in order to answer.
   const isNewlyCompacted = verdict === 'compacted' && before?.verdict !== verdict
   const since = isNewlyCompacted ? now : (before?.since ?? now)
   feed.misses.set(node, { verdict, until: now + MISS_RETRY_MS, since })

@@ -1,12 +1,9 @@
 import { assert } from '../platform/assert.ts'
 import type { HashRing } from './hash-ring.ts'
 
-/**
- * How many nodes are tried first for a partition, in order of their distance from it on the hash
- * ring.
- */
+/** How many of a partition's nearest nodes on the hash ring are tried before all other nodes. */
 const RING_WALK_MAX = 32
-/** `spreadOverZones` stops after this many failed searches; further ones rarely succeed. */
+/** `spreadOverZones` gives up after failing this often to find room for a replica. */
 const FAILED_SEARCHES_MAX = 16
 const LOAD_FACTOR_MAX = 1.1
 /** Absorbs floating-point error before rounding. */
@@ -107,8 +104,7 @@ export function relieveOverloaded(
 ): void {
   const rankAsTarget = (node: number): number | undefined => {
     if (!assignment.hasCapacity(node)) return undefined
-    // Rank the nodes in `underloaded` first, by giving them a priority that outweighs any other
-    // node's shortfall in load.
+    // Rank the nodes in `underloaded` first, with a bonus that outweighs any difference in load.
     const priority = underloaded.has(node) ? assignment.replicas.length : 0
     return priority - assignment.excess(node)
   }
@@ -399,7 +395,7 @@ function freeCapacity(
 
 /**
  * Whether the chain of moves up to `hop` already moves `partition`. A chain may move a partition
- * only once, because each move is checked against the zones from before the chain.
+ * only once, because each move's effect on the zone spread is computed without the other moves.
  */
 function isInChain(hop: Hop, partition: number): boolean {
   for (let at: Hop | undefined = hop; at !== undefined; at = at.previous) {

@@ -59,7 +59,9 @@ export class MembershipChanger {
     this.#isDamaged = isDamaged
   }
 
-  /** Returns the groups that are still moving. */
+  /**
+   * Takes the next step for each group whose members are still changing, and returns its replica.
+   */
   tick(): readonly Replica[] {
     const { moving } = this
     for (const replica of moving) {
@@ -109,8 +111,8 @@ export class MembershipChanger {
 
 /**
  * The next step towards the members in `placement`, or undefined if the group is done or must wait.
- * New replicas join as learners and are promoted once they have caught up. A move adds at most one
- * surplus voter, and the leader is removed last unless it shares a machine with another voter.
+ * New replicas join as learners and are promoted once they have caught up, to at most one voter
+ * above the target size. The leader is removed last unless it shares a machine with another voter.
  */
 export function nextStep(
   status: GroupStatus,
@@ -165,9 +167,9 @@ export function isSettled(
 }
 
 /**
- * Returns the members in `placement`. If a node already has an undamaged voter, that voter is kept,
- * even if `placement` has a new replica id because the node was removed and added back. Replacing
- * it would leave the group a replica short during the copy.
+ * Returns the members in `placement`, but keeps a node's existing undamaged voter even if
+ * `placement` gives the node a new replica id (after the node was removed and added back).
+ * Replacing that voter would leave the group a replica short during the copy.
  */
 function desiredMembers(
   placement: readonly Member[],
@@ -185,8 +187,8 @@ const isAmong = (members: readonly Member[], { replica }: Member): boolean =>
 
 /**
  * Returns the surplus voters that are inactive or share a machine with another voter. If there are
- * none, returns all of `surplus`. Any other order could temporarily leave a majority on one
- * machine.
+ * none, returns all of `surplus`. Removing other voters first could temporarily leave a majority on
+ * one machine.
  */
 function firstToRemove(status: GroupStatus, surplus: readonly Member[]): readonly Member[] {
   const { configuration, machineOf } = status
@@ -210,8 +212,8 @@ function removeVoter(
   const voters = remaining.filter(({ voter }) => voter).map(({ replica }) => replica)
   // The remaining voters must have an active majority.
   if (!isMajority(voters, (one) => isActive(status, one))) return undefined
-  // Delay shrinking if an inactive voter would leave the group unable to survive another failure.
-  // For example, with one voter inactive, five voters survive another failure but four do not.
+  // Delay the removal if the smaller group could not survive another failure. For example, with one
+  // voter inactive, five voters survive another failure but four do not.
   const areAllActive = voters.every((one) => isActive(status, one))
   const isWorse =
     failureTolerance(status, remaining) < Math.min(1, failureTolerance(status, members))
@@ -251,7 +253,10 @@ function hasCaughtUp(status: GroupStatus, replica: ReplicaId): boolean {
   return view.match >= status.configurationIndex && view.match + LAG_ENTRIES_MAX >= status.lastIndex
 }
 
-/** Sorts members by preference, the order in which they campaign when the leader is lost. */
+/**
+ * Builds a configuration change. Members are sorted as in `desired`, because they campaign in
+ * configuration order when the leader is lost.
+ */
 function changeTo(members: readonly Member[], desired: readonly Member[]): MembershipStep {
   const rank = ({ replica }: Member): number => {
     const found = desired.findIndex((one) => one.replica === replica)

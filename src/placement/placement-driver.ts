@@ -60,7 +60,7 @@ export class PlacementDriver {
     )
   }
 
-  /** Call a few times a second. */
+  /** Records since when each node has been unreachable. Call a few times a second. */
   observeLinks({ map, now, isLinked }: Pick<ClusterHealth, 'map' | 'now' | 'isLinked'>): void {
     if (now - this.#observedAt > OBSERVATION_GAP_MS_MAX) this.#unreachableSince.clear()
     this.#observedAt = now
@@ -186,8 +186,9 @@ function replaceDamaged({ map, isSettled, isDamaged }: ClusterHealth): Placement
 }
 
 /**
- * Proposes to mark a `removing` node as removed, after which it gets no messages. All groups must
- * be settled first, because a moving or leaderless group may still have the node as a voter.
+ * Proposes to mark a `removing` node as removed, after which it gets no messages. Waits until every
+ * group has a leader and has finished moving, since it may otherwise still have the node as a
+ * voter.
  */
 function finishRemoval({ map, isSettled }: ClusterHealth): PlacementChange | undefined {
   const { epoch, nodes, placements } = map

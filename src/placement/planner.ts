@@ -114,7 +114,9 @@ function spreadOverMachines(
   return result
 }
 
-/** Applies rules 1 to 4 of `plan`, without regard to machines. */
+/**
+ * Assigns replicas to nodes, balancing zones and load (rules 1 to 4 of `plan`). Ignores machines.
+ */
 function assign(
   nodes: readonly PlannedNode[],
   current: Plan['desired'],
@@ -163,7 +165,7 @@ export function planSystem(
   return plan({ nodes, settings, current: [current] }).desired[0] ?? []
 }
 
-/** Skips nodes that may no longer hold replicas. */
+/** Converts node ids to indexes. Drops ids without an index: those nodes must not hold replicas. */
 function indexesOf(indexes: ReadonlyMap<NodeId, number>, ids: readonly NodeId[]): number[] {
   const found = new Set<number>()
   for (const id of ids) {

@@ -65,7 +65,7 @@ export interface Disk {
   /** Blocks until the new size is durable, so use it only at startup. */
   truncate(name: string, size: number): void
   /**
-   * Blocks until the file and its directory entry are durable, so use it only at startup. First
+   * Makes the file and its directory entry durable. It blocks, so use it only at startup. First
    * rewrites the bytes from offset `from` on: if a sync failed in an earlier process, the kernel
    * may have marked those pages as clean, and another sync would skip them.
    */

@@ -1,6 +1,6 @@
 /**
- * Also recognizes errors of another realm. Under Jest and `node:vm`, the errors that Node.js itself
- * throws fail `instanceof Error`.
+ * Like `instanceof Error`, but also recognizes errors of another realm, such as those that Node.js
+ * itself throws under Jest and `node:vm`.
  */
 export function isError(value: unknown): value is Error {
   return value instanceof Error || Object.prototype.toString.call(value) === '[object Error]'

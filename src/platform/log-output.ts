@@ -37,8 +37,9 @@ export class RotatedFile {
 }
 
 /**
- * Reopens the pipe or terminal in non-blocking mode, if possible. Setting O_NONBLOCK on the
- * inherited descriptor would also affect the shell and the child processes that share it.
+ * Returns a writer that does not block on a pipe or terminal. It reopens the descriptor if
+ * possible, because setting O_NONBLOCK on the inherited one would also affect the shell and the
+ * child processes that share it.
  */
 export function nonBlockingWriter(descriptor: Descriptor): (bytes: Uint8Array) => number {
   if (fstatSync(descriptor).isFile() || process.platform === 'win32') {

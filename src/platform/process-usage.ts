@@ -2,7 +2,7 @@ import type { MeasureUsage } from './resource-usage.ts'
 
 export const measureProcess: MeasureUsage = () => {
   const { user, system } = process.cpuUsage()
-  // A static import would slow down the start of nodes that never run a script.
+  // Load `node:v8` lazily, so that it does not slow the start of nodes that run no Redis scripts.
   const heap = process.getBuiltinModule('node:v8').getHeapStatistics()
   return {
     cpuMs: (user + system) / 1_000,

@@ -47,7 +47,7 @@ export interface StateStore {
   close(done: () => void): void
 }
 
-/** Verifies all rows in the background. `isVerified` is false if that is not possible now. */
+/** Verifies all rows in the background. `isVerified` is false if the check cannot run now. */
 export type RowCheck = (done: (isVerified: boolean) => void) => void
 
 /** Remembers across restarts that all rows have been verified. */
@@ -59,8 +59,9 @@ export interface StoreVerification {
   readonly isInherited: boolean
   /**
    * Records that the rows are intact. If an earlier process verified them (`isInherited`), also
-   * starts checking all files in the background. `onFault` is called at most once. The store calls
-   * `verifyRows` if it could not check a file that a compaction has copied.
+   * starts checking all files in the background. `onFault` is called at most once. If a compaction
+   * copies a file that could not be checked, the store calls `verifyRows` to check the rows
+   * instead.
    */
   confirm(onFault: (fault: DiskFault) => void, verifyRows?: RowCheck): void
   /** Makes the next process verify all rows before it uses them. */

@@ -9,11 +9,11 @@ interface TimeSources {
 
 /** Smaller jumps of the wall clock are ignored. */
 const STEP_MS = 500
-/** How often the wall clock is read. Reading it on every call would double the cost. */
+/** How often the wall clock is read. Reading it every time would double the cost of `elapsed`. */
 const CHECK_MS = 5
 /**
- * How often the uptime is read while the wall clock does not jump. In containers, the uptime can
- * jump without a suspension.
+ * The uptime is read at least this often, so that a jump of the uptime alone, which happens in
+ * containers, is not later mistaken for a suspension.
  */
 const RESYNC_MS = 10_000
 

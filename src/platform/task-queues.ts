@@ -18,8 +18,8 @@ export class TaskQueues {
   }
 
   /**
-   * Queues `task`. `stalledMs` is how long it waited, counting only the time since another task
-   * last succeeded. If `signal` aborts during the wait, rejects with the signal's reason.
+   * Queues `task`, and passes it the time that it waited since another task last succeeded
+   * (`stalledMs`). If `signal` aborts during the wait, rejects with the signal's reason.
    */
   async run<T>(
     name: string,

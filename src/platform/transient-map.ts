@@ -33,7 +33,7 @@ export class TransientMap<K, V> {
     const map = this.#map
     if (map.size === 1 && map.has(key)) this.#replace(new Map())
     else if (!map.delete(key)) return false
-    // The interval grows with the size, so that copying takes constant time per delete.
+    // Copy a larger map less often, so that copying takes amortized constant time per delete.
     else if (++this.#deletes > DELETES_PER_TABLE_MIN + 8 * map.size) this.#replace(new Map(map))
     return true
   }

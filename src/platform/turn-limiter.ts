@@ -18,7 +18,7 @@ export class TurnLimiter {
     return this.#queue.length
   }
 
-  /** Runs `task` synchronously if the budget allows. */
+  /** Runs `task` now if the budget allows, and otherwise queues it for a later turn. */
   run(task: () => void): void {
     if (this.#queue.length > 0 || this.#spent >= this.#budget) {
       this.#queue.push(task)

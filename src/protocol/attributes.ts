@@ -9,8 +9,8 @@ export interface Attributes {
   /** As in the header Content-Encoding (RFC 9110, section 8.4). */
   readonly contentEncoding?: string
   /**
-   * Identifies the pages that hold the rest of a Redis collection or long string. The value itself
-   * is only the root.
+   * Set for a Redis collection or long string that is stored in several rows (pages). The value is
+   * the root row, and this identifies the others.
    */
   readonly pageSet?: PageSet
 }

@@ -128,7 +128,7 @@ export class ByteWriter {
   /** Returns a view of the written bytes. The writer must not be used afterwards. */
   finish(): Uint8Array {
     const bytes = transientSlab.shrink(this.#buffer, this.#length)
-    // The unused part of the buffer went back to the slab, so this writer must not touch it.
+    // Drop the buffer: its unused part went back to the allocator and must not be written to.
     this.#buffer = NO_BYTES
     this.#length = 0
     return bytes
@@ -309,7 +309,10 @@ export function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
   return out
 }
 
-/** Writes byte by byte: creating a DataView costs more than encoding a whole short record. */
+/**
+ * Writes four big-endian bytes. Avoids a DataView, which costs more to create than encoding a whole
+ * short record.
+ */
 export function putU32(bytes: Uint8Array, offset: number, value: number): void {
   bytes[offset] = value >>> 24
   bytes[offset + 1] = value >>> 16
@@ -332,7 +335,7 @@ export function textAt(bytes: Uint8Array, start: number, length: number): string
       if (byte >= 0x80) break
       units[i - start] = byte
     }
-    // Appending one character at a time would build a rope that V8 must flatten later.
+    // Build the string in one call. Appending characters would make V8 flatten a rope later.
     if (i === end) return String.fromCharCode(...units)
   }
   const text = utf8Text(bytes.subarray(start, end))

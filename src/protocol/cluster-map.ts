@@ -21,7 +21,7 @@ export interface NodeRecord {
   readonly http: string
   /** The failure domain; may be empty. */
   readonly zone: string
-  /** With `--processes`: the node id of process 1 on this machine. Process 1 has none. */
+  /** With `--processes`: the node id of this machine's first process. Unset for that process. */
   readonly machine?: NodeId | undefined
   readonly state: NodeState
 }
@@ -107,7 +107,9 @@ export interface ClusterView {
    * node runs version 1.
    */
   readonly versions?: ReadonlyMap<NodeId, number> | undefined
-  /** Set if the receiver may not see the status. The view then has only what routing needs. */
+  /**
+   * Set if the receiver lacks permission to see the status. The view then has only routing data.
+   */
   readonly refusal?: Failure | undefined
 }
 
@@ -122,12 +124,12 @@ const PARTITIONS_MAX = GROUPS_MAX - 1
 
 const NODE_VERSION = 1
 const MAP_VERSION = 2
-/** A map that ends with a policy. It needs cluster version 2. */
+/** The format of a map that ends with the users and roles. It needs cluster version 2. */
 const POLICY_MAP_VERSION = 3
 const REFUSAL_CODES = [undefined, 'unauthenticated', 'forbidden'] as const
 const VIEW_VERSION = 4
 const HASH = { 'xxh64-0': 1 } as const
-/** The longest zone that leaves space for a machine id in a node record. */
+/** The longest zone name that leaves room for a machine id, which is encoded in the same field. */
 export const MACHINE_ZONE_BYTES_MAX = 200
 
 const STATE = { joining: 1, up: 2, draining: 3, down: 4, removed: 5, removing: 6 } as const

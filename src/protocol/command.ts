@@ -168,8 +168,8 @@ export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefine
 }
 
 /**
- * Whether only nodes may send this operation. Otherwise, a client could break another client's
- * transaction with a two-phase commit step, or take away its locks with `expire`.
+ * Whether only nodes may send this operation. If clients could, they could break each other's
+ * transactions with a two-phase commit step, or take away each other's locks with `expire`.
  */
 export function isNodeOnlyType(type: Operation['type'] | undefined): boolean {
   if (type === 'decide' || type === 'decline') return true

@@ -60,8 +60,8 @@ const CHECKS: Since<Work['checks'][number]['type']> = {
 }
 
 /**
- * The cluster version that each change requires. `upgrade` is an exception: it is enough that all
- * nodes support the version listed here.
+ * The cluster version that each change requires. `upgrade` is an exception: it raises the cluster
+ * version, so it only requires that all nodes support the version listed here.
  */
 const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   drain: 1,

@@ -18,7 +18,9 @@ export interface IdempotentRequest {
 /** Sent with a transaction to the partition of its idempotency key. */
 export interface IdempotentTransaction {
   readonly idempotency: IdempotentRequest
-  /** Opaque bytes that are stored with the votes, so that a retry can rebuild the response. */
+  /**
+   * Opaque bytes stored with the transaction's result, so that a retry can rebuild the response.
+   */
   readonly responseData: Uint8Array
 }
 

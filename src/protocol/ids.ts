@@ -18,7 +18,9 @@ export const SYSTEM_GROUP: GroupId = 0
 
 const HEX = Array.from({ length: 256 }, (_, i) => i.toString(16).padStart(2, '0'))
 
-/** The bytes of recently encoded session ids. A coordinator alternates between its clients' ids. */
+/**
+ * Caches encoded session ids. It holds many, since a transaction coordinator serves many clients.
+ */
 const encodedSessions = new Map<SessionId, Uint8Array>()
 
 interface CachedSession {

@@ -18,9 +18,7 @@ export type DataOperation =
       readonly ttlMs?: number
       readonly ifRevision?: number
       readonly contentEncoding?: string
-      /**
-       * Set for the keys of Redis commands. If it is set, the other optional fields must be absent.
-       */
+      /** Set if a Redis command wrote the value. The other optional fields must then be absent. */
       readonly paged?: PagedFields
     }
   | { readonly type: 'delete'; readonly key: Uint8Array; readonly ifRevision?: number }

@@ -46,7 +46,10 @@ export const TIMEOUT_MS_DEFAULT = 5_000
 export const TIMEOUT_MS_MAX = 600_000
 /** A thousand years, so that expiry times remain safe integers. */
 export const TTL_MS_MAX = 1_000 * 366 * 24 * 3_600 * 1_000
-/** A command whose `knownApplied` is more than this many entries old cannot open a session. */
+/**
+ * A command cannot open a session if the applied index that its sender last saw (`knownApplied`) is
+ * more than this many entries behind.
+ */
 export const SESSION_INDEX_WINDOW = 1_000_000
 /**
  * The highest term, index or sequence number accepted from a peer. It is unreachable in practice,
@@ -55,7 +58,7 @@ export const SESSION_INDEX_WINDOW = 1_000_000
 export const LOG_NUMBER_MAX = 2 ** 52
 /**
  * A recovered cluster starts its revisions, lock tokens, watch positions and log indexes at the
- * next multiple of this number. They then exceed all that the old cluster can have issued.
+ * next multiple of this number, so that they exceed any that the old cluster issued.
  */
 export const NUMBERS_PER_CLUSTER: number = 2 ** 40
 

@@ -3,7 +3,9 @@ import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { readKey } from './key-operation.ts'
 import { LOCK_BATCH_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX, LOCK_TTL_MS_MIN } from './limits.ts'
 
-/** Identifies a lock. A key's user lock, pessimistic lock and value are stored separately. */
+/**
+ * Identifies a lock. Each key has two: one for the lock API, and one for transactions (`guard`).
+ */
 export interface LockName {
   readonly key: Uint8Array
   /** True for a transaction's pessimistic lock, which blocks other writers of the key. */
@@ -90,7 +92,7 @@ export type LockResult =
   | { readonly type: 'released' }
   /** The caller left the queue without getting the lock. */
   | { readonly type: 'left'; readonly holder: LockHolder }
-  /** The entry no longer exists: it was released, left the queue or expired. */
+  /** The holder or waiter no longer exists: it released the lock, left the queue or expired. */
   | Lost
 
 export type RenewalStatus =

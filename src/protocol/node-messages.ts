@@ -17,8 +17,8 @@ type Head = readonly unknown[]
 const GROUPS_MAX = 8_192
 const PEERS_MAX = 1_024
 /**
- * The maximum number of replica moves in one status message. That many fill at most a fifth of a
- * frame head.
+ * The maximum number of replica moves in one status message, which keeps them under a fifth of
+ * FRAME_HEAD_BYTES_MAX.
  */
 export const STATUS_MOVES_MAX = 32
 
@@ -79,7 +79,7 @@ export function decodeConfirmReply(head: Head): ConfirmReply {
 
 /** Asks a leader for the applied indexes of its groups. Head: [kind, nonce, round, groups] */
 interface StalenessQuery {
-  /** The sender's boot nonce, which the reply echoes. */
+  /** A random number that the sender chooses at each start. The reply echoes it. */
   readonly nonce: number
   readonly round: number
   readonly groups: readonly GroupId[]
@@ -312,8 +312,8 @@ export function decodeDigests(head: Head): DigestClaim[] {
 }
 
 /**
- * Tells the receiver why its link is being closed. `bootNonce` is the receiver's own, so it can
- * ignore a refusal that was sent before it restarted.
+ * Tells the receiver why its link is being closed. `bootNonce` identifies the receiver's process,
+ * so that the receiver can ignore a refusal from before its restart.
  */
 export const encodeRefused = (reason: string, bootNonce: number): Parts =>
   encodeFrame([FRAME.refused, reason, bootNonce])

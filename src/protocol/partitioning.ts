@@ -6,7 +6,7 @@ let loading: Promise<void> | undefined
 
 /**
  * Compiles the WebAssembly hash once per process; `connect` and `createNode` wait for this. A
- * top-level `await` is not an option because `require` cannot load such modules.
+ * top-level `await` would make this module impossible to load with `require`.
  */
 export function loadHash(): Promise<void> {
   loading ??= xxhash().then((api) => {

@@ -63,7 +63,9 @@ export interface Request {
   readonly consistency: Consistency
   /** With `session` reads: the index the replica must have applied. */
   readonly minApplied: number
-  /** The user for whom a node sends the request, or empty. What a client sends here is ignored. */
+  /**
+   * The user on whose behalf a node sends the request, or empty. Ignored in requests from clients.
+   */
   readonly principal: string
   /** A trace id that appears in the logs of all nodes; may be empty. */
   readonly trace: string
@@ -150,7 +152,9 @@ const TRACE_LENGTH_MAX = 128
 const NODE_ID_LENGTH_MAX = 128
 
 const REQUEST_FIELDS = 11
-/** The number of fields in a reply head. Version 1 rejects any other number. */
+/**
+ * The number of fields in a reply head. Receivers of protocol version 1 reject any other number.
+ */
 const REPLY_FIELDS = 9
 const REPLY_FIELDS_MAX = 64
 

@@ -20,7 +20,7 @@ export interface EvaluatedResult {
 export type KeyResult =
   | { readonly type: 'written'; readonly revision: number }
   | { readonly type: 'deleted'; readonly revision: number }
-  /** There was nothing to delete, or to touch. */
+  /** The key to delete or touch does not exist. */
   | { readonly type: 'absent' }
   | {
       readonly type: 'counted'
@@ -53,7 +53,7 @@ export type TransactionResult =
   | { readonly type: 'transacted'; readonly votes: readonly Vote[] }
   /** The transaction changed nothing, and never will under this sequence number. */
   | { readonly type: 'aborted'; readonly why: AbortReason }
-  /** The decision alone, without votes or an abort reason. */
+  /** Only whether the transaction committed, without its results or abort reason. */
   | { readonly type: 'ended'; readonly committed: boolean }
   | { readonly type: 'pending' }
   /** No outcome is stored, for example because the client has acknowledged it. */

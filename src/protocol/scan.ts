@@ -145,7 +145,7 @@ export function spanOfPrefix(prefix: Uint8Array): KeySpan {
   return { start: prefix, end }
 }
 
-/** The keys that consist of `prefix` and a key of the span. */
+/** Returns the span of the same keys with `prefix` prepended. */
 export function prefixedSpan(prefix: Uint8Array, { start, end }: KeySpan): KeySpan {
   return {
     start: concatBytes([prefix, start]),

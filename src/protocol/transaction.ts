@@ -47,8 +47,8 @@ export interface TransactionRef extends TransactionId {
 /** The reference to a transaction that each participant stores. */
 export interface AnchoredTransaction extends TransactionRef {
   /**
-   * The `knownApplied` of the transaction's `create` command. The anchor uses it to tell whether
-   * the outcome may have been evicted.
+   * An applied index of the anchor from before the transaction was sent. The anchor uses it to tell
+   * whether it may have evicted the transaction's outcome.
    */
   readonly knownApplied: number
 }
@@ -72,7 +72,10 @@ export function keysOfWork({ checks, writes }: Work): readonly Uint8Array[] {
   return [...checks.filter((check) => check.type !== 'range'), ...writes].map(({ key }) => key)
 }
 
-/** A range check always needs two phases, because it is verified between them. */
+/**
+ * Whether two-phase commit is needed. A range check needs it even in a single group, because ranges
+ * are verified between the phases.
+ */
 export function needsTwoPhases(parts: readonly Work[]): boolean {
   return parts.length > 1 || parts[0]?.checks.some(isRangeCheck) === true
 }
@@ -131,12 +134,12 @@ export type TransactionOperation =
   | { readonly type: 'commit'; readonly term: number; readonly votes: readonly Vote[] }
   /**
    * At the anchor, once all other participants have voted: checks and commits the anchor's part,
-   * and creates the record as committed. This replaces `create` and `commit`.
+   * and records the commit. Does the work of `create` and `commit` in one command.
    */
   | { readonly type: 'decide'; readonly votes: readonly Vote[]; readonly work: Work }
   /**
-   * Replaces `decide` if a participant did not vote. Unlike `abort`, it runs in the client's
-   * session, so it also discards the results that the client has acknowledged.
+   * Sent instead of `decide` if a participant did not prepare. Unlike `abort`, it runs in the
+   * client's session, so it also discards the results that the client has acknowledged.
    */
   | { readonly type: 'decline'; readonly why: AbortReason }
   /**
@@ -339,7 +342,7 @@ function readTransact(
   return { type: 'transact', inOrder, parts, ...(idempotent === undefined ? {} : { idempotent }) }
 }
 
-/** Bounds the scans that the coordinator makes for one transaction. */
+/** Throws Malformed if a range check is in the wrong part, or if there is too much to scan. */
 function checkRanges(parts: readonly Part[]): void {
   let ranges = 0
   let keys = 0

@@ -12,7 +12,7 @@ export interface GroupPosition {
 
 export interface WatchQuery {
   readonly span: KeySpan
-  /** A soft limit on the response size. Use 0 to query only which groups the node serves. */
+  /** A soft limit on the response size. With 0, the node reports only which groups it can serve. */
   readonly bytesMax: number
   /** How long the node may wait for a change before it responds (long polling). */
   readonly holdMs: number
@@ -58,13 +58,13 @@ export interface WatchPage {
 }
 
 /**
- * The usual `holdMs`. A poll with a longer `holdMs` also ends after this time if the poll's
- * positions are getting too old.
+ * How long a node usually holds a poll that has no changes. A poll that asks for longer may also
+ * end after this time, so that the watcher can advance its positions before they are compacted.
  */
 export const SHORT_HOLD_MS = 2_000
 /** The longest time for which a node holds a poll. */
 export const LONG_HOLD_MS = 30_000
-/** The first cluster version in which all nodes end long polls early when necessary. */
+/** The first cluster version in which a watcher may ask for LONG_HOLD_MS. */
 export const LONG_HOLD_SINCE = 2
 export const WATCH_GROUPS_MAX = 8_192
 /** A range bound can be one byte longer than a key, because `keyAfter` appends a byte. */

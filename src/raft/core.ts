@@ -15,8 +15,8 @@ import type {
 } from './types.ts'
 
 /**
- * The gap between the campaigns of two voters after their leader has exited. Nodes do not tick in
- * step, so a gap of one tick could still split the vote.
+ * The gap between the campaigns of two voters after their leader has exited. The ticks of different
+ * nodes are not aligned, so a gap of one tick could still split the vote.
  */
 export const CAMPAIGN_STAGGER_TICKS = 2
 
@@ -24,7 +24,7 @@ export const CAMPAIGN_STAGGER_TICKS = 2
 export interface LeaderState {
   /** Covers every other member of the active configuration, including learners. */
   readonly progress: Map<ReplicaId, Progress>
-  /** The empty entry that opened this term. */
+  /** The index of the empty entry that opened this term. */
   readonly firstIndex: Index
   heartbeatElapsed: number
   /** Bytes of entries proposed in this term and not committed. */
@@ -111,10 +111,10 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
 }
 
 /**
- * Queues `message` for the next Ready. Replies to appends and vote requests wait for the disk.
- * Unlike in etcd, vote requests wait too. Otherwise a crash could lose the new term along with
- * unsynced entries that the request advertised. The replica could then campaign in the same term
- * again, and win with the old votes but a shorter log.
+ * Queues `message` for the next Ready. Append replies and vote replies wait for the disk. Unlike in
+ * etcd, so do vote requests. Otherwise a crash could lose the new term along with unsynced entries
+ * that the request advertised. The replica could then campaign in the same term again, and win with
+ * the old votes but a shorter log.
  */
 export function send(core: Core, message: Message): void {
   switch (message.type) {

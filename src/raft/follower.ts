@@ -6,8 +6,8 @@ import type { Entry, Index, Message, SnapshotMetadata, Term } from './types.ts'
 
 type Append = Extract<Message, { type: 'append' }>
 /**
- * How many times a voter campaigns with a short timeout after the leader exits. The number is small
- * because the group may have lost its quorum.
+ * How many times a voter campaigns with a short timeout after the leader exits. The limit keeps a
+ * group that has lost its quorum from campaigning at that rate forever.
  */
 const FAST_CAMPAIGNS = 3
 
@@ -105,8 +105,8 @@ export function handleTimeoutNow(core: Core): void {
 /**
  * Starts a fast election when the leader's process is known to have exited. The remaining voters
  * campaign in configuration order, CAMPAIGN_STAGGER_TICKS apart, starting at the next tick. A voter
- * that fails, for example because the others have not noticed yet, retries after one such round
- * instead of a full election timeout.
+ * that loses, for example because the others have not noticed the exit yet, retries once every
+ * voter has had its turn, instead of after a full election timeout.
  */
 export function handleLeaderGone(core: Core): void {
   if (core.role !== 'follower' || core.leader === 0) return

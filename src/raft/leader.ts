@@ -172,8 +172,8 @@ export function advanceCommit(core: Core): void {
 }
 
 /**
- * Sends the new commit index in an empty append, at most once per tick. A busy group leaves this to
- * its next append or heartbeat, which saves an eighth of its messages.
+ * Sends the new commit index in an empty append, at most once per tick. A busy group sends it with
+ * the next regular append or heartbeat instead, and so needs an eighth fewer messages.
  */
 function announceCommit(leaderState: LeaderState): void {
   if (leaderState.commitAnnounced || leaderState.wasBusy) return

@@ -157,7 +157,7 @@ export class RaftLog {
     this.#commit = snapshot.index
     this.#delivered = snapshot.index
     this.#submitted = snapshot.index
-    // The driver reports a snapshot only once it is durable.
+    // Count the snapshot as persisted, because Raft is told of it only once it is durable.
     this.#persisted = snapshot.index
     if (this.#pendingWrites.length > 0) probe('raft: resets the log while a write is pending')
     for (const write of this.#pendingWrites) write.validUpTo = 0
@@ -221,7 +221,7 @@ export class RaftLog {
     return this.#submitted < this.#last
   }
 
-  /** Returns the entries that the driver must persist next, and tracks them as a pending write. */
+  /** Returns the entries to persist next, and tracks them as a pending write. */
   takeUnsubmitted(): readonly Entry[] {
     const entries = this.#tail.slice(this.#submitted + 1, this.#last + 1, Number.POSITIVE_INFINITY)
     this.#submitted = this.#last
@@ -407,7 +407,7 @@ class TermRuns {
     this.#starts.splice(0, run)
     this.#terms.splice(0, run)
     this.#starts[0] = index + 1
-    // Drop the first term too if `index` was its last entry.
+    // Drop the first run too if `index` was its last entry.
     if (this.#starts[1] === index + 1) {
       this.#starts.shift()
       this.#terms.shift()

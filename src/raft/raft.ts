@@ -49,7 +49,7 @@ import type {
 
 /** Limits the committed entries in one Ready, to keep event-loop turns short. */
 const COMMITTED_BYTES_MAX = 1024 * 1024
-/** The size of a batch; see `deliverInBatches`. */
+/** A follower that applies entries in batches waits for this many bytes; see `deliverInBatches`. */
 const BATCH_BYTES = 4 * 1024
 
 const NO_ENTRIES: readonly Entry[] = []
@@ -65,7 +65,7 @@ export class Raft {
   #status: Status
   /** False if `ready` is known to have nothing to return. */
   #changed = true
-  /** A follower delivers committed entries after this index only in batches. */
+  /** A follower holds back the committed entries after this index until they fill a batch. */
   #batchesAfter = Number.POSITIVE_INFINITY
 
   constructor(options: RaftOptions, start: RaftStart) {
@@ -135,7 +135,9 @@ export class Raft {
     return { accepted: true, index: appendEntry(core, kind, data), term: core.term }
   }
 
-  /** A cheap check of whether to call `ready`. About half of all inputs produce no output. */
+  /**
+   * A cheap check of whether `ready` may have output. After about half of all inputs, it has none.
+   */
   get hasWork(): boolean {
     const core = this.#core
     const { role, outbox, log, term, vote, submittedHardState } = core
@@ -365,8 +367,8 @@ function handleHigherTerm(core: Core, message: Message): boolean {
 }
 
 /**
- * Sends the current term to a stale leader or pre-candidate. Without this, leader stickiness could
- * keep a replica from ever rejoining (etcd#8501).
+ * Sends the current term to a stale leader or pre-candidate. Otherwise a replica whose term differs
+ * from its peers' could be ignored by them forever (etcd#8501).
  */
 function handleLowerTerm(core: Core, message: Message): void {
   const envelope = { from: core.self, to: message.from, term: core.term }
@@ -417,10 +419,10 @@ function dispatch(core: Core, message: Message): void {
 /**
  * Whether the leader may propose the configuration `next`. Single-server changes are safe only one
  * at a time, and only after the leader has committed an entry in its term (Ongaro, raft-dev 2015).
- * Any number of learners may change at once.
- * A leader cannot remove itself, and no voter is demoted. A replica with such an uncommitted entry
- * would stop campaigning, yet refuse to vote for peers that lack the entry. A group of two could
- * then never elect a leader. Removing a follower is safe because it never receives that entry.
+ * Any number of learners may change at once. The leader must not remove itself or demote a voter. A
+ * replica that loses its vote in an uncommitted entry stops campaigning, yet refuses to vote for
+ * peers that lack the entry, so a group of two might never elect a leader. Removing a follower is
+ * safe, because the follower never receives the entry that removes it.
  */
 function mayChangeTo(core: Core, next: Configuration): boolean {
   const { log } = core

@@ -73,7 +73,7 @@ export interface RaftOptions {
   readonly tailBytesMax: number
   /** A preferred leader uses shorter election timeouts. */
   readonly preferred: boolean
-  /** In a single-node cluster, the only voter campaigns on its first tick. */
+  /** True in a single-node cluster, where the only voter campaigns on its first tick. */
   readonly isOnlyNode?: boolean
 }
 
@@ -112,7 +112,7 @@ export type Message = Envelope &
         readonly type: 'vote' | 'pre-vote'
         readonly lastIndex: Index
         readonly lastTerm: Term
-        /** The leader requested this election, so leader stickiness does not apply. */
+        /** The leader requested this election, so voters may vote even if it is still active. */
         readonly transfer: boolean
       }
     | { readonly type: 'vote-reply' | 'pre-vote-reply'; readonly rejected: boolean }

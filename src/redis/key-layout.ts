@@ -7,7 +7,10 @@ import { DATABASES } from './engine/rows.ts'
 /** The hidden database that holds scripts, function libraries and settings. */
 export const CATALOG_DATABASE = DATABASES
 
-/** A database gets its placement before its first key, and keeps it. */
+/**
+ * Whether a database keeps its untagged keys in a single partition or spreads them over all. This
+ * is set before the first key is written, and never changes.
+ */
 export const PLACEMENT = { unset: '-', single: 'p', spread: 's' } as const
 /** One character of PLACEMENT for each database. */
 export type Placements = string
@@ -80,7 +83,10 @@ export class KeyLayout {
   }
 }
 
-/** The inverse of `KeyLayout.storedKey`. Returns undefined for the keys of other programs. */
+/**
+ * The inverse of `KeyLayout.storedKey`. Returns undefined for a key outside the numbered Redis
+ * databases.
+ */
 export function redisKeyOf(storedKey: ByteString): RedisKey | undefined {
   const match = STORED_PREFIX.exec(storedKey)
   if (match === null) return undefined

@@ -39,8 +39,8 @@ const HELD = failure('contention', 'transactions kept the key locked until the t
 export const TOO_LARGE = failure('invalid_argument', 'the value is too large for one reply')
 
 /**
- * Runs Redis commands from a client or the HTTP API, atomically and exactly once. It does not load
- * the engine, and its writes raise no keyspace events.
+ * Sends Redis commands from the client library or the HTTP API to the key's leader, which runs them
+ * atomically and exactly once. These writes raise no keyspace events.
  */
 export class RemoteRedis {
   readonly #router: Router
@@ -100,8 +100,8 @@ export class RemoteRedis {
       done({ ok: true, value: isArrayReply(reply) ? reply : request.commands.map(() => reply) })
     } else if (outcome?.type !== 'held') fail(TOO_LARGE)
     else {
-      // Do a strong read before the retry. If the key is held because its expiry is uncommitted,
-      // the read commits that expiry.
+      // The key is blocked by a transaction or an uncommitted expiry. Read it before retrying,
+      // because a strong read commits the expiry.
       const read = { kind: 'get', key: toBytes(outcome.storedKey), consistency: 'strong' } as const
       this.#router.call(read, this.#optionsOf(attempt), (result) => {
         const waitMs = backOff(attempt.retries++, random)

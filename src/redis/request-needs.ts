@@ -6,8 +6,9 @@ import { decodeProgram, decodeQuery, type Program } from './evaluation/messages.
 import { KeyLayout } from './key-layout.ts'
 
 /**
- * The permissions that a request of RemoteRedis needs. The leader checks them too, but only the
- * node that knows the caller can write the audit line. Throws Malformed.
+ * The permissions that a request from RemoteRedis needs. The receiving node checks them as well as
+ * the leader, because only the receiving node can name the caller in the audit log. Throws
+ * Malformed.
  */
 export function redisNeeds(body: Uint8Array, isWrite: boolean): readonly Need[] {
   if (isWrite) return programNeeds(decodeProgram(body))

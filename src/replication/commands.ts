@@ -30,8 +30,9 @@ export interface Responder {
   /** Only the first reply is sent, and none after the caller has cancelled. */
   respond(reply: ReplyContent): void
   /**
-   * Whether the request is answered, cancelled or past its deadline. Past the deadline, this also
-   * replies that the request had no effect. So do not call it once the request may take effect.
+   * Whether the request is answered, cancelled or past its deadline. Past the deadline, this call
+   * also tells the caller that the request had no effect, so do not use it once the request is
+   * proposed.
    */
   isExpired(now: number): boolean
 }

@@ -74,11 +74,14 @@ export function mustDropAppend(
   return sizes.reduce((sum, size) => sum + size, 0) > diskSpace.spareBytes
 }
 
-/** Maps the operation to a type with a similar effect on disk space, for `diskSpaceRejection`. */
+/**
+ * The operation type that `diskSpaceRejection` should treat `operation` as, judged by its effect on
+ * disk space.
+ */
 export function effectOnSpace(operation: Operation): Operation['type'] {
   if (operation.type === 'sweep-pages') return 'sweep'
-  // Treat a backup like a sweep, so that it is allowed when disk space is low. A backup needs
-  // little space, and only briefly.
+  // A backup needs little space, and only briefly. Treat it as a `sweep`, which is allowed when
+  // disk space is low.
   if (operation.type === 'backup' || operation.type === 'purge-backup') return 'sweep'
   if (operation.type !== 'store-batch') return operation.type
   return operation.writes.every(({ type }) => type === 'delete') ? 'delete' : 'put'

@@ -177,13 +177,14 @@ export class Flusher {
   }
 
   /**
-   * Forces a flush of groups that applied only empty or configuration entries. Otherwise an idle
-   * group would pin the oldest log segment forever.
+   * Marks groups as dirty whose applied index is ahead of the store, even if their data is
+   * unchanged. Otherwise an idle group's empty or configuration entries would pin the oldest log
+   * segment forever.
    */
   #touchApplied(): void {
     for (const { group, state, raft, installing } of this.#host.replicas()) {
-      // Skip a group that is installing a snapshot, because a flush would write its old state into
-      // the new table.
+      // Skip a group that is installing a snapshot, because a flush would mix its old state into
+      // the snapshot's.
       if (installing || state.applied.index <= this.durableIndex(group)) continue
       if (state.applied.index >= raft.status.firstIndex) this.#cache.table(group).touch()
     }

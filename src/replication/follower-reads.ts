@@ -63,8 +63,8 @@ export class FollowerReads {
   }
 
   /**
-   * The age of the intent on `key`, or 0 if there is none. It counts as staleness, because the
-   * transaction may have committed at any time since it wrote the intent.
+   * The age of a transaction's pending write to `key`, or 0 if there is none. It counts as
+   * staleness, because the transaction may have committed at any time since.
    */
   #intentAgeMs({ state }: Replica, key: Uint8Array): number {
     const intent = state.transactions.intentOn(key)
@@ -73,7 +73,7 @@ export class FollowerReads {
     return this.msSince(intent.part.time)
   }
 
-  /** An upper bound for the time elapsed since the group time `time`. */
+  /** An upper bound for the ms elapsed since `time`, a timestamp from a group's clock. */
   msSince(time: number): number {
     return Math.max(0, this.#options.trusted.now() - time) + SKEW_MS
   }
@@ -163,7 +163,8 @@ export class FollowerReads {
       return Math.ceil(this.#options.clock.monotonic() - currentAt)
     }
     probe('replication: staleness is estimated from the wall clock')
-    // No leader has reported since startup, so use the age of the last applied entry instead.
+    // No leader has told this replica how current it is since startup, so use the age of the last
+    // applied entry.
     const { trusted } = this.#options
     const elapsed = trusted.now() - state.time
     // If the clock was set back, the elapsed time is unknown.
@@ -184,8 +185,8 @@ function serveSessionRead(replica: Replica, key: Uint8Array, responder: Responde
   }
   const { state } = replica
   if (state.transactions.intentOn(key) !== undefined) {
-    // The key has an intent, so its value depends on the transaction's outcome. Only the leader
-    // asks the anchor for that outcome.
+    // A transaction has a pending write to the key, so the value depends on whether it committed.
+    // Only the leader looks that up.
     if (replica.isLeader) replica.leaderReads.get(key, responder)
     else responder.respond(redirectToLeader(replica))
     return

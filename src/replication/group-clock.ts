@@ -57,7 +57,10 @@ export class GroupClock {
     return Math.floor(this.#time)
   }
 
-  /** Like `now`, but does not remember the result, so a later call may return an earlier time. */
+  /**
+   * Like `now`, but a jump to the nodes' agreed time is not kept, so a later call may return an
+   * earlier time.
+   */
   peek(): number {
     this.#advance()
     return Math.floor(this.#latest())

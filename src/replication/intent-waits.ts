@@ -11,7 +11,9 @@ import { isTwoPhase, type ReplyContent, type Responder, rejected } from './comma
 import { RangeReservations } from './ranges/reservations.ts'
 import type { ReplicaView } from './replica-view.ts'
 
-/** `unknown` means that the anchor has no record or did not reply. */
+/**
+ * `unknown` means that the group that decides the transaction has no record of it or did not reply.
+ */
 export type TransactionStatus = 'pending' | 'committed' | 'aborted' | 'unknown'
 
 /** Determines the status of transactions that have intents on a local replica. */
@@ -39,7 +41,10 @@ interface BlockingTransaction {
   readonly ref: AnchoredTransaction
   readonly since: number
   waiting: BlockedRequest[]
-  /** The keys (as `keyText`) of writes that have waited too often. They get no new read locks. */
+  /**
+   * The keys (as `keyText`) of writes that have waited too often. New read locks on these keys are
+   * refused.
+   */
   readonly reserved: Set<string>
 }
 
@@ -63,16 +68,18 @@ const WAITING_MAX = 10_000
  * soon.
  */
 const BUSY_COMMANDS_MIN = 3
-/** A write that has had to wait this many times is starved. */
+/**
+ * After waiting this many times, a write counts as starved, and new read locks on its keys are
+ * refused.
+ */
 const STARVED_AFTER_WAITS = 8
 const RETRY_LATER = { waitMs: 100 } as const
 
 /**
- * Requests of one group that are blocked by an intent. A write waits until the intent is resolved.
- * A read first queries the transaction's status, which usually determines the value.
- *
- * While no request is blocked, a busy group defers RESOLVE until its next command or tick, so that
- * it needs no log entry of its own.
+ * Requests of one group that are blocked by an intent, a prepared transaction's pending write. A
+ * write waits for the RESOLVE command that commits or discards the intent. A read first queries the
+ * transaction's status, which usually determines the value. While no request is blocked, a busy
+ * group defers RESOLVE until the next command or tick, to save a log entry.
  */
 export class IntentWaits {
   readonly #replica: Pick<ReplicaView, 'group' | 'isLeader' | 'state'>
@@ -108,7 +115,7 @@ export class IntentWaits {
 
   /**
    * Call before proposing each command. Returns true for a RESOLVE that the caller should pass to
-   * `defer`. A command outside two-phase commit causes the deferred ones to be submitted first.
+   * `defer`. Any other command, except a two-phase `transact`, first submits the deferred RESOLVEs.
    */
   onCommand(command: Command): boolean {
     const { operation } = command
@@ -135,8 +142,9 @@ export class IntentWaits {
   }
 
   /**
-   * Whether a write may be proposed now, because the blocker's RESOLVE is ahead of it. False for a
-   * starved write, which would lose its reservation while other readers may hold the key.
+   * Whether a blocked write may be proposed now, because the blocker's RESOLVE will precede it in
+   * the log. False for a write that has waited too often: only while it waits are new readers kept
+   * off its key.
    */
   canFollow(blocker: Blocker, responder: Responder): boolean {
     if (this.#isStarved(responder)) return false
@@ -172,8 +180,9 @@ export class IntentWaits {
   }
 
   /**
-   * Like `wait`, for a write. A starved write reserves its keys, and `rejectionOf` then rejects new
-   * readers. Otherwise overlapping transactions could keep a key read-locked forever.
+   * Like `wait`, for a write. One that has waited too often reserves its keys, and `rejectionOf`
+   * then rejects new readers. Otherwise overlapping transactions could keep a key read-locked
+   * forever.
    */
   waitToWrite(
     ref: AnchoredTransaction,
@@ -195,7 +204,10 @@ export class IntentWaits {
     return (this.#waitCounts.get(responder) ?? 0) >= STARVED_AFTER_WAITS
   }
 
-  /** Rejects a command that would take a read lock on a reserved key. Its transaction retries. */
+  /**
+   * Rejects a command that would read-lock a key reserved for a waiting write. The rejected
+   * transaction retries.
+   */
   rejectionOf(operation: Operation): ReplyContent | undefined {
     const { state } = this.#replica
     if (this.#ranges.mustRefuse(state, operation, this.#reservedKeys)) {
@@ -241,9 +253,9 @@ export class IntentWaits {
   }
 
   /**
-   * Calls `done` once the transactions that have committed so far are resolved in this group. It
-   * ignores those whose anchor does not respond, because they may stay prepared for long. Calls
-   * `retry` instead if this replica no longer leads.
+   * Calls `done` once all transactions committed so far are applied in this group. Does not wait
+   * for those whose status is unavailable, which could take long. Calls `retry` instead if this
+   * replica no longer leads.
    */
   afterCommitted(responder: Responder, done: () => void, retry: () => void): void {
     const parts = [...this.#replica.state.transactions.parts()]
@@ -273,7 +285,7 @@ export class IntentWaits {
 
   /**
    * Whether this replica is still the leader and the transaction is still prepared here. Either can
-   * change while the anchor is queried.
+   * change while the transaction's status is queried.
    */
   #canWaitFor(ref: AnchoredTransaction): boolean {
     const { isLeader, state } = this.#replica

@@ -38,7 +38,10 @@ export class LeaderReads {
     this.confirm(responder, () => this.serve(key, responder))
   }
 
-  /** Replies with a watch position that follows every acknowledged write. */
+  /**
+   * Replies with a position from which to start a watch. Every write acknowledged so far lies
+   * before it.
+   */
   position(responder: Responder): void {
     const respond = (): void => {
       const { applied, counter } = this.#replica.state

@@ -18,7 +18,9 @@ export interface TruncationOptions {
  * limit.
  */
 const PINNED_FACTOR_MAX = 2
-/** The fraction of the log's size limit that may be used to keep entries for lagging followers. */
+/**
+ * The fraction of the log's size limit up to which recent entries are kept for lagging followers.
+ */
 const RETAINED_RATIO = 0.5
 /**
  * While the log is too large, each tick copies live entries out of the oldest segments: twice as
@@ -104,7 +106,10 @@ export class LogTruncator {
     this.#commit(log)
   }
 
-  /** A node that is low on disk space keeps no entries for lagging followers. */
+  /**
+   * The log's size limit. It is 0 when disk space is low, so that no entries are kept for lagging
+   * followers.
+   */
   get #bytesMax(): number {
     return this.#host.diskSpace.level === 'ok' ? this.#options.logBytesMax : 0
   }

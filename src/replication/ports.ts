@@ -40,7 +40,7 @@ export class HostCounts {
   /** Only leaders count lock grants and expirations. */
   lockGrants = 0
   lockExpirations = 0
-  /** The time from a log commit to the end of its sync, in ms. */
+  /** The time from requesting a log sync to its completion, in ms. */
   readonly persist = new Histogram()
   readonly persistSpans = new RecentSpans()
   readonly leaderSince = new Map<GroupId, number>()

@@ -58,8 +58,8 @@ interface ApplyWait {
 
 /**
  * ReadIndex (Raft thesis, section 6.4) for all groups of a node. The strong reads of a turn share
- * one round with one frame per peer; a round per group would make reads as costly as writes. Round
- * numbers are unique per process and are sent with the boot nonce, so a late reply cannot confirm
+ * one round with one frame per peer; a round per group would make reads as costly as writes. Each
+ * round carries a unique number and a random id of this process, so a late reply cannot confirm
  * another round (etcd#20418).
  */
 export class ReadIndex {
@@ -312,8 +312,8 @@ export class ApplyWaits {
   }
 
   /**
-   * Ends the reads' wait for the leader's first commit in its term. Runs them if `inTerm` is true,
-   * and fails them otherwise.
+   * Releases the reads held by `untilCommitted`. Runs them if the leader has committed an entry in
+   * its term (`inTerm`), and fails them otherwise.
    */
   releaseCommitWaiters(inTerm: boolean): void {
     if (this.#awaitingCommit.length === 0) return

@@ -26,7 +26,10 @@ export interface Outbox {
 }
 
 export interface TransactionDeps extends IntentResolver {
-  /** The status of a transaction. `replica` must be the confirmed leader of its anchor. */
+  /**
+   * The status of a transaction. `replica` must be the confirmed leader of the group that decides
+   * it.
+   */
   outcome(replica: Replica, id: TransactionId): Result
   coordinate(replica: Replica, command: Transact, responder: Responder): void
   onLeadershipChanged(replica: Replica): void
@@ -76,7 +79,7 @@ export class ReplicaHost implements ReplicaDeps {
   readonly #retired = new Map<GroupId, Replica>()
   #dirty: Replica[] = []
   #batches: { readonly replica: Replica; readonly batch: PersistBatch }[] = []
-  /** One element per unfinished log commit, oldest first. */
+  /** When each unfinished log sync was requested, oldest first. */
   readonly #syncStartTimes: number[] = []
   #lastTick = { entries: 0, reads: 0 }
   #turnDue = false
@@ -158,8 +161,9 @@ export class ReplicaHost implements ReplicaDeps {
       replica.intentWaits.tick()
       replica.lockWaits.tick()
       replica.writePause.tick()
-      // A leader on a hung disk would block its group (hashicorp/raft#503). A follower on a hung
-      // disk must not campaign, because it cannot persist its own vote.
+      // While the disk hangs, leaders step down, or they would block their groups
+      // (hashicorp/raft#503). Followers get no ticks and so do not campaign, because they could not
+      // persist their own vote.
       if (!stalled) replica.tick()
       else if (replica.isLeader) {
         probe('replication: a leader steps down because its disk hangs')
@@ -294,7 +298,8 @@ export class ReplicaHost implements ReplicaDeps {
       for (const { replica, batch } of batches) {
         if (this.#replicas.get(replica.group) === replica) replica.onPersisted(batch)
       }
-      // The outbox must be flushed even if no replica has more work.
+      // Schedule a turn even if no replica has more work, to send the messages that waited for this
+      // sync.
       this.#scheduleTurn()
     })
   }

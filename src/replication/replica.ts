@@ -40,7 +40,10 @@ const NONE: readonly Message[] = []
 /** The number of entries between saved digests. All replicas save them at the same indexes. */
 const CHECKPOINT_ENTRIES = 1_000
 const CHECKPOINTS_MAX = 4
-/** How long requests may wait for a leadership transfer. After 1 s, callers try other nodes. */
+/**
+ * How long requests may wait for a leadership transfer. This is below the 1 s after which callers
+ * try other nodes.
+ */
 const TRANSFER_WAIT_MS_MAX = 500
 
 export interface ReplicaDeps {
@@ -63,7 +66,7 @@ export interface ReplicaDeps {
   /** Returns a rejection message if the cluster's version or nodes do not allow `operation`. */
   checkOperation(operation: Operation): string | undefined
   clusterVersion(): number
-  /** Starts a two-phase commit. `replica` is the leader of the transaction's anchor group. */
+  /** Starts a two-phase commit. `replica` leads the group whose log will hold the decision. */
   coordinate(replica: Replica, command: Transact, responder: Responder): void
   /** Called when `replica` becomes leader in a new term or stops leading. */
   onLeadershipChanged(replica: Replica): void
@@ -92,7 +95,10 @@ export class Replica implements ReplicaView {
   state: StateMachine
   /** Whether the host will call `advance` at the end of this turn. Only the host sets this. */
   isDirty = false
-  /** In this term, an operator has chosen this replica over the preferred leader. */
+  /**
+   * The term in which an operator made this replica the leader. In that term it does not hand over
+   * to the preferred leader.
+   */
   pinnedTerm: Term = 0
   readonly checkpoints = new Checkpoints()
   readonly intentWaits: IntentWaits
@@ -211,8 +217,8 @@ export class Replica implements ReplicaView {
     if (message.to !== this.id) return
     // A damaged replica must not accept a leadership transfer.
     if (this.#damage !== undefined && message.type === 'timeout-now') return
-    // To the leader, a dropped append looks like a lost message. The entries can still commit if a
-    // majority has disk space.
+    // Drop appends that the disk cannot take. To the leader they look like lost messages, and the
+    // entries can still commit if a majority has space.
     if (mustDropAppend(this, message, this.#deps.diskSpace)) return
     this.locations.record(message.from, from)
     this.raft.step({ type: 'receive', message })
@@ -376,8 +382,9 @@ export class Replica implements ReplicaView {
     const proposal = this.#proposals[0]
     if (proposal === undefined || proposal.index > index) return
     this.#proposals.shift()
-    // This holds even if a new leader overwrites the proposal's entry: the replacement is applied
-    // only after a sync, and by then `#abandonProposals` has emptied `#proposals`.
+    // A new leader may overwrite the proposal's entry, but that cannot trip this assertion: the
+    // replacement is applied only after a sync, and by then `#abandonProposals` has emptied
+    // `#proposals`.
     assert(proposal.index === index && proposal.term === term, 'a pending proposal was overwritten')
     proposal.complete(results, this.#waitFor)
   }
@@ -562,7 +569,7 @@ class ReplicaLocations {
   }
 }
 
-/** Whether `id` is in the first half of the placement, and so gets a shorter election timeout. */
+/** Whether `id` is in the first half of `members`, and so gets a shorter election timeout. */
 export function isPreferred({ members }: Placement, id: ReplicaId): boolean {
   const rank = members.findIndex((member) => member.replica === id)
   return rank >= 0 && rank < Math.ceil(members.length / 2)

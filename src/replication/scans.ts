@@ -33,8 +33,8 @@ const LARGE_PAGE_COST = 4
 /** The largest page that counts as small. A scan over many partitions requests small pages. */
 const SMALL_ENTRIES_MAX = 64
 /**
- * The size limit of the reply to a batch, which only large values reach. Pages that do not fit are
- * requested again separately.
+ * The size limit of the reply to a request for several pages. Pages that do not fit are requested
+ * again separately; that happens only with large values.
  */
 const BATCH_BYTES_MAX = 4 * 1024 * 1024
 const NO_KEYS: RangePage = { entries: [], next: undefined }
@@ -53,7 +53,7 @@ export interface Scan {
   readonly responder: Responder
 }
 
-/** A page before its intents are checked. */
+/** A page without its expired keys, not yet checked against the pending writes of transactions. */
 interface VisiblePage {
   readonly entries: readonly ScanEntry[]
   readonly next: Uint8Array | undefined
@@ -71,9 +71,10 @@ interface ReadPoint {
 }
 
 /**
- * Serves scans page by page. A page shows its group at a single moment, so it ends before any key
- * whose value at that moment is uncertain; the next page reads that key alone. A short or empty
- * page is therefore not the end of a scan: only a missing `next` is.
+ * Serves scans page by page. A page shows its group at a single moment. It ends before any key
+ * whose value depends on an unresolved transaction or an uncommitted expiry; the next page reads
+ * that key alone. A short or empty page is therefore not the end of a scan: only a missing `next`
+ * is.
  */
 export class Scans {
   readonly #host: ReplicaHost
@@ -212,7 +213,10 @@ export class Scans {
     return Math.max(followerReads.stalenessMs(replica), ...intentAges)
   }
 
-  /** Ends the page before the first intent whose transaction may have committed. */
+  /**
+   * Sends the page, cut off before the first key with a pending write whose transaction may have
+   * committed.
+   */
   #checkIntents(scan: Scan, point: ReadPoint, page: VisiblePage): void {
     const { request, consistency } = scan
     const span = spanUpTo(page.next, request)
@@ -235,8 +239,8 @@ export class Scans {
   }
 
   /**
-   * Finds the first key whose transaction may have committed before the page was read. That is
-   * assumed unless the transaction is now known to be pending or aborted.
+   * Finds the first key whose transaction may have committed before the page was read: one that is
+   * not now known to be pending or aborted.
    */
   #findUncertain(
     conflicts: readonly HeldKey[],

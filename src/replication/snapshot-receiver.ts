@@ -30,7 +30,7 @@ export class SnapshotReceiver {
   readonly #deps: ReceiverDeps
   #receivedChunks = 0
   #durableChunks = 0
-  /** Entries that arrived during a write. They share the next sync. */
+  /** Rows that arrived while a write was in progress. The next write stores them together. */
   #buffered: StateEntry[] = []
   #writing = false
   #hasLastChunk = false
@@ -72,7 +72,10 @@ export class SnapshotReceiver {
     this.#writer.finish([], done)
   }
 
-  /** Buffers a chunk, or repeats the last ack if it is out of order. Throws Malformed. */
+  /**
+   * Buffers a chunk for writing. If the chunk is out of order, repeats the last ack instead. Throws
+   * Malformed.
+   */
   receive(chunk: SnapshotChunk & { readonly page: Uint8Array }): void {
     if (chunk.sequence !== this.#receivedChunks || this.#complete) {
       probe('replication: a snapshot chunk arrives out of order')

@@ -33,8 +33,8 @@ const BURST_MS = 50
  */
 const WAIT_MS_MAX = 100
 /**
- * Small rows cost more CPU than their bytes suggest. A node therefore sends at most one row for
- * each BYTES_PER_ROW of its rate limit, or ROWS_PER_SECOND_MIN if that is more.
+ * For the rate limit, each row counts as at least this many bytes, because small rows cost more CPU
+ * than their size suggests. At low rates it counts as less, to allow ROWS_PER_SECOND_MIN.
  */
 const BYTES_PER_ROW = 2_048
 const ROWS_PER_SECOND_MIN = 16_384
@@ -259,7 +259,10 @@ export class SnapshotSender {
     )
   }
 
-  /** Returns a fault for a damaged record, so that the node stops rather than resend it. */
+  /**
+   * Returns a fault if a row is damaged, so that the node stops instead of repeatedly sending a
+   * snapshot that the follower refuses.
+   */
   #findDamage(entries: readonly StateEntry[]): DiskFault | undefined {
     if (entries.every(([key, record]) => isIntactRow(key, record))) return undefined
     const { group } = this.options.replica

@@ -26,9 +26,9 @@ interface SnapshotOptions {
   readonly timers: Timers
   /** The current rate limit for all outgoing transfers together. */
   readonly bytesPerSecond: () => number
-  /** Uses the bulk channel. */
+  /** Sends a chunk over the link's channel for bulk data. */
   readonly send: (node: NodeId, parts: readonly Uint8Array[]) => boolean
-  /** Uses the main channel. */
+  /** Sends the reply to a chunk over the link's main channel. */
   readonly sendReply: (node: NodeId, parts: readonly Uint8Array[]) => boolean
   readonly openState: (group: GroupId, done: (state: StateMachine) => void) => void
   readonly isLinked: (node: NodeId) => boolean
@@ -131,7 +131,10 @@ export class Snapshots {
     return true
   }
 
-  /** Aborts the incoming snapshot of a removed group. Returns false if it is being installed. */
+  /**
+   * Aborts the incoming snapshot of a removed group. Returns false if it is too late, because the
+   * snapshot is being installed.
+   */
   forget(group: GroupId): boolean {
     const receiver = this.#receiving.get(group)
     if (receiver?.isComplete) return false
@@ -174,8 +177,8 @@ export class Snapshots {
       return
     }
     if (receiver !== undefined && !receiver.matches(chunk)) {
-      // The first chunk of another transfer replaces an incomplete transfer, unless the chunk has
-      // an older term. In all other cases the chunk is ignored.
+      // The chunk belongs to another transfer. Switch to that one only if the current transfer is
+      // incomplete, this is chunk 0, and its term is not older.
       if (receiver.isComplete || chunk.sequence !== 0 || chunk.term < receiver.first.term) {
         probe('replication: a chunk of another transfer is ignored')
         return

@@ -18,8 +18,8 @@ export class StalenessTracker {
   #pending: LeaderProgress | undefined
 
   /**
-   * Records that the leader had applied `index` when it answered a query sent at `requestedAt`. Its
-   * leadership must be confirmed. `applied` is the local applied index.
+   * Records that a confirmed leader had applied `index` when it answered a query sent at
+   * `requestedAt`. `applied` is the local applied index.
    */
   record(requestedAt: number, index: Index, applied: Index): void {
     this.#applyPending(applied)

@@ -9,7 +9,10 @@ interface StalenessDeps {
   readonly timers: Timers
   /** `node` is the presumed leader of `groups`. */
   sendQuery(node: NodeId, round: number, groups: readonly GroupId[]): void
-  /** `nonce` is the boot nonce from the query. */
+  /**
+   * `nonce` is echoed from the query. It lets `node` ignore replies to queries from before its
+   * restart.
+   */
   sendReport(node: NodeId, nonce: number, report: ProgressReport): void
 }
 

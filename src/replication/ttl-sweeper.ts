@@ -16,8 +16,8 @@ const FIRST_PAGE_KEYS = 32
 /** No sweep starts once the node has proposed to delete this many keys since the last tick. */
 const KEYS_PER_TICK = 256
 /**
- * A key that expired n * OVERDUE_MS ago counts as 1/n of a key towards the limits above. Sweeping
- * thus speeds up until it keeps up with a steady load.
+ * The sweep limits are relaxed for overdue keys: one that expired n * OVERDUE_MS ago counts as 1/n
+ * of a key. Sweeping thus speeds up until it matches the rate of expiry.
  */
 const OVERDUE_MS = 60_000
 const SPEEDUP_MAX = 8
@@ -31,7 +31,10 @@ interface ExpiredKeys {
   readonly next: number
   /** Whether expired keys were skipped because transactions hold them. */
   readonly hasHeldKeys: boolean
-  /** The expiry row at which the next sweep continues, if this sweep stopped at a size limit. */
+  /**
+   * The row of the expiry index at which the next sweep continues, if this one stopped at a size
+   * limit.
+   */
   readonly resumeFrom: Uint8Array | undefined
 }
 
@@ -95,7 +98,8 @@ export class TtlSweeper {
   #sweep(replica: Replica, limit: number): void {
     const { state } = replica
     this.#setKeysInFlight(replica, limit)
-    // Reset `soonest` before the read, so that a TTL that is set during the read is not missed.
+    // Reset the earliest expiry time before the read. Doing so afterwards would overwrite a TTL
+    // that was set during the read.
     state.expiries.soonest = Number.POSITIVE_INFINITY
     const from = this.#resumeFrom.get(replica)
     const range = { ...EXPIRY_SPAN, gte: from ?? EXPIRY_SPAN.gte }

@@ -31,8 +31,8 @@ const WATCHED_GROUPS_MAX = 200_000
 const POLLS_PER_TURN = 128
 const POLL_COST = { groups: 64, changes: 256, bytes: 16 * 1024 }
 /**
- * Waiting long polls are answered whenever new changes have filled this fraction of the watch
- * history's capacity.
+ * Once new changes fill this fraction of the watch history, waiting polls are answered early, so
+ * that their clients get recent positions before the old ones are evicted.
  */
 const TURNOVER_MAX = 1 / 4
 /** Caps the page size that a client may request. */
@@ -69,10 +69,7 @@ interface PendingWatch {
 interface ReplicaHistory {
   readonly history: History
   readonly state: StateMachine
-  /**
-   * The size of the changes added since the last `refresh`, as a fraction of the group's history
-   * limits.
-   */
+  /** The size of `history` as last counted in the node's total, `Watches.#bytes`. */
   countedBytes: number
   /** The changes added since the last `refresh`, as a fraction of the group's history limits. */
   turnover: number
@@ -108,7 +105,10 @@ export class Watches {
   readonly #options: WatchesOptions
   readonly #histories = new Map<Replica, ReplicaHistory>()
   readonly #waiting = new IntervalTree<PendingWatch>()
-  /** The waiting polls that only validate their positions. */
+  /**
+   * The waiting polls that ask for no changes (`bytesMax` is 0), only whether their positions are
+   * valid.
+   */
   readonly #probes = new Set<PendingWatch>()
   /**
    * For each group, the position up to which changes have been checked and match no waiting poll.
@@ -116,7 +116,10 @@ export class Watches {
   readonly #matchedUpTo = new Map<GroupId, number>()
   readonly #limiter: TurnLimiter
   #refreshedAt = Number.NEGATIVE_INFINITY
-  /** Like `ReplicaHistory.turnover`, for the limit of the whole node. */
+  /**
+   * The bytes added to all histories since the last `refresh`, as a fraction of
+   * `nodeHistoryBytesMax`.
+   */
   #turnover = 0
   #watchedGroups = 0
   #bytes = 0
@@ -197,9 +200,9 @@ export class Watches {
   }
 
   /**
-   * Limits waiting polls to SHORT_HOLD_MS, so that their clients get recent positions. Call it
-   * before other replicas may evict the clients' current positions from their histories, which
-   * would prevent failover.
+   * Ends the polls that are now waiting after at most SHORT_HOLD_MS, so that their clients get
+   * recent positions. A client with an old position could not fail over to a replica that has
+   * evicted it.
    */
   refresh(): void {
     this.#refreshedAt = this.#options.clock.monotonic()
@@ -223,7 +226,7 @@ export class Watches {
     if (this.#waiting.size === 0) return
     const unserved = new Set<GroupId>()
     for (const replica of this.#histories.keys()) {
-      // No poll waits for a replica that has not received its first snapshot.
+      // Skip a replica that has no state yet, because no poll can be waiting on it.
       if (replica.state.applied.index === 0) continue
       if (!replica.isReadable || this.#isStale(replica)) unserved.add(replica.group)
     }
@@ -285,7 +288,7 @@ export class Watches {
     return true
   }
 
-  /** Answers the polls that the group's latest changes concern. Other polls are not examined. */
+  /** Answers the polls whose key range contains one of the group's latest changes. */
   #completeChanged(group: GroupId, { history, state }: ReplicaHistory): void {
     const matchedUpTo = this.#matchedUpTo.get(group) ?? 0
     if (state.restores.hasBegunSince(matchedUpTo, ALL_KEYS)) this.#completeAll(group)
@@ -343,8 +346,8 @@ export class Watches {
       const pages = this.#pages(request, skipTo).pages.map((page, i): WatchPage => {
         const { group, after } = request.positions[i] as GroupPosition
         if (this.#isAhead(group, after, requestedAt)) return { ...page, verdict: 'ahead' }
-        // Report `ok` if the page advances the position, so that the client keeps that progress.
-        // Its next poll gets the real verdict and fails over.
+        // If a failed page still advances the position, report `ok`, so that the client keeps that
+        // progress. Its next poll gets the failure.
         return page.verdict !== 'ok' && page.upTo > after ? { ...page, verdict: 'ok' } : page
       })
       this.#respond(responder, pages)
@@ -363,8 +366,8 @@ export class Watches {
   }
 
   /**
-   * Returns one page per group in request order. The result is partial if the budget runs out.
-   * `skipTo` replaces the positions of the request.
+   * Returns one page per group in request order, stopping early at the limit on bytes or scanned
+   * changes. If `skipTo` is given, the pages start at those positions instead of the request's.
    */
   #pages(
     { span, bytesMax, positions }: WatchQuery,
@@ -398,7 +401,8 @@ export class Watches {
       return emptyPage('compacted')
     }
     if (state.restores.hasBegunSince(after, span)) return emptyPage('compacted')
-    // A request that only validates its positions (`bytesMax` is 0) returns no changes.
+    // Return no changes if the request asked for none (`bytesMax` is 0) or none are newer than
+    // `after`.
     if (isSpent(budget) || after >= state.counter) return emptyPage('ok')
     const result = changesIn(history.after(after), { span, upTo: state.counter, budget })
     const applied = result.changes.length === 0 ? 0 : state.applied.index

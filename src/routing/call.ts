@@ -36,9 +36,8 @@ export interface SentRequest {
 }
 
 /**
- * - `waiting`: needs a map, an applied index, a link or a leader.
- * - `sent`: at least one copy is in flight.
- * - `backoff`: will be retried at `resumeAt`.
+ * A call is `waiting` while it lacks a map, an applied index, a link or a leader; `sent` while at
+ * least one request is in flight; and in `backoff` until its retry at `resumeAt`.
  */
 export type CallState = 'waiting' | 'sent' | 'backoff'
 
@@ -56,12 +55,15 @@ export interface Call extends TimerEntry {
   state: CallState
   /** The call's slot in the concurrency limiter. Used only if `queues` is true. */
   limiterSlot: Slot | undefined
-  /** Undefined until the map is known. For a transaction, the route of its anchor. */
+  /**
+   * Undefined until the cluster map is known. For a transaction, the route of the group that
+   * coordinates it.
+   */
   route: GroupRoute | undefined
   plan: Plan | undefined
   /** Encoded once, so that every retry sends the same bytes. */
   body: Uint8Array | undefined
-  /** Set when a mutation is first sent. */
+  /** The session and sequence number. Set when a mutation is first sent. */
   ticket: Ticket | undefined
   copies: SentRequest[]
   /** The mutation may have been applied: a request was lost or had an unknown outcome. */
@@ -91,9 +93,11 @@ export interface GroupRoute extends TimerEntry {
   redirects: number
   /** No request is sent to the leader before this time. */
   notBefore: number
-  /** Selects the member to probe next. */
+  /** Selects the member to try next while the leader is unknown. */
   cursor: number
-  /** The highest applied index seen. It must be known before a mutation is encoded. */
+  /**
+   * The highest applied index seen. Every mutation carries it, so none is sent until it is known.
+   */
   knownApplied: number | undefined
   appliedFetch: Fetch | undefined
   /** The highest applied index of any returned result. Session reads require at least this. */
@@ -119,7 +123,7 @@ export interface Fetch extends TimerEntry {
   attempt: number
 }
 
-/** Each class is throttled separately. */
+/** The client throttles each of these kinds of request separately. */
 export type LoadClass = 'get' | 'mutate' | 'scan'
 
 export function loadClassOf({ kind }: Pick<CallOperation, 'kind'>): LoadClass {
@@ -191,7 +195,8 @@ export function keyOf(operation: Operation): Uint8Array | undefined {
       return operation.key
     case 'renew':
     case 'expire':
-      // All entries belong to the same group.
+      // The first lock's key is enough for routing, because all locks in the command are in one
+      // group.
       return operation.entries[0]?.key
     default:
       return undefined
@@ -255,7 +260,9 @@ export function throttledReply(waitMs: number): Reply {
   return localRejection('overloaded', message, waitMs)
 }
 
-/** For a write, the error says whether the write may have been applied. */
+/**
+ * The failure of a cancelled call. It is `unknown_outcome` for a write that may have been applied.
+ */
 export function cancelFailure(call: Call): Failure {
   const reason = 'the call was cancelled'
   if (mayApply(call)) return unknownOutcome(reason)
@@ -323,8 +330,8 @@ function hedgeDelayOf(operation: CallOperation, timeoutMs: number): number {
   const { kind } = operation
   if (kind === 'watch' || kind === 'clients' || kind === 'inspect') return timeoutMs
   if (isLongPoll({ operation })) return Number.POSITIVE_INFINITY
-  // Scans use the longer delay. Under load, a page often takes longer than READ_HEDGE_MS, and
-  // hedging would double the load.
+  // Scans use the longer delay even on followers. Under load, a page often takes longer than
+  // READ_HEDGE_MS, and hedging would double the load.
   return needsLeader({ operation }) || operation.kind === 'scan' ? HEDGE_MS : READ_HEDGE_MS
 }
 

@@ -63,7 +63,7 @@ export class Connections {
   readonly #histories = new Map<NodeId, LinkHistory>()
   readonly #dials = new Map<string, Dial>()
   readonly relays: Relays
-  /** Whether a dial has failed with a wrong key or cluster since the last successful dial. */
+  /** Whether a dial has failed for one of the REJECTIONS since a link last came up. */
   #isRejected = false
   /**
    * When a link was last lost or, if none was, when the first dial began. `rejection` measures its
@@ -171,7 +171,7 @@ export class Connections {
     return this.#seeds.every((seed) => this.#dials.get(seed)?.dialling === false)
   }
 
-  /** Whether `rejection` may return a reason. This check is cheaper than calling it. */
+  /** A cheap precheck: if this is false, `rejection()` returns undefined. */
   get isRejected(): boolean {
     return this.#isRejected && this.#links.size === 0
   }

@@ -51,7 +51,7 @@ export class Dispatcher {
   readonly #selector: ReplicaSelector
   readonly #unrouted = new Set<Call>()
   #session: Session
-  /** The earliest time at which `#releaseTicket` may switch to a new session again. */
+  /** The earliest time at which another session may be abandoned; see `#releaseTicket`. */
   #retireFrom = Number.NEGATIVE_INFINITY
 
   constructor(deps: RouterDeps, fetcher: Fetcher, selector: ReplicaSelector) {
@@ -303,8 +303,8 @@ export class Dispatcher {
    * not applied. Its old sequence number is never sent again.
    */
   renumber(call: Call, now: number): void {
-    // Forget the applied index of every group. This group's index was too old, so the others
-    // probably are too.
+    // The session expired because the applied index sent with the command was too old. The other
+    // groups' indexes probably are too, so forget them all.
     for (const route of this.#deps.leaders.all()) route.knownApplied = undefined
     if (call.copies.length > 0) {
       this.schedule(call)
@@ -353,9 +353,9 @@ export class Dispatcher {
   }
 
   /**
-   * Releases the call's sequence number, so that groups may discard its result. If a transaction's
-   * outcome is unknown, the client switches to a new session instead. The anchor group then keeps
-   * the result, which can be queried until the old session expires.
+   * Releases the call's sequence number, so that groups may discard its result. After a transaction
+   * with an unknown outcome, switches to a new session instead, at most once per RETIRE_EVERY_MS.
+   * The outcome can then be queried until the old session expires.
    */
   #releaseTicket({ operation, ticket }: Call, outcome: CallOutcome, now: number): void {
     if (ticket === undefined) return

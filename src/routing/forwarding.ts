@@ -91,7 +91,10 @@ export class Relays {
     return at > now ? at : undefined
   }
 
-  /** A relay reached `node`. The node may just have restarted, so it is redialled immediately. */
+  /**
+   * Called when a relay has reached `node`. The first time, a direct dial becomes due at once,
+   * because the node may just have restarted.
+   */
   onReply(node: NodeId, now: number): void {
     const state = this.#unlinked.get(node)
     if (state === undefined || state.isRelayed) return
@@ -101,7 +104,7 @@ export class Relays {
     state.redialMs = REDIAL_MS_MIN
   }
 
-  /** The relay has no link to `node` either; the next request uses another relay. */
+  /** Called when the relay has no link to `node`. The next request uses another relay. */
   onMiss(node: NodeId, now: number): void {
     const state = this.#unlinked.get(node)
     if (state === undefined) return

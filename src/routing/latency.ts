@@ -78,8 +78,9 @@ export class LatencyTracker {
       }
       bestRecent = Math.min(bestRecent, latency.recent)
     }
-    // Keep the nodes whose `base` latency is at most slightly above the best `recent` one. The best
-    // `base` would be too strict a limit, since some nodes may have been measured under load.
+    // Keep the nodes whose unloaded latency (`base`) is at most slightly above the best recent
+    // average. Comparing with the best `base` would exclude near nodes that were only measured
+    // under load.
     const nearest = nodes.filter((node) => this.#baseOf(node) <= bestRecent + TOLERANCE_MS)
     const { preferred, randomOffset, inFlightTo } = options
     if (preferred !== undefined && nearest.includes(preferred)) return preferred

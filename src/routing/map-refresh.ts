@@ -42,7 +42,7 @@ export class Fetcher {
   readonly #mapFetch = newFetch(undefined)
   readonly #active = new Set<Fetch>()
   #fetchedAt = Number.NEGATIVE_INFINITY
-  /** The highest epoch in any reply. Requests based on an older map may be rejected. */
+  /** The highest map epoch in any reply. Requests based on an older map may be rejected. */
   #newestEpoch = 0
   /** The node that reported `#newestEpoch`. The next map request goes to this node. */
   #newestNode: NodeId | undefined

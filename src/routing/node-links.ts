@@ -124,7 +124,8 @@ export class NodeLinks {
     if (!isDirect) this.#handlers.onRelayed()
     const frame = isDirect ? encodeRequest(request) : encodeRelay(node, request)
     if (!this.#transport.send(link, frame)) return false
-    // Long polls and relayed requests can stay unanswered on a healthy link.
+    // Do not start the dead-link timer for lock waits and relayed requests, which can stay
+    // unanswered on a healthy link.
     const expectsReply = isDirect && request.kind !== 'await-grant'
     if (expectsReply && !this.#silentSince.has(link)) this.#silentSince.set(link, sentAt)
     return true
@@ -211,7 +212,8 @@ export class NodeLinks {
       return
     }
     this.#batches.onReply(node, reply)
-    // The node joined another cluster after the handshake; the next handshake detects that.
+    // The node has joined another cluster since the handshake. Close the link; the next handshake
+    // reports the mismatch.
     if (reply.code === 'wrong_cluster') this.#transport.close(node, reply.code)
   }
 }

@@ -18,7 +18,10 @@ const DIAL_INTERVAL_MS = 1_000
 
 export interface Target {
   readonly node: NodeId
-  /** The node is not known to be the leader; see `GroupRoute.probe`. */
+  /**
+   * Whether the node is only a guess at the leader. The group's other calls then wait for its
+   * reply.
+   */
   readonly isProbe: boolean
 }
 
@@ -33,7 +36,7 @@ export class ReplicaSelector {
 
   /**
    * Chooses the node for a call. Returns undefined if the call must wait for a link, a reply or the
-   * route's timer. Returns `lost` for a watch poll whose node is unreachable.
+   * route's timer. Returns `lost` if the call names a node that is unreachable.
    */
   select(call: Call, route: GroupRoute, now: number): Target | 'lost' | undefined {
     if ('node' in call.operation) return this.#selectNamed(call.operation.node, route, now)
@@ -77,7 +80,8 @@ export class ReplicaSelector {
       }
       this.#deps.leaders.invalidate(route, leader)
     }
-    // Do not use a long poll to find the leader: all other calls would wait for its reply.
+    // Only one request at a time looks for the leader, while the others wait for its reply. So it
+    // must not be a long poll.
     if (route.probe !== undefined || isLongPoll(call)) return undefined
     const node = this.#selectProbe(call, route, now)
     return node === undefined ? undefined : { node, isProbe: true }

@@ -142,8 +142,9 @@ export class ReplyHandler {
       if (group !== route?.group) leaders.observeApplied(group, applied, undefined)
     }
     if (decision.type !== 'aborted' || decision.why !== 'ended') return
-    // Clear `knownApplied` for the participants other than the anchor, so that it is fetched again.
-    // It may have been too old to open a session there.
+    // A participant may have refused the transaction because the `knownApplied` sent to it was too
+    // old to open a session. Clear it for all but the coordinating group, so that it is fetched
+    // again.
     for (const { group } of plan)
       if (group !== route?.group) leaders.of(group).knownApplied = undefined
   }
@@ -205,13 +206,15 @@ export class ReplyHandler {
         this.#onOverloaded(context, now)
         return
       case 'fail':
-        // Another request of this call may have been applied, so retry to learn the result.
+        // If another request of this call is in flight or may have been applied, retry to learn the
+        // result.
         if (mayApply(call) || call.copies.length > 0)
           this.#dispatcher.retryLater(call, now, reply.waitMs)
         else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
         return
       case 'renumber':
-        // A forwarded command belongs to another client's session and cannot be renumbered.
+        // A forwarded command belongs to another client's session, so it cannot be retried in a new
+        // one.
         if (call.operation.kind === 'forward') {
           this.#stop(call, reply, now)
           return

@@ -142,7 +142,10 @@ function readScan(call: Call, route: GroupRoute, { applied, body, waitMs }: Repl
   }
 }
 
-/** The expiries that a session has seen, so that a lagging replica cannot bring those keys back. */
+/**
+ * For a `session` read, the expiries already seen. The caller hides those keys if a lagging replica
+ * still returns them.
+ */
 function observedExpiryOf({ operation }: Call, route: GroupRoute): ObservedExpiry | undefined {
   return consistencyOf(operation) === 'session'
     ? minAppliedOf(operation, route).observedExpiry

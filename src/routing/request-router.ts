@@ -50,13 +50,11 @@ interface Startup {
 
 /**
  * Sends each call to the leader or a replica of its group, and retries until the deadline. The
- * client library, the local client of a node and the simulator all use this class.
- *
- * All copies of a mutation are identical, so the group's session table applies it at most once. A
- * failure is `not_applied` only if every copy that was sent has been rejected.
- *
- * Each event (call, reply, link change, timer) first updates the state and then runs the `done`
- * callbacks. So a callback may start or cancel calls, close the router, or throw.
+ * client library, the local client of a node and the simulator all use this class. Every retry of a
+ * mutation is identical, so the group applies it at most once. A failure is `not_applied` only if
+ * every attempt was rejected. Each event (call, reply, link change, timer) updates the state before
+ * it runs the `done` callbacks, so a callback may start or cancel calls, close the router, or
+ * throw.
  */
 export class RequestRouter {
   readonly clock: Clock

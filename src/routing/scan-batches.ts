@@ -27,12 +27,14 @@ interface ScanBatchesDeps {
 }
 
 /**
- * Sends the pages that one scan needs from one node as a single request, and splits the reply. Each
- * page remains a call of its own, with its own redirects, hedging and session index.
+ * Sends the page requests that one scan has for one node as a single request, and splits the reply.
+ * Each page remains a separate call, which is redirected and retried on its own.
  */
 export class ScanBatches {
   readonly #deps: ScanBatchesDeps
-  /** The pages of this turn, by their `batch`. */
+  /**
+   * The page requests queued in this turn, keyed by the `batch` object that identifies their scan.
+   */
   #queued = new Map<object, Page[]>()
   /** The pages in flight, by node and by the id of the request that carries them. */
   readonly #sent = new Map<NodeId, Map<number, readonly Page[]>>()
@@ -105,7 +107,8 @@ export class ScanBatches {
     const pages = all.filter(({ isCancelled }) => !isCancelled)
     if (pages.length === 0) return
     const requests = pages.map(({ request }) => request)
-    // Even a single page gets a new id, because a node drops a request whose id is too old.
+    // Even a single page gets a new id. Later requests may have overtaken it in the queue, and a
+    // node drops a request whose id is too old.
     const first = { ...(requests[0] as Request), id: this.#deps.newRequestId() }
     const request: Request =
       pages.length === 1 ? first : { ...first, kind: 'scans', body: encodePageRequests(requests) }
@@ -132,7 +135,10 @@ function batchOf({ owner, node, link }: SentRequest): object | undefined {
   return isRetry || isProbe ? undefined : owner.operation.batch
 }
 
-/** A rejection applies to every page. After a malformed reply, each page is requested alone. */
+/**
+ * Returns one reply per page; a rejection is repeated for each. Returns none if the reply is
+ * malformed, so that each page is requested again alone.
+ */
 function splitReply(reply: Reply, length: number): readonly PageReply[] {
   if (length === 1 || reply.outcome !== 'ok') return Array.from({ length }, () => reply)
   try {

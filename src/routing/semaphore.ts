@@ -37,7 +37,10 @@ export class Semaphore {
     return slot
   }
 
-  /** Frees the slot but starts no queued call. Call `grantQueued` for that when it is safe. */
+  /**
+   * Frees the slot but starts no queued call. Call `grantQueued` once their callbacks can safely
+   * run.
+   */
   release(slot: Slot): void {
     assert(slot.state !== 'released', 'the slot was already released')
     if (slot.state === 'granted') this.#holders--

@@ -34,7 +34,10 @@ export class Session {
   #next = 1
   /** For each group, the sequence numbers of the unfinished mutations, in ascending order. */
   readonly #live = new Map<GroupId, Set<number>>()
-  /** The last command of each group. Its `knownApplied` caps the next command's (invariant 2). */
+  /**
+   * The last command for each group. While it or an earlier one is unfinished, its `knownApplied`
+   * caps the next command's.
+   */
   readonly #last = new Map<GroupId, LastCommand>()
 
   constructor(random: Random) {
@@ -54,8 +57,9 @@ export class Session {
   }
 
   /**
-   * Returns the `knownApplied` to send to `group`: `latest`, capped as invariant 2 requires. The
-   * ticket must be live and include `group`. Tickets must be passed in sequence order.
+   * Returns the `knownApplied` to send to `group`: `latest`, capped by that of earlier unfinished
+   * commands (invariant 2 of this class). The ticket must be live and include `group`. Tickets must
+   * be passed in sequence order.
    */
   knownApplied({ seq }: Ticket, group: GroupId, latest: number): number {
     const last = this.#last.get(group)

@@ -45,7 +45,7 @@ export class Throttle {
     scan: new Map()
   }
 
-  /** The latest `until` of any node. */
+  /** When the last of the nodes' retry delays ends. */
   #until = Number.NEGATIVE_INFINITY
 
   constructor(random: Random) {

@@ -11,7 +11,10 @@ interface PlannedPart extends Work {
   readonly writeIndexes: readonly number[]
 }
 
-/** The anchor's part, then the others in ascending group order. */
+/**
+ * A transaction split by group: first the anchor, which coordinates it, then the others in
+ * ascending order.
+ */
 export type Plan = readonly PlannedPart[]
 
 interface PartBuilder {
@@ -21,8 +24,9 @@ interface PartBuilder {
 }
 
 /**
- * Splits checks and writes by group. With `anchorKey`, that key's group is the anchor, even if its
- * part is empty. Otherwise the lowest group is, so there must be a check or write.
+ * Splits checks and writes by group. The coordinating group is that of `anchorKey`, even if its
+ * part is empty. Without `anchorKey` it is the lowest group, and there must be at least one check
+ * or write.
  */
 export function planOf({ checks, writes }: Work, partitions: number, anchorKey?: Uint8Array): Plan {
   const byGroup = new Map<GroupId, PartBuilder>()

@@ -79,7 +79,7 @@ export type CallOperation =
   /** All lock entries of the operation must belong to one group. */
   | { readonly kind: 'lock'; readonly operation: LockOperation }
   | ({ readonly kind: 'lock-view' } & LockName)
-  /** Long-polls until the queue entry is granted or lost. */
+  /** Long-polls until the waiter gets the lock or loses its place in the lock's queue. */
   | ({ readonly kind: 'await-grant' } & LockEntryId)
   /** Sent only to `node`; the caller handles failover. `group` is any group in the query. */
   | {
@@ -99,7 +99,10 @@ export type CallOperation =
   | { readonly kind: 'clients'; readonly node: NodeId }
   | { readonly kind: 'inspect'; readonly node: NodeId; readonly body: Uint8Array }
 
-/** `group`, `applied` and `observedExpiry` let the caller maintain its own `MinApplied`. */
+/**
+ * The result of a call. A caller can use `group`, `applied` and `observedExpiry` to track its own
+ * `MinApplied` for session reads.
+ */
 export type CallOutcome =
   | {
       readonly ok: true
@@ -146,8 +149,8 @@ export type CallOutcome =
       readonly group: GroupId
       readonly applied: number
       /**
-       * The cluster's partition count, which is needed to match each group's stored vote to its
-       * writes.
+       * The cluster's partition count. Results are stored per group, and this is needed to match
+       * them to the writes.
        */
       readonly partitions: number
     }

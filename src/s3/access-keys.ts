@@ -7,7 +7,7 @@ import { invalid } from '../protocol/errors.ts'
 
 export interface AccessKeyInfo {
   readonly id: string
-  /** The user whose permissions apply. Without one, the key is like a caller without a token. */
+  /** The user whose permissions apply. If null, the access key has those of an anonymous caller. */
   readonly user: string | null
   /** The prefix of the file store that holds the buckets. */
   readonly prefix: string

@@ -20,12 +20,17 @@ export interface Identity {
   readonly signatures: SignatureChain
 }
 
-/** Reads the access key for each request, so that a removed key is refused immediately. */
+/**
+ * Verifies request signatures. Access keys are not cached, so a removed one is refused immediately.
+ */
 export class Authenticator {
   readonly #access: AccessControl | undefined
   readonly #keys: AccessKeys
   readonly #masterKeys: MasterKeys
-  /** The audit log gets one login for each connection and key, as it does for HTTP. */
+  /**
+   * Each connection's latest login. It is reused while the access key stays the same, so the audit
+   * log gets no login per request.
+   */
   readonly #logins = new WeakMap<Socket, { readonly id: string; readonly caller: Caller }>()
 
   constructor(backend: Backend, masterKeys: MasterKeys) {
@@ -39,7 +44,8 @@ export class Authenticator {
     if (access === undefined || access.epoch === 0) throw errorOf(NO_MAP)
     const { socket } = request.raw
     const origin = { address: socket.remoteAddress ?? '', via: 's3', requestId } as const
-    // An unsigned request, such as the health check of a load balancer, is not a failed login.
+    // Refuse an unsigned request, but do not count it as a failed login: it may be a load
+    // balancer's health check.
     if (!isSigned(request)) {
       const action = { call: 'unknown', category: 'other', needs: [] } as const
       access.anonymous(origin).recordRefusal(action, NOT_SIGNED, requestId)

@@ -35,7 +35,10 @@ export function createChecksum(header: string): Checksum {
   return create()
 }
 
-/** Computes the checksum with the name `header`, if there is one, while `source` is read. */
+/**
+ * Wraps `source` to compute the checksum named by `header` while it is read. Without `header`,
+ * computes none.
+ */
 export function withChecksum(
   source: AsyncIterable<Uint8Array>,
   header: string | undefined

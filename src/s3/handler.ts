@@ -61,8 +61,8 @@ export class S3Handler {
   }
 
   /**
-   * Asks for the body only when the operation reads it. Some clients, such as boto3, would
-   * otherwise send a large body to its end before they notice a refusal.
+   * Yields the request body. Sends 100 Continue only when the operation starts reading; otherwise
+   * clients such as boto3 would upload a whole large body before noticing a refusal.
    */
   async *#receive(raw: IncomingMessage, response: ServerResponse): AsyncGenerator<Uint8Array> {
     if (raw.headers.expect !== undefined && raw.httpVersion === '1.1') response.writeContinue()
@@ -94,7 +94,8 @@ const PREFLIGHT: Result = {
 }
 
 function send(response: ServerResponse, { status = 200, headers = {}, xml }: Result): void {
-  // A long copy has already sent the headers and the XML declaration.
+  // A slow copy operation sends the headers and the XML declaration early. Only the rest remains to
+  // be sent.
   if (response.headersSent) {
     response.end(xml && formatXml(xml))
     return

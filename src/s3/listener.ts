@@ -36,7 +36,7 @@ export async function startS3Server(options: S3Options): Promise<S3Server> {
   })
   // Keep Node.js from sending 100 Continue before the request has been checked.
   server.on('checkContinue', (request, response) => server.emit('request', request, response))
-  // An upload may take any time. `Transfers` limits its pauses.
+  // No limit on the total time of an upload. `Transfers` ends one that stalls.
   server.requestTimeout = 0
   server.maxHeadersCount = 0
   server.maxConnections = Math.ceil(connectionLimit(openFilesMax()) * CONNECTION_SHARE)

@@ -9,7 +9,10 @@ import { type SignatureChain, UNSIGNED_PAYLOAD } from './signature.ts'
 const SIGNED_CHUNKS = /^STREAMING-AWS4-HMAC-SHA256-PAYLOAD(-TRAILER)?$/
 const UNSIGNED_CHUNKS = 'STREAMING-UNSIGNED-PAYLOAD-TRAILER'
 const CHECKSUM_HEADER = /^(content-md5|x-amz-checksum-(?!(type|mode|algorithm)$).*)$/
-/** The JavaScript SDK puts the CRC32 of an empty body into every URL that it presigns for a PUT. */
+/**
+ * The CRC32 of an empty body. It is ignored in a URL, because the JavaScript SDK adds it to every
+ * presigned PUT.
+ */
 const EMPTY_CRC32 = 'AAAAAA=='
 
 /** The body of a request. Reading it fails at the end unless all its hashes and checksums match. */
@@ -27,7 +30,10 @@ export class Payload {
     this.#body = body
   }
 
-  /** Also computes the checksum with the header name `required`, even if the client sent none. */
+  /**
+   * Yields the body and verifies its checksums. `required` names a checksum header to compute even
+   * if the client did not send it.
+   */
   async *read(required?: string): AsyncGenerator<Uint8Array> {
     const announced = this.#announcedChecksums()
     const checksums = new Map(announced)

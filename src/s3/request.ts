@@ -52,7 +52,7 @@ export const headerOf = ({ headers }: S3Request, name: string): string | undefin
 export const hasBody = ({ headers }: Pick<S3Request, 'headers'>): boolean =>
   Number(headers['content-length']) > 0 || headers['transfer-encoding'] !== undefined
 
-/** Node.js represents each byte of a header as one character. */
+/** Encodes text as UTF-8 with one character per byte, which is how Node.js represents headers. */
 export const toHeaderValue = (text: string): string => Buffer.from(text).toString('latin1')
 
 export function integerOf({ query }: S3Request, name: string, absent: number): number {

@@ -22,7 +22,7 @@ import {
 } from './operations/objects.ts'
 import type { S3Request } from './request.ts'
 
-/** A PUT with a copy source has the method COPY here. */
+/** COPY stands for a PUT with an `x-amz-copy-source` header. */
 const ROUTES: Readonly<Record<string, Operation>> = {
   'GET /': listBuckets,
   'GET /?bucket-region': listBuckets,
@@ -60,11 +60,14 @@ const ARGUMENTS = [
   /^(prefix|delimiter|encoding-type|continuation-token|start-after|fetch-owner|versionId)$/
 ]
 
-/** Ignoring these headers would store something other than what the client asked for. */
+/**
+ * Headers that are refused, because ignoring them would store something other than what the client
+ * asked for.
+ */
 const UNSUPPORTED_HEADER =
   /^x-amz-(server-side-enc|(bucket-)?object-lock|grant-|tagging$|write-offset|if-)|^content-range$/
 
-/** Throws S3Error. */
+/** Finds the handler for the request. Throws S3Error if the request is not supported. */
 export function operationOf({ raw, bucket, key, query, headers }: S3Request): Operation {
   for (const [name, value] of Object.entries(headers)) {
     const isPublic = name === 'x-amz-acl' && !/^(private|bucket-owner-|$)/.test(String(value))

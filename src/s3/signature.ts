@@ -24,11 +24,14 @@ export interface Authorization {
   readonly payloadHash: string
 }
 
-/** Also recognizes a URL with Signature Version 2, so that its refusal can name the cause. */
+/**
+ * Whether the request carries a signature. The unsupported Version 2 counts, so that it gets a
+ * specific error later.
+ */
 export const isSigned = ({ headers, query }: S3Request): boolean =>
   headers.authorization !== undefined || query.has('X-Amz-Algorithm') || query.has('Signature')
 
-/** Checks all that needs no secret. Throws S3Error. */
+/** Parses the signature fields and makes the checks that need no secret key. Throws S3Error. */
 export function parseAuthorization(request: S3Request, now: number): Authorization {
   const { authorization } = request.headers
   const { query } = request
@@ -56,7 +59,10 @@ export function parseAuthorization(request: S3Request, now: number): Authorizati
   return { keyId, scope, time, signedHeaders, signature: field('Signature'), payloadHash }
 }
 
-/** Older versions of curl omit x-amz-content-sha256, which only a request without a body may do. */
+/**
+ * The payload hash when x-amz-content-sha256 is missing, as with older versions of curl. Throws if
+ * the request has a body.
+ */
 function hashOfNoBody(request: S3Request): string {
   if (!hasBody(request)) return EMPTY_HASH
   const advice = `set it to the SHA-256 of the body, or to ${UNSIGNED_PAYLOAD}`
@@ -79,7 +85,10 @@ function checkTime(time: string, expires: string | undefined, now: number): void
   if (ageMs > Number(expires) * 1_000) throw new S3Error('AccessDenied', 'the URL has expired')
 }
 
-/** An unsigned `x-amz-copy-source` would turn a URL for one upload into access to all objects. */
+/**
+ * Requires `host` and the `x-amz-` headers to be signed. Otherwise adding `x-amz-copy-source` to a
+ * presigned upload could copy any object.
+ */
 function checkSignedHeaders({ raw }: S3Request, signed: readonly string[]): void {
   // x-amz-content-sha256 is exempt, because the signature always covers the payload's hash.
   const sensitive = Object.keys(raw.headers).filter((name) =>
@@ -137,7 +146,8 @@ function canonicalRequest(
   { signedHeaders, payloadHash }: Authorization
 ): string {
   const path = urlPath.split('/').map((segment) => uriEncode(uriDecode(segment)))
-  // A space sorts before every encoded character, so the pairs are ordered by name first.
+  // Join name and value with a space for now. It sorts before every encoded character, so the pairs
+  // are ordered by name first.
   const parameters = [...query]
     .filter(([name]) => name !== 'X-Amz-Signature')
     .map((pair) => pair.map(uriEncode).join(' '))

@@ -202,7 +202,7 @@ export class RequestQueue<T extends Weighted> {
     return this.#waiting
   }
 
-  /** Call it at each tick. */
+  /** Adjusts the concurrency to the event-loop lag. Call it at each tick. */
   tick(lagMs: number, admissionLimit: number): void {
     this.#lagMs += (Math.min(LAG_MS_MAX, Math.max(0, lagMs)) - this.#lagMs) * SMOOTHING
     if (this.#lagMs > LAG_MS_HIGH) {

@@ -204,8 +204,9 @@ export class Forwarder {
 }
 
 /**
- * Detects clients that cannot reach the leader they were redirected to. A client with protocol
- * version 1 cannot ask for forwarding, so it keeps retrying on the same follower.
+ * Detects clients that cannot reach the leader they were redirected to, so that this node can
+ * forward their requests. A version 1 client cannot ask for forwarding, and would keep retrying
+ * here.
  */
 export class RedirectTracker {
   readonly #clients = new Map<PeerId, Map<NodeId, Redirect>>()

@@ -1,9 +1,9 @@
 /** Tuning parameters that may differ between nodes and restarts. NODE_LIMITS has the defaults. */
 export interface NodeLimits {
   readonly tickMs: number
-  /** A Redis database in one partition causes a warning above this size on disk. */
+  /** The node warns if a Redis database that is kept in one partition exceeds this size on disk. */
   readonly redisDatabaseBytesMax: number
-  /** Election timeouts are drawn from [n + 1, 2n] ticks. */
+  /** Election timeouts are drawn from `electionTicks + 1` to `2 * electionTicks` ticks. */
   readonly electionTicks: number
   readonly heartbeatTicks: number
   /** The leaders on this node step down if a disk sync takes longer than this. */
@@ -44,11 +44,13 @@ export interface NodeLimits {
   readonly historyBytesMax: number
   readonly nodeHistoryBytesMax: number
   /**
-   * With less usable space the disk is `low` and the node rejects writes other than deletes. A
-   * LevelDB compaction can temporarily need 250 MiB.
+   * Below this much usable space, the disk is `low` and the node rejects writes other than deletes.
+   * It must cover a LevelDB compaction, which can temporarily need 250 MiB.
    */
   readonly diskLowBytes: number
-  /** With less usable space the disk is `full`: only votes and other metadata are written. */
+  /**
+   * Below this much usable space, the disk is `full`: only votes and other metadata are written.
+   */
   readonly diskFullBytes: number
   /** Preallocated space that the node releases when other programs fill the disk. */
   readonly diskReserveBytes: number
@@ -108,8 +110,9 @@ export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMI
   const logBytesMax = share(8, limits.logBytesMax)
   const writeBufferBytes = share(64, limits.writeBufferBytes)
   const flushOverheadBytes = Math.min(limits.flushOverheadBytes, writeBufferBytes)
-  // A flush can need four times this limit on disk: a follower buffers up to twice the limit, and
-  // writing needs twice the buffered size. That must fit in `diskLowBytes`, or flushes could stall.
+  // A flush must fit in `diskLowBytes`, or it could stall. It can need four times
+  // `unflushedBytesMax`: a follower buffers up to twice that, and writing doubles it again.
+  // Dividing by 5 leaves a margin.
   const unflushedBytesMax = Math.floor((diskLowBytes - flushOverheadBytes) / 5)
   return {
     ...limits,

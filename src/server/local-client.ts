@@ -16,8 +16,8 @@ const FORWARD_FILL_MAX = 1 / 16
 /** A frame below this size may be forwarded regardless of how full the peer's send queue is. */
 const LARGE_BYTES = 16 * 1024
 /**
- * The limit on calls in flight for the HTTP API and the node itself. Calls of `createNode().kv` are
- * queued instead, as in any client.
+ * The limit on calls in flight for the HTTP API and the node itself; further ones fail. Calls of
+ * `createNode().kv` do not count, because they wait in a queue as in any client.
  */
 const CALLS_MAX = 10_000
 
@@ -35,8 +35,8 @@ export function mayForward(
 }
 
 /**
- * Connects the node's local client. Requests for this node reach its request handler as objects,
- * at the end of the event-loop turn, so that router and handler never call into each other.
+ * The transport of the client that runs inside a node. Requests for this node are passed to its
+ * request handler as objects at the end of the event-loop turn, which avoids re-entrant calls.
  * Requests for other nodes use the node's existing links.
  */
 export class LocalTransport implements RouterTransport, LocalNode {

@@ -135,8 +135,8 @@ export class MessageHandler {
   }
 
   /**
-   * For an older client, reports the client's protocol version instead of the node's, because
-   * clients refuse much newer nodes.
+   * Encodes this node's hello. An older client is told its own protocol version instead of the
+   * node's, because clients refuse much newer nodes.
    */
   hello(location: NodeLocation, peerHello: Uint8Array | undefined): Uint8Array {
     const own = this.ownHello(location)
@@ -183,7 +183,7 @@ export class MessageHandler {
     this.requests.onLinkDown(peer)
     this.#node.linkLog.onLinkDown(peer, reason, wasLinked)
     if (!wasLinked) return
-    // Report only links to nodes. Otherwise reconnecting clients would keep restarting cluster
+    // Only links to nodes get this far, so reconnecting clients cannot keep restarting cluster
     // formation.
     formation.onLinkChange(peer)
     this.#lastReceivedAt.delete(peer)
@@ -238,7 +238,10 @@ export class MessageHandler {
     this.#node.maps.onAddressClaimed(clusterId, peer)
   }
 
-  /** Also closes the links to peers that were refused or have been silent for too long. */
+  /**
+   * Sends this node's status to its peers, and closes the links to those that were refused or have
+   * been silent for too long.
+   */
   broadcastStatus(): void {
     const now = this.#node.host.clock.monotonic()
     // Reset the silence timeouts if this process was paused. The peers may have sent frames that it
@@ -343,7 +346,10 @@ export class MessageHandler {
     for (const { group, message } of messages) host.get(group)?.receive(peer, message)
   }
 
-  /** Ignores replies addressed to an earlier incarnation of this node. */
+  /**
+   * Handles staleness queries, their replies, and ReadIndex replies. A reply with another nonce is
+   * from before this node restarted, and is ignored.
+   */
   #onReadFrame(peer: PeerId, kind: number, head: Frame['head']): void {
     const { host, staleness } = this.#node.services
     if (kind === FRAME.staleness) staleness.onQuery(peer, decodeStalenessQuery(head))
@@ -357,8 +363,8 @@ export class MessageHandler {
   }
 
   /**
-   * One `stale_disk` refusal is fatal: this node has lost votes and entries, but members that have
-   * not noticed would still count it towards a quorum.
+   * Handles a peer's refusal of this node. Even one `stale_disk` is fatal: this node has lost votes
+   * and entries, yet members that have not noticed would count it towards a quorum.
    */
   #onRefused(peer: PeerId, { reason, nonce }: ReturnType<typeof decodeRefused>): void {
     this.#node.linkLog.onRefusedBy(peer, reason)
@@ -434,7 +440,10 @@ export class MessageHandler {
     this.#transport.send(peer, encodeStatus(status))
   }
 
-  /** An initial member that has not joined yet gets the bootstrap map first. */
+  /**
+   * Sends the current map. An initial member that has not joined yet first gets the cluster's
+   * original map, from which it creates its replicas.
+   */
   #sendMap(peer: PeerId, hello: Hello, push = this.#mapPush()): void {
     if (push === undefined) return
     const bootstrapMap = hello.clusterId === '' ? this.#node.maps.bootstrapMap : undefined

@@ -423,8 +423,8 @@ export class NodeServer implements NodeComponents {
 
   #refuse(link: Link, refusal: LinkRefusal): void {
     const { identity, map } = this.membership
-    // A seed in another cluster is a fatal configuration error, unless that cluster is younger than
-    // ours. A younger cluster may have been formed by one of our members after it lost its disk.
+    // During startup, a seed in another cluster is a fatal configuration error. The exception is a
+    // cluster younger than ours, which one of our members may have formed after losing its disk.
     const seed = this.peerLinks.seedAt(link.address)
     const isOther = refusal.reason === 'wrong_cluster' && seed !== undefined && !this.#wasReady
     const hasOthers = (map?.nodes.length ?? 0) > 1
@@ -444,7 +444,8 @@ export class NodeServer implements NodeComponents {
     this.forwarder.tick(now)
     this.requestHandler.tick(now, now - this.#tickDue)
     this.#tickDue = now + limits.tickMs
-    // Run snapshots before the flusher, because a snapshot cannot start during a flush.
+    // `services.tick` starts snapshot transfers. Run it before the flusher, because a transfer
+    // cannot start during a flush.
     if (!this.#isClosed) this.services.tick(now)
     if (!this.#stopping) this.services.flusher.tick()
     // A disk fault above may have closed the node.
@@ -529,8 +530,8 @@ export class NodeServer implements NodeComponents {
   }
 
   #latestMap(): ClusterMap {
-    // Publish the latest map now. Once the caller has the reply, it may send any node a request
-    // that relies on this map.
+    // Send the latest map to all nodes without waiting for the next tick, because the requester may
+    // rely on it at any node once it has this reply.
     this.#deps.timers.soon(() => {
       if (!this.#isClosed) this.#learnFromSystemGroup()
     })

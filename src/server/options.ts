@@ -68,7 +68,10 @@ export interface NodeOptions {
   readonly bootstrap?: boolean | 'auto'
   /** With `bootstrap`: how many nodes to wait for, this one included. Default 1. */
   readonly expect?: number
-  /** Fixed when the cluster is formed. A power of two up to 4,096; default 64. */
+  /**
+   * The number of partitions, fixed when the cluster is formed. A power of two up to 4,096; default
+   * 64.
+   */
   readonly partitions?: number
   /** Copies of each partition. Default 3. */
   readonly replicas?: number
@@ -117,7 +120,8 @@ export interface NodeOptions {
   /** Addresses to advertise instead of `clientListen`. By default they derive from `announce`. */
   readonly clientAnnounce?: string | readonly string[]
   /**
-   * The path of the audit log, or `stderr`. It gets logins, refusals and changes of the cluster.
+   * The path of the audit log, or `stderr`. The log records logins, refusals and changes to the
+   * cluster.
    */
   readonly audit?: string
   /** Adds each read to the audit log. */

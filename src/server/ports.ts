@@ -54,10 +54,14 @@ export interface AccessDeps {
 
 /** Where the node accepts clients that have a token. */
 export interface ClientAddress {
-  /** See `ClientListener.recoveryHash`. */
+  /**
+   * The hash of the recovery secret that is derived from this node's private key; see
+   * `ClientListener.recoveryHash`.
+   */
   readonly recoveryHash: Uint8Array
   /**
-   * Calls `done` with a transport that has the node's peer id, or with the reason for a failure.
+   * Starts listening. Calls `done` with a transport that has the node's peer id, or with the reason
+   * for a failure.
    */
   open(done: (opened: Transport | string) => void): void
 }

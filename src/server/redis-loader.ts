@@ -36,7 +36,9 @@ export class RedisLoader {
   readonly #deps: () => NodeDeps
   readonly #waiting: Use[] = []
 
-  /** Neither argument is used before the first call of `use`. */
+  /**
+   * `node` may still be under construction: neither argument is accessed until `use()` is called.
+   */
   constructor(node: Node, deps: () => NodeDeps) {
     this.#node = node
     this.#deps = deps
@@ -87,7 +89,7 @@ export class RedisLoader {
   #serviceDeps(): RedisDeps {
     const { host, membership, peerLinks, versions } = this.#node
     const { transport, timers, random, logger, limits } = this.#deps()
-    // The bulk channel keeps large messages from delaying those of Raft.
+    // Send on the bulk channel, so that large Redis messages do not delay Raft's.
     const send = (node: NodeId, frame: readonly Uint8Array[]): boolean =>
       versions.cluster >= PAGES_SINCE && transport.send(node, frame, 'bulk')
     return {

@@ -116,7 +116,9 @@ export class RequestFrames {
     return this.#redirects.isUnreachable(peer, leader, group, host.clock.monotonic())
   }
 
-  /** Handles a client's request to forward, or a request that another node has forwarded here. */
+  /**
+   * Handles a request that a client wants forwarded, or one that another node has forwarded here.
+   */
   onRelay(peer: PeerId, { head, body }: Frame): void {
     const { node, request: received } = decodeRelay(head, body)
     const request = this.#admit(peer, received)

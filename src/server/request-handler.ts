@@ -47,8 +47,8 @@ const QUEUE_TIME_SHARE_MAX = 0.7
 const LATENCY_SHARE_MAX = 0.6
 
 /**
- * How long a rejected caller should wait under overload. This is less than the target latency, so
- * retries arrive before the node runs out of work.
+ * How long a rejected caller should wait under overload. This is less than the latency that
+ * admission control aims for, so retries arrive before the node runs out of work.
  */
 const OVERLOAD_RETRY = { waitMs: 250 } as const
 export const NODES_ONLY = 'only nodes may send this command'
@@ -165,7 +165,9 @@ class ActiveRequest implements Responder {
     return true
   }
 
-  /** Cancels a read immediately. A write is cancelled only if it has not been proposed yet. */
+  /**
+   * Suppresses the reply. A read ends immediately; a write still runs if it was already proposed.
+   */
   cancel(now: number): void {
     this.#isCancelled = true
     if (this.#isRead) this.isExpired(now)
@@ -359,8 +361,8 @@ export class RequestHandler implements RequestTracker {
     if (kind !== 'mutate' || group === SYSTEM_GROUP) return undefined
     // Transaction decisions and lock maintenance bypass the limit: they unblock other requests.
     const type = operationTypeOf(body)
-    // Backup commands bypass the limit too. Writes are paused until a backup's `confirm`, so
-    // `confirm` must not queue behind them.
+    // Backup commands bypass the limit too. A starting backup pauses writes until its `confirm`
+    // command, so that command must not queue behind them.
     if (type === 'backup') return undefined
     return isDecisionType(type) || isLockMaintenanceType(type) ? undefined : this.#mutations
   }
@@ -517,7 +519,7 @@ function tooManySessions({ state }: Replica): ReplyContent {
   return rejected('overloaded', message, { waitMs: 1_000, applied: state.applied.index })
 }
 
-/** The share of its limiter that a request takes. */
+/** Returns how many units of its admission limit a request uses. */
 function costOf({ kind, body }: Request): number {
   return kind === 'scans' ? pageCountOf(body) : 1
 }
@@ -542,8 +544,8 @@ function validate(request: Request, deps: RequestHandlerDeps): ReplyContent | un
   }
   // The sender's newer map may contain a cluster upgrade that this node has not seen yet.
   const isAhead = request.epoch > map.epoch && isOlderVersion(map.clusterVersion)
-  // Writes normally skip this version check, because the replica does it when it decodes the
-  // command.
+  // Using version 1 skips the check for a write, because the replica checks the version when it
+  // decodes the command.
   const since = request.kind === 'mutate' && !isAhead ? 1 : requestSince(request)
   if (since > map.clusterVersion) {
     if (isAhead) {

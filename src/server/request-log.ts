@@ -28,7 +28,7 @@ interface RequestLogOptions {
 interface FinishedRequest {
   readonly caller: Caller
   readonly request: Request
-  /** An error code, `ok` or `given_up`. */
+  /** An error code, `ok`, or `given_up` if the request was cancelled. */
   readonly result: string
   readonly startedAt: number
 }
@@ -115,7 +115,8 @@ export class RequestLog {
     if (tookMs >= this.#slowMs && !isLongPoll(operation)) {
       this.#slowCalls.log('warn', 'slow call', () => {
         const fields = callFields(operation, call, outcome, tookMs)
-        // Record only failed calls here. A successful call is recorded by the node that served it.
+        // Add only failed calls to `records`. A successful call is added by the node that served
+        // it.
         if (!outcome.ok) this.records.addSlow(fields, keyOfCall(operation), startedAt + tookMs)
         return fields
       })

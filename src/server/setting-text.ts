@@ -1,6 +1,6 @@
 import { InvalidOptions } from './options.ts'
 
-/** Patterns that indicate a mistyped path, under which the node would start without its data. */
+/** Signs of a mistyped path. With such a path, the node could start without its data. */
 const PATH_PROBLEMS: readonly (readonly [pattern: RegExp, problem: string])[] = [
   [/^["'\u2018-\u201f]|["'\u2018-\u201f]$/, 'begins or ends with a quote'],
   [/\s#/, 'seems to end with a comment'],

@@ -357,7 +357,9 @@ async function openStore(data: string, limits: NodeLimits): Promise<StateStore> 
   }
 }
 
-/** If opening runs out of space, releases the whole reserve and tries once more. */
+/**
+ * Opens LevelDB. If the disk is full, frees all of the node's reserved disk space and retries once.
+ */
 async function openWithReserve(data: string, limits: NodeLimits): Promise<StateStore> {
   const files = openFiles(logDirectory(data))
   releaseToStart(files, limits.diskReserveBytes)
@@ -383,7 +385,10 @@ function createDataDirectory(directory: string): void {
   }
 }
 
-/** Rejects with InvalidOptions if permission is denied, and otherwise with TemporaryFailure. */
+/**
+ * Awaits `opening`. Its error becomes InvalidOptions if permission was denied, and otherwise
+ * TemporaryFailure.
+ */
 async function awaitListening<T>(address: string, opening: Promise<T>): Promise<T> {
   try {
     return await opening
@@ -427,8 +432,8 @@ function withDiskFault<T>(action: string, run: () => T): T {
 }
 
 /**
- * A wildcard host is replaced by a host from the node's multiaddrs; the result is empty if they
- * contain no usable host.
+ * Returns the URL to announce for a listener. A wildcard host is replaced by a host from the
+ * multiaddrs in `addresses`; the result is empty if they contain no usable host.
  */
 export function announcedHttp(url: URL, addresses: readonly string[]): string {
   if (!WILDCARD_HOSTS.has(url.hostname))

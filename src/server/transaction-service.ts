@@ -32,7 +32,10 @@ import {
 import { Resolver } from '../two-phase-commit/resolver.ts'
 
 const STATUS_TIMEOUT_MS = 2_000
-/** Writes to the scanned ranges of a transaction wait while the ranges are verified. */
+/**
+ * The time limit for verifying the ranges that a transaction scanned. Writes to those ranges wait
+ * meanwhile.
+ */
 const VERIFY_TIMEOUT_MS = 2_000
 /**
  * How often a participant checks that transactions it prepared a while ago still have a
@@ -40,8 +43,8 @@ const VERIFY_TIMEOUT_MS = 2_000
  */
 const ORPHAN_CHECK_MS_MAX = 250
 /**
- * The maximum number of transactions queried per partition in one such check. Under overload, every
- * prepared transaction is old enough to be queried.
+ * The most transactions per partition that one orphan check queries. Without a limit, it would
+ * query all prepared transactions under overload, because all of them are old then.
  */
 const ORPHAN_QUERIES_MAX = 16
 
@@ -90,7 +93,10 @@ export class TransactionService implements TransactionDeps {
     this.coordinator.begin(this.#anchorOf(replica), command, done)
   }
 
-  /** A transaction has no record until DECIDE, so only its coordinator knows that it is pending. */
+  /**
+   * Returns a transaction's outcome. Also asks the coordinator, because a pending transaction has
+   * no record until its DECIDE command is applied.
+   */
   outcome({ group, state }: Pick<Replica, 'group' | 'state'>, id: TransactionId): Result {
     const outcome = state.transactions.outcome(id)
     const knownApplied = this.coordinator.awaitingDecision(group, id)?.knownApplied
@@ -191,7 +197,8 @@ class ReplicaAnchor implements Anchor {
         isAnswered = true
         done(outcomeOfReply(answer))
       },
-      // The participants need the decision even if the client has stopped waiting.
+      // Ignore the client's timeout: the participants need the decision even if the client has
+      // left.
       isExpired: () => isAnswered
     })
   }

@@ -121,7 +121,7 @@ export class SimulatedCluster {
     return true
   }
 
-  /** The nodes that must make progress. */
+  /** The nodes that must make progress: they have booted, have lost no data and have not left. */
   get intactNodes(): readonly SimulatedNode[] {
     return this.nodes.filter(({ diskLoss, absence, boots }) => {
       return boots > 0 && diskLoss === undefined && absence === undefined

@@ -88,7 +88,9 @@ function newestBatch(image: DiskImage): number {
   return newest
 }
 
-/** Whether the durable state of `node` proves that `image` is an outdated copy of a disk. */
+/**
+ * Whether the durable state of `node` proves that `image` is an outdated copy of some node's disk.
+ */
 export function detectsRollback(node: SimulatedNode, image: DiskImage): boolean {
   const identity = identityOf(image)
   if (identity === undefined) return false

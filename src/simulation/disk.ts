@@ -75,7 +75,7 @@ export class SimulatedDisk implements Disk {
     this.#syncMs = options.syncMs ?? [0.1, 2]
   }
 
-  /** Pending completions are dropped when the process ends. */
+  /** Binds the disk to `process`. Syncs that are pending when the process ends never complete. */
   attach(process: Process): void {
     this.#process = process
   }
@@ -141,7 +141,7 @@ export class SimulatedDisk implements Disk {
     return new Map([...this.#files].map(([name, file]) => [name, contentOf(file)]))
   }
 
-  /** No process may be attached. */
+  /** Replaces all files with those in `image`. No process may be attached. */
   restore(image: DiskImage): void {
     assert(
       this.#process === undefined,

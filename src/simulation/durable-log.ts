@@ -85,7 +85,7 @@ export class DurableLog {
     for (;;) {
       const header = reader.at(this.#offset)
       if (header === undefined) return
-      // A power loss may leave a stale record in the unsynced tail.
+      // Stop at a record that is out of sequence: it is stale data left by a power loss.
       if (this.#sequence > 0 && header.sequence !== this.#sequence + 1) return
       this.#sequence = header.sequence
       const end = this.#offset + header.length
@@ -130,7 +130,10 @@ export class DurableLog {
     }
   }
 
-  /** Adds the groups that only the checkpoint lists, because their older segments were deleted. */
+  /**
+   * Updates the hard states from a checkpoint. Also adds groups that are still unknown because the
+   * segments with their earlier records were deleted.
+   */
   #checkpoint(payload: Uint8Array): void {
     for (const { group, replica, hardState, snapshot, last } of decodeCheckpoint(payload)) {
       if (replica === 0) continue

@@ -49,7 +49,10 @@ interface Pipe {
   readonly channel: Channel
   readonly items: Item[]
   queuedBytes: number
-  /** Bytes dropped by a network partition. They would fill the send buffer of a real socket. */
+  /**
+   * Bytes dropped by a network partition. They count as queued, because they would stay in the send
+   * buffer of a real socket.
+   */
   stuckBytes: number
 }
 
@@ -72,7 +75,7 @@ export class SimulatedLink {
   readonly ends: readonly [End, End]
   broken = false
   hasTimeout = false
-  /** The link breaks at its timeout even if the network partition has healed. */
+  /** If set, the link breaks at its timeout even if the network partition has healed. */
   mustTimeOut = false
   readonly #network: Network
   /** Indexed by the receiving end. */
@@ -129,7 +132,9 @@ export class SimulatedLink {
     return Math.min(1, (queuedBytes + stuckBytes) / this.#network.knobs.queuedBytesMax)
   }
 
-  /** Schedules `run` at end `to`, behind the queued frames. A network partition may drop it. */
+  /**
+   * Schedules `run` at end `to`, after the queued frames. A network partition may drop the call.
+   */
   call(to: End, label: string, run: () => void): void {
     const network = this.#network
     if (network.isBlocked(this.other(to).endpoint.self, to.endpoint.self)) {

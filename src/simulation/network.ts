@@ -37,7 +37,10 @@ const LATE_ID = 2 ** 40
 
 interface LateCopy {
   readonly frame: Uint8Array
-  /** Whether the frame may be replayed after faults end. Old heartbeats would delay elections. */
+  /**
+   * Whether the frame may still be replayed after fault injection ends. False for Raft frames,
+   * because old heartbeats would delay elections.
+   */
   readonly isSafeAfterFaults: boolean
 }
 
@@ -126,7 +129,10 @@ export class SimulatedNetwork {
     }
   }
 
-  /** Resets the links that lost frames in a healed partition. TCP never continues after a gap. */
+  /**
+   * Resets the links that lost frames in a network partition that has healed, because TCP never
+   * delivers data after a gap.
+   */
   resetInterruptedLinks(): void {
     for (const endpoint of this.#endpoints) {
       for (const link of endpoint.openLinks()) {

@@ -19,7 +19,7 @@ import { SimulatedStore } from './state-store.ts'
 interface SimulatedNodeOptions {
   /** The peer id: letters and digits. */
   readonly name: string
-  /** Listen at the address of the node with this name. Default: `name`. */
+  /** The name from which the listen address is derived. Default: `name`. */
   readonly at?: string
   readonly zone?: string
   readonly seeds: readonly string[]
@@ -41,7 +41,7 @@ interface SimulatedNodeOptions {
   readonly onFatal: (node: SimulatedNode, fault: Error) => void
 }
 
-/** Limits for a disk of unlimited size. It needs no reserve, which would only cost memory. */
+/** Limits for a disk of unlimited size. Reserving space on such a disk would only waste memory. */
 const UNLIMITED_DISK = { diskReserveBytes: 0, flushOverheadBytes: 0 } as const
 
 type Absence = PermanentFault | 'removed'
@@ -261,7 +261,7 @@ export class SimulatedNode {
       onRemoved: (reason) => this.#server?.stop(() => fatal(reason)),
       fatal
     })
-    // The released server has no cluster clock.
+    // `time` is undefined if `program` is an older release, which has no cluster clock.
     if (this.#server.time?.isKnown === false) this.initialClockErrors.push(this.#wallShiftMs)
     this.#server.start()
   }

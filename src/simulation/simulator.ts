@@ -85,7 +85,7 @@ export class Simulator {
   #stepsSince = 0
   #steps = 0
   readonly #ranks: Random
-  /** A dummy process that runs the events that resume slow processes. */
+  /** A dummy process on which the wake-ups of slow processes are scheduled. */
   readonly #scheduler: Process
   readonly #queue = new TinyQueue<Event>([], compareEvents)
 

@@ -23,7 +23,7 @@ interface SimulatedStoreOptions {
 type Done = (fault: DiskFault | undefined) => void
 type Entry = readonly [key: Uint8Array, value: Uint8Array]
 
-/** The store's data. Views share it, so it is copied before the next write. */
+/** The store's data. Views share this object, so the first write after a `view` call copies it. */
 interface Content {
   readonly values: Map<string, Uint8Array>
   order: string[] | undefined
@@ -90,7 +90,10 @@ export class SimulatedStore implements StateStore {
     this.#blockBytes = options.blockBytes ?? 1_024
   }
 
-  /** Opens the store and moves the logs into tables. Throws a DiskFault where LevelDB would. */
+  /**
+   * Opens the store and moves its write-ahead logs into table files. Throws a DiskFault if the
+   * store is too damaged to open.
+   */
   attach(process: Process): void {
     if (this.#unopenable !== undefined) throw diskDamage(this.#unopenable)
     this.#process = process
@@ -130,7 +133,10 @@ export class SimulatedStore implements StateStore {
     return this.#wals.map((log) => walBytes(sizesOf(log), this.#blockBytes))
   }
 
-  /** No process may be attached. */
+  /**
+   * Drops the batches that `damage` would destroy in one write-ahead log. No process may be
+   * attached.
+   */
   damageLog(log: number, damage: WalDamage): void {
     assert(this.#process === undefined, 'cannot damage the write-ahead log of an open store')
     const logs = this.#wals
@@ -183,7 +189,7 @@ export class SimulatedStore implements StateStore {
     return new Map(this.#content.values)
   }
 
-  /** No process may be attached. */
+  /** Replaces all data with `image`. No process may be attached. */
   restore(image: StoreImage): void {
     assert(this.#process === undefined, 'cannot restore an image into an open store')
     this.#content = { values: new Map(image), order: undefined }

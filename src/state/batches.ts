@@ -15,7 +15,7 @@ const OUTDATED: Result = { type: 'aborted', why: 'moved' }
 /**
  * Applies the rows that a leader computed from Redis commands, and stores each command's answer in
  * its session. Nothing is written if a key has changed since the evaluation, or if one of the
- * commands has already run or may not run.
+ * commands has already run or is rejected by its session.
  */
 export function storeBatch(
   tables: BatchTables,
@@ -44,7 +44,7 @@ export function storeBatch(
   }
   for (const [at, { seq, replies }] of batch.answers.entries()) {
     const session = admitted[at] as Session
-    // Skip the result if the `ackedUpTo` of a later command in this batch already covers it.
+    // Do not store a result that a later command in this batch has already acknowledged.
     if (storedResult(session, seq) !== undefined) continue
     sessions.storeResult(session, seq, { type: 'evaluated', replies: new Uint8Array(replies) })
   }

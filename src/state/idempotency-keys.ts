@@ -39,8 +39,8 @@ export interface IdempotencyLimits {
 }
 
 /**
- * Retries are deduplicated for ten minutes, plus one minute for clock skew between nodes. The
- * idempotency key of a single-key write takes at most 380 bytes, including its queue slot.
+ * `retentionMs` is ten minutes for retries plus one minute for clock skew between nodes. Storing
+ * the idempotency key of a single-key write takes at most 380 bytes.
  */
 export const IDEMPOTENCY_LIMITS: IdempotencyLimits = {
   idempotencyKeysMax: 50_000,
@@ -82,11 +82,11 @@ export type IdempotencyId = Pick<IdempotentRequest, 'key' | 'digest'>
 
 const NO_BYTES = new Uint8Array(0)
 
-/** The queue consists of the slots in [first, next). */
+/** The eviction queue consists of the slots in [first, next). */
 interface QueueBounds {
   readonly first: number
   readonly next: number
-  /** The total number of bytes by which records exceed RECORD_BASE_BYTES. */
+  /** The sum, over all records, of their bytes beyond RECORD_BASE_BYTES. */
   readonly bytes: number
 }
 
@@ -157,7 +157,8 @@ export class IdempotencyKeys {
       return { type: 'not-run', why: 'reused' }
     }
     if (this.#isEarly(request, time)) return { type: 'not-run', why: 'early' }
-    // Extend the claim, because this retry may run in another partition until `notAfter`.
+    // Extend the claim to cover this retry, which can run in another partition until its
+    // `notAfter`.
     this.#extend(request, known)
     if (known.result?.type !== 'known') return DONE
     probe('state: a retried transaction gets its stored result')

@@ -49,7 +49,9 @@ export class IntegrityCheck {
   #meta: Meta | undefined
   #hasClusterMap = false
 
-  /** Whether a row held the cluster map. The caller must require this for the system group. */
+  /**
+   * Whether a row held the cluster map. For the system group, the caller must check that one did.
+   */
   get hasClusterMap(): boolean {
     return this.#hasClusterMap
   }

@@ -274,7 +274,7 @@ export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
   return parts
 }
 
-/** Checks the invariant of PreparedParts. Throws Malformed. */
+/** Throws Malformed unless each key has either one writer or only readers. */
 function checkLocks(parts: readonly PreparedPart[]): void {
   const held = new Map<string, { readonly type: Hold['type']; readonly part: PreparedPart }>()
   for (const part of parts) {

@@ -4,15 +4,16 @@ const BUCKETS = 1_024
 const TRACKED_MAX = 16_384
 
 /**
- * Keeps an upper bound on the log index at which each key was last created, since an absent key has
- * no revision to check. The bounds are only in memory, and may differ between replicas.
+ * Keeps an upper bound on the log index at which each key was last created. An absent key has no
+ * revision, so only this bound can show that it stayed absent. The bounds are only in memory, and
+ * may differ between replicas.
  */
 export class KeyCreations {
   /** All keys of a bucket share one bound. */
   readonly #byBucket: Float64Array
   /**
-   * The index since which each tracked key has not been created, by key hash. The least recently
-   * tracked key comes first.
+   * The individual bounds of the keys passed to `track`, by key hash. The least recently tracked
+   * key comes first.
    */
   readonly #byHash = new Map<number, Index>()
 

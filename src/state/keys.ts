@@ -35,7 +35,9 @@ export interface KeyRecord {
   /** The group time (Unix ms) from which the key counts as absent. */
   readonly expiresAt?: number
   readonly attributes?: Attributes
-  /** Set only before the record is stored: the changes to make to its pages at the same time. */
+  /**
+   * The page changes to store together with this record. Absent in a record read from the table.
+   */
   readonly pages?: readonly PageChange[]
 }
 
@@ -85,7 +87,8 @@ interface Content {
 export interface KeyChange {
   /**
    * The group's counter at the command that made the change; equal on all replicas. Watches resume
-   * from positions because revisions are assigned at prepare time, and so are not in apply order.
+   * from positions, not revisions: a transaction gets its revisions when it is prepared, so
+   * revisions are not in apply order.
    */
   readonly position: number
   readonly rowKey: Uint8Array
@@ -340,7 +343,7 @@ export function evaluateWrite(
       return { result, next: paged === undefined ? next : withPagedFields(next, paged) }
     }
     case 'delete':
-      // This also removes an expired record that is still stored.
+      // Return `next: undefined` even for an absent key, to remove any expired record still stored.
       if (current === undefined) return { result: ABSENT, next: undefined }
       return { result: { type: 'deleted', revision: number }, next: undefined }
     case 'increment': {
@@ -464,7 +467,7 @@ export class ExpiryIndex {
     this.#hash = hash
   }
 
-  /** Undefined means no TTL. */
+  /** Moves `key` from expiry time `before` to `after`. Undefined means no TTL. */
   update(key: Uint8Array, before: number | undefined, after: number | undefined): void {
     if (before === after) return
     if (before !== undefined) this.#remove(expiryKey(before, key))
@@ -479,7 +482,7 @@ export class ExpiryIndex {
     if (time < this.soonest) this.soonest = time
   }
 
-  /** Deletes an expiry row, if present. States written before this index existed have none. */
+  /** Deletes an expiry row. The row is missing if the key was written before this index existed. */
   #remove(rowKey: Uint8Array): void {
     if (this.#table.get(rowKey) === undefined) return
     this.#hash.remove(hashItem(rowKey, NO_BYTES, 0))

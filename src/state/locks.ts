@@ -43,7 +43,10 @@ export interface LockedKey {
 
 /** Lets the leader run TTL timers and answer waiting requests. */
 export interface LockListener {
-  /** Called when an entry is queued or renewed. `listen` also calls it for existing entries. */
+  /**
+   * Called when a waiter is queued, or a holder or waiter renews. `listen` also calls it for all
+   * existing holders and waiters.
+   */
   onTtlStart(lock: LockName, entry: LockEntry): void
   /** Called when `entry` gets the lock. The grant restarts the entry's TTL. */
   onGrant(lock: LockName, entry: LockEntry): void
@@ -87,12 +90,11 @@ const SHARED = 1
 const STORED_ENTRIES_MAX = 100_000
 
 /**
- * The holders and waiters of all locks in one group. Entries are identified by counter values, not
- * by sessions, so a token can be used through any client or node. No clock is read here: the leader
- * measures TTLs and proposes `expire`.
- *
- * Invariant: a lock has at most one exclusive holder, or any number of shared ones. It has waiters
- * only while it is held, and the first waiter conflicts with the holders.
+ * The holders and waiters of all locks in one group. They are identified by values of the group's
+ * counter, not by sessions, so a token works through any client or node. No clock is read here: the
+ * leader measures TTLs and proposes `expire`. Invariant: a lock has at most one exclusive holder,
+ * or any number of shared ones. It has waiters only while it is held, and the first waiter
+ * conflicts with the holders.
  */
 export class Locks {
   readonly #limits: LockLimits
@@ -136,7 +138,7 @@ export class Locks {
     for (const [lock, entry] of this.entries()) listener.onTtlStart(lock, entry)
   }
 
-  /** Includes the free locks that are retained. */
+  /** Returns all locks, including the free ones that are kept for their last token. */
   all(): Iterable<LockRecord> {
     return this.#locks.values()
   }
@@ -175,7 +177,7 @@ export class Locks {
     return isLocked && lock !== undefined ? { lockedKey: lock.key } : undefined
   }
 
-  /** Finds an entry by its token or ticket. */
+  /** Finds a holder or waiter by its fencing token or its queue ticket. */
   entry(lock: LockName, number: number): LockEntry | undefined {
     const found = this.#find(lock)
     if (found === undefined) return undefined
@@ -253,8 +255,8 @@ export class Locks {
   }
 
   /**
-   * Removes a holder or waiter unless it was renewed. The caller must ensure that no prepared
-   * transaction relies on the lock.
+   * Removes a holder or waiter, unless it has renewed since the leader proposed the expiry. The
+   * caller must ensure that no prepared transaction relies on the lock.
    */
   expire(expiry: LockExpiry, { time }: CommandPosition): void {
     const lock = this.#find(expiry)
@@ -428,7 +430,7 @@ export function decodeLock(key: Uint8Array, value: Uint8Array): LockRecord {
   return lock
 }
 
-/** Throws Malformed. */
+/** Throws Malformed if the lock's fields contradict each other. */
 function checkLock({ token, freed, holders, queue }: LockRecord): void {
   if (holders.length === 0 ? freed === 0 || queue.length > 0 : freed !== 0) {
     throw new Malformed('the "freed" field of a lock contradicts its holders or waiters')

@@ -36,7 +36,8 @@ export function encodeBody(
   writer.u8(clusterVersion < ATTRIBUTES_SINCE ? PLAIN : FLAGS_COUNTERS)
   writer.varint(time).varint(commands.length)
   for (const command of commands) writer.bytes(command)
-  // Copy out of the slab: an entry can stay in memory for hours and would pin a whole block.
+  // Copy out of the writer's shared buffer: an entry can stay in memory for hours, and would keep
+  // that whole buffer alive.
   return writer.finish().slice()
 }
 
@@ -61,7 +62,10 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
 export const clusterVersionIn = (bytes: Uint8Array): number =>
   bytes[0] === FLAGS_COUNTERS ? ATTRIBUTES_SINCE : 1
 
-/** Checks an entry before it is appended. Throws Malformed if `version` cannot apply it. */
+/**
+ * Checks an entry before it is appended. Throws Malformed if a node with protocol `version` could
+ * not apply it.
+ */
 export function checkEntry(bytes: Uint8Array, version = PROTOCOL_VERSION): void {
   const { flagsCounters, commands } = decodeBody(bytes)
   if (flagsCounters && version < ATTRIBUTES_SINCE)

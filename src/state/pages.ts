@@ -26,9 +26,8 @@ export const UNREFERENCED_SPAN = { gte: UNREFERENCED_PREFIX, lt: Uint8Array.of(0
 /**
  * The pages of Redis collections. Scans and watches do not see them, and they change only together
  * with the key that owns them. When that key is deleted or overwritten, its page set is only marked
- * as unreferenced, and the leader deletes the pages later.
- *
- * Invariant: a page set with rows has either an owner row or a marker.
+ * as unreferenced, and the leader deletes the pages later. Invariant: a page set with pages has a
+ * row that either names its owner or marks it unreferenced.
  */
 export class Pages {
   /** False only if no page set is marked as unreferenced. The sweeper sets this to false. */
@@ -56,8 +55,8 @@ export class Pages {
   }
 
   /**
-   * Records that `key` now refers to `next` instead of `previous`. Releases `previous` only if
-   * `key` still owns it, so that a rename can update its two keys in either order.
+   * Makes `key` the owner of page set `next`. Marks `previous` as unreferenced only if `key` still
+   * owns it, so that a rename can update its two keys in either order.
    */
   reassign(key: Uint8Array, previous: PageSet | undefined, next: PageSet | undefined): void {
     if (previous && equalBytes(this.#read(setKey(PAGE_PREFIX, previous)) ?? NO_BYTES, key)) {
@@ -81,7 +80,7 @@ export class Pages {
     return this.#table.get(rowKey)?.subarray(HASH_BYTES)
   }
 
-  /** Stores the concatenation of `parts` after its hash, or deletes the row. */
+  /** Stores a hash followed by `parts`, or deletes the row if `parts` is undefined. */
   #write(rowKey: Uint8Array, parts: readonly Uint8Array[] | undefined): void {
     const stored = this.#table.get(rowKey)
     if (stored !== undefined) this.#hash.remove(recordHash(stored))
@@ -117,7 +116,7 @@ function pageKey(pageSet: PageSet, page: number): Uint8Array {
   return rowKey
 }
 
-/** The rows of a set's pages, from the page `first` on. */
+/** The range of row keys for the pages of `pageSet`, from page `first` on. */
 export function pageSpan(pageSet: PageSet, first = 0): { gte: Uint8Array; lt: Uint8Array } {
   return { gte: pageKey(pageSet, first), lt: pageKey(pageSet, 2 ** 53) }
 }

@@ -104,7 +104,9 @@ export function runLock(
   }
 }
 
-/** Locks that a prepared transaction needs are left for a later attempt. */
+/**
+ * Removes expired holders and waiters. Locks that a prepared transaction needs are left for later.
+ */
 function expireLocks(
   { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
   operation: Extract<LockOperation, { readonly type: 'expire' }>,

@@ -83,7 +83,7 @@ function changedPolicy(policy: Policy, change: PolicyChange, map: ClusterMap): P
   }
 }
 
-/** Checks what must hold after every change. */
+/** Returns a refusal if the policy is invalid. Runs after every change. */
 function problemOf(policy: Policy): string | undefined {
   const known = new Set(policy.roles.map(({ name }) => name))
   const missing = policy.users.flatMap(({ roles }) => roles).find((role) => !known.has(role))
@@ -159,7 +159,7 @@ function refuseMissing(kind: string, items: readonly Named[], { name }: Named): 
   return `not_found: there is no ${kind} ${name}; see "keymesh ${kind} list"`
 }
 
-/** Sorts by name. An added item replaces the item of the same name. */
+/** Merges both lists and sorts by name. An added item replaces the item of the same name. */
 function merged<T extends Named>(items: readonly T[], added: readonly T[]): readonly T[] {
   const byName = new Map([...items, ...added].map((item) => [item.name, item]))
   return [...byName.values()].sort((a, b) => (a.name < b.name ? -1 : 1))

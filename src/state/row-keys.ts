@@ -110,8 +110,8 @@ export function lockText({ guard, key }: LockName): string {
 }
 
 /**
- * Caches the last name. A command looks up its transaction in several maps, and reusing the string
- * saves V8 from hashing it again.
+ * The last result of `transactionName`. A command looks up its transaction in several maps, and
+ * reusing the string saves V8 from hashing it again.
  */
 let lastNamed = { session: '', seq: 0, name: '-0' }
 

@@ -18,7 +18,9 @@ export interface SessionLimits {
   readonly sessionsMax: number
   /** The maximum number of unacknowledged results per session. */
   readonly sessionResultsMax: number
-  /** Limits the keys in a session's stored results, so that its row fits into a frame. */
+  /**
+   * The maximum number of keys in a session's stored results, so that its row fits into a frame.
+   */
   readonly sessionKeysMax: number
   /** The maximum number of unacknowledged results in all sessions together. */
   readonly resultsMax: number
@@ -60,7 +62,7 @@ export interface Session {
   pins: number
 }
 
-/** Up to this many results, building a new map is cheaper than deleting; see TransientMap. */
+/** Up to this many results, rebuilding a session's result map is cheaper than deleting from it. */
 const REBUILT_RESULTS_MAX = 8
 const SESSION_VERSION = 1
 /** This many bytes of stored Redis replies count as one key towards `sessionKeysMax`. */
@@ -84,7 +86,7 @@ export class Sessions {
   #mostRecent: Session | undefined
   readonly #hash = new MultisetHash()
   #results = 0
-  /** The highest `lastUsed.index` among the sessions that were evicted to free space. */
+  /** The highest log index at which a session was last used, among those evicted to free space. */
   #minKnownApplied: number
   /** The sessions that have changed since they were last encoded. */
   readonly #changed = new Set<Session>()

@@ -98,8 +98,8 @@ const NOT_SINGLE_GROUP = wrongGroup('a transaction of other groups, or of severa
 const NOT_EVALUATED: Result = { type: 'refused', reason: 'only a leader evaluates commands' }
 const DONE: Result = { type: 'done' }
 /**
- * A placeholder that the session stores when the real result is stored under an idempotency key. A
- * client that receives it retries with a new `seq`, and then gets the real result.
+ * The placeholder that a session stores when the real result is stored under an idempotency key. It
+ * looks like an abort, so the client retries with a new `seq` and then gets the real result.
  */
 const ANSWERED_BY_IDEMPOTENCY_KEY: Result = { type: 'aborted', why: 'ended' }
 const NO_BYTES = new Uint8Array(0)

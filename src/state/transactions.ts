@@ -265,7 +265,10 @@ export class Transactions {
     return { type: 'transacted', votes: own.votes.concat(votes) }
   }
 
-  /** Aborts the transaction, unless another coordinator has created its record. */
+  /**
+   * Aborts the transaction. If another coordinator has already created a record for it, returns the
+   * transaction's status instead.
+   */
   decline(id: TransactionId, why: AbortReason): Result {
     return this.#records.get(id) === undefined ? { type: 'aborted', why } : this.#decision(id)
   }
@@ -320,7 +323,7 @@ export class Transactions {
     // Do not record an abort if the session may have been evicted: the transaction may have
     // committed before the eviction.
     if (this.#sessions.mayBeEvicted(id, { knownApplied, index: context.index })) return decision
-    // Store a tombstone, because a delayed `create` may still arrive.
+    // Store the abort although the transaction is unknown, so that a delayed `create` does not run.
     probe('state: a transaction is aborted before it is known')
     return this.#sessions.storeDecision(id, { type: 'aborted', why }, context)
       ? ABORTED
@@ -333,8 +336,8 @@ export class Transactions {
     if (part !== undefined) this.#resolvePart(part, committed, context)
     else probe('state: a decision finds nothing prepared')
     const decision = committed ? COMMITTED : ABORTED
-    // Store the decision so that a delayed `prepare` does not run. Storing fails if the session
-    // table is full. That is safe, because the `prepare` is then rejected too.
+    // Store the decision so that a delayed `prepare` does not run. Failing to store it is safe: the
+    // session table is then full, so the `prepare` is rejected anyway.
     this.#sessions.storeDecision(id, decision, context)
     return decision
   }
@@ -388,7 +391,7 @@ export class Transactions {
     return this.#sessions.isAcknowledged(id) || this.#sessions.mayBeEvicted(id, at)
   }
 
-  /** Returns undefined if the transaction may run. */
+  /** Claims the transaction's idempotency key. Returns undefined if the transaction may run. */
   #claim(
     idempotent: IdempotentTransaction,
     { time }: CommandPosition
@@ -401,8 +404,8 @@ export class Transactions {
   }
 
   /**
-   * Looks in the session before the transaction record, because the session also has the votes or
-   * the abort reason.
+   * Returns the transaction's status. Prefers the session's stored result to the transaction
+   * record, because the result also has the votes or the abort reason.
    */
   #decision(id: TransactionId): Result {
     const stored = this.#sessions.find(id.session)?.results.get(id.seq)

@@ -34,7 +34,9 @@ export function syncDirectoryNow(directory: string): boolean {
   }
 }
 
-/** Makes a new `directory` durable. Ignores EACCES: a writable parent need not be readable. */
+/**
+ * Syncs the parent of a new `directory`. Ignores EACCES: a writable parent need not be readable.
+ */
 export function syncParentNow(directory: string): void {
   try {
     syncDirectoryNow(path.dirname(path.resolve(directory)))

@@ -57,9 +57,10 @@ export class DiskReserve {
   }
 
   /**
-   * Adds at least one piece if there is space. The reserve must not be full. Throws DiskFault.
-   * A new reserve grows twice as fast as the log, so that the node can restart on a full disk: when
-   * LevelDB opens, it needs space to copy the recent writes from its write-ahead log into tables.
+   * Adds at least one file to the reserve, which must not be full, if there is space. Throws
+   * DiskFault. A new reserve grows twice as fast as the log, so that the node can restart on a full
+   * disk: when LevelDB opens, it needs space to copy the recent writes from its write-ahead log
+   * into tables.
    */
   fill(): void {
     const target = this.#wasFull ? 0 : Math.min(this.bytesMax, 2 * this.#appendedBytes)

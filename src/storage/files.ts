@@ -9,7 +9,7 @@ import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
 const NAME = /^[a-z0-9.-]+$/
 /** The suffix of the temporary file of `replace`. NAME excludes it, so `list` hides the file. */
 const TEMPORARY_SUFFIX = '~'
-/** Cached read descriptors. The log reads the same few segments repeatedly. */
+/** How many files are kept open for reading. The log reads the same few segments repeatedly. */
 const READERS_MAX = 8
 const UNKNOWN: DiskSpace = {
   freeBytes: Number.POSITIVE_INFINITY,
@@ -199,7 +199,7 @@ function blockBytesOf(directory: string, bsize: number): number {
   if (process.platform !== 'linux') return bsize
   const cached = known.get(directory)
   if (cached?.bsize === bsize) return cached.blockBytes
-  // Works with GNU and BusyBox. If there is no `stat`, `bsize` is used.
+  // These flags work with GNU and BusyBox `stat`. If the command fails, `bsize` is used.
   const { status, stdout } = spawnSync('stat', ['-f', '-c', '%S', '--', directory], {
     encoding: 'utf8',
     timeout: STAT_MS_MAX

@@ -179,7 +179,10 @@ export class GroupCache implements Table {
     return generation
   }
 
-  /** Until `finishSwitch`, writes are forbidden and this generation is not flushed. */
+  /**
+   * Starts to replace or drop the group's state. Until `finishSwitch`, writes are forbidden and the
+   * group is not flushed.
+   */
   beginSwitch(): void {
     assert(!this.#switching, `the state of group ${this.group} is already being replaced`)
     this.#switching = true

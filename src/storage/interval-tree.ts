@@ -17,8 +17,8 @@ interface Spanned {
 }
 
 /**
- * A set of items that finds those whose key span overlaps a range, in logarithmic time per item
- * found. It is a treap, ordered by the start of the spans.
+ * A set of items with key spans. Finds the items that overlap a range, in logarithmic time per item
+ * found. Implemented as a treap, ordered by the start of the spans.
  */
 export class IntervalTree<T extends Spanned> {
   readonly #nodes = new Map<T, Node<T>>()
@@ -29,7 +29,9 @@ export class IntervalTree<T extends Spanned> {
     return this.#nodes.size
   }
 
-  /** Yields the items in the order in which they were added. They may be deleted meanwhile. */
+  /**
+   * Yields the items in the order in which they were added. It is safe to delete items meanwhile.
+   */
   [Symbol.iterator](): IterableIterator<T> {
     return this.#nodes.keys()
   }

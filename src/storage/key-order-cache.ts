@@ -15,7 +15,7 @@ interface Fill extends Omit<Run, 'keys'> {
 
 /** The approximate memory of a key or bound, without its characters. */
 const KEY_BYTES = 40
-/** Limits the time to merge runs or to insert a key. */
+/** The most keys in one cached range. This bounds the time to merge ranges or to insert a key. */
 const RUN_KEYS_MAX = 8_192
 
 /** The memory limit shared by all key order caches of a node. Exceeding it clears all of them. */
@@ -39,8 +39,8 @@ export class KeyOrderBudget {
 }
 
 /**
- * Remembers which keys lie in the ranges of one group that short scans have read. A LevelDB
- * iterator costs about 100 µs, and a scan without a tag needs one for each partition.
+ * Caches the keys of the ranges that short scans have read in one group. This avoids LevelDB
+ * iterators: each costs about 100 µs, and a scan without a hash tag needs one per partition.
  */
 export class KeyOrderCache {
   readonly #budget: KeyOrderBudget

@@ -24,14 +24,14 @@ type CallbackFilter = <Args extends unknown[]>(
 
 /** Adding a write to a batch takes about 1 µs; large batches yield to the event loop. */
 const WRITES_PER_TURN = 500
-/** A page is read in pieces of this many rows, each in its own turn of the event loop. */
+/** The most rows that a range read fetches in one turn of the event loop. */
 const ROWS_PER_TURN = 128
-/** The second row after a seek shows whether another seek is worthwhile. */
+/** How many rows to read after a seek. If the second one is skipped, the iterator seeks again. */
 const PROBE_ROWS = 2
 const READ_AHEAD_ROWS = 16
 /**
- * After a page above this size, one row is read again to free the iterator's native copy of its
- * last read. Even a closed iterator keeps that copy until a full garbage collection, and native
+ * After reading a page above this size, the iterator rereads one row to shrink its native copy of
+ * the last read. Even a closed iterator keeps that copy until a full garbage collection, and native
  * memory does not trigger one.
  */
 const RETAINED_BYTES_MAX = 16 * 1024
@@ -114,7 +114,7 @@ function toOpenError(directory: string, error: unknown): Error {
   if (isError(cause) && errorCode(cause) === 'LEVEL_LOCKED') {
     return new StoreLocked(`${directory} is in use by ${lockHolder(cause)}`, { cause })
   }
-  // Except on Windows, LevelDB fails if it cannot sync its directory.
+  // Except on Windows, LevelDB must sync its directory. Check whether that is why it failed.
   if (process.platform !== 'win32' && fs.existsSync(directory) && !syncDirectoryNow(directory)) {
     const reason = 'its file system cannot sync directories, which LevelDB needs'
     return new StoreUnsupported(`cannot open ${directory}: ${reason}`, { cause })
@@ -158,10 +158,9 @@ function settle(
 
 /**
  * Writes a synced batch: after a power failure, an unsynced LevelDB may not even hold a prefix of
- * its writes.
- *
- * Many writes use a chained batch, which takes less main-thread time per write. A few writes use an
- * array, because their values may be large, and only a garbage collection frees a chained batch.
+ * its writes. A long batch is written as a chained batch, which takes less main-thread time per
+ * write. A short one is passed as an array, because its values may be large and only a garbage
+ * collection frees a chained batch.
  */
 function write(
   level: Level,
@@ -229,7 +228,7 @@ async function readPage(
   await iterator.nextv(1)
 }
 
-/** Resolves to the size of the entries. */
+/** Reads up to `limit` rows into `entries`, and resolves to their size in bytes. */
 async function readRows(iterator: LevelIterator, limit: number, entries: Entry[]): Promise<number> {
   let bytes = 0
   while (entries.length < limit && bytes < PAGE_BYTES) {

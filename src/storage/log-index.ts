@@ -48,7 +48,7 @@ export class GroupIndex {
   readonly #usage: SegmentUsage
   /**
    * Parallel arrays with one element per record, sorted by entry index. Elements before `#head`
-   * were compacted away. Records from entry `#movedEnd` on are also sorted by segment number.
+   * were compacted away. Records after the last moved entry are also sorted by segment number.
    */
   #first: Index[] = []
   #end: Index[] = []
@@ -118,7 +118,7 @@ export class GroupIndex {
     this.#length.push(position.length)
   }
 
-  /** Changes only the position of the entries [first, end). */
+  /** Records that the entries [first, end) were copied to `position`. */
   move(first: Index, end: Index, position: RecordPosition): void {
     assert(this.alive, `group ${this.group} has no replica`)
     assert(end > first, 'the record has no entries')

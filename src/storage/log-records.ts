@@ -33,9 +33,7 @@ export const RecordKind = {
   reset: 5,
   compact: 6,
   tombstone: 7,
-  /**
-   * Entries copied unchanged from an earlier record. They are read from this record from now on.
-   */
+  /** Entries copied unchanged from an earlier record. The copies replace the originals. */
   moved: 8
 } as const
 

@@ -46,8 +46,8 @@ export function recover(disk: Disk): RecoveredLog {
   const replay = new Replay(disk, segments)
   for (const segment of segments.all) replay.segment(segment, segment === newest)
   replay.finish()
-  // Raft treats the recovered log as durable, but the newest batch may be only in the page cache.
-  // It is rewritten before the sync, because Linux marks pages clean after a failed sync.
+  // Sync the newest batch: Raft treats it as durable, but it may be only in the page cache.
+  // `settle` rewrites it first, because Linux marks pages clean after a failed sync.
   if (newest !== undefined) disk.settle(segmentName(newest.number), replay.newestBatchAt)
   return { groups: replay.groups, segments, sequence: replay.sequence, crc: replay.crc }
 }
@@ -74,7 +74,9 @@ class Replay {
   /** The offset of the newest batch in the segment read last. */
   newestBatchAt = 0
   #batch = 0
-  /** The first record has no predecessor to check its sequence and chain against. */
+  /**
+   * The first record has no predecessor, so its `sequence` and `previous` fields cannot be checked.
+   */
   #isFirstRecord = true
   readonly #disk: Disk
   readonly #segments: Segments
@@ -89,8 +91,9 @@ class Replay {
   segment(segment: Segment, newest: boolean): void {
     this.#file = segmentName(segment.number)
     const bytes = this.#disk.read(this.#file, 0, segment.bytes)
-    // A segment's first record, the checkpoint, is synced before the next segment is created, and
-    // before the previous one is deleted. It can be torn only if neither has happened.
+    // A segment's first record is synced before the next segment is created and before the previous
+    // one is deleted. So that record can be torn only in the newest segment, and only if the
+    // previous one, if any, still exists.
     const mayBeginTorn = newest && (!this.#isFirstRecord || segment.number === 1)
     if (bytes.length === 0 && !mayBeginTorn) throw this.#damaged(0, 'the file is empty')
     const reader = new RecordReader(bytes)
@@ -152,8 +155,8 @@ class Replay {
   }
 
   /**
-   * Whether the record is left over from an earlier write. After a crash, a sector that was not yet
-   * overwritten can still hold such a record.
+   * Whether the record is old data, which a crash can leave in a sector that was not yet
+   * overwritten.
    */
   #isStale({ sequence }: RecordHeader): boolean {
     return !this.#isFirstRecord && sequence <= this.sequence

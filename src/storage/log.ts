@@ -18,7 +18,9 @@ import { cursorOf, type RecoveredLog, recover, segmentName } from './log-recover
 import type { Segment, Segments } from './log-segments.ts'
 
 const SEGMENT_BYTES = 64 * 1024 * 1024
-/** A record is closed at this size, because reading one entry reads its whole record. */
+/**
+ * A record takes no more entries once it has this size, because reading one entry reads them all.
+ */
 const RECORD_DATA_BYTES = 64 * 1024
 
 export interface RecoveredGroup {
@@ -35,7 +37,7 @@ export interface NodeLog {
   /** The last durable record's sequence number. Never decreases; sent to peers on connecting. */
   readonly durableSequence: number
   readonly bytes: number
-  /** Counted since the log was opened. */
+  /** The bytes written since the log was opened. */
   readonly bytesWritten: number
   readonly segmentCount: number
   groups(): readonly RecoveredGroup[]
@@ -63,7 +65,10 @@ export interface NodeLog {
   tombstone(group: GroupId, minReplica: ReplicaId): void
   /** Calls `done` when all earlier changes are durable. After a fault, every commit fails. */
   commit(done: (fault: DiskFault | undefined) => void): void
-  /** Also returns entries that are not durable yet. */
+  /**
+   * Returns the entries [from, to) that fit into `bytesMax`, but at least one, even if not yet
+   * durable.
+   */
   entries(group: GroupId, from: Index, to: Index, bytesMax: number): readonly Entry[]
   close(done: () => void): void
 }
@@ -275,7 +280,10 @@ class SegmentedLog implements NodeLog {
     return index
   }
 
-  /** Encodes one record, starting at `entries[next]`. Returns where the next record starts. */
+  /**
+   * Encodes one record, starting at `entries[next]`. Returns the position of the first entry left
+   * over.
+   */
   #appendRecord(index: GroupIndex, entries: readonly Entry[], next: number): number {
     let count = 0
     for (let bytes = 0; next + count < entries.length && bytes < RECORD_DATA_BYTES; count++) {
@@ -293,8 +301,8 @@ class SegmentedLog implements NodeLog {
   }
 
   /**
-   * Rewrites as many entries as fit in one record at the end of the log. Returns the size of the
-   * records that held them before.
+   * Copies one record's worth of entries to the end of the log. Returns the size of the records
+   * that held them before.
    */
   #moveSome(index: GroupIndex, { from, to }: IndexRange): number {
     const batch = this.entries(index.group, from, to, RECORD_DATA_BYTES)
@@ -335,7 +343,7 @@ class SegmentedLog implements NodeLog {
     const last = this.#segments.newest
     const full = last === undefined || last.bytes >= this.#segmentBytes
     if (full) this.#segments.begin()
-    // A crash may have left the newest segment empty: it still needs its checkpoint.
+    // Only an empty segment needs a checkpoint. It is either new, or was left empty by a crash.
     if (!full && last.bytes > 0) return
     const summaries = [...this.#groups.values()].map((index) => index.summary())
     this.#buffer.begin(RecordKind.checkpoint, 0)
@@ -380,7 +388,8 @@ class SegmentedLog implements NodeLog {
       if (fault !== undefined) this.#fail(fault)
       else this.#onSynced(last, oldestNeeded)
     }
-    // The directory entry of a newly opened file may not be durable yet.
+    // For a newly opened file, also sync the directory, because the file's name may not be durable
+    // yet.
     file.sync((fault) => {
       if (fault === undefined && opened) this.#disk.syncDirectory(onSynced)
       else onSynced(fault)

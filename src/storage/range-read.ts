@@ -45,7 +45,7 @@ const PROJECTED_BYTES_MAX = 16 * PAGE_BYTES
  * rows fit into the page.
  */
 const FIRST_ROWS = 128
-/** The rows that one read verifies in one turn of the event loop. */
+/** The most rows that a range read fetches and verifies in one turn of the event loop. */
 const ROWS_PER_STEP_MAX = 1_024
 
 /**
@@ -89,7 +89,7 @@ export function readRange(
         return
       }
       for (const [key, value] of found) {
-        // The store allocates a buffer for each key, which is expensive to keep between turns.
+        // Copy the key, because the store's separate buffer for each key is expensive to keep.
         const subKey = transientSlab.copy(subKeyOf(key))
         entries.push([subKey, project?.(value) ?? value])
         budget.count(subKey, value)
@@ -114,8 +114,8 @@ function storedRange(group: GroupCache, range: KeyRange, changes: readonly Chang
     ...stored,
     skip: (key, value) => {
       const subKey = subKeyOf(key)
-      // Do not skip ahead from a changed or damaged row. That row is not returned, so the caller
-      // may still need the rows after it.
+      // Do not skip ahead from a stored row that is outdated or damaged. That row is not returned,
+      // so the caller may still need the rows after it.
       if (changed.has(keyText(subKey)) || !group.isIntact(subKey, value)) return undefined
       const next = skip(subKey, value)
       return next && stateKey(prefix, next)

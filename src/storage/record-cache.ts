@@ -77,7 +77,7 @@ export class RecordMap {
 
   /**
    * Stores a change, without copying, for the flush with the number `flush`. If this is the key's
-   * first change for that flush, returns its cache entry, which the caller adds to its dirty list.
+   * first change for that flush, returns its slot, which the caller adds to its dirty list.
    */
   set(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot | undefined {
     const slot = this.find(key)
@@ -156,7 +156,7 @@ export class RecordMap {
 }
 
 /**
- * Limits the clean records of all groups of a node, evicting from the groups in rotation. A hit
+ * Limits the memory of a node's clean records, evicting from one group after another. A cache hit
  * costs 0.3 µs, compared with 4 to 6 µs for a LevelDB read.
  */
 export class RecordCache {

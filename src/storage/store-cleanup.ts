@@ -34,7 +34,8 @@ interface Range {
 
 /**
  * Deletes stale generations (replaced, dropped or unfinished copies of a group's state) in the
- * background. The key that marks a generation as stale goes last, so work resumes after a crash.
+ * background. The key that marks a generation as stale is deleted last, so work resumes after a
+ * crash.
  */
 export class StaleDataCleaner {
   readonly #store: StateStore
@@ -81,7 +82,7 @@ export class StaleDataCleaner {
     this.#next()
   }
 
-  /** A batch in progress still completes. */
+  /** Pauses or resumes the deletion. A batch in progress still completes. */
   pause(paused: boolean): void {
     this.#paused = paused
     if (paused) return
@@ -165,7 +166,9 @@ export class CompactionScheduler {
   readonly #onFault: (fault: DiskFault) => void
   /** Each group's range of keys deleted since its last compaction. */
   readonly #deleted = new Map<GroupId, Range>()
-  /** The first compaction covers all groups, because deletes before the restart are unknown. */
+  /**
+   * The range of all groups. It is compacted once, because deletes before this start are unknown.
+   */
   #initialRange: Range | undefined = { first: STATE_BEGIN, last: STATE_END }
   #busy = false
   /** The time of the first tick after the last delete. */

@@ -38,7 +38,7 @@ type Done = (fault: DiskFault | undefined) => void
 interface WriteBackCacheOptions {
   /** Called when a background read or write fails. The node must stop. */
   readonly onFault: (fault: DiskFault) => void
-  /** The memory for clean records. Default 16 MiB. */
+  /** The memory for caching records that are already in the store. Default 16 MiB. */
   readonly cacheBytes?: number
   /** Verifies each record read from the store; a failure throws DiskFault. Default: no check. */
   readonly isIntact?: GroupCacheDeps['isIntact']
@@ -73,7 +73,7 @@ export interface SnapshotWriter {
    * must not be changed until `done` is called.
    */
   finish(extra: readonly StateEntry[], done: Done): void
-  /** The entries written so far are deleted in the background. */
+  /** Discards the snapshot. The entries written so far are deleted in the background. */
   abort(): void
 }
 
@@ -321,7 +321,9 @@ export class WriteBackCache {
     return found
   }
 
-  /** Atomically points the group to the new generation and marks the old one as stale. */
+  /**
+   * Atomically makes `to` the group's current copy of its state, and marks the old copy as stale.
+   */
   #switch(
     group: GroupCache,
     to: { generation: number; live: boolean },

@@ -37,7 +37,10 @@ export interface TableOptions<Input, Row, Key extends string, Indexes> {
   /** A power of two up to 256. Default: 8. Cannot be changed. */
   readonly shards?: number
   readonly indexes?: Indexes
-  /** Converts a row that older code stored. It runs on every row that is read, old or not. */
+  /**
+   * Converts a row that older code stored. It runs on every read row, so it must accept current
+   * rows too.
+   */
   readonly upgrade?: (stored: NoInfer<Row> & Readonly<Record<string, unknown>>) => NoInfer<Row>
 }
 
@@ -91,7 +94,7 @@ export interface Query<Row> {
   readonly reverse?: boolean | undefined
   /** Maximum number of rows. Default: no limit. */
   readonly limit?: number | undefined
-  /** Continues the same query after the page that had this `next`. */
+  /** The `next` value of the previous page of the same query. The query continues from there. */
   readonly after?: string | undefined
   /** Filters and sorts in this process if no index fits, which may read the whole table. */
   readonly allowScan?: boolean | undefined
@@ -109,7 +112,9 @@ export type Update<Row> = Partial<Row> | ((row: Row) => Row)
 /** A table within a transaction. Reads see the transaction's earlier writes. */
 export interface TableTx<T extends TableTypes> {
   get(key: T['key'] | T['unique']): Promise<T['row'] | undefined>
-  /** The transaction runs again if the result changes before the commit. */
+  /**
+   * Reads the matching rows. The transaction runs again if the result changes before the commit.
+   */
   find(query?: Query<T['row']>): Promise<Page<T['row']>>
   insert(row: T['input']): Promise<T['row']>
   upsert(row: T['input']): Promise<T['row']>
@@ -119,7 +124,7 @@ export interface TableTx<T extends TableTypes> {
 
 /** An open table. Each write changes the row and its index entries atomically. */
 export interface Table<T extends TableTypes> {
-  /** Reads a row by its primary key, or by the columns of a unique index (always `strong`). */
+  /** Reads a row by its primary key or by a unique index. A read by index is always `strong`. */
   get(key: T['key'] | T['unique'], options?: ReadOptions): Promise<T['row'] | undefined>
   /**
    * Reads the matching rows. If no index fits, rejects with a message that names the one to add.
@@ -146,7 +151,10 @@ export interface Table<T extends TableTypes> {
   migrate(options?: CallOptions): Promise<void>
   /** Removes an index and its entries, and resolves with whether it existed. */
   dropIndex(name: string, options?: CallOptions): Promise<boolean>
-  /** Stores every row that `upgrade` changes, and resolves with their number. */
+  /**
+   * Applies the definition's `upgrade` to all rows and stores those that change. Resolves with
+   * their number.
+   */
   rewrite(options?: CallOptions): Promise<number>
 }
 

@@ -100,7 +100,10 @@ export class Backfill {
     return { writable: [...writable.values()], deferred }
   }
 
-  /** Resolves with false if a row, a claim or the shard's version has changed. */
+  /**
+   * Writes the rows' index entries. Resolves with false if a row or the shard's version has
+   * changed, or if a unique value has been taken.
+   */
   #commit(rows: readonly Pending[]): Promise<boolean> {
     const table = this.#table
     const { descriptor, layout, store } = table
@@ -132,8 +135,8 @@ export class Backfill {
   }
 
   /**
-   * Rereads both rows together. If they still have the same indexed values, records a violation and
-   * resolves with true.
+   * Rereads `pending` together with the row that owns its unique value. If both still have that
+   * value, records a violation and resolves with true.
    */
   async #reportDuplicate(pending: Pending, owner: Entry<Uint8Array>): Promise<boolean> {
     const { name: table, layout, store, descriptor } = this.#table

@@ -8,7 +8,7 @@ import { spanOfPrefix } from '../protocol/scan.ts'
 import type { Definition, IndexDefinition } from './definition.ts'
 import { describeNames } from './row.ts'
 
-/** The keys below the prefix of the tables. */
+/** A client whose keys are relative to the prefix under which the tables are stored. */
 export type Store = KeyMesh<Uint8Array>
 
 export interface Index extends IndexDefinition {
@@ -58,9 +58,8 @@ export async function readCatalogue(
 }
 
 /**
- * Rejects if a key in one of the sections of LAYOUT does not have the form of that section. It
- * skips the rest of each table and index after one page, so the time does not depend on their
- * sizes.
+ * Rejects if the store has a key that does not fit the key layout of tables. Reads only one page of
+ * each table and index, so the time does not depend on their sizes.
  */
 export async function checkSections(
   store: Store,
@@ -150,8 +149,8 @@ const describeIndex = ({ on, unique }: IndexDefinition): string =>
   describeNames(on) + (unique ? ' (unique)' : '')
 
 /**
- * Finds one tag in each of `shards` equal parts of the hash range. The shards then spread evenly
- * over any number of partitions.
+ * Finds one hash tag in each of `shards` equal parts of the hash range. The shards then spread
+ * evenly over any number of partitions.
  */
 function chooseTags(table: string, shards: number): string[] {
   const tags = new Map<number, string>()

@@ -154,7 +154,7 @@ function checkIndex([name, value]: readonly [string, unknown]): IndexDefinition 
 
 function jsonSchemaOf(schema: Schema): JsonSchema {
   const { jsonSchema } = schema['~standard'] as JsonSchemaSource
-  // Zod needs this option for dates and bigints.
+  // Without `unrepresentable: 'any'`, Zod throws for dates and bigints.
   const options = { target: 'draft-2020-12', libraryOptions: { unrepresentable: 'any' } }
   try {
     return jsonSchema?.output(options) ?? {}

@@ -31,10 +31,10 @@ export type StoredRow = Pick<Entry<Uint8Array>, 'keyBytes' | 'value' | 'revision
 /** A row that satisfies a query. */
 export interface Match {
   readonly row: Row
-  /** Identifies the row in a map. */
+  /** The row's store key as a string, for use as a Map key. */
   readonly name: string
   readonly revision: number
-  /** The row's tuple in the index that was read. */
+  /** The row's encoded column values in the index that was read. */
   readonly tuple: Uint8Array
   /**
    * The row's sort key in the result. It differs from `tuple` if the index is not in the query's
@@ -43,7 +43,7 @@ export interface Match {
   readonly position: Uint8Array
 }
 
-/** Rows that are read at a time. */
+/** The maximum number of rows that are read at once. */
 export const READS_MAX = 128
 
 /** Runs one query with one plan. */
@@ -130,8 +130,8 @@ export class Executor {
       ])
       if (match !== undefined) return [match]
       if (claim === undefined) return []
-      // Read the claim again and retry if it changed: a transaction may have moved the unique value
-      // to another row meanwhile.
+      // Look up the owner of the unique value again, and retry if it changed: a transaction may
+      // have moved the value to another row meanwhile.
       const { revision } = claim
       claim = await reader.getEntry(key)
       if (claim?.revision === revision) return []
@@ -185,7 +185,10 @@ export class Executor {
     return this.match(await reader.getEntry(table.layout.addressOfId(id).key))
   }
 
-  /** Reads the whole span, but holds only about twice `count` rows. */
+  /**
+   * Returns the first `count` matches in order. Reads the whole span, but keeps only about twice
+   * `count` rows in memory.
+   */
   async #sort(count: number): Promise<Match[]> {
     let best: Match[] = []
     for await (const batch of this.#scan(this.#plan.span, Number.POSITIVE_INFINITY)) {

@@ -25,7 +25,7 @@ export interface Address {
 /** The keys that one row has in one index. */
 export interface IndexKeys {
   readonly entry: Uint8Array
-  /** The key that reserves a unique value. Its value is the `id` of the row. */
+  /** The key that reserves a unique value for the row. It stores the row's encoded primary key. */
   readonly claim: Uint8Array | undefined
 }
 
@@ -38,8 +38,8 @@ const ID_BYTES_MAX = 1_024
 const INDEXED_BYTES_MAX = 2_048
 
 /**
- * Builds the keys of a table; docs/tables.md lists them. Column values always follow the first pair
- * of braces, so braces within them do not affect the placement.
+ * Builds the keys of a table; docs/tables.md lists them. Column values always come after the `{hash
+ * tag}`, so braces within them cannot select the partition.
  */
 export class Layout {
   readonly shards: readonly number[]
@@ -86,8 +86,9 @@ export class Layout {
   }
 
   /**
-   * The key that reserves `values` in a unique index. If they determine the shard, the key is
-   * stored there, so a write needs only one partition. Otherwise the whole key is hashed.
+   * The key that reserves `values` in a unique index. If `values` determine the row's shard, the
+   * key is stored in that shard, so a write needs only one partition. Otherwise the whole key is
+   * hashed.
    */
   claimKey(index: Index, values: Uint8Array): Uint8Array {
     const parts = splitTuple(values)

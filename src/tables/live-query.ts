@@ -43,7 +43,9 @@ export class LiveQuery implements AsyncIterableIterator<Row[]> {
     return this.#results.return(undefined)
   }
 
-  /** After its first result, the query outlasts failures of the cluster, as a watch does. */
+  /**
+   * Yields the results. After the first one, temporary cluster failures are retried, as in a watch.
+   */
   async *#run(): AsyncGenerator<Row[]> {
     while (!this.#isEnded) {
       try {

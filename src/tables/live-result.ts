@@ -18,8 +18,8 @@ export class LiveResult {
   }
 
   /**
-   * Returns the new result, or undefined if no change concerns it. Without `changes`, it runs the
-   * whole query.
+   * Returns the new result, or undefined if `changes` do not affect the result. Without `changes`,
+   * runs the whole query.
    */
   async update(
     changes: ReadonlyMap<string, RowEvent> | undefined

@@ -9,7 +9,7 @@ import type { StoredTable } from './stored-table.ts'
 
 // Every step here can be repeated, by any process, and none takes a lock.
 
-/** The default for each request, long enough that a failover does not end a build. */
+/** The default timeout of each request, long enough for an index build to survive a failover. */
 const TIMEOUT_MS = 30_000
 const SHARDS_AT_ONCE = 4
 const DELETES_AT_ONCE = 256
@@ -102,7 +102,8 @@ function setState(
 async function purge(table: StoredTable, options: CallOptions): Promise<void> {
   const { store, layout, descriptor } = table
   for (const index of descriptor.indexes.filter(({ state }) => state === 'dropping')) {
-    // After this, no writer or builder can add a key to the index.
+    // Give all shards the new descriptor version, so that nobody can add keys to the index any
+    // more.
     await table.raiseShards(layout.shards, options)
     const entries = readerOf(store, options).scan({ prefixes: [layout.indexPrefix(index)] })
     for await (const batch of inBatches(entries, DELETES_AT_ONCE)) {

@@ -22,7 +22,7 @@ export interface Plan {
 
 const POINT_SCORE = Number.MAX_SAFE_INTEGER
 
-/** Returns the best plan, or undefined if no index fits. It needs no statistics. */
+/** Returns the best plan, or undefined if no index fits. */
 export function choosePlan(descriptor: Descriptor, query: CheckedQuery): Plan | undefined {
   const { after, allowScan } = query
   const plans = [undefined, ...descriptor.indexes.filter(({ state }) => state === 'ready')]
@@ -108,7 +108,9 @@ function pointOf(
   return values.some((value) => value.length === 1) ? undefined : concatBytes(values)
 }
 
-/** Columns with an equality come first, followed by those of the order or of one range. */
+/**
+ * Suggests an index: the columns with an equality, then the `orderBy` columns or one range column.
+ */
 function suggestIndex(descriptor: Descriptor, { conditions, orderBy }: CheckedQuery): string {
   const names = [...conditions.keys()]
   const equal = names.filter((column) => conditions.get(column)?.isEquality)

@@ -28,19 +28,19 @@ export interface CheckedQuery {
   /** Omits columns with an equality, because they do not affect the order. */
   readonly orderBy: readonly string[]
   readonly reverse: boolean
-  /** Infinity if there is none. */
+  /** Infinity if the query has no limit. */
   readonly limit: number
   readonly after: Cursor | undefined
   readonly allowScan: boolean
 }
 
-/** No encoded value begins with 0xff. */
+/** Contains every encoded value, because none begins with 0xff. */
 export const ALL_VALUES: Span = { start: new Uint8Array(0), end: Uint8Array.of(0xff) }
 
 const OPERATORS = 'gt, gte, lt, lte and startsWith'
 const CURSOR = /^(\d{1,9})-((?:[0-9a-f]{2}){1,16384})$/
 
-/** Throws invalid_argument. */
+/** Throws invalid_argument if `input` is not a valid query. */
 export function checkQuery(input: unknown = {}): CheckedQuery {
   const query = checkObject(input, 'a query')
   checkNames(query, ['where', 'orderBy', 'reverse', 'limit', 'after', 'allowScan'])
@@ -107,7 +107,10 @@ function conditionOf(column: string, value: unknown): Condition {
   return { ...spans.reduce(intersect), isEquality: false }
 }
 
-/** A range ends where its type ends, so that `lt: 5` does not match a missing value. */
+/**
+ * Returns the values that satisfy one bound. The span covers only the bound's type, so that `lt: 5`
+ * does not match a missing value.
+ */
 function spanOf(path: string, operator: string, bound: unknown): Span {
   if (!['gt', 'gte', 'lt', 'lte', 'startsWith'].includes(operator)) {
     throw invalid(`${path} has the unknown operator ${operator}; the operators are ${OPERATORS}`)

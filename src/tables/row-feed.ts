@@ -5,7 +5,7 @@ import type { StoredTable } from './stored-table.ts'
 
 export type RowEvent = Exclude<Change<Uint8Array>, { type: 'progress' }>
 
-/** A subscriber that is further behind than this runs its query again instead. */
+/** A subscriber with a larger backlog of changes drops it and runs its whole query again. */
 const BACKLOG_BYTES_MAX = 4 * 1024 * 1024
 const EVENT_OVERHEAD_BYTES = 256
 
@@ -65,8 +65,8 @@ export class RowFeed {
   }
 
   /**
-   * Adds the subscription, and invalidates it once the watch has started, so that it misses no
-   * change. Returns a function that unsubscribes.
+   * Adds the subscription and makes it run its query once the watch has started, so that it misses
+   * no change. Returns a function that unsubscribes.
    */
   subscribe(subscription: Subscription): () => void {
     const watch = this.#watch ?? this.#start()

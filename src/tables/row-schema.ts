@@ -21,14 +21,14 @@ export class RowSchema {
     this.#definition = definition
   }
 
-  /** Returns the row as the program sees it. */
+  /** Decodes a stored row and applies the table's `upgrade` function, if any. */
   decode(bytes: Uint8Array): Row {
     const { upgrade } = this.#definition
     const stored = ROW_CODEC.decode(bytes)
     return upgrade === undefined ? stored : checkObject(upgrade(stored), 'the result of upgrade()')
   }
 
-  /** Returns the row both as it is stored and as the program sees it. */
+  /** Returns the row both before (`stored`) and after (`row`) the table's `upgrade` function. */
   decodeBoth(bytes: Uint8Array): { readonly stored: Row; readonly row: Row } {
     const row = this.decode(bytes)
     // Decode twice, because `upgrade` may modify its argument.
@@ -42,7 +42,8 @@ export class RowSchema {
 
   /** Returns the validator's output. Rejects with InvalidRowError. */
   async validate(input: unknown): Promise<Row> {
-    // Some validators return their input, which the caller may reuse for its next row.
+    // Validate a copy: some validators return their input, which the caller may reuse for its next
+    // row.
     const copy = shallowCopy(input)
     const result = await this.#definition.schema['~standard'].validate(copy)
     if (result.issues !== undefined) throw new InvalidRowError(this.#table, result.issues)

@@ -14,12 +14,11 @@ import { Layout } from './layout.ts'
 import { type Reader, readerOf } from './reader.ts'
 
 /**
- * A table in the store, with the latest descriptor that this process has seen.
- *
- * Each shard stores a version of the descriptor, and every write requires that it equals the
- * writer's version. A change goes to the catalogue first and to the shards afterwards. Once a shard
- * has the new version, all its writers maintain the new set of indexes. Anyone may raise a shard to
- * the catalogue's version, so a process that dies between the two steps blocks nobody.
+ * A table in the store, with the latest descriptor (its columns and indexes) that this process has
+ * seen. Each shard stores a descriptor version number, and a write succeeds only if the writer has
+ * that version. A change goes to the catalogue first and to the shards afterwards. Once a shard has
+ * the new version, all its writers maintain the new set of indexes. Anyone may raise a shard to the
+ * catalogue's version, so a process that dies between the two steps blocks nobody.
  */
 export class StoredTable {
   readonly store: Store

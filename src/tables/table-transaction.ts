@@ -23,7 +23,7 @@ type Stored = Entry<Uint8Array> | undefined
 /** One table in one attempt of a transaction. Calls take effect in the order they were made. */
 export class TableTransaction implements TableTx<TableTypes> {
   readonly table: StoredTable
-  /** All writes of the attempt follow this descriptor. */
+  /** Fixed for the attempt, so that all of its writes maintain the same indexes. */
   readonly descriptor: Descriptor
   readonly writtenShards = new Set<number>()
   readonly #tx: Tx<Uint8Array>

@@ -55,7 +55,8 @@ async function commit<V, R>(
         const version = await table.raiseShards(writtenShards, options)
         for (const shard of writtenShards) raised.add(`${table.name}/${shard}/${version}`)
       }
-      // No shard version was outdated, so the failed condition must be one that the callback set.
+      // If no shard version was outdated, the failed condition is the callback's own, so do not
+      // retry.
       if (raised.size === known) throw error
     }
   }

@@ -16,7 +16,7 @@ export interface RowChange {
    */
   readonly descriptor: Descriptor
   readonly address: Address
-  /** The row as it is stored, without `upgrade`. */
+  /** The old row as it is stored, without the table's `upgrade` function applied. */
   readonly before: Row | undefined
   readonly after: Row | undefined
 }
@@ -114,8 +114,8 @@ async function refuse(
 ): Promise<Write[]> {
   await table.reload(tx)
   if (table.maintains(index)) throw error
-  // Raise the shard's version first. Until then, queries still use the index, and would miss this
-  // row because it has no index entry.
+  // The index was dropped. Raise the shard's version before writing, so that queries stop using the
+  // index; they would miss this row, which gets no entry.
   await table.raiseShards([address.shard], { signal: tx.signal })
   return []
 }

@@ -19,7 +19,7 @@ export interface SimulateOptions {
   replicas?: number
   /** A power of two. Default: 8. */
   partitions?: number
-  /** The length of `clients`. Default: 2. */
+  /** The number of connected clients that the program receives. Default: 2. */
   clients?: number
   /** The faults to inject at random until `cluster.heal` is called. Default: none. */
   faults?: readonly Fault[]
@@ -58,20 +58,20 @@ export interface TestCluster {
   heal(): Promise<void>
 }
 
-/** The argument of a simulated program. No fault affects its own clock and timers. */
+/** The argument of a simulated program. Faults do not affect this object's clock and timers. */
 export interface Simulation extends Runtime {
   readonly seed: string
   /** Connected clients. Each acts as a separate process. */
   readonly clients: readonly [KeyMesh, KeyMesh, ...KeyMesh[]]
   readonly cluster: TestCluster
   /**
-   * Stops virtual time while `run` does real work, such as reading a file. It must not use a
+   * Stops virtual time while `run` does real work, such as reading a file. `run` must not use a
    * client.
    */
   external<T>(run: () => Promise<T>): Promise<T>
 }
 
-/** Describes a run. It is the same whenever the seed, the options and the code are. */
+/** Describes a run. The same seed, options and code always give the same report. */
 export interface SimulationReport {
   readonly seed: string
   /** A hash of all events. */

@@ -28,9 +28,9 @@ export class ClusterControl implements TestCluster {
   readonly nodes: TestCluster['nodes']
   readonly clients: KeyMesh[] = []
   readonly #deps: ControlDeps
-  /** Indexed by the runtime, which a client shares with its namespaces. */
+  /** Each client's process, keyed by `kv.runtime` so that the client's namespaces find it too. */
   readonly #processes = new Map<Runtime, SimulatedClient>()
-  /** For each cut, the names on its isolated side and the functions that undo it. */
+  /** For each network partition, the names on its isolated side and the functions that heal it. */
   readonly #cuts = new Map<readonly string[], (() => void)[]>()
 
   constructor(deps: ControlDeps) {

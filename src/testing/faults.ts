@@ -11,7 +11,7 @@ const GAP_MS_MAX = 2_000
 const DURATION_MS_MAX = 4_000
 const CLOCK_JUMP_MS_MAX = 3_600_000
 
-/** Injects one random fault after another, so that a majority of three replicas stays available. */
+/** Injects random faults. They never overlap, so two of three replicas always stay available. */
 export class RandomFaults {
   readonly #cluster: ClusterControl
   readonly #process: Process

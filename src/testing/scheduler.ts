@@ -3,7 +3,7 @@ import type { Simulator } from '../simulation/simulator.ts'
 
 /** The most virtual time that passes in one turn of the real event loop. */
 const STEP_MS = 5
-/** A program that has no call or timer pending for this long cannot be waiting for the cluster. */
+/** A program that is idle for this long, with no call or timer pending, is reported as stuck. */
 const IDLE_MS_MAX = 30_000
 
 const ADVICE = 'Use sleep or kv.runtime instead of real timers, and wrap real I/O in external()'
@@ -11,10 +11,9 @@ const ADVICE = 'Use sleep or kv.runtime instead of real timers, and wrap real I/
 /**
  * Runs an asynchronous program in virtual time. Each turn of the real event loop runs simulated
  * events until one of them reaches the program, and then lets the program's promises settle.
- *
  * `#enter` is the simulation's first immediate of a turn and `#leave` its last, so the program's
- * own immediates run between them. Real timers and I/O run outside of the pair, which is how a
- * dependency on them is detected.
+ * own immediates run between them. Real timers and I/O never run between them, which is how
+ * `checkCaller` detects that the program depends on those.
  */
 export class Scheduler {
   readonly #sim: Simulator
@@ -65,7 +64,7 @@ export class Scheduler {
     this.fail(new Error(problem))
   }
 
-  /** Registers a wait of the program. The returned function ends it. */
+  /** Records that the program waits for a call or timer. The returned function ends the wait. */
   beginWait(isAlive: () => boolean): () => void {
     this.checkCaller()
     const wait = { isAlive }
@@ -76,7 +75,7 @@ export class Scheduler {
     }
   }
 
-  /** Wraps the timers of a process that runs the program. */
+  /** Wraps a process's timers so that the scheduler knows when the program waits for one. */
   timersOf(process: { readonly timers: Timers; readonly alive: boolean }): Timers {
     const after: Timers['after'] = (delayMs, run) => {
       const endWait = this.beginWait(() => process.alive)
@@ -98,7 +97,8 @@ export class Scheduler {
   async external<T>(run: () => Promise<T>, timers: Timers): Promise<T> {
     const delivered = new Promise<void>((resolve) => timers.soon(resolve))
     this.#externalCalls++
-    // Starting outside of the pair makes `checkCaller` report a call that could never finish.
+    // Start `run` outside the simulation's turn, so that `checkCaller` fails the run if it uses a
+    // client. With virtual time stopped, such a call would never finish.
     const result = new Promise<void>((resolve) => this.#onLeave.push(resolve)).then(() => run())
     await Promise.allSettled([result])
     this.#externalCalls--

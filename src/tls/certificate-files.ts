@@ -24,7 +24,7 @@ export class InvalidCertificate extends Error {
   override readonly name = 'InvalidCertificate'
 }
 
-/** Rejects with InvalidCertificate. */
+/** Rejects with InvalidCertificate if a file cannot be read. */
 export async function readPem({ cert, key, clientCa }: TlsFiles): Promise<Pem> {
   return {
     cert: await readPemFile('tls-cert', cert),

@@ -32,7 +32,7 @@ export class Certificates {
   #lastProblem: string | undefined
   #loggedProblem: string | undefined
 
-  /** Rejects with InvalidCertificate. */
+  /** Rejects with InvalidCertificate if the files cannot be read or used for TLS. */
   static async open(files: TlsFiles, logger: Logger): Promise<Certificates> {
     return new Certificates(files, await readPem(files), logger)
   }
@@ -110,7 +110,10 @@ export class Certificates {
     this.#logger.log('info', 'TLS certificate reloaded', { validTo: certificate.validTo })
   }
 
-  /** Reports a problem only if two polls in a row find it: the files are replaced one by one. */
+  /**
+   * Logs a problem only if two polls in a row find it, because one poll may see the files half
+   * replaced.
+   */
   #onProblem(reason: string): void {
     if (reason === this.#lastProblem && reason !== this.#loggedProblem) {
       const advice = 'the previous certificate stays in use until the files are corrected'
@@ -127,7 +130,7 @@ export class Certificates {
   }
 }
 
-/** Inspects the first byte of each connection before Node.js starts the TLS handshake. */
+/** Sends `reply` to clients that do not use TLS, as shown by the first byte of their connection. */
 function answerPlaintext(server: Server, reply: string): void {
   const listeners = server.listeners('connection')
   server.removeAllListeners('connection')

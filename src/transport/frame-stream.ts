@@ -13,7 +13,9 @@ export interface FrameStreamHandlers {
   onFrame(frame: Uint8Array): void
   /** Called when the peer has closed its write side. Return false to abort the stream. */
   onRemoteEnd(): boolean
-  /** Called once. `complete` is true if a link renewal closed the stream with no frame lost. */
+  /**
+   * Called once. `complete` is true if the link moved to a new connection without losing a frame.
+   */
   onEnd(reason: string, complete: boolean): void
 }
 

@@ -47,7 +47,8 @@ export function dialFailureOf(error: unknown): DialFailure {
   for (const [failure, text] of Object.entries(HANDSHAKE_ERRORS)) {
     if (message.includes(text)) return failure as keyof typeof HANDSHAKE_ERRORS
   }
-  // A timeout or broken connection does not show that the peer is incompatible.
+  // Test for a timeout or broken connection first, so that it is not taken for an incompatible
+  // peer.
   if (TIMEOUT_ERROR_NAMES.includes(name) || TIMED_OUT.test(message)) return 'timed-out'
   if (BROKEN.test(message)) return 'unreachable'
   // The peer supports multistream-select but not Noise, so it is another libp2p application.

@@ -101,7 +101,8 @@ class FastPath {
     this.#noise = muxer.maConn
     this.#tcp = muxer.maConn.stream
     const { socket } = this.#tcp
-    // A record is written in one piece, so it does not need the corking that `corkedTcp` adds.
+    // Bypass the corked `write` that `corkedTcp` installs, because each record is written in one
+    // piece.
     this.#write = (Object.getPrototypeOf(socket) as Socket).write.bind(socket)
     const onData = this.#tcp.onData.bind(this.#tcp)
     this.#tcp.onData = (chunk) => {
@@ -176,7 +177,10 @@ class FastPath {
     return offset
   }
 
-  /** Returns false unless `frame` is exactly one data frame that its stream can take now. */
+  /**
+   * Passes the data in `frame` to its stream. Returns false instead, unless `frame` is exactly one
+   * yamux data frame that the stream can take now.
+   */
   #deliver(frame: Uint8Array): boolean {
     const length = frame.length - HEADER_BYTES
     if (!isReadable(this.#noise) || this.#muxer.decoder.buffer.byteLength > 0) return false

@@ -118,8 +118,8 @@ function createHost(libp2p: Libp2p, listeners: Listeners, announce: readonly str
   })
   return {
     self,
-    // `getMultiaddrs()` omits public addresses and DNS names until peers have confirmed them,
-    // through a service that KeyMesh does not run.
+    // Do not use libp2p's `getMultiaddrs()`: it omits public addresses and DNS names until peers
+    // have confirmed them, through a service that KeyMesh does not run.
     addresses: () => {
       const dialable = announce.length > 0 ? announce : listeners.addresses
       const suffix = `/p2p/${self}`

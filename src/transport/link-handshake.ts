@@ -10,7 +10,7 @@ import type { Channel, Link, PeerId } from './transport.ts'
 
 export type Hello = Extract<Greeting, { readonly type: 'hello' }>
 
-/** The largest hello plus the greeting header. */
+/** The maximum size of a stream's first frame: the largest hello payload plus its header. */
 const GREETING_BYTES_MAX = HELLO_BYTES_MAX + 32
 const INSTANCE_BYTES = 8
 const TYPE = { hello: 1, refused: 2 } as const
@@ -55,7 +55,10 @@ export class PeerConnection {
   isRenewing = false
   /** The link now uses another connection, and no new frames are sent on this one. */
   isRetired = false
-  /** Channels whose stream the peer has half-closed for a renewal. */
+  /**
+   * Channels on which the peer has finished sending, because the link is moving to another
+   * connection.
+   */
   readonly drained = new Set<Channel>()
   /**
    * Channels whose stream both sides have closed because the link is moving to another connection.
@@ -158,7 +161,7 @@ export function encodeHello(instance: Uint8Array, number: number, hello: Uint8Ar
 
 export const encodeRefused = (): Uint8Array => Uint8Array.of(TYPE.refused)
 
-/** Throws Malformed. */
+/** Throws Malformed if `bytes` is not a valid greeting. */
 export function decodeGreeting(bytes: Uint8Array): Greeting {
   const reader = new ByteReader(bytes)
   const type = reader.u8()

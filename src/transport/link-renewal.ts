@@ -75,7 +75,7 @@ export class Renewals {
   async #renew(old: PeerConnection): Promise<void> {
     const { host, bounds, register, fail } = this.#deps
     if (!this.#isCurrent(old) || old.dialAddress === undefined) return
-    // The previous renewal has not finished. When it does, `onStreamEnd` triggers a new attempt.
+    // Wait if the previous renewal has not finished. `onStreamEnd` then triggers a new attempt.
     if (old.previous !== undefined) return
     const suffix = `/p2p/${old.peer}`
     const address = old.dialAddress.endsWith(suffix) ? old.dialAddress : old.dialAddress + suffix
@@ -112,7 +112,7 @@ export class Renewals {
     this.#attempts.delete(next)
     if (old === undefined || !this.#isCurrent(old)) return
     old.isRenewing = false
-    // The peer has already half-closed the old connection, so the link cannot continue on it.
+    // If the peer has already half-closed the old connection, the link cannot continue on it.
     if (old.drained.size > 0) this.#deps.fail(old, 'the connection failed during its renewal')
     else this.#retryLater(old)
   }

@@ -78,13 +78,11 @@ interface PendingDial {
 
 /**
  * Maintains at most one link per peer. Either side may dial at any time, because sometimes only one
- * direction can connect.
- *
- * A dialler sends its hello only while it has no link to the peer. When two dials cross, both sides
- * keep the connection dialled by the lower PeerId: the lower side refuses the incoming hello, and
- * the higher side abandons its own dial. If a hello arrives while a link exists, `Greeting.number`
- * decides. An older hello crossed with that link and is refused. A newer one means that the peer
- * has lost the link, which is then replaced.
+ * direction can connect. A dialler sends its hello only while it has no link to the peer. If both
+ * sides dial at once, they keep the connection dialled by the lower PeerId: the lower side refuses
+ * the incoming hello, and the higher side abandons its own dial. If a hello arrives while a link
+ * exists, `Greeting.number` decides. A hello older than the link's own is refused. A newer one
+ * means that the peer has lost the link, which is then replaced.
  */
 export class Links implements Transport {
   readonly self: PeerId
@@ -418,7 +416,8 @@ export class Links implements Transport {
     if (conn.isClosed) return
     this.#abort(conn, reason)
     if (link !== undefined) {
-      // During a renewal, a failure of either connection may lose frames, so both are aborted.
+      // End the whole link. During a renewal it has two connections, and a failure of either may
+      // lose frames.
       const current = this.#links.get(peer)
       this.#links.delete(peer)
       if (current !== undefined) this.#abort(current, reason)

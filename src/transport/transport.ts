@@ -115,8 +115,8 @@ export interface ClusterKeys {
 }
 
 /**
- * Accepts one key, or the new and the old key in one text. Returns undefined for
- * invalid input.
+ * Parses one key, or the new and the old key separated by a comma or white space. Returns undefined
+ * for invalid input.
  */
 export function parseClusterKeys(input: unknown): ClusterKeys | undefined {
   if (input === undefined) return { clusterKey: undefined }

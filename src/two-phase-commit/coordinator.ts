@@ -22,8 +22,8 @@ const RESOLVE_MS = 4_000
 /** While this many transactions are active, the coordinator takes over no orphaned ones. */
 const RUNNING_MAX = 4_096
 /**
- * Once an anchor has this many resolved records, a FORGET for them is sent in the same log entry as
- * its next DECIDE.
+ * Once an anchor has this many records of resolved transactions, it deletes them with a FORGET in
+ * the same log entry as its next DECIDE.
  */
 const FORGET_BATCH_MIN = 8
 const WRONG_ANCHOR: CommandOutcome = {
@@ -65,7 +65,10 @@ export type CommandOutcome =
       readonly code: string
       readonly message: string
       readonly waitMs: number
-      /** As in `Reply`. Without it, `overloaded` makes the client throttle the whole node. */
+      /**
+       * The group's applied index. If set, `overloaded` makes the client throttle only this group,
+       * not the whole node.
+       */
       readonly applied?: number
     }
   | { readonly type: 'unknown' }
@@ -129,8 +132,8 @@ export class Coordinator {
     const known = this.#running.get(name)
     if (known !== undefined) {
       probe('two-phase-commit: a retry arrives while the transaction is active')
-      // Reply `unknown` if the transaction is already decided: the anchor has no stored result to
-      // return.
+      // Reply `unknown` if the transaction is already decided: `begin` is called only if the anchor
+      // has no stored result to return.
       if (known.phase === 'resolving') onOutcome({ type: 'unknown' })
       else known.callbacks.push(onOutcome)
       return
@@ -162,7 +165,7 @@ export class Coordinator {
     this.#running.set(name, running)
     this.counts.started++
     if (!running.isAnchorLast) this.#create(running, command, own)
-    // If CREATE was rejected synchronously, no PREPARE may be sent.
+    // Send no PREPARE here if the parts are prepared in order, or if CREATE was already rejected.
     if (operation.inOrder || !this.#isCurrent(running, 'preparing')) return
     while (running.sent < others.length) this.#prepareNext(running, command)
   }
@@ -293,9 +296,10 @@ export class Coordinator {
   }
 
   /**
-   * The anchor decides without preparing, which saves a log entry and its intents (last-agent
-   * optimization). Replying once all parts are prepared would save a round instead, but a new
-   * leader would need every participant to decide. Losing one could block the others' keys.
+   * Has the anchor decide without preparing its own part, which saves a log entry and its intents
+   * (last-agent optimization). The alternative, replying once all parts are prepared, would save a
+   * round trip. But a new leader would then need every participant to learn the outcome, so one
+   * lost participant could block the others' keys.
    */
   #decide(running: ActiveTransaction, command: Transact, operation: TransactionOperation): void {
     const { anchor } = running
@@ -303,7 +307,8 @@ export class Coordinator {
     anchor.propose(encodeCommand({ ...command, operation }), (outcome) => {
       if (!this.#isCurrent(running, 'deciding')) return
       const isDecided = outcome.type === 'result' && decisionOf(outcome.result) !== undefined
-      // A refusal is not a decision, because another copy of the request may have committed.
+      // Without a decision, send ABORT to get one: even after a refusal, another copy of the
+      // request may have committed.
       if (isDecided) this.#onDecided(running, outcome)
       else this.#abort(running, abortReasonOf(outcome))
     })
@@ -340,7 +345,8 @@ export class Coordinator {
     const decideMs = this.#endPhase(running)
     if (decision === 'committed') this.counts.decidedMs.observe(decideMs)
     this.counts.recordDecision(decision, outcome)
-    // RESOLVE goes first, so that it is ahead of the client's next request for the same keys.
+    // Send RESOLVE before replying, so that it is ahead of the client's next request for the same
+    // keys.
     for (const { group } of running.others) this.#resolve(running, group, decision)
     if (running.others.length === 0) this.#onResolved(running)
     notify(running, clientOutcome(outcome))
@@ -364,7 +370,7 @@ export class Coordinator {
     this.#sender.send(group, bytes, RESOLVE_MS, (outcome) => {
       if (!this.#isCurrent(running, 'resolving')) return
       if (outcome.type !== 'result' && committed) {
-        // The next tick finds the transaction's record and sends RESOLVE again.
+        // Give up for now. The next tick finds the transaction's record and sends RESOLVE again.
         this.#running.delete(running.name)
         return
       }

@@ -52,7 +52,10 @@ export class Decisions {
   /** The type of the first command that may have created each transaction's record. */
   readonly #createdBy = new Map<string, 'create' | 'decide'>()
 
-  /** Call for each command entry in log order. Set `isCommitted` if it is surely committed. */
+  /**
+   * Call for each command entry in log order. Set `isCommitted` if Raft is known to have committed
+   * the entry.
+   */
   add(body: Uint8Array, isCommitted: boolean): void {
     this.#addForgotten(body)
     const aborted = new Set<string>()
@@ -70,8 +73,9 @@ export class Decisions {
   }
 
   /**
-   * Infers commits from FORGET commands. DECIDE creates a record only if it commits, so a FORGET of
-   * that record proves the commit. DECIDE alone does not, as its checks may fail.
+   * Infers commits from FORGET commands. DECIDE creates a record only if the transaction commits,
+   * so a FORGET of that record proves the commit. DECIDE alone proves nothing, as its checks may
+   * fail.
    */
   #addForgotten(body: Uint8Array): void {
     for (const command of commandsIn(body, ['create', 'decide', 'forget'])) {
@@ -87,8 +91,9 @@ export class Decisions {
   }
 
   /**
-   * Call before applying an entry. Aborts each transaction that has a DECIDE in it but is known to
-   * have aborted. The entry may still be committed, since a DECIDE can fail its checks.
+   * Call before applying an entry. Aborts each transaction that has a DECIDE in the entry but is
+   * known to have aborted. Raft may still have committed such an entry, since a DECIDE can fail its
+   * checks.
    */
   abortBeforeDecide(body: Uint8Array, state: StateMachine, groups: SurvivingGroups): void {
     for (const id of commandsIn(body, ['decide'])) {
@@ -137,7 +142,10 @@ function* commandsIn<Type extends Operation['type']>(
   }
 }
 
-/** The decision that another participant has applied. */
+/**
+ * Whether the transaction committed, according to a participant that has applied the decision, if
+ * any.
+ */
 function participantDecision(
   { id, others }: Pick<TransactionRecord, 'id' | 'others'>,
   groups: SurvivingGroups

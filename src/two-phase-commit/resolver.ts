@@ -78,8 +78,9 @@ export class Resolver {
   }
 
   /**
-   * Ends the transaction with `push`, unless its anchor reports it as pending. This is needed
-   * because a coordinator that fails before DECIDE leaves no record for the next leader.
+   * Ends the transaction with `push`, unless its anchor reports it as pending. Participants must do
+   * this, because a coordinator that fails before DECIDE leaves no record for the anchor's next
+   * leader.
    */
   pushIfOrphaned(ref: AnchoredTransaction, group: GroupId): void {
     if (this.#queries.has(transactionName(ref))) return

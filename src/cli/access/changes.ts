@@ -47,7 +47,10 @@ export function applyChange(
   })
 }
 
-/** Waits until the nodes enforce the latest policy. Returns its map, unless that cannot be read. */
+/**
+ * Waits until the nodes enforce the latest policy. Returns the last cluster map it could read, if
+ * any.
+ */
 export async function awaitEnforcement(
   router: RequestRouter,
   { timeoutMs, isQuiet }: ConnectionSettings

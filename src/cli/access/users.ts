@@ -22,7 +22,10 @@ const SEEDS_MAX = 3
 interface NewToken {
   readonly name: string
   readonly token: StoredToken
-  /** The private key with which nodes identify their cluster. Used only if there is none yet. */
+  /**
+   * The private key that proves a node's membership to clients. Ignored if the cluster already has
+   * one.
+   */
   readonly identityKey: Uint8Array
 }
 

@@ -11,7 +11,7 @@ import { errorCode, errorMessage } from '../../platform/errors.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { PARTIAL_SUFFIX, STANDARD_STREAM, withDiskFault } from './output-file.ts'
 
-/** The errors of a file that is skipped in the search for a base. */
+/** When searching a directory for an earlier backup, skip files that fail with these errors. */
 const UNREADABLE = new Set(['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'ELOOP'])
 
 export interface BackupFile extends ByteSource {
@@ -20,7 +20,9 @@ export interface BackupFile extends ByteSource {
   readonly header: BackupHeader
 }
 
-/** Oldest first. If `problem` is set, the base of the first file was not found. */
+/**
+ * Backups that build on each other, oldest first. `problem` is set if an even older one is missing.
+ */
 export interface Chain {
   readonly files: readonly BackupFile[]
   readonly newest: BackupFile
@@ -29,7 +31,7 @@ export interface Chain {
 
 /**
  * Opens backup files. They stay open until disposal, so that a restore reads what it has verified
- * even if a schedule deletes the files meanwhile.
+ * even if `keymesh backup --every` deletes the files meanwhile.
  */
 export class InputFiles implements AsyncDisposable {
   readonly #signal: AbortSignal | undefined
@@ -47,8 +49,8 @@ export class InputFiles implements AsyncDisposable {
   }
 
   /**
-   * Returns one chain per file in `given`, oldest first. Skips a file that is already in the chain
-   * of a newer file.
+   * Returns each file in `given` with the backups that it builds on, oldest first. A file that is
+   * part of a newer file's chain gets no chain of its own.
    */
   async chainsOf(given: readonly BackupFile[]): Promise<readonly Chain[]> {
     const chains: Chain[] = []
@@ -73,7 +75,8 @@ export class InputFiles implements AsyncDisposable {
       const base =
         given.find(({ header }) => header.id === id) ??
         (await this.#find(id, dirname(file.path), path))
-      // A base must have a lower counter than the backup built on it. This also rules out a cycle.
+      // A base must have a lower revision counter than the backup built on it. This rules out
+      // cycles.
       if (base === undefined || base.header.counter >= file.header.counter) {
         const problem =
           `${file.name} builds on the earlier backup ${path}, which is missing, damaged or ` +
@@ -86,7 +89,10 @@ export class InputFiles implements AsyncDisposable {
     return { files, newest, problem: undefined }
   }
 
-  /** Tries the recorded path, and then all files of `directory`, since files may be renamed. */
+  /**
+   * Finds the backup `id` at the `recorded` path or, in case it was renamed, anywhere in
+   * `directory`.
+   */
   async #find(id: string, directory: string, recorded: string): Promise<BackupFile | undefined> {
     const others = (await unlessUnreadable(directory, () => readdir(directory))) ?? []
     const complete = others.filter((name) => !name.endsWith(PARTIAL_SUFFIX))
@@ -121,7 +127,7 @@ export class InputFiles implements AsyncDisposable {
     return handle
   }
 
-  /** Copies a pipe into a temporary file without a name, so that it can be read repeatedly. */
+  /** Copies a pipe into an unlinked temporary file, so that the input can be read repeatedly. */
   async #copyOf(input: Readable): Promise<FileHandle> {
     const path = join(tmpdir(), `keymesh-${randomUUID()}`)
     const chunks = this.#signal === undefined ? input : addAbortSignal(this.#signal, input)

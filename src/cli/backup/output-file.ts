@@ -14,10 +14,14 @@ export const PARTIAL_SUFFIX = '.partial'
 /** Syncing in steps avoids one long sync, which would delay a node on the same disk. */
 const SYNC_BYTES = 16 * 1024 * 1024
 
-/** With at most 3 bytes per UTF-16 unit and the suffixes, the name stays within 255 bytes. */
+/**
+ * Keeps the temporary file's name within 255 bytes, with its suffixes and 3 bytes per UTF-16 unit.
+ */
 const PARTIAL_NAME_LENGTH_MAX = 79
 
-/** If /dev/stdout were treated as a file, the file to which it is redirected would be replaced. */
+/**
+ * Includes aliases such as /dev/stdout. Treating one as a file would replace the redirect's target.
+ */
 export const isStandardOutput = (path: string): boolean =>
   [STANDARD_STREAM, '/dev/stdout', '/dev/fd/1', '/proc/self/fd/1'].includes(path)
 

@@ -173,7 +173,7 @@ async function restoreUsers(
   users: Uint8Array,
   connection: ConnectionSettings
 ): Promise<void> {
-  // The policy is read first, because the backup may replace the token of this very client.
+  // Read the policy first, because importing the users may invalidate this client's own token.
   const before = await fetchFullMap(router, connection.timeoutMs)
   await importUsers(router, users, connection.timeoutMs)
   await awaitEnforcement(router, connection)

@@ -105,7 +105,7 @@ async function prune({ directory, keep }: Schedule, latest: string): Promise<voi
       earlier.push({ path, counter: header.counter })
     }
   }
-  // The counter gives the order, because the time in a name may come from a wrong clock.
+  // Sort by revision counter, because the time in a file name may come from a wrong clock.
   earlier.sort((a, b) => b.counter - a.counter)
   for (const { path } of earlier.slice(keep - 1)) await rm(path, { force: true })
 }

@@ -71,7 +71,10 @@ export async function applyChange(
 const setsReplicas = (change: OperatorChange): boolean =>
   change.type === 'set' && change.settings.replicas !== undefined
 
-/** Whether the removed node is still `removing`, as it is briefly after its last replica moves. */
+/**
+ * Whether `change` removes a node that is still in the state `removing`. That state lasts until
+ * shortly after the node's last replica has moved.
+ */
 function isBeingRemoved({ map }: ClusterView, change: OperatorChange): boolean {
   if (change.type !== 'remove') return false
   return map.nodes.some(({ id, state }) => id === change.node && state === 'removing')

@@ -31,7 +31,7 @@ export interface Summary {
     readonly total: number
     readonly up: number
     readonly down: readonly string[]
-    /** Nodes whose disk level is low or full. */
+    /** The nodes whose disk is full or almost full. */
     readonly withoutRoom: readonly string[]
   }
   readonly partitions: {

@@ -37,7 +37,10 @@ async function checkUser(invocation: Invocation): Promise<string | null> {
   throw new InvalidOptions(`--user: there is no user ${user}; see "keymesh user list"`)
 }
 
-/** A later user of the same name must not inherit the keys of one who has been removed. */
+/**
+ * Removes the S3 access keys of a removed user, so that a new user of that name cannot inherit
+ * them.
+ */
 export async function removeKeysOf(user: string, { connection, signal }: Invocation) {
   try {
     await withClient(connection, signal, async (kv, call) => {

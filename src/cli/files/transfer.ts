@@ -48,7 +48,7 @@ function nameOf(file: string): string {
   )
 }
 
-/** A file and a folder can have the same path. */
+/** Whether `path` names a folder but no file. In the file store, one path can name both. */
 async function isOnlyFolder(files: Files, path: string, signal: AbortSignal): Promise<boolean> {
   return (await files.open(path, { signal })) === undefined && (await isFolder(files, path, signal))
 }

@@ -1,7 +1,8 @@
 import process from 'node:process'
 import { type GroupIdentity, ProcessGroup } from './process-group.ts'
 
-// This script runs if `keymesh lock` is killed. It stops the command before the lock expires.
+// This script runs if `keymesh lock KEY -- COMMAND` is killed. It stops COMMAND before the lock
+// expires.
 
 const [identity = '', ttlMs] = process.argv.slice(2)
 const group = new ProcessGroup(JSON.parse(identity) as GroupIdentity, () => {})

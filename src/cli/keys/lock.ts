@@ -76,8 +76,8 @@ async function runUnderLock(
     isSignalled = true
     group?.signal(signal)
   }
-  // Sending a signal fails if the command runs as another user. The lock is still held until the
-  // command exits.
+  // Signalling fails if the command runs as another user. Report that, and keep holding the lock
+  // until the command exits.
   const onError = ({ message }: Error): void => printMessage(`cannot signal ${file}: ${message}`)
   const onLost = (): void => {
     printMessage(`the lock is lost; sending SIGTERM to ${file}`)

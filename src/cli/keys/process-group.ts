@@ -16,7 +16,7 @@ export interface GroupIdentity {
   readonly pid: number
   /** The POSIX session id. It equals `pid` if the command has its own session. */
   readonly session: number
-  /** `NAME=VALUE` entries that the descendants inherit. */
+  /** The `NAME=VALUE` environment entries by which the command's descendants are recognized. */
   readonly envEntries: readonly string[]
 }
 
@@ -35,9 +35,9 @@ interface ProcessEntry {
 }
 
 /**
- * Starts a command with `env` added to its environment. It gets its own session only if there is no
- * terminal, because a new session would break password prompts, Ctrl-Z and `fg`. The identity is
- * undefined if the command could not be started.
+ * Starts a command with `env` added to its environment. The command gets its own POSIX session only
+ * if there is no terminal, because a new session would break password prompts, Ctrl-Z and `fg`. The
+ * returned GroupIdentity is undefined if the command could not be started.
  */
 export function spawnGroup(
   [file = '', ...args]: readonly string[],
@@ -66,7 +66,7 @@ export class ProcessGroup {
   readonly #identity: GroupIdentity
   readonly #onError: (error: Error) => void
   readonly #hasOwnSession: boolean
-  /** The command and its descendants found so far. Used only if it has no session of its own. */
+  /** The command's pid and those of its known descendants. Unused if `#hasOwnSession`. */
   readonly #knownPids: Set<number>
   #lastSignal: { readonly signal: NodeJS.Signals; readonly targets: Set<number> } | undefined
 
@@ -121,7 +121,7 @@ export class ProcessGroup {
       targets.add(target)
       try {
         process.kill(target, signal)
-        // A stopped process handles no signal until it continues.
+        // Resume the process in case it is suspended, so that it can handle the signal.
         process.kill(target, 'SIGCONT')
       } catch (error) {
         if (errorCode(error) !== 'ESRCH') this.#onError(error as Error)
@@ -179,7 +179,8 @@ function listFromProc(): ProcessEntry[] {
     if (!/^\d+$/.test(name)) return []
     try {
       const stat = readFileSync(`/proc/${name}/stat`, 'utf8')
-      // The command name, in parentheses, may itself contain spaces and parentheses.
+      // Split after the last `)`, because the command name before it may contain spaces and
+      // parentheses.
       const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
       const [state = '', parent, group, session, , foreground] = fields
       return parseEntry(state, [name, parent, group, foreground, session])

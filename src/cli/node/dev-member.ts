@@ -5,7 +5,7 @@ import process from 'node:process'
 // parent process exits for any reason.
 
 process.once('disconnect', () => process.kill(process.pid, 'SIGTERM'))
-// Touch no data until the first node has locked its directory.
+// Wait for the parent's message that node 1 has locked the data directory.
 await once(process, 'message')
 // The IPC channel must not keep the process alive.
 process.channel?.unref()

@@ -9,7 +9,7 @@ const DEV_NODES_MAX = 9
 const HOST = '127.0.0.1'
 const P2P_PORT = 7101
 const PORT_MAX = 65_535
-/** Redis's own port is left free, in case Redis runs on the same machine. */
+/** Not 6379, because a real Redis may be running on the same machine. */
 const REDIS_PORT = 6101
 /** The names that a node, `keymesh recover` and `keymesh dev` create in a data directory. */
 const OWN_FILES =
@@ -157,7 +157,7 @@ class FreePorts {
   readonly #servers: Server[] = []
   readonly #requested: readonly (number | undefined)[]
 
-  /** The ports in `requested` are left for the first node. */
+  /** `requested` holds the ports that the user chose for the first node. `reserve` avoids them. */
   constructor(requested: readonly (number | undefined)[]) {
     this.#requested = requested
   }

@@ -31,7 +31,7 @@ export class DevProcess {
   constructor(node: DevNode, nodes: readonly DevNode[], warmsUp: boolean) {
     this.node = node
     const args = [MEMBER_SCRIPT, 'start', ...startArguments(node, nodes), '--start-timeout', '0s']
-    // KEYMESH_* variables configure only the first node.
+    // Drop the KEYMESH_* variables, which are meant only for the first node.
     const own = Object.entries(process.env).filter(([name]) => !name.startsWith('KEYMESH_'))
     this.#child = spawn(process.execPath, args, {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],

@@ -5,7 +5,7 @@ import { withoutPeerId } from '../../transport/transport.ts'
 
 const SEEDS_SHOWN = 3
 
-/** A node, or a supervisor of several nodes. A supervisor has no `server`. */
+/** A node, or a supervisor of several nodes. A supervisor lacks `RunningNode.server`. */
 export type StartedNode = Pick<RunningNode, 'http' | 'p2p' | 'ready' | 'stop'> &
   Partial<RunningNode>
 

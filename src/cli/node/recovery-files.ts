@@ -85,7 +85,7 @@ export function readInterruptedReport(data: string): string | undefined {
   return fs.existsSync(file) ? fs.readFileSync(file, 'utf8') : undefined
 }
 
-/** Completes an interrupted `commit` and returns the backup directory. */
+/** Completes an interrupted recovery, and returns the directory that now holds the old data. */
 export async function resumeRecovery(data: string): Promise<string> {
   const work = path.join(data, RECOVERED_DIRECTORY)
   return await swapDirectories(data, [

@@ -138,7 +138,9 @@ export const START_SETTINGS: readonly Setting[] = [
   LOG_LEVEL
 ]
 
-/** How long a start is retried by default, for example while a booting machine has no address. */
+/**
+ * How long startup is retried by default, for example while a booting machine has no IP address.
+ */
 const START_TIMEOUT_MS = 120_000
 
 interface StartSettings {

@@ -26,7 +26,7 @@ interface StartOptions<N> {
   /** How long to retry a start that fails for a temporary reason. */
   readonly timeoutMs: number
   readonly warmsUp: boolean
-  /** `stopping` is aborted as soon as a signal arrives. */
+  /** Starts the node. `stopping` is aborted as soon as the process receives a stop signal. */
   readonly open: (options: NodeOptions, stopping: AbortSignal) => Promise<N>
   /** Replaces the default `ready: …` line. */
   readonly printReady?: (node: N, options: NodeOptions) => void
@@ -85,8 +85,8 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
 }
 
 /**
- * A new node warms up while it waits for its cluster. A node that is already a member opens its
- * replicas first, and then warms up.
+ * Warms up the JIT compiler. A new node does so while it waits for its cluster. An existing member
+ * first waits until it is ready.
  */
 async function warmUpNode({ server, ready }: StartedNode, logger: Logger, signal: AbortSignal) {
   if (server === undefined) return
@@ -155,7 +155,7 @@ function stopOnSignals(
 ): void {
   let stopping = false
   const stop = (signal: string): void => {
-    // SIGINT may arrive twice: from the terminal, and forwarded by the parent process.
+    // Ignore repeats. SIGINT may come both from the terminal and from the parent process.
     if (stopping) return
     stopping = true
     logger.log('info', 'stopping', { signal })

@@ -72,8 +72,8 @@ function parseDatabase(text: string): number {
 }
 
 /**
- * Reads the key layout. If the database `toSpread` has no placement yet, first sets it to be spread
- * over all partitions.
+ * Reads how Redis keys map to partitions. If the database `toSpread` is still unused, first
+ * configures it to spread over all partitions.
  */
 async function readLayout(
   router: RequestRouter,

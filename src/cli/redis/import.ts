@@ -68,7 +68,9 @@ export async function importRedis(invocation: Invocation): Promise<CommandResult
   }
 }
 
-/** A read-only user of Redis may not run INFO, and the import can do without it. */
+/**
+ * Returns '' if INFO is refused, as it is for a read-only Redis user. The import works without it.
+ */
 async function readInfo(source: SourceConnection): Promise<string> {
   try {
     return await source.call('info')
@@ -136,7 +138,8 @@ class Importer {
 
   async #copyDatabase(database: number, progress: Progress): Promise<void> {
     for await (const page of scanPages(this.#source, 'scan')) {
-      // SCAN can repeat a key, and two concurrent copies of a list would be mixed.
+      // Remove the duplicates that SCAN can return: copying a list twice at once would mix its
+      // elements.
       const keys = new Set(page.filter((key) => key.startsWith(this.#prefix))).values()
       const work = async (): Promise<void> => {
         for (const key of keys) await this.#copyOrReport({ database, key })

@@ -13,7 +13,7 @@ const LINE_BYTES_MAX = 64 * 1024
 const BULK_BYTES_MAX = 256 * 1024 * 1024
 const NESTING_MAX = 8
 
-/** Integers are text, so that they keep their 64 bits. */
+/** Integer replies stay strings, because a number cannot hold all 64 bits. */
 export type SourceReply = ByteString | null | readonly SourceReply[]
 
 /**
@@ -59,7 +59,7 @@ export class SourceConnection implements Disposable {
     }
   }
 
-  /** Rejects with a ReplyError if Redis returns an error, after which the connection is usable. */
+  /** Rejects with a ReplyError if Redis returns an error. The connection remains usable. */
   async call<T extends SourceReply = ByteString>(
     ...argv: readonly (ByteString | number)[]
   ): Promise<T> {
@@ -103,7 +103,7 @@ export class SourceConnection implements Disposable {
     return this.#take(this.#unread.indexOf('\r\n'))
   }
 
-  /** Also skips the line break that follows. */
+  /** Consumes `length` bytes and the CRLF after them. */
   #take(length: number): ByteString {
     const text = this.#unread.slice(0, length)
     this.#unread = this.#unread.slice(length + 2)
@@ -124,7 +124,7 @@ export class SourceConnection implements Disposable {
     if (advice !== undefined) {
       throw new InvalidOptions(`TLS to ${this.name} failed (${code}); ${advice}`)
     }
-    // Redis resets or ignores a connection that does not match its use of TLS.
+    // A reset or timeout before the first byte suggests that only one side is using TLS.
     const mayMismatch = !this.#socket.bytesRead && (code === 'ECONNRESET' || code === '')
     const hint = mayMismatch ? '; check whether the port needs redis:// or rediss://' : ''
     return this.#fail((error.message || code) + hint)

@@ -3,8 +3,8 @@ import { formatId, ID_MAX, parseId } from '../../redis/engine/values/stream-id.t
 import { pairsOf } from '../../redis/pairs.ts'
 import type { SourceConnection, SourceReply } from './source-connection.ts'
 
-// Values are read in pages with ordinary commands. DUMP would be shorter, but it blocks Redis on a
-// large key, and its format changes with every release.
+// Values are read in pages with ordinary commands. DUMP would need fewer commands, but it blocks
+// Redis on a large key, and its format changes between releases.
 
 const PAGE_ELEMENTS = 256
 const STRING_PAGE_BYTES = 1024 * 1024
@@ -52,7 +52,7 @@ async function* readList(source: Source, key: ByteString): AsyncGenerator<Write>
   }
 }
 
-/** Runs SCAN, or one of its forms for a collection, to the end. */
+/** Yields all pages of a SCAN, SSCAN, HSCAN or ZSCAN. */
 export async function* scanPages(
   source: Source,
   ...command: readonly ByteString[]

@@ -21,7 +21,7 @@ interface NewValue {
   readonly target: RedisKey
   readonly writes: AsyncIterable<Write> | Iterable<Write>
   readonly ttlMs: number | undefined
-  /** Whether to keep what the key holds. */
+  /** Whether to add to the key's current value instead of replacing it. */
   readonly appends?: boolean
 }
 

@@ -28,8 +28,8 @@ export async function sql(invocation: Invocation): Promise<StreamedResult> {
   const statement = await withStore(invocation, async (store, options) => {
     return await copy.prepare(await listTables(store, options))
   }).catch((error: unknown) => Promise.reject(explainSqlError(error)))
-  // Remove the listeners so that a signal can end a slow query. They could not run while SQLite
-  // blocks the event loop.
+  // Restore the default signal handling, so that Ctrl-C can end a slow query. Listeners cannot run
+  // while SQLite blocks the event loop.
   process.removeAllListeners('SIGINT').removeAllListeners('SIGTERM')
   invocation.signal.throwIfAborted()
   const taken = new Set<string>()

@@ -77,7 +77,7 @@ export class SqliteCopy implements Disposable {
     }
   }
 
-  /** Adds a column whenever a row has one that the catalogue does not list. */
+  /** Copies a table into SQLite. Adds any column that a row has but `source.columns` lacks. */
   async #copy(source: SourceTable): Promise<void> {
     const table = quote(source.name)
     const columns: string[] = []
@@ -132,7 +132,7 @@ function toSqlValue(value: unknown): SQLInputValue {
   if (value === undefined || value === null) return null
   if (typeof value === 'string' || value instanceof Uint8Array) return value
   if (typeof value === 'boolean') return BigInt(value)
-  // Node.js binds every number as REAL, which SQLite would convert to text such as "1.0".
+  // Bind integers as BigInt. Node.js binds a number as REAL, so 1 would convert to the text "1.0".
   if (typeof value === 'number') return Number.isSafeInteger(value) ? BigInt(value) : value
   if (typeof value === 'bigint') return BigInt.asIntN(64, value) === value ? value : String(value)
   return value instanceof Date ? value.toISOString() : rowJson(value)

@@ -7,7 +7,10 @@ import type { Invocation } from '../result.ts'
 export const prefixOf = ({ values }: Invocation): string =>
   (values.get('prefix') as string | undefined) ?? PREFIX_DEFAULT
 
-/** Connects and runs `work` on the keys below `--prefix`. Rejects if they are not tables. */
+/**
+ * Connects and runs `work` on the keys under `--prefix`. Rejects if that prefix holds non-table
+ * data.
+ */
 export function withStore<T>(
   invocation: Invocation,
   work: (store: Store, options: CallOptions) => Promise<T>

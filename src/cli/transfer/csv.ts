@@ -20,7 +20,10 @@ export const CSV: Format = {
 const HEADER_LINE_MAX = 20
 const OPEN_QUOTE = 'a quote is not closed'
 const DELIMITERS = [',', ';', '\t', '|']
-/** A spreadsheet would run such a cell as a formula, unless an apostrophe precedes it. */
+/**
+ * Matches a cell that a spreadsheet would run as a formula, even after leading apostrophes. An
+ * export escapes such a cell with one more apostrophe.
+ */
 const FORMULA = /^(?!-?[\d.]+$)'*[=+\-@\t\r]/
 
 const CSV_PROBLEMS: Readonly<Record<string, string>> = {
@@ -98,7 +101,7 @@ async function* readBelow(header: Header, chunks: AsyncIterable<Buffer>): AsyncI
     onRecord: toLine as never
   })
   try {
-    // An error of the source also ends the iteration, so the callback has nothing to do.
+    // The callback is empty because errors of `chunks` are also thrown by the iteration.
     yield* pipeline(Readable.from(chunks), parser, () => {})
   } catch (error) {
     if (!(error instanceof CsvError)) throw error

@@ -80,7 +80,7 @@ async function* exportChunks(
   }
 }
 
-/** Keeps the order of the keys, but reads the first parts of several Redis values at once. */
+/** Yields the rows in key order. Prefetches the first page of several Redis values concurrently. */
 async function* rowsOf(
   entries: readonly ScanEntry[],
   readRedis: (entry: ScanEntry) => AsyncGenerator<Fields>

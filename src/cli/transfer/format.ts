@@ -1,10 +1,13 @@
 import { utf8Text } from '../../protocol/bytes.ts'
 import { type Fields, type Row, refuse } from './record.ts'
 
-// Input is split as Latin-1, one character per byte, and decoded afterwards, so that invalid UTF-8
-// is reported with its line.
+// Input is split into lines as Latin-1, one character per byte. Each line is then decoded as UTF-8,
+// so that an encoding error can be reported with its line number.
 
-/** Fits the largest part of a Redis value, 8 MiB, with every character escaped. */
+/**
+ * Enough for the largest exported piece of a Redis value, 8 MiB, even if every character is
+ * escaped.
+ */
 export const LINE_BYTES_MAX = 56 * 1024 * 1024
 export const LINE_END = /\r\n|\n|\r/
 

@@ -19,7 +19,7 @@ const COMMENT = /^(#|\/\/)/
 export const firstLineOf = (text: string): string =>
   /^[ \t]*(?!#|\/\/)(\S.*)/m.exec(text)?.[1]?.trim() ?? ''
 
-/** Keeps the digits of each number, which a double would round. */
+/** Like `JSON.parse`, but returns numbers as `JSON.rawJSON` objects, so that no digits are lost. */
 export function parseExactly(text: string): unknown {
   const { rawJSON } = JSON as JSON & { rawJSON(source: string): unknown }
   return JSON.parse(text, (_, value, context?: { readonly source: string }) =>
@@ -32,7 +32,10 @@ function writeLine(fields: Fields): string {
   return `${JSON.stringify({ ...fields, ...value, append: fields.append && true })}\n`
 }
 
-/** A value is written as JSON if that reads back as the same bytes, and otherwise as a string. */
+/**
+ * Returns `text` parsed as JSON if an import would restore the same bytes, and otherwise `text`
+ * itself.
+ */
 function embedded(text: string): unknown {
   if (text.startsWith('"') || findJsonError(text) !== undefined) return text
   try {
@@ -65,7 +68,7 @@ class ObjectSplitter {
   #firstLine = 1
   #line = 1
   #previous = ''
-  /** The last character of the object that is not white space. */
+  /** The last character seen outside a string, not counting white space. */
   #lastSign = ''
 
   get pendingBytes(): number {

@@ -28,7 +28,7 @@ const MISNAMED = /expir|^ttl|base64|encoding/i
 const TYPES = ['counter', 'string', 'list', 'set', 'hash', 'zset', 'stream'] as const
 
 export type Fields = { [Name in (typeof FIELDS)[number]]?: string | undefined }
-/** A parsed line or row, before its names are checked. */
+/** A parsed JSON object or CSV row, before its field names are checked. */
 export type Row = Readonly<Record<string, unknown>>
 
 export interface KeyRecord {
@@ -43,7 +43,7 @@ export interface KeyRecord {
 }
 
 const CONTENT_ENCODING = new RegExp(CONTENT_ENCODING_PATTERN, 'u')
-/** A time without an offset is refused, because it depends on the time zone of the machine. */
+/** Requires a UTC offset, so that the result does not depend on the machine's time zone. */
 const RFC_3339 = /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:?\d\d)$/i
 const QUOTED_LENGTH_MAX = 60
 
@@ -170,7 +170,7 @@ function expiryOf({ expiresAt, ttl }: Fields, now: number): number | undefined {
   if (!expiresAt?.trim()) return undefined
   const time = RFC_3339.test(expiresAt.trim()) ? Date.parse(expiresAt.trim()) : Number.NaN
   if (time - now > TTL_MS_MAX) refuse('expiresAt is more than 1,000 years ahead')
-  // Date.parse would turn February 30 into a day of March.
+  // Check that the date exists: `Date.parse` would turn February 30 into a day in March.
   const day = expiresAt.trim().slice(0, 10)
   if (!Number.isNaN(time) && new Date(day).toISOString().startsWith(day)) return time
   refuse(`expiresAt must be a time such as 2030-01-31T12:00:00Z, not ${quote(expiresAt)}`)

@@ -68,7 +68,7 @@ function mismatch(expected: string, json: unknown): never {
 const itemsOf = (json: unknown): readonly unknown[] =>
   Array.isArray(json) ? json : mismatch('an array', json)
 
-/** `parseExactly` represents numbers as objects without a prototype, which `instanceof` rejects. */
+/** Also refuses numbers: `parseExactly` returns them as objects, but without a prototype. */
 const objectOf = (json: unknown): Row =>
   json instanceof Object ? (json as Row) : mismatch('an object', json)
 

@@ -16,7 +16,7 @@ const UTF_16_MARKS: Readonly<Record<string, string>> = { fffe: 'utf-16le', feff:
 const UTF_8_MARK = 'efbbbf'
 
 export interface ReadOptions {
-  /** By default, input that begins with a bracket is JSON. */
+  /** `jsonl` or `csv`. By default, input that begins with `[` or `{` is JSON. */
   readonly format?: string | undefined
   /** A label of the WHATWG Encoding Standard. A byte order mark takes precedence. */
   readonly encoding?: string | undefined

@@ -6,7 +6,7 @@ type Row = readonly [key: Uint8Array, value: Uint8Array]
 const SPACE: DiskSpace = { freeBytes: 2 ** 40, totalBytes: 2 ** 40 }
 const EMPTY = Buffer.alloc(0)
 
-/** Strings in Latin-1 sort like their bytes. */
+/** Converts a key to a Latin-1 string, which sorts in the same order as the bytes. */
 const nameOf = (key: Uint8Array): string => Buffer.from(key).toString('latin1')
 
 const succeedLater = (done: (fault: undefined) => void): void => void setImmediate(done, undefined)

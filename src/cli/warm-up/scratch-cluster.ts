@@ -12,8 +12,8 @@ import { openLibp2p } from '../../transport/libp2p.ts'
 import { memoryDisk, memoryStore } from './memory-storage.ts'
 
 /**
- * Both nodes lead, follow and serve HTTP. If a role ran on only one node, V8 would optimize for
- * that node's callbacks, and deoptimize at the first real request.
+ * Each of the two nodes acts as leader, follower and HTTP server. If only one node had a role, V8
+ * would specialize that code for the node's callbacks, and deoptimize at the first real request.
  */
 const NODES = 2
 const PARTITIONS = 16

@@ -7,7 +7,9 @@ const VALUE = 'x'.repeat(100)
 const GET_PERIOD = 3
 const EXPECTED_STATUS = /^HTTP\/1\.1 (200|404)/
 
-/** Sends puts and gets over plain sockets, so that V8 compiles no HTTP client for them. */
+/**
+ * Sends HTTP puts and gets over plain sockets, so that V8 wastes no time optimizing an HTTP client.
+ */
 export class ScratchLoad {
   /** The number of requests that have succeeded. */
   completed = 0

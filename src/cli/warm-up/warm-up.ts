@@ -17,15 +17,16 @@ export interface WarmUpOptions {
 /** The warm-up ends at the first of these limits. The CPU time is that of the whole process. */
 const LIMITS = { requests: 20_000, cpuMs: 8_000, durationMs: 60_000 }
 /**
- * A node counts as busy if it does more real work than this in one interval. A busy node needs no
- * warm-up requests.
+ * The warm-up pauses while the real node handles more requests and log entries than this per
+ * INTERVAL_MS. That load warms it up anyway.
  */
 const IDLE_WORK_MAX = 5
 const INTERVAL_MS = 100
 
 /**
- * Sends requests to a scratch cluster while the real node is idle, so that V8 has optimized the
- * request path before the first load arrives. Never rejects, because the node works without it.
+ * Sends requests to a throwaway in-memory cluster while the real node is idle, so that V8 has
+ * optimized the request path before real load arrives. Never rejects, because the warm-up is
+ * optional.
  */
 export async function warmUp(options: WarmUpOptions): Promise<void> {
   const { logger } = options

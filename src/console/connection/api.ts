@@ -25,7 +25,7 @@ export interface Call {
 
 const TIMEOUT_MS = 30_000
 
-/** Returns the query with its `?`, or nothing if it is empty. */
+/** Returns the query string with its leading `?`, or '' if there are no parameters. */
 export function queryString(query: Query): string {
   const encode = (text: string): string =>
     encodeURIComponent(text.toWellFormed()).replaceAll('%3A', ':')
@@ -76,7 +76,8 @@ export class Api {
   async call(path: string, call?: Call): Promise<Response> {
     const response = await this.send(path, call)
     if (response.ok) return response
-    // A proxy in front of the node has its own error format.
+    // The body may not be KeyMesh's JSON error, because it can come from a proxy in front of the
+    // node.
     const isJson = response.headers.get('content-type')?.startsWith('application/json')
     const { error } = (isJson ? await response.json() : {}) as { error?: Partial<ApiError> }
     throw new ApiError(

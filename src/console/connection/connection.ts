@@ -25,9 +25,12 @@ export interface ConnectionState {
   /** Why the status is `lost` or `signed-out`. */
   readonly problem: string
   readonly api: Api
-  /** The id of the node that the page has had to leave. */
+  /** The id of the previous node, if the page has failed over to another one. */
   readonly lostNode: string | undefined
-  /** The time of the last heartbeat. The viewer's clock is not used, because it may be wrong. */
+  /**
+   * The node's time at its last heartbeat. The browser's clock is not used, because it may be
+   * wrong.
+   */
   readonly now: number
   readonly live: Partial<LiveTopics>
   readonly failures: Partial<Record<Topic, string | undefined>>
@@ -38,12 +41,12 @@ export interface ConnectionState {
   readonly skippedChanges: number
 }
 
-/** A node sends a heartbeat every second. */
+/** A stream that is silent for this long counts as broken. Nodes send a heartbeat every second. */
 const SILENCE_MS_MAX = 5_000
 const RETRY_MS = 500
 const SAMPLES_MS = 120_000
 const CHANGES_MAX = 50
-/** All other topics need the `monitor` permission. */
+/** The topics that every user may subscribe to. All others need the `monitor` permission. */
 const USER_TOPICS: readonly Topic[] = ['whoami', 'locks', 'lock', 'changes']
 
 export const isLoopback = (host: string): boolean =>
@@ -142,7 +145,8 @@ export class Connection {
         const problem = api.hasToken ? source + errorMessage(error) : ''
         return this.#update({ ...initialState(api), status: 'signed-out', problem })
       }
-      // A stream that was working is retried once on the same node, since proxies cut long ones.
+      // Try the next node, unless the stream was working: a proxy may just have closed it for its
+      // age.
       if (this.state.status !== 'live') api = new Api(this.#nextUrl(api.url), this.#token)
       this.#update({ status: 'lost', problem: errorMessage(error) })
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
@@ -239,7 +243,7 @@ function applyEvent(state: ConnectionState, { name, data }: LiveEvent): Partial<
     return { ...received, samples: [...kept, { ...data.rates, time: data.time }] }
   }
   if (name !== 'changes') return received
-  // A reopened stream may repeat its last event.
+  // Drop the changes that are already shown, because a reopened stream may repeat its last event.
   const fresh = data.changes.filter(
     (change) =>
       !state.changes.some(({ key, revision }) => key === change.key && revision === change.revision)

@@ -71,7 +71,7 @@ export function useLoad<T>(
   return { ...result, isLoading: result.inputs !== wanted }
 }
 
-/** Runs one change at a time, and keeps its error for display. */
+/** Runs one user action at a time, and keeps its error for display. */
 export function useAction() {
   const [state, setState] = useState<{ isBusy: boolean; error?: string }>({ isBusy: false })
   const run = (action: () => Promise<unknown>): void => {

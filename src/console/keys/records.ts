@@ -20,7 +20,7 @@ import { type RedisValue, readRedisValue } from './redis.ts'
 export interface StoredValue {
   readonly bytes: ByteString
   readonly revision: number
-  /** On the viewer's clock. */
+  /** The expiry time in Unix ms, on the browser's clock. */
   readonly expiresAt: number | undefined
   readonly contentEncoding: string | undefined
   /** The header `keymesh-value-type`. */
@@ -43,7 +43,7 @@ export interface Draft {
   readonly revision: number
 }
 
-/** Unsaved edits by key, which survive a change of the view. A new key is stored under ''. */
+/** Unsaved edits by key, kept while the user visits other views. A new key's draft is under ''. */
 export const drafts = new Map<ByteString, Draft>()
 
 export const BASE64URL = { encoding: 'base64url' } as const
@@ -80,7 +80,9 @@ export async function readValue(api: Api, key: ByteString): Promise<StoredValue 
   }
 }
 
-/** The browser would decompress the response to a GET. A transaction returns the stored bytes. */
+/**
+ * Reads a compressed value with a transaction, because the browser would decompress a GET response.
+ */
 async function readEncoded(api: Api, key: ByteString): Promise<ByteString | undefined> {
   const body = JSON.stringify({ ops: [{ get: { base64: btoa(key) } }] })
   const { results } = await api.json<{ results: ({ value: JsonKey } | null)[] }>('/v1/txn', {
@@ -93,7 +95,8 @@ async function readEncoded(api: Api, key: ByteString): Promise<ByteString | unde
 export function draftOf(key: ByteString, stored?: StoredValue): Draft {
   const { bytes = '', revision = 0, expiresAt } = stored ?? {}
   const text = decodeText(bytes)
-  // A text area would replace carriage returns and invalid bytes, and hide control characters.
+  // Use escapes if a text area would alter or hide anything, such as CRs, invalid bytes or
+  // controls.
   const isEscaped = HIDDEN.test(text.replace(/[\n\t]/g, ''))
   const ttl = expiresAt === undefined ? '' : duration(Math.max(1_000, expiresAt - Date.now()))
   const editable = isEscaped ? bytes.split('\n').map(escapeBytes).join('\n') : text
@@ -156,7 +159,7 @@ function checkSize(name: string, bytes: ByteString, max: number): ByteString {
   throw new Error(`the ${name} has ${bytes.length} bytes; the maximum is ${max}`)
 }
 
-/** Also accepts the units as the console prints them. */
+/** Like `parseDuration`, but also accepts `min`, which the console prints for minutes. */
 export const parseTime = (text: string): number | undefined =>
   parseDuration(text.trim().toLowerCase().replace('min', 'm'))
 

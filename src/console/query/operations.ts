@@ -1,7 +1,7 @@
 import type { Identity } from '../../protocol/inspection/api.ts'
 import { queryString } from '../connection/api.ts'
 
-// The calls come from the node's OpenAPI document, so that the reference cannot be outdated.
+// The list of API calls comes from the node's OpenAPI document, so it always matches the node.
 
 export interface Schema {
   readonly type?: string

@@ -15,7 +15,7 @@ const SEQUENCES = [
 ].map(({ source }) => source)
 const NON_ASCII = new RegExp(`((?:${SEQUENCES.join('|')}){1,1024})|[\\x80-\\xff]`, 'g')
 
-/** `decodeText` represents an invalid byte by the lone surrogate at this offset, as in PEP 383. */
+/** `decodeText` turns an invalid byte into the lone surrogate 0xdc00 + byte, as in PEP 383. */
 const INVALID_BYTE_OFFSET = 0xdc00
 
 /** Characters that are invisible or that reorder the text around them, and invalid bytes. */
@@ -45,7 +45,7 @@ export function decodeText(bytes: ByteString): string {
 
 const hex = (value: number, digits = 2): string => value.toString(16).padStart(digits, '0')
 
-/** Returns a label such as `U+202E` or `\xff` for a character of `decodeText`. */
+/** Returns a label such as `U+202E` or `\xff` for one character of the output of `decodeText`. */
 export function codeOf(character: string): string {
   const code = character.codePointAt(0) ?? 0
   return character.isWellFormed()

@@ -17,8 +17,8 @@ export function isJson(text: string): boolean {
 }
 
 /**
- * Indents JSON, which may be cut off. It does not parse the text, because that would round large
- * numbers and reorder numeric names.
+ * Indents JSON, even if it is truncated. Avoids `JSON.parse`, which would round large numbers and
+ * reorder numeric property names.
  */
 export function formatJson(json: string): JsonToken[] {
   let depth = 0

@@ -20,7 +20,10 @@ export function setLogin(request: AuthenticatedRequest, login: Login): void {
   request[LOGIN] = login
 }
 
-/** Gives each user their own idempotency keys. No header can contain the leading NUL. */
+/**
+ * Gives each user their own idempotency keys. The leading NUL, which no header can contain, keeps
+ * anonymous callers from sending such a key.
+ */
 export function scopedIdempotencyKey(request: IncomingMessage, key: string): string {
   const scoped = loginOf(request)?.caller.scoped('idempotency', key)
   return scoped === undefined ? key : `\0${hex(scoped)}`
@@ -34,7 +37,9 @@ export function tokenIn(authorization: string): string {
   return password.join(':') || user
 }
 
-/** Browsers remember Basic credentials, and add them to requests that other sites trigger. */
+/**
+ * Detects possible CSRF: browsers add remembered Basic credentials to requests from other sites.
+ */
 export function isCrossSiteBasic(headers: IncomingHttpHeaders): boolean {
   const { authorization = '', origin, host, 'sec-fetch-site': site } = headers
   const isCrossSite =
@@ -45,7 +50,8 @@ export function isCrossSiteBasic(headers: IncomingHttpHeaders): boolean {
 }
 
 /**
- * Compares in constant time, because a proxy sends the requests of many users on one connection.
+ * Compares in constant time. Behind a proxy, `known` may hold the token of another user who shares
+ * the connection.
  */
 export function isSameHeader(received: string, known: string): boolean {
   let difference = received.length ^ known.length

@@ -173,8 +173,8 @@ function guardWatch(
 }
 
 /**
- * Such a release needs no permission: the only pessimistic (`guard`) lock that a route takes is on
- * the caller's own idempotency key.
+ * Whether `call` releases a pessimistic (`guard`) lock. That needs no permission, because HTTP
+ * routes take such locks only on the caller's own idempotency key.
  */
 function releasesIdempotencyLock(call: CallOperation): boolean {
   return call.kind === 'lock' && call.operation.type === 'release' && call.operation.guard

@@ -99,7 +99,10 @@ export class HttpAccess {
     this.#hasHttpToken = httpToken !== undefined
   }
 
-  /** Returns the caller's backend for key operations, or undefined if the request needs `admit`. */
+  /**
+   * The fast path: returns the caller's backend, or undefined if the request must go through
+   * `admit`.
+   */
   known(socket: Socket, headers: IncomingHttpHeaders, url: string): Backend | undefined {
     // The response to a web page may need CORS headers, which only Fastify adds.
     if (headers.origin !== undefined) return undefined
@@ -137,8 +140,8 @@ export class HttpAccess {
     const backend = this.#backend()
     const { access } = backend
     if (access === undefined || this.#hasHttpToken) return backend
-    // The request was admitted without a token. Guard its backend, so that the request is stopped
-    // if tokens become required.
+    // The request was admitted without a token. Add permission checks if needed, so that it is
+    // stopped if authentication is enabled while it runs.
     const endpoint = endpointOf(request)
     const mayNeedToken = access.isActive || LONG_RUNNING.includes(endpoint)
     return mayNeedToken ? guardBackend(backend, access.anonymous(originOf(request))) : backend
@@ -212,7 +215,8 @@ const originOf = ({ raw }: FastifyRequest): Origin => ({
 /** Offers Basic too, because some tools send credentials only after a challenge. */
 function sendChallenge(reply: FastifyReply, refusal: Failure): void {
   const response = failureResponse(refusal)
-  // The console sends this header, so that the browser does not open its own password dialog.
+  // Do not offer Basic to the console, which sends this header: the browser would open a login
+  // dialog.
   if (reply.request.headers['x-requested-with'] === undefined)
     response.headers['www-authenticate'] = 'Basic realm="KeyMesh", Bearer'
   send(reply, response)

@@ -20,8 +20,8 @@ export const LIST_LIMIT = {
 
 const etags = { type: 'string', title: 'a list of ETags, or *' } as const
 
-// The Range header and the date-based conditional headers are omitted here. Listing them would make
-// all other endpoints reject them.
+// Range and the date-based conditional headers are supported, but not listed here. Once a header is
+// listed for one endpoint, all endpoints that do not list it reject it.
 const COMMON = {
   path: '/v1/files/{path}',
   query: {

@@ -31,8 +31,8 @@ const ID_PARAMETER = {
 }
 
 /**
- * The trace headers. They are kept out of the endpoint table, because an invalid trace header must
- * not fail the request.
+ * The trace headers are added only to the OpenAPI document. Headers in an `Endpoint` are validated,
+ * and an invalid trace header must not fail the request.
  */
 const TRACE_PARAMETERS = [
   {
@@ -158,7 +158,8 @@ function describeErrors(
   codes: readonly Code[],
   { responses, headers }: Endpoint
 ): Record<string, object> {
-  // Error responses also return the session token.
+  // Error responses also carry the headers that travel in both directions, such as
+  // `keymesh-session`.
   const echoedHeaders = Object.keys(headers).filter((name) => name in RESPONSE_HEADERS)
   const byStatus = Map.groupBy(new Set(codes), (code) => CODES[code].status)
   const entries = [...byStatus]

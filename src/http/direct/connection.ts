@@ -50,11 +50,10 @@ function parserOf(socket: Socket): Parser | undefined {
 }
 
 /**
- * Sees each chunk of a connection before the parser of Node.js does. It serves a chunk that is
- * exactly one simple request if all earlier requests have been answered, and passes on any other.
- *
- * A body must never be mistaken for a request. So if it is not certain where the next request
- * starts, the rest of the connection is left to the parser.
+ * Sees each chunk of a connection before the HTTP parser of Node.js does. Serves the chunk if it is
+ * exactly one simple request and all earlier requests have been answered. Other chunks go to the
+ * parser. A body must never be mistaken for a request, so once it is uncertain where the next
+ * request starts, the parser gets the rest of the connection.
  */
 class DirectConnection {
   readonly #deps: DirectDeps
@@ -63,7 +62,7 @@ class DirectConnection {
   readonly #heads = new HeadReader()
   readonly #dataListener = this.#onData.bind(this)
   readonly #endListener = this.#onEnd.bind(this)
-  /** How much of the parser's current request has not arrived yet. */
+  /** The number of bytes still to come of the request that Node.js is parsing. */
   #missingBytes = 0
   #call: DirectCall | undefined
   #cancel: Cancel | undefined
@@ -105,8 +104,8 @@ class DirectConnection {
   }
 
   /**
-   * Handles the end of the client's input. During a call, the parser is told only after the
-   * response, because the parser would close the connection.
+   * Handles the client's half-close. If a request is running, Node.js's parser is told only after
+   * the response, because it would close the connection.
    */
   #onEnd(): void {
     this.#hasEnded = true

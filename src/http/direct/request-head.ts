@@ -26,9 +26,9 @@ const FRAMING_HEADERS: ReadonlySet<string> = new Set([
 ])
 
 /**
- * Recognizes the request heads of one connection that every HTTP parser reads in the same way:
- * HTTP/1.1 in printable ASCII, with a Host, no repeated header, and a body of known length. It
- * rejects nothing; all other input is left to the parser of Node.js.
+ * Parses the request line and headers, but only in a form that all HTTP parsers agree on: HTTP/1.1
+ * in printable ASCII, with a Host, no repeated header, and a body of known length. Other input is
+ * not rejected, but left to the parser of Node.js. Each connection has its own reader.
  */
 export class HeadReader {
   /** Most clients send the same headers with each request, so the last result is kept. */

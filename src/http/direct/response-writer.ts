@@ -2,7 +2,7 @@ import { STATUS_CODES } from 'node:http'
 import type { Socket } from 'node:net'
 import type { ResponseParts } from '../response.ts'
 
-/** A value up to this size is copied behind the head, which is cheaper than writing two buffers. */
+/** A body up to this size is joined with the headers, which is cheaper than writing two buffers. */
 const COPIED_BYTES_MAX = 4 * 1024
 
 let dateSecond = 0

@@ -22,7 +22,7 @@ import type { RequestHead } from './request-head.ts'
 type Authorize = (socket: Socket, headers: IncomingHttpHeaders, url: string) => Backend | undefined
 
 interface KeyRequest {
-  /** The `internalPath` of the endpoint. */
+  /** The route under which the request is counted in the metrics. */
   readonly path: string
   readonly operation:
     | Extract<CallOperation, { readonly kind: 'get' }>
@@ -80,8 +80,8 @@ export class DirectRoutes {
       if (trace !== '') response.headers[TRACE_HEADER] = trace
       done(response)
     }
-    // Shed load here only if the URL has no query string. A query string may allow a follower read,
-    // so throttling is then left to the router.
+    // Reject early if the key's leader is overloaded. With a query string, leave that to the
+    // router, because the query may allow a read from a follower.
     const admitted = backend.isShedding() && !head.url.includes('?')
     const { key } = operation.kind === 'get' ? operation : operation.operation
     if (admitted && backend.shedMs(operation.kind, key) > 0) {
@@ -126,7 +126,10 @@ function readRequest(head: RequestHead, value: Uint8Array): KeyRequest | undefin
   return { path, operation: { kind: 'mutate', operation }, timeoutMs }
 }
 
-/** `headers` contains only the request headers that the endpoint declares. */
+/**
+ * Whether If-Match and If-None-Match are the only API headers present. `headers` omits all non-API
+ * ones.
+ */
 function hasOnlyConditions(headers: object): boolean {
   for (const name in headers) if (name !== 'if-match' && name !== 'if-none-match') return false
   return true

@@ -12,7 +12,7 @@ import type { Backend } from '../backend.ts'
 interface StoreRequest {
   readonly prefix: string
   readonly timeout?: number | undefined
-  /** The calls are cancelled if the client disconnects before this response is sent. */
+  /** If the client disconnects before this response is sent, the store's calls are cancelled. */
   readonly response: ServerResponse
 }
 
@@ -35,7 +35,9 @@ export function clientOf(backend: Backend, trace = ''): KeyMesh {
   return openKeyMesh({ context, close: (done) => done() }, defaults)
 }
 
-/** Opens stores for requests, and remembers the prefixes that were checked most recently. */
+/**
+ * Opens a file store for each request. Remembers recent prefixes, to avoid verifying them again.
+ */
 export class Stores {
   readonly #states = new Map<string, StoreState>()
 

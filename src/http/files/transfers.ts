@@ -72,7 +72,8 @@ export class Transfers {
     if (status !== 304 && response.req.method !== 'HEAD') {
       response.strictContentLength = true
       await this.run(range.end - range.start, async () => {
-        // The headers wait for the first chunk, so that most failures get an error status.
+        // Send the headers only once the first chunk is read, so that most failures get an error
+        // status.
         for await (const piece of download(store, openVersion(store, path, record), range)) {
           if (!response.headersSent) response.writeHead(status, headers)
           if (!response.write(piece)) await drained(response)
@@ -93,7 +94,9 @@ export class Transfers {
     }
   }
 
-  /** `size` is NaN if it is unknown. Returns the function that ends the transfer. */
+  /**
+   * Takes a transfer slot, and returns a function that frees it. `size` is NaN if it is unknown.
+   */
   #admit(size: number): () => void {
     if (size <= SMALL_BYTES) return () => {}
     if (this.#active >= TRANSFERS_MAX) {
@@ -122,7 +125,7 @@ function planResponse(response: ServerResponse, file: FileResponse) {
     ...overrides,
     'x-content-type-options': 'nosniff'
   }
-  // Some browsers refuse to show a PDF in a sandbox.
+  // Sandbox everything except PDFs, which some browsers refuse to show in a sandbox.
   if (headers['content-type'] !== 'application/pdf') headers['content-security-policy'] = SANDBOX
   const whole = { start: 0, end: size }
   if (verdict === 'not-modified') return { status: 304, range: whole, headers }
@@ -136,7 +139,7 @@ function planResponse(response: ServerResponse, file: FileResponse) {
   return { status: range === whole ? 200 : 206, range, headers }
 }
 
-/** The headers that a file can have. Others in its record, such as Set-Cookie, are never sent. */
+/** The stored headers that are sent with a file. Others, such as Set-Cookie, are never sent. */
 export const STORED_HEADERS: readonly string[] = [
   'cache-control',
   'content-disposition',

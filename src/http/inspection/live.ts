@@ -12,8 +12,8 @@ import type { Viewer } from './viewer.ts'
 
 const TICK_MS = 1_000
 /**
- * A round of readings lasts ceil(nodes / NODES_PER_TICK) ticks. Larger clusters are read less
- * often, because a round sends a request to every node.
+ * The base polling interval is ceil(nodes / NODES_PER_TICK) ticks. Larger clusters are polled less
+ * often, because each poll sends a request to every node.
  */
 const NODES_PER_TICK = 4
 /** The topics that are ready within this time are sent in one write. */
@@ -22,9 +22,7 @@ const STALLED_TICKS_MAX = 30
 
 type Round = ReturnType<typeof roundOf>
 
-/**
- * The latest data of one variant of a topic, shared by all streams that subscribe to that variant.
- */
+/** The latest data of a topic, shared by all streams that would get the same result for it. */
 interface Feed {
   event: Buffer | undefined
   version: unknown
@@ -58,7 +56,7 @@ const failureEvent = (topic: TopicName, { code, message }: Failure): Buffer =>
 
 /**
  * The streams of `GET /v1/live`. Each topic is read and encoded once for all streams, and nothing
- * runs while there is no stream. A slow client skips readings, so nothing queues up for it.
+ * runs while there is no stream. A slow client misses updates, so nothing queues up for it.
  */
 export class LiveStreams {
   readonly #deps: ClusterDeps
@@ -125,7 +123,7 @@ export class LiveStreams {
     }
   }
 
-  /** Checks the caller's permissions again, and starts the readings that are due. */
+  /** Checks the caller's permissions again, and starts to refresh the topics that are due. */
   #update(stream: Stream, round: Round): readonly Promise<void>[] {
     const { viewer } = stream
     const readings: Promise<void>[] = []

@@ -63,7 +63,7 @@ export class InspectionRoutes {
     this.#deps = deps
   }
 
-  /** `scan` stands for a scan with a delimiter. */
+  /** `name` is `scan` only for a folder listing, that is, a scan with the `delimiter` parameter. */
   handle(name: InspectionEndpoint | 'scan', reply: FastifyReply): void {
     const { request } = reply
     try {
@@ -201,7 +201,8 @@ export class InspectionRoutes {
       partialAfterMs: query.partialAfter
     }
     const survey = viewer.survey()
-    // The counts cover the whole prefix, so the caller must be allowed to read all of it.
+    // Require read access to the whole prefix, because the key counts in the response cover all of
+    // it.
     const span = spanOfPrefix(keyBytes(prefix))
     const groups = groupsOf({ ...range, span }, survey.view.map.settings.partitions)
     const { folders, entries, next, ...counts } = await viewer.perform(

@@ -22,30 +22,36 @@ export type TopicName = keyof LiveTopics
 export interface TopicContext {
   readonly viewer: Viewer
   readonly survey: Survey
-  /** The reports of all nodes. The topics of one round share a single request for them. */
+  /** Fetches the statistics of all nodes. Topics that are read together share one such fetch. */
   readonly stats: () => Promise<NodeReports<'stats'>>
   /**
-   * The position up to which each group's changes have been read. It is kept between readings of
-   * the topic.
+   * The position up to which each group's changes have been read. It is kept for the topic's next
+   * `read`.
    */
   readonly positions: Map<GroupId, number>
 }
 
 export interface Topic<T = unknown> {
   readonly action: (viewer: Viewer) => Action
-  /** The topic is read once in this many rounds, or every second if this is 0. */
+  /**
+   * The time between reads, in polling intervals, which grow with the cluster. 0 means every
+   * second.
+   */
   readonly rounds: number
   /**
-   * Viewers with the same variant share one result of `read`. The variant must therefore include
-   * every property of the viewer that `read` uses.
+   * Returns a cache key: viewers with equal keys share one result of `read`. The key must therefore
+   * include every property of the viewer that `read` uses.
    */
   readonly variant?: (viewer: Viewer) => unknown
-  /** The topic is not read again while this stays the same. */
+  /** `read` is skipped as long as this function returns the same value. */
   readonly version?: (context: TopicContext) => unknown
   readonly read: (context: TopicContext) => T | Promise<T>
 }
 
-/** A user's permissions can change with every epoch of the cluster map. */
+/**
+ * A cache key for the user's permissions. It includes the map's epoch, since any epoch can change
+ * them.
+ */
 function permissionsOf({ backend }: Viewer): string {
   const user = backend.caller?.principal ?? ''
   return user && `${user} ${backend.map()?.epoch}`
@@ -136,7 +142,7 @@ export const TOPICS: { readonly [Name in TopicName]: Topic<LiveTopics[Name]> } =
   }
 }
 
-/** Returns the parts of a context that all topics of one round can share. */
+/** Returns the parts of a TopicContext that are shared by all topics read at the same time. */
 export function roundOf(survey: Survey): Pick<TopicContext, 'survey' | 'stats'> {
   let stats: Promise<NodeReports<'stats'>> | undefined
   return {

@@ -118,7 +118,7 @@ export function lockListAction(key: KeyText | undefined): Action {
   return { call: 'list locks', category: 'read', needs }
 }
 
-/** A call that shows the names of keys is audited as a read. */
+/** Pass the category `read` for a call that reveals key names, so that it is audited as a read. */
 export function monitorAction(call: string, category: 'read' | 'other' = 'other'): Action {
   return { call, category, needs: [{ permission: 'monitor' }] }
 }

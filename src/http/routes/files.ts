@@ -96,8 +96,7 @@ export class FileRoutes {
     const path = checkPath(pathOf(request))
     const target = { path, condition: writeConditionOf(request.headers) }
     const existed = await deleteFile(await this.#open(reply, query), target)
-    // The name is checked only now, because an S3 client can create a file whose name ends with a
-    // slash.
+    // Reject a trailing slash only if no file was found, because S3 clients can create such files.
     if (!existed && path.endsWith('/')) {
       throw new BadRequest(`the path ${quote(path)} is a folder; delete each of its files`)
     }
@@ -116,7 +115,8 @@ export class FileRoutes {
     const { raw, request } = reply
     const isConnected = !request.raw.socket.destroyed
     if (raw.headersSent || !isConnected) {
-      // The message of a KeyMeshError may contain the path, which is user data.
+      // Log only the code of a KeyMeshError, because its message may contain the path, which is
+      // user data.
       const reason = error instanceof KeyMeshError ? error.code : errorMessage(error)
       if (isConnected)
         this.#logger.log('warn', 'download failed', { reason, trace: traceOf(request) })
@@ -131,8 +131,8 @@ export class FileRoutes {
 }
 
 /**
- * Removes If-Unmodified-Since. `requestReader` would reject that header in a write, because keys
- * have no modification time.
+ * Hides If-Unmodified-Since from `requestReader`, which rejects it in all writes because keys have
+ * no modification time. Files do have one.
  */
 function withoutDateCondition({ headers, originalUrl }: FastifyRequest) {
   return { originalUrl, headers: { ...headers, 'if-unmodified-since': undefined } }

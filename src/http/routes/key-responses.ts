@@ -37,7 +37,10 @@ interface Part {
 
 export const isPart = ({ offset, length }: Part): boolean => (offset ?? length) !== undefined
 
-/** Cuts a part out of a `recordResponse`. A part of a compressed value has no Content-Encoding. */
+/**
+ * Reduces the body to the requested byte range. Drops Content-Encoding, because a fragment cannot
+ * be decompressed.
+ */
 export function partOf(response: ResponseParts, part: Part): ResponseParts {
   const { body } = response
   if (!isPart(part) || !Buffer.isBuffer(body)) return response

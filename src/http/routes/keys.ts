@@ -309,7 +309,8 @@ function touchFencedIdempotent(
       finish(outcome.ok ? { ...outcome, body: outcome.result } : outcome)
     })
   return runChange({ backend, clock: realClock }, { idempotency, run }, options, (outcome) => {
-    // The cast is safe: even a stored body was originally produced by `run` above.
+    // The cast is safe: `body` always comes from `run` above, even when a retry gets the stored
+    // response.
     done(outcome.ok ? { ...outcome, result: outcome.body as KeyResult } : outcome)
   })
 }

@@ -33,7 +33,7 @@ export async function getRedisValue(
   const key = toByteString(decodeUrlKey(keyText, query.encoding))
   const { cursor } = query
   const part = cursor === undefined ? { pagingCall: '?cursor=0' } : { cursor }
-  // A node that serves no Redis keys does not load these modules.
+  // Import on first use, so that a node that serves no Redis keys never loads the Redis modules.
   const { readValue } = await import('../../redis/value-reader.ts')
   const remote = remotes.get(backend) ?? (await openRemote(backend))
   const outcome = await new Promise<ValueOutcome>((resolve) =>

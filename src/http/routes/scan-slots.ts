@@ -1,8 +1,8 @@
 import type { Cancel, Clock, Timers } from '../../platform/clock.ts'
 
 /**
- * How many scans over many partitions run at once. One such scan can use up a node's guaranteed
- * request quota, so another scan's requests would only be rejected.
+ * How many scans over many partitions run at once. One such scan can fill a node's guaranteed share
+ * of requests, so that the requests of a second scan would be rejected.
  */
 const ACTIVE_MAX = 1
 

@@ -44,7 +44,7 @@ const BUSY = failure(
     'longer timeout'
 )
 
-/** A scan's default timeout per group. An idle node reads a group's page in under 1 ms. */
+/** How much each scanned group adds to the default timeout. An idle node needs under 1 ms. */
 const TIMEOUT_MS_PER_GROUP = 5
 
 function defaultTimeoutMs(groups: number): number {
@@ -132,7 +132,7 @@ export class ScanRoutes {
       return
     }
     const options = { timeoutMs, trace: traceOf(request) }
-    // Check the whole range first. Otherwise a refusal could come after some keys were deleted.
+    // Authorize the whole range first, so that no refusal comes after some keys were deleted.
     const refusal = loginOf(request.raw)?.caller.authorize(deleteRangeAction(span), options.trace)
     if (refusal !== undefined) {
       sendError(reply, refusal)

@@ -29,8 +29,8 @@ const STALLED_MS_MAX = 30_000
 /** The delay before retrying a watch that failed to start. */
 const RETRY_MS = 1_000
 /**
- * Failures that must not produce an HTTP error status. They are temporary, and a browser's
- * EventSource reconnects only after status 200.
+ * Temporary failures. They are reported inside a stream with status 200, because a browser's
+ * EventSource does not reconnect after an error status.
  */
 const TRANSIENT_CODES: ReadonlySet<string> = new Set(['unavailable', 'timeout', 'overloaded'])
 const HEADERS = {
@@ -57,7 +57,7 @@ export class WatchRoutes {
     const from = headers['last-event-id'] ?? query.from
     const spec = { ...watchTarget(query, encoding), timeoutMs, from }
     if (request.method === 'HEAD') {
-      // Fastify would add a Content-Length, which a stream does not have.
+      // Bypass Fastify, which would add a Content-Length that the real stream does not have.
       startEventStream(reply).end()
       return
     }
@@ -114,7 +114,7 @@ class EventStream {
   begin(): void {
     this.#response.on('close', () => this.#close())
     this.#response.on('drain', () => this.flush())
-    // The timeout fires only if no bytes are sent, so a slow but active reader stays connected.
+    // The timeout fires only while no bytes are sent, so a slow but active reader stays connected.
     this.#response.on('timeout', () => {
       if (this.#isStalled) this.#response.destroy()
     })
@@ -161,7 +161,10 @@ class EventStream {
     else this.fail(failed)
   }
 
-  /** Sends an `error` event. A permanent failure before the stream starts gets an HTTP error. */
+  /**
+   * Ends the stream with an `error` event. If the failure is permanent and no headers were sent
+   * yet, responds with an HTTP error instead.
+   */
   fail(failed: Failure): void {
     if (this.#isClosed) return
     if (!this.#headersSent && !TRANSIENT_CODES.has(failed.code)) {

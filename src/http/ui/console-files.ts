@@ -11,7 +11,7 @@ import { sendError } from '../response.ts'
 import { pathOf } from '../url-router.ts'
 import type { ConsoleOrigins } from './console-origins.ts'
 
-/** The path under which Fastify knows all files of the console. */
+/** The single Fastify route to which all requests for console files are rewritten. */
 export const CONSOLE_ROUTE = '/ui'
 
 /** The files by URL path. No part of a request ever becomes a file name. */
@@ -62,11 +62,11 @@ export function serveConsole(app: FastifyInstance, origins: ConsoleOrigins, host
   const loaded = new Map<string, LoadedFile>()
   app.get(CONSOLE_ROUTE, async (request, reply) => {
     const { headers, originalUrl } = request
-    // Only the host is checked, because other sites may link to the console.
+    // Pass a fixed `sec-fetch-site` to check only the host: other sites may link to the console.
     const refusal = checkHost({ host: headers.host, 'sec-fetch-site': 'none' }, originalUrl)
     if (refusal !== undefined && !origins.requiresToken) return refuse(reply, refusal)
     const [name, type] = FILES.get(pathOf(originalUrl)) ?? []
-    // A relative location also works below the path prefix of a proxy.
+    // Redirect to a relative URL, which also works if a proxy adds a path prefix.
     if (name === undefined) return reply.redirect('ui/')
     const file = loaded.get(name) ?? (await load(name))
     if (file === undefined) return refuse(reply, NOT_BUILT)
@@ -103,8 +103,9 @@ function sendFile({ headers }: FastifyRequest, reply: FastifyReply, file: Loaded
 }
 
 /**
- * Scripts and styles need the nonce of the page. `'self'` would also allow the files and values
- * that users have stored, and a path cannot be named because a proxy may change the URL.
+ * The policy allows only scripts and styles with the page's nonce. Allowing `'self'` would include
+ * files and values that users have stored, and allowing a fixed path would break behind a proxy
+ * that changes the URL.
  */
 function securityHeaders(members: readonly URL[], nonce: string): Record<string, string> {
   const sources = [...new Set(members.map(policySource))].slice(0, POLICY_NODES_MAX)

@@ -7,8 +7,8 @@ const PREFLIGHT_SECONDS = 600
 const EXPOSED_HEADERS = Object.keys(RESPONSE_HEADERS).join(', ')
 
 /**
- * The origins from which the nodes of this cluster serve the console. When the node of an open page
- * dies, the page continues through another node, so its requests become cross-origin.
+ * The origins from which the nodes of this cluster serve the console. If the node that served a
+ * page dies, the page switches to another node, so its requests become cross-origin.
  */
 export class ConsoleOrigins {
   readonly #backend: () => Backend

@@ -12,7 +12,7 @@ import {
 } from '../queries.ts'
 import type { Survey } from './survey.ts'
 
-/** The number of rows that each of the two rounds of counting may read for a page. */
+/** How many rows each of the two rounds of `countFolders` may read, over all folders. */
 const COUNTED_ROWS_MAX = 16_384
 /** Opening a partition for a read costs about as much as this many rows. */
 const ROWS_PER_READ = 24
@@ -30,7 +30,7 @@ export interface FolderPage {
   readonly missingPartitions?: number
 }
 
-/** `groups` are all groups that can have keys with the prefix. */
+/** Lists one page of a folder. `groups` must include every group that can hold keys under it. */
 export async function readFolder(
   survey: Survey,
   groups: readonly GroupId[],
@@ -63,7 +63,8 @@ export async function readFolder(
   ])
   const shown = sumOf([...folders, { keys: entries.length, accuracy: 'exact' }])
   const stored = sumOf(reports.map(({ keys }) => ({ keys, accuracy: 'exact' })))
-  // Only a caller who may list all keys may learn their number.
+  // Cap estimates at the total number of keys only in the root folder. Elsewhere, the cap could
+  // reveal that total to a caller who may not list all keys.
   const keysMax = prefix === '' ? stored.keys : Number.POSITIVE_INFINITY
   return {
     folders: folders.map((folder) =>
@@ -94,15 +95,15 @@ function totalOf(shown: KeyCount, isWhole: boolean, counted: KeyCount | undefine
 }
 
 /**
- * Counts each folder's keys in one partition first, to estimate the cost of a full count. If that
- * is too high, extrapolates from a few partitions, since hashing spreads keys evenly.
+ * Counts the keys of each folder, first in one partition to estimate the cost. If a full count
+ * costs too much, extrapolates from a few partitions, since hashing spreads keys evenly.
  */
 async function countFolders(
   survey: Survey,
   folders: readonly FolderRow[]
 ): Promise<FolderPage['folders']> {
   const rowsMax = Math.ceil(COUNTED_ROWS_MAX / folders.length)
-  // A fixed order keeps an estimate the same from one call to the next.
+  // Sort the groups, so that every call samples the same ones and gives the same estimate.
   for (const { groups } of folders) groups.sort((a, b) => a - b)
   const first = await countIn(
     survey,

@@ -12,7 +12,7 @@ import type { LeaderChange, MovePlan } from '../../protocol/inspection/api.ts'
 import { readSizes } from './figures.ts'
 import type { Survey } from './survey.ts'
 
-/** The time that the configuration changes of a move take, whatever its size. */
+/** The estimated fixed cost of a replica move: the time for its Raft configuration changes. */
 const MOVE_MS = 500
 /**
  * A no-op change that makes `computePlan` compute a new plan. With no changes, `computePlan` would
@@ -109,8 +109,8 @@ export async function transferLeader(
     `node ${node} has not taken over partition ${partition} in time; ` +
     'it may be lagging or low on disk space, or the partition may have no majority'
   for (;;) {
-    // Tell the new leader before the current one. Otherwise the new leader would hand the partition
-    // back to the preferred leader.
+    // Notify the target node before asking the current leader to transfer. Otherwise the target
+    // would pass the leadership on to the partition's preferred leader.
     const report = await survey.node(node, 'lead', query)
     if (report?.isLeader) return { partition, leader: node }
     if (report !== undefined)

@@ -7,7 +7,7 @@ import type { CallOutcome } from '../../routing/types.ts'
 import type { ClusterDeps } from '../ports.ts'
 import { decodeJson, encodeJson, type Queries, type QueryType, type Reports } from '../queries.ts'
 
-/** An answer that may be partial does not wait longer than this for a node. */
+/** How long a query waits for a node if the result may leave that node out. */
 const PARTIAL_WAIT_MS = 2_000
 const RETRY_MS = 50
 

@@ -6,8 +6,8 @@ import { dataKey, keyText, userKeyOf } from '../../state/row-keys.ts'
 import { type ChangeRow, keyBytes, type Queries, type Reports } from '../queries.ts'
 
 /**
- * Returns the latest changes from the histories that serve watches. Unlike a watch, this sends no
- * values and only counts the changes beyond `limit`, so it stays cheap under any write load.
+ * Returns the latest `limit` changes from the history kept for watches, and the number of older
+ * ones skipped. Unlike a watch, this sends no values, so it stays cheap under any write load.
  */
 export function reportChanges(
   watches: Watches,

@@ -188,7 +188,7 @@ export function countKeys(
     }
     reader.estimateBytes(replica, { gte, lt: next }, (countedBytes) => {
       reader.estimateBytes(replica, { gte, lt }, (bytes) => {
-        // Do not cap this at the partition's number of keys, which the caller may not know.
+        // Do not cap the estimate at the partition's key count, which the caller must not learn.
         const estimate = (keys * bytes) / countedBytes
         done(
           countedBytes < SAMPLE_BYTES_MIN

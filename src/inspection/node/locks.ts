@@ -23,7 +23,7 @@ export function reportLocks(replicas: readonly Replica[], filter: LockFilter): R
   for (const replica of replicas) {
     for (const { name, guard, holders, queue } of replica.state.locks.all()) {
       if (guard || holders.length === 0) continue
-      // `lockText` puts one character before the key.
+      // A lock's name is one prefix character followed by its key (see `lockText`).
       const key = name.slice(1)
       if (!matches(key)) continue
       held++

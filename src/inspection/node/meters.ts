@@ -72,7 +72,7 @@ export class RoundTripMeter {
     this.#measuredAt = now
     const { self, view, isLinked, timers } = this.#deps
     const nodes = view()?.map.nodes.map(({ id }) => id) ?? []
-    // Wait for the end of the tick, whose work would count as latency.
+    // Ping after this tick, so that the tick's remaining work does not count as latency.
     timers.after(1, () => this.#ping(nodes.filter((node) => node !== self && isLinked(node))))
   }
 

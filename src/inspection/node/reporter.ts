@@ -22,8 +22,8 @@ import { reportTransactions } from './transactions.ts'
 
 const REPORT_BYTES_MAX = 8 * 1024 * 1024
 /**
- * The maximum lag of a follower that receives the leadership. The partition accepts no writes while
- * that follower catches up.
+ * Leadership is transferred only to a follower that is at most this many entries behind, because
+ * the partition accepts no writes while the follower catches up.
  */
 const TRANSFER_LAG_ENTRIES_MAX = 256
 

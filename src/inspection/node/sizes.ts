@@ -20,8 +20,8 @@ interface Size {
 }
 
 /**
- * Estimates the sizes of partitions. The store's own estimate omits recent writes and counts
- * compressed bytes, so a sample of the rows provides a lower limit.
+ * Estimates the sizes of partitions. The store's own estimate can be too low, since it omits recent
+ * writes and counts compressed bytes, so an estimate from sampled rows is used if it is larger.
  */
 export class PartitionSizes {
   readonly #sizes = new WeakMap<Replica, Size>()
@@ -81,8 +81,8 @@ const medianOf = (values: readonly number[]): number =>
   values.toSorted((a, b) => a - b)[(values.length - 1) >> 1] ?? 0
 
 /**
- * Estimates the size of `keys` rows from the median of a sample. If large values cut the sample
- * short, it is not representative, so only the sampled rows count.
+ * Estimates the total size of `keys` rows from the median of a sample. A sample cut short by large
+ * values is not representative, so in that case only its own size is returned.
  */
 function extrapolate({ entries }: RangePage, keys: number): number {
   const sizes = entries.map(([key, value]) => key.length + value.length)

@@ -12,8 +12,8 @@ export const notReadable = (group: GroupId): ReplyContent =>
   rejected('unavailable', `this node has no readable replica of ${groupName(group)}`)
 
 /**
- * Reads the store for one request. No callback runs after the request has ended, and a replica
- * that leaves the node ends the request.
+ * Reads the store for one request, and starts no more reads once the request has expired. If a
+ * replica stops being readable, responds to the request with an error.
  */
 export class StoreReader {
   readonly #deps: ReporterDeps

@@ -7,7 +7,7 @@ import type { Reports, TransactionRow } from '../queries.ts'
 export const LISTED_KEYS_MAX = 16
 const DECISIONS_MAX = 2_000
 
-/** Reports all parts of the `limit` oldest transactions. */
+/** Reports the `limit` oldest open transactions, with one row per transaction and partition. */
 export function reportTransactions(
   replicas: readonly Replica[],
   limit: number

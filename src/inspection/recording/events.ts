@@ -11,13 +11,13 @@ export type RecordedEvent = EventDetails & { readonly time: number }
 /** Finds events by comparing each view of the cluster with the one before. */
 export class EventLog {
   readonly events = new RecentItems<RecordedEvent>(EVENTS_MAX)
-  /** Since when each member has had no link to this node. */
+  /** For each unreachable node, the time since which it has had no link to this node. */
   readonly downSince = new Map<NodeId, number>()
   /** Grows whenever the status of the cluster may have changed. */
   version = 0
   #view: ClusterView | undefined
   #summary = ''
-  /** The first link to a node and the first leader of a group are not events. */
+  /** These two sets keep a node's first link and a group's first leader from counting as events. */
   readonly #everLinked = new Set<NodeId>()
   readonly #everLed = new Set<GroupId>()
   /** The groups that lost their leader in the last view. A handover looks the same at first. */

@@ -17,7 +17,7 @@ export type SlowRecord = Omit<SlowRequest, 'node' | 'key'> & { readonly key?: st
 /** The slow requests and partition load that the request log records for the inspection API. */
 export class RequestRecords {
   readonly slow = new RecentItems<SlowRecord>(SLOW_REQUESTS_MAX)
-  /** Set only while somebody reads the load of the partitions. */
+  /** Set only while the partition load is being polled. Otherwise requests are not counted. */
   load: GroupLoad | undefined
 
   /** `fields` are those of the request's log line. */

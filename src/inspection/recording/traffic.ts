@@ -4,7 +4,7 @@ import { CODES, type Code } from '../../protocol/errors.ts'
 export const MINUTE_MS = 60_000
 export const MINUTES = 60
 
-/** The positions in a list of counts. The buckets of LATENCY_MS begin at `latency`. */
+/** The index of each field in `Counts`. The histogram buckets of LATENCY_MS begin at `latency`. */
 export const FIELD = { ms: 0, reads: 1, writes: 2, transactions: 3, errors: 4, latency: 5 } as const
 const FIRST_CODE = FIELD.latency + LATENCY_MS.length + 1
 const ERROR_CODES = Object.keys(CODES).filter((code) => code !== 'not_found')

@@ -14,7 +14,7 @@ export interface TokenlessClient {
 
 /** The response to a `clients` request. */
 export interface ClientReport {
-  /** The epoch of the cluster map whose policy the node enforces. */
+  /** The epoch of the cluster map from which the node takes its users and roles. */
   readonly epoch: number
   readonly clients: readonly TokenlessClient[]
 }

@@ -23,17 +23,19 @@ import {
   writeUser
 } from './policy.ts'
 
-/** The types are also the names of the calls in the audit log. */
+/** A change of the access policy. Its `type` is also its name in the audit log. */
 export type PolicyChange =
   | { readonly type: 'role add' | 'role set'; readonly role: Role }
   | { readonly type: 'role remove' | 'user remove'; readonly name: string }
-  /** `identityKey` is random, and is used only if the cluster has no identity yet. */
+  /**
+   * `identityKey` is a random private key. It becomes the cluster's identity key if there is none.
+   */
   | { readonly type: 'user add'; readonly user: User; readonly identityKey: Uint8Array }
   | { readonly type: 'user set'; readonly name: string; readonly roles: readonly string[] }
   | { readonly type: 'user token'; readonly name: string; readonly token: StoredToken }
   /** Adds the users, roles and identity keys of `policy`, replacing those of the same name. */
   | { readonly type: 'user import'; readonly policy: Policy }
-  /** `now` (Unix ms) decides whether the token of an admin has expired. */
+  /** `now` (Unix ms) is used to check that an admin has a token that has not expired. */
   | { readonly type: 'auth enable'; readonly now: number }
   | { readonly type: 'auth disable' }
   | { readonly type: 'listen'; readonly listener: ClientListener }

@@ -15,12 +15,10 @@ export interface BackupRef {
 }
 
 /**
- * - `begin`: makes the partition's cut, and keeps the data of that moment readable.
- * - `confirm`: succeeds only if the partition has not changed since `begin`.
- * - `renew`: extends the lease.
- * - `release`: ends the lease.
- *
- * The result is `done` on success. Otherwise it is `absent`, or `refused` for too many backups.
+ * One step of a backup in a partition. `begin` takes a snapshot, which stays readable under a
+ * lease. `confirm` succeeds only if the partition has not changed since `begin`. `renew` extends
+ * the lease, and `release` ends it. The result is `done` on success. Otherwise it is `absent`, or
+ * `refused` if there are too many backups.
  */
 export interface BackupStep extends BackupRef {
   readonly type: 'backup'
@@ -29,7 +27,9 @@ export interface BackupStep extends BackupRef {
   readonly pauseMs: number
 }
 
-/** Proposed by the leader to delete what a backup or restore left after its lease ended. */
+/**
+ * Proposed by the leader to delete the temporary rows of a backup or restore whose lease has ended.
+ */
 export interface PurgeBackup {
   readonly type: 'purge-backup'
   /**
@@ -42,7 +42,10 @@ export interface PurgeBackup {
   readonly isLast: boolean
 }
 
-/** Raises the counter to at least `counter`, and ends the locks and watches below `prefix`. */
+/**
+ * Raises the group's revision counter to at least `counter`, and ends the locks and watches on keys
+ * with `prefix`.
+ */
 export interface BeginRestore {
   readonly type: 'begin-restore'
   readonly source: ClusterId
@@ -57,8 +60,8 @@ export interface BeginRestore {
 export interface Restore {
   readonly type: 'restore'
   /**
-   * Whether the record before `records` was a page. If that page's lease has since ended, the
-   * result is `absent`.
+   * Whether the previous command ended with a page of a Redis value. If the lease on the pages
+   * restored so far has since ended, the result is `absent`.
    */
   readonly followsPage: boolean
   readonly records: readonly BackupRecord[]
@@ -77,9 +80,9 @@ const STEPS = ['begin', 'confirm', 'renew', 'release'] as const
 // All replicas and versions must agree on the following limits.
 export const BACKUP_LEASE_MS = 5 * 60_000
 export const BACKUPS_MAX = 16
-/** The number of rows or records in one command. */
+/** The maximum number of rows or records in one command. */
 export const BACKUP_BATCH_MAX = 1_024
-/** The highest counter that a restore may set. It leaves half of the range for later writes. */
+/** The highest revision that a restore may set. It leaves half of the range for later writes. */
 export const RESTORED_COUNTER_MAX = LOG_NUMBER_MAX / 2
 
 export function isBackupOperation(operation: {

@@ -5,12 +5,12 @@ import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../limits.ts'
 import { type BackupRef, readBackupRef, writeBackupRef } from './operation.ts'
 import { type Content, readContent, writeContent } from './records.ts'
 
-/** Reads keys as they were at the cut, in order. */
+/** Reads keys in order, as they were when the backup began. */
 export interface RowsQuery extends BackupRef {
   readonly type: 'rows'
   /**
-   * If set, the query reads the pages of `owner.key` instead. Each returned row then has its page
-   * number (u64) as its key.
+   * If set, the query reads the pages of the Redis value at `owner.key` instead of keys. Each
+   * returned row then has its page number (u64) as its key.
    */
   readonly owner: { readonly key: Uint8Array; readonly pageSet: string } | undefined
   readonly start: Uint8Array
@@ -29,19 +29,19 @@ export type BackupQuery =
   | RowsQuery
   | { readonly type: 'sources' }
 
-/** The state of one partition when it applied `begin`. */
+/** The state of one partition at the moment when a backup began. */
 export interface Cut {
-  /** The partition's counter. */
+  /** The partition's revision counter. */
   readonly position: number
   /**
-   * Every write applied after the cut has a higher revision than this. It is below `position` if
-   * there are prepared writes.
+   * Every write applied after the backup began has a higher revision than this. It is below
+   * `position` if prepared transactions had already reserved revisions.
    */
   readonly settledUpTo: number
   readonly time: number
-  /** The number of keys; 0 for a backup of a prefix, whose owner may not learn of other keys. */
+  /** The number of keys. It is 0 for a backup of a prefix, so that it reveals no other keys. */
   readonly keys: number
-  /** Tags of the transactions that were anchored in the partition and had committed. */
+  /** Identifies the transactions whose commit decision was stored in this partition. */
   readonly committed: readonly string[]
 }
 

@@ -12,7 +12,9 @@ export interface Content {
   readonly attributes?: Attributes | undefined
 }
 
-/** The unit of backup files and of `restore` commands. The pages of a key precede its `put`. */
+/**
+ * The unit of backup files and `restore` commands. The pages of a Redis value precede its `put`.
+ */
 export type BackupRecord =
   | ({ readonly type: 'put'; readonly key: Uint8Array } & Content)
   | { readonly type: 'delete'; readonly key: Uint8Array }

@@ -17,9 +17,7 @@ export interface KeyRevision {
   readonly revision: number
 }
 
-/**
- * The result of one `evaluate` command. All fields except `replies` are copied from its Command.
- */
+/** The replies to one `evaluate` command, with that command's fields for detecting duplicates. */
 export interface Answer {
   readonly session: SessionId
   readonly seq: number
@@ -31,7 +29,7 @@ export interface Answer {
 /** The effect of a batch of `evaluate` commands. It applies entirely or not at all. */
 export interface StoreBatch {
   readonly type: 'store-batch'
-  /** The applied index and the counter of the state on which the leader evaluated the batch. */
+  /** The applied index and revision counter of the state on which the leader ran the batch. */
   readonly index: number
   readonly counter: number
   /** The keys that were read but not written. */
@@ -53,7 +51,7 @@ export interface SweepPages {
 }
 
 export type EvaluationOperation =
-  /** Redis commands for the leader to run. The log gets their `store-batch` instead. */
+  /** Redis commands for the leader to run. Only their effect is logged, as a `store-batch`. */
   { readonly type: 'evaluate'; readonly program: Uint8Array } | StoreBatch | SweepPages
 
 /** Wire tags; they must never change. */

@@ -20,7 +20,7 @@ export interface PageChange {
 
 /** The fields that a put has when it stores the result of a Redis command. */
 export interface PagedFields {
-  /** Group time in Unix ms. It replaces the put's TTL. */
+  /** When the key expires, in Unix ms on the group's clock. Used instead of the put's TTL. */
   readonly expiresAt: number | undefined
   /** Undefined for a plain string. */
   readonly pageSet: PageSet | undefined

@@ -4,9 +4,9 @@
 /** A string stands for its UTF-8 bytes. */
 export type JsonKey = string | { readonly base64: string }
 
-/** `GET /v1/whoami`. Without users, every caller is an admin. */
+/** `GET /v1/whoami`. In a cluster without users, every caller is an admin. */
 export interface Identity {
-  /** Null if the caller has no user's token. */
+  /** The user's name, or null if the caller did not send a user token. */
   readonly user: string | null
   readonly roles: readonly string[]
   readonly admin: boolean
@@ -73,7 +73,7 @@ export interface ClusterStatus {
 /** An answer that is merged from all nodes. */
 interface Merged {
   readonly time: number
-  /** The ids of the nodes that did not answer. Their share is missing from the answer. */
+  /** The ids of the nodes that did not respond, and whose data is therefore missing. */
   readonly unreachable: readonly string[]
 }
 
@@ -111,7 +111,9 @@ export interface ClusterStats extends Merged {
   readonly downSince: Readonly<Record<string, number>>
 }
 
-/** `GET /v1/cluster/load`. The lists are indexed by partition, with null where none answered. */
+/**
+ * `GET /v1/cluster/load`. The lists are indexed by partition; null means that no replica answered.
+ */
 export interface ClusterLoad extends Merged {
   /** Requests per second. */
   readonly requests: readonly (number | null)[]
@@ -167,8 +169,9 @@ export interface SlowRequest {
   readonly key?: JsonKey
   readonly trace?: string
   /**
-   * The phases of the request, if known. `syncMs` is the log sync of a write, and `roundMs` the
-   * leadership check of a read. `turnMs` is the time before either, and `restMs` the time after.
+   * Where the time went, if known. `syncMs` is the log sync of a write, and `roundMs` the
+   * leadership check of a read. `turnMs` is the time before that sync or check, and `restMs` the
+   * time after it.
    */
   readonly turnMs?: number
   readonly syncMs?: number
@@ -227,7 +230,7 @@ export interface ListedLock {
   readonly partition: number
   readonly holderCount: number
   readonly waiterCount: number
-  /** The first holder and the first waiter, or all of them if the call names one `key`. */
+  /** `holders` and `queue` have only their first entry, unless the call names one `key`. */
   readonly holders: readonly LockParty[]
   readonly queue: readonly LockParty[]
 }
@@ -275,9 +278,7 @@ export interface KeyCount {
   readonly accuracy: 'exact' | 'estimate' | 'at-least'
 }
 
-/**
- * The console's `partialAfter`: it shows the rows found in this time while it waits for the rest.
- */
+/** After this time, the console shows the keys found so far while it waits for the full listing. */
 export const FIRST_ROWS_MS = 150
 
 /** `GET /v1/kv?delimiter=&prefix=&start=&cursor=&limit=&encoding=`. Both lists are sorted. */
@@ -290,7 +291,7 @@ export interface KeyListing {
     readonly expiresIn?: number
     readonly partition: number
   }[]
-  /** All keys with the prefix, at any depth. */
+  /** The number of keys with the prefix, including those in subfolders. */
   readonly total: KeyCount
   /** Set if `partialAfter` has ended the listing early. Such a page has no cursor. */
   readonly missingPartitions?: number
@@ -312,9 +313,9 @@ export interface KeyChange {
 }
 
 /**
- * The server-sent events of `GET /v1/live?topics=a,b`. Each topic is sent at once and then
- * repeatedly. `locks` takes `prefix`, `sort`, `offset` and `encoding`. `lock` takes `key`.
- * `changes` takes `prefix`.
+ * The server-sent events of `GET /v1/live?topics=a,b`. Each topic is sent immediately and then
+ * repeatedly. Query parameters: `prefix`, `sort`, `offset` and `encoding` for `locks`, `key` for
+ * `lock`, and `prefix` for `changes`.
  */
 export interface LiveTopics {
   readonly whoami: Identity
@@ -335,7 +336,7 @@ export interface LiveTopics {
 export interface LiveEvents extends LiveTopics {
   /** Sent every second, so that silence means a lost connection. */
   readonly heartbeat: { readonly time: number }
-  /** One topic could not be read. The stream goes on, and tries it again. */
+  /** One topic could not be read. The stream stays open, and the topic is retried. */
   readonly failure: {
     readonly topic: keyof LiveTopics
     readonly code: string

@@ -1,2 +1,4 @@
-/** The version in package.json. A node cannot read that file once an application has bundled it. */
+/**
+ * A copy of the version in package.json, which a node cannot read when it is bundled into an app.
+ */
 export const RELEASE = '0.1.0'

@@ -13,9 +13,9 @@ export const RANGE_CHECKS_MAX = 4_096
 const DIGEST_BYTES = 32
 
 /**
- * The condition that the span holds the same keys of `group`, at the same revisions, as when it was
- * scanned. A state machine cannot read a range, so it only locks the span. The coordinator then
- * scans the span and compares it.
+ * The condition that `group` has the same keys and revisions in the span as when it was scanned.
+ * The state machine cannot read ranges, so it only locks the span. The transaction coordinator then
+ * scans the span again and compares the result with `count` and `digest`.
  */
 export interface RangeCheck extends KeySpan {
   readonly type: 'range'

@@ -33,7 +33,7 @@ export function decodePageRequests(bytes: Uint8Array): readonly PageRequest[] {
   return pages
 }
 
-/** The number of pages in an encoded request, which may be malformed. */
+/** Reads the number of pages from an encoded request without validating it. Returns at least 1. */
 export const pageCountOf = (bytes: Uint8Array): number => bytes[0] || 1
 
 /** Layout, for each page: 0, or 1 · applied, waitMs varints · length-prefixed ScanPage. */

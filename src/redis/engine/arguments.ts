@@ -30,7 +30,7 @@ export function integerAtLeast(text: ByteString, min: number, error: string): nu
   return value >= min ? value : fail(error)
 }
 
-/** An integer whose sign selects a mode, so that its absolute value must also fit in 64 bits. */
+/** Parses a count that may be negative. Rejects -2^63, whose absolute value overflows an int64. */
 export function signedCount(text: ByteString): number {
   if (int64(text) > INT64_MIN) return Number(text)
   return fail(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`)
@@ -44,7 +44,7 @@ export function double(text: ByteString, error = NOT_A_FLOAT): number {
   return parseDouble(text) ?? fail(error)
 }
 
-/** Returns the keyword that `text` is, ignoring case. */
+/** Returns the one of `keywords` that equals `text`, ignoring case, or fails with `error`. */
 export function oneOf<const K extends string>(
   text: ByteString,
   keywords: readonly K[],
@@ -57,7 +57,7 @@ export function oneOf<const K extends string>(
 /** The positions from `start` up to, but not including, `end`. */
 export type Span = readonly [start: number, end: number]
 
-/** Resolves inclusive indexes, of which negative ones count from the end. */
+/** Converts inclusive indexes to a span. Negative indexes count from the end. */
 export function indexSpan(first: number, last: number, size: number): Span {
   const start = Math.max(first < 0 ? size + first : first, 0)
   const end = Math.min((last < 0 ? size + last : last) + 1, size)

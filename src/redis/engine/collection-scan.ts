@@ -10,7 +10,9 @@ interface Scannable<T> {
   scan(cursor: number, count: number): ScanPage<T>
 }
 
-/** Returns HSCAN, SSCAN or ZSCAN. `show` returns an item's name, followed by its value if any. */
+/**
+ * Implements HSCAN, SSCAN or ZSCAN. `show` returns an item's name, followed by its value if any.
+ */
 export function scanCommand<T>(
   open: (db: Keyspace, key: ByteString) => Scannable<T> | undefined,
   show: (item: T) => readonly [ByteString, ...ByteString[]]

@@ -42,7 +42,7 @@ const GROUPS: Readonly<Record<string, readonly Definition[]>> = {
   hyperloglog: HYPERLOGLOG_COMMANDS
 }
 
-/** The commands that work on the keys they name, by their lower-case names. */
+/** The commands that access only the keys in their arguments, indexed by lower-case name. */
 export const DATA_COMMANDS: ReadonlyMap<string, DataCommand> = new Map(
   Object.entries(GROUPS).flatMap(([group, definitions]) =>
     definitions.map((definition) => [definition.name, { ...definition, group }] as const)
@@ -59,7 +59,7 @@ export function runCommand(db: Keyspace, command: DataCommand, argv: Argv): Repl
     if (!hasValidArity(command, argv)) failArity(command.name)
     return command.run(db, argv)
   } catch (error) {
-    // A message can quote an argument, and a line break would end the reply early.
+    // Replace line breaks, which can come from a quoted argument and would end the reply early.
     if (error instanceof ReplyError) return errorReply(error.message.replace(/[\r\n]/g, ' '))
     if (error instanceof Malformed) return errorReply(`ERR the value is damaged: ${error.message}`)
     throw error

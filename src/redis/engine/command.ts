@@ -1,10 +1,12 @@
 import type { Keyspace } from './keyspace.ts'
 import type { ByteString, Reply } from './reply.ts'
 
-/** A command as the client sent it. The first element is its name, in any case. */
+/** A command as the client sent it. The first element is its name, in upper or lower case. */
 export type Argv = readonly ByteString[]
 
-/** As `COMMAND INFO` lists them. A negative `last` counts from the end; -1 is the last argument. */
+/**
+ * The positions of a command's keys, as in `COMMAND INFO`. A negative `last` counts from the end.
+ */
 export type KeyRange = readonly [first: number, last: number, step: number]
 
 export interface CommandSpec {
@@ -27,11 +29,11 @@ export interface CommandSpec {
 export interface Blocked {
   readonly kind: 'blocked'
   readonly keys: readonly ByteString[]
-  /** The command keeps waiting while a key holds another type. */
+  /** The type that the command waits for. A key of another type does not end the wait. */
   readonly type: 'list' | 'zset' | 'stream'
   /** 0 means no timeout. */
   readonly timeoutMs: number
-  /** The command to run when a key has changed. In `XREAD`, an id has replaced each `$`. */
+  /** The command to run when a key has changed. For XREAD, each `$` is resolved to a fixed id. */
   readonly retry: Argv
   /** The reply after the timeout. */
   readonly timeoutReply: Reply

@@ -5,7 +5,7 @@ import type { ByteString, Reply } from './reply.ts'
 
 type Arg = ByteString
 
-/** Arguments after the arity check. A handler may rely on as many of them as its arity requires. */
+/** Typed with at least six arguments, but only as many as the checked arity are sure to exist. */
 export type Args = readonly [Arg, Arg, Arg, Arg, Arg, Arg, ...Arg[]]
 
 export type Implementation = (db: Keyspace, args: Args) => Reply | Blocked
@@ -19,7 +19,7 @@ export const ALL_KEYS: KeyRange = [1, -1, 1]
 export const KEYS_BEFORE_TIMEOUT: KeyRange = [1, -2, 1]
 export const KEY_AFTER_SUBCOMMAND: KeyRange = [2, 2, 1]
 
-/** The argument at `position` is the number of keys that follow it. */
+/** Finds the keys of a command whose argument at `position` is the number of keys that follow. */
 export function countedKeys(position: number): (argv: Argv) => ByteString[] {
   return (argv) => {
     const count = Math.max(parseInteger(argv[position] ?? '') ?? 0, 0)

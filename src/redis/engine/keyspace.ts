@@ -41,7 +41,9 @@ export interface KeyspaceHooks {
 
 export type StringValue = ByteString | PagedString
 
-/** A decoded value. It takes precedence over the key's rows, which are behind until a flush. */
+/**
+ * A value that is decoded in memory. Its changes reach the stored rows only with the next flush.
+ */
 interface OpenValue {
   readonly rows: DatabaseRows
   readonly key: ByteString
@@ -50,8 +52,8 @@ interface OpenValue {
 }
 
 /**
- * The keys as commands see them. Plain strings go straight to the rows. Other values stay decoded
- * until `flush`, so a page that many commands change is encoded once.
+ * The keys as commands see them. Plain strings are read from and written to the stored rows. Other
+ * values stay decoded in memory until `flush`, so a page that many commands change is encoded once.
  */
 export class Keyspace {
   /** While this is set, looking up an absent key raises the event `keymiss`. */
@@ -62,7 +64,9 @@ export class Keyspace {
   readonly #dirty = new Set<OpenValue>()
   #database = 0
   #unreportedWork = 0
-  /** Commands such as GETBIT often read the same long string many times in a row. */
+  /**
+   * Caches the last decoded string, which commands such as GETBIT often read many times in a row.
+   */
   #lastString: readonly [Uint8Array, ByteString] | undefined
 
   constructor(rows: Rows, hooks: KeyspaceHooks) {
@@ -188,7 +192,10 @@ export class Keyspace {
     return existed
   }
 
-  /** Replaces the target. Requires: the key exists and is not the target. */
+  /**
+   * Moves `key` to `toKey`, overwriting it. Requires: the source exists and differs from the
+   * target.
+   */
   move(key: ByteString, toDatabase: number, toKey: ByteString): void {
     this.within(toDatabase, () => this.#drop(toKey))
     this.flush()
@@ -223,7 +230,7 @@ export class Keyspace {
     this.#hooks.onEvent(this.#database, EVENT_CLASSES[eventClass], event, key)
   }
 
-  /** Writes all changed heads and pages to the rows. */
+  /** Encodes all changed values and writes them to their rows. */
   flush(): void {
     if (this.#dirty.size === 0) return
     for (const { rows, key, value, expiresAtMs } of this.#dirty) {

@@ -49,7 +49,7 @@ function round([numerator, denominator]: Fraction): Fraction {
   return [divide(numerator, denominator << -shift) << -shift, 1n]
 }
 
-/** Rounds to the nearest integer, and ties to even. */
+/** Divides, rounding to the nearest integer (ties to even). */
 function divide(numerator: bigint, denominator: bigint): bigint {
   if (numerator < 0n) return -divide(-numerator, denominator)
   const quotient = numerator / denominator

@@ -2,7 +2,9 @@ import type { ByteString } from './reply.ts'
 
 export const DATABASES = 16
 
-/** The row of a key: a string, or the root of a value that has pages. */
+/**
+ * The main row of a key. It holds a plain string, or the root of a value with further rows (pages).
+ */
 export interface Head {
   readonly bytes: Uint8Array
   /** Unix time in whole ms; a safe integer. */
@@ -30,7 +32,7 @@ export interface DatabaseRows {
   /** Drops all pages of the key in constant time. */
   dropPages(key: ByteString): void
   /**
-   * Moves a head with its pages and expiry time in constant time, replacing the target. Returns
+   * Moves a key with its pages and expiry time in constant time, replacing the target. Returns
    * false, and changes nothing, if the target is in another partition.
    */
   move(key: ByteString, toDatabase: number, toKey: ByteString): boolean

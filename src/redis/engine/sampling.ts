@@ -2,10 +2,7 @@ import { ArgumentReader, fail, signedCount } from './arguments.ts'
 import type { Argv } from './command.ts'
 import type { Keyspace } from './keyspace.ts'
 
-/**
- * The size limit of a sample that may repeat elements. The size of the collection does not limit
- * such a sample.
- */
+/** The size limit of a sample with repetitions, which can be larger than the collection itself. */
 const SAMPLE_SIZE_MAX = 1_000_000
 
 interface Indexed<T> {
@@ -30,7 +27,7 @@ export function sample<T>(db: Keyspace, from: Indexed<T> | undefined, count: num
   if (from === undefined) return []
   const { size } = from
   if (count < 0) return Array.from({ length: -count }, () => from.at(db.randomBelow(size)))
-  // Robert Floyd's algorithm draws once for each picked element.
+  // Robert Floyd's sampling algorithm, which needs one random number per picked element.
   const positions = new Set<number>()
   for (let last = Math.max(size - count, 0); last < size; last++) {
     const position = db.randomBelow(last + 1)

@@ -55,7 +55,8 @@ export function writeRange(
 }
 
 /**
- * Clamps a negative end index to the first position of the string. List commands do not do this.
+ * Treats a negative end index before the start of the string as its first position. Redis does this
+ * for strings, but not for lists.
  */
 export function clampLastIndex(last: number, length: number): number {
   return Math.max(last, -length)

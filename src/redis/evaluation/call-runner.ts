@@ -158,8 +158,8 @@ export class CallRunner implements DatabaseContext, Catalog {
     const command = commands.find(argv[0])
     if (command === undefined) return errorReply(`ERR unknown command '${argv[0]?.slice(0, 128)}'`)
     if (command.spec.group === 'stream' && !command.isReadOnly && this.#call.principal !== '') {
-      // Check the write permission in advance, because a change to a consumer group does not count
-      // as a change of the key (as in Redis).
+      // Check the write permission here, because changing a consumer group does not always call
+      // `onChange`, which normally checks it.
       for (const key of commandKeys(command.spec, argv))
         this.#authorize('write', this.database, key)
     }
@@ -189,8 +189,8 @@ export class CallRunner implements DatabaseContext, Catalog {
   }
 
   onRead(database: number, key: ByteString): void {
-    // Reading another database requires that it has a placement. The call's own database may lack
-    // one, because the sender has confirmed that none is set yet.
+    // Another database can be read only once it is assigned to partitions. The call's own database
+    // may be unassigned, because the sender has then confirmed that it has no assignment yet.
     if (database !== this.#call.database) this.#requirePlacement(database)
     if (database !== CATALOG_DATABASE) this.#authorize('read', database, key)
   }
@@ -211,7 +211,7 @@ export class CallRunner implements DatabaseContext, Catalog {
   onWork(units: number): void {
     this.#workUnits += units
     if (this.#workUnits > WORK_UNITS_MAX) this.abort(TOO_MUCH_WORK)
-    // A long command counts towards the limits of the script that has called it, if any.
+    // If a script called this command, also enforce that script's limits.
     execution.check()
   }
 
@@ -268,7 +268,7 @@ export class CallRunner implements DatabaseContext, Catalog {
     if (denial !== undefined) this.abort(denial)
     const messages = this.#messages.length
     for (const key of this.listKeys(database, '*')) this.#runIn(database, ['del', key])
-    // Redis reports no events for the keys of a flush.
+    // Drop the events of these deletes, because Redis sends none for FLUSHDB or FLUSHALL.
     this.#messages.length = messages
   }
 
@@ -306,7 +306,9 @@ export function interrupt(outcome: Outcome): never {
   throw new Interruption(outcome)
 }
 
-/** A flush needs the permission to write every key of the database. */
+/**
+ * Returns an error text unless `principal` may write all keys of the database, as FLUSHDB requires.
+ */
 export function flushDenial(
   deps: Pick<EvaluationDeps, 'denial'>,
   principal: string,

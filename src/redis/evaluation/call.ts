@@ -13,15 +13,15 @@ export interface WatchedKey extends RedisKey {
 export interface Call {
   readonly database: number
   readonly commands: readonly Argv[]
-  /** Empty if the caller may use all keys. */
+  /** The user whose permissions apply. Empty if the caller may use all keys. */
   readonly principal: string
-  /** Defined if and only if the call is a transaction. */
+  /** The keys under WATCH. Defined, though possibly empty, exactly if the call is a MULTI. */
   readonly watched: readonly WatchedKey[] | undefined
   /**
    * Set if the call resumes a blocking command. The call's only command is then `resumes.retry`.
    */
   readonly resumes: Blocked | undefined
-  /** The values of the inputs that earlier attempts were missing, by `inputName`. */
+  /** Data from other partitions that earlier attempts asked for, indexed by `inputName`. */
   readonly inputs: ReadonlyMap<string, Reply> | undefined
 }
 
@@ -30,7 +30,7 @@ export interface Call {
  * supplies it.
  */
 export type Input =
-  /** The catalog entry `name`. If `value` is given, the node stores that value first. */
+  /** The script or function library `name`. If `value` is given, the node stores it first. */
   | { readonly type: 'catalog'; readonly name: string; readonly value: ByteString | undefined }
   /** The keys of a database that match a glob pattern. */
   | { readonly type: 'keys'; readonly database: number; readonly pattern: ByteString }
@@ -49,7 +49,7 @@ export interface Message {
 export interface Completed {
   readonly type: 'completed'
   readonly reply: Reply
-  /** To be published now that the call has taken effect. */
+  /** The Pub/Sub messages to publish once the call has taken effect. */
   readonly messages: readonly Message[]
   readonly hasChangedCatalog: boolean
 }

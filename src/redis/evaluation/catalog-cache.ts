@@ -10,7 +10,9 @@ const BYTES_MAX = 32 * 1024 * 1024
 const AGE_MS_MAX = 10_000
 /** Scripts are cached for longer, because a script can be removed but never changed. */
 const SCRIPT_AGE_MS_MAX = 600_000
-/** Calls that arrive this soon after a change may carry entries that were read before it. */
+/**
+ * Nothing is cached for this long after a change, because calls in flight may carry old entries.
+ */
 const SETTLE_MS = 250
 
 /** This node's cache of the scripts and function libraries that it has received with calls. */

@@ -147,7 +147,7 @@ function time({ nowMs }: DatabaseContext): Reply {
   return [`${Math.floor(nowMs / 1_000)}`, `${(nowMs % 1_000) * 1_000}`]
 }
 
-/** The message is sent after the commit, so its receivers cannot be counted yet. */
+/** Replies 0, because the message is sent after the commit and its receivers are not known yet. */
 function publish(context: DatabaseContext, argv: Argv, isSharded: boolean): Reply {
   const [, channel = '', payload = ''] = argv
   context.publish(channel, payload, isSharded)

@@ -3,8 +3,9 @@ import type { ByteString, Reply } from '../engine/reply.ts'
 import type { Budget } from '../lua/execution.ts'
 
 /**
- * Ends the evaluation of a call and discards its writes. Nothing but the evaluator may catch it,
- * not even `pcall`. It is no `Error`, because capturing a stack would cost more than most commands.
+ * Thrown to end the evaluation of a call and discard its writes. Only the evaluator may catch it;
+ * Lua's `pcall` must not. It does not extend `Error`, because capturing a stack would cost more
+ * than most commands.
  */
 export class Interruption<Reason = unknown> {
   readonly reason: Reason
@@ -27,8 +28,9 @@ export interface Catalog {
 }
 
 /**
- * All that a command may use. A call can be evaluated several times and on any node, so it must
- * have no other effects. Every method may throw an Interruption.
+ * A command's only access to the outside. A call can be evaluated several times and on any node, so
+ * commands must have no effects except through this context. Every method may throw an
+ * Interruption.
  */
 export interface CallContext {
   /** The selected database. A script cannot change it. */
@@ -40,7 +42,7 @@ export interface CallContext {
   budget?: Budget
   /** The time for which this call has been running. */
   elapsedMs(): number
-  /** Looks up a command that `run` accepts, by its name in any case. */
+  /** Looks up a command that `run` accepts by name, ignoring case. */
   commandOf(name: ByteString): CommandSpec | undefined
   /** Runs a command without blocking. Errors, such as a wrong arity, are returned as replies. */
   run(argv: Argv): Reply

@@ -27,7 +27,7 @@ export interface CommittedKey extends KeyRevision {
   pages: PageMap | undefined
 }
 
-/** The committed rows below a draft. Loading may throw an Interruption. */
+/** The committed rows on which a draft's changes are based. Loading may throw an Interruption. */
 export interface RowSource {
   /**
    * The group time at which the rows are read. `applied` is the replica's applied index, or 0 for
@@ -38,8 +38,7 @@ export interface RowSource {
   load(storedKey: ByteString, group: GroupId): CommittedKey
   loadPage(owner: CommittedKey, page: number): Uint8Array | undefined
   /**
-   * For a key that was loaded as absent, returns an upper bound of the log index at which it was
-   * last created.
+   * For a key that was loaded as absent, returns a log index since which it has not been created.
    */
   absentSince(key: CommittedKey): number
 }

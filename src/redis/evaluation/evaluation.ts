@@ -150,8 +150,8 @@ export class Evaluation implements SharedState {
     this.#indexedSteps = 0
     for (const step of this.#steps.splice(this.#savedSteps)) {
       const { type } = step.outcome
-      // Run the step again and check that its outcome has the same type. It may not, for example if
-      // a script now reaches its time limit.
+      // Run the step again, and invalidate the evaluation if the type of its outcome changes, for
+      // example because a script now reaches its time limit.
       this.#isValid &&= this.#attempt(step) && step.outcome.type === type
     }
     this.#flush()

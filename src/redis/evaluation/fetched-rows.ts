@@ -11,8 +11,8 @@ export interface FetchedKey {
 }
 
 /**
- * The answer to a `fetch` query, read at one moment. If the rows are large, each list covers only
- * the first requested items, but at least one.
+ * The answer to a `fetch` query, read at one moment. If the rows are large, the lists may end
+ * early, but each has at least the first requested item.
  */
 export interface FetchedRows {
   readonly time: number

@@ -19,9 +19,9 @@ import {
 } from './codec.ts'
 
 /**
- * The calls that one node sends to one leader. Each run holds consecutive calls of one connection.
- * The answer has a list of outcomes for each run. The list ends after the first call that is not
- * completed, or earlier if the batch is full; the remaining calls were not evaluated.
+ * The calls that one node sends to one leader. Each element of `runs` holds consecutive calls of
+ * one connection, and is answered with a list of outcomes. That list ends after the first call that
+ * is not completed, or earlier if the batch is full; the remaining calls were not evaluated.
  */
 export interface Program {
   readonly settings: Settings
@@ -43,7 +43,7 @@ export interface DatabaseSize {
   readonly isOversized: boolean
 }
 
-/** `watch` reads the revisions, and makes the leader track whether absent keys are created. */
+/** `watch` is like `revisions`, but also makes the leader track the creation of absent keys. */
 export type FetchMode = 'heads' | 'revisions' | 'watch'
 
 export interface ReadQuery {
@@ -56,7 +56,9 @@ export interface ReadQuery {
 /** The body of an `evaluate` or `await-keys` request. */
 export type Query =
   | ReadQuery
-  /** Reads the head of each key, and the given `pages` of the first key; see fetched-rows.ts. */
+  /**
+   * Reads the main row of each key, and the given `pages` of the first key; see fetched-rows.ts.
+   */
   | {
       readonly type: 'fetch'
       readonly storedKeys: readonly ByteString[]
@@ -64,9 +66,9 @@ export type Query =
       readonly mode: FetchMode
     }
   /**
-   * Runs the program's only call once it no longer blocks. After an empty reply, the call is still
-   * waiting. To end the wait, send a program with the same `id` and no calls. It gets the answer of
-   * whichever program ran first.
+   * Runs the program's single call as soon as it no longer blocks. An empty reply means that it is
+   * still waiting. To cancel, send a program with the same `id` and no calls. Only one of the two
+   * programs runs, and the cancellation gets that program's answer.
    */
   | {
       readonly type: 'wait'

@@ -4,7 +4,7 @@ import type { Clock, Timers } from '../../platform/clock.ts'
 const SLICE_MS = 50
 /** The length of the break, relative to the time that the evaluations took. */
 const BREAK_SHARE = 0.25
-/** Once `#usedMs` reaches this value, a zero-delay timer is started to reset it. */
+/** After this much evaluation time, a timer resets the count in the next event-loop turn. */
 const COUNTED_MS_MIN = 5
 
 /**

@@ -9,7 +9,7 @@ export type OnReply = (reply: Reply) => void
  * synchronously.
  */
 export interface RedisSession {
-  /** Whose permissions apply to later calls. The empty string allows all keys. */
+  /** The user whose permissions apply to later calls. The empty string allows all keys. */
   principal: string
   /** Whether a blocking command is waiting. */
   readonly isBlocked: boolean
@@ -55,6 +55,6 @@ export interface RedisExecutor {
   /** The cluster's `notify-keyspace-events`, or an error. */
   keyspaceEvents(done: OnReply): void
   setKeyspaceEvents(flags: ByteString, done: OnReply): void
-  /** Deletes the catalog entries whose names start with `prefix`. */
+  /** Deletes the stored scripts and function libraries whose catalog names start with `prefix`. */
   clearCatalog(prefix: string, done: OnReply): void
 }

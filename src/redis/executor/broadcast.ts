@@ -49,7 +49,9 @@ const TYPES = [
 const ANSWER_TIMEOUT_MS = 1_000
 const SELF: NodeId = ''
 
-/** Sends announcements to all reachable nodes, in order and at most once. Nothing is logged. */
+/**
+ * Sends announcements to all reachable nodes, in order and at most once, bypassing the Raft log.
+ */
 export class Broadcast {
   readonly #deps: BroadcastDeps
   readonly #handle: Handler

@@ -61,8 +61,8 @@ export class DistributedCall {
   }
 
   /**
-   * The keys to fetch before evaluating the call. There is always at least one, because the first
-   * fetch also supplies the time.
+   * The keys to fetch before evaluating the call. Never empty, because the evaluation gets the
+   * current time from the reply to a fetch.
    */
   #expectedKeys(): readonly ByteString[] {
     const { database, commands, watched = [], inputs } = this.#call

@@ -23,7 +23,7 @@ export interface KeyPage {
   readonly next: ScanPosition | undefined
 }
 
-/** Gets the error reply if something has failed. */
+/** Called when the work has ended, with an error reply if it failed. */
 export type OnEnded = (error?: Reply) => void
 
 const SEGMENTS_IN_FLIGHT_MAX = 32
@@ -32,9 +32,10 @@ const PAGE_BYTES_MAX = 256 * 1024
 const NO_KEYS: KeyPage = { keys: [], scanned: 0, next: undefined }
 
 /**
- * Reads the keys of a database in segments. Segment 0 holds the keys of the home partition that
- * have no hash tag, and segment g holds the other keys of group g. Each page is a strong read, but
- * the pages are from different moments. Only keys with the pattern's literal prefix are read.
+ * Lists the keys of a database, divided into segments. Segment 0 is the keys that are kept together
+ * in the database's home partition. Segment g is the keys that hash to group g by their own name or
+ * tag. Each page is a strong read, but the pages are from different moments. Only keys with the
+ * pattern's literal prefix are read.
  */
 export class KeyScan {
   readonly #deps: ExecutorDeps
@@ -84,7 +85,8 @@ export class KeyScan {
     let scanned = 0
     const finish = (next?: ScanPosition): void => done({ ok: true, value: { keys, scanned, next } })
     let shortPages = 0
-    // A page is short if some of its keys have just been deleted or have expired.
+    // A page has fewer keys than requested if some were just deleted or have expired. Read on to
+    // make up the count.
     const onSegmentUnfinished = (next: ScanPosition): void => {
       if (scanned < count && ++shortPages <= SHORT_PAGES_MAX) readFrom(next, 1)
       else finish(next)

@@ -10,7 +10,10 @@ import { KeyScan, type KeySelection, type OnEnded } from './key-scan.ts'
 import { failureReply, forAll } from './partition-client.ts'
 import { SCAN_START, segmentOf } from './scan-cursors.ts'
 
-/** It may throw a ReplyError, but only before it starts any work. */
+/**
+ * Runs a command on the node that received it. May throw a ReplyError, but only before starting any
+ * work.
+ */
 export type NodeCommand = (deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply) => void
 
 const LISTED_BYTES_MAX = 256 * 1024 * 1024
@@ -20,7 +23,10 @@ const TOO_MANY_KEYS = errorReply(
 const SCAN_COUNT_MAX = 16_384
 const SAMPLE_KEYS = 128
 
-/** The commands that cover a whole database. The node of the connection runs them by scanning. */
+/**
+ * The commands that cover a whole database. The node that receives one runs it by scanning the
+ * keys.
+ */
 export const NODE_COMMANDS: ReadonlyMap<string, NodeCommand> = new Map<string, NodeCommand>([
   ['keys', (deps, call, [, pattern = ''], done) => listKeys(deps, { ...call, pattern }, done)],
   ['scan', scan],

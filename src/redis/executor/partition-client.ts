@@ -23,7 +23,7 @@ import type { Settings } from '../settings.ts'
 
 /** Most Redis clients never repeat a command, so the timeout allows for several elections. */
 export const CALL_OPTIONS: RequestOptions = { timeoutMs: 10_000, queues: true }
-/** For requests that other calls may be waiting for, which must not queue behind those calls. */
+/** Skips the router's queue. For requests that other calls may be waiting for. */
 export const UNQUEUED_OPTIONS: RequestOptions = { timeoutMs: CALL_OPTIONS.timeoutMs }
 const POLL_OPTIONS: RequestOptions = { timeoutMs: POLL_MS + 1_000, admitted: true }
 /** Another `Run` is added to a request only if the request stays below this size. */
@@ -126,7 +126,8 @@ export class PartitionClient {
         for (const run of runs) run.onOutcomes(run.calls.map(() => failed))
         return
       }
-      // Runs that did not fit into the batch are submitted again first, so that none starves.
+      // First notify the runs that the leader did not get to. They are then resubmitted ahead of
+      // the others, so none starves.
       for (const [at, run] of runs.entries()) if (!answer.value[at]?.length) run.onOutcomes([])
       for (const [at, outcomes] of answer.value.entries()) {
         if (outcomes.length > 0) runs[at]?.onOutcomes(outcomes)
@@ -161,7 +162,10 @@ export function decodeAnswer<T>(
   }
 }
 
-/** `TRYAGAIN` promises that the command had no effect. Cluster clients then repeat it. */
+/**
+ * Converts a failure to a Redis error. Uses `TRYAGAIN` only if the command had no effect, because
+ * Redis Cluster clients then repeat it.
+ */
 export function failureReply({ code, message, outcome }: Failure): Reply {
   const isTemporary = outcome === 'not_applied' && TEMPORARY_CODES.has(code)
   return errorReply(toByteString(utf8(`${isTemporary ? 'TRYAGAIN' : 'ERR'} ${code}: ${message}`)))

@@ -50,9 +50,9 @@ class TaskRun implements Run {
 
 /**
  * Runs the calls of one connection in order, in rounds. A round sends consecutive calls for one
- * partition together. The next round begins when all their attempts have ended. If a database is
- * spread over partitions, consecutive calls rarely share one. A round then also takes simple
- * commands for different partitions, and keeps their order only within each partition.
+ * partition together, and ends when each has a reply or needs a retry. In a database that is spread
+ * over partitions, consecutive calls rarely share a partition. There, a round may also send simple
+ * commands (see `#isSimple`) to several partitions, ordered only within each.
  */
 export class Pipeline implements RedisSession, TaskOwner {
   principal = ''

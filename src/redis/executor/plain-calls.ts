@@ -36,7 +36,10 @@ export function submitRun(deps: ExecutorDeps, run: Run): void {
   })
 }
 
-/** Returns undefined for every call that could raise an event or get an error reply. */
+/**
+ * The get or put that is equivalent to the call. Undefined if there is none, or if the call could
+ * raise a keyspace event or get an error reply.
+ */
 function plainOperation(deps: ExecutorDeps, call: Call): CallOperation | undefined {
   const { layout, settings } = deps.settings
   const { database, commands, principal, watched } = call

@@ -51,9 +51,9 @@ export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch,
 }
 
 /**
- * Rows of any partitions, as the source of a draft. An evaluation that needs a row that has not
- * been fetched must be discarded, and repeated after `fetchMissing`. The rows are from different
- * moments, so the result counts only if their revisions are confirmed afterwards.
+ * Supplies an evaluation with rows fetched from the leaders of any partitions. An evaluation that
+ * needs an unfetched row must be discarded, and repeated after `fetchMissing`. The rows are from
+ * different moments, so the result counts only if their revisions are confirmed afterwards.
  */
 export class RemoteRows implements RowSource {
   /** The earliest time of any fetch. No fetched key had expired by then. */
@@ -107,7 +107,10 @@ export class RemoteRows implements RowSource {
     return this.load(storedKey).absentSince
   }
 
-  /** Fetches rows that the last evaluation was missing. Returns false if it had all. */
+  /**
+   * Fetches rows that the last evaluation was missing. Returns false, without calling `done`, if
+   * none were missing.
+   */
   fetchMissing(done: Done): boolean {
     const keys = this.#missingKeys.splice(0)
     const missing = this.#missingPage

@@ -7,7 +7,7 @@ const SESSIONS_MAX = 128
 
 export interface Lease {
   readonly id: CommandId
-  /** The command must not be sent again afterwards. */
+  /** Returns the session to the pool. No command with this `id` may be sent afterwards. */
   release(): void
 }
 

@@ -13,8 +13,9 @@ import { CALL_OPTIONS } from './partition-client.ts'
 type Done = (failed: Failure | undefined) => void
 
 /**
- * This node's copy of the Redis settings. A command needs a refresh first only if its database has
- * no placement yet, because a placement never changes once set.
+ * This node's copy of the Redis settings. A database's placement (one partition or spread) never
+ * changes once set, so a command needs a refresh only if this copy has no placement for its
+ * database.
  */
 export class SettingsCache {
   settings = DEFAULT_SETTINGS

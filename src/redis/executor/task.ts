@@ -45,17 +45,17 @@ export interface TaskOwner {
 }
 
 interface Blocking {
-  /** The group time at which the call first blocked. */
+  /** When the call first blocked, on the Raft group's clock. */
   readonly since: number
-  /** On the monotonic clock. */
+  /** When the call times out, on the monotonic clock. */
   deadline: number
   timeoutReply: Reply
   wait: Wait | undefined
 }
 
 /**
- * One call of a connection, retried until it has a reply. After each failed attempt, the task deals
- * with the cause, such as a missing input or a held key.
+ * One call of a connection, retried until it has a reply. Before each retry, the task deals with
+ * what stopped the call: for example, it fetches a missing script or waits for a locked key.
  */
 export class Task {
   call: Call
@@ -120,7 +120,10 @@ export class Task {
     blocking.wait?.end()
   }
 
-  /** Ends any blocking wait and prevents new ones, because nobody would receive the element. */
+  /**
+   * Called when the connection closes. Ends any blocking wait and prevents new ones, because nobody
+   * would receive a popped element.
+   */
   abandon(): void {
     this.#isAbandoned = true
     this.unblock()
@@ -218,8 +221,8 @@ export class Task {
   }
 
   /**
-   * Fetches the key, which waits until it has no intent, and then retries the call. A fetch does
-   * not wait for locks, so repeated attempts also back off.
+   * Retries the call once no transaction has a pending write to the key. Fetching the key waits for
+   * that. A fetch does not wait for locks, so repeated attempts also back off.
    */
   #awaitRelease(storedKey: ByteString): void {
     probe('redis: a call waits for a held key')

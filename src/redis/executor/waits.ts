@@ -21,18 +21,15 @@ export interface Wait {
 interface BlockedCall {
   readonly group: GroupId
   readonly call: Call
-  /**
-   * `since` is the group time at which the call first blocked. `applied` is a recent applied index
-   * of the group.
-   */
+  /** When the call first blocked, on the Raft group's clock. */
   readonly since: number
   readonly applied: number
 }
 
 /**
- * A blocking write that waits at the leader of its partition. All polls carry the same command id,
- * and so does the request that ends the wait. The partition runs only one of them, so an element is
- * not lost to a timeout, and not taken twice after a change of leader.
+ * A blocking write, such as `BLPOP`, that long-polls the leader of its partition. The polls and the
+ * request that ends the wait share one command id, so only one of them takes effect. An element is
+ * therefore neither lost to a timeout nor popped twice after a change of leader.
  */
 export class LeaderWait implements Wait {
   readonly #deps: ExecutorDeps

@@ -32,7 +32,8 @@ export class Batch {
         steps.push(step)
         if (step.outcome.type !== 'completed') break
         onCompleted?.(step)
-        // The next call of the connection must not use the cached catalog.
+        // Stop after a change to the stored scripts or functions. The connection's next call must
+        // wait until the cached copies are dropped.
         if (step.outcome.hasChangedCatalog) break
       }
       return steps

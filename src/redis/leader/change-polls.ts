@@ -11,7 +11,10 @@ interface Poll {
   readonly responder: Responder
 }
 
-/** The `await-change` queries of one partition. A reply is only a hint to try again. */
+/**
+ * The `await-change` queries of one partition, which wait for keys to change. A reply only tells
+ * the sender to retry its blocked command; the keys may be unchanged.
+ */
 export class ChangePolls {
   readonly #replica: Replica
   readonly #polls = new WaitLists<Poll>()

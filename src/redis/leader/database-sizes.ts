@@ -46,7 +46,10 @@ export class DatabaseSizes {
     }
   }
 
-  /** Pages are not stored by database, so the estimate includes all pages of the partition. */
+  /**
+   * Estimates the database's disk space. The pages of large values are not grouped by database, so
+   * all pages in the partition are counted.
+   */
   measure(database: number, group: GroupId, done: (size: DatabaseSize) => void): void {
     const deps = this.#deps
     const [gte, lt] = dataSpan(spanOfPrefix(utf8(homePrefix(database))))

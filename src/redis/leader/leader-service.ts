@@ -57,7 +57,7 @@ interface Partition {
 export class LeaderService {
   readonly #deps: LeaderDeps
   readonly #partitions = new Map<Replica, Partition>()
-  /** The layout of the latest read, which saves computing its home groups again. */
+  /** The layout that the latest read used. It is reused because it caches each database's group. */
   #readLayout: KeyLayout | undefined
 
   constructor(deps: LeaderDeps) {

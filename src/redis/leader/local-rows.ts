@@ -8,7 +8,7 @@ import { ELSEWHERE } from '../evaluation/call.ts'
 import { interrupt } from '../evaluation/call-runner.ts'
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
 
-/** The applied state of a replica, as the source of a draft. */
+/** Supplies an evaluation with rows from the applied state of a local replica. */
 export class LocalRows implements RowSource {
   readonly time: number
   readonly applied: number
@@ -42,8 +42,9 @@ export class LocalRows implements RowSource {
   }
 
   /**
-   * Whether access to `key` must wait. A read also waits for the log to reach a passed expiry time,
-   * or a new leader with a slower clock could revive the key. A write logs that time itself.
+   * Whether access to `key` must wait for a transaction or an expiry. A read of a just-expired key
+   * waits until the expiry is committed; otherwise a new leader with a slower clock could revive
+   * the key. A write need not, because its own log entry commits the expiry.
    */
   #isHeld(key: Uint8Array, hasJustExpired: boolean): boolean {
     const { transactions } = this.#replica.state

@@ -20,8 +20,8 @@ const ABSENT: FetchedKey = { revision: 0, absentSince: 0, head: undefined, pageS
 export function evaluateReads(evaluation: Evaluation, program: Program): ReplyContent {
   const batch = new Batch(evaluation, BATCH_CALLS_MAX)
   const steps = batch.run(program)
-  // If the replies are too large to send, the caller must fetch the rows and evaluate the last call
-  // itself. A large reply ends the batch, so it is always the last.
+  // If the replies are too large to send, tell the requesting node to evaluate the last call
+  // itself. That call has the oversized reply, because a large reply ends the batch.
   const tooLarge = batch.replyBytes > REPLY_BYTES_MAX ? steps.flat().at(-1) : undefined
   if (tooLarge !== undefined) tooLarge.outcome = ELSEWHERE
   return ok(evaluation.source.applied, encodeOutcomes(outcomesOf(steps)))

@@ -41,7 +41,7 @@ export interface WriteRequest {
   readonly responder: Responder
   /** Whether the request stays at the leader while its call blocks. */
   readonly waits: boolean
-  /** The group time at which the call first blocked. Earlier calls are served first. */
+  /** When the call first blocked, on the Raft group's clock. Earlier calls are served first. */
   readonly since: number
 }
 
@@ -78,12 +78,11 @@ const NO_CHANGES: Changes = { reads: [], writes: [], written: [], bytes: 0 }
 const SEQ_REUSED = rejected('invalid_argument', 'the sequence number belongs to another command')
 
 /**
- * Evaluates the Redis writes of one partition at its leader. All requests that are waiting run on
- * one draft and become one `store-batch` command. Those that arrive before it is applied form the
- * next batch. A blocked call is served in the batch that changes its key.
- *
- * The answer of a request is logged even if it changed nothing. A delayed copy of the request could
- * otherwise take effect after its caller was told that it had none.
+ * Evaluates the Redis writes of one partition at its leader. All queued requests run as one batch,
+ * whose changes become one `store-batch` command. Requests that arrive before that is applied form
+ * the next batch. A blocked call is served in the batch that changes its key. A request's answer is
+ * logged even if nothing changed. Otherwise a delayed duplicate could take effect after the caller
+ * was told that nothing happened.
  */
 export class WriteQueue {
   readonly #replica: Replica
@@ -101,7 +100,7 @@ export class WriteQueue {
    */
   #postponed: (() => void)[] | undefined
   #callsMax = BATCH_CALLS_MAX
-  /** Whether a batch is scheduled or in the log. */
+  /** Whether a batch is scheduled, or proposed and not yet applied. */
   #isBusy = false
 
   constructor(replica: Replica, deps: WriteQueueDeps, layout: KeyLayout) {
@@ -125,7 +124,10 @@ export class WriteQueue {
     this.#schedule()
   }
 
-  /** Returns true if a command that is not from Redis has to wait. It is then proposed later. */
+  /**
+   * Holds back a non-Redis command while a batch is being retried, and proposes it afterwards.
+   * Returns whether the command was held back.
+   */
   postpones(command: Uint8Array, responder: Responder): boolean {
     this.#postponed?.push(() => this.#replica.mutate(command, responder))
     return this.#postponed !== undefined
@@ -259,8 +261,8 @@ export class WriteQueue {
    * next poll or at the key's next change, which may come from this batch.
    */
   #serveKey(storedKey: ByteString, open: OpenBatch): void {
-    // Once a call still blocks, skip the other calls that wait for the same type of value. Streams
-    // are exempt, because their readers wait for different entries.
+    // If a retried call blocks again, so would the others that wait for the same type of value, so
+    // skip them. Streams are exempt, because their readers wait for different entries.
     const emptyTypes = new Set<string | undefined>()
     for (const request of [...this.#blocked.of(storedKey)]) {
       const type = request.program.runs[0]?.[0]?.resumes?.type
@@ -352,7 +354,10 @@ export class WriteQueue {
     this.#replica.mutate(command, { respond, isExpired: () => false })
   }
 
-  /** One session, or one write to a full disk, can cause the rejection of a whole batch. */
+  /**
+   * A single request can get a whole batch rejected, for example if its session has expired. The
+   * requests of a rejected batch are therefore retried one at a time.
+   */
   #onFailed(requests: readonly Queued[], reply: ReplyContent): void {
     if (requests.length > 1 && reply.outcome === 'rejected' && reply.code !== 'not_leader') {
       for (const request of requests) request.isAlone = true

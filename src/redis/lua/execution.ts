@@ -5,14 +5,23 @@ export class LimitError extends Error {
   override readonly name = 'LimitError'
 }
 
-/** The last step of a script may overrun this limit, but the total stays below half a second. */
+/**
+ * A script's time limit. The operation in progress may overrun it, but the total stays below half a
+ * second.
+ */
 export const RUN_MS_MAX = 300
 export const MEMORY_BYTES_MAX = 128 * 1024 * 1024
 export const STRING_BYTES_MAX = 16 * 1024 * 1024
 
-/** A script that has had less CPU time than this was delayed by a pause or a busy machine. */
+/**
+ * A script times out only after using this much CPU time, so that a process pause or a busy machine
+ * does not make it fail.
+ */
 const CPU_MS_MIN = 200
-/** A step is about one Lua operation, or an operation on 16 bytes of a string. */
+/**
+ * How often the limits are checked. A step is about one Lua operation, or the work on 16 bytes of a
+ * string.
+ */
 const STEPS_PER_CHECK = 10_000
 /** Calls nested up to this depth cannot fill the stack, even with the longest argument lists. */
 const SAFE_DEPTH = 4
@@ -113,7 +122,7 @@ export class Execution {
 
   /**
    * Forces a stack overflow now if the stack is nearly full, so that none happens halfway through a
-   * command.
+   * Redis command.
    */
   reserveStack(): void {
     if (this.#callerLines.length > SAFE_DEPTH)

@@ -55,7 +55,10 @@ function exponential(value: number, decimals: number): string {
   return text.replace(/(?<=e[+-])\d$/, '0$&')
 }
 
-/** JavaScript rounds an exact tie up, whereas C rounds it to the even digit. */
+/**
+ * Formats a number, rounding an exact tie to the even digit as C does. JavaScript would round it
+ * up.
+ */
 function roundHalfEven(format: (decimals: number) => string, decimals: number): string {
   const [longer, kept, exponent = ''] =
     /^([\d.]*[02468])\.?5(e.*)?$/.exec(format(decimals + 1)) ?? []

@@ -50,8 +50,8 @@ export function assign(object: Value, key: Value, value: Value, origin?: string)
 }
 
 /**
- * Returns a function that calls `value`. If `value` is not callable, that function raises the
- * error, so the arguments are evaluated first.
+ * Returns a function that calls `value`. If `value` is not callable, the error is raised only at
+ * the call, after the arguments have been evaluated, as in Lua.
  */
 export function callable(value: Value, origin?: string): LuaFunction {
   return typeof value === 'function' ? value : callMetamethod(value, origin)
@@ -109,8 +109,8 @@ export function length(value: Value, origin?: string): number {
 }
 
 /**
- * Charges nothing for copying, because V8 copies the bytes only when the result is first read. The
- * operation that reads it is charged instead.
+ * Lua's `..`. Costs the script no budget for copying, because V8 copies the bytes only when the
+ * result is first read. The reading operation pays instead.
  */
 export function concatenate(a: Value, b: Value, origins?: Origins): Value {
   const left = typeof a === 'number' ? numberText(a) : a

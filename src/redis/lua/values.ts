@@ -14,7 +14,10 @@ export const NO_VALUES: readonly Value[] = []
 /** The longest list of arguments or results, as in the reference implementation. */
 export const VALUES_MAX = 8_000
 
-/** V8 does not hash very long strings, so one lookup may compare such a key with all others. */
+/**
+ * The script's limits are checked at each lookup of a longer key. V8 does not hash very long
+ * strings, so one lookup may compare such a key with all others.
+ */
 const LONG_KEY_BYTES = 1_024
 
 /** An error that `pcall` can catch. Lua allows any value as an error. */
@@ -124,7 +127,7 @@ export class Table {
     for (let entry = this.next(undefined); entry; entry = this.next(entry[0])) yield entry
   }
 
-  /** Protects a table that all scripts share. */
+  /** Makes the table read-only, so that scripts can share it. */
   freeze(): this {
     this.#isReadonly = true
     return this
@@ -201,7 +204,10 @@ class HashPart {
     return undefined
   }
 
-  /** A traversal nearly always continues at the entry that was returned last. */
+  /**
+   * Like `#slotOf`, but first tries the entry returned last, where a traversal nearly always
+   * continues.
+   */
   #traversalSlot(key: Value): number | undefined {
     const isShortText = typeof key === 'string' && key.length <= LONG_KEY_BYTES
     return isShortText && this.#entries[this.#lastSlot] === key ? this.#lastSlot : this.#slotOf(key)

@@ -76,7 +76,10 @@ export function toReply(value: Value, isResp3: boolean): Reply {
   return new ReplyBuilder(isResp3).convert(value, 0)
 }
 
-/** Counts the size of the reply, because a small table can refer to a large value many times. */
+/**
+ * Converts a Lua value to a reply. Limits the reply's size, because a small table can refer to a
+ * large value many times.
+ */
 class ReplyBuilder {
   readonly #isResp3: boolean
   #bytes = 0

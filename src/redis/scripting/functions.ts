@@ -15,7 +15,10 @@ import {
 import { Sandbox } from './sandbox.ts'
 import { SourceCache } from './source-cache.ts'
 
-/** One catalog entry holds all libraries as JSON, so that function names are checked atomically. */
+/**
+ * All libraries are stored as JSON under this one name, so that the check for duplicate function
+ * names is atomic.
+ */
 const CATALOG_ENTRY = 'functions'
 const CATALOG_BYTES_MAX = 1_000_000
 const NOT_FOUND = 'ERR Function not found'
@@ -39,8 +42,8 @@ export class Functions {
   }
 
   /**
-   * Each call runs the top level of the library again. Otherwise its local variables would keep
-   * state that differs between nodes and survives an evaluation that is discarded.
+   * Implements `FCALL`. Reruns the library's top level each time. Otherwise the library's local
+   * variables would keep state that differs between nodes and outlives a discarded attempt.
    */
   call(context: CallContext, argv: Argv, isReadOnlyCommand: boolean): Reply {
     const stored = context.catalog.cached(CATALOG_ENTRY) ?? '[]'

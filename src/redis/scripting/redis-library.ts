@@ -17,7 +17,7 @@ export interface ScriptCall {
 
 /** The members of `redis` that also exist while a function library is being loaded. */
 export const LOAD_TIME_MEMBERS = {
-  // The node's log must not contain user data, so messages are dropped.
+  // `redis.log` does nothing, because the node's log output must not contain user data.
   ...functionsOf({ log: () => NO_VALUES }),
   LOG_DEBUG: 0,
   LOG_VERBOSE: 1,
@@ -51,7 +51,7 @@ export function redisLibrary(current: () => ScriptCall): Table {
       acl_check_cmd: () => raiseReply('ERR KeyMesh does not support redis.acl_check_cmd'),
       breakpoint: () => false,
       debug: () => NO_VALUES,
-      // All writes of a script are always replicated.
+      // These two do nothing, because a script's writes are always replicated.
       replicate_commands: () => true,
       set_repl: () => NO_VALUES
     },

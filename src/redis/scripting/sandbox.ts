@@ -33,7 +33,7 @@ export interface Invocation {
   /** The SHA-1 of the script or the name of the function, for error messages. */
   readonly name: string
   readonly isReadOnly: boolean
-  /** Further globals, such as `KEYS`. */
+  /** Globals that are specific to this run, such as `KEYS`. */
   readonly variables: ReadonlyMap<Value, Value>
 }
 
@@ -47,8 +47,8 @@ interface RunState extends ScriptCall {
 /** Runs Lua code within its limits. All shared tables are read-only, so runs are independent. */
 export class Sandbox {
   /**
-   * The Lua table `redis`. It is passed as a variable, because a function library gets a different
-   * `redis` table while it loads.
+   * The Lua table `redis`. Callers pass it in `Invocation.variables`. It is not a fixed global,
+   * because a function library sees a different `redis` table while loading.
    */
   readonly redis = redisLibrary(() => this.#current)
   readonly #chunkName: string

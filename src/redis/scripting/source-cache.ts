@@ -1,5 +1,8 @@
 export const CACHED_SOURCE_BYTES_MAX = 4 * 1024 * 1024
-/** Even an empty script takes memory once it is compiled. */
+/**
+ * The overhead counted for each cache entry, because even an empty script takes memory once
+ * compiled.
+ */
 export const ENTRY_BYTES = 1_024
 
 /** Keeps what was derived from a source text. When the cache is full, the oldest entries go. */

@@ -42,9 +42,12 @@ export interface ServerState extends ServerDeps {
 /** Undefined means that the command has sent its replies with `push`, or has none. */
 export type LocalResult = Reply | undefined | Promise<Reply | undefined>
 
-/** A command without `runLocally` goes to the executor. */
+/** A Redis command. Unless it has `runLocally`, the executor runs it against the data. */
 export interface Command extends CommandSpec {
-  /** It may throw a ReplyError. Later commands wait until a returned promise is settled. */
+  /**
+   * Answers the command on this node. May throw a ReplyError. If it returns a promise, the
+   * connection's later commands wait for it.
+   */
   readonly runLocally?: (client: Client, argv: Argv) => LocalResult
 }
 

@@ -26,14 +26,14 @@ const OUTPUT_BYTES_HIGH = MIB
 const SUBSCRIBER_OUTPUT_BYTES_MAX = 32 * MIB
 const INPUT_BYTES_HIGH = MIB
 /**
- * Limits the input buffered for a client that is not reading replies. Synchronous clients send a
- * whole pipeline before they read.
+ * Limits the input, and separately the output, buffered for a client that is not reading replies.
+ * The limit is high because synchronous clients send a whole pipeline before they read.
  */
 const UNREAD_PIPELINE_BYTES_MAX = 256 * MIB
 const UNREAD_PIPELINE_MS_MAX = 60_000
 /**
- * Limits how long commands still start after their socket has closed. Without it, they could
- * outlast an outage and overwrite what the client has written since.
+ * How long buffered commands may still start after their socket has closed. Without a limit, they
+ * could run after an outage and overwrite what the client has written since.
  */
 const RUN_AFTER_CLOSE_MS_MAX = 10_000
 
@@ -72,8 +72,9 @@ interface InFlight {
 }
 
 /**
- * Runs the commands of one connection in order, with backpressure. Data commands and local commands
- * with the flag `fast` are pipelined. Other local commands first wait for all earlier replies.
+ * Runs the commands of one connection in order, with backpressure. Data commands are pipelined. A
+ * command that this node answers itself first waits for all earlier replies, unless it has the flag
+ * `fast`.
  */
 export class Connection implements ClientLink {
   readonly remoteHost: string
@@ -85,7 +86,7 @@ export class Connection implements ClientLink {
   readonly #inFlight: InFlight[] = []
   #inFlightBytes = 0
   #window = WINDOW_START
-  /** A local command that waits for the commands in flight. */
+  /** A command with `runLocally` that waits until all commands in flight are answered. */
   #waiting: Request | undefined
   #isSuspended = false
   #output = ''
@@ -177,7 +178,7 @@ export class Connection implements ClientLink {
     return this.#inFlight.length < window && this.#inFlightBytes < WINDOW_BYTES_MAX
   }
 
-  /** The replies of one turn are sent in one write. */
+  /** Defers `#advance` to the end of the turn, so that the turn's replies go out in one write. */
   #schedule(): void {
     if (this.#isScheduled) return
     this.#isScheduled = true
@@ -235,7 +236,8 @@ export class Connection implements ClientLink {
     } else if (this.#inFlight.length === 0) {
       if (!this.#isSuspended && (needsInput || this.#state === 'quitting')) this.#end()
     } else if (!this.#hasInputEnded) {
-      // Closing now could lose an element that a blocking command has just taken.
+      // Cut any blocking command short, but wait for its reply. Closing now could lose an element
+      // that it has just popped.
       this.client.session.unblock()
     } else if (this.client.session.isBlocked) {
       // End the connection, so that the blocking command does not take an element for a client that
@@ -386,7 +388,10 @@ export class Connection implements ClientLink {
   }
 }
 
-/** A web page can make a browser send an HTTP request whose body consists of Redis commands. */
+/**
+ * Detects an HTTP request. It must be refused, because a web page could make a browser post Redis
+ * commands to this port.
+ */
 function isHttp([name = '']: Argv): boolean {
   return (name.length === 4 || name.length === 5) && /^(post|host:)$/i.test(name)
 }

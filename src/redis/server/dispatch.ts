@@ -26,14 +26,20 @@ export function checkRequest(client: Client, argv: Argv): Request {
   return request
 }
 
-/** Some clients detect a missing feature by the words "unknown command". */
+/**
+ * Rejects an unsupported command. The error must say "unknown command", because some clients detect
+ * a missing feature by these words.
+ */
 function failUnknown(argv: Argv): never {
   const advice = UNSUPPORTED_COMMANDS.get(commandName(argv))
   const start = `ERR unknown command '${argv[0]?.slice(0, ECHOED_BYTES_MAX)}'`
   return fail(`${start}: KeyMesh does not support it${advice === undefined ? '' : `; ${advice}`}`)
 }
 
-/** Runs a local command, and returns an error as its reply. */
+/**
+ * Runs and audits a command that this node answers itself. A thrown ReplyError becomes an error
+ * reply.
+ */
 export function runLocally(client: Client, request: Request): LocalResult {
   const finish = (reply: Reply | undefined) => {
     audit(client, request, reply)

@@ -18,7 +18,10 @@ const SOCKET_OPTIONS = {
   keepAliveInitialDelay: 60_000
 }
 const BACKLOG = 4_096
-/** Closing a socket with unread input resets it, and the client could then miss the last reply. */
+/**
+ * How long a socket stays open after its last reply. Closing it at once with unread input would
+ * reset the connection, and the client could miss that reply.
+ */
 const LINGER_MS = 1_000
 const TLS_REQUIRED = '-ERR this address requires TLS; use rediss://\r\n'
 

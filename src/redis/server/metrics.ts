@@ -2,7 +2,10 @@ import { counter, gauge, labelled, type Metric, OperationMetrics } from '../../p
 
 import { isTagged, type Reply } from '../engine/reply.ts'
 
-/** Scripts can invent error codes, so their number must be limited. */
+/**
+ * The most distinct error codes that are counted. A limit is needed because scripts can invent
+ * codes.
+ */
 const ERROR_CODES_MAX = 128
 
 export class ServerStats {

@@ -52,7 +52,8 @@ export class RedisServer {
         timers: deps.timers,
         findMaster: async () => (await findEndpoints(deps.executor))[0],
         hasQuorum: () => new Promise((resolve) => deps.executor.checkQuorum(resolve)),
-        // Programs that subscribe to `*` expect only their own messages.
+        // `isSentinelChannel` keeps these events from subscribers to general patterns such as `*`,
+        // which do not expect them.
         publish: (channel, message) =>
           state.subscriptions.deliver(channel, message, false, isSentinelChannel)
       }),

@@ -54,8 +54,8 @@ function aggregate(type: string, items: readonly Reply[], isResp3: boolean): Byt
 }
 
 /**
- * These texts may quote a user's input, in which a line break would start another reply. A
- * character above 255 would be sent as its lowest byte, which could be a line break as well.
+ * Replaces line breaks, so that quoted user input cannot start another reply. Text with characters
+ * above 255 is first encoded as UTF-8, because their low byte could also be a line break.
  */
 function oneLine(text: string): ByteString {
   const bytes = /[\u0100-\uffff]/.test(text) ? Buffer.from(text).toString('latin1') : text

@@ -6,7 +6,10 @@ import type { Endpoint } from './endpoints.ts'
 export const MASTER_NAMES = ['keymesh', 'mymaster']
 const NAMES_MAX = 64
 const POLL_MS = 1_000
-/** A shorter pause of the master does not make clients break their connections. */
+/**
+ * The delay before a new master is announced, so that a brief pause of the old one does not make
+ * clients reconnect.
+ */
 const CONFIRM_MS = 2_000
 
 /** The channels and patterns to which clients subscribe on a sentinel. They need no permission. */
@@ -24,12 +27,15 @@ interface SentinelEventsDeps {
 }
 
 /**
- * Tells the Sentinel clients of this node about a new master. Some libraries move only then, and
- * the others would not notice a master that hangs, because their connection to it stays open.
+ * Announces a new master to this node's Sentinel clients. Some libraries switch only on this event.
+ * The others need it when the old master hangs, because their connection then stays open.
  */
 export class SentinelEvents {
   readonly #deps: SentinelEventsDeps
-  /** Clients ignore the events for other names than their own, so each name gets an event. */
+  /**
+   * The master names that clients use. Each event is sent once per name, because a client ignores
+   * other names.
+   */
   readonly #names = new Set(MASTER_NAMES)
   #subscriptions = 0
   #stopPolling: Cancel | undefined
@@ -42,7 +48,10 @@ export class SentinelEvents {
     if (name !== '' && this.#names.size < NAMES_MAX) this.#names.add(name)
   }
 
-  /** Counts a subscription. The nodes are polled only while there is one. */
+  /**
+   * Registers a subscription to Sentinel events. The master is polled only while there is at least
+   * one.
+   */
   subscribe(): Cancel {
     if (this.#subscriptions++ === 0) void this.#poll()
     return () => {
@@ -58,7 +67,8 @@ export class SentinelEvents {
       isStopped = true
       cancelTimer?.()
     }
-    // After a stop, a pause never ends, and the loop is garbage-collected.
+    // Once polling is stopped, `pause` never resolves, so the loop below is abandoned and
+    // garbage-collected.
     const pause = (ms: number) =>
       new Promise<void>((resolve) => {
         if (!isStopped) cancelTimer = timers.after(ms, resolve)
@@ -67,7 +77,7 @@ export class SentinelEvents {
     for (let master = await masterAddress(); !isStopped; await pause(POLL_MS)) {
       if ((await masterAddress()) === master) continue
       await pause(CONFIRM_MS)
-      // A node that is cut off finds only itself, and must not attract the clients.
+      // Announce nothing without a quorum: an isolated node would name itself as the master.
       if (!(await hasQuorum())) continue
       const previous = master
       master = await masterAddress()
@@ -77,7 +87,7 @@ export class SentinelEvents {
 
   #announce(from: string, to: string): void {
     for (const name of this.#names) {
-      // node-redis reacts only to the first of these events.
+      // node-redis reacts only to `+sdown`, so send both events.
       this.#deps.publish('+sdown', `master ${name} ${from}`)
       this.#deps.publish('+switch-master', `${name} ${from} ${to}`)
     }

@@ -6,18 +6,26 @@ import type { Replica } from '../replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
 
 const ROWS_MAX = 256
-/** Limits the work per tick, because a backup ends in all partitions at once. */
+/** The most groups that are purged at a time. A backup ends in all partitions at once. */
 const PURGES_MAX = 8
-/** Deletes no saved row. It commits the current time, which ends the leases that are due. */
+/**
+ * An empty purge. It only commits the current time, so that overdue leases of backups and restores
+ * expire.
+ */
 const END_LEASES: PurgeBackup = { type: 'purge-backup', position: 0, rows: [], isLast: false }
 
-/** Deletes the saved rows of ended backups, in the groups that this node leads. */
+/**
+ * Deletes the old row versions that were saved for a backup once that backup has ended. Covers the
+ * groups that this node leads.
+ */
 export class BackupPurger {
   readonly #host: ReplicaHost
   readonly #cache: WriteBackCache
   readonly #fatal: (fault: Error) => void
   readonly #busy = new Set<Replica>()
-  /** Where each purge continues, so that it does not read past the rows that it has deleted. */
+  /**
+   * The key at which each purge continues, so that it need not scan over the rows already deleted.
+   */
   readonly #resumeFrom = new WeakMap<OpenBackup, Uint8Array>()
 
   constructor(host: ReplicaHost, cache: WriteBackCache, fatal: (fault: Error) => void) {

@@ -36,7 +36,7 @@ interface RowRange {
   readonly decode: (row: Uint8Array) => Version
 }
 
-/** Each read uses two threads and up to 2 MiB. */
+/** The most concurrent reads. Each uses two threads and up to 2 MiB. */
 const READS_MAX = 16
 /** The approximate size of a version without its value. */
 const VERSION_BYTES = 16
@@ -120,8 +120,8 @@ function leaseEnded({ group }: Replica): ReplyContent {
 }
 
 /**
- * Whether `owner` names a key with the backup's prefix, and a page set of that key. True if the
- * query has no `owner`.
+ * A query for the pages of a large value names their `owner` key. Checks that this key is in the
+ * backup and does own those pages. True for other queries.
  */
 function hasOwner({ state }: Replica, backup: OpenBackup, { owner }: RowsQuery): boolean {
   if (owner === undefined) return true
@@ -152,7 +152,10 @@ function rangeOf({ owner, prefix, start, knownUpTo }: RowsQuery): RowRange {
   return { ...within(DATA_PREFIX, ...dataSpan(spanOfPrefix(prefix))), decode }
 }
 
-/** The reply ends where the shorter of the two pages ends, or at `bytesMax`. */
+/**
+ * Merges the current and saved rows into a reply. Stops at the first key that either read did not
+ * reach, or at `bytesMax`.
+ */
 function encodeRows(
   current: RangePage,
   saved: RangePage,
@@ -184,7 +187,10 @@ function encodeRows(
   return encodeBackupReply({ type: 'rows', rows, next: next?.subarray(headBytes) }, bytes + 256)
 }
 
-/** Merges the two pages in key order. A saved row replaces the current one. */
+/**
+ * Yields the rows as of the backup's start, in key order. A saved old version replaces the current
+ * row.
+ */
 function* rowsAtCut(
   { entries }: RangePage,
   saved: RangePage

@@ -63,7 +63,7 @@ export class WritePause {
     }
   }
 
-  /** Returns the current time. */
+  /** Spends or refills the pause budget for the time that has passed. Returns the current time. */
   #updateBudget(): number {
     const now = this.#now()
     const change = (now - this.#budgetAt) * (this.#deadlines.size > 0 ? -1 : BUDGET_RATE)

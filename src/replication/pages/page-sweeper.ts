@@ -10,7 +10,7 @@ import { leaderCommand, type ReplyContent } from '../commands.ts'
 import type { Replica } from '../replica.ts'
 import type { ReplicaHost } from '../replica-host.ts'
 
-/** The page sets of one group that are swept concurrently. */
+/** The most page sets (one per deleted large value) that a group sweeps at a time. */
 const SETS_MAX = 16
 const NO_BYTES = new Uint8Array(0)
 

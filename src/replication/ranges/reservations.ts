@@ -13,21 +13,21 @@ interface Reservation {
 }
 
 /**
- * Keeps overlapping range locks from starving writers, by refusing new locks on a range that has a
- * reserved key. A part of a two-phase commit cannot wait for a range, so it reserves the keys on
- * which it holds pessimistic locks, for as long as it holds them. This affects only liveness.
- *
- * Writers that have scanned must not refuse each other forever. Within a group they ignore each
- * other's reservations, and each gives up its own as soon as no range blocks it there. Groups are
- * prepared in ascending order, so the holder in the lowest group always gets that far.
+ * Keeps overlapping range locks from starving writers. A two-phase write that is blocked by a range
+ * cannot wait, so it reserves its keys for as long as it holds pessimistic locks on them. New range
+ * locks that cover a reserved key are refused. This affects only liveness. Writers that also scan
+ * must not refuse each other forever. Within a group they ignore each other's reservations, and
+ * each drops its own once no range blocks it there. Groups are prepared in ascending order, so the
+ * writer with a reservation in the lowest group always makes progress.
  */
 export class RangeReservations {
   /** By `keyText`. */
   readonly #reservations = new Map<string, Reservation>()
 
   /**
-   * Call for each command before it is proposed. `waitingKeys` returns the keys of the starved
-   * writes that are waiting in this group.
+   * Whether the operation would lock a range that contains a reserved key. Call before proposing
+   * each command. `waitingKeys` returns further reserved keys: those of writes that have waited too
+   * often.
    */
   mustRefuse(
     state: StateMachine,

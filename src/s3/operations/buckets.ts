@@ -7,7 +7,7 @@ import { hasBody, integerOf } from '../request.ts'
 import { isoTime, readXml, type Xml } from '../xml.ts'
 import { type Context, type Operation, OWNER, type Result } from './context.ts'
 
-// A bucket exists if it was created or if its folder has files. So files from other interfaces are
+// A bucket exists if it was created or if its folder has files. So files written without S3 are
 // visible, and an upload that races with the deletion of its bucket is not lost.
 
 const NAME = /^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/
@@ -24,7 +24,7 @@ async function hasFiles({ records, strong }: Store, bucket: string): Promise<boo
   return (await takePage(keys, 0)).hasMore
 }
 
-/** Creating a bucket again succeeds, as it does in the region us-east-1. */
+/** Succeeds if the bucket already exists, as AWS does in us-east-1. */
 export async function createBucket({ store, bucket, headers, payload }: Context): Promise<Result> {
   if (!NAME.test(bucket)) {
     const rule = '3 to 63 lower-case letters, digits, dots and hyphens'

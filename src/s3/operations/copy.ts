@@ -27,7 +27,8 @@ export async function copyObject(context: Context): Promise<Result> {
   const { path, record } = await findSource(context)
   const { type, metadata, headers, size } = record
   const source = download(store, openVersion(store, path, record), { start: 0, end: size })
-  // The checksum is computed again, because that of a multipart source may depend on its parts.
+  // The copy's checksum is recomputed, because a multipart source's checksum may depend on how it
+  // was split into parts.
   const checksum = requestedChecksum(context) ?? Object.keys(record.checksums ?? {})[0]
   const file = {
     path: pathOf(context),

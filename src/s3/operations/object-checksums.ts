@@ -69,7 +69,7 @@ export function verifyObject(
     if (expected === undefined) continue
     const isFull = CRC_COMBINERS.has(header) && !expected.includes('-')
     const actual = checksums[header] ?? combine(parts, withType(request, header, isFull))
-    // Clients may omit the number of parts.
+    // Clients may omit the `-N` suffix that gives the number of parts.
     if (actual !== expected && actual !== `${expected}-${parts.length}`) {
       throw new S3Error(
         'BadDigest',

@@ -38,7 +38,10 @@ export async function getObject(context: Context): Promise<undefined> {
   await transfers.send(response, { store, path: pathOf(context), record, range, headers })
 }
 
-/** Each part that is not empty has one extent. Returns undefined if the whole object is empty. */
+/**
+ * The byte range of the requested part, or undefined if the object is empty. `extents` has one
+ * element per non-empty part.
+ */
 function partRange(context: Context, { extents, size }: FileRecord): ByteRange | undefined {
   if (context.headers.range !== undefined) {
     throw new S3Error('InvalidRequest', 'send either partNumber or Range, not both')

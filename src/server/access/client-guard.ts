@@ -59,12 +59,12 @@ export class ClientGuard {
       if (isLongPoll) this.#track(request, { call: kind, category: 'other', needs: [] }, '')
       return request.principal === '' ? request : { ...request, principal: '' }
     }
-    // Check access at the first map request, so that a refusal is audited. A client without a token
-    // sends nothing more once it has the map.
+    // This check only puts a refusal in the audit log. A client that lacks a token gives up after
+    // its first map request, so there is no later chance.
     if (kind === 'map' && request.epoch === 0)
       caller.authorize(CONNECT, requestIdOf(peer, request.id))
-    // Always allow these two kinds, because routers would silently retry a refusal. The client then
-    // sends its actual call, whose refusal reaches the caller.
+    // Always allow requests for the map and the applied index (`basis`), because the client would
+    // silently retry a refusal. Its actual call is refused instead, which the user sees.
     if (kind === 'map' || kind === 'basis') return { ...request, principal }
     const action = caller.withKeys(actionOfRequest(request))
     if (request.epoch > access.epoch && caller.check(action.needs) !== undefined) {
@@ -119,8 +119,8 @@ export class ClientGuard {
   }
 
   /**
-   * Replaces the session id by one that is private to the user. Session ids are visible in
-   * transaction ids, and whoever can use one can read or discard the results of that session.
+   * Replaces the session id by one that is private to the user. Otherwise another user could copy
+   * it from a transaction id, and read or discard the session's results.
    */
   #withScopedSession({ kind, body }: Request): Uint8Array {
     const offset = SESSION_OFFSETS[kind]
@@ -136,7 +136,10 @@ export class ClientGuard {
   }
 }
 
-/** Returns undefined for a reply that only makes the client send the request again. */
+/**
+ * The outcome for the audit log. Undefined for a reply that only makes the client send the request
+ * again.
+ */
 function outcomeOf({ kind, body }: Request, answer: ReplyContent | undefined): string | undefined {
   if (answer === undefined) return kind === 'mutate' ? 'unknown_outcome' : 'cancelled'
   if (answer.outcome === 'unknown') return 'unknown_outcome'

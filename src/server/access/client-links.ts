@@ -40,8 +40,8 @@ export class ClientLinks {
   }
 
   /**
-   * Opens the listener for clients with tokens only after the cluster's first user has been
-   * created.
+   * The listener for token clients runs only once there is an identity key, which is created with
+   * the cluster's first user.
    */
   tick(now: number): void {
     this.#access.tick()
@@ -54,7 +54,7 @@ export class ClientLinks {
     this.#listener?.stop()
   }
 
-  /** Like `Transport.send`, for a peer on either address of the node. */
+  /** Like `Transport.send`, but also reaches clients on the listener for tokens. */
   send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
     return this.#transportOf(peer).send(peer, parts)
   }
@@ -84,7 +84,8 @@ export class ClientLinks {
   }
 
   /**
-   * Returns the client's request as it may be run, or undefined if it may not. Throws Malformed.
+   * Checks the client's permissions. Returns the request to run, or undefined if it was refused.
+   * Throws Malformed.
    */
   admit(peer: PeerId, request: Request): Request | undefined {
     return this.#guards.get(peer)?.admit(request)

@@ -13,7 +13,10 @@ import type { Link, PeerId, Transport, TransportHandlers } from '../../transport
 import { locationOf } from '../cluster/membership.ts'
 import type { ClientAddress } from '../ports.ts'
 
-/** Clients choose their own peer ids. With this prefix, they cannot pass for any other peer. */
+/**
+ * Prefixed to the peer ids of token clients. They choose their own ids, and must not pass for a
+ * node or a client with the cluster key.
+ */
 const PEER_PREFIX = 'token/'
 const OPEN_RETRY_MS = 2_000
 const REGISTER_TIMEOUT_MS = 5_000
@@ -52,7 +55,10 @@ export class TokenListener {
   readonly #byId = new Map<PeerId, TokenLink>()
   #transport: Transport | undefined
   #signatures: readonly Uint8Array[] = []
-  /** When to open or register next. It is Infinity while an attempt is in progress. */
+  /**
+   * When to next try to open the listener or publish its address. Infinity while an attempt is in
+   * progress.
+   */
   #dueAt = 0
   #openProblem = ''
   #isStopped = false
@@ -129,7 +135,7 @@ export class TokenListener {
       equalBytes(known.recoveryHash, listener.recoveryHash)
     this.#dueAt = Number.POSITIVE_INFINITY
     if (isCurrent) checkLater()
-    // The outcome is ignored, because `tick` retries until the policy has the addresses.
+    // The outcome is ignored, because `tick` retries until the cluster map lists the addresses.
     else
       call(policyCall({ type: 'listen', listener }), { timeoutMs: REGISTER_TIMEOUT_MS }, checkLater)
   }
@@ -168,7 +174,8 @@ export class TokenListener {
       caller: undefined,
       closeAt
     })
-    // Identity keys are only ever appended, so existing signatures stay valid.
+    // Prove to the client that this node belongs to the cluster, with one signature per identity
+    // key. Keys are only appended, so earlier signatures are reused.
     this.#signatures = access.policy.identityKeys.map(
       (key, i) => this.#signatures[i] ?? signMembership(key, transport.self)
     )

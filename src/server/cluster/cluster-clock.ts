@@ -39,7 +39,9 @@ export interface ReportedTime {
  */
 interface SortedReadings {
   readonly wall: readonly number[]
-  /** The reported cluster times, from reports with `isKnown` set. */
+  /**
+   * The cluster times of the nodes whose time is confirmed, not just taken from their wall clock.
+   */
   readonly known: readonly number[]
   /**
    * The times in `known`, plus the wall clocks of nodes on protocol version 1, which send no
@@ -202,8 +204,9 @@ export class ClusterClock implements TrustedClock {
   }
 
   /**
-   * Whether this node has only its wall clock and lags nodes that know the cluster time. Even a lag
-   * below SKEW_MS_MAX counts. So small a lead does not: a delayed status message looks the same.
+   * Whether this node's unconfirmed time is behind that of nodes with a confirmed time, even by
+   * less than SKEW_MS_MAX. Being slightly ahead is ignored, because a delayed status message looks
+   * the same.
    */
   #isBehindKnownTime(median: number): boolean {
     return !this.#isKnown && this.#others.known.length > 0 && median - this.#offset > CLOCK_STEP_MS
@@ -235,8 +238,8 @@ export class ClusterClock implements TrustedClock {
     const { known, voting, plausible } = this.#others
     if (this.#isKnown) return agreedMedian(voting, this.#offset)
     if (known.length > 0) return agreedMedian(known.slice(1), known[0] as number)
-    // A new node waits until a majority of clocks agree. It skips the wait if `voting` has peers:
-    // these run version 1, which does not wait either.
+    // A new node needs a majority of clocks to agree, unless it has peers on version 1, which has
+    // no such rule. Only those peers can be in `voting` here.
     const needsMajority = this.#beforeReboot === undefined && voting.length === 0
     return agreedMedian(plausible, this.#offset, needsMajority ? this.#nodeCount() : 0)
   }

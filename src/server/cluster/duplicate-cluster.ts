@@ -36,13 +36,12 @@ interface Claim {
 }
 
 /**
- * Whether this node's cluster is a duplicate of `other` and must stop. If this process formed the
- * cluster, `other` is older, because its missing member had this address first. Claims from two
- * nodes then always stop the cluster. A single claim may come from a leftover node of a cluster
- * that was rebuilt on purpose. It therefore stops only a cluster that one node formed and that
- * still has one node, or fewer nodes than replicas. If this process did not form the cluster, the
- * timestamps in the cluster ids decide which is older. They may be wrong, so they stop only a
- * single-node cluster.
+ * Whether this node's cluster is an accidental duplicate of `other` and must stop. If this process
+ * formed the cluster, `other` is older, because its missing member had this address first. Two
+ * nodes of `other` saying so always suffice. One could be left over from a deliberate rebuild, so
+ * it stops only a cluster formed by one node that still has one node, or fewer nodes than replicas.
+ * If this process did not form the cluster, the timestamps in the cluster ids decide which is
+ * older. They may be wrong, so they stop only a single-node cluster.
  */
 export function isDuplicateOf(other: ClusterId, claim: Claim): boolean {
   const { clusterId, nodes, settings } = claim.map

@@ -18,8 +18,8 @@ import type { PeerLinks } from './peer-links.ts'
  */
 export const LISTEN_MS = 1_000
 /**
- * The most that one tick adds to `#listenedMs`. A longer gap means that the process was paused and
- * could not accept connections.
+ * The most that one tick counts towards LISTEN_MS. A longer gap means that the process was paused
+ * and could not accept connections.
  */
 const STEP_MS_MAX = 200
 
@@ -62,8 +62,9 @@ export class Formation {
   }
 
   /**
-   * Discards the report of `peer`. With `bootstrap: 'auto'`, discards all reports and restarts the
-   * wait, because `peer` may have sent a map to the others just before it disconnected.
+   * Discards the last status of `peer`. With `bootstrap: 'auto'`, discards all statuses and
+   * restarts the LISTEN_MS wait, because `peer` may have formed a cluster with the others just
+   * before it disconnected.
    */
   onLinkChange(peer: PeerId): void {
     if (this.#deps.options.bootstrap !== 'auto') this.#reports.delete(peer)
@@ -168,8 +169,8 @@ export class Formation {
   }
 
   /**
-   * Whether the peer should form the cluster instead of this node. The peer must be set to
-   * bootstrap alone. If this node is too, the lower node id wins.
+   * Whether the peer should form the cluster instead of this node. Only a peer that bootstraps with
+   * `expect` 1 can. If this node also has `expect` 1, the lower node id wins.
    */
   #hasPriority({ nodeId, bootstrap, expect }: Hello): boolean {
     if (!bootstrap || expect > 1) return false

@@ -8,7 +8,7 @@ import type { PeerLinks } from './peer-links.ts'
 /** A preferred leader must be linked for this long before leadership returns to it. */
 const STABLE_LINK_MS = 3_000
 /**
- * How long leadership stays away from a preferred leader that has given it up. Its node may be
+ * The wait before leadership is returned to a preferred leader that gave it up. That node may be
  * stopping, and a transfer to a node that exits blocks the group for an election timeout.
  */
 const RETURN_DELAY_MS = 4_000

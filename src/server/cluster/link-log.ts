@@ -13,7 +13,10 @@ const REFUSAL_EXPLANATIONS: Readonly<Record<string, string>> = {
   wrong_cluster: 'the node belongs to another cluster'
 }
 
-/** Bounds memory, since peers can use any number of ids. */
+/**
+ * How many peers' last failures are remembered. This bounds memory, since a peer can use any number
+ * of ids.
+ */
 const LOGGED_PEERS_MAX = 1_000
 
 /** Logs link events. A repeated failure is logged again only when its reason changes. */

@@ -78,7 +78,8 @@ export class MapManager {
     const isInitialMember = map.placements.some(({ members }) =>
       members.some(({ node, replica }) => node === nodeId && replica <= map.firstReplicas)
     )
-    // An initial member must create its replicas from the bootstrap map, not from a later one.
+    // An initial member must create its replicas from the cluster's first map (epoch 1), so it
+    // ignores later maps until it has that one.
     if (joins && isInitialMember && map.epoch !== 1) return
     if (joins && isInitialMember && this.bootstrapMap === undefined) saveBootstrapMap(disk, map)
     if (joins || membership.isMember) saveMap(disk, map)
@@ -117,8 +118,8 @@ export class MapManager {
   }
 
   /**
-   * Called when node `by`, of a different cluster, reports that a missing member of that cluster
-   * had this node's address.
+   * Called when node `by` of another cluster reports that this node has the address of one of its
+   * missing members. This cluster may then be an accidental duplicate.
    */
   onAddressClaimed(cluster: ClusterId, by: PeerId): void {
     const { map, isMember } = this.#deps.membership
@@ -137,7 +138,10 @@ export class MapManager {
     if (isDuplicateOf(cluster, claim)) this.stopAsDuplicateOf(cluster)
   }
 
-  /** The stop is graceful, so that peers are notified first. */
+  /**
+   * Stops this node because its cluster is an accidental duplicate of `other`. Tells the peers
+   * first, so that they stop too.
+   */
   stopAsDuplicateOf(other: ClusterId): void {
     const { membership, disk, broadcastRefusal, onRemoved } = this.#deps
     if (this.#isRemoved || !membership.isMember) return

@@ -58,7 +58,10 @@ export interface NodeLocation {
   readonly machine?: PeerId | undefined
 }
 
-/** A decision to refuse a link. It applies only to the peer's process with this `bootNonce`. */
+/**
+ * A decision to refuse a link. `bootNonce` identifies the peer's process, so the refusal does not
+ * apply after the peer restarts.
+ */
 export interface LinkRefusal {
   readonly type: 'refuse'
   readonly reason: string
@@ -259,7 +262,8 @@ export class Membership {
     }
     const tooOld = this.#outdatedReason(hello)
     if (tooOld !== undefined) return tooOld
-    // A node restored from a copy could vote twice in a term and lose acknowledged entries.
+    // Refuse a node whose disk was restored from a copy: it could vote twice in a term and lose
+    // acknowledged entries.
     if (!this.#rollbackDetector.isStale(hello)) return undefined
     probe('server: refuses a rolled-back disk')
     return 'stale_disk'
@@ -267,7 +271,8 @@ export class Membership {
 
   /**
    * Whether `address` belongs to a member to which this node has no link. A loopback address counts
-   * only if all of the member's addresses are loopback; otherwise the member may be remote.
+   * only if the member has no other kind, because a remote member's loopback address leads to this
+   * machine instead.
    */
   #isLostMemberAddress(address: string | undefined): boolean {
     if (address === undefined) return false
@@ -345,7 +350,8 @@ export class Registration {
     const { map, identity, record } = this.#membership
     if (map === undefined || this.#busy || this.#clock.monotonic() < this.#notBefore) return
     if (record !== undefined && isCurrent(record, location)) return
-    // An initial member does not register; it waits to receive the bootstrap map.
+    // A node that the map lists before it has joined need not register. It is an initial member
+    // waiting for the cluster's first map.
     if (record !== undefined && !this.#membership.isMember) return
     const { nodeId: id, storeId } = identity
     this.#register(map, { id, storeId, ...location, state: 'up' })
@@ -367,7 +373,10 @@ export class Registration {
   }
 }
 
-/** Returns false for a node marked `down`, which makes it register again. */
+/**
+ * Whether the map's record of this node is up to date. One marked `down` is not, so the node
+ * registers again.
+ */
 function isCurrent(record: NodeRecord, location: NodeLocation): boolean {
   if (record.state === 'down' || record.machine !== location.machine) return false
   const same = record.http === location.http && record.zone === location.zone

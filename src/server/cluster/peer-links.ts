@@ -267,8 +267,8 @@ export class PeerLinks {
   }
 
   /**
-   * If the peer id in the seed's address is already linked, the transport skips the dial, so the
-   * seed is marked as reached here.
+   * Dials a seed. The transport skips the dial if the peer in the address is already linked, so in
+   * that case the seed is marked as reached here.
    */
   #dialSeed(seed: DialState, now: number): void {
     const [address = ''] = seed.addresses

@@ -12,8 +12,8 @@ import type { RequestRouter } from '../../routing/request-router.ts'
 
 const DECIDE_MS = 1_000
 /**
- * The pause after a placement change, since each change makes all nodes save the map and all
- * clients fetch it. Outside this pause, the driver runs at every tick while moves are pending.
+ * While moves are pending, the minimum time between placement changes. Each change makes all nodes
+ * save the map and all clients fetch it.
  */
 const AFTER_CHANGE_MS = 250
 /**
@@ -23,8 +23,8 @@ const AFTER_CHANGE_MS = 250
 const STEPS_PER_TICK = 4
 const STEP_MS = 25
 /**
- * The shorter intervals (STEP_MS and AFTER_CHANGE_MS) apply only for this long after a change.
- * Longer moves gain little from them.
+ * Moves are polled at the fast rates (STEP_MS and AFTER_CHANGE_MS) only for this long after a
+ * change. A move that takes longer gains little from them.
  */
 const SMALL_MOVE_MS_MAX = 5_000
 const TIMEOUT_MS = 5_000

@@ -2,12 +2,15 @@ import { probe } from '../../platform/code-probe.ts'
 import type { Request } from '../../protocol/request.ts'
 import type { Replica } from '../../replication/replica.ts'
 
-/** Admission control limits the number of these requests. */
+/**
+ * The kinds of request that are held during a leadership transfer. Admission control bounds how
+ * many there can be.
+ */
 const HELD_KINDS: ReadonlySet<Request['kind']> = new Set(['mutate', 'get', 'scan', 'evaluate'])
 
 /**
- * Holds the requests for a leader that is transferring its leadership, until it can name the new
- * leader. A caller that was rejected earlier would try all replicas in vain, and then back off.
+ * Holds requests while a replica transfers its leadership, until it can name the new leader. If
+ * they were rejected at once, callers would try all replicas in vain and then back off.
  */
 export class TransferWaits<T extends { readonly request: Request }> {
   readonly #serve: (active: T) => void

@@ -58,7 +58,10 @@ export function markDataDirectory(directory: string): void {
   syncParentNow(directory)
 }
 
-/** Prevents the node's private key from being committed to a surrounding repository. */
+/**
+ * Adds a .gitignore to an empty data directory, so that the node's private key is not committed by
+ * accident.
+ */
 export function hideFromGit(directory: string): void {
   if (fs.readdirSync(directory).length > 0) return
   fs.writeFileSync(path.join(directory, '.gitignore'), '*\n')

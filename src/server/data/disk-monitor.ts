@@ -30,8 +30,9 @@ const FULL_EXIT_FACTOR = 2
 const RETRY_TICKS = 600
 
 /**
- * Tracks free disk space on this node and its peers, and maintains the reserve. Writes stop well
- * before the disk is full, because a failed log write is fatal and LevelDB needs space to compact.
+ * Tracks free disk space on this node and its peers, and keeps some space preallocated as a
+ * reserve. Writes stop well before the disk is full, because a failed log write is fatal and
+ * LevelDB needs space to compact.
  */
 export class DiskMonitor implements DiskSpace {
   /** The log's disk, wrapped so that writes can draw on the reserve. */
@@ -40,7 +41,7 @@ export class DiskMonitor implements DiskSpace {
   /** Free bytes excluding the reserve; negative while the reserve is in use. */
   usableBytes = Number.POSITIVE_INFINITY
   level: DiskLevel = 'ok'
-  /** The size of the write-back cache. The replica services update it at each tick. */
+  /** The bytes of applied changes that are not yet in the store. Updated at each tick. */
   unflushedBytes = 0
   readonly #options: DiskMonitorOptions
   /** The disk levels of the peers that are short of space. */
@@ -75,7 +76,10 @@ export class DiskMonitor implements DiskSpace {
     return this.level !== 'ok' || this.#peerLevels.size > 0
   }
 
-  /** The space that log entries may use. Half of the reserve is kept for votes and decisions. */
+  /**
+   * The space that replicated entries may use, including half of the reserve. The other half is
+   * kept for Raft votes and transaction decisions.
+   */
   get spareBytes(): number {
     return Math.max(0, this.usableBytes + this.reserve.bytesMax / 2)
   }

@@ -35,8 +35,8 @@ interface LocalReplicasDeps extends Omit<OpenDeps, 'bootstrapMap' | 'isOnlyNode'
 
 /**
  * Opens the replicas that the cluster map assigns to this node, and removes the others. A replica
- * is removed only after its group has committed a configuration without it; until then the group
- * may need it for a quorum.
+ * is removed only once its group has committed the removal, because until then it may be needed for
+ * a quorum.
  */
 export class LocalReplicas {
   readonly #deps: LocalReplicasDeps
@@ -146,7 +146,10 @@ export class LocalReplicas {
     }
   }
 
-  /** Completes removals that a crash interrupted after the tombstone was written. */
+  /**
+   * Deletes the stored state of replicas that the log marks as removed. A crash during a removal
+   * leaves such state behind.
+   */
   #dropOrphanedStates(stored: readonly GroupId[], done: () => void): void {
     const { services, fatal } = this.#deps
     const tombstones = new Set(
@@ -189,7 +192,10 @@ export class LocalReplicas {
     }
   }
 
-  /** Answers from the applied configuration, which is committed but may be outdated. */
+  /**
+   * Tells `peer` which of its replicas are no longer members. Uses the applied configuration, which
+   * is committed but may be outdated.
+   */
   #answerRemovalQueries(peer: NodeId, queries: readonly RemovalQuery[]): void {
     const confirmations: RemovalReply[] = []
     for (const { group, replica } of queries) {
@@ -215,7 +221,10 @@ export class LocalReplicas {
     if (!replica.installing && this.#deps.services.snapshots.forget(group)) this.#remove(replica)
   }
 
-  /** Writes the tombstone before deleting the state, so that a crash cannot look like data loss. */
+  /**
+   * Records the removal in the log before deleting the state, so that a crash in between cannot
+   * look like data loss.
+   */
   #remove(replica: Replica): void {
     const { services, fatal, maps } = this.#deps
     const { log, host, flusher, cache } = services
@@ -230,7 +239,8 @@ export class LocalReplicas {
         return
       }
       this.#removing.delete(group)
-      // Saving the identity blocks the event loop for two syncs, so it is saved only if it changes.
+      // Clear the group's damage mark, but only if it has one: saving the identity file blocks the
+      // event loop for two syncs.
       const { damaged } = this.#deps.identity()
       if (damaged.includes(group)) {
         maps.updateIdentity(() => ({ damaged: damaged.filter((other) => other !== group) }))

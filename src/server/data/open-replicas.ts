@@ -183,7 +183,10 @@ function openReplica(deps: OpenDeps, spec: ReplicaSpec, state: StateMachine): Re
   return createReplica(deps, { placement, id, start: startAt(snapshot, hardState, stable), state })
 }
 
-/** The members always come from the bootstrap map. */
+/**
+ * The point from which a new group starts. Its members come from the cluster's first map, even if a
+ * newer map is known.
+ */
 function initialSnapshot({ bootstrapMap }: OpenDeps, group: GroupId): SnapshotMetadata {
   const placement = bootstrapMap().placements.find((candidate) => candidate.group === group)
   return { ...INITIAL_POSITION, configuration: { members: placement?.members ?? [] } }
@@ -286,8 +289,8 @@ function createReplica(deps: OpenDeps, { placement, id, start, state }: ReplicaP
 }
 
 /**
- * A replica in the log is included even if `map` omits it, because its group may still need it for
- * a quorum.
+ * The replicas that this node must run. One found in the log is included even if `map` omits it,
+ * because its group may still need it for a quorum.
  */
 export function replicasToOpen(
   map: ClusterMap,

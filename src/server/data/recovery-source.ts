@@ -14,7 +14,7 @@ import { openVerifiedLog } from './replica-services.ts'
 export interface SurvivingNode {
   /** The log, identity and maps. They are only read. */
   readonly disk: Disk
-  /** A copy of the node's store, which the recovery changes and closes. */
+  /** A copy of the node's store. The recovery modifies and closes this copy. */
   readonly store: StateStore
 }
 
@@ -82,7 +82,7 @@ export function replicasOf(group: GroupId, sources: readonly RecoverySource[]): 
   )
 }
 
-/** Replaces the rows of the replica's group in `target`. */
+/** Copies the replica's rows into `target`, replacing any rows of that group. */
 export function copyRows(
   { cache, group }: StoredReplica,
   target: WriteBackCache,

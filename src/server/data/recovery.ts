@@ -151,8 +151,8 @@ class ClusterRecovery {
   }
 
   /**
-   * Uses `replica` if it is intact. A replica from another process of this machine is first copied
-   * into the new store.
+   * Recovers the group from `replica`, or calls `onLost` if it is unusable. A replica from another
+   * node of this machine is first copied into the new store.
    */
   #adopt(replica: StoredReplica, onLost: (reason: string) => void, done: () => void): void {
     const cache = this.#cache
@@ -280,8 +280,8 @@ class ClusterRecovery {
     if (known !== undefined && known.epoch > this.#map.epoch) this.#map = known
     const before = this.#identity.clusterId
     const node = this.#newNode()
-    // The new cluster id has no timestamp, so the recovered cluster is never taken for a younger
-    // duplicate of another cluster; see `isYounger`.
+    // The new map gets the highest version seen and a purely random cluster id. Without a timestamp
+    // in its id, the cluster is never mistaken for a newer duplicate of another; see `isYounger`.
     const clusterVersion = Math.max(this.#map.clusterVersion, this.#clusterVersion)
     const latest = { ...this.#map, clusterVersion }
     const map = singleNodeMap(latest, node, hex(this.#deps.random.bytes(16)))
@@ -318,7 +318,10 @@ class ClusterRecovery {
     return { index: next, term: term + 1 }
   }
 
-  /** Writes the new log before the state, because a state without a log looks like data loss. */
+  /**
+   * Writes the new cluster to disk. The log comes before the state, because a state without a log
+   * looks like data loss.
+   */
   #restart(map: ClusterMap, { id: nodeId, storeId }: NodeRecord, done: () => void): void {
     const { target } = this.#deps
     const log = openLog(target)
@@ -348,7 +351,10 @@ class ClusterRecovery {
     })
   }
 
-  /** Records the end of the new log and deletes the incarnation records of the old members. */
+  /**
+   * The writes that store the end of the new log and delete the old members' rollback-detection
+   * records.
+   */
   #nodeRecords(logEnd: number): readonly StateWrite[] {
     const incarnations = this.#map.nodes.map(({ storeId }) => ({
       key: incarnationKey(storeId),

@@ -8,7 +8,10 @@ import type { ClusterClock } from '../cluster/cluster-clock.ts'
 import type { ClockRecord } from './clock-record.ts'
 import { incarnationKey, LOG_END_KEY, readRecord, recordWrite } from './node-records.ts'
 
-/** After this long without a flush, a flush is started just to save the node records. */
+/**
+ * After this long without a flush, one is started just to save this node's metadata; see
+ * NodeRecords.
+ */
 const WAIT_MS_MAX = 10_000
 
 interface SeenIncarnation {
@@ -55,7 +58,10 @@ export class RollbackDetector {
     )
   }
 
-  /** The caller must first check that `isStale` is false. */
+  /**
+   * Records the peer's boot count and log position. The caller must first check that `isStale` is
+   * false.
+   */
   observe({ storeId, bootCount, bootNonce, durableSequence }: Incarnation): void {
     const seen = this.#find(storeId)
     if (seen?.bootCount === bootCount) this.advance(storeId, durableSequence)
@@ -101,8 +107,9 @@ export class RollbackDetector {
 }
 
 /**
- * Adds the node records to each flush: the incarnations of peers, the cluster time, and the end of
- * the durable log. The stored end lets the next start detect a truncated log.
+ * Adds this node's metadata to each flush: the peers' last known boot counts and log positions, the
+ * cluster time, and the end of the durable log. That end lets the next start detect a truncated
+ * log.
  */
 export class NodeRecords implements NodeRecordSource {
   readonly #deps: NodeRecordsDeps

@@ -22,9 +22,10 @@ interface StateVerifierDeps extends VerifyDeps, Pick<NodeDeps, 'store' | 'timers
 }
 
 /**
- * Verifies the rows of every replica once per start. That happens before the replica opens, unless
- * the store guarantees that its files are intact. The rows are then verified in the background,
- * because checksums do not cover damage that arose in memory before they were computed.
+ * Verifies the rows of every replica once per start, before the replica opens. If an earlier
+ * process verified them and checksums have guarded them since, the check runs in the background
+ * instead. It is still needed, because rows may have been damaged in memory before they were
+ * checksummed.
  */
 export class StateVerifier {
   readonly #deps: StateVerifierDeps
@@ -60,7 +61,8 @@ export class StateVerifier {
 
   #verifyAgain(done: (isVerified: boolean) => void): void {
     const { cache, fatal, isClosed } = this.#deps
-    // The rows of a partly received snapshot cannot be verified, but will be used later.
+    // Give up while a snapshot is arriving: its rows cannot be checked yet, so the store cannot be
+    // declared verified.
     if (isClosed() || cache.isReceivingSnapshot) {
       done(false)
       return

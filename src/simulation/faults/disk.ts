@@ -38,7 +38,7 @@ const MUST_REFUSE: ReadonlySet<DiskFaultName> = new Set(['rot-log', 'cut-log'])
 const PAUSE_MS = [200, 4_000] as const
 const FULL_MS = [200, 4_000] as const
 const DOWNTIME_MS = [50, 4_000] as const
-/** Age of the image that a rollback restores. */
+/** The age of the disk copy that the `old-image` fault restores. */
 const IMAGE_AGE_MS = [1_500, 8_000] as const
 /** Files that are replaced atomically. */
 const SMALL_FILES = ['identity.json', 'cluster-map', 'founding-map'] as const
@@ -131,7 +131,7 @@ export class DiskFaults {
       case 'rot-store':
         return node.store.damageTable(this.#random)
       case 'wipe':
-        // The node restarts under its old id.
+        // The node will restart with an empty disk but its old node id.
         node.wipe()
         return true
     }
@@ -256,6 +256,9 @@ export class DiskFaults {
   }
 }
 
-/** A store key consists of 0x01, group, generation and row key. */
+/**
+ * Whether a store key holds a user's key. Store keys consist of 0x01, group, generation and row
+ * key.
+ */
 const isRecordOfKey = (key: Uint8Array): boolean =>
   key[0] === 1 && subKeyOf(key)[0] === DATA_PREFIX[0]

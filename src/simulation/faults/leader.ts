@@ -21,10 +21,12 @@ const DURATIONS: Readonly<Record<LeaderFault, DurationRange>> = {
   'hunt-leaders': [300, 4_000],
   'hunt-coordinators': [300, 4_000]
 }
-/** Time from the end of the network partition until the hung disk resumes. */
+/** In `strand-leader`, the time from healing the network until the leader's hung disk resumes. */
 const RECONNECTED_MS: DurationRange = [50, 800]
 const SLOW_MS: DurationRange = [100, 1_000]
-/** How often to look for targets: often enough to find new leaders at the start of their term. */
+/**
+ * How often the `hunt-*` faults look for targets: often enough to catch a leader early in its term.
+ */
 const POLL_MS = 4
 /** Maximum time from finding a target to injecting the fault. */
 const DELAY_MS_MAX = 40

@@ -33,7 +33,7 @@ const MOVE_STEPS: readonly ProtocolStep[] = [
 ]
 const ARMED_MS: DurationRange = [300, 4_000]
 const INJECTIONS_MAX = 3
-/** The delay between the step and the fault. Meanwhile the entry may be synced and sent. */
+/** The delay from the step to the fault. Meanwhile the step's log entry may be synced and sent. */
 const AFTER_MS: DurationRange = [0, 8]
 const DURATIONS: Readonly<Record<StepFault, DurationRange>> = {
   'kill-at-step': [20, 3_000],

@@ -115,7 +115,10 @@ export class Swarm {
     this.upgrades.start()
   }
 
-  /** Starts with a burst of faults, because bootstrap takes only tens of milliseconds. */
+  /**
+   * Like `start`, but begins with a burst of faults so that some hit the cluster's bootstrap, which
+   * takes only tens of milliseconds.
+   */
   startNow(): void {
     for (let burst = this.#random.below(4); burst >= 0; burst--) {
       const kind = pick(this.#random, this.#kinds)

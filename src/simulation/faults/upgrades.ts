@@ -13,8 +13,8 @@ const ONE_IN = 4
 
 /**
  * Simulates rolling upgrades and rollbacks, starting from the previous version. When all nodes are
- * updated, the cluster version may be raised. After that request no node is rolled back, unless the
- * request is rejected.
+ * updated, a client may request the new cluster version. From then on no node is rolled back,
+ * unless that request is rejected.
  */
 export class Upgrades {
   readonly isMixed: boolean
@@ -57,7 +57,7 @@ export class Upgrades {
 
   /** Restarts a random node, usually with the new version and otherwise with the old version. */
   #replace(): void {
-    // Wait for bootstrap: updated nodes would form the cluster at the new version.
+    // Wait until the cluster has formed; otherwise updated nodes would form it at the new version.
     if (newestMap(this.#cluster) === undefined) return
     const node = pick(this.#random, this.#cluster.nodes)
     node.version = this.#random.below(4) === 0 ? PROTOCOL_VERSION - 1 : PROTOCOL_VERSION

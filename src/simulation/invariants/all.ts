@@ -15,7 +15,10 @@ import { ReadInvariants } from './reads.ts'
 import { TermInvariants } from './terms.ts'
 import { TransactionInvariants } from './transactions.ts'
 
-/** Interval of the majority durability check, which also runs at every commit. */
+/**
+ * How often to recheck that committed entries are durable on a majority. The check also runs at
+ * every commit.
+ */
 const DURABILITY_CHECK_MS = 1_000
 
 /**

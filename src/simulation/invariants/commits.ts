@@ -238,7 +238,7 @@ function checkCommitTerm(
   { commitAtElection, leaderTerm }: View
 ): void {
   const { commit } = raft
-  // Installing a snapshot also advances the commit index.
+  // Skip a commit index that is already applied, because it may come from an installed snapshot.
   if (commit <= state.applied.index) return
   if (commit <= commitAtElection || raft.term(commit) === leaderTerm) return
   throw new Violation(

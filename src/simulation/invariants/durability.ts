@@ -156,8 +156,8 @@ export class DurabilityInvariants {
     const { index } = message
     const durable = this.#logs.get(name)?.group(group)
     if (hasEntry(durable, index, term)) return
-    // The reply is harmless if the leader of a later term overwrote the entry. That leader was
-    // elected by a majority that lacks the entry, so the reply can no longer commit it.
+    // Accept the reply if the node has reached a later term, whose leader may have overwritten the
+    // entry. A majority without the entry then elected that leader, so the reply cannot commit it.
     if (durable !== undefined && durable.hardState.term > message.term) return
     throw new Violation(
       `group ${group}: ${name} acknowledges entry ${index} of term ${term}, but its disk has ` +

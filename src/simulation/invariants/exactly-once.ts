@@ -47,7 +47,7 @@ export class ExactlyOnceInvariants {
     this.#run(this.#of(replica.group), entry, { answers, touched })
   }
 
-  /** Checks the touched counters, unless the replica's state was corrupted on purpose. */
+  /** Checks the counters that the applied entries touched, unless a test corrupted the replica. */
   onApplied(replica: ReplicaView, isIntact: boolean): void {
     const touched = this.#touched.get(replica)
     this.#touched.delete(replica)
@@ -59,7 +59,7 @@ export class ExactlyOnceInvariants {
     }
   }
 
-  /** Returns the increments of `key` in order, or undefined if it is not a pure counter. */
+  /** Returns the increments of `key` in order, or undefined if other operations changed it too. */
   increments(key: string): readonly number[] | undefined {
     for (const { counters } of this.#groups.values()) {
       if (counters.has(key)) return counters.get(key)?.increments
@@ -114,7 +114,7 @@ function takesEffect(
     sessions.set(session, known)
   }
   if (seq <= known.ackedUpTo || known.seen.has(seq)) return false
-  // A blocked or shed command may be retried with the same sequence number.
+  // Do not mark a blocked or shed command as seen: it may be retried with the same sequence number.
   const isRejected = answer?.type === 'rejected'
   if (answer?.type === 'blocked' || (isRejected && answer.code === 'overloaded')) return false
   known.seen.add(seq)

@@ -16,7 +16,7 @@ export interface KeyChange {
   readonly hasTtl: boolean
 }
 
-/** Revision 0 means that the key was absent. */
+/** A key and the revision that a read returned. Revision 0 means that the key was absent. */
 export type KeyRead = readonly [key: string, revision: number]
 
 const NEVER: Version = { at: 0, revision: 0, exists: false }
@@ -62,7 +62,7 @@ export class KeyHistories {
     return exists ? revision : 0
   }
 
-  /** Checks that all `reads` held together at some moment since `startedAt`. */
+  /** Checks that at some moment since `startedAt`, all keys had the revisions in `reads`. */
   checkRead(reads: readonly KeyRead[], startedAt: number): void {
     const checked = reads.filter(([key]) => !this.#withTtl.has(key))
     const spans = checked.map((one) => this.#spansOf(one, startedAt))

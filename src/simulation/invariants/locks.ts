@@ -60,7 +60,9 @@ interface Execution extends Pick<Entry, 'index' | 'data'> {
   readonly counter: number
 }
 
-/** A written or checked key, with the pessimistic lock tokens presented for it. */
+/**
+ * A key that a command writes or checks, with the command's tokens for the key's pessimistic lock.
+ */
 interface KeyAccess {
   readonly key: Uint8Array
   readonly tokens: readonly number[]
@@ -191,7 +193,7 @@ function staleFence(
 ): string | undefined {
   const { commands } = decodeBody(data)
   for (const [i, answer] of answers.entries()) {
-    // Duplicates are skipped: they return the result of an earlier index.
+    // Check only transactions that ran at this index; a duplicate returns an earlier result.
     if (before === undefined || answer.type !== 'result') continue
     if (happenedAt(answer.result) !== index) continue
     const { operation } = decodeCommand(commands[i] as Uint8Array)
@@ -219,7 +221,8 @@ function fencesOf(operation: Operation): readonly LockCheck[] {
 }
 
 function locksOf(work: Work | undefined): readonly LockCheck[] {
-  // Skip pessimistic locks, because their check accepts a stale token if the lock is free.
+  // Skip pessimistic locks (`guard`), because their check accepts a stale token if the lock is
+  // free.
   return (work?.checks ?? []).filter((check) => check.type === 'lock').filter((one) => !one.guard)
 }
 

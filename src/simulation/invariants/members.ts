@@ -14,8 +14,9 @@ interface Appended {
 
 /**
  * Checks membership changes (Ongaro's thesis, 4.1 to 4.2.1). Only a leader that has committed in
- * its term changes voters, one at a time. A promoted learner has the entry that added it. A voter
- * is deleted only after its removal is committed, and replica ids are never reused.
+ * its term changes voters, one at a time. A learner is promoted only after it has stored the entry
+ * that added it. A voter is deleted only after its removal is committed, and replica ids are never
+ * reused.
  */
 export class MembershipInvariants {
   readonly #durability: DurabilityInvariants
@@ -104,7 +105,7 @@ export class MembershipInvariants {
       if (isCommitted && one.index > latest.index) latest = one
     }
     if (latest === first) return
-    // An entry after `latest` with a lower term than `latest` can never be committed.
+    // Keep the configurations that can still commit: those after `latest` with at least its term.
     const isOpen = (one: Appended): boolean => one.index > latest.index && one.term >= latest.term
     this.#groups.set(group, [latest, ...later.filter(isOpen)])
   }

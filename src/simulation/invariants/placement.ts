@@ -35,7 +35,9 @@ export function placementProblem(cluster: SimulatedCluster): string | undefined 
   return missing === undefined ? (unplanned(map) ?? overloaded(running, map)) : undefined
 }
 
-/** Returns the running members, including those that have not yet detected disk damage. */
+/**
+ * Returns the running members, including those whose disk has damage that they have not noticed.
+ */
 function runningMembers({ nodes }: SimulatedCluster): readonly SimulatedNode[] {
   return nodes.filter(({ absence, server }) => absence === undefined && server?.membership.isMember)
 }

@@ -37,7 +37,7 @@ export class ProcessInvariants {
   }
 
   #checkMap({ name, server, diskLoss }: SimulatedNode): void {
-    // A node stores no map before it is a member.
+    // Skip a node that is not a member yet, because it does not store its map.
     if (server === undefined || diskLoss !== undefined || !server.membership.isMember) return
     const { map, identity } = server.membership
     const { storeId } = identity

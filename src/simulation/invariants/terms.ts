@@ -15,7 +15,8 @@ const KINDS = { command: 1, configuration: 2, empty: 3 } as const
 
 /**
  * Checks Election Safety and Log Matching (Raft paper, figure 3). A leader only appends, so the
- * entries of a term form one run. Logs that agree on a run also agree on all earlier entries.
+ * entries of a term are consecutive. It is therefore enough to check that all logs agree on each
+ * term's entries and on the term that precedes them.
  */
 export class TermInvariants {
   readonly #leaders = new Map<GroupId, Map<Term, ReplicaId>>()

@@ -22,7 +22,10 @@ type Decision = 'committed' | 'aborted'
 interface TransactionState {
   readonly name: string
   decision: Decision | undefined
-  /** The anchor group reported the transaction as `gone` and must not create it afterwards. */
+  /**
+   * Whether the anchor group has reported the transaction as `gone`. If so, it must not accept a
+   * CREATE for the transaction.
+   */
   isGone: boolean
   anchor: GroupId | undefined
   others: readonly GroupId[]
@@ -41,7 +44,10 @@ interface ExecutedCommand {
   readonly result: Result
   /** The revision counter before the entry. New changes have higher revisions. */
   readonly before: number
-  /** Whether the entry has later commands of other sessions, which may evict this session. */
+  /**
+   * Whether other sessions have later commands in the entry. Those may evict this command's
+   * session.
+   */
   readonly isFollowed: boolean
 }
 
@@ -50,7 +56,7 @@ type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperatio
 /** The part of a condition that can be evaluated from revisions alone. */
 interface KeyCheck {
   readonly key: string
-  /** Revision 0 means that the key is absent. */
+  /** Whether the condition holds if the key has `revision`, where 0 means absent. */
   holds(revision: number): boolean
 }
 
@@ -58,7 +64,7 @@ interface KeyCheck {
 interface Part {
   readonly checks: readonly KeyCheck[]
   readonly changes: readonly KeyChange[]
-  /** Includes keys whose write changed nothing. */
+  /** All keys that the part writes, even if the write changes nothing. */
   readonly written: ReadonlySet<string>
 }
 
@@ -73,7 +79,10 @@ export class TransactionInvariants {
   readonly keys = new KeyHistories()
   readonly #groups = new Map<GroupId, Parts>()
   readonly #transactions = new Map<string, TransactionState>()
-  /** Set when a corrupted replica executes an entry first, because its results may be wrong. */
+  /**
+   * Turns the checks off once a corrupted replica is the first to execute an entry, because that
+   * replica's results may be wrong.
+   */
   #isDisabled = false
 
   /** Checks an entry's commands. `isIntact` is false if the replica was corrupted on purpose. */
@@ -296,7 +305,8 @@ export class TransactionInvariants {
     const { replica, parts, command } = step
     const txn = this.#of(command)
     const isDecided = committed ? txn.decision === 'committed' : txn.decision === 'aborted'
-    // A duplicate abort may still arrive after the anchor group has forgotten the transaction.
+    // Allow a late duplicate of an abort, even after the anchor group has forgotten the
+    // transaction.
     const isLate = !committed && txn.isGone && parts.get(txn.name) === undefined
     const isUnknown = !committed && txn.isGone && txn.decision === undefined
     if (!(isDecided || isLate || isUnknown)) {
@@ -396,7 +406,7 @@ function decisionIn(result: Result): Decision | undefined {
     case 'transacted':
       return 'committed'
     case 'aborted':
-    // The idempotency key was already used, so this transaction does not run.
+    // `known` means that the idempotency key was already used, so this transaction did not run.
     case 'known':
     case 'not-run':
       return 'aborted'
@@ -444,7 +454,10 @@ class Parts {
     this.#finished.add(name)
   }
 
-  /** Returns another prepared transaction with a read-write or write-write conflict. */
+  /**
+   * Returns the name of another prepared transaction that has a read-write or write-write conflict
+   * with this part.
+   */
   conflictOf(name: string, { checks, written }: Part): string | undefined {
     for (const [other, held] of this.#open) {
       if (other === name) continue

@@ -56,7 +56,9 @@ export class Backups implements Table {
   readonly #rows: BackupRows
   readonly #time: () => number
 
-  /** `time` returns the group time, which never decreases. So a lease that has ended stays so. */
+  /**
+   * `time` returns the group time. It never decreases, so an expired backup lease stays expired.
+   */
   constructor(table: Table, rows: BackupRows, time: () => number) {
     this.#table = table
     this.#rows = rows
@@ -86,7 +88,7 @@ export class Backups implements Table {
     )
   }
 
-  /** The backup's Cut, as an encoded reply. */
+  /** Returns the encoded `cut` reply, which describes the partition when the backup began. */
   cutOf({ position }: OpenBackup): Uint8Array | undefined {
     return this.#table.get(savedKey(position, CUT_ROW))?.subarray(HASH_BYTES)
   }
@@ -140,7 +142,7 @@ export class Backups implements Table {
       this.#saveIntent(backup, key, intent)
       if (intent.next !== undefined) settledUpTo = Math.min(settledUpTo, intent.next.revision - 1)
     }
-    // The tags are sorted because the order of the records differs between replicas.
+    // Sort the list, because the order of the transaction records differs between replicas.
     const committed = [...parts.transactions.records()]
       .filter(({ state }) => state === 'committed')
       .map((record) => tagOf(record.id))

@@ -22,7 +22,7 @@ interface RestoreDeps {
   raiseCounter(counter: number): number
 }
 
-/** How many restores are remembered, to recognize the watch cursors from before them. */
+/** How many restores are remembered, in order to detect watch cursors that predate a restore. */
 const RESTORES_MAX = 16
 
 /** Applies the commands of `keymesh restore` to one partition. */

@@ -17,9 +17,7 @@ import { BACKUP_PREFIX, DATA_PREFIX } from '../row-keys.ts'
 import type { Table } from '../rows.ts'
 
 export interface OpenBackup extends BackupRef {
-  /**
-   * The group's revision counter when the backup began. The keys of the backup's rows contain it.
-   */
+  /** The group's revision counter when the backup began. Also part of the key of each saved row. */
   readonly position: number
   /** Between `position` and this counter value, the group applied only backup commands. */
   unchangedUpTo: number
@@ -30,11 +28,11 @@ export interface OpenBackup extends BackupRef {
 export interface PastRestore {
   readonly source: ClusterId
   readonly prefix: Uint8Array
-  /** The counter when the restore began. */
+  /** The group's revision counter when the restore began. */
   readonly position: number
 }
 
-/** Pages that a restore has written, and whose key it has yet to write. */
+/** Pages that a restore has written ahead of the key that will own them. */
 export interface StagedPages {
   readonly pageSet: PageSet
   readonly key: Uint8Array
@@ -47,10 +45,10 @@ export interface Registry {
   staged: readonly StagedPages[]
 }
 
-/** Each version is a complete row of the table. */
+/** A row as it was when a backup began and, if it had an intent, as a commit would write it. */
 export type SavedRow = RowVersions<Uint8Array>
 
-/** Passed to `savedKey` for the row that holds a backup's Cut. */
+/** Passed to `savedKey` for the row that describes the partition at the start of a backup. */
 export const CUT_ROW = new Uint8Array(0)
 const SAVED_HEAD_BYTES = 9
 const VERSION = 1
@@ -62,7 +60,7 @@ export class BackupRows {
   readonly #table: Table
   readonly #hash: MultisetHash
 
-  /** Throws Malformed. */
+  /** Loads the registry from `table`. Throws Malformed if it is invalid. */
   constructor(table: Table, hash: MultisetHash) {
     this.#table = table
     this.#hash = hash
@@ -112,7 +110,7 @@ export function decodeSavedRow(row: Uint8Array): SavedRow {
   return readVersions(new ByteReader(row.subarray(HASH_BYTES)), (reader) => reader.bytes())
 }
 
-/** Throws Malformed. */
+/** Throws Malformed if the row does not match its hash or cannot be decoded. */
 export function checkBackupRow(rowKey: Uint8Array, row: Uint8Array): void {
   if (!hasValidHash(rowKey, row)) throw new Malformed('a backup row does not match its hash')
   const original = originalKey(rowKey)

@@ -8,14 +8,17 @@ import { currentManifest, fileName, LINK_PREFIX } from './file-names.ts'
 import type { Marker } from './marker.ts'
 import type { TableLinks } from './table-links.ts'
 
-/** One table is verified in each turn of the event loop, or more if the queue exceeds this. */
+/**
+ * One table is verified per turn of the event loop, or more while the queued tables exceed this
+ * size.
+ */
 const QUEUE_BYTES_MAX = 128 * 1024 * 1024
-/** Files up to this size share one buffer. Most tables have just over 2 MiB. */
+/** Files up to this size are read into one reused buffer. Most tables are just over 2 MiB. */
 const BUFFER_BYTES = 4 * 1024 * 1024
 
 /**
- * A compaction copies damaged data to a new table and gives it valid checksums. This class verifies
- * each table after a compaction has read it, which shows that the new tables hold no such data.
+ * Verifies the input tables of each LevelDB compaction after it has run. A compaction would copy
+ * damaged data to new tables with valid checksums, so only its inputs can reveal the damage.
  */
 export class CompactionVerifier {
   /** The first damage that was found. Nothing is verified after it. */
@@ -29,7 +32,7 @@ export class CompactionVerifier {
   #queueBytes = 0
   /** The number of tables that have left the queue. */
   #position = 0
-  /** The positions of the first and the last table that could not be read. */
+  /** The queue positions of the first and the last table that could not be verified. */
   #missed: { readonly first: number; readonly last: number } | undefined
   #turn: NodeJS.Immediate | undefined
   #buffer: Uint8Array | undefined
@@ -52,8 +55,8 @@ export class CompactionVerifier {
   }
 
   /**
-   * Intact rows also show that the earlier compactions copied no damage. Call this before the first
-   * row is read, and the returned function once all rows are verified.
+   * Lets a check of all rows make up for tables that could not be verified so far. Call this before
+   * the first row is read, and the returned function once all rows have proved intact.
    */
   beginRowCheck(): () => void {
     const first = this.#position
@@ -81,7 +84,10 @@ export class CompactionVerifier {
     this.#verifyUntil(0)
   }
 
-  /** After an error of the file system, the next call reads the same records. */
+  /**
+   * Queues the tables that new manifest records list as compacted. After a file system error, the
+   * next call reads the same records again.
+   */
   #readManifest(): void {
     this.#attempt(this.#manifestName ?? 'MANIFEST', () => {
       this.#manifestName ??= currentManifest(this.#directory)

@@ -9,7 +9,7 @@ import { type KeySpan, keyAfter } from '../../protocol/scan.ts'
 export interface TableFile {
   readonly number: number
   readonly bytes: number
-  /** Contains all keys of the table. */
+  /** A key range that contains all keys of the table. */
   readonly span: KeySpan
 }
 
@@ -47,16 +47,16 @@ const FOOTER_BYTES = 48
 /** Compression type u8 and checksum u32. */
 const BLOCK_TRAILER_BYTES = 5
 
-/** The state that the records of a manifest describe. LevelDB only appends to that file. */
+/** The contents of a LevelDB manifest, the append-only file that lists the tables in use. */
 export class Manifest {
   /** The number of the oldest write-ahead log whose batches are not in a table yet. */
   logNumber = 0
   /** The tables in use, by file number. */
   readonly tables: Map<number, TableFile> = new Map()
-  /** How much of the file is applied. */
+  /** The number of bytes of the manifest file that have been applied. */
   bytes = 0
 
-  /** Applies the complete records of `tail`, which is the file from the offset `bytes` on. */
+  /** Applies the complete records in `tail`, the part of the file from offset `this.bytes` on. */
   append(tail: Uint8Array): TableChanges {
     const changes: TableChanges = { added: [], compacted: [] }
     for (const { fragments, next } of logRecords(tail, this.bytes)) {
@@ -152,8 +152,8 @@ export function checkWriteAheadLogs(files: readonly Uint8Array[]): void {
 }
 
 /**
- * `file` starts at `offset` of the log. Ignores a last record that is still being written, or that
- * a crash has left incomplete.
+ * Yields the records in `file`, which holds a log from `offset` on. Ignores a last record that is
+ * still being written, or that a crash has left incomplete.
  */
 function* logRecords(file: Uint8Array, offset = 0): Generator<LogRecord, void> {
   const view = viewOf(file)
@@ -195,7 +195,7 @@ export class TableIndex {
   /** One entry per data block. The entry's key separates its block from the next block. */
   readonly #index: Uint8Array
 
-  /** Checks all blocks other than the data blocks. The table's footer points to two indexes. */
+  /** Checks the metaindex, Bloom filter and index blocks, but not the data blocks. */
   constructor(fileBytes: number, read: ReadFile) {
     this.#fileBytes = fileBytes
     const end = new ByteReader(read(fileBytes - FOOTER_BYTES, fileBytes))

@@ -6,9 +6,15 @@ import { ignoringFileErrors } from './file-errors.ts'
 const FILE_NAME = 'VERIFIED'
 const FILE_BYTES = 48
 
-/** Tells the next process that the store was intact, apart from blocks with a wrong checksum. */
+/**
+ * Tells the next process that no damage hides behind valid checksums, so it is enough to verify
+ * those.
+ */
 export interface Marker {
-  /** Any program that opens the store starts a new manifest, and so invalidates the marker. */
+  /**
+   * The manifest's file name. Any program that opens the store starts a new manifest, and so
+   * invalidates the marker.
+   */
   readonly manifest: string
   /** How many of the manifest's compacted tables, from the first one on, are verified. */
   readonly verifiedCount: number
@@ -37,7 +43,7 @@ export function writeMarker(directory: string, { manifest, verifiedCount }: Mark
   })
 }
 
-/** If the marker cannot be removed, the next process finds the damage as this one did. */
+/** Ignores file errors: if the marker stays, the next process detects the store's damage itself. */
 export function removeMarker(directory: string): void {
   ignoringFileErrors(() => {
     fs.rmSync(path.join(directory, FILE_NAME), { force: true })

@@ -8,8 +8,9 @@ import { fileName } from './file-names.ts'
 const POLL_MS = 20
 
 /**
- * LevelDB can create, compact and delete a table during one long turn of the event loop, so another
- * thread creates the links. Its code is a string, which needs no support from bundlers.
+ * The code of the worker thread that links new tables. The main thread could miss a table that
+ * LevelDB creates and deletes within one long turn of the event loop. The code is a string so that
+ * it needs no support from bundlers.
  */
 const WATCHER = String.raw`
 const fs = require('node:fs')
@@ -64,7 +65,9 @@ export class TableLinks {
     ignoringFileErrors(() => fs.linkSync(file, this.pathOf(table)))
   }
 
-  /** Frees the table's space in the background. A link that remains is removed at the close. */
+  /**
+   * Removes the table's link in the background. If that fails, it is removed when the store closes.
+   */
   remove(table: number): void {
     fs.unlink(this.pathOf(table), () => undefined)
   }
@@ -82,7 +85,7 @@ export class TableLinks {
       this.#worker = worker
       await new Promise((resolve) => worker.once('message', resolve).once('exit', resolve))
     } catch {
-      // The process is not allowed to start another thread.
+      // Fall back to polling if the process is not allowed to start a thread.
       poll()
     }
   }

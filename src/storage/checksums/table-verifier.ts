@@ -88,7 +88,7 @@ export class TableVerifier {
       done(undefined)
       return
     }
-    // After a read error, `#verify` reads the file again and reports the error.
+    // Ignore a read error here: `#verify` then reads the file again and reports any error.
     fs.readFile(this.#linkOf(table), (_, contents: Uint8Array | undefined) => {
       const [oldest] = this.#unverified
       done(oldest === table ? this.#verify([table], contents) : undefined)

@@ -24,9 +24,12 @@ import { TableVerifier } from './table-verifier.ts'
  * A store below this size is verified row by row at every start, which takes less than a second.
  */
 const INHERIT_BYTES_MIN = 4 * 1024 * 1024
-/** The pause between tables that are verified in the background. One takes about 3 ms. */
+/** The pause between tables that are verified in the background. Verifying one takes about 3 ms. */
 const PAUSE_MS = 10
-/** The rows are verified this long after a compacted table was missed, because more may follow. */
+/**
+ * If a compacted table could not be verified, all rows are checked after this delay. The delay lets
+ * one check cover further such tables.
+ */
 const ROW_CHECK_DELAY_MS = 60_000
 
 interface VerifiedLevelOptions extends LevelOptions {
@@ -51,7 +54,7 @@ export async function openVerifiedLevel(
   const prefix = `${LINK_PREFIX}${crypto.randomUUID().slice(0, 8)}-`
   const links = new TableLinks({ directory, prefix, freeBytesMin: 2 * diskLowBytes })
   let bytes = storedBytes(directory, inheritBytesMin)
-  // A small store compacts so rarely that it needs no thread to watch it.
+  // Only a large store gets a thread that watches for new table files; a small one rarely compacts.
   const isLarge = (): boolean => bytes >= inheritBytesMin
   const watching = isLarge() ? links.watch() : undefined
   const release = async (): Promise<void> => {
@@ -113,7 +116,7 @@ function inheritVerification(
   }
 }
 
-/** Stops counting at `bytesMax`. */
+/** Returns the total size of the store's files. Stops counting at `bytesMax`. */
 function storedBytes(directory: string, bytesMax: number): number {
   let bytes = 0
   ignoringFileErrors(() => {
@@ -155,13 +158,16 @@ class Verification implements StoreVerification {
   readonly #tables: TableVerifier | undefined
   readonly #timers: Timers
   readonly #compactions: CompactionVerifier
-  /** Defined if the caller verifies all rows before it calls `confirm`. */
+  /**
+   * Ends the check of all rows at startup. Undefined if `isInherited`, because that check is
+   * skipped.
+   */
   readonly #endFirstRowCheck: (() => void) | undefined
-  /** The arguments of `confirm`, until `revoke`. */
+  /** The callbacks passed to `confirm`. Cleared by `revoke`. */
   #confirmed: { onFault(fault: DiskFault): void; verifyRows: RowCheck | undefined } | undefined
   #isStopped = false
   #cancelTableCheck: Cancel | undefined
-  /** Stays set until the row check has ended. */
+  /** Set from the scheduling of a row check until its end, so that only one runs at a time. */
   #cancelRowCheck: Cancel | undefined
 
   constructor(
@@ -237,7 +243,10 @@ class Verification implements StoreVerification {
   }
 }
 
-/** A link that cannot be removed now is removed by the next start. */
+/**
+ * Removes the hard links that match `isUnused`. Any that cannot be removed are left for the next
+ * start.
+ */
 function removeLinks(directory: string, isUnused: (name: string) => boolean): void {
   ignoringFileErrors(() => {
     for (const name of fs.readdirSync(directory)) {

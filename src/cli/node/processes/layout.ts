@@ -4,7 +4,8 @@ import path from 'node:path'
 import { MACHINE_ZONE_BYTES_MAX } from '../../../protocol/cluster-map.ts'
 import { checkOptions, InvalidOptions, type NodeOptions } from '../../../server/options.ts'
 
-// The directories and addresses of `keymesh start --processes`. Process 1 uses the given ones.
+// Derives the directory and addresses of each process of `keymesh start --processes`. Process 1
+// uses the configured ones unchanged.
 
 const PROCESSES_MAX = 64
 /** The supervisor sets this environment variable for its worker processes. */
@@ -20,7 +21,7 @@ export function parseProcessCount(value: number | 'auto' = 1): number {
 export const directoryOf = (data: string, number: number): string =>
   number === 1 ? data : path.join(data, `process-${number}`)
 
-/** Returns the numbers from 1 to `count`, and those of surplus processes that still have data. */
+/** Returns the numbers from 1 to `count`, and any higher ones that still have a data directory. */
 export function processNumbers(data: string, count: number): number[] {
   const names = existsSync(path.join(data, 'format')) ? readdirSync(data) : []
   const existing = names

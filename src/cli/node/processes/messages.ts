@@ -5,7 +5,7 @@ import type { NodeOptions } from '../../../server/options.ts'
 export interface WorkerSettings {
   readonly number: number
   readonly options: NodeOptions
-  /** The node id of process 1; undefined for process 1 itself. */
+  /** Identifies the machine by the node id of its process 1. Undefined for process 1 itself. */
   readonly machine: NodeId | undefined
   /**
    * Whether this process's number exceeds the configured process count. If so, its node removes

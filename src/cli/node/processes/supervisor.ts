@@ -69,7 +69,10 @@ export class Supervisor {
     }))
   }
 
-  /** Resolves when process 1 listens. If it exits first, this process exits with the same code. */
+  /**
+   * Resolves when process 1 listens. If process 1 exits before that, the supervisor exits with its
+   * code.
+   */
   async open(stopping: AbortSignal): Promise<StartedNode> {
     // Workers get their options by IPC, not as arguments. The options contain secrets, and some may
     // come from a pipe, which can be read only once.
@@ -150,7 +153,10 @@ export class Supervisor {
     return { ...common, ...own, options: { ...options, seeds } }
   }
 
-  /** Process 1 now holds the lock of the data directory, so no second supervisor runs on it. */
+  /**
+   * Starts the other processes that already have data. Process 1 has now locked the data directory,
+   * so no second supervisor can be using it.
+   */
   #onFirstListening(first: Listening): void {
     this.#first = first
     this.#listening.resolve(first)
@@ -158,8 +164,8 @@ export class Supervisor {
   }
 
   /**
-   * Starts the waiting processes if the cluster version supports machines. An older node could put
-   * all replicas of a partition on this machine.
+   * Starts the waiting processes if the cluster version is at least MACHINES_SINCE. Older versions
+   * do not know which nodes share a machine, and could put all replicas of a partition on this one.
    */
   #onClusterVersion(version: number): void {
     if (version >= MACHINES_SINCE) {
@@ -223,7 +229,7 @@ function send({ worker }: Slot, message: ToWorker): void {
   worker?.send(message)
 }
 
-/** Renames first, so that a crash cannot leave a partly deleted directory to start from. */
+/** Renames first, so that no node starts from a partly deleted directory after a crash. */
 function deleteDirectory(directory: string): void {
   const renamed = `${directory}.removed`
   rmSync(renamed, { recursive: true, force: true })

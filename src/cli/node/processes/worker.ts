@@ -119,8 +119,8 @@ class NodeWorker {
   }
 
   /**
-   * If this node is surplus, requests its removal from the cluster. If the node is needed again,
-   * cancels the removal.
+   * Requests this node's removal from the cluster if its process number exceeds `--processes`.
+   * Cancels that removal if `--processes` has been raised again.
    */
   #updateMembership(server: NodeServer, lastReason = ''): void {
     const { isSurplus, options } = this.#settings
@@ -142,7 +142,10 @@ class NodeWorker {
   }
 }
 
-/** Sending fails only if the supervisor has exited, which also ends this process. */
+/**
+ * Ignores errors by default: sending fails only if the supervisor has exited, which ends this
+ * process.
+ */
 function send(message: ToSupervisor, done: (error: unknown) => void = () => {}): void {
   process.send?.(message, done)
 }

@@ -85,7 +85,7 @@ function chunksOf(value: StringValue, span: Span): Iterable<Chunk> {
   return typeof value === 'string' ? [[start, value.slice(start, end)]] : value.chunks(start, end)
 }
 
-/** Selects those bits of the byte at `at` that are within the span. */
+/** Returns a mask of the bits of byte `at` that are within the span. */
 function maskAt(at: number, span: Span): number {
   return (0xff >> Math.max(span[0] - at * 8, 0)) & (0xff << Math.max(at * 8 + 8 - span[1], 0))
 }

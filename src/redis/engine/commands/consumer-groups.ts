@@ -74,7 +74,7 @@ export function openNamedGroup(
   return fail(`NOGROUP No such consumer group '${name}' for key name '${key}'`)
 }
 
-/** Updates the times of a consumer, and creates it if necessary. */
+/** Updates when a consumer was last seen and last active, and creates it if necessary. */
 export function recordActivity(
   db: Keyspace,
   { key, group }: OpenGroup,
@@ -152,7 +152,9 @@ function xack(db: Keyspace, [, key, name, ...ids]: Args): Reply {
   return count
 }
 
-/** A delivery time can be in the future after the leader has changed. */
+/**
+ * The time since `sinceMs`. Clamped to 0, because a new leader's clock may be behind the old one's.
+ */
 export function idleMs(db: Keyspace, sinceMs: number): number {
   return Math.max(db.nowMs - sinceMs, 0)
 }

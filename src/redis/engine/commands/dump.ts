@@ -24,7 +24,7 @@ function restore(db: Keyspace, args: Args): Reply {
   for (const reader = new ArgumentReader(args, 4); reader.remaining > 0; ) {
     if (reader.accept('replace')) replaces = true
     else if (reader.accept('absttl')) form = 'pxat'
-    // These two options are for eviction, which KeyMesh does not do.
+    // Validate and ignore these two options. They are for eviction, which KeyMesh does not do.
     else if (reader.acceptAny(['idletime', 'freq'])) integer(reader.next())
     else reader.end()
   }

@@ -4,7 +4,7 @@ import type { Keyspace } from '../keyspace.ts'
 import { isInt64 } from '../numbers.ts'
 import type { ByteString, Reply } from '../reply.ts'
 
-/** Seconds or milliseconds, from now or as Unix time. The names are the options of SET. */
+/** The ways to give an expiry time, named as in SET: seconds or ms, from now or as Unix time. */
 export const EXPIRY_FORMS = ['ex', 'px', 'exat', 'pxat'] as const
 
 export type ExpiryForm = (typeof EXPIRY_FORMS)[number]
@@ -35,7 +35,7 @@ export function positiveExpiry(
   return (amount > 0n ? toUnixMs(db, form, amount) : undefined) ?? failExpiry(args)
 }
 
-/** Deletes the key if the time has passed. */
+/** Sets the key's expiry time, or deletes the key if that time has passed. */
 export function expireAt(db: Keyspace, key: ByteString, expiresAtMs: number): void {
   if (expiresAtMs <= db.nowMs) {
     db.remove(key)

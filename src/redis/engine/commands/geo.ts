@@ -49,7 +49,7 @@ interface Search {
 interface Match {
   readonly member: ByteString
   readonly score: number
-  /** In the unit of the search. */
+  /** The distance from the center, in the unit that the command gave (m, km, ft or mi). */
   readonly distance: number
 }
 

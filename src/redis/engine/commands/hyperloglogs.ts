@@ -6,7 +6,7 @@ import { addElements, encode, estimate, mergeInto, REGISTERS } from '../values/h
 
 export const HYPERLOGLOG_COMMANDS: readonly Definition[] = [
   grows('pfadd', -2, pfadd),
-  // Redis caches the count in the value. Here that would turn a read into a log entry.
+  // Unlike in Redis, PFCOUNT does not cache its result in the value, which would make it a write.
   reads('pfcount', -2, (db, [, ...keys]) => estimate(unionOf(db, keys)), ALL_KEYS),
   grows('pfmerge', -2, pfmerge, ALL_KEYS)
 ]

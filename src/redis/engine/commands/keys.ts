@@ -109,7 +109,9 @@ function copy(db: Keyspace, args: Args): Reply {
   })
 }
 
-/** Estimates the stored bytes from the first items of each tree. `SAMPLES 0` reads all items. */
+/**
+ * Estimates a value's stored size from the first items of its B-trees. `SAMPLES 0` reads them all.
+ */
 function memoryUsage(db: Keyspace, args: Args): Reply {
   const [, , key] = args
   const reader = new ArgumentReader(args, 3)

@@ -4,7 +4,10 @@ import type { Keyspace } from '../keyspace.ts'
 import { type ByteString, mapReply, type Reply } from '../reply.ts'
 import { readString } from '../string-access.ts'
 
-/** Bounds time and memory. It also keeps the length of a subsequence within 16 bits. */
+/**
+ * Limits the product of the two string lengths, which bounds time and memory, and keeps the length
+ * of a subsequence within 16 bits.
+ */
 const LENGTH_PRODUCT_MAX = 16_000_000
 
 export const LCS_COMMAND: Definition = reads('lcs', -3, lcs, TWO_KEYS)
@@ -45,7 +48,7 @@ function lcs(db: Keyspace, args: Args): Reply {
   return mapReply(['matches', ranges, 'len', common.length])
 }
 
-/** Returns a longest common subsequence, with its last match first. */
+/** Returns the consecutive runs of a longest common subsequence, from last to first. */
 function findMatches(db: Keyspace, a: ByteString, b: ByteString): Match[] {
   const product = a.length * b.length
   if (product > LENGTH_PRODUCT_MAX) {

@@ -182,7 +182,7 @@ function ltrim(db: Keyspace, [, key, firstText, lastText]: Args): Reply {
   const list = openList(db, key)
   if (list === undefined) return OK
   const [start, end] = indexSpan(first, last, list.size)
-  // If nothing remains, deleting the key drops all pages without reading them.
+  // Skip the removal if nothing remains: `shrank` then deletes the key without reading its pages.
   if (start < end) {
     list.remove(end, Infinity)
     list.remove(0, start)
@@ -242,7 +242,7 @@ function parseDirection([, , , from, to]: Args): Direction {
 function move(db: Keyspace, [, source, target]: Args, [from, to]: Direction): Reply {
   const list = openList(db, source)
   if (list === undefined) return null
-  // This checks the target's type before anything changes.
+  // Open the target only to check its type before anything changes.
   openList(db, target)
   const elements = take(list, from, 1)
   push(db, target, to, elements)

@@ -26,7 +26,7 @@ import { Dictionary } from '../values/dictionary.ts'
 /** Redis returns a set of up to this many integers in ascending order. */
 const INTEGER_SET_SIZE_MAX = 512
 
-/** An absent key is an empty set. */
+/** Undefined stands for a missing key, which counts as an empty set. */
 type Operands = readonly (Dictionary | undefined)[]
 type Operation = (sets: Operands) => ByteString[]
 
@@ -141,7 +141,7 @@ function spop(db: Keyspace, args: Args): Reply {
 function smove(db: Keyspace, [, source, target, member]: Args): Reply {
   const set = openSet(db, source)
   if (set === undefined) return 0
-  // This checks the target's type before anything changes.
+  // Open the target only to check its type before anything changes.
   openSet(db, target)
   if (!set.has(member)) return 0
   if (source === target) return 1

@@ -15,7 +15,7 @@ export const SORT_COMMANDS: readonly Definition[] = [
 ]
 
 /**
- * The work units charged for one pattern lookup. They also cover the cost of sorting that element.
+ * The work charged for resolving a BY or GET pattern for one element, and for sorting that element.
  */
 const LOOKUP_UNITS = 256
 
@@ -90,7 +90,8 @@ function selectElements(db: Keyspace, key: ByteString, options: Options): ByteSt
   if (type === undefined) return []
   const keepsOrder = by !== undefined && !by.includes('*')
   if (type === 'set') {
-    // A set has no order to keep, so it is sorted by its members to make the result repeatable.
+    // A BY pattern without `*` means "do not sort", but a set has no order of its own. Sort it
+    // alphabetically, so that the result is repeatable.
     const order = keepsOrder ? { ...options, by: '#', isAlphabetic: true } : options
     return sorted(db, membersOf(openSet(db, key)), order)
   }
@@ -107,7 +108,7 @@ function sorted(db: Keyspace, elements: readonly ByteString[], options: Options)
   const { by = '#', isAlphabetic } = options
   const weighted = elements.map((element) => {
     const text = lookUp(db, by, element)
-    // The prefix sorts every string, even an empty one, after a missing weight.
+    // Prefix `+`, so that even an empty string sorts after a missing weight.
     if (isAlphabetic) return { element, weight: text === undefined ? '' : `+${text}` }
     const error = "ERR One or more scores can't be converted into double"
     return { element, weight: double((text || '0').trimStart(), error) }

@@ -105,7 +105,7 @@ function zintercard(db: Keyspace, args: Args): Reply {
   return count
 }
 
-/** Redis aggregates in this order, which decides how sums are rounded. */
+/** Sorts by size as Redis does, because the order of additions affects floating-point rounding. */
 function smallestFirst(operands: Operand[]): Operand[] {
   return operands.toSorted((a, b) => a.size - b.size)
 }

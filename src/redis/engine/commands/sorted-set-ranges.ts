@@ -175,7 +175,7 @@ function removeRange(db: Keyspace, args: Args, kind: RangeKind): Reply {
   const [start, end] = range(set)
   if (start === end) return 0
   const sizeLeft = set.size - (end - start)
-  // If nothing remains, deleting the key drops all pages without reading them.
+  // Skip the removal if nothing remains: `shrank` then deletes the key without reading its pages.
   if (sizeLeft > 0) set.remove(start, end)
   db.shrank(key, 'zset', commandName(args), sizeLeft)
   return end - start

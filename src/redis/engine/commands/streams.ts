@@ -32,7 +32,7 @@ export const STREAM_COMMANDS: readonly Definition[] = [
 ]
 
 interface TrimOptions {
-  /** Counts the entries beyond the threshold. */
+  /** Counts the entries to trim in order to satisfy MAXLEN or MINID. */
   excess?: (stream: Stream) => number
   isApproximate?: boolean
   limit?: number
@@ -48,9 +48,9 @@ export function entryReply(entry: StreamEntry): Reply {
 }
 
 /**
- * How many entries are trimmed together, imitating Redis's blocks. If the newest entry is large,
- * this is 1. A long stream always uses full blocks, because trimming single entries would rewrite
- * its first page with each `XADD`.
+ * How many entries `~` trims together, imitating Redis's blocks. A short stream whose newest entry
+ * is large is trimmed one by one. A long stream always uses full blocks, because trimming single
+ * entries would rewrite its first page with each `XADD`.
  */
 export function entriesPerBlock({ lastEntry = [0n], entries }: Stream): number {
   if (entries.size > LONG_STREAM_ENTRIES) return BLOCK_ENTRIES_MAX

@@ -77,7 +77,7 @@ interface Options {
   readonly expiry: readonly [ExpiryForm, ByteString] | undefined
 }
 
-/** Parses the options of SET and GETEX. An option may be repeated, but not contradicted. */
+/** Parses the options of SET and GETEX. Allows repeated options, but not conflicting ones. */
 function parseOptions(reader: ArgumentReader, allowedFlags: readonly string[]): Options {
   const flags = new Set<string>()
   let expiry: Options['expiry']

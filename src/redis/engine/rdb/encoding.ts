@@ -124,7 +124,7 @@ export class RdbReader {
   }
 }
 
-/** LZF alternates between literal runs and references to earlier output. */
+/** Decompresses LZF, which consists of literal runs and references to earlier output. */
 function decompress(input: RdbReader, length: number): ByteString {
   const output = new Uint8Array(length)
   let at = 0
@@ -146,7 +146,7 @@ function decompress(input: RdbReader, length: number): ByteString {
 
 const CRC_POLYNOMIAL = 0x95ac9329ac4bc9b5n
 
-/** The lower and the upper half of each entry, because bigint arithmetic is slow. */
+/** Stores each 64-bit entry as two 32-bit halves, low first, because bigint arithmetic is slow. */
 const CRC_TABLE = Int32Array.from({ length: 512 }, (_, index) => {
   let crc = BigInt(index >> 1)
   for (let bit = 0; bit < 8; bit++) crc = (crc >> 1n) ^ ((crc & 1n) * CRC_POLYNOMIAL)

@@ -7,7 +7,7 @@ import { check, littleEndian, RdbReader } from './encoding.ts'
 const HEADER_BYTES = 6
 const UNKNOWN_COUNT = 0xffff
 
-// These are the first bytes of the encodings. Lower values are integers of 7 bits.
+// The first byte of each element encoding. A byte below 0x80 is itself a 7-bit integer.
 const STRING_6 = 0x80
 const INTEGER_13 = 0xc0
 const STRING_12 = 0xe0
@@ -55,8 +55,8 @@ function encodeElement(element: ByteString | number | bigint): ByteString {
 }
 
 /**
- * Encodes `size` with 7 bits per byte. As in Redis, the largest value that fits in n bytes takes n
- * + 1 bytes if n >= 2.
+ * Encodes `size` with 7 bits per byte. To match Redis, the sizes 2^14 - 1, 2^21 - 1 and so on take
+ * one byte more than necessary.
  */
 function encodeSize(size: number): ByteString {
   let text = ''

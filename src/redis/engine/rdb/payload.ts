@@ -88,7 +88,7 @@ export function hasValidChecksum(payload: ByteString): boolean {
   return content.length >= VERSION_BYTES && payload.endsWith(checksum(content))
 }
 
-/** Returns a value that belongs to no key. Throws `Malformed`. */
+/** Decodes a DUMP payload into a value in memory, without storing it. Throws `Malformed`. */
 export function decodePayload(payload: ByteString): Value {
   const reader = new RdbReader(payload.slice(0, -VERSION_BYTES - CHECKSUM_BYTES))
   const type = reader.byte()

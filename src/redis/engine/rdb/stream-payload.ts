@@ -52,7 +52,7 @@ function encodeNode(entries: readonly StreamEntry[]): ByteString {
     const header = [0, (id >> 64n) - (baseId >> 64n), (id - baseId) & UINT64_MAX, fields.length / 2]
     return [...header, ...fields, header.length + fields.length]
   })
-  // The node has no deleted entries and no shared fields, and a 0 ends its header.
+  // The header: the entry count, 0 deleted entries, 0 shared fields, and a terminating 0.
   const listpack = encodeListpack([entries.length, 0, 0, 0, ...elements])
   return encodeString(bigEndian(baseId, ID_BYTES)) + encodeString(listpack)
 }

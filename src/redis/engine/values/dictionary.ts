@@ -2,17 +2,22 @@ import type { ByteString } from '../reply.ts'
 import type { PagedValue } from './paged-value.ts'
 import { Tree } from './tree.ts'
 
-/** Up to this size, Redis keeps insertion order and scans in one call. Programs rely on both. */
+/**
+ * Up to this size, Redis keeps insertion order and returns a whole collection in one scan call.
+ * Programs rely on both.
+ */
 export const SMALL_COLLECTION_SIZE_MAX = 128
-/** If any element is longer than this, Redis scans even a small collection in pages. */
+/** If any element is longer than this, Redis no longer treats the collection as small. */
 const SHORT_ELEMENT_BYTES_MAX = 64
 const LONG_ELEMENTS_MAX = 16
-/** Bounds the pages that a linear search reads. */
+/** A dictionary with more pages than this is ordered by hash instead of being searched linearly. */
 const LINEAR_PAGES_MAX = 8
 
 const IS_HASHED = 0
 
-/** The value is empty in a set. The hash is 0 while the dictionary is small. */
+/**
+ * `value` is empty for a set member. `hash` is the hash code of `name`, or 0 in a small dictionary.
+ */
 export type DictionaryEntry = readonly [hash: number, name: ByteString, value: ByteString]
 
 export interface ScanPage<T> {
@@ -22,9 +27,9 @@ export interface ScanPage<T> {
 }
 
 /**
- * The fields of a hash or the members of a set. A small dictionary is a sequence in insertion
- * order. A large one is ordered by the hashes of the names, so that a hash can be a scan cursor
- * that stays valid across all changes.
+ * The fields of a Redis hash or the members of a set. A small dictionary keeps insertion order. A
+ * large one is ordered by the hash codes of the names, so that a hash code can serve as a scan
+ * cursor that stays valid across all changes.
  */
 export class Dictionary {
   readonly #value: PagedValue
@@ -105,8 +110,8 @@ export class Dictionary {
 }
 
 /**
- * Returns the next `count` items, or fewer at the end. The page is extended if necessary, so that
- * items with the same hash stay together.
+ * Returns the next `count` items, or fewer at the end. Returns more if necessary to keep items with
+ * the same hash together.
  */
 export function scanByHash<T extends readonly [number, ByteString, ByteString | number]>(
   tree: Tree<T>,

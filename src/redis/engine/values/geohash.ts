@@ -114,7 +114,9 @@ function reachOf([, latitude]: Position, shape: Shape): Position {
   return [longitude / RADIANS_PER_DEGREE, north / RADIANS_PER_DEGREE]
 }
 
-/** `low` and `high` are relative to `cell`. */
+/**
+ * Returns the cell at `degrees`, and the offsets from it of the first and last cell within `reach`.
+ */
 function cellsAround(degrees: number, reach: number, max: number, bits: number) {
   const cell = cellOf(degrees, max, bits)
   const low = cellOf(degrees - reach, max, bits) - cell

@@ -23,7 +23,10 @@ const DENSE_BYTES = HEADER_BYTES + (REGISTERS * REGISTER_BITS) / 8
 const SPARSE_BYTES_MAX = 3000
 const SPARSE_RANK_MAX = 32
 
-/** The sparse encoding has runs `00llllll` and `01llllll llllllll` of zeros, and `1vvvvvll`. */
+/**
+ * Sparse opcodes: `00llllll` and `01llllll llllllll` are runs of zeros, and `1vvvvvll` is a run of
+ * one value (l: length bits, v: value bits).
+ */
 const LONG_ZERO_RUN = 0x40
 const VALUE_RUN = 0x80
 

@@ -1,7 +1,7 @@
 import { Malformed } from '../../../protocol/bytes.ts'
 import type { ByteString } from '../reply.ts'
 
-// The encoding of heads and pages. docs/storage-format.md describes it.
+// The encoding of the B-tree pages that store Redis values. docs/storage-format.md describes it.
 
 /** A bigint is an unsigned integer of up to 128 bits. */
 export type Field = ByteString | number | bigint

@@ -3,12 +3,12 @@ import { VALUE_BYTES_MAX } from '../../../protocol/limits.ts'
 import { toByteString } from '../byte-string.ts'
 import { type Field, leafOf, type Page, PageReader, PageWriter } from './page.ts'
 
-/** A head stores the index of its type in this list. */
+/** A value's type is stored as its index in this list, so never reorder it. */
 export const VALUE_TYPES = ['string', 'list', 'set', 'zset', 'hash', 'stream'] as const
 
 export type ValueType = (typeof VALUE_TYPES)[number]
 
-/** The page number that stands for the head. Pages are numbered from 1. */
+/** The page number that stands for the key's main row. Real pages are numbered from 1. */
 export const HEAD = 0
 
 const PAGE_ACCESS_UNITS = 32
@@ -29,9 +29,9 @@ export interface PageRows {
 type Overflow = readonly [first: number, count: number]
 
 /**
- * A value that consists of a head and pages. The head holds the type, a few attributes and the
- * roots of the value's trees, so a small value is a single row. Pages are decoded when they are
- * first used, and changed ones are encoded by `flush`.
+ * A value stored in a main row (the head) and further rows (pages). The head holds the type, a few
+ * attributes and the roots of the value's trees, so a small value is a single row. Pages are
+ * decoded when they are first used, and changed ones are encoded by `flush`.
  */
 export class PagedValue {
   readonly type: ValueType

@@ -11,7 +11,7 @@ import {
 } from './page.ts'
 import { HEAD, type PagedValue } from './paged-value.ts'
 
-// Every changed page is encoded, hashed and stored in full, which favors small pages.
+// Pages are kept small, because every changed page is encoded, hashed and stored in full.
 const PAGE_ENTRIES_MAX = 64
 /** A leaf with a single item may be larger. */
 const LEAF_BYTES_MAX = 4096
@@ -90,7 +90,7 @@ export class Tree<T extends Tuple> {
     return items
   }
 
-  /** Iterates from `start` towards either end. The tree must not change meanwhile. */
+  /** Iterates from `start`, backwards if `step` is -1. The tree must not change meanwhile. */
   *from(start: number, step: 1 | -1 = 1): Generator<T> {
     for (let position = start, { size } = this; position >= 0 && position < size; ) {
       const { leaf, index } = this.#seekPosition(position)
@@ -198,7 +198,7 @@ export class Tree<T extends Tuple> {
     return compare(item, key, this.#keyLength) === 0 ? item : undefined
   }
 
-  /** Changes one leaf, and then restores the counts and page sizes from there up to the root. */
+  /** Changes one leaf. Then updates the counts, and splits or merges pages, up to the root. */
   #splice({ path, leaf, index }: Cursor, count: number, item?: T): T[] {
     const lengthBefore = leaf.items.length
     const removed = item ? leaf.items.splice(index, count, item) : leaf.items.splice(index, count)
@@ -244,7 +244,7 @@ export class Tree<T extends Tuple> {
     const sibling = page.kind === 'leaf' ? this.#splitLeaf(page) : this.#splitBranch(page)
     child.count -= sibling.count
     parent.children.splice(index + 1, 0, sibling)
-    // A half that contains a large item can still be too large.
+    // Split each half again if a large item keeps it over the limit.
     this.#splitIfFull(parent, index + 1)
     this.#splitIfFull(parent, index)
     return true
@@ -305,7 +305,7 @@ export class Tree<T extends Tuple> {
   }
 }
 
-/** Compares the first `length` fields. A separator that ends earlier is less than the key. */
+/** Compares the first `length` fields. An `entry` that is a shorter prefix of `key` sorts first. */
 function compare(entry: Tuple, key: Tuple, length: number): -1 | 0 | 1 {
   for (let i = 0; i < length; i++) {
     if (i === entry.length) return -1

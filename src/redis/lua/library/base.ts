@@ -16,7 +16,9 @@ import {
 } from '../values.ts'
 import { type Arguments, functionsOf } from './arguments.ts'
 
-/** Creating and catching an error is expensive, because V8 records a stack trace. */
+/**
+ * The cost charged to a script for catching an error. It is high because V8 records a stack trace.
+ */
 const ERROR_STEPS = 1_000
 
 const addresses = new WeakMap<object, number>()
@@ -80,7 +82,7 @@ export function displayText(value: Value): string {
 
 export function protectedCall(callee: Value, args: readonly Value[]): Value[] {
   execution.enter(args.length)
-  // A library function that is called directly by pcall reports no position.
+  // Line 0 omits the position from the errors of a library function that pcall calls directly.
   execution.line = 0
   try {
     return [true, ...all(callable(callee)(...args))]

@@ -7,7 +7,7 @@ import { StringBuilder } from './string-builder.ts'
 // The interface of Lua CJSON. JSON.parse cannot be used: it cannot be interrupted, and it does not
 // distinguish a byte from an escaped code point.
 
-/** Each setting has a function of the same name. */
+/** A script reads or changes each setting through the `cjson` function of the same name. */
 export const JSON_DEFAULTS = {
   decode_array_with_array_mt: false,
   decode_invalid_numbers: true,

@@ -31,13 +31,16 @@ const CLASSES = new Map(
 
 interface Capture {
   readonly start: number
-  /** An offset in the subject, UNFINISHED or POSITION. */
+  /**
+   * The offset in the subject where the capture ends. UNFINISHED while it is open, and POSITION for
+   * the position capture `()`.
+   */
   end: number
 }
 
 /**
- * Matches Lua patterns by backtracking. They are not translated to regular expressions, because
- * those cannot be interrupted. `at` is an offset in the subject, and `item` one in the pattern.
+ * Matches Lua patterns by backtracking, because a JavaScript RegExp could not be interrupted. In
+ * the methods, `at` is an offset in the subject and `item` is an offset in the pattern.
  */
 export class Matcher {
   readonly #subject: string
@@ -68,7 +71,10 @@ export class Matcher {
     return false
   }
 
-  /** Where to look for the next match. An empty match must not be found twice. */
+  /**
+   * Where to look for the next match. Advances by one after an empty match, so that it is not found
+   * again.
+   */
   get nextOffset(): number {
     return Math.max(this.end, this.start + 1)
   }

@@ -4,7 +4,7 @@ const ESCAPE_CHUNK_BYTES = 16_384
 /** Joining the parts in groups leaves far fewer objects than appending each one. */
 const PARTS_PER_JOIN = 1_024
 
-/** Builds a string within the limits of the running script. */
+/** Builds a string, enforcing the running script's limits on time, memory and string length. */
 export class StringBuilder {
   length = 0
   #joined = ''

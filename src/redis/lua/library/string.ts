@@ -19,7 +19,10 @@ import { Matcher } from './patterns.ts'
 import { StringBuilder } from './string-builder.ts'
 
 const PATTERN_SYNTAX = /[\^$*+?.([%-]/
-/** `indexOf` cannot be interrupted, and is linear only if the text that it looks for is short. */
+/**
+ * A plain search passes at most this many bytes of its pattern to `indexOf`, which cannot be
+ * interrupted and takes linear time only for short patterns.
+ */
 const SEARCH_PREFIX_BYTES = 32
 
 export const STRING_LIBRARY = library({

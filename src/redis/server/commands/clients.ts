@@ -139,7 +139,10 @@ function lineOf(client: Client): string {
     .join(' ')}\n`
 }
 
-/** Some libraries require the fields about buffers, so these are listed with the value 0. */
+/**
+ * The client's fields in `CLIENT LIST`. The buffer sizes are always 0, and are listed only because
+ * some libraries require them.
+ */
 function fieldsOf(client: Client): Record<string, string | number> {
   const { server, link, subscriptions, transaction } = client
   const { name, ...library } = client.attributes

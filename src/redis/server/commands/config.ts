@@ -13,9 +13,7 @@ import { CONNECTIONS_MAX } from './info.ts'
 /** The only setting with an effect. It applies to the whole cluster. */
 const KEYSPACE_EVENTS = 'notify-keyspace-events'
 
-/**
- * These settings describe how KeyMesh behaves. They can be set only to the value that they have.
- */
+/** These settings describe how KeyMesh behaves. `CONFIG SET` accepts only the values given here. */
 const FIXED_SETTINGS = settingsOf({
   appendfsync: 'always',
   appendonly: 'yes',
@@ -30,7 +28,9 @@ const FIXED_SETTINGS = settingsOf({
   timeout: 0
 })
 
-/** These settings only tune how Redis uses memory. A node remembers them, and they do nothing. */
+/**
+ * In Redis, these settings tune memory use. Here they can be set and read back, but have no effect.
+ */
 const TUNING_DEFAULTS = settingsOf({
   'hash-max-listpack-entries': 128,
   'hash-max-listpack-value': 64,

@@ -53,8 +53,8 @@ export const CONNECTION_COMMANDS = commandGroup('connection', {
 /** The token identifies the user, so a user name is ignored. */
 async function logIn(client: Client, token: string): Promise<Reply> {
   const { access, hasToken } = client.server
-  // Until tokens are required, a program can keep sending its old Redis password. It then counts
-  // as a caller without a token.
+  // While tokens are not required, accept and ignore a password that is not a token, so that a
+  // program can keep sending its old Redis password.
   const isUserToken = access.policy.users.length > 0 && token.includes(TOKEN_PREFIX)
   if (!(hasToken || access.isEnabled || isUserToken || client.isLoggedIn)) return OK
   const result = await new Promise<LoginResult>((resolve) =>

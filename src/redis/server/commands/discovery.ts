@@ -6,9 +6,9 @@ import { MASTER_NAMES } from '../sentinel-events.ts'
 import { commandGroup, fieldsReply, type Queries, textReply } from './definition.ts'
 
 // Every node serves every key. `CLUSTER` and `SENTINEL` only tell clients the other nodes'
-// addresses. Both report a single master, because clients would add up `SCAN` and `DBSIZE` results
-// from several. The master is the longest-running reachable node, so all nodes agree and clients
-// stay put when a node returns.
+// addresses. Both report a single master: with several, clients would run `SCAN` and `DBSIZE` on
+// each and see every key repeatedly. The master is the longest-running reachable node, so all nodes
+// agree and clients do not switch back to a restarted node.
 
 const SLOTS = 16_384
 

@@ -68,7 +68,8 @@ function subscribe(client: Client, kind: SubscriptionKind, argv: Argv): undefine
   authorize(client, action)
   caller.record(action, 'ok', client.requestId())
   for (const name of names) {
-    // Sending the confirmations may have closed the connection of a slow reader.
+    // Stop if the connection was closed, which happens when the client reads the confirmations
+    // below too slowly.
     if (!server.clients.has(client.id)) return
     if (!client.subscriptions[kind].has(name)) {
       const remove = server.subscriptions.add(kind, name, link)

@@ -43,8 +43,8 @@ export const SCRIPT_FLUSH: Command = {
 }
 
 /**
- * The number of replicas that are sure to have each acknowledged write on disk, minus one for the
- * leader.
+ * The reply to `WAIT`: how many replicas besides the leader are sure to have each acknowledged
+ * write on disk.
  */
 function syncedReplicas({ server }: Client, argv: Argv): number {
   for (const text of argv.slice(1)) integerAtLeast(text, 0, NOT_POSITIVE)
