@@ -13,7 +13,7 @@ export interface SourceTable {
 }
 
 export const COPY_NOTICE =
-  'SQL runs on a local copy, which is read-only and may lag behind the cluster'
+  'SQL runs on a local copy, which is read-only and a moment behind the cluster'
 
 /** White space, comments and empty statements. */
 const FILLER = /^(?:[\s;]|--[^\n]*|\/\*.*?\*\/)*/s

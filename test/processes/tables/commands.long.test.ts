@@ -77,13 +77,13 @@ test('SQL groups and joins, and says that it reads a copy', async () => {
     code: 0,
     out: 'status    n  due\nopen    200  NULL\npaid    100  NULL\n',
     error: expect.stringMatching(
-      /^keymesh: .*read-only and may lag behind the cluster; 300 rows copied\n$/
+      /^keymesh: .*read-only and a moment behind the cluster; 300 rows copied\n$/
     )
   })
   const join = `SELECT o.id, l.id, "a""b", date(at) day, big, list ->> 0 item
     FROM orders o JOIN loose l USING (id)`
   const { out, error } = await keymesh('sql', '--json', join)
-  expect(error).toContain('read-only and may lag behind the cluster')
+  expect(error).toContain('read-only and a moment behind the cluster')
   expect(JSON.parse(out).rows).toEqual([
     { id: 1, 'id:1': 1, 'a"b': '\x1b[2J', day: '1970-01-01', big: `${ODD.big}`, item: 7 }
   ])
