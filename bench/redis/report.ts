@@ -6,8 +6,11 @@ import { markdown } from '../rig/markdown.ts'
 export const SYSTEMS = {
   redis: 'Redis',
   redisWithoutWait: 'Redis without `WAITAOF`',
+  bare: 'Node.js, sockets only',
   single: 'KeyMesh',
   singlePipelined: 'KeyMesh, pipelined',
+  leader: 'KeyMesh, at the leader',
+  leaderPipelined: 'KeyMesh, at the leader, pipelined',
   singleClient: 'KeyMesh client, one partition',
   spread: 'KeyMesh, spread',
   spreadPipelined: 'KeyMesh, spread, pipelined',
@@ -16,8 +19,11 @@ export const SYSTEMS = {
 
 /** The rows that other rows are compared with. */
 const BASELINES: Readonly<Record<string, string>> = {
+  [SYSTEMS.bare]: SYSTEMS.singleClient,
   [SYSTEMS.single]: SYSTEMS.singleClient,
   [SYSTEMS.singlePipelined]: SYSTEMS.singleClient,
+  [SYSTEMS.leader]: SYSTEMS.singleClient,
+  [SYSTEMS.leaderPipelined]: SYSTEMS.singleClient,
   [SYSTEMS.spread]: SYSTEMS.spreadClient,
   [SYSTEMS.spreadPipelined]: SYSTEMS.spreadClient
 }

@@ -17,7 +17,15 @@ import { markdown } from '../rig/markdown.ts'
 import { versionOf } from '../rig/server.ts'
 import type { Destination, RedisJob, RedisLoad, RedisSettings } from './generator.ts'
 import { SYSTEMS, tableOf } from './report.ts'
-import { run, type Servers, SPREAD_DATABASE, startCluster, startRedis } from './servers.ts'
+import {
+  type Cluster,
+  run,
+  type Servers,
+  SPREAD_DATABASE,
+  startBareServer,
+  startCluster,
+  startRedis
+} from './servers.ts'
 
 // `npm run bench:redis`: the Redis interface, Redis and the KeyMesh client, alternating in one run.
 
@@ -29,7 +37,7 @@ interface RedisOptions extends Options {
 type System = readonly [
   name: string,
   servers: Servers,
-  destination: Destination,
+  destination: Destination | (() => Promise<Destination>),
   loads: readonly RedisLoad[]
 ]
 
@@ -76,9 +84,10 @@ async function compare(sandbox: Sandbox, options: RedisOptions): Promise<number>
   const machine = await machineOf(sandbox.directory)
   const redis = await startRedis(sandbox)
   const cluster = await startCluster(sandbox, options.partitions)
+  const bare = await startBareServer(sandbox, options.valueBytes)
   const settings: RedisSettings = { ...options, seeds: cluster.seeds }
   const generator = await Generator.start<RedisJob, Outcome>(sandbox, GENERATOR, settings)
-  const targets = await warmTargets(generator, systemsOf(cluster, redis), options)
+  const targets = await warmTargets(generator, systemsOf(cluster, redis, bare), options)
   const results: Record<number, readonly Sample[]> = {}
   for (const inFlight of options.connections) {
     const samples = await measureRounds(targets, ['put'], { ...options, inFlight })
@@ -90,21 +99,29 @@ async function compare(sandbox: Sandbox, options: RedisOptions): Promise<number>
   console.log(
     `${redis.title}. Median (min-max) of ${options.rounds} rounds of ${options.seconds} s.`
   )
+  const role = cluster.ports[0] === (await cluster.leaderPort()) ? 'the leader' : 'a follower'
+  console.log(`Unless a row says otherwise, BullMQ and pipelined calls went to ${role}.`)
   console.log('CPU is that of all servers + that of the generator.')
   console.log('redis-benchmark sends no WAITAOF, so Redis syncs only one copy for it.')
   writeJson(machine, options, { connections: results })
   return 0
 }
 
-function systemsOf(cluster: Servers, redis: Servers): readonly System[] {
+function systemsOf(cluster: Cluster, redis: Servers, bare: Servers): readonly System[] {
   const primary = { ports: redis.ports, database: 0, waitsForReplica: true }
   const single = { ports: cluster.ports, database: 0, waitsForReplica: false }
+  // Leaderships move for a while after the start, so each measurement looks the leader up.
+  const leader = async () => ({ ...single, ports: [await cluster.leaderPort()] })
+  const leaderPipelined = async () => ({ ...(await leader()), isPipelined: true })
   const spread = { ...single, database: SPREAD_DATABASE }
   return [
     [SYSTEMS.redis, redis, primary, LOADS],
     [SYSTEMS.redisWithoutWait, redis, { ...primary, waitsForReplica: false }, ['bullmq']],
+    [SYSTEMS.bare, bare, { ...single, ports: bare.ports }, ['get']],
     [SYSTEMS.single, cluster, single, LOADS],
     [SYSTEMS.singlePipelined, cluster, { ...single, isPipelined: true }, STRING_LOADS],
+    [SYSTEMS.leader, cluster, leader, [...STRING_LOADS, 'bullmq']],
+    [SYSTEMS.leaderPipelined, cluster, leaderPipelined, STRING_LOADS],
     [SYSTEMS.singleClient, cluster, { keyPrefix: '{bench}' }, STRING_LOADS],
     [SYSTEMS.spread, cluster, spread, STRING_LOADS],
     [SYSTEMS.spreadPipelined, cluster, { ...spread, isPipelined: true }, STRING_LOADS],
@@ -126,11 +143,14 @@ async function warmTargets(
       if (!loads.includes(command)) continue
       const share = WARM_SHARES[command] * (name === SYSTEMS.redis ? REDIS_WARM_SHARE : 1)
       const calls = Math.max(options.warmPuts * share, command === 'set' ? options.keys : 1)
+      const locate = typeof destination === 'function' ? destination : () => destination
       const target: Target = {
         name,
         api: command,
         pids,
-        generator: { run: (job) => generator.run({ ...job, command, destination }) }
+        generator: {
+          run: async (job) => generator.run({ ...job, command, destination: await locate() })
+        }
       }
       logProgress('warm-up', await measureCalls(target, 'put', calls, options))
       if (isChosen) targets.push(target)

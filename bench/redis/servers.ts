@@ -8,16 +8,25 @@ import { Redis } from 'ioredis'
 import { UserError } from '../../cluster/arguments.ts'
 import { freePorts } from '../../cluster/ports.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
+import { loadHash, partitionOf } from '../../src/protocol/partitioning.ts'
+import { homePrefix } from '../../src/redis/key-layout.ts'
 import { NODES } from '../compare/options.ts'
 import { HOST } from '../peers/peer.ts'
 import { PROGRAM, redis } from '../peers/redis.ts'
 import { CURRENT_BUILD, startKeyMesh } from '../rig/keymesh.ts'
 import { startServer, untilReady } from '../rig/server.ts'
+import { Connection } from './connection.ts'
 
 export interface Servers {
   readonly title: string
   readonly ports: readonly number[]
   readonly pids: readonly number[]
+}
+
+export interface Cluster extends Servers {
+  readonly seeds: readonly string[]
+  /** The port of the node that leads the partition of database 0 now. */
+  leaderPort(): Promise<number>
 }
 
 export const SPREAD_DATABASE = 1
@@ -49,15 +58,42 @@ export async function startRedis(sandbox: Sandbox): Promise<Servers> {
   return { title: `Redis ${version}`, ports: [primary], pids: servers.map(({ pid }) => pid) }
 }
 
-export async function startCluster(
-  sandbox: Sandbox,
-  partitions: number
-): Promise<Servers & { readonly seeds: readonly string[] }> {
+export async function startBareServer(sandbox: Sandbox, valueBytes: number): Promise<Servers> {
+  const [port = 0] = await freePorts(1)
+  const program = fileURLToPath(new URL('./bare-server.ts', import.meta.url))
+  const server = startServer(sandbox, 'bare', [
+    process.execPath,
+    program,
+    `${port}`,
+    `${valueBytes}`
+  ])
+  await untilReady([server], async () => (await Connection.open(port, 0)).close())
+  return { title: 'Node.js', ports: [port], pids: [server.pid] }
+}
+
+export async function startCluster(sandbox: Sandbox, partitions: number): Promise<Cluster> {
   process.env.KEYMESH_REDIS = `${HOST}:0`
-  const { nodes, seeds } = await startKeyMesh(sandbox, NODES, partitions)
+  const {
+    nodes,
+    seeds,
+    urls: [httpUrl = '']
+  } = await startKeyMesh(sandbox, NODES, partitions)
   const spread = ['redis', 'database', `${SPREAD_DATABASE}`, '--spread', '--seed', seeds[0] ?? '']
   await run(process.execPath, [fileURLToPath(CURRENT_BUILD.program), ...spread])
   const urls = await Promise.all(nodes.map((node) => node.listening('redis')))
   const ports = urls.map((url) => Number(new URL(url).port))
-  return { title: 'KeyMesh', ports, seeds, pids: nodes.map(({ pid }) => pid) }
+  const leaderPort = async (): Promise<number> => {
+    const leader = await homeLeader(httpUrl)
+    const port = ports[seeds.findIndex((seed) => seed.endsWith(`/${leader}`))]
+    if (port === undefined) throw new UserError('the partition of database 0 has no leader')
+    return port
+  }
+  return { title: 'KeyMesh', ports, seeds, leaderPort, pids: nodes.map(({ pid }) => pid) }
+}
+
+async function homeLeader(httpUrl: string): Promise<string | null | undefined> {
+  await loadHash()
+  const response = await fetch(`${httpUrl}/v1/cluster`)
+  const { partitions } = (await response.json()) as { partitions: { leader: string | null }[] }
+  return partitions[partitionOf(Buffer.from(homePrefix(0)), partitions.length)]?.leader
 }
