@@ -77,7 +77,8 @@ export function mayPublishWill(broker: Broker, will: Packet): Promise<boolean> {
  * never settles: resolving would send the packet, and rejecting would disconnect the client.
  */
 export function skipDelivery(packet: Packet & { writeCallback?(): void }): Promise<never> {
-  if (packet.writeCallback === undefined) return Promise.reject(new Error('no such packet'))
+  if (packet.writeCallback === undefined)
+    return Promise.reject(new Error('cannot skip the packet: it has no writeCallback'))
   packet.writeCallback()
   return abandon()
 }

@@ -41,9 +41,9 @@ const NUMBERS_PER_MS = 1_024
 const CLOCK_ORIGIN_MS = 1_767_225_600_000
 
 /**
- * Returns the minimum for the revision counters after a restore. In another cluster, it exceeds
- * every revision that the backup's cluster has issued, even after the backup. It rises with time,
- * to exceed the revisions of clusters that were restored earlier. Throws KeyMeshError.
+ * Returns the minimum revision counter after a restore. When restoring into a different cluster,
+ * this exceeds every revision of the source cluster, even those issued after the backup. It grows
+ * with time, so it also exceeds the revisions of clusters restored earlier. Throws KeyMeshError.
  */
 export function restoredCounter(
   backup: Pick<BackupHeader, 'cluster' | 'time' | 'counter'>,
@@ -82,7 +82,10 @@ export class Restorer {
     this.#groups = Array.from({ length: target.partitions }, (_, i) => groupOfPartition(i))
   }
 
-  /** Adds a deletion for each key below the prefix that the cluster has and `records` lack. */
+  /**
+   * Adds a deletion for each key in the cluster that starts with the prefix and is not in
+   * `records`.
+   */
   withDeletions(records: Batches<BackupRecord>): Batches<BackupRecord> {
     const { prefix, timeoutMs, signal } = this.#target
     const order = { reverse: false, keysOnly: true, limit: undefined }

@@ -53,7 +53,10 @@ export class StaleDataCleaner {
     this.#onFault = onFault
   }
 
-  /** Finds generations marked as stale before this start. Call before any new marker is written. */
+  /**
+   * Resumes deleting the generations that an earlier run marked as stale. Call before any new
+   * marker is written.
+   */
   start(): void {
     const view = this.#store.view()
     const find = (range: KeyRange): void => {
@@ -167,7 +170,8 @@ export class CompactionScheduler {
   /** Each group's range of keys deleted since its last compaction. */
   readonly #deleted = new Map<GroupId, Range>()
   /**
-   * The range of all groups. It is compacted once, because deletes before this start are unknown.
+   * The key range that covers all groups. It is compacted once, because the node does not know
+   * which keys were deleted before it started.
    */
   #initialRange: Range | undefined = { first: STATE_BEGIN, last: STATE_END }
   #busy = false

@@ -49,7 +49,7 @@ interface UnresolvedTransaction {
 export class Decisions {
   /** Maps a transaction name to whether it committed. */
   readonly #known = new Map<string, boolean>()
-  /** The type of the first command that may have created each transaction's record. */
+  /** For each transaction, whether CREATE or DECIDE came first. Either can create its record. */
   readonly #createdBy = new Map<string, 'create' | 'decide'>()
 
   /**

@@ -77,7 +77,7 @@ async function readInfo(source: SourceConnection): Promise<string> {
   } catch (error) {
     if (!(error instanceof ReplyError && /^(NOPERM|ERR unknown command)/.test(error.message)))
       throw error
-    printMessage(`${source.name} refuses INFO, so there is no warning about data that is left out`)
+    printMessage(`${source.name} refuses INFO, so the import cannot check for data that it skips`)
     return ''
   }
 }

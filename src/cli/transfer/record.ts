@@ -148,7 +148,7 @@ function bytesOf(fields: Fields, name: 'key' | 'value'): Uint8Array {
       text ??
       base64 ??
       refuse(
-        `the ${name} is missing; to import rows with other field names, name the key field ` +
+        `the ${name} is missing; to store whole rows as values, choose the key field ` +
           'with --key FIELD'
       )
     if (!given.isWellFormed()) refuse(`the ${name} has an unpaired surrogate; use ${name}Base64`)

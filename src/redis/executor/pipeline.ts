@@ -63,7 +63,10 @@ export class Pipeline implements RedisSession, TaskOwner {
   #tasks: Task[] = []
   #head = 0
   #watched = new Map<string, Watch>()
-  /** The unfinished attempts of this round, or 1 while the next round is scheduled. */
+  /**
+   * The number of unfinished attempts in this round. Set to 1 when a round is scheduled, so that
+   * new calls do not schedule another.
+   */
   #attempts = 0
   /**
    * The maximum number of calls per round. It shrinks when a round leaves calls unanswered, so that

@@ -85,7 +85,10 @@ export class Task {
     return this.#blocking !== undefined && this.reply === undefined
   }
 
-  /** The group of all keys that the call names, or undefined if this node must evaluate it. */
+  /**
+   * The Raft group that holds all of the call's keys. Undefined if the call spans several groups;
+   * this node then evaluates it.
+   */
   group(): GroupId | undefined {
     if (this.#isDistributed) return undefined
     const { database, commands, watched } = this.call

@@ -36,7 +36,7 @@ interface RowRange {
   readonly decode: (row: Uint8Array) => Version
 }
 
-/** The most concurrent reads. Each uses two threads and up to 2 MiB. */
+/** The maximum number of concurrent reads. Each uses two threads and up to 2 MiB. */
 const READS_MAX = 16
 /** The approximate size of a version without its value. */
 const VERSION_BYTES = 16

@@ -110,7 +110,7 @@ function readNode(reader: RdbReader, stream: Stream): void {
   }
   const integer = (): bigint => {
     const value = parseInt64(elements[at++] ?? '')
-    check(value !== undefined, 'a stream node lacks an integer')
+    check(value !== undefined, 'expected an integer in the listpack of a stream')
     return value
   }
   const entryCount = Number(integer() + integer())
