@@ -73,6 +73,9 @@ function testMutant(mutant: Mutant): Verdict {
   }
 }
 
+/** The test files that have passed without a mutant. */
+const passingFiles = new Set<string>()
+
 function runTestFile(copy: string, file: string): Verdict {
   const args = ['node_modules/vitest/vitest.mjs', 'run', '--bail=1', file]
   const run = (cwd: string) => spawnSync(process.execPath, args, { cwd, encoding: 'utf8' })
@@ -81,7 +84,8 @@ function runTestFile(copy: string, file: string): Verdict {
   if (!stderr.includes('Failed Tests') || UNKNOWN_NAME.test(stderr)) {
     return { isCaught: false, line: `OUTDATED: ${stderr}` }
   }
-  const isCaught = run(process.cwd()).status === 0
+  const isCaught = passingFiles.has(file) || run(process.cwd()).status === 0
+  if (isCaught) passingFiles.add(file)
   return {
     isCaught,
     line: isCaught ? `caught by ${file}` : `${file} also fails without the mutant`
