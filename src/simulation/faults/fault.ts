@@ -27,6 +27,8 @@ interface Group {
   /** The configurations that may be active according to the members' logs. */
   readonly configurations: readonly Configuration[]
   readonly target: Configuration
+  /** Unreachable replicas that the leader may remove at any moment. They count as failed. */
+  readonly leaving: readonly number[]
 }
 
 export function pick<T>(random: Random, from: readonly T[]): T {
@@ -62,7 +64,7 @@ export function canLose(cluster: SimulatedCluster, node: SimulatedNode): boolean
   const hasNode = ({ members }: Configuration): boolean =>
     members.some((member) => member.node === node.name)
   for (const group of groupsOf(cluster)) {
-    const { configurations, target } = group
+    const { configurations, target, leaving } = group
     if (![...configurations, target].some(hasNode)) continue
     if (isElastic && Math.min(cluster.replicasMin, target.members.length) < REPLICAS_MIN) {
       return false
@@ -72,7 +74,7 @@ export function canLose(cluster: SimulatedCluster, node: SimulatedNode): boolean
       // Count `node` as a voter even if it is a learner: the leader may promote it before noticing
       // that it is lost.
       const voters = members.filter((member) => member.voter || member.node === node.name)
-      const survivors = voters.filter((member) => left.has(member.node))
+      const survivors = voters.filter((one) => left.has(one.node) && !leaving.includes(one.replica))
       if (voters.length > 0 && survivors.length < majority(voters.length)) return false
     }
   }
@@ -95,6 +97,16 @@ function groupsOf({ intactNodes }: SimulatedCluster): readonly Group[] {
   }
   return [...target].map(([group, one]) => ({
     configurations: found.get(group) ?? [],
-    target: one
+    target: one,
+    leaving: intactNodes.flatMap((node) => inactiveSurplus(node, group, one))
   }))
+}
+
+/** If `node` leads the group, returns the members outside `target` that it has not heard from. */
+function inactiveSurplus(node: SimulatedNode, group: number, target: Configuration): number[] {
+  const raft = node.server?.host.get(group)?.raft
+  return (raft?.configuration.members ?? [])
+    .map(({ replica }) => replica)
+    .filter((id) => !target.members.some(({ replica }) => replica === id))
+    .filter((id) => raft?.progress(id)?.recentActive === false)
 }
