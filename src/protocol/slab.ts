@@ -41,3 +41,5 @@ class Slab {
 export const transientSlab = new Slab()
 /** For state keys and records, which live until a flush or until the cache evicts them. */
 export const stateSlab = new Slab()
+/** For cached records, which must not share a block with writes that are soon overwritten. */
+export const cacheSlab = new Slab()

@@ -17,6 +17,8 @@ export interface NodeLimits {
   readonly flushBytes: number
   /** Writes are rejected while more than this many bytes are waiting to be flushed. */
   readonly unflushedBytesMax: number
+  /** A group gets a Bloom filter of its keys after this many lookups of absent ones. */
+  readonly keyFilterMisses: number
   /** The next four fields are documented in TransactionTimeouts. */
   readonly waitedForMsMax: number
   readonly partAgeMsMax: number
@@ -70,6 +72,7 @@ export const NODE_LIMITS: NodeLimits = {
   flushMs: 1_000,
   flushBytes: 2 * MIB,
   unflushedBytesMax: 96 * MIB,
+  keyFilterMisses: 4_096,
   waitedForMsMax: 2_000,
   partAgeMsMax: 3_000,
   forgetMs: 1_000,

@@ -6,6 +6,7 @@ import type { GroupId } from '../protocol/ids.ts'
 import { groupName } from '../protocol/ids.ts'
 import type { Table } from '../state/rows.ts'
 import { REPLACE_NODE } from './errors.ts'
+import { KeyFilter, type KeyFilterBudget } from './key-filter.ts'
 import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
 import { type RecordCache, RecordMap, type Slot, slotBytes } from './record-cache.ts'
 import {
@@ -27,6 +28,7 @@ export interface GroupCacheDeps {
   readonly store: StateStore
   readonly cache: RecordCache
   readonly keyOrderBudget: KeyOrderBudget
+  readonly keyFilterBudget: KeyFilterBudget
   readonly isIntact: (key: Uint8Array, record: Uint8Array) => boolean
   readonly onDirty: () => void
 }
@@ -37,6 +39,7 @@ export class GroupCache implements Table {
   readonly keyOrder: KeyOrderCache
   readonly #store: StateStore
   readonly #records: RecordMap
+  readonly #storedKeys: KeyFilter
   readonly #isIntact: GroupCacheDeps['isIntact']
   readonly #onDirty: () => void
   #generation: Generation
@@ -65,6 +68,7 @@ export class GroupCache implements Table {
     this.keyOrder = new KeyOrderCache(deps.keyOrderBudget)
     this.#store = store
     this.#records = new RecordMap(deps.cache)
+    this.#storedKeys = new KeyFilter(deps.keyFilterBudget)
     this.#isIntact = deps.isIntact
     this.#onDirty = deps.onDirty
     const stored = store.get(pointerKey(group))
@@ -94,10 +98,13 @@ export class GroupCache implements Table {
   get(key: Uint8Array): Uint8Array | undefined {
     const slot = this.#records.find(key)
     if (slot !== undefined) return slot.value
+    if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
     const stored = this.#store.get(stateKey(this.#prefix, key))
-    if (stored !== undefined && !this.#isIntact(key, stored)) throw this.damageFault()
-    if (stored !== undefined) this.#records.addClean(key, stored)
-    else this.#missingKey = key
+    if (stored === undefined) {
+      this.#missingKey = key
+      this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)
+    } else if (this.#isIntact(key, stored)) this.#records.addClean(key, stored)
+    else throw this.damageFault()
     return stored
   }
 
@@ -109,7 +116,8 @@ export class GroupCache implements Table {
     const added = this.#records.set(key, value, this.#flushNumber)
     if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - before
     else {
-      if (key === this.#missingKey) added.mayBeStored = false
+      if (key === this.#missingKey || !this.#storedKeys.mayContain(added.hash))
+        added.mayBeStored = false
       this.#dirty.push(added)
       this.#dirtyBytes += slotBytes(added)
     }
@@ -154,6 +162,7 @@ export class GroupCache implements Table {
       const { key, value } = slot
       // A key that was created and deleted between two flushes, as in a queue, needs no tombstone.
       slot.mayBeStored ||= value !== undefined
+      if (value !== undefined) this.#storedKeys.add(slot.hash)
       if (slot.mayBeStored) batch.push({ key: stateKey(this.#prefix, key), value })
     }
   }
@@ -197,6 +206,7 @@ export class GroupCache implements Table {
     this.#flushing = undefined
     this.#records.clear()
     this.#missingKey = undefined
+    this.#storedKeys.clear()
     this.keyOrder.clear()
     this.#touched = false
     this.#switching = false

@@ -1,7 +1,9 @@
-import { stateSlab } from '../protocol/slab.ts'
+import { cacheSlab } from '../protocol/slab.ts'
+import { hashKey, KeyTable } from './key-table.ts'
 
 export interface Slot {
-  readonly key: Uint8Array
+  key: Uint8Array
+  readonly hash: number
   /** Undefined if the key was deleted. */
   value: Uint8Array | undefined
   /** The number of the flush that writes `value`, or 0 if it was read from the store. */
@@ -11,12 +13,15 @@ export interface Slot {
    * value for it.
    */
   mayBeStored: boolean
+  /** Whether the slot has been used since the last `rotate`. */
+  isRecent: boolean
 }
 
-/** The approximate memory of a slot without its key (stored twice) and value. */
+/** The approximate memory of a slot without its key and value. A flush copies the key. */
 const SLOT_BYTES = 96
 /** Larger records are not cached, because they would evict many others. */
 const RECORD_BYTES_MAX = 4 * 1024
+const WASTE_RATIO_MAX = 2
 
 export const isCacheable = (record: Uint8Array): boolean => record.length <= RECORD_BYTES_MAX
 
@@ -29,24 +34,27 @@ export function slotBytes({ key, value }: Slot): number {
   return SLOT_BYTES + 2 * key.length + (value?.length ?? 0)
 }
 
-function cleanCopy(key: Uint8Array, value: Uint8Array, flush: number): Slot {
-  return { key: stateSlab.copy(key), value: stateSlab.copy(value), flush, mayBeStored: true }
+/** Copies a clean record, so that it does not keep an otherwise unused slab alive. */
+function moveToNewSlab(slot: Slot): void {
+  slot.key = cacheSlab.copy(slot.key)
+  slot.value &&= cacheSlab.copy(slot.value)
 }
 
 /**
  * One group's records in memory. Dirty records always stay. Clean records are evicted by an
- * approximate LRU: a hit moves a record to the young map, and `rotate` drops the old map.
+ * approximate LRU: `rotate` drops those that have not been used since the previous call.
  */
 export class RecordMap {
   readonly #cache: RecordCache
-  #young = new Map<string, Slot>()
-  #old = new Map<string, Slot>()
+  #slots = new KeyTable<Slot>()
   #cleanBytes = 0
+  /** The size of all changes since the last flush ended, including the overwritten ones. */
+  #writtenBytes = 0
   /** The number of the last durable flush. A slot is clean if its `flush` is at most this. */
   #durable = 0
   /** Memoizes the last lookup, since most keys are read and then set with the same array. */
   #lastKey: Uint8Array | undefined
-  #lastText = ''
+  #lastHash = 0
   #lastSlot: Slot | undefined
 
   constructor(cache: RecordCache) {
@@ -54,12 +62,18 @@ export class RecordMap {
     cache.register(this)
   }
 
+  /** The hash of the key that was last passed to `find`. */
+  get lastHash(): number {
+    return this.#lastHash
+  }
+
   find(key: Uint8Array): Slot | undefined {
     if (key === this.#lastKey) return this.#lastSlot
-    const text = keyText(key)
-    const slot = this.#young.get(text) ?? this.#promote(text)
+    const hash = hashKey(key, this.#cache.hashSeed)
+    const slot = this.#slots.get(key, hash)
+    if (slot?.isRecent === false) this.#promote(slot)
     this.#lastKey = key
-    this.#lastText = text
+    this.#lastHash = hash
     this.#lastSlot = slot
     return slot
   }
@@ -68,10 +82,7 @@ export class RecordMap {
   addClean(key: Uint8Array, value: Uint8Array): void {
     if (value.length > RECORD_BYTES_MAX) return
     // Copy both: LevelDB's buffers are off-heap, and the key may be a view into a frame.
-    const slot = cleanCopy(key, value, 0)
-    this.#young.set(this.#lastText, slot)
-    this.#lastKey = undefined
-    this.#addBytes(slotBytes(slot))
+    this.#addBytes(slotBytes(this.#add(cacheSlab.copy(key), cacheSlab.copy(value), 0)))
     this.#cache.trim()
   }
 
@@ -80,13 +91,9 @@ export class RecordMap {
    * first change for that flush, returns its slot, which the caller adds to its dirty list.
    */
   set(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot | undefined {
+    this.#writtenBytes += key.length + (value?.length ?? 0)
     const slot = this.find(key)
-    if (slot === undefined) {
-      const added = { key, value, flush, mayBeStored: true }
-      this.#young.set(this.#lastText, added)
-      this.#lastSlot = added
-      return added
-    }
+    if (slot === undefined) return this.#add(key, value, flush)
     if (slot.flush <= this.#durable) this.#addBytes(-slotBytes(slot))
     slot.value = value
     if (slot.flush === flush) return undefined
@@ -96,56 +103,57 @@ export class RecordMap {
 
   onFlushed(slots: readonly Slot[], flush: number): void {
     this.#durable = flush
+    const kept: Slot[] = []
     let bytes = 0
     for (const slot of slots) {
       if (slot.flush > flush) continue
-      if (!slot.mayBeStored || (slot.value?.length ?? 0) > RECORD_BYTES_MAX) this.#evict(slot)
-      else bytes += slotBytes(slot)
+      if (slot.value === undefined || !isCacheable(slot.value)) this.#evict(slot)
+      else {
+        kept.push(slot)
+        bytes += slotBytes(slot)
+      }
     }
+    // If most writes were overwritten or deleted, as in a queue, the few records that remain would
+    // keep slabs alive that are many times their size.
+    if (this.#writtenBytes > WASTE_RATIO_MAX * bytes) for (const slot of kept) moveToNewSlab(slot)
+    this.#writtenBytes = 0
     this.#addBytes(bytes)
     this.#cache.trim()
   }
 
-  /**
-   * Turns `#young` into `#old`. Records of the previous `#old` are evicted if they are durable; the
-   * others move to the new `#young`.
-   */
+  /** Evicts the clean records that have not been used since the previous call. */
   rotate(): void {
-    const dropped = this.#old
-    this.#old = this.#young
-    this.#young = new Map()
-    this.#lastKey = undefined
     let bytes = 0
-    for (const [text, slot] of dropped) {
-      if (slot.flush > this.#durable) this.#young.set(text, slot)
+    this.#slots.retain((slot) => {
+      const isKept = slot.isRecent || slot.flush > this.#durable
+      if (isKept) slot.isRecent = !slot.isRecent
       else bytes += slotBytes(slot)
-    }
+      return isKept
+    })
+    this.#lastKey = undefined
     this.#addBytes(-bytes)
   }
 
   clear(): void {
-    this.#young = new Map()
-    this.#old = new Map()
+    this.#slots = new KeyTable()
     this.#lastKey = undefined
     this.#addBytes(-this.#cleanBytes)
   }
 
-  #promote(text: string): Slot | undefined {
-    const slot = this.#old.get(text)
-    if (slot === undefined) return undefined
-    this.#old.delete(text)
-    // Copy the record, so that it does not keep an otherwise unused slab alive.
-    const { key, value, flush } = slot
-    const isClean = flush <= this.#durable && value !== undefined
-    const moved = isClean ? cleanCopy(key, value, flush) : slot
-    this.#young.set(text, moved)
-    return moved
+  #add(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot {
+    const slot = { key, hash: this.#lastHash, value, flush, mayBeStored: true, isRecent: true }
+    this.#slots.add(slot)
+    this.#lastSlot = slot
+    return slot
   }
 
-  #evict({ key }: Slot): void {
-    const text = keyText(key)
-    this.#young.delete(text)
-    this.#old.delete(text)
+  #promote(slot: Slot): void {
+    slot.isRecent = true
+    if (slot.flush <= this.#durable) moveToNewSlab(slot)
+  }
+
+  #evict(slot: Slot): void {
+    this.#slots.delete(slot)
     this.#lastKey = undefined
   }
 
@@ -160,12 +168,14 @@ export class RecordMap {
  * costs 0.3 µs, compared with 4 to 6 µs for a LevelDB read.
  */
 export class RecordCache {
+  readonly hashSeed: number
   readonly #bytesMax: number
   readonly #maps: RecordMap[] = []
   #bytes = 0
   #next = 0
 
-  constructor(bytesMax: number) {
+  constructor(bytesMax: number, hashSeed = 0) {
+    this.hashSeed = hashSeed
     this.#bytesMax = bytesMax
   }
 

@@ -8,6 +8,7 @@ import type { DiskLevel } from '../protocol/limits.ts'
 import type { Table } from '../state/rows.ts'
 import { StoreNewer } from './errors.ts'
 import { GroupCache, type GroupCacheDeps } from './group-cache.ts'
+import { KeyFilterBudget } from './key-filter.ts'
 import { KeyOrderBudget } from './key-order-cache.ts'
 import {
   type RangeCallback,
@@ -35,11 +36,15 @@ import { WriteQueue } from './write-queue.ts'
 export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 type Done = (fault: DiskFault | undefined) => void
 
-interface WriteBackCacheOptions {
+export interface WriteBackCacheOptions {
   /** Called when a background read or write fails. The node must stop. */
   readonly onFault: (fault: DiskFault) => void
   /** The memory for caching records that are already in the store. Default 16 MiB. */
   readonly cacheBytes?: number
+  /** Seeds the hash of keys in memory. It must be unpredictable if users choose the keys. */
+  readonly hashSeed?: number
+  /** The number of lookups of absent keys after which a group gets a KeyFilter. Default: never. */
+  readonly keyFilterMisses?: number
   /** Verifies each record read from the store; a failure throws DiskFault. Default: no check. */
   readonly isIntact?: GroupCacheDeps['isIntact']
   /** The newest readable format version. Default PROTOCOL_VERSION. */
@@ -78,6 +83,7 @@ export interface SnapshotWriter {
 }
 
 const KEY_ORDER_BYTES = 4 * 1024 * 1024
+const KEY_FILTER_BYTES = 8 * 1024 * 1024
 const SCAN_ENTRIES = 1024
 const CACHE_BYTES = 16 * 1024 * 1024
 
@@ -93,6 +99,7 @@ export class WriteBackCache {
   readonly #compactions: CompactionScheduler
   readonly #recordCache: RecordCache
   readonly #keyOrderBudget = new KeyOrderBudget(KEY_ORDER_BYTES)
+  readonly #keyFilterBudget: KeyFilterBudget
   readonly #onFault: (fault: DiskFault) => void
   readonly #isIntact: GroupCacheDeps['isIntact']
   readonly #groups = new Map<GroupId, GroupCache>()
@@ -105,7 +112,10 @@ export class WriteBackCache {
   constructor(store: StateStore, options: WriteBackCacheOptions) {
     this.#store = store
     this.#onFault = options.onFault
-    this.#recordCache = new RecordCache(options.cacheBytes ?? CACHE_BYTES)
+    const { onFault, hashSeed = 0, keyFilterMisses: missesMin = Infinity } = options
+    this.#recordCache = new RecordCache(options.cacheBytes ?? CACHE_BYTES, hashSeed)
+    const bytesMax = KEY_FILTER_BYTES
+    this.#keyFilterBudget = new KeyFilterBudget({ store, hashSeed, missesMin, bytesMax, onFault })
     this.#isIntact = options.isIntact ?? (() => true)
     const { version: supported = PROTOCOL_VERSION } = options
     const version = store.get(VERSION_KEY)?.[0] ?? 0
@@ -312,6 +322,7 @@ export class WriteBackCache {
         store: this.#store,
         cache: this.#recordCache,
         keyOrderBudget: this.#keyOrderBudget,
+        keyFilterBudget: this.#keyFilterBudget,
         isIntact,
         onDirty
       }

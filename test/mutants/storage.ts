@@ -231,5 +231,25 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
         to: 'void 0'
       }
     ]
+  },
+  {
+    id: 'M850',
+    detectedBy: 'test/unit/storage/key-filter.test.ts',
+    description: 'a key filter lacks the keys of the flush in progress',
+    edits: [
+      { file: 'src/storage/key-filter.ts', from: 'flushing.map(({ hash }) => hash)', to: '[]' }
+    ]
+  },
+  {
+    id: 'M851',
+    detectedBy: 'test/unit/storage/key-filter.test.ts',
+    description: 'a key filter lacks the keys that are flushed during its scan',
+    edits: [{ file: 'src/storage/key-filter.ts', from: 'this.#build?.hashes.push(hash)', to: '' }]
+  },
+  {
+    id: 'M852',
+    detectedBy: 'test/unit/storage/key-filter.test.ts',
+    description: 'a key filter outlasts a snapshot',
+    edits: [{ file: 'src/storage/group-cache.ts', from: 'this.#storedKeys.clear()', to: '' }]
   }
 ]

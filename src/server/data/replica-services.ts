@@ -66,6 +66,16 @@ interface ReplicaServicesDeps {
   readonly isClosed: () => boolean
 }
 
+function openCache({ store, limits, random }: NodeDeps, deps: ReplicaServicesDeps): WriteBackCache {
+  return new WriteBackCache(store, {
+    onFault: deps.fatal,
+    isIntact: isIntactRow,
+    keyFilterMisses: limits.keyFilterMisses,
+    hashSeed: random.fork('cache').below(2 ** 32),
+    version: deps.versions.own
+  })
+}
+
 /** Throws UnusableData, LogCorrupt, StoreNewer or DiskFault. */
 export function openReplicaServices(
   options: NodeDeps,
@@ -75,11 +85,7 @@ export function openReplicaServices(
   const { transport, clock, timers, limits } = options
   const { fatal, isLinked, diskMonitor } = deps
   const log = openVerifiedLog(options, identity)
-  const cache = new WriteBackCache(options.store, {
-    onFault: fatal,
-    isIntact: isIntactRow,
-    version: deps.versions.own
-  })
+  const cache = openCache(options, deps)
   const host = new ReplicaHost({
     self: transport.self,
     clock,

@@ -112,6 +112,7 @@ function drawTiny(random: Random): Partial<NodeLimits> {
     segmentBytes: 4_096,
     flushMs: 100 + random.below(2_000),
     flushBytes: 2_048,
+    keyFilterMisses: 8,
     logEntriesKept: random.below(2) === 0 ? 0 : random.below(50),
     tailBytesMax: 512,
     busyEntriesPerTick: 1,

@@ -2,7 +2,11 @@ import type { DiskFault } from '../../../src/platform/disk.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
-import { type StateEntry, WriteBackCache } from '../../../src/storage/write-back-cache.ts'
+import {
+  type StateEntry,
+  WriteBackCache,
+  type WriteBackCacheOptions
+} from '../../../src/storage/write-back-cache.ts'
 
 /** A write-back cache on a simulated store that can lose power. */
 export class CacheHarness {
@@ -10,10 +14,12 @@ export class CacheHarness {
   readonly store: SimulatedStore
   readonly faults: DiskFault[] = []
   cache: WriteBackCache
+  readonly #options: Partial<WriteBackCacheOptions>
   #process: Process
   #restarts = 0
 
-  constructor(seed: string) {
+  constructor(seed: string, options: Partial<WriteBackCacheOptions> = {}) {
+    this.#options = options
     this.sim = new Simulator(seed)
     this.store = new SimulatedStore(this.sim, 'store')
     this.#process = this.sim.spawn('process 0')
@@ -77,7 +83,10 @@ export class CacheHarness {
   }
 
   #open(): WriteBackCache {
-    return new WriteBackCache(this.store, { onFault: (fault) => this.faults.push(fault) })
+    return new WriteBackCache(this.store, {
+      ...this.#options,
+      onFault: (fault) => this.faults.push(fault)
+    })
   }
 }
 

@@ -1,6 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
+import { stateSlab } from '../../../src/protocol/slab.ts'
 import { RecordCache, RecordMap, type Slot } from '../../../src/storage/record-cache.ts'
 
 const BYTES_MAX = 2_500
@@ -99,4 +100,24 @@ test('reads return the last write, and clean records stay within the limit', () 
   // The runs are random, so these thresholds are half the typical counts.
   expect(hits).toBeGreaterThan(500)
   expect(full).toBeGreaterThan(600)
+})
+
+test('the records that outlast many short-lived ones do not keep their slabs alive', () => {
+  const records = new RecordMap(new RecordCache(1024 * 1024))
+  const name = (text: string): Uint8Array => stateSlab.copy(utf8(text))
+  const kept: Slot[] = []
+  for (let flush = 1; flush <= 100; flush++) {
+    const lasting = records.set(name(`page ${flush}`), stateSlab.allocate(100), flush) as Slot
+    const dirty = [lasting]
+    for (let job = 0; job < 100; job++) {
+      dirty.push(records.set(name(`job ${flush} ${job}`), stateSlab.allocate(1_000), flush) as Slot)
+      records.set(name(`job ${flush} ${job}`), undefined, flush)
+    }
+    records.onFlushed(dirty, flush)
+    kept.push(lasting)
+  }
+  expect(records.find(name('page 1'))).toBe(kept[0])
+  expect(records.find(name('job 1 0'))).toBeUndefined()
+  const blocks = new Set(kept.flatMap(({ key, value }) => [key.buffer, value?.buffer]))
+  expect(blocks.size).toBeLessThanOrEqual(2)
 })

@@ -59,7 +59,9 @@ class Run {
   flushes = 0
 
   constructor(seed: number) {
-    this.harness = new CacheHarness(`cache-crash ${seed}`)
+    // In half of the runs, every lookup of a flushed key depends on the filter of stored keys.
+    const options = seed % 2 === 0 ? {} : { cacheBytes: 0, keyFilterMisses: 1 + (seed % 9) }
+    this.harness = new CacheHarness(`cache-crash ${seed}`, options)
   }
 
   step(step: Step): void {

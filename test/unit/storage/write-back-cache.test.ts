@@ -6,6 +6,7 @@ import { Simulator } from '../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
 import { StoreNewer } from '../../../src/storage/errors.ts'
 import { GroupCache } from '../../../src/storage/group-cache.ts'
+import { KeyFilterBudget } from '../../../src/storage/key-filter.ts'
 import { KeyOrderBudget } from '../../../src/storage/key-order-cache.ts'
 import { RecordCache } from '../../../src/storage/record-cache.ts'
 import { staleMarkerKey, stateKey, statePrefix } from '../../../src/storage/store-keys.ts'
@@ -56,13 +57,16 @@ test('reads see every write immediately, flushed or not', () => {
 })
 
 test('a key that never reached the store gets no tombstone', () => {
+  const { store } = new CacheHarness('tombstones')
+  const noFilters = { store, hashSeed: 0, missesMin: Infinity, bytesMax: 0, onFault: () => {} }
   const deps = {
+    keyFilterBudget: new KeyFilterBudget(noFilters),
     keyOrderBudget: new KeyOrderBudget(0),
     cache: new RecordCache(0),
     isIntact: () => true,
     onDirty: () => {}
   }
-  const table = new GroupCache(1, { ...deps, store: new CacheHarness('tombstones').store })
+  const table = new GroupCache(1, { ...deps, store })
   const key = utf8('job')
   const flush = (...values: (string | undefined)[]): number => {
     const batch: StateWrite[] = []
