@@ -21,6 +21,7 @@ const IS_COUNTER = 1
 const HAS_CONTENT_ENCODING = 2
 const HAS_PAGE_SET = 4
 const COUNTER_BYTES = Uint8Array.of(IS_COUNTER)
+const WITHOUT_PAGES_BYTES = Uint8Array.of(HAS_PAGE_SET, 0)
 
 const CODING = "[\\w!#$%&'*+.^`|~-]+"
 
@@ -32,6 +33,7 @@ const CONTENT_ENCODING = new RegExp(CONTENT_ENCODING_PATTERN, 'u')
 
 /** Layout: flags u8 (1 counter, 2 content encoding, 4 page set) · the encoding or page set. */
 export function encodeAttributes({ isCounter, contentEncoding, pageSet }: Attributes): Uint8Array {
+  if (pageSet === '') return WITHOUT_PAGES_BYTES
   if (pageSet !== undefined) {
     const writer = new ByteWriter(18).u8(HAS_PAGE_SET)
     writePageSet(writer, pageSet)

@@ -6,7 +6,7 @@ import {
   readAttributes
 } from '../protocol/attributes.ts'
 import { ByteReader, Malformed } from '../protocol/bytes.ts'
-import type { PageChange, PagedFields, PageSet } from '../protocol/evaluation/pages.ts'
+import type { PageChange, PagedFields } from '../protocol/evaluation/pages.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { KeyResult } from '../protocol/result.ts'
 import { stateSlab, transientSlab } from '../protocol/slab.ts'
@@ -69,6 +69,8 @@ const NOT_A_NUMBER: KeyResult = { type: 'not-a-number' }
 interface StoredKey {
   readonly rowKey: Uint8Array
   readonly stored: Uint8Array | undefined
+  /** The decoded form of `stored`. */
+  readonly record: KeyRecord | undefined
   /** The record is still stored, but its TTL has run out. */
   readonly isExpired: boolean
   /** The revision reported for a delete. Defaults to the command's counter value. */
@@ -134,8 +136,8 @@ export class Keys {
   apply(operation: DataOperation, context: CommandContext): KeyResult {
     const rowKey = dataKey(operation.key)
     const stored = this.#table.get(rowKey)
-    const current =
-      stored === undefined ? undefined : unlessExpired(decodeRecord(stored), context.time)
+    const record = stored && decodeRecord(stored)
+    const current = record && unlessExpired(record, context.time)
     if (operation.ifRevision !== undefined) {
       const revision = current?.revision ?? 0
       if (operation.ifRevision !== revision) return { type: 'conflict', revision }
@@ -146,7 +148,8 @@ export class Keys {
       current,
       isExpired ? contextAfterExpiry(operation, context) : context
     )
-    if (next !== 'same') this.#replace(operation.key, { rowKey, stored, isExpired }, next, context)
+    if (next !== 'same')
+      this.#replace(operation.key, { rowKey, stored, record, isExpired }, next, context)
     return result
   }
 
@@ -160,14 +163,15 @@ export class Keys {
     const rowKey = dataKey(key)
     const stored = this.#table.get(rowKey)
     if (stored === undefined) return
-    const current = unlessExpired(decodeRecord(stored), context.time)
+    const record = decodeRecord(stored)
+    const current = unlessExpired(record, context.time)
     if (current !== undefined) {
       // The key has not expired yet by the group's clock, so schedule another sweep.
       this.expiries.schedule(current.expiresAt ?? Number.POSITIVE_INFINITY)
       return
     }
     this.expiries.expiredCount++
-    this.#replace(key, { rowKey, stored, isExpired: true }, undefined, context)
+    this.#replace(key, { rowKey, stored, record, isExpired: true }, undefined, context)
   }
 
   /**
@@ -182,10 +186,11 @@ export class Keys {
   ): void {
     const rowKey = dataKey(key)
     const stored = this.#table.get(rowKey)
+    const record = stored && decodeRecord(stored)
     const isExpired = hasExpired(stored, prepared.time)
     this.#replace(
       key,
-      { rowKey, stored, isExpired, deleteRevision: prepared.revision },
+      { rowKey, stored, record, isExpired, deleteRevision: prepared.revision },
       next,
       context
     )
@@ -207,9 +212,10 @@ export class Keys {
       listener({ position, rowKey, record: undefined, revision: expiryRevision, expired: true })
     }
     const pageSet = next?.attributes?.pageSet
-    const storedPageSet = pageSetIn(stored)
+    const storedPageSet = previous.record?.attributes?.pageSet
     if (pageSet !== storedPageSet) this.pages.reassign(key, storedPageSet, pageSet)
     if (pageSet && next?.pages !== undefined) this.pages.change(pageSet, next.pages)
+    this.expiries.update(key, previous.record?.expiresAt, next?.expiresAt)
     if (next === undefined) {
       if (stored === undefined) return
       this.#remove(rowKey, stored)
@@ -224,7 +230,6 @@ export class Keys {
   #write(rowKey: Uint8Array, stored: Uint8Array | undefined, record: KeyRecord): Uint8Array {
     if (stored === undefined) this.count++
     else this.#hash.remove(recordHash(stored))
-    this.expiries.update(rowKey.subarray(DATA_PREFIX.length), expiryIn(stored), record.expiresAt)
     const bytes = encodeRecord(rowKey, record)
     this.#hash.add(recordHash(bytes))
     this.#table.set(rowKey, bytes)
@@ -234,7 +239,6 @@ export class Keys {
   #remove(rowKey: Uint8Array, stored: Uint8Array): void {
     this.count--
     this.#hash.remove(recordHash(stored))
-    this.expiries.update(rowKey.subarray(DATA_PREFIX.length), expiryIn(stored), undefined)
     this.#table.set(rowKey, undefined)
   }
 }
@@ -285,11 +289,6 @@ export function withoutValue(stored: Uint8Array): Uint8Array {
   return transientSlab.copy(stored.subarray(0, stored.length - decodeRecord(stored).value.length))
 }
 
-function pageSetIn(stored: Uint8Array | undefined): PageSet | undefined {
-  if (stored === undefined || !((stored[HASH_BYTES] as number) & HAS_ATTRIBUTES)) return undefined
-  return decodeRecord(stored).attributes?.pageSet
-}
-
 function hasExpired(stored: Uint8Array | undefined, time: number): boolean {
   return time >= (expiryIn(stored) ?? Number.POSITIVE_INFINITY)
 }
@@ -337,10 +336,12 @@ export function evaluateWrite(
         return { result: ABSENT, next: 'same' }
       }
       const left = operation.type === 'put' ? contentOf(operation) : (current as KeyRecord)
-      const next = successor(current, left, number, expiry(operation.ttlMs, time))
       const paged = operation.type === 'put' ? operation.paged : undefined
-      const result = { type: 'written', revision: number } as const
-      return { result, next: paged === undefined ? next : withPagedFields(next, paged) }
+      const next =
+        paged === undefined
+          ? successor(current, left, number, expiry(operation.ttlMs, time))
+          : pagedSuccessor(current, left.value, number, paged)
+      return { result: { type: 'written', revision: number }, next }
     }
     case 'delete':
       // Return `next: undefined` even for an absent key, to remove any expired record still stored.
@@ -383,9 +384,14 @@ function contentOf(put: DataOperation & { readonly type: 'put' }): Content {
   return contentEncoding === undefined ? put : { value, attributes: { contentEncoding } }
 }
 
-function withPagedFields(record: KeyRecord, { expiresAt, pageSet, pages }: PagedFields): KeyRecord {
+function pagedSuccessor(
+  current: KeyRecord | undefined,
+  value: Uint8Array,
+  revision: number,
+  { expiresAt, pageSet, pages }: PagedFields
+): KeyRecord {
   const attributes = pageSet === undefined ? undefined : { pageSet }
-  const next = successor(record, { value: record.value, attributes }, record.revision, expiresAt)
+  const next = successor(current, { value, attributes }, revision, expiresAt)
   return pages.length === 0 ? next : { ...next, pages }
 }
 
@@ -396,6 +402,8 @@ function successor(
   expiresAt: number | undefined
 ): KeyRecord {
   const created = current?.created ?? revision
+  if (attributes !== undefined && expiresAt === undefined)
+    return { value, revision, created, attributes }
   const next =
     expiresAt === undefined ? { value, revision, created } : { value, revision, created, expiresAt }
   return attributes === undefined ? next : { ...next, attributes }
