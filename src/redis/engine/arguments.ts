@@ -109,7 +109,8 @@ export class ArgumentReader {
   }
 
   acceptAny<const K extends string>(keywords: readonly K[], values = 0): K | undefined {
-    return keywords.find((keyword) => this.accept(keyword, values))
+    for (const keyword of keywords) if (this.accept(keyword, values)) return keyword
+    return undefined
   }
 
   end(): void {

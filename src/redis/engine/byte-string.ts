@@ -1,7 +1,11 @@
 import type { ByteString } from './reply.ts'
 
 export function toByteString(bytes: Uint8Array): ByteString {
-  return Buffer.prototype.latin1Slice.call(bytes, 0, bytes.length)
+  return sliceToByteString(bytes, 0, bytes.length)
+}
+
+export function sliceToByteString(bytes: Uint8Array, start: number, end: number): ByteString {
+  return Buffer.prototype.latin1Slice.call(bytes, start, end)
 }
 
 export function toBytes(text: ByteString): Buffer {

@@ -1,4 +1,5 @@
 import { ByteReader, ByteWriter, Malformed } from '../../protocol/bytes.ts'
+import { sliceToByteString } from '../engine/byte-string.ts'
 import {
   type ByteString,
   isArrayReply,
@@ -107,7 +108,7 @@ export class Encoder {
 /** Reads what Encoder wrote. Every method throws Malformed on invalid input. */
 export class Decoder {
   readonly fields: ByteReader
-  readonly #bytes: Buffer
+  readonly #bytes: Uint8Array
   #characterAt: number
   #depth = 0
 
@@ -115,7 +116,7 @@ export class Decoder {
     const reader = new ByteReader(bytes)
     this.fields = new ByteReader(reader.raw(reader.u32()))
     this.#characterAt = reader.offset
-    this.#bytes = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+    this.#bytes = bytes
   }
 
   number(max = Number.MAX_SAFE_INTEGER): number {
@@ -133,7 +134,7 @@ export class Decoder {
   string(): ByteString {
     const start = this.#characterAt
     this.#characterAt += this.number(this.#bytes.length - start)
-    return this.#bytes.toString('latin1', start, this.#characterAt)
+    return sliceToByteString(this.#bytes, start, this.#characterAt)
   }
 
   strings(): ByteString[] {

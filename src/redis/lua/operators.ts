@@ -23,6 +23,11 @@ export function metamethod(value: Value, event: string): Value {
 }
 
 export function index(object: Value, key: Value, origin?: string): Value {
+  const isPlain = object instanceof Table && object.metatable === undefined
+  return isPlain ? object.get(key) : indexWithMetatable(object, key, origin)
+}
+
+function indexWithMetatable(object: Value, key: Value, origin: string | undefined): Value {
   let current = object
   for (let depth = 0; depth < METATABLE_CHAIN_MAX; depth++) {
     const value = current instanceof Table ? current.get(key) : undefined

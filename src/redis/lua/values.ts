@@ -20,6 +20,9 @@ export const VALUES_MAX = 8_000
  */
 const LONG_KEY_BYTES = 1_024
 
+/** Up to this many keys, comparing each one is faster than creating a Map. */
+const LINEAR_KEYS_MAX = 8
+
 /** An error that `pcall` can catch. Lua allows any value as an error. */
 export class LuaError extends Error {
   override readonly name = 'LuaError'
@@ -157,8 +160,9 @@ function isIndex(key: Value, length: number): boolean {
 
 /** Entries in insertion order. A removed key keeps its slot, so that a traversal can continue. */
 class HashPart {
-  readonly #slots = new Map<Value, number>()
-  /** Keys and values alternate. */
+  /** The position of each key in `#entries`. A small table has none, and is searched linearly. */
+  #slots: Map<Value, number> | undefined
+  /** Keys and values alternate. The key is undefined after `take`. */
   #entries: Value[] = []
   size = 0
   #lastSlot = 0
@@ -183,9 +187,12 @@ class HashPart {
   /** Removes a key together with its slot, and returns its value. */
   take(key: number): Value {
     execution.charge(1)
-    const value = this.get(key)
-    if (value !== undefined) this.set(key, undefined)
-    this.#slots.delete(key)
+    const slot = this.#slotOf(key)
+    if (slot === undefined) return undefined
+    const value = this.#entries[slot + 1]
+    this.set(key, undefined)
+    this.#entries[slot] = undefined
+    this.#slots?.delete(key)
     return value
   }
 
@@ -215,18 +222,28 @@ class HashPart {
 
   #slotOf(key: Value): number | undefined {
     if (typeof key === 'string' && key.length > LONG_KEY_BYTES) execution.check()
-    return this.#slots.get(key)
+    if (this.#slots !== undefined) return this.#slots.get(key)
+    if (key === undefined) return undefined
+    const entries = this.#entries
+    for (let slot = 0; slot < entries.length; slot += 2) if (entries[slot] === key) return slot
+    return undefined
   }
 
   #add(key: Value, value: Value): void {
-    this.#slots.set(key, this.#entries.length)
-    this.#entries.push(key, value)
+    const entries = this.#entries
+    this.#slots?.set(key, entries.length)
+    entries.push(key, value)
+    if (this.#slots !== undefined || entries.length <= 2 * LINEAR_KEYS_MAX) return
+    this.#slots = new Map()
+    for (let slot = 0; slot < entries.length; slot += 2) {
+      if (entries[slot] !== undefined) this.#slots.set(entries[slot], slot)
+    }
   }
 
   #compact(): void {
     const old = this.#entries
     this.#entries = []
-    this.#slots.clear()
+    this.#slots = undefined
     for (let slot = 0; slot < old.length; slot += 2) {
       execution.charge(1)
       if (old[slot + 1] !== undefined) this.#add(old[slot], old[slot + 1])

@@ -2,7 +2,7 @@ import { type Argv, hasValidArity } from '../engine/command.ts'
 import { formatDouble, parseInteger } from '../engine/numbers.ts'
 import { errorReply, isTagged, type Reply } from '../engine/reply.ts'
 import type { CallContext } from '../evaluation/context.ts'
-import { execution } from '../lua/execution.ts'
+import { execution, STEPS_PER_CHECK } from '../lua/execution.ts'
 import { type Arguments, functionsOf, library } from '../lua/library/arguments.ts'
 import { LuaError, NO_VALUES, Table, type Value } from '../lua/values.ts'
 import { REDIS_VERSION, REDIS_VERSION_NUMBER } from '../version.ts'
@@ -26,6 +26,12 @@ export const LOAD_TIME_MEMBERS = {
   REDIS_VERSION,
   REDIS_VERSION_NUM: REDIS_VERSION_NUMBER
 }
+
+/**
+ * The limits are checked after every eighth command at the latest. A long command reports its work
+ * itself, but a short one may still wait for the disk.
+ */
+const COMMAND_STEPS = STEPS_PER_CHECK / 8
 
 const REPLICATION_MODES = { REPL_NONE: 0, REPL_AOF: 1, REPL_SLAVE: 2, REPL_REPLICA: 2, REPL_ALL: 3 }
 
@@ -72,22 +78,24 @@ function withErrorCode(message: string): string {
   return (text.includes(' ') ? text : `ERR ${text}`).trimEnd()
 }
 
-function runCommand(call: ScriptCall, values: readonly Value[]): Reply {
-  const argv: string[] = []
+/** Converts the numbers in `values` to strings in place. */
+function runCommand(call: ScriptCall, values: Value[]): Reply {
   let bytes = 0
-  for (const value of values) {
+  for (let at = 0; at < values.length; at++) {
+    const value = values[at]
     const text = typeof value === 'number' ? numberArgument(value) : value
     if (typeof text !== 'string')
       return errorReply('ERR Lua redis lib command arguments must be strings or integers')
     bytes += text.length
-    argv.push(text)
+    values[at] = text
   }
+  const argv = values as Argv
   execution.chargeBytes(bytes)
   const refusal = refusalOf(call, argv)
   if (refusal !== undefined) return errorReply(refusal)
   execution.reserveStack()
   const reply = call.context.run(argv)
-  execution.check()
+  execution.charge(COMMAND_STEPS)
   return reply
 }
 
@@ -103,7 +111,7 @@ function numberArgument(value: number): string {
 }
 
 function refusalOf({ context, isReadOnly }: ScriptCall, argv: Argv): string | undefined {
-  const [name] = argv
+  const name = argv[0]
   if (name === undefined) return 'ERR Please specify at least one argument for this redis lib call'
   const command = context.commandOf(name)
   if (command === undefined) {

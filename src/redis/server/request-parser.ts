@@ -1,3 +1,4 @@
+import { sliceToByteString } from '../engine/byte-string.ts'
 import type { Argv } from '../engine/command.ts'
 import { ReplyError } from '../engine/reply.ts'
 import { CHANGE_BYTES_MAX } from '../evaluation/evaluation.ts'
@@ -95,7 +96,7 @@ export class RequestParser {
     if (this.#at + this.#bulkBytes > this.#buffer.length) this.#refill()
     const end = this.#at + this.#bulkBytes
     if (this.#buffer[end - 1] !== LINE_FEED) throw new ProtocolError('invalid bulk length')
-    this.#argv.push(this.#buffer.toString('latin1', this.#at, end - 2))
+    this.#argv.push(sliceToByteString(this.#buffer, this.#at, end - 2))
     this.#at = end
     this.#bulkBytes = NO_LENGTH
     return true

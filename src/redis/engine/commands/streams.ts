@@ -140,14 +140,16 @@ function xadd(db: Keyspace, args: Args): Reply {
     if (reader.accept('nomkstream')) mayCreate = false
     else if (!readTrimOption(reader, options)) break
   }
-  const [idText = '*', ...fields] = reader.rest()
+  const idText = reader.remaining > 0 ? reader.next() : '*'
+  const fields = reader.rest()
   const [lowest, highest] = parseNewId(idText, db.nowMs)
   checkTrimOptions(options)
   if (fields.length === 0 || fields.length % 2 === 1) failArity('xadd')
   if (highest === 0n) fail('ERR The ID specified in XADD must be greater than 0-0')
   if (!mayCreate && !db.has(key)) return null
   const stream = openStream(db, key) ?? new Stream(db.create(key, 'stream'))
-  const id = lowest > stream.lastId ? lowest : stream.lastId + 1n
+  const { lastId } = stream
+  const id = lowest > lastId ? lowest : lastId + 1n
   if (id > ID_MAX)
     fail('ERR The stream has exhausted the last possible ID, unable to add more items')
   if (id > highest) {

@@ -1,4 +1,5 @@
 import { Malformed } from '../../../protocol/bytes.ts'
+import { transientSlab } from '../../../protocol/slab.ts'
 import type { ByteString } from '../reply.ts'
 
 // The encoding of the B-tree pages that store Redis values. docs/storage-format.md describes it.
@@ -6,7 +7,10 @@ import type { ByteString } from '../reply.ts'
 /** A bigint is an unsigned integer of up to 128 bits. */
 export type Field = ByteString | number | bigint
 
-/** An element of a tree. Tuples are ordered field by field. */
+/**
+ * An element of a tree. Tuples are ordered field by field. Loops over them use an index, because V8
+ * allocates an iterator if arrays differ in the types of their elements.
+ */
 export type Tuple = readonly Field[]
 
 export interface Leaf {
@@ -53,7 +57,10 @@ export function leafOf(items: Tuple[]): Leaf {
 /** Estimates the encoded size. */
 export function tupleBytes(tuple: Tuple): number {
   let bytes = 1
-  for (const field of tuple) bytes += typeof field === 'string' ? field.length + 1 : 8
+  for (let i = 0; i < tuple.length; i++) {
+    const field = tuple[i]
+    bytes += typeof field === 'string' ? field.length + 1 : 8
+  }
   return bytes
 }
 
@@ -83,7 +90,8 @@ export class PageWriter {
 
   tuple(tuple: Tuple): this {
     this.varint(tuple.length)
-    for (const field of tuple) {
+    for (let i = 0; i < tuple.length; i++) {
+      const field = tuple[i] as Field
       if (typeof field === 'string') this.#string(field)
       else if (typeof field === 'number') this.#number(field)
       else this.#uint128(field)
@@ -105,7 +113,9 @@ export class PageWriter {
   }
 
   finish(): Uint8Array {
-    return Buffer.from(this.#buffer.subarray(0, this.#length))
+    return transientSlab.copy(
+      new Uint8Array(this.#buffer.buffer, this.#buffer.byteOffset, this.#length)
+    )
   }
 
   #string(text: ByteString): void {
@@ -158,8 +168,13 @@ export class PageReader {
   }
 
   varint(): number {
-    let value = 0
-    for (let i = 0, scale = 1; i < VARINT_BYTES_MAX; i++, scale *= 0x80) {
+    const first = this.#text.charCodeAt(this.#skip(1))
+    return first < 0x80 ? first : this.#longVarint(first)
+  }
+
+  #longVarint(first: number): number {
+    let value = first & 0x7f
+    for (let i = 1, scale = 0x80; i < VARINT_BYTES_MAX; i++, scale *= 0x80) {
       const byte = this.#text.charCodeAt(this.#skip(1))
       value += (byte & 0x7f) * scale
       if (byte < 0x80) return value

@@ -39,9 +39,10 @@ export class PagedValue {
   #nextPage = 1
   #attributes: Field[] = []
   readonly #roots: Page[] = []
-  readonly #pages = new Map<number, Page>()
-  readonly #dirty = new Set<number>()
-  readonly #overflows = new Map<number, Overflow>()
+  // These three are created on demand, because most values fit into their head.
+  #pages: Map<number, Page> | undefined
+  #dirty: Set<number> | undefined
+  #overflows: Map<number, Overflow> | undefined
   /** Pages from this number on have never been flushed. */
   #firstUnstoredPage = 1
 
@@ -100,6 +101,7 @@ export class PagedValue {
 
   page(number: number): Page {
     this.charge(PAGE_ACCESS_UNITS)
+    this.#pages ??= new Map()
     let page = this.#pages.get(number)
     if (page === undefined) {
       page = this.#readBody(number, new PageReader(this.#readRow(number))).page()
@@ -111,6 +113,7 @@ export class PagedValue {
   /** Returns the number of the new page. */
   add(page: Page): number {
     const number = this.#nextPage++
+    this.#pages ??= new Map()
     this.#pages.set(number, page)
     this.markDirty(number)
     return number
@@ -118,13 +121,13 @@ export class PagedValue {
 
   /** Requires: the page has been read, so that its overflow rows are known. */
   free(number: number): void {
-    this.#pages.delete(number)
+    this.#pages?.delete(number)
     if (number < this.#firstUnstoredPage) this.markDirty(number)
-    else this.#dirty.delete(number)
+    else this.#dirty?.delete(number)
   }
 
   markDirty(number: number): void {
-    if (number !== HEAD) this.#dirty.add(number)
+    if (number !== HEAD) this.#dirty = (this.#dirty ?? new Set<number>()).add(number)
     this.#rows.markDirty()
   }
 
@@ -147,9 +150,9 @@ export class PagedValue {
 
   /** Writes the changed pages to their rows, and returns the encoded head. */
   flush(): Uint8Array {
-    for (const number of this.#dirty) {
+    for (const number of this.#dirty ?? []) {
       this.#deleteOverflow(number)
-      const page = this.#pages.get(number)
+      const page = this.#pages?.get(number)
       if (page === undefined) this.#rows.deletePage(number)
       else
         this.#rows.writePage(
@@ -157,7 +160,7 @@ export class PagedValue {
           this.#encode(number, (body) => body.page(page))
         )
     }
-    this.#dirty.clear()
+    this.#dirty = undefined
     this.#deleteOverflow(HEAD)
     const head = this.#encode(HEAD, (body) => {
       body.tuple(this.#attributes)
@@ -177,7 +180,7 @@ export class PagedValue {
       this.#rows.writePage(this.#nextPage++, body.subarray(at, at + VALUE_BYTES_MAX))
     }
     const count = this.#nextPage - first
-    this.#overflows.set(number, [first, count])
+    this.#overflows = (this.#overflows ?? new Map()).set(number, [first, count])
     return this.#startRow(number).varint(count).varint(first).finish()
   }
 
@@ -193,7 +196,7 @@ export class PagedValue {
     const first = row.varint()
     let body = ''
     for (let i = 0; i < count; i++) body += this.#readRow(first + i)
-    this.#overflows.set(number, [first, count])
+    this.#overflows = (this.#overflows ?? new Map()).set(number, [first, count])
     return new PageReader(body)
   }
 
@@ -205,6 +208,7 @@ export class PagedValue {
   }
 
   #deleteOverflow(number: number): void {
+    if (this.#overflows === undefined) return
     const [first, count] = this.#overflows.get(number) ?? [0, 0]
     for (let i = 0; i < count; i++) this.#rows.deletePage(first + i)
     this.#overflows.delete(number)

@@ -20,6 +20,7 @@ const LEAF_BYTES_MAX = 4096
 const ITEM_UNITS = 32
 
 const NO_SEPARATOR: Tuple = []
+const NO_STEPS: readonly Step[] = []
 
 /** A position in a leaf, with the branches that lead to it from the root. */
 interface Cursor {
@@ -106,10 +107,10 @@ export class Tree<T extends Tuple> {
    */
   indexOf(field: number, wanted: Field): number {
     for (let position = 0, { size } = this; position < size; ) {
-      for (const item of this.#seekPosition(position).leaf.items) {
-        if (item[field] === wanted) return position
-        position++
-      }
+      const { items } = this.#seekPosition(position).leaf
+      for (let i = 0; i < items.length; i++)
+        if ((items[i] as T)[field] === wanted) return position + i
+      position += items.length
     }
     return -1
   }
@@ -158,8 +159,9 @@ export class Tree<T extends Tuple> {
   }
 
   #seekPosition(position: number): Cursor {
-    const path: Step[] = []
     let page = this.#root
+    if (page.kind === 'leaf') return { path: NO_STEPS, leaf: page, index: position }
+    const path: Step[] = []
     let rest = position
     while (page.kind === 'branch') {
       let index = 0
@@ -201,9 +203,9 @@ export class Tree<T extends Tuple> {
   /** Changes one leaf. Then updates the counts, and splits or merges pages, up to the root. */
   #splice({ path, leaf, index }: Cursor, count: number, item?: T): T[] {
     const lengthBefore = leaf.items.length
-    const removed = item ? leaf.items.splice(index, count, item) : leaf.items.splice(index, count)
+    const removed = splice(leaf.items, index, count, item)
     if (item) leaf.bytes += tupleBytes(item)
-    for (const old of removed) leaf.bytes -= tupleBytes(old)
+    for (let i = 0; i < removed.length; i++) leaf.bytes -= tupleBytes(removed[i] as T)
     const growth = leaf.items.length - lengthBefore
     let hasChanged = true
     for (let depth = path.length - 1; depth >= 0 && hasChanged; depth--) {
@@ -303,6 +305,14 @@ export class Tree<T extends Tuple> {
     this.#value.markDirty(first.page)
     this.#value.free(second.page)
   }
+}
+
+/** Like `Array.splice`, which is slow for the most common change: adding an item at the end. */
+function splice(items: Tuple[], index: number, count: number, item?: Tuple): Tuple[] {
+  if (item === undefined) return items.splice(index, count)
+  if (index < items.length) return items.splice(index, count, item)
+  items.push(item)
+  return []
 }
 
 /** Compares the first `length` fields. An `entry` that is a shorter prefix of `key` sorts first. */
