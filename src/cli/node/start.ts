@@ -4,6 +4,7 @@ import { isatty } from 'node:tty'
 import { isTemporaryFault, isUnwritable } from '../../platform/disk.ts'
 import { errorMessage, isError } from '../../platform/errors.ts'
 import type { Logger, LogLevel } from '../../platform/logger.ts'
+import { memoryLimit } from '../../platform/memory-limit.ts'
 import { isPermanentFault } from '../../server/fault-guard.ts'
 import { InvalidOptions, type NodeOptions, TemporaryFailure } from '../../server/options.ts'
 import { StoreLocked } from '../../storage/errors.ts'
@@ -11,6 +12,7 @@ import { nodeIgnoresHangUp } from '../hang-up.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { isMissingFile } from '../settings.ts'
+import { letHeapDouble } from './heap.ts'
 import { stderrLogger } from './logger.ts'
 import { consoleHint, joinHint, readyHint, type StartedNode } from './next-steps.ts'
 
@@ -65,6 +67,7 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     })
     stopOnSignals(starting, stopping, logger)
     const { node, options } = await starting
+    letHeapDouble(memoryLimit())
     logger.log('info', 'listening', {
       p2p: node.p2p,
       http: node.http?.origin ?? 'off',
