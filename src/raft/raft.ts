@@ -67,6 +67,7 @@ export class Raft {
   #changed = true
   /** A follower holds back the committed entries after this index until they fill a batch. */
   #batchesAfter = Number.POSITIVE_INFINITY
+  #isDeliveryPaused = false
 
   constructor(options: RaftOptions, start: RaftStart) {
     this.#core = newCore(options, start)
@@ -195,6 +196,26 @@ export class Raft {
    */
   deliverInBatches(isEnabled: boolean): void {
     this.#batchesAfter = isEnabled ? this.#core.log.commit : Number.POSITIVE_INFINITY
+    this.resumeDelivery()
+  }
+
+  /**
+   * If a follower has entries to persist and a whole batch to apply, it holds that batch back until
+   * `resumeDelivery` or `deliverInBatches`. The leader then need not wait for the follower's state
+   * machine.
+   */
+  pauseLargeDelivery(): void {
+    const { log } = this.#core
+    if (log.hasUnsubmitted && log.hasDeliverable && log.bytesInMemory >= BATCH_BYTES)
+      this.#isDeliveryPaused = true
+  }
+
+  get isDeliveryPaused(): boolean {
+    return this.#isDeliveryPaused
+  }
+
+  resumeDelivery(): void {
+    this.#isDeliveryPaused = false
     this.#changed = true
   }
 
@@ -273,8 +294,9 @@ export class Raft {
   #mayDeliver(): boolean {
     const { log, role } = this.#core
     if (!log.hasDeliverable) return false
-    if (role !== 'follower' || log.delivered < this.#batchesAfter) return true
-    return log.bytesInMemory >= BATCH_BYTES
+    if (role !== 'follower') return true
+    if (this.#isDeliveryPaused) return false
+    return log.delivered < this.#batchesAfter || log.bytesInMemory >= BATCH_BYTES
   }
 
   #handlePersisted(hardState: HardState | undefined, index: Index, term: Term): void {

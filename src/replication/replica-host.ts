@@ -296,11 +296,22 @@ export class ReplicaHost implements ReplicaDeps {
       this.#syncStartTimes.shift()
       this.counts.onPersisted(startedAt, this.clock.monotonic())
       for (const { replica, batch } of batches) {
-        if (this.#replicas.get(replica.group) === replica) replica.onPersisted(batch)
+        if (this.#replicas.get(replica.group) !== replica) continue
+        replica.onPersisted(batch)
+        if (replica.raft.isDeliveryPaused) this.#applyAfterSending(replica)
       }
       // Schedule a turn even if no replica has more work, to send the messages that waited for this
       // sync.
       this.#scheduleTurn()
+    })
+  }
+
+  /** This turn sends the follower's acknowledgement. It applies its entries in the next one. */
+  #applyAfterSending(replica: Replica): void {
+    probe('replication: a follower acknowledges before it applies')
+    this.#options.timers.nextTurn(() => {
+      replica.raft.resumeDelivery()
+      if (this.#replicas.get(replica.group) === replica) this.markDirty(replica)
     })
   }
 }

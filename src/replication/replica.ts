@@ -222,6 +222,7 @@ export class Replica implements ReplicaView {
     if (mustDropAppend(this, message, this.#deps.diskSpace)) return
     this.locations.record(message.from, from)
     this.raft.step({ type: 'receive', message })
+    if (message.type === 'append') this.raft.pauseLargeDelivery()
     this.#afterStep()
   }
 

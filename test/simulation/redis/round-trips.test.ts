@@ -74,3 +74,22 @@ test('a busy follower that serves Redis connections applies entries in batches',
   for (let writes = 0; writes < 100 && lag() < 3; writes++) remote.run('incr count')
   expect(lag()).toBeGreaterThanOrEqual(3)
 })
+
+test.each([
+  ['large entry only after it has acknowledged the next', 10_000, false],
+  ['small entry at once', 10, true]
+])('a follower applies a %s', (_, bytes, isAppliedAtOnce) => {
+  const { cluster, replica, followers, local } = start()
+  const [follower] = followers
+  const first = replica.raft.status.lastIndex + 1
+  local.send(['set', 'first', 'x'.repeat(bytes)])
+  while (replica.raft.status.lastIndex < first) cluster.run(0.001)
+  local.send('set second 2')
+  while (follower.raft.status.lastIndex <= first) cluster.run(0.001)
+  cluster.run(0.05)
+  expect(follower.raft.commit).toBe(first)
+  expect(follower.state.applied.index === first).toBe(isAppliedAtOnce)
+  while (replica.raft.progress(follower.id)?.match !== first + 1) cluster.run(0.001)
+  cluster.run(0.05)
+  expect(follower.state.applied.index).toBeGreaterThanOrEqual(first)
+})
