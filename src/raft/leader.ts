@@ -68,7 +68,7 @@ function syncProgress(
   }
 }
 
-export function tickLeader(core: Core): void {
+export function tickLeader(core: Core, sendsHeartbeats: boolean): void {
   const leaderState = leaderStateOf(core)
   leaderState.commitAnnounced = false
   leaderState.wasBusy = leaderState.busy
@@ -84,7 +84,7 @@ export function tickLeader(core: Core): void {
     }
   }
   leaderState.heartbeatElapsed++
-  const due = leaderState.heartbeatElapsed >= core.options.heartbeatTicks
+  const due = sendsHeartbeats || leaderState.heartbeatElapsed >= core.options.heartbeatTicks
   if (due) leaderState.heartbeatElapsed = 0
   for (const [to, progress] of leaderState.progress) {
     const commit = Math.min(core.log.commit, progress.match)

@@ -79,7 +79,7 @@ export class Raft {
     this.#changed = true
     switch (input.type) {
       case 'tick':
-        if (core.role === 'leader') tickLeader(core)
+        if (core.role === 'leader') tickLeader(core, input.sendsHeartbeats === true)
         else tickElection(core)
         return
       case 'receive':

@@ -120,7 +120,8 @@ export type Message = Envelope &
   )
 
 export type Input =
-  | { readonly type: 'tick' }
+  /** With `sendsHeartbeats`, a leader sends its heartbeats now and restarts their interval. */
+  | { readonly type: 'tick'; readonly sendsHeartbeats?: boolean }
   | { readonly type: 'receive'; readonly message: Message }
   /** Starts a pre-vote now, without waiting for the election timeout. */
   | { readonly type: 'campaign' }

@@ -53,7 +53,7 @@ export interface HostOptions {
   readonly onElected: (group: GroupId) => void
   /** Admits queued requests after a turn's replies. Returns whether it admitted any. */
   readonly admitQueued: () => boolean
-  readonly limits: HistoryLimits & { readonly busyEntriesPerTick: number }
+  readonly limits: HistoryLimits & Readonly<Record<'busyEntriesPerTick' | 'heartbeatTicks', number>>
   /** Leaders step down if a sync takes longer than this (one election timeout). */
   readonly syncStallMs: number
 }
@@ -82,6 +82,7 @@ export class ReplicaHost implements ReplicaDeps {
   /** When each unfinished log sync was requested, oldest first. */
   readonly #syncStartTimes: number[] = []
   #lastTick = { entries: 0, reads: 0 }
+  #ticks = 0
   #turnDue = false
   #stopped = false
 
@@ -151,7 +152,17 @@ export class ReplicaHost implements ReplicaDeps {
     return oldest === undefined ? 0 : this.clock.monotonic() - oldest
   }
 
+  /**
+   * Whether the latest tick is one at which all leaders send their heartbeats, so that each peer
+   * gets them in one frame. Other messages of such a tick share that network write.
+   */
+  get isHeartbeatTick(): boolean {
+    return this.#ticks % this.#options.limits.heartbeatTicks === 0
+  }
+
   tick(): void {
+    this.#ticks++
+    const { isHeartbeatTick } = this
     const stalled = this.syncAgeMs > this.#options.syncStallMs
     const now = this.clock.monotonic()
     const appliesInBatches = this.#shouldApplyInBatches()
@@ -164,7 +175,7 @@ export class ReplicaHost implements ReplicaDeps {
       // While the disk hangs, leaders step down, or they would block their groups
       // (hashicorp/raft#503). Followers get no ticks and so do not campaign, because they could not
       // persist their own vote.
-      if (!stalled) replica.tick()
+      if (!stalled) replica.tick(isHeartbeatTick)
       else if (replica.isLeader) {
         probe('replication: a leader steps down because its disk hangs')
         replica.stepDown()

@@ -180,14 +180,14 @@ export class Replica implements ReplicaView {
     return this.locations.nodeOf(replica)
   }
 
-  tick(): void {
+  tick(sendsHeartbeats = false): void {
     if (this.#damage !== undefined) {
       // A damaged replica must not lead. It starts no elections on its own, but a leadership
       // transfer may have made it the leader.
       if (this.isLeader) this.stepDown()
       return
     }
-    this.raft.step({ type: 'tick' })
+    this.raft.step({ type: 'tick', sendsHeartbeats })
     this.#afterStep()
   }
 
