@@ -22,6 +22,23 @@ export interface ProgressReport {
   readonly indexes: readonly (readonly [GroupId, Index])[]
 }
 
+interface Query {
+  readonly nonce: number
+  readonly round: number
+  readonly groups: readonly GroupId[]
+}
+
+interface PlannedQuery {
+  readonly groups: GroupId[]
+  /** Whether none of the groups is being read. */
+  isIdle: boolean
+}
+
+/**
+ * Round numbers from this one on mark a query as idle. A node that does not know the mark answers
+ * at once, and never counts this far itself.
+ */
+const IDLE_ROUND_MIN = 2 ** 48
 /** The query interval for groups that are not being read. */
 const IDLE_MS = 1_000
 /** The maximum time between a query and the leader's report. Later reports are ignored. */
@@ -36,6 +53,10 @@ export class StalenessRounds {
   readonly #deps: StalenessDeps
   /** The start time of each round, oldest first. */
   readonly #inFlight = new Map<number, number>()
+  /** The latest idle query of each peer, until the next heartbeats. */
+  readonly #idleQueries = new Map<NodeId, Query>()
+  /** Each function sends what has been confirmed so far for one idle query. */
+  readonly #incompleteReports: (() => void)[] = []
   #round = 0
   #nextFullRoundAt = 0
 
@@ -52,48 +73,63 @@ export class StalenessRounds {
       if (now - requestedAt < ROUND_AGE_MS_MAX) break
       this.#inFlight.delete(round)
     }
+    this.#sendQueries(now)
+    for (const flush of this.#incompleteReports.splice(0)) flush()
+    if (!this.#deps.host.isHeartbeatTick) return
+    for (const [node, query] of this.#idleQueries) this.#answer(node, query)
+    this.#idleQueries.clear()
+  }
+
+  #sendQueries(now: number): void {
+    const { host, sendQuery } = this.#deps
     // Idle groups are all queried in the same tick, so that they share frames and ReadIndex rounds.
-    const isFullRound = now >= this.#nextFullRoundAt
+    const isFullRound = now >= this.#nextFullRoundAt && host.isHeartbeatTick
     if (isFullRound) this.#nextFullRoundAt = now + IDLE_MS
-    const groupsByLeader = new Map<NodeId, GroupId[]>()
-    for (const replica of this.#deps.host.replicas()) {
+    const queries = new Map<NodeId, PlannedQuery>()
+    for (const replica of host.replicas()) {
       const { staleness } = replica
       if (!isFullRound && !staleness.needsRefresh) continue
       if (replica.isLeader) this.#querySelf(replica, now)
-      else if (!addToQuery(replica, groupsByLeader)) continue
+      else if (!addToQuery(replica, queries)) continue
       staleness.needsRefresh = false
     }
-    for (const [node, groups] of groupsByLeader) {
-      this.#inFlight.set(++this.#round, now)
-      this.#deps.sendQuery(node, this.#round, groups)
+    for (const [node, { groups, isIdle }] of queries) {
+      const round = ++this.#round + (isIdle ? IDLE_ROUND_MIN : 0)
+      this.#inFlight.set(round, now)
+      sendQuery(node, round, groups)
     }
   }
 
   /**
-   * Answers a follower's query, on the leader. Groups whose leadership is confirmed in the same
-   * turn are answered in one report.
+   * Answers a follower's query, on the leader. An idle query waits for the next heartbeats, which
+   * then share their network writes with its ReadIndex round. A round of its own would reach most
+   * peers, so the writes of an idle node would grow with the square of the cluster's size.
    */
-  onQuery(
-    node: NodeId,
-    query: {
-      readonly nonce: number
-      readonly round: number
-      readonly groups: readonly GroupId[]
-    }
-  ): void {
+  onQuery(node: NodeId, query: Query): void {
+    if (isIdle(query)) this.#idleQueries.set(node, query)
+    else this.#answer(node, query)
+  }
+
+  /**
+   * Groups whose leadership is confirmed in the same turn are answered in one report. The report
+   * for an idle query waits for all of its groups, but at most until the next tick.
+   */
+  #answer(node: NodeId, query: Query): void {
     const { host, timers, sendReport } = this.#deps
+    const replicas = query.groups.flatMap((group) => host.get(group) ?? [])
+    let awaited = isIdle(query) ? replicas.length : 0
     let indexes: [GroupId, Index][] = []
     const flush = (): void => {
       const report = { round: query.round, indexes }
+      awaited = 0
       indexes = []
-      sendReport(node, query.nonce, report)
+      if (report.indexes.length > 0) sendReport(node, query.nonce, report)
     }
-    for (const group of query.groups) {
-      const replica = host.get(group)
-      if (replica === undefined) continue
+    if (awaited > 0) this.#incompleteReports.push(flush)
+    for (const replica of replicas) {
       const onConfirmed = (): void => {
-        if (indexes.length === 0) timers.soon(flush)
-        indexes.push([group, replica.state.applied.index])
+        if (awaited > 0 ? --awaited === 0 : indexes.length === 0) timers.soon(flush)
+        indexes.push([replica.group, replica.state.applied.index])
       }
       this.#confirm(replica, onConfirmed)
     }
@@ -124,11 +160,14 @@ export class StalenessRounds {
   }
 }
 
-function addToQuery(replica: Replica, groupsByLeader: Map<NodeId, GroupId[]>): boolean {
+const isIdle = ({ round }: Query): boolean => round >= IDLE_ROUND_MIN
+
+function addToQuery(replica: Replica, queries: Map<NodeId, PlannedQuery>): boolean {
   const leader = replica.leaderNode
   if (leader === undefined) return false
-  const groups = groupsByLeader.get(leader)
-  if (groups === undefined) groupsByLeader.set(leader, [replica.group])
-  else groups.push(replica.group)
+  const query = queries.get(leader) ?? { groups: [], isIdle: true }
+  query.groups.push(replica.group)
+  if (replica.staleness.needsRefresh) query.isIdle = false
+  queries.set(leader, query)
   return true
 }

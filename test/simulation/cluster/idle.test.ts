@@ -1,0 +1,50 @@
+import { assert, expect, test } from 'vitest'
+import { startCluster } from '../harness/cluster.ts'
+
+// Goal: the work of an idle node grows only with the number of its peers.
+
+const NODES = 9
+const SECONDS = 10
+
+function start(seed: string) {
+  const cluster = startCluster(seed, NODES, 0, { partitions: 128 })
+  cluster.run(10_000)
+  const hosts = cluster.nodes.flatMap(({ server }) => server?.host ?? [])
+  const followers = hosts.flatMap((host) =>
+    [...host.replicas()].filter(({ isLeader }) => !isLeader).map((replica) => ({ host, replica }))
+  )
+  const stalenessOf = ({ host, replica }: (typeof followers)[number]): number =>
+    host.clock.monotonic() - replica.staleness.currentAt(replica.state.applied.index)
+  return { cluster, hosts, followers, stalenessOf }
+}
+
+test('idle nodes share frames and ReadIndex rounds between their groups', () => {
+  const { cluster, hosts } = start('frames')
+  const rounds = () => hosts.reduce((sum, { readIndex }) => sum + readIndex.rounds, 0)
+  const before = { frames: cluster.network.sent.frames, rounds: rounds() }
+  cluster.run(1_000 * SECONDS)
+  expect((rounds() - before.rounds) / NODES / SECONDS).toBeLessThanOrEqual(5)
+  // Per second: five heartbeats and at most five confirmations with their replies, a staleness
+  // query with its report, and a status.
+  const frames = cluster.network.sent.frames - before.frames
+  expect(frames / NODES / (NODES - 1) / SECONDS).toBeLessThanOrEqual(23)
+})
+
+test('an idle follower is stale by about a second', () => {
+  const { cluster, followers, stalenessOf } = start('idle')
+  for (let i = 0; i < 100; i++) {
+    cluster.run(30)
+    expect(Math.max(...followers.map(stalenessOf))).toBeLessThan(1_300)
+  }
+})
+
+test('the query for a follower that is being read does not wait for heartbeats', () => {
+  const { cluster, followers, stalenessOf } = start('read')
+  for (let i = 0; i < 30; i++) {
+    const follower = followers[(17 * i) % followers.length]
+    assert(follower !== undefined)
+    follower.replica.staleness.needsRefresh = true
+    cluster.run(130)
+    expect(stalenessOf(follower)).toBeLessThanOrEqual(130)
+  }
+})
