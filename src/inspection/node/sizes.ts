@@ -8,6 +8,8 @@ const ALL_ROWS = { gte: Uint8Array.of(0), lt: Uint8Array.of(0xff) }
 const SAMPLE_ROWS = 16
 /** A report samples the rows of this many partitions. Hashing makes the others similar. */
 const SAMPLED_PARTITIONS_MAX = 4
+/** An estimate reads only the indexes of the store's files, so many can run at a time. */
+const ESTIMATES_MAX = 32
 const REFRESH_MS = 60_000
 /** A partition is measured again at once if its number of keys has changed by this share. */
 const CHANGE_SHARE = 0.1
@@ -47,7 +49,7 @@ export class PartitionSizes {
           this.#sizes.set(replica, { at: now, applied: applied.index, keys, bytes })
           finish()
         })
-      runTasks(outdated, measure, respond)
+      runTasks(outdated, measure, respond, ESTIMATES_MAX)
     })
   }
 

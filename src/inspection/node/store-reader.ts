@@ -55,7 +55,8 @@ export class StoreReader {
 export function runTasks<T>(
   tasks: readonly T[],
   run: (task: T, finish: () => void) => void,
-  done: () => void
+  done: () => void,
+  runningMax = READS_MAX
 ): void {
   let started = 0
   let finished = 0
@@ -66,7 +67,7 @@ export function runTasks<T>(
   }
   const startMore = (): void => {
     isStarting = true
-    while (started < tasks.length && started - finished < READS_MAX)
+    while (started < tasks.length && started - finished < runningMax)
       run(tasks[started++] as T, finish)
     isStarting = false
     if (finished === tasks.length) done()
