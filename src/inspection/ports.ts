@@ -1,6 +1,6 @@
 import type { Clock, Timers } from '../platform/clock.ts'
 import type { DiskSpace } from '../platform/disk.ts'
-import type { ClusterView } from '../protocol/cluster-map.ts'
+import type { ClusterMap, ClusterView } from '../protocol/cluster-map.ts'
 import type { GroupId, NodeId } from '../protocol/ids.ts'
 import type { DatabaseSize } from '../redis/evaluation/messages.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
@@ -20,7 +20,11 @@ export interface ClusterDeps {
   readonly traffic: TrafficHistory
   /** The cluster time. */
   time(): number
+  map(): ClusterMap | undefined
+  /** Takes time for each partition. `map` and `leaderOf` do not. */
   view(): ClusterView | undefined
+  /** Empty if no leader is known. */
+  leaderOf(group: GroupId): NodeId
   /** Whether this node is connected to `node`, or is `node` itself. */
   isLinked(node: NodeId): boolean
 }

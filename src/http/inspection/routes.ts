@@ -134,9 +134,9 @@ export class InspectionRoutes {
     const viewer = this.#viewerOf(request, requestReader(API.locate)(request).query)
     if (viewer.key === undefined)
       throw new BadRequest('key is missing; add ?key= with the key to locate')
-    const { map, leaders } = viewer.survey().view
+    const { map, deps } = viewer.survey()
     const partition = partitionOf(keyBytes(viewer.key), map.settings.partitions)
-    return { partition, leader: leaders[groupOfPartition(partition)] || null }
+    return { partition, leader: deps.leaderOf(groupOfPartition(partition)) || null }
   }
 
   #plan(request: FastifyRequest): Promise<MovePlan> {
@@ -204,7 +204,7 @@ export class InspectionRoutes {
     // Require read access to the whole prefix, because the key counts in the response cover all of
     // it.
     const span = spanOfPrefix(keyBytes(prefix))
-    const groups = groupsOf({ ...range, span }, survey.view.map.settings.partitions)
+    const groups = groupsOf({ ...range, span }, survey.map.settings.partitions)
     const { folders, entries, next, ...counts } = await viewer.perform(
       rangeAction('scan', span),
       () => readFolder(survey, groups, filter)

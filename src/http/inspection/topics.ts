@@ -11,6 +11,7 @@ import { readHistory, readLoad, statsOf } from '../../inspection/cluster/figures
 import { readPlan } from '../../inspection/cluster/moves.ts'
 import type { NodeReports, Survey } from '../../inspection/cluster/survey.ts'
 import { keyBytes } from '../../inspection/queries.ts'
+import { assert } from '../../platform/assert.ts'
 import type { GroupId } from '../../protocol/ids.ts'
 import type { LiveTopics } from '../../protocol/inspection/api.ts'
 import { spanOfPrefix } from '../../protocol/scan.ts'
@@ -82,8 +83,11 @@ export const TOPICS: { readonly [Name in TopicName]: Topic<LiveTopics[Name]> } =
     action: () => monitorAction('cluster'),
     rounds: 0,
     version: clusterVersion,
-    read: ({ viewer: { backend, deps }, survey }) =>
-      clusterStatus(survey.view, (node) => backend.isReachable(node), deps.isLinked)
+    read: ({ viewer: { backend, deps } }) => {
+      const view = deps.view()
+      assert(view !== undefined, 'a viewer has no cluster map')
+      return clusterStatus(view, (node) => backend.isReachable(node), deps.isLinked)
+    }
   },
   stats: {
     action: () => monitorAction('stats'),

@@ -25,7 +25,7 @@ export async function readLocks(
   { offset, ...filter }: LockFilter & { readonly offset: number },
   { format }: KeyDisplay
 ): Promise<LockList> {
-  const { partitions } = survey.view.map.settings
+  const { partitions } = survey.map.settings
   const wanted = filter.isExact
     ? filter.prefixes.map((key) => groupOfPartition(partitionOf(keyBytes(key), partitions)))
     : survey.allGroups
@@ -99,7 +99,7 @@ export async function readChanges(
   positions: Map<GroupId, number>,
   { format }: KeyDisplay
 ): Promise<LiveTopics['changes']> {
-  const single = partitionOfPrefix(keyBytes(prefix), survey.view.map.settings.partitions)
+  const single = partitionOfPrefix(keyBytes(prefix), survey.map.settings.partitions)
   const wanted = single === undefined ? survey.allGroups : [groupOfPartition(single)]
   const { reports } = await survey.groups(wanted, 'changes', (groups) => {
     const after = groups.map((group) => positions.get(group) ?? null)

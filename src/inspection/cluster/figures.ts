@@ -94,7 +94,7 @@ export async function readSizes(
   wanted = survey.allGroups
 ): Promise<Pick<ClusterLoad, 'bytes' | 'keys'>> {
   const { reports } = await survey.groups(wanted, 'sizes', (groups) => ({ groups }))
-  const unknown = () => new Array<number | null>(survey.view.map.settings.partitions).fill(null)
+  const unknown = () => new Array<number | null>(survey.map.settings.partitions).fill(null)
   const sizes = { bytes: unknown(), keys: unknown() }
   for (const [group, keys, bytes] of reports.flat()) {
     sizes.keys[partitionOfGroup(group)] = keys

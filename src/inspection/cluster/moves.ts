@@ -113,13 +113,12 @@ export async function transferLeader(
     // would pass the leadership on to the partition's preferred leader.
     const report = await survey.node(node, 'lead', query)
     if (report?.isLeader) return { partition, leader: node }
-    if (report !== undefined)
-      await survey.node(survey.view.leaders[query.group] ?? '', 'lead', query)
+    if (report !== undefined) await survey.node(survey.deps.leaderOf(query.group), 'lead', query)
     await survey.pauseOrFail(failure('unknown_outcome', message, 'unknown'))
   }
 }
 
-function checkTransfer({ view: { map }, deps }: Survey, partition: number, node: NodeId): void {
+function checkTransfer({ map, deps }: Survey, partition: number, node: NodeId): void {
   const nodes = map.placements[groupOfPartition(partition)]?.members.map((member) => member.node)
   if (nodes === undefined)
     throw invalid(

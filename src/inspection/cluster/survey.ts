@@ -1,5 +1,5 @@
 import { assert } from '../../platform/assert.ts'
-import type { ClusterView } from '../../protocol/cluster-map.ts'
+import type { ClusterMap } from '../../protocol/cluster-map.ts'
 import { errorOf, type Failure, failure } from '../../protocol/errors.ts'
 import { INSPECTION_SINCE, upgradeRequiredMessage } from '../../protocol/formats.ts'
 import { type GroupId, groupName, groupOfPartition, type NodeId } from '../../protocol/ids.ts'
@@ -30,21 +30,21 @@ type QueryFor<T extends QueryType> = (groups: readonly GroupId[]) => Queries[T]
 export class Survey {
   readonly deps: ClusterDeps
   readonly #deadline: number
-  #view: ClusterView | undefined
+  #map: ClusterMap | undefined
 
   constructor(deps: ClusterDeps, timeoutMs: number) {
     this.deps = deps
     this.#deadline = deps.clock.monotonic() + timeoutMs
   }
 
-  get view(): ClusterView {
-    this.#view ??= this.deps.view()
-    assert(this.#view !== undefined, 'cannot survey the nodes without a cluster map')
-    return this.#view
+  get map(): ClusterMap {
+    this.#map ??= this.deps.map()
+    assert(this.#map !== undefined, 'cannot survey the nodes without a cluster map')
+    return this.#map
   }
 
   get allGroups(): readonly GroupId[] {
-    return Array.from({ length: this.view.map.settings.partitions }, (_, i) => groupOfPartition(i))
+    return Array.from({ length: this.map.settings.partitions }, (_, i) => groupOfPartition(i))
   }
 
   get remainingMs(): number {
@@ -58,7 +58,7 @@ export class Survey {
     query: Queries[T],
     waitMs = PARTIAL_WAIT_MS
   ): Promise<Reports[T] | undefined> {
-    const { clusterVersion } = this.view.map
+    const { clusterVersion } = this.map
     if (clusterVersion < INSPECTION_SINCE) {
       throw errorOf(
         failure('too_few_nodes', upgradeRequiredMessage(INSPECTION_SINCE, clusterVersion))
@@ -78,7 +78,7 @@ export class Survey {
   }
 
   async allNodes<T extends QueryType>(type: T, query: Queries[T]): Promise<NodeReports<T>> {
-    const nodes = this.view.map.nodes.filter(({ state }) => state !== 'removed').map(({ id }) => id)
+    const nodes = this.map.nodes.filter(({ state }) => state !== 'removed').map(({ id }) => id)
     const answers = await Promise.all(nodes.map((node) => this.node(node, type, query)))
     const reports = new Map<NodeId, Reports[T]>()
     for (const [i, report] of answers.entries()) {
@@ -121,19 +121,18 @@ export class Survey {
     return [...reports, ...(await this.everyGroup(missing, type, queryFor))]
   }
 
-  /** Waits before a retry and refreshes `view`. Throws `failed` if no time is left. */
+  /** Waits before a retry and refreshes `map`. Throws `failed` if no time is left. */
   async pauseOrFail(failed: Failure): Promise<void> {
     if (this.remainingMs <= RETRY_MS) throw errorOf(failed)
     await new Promise<void>((resolve) => this.deps.timers.after(RETRY_MS, resolve))
-    this.#view = undefined
+    this.#map = undefined
   }
 
   #nodeOf(group: GroupId): NodeId {
-    const { leaders, map } = this.view
-    const leader = leaders[group] ?? ''
+    const leader = this.deps.leaderOf(group)
     if (this.deps.isLinked(leader)) return leader
     // The oldest replica is the least likely to be waiting for its first snapshot.
-    const members = map.placements[group]?.members.toSorted((a, b) => a.replica - b.replica)
+    const members = this.map.placements[group]?.members.toSorted((a, b) => a.replica - b.replica)
     return members?.find(({ node }) => this.deps.isLinked(node))?.node ?? ''
   }
 }

@@ -70,8 +70,8 @@ export class RoundTripMeter {
   tick(now: number): void {
     if (now - this.#readAt > IDLE_MS || now - this.#measuredAt < PING_INTERVAL_MS) return
     this.#measuredAt = now
-    const { self, view, isLinked, timers } = this.#deps
-    const nodes = view()?.map.nodes.map(({ id }) => id) ?? []
+    const { self, map, isLinked, timers } = this.#deps
+    const nodes = map()?.nodes.map(({ id }) => id) ?? []
     // Ping after this tick, so that the tick's remaining work does not count as latency.
     timers.after(1, () => this.#ping(nodes.filter((node) => node !== self && isLinked(node))))
   }

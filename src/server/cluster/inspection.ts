@@ -10,10 +10,14 @@ import type { NodeDeps } from '../ports.ts'
 import type { RedisLoader } from '../redis-loader.ts'
 import type { RequestLog } from '../request-log.ts'
 import type { ClusterClock } from './cluster-clock.ts'
+import type { LeaderTable } from './leader-table.ts'
+import type { Membership } from './membership.ts'
 import type { PeerLinks } from './peer-links.ts'
 
 interface Node {
+  readonly leaders: LeaderTable
   readonly localClient: RequestRouter
+  readonly membership: Membership
   readonly peerLinks: PeerLinks
   readonly redis: RedisLoader
   readonly requestLog: RequestLog
@@ -43,7 +47,9 @@ export class Inspection {
       startedAt: clock.monotonic(),
       call: (operation, options, done) => node.localClient.call(operation, options, done),
       time: () => node.time.now(),
+      map: () => node.membership.map,
       view: () => node.view(),
+      leaderOf: (group) => node.leaders.leaderOf(group, services.host.get(group)) ?? '',
       isLinked: (peer) => peerLinks.callerOf(peer) !== 'client',
       mayLead: (peer, group) => peerLinks.mayLead(peer, group),
       diskSpace: () => store.space(),
