@@ -75,6 +75,9 @@ export function tickLeader(core: Core, sendsHeartbeats: boolean): void {
   leaderState.busy = false
   tickTransfer(core, leaderState)
   core.electionElapsed++
+  // Move the quorum check to a tick with heartbeats. It marks all followers as inactive, and
+  // nothing is transferred to them until they have replied again.
+  if (sendsHeartbeats) core.electionElapsed -= core.electionElapsed % core.options.heartbeatTicks
   if (core.electionElapsed >= core.options.electionTicks) {
     core.electionElapsed = 0
     if (!checkQuorum(core, leaderState)) {

@@ -30,6 +30,23 @@ test('idle nodes share frames and ReadIndex rounds between their groups', () => 
   expect(frames / NODES / (NODES - 1) / SECONDS).toBeLessThanOrEqual(23)
 })
 
+test('followers look active again right after a quorum check', () => {
+  const { cluster, hosts } = start('active')
+  const leaders = hosts.flatMap((host) => [...host.replicas()].filter(({ isLeader }) => isLeader))
+  const inactive = () =>
+    leaders.filter(({ raft }) =>
+      raft.configuration.members.some(
+        ({ replica }) => raft.progress(replica)?.recentActive === false
+      )
+    )
+  for (let before = inactive(), i = 0; i < 50; i++) {
+    cluster.run(40)
+    const now = inactive()
+    expect(now.filter((leader) => before.includes(leader)).length).toBe(0)
+    before = now
+  }
+})
+
 test('an idle follower is stale by about a second', () => {
   const { cluster, followers, stalenessOf } = start('idle')
   for (let i = 0; i < 100; i++) {
