@@ -145,6 +145,8 @@ test.skipIf(released === undefined)(
     expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([2, 2, 2])
     expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
     expect(missingKeys(cluster, 20)).toEqual([])
+    // The counter's partition may be returning to its preferred leader, now that it is idle.
+    cluster.runTo(1_000, () => cluster.divergence === undefined)
     expect(cluster.divergence).toBe(undefined)
     expect(cluster.network.malformed).toEqual([])
 

@@ -7,6 +7,7 @@ import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { CLIENT_HELLO, encodeHello } from '../../../src/protocol/handshake.ts'
 import { groupOfPartition } from '../../../src/protocol/ids.ts'
 import type { LockResult } from '../../../src/protocol/lock.ts'
+import { partitionOf } from '../../../src/protocol/partitioning.ts'
 import { spanOfPrefix } from '../../../src/protocol/scan.ts'
 import { RequestRouter } from '../../../src/routing/request-router.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
@@ -252,6 +253,8 @@ test('a version 1 client is served for the partitions that its node hosts', () =
       tookMs.push(sim.now - began)
     }
   }
-  // Only the first request to each leader waits for the dial to fail.
-  expect(tookMs.filter((ms) => ms > 300).length).toBeLessThanOrEqual(4)
+  // Only the first request to each partition may wait for a dial to fail.
+  const partitions = [...KEYS, ...KEYS].map((key) => partitionOf(key, PARTITIONS))
+  const laterMs = tookMs.filter((_, i) => partitions.indexOf(partitions[i] as number) < i)
+  expect(Math.max(...laterMs)).toBeLessThanOrEqual(300)
 })
