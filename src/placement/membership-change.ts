@@ -1,5 +1,5 @@
 import { probe } from '../platform/code-probe.ts'
-import type { Member } from '../protocol/cluster-map.ts'
+import type { Member, Placement } from '../protocol/cluster-map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import { encodeConfiguration } from '../raft/codec.ts'
 import type { ProgressView } from '../raft/progress.ts'
@@ -48,6 +48,8 @@ export class MembershipChanger {
   readonly #host: ReplicaHost
   readonly #isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly #machineOf: GroupStatus['machineOf']
+  /** The placement that each configuration is known to match, so that a tick need not compare. */
+  readonly #reached = new WeakMap<Configuration, Placement>()
 
   constructor(
     host: ReplicaHost,
@@ -75,14 +77,21 @@ export class MembershipChanger {
   get moving(): readonly Replica[] {
     const moving: Replica[] = []
     for (const replica of this.#host.replicas()) {
-      const { group, isLeader, raft, locations } = replica
-      if (!isLeader) continue
-      const isCommitted = raft.configurationIndex <= raft.commit
-      const isDamaged = (node: NodeId): boolean => this.#isDamaged(node, group)
-      const { members } = locations.placement
-      if (!isCommitted || !isSettled(raft.configuration, members, isDamaged)) moving.push(replica)
+      if (replica.isLeader && this.#isMoving(replica)) moving.push(replica)
     }
     return moving
+  }
+
+  #isMoving({ group, raft, locations: { placement } }: Replica): boolean {
+    if (raft.configurationIndex > raft.commit) return true
+    const { configuration } = raft
+    if (this.#reached.get(configuration) === placement) return false
+    // If the members match even with every node damaged, they have exactly the placement's ids.
+    // Later damage then cannot change the result.
+    if (!isSettled(configuration, placement.members, () => true))
+      return !isSettled(configuration, placement.members, (node) => this.#isDamaged(node, group))
+    this.#reached.set(configuration, placement)
+    return false
   }
 
   #step(replica: Replica): void {

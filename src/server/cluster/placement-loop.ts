@@ -180,9 +180,12 @@ export class PlacementLoop {
 /** Tracks moves in progress from the leaders' reports, which can be a second old. */
 export class MoveTracker {
   readonly #groups = new Map<GroupId, GroupReport>()
+  /** The latest report of each node. Only its groups can have an entry of that node. */
+  readonly #reports = new Map<NodeId, LeaderReport>()
 
   onReport(node: NodeId, report: LeaderReport): void {
     this.forget(node)
+    this.#reports.set(node, report)
     const isMoving = new Set(report.moving)
     for (const [group, term] of report.led) {
       if ((this.#groups.get(group)?.term ?? 0) > term) continue
@@ -191,7 +194,10 @@ export class MoveTracker {
   }
 
   forget(node: NodeId): void {
-    for (const [group, entry] of this.#groups) if (entry.node === node) this.#groups.delete(group)
+    for (const [group] of this.#reports.get(node)?.led ?? []) {
+      if (this.#groups.get(group)?.node === node) this.#groups.delete(group)
+    }
+    this.#reports.delete(node)
   }
 
   /** Whether the members of `group` match the map of `epoch`; undefined if no leader is known. */
