@@ -111,6 +111,8 @@ export class NodeServer implements NodeComponents {
   /** The monotonic time at which the node finished opening its replicas. */
   #openAt = Number.POSITIVE_INFINITY
   #tickDue = Number.POSITIVE_INFINITY
+  /** Renewed with each status, because listing the addresses is too slow for every tick. */
+  #tickLocation: NodeLocation | undefined
   #statusAt = 0
   #balanceAt = 0
   #consistencyCheckAt = 0
@@ -450,12 +452,15 @@ export class NodeServer implements NodeComponents {
     if (!this.#stopping) this.services.flusher.tick()
     // A disk fault above may have closed the node.
     if (this.#isClosed) return
-    this.#maybeForm()
+    this.#tickLocation ??= this.#location()
+    const location = this.#tickLocation
+    this.#maybeForm(location)
     if (this.maps.isOpen) this.#openAt = Math.min(this.#openAt, now)
     this.#wasReady ||= this.notReadyReasons.length === 0
     if (this.diskMonitor.level !== 'ok' && !this.#stopping) this.#evictor.transferAll()
     if (this.diskMonitor.takeLevelChange() || now >= this.#statusAt) {
       this.#statusAt = now + STATUS_MS
+      this.#tickLocation = undefined
       this.#messages.broadcastStatus()
       this.formation.logWaitReason()
       this.time.tick()
@@ -475,15 +480,15 @@ export class NodeServer implements NodeComponents {
     if (this.membership.map !== undefined && !this.#stopping) this.redis.service?.tick(now)
     if (!this.#stopping) this.placementLoop.tick(now)
     if (!this.#stopping) this.transactions.tick(this.host)
-    if (!this.#stopping) this.#registration.tick(this.#location())
+    if (!this.#stopping) this.#registration.tick(location)
   }
 
   #location(): NodeLocation {
     return locationOf(this.#deps)
   }
 
-  #maybeForm(): void {
-    const nodes = this.formation.tick(this.#location())
+  #maybeForm(location: NodeLocation): void {
+    const nodes = this.formation.tick(location)
     if (nodes === undefined) return
     const { formation, random, clock } = this.#deps
     const version = Math.min(...nodes.map(({ id }) => this.versions.of(id) ?? 1))
