@@ -133,7 +133,8 @@ export class RequestRouter {
       return () => {}
     }
     const call = newCall(operation, options, done, { now, random: this.#deps.random })
-    this.#fetcher.refreshMapIfOld(now)
+    // An `inspect` call names its node, and needs no map.
+    if (operation.kind !== 'inspect') this.#fetcher.refreshMapIfOld(now)
     this.#dispatcher.submit(call, now)
     this.#endEvent(now)
     return () => this.#cancel(call)
