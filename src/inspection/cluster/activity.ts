@@ -20,6 +20,10 @@ export interface KeyDisplay {
   mayRead(key: KeyText): boolean
 }
 
+/** Adds four standard deviations to the expected number of rows, and a few for small numbers. */
+const rowsToRequest = (expected: number): number =>
+  Math.ceil(expected + 4 * Math.sqrt(expected) + 4)
+
 export async function readLocks(
   survey: Survey,
   { offset, ...filter }: LockFilter & { readonly offset: number },
@@ -30,12 +34,24 @@ export async function readLocks(
     ? filter.prefixes.map((key) => groupOfPartition(partitionOf(keyBytes(key), partitions)))
     : survey.allGroups
   const limit = offset + filter.limit
-  const { reports, missing } = await survey.groups(wanted, 'locks', (groups) => ({
-    ...filter,
-    limit,
-    groups
-  }))
-  const sorted = reports.flatMap(({ locks }) => locks).sort(LOCK_ORDERS[filter.sort])
+  const order = LOCK_ORDERS[filter.sort]
+  const read = async (limitOf: (share: number) => number) => {
+    const { reports, missing } = await survey.groups(wanted, 'locks', (groups) => ({
+      ...filter,
+      limit: limitOf(groups.length / wanted.length),
+      groups
+    }))
+    return { reports, missing, sorted: reports.flatMap(({ locks }) => locks).sort(order) }
+  }
+  // Hashing spreads the first locks over the nodes, so each node sends only about its share. If a
+  // node may have held back a lock of the page, all are queried again.
+  const first = await read((share) => Math.min(limit, rowsToRequest(limit * share)))
+  const last = first.sorted[limit - 1]
+  const isComplete = first.reports.every(({ locks, held }) => {
+    const own = locks.at(-1)
+    return held === locks.length || (own && last && order(own, last) >= 0)
+  })
+  const { reports, missing, sorted } = isComplete ? first : await read(() => limit)
   return {
     time: survey.deps.time(),
     locks: sorted.slice(offset, limit).map((lock) => ({ ...lock, key: format(lock.key) })),

@@ -11,6 +11,8 @@ import { readHistory, readLoad, statsOf } from '../../../src/inspection/cluster/
 import { readFolder } from '../../../src/inspection/cluster/folders.ts'
 import { readPlan, transferLeader } from '../../../src/inspection/cluster/moves.ts'
 import { Survey } from '../../../src/inspection/cluster/survey.ts'
+import type { ClusterDeps } from '../../../src/inspection/ports.ts'
+import { decodeJson, type Reports } from '../../../src/inspection/queries.ts'
 import { EventLog } from '../../../src/inspection/recording/events.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { partitionOf } from '../../../src/protocol/partitioning.ts'
@@ -91,6 +93,45 @@ test('keys, locks and events stay visible while nodes fail', async () => {
       .map((one) => one.message)
     expect(messages.reverse()).toEqual(down.map((name) => `Node ${name} became unreachable`))
   }
+})
+
+test.each([
+  { layout: 'spread', tag: '', calls: 3 },
+  { layout: 'in one partition', tag: '{a}', calls: 6 }
+])('a page has the first locks when they are $layout', async ({ tag, calls }) => {
+  const { server, inspect, call } = await start('lock pages', 3, { partitions: 64 })
+  const keys = Array.from({ length: 300 }, (_, i) => `${i < 150 ? tag : '~'}${1_000 + i}`)
+  for (const key of keys) call(acquire(key, 'owner'))
+  const rows: number[] = []
+  const deps: ClusterDeps = {
+    ...server.inspection.deps,
+    call: (operation, options, done) =>
+      server.inspection.deps.call(operation, options, (outcome) => {
+        assert(outcome.ok && outcome.kind === 'inspect')
+        rows.push(decodeJson<Reports['locks']>(outcome.body).locks.length)
+        done(outcome)
+      })
+  }
+  const filter = { ...ALL_LOCKS, sort: 'key', offset: 70, limit: 10 } as const
+  const { locks, held } = await inspect(() => readLocks(new Survey(deps, 5_000), filter, DISPLAY))
+  expect([locks.map(({ key }) => key), held]).toEqual([keys.slice(70, 80), 300])
+  expect(rows).toHaveLength(calls)
+  expect(Math.max(...rows.slice(0, 3))).toBeLessThan(60)
+})
+
+test('inspection does not make a node fetch the map', async () => {
+  const { cluster, inspect } = await start('old map')
+  const fetches = () =>
+    cluster.nodes.flatMap(({ server }) =>
+      Object.values(server?.requestLog.stats ?? {}).map(({ kinds }) =>
+        kinds.get('map')?.outcomes.get('ok')
+      )
+    )
+  cluster.run(40_000)
+  const before = fetches()
+  await inspect(readHistory)
+  cluster.run(1_000)
+  expect(fetches()).toEqual(before)
 })
 
 test('a repeated listing reads only the partitions whose rows may have changed', async () => {
