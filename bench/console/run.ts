@@ -19,7 +19,8 @@ Times the calls of each view of the console, and measures the CPU time of open p
   --keys N         keys, in ${FOLDERS.length} folders (default 100000)
   --locks N        held locks (default 10000)
   --pages N        open pages (default 10)
-  --seconds N      length of each of the four CPU measurements; 0 skips them (default 10)`
+  --seconds N      length of each CPU measurement; 0 skips them (default 10)
+  --rounds N       repetitions of the CPU measurements, of which the median counts (default 1)`
 
 const FLAGS = {
   nodes: { type: 'string', default: '3' },
@@ -28,10 +29,14 @@ const FLAGS = {
   locks: { type: 'string', default: '10000' },
   pages: { type: 'string', default: '10' },
   seconds: { type: 'string', default: '10' },
+  rounds: { type: 'string', default: '1' },
   help: { type: 'boolean', default: false }
 } as const
 
 type Options = Readonly<Record<Exclude<keyof typeof FLAGS, 'help'>, number>>
+
+/** The percentage of a core that each node uses. */
+type Shares = readonly number[]
 
 const REPEATS = 5
 const SETTLE_MS = 2_000
@@ -52,6 +57,7 @@ function parseOptions(args: readonly string[]): Options | undefined {
   })
   const options: Options = Object.fromEntries(numbers)
   if (options.keys === 0) throw new UserError('--keys must be at least 1')
+  if (options.rounds === 0) throw new UserError('--rounds must be at least 1')
   checkTopology({ nodes: options.nodes, partitions: options.partitions })
   return options
 }
@@ -112,12 +118,12 @@ function cpuMs(pid: number): number {
   return readdirSync(`/proc/${pid}/task`).reduce((sum, thread) => sum + nanosOf(thread), 0) / 1e6
 }
 
-/** Returns the percentage of a core that each node uses. The pages are spread over `views`. */
+/** The pages are spread over `views`. */
 async function measureCpu(
   { nodes, urls }: Cluster,
   views: readonly string[],
   { pages, seconds }: Options
-): Promise<number[]> {
+): Promise<Shares> {
   const readers = await Promise.all(
     Array.from({ length: views.length === 0 ? 0 : pages }, async (_, i) => {
       const { body, ok } = await fetch(
@@ -139,25 +145,39 @@ async function measureCpu(
   return shares
 }
 
-/** The windows with pages are compared with a window without pages before and after them. */
+/**
+ * Each round compares its windows with pages to the windows without pages before and after them.
+ * One full garbage collection in a window outweighs the pages, so the rounds can differ a lot.
+ */
 async function printCost(cluster: Cluster, options: Options): Promise<void> {
-  const cells = ([own = 0, ...others]: readonly number[]) =>
-    [own, others.reduce((sum, share) => sum + share / others.length, 0)].map(
-      (share) => `${share.toFixed(2)} %`
-    )
-  const before = await measureCpu(cluster, [], options)
-  const open = {
-    'the overview': await measureCpu(cluster, [OVERVIEW], options),
-    'all views': await measureCpu(cluster, ALL_VIEWS, options)
+  const rounds: Shares[][] = []
+  let before = await measureCpu(cluster, [], options)
+  while (rounds.length < options.rounds) {
+    const overview = await measureCpu(cluster, [OVERVIEW], options)
+    const all = await measureCpu(cluster, ALL_VIEWS, options)
+    const after = await measureCpu(cluster, [], options)
+    const idle = before.map((share, i) => (share + (after[i] ?? 0)) / 2)
+    const added = (shares: Shares) => shares.map((share, i) => share - (idle[i] ?? 0))
+    rounds.push([idle, added(overview), added(all)])
+    before = after
   }
-  const after = await measureCpu(cluster, [], options)
-  const idle = before.map((share, i) => (share + (after[i] ?? 0)) / 2)
-  const rows = Object.entries(open).map(([name, shares]) => [
-    `added by ${options.pages} pages of ${name}`,
-    ...cells(shares.map((share, i) => share - (idle[i] ?? 0)))
-  ])
-  const head = ['share of a core', 'the node of the pages', 'each other node']
-  console.log(markdown(head, [['idle', ...cells(idle)], ...rows]))
+  const added = `added by ${options.pages} pages of`
+  const rows = ['idle', `${added} the overview`, `${added} all views`].map((name, row) => {
+    const shares = rounds.map((round) => round[row] ?? [])
+    const own = shares.map(([share = 0]) => share)
+    const others = shares.map(([, ...rest]) =>
+      rest.reduce((sum, one) => sum + one / rest.length, 0)
+    )
+    return [name, percentOf(own), percentOf(others)]
+  })
+  console.log(markdown(['share of a core', 'the node of the pages', 'each other node'], rows))
+}
+
+/** The median of the rounds, followed by all of them. */
+function percentOf(rounds: readonly number[]): string {
+  const median = rounds.toSorted((a, b) => a - b)[rounds.length >> 1] ?? 0
+  const all = rounds.length > 1 ? ` (${rounds.map((share) => share.toFixed(1)).join(', ')})` : ''
+  return `${median.toFixed(2)} %${all}`
 }
 
 async function run(sandbox: Sandbox, options: Options): Promise<number> {
