@@ -80,11 +80,13 @@ test.each([
   ['small entry at once', 10, true]
 ])('a follower applies a %s', (_, bytes, isAppliedAtOnce) => {
   const { cluster, replica, followers, local } = start()
-  const [follower] = followers
   const first = replica.raft.status.lastIndex + 1
   local.send(['set', 'first', 'x'.repeat(bytes)])
   while (replica.raft.status.lastIndex < first) cluster.run(0.001)
   local.send('set second 2')
+  while (replica.raft.commit < first) cluster.run(0.001)
+  // Only a follower that has synced the first entry can apply it.
+  const follower = followers.find(({ id }) => replica.raft.progress(id)?.match === first) as Replica
   while (follower.raft.status.lastIndex <= first) cluster.run(0.001)
   cluster.run(0.05)
   expect(follower.raft.commit).toBe(first)
