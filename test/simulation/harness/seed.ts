@@ -320,8 +320,10 @@ class SeedScenario {
     const rate = Math.min(1, ...this.#cluster.nodes.map(({ clockRate }) => clockRate))
     this.#followerReads?.check({ rate, claimMsMax: stalenessMsMax })
     const hasNoDrift = this.#cluster.nodes.every(({ clockRate }) => clockRate === 1)
-    // A cluster with nodes of the old version uses wall clocks.
-    const usesElapsedTime = !(hasClockJumps && this.#swarm.upgrades.isMixed)
+    // A cluster with nodes of the old version uses wall clocks. If all machines rebooted with
+    // clocks that disagree, no node knows how long they were off.
+    const isTimeLost = !this.#cluster.nodes.some(({ server }) => server?.time?.isKnown)
+    const usesElapsedTime = !(hasClockJumps && (this.#swarm.upgrades.isMixed || isTimeLost))
     const skewMs = toleratedSkew(this.#cluster.nodes.flatMap((node) => node.initialClockErrors))
     this.#expiring?.check(hasNoDrift && usesElapsedTime, skewMs)
   }
