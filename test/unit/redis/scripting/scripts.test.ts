@@ -43,6 +43,16 @@ test.each(RUNAWAYS)('%s is stopped', (script) => {
   expect(() => limited('eval', script, '0')).toThrow('it was stopped')
 })
 
+test('a script without loops is stopped if its commands are slow', () => {
+  let ms = 0
+  const limited = scriptRunner(
+    () => (ms += 20),
+    () => ({ ...measureNothing(), cpuMs: ms })
+  )
+  const script = "redis.call('get', 'k') ".repeat(200)
+  expect(() => limited('eval', script, '0')).toThrow('it was stopped')
+})
+
 test('a script is stopped when the heap grows too much', () => {
   let ms = 0
   const limited = scriptRunner(
