@@ -22,7 +22,7 @@ const CPU_MS_MIN = 200
  * How often the limits are checked. A step is about one Lua operation, or the work on 16 bytes of a
  * string.
  */
-export const STEPS_PER_CHECK = 10_000
+const STEPS_PER_CHECK = 10_000
 /** Calls nested up to this depth cannot fill the stack, even with the longest argument lists. */
 const SAFE_DEPTH = 4
 /** Passing these as arguments takes 96 KiB of stack. */

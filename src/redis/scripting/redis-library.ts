@@ -2,7 +2,7 @@ import { type Argv, hasValidArity } from '../engine/command.ts'
 import { formatDouble, parseInteger } from '../engine/numbers.ts'
 import { errorReply, isTagged, type Reply } from '../engine/reply.ts'
 import type { CallContext } from '../evaluation/context.ts'
-import { execution, STEPS_PER_CHECK } from '../lua/execution.ts'
+import { execution } from '../lua/execution.ts'
 import { type Arguments, functionsOf, library } from '../lua/library/arguments.ts'
 import { LuaError, NO_VALUES, Table, type Value } from '../lua/values.ts'
 import { REDIS_VERSION, REDIS_VERSION_NUMBER } from '../version.ts'
@@ -26,12 +26,6 @@ export const LOAD_TIME_MEMBERS = {
   REDIS_VERSION,
   REDIS_VERSION_NUM: REDIS_VERSION_NUMBER
 }
-
-/**
- * The limits are checked after every eighth command at the latest. A long command reports its work
- * itself, but a short one may still wait for the disk.
- */
-const COMMAND_STEPS = STEPS_PER_CHECK / 8
 
 const REPLICATION_MODES = { REPL_NONE: 0, REPL_AOF: 1, REPL_SLAVE: 2, REPL_REPLICA: 2, REPL_ALL: 3 }
 
@@ -95,7 +89,8 @@ function runCommand(call: ScriptCall, values: Value[]): Reply {
   if (refusal !== undefined) return errorReply(refusal)
   execution.reserveStack()
   const reply = call.context.run(argv)
-  execution.charge(COMMAND_STEPS)
+  // Check after every command, because some take long without reporting their work.
+  execution.check()
   return reply
 }
 

@@ -4,8 +4,14 @@ import { DATA_COMMANDS } from '../../../../src/redis/engine/command-table.ts'
 import type { CallContext } from '../../../../src/redis/evaluation/context.ts'
 import { scriptCommands } from '../../../../src/redis/scripting/commands.ts'
 
-/** Returns a function that runs a scripting command. `redis.call` returns its own arguments. */
-export function scriptRunner(elapsedMs = () => 0, measure: MeasureUsage = measureNothing) {
+/**
+ * Returns a function that runs a scripting command. By default, `redis.call` returns its arguments.
+ */
+export function scriptRunner(
+  elapsedMs = () => 0,
+  measure: MeasureUsage = measureNothing,
+  run: CallContext['run'] = (argv) => argv
+) {
   const commands = new Map(scriptCommands(measure).map((command) => [command.name, command]))
   const entries = new Map<string, string | undefined>()
   const read = (name: string) => entries.get(name)
@@ -16,7 +22,7 @@ export function scriptRunner(elapsedMs = () => 0, measure: MeasureUsage = measur
     catalog: { cached: read, read, ensure: write, write },
     elapsedMs,
     commandOf: (name) => commands.get(name) ?? DATA_COMMANDS.get(name),
-    run: (argv) => argv,
+    run,
     abort: fail
   }
   return (...argv: string[]) => commands.get(argv[0] as string)?.run({ ...context }, argv)

@@ -43,14 +43,15 @@ test.each(RUNAWAYS)('%s is stopped', (script) => {
   expect(() => limited('eval', script, '0')).toThrow('it was stopped')
 })
 
-test('a script without loops is stopped if its commands are slow', () => {
+test('the time limit is checked after every command', () => {
   let ms = 0
   const limited = scriptRunner(
-    () => (ms += 20),
-    () => ({ ...measureNothing(), cpuMs: ms })
+    () => ms,
+    () => ({ ...measureNothing(), cpuMs: ms }),
+    () => (ms += 110)
   )
-  const script = "redis.call('get', 'k') ".repeat(200)
-  expect(() => limited('eval', script, '0')).toThrow('it was stopped')
+  expect(() => limited('eval', "while true do redis.call('get', 'k') end", '0')).toThrow('stopped')
+  expect(ms).toBe(330)
 })
 
 test('a script is stopped when the heap grows too much', () => {
