@@ -9,6 +9,8 @@ const POOLED_BYTES_MAX = 4 * 1024
 class Slab {
   #block = new ArrayBuffer(BLOCK_BYTES)
   #used = 0
+  /** The bytes that have been taken from blocks so far. */
+  allocatedBytes = 0
 
   /** The returned bytes are not zeroed. */
   allocate(length: number): Uint8Array {
@@ -19,6 +21,7 @@ class Slab {
     }
     const bytes = new Uint8Array(this.#block, this.#used, length)
     this.#used += length
+    this.allocatedBytes += length
     return bytes
   }
 
@@ -41,5 +44,3 @@ class Slab {
 export const transientSlab = new Slab()
 /** For state keys and records, which live until a flush or until the cache evicts them. */
 export const stateSlab = new Slab()
-/** For cached records, which must not share a block with writes that are soon overwritten. */
-export const cacheSlab = new Slab()

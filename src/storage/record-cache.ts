@@ -1,4 +1,4 @@
-import { cacheSlab } from '../protocol/slab.ts'
+import { stateSlab } from '../protocol/slab.ts'
 import { hashKey, KeyTable } from './key-table.ts'
 
 export interface Slot {
@@ -21,7 +21,8 @@ export interface Slot {
 const SLOT_BYTES = 96
 /** Larger records are not cached, because they would evict many others. */
 const RECORD_BYTES_MAX = 4 * 1024
-const WASTE_RATIO_MAX = 2
+/** The least that the slab allocates between two rotations of all groups. */
+const ROTATION_BYTES_MIN = 1024 * 1024
 
 export const isCacheable = (record: Uint8Array): boolean => record.length <= RECORD_BYTES_MAX
 
@@ -34,12 +35,6 @@ export function slotBytes({ key, value }: Slot): number {
   return SLOT_BYTES + 2 * key.length + (value?.length ?? 0)
 }
 
-/** Copies a clean record, so that it does not keep an otherwise unused slab alive. */
-function moveToNewSlab(slot: Slot): void {
-  slot.key = cacheSlab.copy(slot.key)
-  slot.value &&= cacheSlab.copy(slot.value)
-}
-
 /**
  * One group's records in memory. Dirty records always stay. Clean records are evicted by an
  * approximate LRU: `rotate` drops those that have not been used since the previous call.
@@ -48,8 +43,6 @@ export class RecordMap {
   readonly #cache: RecordCache
   #slots = new KeyTable<Slot>()
   #cleanBytes = 0
-  /** The size of all changes since the last flush ended, including the overwritten ones. */
-  #writtenBytes = 0
   /** The number of the last durable flush. A slot is clean if its `flush` is at most this. */
   #durable = 0
   /** Memoizes the last lookup, since most keys are read and then set with the same array. */
@@ -82,7 +75,7 @@ export class RecordMap {
   addClean(key: Uint8Array, value: Uint8Array): void {
     if (value.length > RECORD_BYTES_MAX) return
     // Copy both: LevelDB's buffers are off-heap, and the key may be a view into a frame.
-    this.#addBytes(slotBytes(this.#add(cacheSlab.copy(key), cacheSlab.copy(value), 0)))
+    this.#addBytes(slotBytes(this.#add(stateSlab.copy(key), stateSlab.copy(value), 0)))
     this.#cache.trim()
   }
 
@@ -91,7 +84,6 @@ export class RecordMap {
    * first change for that flush, returns its slot, which the caller adds to its dirty list.
    */
   set(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot | undefined {
-    this.#writtenBytes += key.length + (value?.length ?? 0)
     const slot = this.find(key)
     if (slot === undefined) return this.#add(key, value, flush)
     if (slot.flush <= this.#durable) this.#addBytes(-slotBytes(slot))
@@ -103,20 +95,12 @@ export class RecordMap {
 
   onFlushed(slots: readonly Slot[], flush: number): void {
     this.#durable = flush
-    const kept: Slot[] = []
     let bytes = 0
     for (const slot of slots) {
       if (slot.flush > flush) continue
       if (slot.value === undefined || !isCacheable(slot.value)) this.#evict(slot)
-      else {
-        kept.push(slot)
-        bytes += slotBytes(slot)
-      }
+      else bytes += slotBytes(slot)
     }
-    // If most writes were overwritten or deleted, as in a queue, the few records that remain would
-    // keep slabs alive that are many times their size.
-    if (this.#writtenBytes > WASTE_RATIO_MAX * bytes) for (const slot of kept) moveToNewSlab(slot)
-    this.#writtenBytes = 0
     this.#addBytes(bytes)
     this.#cache.trim()
   }
@@ -126,7 +110,7 @@ export class RecordMap {
     let bytes = 0
     this.#slots.retain((slot) => {
       const isKept = slot.isRecent || slot.flush > this.#durable
-      if (isKept) slot.isRecent = !slot.isRecent
+      if (isKept) slot.isRecent = false
       else bytes += slotBytes(slot)
       return isKept
     })
@@ -149,7 +133,9 @@ export class RecordMap {
 
   #promote(slot: Slot): void {
     slot.isRecent = true
-    if (slot.flush <= this.#durable) moveToNewSlab(slot)
+    // Copy the record, so that it does not keep an otherwise unused block of the slab alive.
+    slot.key = stateSlab.copy(slot.key)
+    if (slot.value !== undefined && isCacheable(slot.value)) slot.value = stateSlab.copy(slot.value)
   }
 
   #evict(slot: Slot): void {
@@ -173,6 +159,8 @@ export class RecordCache {
   readonly #maps: RecordMap[] = []
   #bytes = 0
   #next = 0
+  /** `stateSlab.allocatedBytes` when all groups were last rotated. */
+  #rotatedAt = stateSlab.allocatedBytes
 
   constructor(bytesMax: number, hashSeed = 0) {
     this.hashSeed = hashSeed
@@ -194,6 +182,13 @@ export class RecordCache {
   }
 
   trim(): void {
+    // A record keeps its whole block of the slab alive, even if all other writes in that block have
+    // been overwritten. After two rotations, each record has been evicted or copied to a new block.
+    const { allocatedBytes } = stateSlab
+    if (allocatedBytes - this.#rotatedAt > Math.max(2 * this.#bytesMax, ROTATION_BYTES_MIN)) {
+      this.#rotatedAt = allocatedBytes
+      for (const map of this.#maps) map.rotate()
+    }
     // Rotate each map at most twice, which is enough to evict all its flushed records.
     for (let steps = 2 * this.#maps.length; this.#bytes > this.#bytesMax && steps > 0; steps--) {
       this.#maps[this.#next]?.rotate()

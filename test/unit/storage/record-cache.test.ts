@@ -102,22 +102,32 @@ test('reads return the last write, and clean records stay within the limit', () 
   expect(full).toBeGreaterThan(600)
 })
 
-test('the records that outlast many short-lived ones do not keep their slabs alive', () => {
-  const records = new RecordMap(new RecordCache(1024 * 1024))
-  const name = (text: string): Uint8Array => stateSlab.copy(utf8(text))
-  const kept: Slot[] = []
-  for (let flush = 1; flush <= 100; flush++) {
-    const lasting = records.set(name(`page ${flush}`), stateSlab.allocate(100), flush) as Slot
-    const dirty = [lasting]
-    for (let job = 0; job < 100; job++) {
-      dirty.push(records.set(name(`job ${flush} ${job}`), stateSlab.allocate(1_000), flush) as Slot)
-      records.set(name(`job ${flush} ${job}`), undefined, flush)
+test.each(['the same group', 'another group'])(
+  'small records keep little memory alive beside overwritten ones in %s',
+  (where) => {
+    const bytesMax = 512 * 1024
+    const cache = new RecordCache(bytesMax)
+    const lasting = new RecordMap(cache)
+    const hot = where === 'the same group' ? lasting : new RecordMap(cache)
+    const name = (text: string): Uint8Array => stateSlab.copy(utf8(text))
+    const slots: Slot[] = []
+    for (let flush = 1; flush <= 300; flush++) {
+      const created = [lasting.set(name(`new ${flush}`), stateSlab.allocate(100), flush) as Slot]
+      const overwritten = Array.from({ length: 18 }, (_, i) =>
+        hot.set(name(`hot ${i % 2}`), stateSlab.allocate(3_500), flush)
+      ).filter((slot) => slot !== undefined)
+      slots.push(...created)
+      hot.onFlushed(overwritten, flush)
+      lasting.onFlushed(created, flush)
+      expect(lasting.find(utf8('new 1'))).toBeDefined()
     }
-    records.onFlushed(dirty, flush)
-    kept.push(lasting)
+    // A lookup moves a record, so its block is noted first.
+    const blocks = new Set(
+      slots
+        .map(({ key }) => key)
+        .filter((key) => lasting.find(key))
+        .map(({ buffer }) => buffer)
+    )
+    expect(blocks.size * 64 * 1024).toBeLessThan(5 * bytesMax)
   }
-  expect(records.find(name('page 1'))).toBe(kept[0])
-  expect(records.find(name('job 1 0'))).toBeUndefined()
-  const blocks = new Set(kept.flatMap(({ key, value }) => [key.buffer, value?.buffer]))
-  expect(blocks.size).toBeLessThanOrEqual(2)
-})
+)
