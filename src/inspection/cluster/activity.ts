@@ -9,8 +9,8 @@ import type {
 import { partitionOf, partitionOfPrefix } from '../../protocol/partitioning.ts'
 import { LISTED_KEYS_MAX } from '../node/transactions.ts'
 import { LOCK_ORDERS } from '../ordering.ts'
-import { type KeyText, keyBytes, type LockFilter } from '../queries.ts'
-import type { Survey } from './survey.ts'
+import { type KeyText, keyBytes, type LockFilter, type Reports } from '../queries.ts'
+import { PARTIAL_WAIT_MS, type Survey } from './survey.ts'
 
 const CHANGES_MAX = 60
 
@@ -29,29 +29,8 @@ export async function readLocks(
   { offset, ...filter }: LockFilter & { readonly offset: number },
   { format }: KeyDisplay
 ): Promise<LockList> {
-  const { partitions } = survey.map.settings
-  const wanted = filter.isExact
-    ? filter.prefixes.map((key) => groupOfPartition(partitionOf(keyBytes(key), partitions)))
-    : survey.allGroups
   const limit = offset + filter.limit
-  const order = LOCK_ORDERS[filter.sort]
-  const read = async (limitOf: (share: number) => number) => {
-    const { reports, missing } = await survey.groups(wanted, 'locks', (groups) => ({
-      ...filter,
-      limit: limitOf(groups.length / wanted.length),
-      groups
-    }))
-    return { reports, missing, sorted: reports.flatMap(({ locks }) => locks).sort(order) }
-  }
-  // Hashing spreads the first locks over the nodes, so each node sends only about its share. If a
-  // node may have held back a lock of the page, all are queried again.
-  const first = await read((share) => Math.min(limit, rowsToRequest(limit * share)))
-  const last = first.sorted[limit - 1]
-  const isComplete = first.reports.every(({ locks, held }) => {
-    const own = locks.at(-1)
-    return held === locks.length || (own && last && order(own, last) >= 0)
-  })
-  const { reports, missing, sorted } = isComplete ? first : await read(() => limit)
+  const { reports, missing, sorted } = await readFirstLocks(survey, { ...filter, limit })
   return {
     time: survey.deps.time(),
     locks: sorted.slice(offset, limit).map((lock) => ({ ...lock, key: format(lock.key) })),
@@ -59,6 +38,42 @@ export async function readLocks(
     waiting: reports.reduce((sum, { waiting }) => sum + waiting, 0),
     missingPartitions: missing.length
   }
+}
+
+/**
+ * Hashing spreads the first locks over the nodes, so each node sends only about its share. If a
+ * node may have held back one of them, those that answered are queried again. Half of the time is
+ * kept for that.
+ */
+async function readFirstLocks(survey: Survey, filter: LockFilter) {
+  const { isExact, prefixes, limit, sort } = filter
+  const { partitions } = survey.map.settings
+  const wanted = isExact
+    ? prefixes.map((key) => groupOfPartition(partitionOf(keyBytes(key), partitions)))
+    : survey.allGroups
+  const order = LOCK_ORDERS[sort]
+  const sortedOf = (reports: readonly Reports['locks'][]) =>
+    reports.flatMap(({ locks }) => locks).sort(order)
+  const shareOf = (groups: readonly GroupId[]) => {
+    const rows = rowsToRequest((limit * groups.length) / wanted.length)
+    return { ...filter, limit: Math.min(limit, rows), groups }
+  }
+  const waitMs = Math.min(PARTIAL_WAIT_MS, Math.ceil(survey.remainingMs / 2))
+  const first = await survey.groups(wanted, 'locks', shareOf, waitMs)
+  const sorted = sortedOf(first.reports)
+  const last = sorted[limit - 1]
+  const isComplete = first.reports.every(({ locks, held }) => {
+    const own = locks.at(-1)
+    return held === locks.length || (own && last && order(own, last) >= 0)
+  })
+  if (isComplete) return { ...first, sorted }
+  const silent = new Set(first.missing)
+  const answered = wanted.filter((group) => !silent.has(group))
+  const { reports, missing } = await survey.groups(answered, 'locks', (groups) => ({
+    ...filter,
+    groups
+  }))
+  return { reports, missing: [...silent, ...missing], sorted: sortedOf(reports) }
 }
 
 export async function readTransactions(

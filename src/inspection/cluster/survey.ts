@@ -8,7 +8,7 @@ import type { ClusterDeps } from '../ports.ts'
 import { decodeJson, encodeJson, type Queries, type QueryType, type Reports } from '../queries.ts'
 
 /** How long a query waits for a node if the result may leave that node out. */
-const PARTIAL_WAIT_MS = 2_000
+export const PARTIAL_WAIT_MS = 2_000
 const RETRY_MS = 50
 
 export interface NodeReports<T extends QueryType> {

@@ -119,6 +119,30 @@ test.each([
   expect(Math.max(...rows.slice(0, 3))).toBeLessThan(60)
 })
 
+test('a silent node does not take the time that the others need for their locks', async () => {
+  const { cluster, server, inspect, call } = await start('silent node', 3, { partitions: 64 })
+  for (let i = 0; i < 300; i++) call(acquire(`${1_000 + i}`, 'owner'))
+  const [own, slow, silent] = cluster.nodes.map(({ name }) => name) as [string, string, string]
+  const read = () => {
+    const { deps } = server.inspection
+    // Each request takes 10 ms, so that it fails if no time is left.
+    const delayed: ClusterDeps['call'] = (operation, options, done) =>
+      deps.call(operation, options, (outcome) => {
+        cluster.network.clog(slow, own, 10)
+        done(outcome)
+      })
+    const filter = { ...ALL_LOCKS, sort: 'key', offset: 140, limit: 10 } as const
+    return readLocks(new Survey({ ...deps, call: delayed }, 400), filter, DISPLAY)
+  }
+  cluster.network.clog(silent, own, 600)
+  const { locks, held, missingPartitions } = await inspect(read)
+  const led = [...(cluster.nodes[2]?.server?.host.replicas() ?? [])].filter(
+    ({ isLeader, group }) => isLeader && group !== 0
+  )
+  expect([locks.length, missingPartitions]).toEqual([10, led.length])
+  expect(held).toBeGreaterThan(150)
+})
+
 test('inspection does not make a node fetch the map', async () => {
   const { cluster, inspect } = await start('old map')
   const fetches = () =>
