@@ -200,9 +200,9 @@ export class Raft {
   }
 
   /**
-   * If a follower has entries to persist and a whole batch to apply, it holds that batch back until
-   * `resumeDelivery` or `deliverInBatches`. The leader then need not wait for the follower's state
-   * machine.
+   * If a follower has entries to persist, and BATCH_BYTES of entries in memory, it delivers nothing
+   * until `resumeDelivery` or `deliverInBatches`. The leader then need not wait for the follower's
+   * state machine.
    */
   pauseLargeDelivery(): void {
     const { log } = this.#core
