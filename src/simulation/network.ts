@@ -67,6 +67,8 @@ export class SimulatedNetwork {
   readonly #clogs = new Map<string, number>()
   /** Latency factor for each `from>to` pair. */
   readonly #slow = new Map<string, number>()
+  /** The peers between which a request was replayed. Undefined after `endReplays`. */
+  #replayedPairs: (readonly [PeerId, PeerId])[] | undefined = []
 
   constructor(sim: Simulator, knobs: Partial<NetworkKnobs> = {}) {
     this.sim = sim
@@ -188,9 +190,21 @@ export class SimulatedNetwork {
       if (now === undefined || this.isBlocked(from, to.self)) return
       if (this.knobs.replay === 0 && !late.isSafeAfterFaults) return
       this.sim.schedule(now.process, 0, `replayed frame of ${from}`, () => {
+        if (this.#replayedPairs === undefined) return
+        if (late.frame !== frame) this.#replayedPairs.push([from, to.self])
         now.redeliver(from, late.frame, channel)
       })
     })
+  }
+
+  /**
+   * Replays no more frames, and resets the links that have carried a replayed request. Its id is
+   * above all real ones, so the receiver would keep discarding some requests of that link as
+   * duplicates.
+   */
+  endReplays(): void {
+    for (const [from, to] of this.#replayedPairs ?? []) this.reset(from, to)
+    this.#replayedPairs = undefined
   }
 
   isBlocked(from: PeerId, to: PeerId): boolean {

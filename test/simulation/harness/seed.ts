@@ -275,6 +275,7 @@ class SeedScenario {
     this.#transfers?.stop()
     for (const workload of this.#workloads) workload.stop()
     settle(cluster, TIMEOUT_MS * 3, () => this.#unanswered)
+    cluster.network.endReplays()
     for (const workload of this.#workloads) workload.readAll?.()
     const [client] = cluster.clients
     const caller = this.#caller(client as SimulatedClient)
