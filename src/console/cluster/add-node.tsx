@@ -32,7 +32,8 @@ export function AddNodeDialog({ cluster, onClose }: Closable & { cluster: Cluste
         Run this on {isRemote ? 'the new machine' : 'the machine of this cluster'}
         {(added.hasClusterKey || added.hasHttpToken) &&
           ', with the secret files of the other nodes'}
-        . The node gets its share of the data automatically.
+        . The node gets its share of the data automatically. Add <code>--redis</code> or{' '}
+        <code>--s3</code> with an address if it should serve that protocol.
       </p>
       <div class="pair">
         <Field label="Zone" placeholder="none" value={zone} onValue={setZone} />

@@ -37,6 +37,29 @@ export function Button({ kind, label, disabled, onClick, children }: ButtonProps
   )
 }
 
+/** The buttons keep their places on every page. A button without an action is disabled. */
+export function PageButtons({
+  previousLabel = 'Previous',
+  onPrevious,
+  onNext
+}: {
+  previousLabel?: string
+  onPrevious: (() => void) | undefined
+  onNext: (() => void) | undefined
+}) {
+  if (onPrevious === undefined && onNext === undefined) return null
+  return (
+    <div class="page-buttons">
+      <Button disabled={!onPrevious} onClick={() => onPrevious?.()}>
+        {previousLabel}
+      </Button>
+      <Button disabled={!onNext} onClick={() => onNext?.()}>
+        Next
+      </Button>
+    </div>
+  )
+}
+
 export function Form({
   class: className = 'form',
   onSubmit,

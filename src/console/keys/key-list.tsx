@@ -1,6 +1,6 @@
 import { useRef, useState } from 'preact/hooks'
 import { FIRST_ROWS_MS, type KeyCount, type KeyListing } from '../../protocol/inspection/api.ts'
-import { Button, Command, Field, Form } from '../components/controls.tsx'
+import { Command, Field, Form, PageButtons } from '../components/controls.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Empty, type Parent, Problem } from '../components/layout.tsx'
 import { LinkTable } from '../components/table.tsx'
@@ -188,6 +188,7 @@ function Pager({
   // Cursors lead only forward, so the way back is remembered.
   const origins = useRef(new Map<string | undefined, Parameters>()).current
   const previous = origins.get(cursor)
+  const isFirst = !(cursor ?? start)
   const open = (position: Parameters): void => {
     location.assign(linkTo('keys', { ...parameters, start: '', cursor: '', ...position }))
     scrollTo(0, 0)
@@ -209,10 +210,11 @@ function Pager({
       {(page.cursor ?? cursor ?? start) && (
         <Field label="Go to" placeholder={prefix} value={target} onValue={setTarget} />
       )}
-      {(cursor ?? start) && (
-        <Button onClick={() => open(previous ?? {})}>{previous ? 'Previous' : 'First'}</Button>
-      )}
-      {page.cursor && <Button onClick={() => isLoading || next()}>Next</Button>}
+      <PageButtons
+        previousLabel={isFirst || previous ? 'Previous' : 'First'}
+        onPrevious={isFirst ? undefined : () => open(previous ?? {})}
+        onNext={page.cursor ? () => isLoading || next() : undefined}
+      />
     </Form>
   )
 }

@@ -4,7 +4,7 @@ import { KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { Button, Search } from '../components/controls.tsx'
 import { Detail, Notice } from '../components/layout.tsx'
 import type { Subscription } from '../connection/connection.ts'
-import { isAllowed, prefixesOf, useSession } from '../connection/session.ts'
+import { isAllowed, prefixesOf, useLoad, useSession } from '../connection/session.ts'
 import { linkTo, type Parameters } from '../route.ts'
 import { toBase64url, unescapeBytes } from '../text/bytes.ts'
 import { Changes } from './changes.tsx'
@@ -12,6 +12,7 @@ import { Editor } from './editor.tsx'
 import { KeyDetail } from './key-detail.tsx'
 import { KeyList, ReadablePrefixes } from './key-list.tsx'
 import { BASE64URL, draftOf } from './records.ts'
+import { HOME_PREFIX, hasKeys } from './redis.ts'
 
 /** Cuts off what exceeds a key, because the node would refuse the whole stream. */
 export const streamKey = (text: string): string =>
@@ -44,6 +45,7 @@ export function KeysView({ parameters }: { parameters: Parameters }) {
           Your roles let you read only the prefixes that are listed here.
         </Notice>
       )}
+      <RedisHint typed={parameters.prefix ?? ''} version={version} />
       <div class="split">
         {mayList ? <KeyList parameters={parameters} version={version} /> : <ReadablePrefixes />}
         <div class="stack">
@@ -63,6 +65,25 @@ export function KeysView({ parameters }: { parameters: Parameters }) {
         </div>
       </div>
     </>
+  )
+}
+
+/** Redis keys are stored under a prefix, so a search for their names alone does not find them. */
+function RedisHint({ typed, version }: { typed: string; version: number }) {
+  const { identity } = useSession()
+  const stored = HOME_PREFIX + unescapeBytes(typed)
+  const maySearch =
+    typed !== '' && stored.length <= KEY_BYTES_MAX && isAllowed(identity, 'read', stored)
+  const { value, isLoading } = useLoad(
+    async (api, signal) => maySearch && (await hasKeys(api, stored, signal)),
+    [stored, maySearch, version]
+  )
+  if (isLoading || !value) return null
+  return (
+    <Notice tone="keys">
+      Redis database 0 has keys with this prefix.{' '}
+      <a href={linkTo('keys', { prefix: HOME_PREFIX + typed })}>Show them</a>
+    </Notice>
   )
 }
 

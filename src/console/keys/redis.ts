@@ -1,4 +1,4 @@
-import type { JsonKey } from '../../protocol/inspection/api.ts'
+import type { JsonKey, KeyListing } from '../../protocol/inspection/api.ts'
 import type { Api } from '../connection/api.ts'
 import { type ByteString, encodeText, fromJson, toBase64url } from '../text/bytes.ts'
 
@@ -18,6 +18,14 @@ interface Page {
 
 /** The prefixes of redis/key-layout.ts, which cannot be loaded in a browser. */
 const STORED_KEY = /^(?:\{redis:(\d+)\}|redis:(\d+):)(.+)$/s
+/** The prefix of database 0, which most programs use. */
+export const HOME_PREFIX = '{redis:0}'
+
+/** Whether any key starts with `prefix`. With a {tag} in it, this reads a single partition. */
+export async function hasKeys(api: Api, prefix: ByteString, signal: AbortSignal): Promise<boolean> {
+  const query = { encoding: 'base64url', delimiter: '', prefix: toBase64url(prefix), limit: 1 }
+  return (await api.json<KeyListing>('/v1/kv', { query, signal })).entries.length > 0
+}
 
 /**
  * Returns undefined if the key is in no Redis database, as after a restore under another prefix.

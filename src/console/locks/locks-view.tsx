@@ -1,5 +1,5 @@
 import { type ListedLock, LOCK_OFFSET_MAX, type LockList } from '../../protocol/inspection/api.ts'
-import { Button, Command, Field, Search } from '../components/controls.tsx'
+import { Command, Field, PageButtons, Search } from '../components/controls.tsx'
 import { Empty, Notice, Problem } from '../components/layout.tsx'
 import { LinkTable } from '../components/table.tsx'
 import { ShortKey, UserText } from '../components/user-text.tsx'
@@ -74,8 +74,12 @@ export function LocksView({ parameters }: { parameters: Parameters }) {
 
 function Locks({ page, parameters }: { page: LockList; parameters: Parameters }) {
   const { sort, offset } = positionOf(parameters)
-  const open = (position: object): void =>
+  const open = (position: object): void => {
     location.assign(linkTo('locks', { ...parameters, ...position }))
+    scrollTo(0, 0)
+  }
+  const hasNext = offset + PAGE_LOCKS < page.held && offset < LOCK_OFFSET_MAX
+  const shown = page.locks.length
   if (page.held === 0) {
     if (parameters.prefix) return <Empty title="No held lock starts with this prefix" />
     return (
@@ -94,6 +98,7 @@ function Locks({ page, parameters }: { page: LockList; parameters: Parameters })
       </LinkTable>
       <div class="pager">
         <span>
+          {shown > 0 && shown < page.held && `${count(offset + 1)} to ${count(offset + shown)} of `}
           <b>{count(page.held)}</b> held, <b>{count(page.waiting)}</b> waiting
         </span>
         <Field
@@ -102,14 +107,12 @@ function Locks({ page, parameters }: { page: LockList; parameters: Parameters })
           value={sort}
           onValue={(order) => open({ sort: order, offset: '' })}
         />
-        {offset > 0 && (
-          <Button onClick={() => open({ offset: Math.max(0, offset - PAGE_LOCKS) })}>
-            Previous
-          </Button>
-        )}
-        {offset + PAGE_LOCKS < page.held && offset < LOCK_OFFSET_MAX && (
-          <Button onClick={() => open({ offset: offset + PAGE_LOCKS })}>Next</Button>
-        )}
+        <PageButtons
+          onPrevious={
+            offset > 0 ? () => open({ offset: Math.max(0, offset - PAGE_LOCKS) }) : undefined
+          }
+          onNext={hasNext ? () => open({ offset: offset + PAGE_LOCKS }) : undefined}
+        />
       </div>
     </section>
   )

@@ -226,6 +226,40 @@ test('Redis strings can be edited, and collections can be read and deleted', asy
   expect(await redis.ttl('text')).toBeGreaterThan(0)
 })
 
+test('a search points to the Redis keys that start with its prefix', async () => {
+  const redis = new Redis(await node.listening('redis'))
+  onTestFinished(() => redis.disconnect())
+  await redis.set('session:1', 'Ada')
+  const page = await open(`${url}/ui/#keys?prefix=session:`)
+  await link(page, 'Show them').waitFor()
+  await expectAccessible(page)
+  await link(page, 'Show them').click()
+  await expectText(region(page, 'Keys'), '{redis:0}session:1')
+  expect(await link(page, 'Show them').count()).toBe(0)
+})
+
+test('the pages of locks say which rows they show, and Next stays in its place', async () => {
+  await using kv = await connect({ seeds: await node.listening() })
+  const names = Array.from({ length: 250 }, (_, i) => `paged:${1_000 + i}`)
+  const locks = await Promise.all(names.map((name) => kv.lock(name)))
+  const page = await open(`${url}/ui/#locks?prefix=paged:&sort=key`)
+  await page.setViewportSize({ width: 1280, height: 800 })
+  const places: unknown[] = []
+  for (const first of [0, 100, 200]) {
+    if (first > 0) await button(page, 'Next').click()
+    await expectText(
+      region(page, 'Locks'),
+      new RegExp(`${names[first]} .* ${first + 1} to \\d+ of 250 held`)
+    )
+    expect(await page.evaluate('scrollY')).toBe(0)
+    places.push(await button(page, 'Next').boundingBox())
+    await page.evaluate('scrollTo(0, 1000)')
+  }
+  expect(places).toEqual([places[0], places[0], places[0]])
+  expect(await button(page, 'Next').isDisabled()).toBe(true)
+  await Promise.all(locks.map((lock) => lock.release()))
+})
+
 test('changes under a prefix appear live', async () => {
   const page = await open(`${url}/ui/#keys?prefix=job:`)
   const changes = region(page, 'Live changes')
