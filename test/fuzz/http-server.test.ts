@@ -94,6 +94,23 @@ async function statusOf({ call, method, path, headers, body }: FuzzedRequest): P
   }
 }
 
+test('every response of the file calls matches the OpenAPI document', async () => {
+  const text = { headers: { 'content-type': 'text/plain' }, body: 'hello' }
+  const { headers } = await sendRequest(url, 'PUT /v1/files/docs/a', text)
+  const requests = [
+    ['GET /v1/files/docs/a', {}, 200],
+    ['GET /v1/files/docs/', {}, 200],
+    ['GET /v1/files/docs/a', { range: 'bytes=1-2' }, 206],
+    ['GET /v1/files/docs/a', { 'if-none-match': `${headers.etag}` }, 304],
+    ['GET /v1/files/docs/a', { 'if-match': '"other"' }, 412],
+    ['GET /v1/files/docs/a', { range: 'bytes=9-' }, 416],
+    ['DELETE /v1/files/docs/a', {}, 200],
+    ['GET /v1/files/docs/a', {}, 404]
+  ] as const
+  for (const [line, headers, status] of requests)
+    expect((await sendRequest(url, line, { headers })).status).toBe(status)
+})
+
 test('almost valid requests cause no internal error', async () => {
   const counts = new Map<number, number>()
   await fuzz(

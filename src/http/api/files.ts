@@ -1,4 +1,4 @@
-import { contentEncoding, timeout } from './schemas.ts'
+import { contentEncoding, PROBLEM, timeout } from './schemas.ts'
 import type { Endpoint } from './types.ts'
 
 export const PATH_PARAMETER = {
@@ -19,6 +19,13 @@ export const LIST_LIMIT = {
 } as const
 
 const etags = { type: 'string', title: 'a list of ETags, or *' } as const
+
+const ownHeaders = {
+  ETag: {
+    description: 'The ETag of the file, in double quotes.',
+    schema: { type: 'string', pattern: '^"[^"]+"$' }
+  }
+}
 
 // Range and the date-based conditional headers are supported, but not listed here. Once a header is
 // listed for one endpoint, all endpoints that do not list it reject it.
@@ -71,14 +78,19 @@ export const FILE_ENDPOINTS = {
         description:
           'The content of the file. For a folder, JSON with `entries`, plus `next` if more ' +
           'pages follow.',
-        content: ['application/octet-stream', {}]
+        content: ['*/*', {}],
+        ownHeaders
       },
       206: {
         description: 'The requested range of the file.',
-        content: ['application/octet-stream', {}]
+        content: ['*/*', {}],
+        ownHeaders
       },
-      304: { description: 'The file has not changed.' },
-      416: { description: 'The range begins after the end of the file.' }
+      304: { description: 'The file has not changed.', ownHeaders },
+      416: {
+        description: 'The range begins after the end of the file.',
+        content: ['application/json', PROBLEM]
+      }
     },
     errors: ['not_found', 'conflict', 'undecodable', 'unavailable', 'timeout']
   },
@@ -94,7 +106,8 @@ export const FILE_ENDPOINTS = {
         content: [
           'application/json',
           { type: 'object', required: ['path', 'size', 'etag', 'type', 'modified'] }
-        ]
+        ],
+        ownHeaders
       }
     }
   },

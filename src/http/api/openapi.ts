@@ -141,10 +141,10 @@ function describeResponses(responses: Endpoint['responses']): Record<string, obj
   )
 }
 
-function describeResponse({ description, content, headers }: ResponseShape): object {
+function describeResponse({ description, content, headers, ownHeaders }: ResponseShape): object {
   return {
     description,
-    headers: headerReferences([...(headers ?? []), TRACE_HEADER]),
+    headers: { ...headerReferences([...(headers ?? []), TRACE_HEADER]), ...ownHeaders },
     ...(content === undefined ? {} : { content: { [content[0]]: { schema: content[1] } } })
   }
 }

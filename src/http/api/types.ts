@@ -62,6 +62,8 @@ export interface ResponseShape {
   readonly content?: readonly [type: string, schema: object]
   /** Keys of `RESPONSE_HEADERS`. */
   readonly headers?: readonly string[]
+  /** OpenAPI header objects for the headers that have another meaning in this response. */
+  readonly ownHeaders?: Readonly<Record<string, object>>
 }
 
 export interface Endpoint {

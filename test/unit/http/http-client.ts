@@ -119,7 +119,7 @@ function expectMatchesOpenApi(method: string, url: string, response: HttpRespons
     expect(response.text, label).toBe('')
     return
   }
-  expect(response.headers['content-type']?.split(';')[0], label).toBe(type)
+  if (type !== '*/*') expect(response.headers['content-type']?.split(';')[0], label).toBe(type)
   if (type === 'application/json') {
     expect(validatorOf(body.schema).Errors(JSON.parse(response.text))[1], label).toEqual([])
   }

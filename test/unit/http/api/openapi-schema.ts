@@ -21,7 +21,8 @@ const mapOf = (one: object): object => ({ type: 'object', additionalProperties: 
 
 const content = {
   ...mapOf(closed([], { schema })),
-  propertyNames: { pattern: '^[a-z]+/[a-z.+-]+$' }
+  // A media type, or the range of all types.
+  propertyNames: { pattern: '^([a-z]+/[a-z.+-]+|\\*/\\*)$' }
 }
 
 const header = closed(['schema'], { description: text, required: { type: 'boolean' }, schema })
