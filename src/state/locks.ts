@@ -297,7 +297,8 @@ export class Locks {
   }
 
   #create({ guard, key }: LockName): LockRecord {
-    const own = { guard, key: stateSlab.copy(key) }
+    // A lock can last for long, so it must not keep a block of a slab alive.
+    const own = { guard, key: new Uint8Array(key) }
     const name = lockText(own)
     const lock = { ...own, name, token: 0, freed: 0, holders: [], queue: [] }
     this.#locks.set(name, lock)

@@ -113,7 +113,8 @@ export class HashedRows<T> {
 
   #addToHash(name: string, [key, value]: Row): void {
     const hash = hashItem(key, value, 0)
-    this.#hashed.set(name, { key, hash })
+    // The key is copied, because it outlives the rest of its block of a slab.
+    this.#hashed.set(name, { key: new Uint8Array(key), hash })
     this.#hash.add(hash)
   }
 }
