@@ -1,7 +1,8 @@
 import process from 'node:process'
 import { setFlagsFromString } from 'node:v8'
 
-const FLAG = '--heap-growing-percent'
+const GROWTH_FLAG = 'heap-growing-percent'
+const PRETENURING_FLAG = 'allocation-site-pretenuring'
 /** With less memory, V8's own limit is kept. */
 const MEMORY_BYTES_MIN = 1024 ** 3
 
@@ -11,6 +12,19 @@ const MEMORY_BYTES_MIN = 1024 ** 3
  * collection can follow another, at about 100 ms of CPU time each.
  */
 export function letHeapDouble(memoryBytes: number): void {
-  const isChosen = process.execArgv.some((flag) => flag.replaceAll('_', '-').startsWith(FLAG))
-  if (!isChosen && memoryBytes >= MEMORY_BYTES_MIN) setFlagsFromString(`${FLAG}=100`)
+  if (!isChosen(GROWTH_FLAG) && memoryBytes >= MEMORY_BYTES_MIN)
+    setFlagsFromString(`--${GROWTH_FLAG}=100`)
+}
+
+/**
+ * Keeps V8 from allocating the objects of requests in the old generation. It starts to do so when
+ * most of them survive a collection, as hundreds of requests in flight do. Each finished request
+ * then stays in memory until the next full collection, with everything that it refers to.
+ */
+export function disablePretenuring(): void {
+  if (!isChosen(PRETENURING_FLAG)) setFlagsFromString(`--no-${PRETENURING_FLAG}`)
+}
+
+function isChosen(name: string): boolean {
+  return process.execArgv.some((flag) => flag.replaceAll('_', '-').includes(name))
 }

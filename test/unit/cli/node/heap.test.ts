@@ -6,12 +6,12 @@ const MODULE = new URL('../../../../src/cli/node/heap.ts', import.meta.url).href
 const GIB = 1024 ** 3
 
 /** V8's version tag for cached code covers its flags, so it changes only if V8 knows the flag. */
-function changesFlags(memoryBytes: number, flags: readonly string[] = []): boolean {
+function changesFlags(call: string, flags: readonly string[] = []): boolean {
   const program = `
     const { cachedDataVersionTag } = await import('node:v8')
-    const { letHeapDouble } = await import('${MODULE}')
+    const { disablePretenuring, letHeapDouble } = await import('${MODULE}')
     const before = cachedDataVersionTag()
-    letHeapDouble(${memoryBytes})
+    ${call}
     console.log(cachedDataVersionTag() !== before)`
   const args = [...flags, '--no-warnings', '--input-type=module', '--eval', program]
   const { stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
@@ -20,7 +20,12 @@ function changesFlags(memoryBytes: number, flags: readonly string[] = []): boole
 }
 
 test('the heap may double, unless memory is scarce or the user has chosen the growth', () => {
-  expect(changesFlags(GIB)).toBe(true)
-  expect(changesFlags(GIB / 2)).toBe(false)
-  expect(changesFlags(GIB, ['--heap_growing_percent=20'])).toBe(false)
+  expect(changesFlags(`letHeapDouble(${GIB})`)).toBe(true)
+  expect(changesFlags(`letHeapDouble(${GIB / 2})`)).toBe(false)
+  expect(changesFlags(`letHeapDouble(${GIB})`, ['--heap_growing_percent=20'])).toBe(false)
+})
+
+test('pretenuring is disabled, unless the user has asked for it', () => {
+  expect(changesFlags('disablePretenuring()')).toBe(true)
+  expect(changesFlags('disablePretenuring()', ['--allocation-site-pretenuring'])).toBe(false)
 })
