@@ -160,7 +160,7 @@ export class RedisService implements RedisExecutor {
   readonly #schedule = (pipeline: Pipeline): void => {
     if (this.#scheduled.push(pipeline) > 1) return
     this.#deps.context.timers.soon(() => {
-      for (const scheduled of this.#scheduled.splice(0)) scheduled.onAttemptEnded()
+      for (const scheduled of this.#scheduled.splice(0)) scheduled.advance()
       this.#deps.client.sendAll()
     })
   }

@@ -4,6 +4,7 @@ const FAULTS = 'test/simulation/redis/faults.test.ts'
 const COMMANDS = 'test/simulation/redis/commands.test.ts'
 const CACHE = 'test/unit/storage/write-back-cache.test.ts'
 const ROUND_TRIPS = 'test/simulation/redis/round-trips.test.ts'
+const PIPELINES = 'test/simulation/redis/pipelines.test.ts'
 const READS = 'test/unit/redis/read-queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
@@ -90,5 +91,10 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     file: 'src/replication/read-index.ts',
     from: 'state.applied.index >= raft.commit',
     to: 'true'
+  }),
+  mutant('M853', 'a pipelined command overtakes one for the same partition', PIPELINES, {
+    file: 'src/redis/executor/pipeline.ts',
+    from: 'const run = isSent ? null : runs.get(group)',
+    to: 'if (isSent) continue\n      const run = runs.get(group)'
   })
 ]

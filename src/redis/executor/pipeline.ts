@@ -3,7 +3,6 @@ import { type Argv, hasValidArity } from '../engine/command.ts'
 import { type ByteString, errorReply, OK, type Reply, ReplyError } from '../engine/reply.ts'
 import { type Call, type Message, newCall, type Outcome } from '../evaluation/call.ts'
 import { CHANGE_BYTES_MAX } from '../evaluation/evaluation.ts'
-import { callBytes } from '../evaluation/messages.ts'
 import { channelName, type RedisKey } from '../key-layout.ts'
 import type { OnReply, RedisSession } from './api.ts'
 import { publishAndCount } from './broadcast.ts'
@@ -16,6 +15,8 @@ import { fetchKeys, type KeyFetch } from './remote-rows.ts'
 import { Task, type TaskOwner } from './task.ts'
 
 const WINDOW_MAX = 1_024
+/** While a round has more calls in flight, later calls gather, so that more share a log entry. */
+const JOINED_CALLS_MAX = 16
 /** The revision recorded for a failed `WATCH`. It matches no key, so the transaction fails too. */
 const UNKNOWN_REVISION = Number.MAX_SAFE_INTEGER
 
@@ -26,20 +27,25 @@ interface Watch extends RedisKey {
 
 class TaskRun implements Run {
   readonly group: GroupId
-  readonly calls: Call[] = []
-  isReadOnly = true
-  bytes = 0
-  readonly #tasks: Task[] = []
+  readonly calls: Call[]
+  isReadOnly: boolean
+  bytes: number
+  readonly #tasks: Task[]
 
-  constructor(group: GroupId) {
+  constructor(group: GroupId, first: Task) {
     this.group = group
+    // Most runs have one call, and the first `push` to an array allocates room for 17.
+    this.#tasks = [first]
+    this.calls = [first.call]
+    this.isReadOnly = first.isReadOnly
+    this.bytes = first.bytes
   }
 
-  add(task: Task, bytes: number): void {
+  add(task: Task): void {
     this.#tasks.push(task)
     this.calls.push(task.call)
     this.isReadOnly &&= task.isReadOnly
-    this.bytes += bytes
+    this.bytes += task.bytes
   }
 
   onOutcomes(outcomes: readonly Outcome[]): void {
@@ -50,9 +56,11 @@ class TaskRun implements Run {
 
 /**
  * Runs the calls of one connection in order, in rounds. A round sends consecutive calls for one
- * partition together, and ends when each has a reply or needs a retry. In a database that is spread
- * over partitions, consecutive calls rarely share a partition. There, a round may also send simple
- * commands (see `#isSimple`) to several partitions, ordered only within each.
+ * partition together, and ends when each has a reply or needs a retry.
+ *
+ * In a database that is spread over partitions, consecutive calls rarely share a partition. There,
+ * simple commands (see `#isSimple`) run in a concurrent round, and are ordered only within each
+ * partition. Later simple commands join that round as soon as their partition has none in flight.
  */
 export class Pipeline implements RedisSession, TaskOwner {
   principal = ''
@@ -63,11 +71,11 @@ export class Pipeline implements RedisSession, TaskOwner {
   #tasks: Task[] = []
   #head = 0
   #watched = new Map<string, Watch>()
-  /**
-   * The number of unfinished attempts in this round. Set to 1 when a round is scheduled, so that
-   * new calls do not schedule another.
-   */
+  /** The number of unfinished attempts in this round. */
   #attempts = 0
+  #isScheduled = false
+  /** Whether calls may join this round. That ends when one of its calls needs a retry. */
+  #isConcurrent = false
   /**
    * The maximum number of calls per round. It shrinks when a round leaves calls unanswered, so that
    * fewer calls have to be resent.
@@ -78,7 +86,7 @@ export class Pipeline implements RedisSession, TaskOwner {
   #isClosed = false
   readonly #schedule: (pipeline: Pipeline) => void
 
-  /** `schedule` must call `onAttemptEnded` once the current input has been handled. */
+  /** `schedule` must call `advance` once the current input has been handled. */
   constructor(deps: ExecutorDeps, schedule: (pipeline: Pipeline) => void, isQuiet: boolean) {
     this.deps = deps
     this.#schedule = schedule
@@ -135,9 +143,44 @@ export class Pipeline implements RedisSession, TaskOwner {
     for (const task of this.#tasks.splice(0)) task.abandon()
   }
 
-  onAttemptEnded(): void {
+  onAttemptEnded(task: Task): void {
+    this.#attempts--
+    if (task.reply === undefined) {
+      this.#isConcurrent = false
+      task.concurrent = undefined
+    }
     this.#deliverReplies()
-    if (--this.#attempts > 0 || this.#isClosed) return
+    if (this.#attempts === 0) this.#continue()
+    else if (this.#mayJoin) this.#scheduleAdvance()
+  }
+
+  /** Starts the calls that have arrived, if they need not wait for earlier ones. */
+  advance(): void {
+    this.#isScheduled = false
+    this.#deliverReplies()
+    this.#continue()
+  }
+
+  get #mayJoin(): boolean {
+    return this.#isConcurrent && this.#attempts <= JOINED_CALLS_MAX
+  }
+
+  #scheduleAdvance(): void {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    this.#schedule(this)
+  }
+
+  #continue(): void {
+    if (this.#isClosed) return
+    if (this.#head > 0 && 2 * this.#head >= this.#tasks.length) {
+      this.#tasks = this.#tasks.slice(this.#head)
+      this.#head = 0
+    }
+    if (this.#attempts > 0) {
+      if (this.#mayJoin) this.#sendConcurrently()
+      return
+    }
     const hasStoppedEarly = this.#answeredInRound < this.#sentInRound
     this.#window = Math.min(
       WINDOW_MAX,
@@ -145,28 +188,23 @@ export class Pipeline implements RedisSession, TaskOwner {
     )
     this.#answeredInRound = 0
     this.#sentInRound = 0
-    if (2 * this.#head >= this.#tasks.length) {
-      this.#tasks = this.#tasks.slice(this.#head)
-      this.#head = 0
-    }
+    this.#isConcurrent = false
     const first = this.#tasks[this.#head]
     if (first !== undefined) this.#startRound(first)
   }
 
   #enqueue(call: Call, done: OnReply): Task {
     const task = new Task(this, call, done)
-    const bytes = callBytes(call)
+    const { bytes } = task
     if (bytes > CHANGE_BYTES_MAX) {
       task.reply = errorReply(
         `ERR the command has ${bytes} bytes; the maximum is ${CHANGE_BYTES_MAX}`
       )
     }
     if (this.#isClosed) return task
-    this.#tasks.push(task)
-    if (this.#attempts === 0) {
-      this.#attempts = 1
-      this.#schedule(this)
-    }
+    if (this.#tasks.length === 0) this.#tasks = [task]
+    else this.#tasks.push(task)
+    if (this.#attempts === 0 || this.#mayJoin) this.#scheduleAdvance()
     return task
   }
 
@@ -187,9 +225,7 @@ export class Pipeline implements RedisSession, TaskOwner {
     if (this.#messageOf(first) !== undefined) this.#publish()
     else if (!this.#canLocate(first)) this.#refreshSettings(first)
     else if (first.action !== undefined) this.#runAction(first, first.action)
-    else if (!this.#sendRuns(first)) {
-      new DistributedCall(this.deps, first.call, (outcome) => first.onOutcome(outcome)).start()
-    }
+    else this.#send(first)
   }
 
   #nextTasks(): readonly Task[] {
@@ -223,35 +259,66 @@ export class Pipeline implements RedisSession, TaskOwner {
     }
   }
 
-  /**
-   * Sends the next tasks to their leaders. Returns false if `first` cannot be evaluated by a
-   * leader.
-   */
-  #sendRuns(first: Task): boolean {
-    const { database } = first.call
-    const runs = new Map<GroupId, TaskRun>()
-    let areIndependent = this.deps.settings.layout.isSpread(database)
-    let roundBytes = 0
-    for (const task of this.#nextTasks()) {
+  #send(first: Task): void {
+    const { call, bytes } = first
+    const group = bytes > CHANGE_BYTES_MAX ? undefined : first.group()
+    if (group === undefined) {
+      new DistributedCall(this.deps, call, (outcome) => first.onOutcome(outcome)).start()
+    } else if (this.deps.settings.layout.isSpread(call.database) && this.#isSimple(call)) {
+      this.#attempts = 0
+      this.#isConcurrent = true
+      first.concurrent = { group, isSent: false }
+      this.#sendConcurrently()
+    } else this.#sendRun(new TaskRun(group, first))
+  }
+
+  /** Adds the next calls for the same group to `run`, and sends it. */
+  #sendRun(run: TaskRun): void {
+    const end = Math.min(this.#tasks.length, this.#head + this.#window)
+    for (let at = this.#head + 1; at < end; at++) {
+      const task = this.#tasks[at] as Task
       if (task.reply !== undefined) continue
-      const group = this.#groupOf(task)
-      const bytes = callBytes(task.call)
-      roundBytes += bytes
-      if (
-        group === undefined ||
-        roundBytes > (task === first ? CHANGE_BYTES_MAX : REQUEST_BYTES_TARGET)
-      )
+      if (run.bytes + task.bytes > REQUEST_BYTES_TARGET || this.#groupOf(task) !== run.group) break
+      run.add(task)
+    }
+    this.#attempts = run.calls.length
+    this.#sentInRound = run.calls.length
+    this.deps.client.submit(run)
+  }
+
+  /** Sends the next simple calls whose groups have no call in flight. */
+  #sendConcurrently(): void {
+    /** A group with a call in flight maps to null. */
+    const runs = new Map<GroupId, TaskRun | null>()
+    const database = this.#tasks[this.#head]?.call.database
+    const end = Math.min(this.#tasks.length, this.#head + this.#window)
+    let bytes = 0
+    for (let at = this.#head; at < end; at++) {
+      const task = this.#tasks[at] as Task
+      if (task.reply !== undefined) continue
+      bytes += task.bytes
+      if (task.call.database !== database || (at > this.#head && bytes > REQUEST_BYTES_TARGET))
         break
-      areIndependent &&= task.call.database === database && this.#isSimple(task.call)
-      if (!areIndependent && runs.size > Number(runs.has(group))) break
-      const run = runs.get(group) ?? new TaskRun(group)
-      runs.set(group, run)
-      run.add(task, bytes)
+      task.concurrent ??= this.#locateSimple(task)
+      if (task.concurrent === undefined) break
+      const { group, isSent } = task.concurrent
+      const run = isSent ? null : runs.get(group)
+      if (run === undefined) runs.set(group, new TaskRun(group, task))
+      else if (run !== null) run.add(task)
+      else {
+        runs.set(group, null)
+        continue
+      }
+      task.concurrent.isSent = true
+      this.#attempts++
       this.#sentInRound++
     }
-    this.#attempts = Math.max(1, this.#sentInRound)
-    for (const run of runs.values()) submitRun(this.deps, run)
-    return runs.size > 0
+    for (const run of runs.values()) if (run !== null) submitRun(this.deps, run)
+  }
+
+  #locateSimple(task: Task): Task['concurrent'] {
+    const group = this.#isSimple(task.call) ? this.#groupOf(task) : undefined
+    return group === undefined ? undefined : { group, isSent: false }
   }
 
   #groupOf(task: Task): GroupId | undefined {
@@ -283,11 +350,12 @@ export class Pipeline implements RedisSession, TaskOwner {
       const message = this.#messageOf(task)
       if (message === undefined || bytes > REQUEST_BYTES_TARGET) break
       messages.push(message)
-      bytes += callBytes(task.call)
+      bytes += task.bytes
     }
     publishAndCount(this.deps.broadcast, messages, (receivers) => {
       for (const [at, task] of tasks.slice(0, messages.length).entries()) task.reply = receivers[at]
-      this.#schedule(this)
+      this.#attempts = 0
+      this.#scheduleAdvance()
     })
   }
 

@@ -13,6 +13,7 @@ import {
   type Outcome,
   type Waiting
 } from '../evaluation/call.ts'
+import { callBytes } from '../evaluation/messages.ts'
 import { CATALOG_DATABASE } from '../key-layout.ts'
 import { withPlacement } from '../settings.ts'
 import type { OnReply } from './api.ts'
@@ -41,7 +42,7 @@ export interface TaskOwner {
   readonly isQuiet: boolean
   readonly onBlocked: (() => void) | undefined
   /** Called when an attempt has ended. The task then has its reply, or needs another attempt. */
-  onAttemptEnded(): void
+  onAttemptEnded(task: Task): void
 }
 
 interface Blocking {
@@ -59,6 +60,8 @@ interface Blocking {
  */
 export class Task {
   call: Call
+  /** An upper bound of the encoded size of `call`. */
+  bytes: number
   readonly done: OnReply
   reply: Reply | undefined
   isReadOnly = true
@@ -66,6 +69,8 @@ export class Task {
   hasFreshSettings = false
   /** If set, this node runs the function instead of evaluating the call. */
   action: ((done: OnReply) => void) | undefined
+  /** Set by the pipeline if the call may run beside calls for other groups. */
+  concurrent: { readonly group: GroupId; isSent: boolean } | undefined
   readonly #owner: TaskOwner
   #isDistributed = false
   #heldRetries = 0
@@ -75,6 +80,7 @@ export class Task {
   constructor(owner: TaskOwner, call: Call, done: OnReply) {
     this.#owner = owner
     this.call = call
+    this.bytes = callBytes(call)
     this.done = done
     for (const argv of call.commands) {
       if (owner.deps.commands.find(argv[0])?.isReadOnly === false) this.isReadOnly = false
@@ -112,7 +118,7 @@ export class Task {
   /** Ends the attempt, with the final reply if there is one. */
   settle(reply?: Reply): void {
     this.reply = reply
-    this.#owner.onAttemptEnded()
+    this.#owner.onAttemptEnded(this)
   }
 
   unblock(reply?: Reply): void {
@@ -166,6 +172,11 @@ export class Task {
     }
   }
 
+  #amend(fields: Partial<Call>): void {
+    this.call = { ...this.call, ...fields }
+    this.bytes = callBytes(this.call)
+  }
+
   #retryUnless(failed: Failure | undefined): void {
     this.settle(failed && failureReply(failed))
   }
@@ -204,7 +215,7 @@ export class Task {
       this.settle(blocking.timeoutReply)
       return
     }
-    this.call = { ...this.call, commands: [blocked.retry], resumes: blocked }
+    this.#amend({ commands: [blocked.retry], resumes: blocked })
     this.#heldRetries = 0
     const waitMs = Math.min(WAIT_MS_MAX, Math.ceil(blocking.deadline - now))
     const stopTimer = deps.context.timers.after(waitMs, () => blocking.wait?.end())
@@ -242,7 +253,7 @@ export class Task {
     const { deps } = this.#owner
     const onValue: OnReply = (value) => {
       if (isErrorReply(value)) return this.settle(value)
-      this.call = { ...this.call, inputs: new Map(this.call.inputs).set(inputName(input), value) }
+      this.#amend({ inputs: new Map(this.call.inputs).set(inputName(input), value) })
       this.settle()
     }
     if (input.type === 'keys') {
