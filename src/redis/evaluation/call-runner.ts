@@ -52,6 +52,7 @@ const TRANSACTION_REPLY_BYTES_MAX = 256 * 1024 * 1024
 const REPLY_TOO_LARGE = `ERR the replies have more than ${TRANSACTION_REPLY_BYTES_MAX} bytes`
 /** About a second of work, or reading three million small elements. See `Keyspace.charge`. */
 const WORK_UNITS_MAX = 512 * 1024 * 1024
+const LISTED_KEY_UNITS = 128
 const TOO_MUCH_WORK =
   'ERR the command processes too much data at once; split it into smaller commands. Nothing ' +
   'was changed'
@@ -254,6 +255,7 @@ export class CallRunner implements DatabaseContext, Catalog {
     const input: Input = { type: 'keys', database, pattern }
     const listed = this.#call.inputs?.get(inputName(input)) ?? null
     if (!isArrayReply(listed)) return interrupt(input)
+    this.#shared.keyspace.charge((listed.length + this.changed.length) * LISTED_KEY_UNITS)
     const keys = new Set(listed.filter((key) => typeof key === 'string'))
     for (const { database: changedIn, key } of this.changed) {
       if (changedIn !== database || !matchesGlob(pattern, key)) continue
