@@ -49,7 +49,7 @@ export class KeyCreations {
 
 /** FNV-1a. */
 function hashOf(key: Uint8Array): number {
-  let hash = 0x811c9dc5
-  for (const byte of key) hash = Math.imul(hash ^ byte, 0x01000193)
+  let hash = 0x811c9dc5 | 0
+  for (let i = 0; i < key.length; i++) hash = Math.imul(hash ^ (key[i] as number), 0x01000193)
   return hash >>> 0
 }

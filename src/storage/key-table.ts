@@ -11,18 +11,27 @@ const CAPACITY_MIN = 8
 const FREE = 0
 
 /**
- * Jenkins's one-at-a-time hash, which V8 uses for strings too. A secret `seed` keeps users from
- * choosing keys that collide. The result has 31 bits, so that V8 need not allocate it.
+ * Hashes four bytes per step, in two independent lanes. A secret `seed` keeps users from choosing
+ * keys that collide; a lane takes only 16 bits at a time, because a difference in the highest bit
+ * would pass through a multiplication whatever the seed. The result has 31 bits, so that V8 need
+ * not allocate it.
  */
 export function hashKey(key: Uint8Array, seed: number): number {
-  let hash = seed | 0
-  for (let i = 0; i < key.length; i++) {
-    hash = Math.imul(hash + (key[i] as number), 1025)
-    hash ^= hash >>> 6
+  const { length } = key
+  let a = seed | 0
+  let b = mix(a ^ 0x5bd1_e995, length)
+  let at = 0
+  for (; at + 4 <= length; at += 4) {
+    a = mix(a, (key[at] as number) | ((key[at + 1] as number) << 8))
+    b = mix(b, (key[at + 2] as number) | ((key[at + 3] as number) << 8))
   }
-  hash = Math.imul(hash, 9)
-  hash ^= hash >>> 11
-  return Math.imul(hash, 32_769) >> 1 || 1
+  for (; at < length; at++) a = mix(a, key[at] as number)
+  return mix(mix(a, 0), b) >> 1 || 1
+}
+
+function mix(state: number, input: number): number {
+  const product = Math.imul((state + input) | 0, 0x85eb_ca6b)
+  return product ^ (product >>> 15)
 }
 
 /**
