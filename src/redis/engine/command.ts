@@ -59,9 +59,10 @@ export function hasValidArity({ arity }: CommandSpec, argv: Argv): boolean {
 export function commandKeys({ keys }: CommandSpec, argv: Argv): ByteString[] {
   if (typeof keys === 'function') return keys(argv)
   const [first, last, step] = keys
-  const found: ByteString[] = []
-  if (first === 0) return found
+  if (first === 0) return []
   const end = last < 0 ? argv.length + last : Math.min(last, argv.length - 1)
+  if (step === 1) return argv.slice(first, end + 1)
+  const found: ByteString[] = []
   for (let at = first; at <= end; at += step) found.push(argv[at] as ByteString)
   return found
 }

@@ -142,8 +142,12 @@ export class Decoder {
   }
 
   list<T>(read: (decoder: Decoder) => T): T[] {
+    const count = this.number(this.fields.remaining)
+    // Most lists are this short, and the first `push` to an array allocates room for 17 items.
+    if (count === 1) return [read(this)]
+    if (count === 2) return [read(this), read(this)]
     const items: T[] = []
-    for (let left = this.number(this.fields.remaining); left > 0; left--) items.push(read(this))
+    for (let left = count; left > 0; left--) items.push(read(this))
     return items
   }
 

@@ -68,6 +68,9 @@ export class CommandTable {
    * no case conversion.
    */
   readonly #commands = new Map<string, Command>()
+  /** Memoizes the last lookup, since each command is looked up several times in a row. */
+  #lastName = ''
+  #last: Command | undefined
 
   constructor(scriptCommands: readonly ContextCommand[]) {
     for (const spec of DATA_COMMANDS.values()) {
@@ -83,7 +86,11 @@ export class CommandTable {
   }
 
   find(name: ByteString = ''): Command | undefined {
-    return this.#commands.get(name) ?? this.#commands.get(name.toLowerCase())
+    if (name !== this.#lastName) {
+      this.#lastName = name
+      this.#last = this.#commands.get(name) ?? this.#commands.get(name.toLowerCase())
+    }
+    return this.#last
   }
 
   #add(command: Command): void {

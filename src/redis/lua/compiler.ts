@@ -25,6 +25,7 @@ import { LuaError, type LuaFunction, type Table } from './values.ts'
 /** V8's own compilation cannot be interrupted, so the size of its input must be limited. */
 export const SOURCE_BYTES_MAX = 256 * 1024
 const CODE_LENGTH_PER_STEP = 16
+const INTERNED_LENGTH_MAX = 64
 
 const OPERATORS = {
   '+': 'add',
@@ -57,7 +58,19 @@ export function compile(source: string, chunkName: string, globals: Table): LuaF
 
 export function generate(chunk: FunctionBody): { code: string; constants: readonly unknown[] } {
   const generator = new CodeGenerator()
-  return { code: generator.function(chunk), constants: [...generator.constants.keys()] }
+  return {
+    code: generator.function(chunk),
+    constants: Array.from(generator.constants.keys(), intern)
+  }
+}
+
+/**
+ * V8 keeps a single copy of each property name. Two such strings are compared by their address,
+ * which makes the lookups of fields and globals faster.
+ */
+function intern(constant: unknown): unknown {
+  const isName = typeof constant === 'string' && constant.length <= INTERNED_LENGTH_MAX
+  return isName ? Object.keys({ [constant]: true })[0] : constant
 }
 
 class CodeGenerator {

@@ -91,6 +91,7 @@ export class Connection implements ClientLink {
   #isSuspended = false
   #output = ''
   #isScheduled = false
+  #isReading = true
   #hasInputEnded = false
   #state: 'open' | 'quitting' | 'closed' = 'open'
   #cancelStallTimer: Cancel | undefined
@@ -182,10 +183,12 @@ export class Connection implements ClientLink {
   #schedule(): void {
     if (this.#isScheduled) return
     this.#isScheduled = true
-    this.#server.timers.soon(() => {
-      this.#isScheduled = false
-      this.#advance()
-    })
+    this.#server.timers.soon(this.#onTurnEnd)
+  }
+
+  readonly #onTurnEnd = (): void => {
+    this.#isScheduled = false
+    this.#advance()
   }
 
   #advance(): void {
@@ -219,7 +222,8 @@ export class Connection implements ClientLink {
     const isUnread = this.#unsentBytes >= OUTPUT_BYTES_HIGH
     const limit = isUnread && !this.client.needsLogin ? UNREAD_PIPELINE_BYTES_MAX : INPUT_BYTES_HIGH
     const isReading = needsInput || this.#parser.bufferedBytes < limit
-    this.#socket.setReading(isReading)
+    if (isReading !== this.#isReading) this.#socket.setReading(isReading)
+    this.#isReading = isReading
     if (isUnread && !isReading) {
       this.#cancelStallTimer ??= this.#server.timers.after(UNREAD_PIPELINE_MS_MAX, () =>
         this.disconnect('slow_reader')

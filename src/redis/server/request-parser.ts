@@ -51,8 +51,13 @@ export class RequestParser {
   }
 
   push(chunk: Buffer): void {
-    this.#chunks.push(chunk)
-    this.#chunkBytes += chunk.length
+    if (this.bufferedBytes === 0) {
+      this.#buffer = chunk
+      this.#at = 0
+    } else {
+      this.#chunks.push(chunk)
+      this.#chunkBytes += chunk.length
+    }
   }
 
   /**
