@@ -44,8 +44,11 @@ type System = readonly [
 const STRING_LOADS = ['set', 'get'] as const
 const LOADS = [...STRING_LOADS, 'incr', 'lpush', 'zadd', 'bullmq'] as const
 const CHOICES = [...LOADS, 'redis-benchmark'] as const
-/** Each load's share of `--warm-puts`. */
-const WARM_SHARES = { set: 0.2, get: 0.2, incr: 0.03, lpush: 0.06, zadd: 0.06, bullmq: 0.1 }
+/**
+ * Each load's share of `--warm-puts`. BullMQ makes only about 100 batches per second, and V8
+ * optimizes a function after thousands of calls.
+ */
+const WARM_SHARES = { set: 0.2, get: 0.2, incr: 0.03, lpush: 0.06, zadd: 0.06, bullmq: 0.35 }
 /** Few connections make many batches, which warms the code that runs once per batch too. */
 const WARM_CONNECTIONS = 50
 /** Redis has no compiler to warm up, so only the generator needs its calls. */
@@ -141,7 +144,7 @@ async function warmTargets(
     if (!isChosen && !(command === 'set' && options.loads.includes('get'))) continue
     for (const [name, { pids }, destination, loads] of systems) {
       if (!loads.includes(command)) continue
-      const share = WARM_SHARES[command] * (name === SYSTEMS.redis ? REDIS_WARM_SHARE : 1)
+      const share = WARM_SHARES[command] * (name.startsWith(SYSTEMS.redis) ? REDIS_WARM_SHARE : 1)
       const calls = Math.max(options.warmPuts * share, command === 'set' ? options.keys : 1)
       const locate = typeof destination === 'function' ? destination : () => destination
       const target: Target = {
