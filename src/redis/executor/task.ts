@@ -106,7 +106,7 @@ export class Task {
       const spec = deps.commands.find(argv[0])?.spec
       for (const key of spec === undefined ? [] : commandKeys(spec, argv)) {
         // Libraries pass the empty string for a key that a script will not use.
-        if (key === '') continue
+        if (key === '' && spec?.group === 'scripting') continue
         const groupOfKey = layout.groupOf(database, key)
         group ??= groupOfKey
         if (groupOfKey !== group) return undefined

@@ -70,3 +70,13 @@ test.each([1, 2, 3])('commands for one key keep their order when a leader dies (
     expect(ofKey, key).toEqual(Array.from({ length: rounds }, (_, i) => i + 1))
   }
 })
+
+test('a command does not overtake an earlier one for the empty key', () => {
+  const { keys, writer } = start('empty key')
+  const groups = [LAYOUT.groupOf(0, ''), LAYOUT.homeGroup(0)]
+  const other = keys.find((key) => !groups.includes(LAYOUT.groupOf(0, key))) as string
+  const mset = (value: string) => ['mset', '', value, other, 'x']
+  expect(writer.pipeline([mset('new'), ['get', '']])).toEqual(['OK', 'new'])
+  writer.pipeline([mset('first'), ['set', '', 'second']])
+  expect(writer.run(['get', ''])).toBe('second')
+})
