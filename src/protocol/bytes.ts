@@ -209,7 +209,8 @@ export class ByteReader {
   signed(): number {
     const isNegative = this.boolean()
     const magnitude = this.varint()
-    return isNegative ? -magnitude : magnitude
+    // `-magnitude` would return -0 for zero, which `ByteWriter.signed` does not preserve.
+    return isNegative ? 0 - magnitude : magnitude
   }
 
   /** Returns a view into the input. Copy it if it must outlive the input. */
