@@ -1,6 +1,9 @@
 import { defineConfig } from 'vitest/config'
 import { scaled } from './test/scale.ts'
 
+/** The suites that contain fast-check properties. */
+const WITH_PROPERTIES = ['unit', 'fuzz']
+
 /**
  * One project per kind of test (docs/testing.md). With `isolate`, each file gets its own process,
  * so that its use of memory, disks and native addons cannot affect other files.
@@ -14,7 +17,10 @@ const suite = (name: string, include: string[], testTimeout: number, isolate = t
     hookTimeout: testTimeout,
     isolate,
     env: { KEYMESH_WARM_UP: 'off' },
-    setupFiles: ['test/load-hash.ts']
+    setupFiles: [
+      'test/load-hash.ts',
+      ...(WITH_PROPERTIES.includes(name) ? ['test/property-seed.ts'] : [])
+    ]
   }
 })
 

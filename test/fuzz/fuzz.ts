@@ -3,22 +3,16 @@ import { expect } from 'vitest'
 
 // KEYMESH_FUZZ=50 multiplies the number of runs by 50 and uses a random seed. KEYMESH_FUZZ_SEED and
 // KEYMESH_FUZZ_PATH replay a reported failure.
-const { KEYMESH_FUZZ, KEYMESH_FUZZ_SEED, KEYMESH_FUZZ_PATH } = process.env
+const { KEYMESH_FUZZ, KEYMESH_FUZZ_PATH } = process.env
 
 /**
  * True when a failure is replayed. Assertions about the distribution of cases then do not apply.
  */
 export const isReplay = KEYMESH_FUZZ_PATH !== undefined
 
-/** A fixed seed, so that `npm test` fails only because of a change in the code. */
-const SEED = 20_260_801
-
 function parameters(runs: number): fc.Parameters<unknown> {
-  const drawn = KEYMESH_FUZZ === undefined ? SEED : undefined
-  const seed = KEYMESH_FUZZ_SEED === undefined ? drawn : Number(KEYMESH_FUZZ_SEED)
   return {
     numRuns: Math.ceil(runs * Number(KEYMESH_FUZZ ?? 1)),
-    ...(seed === undefined ? {} : { seed }),
     ...(KEYMESH_FUZZ_PATH === undefined ? {} : { path: KEYMESH_FUZZ_PATH }),
     // A case that hangs must fail, instead of using up the time limit below and passing.
     timeout: 20_000,
