@@ -306,7 +306,8 @@ export class SimulatedEndpoint implements Transport {
   readonly process: Process
   readonly #network: Network
   readonly #role: Link['role']
-  readonly #address: string
+  /** Multiaddrs without /p2p. A client has none. */
+  readonly listenAddresses: string[]
   #handlers: TransportHandlers | undefined
   #stopped = false
   readonly #links = new Map<PeerId, OpenLink>()
@@ -321,11 +322,11 @@ export class SimulatedEndpoint implements Transport {
     this.process = process
     this.self = identity.peer
     this.#role = identity.role
-    this.#address = identity.address
+    this.listenAddresses = identity.address === '' ? [] : [identity.address]
   }
 
   addresses(): readonly string[] {
-    return this.#address === '' ? [] : [`${this.#address}/p2p/${this.self}`]
+    return this.listenAddresses.map((address) => `${address}/p2p/${this.self}`)
   }
 
   start(handlers: TransportHandlers): void {

@@ -93,6 +93,14 @@ export class SimulatedNetwork {
     return endpoint
   }
 
+  /** Makes the endpoint at `address` listen at `added` too, as a new network interface would. */
+  addAddress(address: string, added: string): void {
+    const endpoint = this.#byAddress.get(address)
+    assert(endpoint !== undefined, `no endpoint listens at ${address}`)
+    endpoint.listenAddresses.push(added)
+    this.#byAddress.set(added, endpoint)
+  }
+
   /**
    * Closes the links of a killed process. Without this call, peers notice the kill only when they
    * send or dial.

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
-import { isSettled, nextStep } from '../../../src/placement/membership-change.ts'
+import { isSettled, MembershipChanger, nextStep } from '../../../src/placement/membership-change.ts'
 import type { Member } from '../../../src/protocol/cluster-map.ts'
+import type { ReplicaHost } from '../../../src/replication/replica-host.ts'
 
 // One example for each kind of membership step and each reason to wait.
 
@@ -143,4 +144,36 @@ test('a group is settled when exactly the desired members vote', () => {
   expect(settled('1a 2b?', '1a 2b')).toBe(false)
   expect(settled('1a 2b 3c', '1a 2b')).toBe(false)
   expect(settled('1a 3c', '1a 2b')).toBe(false)
+})
+
+/** The leader of a group with the committed configuration `has` and the placement `wants`. */
+function leaderOf(has: string, wants: string) {
+  const raft = { configuration: { members: read(has) }, configurationIndex: 1, commit: 1 }
+  const locations = { placement: { members: read(wants) } }
+  const replica = { group: 1, isLeader: true, raft, locations }
+  const damaged = new Set<string>()
+  const host = { replicas: () => [replica] } as unknown as ReplicaHost
+  const changer = new MembershipChanger(host, (node) => damaged.has(node), String)
+  return { raft, locations, damaged, isMoving: () => changer.moving.length > 0 }
+}
+
+test('a settled group moves again when its placement changes', () => {
+  const { locations, isMoving } = leaderOf('1a 2b', '1a 2b')
+  expect(isMoving()).toBe(false)
+  locations.placement = { members: read('1a 3c') }
+  expect(isMoving()).toBe(true)
+})
+
+test('a settled group moves again when its configuration changes', () => {
+  const { raft, isMoving } = leaderOf('1a 2b', '1a 2b')
+  expect(isMoving()).toBe(false)
+  raft.configuration = { members: read('1a 2b 3c?') }
+  expect(isMoving()).toBe(true)
+})
+
+test('a settled group moves again when a voter that it kept is damaged', () => {
+  const { damaged, isMoving } = leaderOf('1a 2b', '1a 7b')
+  expect(isMoving()).toBe(false)
+  damaged.add('b')
+  expect(isMoving()).toBe(true)
 })
