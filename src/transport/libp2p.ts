@@ -32,6 +32,7 @@ const BOUNDS: LinkBounds = {
   clientsMax: 1_024,
   queuedBytesMax: 16 * 1024 * 1024,
   closeTimeoutMs: 500,
+  drainTimeoutMs: 60_000,
   stopTimeoutMs: 1_800,
   renewAfterRecords: RECORDS_MAX / 2
 }

@@ -16,6 +16,8 @@ export interface RenewalBounds {
   readonly dialTimeoutMs: number
   readonly helloTimeoutMs: number
   readonly closeTimeoutMs: number
+  /** How long frames that were sent before a renewal may take to arrive. */
+  readonly drainTimeoutMs: number
   /**
    * A link moves to a new connection after this many Noise records in one direction. If that fails,
    * the link may last for 1.5 times as many records, which must be below RECORDS_MAX.
@@ -42,8 +44,6 @@ interface RenewalDeps {
   readonly close: (peer: PeerId, reason: string) => void
 }
 
-/** How long frames that were sent before a renewal may take to arrive. */
-const DRAIN_MS = 60_000
 /** A link that cannot be renewed is closed after this long without traffic. */
 const IDLE_MS = 20
 
@@ -151,7 +151,7 @@ export class Renewals {
     this.#deps.replace(old, next)
     old.main?.retire()
     old.bulk?.retire()
-    old.startTimer(DRAIN_MS, () =>
+    old.startTimer(this.#deps.bounds.drainTimeoutMs, () =>
       this.#deps.fail(old, 'the peer did not close the old connection after a renewal')
     )
     this.watch(next)
@@ -178,9 +178,9 @@ export class Renewals {
       next.previous = undefined
       this.watch(next)
     }
-    const { closeTimeoutMs } = this.#deps.bounds
-    // Delay closing the connection, because the peer may not have read the last frames yet.
-    old.startTimer(closeTimeoutMs, () => void old.close(closeTimeoutMs))
+    const { closeTimeoutMs, drainTimeoutMs } = this.#deps.bounds
+    // The peer may not have read the last frames yet, and closing the connection can discard them.
+    old.startTimer(drainTimeoutMs, () => void old.close(closeTimeoutMs))
   }
 
   #isCurrent(link: PeerConnection): boolean {

@@ -51,6 +51,7 @@ export interface LinkBounds {
   readonly queuedBytesMax: number
   /** How long a closing link may take to flush its queue. */
   readonly closeTimeoutMs: number
+  readonly drainTimeoutMs: number
   readonly stopTimeoutMs: number
   readonly renewAfterRecords: number
 }
@@ -272,6 +273,7 @@ export class Links implements Transport {
     this.#connections.set(connection, conn)
     connection.addEventListener('close', () => {
       this.#connections.delete(connection)
+      conn.stopTimer()
       this.#fail(conn, 'connection closed', 'unreachable')
     })
     conn.startTimer(this.#bounds.helloTimeoutMs, () => {

@@ -7,6 +7,8 @@ export interface TcpProxy {
   /** A multiaddr without a peer id. */
   readonly address: string
   readonly open: ReadonlySet<Socket>
+  /** Delays the bytes to the listener on the open connections, until the result is called. */
+  delay(): () => void
   close(): void
 }
 
@@ -20,10 +22,12 @@ export async function tcpProxy(
 ): Promise<TcpProxy> {
   const port = Number(/\/tcp\/(\d+)/.exec(listener)?.[1])
   const open = new Set<Socket>()
+  const upstreams = new WeakMap<Socket, Socket>()
   const server = createServer((downstream) => {
     const upstream = connect(port, '127.0.0.1')
     const [to, from] = createTransforms()
     open.add(downstream)
+    upstreams.set(downstream, upstream)
     downstream.on('data', (bytes) => upstream.write(to(bytes)))
     upstream.on('data', (bytes) => downstream.write(from(bytes)))
     downstream.on('close', () => {
@@ -35,5 +39,12 @@ export async function tcpProxy(
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const address = `/ip4/127.0.0.1/tcp/${(server.address() as AddressInfo).port}`
-  return { address, open, close: () => server.close() }
+  const delay = (): (() => void) => {
+    const delayed = [...open].map((downstream) => upstreams.get(downstream))
+    for (const upstream of delayed) upstream?.cork()
+    return () => {
+      for (const upstream of delayed) upstream?.uncork()
+    }
+  }
+  return { address, open, delay, close: () => server.close() }
 }

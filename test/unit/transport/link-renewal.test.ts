@@ -2,13 +2,13 @@ import { noise } from '@chainsafe/libp2p-noise'
 import { yamux } from '@chainsafe/libp2p-yamux'
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { prologueOf } from '../../../src/transport/libp2p-host.ts'
 import { patchCounts } from '../../../src/transport/libp2p-patches.ts'
 import { encodeHello } from '../../../src/transport/link-handshake.ts'
-import { PROTOCOL } from '../../../src/transport/links.ts'
+import { type LinkBounds, PROTOCOL } from '../../../src/transport/links.ts'
 import type { Channel } from '../../../src/transport/transport.ts'
 import { type Libp2pFixture, libp2pFixture, until } from '../../contract/libp2p-fixture.ts'
 import { tcpProxy } from '../../contract/tcp-proxy.ts'
@@ -96,6 +96,47 @@ test('large frames in flight arrive complete and in order', async () => {
   }
   expect([a.downs, b.downs]).toEqual([[], []])
   expect(patchCounts.sockets - sockets).toBeGreaterThanOrEqual(2)
+})
+
+/** Links two nodes through a proxy. `renew` sends the numbers that cause one renewal. */
+async function proxiedPair(ownBounds: Partial<LinkBounds>) {
+  const patient = { ...ownBounds, renewAfterRecords: Number.POSITIVE_INFINITY }
+  const listener = new Recorder(await stage.openWith({ bounds: patient }), 'listener')
+  const dialler = new Recorder(await stage.openWith({ bounds: ownBounds }), 'dialler')
+  const proxy = await tcpProxy(listener.address())
+  onTestFinished(() => proxy.close())
+  dialler.transport.dial(proxy.address)
+  await until(() => dialler.links.size === 1 && listener.links.size === 1, 'the link')
+  const renew = async (): Promise<number[]> => {
+    const numbers = Array.from({ length: bounds.renewAfterRecords }, (_, i) => i)
+    // Each end of the new connection has two streams.
+    const streams = patchCounts.fastPaths + 4
+    for (const number of numbers) {
+      sendNumbers(dialler, listener, 'main', [number])
+      await new Promise((resolve) => setImmediate(resolve))
+    }
+    await until(() => patchCounts.fastPaths >= streams, 'the new connection')
+    return numbers
+  }
+  return { dialler, listener, proxy, renew }
+}
+
+test('the last frames on the old connection may take longer than closeTimeoutMs', async () => {
+  const { dialler, listener, proxy, renew } = await proxiedPair({ ...bounds, closeTimeoutMs: 1 })
+  const release = proxy.delay()
+  const numbers = await renew()
+  await stage.settle()
+  expect([dialler.downs, listener.downs, listener.frames]).toEqual([[], [], []])
+  release()
+  await until(() => listener.frames.length === numbers.length, 'all frames')
+  expect(numbersOn(listener, 'main')).toEqual(numbers)
+})
+
+test('the old connection is closed after drainTimeoutMs', async () => {
+  const { proxy, renew } = await proxiedPair({ ...bounds, drainTimeoutMs: 200 })
+  const [old] = proxy.open
+  await renew()
+  await until(() => old?.destroyed === true, 'the end of the old connection')
 })
 
 test('a listener closes an idle link that the dialler never renews', async () => {
