@@ -14,7 +14,9 @@ export const RENEWAL_PROTOCOL = {
 
 export interface RenewalBounds {
   readonly dialTimeoutMs: number
+  /** The time limit from connecting until the peer's hello arrives. */
   readonly helloTimeoutMs: number
+  /** How long a closing link may take to flush its queue. */
   readonly closeTimeoutMs: number
   /** How long frames that were sent before a renewal may take to arrive. */
   readonly drainTimeoutMs: number

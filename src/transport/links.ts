@@ -17,7 +17,7 @@ import {
   type Hello,
   PeerConnection
 } from './link-handshake.ts'
-import { RENEWAL_PROTOCOL, Renewals } from './link-renewal.ts'
+import { RENEWAL_PROTOCOL, type RenewalBounds, Renewals } from './link-renewal.ts'
 import { type PeerTraffic, TrafficStats } from './traffic.ts'
 import type {
   Channel,
@@ -41,19 +41,12 @@ export const PROTOCOL = {
  */
 const clientDials = new TaskQueues(8, realClock)
 
-export interface LinkBounds {
-  /** The time limit from connecting until the peer's hello arrives. */
-  readonly helloTimeoutMs: number
-  readonly dialTimeoutMs: number
+export interface LinkBounds extends RenewalBounds {
   /** The maximum number of client links. Further clients are refused and try another node. */
   readonly clientsMax: number
   /** The size of the send queue per peer and channel. `send` returns false when it is full. */
   readonly queuedBytesMax: number
-  /** How long a closing link may take to flush its queue. */
-  readonly closeTimeoutMs: number
-  readonly drainTimeoutMs: number
   readonly stopTimeoutMs: number
-  readonly renewAfterRecords: number
 }
 
 interface StreamKind {
@@ -273,6 +266,7 @@ export class Links implements Transport {
     this.#connections.set(connection, conn)
     connection.addEventListener('close', () => {
       this.#connections.delete(connection)
+      // The drain timer of a renewed connection would keep the process alive after `stop`.
       conn.stopTimer()
       this.#fail(conn, 'connection closed', 'unreachable')
     })

@@ -1,3 +1,4 @@
+import { createHook } from 'node:async_hooks'
 import { noise } from '@chainsafe/libp2p-noise'
 import { yamux } from '@chainsafe/libp2p-yamux'
 import { tcp } from '@libp2p/tcp'
@@ -137,6 +138,25 @@ test('the old connection is closed after drainTimeoutMs', async () => {
   const [old] = proxy.open
   await renew()
   await until(() => old?.destroyed === true, 'the end of the old connection')
+})
+
+test('no timer remains when the peer has closed the old connection', async () => {
+  const timers = new Map<number, NodeJS.Timeout>()
+  const hook = createHook({
+    init(id, type, _trigger, resource) {
+      if (type === 'Timeout') timers.set(id, resource as NodeJS.Timeout)
+    },
+    destroy: (id) => void timers.delete(id)
+  }).enable()
+  onTestFinished(() => void hook.disable())
+  const { listener, proxy, renew } = await proxiedPair(bounds)
+  await renew()
+  await stage.settle()
+  await new Promise<void>((resolve) => listener.transport.stop(resolve))
+  await until(() => proxy.open.size === 0, 'the end of both connections')
+  await stage.close()
+  const pending = [...timers].filter(([, timer]) => timer.hasRef())
+  await until(() => pending.every(([id]) => !timers.has(id)), 'the end of all timers')
 })
 
 test('a listener closes an idle link that the dialler never renews', async () => {
