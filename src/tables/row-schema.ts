@@ -1,11 +1,14 @@
 import { invalid } from '../protocol/errors.ts'
 import type { Definition } from './definition.ts'
 import { InvalidRowError } from './errors.ts'
+import { mergeUpdate } from './merge/merge-update.ts'
+import { mayOmit, originalsOf, storedValueOf, traceInput } from './merge/origins.ts'
 import {
   checkObject,
   describeCell,
   hasSameCell,
   isObject,
+  isSameValue,
   ROW_CODEC,
   type Row,
   shallowCopy
@@ -50,29 +53,26 @@ export class RowSchema {
     return checkObject(result.value, 'a row')
   }
 
-  /** Returns the stored row with `change` applied and validated. */
-  async update(bytes: Uint8Array, change: unknown): Promise<Row> {
-    const before = this.decode(bytes)
-    const input =
-      typeof change === 'function'
-        ? checkResult(change(this.decode(bytes)))
-        : withoutUndefined({ ...before, ...checkObject(change, 'the change') })
-    const output = await this.validate(input)
-    return { ...output, ...(await this.#columnsToKeep(before, input, output)) }
-  }
-
   /**
-   * Returns the old values of columns that only the validator changed, such as by stripping an
-   * unknown column or transforming a value again. Omits those computed from an updated column.
+   * Returns the stored row with `change` applied and validated. What the change leaves alone stays
+   * as it is stored, although the validator may strip it or transform it again.
    */
-  async #columnsToKeep(before: Row, input: Row, output: Row): Promise<Row> {
-    const altered = Object.entries(before).filter(
-      ([column]) => !hasSameCell(before, output, column) && hasSameCell(before, input, column)
-    )
-    if (altered.length === 0) return {}
-    const result = await this.#definition.schema['~standard'].validate({ ...before })
-    const baseline = result.issues === undefined ? (result.value as Row) : output
-    return Object.fromEntries(altered.filter(([column]) => hasSameCell(baseline, output, column)))
+  async update(bytes: Uint8Array, change: unknown): Promise<Row> {
+    const [before, copy] = [this.decode(bytes), this.decode(bytes)]
+    const originals = originalsOf(copy, before)
+    const isFunction = typeof change === 'function'
+    const input = isFunction
+      ? checkResult(change(copy))
+      : { ...copy, ...checkObject(change, 'the change') }
+    const validate = (row: Row) =>
+      this.#definition.schema['~standard'].validate(isFunction ? row : withoutUndefined(row))
+    const output = await this.validate(isFunction ? input : withoutUndefined(input))
+    if (isSameValue(input, output) && !mayOmit(before, input)) return output
+    // Reject a cyclic row before the merge descends into it.
+    ROW_CODEC.encode(output)
+    const baseline = await validate(this.decode(bytes))
+    const stored = storedValueOf(before, baseline.issues ? undefined : baseline.value)
+    return await mergeUpdate(traceInput(input, stored, originals), output, validate)
   }
 }
 

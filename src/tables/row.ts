@@ -1,7 +1,7 @@
 import type { Codec } from '../client/api.ts'
 import { describeValue } from '../client/codecs.ts'
 import { msgpack } from '../client/msgpack.ts'
-import { builtinTypeOf, equalBytes } from '../protocol/bytes.ts'
+import { builtinTypeOf, equalBytes, toUint8Array } from '../protocol/bytes.ts'
 import { invalid } from '../protocol/errors.ts'
 
 export type Row = Readonly<Record<string, unknown>>
@@ -32,11 +32,33 @@ export function checkObject(value: unknown, subject: string): Row {
 }
 
 /** Whether both rows would store the same value in the column. */
-export function hasSameCell(a: Row, b: Row, column: string): boolean {
-  const [first, second] = [cellOf(a, column), cellOf(b, column)]
-  if (first === second) return true
-  if (typeof first !== 'object' || typeof second !== 'object') return Object.is(first, second)
-  return equalBytes(ROW_CODEC.encode({ [column]: first }), ROW_CODEC.encode({ [column]: second }))
+export const hasSameCell = (a: Row, b: Row, column: string): boolean =>
+  isSameValue(cellOf(a, column), cellOf(b, column))
+
+/** Whether both values would read back alike. The order of an object's fields does not matter. */
+export function isSameValue(a: unknown, b: unknown): boolean {
+  if (a === b) return true
+  if (typeof a !== 'object' || typeof b !== 'object' || !a || !b) return Object.is(a, b)
+  if (Array.isArray(a) && Array.isArray(b)) {
+    return a.length === b.length && a.every((item, i) => isSameValue(item ?? null, b[i] ?? null))
+  }
+  if (isObject(a) && isObject(b)) {
+    return Object.keys({ ...a, ...b }).every((name) => hasSameCell(a, b, name))
+  }
+  if (builtinTypeOf(a) === 'Date') return builtinTypeOf(b) === 'Date' && Number(a) === Number(b)
+  const [first, second] = [a, b].map(toUint8Array)
+  return first !== undefined && second !== undefined && equalBytes(first, second)
+}
+
+/**
+ * Returns a column of `given` in which `row` has another value, apart from the columns that `row`
+ * was found by. Null and undefined match each other, and a missing column.
+ */
+export function findMismatch(row: Row, given: Row, foundBy: readonly string[]): string | undefined {
+  return Object.keys(given).find(
+    (name) =>
+      !foundBy.includes(name) && !isSameValue(cellOf(row, name) ?? null, given[name] ?? null)
+  )
 }
 
 /** Formats columns for a message, as in `{ customer: "ada", id: 1 }`. */
