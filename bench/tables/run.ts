@@ -39,9 +39,10 @@ const TABLES = {
 /** Runs a load, and resolves with the number of rows that it wrote or read. */
 type Load = (ms: number) => Promise<number>
 
+const keyOf = (id: number) => ({ customer: `customer-${id % CUSTOMERS}`, id })
+
 const rowOf = (id: number) => ({
-  customer: `customer-${id % CUSTOMERS}`,
-  id,
+  ...keyOf(id),
   status: `status-${id % 3}`,
   total: (id * 7_919) % 10_000,
   invoice: `invoice-${id}`
@@ -79,9 +80,9 @@ async function prepareLoads(kv: KeyMesh): Promise<Record<string, Load>> {
     '`insert`': repeat(64, (n) => orders.insert(rowOf(ROWS + n))),
     '`insert` with a unique index as well': repeat(64, (n) => invoices.insert(rowOf(n))),
     '`update` of an indexed column': repeat(64, (n) =>
-      orders.update(rowOf(n % ROWS), { total: n })
+      orders.update(keyOf(n % ROWS), { total: n })
     ),
-    '`get`': repeat(64, (n) => orders.get(rowOf(n % ROWS))),
+    '`get`': repeat(64, (n) => orders.get(keyOf(n % ROWS))),
     '`find` by key, in one shard': find(({ customer }) => ({ customer })),
     '`find` by index, in all shards': find(({ status, id }) => ({
       status,

@@ -109,23 +109,32 @@ export interface Page<Row> {
 /** New values for some columns, or a synchronous function that returns the whole new row. */
 export type Update<Row> = Partial<Row> | ((row: Row) => Row)
 
+/** The columns that find a row, and any others that it must have as well. */
+export type Lookup<Key, Row> = Key | (Key & Partial<Row>)
+
 /** A table within a transaction. Reads see the transaction's earlier writes. */
 export interface TableTx<T extends TableTypes> {
-  get(key: T['key'] | T['unique']): Promise<T['row'] | undefined>
+  get(key: Lookup<T['key'] | T['unique'], T['row']>): Promise<T['row'] | undefined>
   /**
    * Reads the matching rows. The transaction runs again if the result changes before the commit.
    */
   find(query?: Query<T['row']>): Promise<Page<T['row']>>
   insert(row: T['input']): Promise<T['row']>
   upsert(row: T['input']): Promise<T['row']>
-  update(key: T['key'], change: Update<T['row']>): Promise<T['row']>
-  delete(key: T['key']): Promise<boolean>
+  update(key: Lookup<T['key'], T['row']>, change: Update<T['row']>): Promise<T['row']>
+  delete(key: Lookup<T['key'], T['row']>): Promise<boolean>
 }
 
 /** An open table. Each write changes the row and its index entries atomically. */
 export interface Table<T extends TableTypes> {
-  /** Reads a row by its primary key or by a unique index. A read by index is always `strong`. */
-  get(key: T['key'] | T['unique'], options?: ReadOptions): Promise<T['row'] | undefined>
+  /**
+   * Reads a row by its primary key or by a unique index. A read by index is always `strong`. Finds
+   * nothing if `key` has a further column in which the row differs.
+   */
+  get(
+    key: Lookup<T['key'] | T['unique'], T['row']>,
+    options?: ReadOptions
+  ): Promise<T['row'] | undefined>
   /**
    * Reads the matching rows. If no index fits, rejects with a message that names the one to add.
    * @example
@@ -142,11 +151,18 @@ export interface Table<T extends TableTypes> {
   upsert(row: T['input'], options?: CallOptions): Promise<T['row']>
   /**
    * Changes a row, or rejects with `not_found`. If `change` is a function, it is called again after
-   * a conflict.
+   * a conflict. Further columns of `key` are conditions, as for `delete`.
    */
-  update(key: T['key'], change: Update<T['row']>, options?: CallOptions): Promise<T['row']>
-  /** Deletes a row, and resolves with whether it existed. */
-  delete(key: T['key'], options?: CallOptions): Promise<boolean>
+  update(
+    key: Lookup<T['key'], T['row']>,
+    change: Update<T['row']>,
+    options?: CallOptions
+  ): Promise<T['row']>
+  /**
+   * Deletes a row, and resolves with whether it existed. Rejects with `ColumnMismatchError` if
+   * `key` has a further column in which the row differs.
+   */
+  delete(key: Lookup<T['key'], T['row']>, options?: CallOptions): Promise<boolean>
   /** Builds the defined indexes that are not ready. `openTables` does this by default. */
   migrate(options?: CallOptions): Promise<void>
   /** Removes an index and its entries, and resolves with whether it existed. */

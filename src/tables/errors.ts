@@ -23,6 +23,21 @@ export class MissingRowError extends KeyMeshError {
   }
 }
 
+/**
+ * The key given to `update` or `delete` has a further column, and the row has another value there.
+ * Its code is `conflict`.
+ */
+export class ColumnMismatchError extends ConflictError {
+  readonly table: string
+  readonly column: string
+
+  constructor(message: string, place: { table: string; column: string; revision: number }) {
+    super(place.revision, 0, message)
+    this.table = place.table
+    this.column = place.column
+  }
+}
+
 /** The schema rejected a row. Its code is `invalid_argument`. */
 export class InvalidRowError extends KeyMeshError {
   override readonly name = 'InvalidRowError'

@@ -1,6 +1,7 @@
 export type {
   Bounds,
   Issue,
+  Lookup,
   OpenOptions,
   Page,
   Query,
@@ -18,5 +19,5 @@ export type {
   Where
 } from './api.ts'
 export { defineTable } from './definition.ts'
-export { DuplicateError, InvalidRowError } from './errors.ts'
+export { ColumnMismatchError, DuplicateError, InvalidRowError } from './errors.ts'
 export { openTables } from './open-tables.ts'

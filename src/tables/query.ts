@@ -96,6 +96,15 @@ function parseCursor(text: unknown): Cursor {
 /** The first byte string after all that begin with `prefix`. */
 const endOf = (prefix: Uint8Array): Uint8Array => spanOfPrefix(prefix).end ?? ALL_VALUES.end
 
+/** Whether `where` would read `value` as a range. */
+export function isBounds(value: unknown): boolean {
+  const names = isObject(value) ? Object.keys(value) : []
+  return names.length > 0 && names.every(isOperator)
+}
+
+const isOperator = (name: string): boolean =>
+  ['gt', 'gte', 'lt', 'lte', 'startsWith'].includes(name)
+
 function conditionOf(column: string, value: unknown): Condition {
   const path = `where.${column}`
   if (!isObject(value)) {
@@ -112,7 +121,7 @@ function conditionOf(column: string, value: unknown): Condition {
  * does not match a missing value.
  */
 function spanOf(path: string, operator: string, bound: unknown): Span {
-  if (!['gt', 'gte', 'lt', 'lte', 'startsWith'].includes(operator)) {
+  if (!isOperator(operator)) {
     throw invalid(`${path} has the unknown operator ${operator}; the operators are ${OPERATORS}`)
   }
   const value = encodeOperand(`${path}.${operator}`, bound)

@@ -3,9 +3,18 @@ import type { Page } from './api.ts'
 import { type Index, isMaintained } from './catalogue.ts'
 import { IndexDroppedError } from './errors.ts'
 import { Executor, type Source } from './executor.ts'
-import { type CheckedQuery, checkQuery } from './query.ts'
+import { type CheckedQuery, checkQuery, isBounds } from './query.ts'
 import type { Reader } from './reader.ts'
-import { cellOf, describeColumns, describeNames, isMissing, isObject, type Row } from './row.ts'
+import {
+  cellOf,
+  describeColumns,
+  describeNames,
+  findMismatch,
+  isMissing,
+  isObject,
+  type Row,
+  shallowCopy
+} from './row.ts'
 
 export async function findRows(source: Source, query: CheckedQuery): Promise<Page<Row>> {
   const { limit } = query
@@ -35,7 +44,7 @@ export async function* scanRows(source: Source, query: CheckedQuery): AsyncGener
 
 /**
  * Reads a row by its primary key or by a unique index. `rows` is used only for reads by primary
- * key.
+ * key. Further columns of `key` are conditions.
  */
 export async function getRow(
   source: Source,
@@ -45,8 +54,9 @@ export async function getRow(
   const { table, schema } = source
   if (isObject(key) && !hasValues(key, table.descriptor.key))
     return await getUnique(source, { ...key })
-  const entry = await rows.getEntry(table.layout.addressOf(key).key)
-  return entry && schema.decode(entry.value)
+  const given = shallowCopy(key) as Row
+  const entry = await rows.getEntry(table.layout.addressOf(given).key)
+  return ifMatching(entry && schema.decode(entry.value), given, table.descriptor.key)
 }
 
 async function getUnique(source: Source, values: Row): Promise<Row | undefined> {
@@ -54,15 +64,24 @@ async function getUnique(source: Source, values: Row): Promise<Row | undefined> 
   const isNamed = (index: Index): boolean =>
     index.unique && isMaintained(index) && hasValues(values, index.on)
   if (!table.descriptor.indexes.some(isNamed)) await table.reload(reader)
-  if (!table.descriptor.indexes.some(isNamed)) {
+  const named = table.descriptor.indexes.filter(isNamed)
+  if (named.length === 0) {
     throw invalid(
       `get() needs either the key ${describeNames(table.descriptor.key)} of the table ` +
         `${table.name} or the columns of a unique index, not ` +
         `${describeColumns(values, Object.keys(values))}`
     )
   }
-  return (await findRows(source, checkQuery({ where: values, limit: 1 }))).rows[0]
+  const columns = Object.keys(values).filter(
+    (name) => named.some(({ on }) => on.includes(name)) || isBounds(values[name])
+  )
+  const where = Object.fromEntries(columns.map((name) => [name, values[name]]))
+  const { rows } = await findRows(source, checkQuery({ where, limit: 1 }))
+  return ifMatching(rows[0], values, columns)
 }
+
+const ifMatching = (row: Row | undefined, given: Row, foundBy: readonly string[]) =>
+  row && findMismatch(row, given, foundBy) === undefined ? row : undefined
 
 /**
  * Whether `row` has a value in each of `columns`. Objects do not count, because `where` would treat

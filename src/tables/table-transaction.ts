@@ -3,12 +3,12 @@ import { equalBytes } from '../protocol/bytes.ts'
 import { invalid } from '../protocol/errors.ts'
 import type { Page, TableTx, TableTypes } from './api.ts'
 import type { Descriptor } from './catalogue.ts'
-import { DuplicateError, MissingRowError } from './errors.ts'
+import { ColumnMismatchError, DuplicateError, MissingRowError } from './errors.ts'
 import type { Source } from './executor.ts'
 import type { Address } from './layout.ts'
 import { checkQuery } from './query.ts'
 import { findRows, getRow } from './reads.ts'
-import { describeColumns, ROW_CODEC, type Row, shallowCopy } from './row.ts'
+import { describeColumns, findMismatch, ROW_CODEC, type Row, shallowCopy } from './row.ts'
 import type { RowSchema } from './row-schema.ts'
 import type { StoredTable } from './stored-table.ts'
 import { writeRow } from './writes.ts'
@@ -74,15 +74,21 @@ export class TableTransaction implements TableTx<TableTypes> {
   update(key: unknown, change: unknown): Promise<Row> {
     const [ownKey, ownChange] = [key, change].map(shallowCopy)
     return this.#write(ownKey, async (address, stored) => {
-      if (stored !== undefined) return await this.#update(address, stored, ownChange)
-      throw new MissingRowError(this.table.name, this.#describeKey(ownKey as Row))
+      if (stored === undefined) {
+        throw new MissingRowError(this.table.name, this.#describeKey(ownKey as Row))
+      }
+      this.#checkOtherColumns(ownKey as Row, stored)
+      return await this.#update(address, stored, ownChange)
     })
   }
 
   delete(key: unknown): Promise<boolean> {
-    return this.#write(shallowCopy(key), async (address, stored) => {
-      if (stored !== undefined) await this.#replace(address, stored, undefined)
-      return stored !== undefined
+    const ownKey = shallowCopy(key)
+    return this.#write(ownKey, async (address, stored) => {
+      if (stored === undefined) return false
+      this.#checkOtherColumns(ownKey as Row, stored)
+      await this.#replace(address, stored, undefined)
+      return true
     })
   }
 
@@ -98,6 +104,21 @@ export class TableTransaction implements TableTx<TableTypes> {
   /** Waits for writes that the callback did not await. */
   async finish(): Promise<void> {
     while (this.#pendingWrites.size > 0) await Promise.all(this.#pendingWrites)
+  }
+
+  /** The message omits the stored value, which the caller may not be meant to see. */
+  #checkOtherColumns(given: Row, { value, revision }: Entry<Uint8Array>): void {
+    const { key } = this.descriptor
+    if (Object.keys(given).every((name) => key.includes(name))) return
+    const column = findMismatch(this.#source.schema.decode(value), given, key)
+    if (column === undefined) return
+    const table = this.table.name
+    throw new ColumnMismatchError(
+      `the row ${this.#describeKey(given)} of the table ${table} does not have ` +
+        `${describeColumns(given, [column])}, and was left unchanged; each column beside the key ` +
+        'is a condition',
+      { table, column, revision }
+    )
   }
 
   async #update(address: Address, stored: Entry<Uint8Array>, change: unknown): Promise<Row> {

@@ -1,7 +1,7 @@
 import type { CallOptions, KeyMesh, Tx } from '../client/api.ts'
 import { bytes } from '../client/codecs.ts'
 import { ConflictError } from '../protocol/errors.ts'
-import { DuplicateError, MissingRowError } from './errors.ts'
+import { ColumnMismatchError, DuplicateError, MissingRowError } from './errors.ts'
 import { type OpenTable, TableTransaction } from './table-transaction.ts'
 
 /** The tables that a transaction may use, and their prefix within `kv`. */
@@ -63,8 +63,9 @@ async function commit<V, R>(
 }
 
 /**
- * Runs the callback once. A duplicate-row or missing-row error is returned, not thrown, because a
- * stale read may have caused it. The user gets that error only if the reads prove valid.
+ * Runs the callback once. An error about a duplicate, missing or different row is returned, not
+ * thrown, because a stale read may have caused it. The user gets that error only if the reads prove
+ * valid.
  */
 async function attempt<V, R>(
   run: Callback<V, R>,
@@ -76,7 +77,11 @@ async function attempt<V, R>(
     await Promise.all(views.map((view) => view.finish()))
     return { result }
   } catch (error) {
-    if (!(error instanceof DuplicateError || error instanceof MissingRowError)) throw error
+    const dependsOnReads =
+      error instanceof DuplicateError ||
+      error instanceof MissingRowError ||
+      error instanceof ColumnMismatchError
+    if (!dependsOnReads) throw error
     keys.rollback()
     return { error }
   }

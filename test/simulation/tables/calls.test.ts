@@ -59,6 +59,43 @@ test('rows are inserted, changed and deleted', () =>
     await expect(db.orders.update(BOB, {})).rejects.toMatchObject({ code: 'not_found' })
   }))
 
+test('columns beside the key are conditions', () =>
+  run(async (db) => {
+    const row = await db.orders.insert({ ...ADA, invoice: 'A', placed: new Date(5) })
+    const others = { invoice: 'B', status: undefined, total: 0, placed: new Date(6), typo: [1] }
+    const exercise = async (table: TablesTx<{ orders: typeof orders }>['orders']) => {
+      for (const [column, value] of Object.entries(others)) {
+        const key = { ...ADA, [column]: value }
+        const error = {
+          code: 'conflict',
+          column,
+          message: expect.stringContaining(`{ ${column}: `)
+        }
+        expect(await table.get(key)).toBeUndefined()
+        expect(await table.get({ invoice: 'A', [column]: value })).toBeUndefined()
+        await expect(table.update(key, { total: 1 })).rejects.toMatchObject(error)
+        await expect(table.delete(key)).rejects.toMatchObject(error)
+      }
+      expect(await table.get({ ...row, total: undefined })).toEqual(row)
+      expect(await table.update(row, {})).toEqual(row)
+    }
+    await exercise(db.orders)
+    await db.transaction((tx) => exercise(tx.orders))
+    expect([await db.orders.delete(row), await db.orders.delete(row)]).toEqual([true, false])
+  }))
+
+test('a mismatch that follows from an outdated read causes a retry', () =>
+  run(async (db) => {
+    await db.orders.insert(ADA)
+    const paid = { ...ADA, status: 'paid' } as const
+    const deleted = db.transaction(async (tx, { attempt }) => {
+      await Promise.all([tx.orders.get(ADA), tx.orders.find()])
+      if (attempt === 1) await db.orders.upsert(paid)
+      return await tx.orders.delete(paid)
+    })
+    expect(await deleted).toBe(true)
+  }))
+
 test('wrong calls do not compile, and name their cause', () =>
   run(async ({ orders: table }) => {
     await table.insert(ADA)
