@@ -1,4 +1,4 @@
-import type { DiskFault, DiskSpace } from './disk.ts'
+import { DiskFault, type DiskSpace } from './disk.ts'
 
 /** An undefined `value` deletes the key. */
 export interface StateWrite {
@@ -21,17 +21,28 @@ export interface KeyRange {
 /** The approximate maximum size of a page returned by `StateView.page`. */
 export const PAGE_BYTES: number = 1024 * 1024
 
+/**
+ * Writes wait while a view reads its first pages, if the first is requested at once and each
+ * further one by the callback of the one before. Up to this many such pages never fail with
+ * ViewExpired.
+ */
+export const CONSECUTIVE_PAGES_MAX = 32
+
 /** The durable ordered key-value store: LevelDB, or its simulation. It has a single owner. */
 export interface StateStore {
   /** Undefined if the store does not remember whether it was verified. */
   readonly verification?: StoreVerification | undefined
   /** The value as of the last completed `write`. The caller owns the bytes. Throws DiskFault. */
   get(key: Uint8Array): Uint8Array | undefined
-  /** Takes a snapshot that can be read in pages while writes continue. */
-  view(): StateView
   /**
-   * Applies `batch` atomically and in order, and calls `done` once it is durable. Only one write
-   * may be in progress at a time.
+   * The store as it is now, to be read in pages while writes continue. It shows all or nothing of a
+   * write in progress. A view with a `range` is read once, from one end to the other: each page
+   * must lie within the range of the one before. Writes to other keys then cost the view nothing.
+   */
+  view(range?: KeyRange): StateView
+  /**
+   * Applies `batch` atomically and in order, and calls `done` once it is durable. Its bytes must
+   * not change until then. Only one write may be in progress at a time.
    */
   write(batch: readonly StateWrite[], done: (fault: DiskFault | undefined) => void): void
   /** Reclaims the disk space of deleted keys in the range. This can take seconds. */
@@ -68,10 +79,17 @@ export interface StoreVerification {
   revoke(): void
 }
 
+/**
+ * A write changed keys of a view, and there was no room to keep their old values. The store is
+ * intact, and the reader may start again with a new view.
+ */
+export class ViewExpired extends DiskFault {}
+
 export interface StateView {
   /**
    * Reads the first entries of `range`, until there are `limit` entries or PAGE_BYTES bytes. A page
-   * that reaches neither limit is the last one.
+   * that reaches neither limit is the last one. May fail with ViewExpired; see
+   * CONSECUTIVE_PAGES_MAX.
    */
   page(
     range: KeyRange,
@@ -94,4 +112,18 @@ export function isLastPage(
   let bytes = 0
   for (const [key, value] of entries) bytes += key.length + value.length
   return bytes < PAGE_BYTES
+}
+
+/** Reads one page as it is now, for a reader whose pages need not show the same moment. */
+export function readLatestPage(
+  store: StateStore,
+  range: KeyRange,
+  limit: number,
+  done: Parameters<StateView['page']>[2]
+): void {
+  const view = store.view(range)
+  view.page(range, limit, (fault, entries) => {
+    view.release()
+    done(fault, entries)
+  })
 }

@@ -1,6 +1,7 @@
 import type { Clock, Timers } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import { type DiskFault, diskDamage } from '../platform/disk.ts'
+import { ViewExpired } from '../platform/state-store.ts'
 import type { NodeId, ReplicaId } from '../protocol/ids.ts'
 import { groupName } from '../protocol/ids.ts'
 import {
@@ -243,6 +244,10 @@ export class SnapshotSender {
       (fault, entries) => {
         this.#reading = false
         if (this.#ended) return
+        if (fault instanceof ViewExpired) {
+          this.#end(false)
+          return
+        }
         const problem = fault ?? this.#findDamage(entries)
         if (problem !== undefined) {
           this.#deps.onFault(problem)

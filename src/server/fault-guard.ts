@@ -104,8 +104,8 @@ export class FaultGuard {
     return {
       verification: store.verification,
       get: (key) => store.get(key),
-      view: () => {
-        const view = store.view()
+      view: (scope) => {
+        const view = store.view(scope)
         return {
           page: (range, limit, done) => {
             view.page(range, limit, (fault, entries) => this.run(() => done(fault, entries)))

@@ -1,6 +1,11 @@
 import { probe } from '../platform/code-probe.ts'
 import type { DiskFault } from '../platform/disk.ts'
-import { isLastPage, type KeyRange, type StateStore } from '../platform/state-store.ts'
+import {
+  isLastPage,
+  type KeyRange,
+  readLatestPage,
+  type StateStore
+} from '../platform/state-store.ts'
 import { hashKey, type Keyed } from './key-table.ts'
 import { prefixRange, rangeAfter, subKeyOf } from './store-keys.ts'
 
@@ -91,13 +96,13 @@ export class KeyFilter {
     this.#setWords(undefined)
   }
 
+  /** The pages need not show one moment, because `add` reports the keys written meanwhile. */
   #scan(range: KeyRange, build: Build): void {
     const budget = this.#budget
     const { store, hashSeed, onFault } = budget.options
-    const view = store.view()
     budget.isScanning = true
     const read = (rest: KeyRange): void =>
-      view.page(rest, PAGE_ROWS, (fault, rows) => {
+      readLatestPage(store, rest, PAGE_ROWS, (fault, rows) => {
         for (const [key, value] of rows) {
           build.hashes.push(hashKey(subKeyOf(key), hashSeed))
           build.rowsLeft -= 1 + value.length / BYTES_PER_ROW
@@ -105,7 +110,6 @@ export class KeyFilter {
         const last = isLastPage(rows, PAGE_ROWS) ? undefined : rows.at(-1)
         const isWanted = fault === undefined && this.#build === build
         if (isWanted && last && build.rowsLeft > 0) return read(rangeAfter(rest, last[0]))
-        view.release()
         budget.isScanning = false
         this.#build = undefined
         if (fault !== undefined) onFault(fault)

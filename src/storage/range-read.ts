@@ -1,5 +1,11 @@
 import type { DiskFault } from '../platform/disk.ts'
-import { isLastPage, type KeyRange, PAGE_BYTES, type StateStore } from '../platform/state-store.ts'
+import {
+  CONSECUTIVE_PAGES_MAX,
+  isLastPage,
+  type KeyRange,
+  PAGE_BYTES,
+  type StateStore
+} from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
 import { keyAfter } from '../protocol/scan.ts'
 import { transientSlab } from '../protocol/slab.ts'
@@ -64,7 +70,8 @@ export function readRange(
   const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
   const budget = new ReadBudget(options, changes)
   const endFill = options.cachesKeys && !range.skip ? group.keyOrder.beginFill(range) : undefined
-  const view = store.view()
+  const stored = storedRange(group, range, changes)
+  const view = store.view(stored)
   const entries: (readonly [Uint8Array, Uint8Array])[] = []
   const fail = (fault: DiskFault | undefined): void => {
     view.release()
@@ -77,15 +84,12 @@ export function readRange(
     endFill?.(budget.hasLargeValues ? undefined : page.entries.map(([key]) => key), page.next)
     done(undefined, page)
   }
-  const read = (rest: KeyRange): void => {
+  const read = (rest: KeyRange, pageCount: number): void => {
     const pageLimit = budget.nextRows
     view.page(rest, pageLimit, (fault, found) => {
-      if (fault !== undefined) {
-        fail(fault)
-        return
-      }
-      if (!found.every(([key, value]) => group.isIntact(subKeyOf(key), value))) {
-        fail(group.damageFault())
+      const isIntact = found.every(([key, value]) => group.isIntact(subKeyOf(key), value))
+      if (fault !== undefined || !isIntact) {
+        fail(fault ?? group.damageFault())
         return
       }
       for (const [key, value] of found) {
@@ -96,11 +100,34 @@ export function readRange(
       }
       const last = isLastPage(found, pageLimit) ? undefined : found.at(-1)?.[0]
       if (last === undefined) end(undefined)
-      else if (budget.nextRows > 0) read(rangeAfter(rest, last))
-      else end(subKeyOf(last))
+      else if (budget.nextRows === 0 || pageCount === CONSECUTIVE_PAGES_MAX) end(subKeyOf(last))
+      else read(rangeAfter(rest, last), pageCount + 1)
     })
   }
-  read(storedRange(group, range, changes))
+  read(stored, 1)
+}
+
+/** Reads all stored rows of `range`. They must be few, or must not change meanwhile. */
+export function readAll(
+  store: StateStore,
+  range: KeyRange,
+  done: (fault: DiskFault | undefined, entries: RangePage['entries']) => void
+): void {
+  const view = store.view(range)
+  const all: RangePage['entries'][number][] = []
+  const read = (rest: KeyRange): void => {
+    view.page(rest, ROWS_PER_STEP_MAX, (fault, entries) => {
+      for (const entry of entries) all.push(entry)
+      const last = entries.at(-1)
+      if (fault === undefined && last !== undefined) {
+        read(rangeAfter(rest, last[0]))
+        return
+      }
+      view.release()
+      done(fault, all)
+    })
+  }
+  read(range)
 }
 
 /** Adds the group's prefix to the keys of `range`. */

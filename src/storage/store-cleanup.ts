@@ -1,11 +1,17 @@
 import { probe } from '../platform/code-probe.ts'
 import { type DiskFault, diskDamage } from '../platform/disk.ts'
-import type { KeyRange, StateStore, StateView, StateWrite } from '../platform/state-store.ts'
+import {
+  type KeyRange,
+  readLatestPage,
+  type StateStore,
+  type StateWrite
+} from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import { groupName } from '../protocol/ids.ts'
 import type { DiskLevel } from '../protocol/limits.ts'
 import { REPLACE_NODE } from './errors.ts'
+import { readAll } from './range-read.ts'
 import {
   decodePointer,
   type Generation,
@@ -58,22 +64,12 @@ export class StaleDataCleaner {
    * marker is written.
    */
   start(): void {
-    const view = this.#store.view()
-    const find = (range: KeyRange): void => {
-      view.page(range, BATCH_KEYS, (fault, entries) => {
-        const last = entries.at(-1)
-        if (last !== undefined) probe('storage: stale data is found at startup')
-        for (const [key] of entries) this.#waiting.push(readStaleMarkerKey(key))
-        if (fault === undefined && last !== undefined && !this.#stopped) {
-          find(rangeAfter(range, last[0]))
-          return
-        }
-        view.release()
-        if (fault === undefined) this.#next()
-        else this.#onFault(fault)
-      })
-    }
-    find(STALE_MARKERS)
+    readAll(this.#store, STALE_MARKERS, (fault, entries) => {
+      if (entries.length > 0) probe('storage: stale data is found at startup')
+      for (const [key] of entries) this.#waiting.push(readStaleMarkerKey(key))
+      if (fault === undefined) this.#next()
+      else this.#onFault(fault)
+    })
   }
 
   /**
@@ -109,8 +105,7 @@ export class StaleDataCleaner {
       this.#onFault(diskDamage(`${problem}: the store is damaged. ${REPLACE_NODE}`))
       return
     }
-    this.#delete(this.#store.view(), prefixRange(statePrefix(group, generation)), (view) => {
-      view.release()
+    this.#delete(prefixRange(statePrefix(group, generation)), () => {
       this.#write([{ key: staleMarkerKey(group, generation), value: undefined }], () => {
         this.#busy = false
         this.#next()
@@ -127,24 +122,17 @@ export class StaleDataCleaner {
     return (stored === undefined ? 0 : decodePointer(stored).generation) === generation
   }
 
-  #delete(view: StateView, range: KeyRange, done: (view: StateView) => void): void {
-    if (this.#stopped) {
-      view.release()
-      return
-    }
-    view.page(range, BATCH_KEYS, (fault, entries) => {
+  #delete(range: KeyRange, done: () => void): void {
+    if (this.#stopped) return
+    readLatestPage(this.#store, range, BATCH_KEYS, (fault, entries) => {
       const last = entries.at(-1)
-      if (fault !== undefined || this.#stopped) {
-        view.release()
-        if (fault !== undefined) this.#onFault(fault)
-        return
+      if (fault !== undefined) this.#onFault(fault)
+      else if (this.#stopped) return
+      else if (last === undefined) done()
+      else {
+        const batch = entries.map(([key]) => ({ key, value: undefined }))
+        this.#write(batch, () => this.#delete(rangeAfter(range, last[0]), done))
       }
-      if (last === undefined) {
-        done(view)
-        return
-      }
-      const batch = entries.map(([key]) => ({ key, value: undefined }))
-      this.#write(batch, () => this.#delete(view, rangeAfter(range, last[0]), done))
     })
   }
 

@@ -1,7 +1,7 @@
 import { assert } from '../platform/assert.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { DiskFault } from '../platform/disk.ts'
-import type { StateStore, StateView, StateWrite } from '../platform/state-store.ts'
+import type { StateStore, StateWrite } from '../platform/state-store.ts'
 import { PROTOCOL_VERSION } from '../protocol/handshake.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { DiskLevel } from '../protocol/limits.ts'
@@ -14,6 +14,7 @@ import {
   type RangeCallback,
   type RangeOptions,
   type RangePage,
+  readAll,
   readCachedRange,
   readRange
 } from './range-read.ts'
@@ -59,7 +60,10 @@ export interface GroupTable extends Table {
 
 /** A group's durable state at one moment. Later flushes are not visible. */
 export interface GroupView {
-  /** Reads up to `limit` entries (about 1 MiB) after the key `after`. An empty page is the end. */
+  /**
+   * Reads up to `limit` entries (about 1 MiB) after the key `after`, which must not decrease from
+   * call to call. An empty page is the end. May fail with ViewExpired.
+   */
   page(
     after: Uint8Array | undefined,
     limit: number,
@@ -84,7 +88,6 @@ export interface SnapshotWriter {
 
 const KEY_ORDER_BYTES = 4 * 1024 * 1024
 const KEY_FILTER_BYTES = 8 * 1024 * 1024
-const SCAN_ENTRIES = 1024
 const CACHE_BYTES = 16 * 1024 * 1024
 
 /**
@@ -162,7 +165,7 @@ export class WriteBackCache {
   }
 
   storedGroups(done: (fault: DiskFault | undefined, groups: readonly GroupId[]) => void): void {
-    readAll(this.#store.view(), POINTERS, (fault, entries) => {
+    readAll(this.#store, POINTERS, (fault, entries) => {
       const live = entries.filter(([, value]) => decodePointer(value).live)
       done(
         fault,
@@ -178,7 +181,7 @@ export class WriteBackCache {
     done: (fault: DiskFault | undefined, entries: readonly StateEntry[]) => void
   ): void {
     const range = prefixRange(stateKey(this.#group(group).prefix, prefix))
-    readAll(this.#store.view(), range, (fault, entries) => done(fault, entries.map(withSubKey)))
+    readAll(this.#store, range, (fault, entries) => done(fault, entries.map(withSubKey)))
   }
 
   /**
@@ -215,9 +218,9 @@ export class WriteBackCache {
 
   /** During a flush, the view shows the state either before or after it, never a mixture. */
   snapshot(group: GroupId): GroupView {
-    const view = this.#store.view()
     const { prefix } = this.#group(group)
     const range = prefixRange(prefix)
+    const view = this.#store.view(range)
     return {
       page: (after, limit, done) => {
         const rest = after === undefined ? range : rangeAfter(range, stateKey(prefix, after))
@@ -368,24 +371,3 @@ export class WriteBackCache {
 }
 
 const withSubKey = ([key, value]: StateEntry): StateEntry => [subKeyOf(key), value]
-
-function readAll(
-  view: StateView,
-  range: { readonly gte: Uint8Array; readonly lt: Uint8Array },
-  done: (fault: DiskFault | undefined, entries: readonly StateEntry[]) => void
-): void {
-  const all: StateEntry[] = []
-  const read = (rest: typeof range): void => {
-    view.page(rest, SCAN_ENTRIES, (fault, entries) => {
-      for (const entry of entries) all.push(entry)
-      const last = entries.at(-1)
-      if (fault === undefined && last !== undefined) {
-        read(rangeAfter(rest, last[0]))
-        return
-      }
-      view.release()
-      done(fault, all)
-    })
-  }
-  read(range)
-}

@@ -64,14 +64,12 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
     })
   })
 
-  test('keys and values are any bytes, and the caller may reuse them', async () => {
+  test('keys and values are any bytes, and the caller may reuse them after the write', async () => {
     const harness = await open()
     const key = Uint8Array.of(0, 255, 128, 1)
     const value = Uint8Array.from({ length: 256 }, (_, i) => i)
-    await harness.wait<DiskFault | undefined>((done) => {
-      harness.store.write([{ key, value }], done)
-      value.fill(7)
-    })
+    await write(harness, [{ key, value }])
+    value.fill(7)
     expect(harness.store.get(key)).toEqual(Uint8Array.from({ length: 256 }, (_, i) => i))
     harness.store.get(key)?.fill(9)
     expect(harness.store.get(key)?.[1]).toBe(1)

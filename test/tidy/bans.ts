@@ -149,7 +149,7 @@ function isRealmDependent(node: Syntax, path: string): boolean {
 function forbiddenBase(node: Syntax): string | undefined {
   const base = node.superClass as Syntax | null | undefined
   if (base === null || base === undefined) return undefined
-  if (/Error$/.test(identifier(base) ?? '')) return undefined
+  if (/(Error|Fault)$/.test(identifier(base) ?? '')) return undefined
   return 'inheritance: hold the other object in a field'
 }
 

@@ -72,7 +72,8 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^crc-32\/crc32c\.js$/, /^src\/(storage|s3)\//],
   [/^@rgrove\/parse-xml$/, /^src\/s3\/xml\.ts$/],
   [/^mrmime$/, /^src\/files\/arguments\.ts$/],
-  [/^(classic-level|snappyjs)$/, /^src\/storage\//],
+  [/^classic-level$/, /^src\/storage\/level\/(database|pages)\.ts$/],
+  [/^snappyjs$/, /^src\/storage\//],
   [
     /^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/,
     /^src\/(transport\/|server\/start-node\.ts$|client\/connect\.ts$)/

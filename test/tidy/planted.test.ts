@@ -166,7 +166,7 @@ describe('rules about imports', () => {
     expect(imports.packageViolations(bad)).toHaveLength(5)
     const good = project({
       'src/transport/libp2p-links.ts': ['libp2p', '@libp2p/tcp'],
-      'src/storage/level.ts': ['classic-level', 'node:path']
+      'src/storage/level/database.ts': ['classic-level', 'node:path']
     })
     expect(imports.packageViolations(good)).toEqual([])
   })

@@ -15,6 +15,7 @@ import { LINK_PREFIX } from '../../storage/checksums/file-names.ts'
 import { syncDirectoryNow } from '../../storage/directory-sync.ts'
 import { StoreLocked } from '../../storage/errors.ts'
 import { openFiles } from '../../storage/files.ts'
+import { isOldValuesDirectory } from '../../storage/level/old-values.ts'
 import { openLevel } from '../../storage/leveldb.ts'
 import { directoryOf, processNumbers } from './processes/layout.ts'
 
@@ -166,6 +167,7 @@ function copyState(from: string, to: string): void {
   fs.mkdirSync(to)
   for (const name of fs.readdirSync(from)) {
     if (name === 'LOCK' || name.startsWith('LOG') || name.startsWith(LINK_PREFIX)) continue
+    if (isOldValuesDirectory(name)) continue
     const [original, copy] = [path.join(from, name), path.join(to, name)]
     if (!/\.(ldb|sst)$/.test(name)) fs.copyFileSync(original, copy)
     else {

@@ -1,4 +1,4 @@
-import type { StoreVerification } from '../../platform/state-store.ts'
+import { type StoreVerification, ViewExpired } from '../../platform/state-store.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import { type GroupId, groupName } from '../../protocol/ids.ts'
 import { IntegrityCheck } from '../../state/integrity-check.ts'
@@ -95,11 +95,8 @@ export class StateVerifier {
  * flush. This detects missing keys, which occur because LevelDB silently skips damaged blocks of
  * its write-ahead log. The check takes about 3 µs per record.
  */
-export function verifyState(
-  { cache, fatal, schedule = (read) => read() }: VerifyDeps,
-  group: GroupId,
-  done: () => void
-): void {
+export function verifyState(deps: VerifyDeps, group: GroupId, done: () => void): void {
+  const { cache, fatal, schedule = (read) => read() } = deps
   const check = new IntegrityCheck()
   const view = cache.snapshot(group)
   let hasEntries = false
@@ -109,6 +106,7 @@ export function verifyState(
       if (problem !== undefined || entries.length === 0) {
         view.release()
         if (problem === undefined) done()
+        else if (problem instanceof ViewExpired) verifyState(deps, group, done)
         else fatal(problem instanceof Malformed ? damagedStateError(group, problem) : problem)
         return
       }

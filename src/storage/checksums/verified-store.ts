@@ -149,7 +149,9 @@ function verifyingReads(store: StateStore, tables: TableVerifier): StateStore {
       }),
     release: () => view.release()
   })
-  return { ...store, get, view: () => (tables.isDone ? store.view() : verifying(store.view())) }
+  const view: StateStore['view'] = (range) =>
+    tables.isDone ? store.view(range) : verifying(store.view(range))
+  return { ...store, get, view }
 }
 
 class Verification implements StoreVerification {
