@@ -18,7 +18,7 @@ export interface LayerLayout {
 }
 
 /** The key below the prefix that names the layer and its format. */
-const MARKER = '.layer'
+export const MARKER = '.layer'
 
 type Store = KeyMesh<Uint8Array>
 
@@ -148,7 +148,8 @@ function gapsOf({ sections }: LayerLayout): Range[] {
   return [...gaps, { start }]
 }
 
-const markerOf = ({ name, format }: LayerLayout): string => `keymesh/${name}, format ${format}`
+export const markerOf = ({ name, format }: LayerLayout): string =>
+  `keymesh/${name}, format ${format}`
 
 export function foreignKey(prefix: string, key: string, { name }: LayerLayout): KeyMeshError {
   return invalid(

@@ -39,7 +39,7 @@ export const DESCRIPTOR_CODEC: Codec<Descriptor> = json()
 const CATALOGUE = 'c/'
 const SHARDS_DEFAULT = 8
 /** Matches the part of a key that all rows of a table, or all keys of an index, have in common. */
-const SHARED_PREFIX = /^(?:[rv]\/([^/]+)\/\{\1\.(?=\d+\})|i\/[^/]+\/\d+\/(?=[bu]?\{))/
+export const SHARED_PREFIX = /^(?:[rv]\/([^/]+)\/\{\1\.(?=\d+\})|i\/[^/]+\/\d+\/(?=[bu]?\{))/
 const PAGE_KEYS = 32
 
 export const descriptorKey = (table: string): string => CATALOGUE + table
@@ -81,7 +81,7 @@ export async function checkSections(
   }
 }
 
-function isDescriptor(value: Uint8Array): boolean {
+export function isDescriptor(value: Uint8Array): boolean {
   try {
     const { key, tags, indexes } = DESCRIPTOR_CODEC.decode(value)
     return [key, tags, indexes].every(Array.isArray)

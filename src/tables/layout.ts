@@ -34,7 +34,7 @@ export const EMPTY: Uint8Array = new Uint8Array(0)
 
 // Size limits for the encoded primary key and indexed values. The key of an index entry must fit
 // both, plus its prefixes.
-const ID_BYTES_MAX = 1_024
+export const ID_BYTES_MAX = 1_024
 const INDEXED_BYTES_MAX = 2_048
 
 /**

@@ -135,7 +135,7 @@ export class StoredTable {
 const versionIn = (entry: Entry<Uint8Array> | undefined): number =>
   entry === undefined ? 0 : Number(utf8Text(entry.value))
 
-const noSuchTable = (name: string): KeyMeshError =>
+export const noSuchTable = (name: string): KeyMeshError =>
   errorOf(failure('not_found', `the table ${name} does not exist; see "keymesh table list"`))
 
 function compareAndSwap(

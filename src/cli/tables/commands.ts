@@ -44,6 +44,21 @@ interrupted. Exits with 1 if there is no such index.`,
   },
   {
     kind: 'client',
+    name: 'table check',
+    args: [['[TABLE]', 'the name of the table (default: all tables)']],
+    summary: 'compare the rows of tables with their indexes',
+    description: `Reads all rows and index entries. Reports rows that share a unique value, missing
+and outdated entries, and keys that do not fit the catalogue. Exits with 1 if a
+problem remains. Programs may write meanwhile.`,
+    options: options(CLIENT_SETTINGS, [
+      PREFIX,
+      flag('repair', 'correct the indexes; no row is changed or deleted')
+    ]),
+    examples: ['keymesh table check', 'keymesh table check orders --repair'],
+    run: async (invocation) => (await import('./check.ts')).check(invocation)
+  },
+  {
+    kind: 'client',
     name: 'sql',
     args: [['QUERY', "one SELECT statement in SQLite's dialect"]],
     summary: 'query a local copy of tables with SQL',

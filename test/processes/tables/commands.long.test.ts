@@ -60,6 +60,31 @@ test('indexes are listed and dropped', async () => {
   expect(tables[1].indexes).toEqual([{ name: 'byDue', on: ['due'], unique: true, state: 'ready' }])
 })
 
+test('a check exits with 1 until the table is repaired', async () => {
+  await using kv = await connect({ seeds: seed, timeout: 30_000 })
+  const db = await openTables(kv, { orders }, { prefix: 'other tables/' })
+  await db.orders.insert({ id: 1, status: 'open' })
+  for await (const { keyBytes } of kv.scan({
+    prefix: 'other tables/i/orders/1/',
+    keysOnly: true
+  })) {
+    await kv.delete(keyBytes)
+  }
+  const check = (...args: string[]) =>
+    keymesh('table', 'check', '--prefix', 'other tables/', ...args)
+  expect(await check()).toMatchObject({
+    code: 1,
+    out:
+      'the index byStatus of the table orders lacks the row { id: 1 }\n' +
+      'checked 1 row: 1 problem; --repair corrects 1\n'
+  })
+  const { code, out } = await check('orders', '--repair', '--json')
+  const problems = [{ kind: 'missing_entry', index: 'byStatus', isRepaired: true }]
+  expect([code, JSON.parse(out)]).toMatchObject([0, { found: 1, repaired: 1, problems }])
+  expect(await check()).toMatchObject({ code: 0, out: 'checked 1 row: no problems\n' })
+  expect((await check('nothing')).code).toBe(1)
+})
+
 test('rows are printed as JSON', async () => {
   expect((await keymesh('table', 'rows', 'orders', '--limit', '2', '--reverse')).out).toBe(
     '{"id":299,"status":"open"}\n{"id":298,"status":"open"}\n'
