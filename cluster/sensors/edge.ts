@@ -32,7 +32,7 @@ export async function startEdge(sandbox: Sandbox): Promise<Edge> {
   const broker = await Aedes.createBroker({
     mq: emitter(kv),
     persistence: persistence(kv),
-    // This is the only hook that aedes calls before it sends PUBACK.
+    // PUBACK waits for this hook, and an error prevents it.
     authorizePublish: (_, packet, done) => void store(packet).then(() => done(), done)
   })
   const server = createServer({ noDelay: true }, (socket) => broker.handle(socket))

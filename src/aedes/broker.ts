@@ -4,6 +4,8 @@ import type { Client, Listener, Packet, Subscription } from './api.ts'
 // This file declares the parts of aedes that `keymesh/aedes` uses beyond the persistence interface.
 // Most properties of `Broker` are optional, because test suites and tools pass plain objects.
 
+export type Done = (error?: unknown) => void
+
 export interface Broker {
   readonly id: string
   /** The `brokerCounter` of the latest packet. */
@@ -15,7 +17,8 @@ export interface Broker {
   readonly clients?: Readonly<Record<string, Connection>>
   emit?(event: 'error', error: unknown): void
   on?(event: 'subscribe', listener: (added: Subscription[], client: Connection) => void): void
-  authorizePublish?(client: Client | null, packet: Packet, done: (error?: unknown) => void): void
+  publish?(packet: Packet, client?: Client | Done | null, done?: Done): void
+  authorizePublish?(client: Client | null, packet: Packet, done: Done): void
   authorizeSubscribe?(
     client: Client,
     subscription: Subscription,

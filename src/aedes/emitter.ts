@@ -25,6 +25,12 @@ const HANDLING_BYTES_MAX = 16 * 1024 * 1024
 
 type Done = (error?: Error) => void
 
+interface Observer {
+  /** Called when the message log has taken a message, or has failed to. */
+  onStored(message: Message, error: Error | undefined): void
+  onClosed(): void
+}
+
 interface Emitted {
   readonly message: Message
   readonly encoded: Uint8Array
@@ -44,7 +50,9 @@ export class ClusterEmitter implements Emitter {
   readonly #listeners
   readonly #separator: string
   readonly #whenClosed = Promise.withResolvers<void>()
+  readonly #admitted = new WeakSet<object>()
   #broker: Broker | undefined
+  #observer: Observer | undefined
   #order: PublishOrder | undefined
   #announcements: Announcements | undefined
   /** The listener that aedes has added for NEW_CLIENTS. */
@@ -88,17 +96,18 @@ export class ClusterEmitter implements Emitter {
    * Connects this emitter to its broker. The persistence object calls this, because aedes does not
    * pass the broker to the emitter.
    */
-  attach(broker: Broker, announcements: Announcements, onClosed: () => void): PublishOrder {
+  attach(broker: Broker, announcements: Announcements, observer: Observer): PublishOrder {
     if (this.#broker)
       throw invalid('the emitter is already used by another broker; create one emitter per broker')
     this.#broker = broker
     this.#announcements = announcements
+    this.#observer = observer
     broker.on?.('subscribe', (added, connection) => {
       const filters = added.map(({ topic }) => topic)
       this.subscribers.add(connection, filters)
     })
     this.#order = new PublishOrder(broker, () => this.#schedule())
-    void this.#whenClosed.promise.then(onClosed)
+    void this.#whenClosed.promise.then(observer.onClosed)
     return this.#order
   }
 
@@ -120,13 +129,22 @@ export class ClusterEmitter implements Emitter {
     return this.removeListener(filter, undefined, done)
   }
 
+  /**
+   * Throws if `emit` would refuse the message now. Otherwise it will not refuse it as overloaded.
+   */
+  admit(message: object): void {
+    if (this.#error) throw this.#error
+    this.#log.checkCapacity(this.#waitingBytes + encodeMessage(message).length)
+    this.#admitted.add(message)
+  }
+
   emit(message: Message, done?: Done): this {
     try {
       if (this.#error) throw this.#error
       checkTopic(message?.topic, this.#separator)
       const number = this.#order?.numberOf(message) ?? 0
       const encoded = encodeMessage(message)
-      this.#log.checkCapacity(this.#waitingBytes + encoded.length)
+      if (!this.#admitted.has(message)) this.#log.checkCapacity(this.#waitingBytes + encoded.length)
       const onRevision = this.#announcements?.onEmit(message)
       this.#waiting.push({ message, encoded, number, done, onRevision })
       this.#waitingBytes += encoded.length
@@ -183,6 +201,7 @@ export class ClusterEmitter implements Emitter {
     const onStored = (revision: number, error?: Error): void => {
       failed = error
       onRevision?.(revision)
+      this.#observer?.onStored(message, error)
       if (--this.#unstored === 0 && this.#isClosing) this.#schedule()
       step()
     }

@@ -26,8 +26,9 @@ import { Deliveries } from './deliveries.ts'
 import { ClusterEmitter } from './emitter.ts'
 import { IncomingPackets } from './incoming.ts'
 import { checkSize, clientKeys, ID_BYTES_MAX, STARTS } from './layout.ts'
+import { Publications } from './publications.ts'
 import type { PublishOrder } from './publish-order.ts'
-import { enqueue } from './queue.ts'
+import { enqueue, queueEntriesOf } from './queue.ts'
 import { findRetained, sendRetained, storeRetained } from './retained.ts'
 import { SessionWriter } from './session-writer.ts'
 import { Store } from './store.ts'
@@ -55,6 +56,7 @@ export class ClusterPersistence implements Persistence {
   #emitter: ClusterEmitter | undefined
   #announcements: Announcements | undefined
   #order: PublishOrder | undefined
+  #publications: Publications | undefined
 
   constructor(kv: KeyMesh, options: PersistenceOptions) {
     checkNames(options, ['prefix', 'timeout', 'queueTtl'])
@@ -87,6 +89,8 @@ export class ClusterPersistence implements Persistence {
       )
     this.#broker = broker
     checkSize('broker id', broker.id, ID_BYTES_MAX)
+    const { runtime } = this.#store.kv
+    this.#publications = new Publications(broker, runtime, (one) => this.#incoming.finish(one))
     if (broker.mq instanceof ClusterEmitter) await this.#attach(broker.mq)
     else await this.#store.claim()
     if (broker.opts?.id !== undefined) {
@@ -176,7 +180,7 @@ export class ClusterPersistence implements Persistence {
   }
 
   outgoingEnqueueCombi(recipients: readonly Recipient[], packet: Packet): Promise<void> {
-    return this.#inOrder(packet, () => enqueue(this.#store, recipients, packet, this.#queueTtl))
+    return this.#inOrder(packet, () => this.#enqueue(recipients, packet))
   }
 
   async outgoingUpdate(client: Client, packet: Packet): Promise<void> {
@@ -220,6 +224,7 @@ export class ClusterPersistence implements Persistence {
 
   async putWill(client: Client, packet: Packet): Promise<void> {
     const origin = { clientId: client.id, brokerId: this.broker.id }
+    this.#publications?.addWill(packet)
     await putWill(this.#store, Object.assign(packet, origin))
     if (!connectionOf(client)?.closed) return
     // The connection closed during the write, and aedes has published its will. Delete the will and
@@ -260,12 +265,24 @@ export class ClusterPersistence implements Persistence {
     }
     this.#emitter = emitter
     this.#announcements = new Announcements(this.broker, this.#store.kv.runtime)
-    // Close the subscriptions together with the emitter, because aedes never closes its
-    // persistence.
-    this.#order = emitter.attach(this.broker, this.#announcements, () =>
-      this.#subscriptions.close()
-    )
+    this.#order = emitter.attach(this.broker, this.#announcements, {
+      onStored: (message, error) => this.#publications?.of(message)?.onStored?.(error),
+      // Close the subscriptions together with the emitter, because aedes never closes its
+      // persistence.
+      onClosed: () => this.#subscriptions.close()
+    })
     await emitter.ready
+  }
+
+  async #enqueue(recipients: readonly Recipient[], packet: Packet): Promise<void> {
+    const entries = queueEntriesOf(recipients, packet, this.#queueTtl)
+    const publication = this.#publications?.of(packet)
+    if (publication === undefined || !this.#incoming.needsReceipt(publication)) {
+      return await enqueue(this.#store, entries)
+    }
+    // Once the receipt is written, the client cannot make up for a refusal by sending again.
+    this.#emitter?.admit(packet)
+    await this.#incoming.commit(publication, packet, entries)
   }
 
   /**

@@ -2,13 +2,23 @@ import type { Packet, Recipient } from './api.ts'
 import { brokerOfName, clientKeys, encodeMessage, packetName } from './layout.ts'
 import type { Store } from './store.ts'
 
-/** Adds the packet once to the queue of each client, with the highest QoS that it subscribed to. */
-export async function enqueue(
-  store: Store,
+export interface QueueEntry {
+  readonly clientId: string
+  readonly op: { readonly put: string; readonly value: Uint8Array; readonly ttl?: number }
+}
+
+export async function enqueue(store: Store, entries: readonly QueueEntry[]): Promise<void> {
+  await Promise.all(
+    entries.map(({ clientId, op }) => store.write(clientKeys(clientId).queued, [op]))
+  )
+}
+
+/** Returns one entry for each client, with the highest QoS that it subscribed to. */
+export function queueEntriesOf(
   recipients: readonly Recipient[],
   packet: Packet,
   ttl: number | undefined
-): Promise<void> {
+): QueueEntry[] {
   const qosByClient = new Map<string, number>()
   for (const { clientId, qos = 2 } of recipients) {
     const granted = Math.min(qos, packet.qos ?? 0)
@@ -17,13 +27,12 @@ export async function enqueue(
   // Reset the fields that apply only to the hop from the publisher to the broker.
   const cleared = { retain: false, dup: false, messageId: undefined, length: undefined }
   const valueByQos: Uint8Array[] = []
-  const writes = [...qosByClient].map(([clientId, qos]) => {
+  return [...qosByClient].map(([clientId, qos]) => {
     const { queued } = clientKeys(clientId)
     valueByQos[qos] ??= encodeMessage({ ...packet, ...cleared, qos })
     const op = { put: queued + packetName(packet), value: valueByQos[qos] }
-    return store.write(queued, [ttl === undefined ? op : { ...op, ttl }])
+    return { clientId, op: ttl === undefined ? op : { ...op, ttl } }
   })
-  await Promise.all(writes)
 }
 
 /**

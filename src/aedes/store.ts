@@ -3,11 +3,11 @@ import { checkInteger } from '../client/arguments.ts'
 import { checkPrefix, claimPrefix } from '../client/claim-prefix.ts'
 import { bytes } from '../client/codecs.ts'
 import { invalid } from '../protocol/errors.ts'
-import { TIMEOUT_MS_MAX } from '../protocol/limits.ts'
+import { TIMEOUT_MS_MAX, TRANSACTION_OPERATIONS_MAX } from '../protocol/limits.ts'
 import type { StoreOptions } from './api.ts'
 import { checkSize, LAYOUT, PREFIX_BYTES_MAX } from './layout.ts'
 
-/** A write has at most two operations and two conditions, so this many fit in a transaction. */
+/** A write has at most two conditions, so those of this many fit in a transaction. */
 const BATCH_WRITES_MAX = 256
 const BATCH_BYTES = 256 * 1024
 
@@ -120,11 +120,15 @@ export class Store {
 function* batchesOf(writes: readonly Write[]): Iterable<Write[]> {
   let batch: Write[] = []
   let size = 0
+  let operations = 0
   for (const write of writes) {
-    if (batch.length === BATCH_WRITES_MAX || size >= BATCH_BYTES) {
+    operations += write.ops.length
+    const isFull = batch.length === BATCH_WRITES_MAX || size >= BATCH_BYTES
+    if (isFull || operations > TRANSACTION_OPERATIONS_MAX) {
       yield batch
       batch = []
       size = 0
+      operations = write.ops.length
     }
     batch.push(write)
     for (const op of write.ops) if ('put' in op) size += op.value.length
