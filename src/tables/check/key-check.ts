@@ -44,7 +44,7 @@ export async function checkKey(entry: Entry<Uint8Array>, context: KeyContext): P
   if (section === 'r') return await indexes.checkRow(entry)
   const index = listing.descriptor.indexes.find(({ id }) => String(id) === indexId)
   if (index !== undefined) return await indexes.checkIndexKey(index, entry)
-  const message = `the table ${table} has a key of the index ${indexId}, which its catalogue entry lacks`
+  const message = `the table ${table} has a key of the unknown index ${indexId}`
   return [{ kind: 'unknown_index', table, key, message, repair: [[key]] }]
 }
 
@@ -53,7 +53,9 @@ function checkUnlisted(section: string | undefined, table: string, key: Uint8Arr
   if (section === 'c') return []
   const subject = `the table ${table} is not in the catalogue, but has`
   if (section === 'r') {
-    const message = `${subject} rows; restore the whole table, or open it with its former key and shards and then repair it`
+    const message =
+      `${subject} rows; restore the whole table, or open it with its former key and shards and ` +
+      'then repair it'
     return [{ kind: 'missing_table', table, key, message }]
   }
   const [kind, what] =
