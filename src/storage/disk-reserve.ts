@@ -1,4 +1,4 @@
-import { type Disk, isOutOfSpace } from '../platform/disk.ts'
+import { type Disk, DiskFault, isOutOfSpace } from '../platform/disk.ts'
 import { utf8, utf8Text } from '../protocol/bytes.ts'
 
 interface ReserveOptions {
@@ -79,7 +79,7 @@ export class DiskReserve {
     } catch (error) {
       if (!isOutOfSpace(error)) throw error
       file.close()
-      this.#disk.remove(name)
+      tryRemove(this.#disk, name)
       this.#missingBytes = this.#disk.space().freeBytes
       return false
     }
@@ -104,7 +104,7 @@ export class DiskReserve {
   #clearMissing(): void {
     this.#missingBytes = 0
     this.ranOutOfSpace = false
-    if (this.#disk.size(MISSING_SPACE_FILE) >= 0) this.#disk.remove(MISSING_SPACE_FILE)
+    if (this.#disk.size(MISSING_SPACE_FILE) >= 0) tryRemove(this.#disk, MISSING_SPACE_FILE)
   }
 
   /**
@@ -180,7 +180,7 @@ export class DiskReserve {
 
   #releasePiece(): void {
     for (const [name, bytes] of this.#pieces) {
-      if (this.#disk.list().includes(name)) this.#disk.remove(name)
+      if (this.#disk.list().includes(name)) tryRemove(this.#disk, name)
       this.#pieces.delete(name)
       this.#reservedBytes -= bytes
       return
@@ -196,11 +196,24 @@ export function releaseToStart(disk: Disk, bytesMax: number): void {
 }
 
 /**
- * Deletes all reserve files, and returns whether there were any. Called if the node runs out of
+ * Deletes all reserve files, and returns whether any was deleted. Called if the node runs out of
  * disk space during startup.
  */
 export function releaseAll(disk: Disk): boolean {
   const pieces = disk.list().filter((name) => NAME.test(name))
-  for (const name of pieces) disk.remove(name)
-  return pieces.length > 0
+  return pieces.filter((name) => tryRemove(disk, name)).length > 0
+}
+
+/**
+ * A file that cannot be removed, for example because a virus scanner has it open, only keeps its
+ * space. The next piece is released instead.
+ */
+function tryRemove(disk: Disk, name: string): boolean {
+  try {
+    disk.remove(name)
+    return true
+  } catch (error) {
+    if (!(error instanceof DiskFault)) throw error
+    return false
+  }
 }

@@ -1,10 +1,11 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync, realpathSync, statSync } from 'node:fs'
-import { open, rename, rm } from 'node:fs/promises'
+import { open, rename } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import process from 'node:process'
 import { DiskFault, isOutOfSpace, isTemporaryFault } from '../../platform/disk.ts'
 import { errorMessage } from '../../platform/errors.ts'
+import { removeTemporary } from '../../platform/temporary-files.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { syncParentNow } from '../../storage/directory-sync.ts'
 import { OutputError, writeStdout } from '../output.ts'
@@ -76,7 +77,7 @@ export async function withOutput<T>(
     })
     return result
   } finally {
-    await withDiskFault(action, () => handle.close().finally(() => rm(partial, { force: true })))
+    await withDiskFault(action, () => handle.close().finally(() => removeTemporary(partial)))
   }
 }
 

@@ -2,6 +2,7 @@ import { access, constants, mkdir, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { errorMessage } from '../../platform/errors.ts'
+import { removeTemporary } from '../../platform/temporary-files.ts'
 import { equalBytes } from '../../protocol/bytes.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { printFailure, printResult } from '../output.ts'
@@ -98,7 +99,8 @@ async function prune({ directory, keep }: Schedule, latest: string): Promise<voi
   const earlier: { readonly path: string; readonly counter: number }[] = []
   for (const name of await readdir(directory)) {
     const path = join(directory, name)
-    if (PARTIAL.test(name) && Date.now() - (await stat(path)).mtimeMs > ABANDONED_MS) await rm(path)
+    if (PARTIAL.test(name) && Date.now() - (await stat(path)).mtimeMs > ABANDONED_MS)
+      removeTemporary(path)
     if (!COMPLETE.test(name) || name === latest || keep === Number.POSITIVE_INFINITY) continue
     const header = await peekHeader(path)
     if (header?.cluster === own.cluster && equalBytes(header.prefix, own.prefix)) {

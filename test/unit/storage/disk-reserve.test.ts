@@ -175,3 +175,18 @@ test('releaseAll deletes all reserve files and nothing else', () => {
   expect(disk.list()).toEqual(['log'])
   expect(releaseAll(disk)).toBe(false)
 })
+
+test('if a piece cannot be removed, the next one is released', () => {
+  const { disk, reserve } = setUp()
+  fill(reserve)
+  disk.bytesMax = WHOLE
+  const remove = disk.remove.bind(disk)
+  disk.remove = (name) => {
+    if (name === 'reserve-00') throw new DiskFault('EBUSY: resource busy or locked')
+    remove(name)
+  }
+  reserve.ensureFree(PIECE)
+  expect(disk.space().freeBytes).toBe(2 * PIECE)
+  expect(releaseAll(disk)).toBe(true)
+  expect(disk.list()).toEqual(['reserve-00'])
+})

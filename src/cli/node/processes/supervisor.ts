@@ -1,8 +1,9 @@
 import cluster, { type Worker } from 'node:cluster'
-import { existsSync, renameSync, rmSync } from 'node:fs'
+import { existsSync, renameSync } from 'node:fs'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 import { type Logger, silentLogger } from '../../../platform/logger.ts'
+import { removeTemporary } from '../../../platform/temporary-files.ts'
 import { MACHINES_SINCE } from '../../../protocol/formats.ts'
 import type { NodeOptions } from '../../../server/options.ts'
 import type { StartedNode } from '../next-steps.ts'
@@ -231,8 +232,8 @@ function send({ worker }: Slot, message: ToWorker): void {
 
 /** Renames first, so that no node starts from a partly deleted directory after a crash. */
 function deleteDirectory(directory: string): void {
-  const renamed = `${directory}.removed`
-  rmSync(renamed, { recursive: true, force: true })
+  let renamed = `${directory}.removed`
+  if (!removeTemporary(renamed)) renamed += `-${crypto.randomUUID()}`
   renameSync(directory, renamed)
-  rmSync(renamed, { recursive: true })
+  removeTemporary(renamed)
 }

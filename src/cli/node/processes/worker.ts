@@ -1,11 +1,12 @@
 import { once } from 'node:events'
-import { existsSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import process from 'node:process'
 import { changeCluster } from '../../../operations/cluster-admin.ts'
 import { machinesOf } from '../../../placement/planner.ts'
 import { type Logger, silentLogger } from '../../../platform/logger.ts'
 import { realClock } from '../../../platform/system.ts'
+import { removeTemporary } from '../../../platform/temporary-files.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../../protocol/limits.ts'
 import { isRemovedError } from '../../../server/cluster/map-manager.ts'
 import type { NodeServer } from '../../../server/node.ts'
@@ -137,7 +138,8 @@ class NodeWorker {
           this.#logger.log('warn', `cannot ${type} this process`, { reason })
         setTimeout(() => this.#updateMembership(server, reason), POLL_MS)
       } else if (isSurplus) this.#logger.log('info', 'draining a surplus process')
-      else rmSync(marker)
+      else if (!removeTemporary(marker))
+        this.#logger.log('warn', 'cannot remove a file', { file: marker })
     })
   }
 }
