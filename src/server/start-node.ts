@@ -289,7 +289,7 @@ async function openResources(
   logger: Logger
 ): Promise<OpenedNode> {
   const certificates = await openCertificates(checked, logger)
-  const store = await openStore(checked.data, limits)
+  const store = await openStore(checked.data, { ...limits, logger })
   let transport: Libp2pTransport | undefined
   let redis: RedisListener | undefined
   let s3: S3Server | undefined
@@ -340,7 +340,9 @@ async function openCertificates(
   }
 }
 
-async function openStore(data: string, limits: NodeLimits): Promise<StateStore> {
+type StoreOptions = NodeLimits & { readonly logger: Logger }
+
+async function openStore(data: string, limits: StoreOptions): Promise<StateStore> {
   const release = claimDataDirectory(data)
   try {
     const store = await openWithReserve(data, limits)
@@ -360,7 +362,7 @@ async function openStore(data: string, limits: NodeLimits): Promise<StateStore> 
 /**
  * Opens LevelDB. If the disk is full, frees all of the node's reserved disk space and retries once.
  */
-async function openWithReserve(data: string, limits: NodeLimits): Promise<StateStore> {
+async function openWithReserve(data: string, limits: StoreOptions): Promise<StateStore> {
   const files = openFiles(logDirectory(data))
   releaseToStart(files, limits.diskReserveBytes)
   const directory = path.join(data, 'state')

@@ -86,7 +86,7 @@ function isFile(file: string): boolean {
   return fs.statSync(file, { throwIfNoEntry: false })?.isFile() === true
 }
 
-function syncFile(file: string): void {
+export function syncFile(file: string): void {
   const fd = fs.openSync(file, 'r+')
   try {
     fs.fsyncSync(fd)

@@ -77,7 +77,7 @@ export async function openLevel(
   }
 }
 
-function toOpenError(directory: string, error: unknown): Error {
+export function toOpenError(directory: string, error: unknown): Error {
   const cause = isError(error) ? error.cause : undefined
   if (isError(cause) && errorCode(cause) === 'LEVEL_LOCKED') {
     return new StoreLocked(`${directory} is in use by ${lockHolder(cause)}`, { cause })

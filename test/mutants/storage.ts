@@ -113,6 +113,50 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M880',
+    detectedBy: 'test/unit/storage/workarounds/split-key-repair.test.ts',
+    description: 'an older version above a newer one is kept',
+    edits: [
+      {
+        file: 'src/storage/workarounds/misplaced-versions.ts',
+        from: 'if (isOutdated) add(',
+        to: 'if (false) add('
+      }
+    ]
+  },
+  {
+    id: 'M881',
+    detectedBy: 'test/unit/storage/workarounds/split-key-repair.test.ts',
+    description: 'the repair deletes tables before its manifest is durable',
+    edits: [
+      {
+        file: 'src/storage/workarounds/split-key-repair.ts',
+        from: '  files.syncDirectoryNow(directory)\n  for (const [{ number }]',
+        to: '  for (const [{ number }]'
+      }
+    ]
+  },
+  {
+    id: 'M882',
+    detectedBy: 'test/unit/storage/workarounds/split-key-repair.test.ts',
+    description: 'the repair does not sync its files',
+    edits: [
+      { file: 'src/storage/workarounds/split-key-repair.ts', from: '  files.sync(name)\n', to: '' }
+    ]
+  },
+  {
+    id: 'M883',
+    detectedBy: 'test/unit/storage/workarounds/split-key-repair.test.ts',
+    description: 'the marker of a version that splits keys is trusted',
+    edits: [
+      {
+        file: 'src/storage/checksums/marker.ts',
+        from: '(\\d+) (\\S+) +$/.exec(text) ?? []\n  if (manifest === undefined || tag !== TAG)',
+        to: '(\\d+) (\\S*) +$/.exec(text) ?? []\n  if (manifest === undefined)'
+      }
+    ]
+  },
+  {
     id: 'M170',
     detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
     description: 'a read uses a table whose checksums are not verified',

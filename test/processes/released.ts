@@ -4,7 +4,6 @@ import { pathToFileURL } from 'node:url'
 import { buildCommit, resolveCommit } from '../../bench/compare/build.ts'
 
 const RELEASED = 'e760921'
-const HISTORY_ADVICE = `the update tests need commit ${RELEASED}; fetch the full git history`
 
 export interface ReleasedBuild {
   /** The path of `bin/keymesh.js`. */
@@ -17,11 +16,12 @@ export interface ReleasedBuild {
  * Builds the released commit unless it is cached. If the git history lacks that commit, warns and
  * returns undefined; in CI it throws instead, so that the update tests cannot be skipped unnoticed.
  */
-export function releasedBuild(): ReleasedBuild | undefined {
-  const hash = resolveCommit(RELEASED)
+export function releasedBuild(commit: string = RELEASED): ReleasedBuild | undefined {
+  const hash = resolveCommit(commit)
   if (hash === undefined) {
-    if (process.env.CI === 'true') throw new Error(HISTORY_ADVICE)
-    console.warn(HISTORY_ADVICE)
+    const advice = `the update tests need commit ${commit}; fetch the full git history`
+    if (process.env.CI === 'true') throw new Error(advice)
+    console.warn(advice)
     return undefined
   }
   const directory = buildCommit(hash)

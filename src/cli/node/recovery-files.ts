@@ -4,6 +4,7 @@ import process from 'node:process'
 import { isError } from '../../platform/errors.ts'
 import type { StateStore } from '../../platform/state-store.ts'
 import { systemRandom } from '../../platform/system.ts'
+import { removeTemporary } from '../../platform/temporary-files.ts'
 import { loadHash } from '../../protocol/partitioning.ts'
 import { checkDataDirectory, RECOVERED_DIRECTORY } from '../../server/data/data-directory.ts'
 import { readIdentity } from '../../server/data/identity.ts'
@@ -17,6 +18,8 @@ import { StoreLocked } from '../../storage/errors.ts'
 import { openFiles } from '../../storage/files.ts'
 import { isOldValuesDirectory } from '../../storage/level/old-values.ts'
 import { openLevel } from '../../storage/leveldb.ts'
+import { openSafeLevel } from '../../storage/workarounds/safe-level.ts'
+import { linkLockFile } from '../../storage/workarounds/store-lock.ts'
 import { directoryOf, processNumbers } from './processes/layout.ts'
 
 /*
@@ -50,7 +53,7 @@ export async function stageRecovery(data: string): Promise<StagedRecovery> {
   const locks: StateStore[] = []
   const discard = async (): Promise<void> => {
     await Promise.all(locks.map(closeStore))
-    fs.rmSync(work, { recursive: true, force: true })
+    removeTemporary(work)
   }
   try {
     for (const number of [1, ...siblings]) {
@@ -59,8 +62,7 @@ export async function stageRecovery(data: string): Promise<StagedRecovery> {
     }
     for (const name of fs.readdirSync(data)) {
       const leftover = path.join(data, name)
-      if (name.startsWith(WORK_PREFIX) && leftover !== work)
-        fs.rmSync(leftover, { recursive: true, force: true })
+      if (name.startsWith(WORK_PREFIX) && leftover !== work) removeTemporary(leftover)
     }
     const recovery = await buildCluster(data, work, siblings)
     return {
@@ -143,22 +145,12 @@ async function lockStateStore(state: string, work: string, data: string): Promis
   fs.mkdirSync(lockDirectory, { recursive: true })
   // A copied directory may lack the LOCK file.
   if (fs.existsSync(state) && !fs.existsSync(original)) fs.writeFileSync(original, '')
-  if (!fs.existsSync(file) && fs.existsSync(original)) link(original, file)
+  if (!fs.existsSync(file) && fs.existsSync(original)) linkLockFile(original, file)
   try {
     return await openLevel(lockDirectory)
   } catch (error) {
     if (!(error instanceof StoreLocked)) throw error
     throw new InvalidOptions(`data: ${data} is in use: stop the node first`, { cause: error })
-  }
-}
-
-/** Creates a hard link, or a symbolic link if the file system has no hard links. */
-function link(original: string, name: string): void {
-  fs.rmSync(name, { force: true })
-  try {
-    fs.linkSync(original, name)
-  } catch {
-    fs.symlinkSync(path.resolve(original), name)
   }
 }
 
@@ -190,7 +182,7 @@ async function buildCluster(
     const directory = directoryOf(data, number)
     const copy = path.join(directoryOf(work, number), 'state')
     copyState(path.join(directory, 'state'), copy)
-    const store = await openLevel(copy)
+    const store = await openSafeLevel(copy)
     stores.push(store)
     return { disk: openFiles(path.join(directory, 'log')), store }
   }

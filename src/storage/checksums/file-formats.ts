@@ -3,12 +3,16 @@ import snappy from 'snappyjs'
 import { ByteReader, compareBytes, concatBytes, Malformed } from '../../protocol/bytes.ts'
 import { type KeySpan, keyAfter } from '../../protocol/scan.ts'
 
-// Reads as much of LevelDB's file formats as is needed to verify their checksums. All functions
-// throw Malformed for a damaged file.
+// Reads as much of LevelDB's file formats as is needed to verify their checksums and to find
+// split keys. All functions throw Malformed for a damaged file.
 
 export interface TableFile {
   readonly number: number
+  readonly level: number
   readonly bytes: number
+  /** The keys of the first and the last entry, with their suffixes. */
+  readonly smallest: Uint8Array
+  readonly largest: Uint8Array
   /** A key range that contains all keys of the table. */
   readonly span: KeySpan
 }
@@ -25,13 +29,13 @@ interface LogRecord {
   readonly next: number
 }
 
-const LOG_BLOCK_BYTES = 32 * 1024
+export const LOG_BLOCK_BYTES = 32 * 1024
 /** Checksum u32, length u16 and type u8. */
-const FRAGMENT_HEADER_BYTES = 7
-const FRAGMENT = { whole: 1, first: 2, middle: 3, last: 4 } as const
+export const FRAGMENT_HEADER_BYTES = 7
+export const FRAGMENT = { whole: 1, first: 2, middle: 3, last: 4 } as const
 /** The sequence number of the first write (u64) and the number of writes (u32). */
 const BATCH_HEADER_BYTES = 12
-const FIELD = {
+export const FIELD = {
   comparator: 1,
   logNumber: 2,
   nextFileNumber: 3,
@@ -42,15 +46,17 @@ const FIELD = {
   previousLogNumber: 9
 } as const
 /** LevelDB appends a sequence number and a type to each key. */
-const KEY_SUFFIX_BYTES = 8
-const FOOTER_BYTES = 48
+export const KEY_SUFFIX_BYTES = 8
+export const FOOTER_BYTES = 48
 /** Compression type u8 and checksum u32. */
-const BLOCK_TRAILER_BYTES = 5
+export const BLOCK_TRAILER_BYTES = 5
 
 /** The contents of a LevelDB manifest, the append-only file that lists the tables in use. */
 export class Manifest {
   /** The number of the oldest write-ahead log whose batches are not in a table yet. */
   logNumber = 0
+  nextFileNumber = 0
+  lastSequence = 0
   /** The tables in use, by file number. */
   readonly tables: Map<number, TableFile> = new Map()
   /** The number of bytes of the manifest file that have been applied. */
@@ -60,11 +66,11 @@ export class Manifest {
   append(tail: Uint8Array): TableChanges {
     const changes: TableChanges = { added: [], compacted: [] }
     for (const { fragments, next } of logRecords(tail, this.bytes)) {
-      const { logNumber, added, deleted } = readEdit(new ByteReader(concatBytes(fragments)))
+      const { added, deleted, ...numbers } = readEdit(new ByteReader(concatBytes(fragments)))
       for (const table of added) {
+        this.tables.set(table.number, table)
         // A table that only moves to another level is deleted and added by the same record.
         if (deleted.delete(table.number)) continue
-        this.tables.set(table.number, table)
         changes.added.push(table)
       }
       for (const number of deleted) {
@@ -73,7 +79,9 @@ export class Manifest {
         this.tables.delete(number)
         changes.compacted.push(table)
       }
-      this.logNumber = logNumber ?? this.logNumber
+      this.logNumber = numbers.logNumber ?? this.logNumber
+      this.nextFileNumber = numbers.nextFileNumber ?? this.nextFileNumber
+      this.lastSequence = numbers.lastSequence ?? this.lastSequence
       this.bytes = next
     }
     return changes
@@ -88,6 +96,8 @@ export function readManifest(file: Uint8Array): Manifest {
 
 interface ManifestEdit {
   logNumber?: number
+  nextFileNumber?: number
+  lastSequence?: number
   readonly added: TableFile[]
   readonly deleted: Set<number>
 }
@@ -103,7 +113,7 @@ function readEdit(reader: ByteReader): ManifestEdit {
         edit.logNumber = value
         break
       case FIELD.addedTable:
-        edit.added.push(readTableFile(reader))
+        edit.added.push(readTableFile(reader, value))
         break
       case FIELD.deletedTable:
         edit.deleted.add(reader.varint())
@@ -115,7 +125,11 @@ function readEdit(reader: ByteReader): ManifestEdit {
         reader.bytes()
         break
       case FIELD.nextFileNumber:
+        edit.nextFileNumber = value
+        break
       case FIELD.lastSequence:
+        edit.lastSequence = value
+        break
       case FIELD.previousLogNumber:
         break
       default:
@@ -125,13 +139,18 @@ function readEdit(reader: ByteReader): ManifestEdit {
   return edit
 }
 
-function readTableFile(reader: ByteReader): TableFile {
+function readTableFile(reader: ByteReader, level: number): TableFile {
   const number = reader.varint()
   const bytes = reader.varint()
-  const start = reader.bytes().subarray(0, -KEY_SUFFIX_BYTES)
-  const end = keyAfter(reader.bytes().subarray(0, -KEY_SUFFIX_BYTES))
-  return { number, bytes, span: { start, end } }
+  return tableFile({ number, level, bytes, smallest: reader.bytes(), largest: reader.bytes() })
 }
+
+export function tableFile(table: Omit<TableFile, 'span'>): TableFile {
+  const span = { start: withoutSuffix(table.smallest), end: keyAfter(withoutSuffix(table.largest)) }
+  return { ...table, span }
+}
+
+export const withoutSuffix = (key: Uint8Array): Uint8Array => key.subarray(0, -KEY_SUFFIX_BYTES)
 
 /**
  * Checks that the batches in the write-ahead logs (given oldest first) have no gap. LevelDB would
@@ -207,36 +226,59 @@ export class TableIndex {
     this.#index = uncompressed(this.#checkedBlock(read, footer))
   }
 
+  get blockCount(): number {
+    return entryCount(this.#index)
+  }
+
+  /** A key with a suffix. No entry of block `i` comes after it, and all of the next block do. */
+  separator(i: number): Uint8Array {
+    return indexEntry(this.#index, i).separator
+  }
+
+  /** Returns data block `i` as it is stored, with its trailer. Does not check its checksum. */
+  uncheckedBlock(read: ReadFile, i: number): Uint8Array {
+    return this.#block(read, indexEntry(this.#index, i).location).block
+  }
+
   /** Checks the blocks that may hold keys from `first` to `last`, or to the end without `last`. */
   checkBlocks(read: ReadFile, first: Uint8Array, last: Uint8Array | undefined): void {
     const count = entryCount(this.#index)
     let low = 0
     for (let high = count; low < high; ) {
       const middle = (low + high) >>> 1
-      if (compareBytes(indexEntry(this.#index, middle).key, first) < 0) low = middle + 1
+      if (compareBytes(withoutSuffix(this.separator(middle)), first) < 0) low = middle + 1
       else high = middle
     }
     for (let i = low; i < count; i++) {
-      const { key, location } = indexEntry(this.#index, i)
+      const { separator, location } = indexEntry(this.#index, i)
       this.#checkedBlock(read, location)
-      if (last !== undefined && compareBytes(key, last) > 0) return
+      if (last !== undefined && compareBytes(withoutSuffix(separator), last) > 0) return
     }
   }
 
   /** Reads an offset and a size from `location`, and returns that block with its trailer. */
-  #checkedBlock(read: ReadFile, location: ByteReader): Uint8Array {
+  #block(read: ReadFile, location: ByteReader): { offset: number; block: Uint8Array } {
     const offset = location.varint()
     const end = offset + location.varint() + BLOCK_TRAILER_BYTES
     const block = end > this.#fileBytes ? undefined : read(offset, end)
     if (block?.length !== end - offset) throw new Malformed('a block ends beyond the file')
-    if (checksumOf(block.subarray(0, -4)) !== viewOf(block).getUint32(block.length - 4, true)) {
+    return { offset, block }
+  }
+
+  #checkedBlock(read: ReadFile, location: ByteReader): Uint8Array {
+    const { offset, block } = this.#block(read, location)
+    if (!isIntactBlock(block)) {
       throw new Malformed(`the block at offset ${offset} does not match its checksum`)
     }
     return block
   }
 }
 
-function uncompressed(block: Uint8Array): Uint8Array {
+export const isIntactBlock = (block: Uint8Array): boolean =>
+  checksumOf(block.subarray(0, -4)) === viewOf(block).getUint32(block.length - 4, true)
+
+/** Returns the contents of an intact block. */
+export function uncompressed(block: Uint8Array): Uint8Array {
   const stored = block.subarray(0, -BLOCK_TRAILER_BYTES)
   return block.at(-BLOCK_TRAILER_BYTES) === 0 ? stored : snappy.uncompress(stored)
 }
@@ -247,16 +289,16 @@ const entryCount = (index: Uint8Array): number => viewOf(index).getUint32(index.
  * Layout of an index: entries · the offset of each entry u32 · their count u32.
  * Entry: 0, key length, location length varints · key · location of the block.
  */
-function indexEntry(index: Uint8Array, i: number): { key: Uint8Array; location: ByteReader } {
+function indexEntry(index: Uint8Array, i: number): { separator: Uint8Array; location: ByteReader } {
   const offset = viewOf(index).getUint32(index.length - 4 * (entryCount(index) - i + 1), true)
   const reader = new ByteReader(index.subarray(offset + 1))
   const keyBytes = reader.varint()
   reader.varint()
-  return { key: reader.raw(keyBytes).subarray(0, -KEY_SUFFIX_BYTES), location: reader }
+  return { separator: reader.raw(keyBytes), location: reader }
 }
 
 /** LevelDB stores the CRC-32C rotated by 15 bits, plus a constant. */
-function checksumOf(bytes: Uint8Array): number {
+export function checksumOf(bytes: Uint8Array): number {
   const crc = crc32c.buf(bytes, 0)
   return (((crc >>> 15) | (crc << 17)) + 0xa282ead8) >>> 0
 }

@@ -5,10 +5,15 @@ import { ignoringFileErrors } from './file-errors.ts'
 
 const FILE_NAME = 'VERIFIED'
 const FILE_BYTES = 48
+/**
+ * Versions that could split keys wrote no tag, and their markers must not count: deleted keys may
+ * have come back behind valid checksums. Those versions in turn ignore a marker with a tag.
+ */
+const TAG = 'v2'
 
 /**
  * Tells the next process that no damage hides behind valid checksums, so it is enough to verify
- * those.
+ * those, and that no key is split.
  */
 export interface Marker {
   /**
@@ -23,8 +28,9 @@ export interface Marker {
 /** Returns undefined for a malformed marker. Throws the errors of the file system. */
 export function readMarker(directory: string): Marker | undefined {
   const text = fs.readFileSync(path.join(directory, FILE_NAME), 'latin1')
-  const [, manifest, count] = /^(\S+) (\d+) +$/.exec(text) ?? []
-  return manifest === undefined ? undefined : { manifest, verifiedCount: Number(count) }
+  const [, manifest, count, tag] = /^(\S+) (\d+) (\S+) +$/.exec(text) ?? []
+  if (manifest === undefined || tag !== TAG) return undefined
+  return { manifest, verifiedCount: Number(count) }
 }
 
 /**
@@ -36,7 +42,7 @@ export function writeMarker(directory: string, { manifest, verifiedCount }: Mark
   ignoringFileErrors(() => {
     const file = fs.openSync(path.join(directory, FILE_NAME), O_CREAT | O_WRONLY)
     try {
-      fs.writeSync(file, `${manifest} ${verifiedCount}`.padEnd(FILE_BYTES))
+      fs.writeSync(file, `${manifest} ${verifiedCount} ${TAG}`.padEnd(FILE_BYTES))
     } finally {
       fs.closeSync(file)
     }

@@ -1,11 +1,17 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { Worker } from 'node:worker_threads'
+import type { Cancel, Timers } from '../../platform/clock.ts'
+import { errorCode } from '../../platform/errors.ts'
+import { realTimers } from '../../platform/system.ts'
+import { removeTemporary } from '../../platform/temporary-files.ts'
 import { ignoringFileErrors } from './file-errors.ts'
-import { fileName } from './file-names.ts'
+import { fileName, LINK_PREFIX } from './file-names.ts'
 
 /** How often to look for new tables if the directory cannot be watched. */
 const POLL_MS = 20
+/** How long to wait before the next attempt to remove a link. */
+const RETRY_MS = 10_000
 
 /**
  * The code of the worker thread that links new tables. The main thread could miss a table that
@@ -50,8 +56,13 @@ export class TableLinks {
   readonly #options: TableLinksOptions
   #worker: Worker | undefined
   #poll: NodeJS.Timeout | undefined
+  readonly #timers: Timers
+  /** The links that wait for another attempt to remove them. */
+  readonly #retries = new Map<string, Cancel>()
+  #isStopped = false
 
-  constructor(options: TableLinksOptions) {
+  constructor(options: TableLinksOptions, timers: Timers = realTimers) {
+    this.#timers = timers
     this.#options = options
   }
 
@@ -65,11 +76,29 @@ export class TableLinks {
     ignoringFileErrors(() => fs.linkSync(file, this.pathOf(table)))
   }
 
-  /**
-   * Removes the table's link in the background. If that fails, it is removed when the store closes.
-   */
+  /** Removes the table's link in the background. */
   remove(table: number): void {
-    fs.unlink(this.pathOf(table), () => undefined)
+    this.#unlink(this.pathOf(table))
+  }
+
+  /** Removes any link, at once if possible. */
+  removeFile(link: string): void {
+    if (!removeTemporary(link)) this.#unlink(link)
+  }
+
+  /**
+   * Retries until the store closes, because a link would keep the space of a deleted table. On
+   * Windows, it cannot be removed while LevelDB has the table open.
+   */
+  #unlink(link: string): void {
+    this.#retries.delete(link)
+    fs.unlink(link, (error) => {
+      if (error === null || errorCode(error) === 'ENOENT' || this.#isStopped) return
+      this.#retries.set(
+        link,
+        this.#timers.after(RETRY_MS, () => this.#unlink(link))
+      )
+    })
   }
 
   /** Starts to link each table as soon as LevelDB creates it. Later calls do nothing. */
@@ -92,7 +121,22 @@ export class TableLinks {
 
   async stopWatching(): Promise<void> {
     this.onChange = undefined
+    this.#isStopped = true
+    for (const cancel of this.#retries.values()) cancel()
     await this.#worker?.terminate()
     clearInterval(this.#poll)
   }
+}
+
+/**
+ * Removes the hard links that match `isUnused`. Any that cannot be removed are left for the next
+ * start.
+ */
+export function removeLinks(directory: string, isUnused: (name: string) => boolean): void {
+  ignoringFileErrors(() => {
+    for (const name of fs.readdirSync(directory)) {
+      if (!name.startsWith(LINK_PREFIX) || !isUnused(name)) continue
+      removeTemporary(path.join(directory, name))
+    }
+  })
 }

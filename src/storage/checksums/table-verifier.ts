@@ -14,6 +14,7 @@ import {
   TableIndex
 } from './file-formats.ts'
 import { currentManifest, fileName } from './file-names.ts'
+import type { TableLinks } from './table-links.ts'
 
 /** The most indexes of unverified tables to keep in memory. Each takes about 20 KiB. */
 const INDEXES_MAX = 2_000
@@ -27,6 +28,7 @@ const INDEXES_MAX = 2_000
 export class TableVerifier {
   readonly #directory: string
   readonly #linkPrefix: string
+  readonly #links: TableLinks
   readonly #unverified = new IntervalTree<TableFile>()
   readonly #indexes = new Map<TableFile, TableIndex>()
   #manifest: string | undefined
@@ -36,9 +38,15 @@ export class TableVerifier {
    * Verifies the write-ahead logs. The store must not be open yet, because opening
    * replaces these files. Throws Malformed or an error of the file system.
    */
-  constructor(directory: string, linkPrefix: string, { logNumber, tables }: Manifest) {
+  constructor(
+    directory: string,
+    linkPrefix: string,
+    { logNumber, tables }: Manifest,
+    links: TableLinks
+  ) {
     this.#directory = directory
     this.#linkPrefix = linkPrefix
+    this.#links = links
     const newerLogs = fs
       .readdirSync(directory)
       .map((name) => Number(/^(\d+)\.log$/.exec(name)?.[1] ?? 0))
@@ -111,7 +119,7 @@ export class TableVerifier {
     for (const table of tables) {
       try {
         checkTable(contents ?? fs.readFileSync(this.#linkOf(table)), table)
-        fs.unlinkSync(this.#linkOf(table))
+        this.#links.removeFile(this.#linkOf(table))
         this.#unverified.delete(table)
         this.#indexes.delete(table)
       } catch (error) {

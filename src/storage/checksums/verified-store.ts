@@ -11,13 +11,13 @@ import {
 } from '../../platform/state-store.ts'
 import { realTimers } from '../../platform/system.ts'
 import { Malformed } from '../../protocol/bytes.ts'
-import { type LevelOptions, openLevel } from '../leveldb.ts'
+import { openSafeLevel, type SafeLevelOptions } from '../workarounds/safe-level.ts'
 import { CompactionVerifier, verifyLeftovers } from './compaction-verifier.ts'
 import { ignoringFileErrors, isFileError } from './file-errors.ts'
 import { Manifest } from './file-formats.ts'
 import { currentManifest, LINK_PREFIX } from './file-names.ts'
 import { readMarker, removeMarker, writeMarker } from './marker.ts'
-import { TableLinks } from './table-links.ts'
+import { removeLinks, TableLinks } from './table-links.ts'
 import { TableVerifier } from './table-verifier.ts'
 
 /**
@@ -32,7 +32,7 @@ const PAUSE_MS = 10
  */
 const ROW_CHECK_DELAY_MS = 60_000
 
-interface VerifiedLevelOptions extends LevelOptions {
+interface VerifiedLevelOptions extends SafeLevelOptions {
   /** Overrides INHERIT_BYTES_MIN, for tests. */
   readonly inheritBytesMin?: number
   /** Deleted tables are kept for verification only while twice this much disk space is free. */
@@ -41,8 +41,8 @@ interface VerifiedLevelOptions extends LevelOptions {
 }
 
 /**
- * Like `openLevel`, but remembers whether an earlier process verified all rows. If so, the caller
- * can skip that work, and the store verifies the checksums that LevelDB writes but ignores.
+ * Like `openSafeLevel`, but remembers whether an earlier process verified all rows. If so, the
+ * caller can skip that work, and the store verifies the checksums that LevelDB writes but ignores.
  */
 export async function openVerifiedLevel(
   directory: string,
@@ -52,7 +52,7 @@ export async function openVerifiedLevel(
   // Give this process's file links a unique prefix. Existing links must stay for now, because they
   // may belong to another process that holds the store's lock.
   const prefix = `${LINK_PREFIX}${crypto.randomUUID().slice(0, 8)}-`
-  const links = new TableLinks({ directory, prefix, freeBytesMin: 2 * diskLowBytes })
+  const links = new TableLinks({ directory, prefix, freeBytesMin: 2 * diskLowBytes }, timers)
   let bytes = storedBytes(directory, inheritBytesMin)
   // Only a large store gets a thread that watches for new table files; a small one rarely compacts.
   const isLarge = (): boolean => bytes >= inheritBytesMin
@@ -66,7 +66,7 @@ export async function openVerifiedLevel(
   try {
     if (isLarge()) tables = inheritVerification(directory, prefix, links)
     await watching
-    store = await openLevel(directory, options)
+    store = await openSafeLevel(directory, options)
   } catch (error) {
     await release()
     throw error
@@ -108,7 +108,7 @@ function inheritVerification(
     if (marker.verifiedCount > compacted.length) return undefined
     if (!verifyLeftovers(directory, compacted.slice(marker.verifiedCount))) return undefined
     for (const table of manifest.tables.keys()) links.add(table)
-    return new TableVerifier(directory, linkPrefix, manifest)
+    return new TableVerifier(directory, linkPrefix, manifest, links)
   } catch (error) {
     if (!(error instanceof Malformed || isFileError(error))) throw error
     removeLinks(directory, (name) => name.startsWith(linkPrefix))
@@ -243,17 +243,4 @@ class Verification implements StoreVerification {
     this.revoke()
     if (!this.#isStopped) confirmed?.onFault(fault)
   }
-}
-
-/**
- * Removes the hard links that match `isUnused`. Any that cannot be removed are left for the next
- * start.
- */
-function removeLinks(directory: string, isUnused: (name: string) => boolean): void {
-  ignoringFileErrors(() => {
-    for (const name of fs.readdirSync(directory)) {
-      if (!name.startsWith(LINK_PREFIX) || !isUnused(name)) continue
-      ignoringFileErrors(() => fs.unlinkSync(path.join(directory, name)))
-    }
-  })
 }

@@ -15,6 +15,8 @@ interface DatabaseOptions {
   readonly writeBufferBytes: number
   /** Whether a write waits for the disk. */
   readonly sync: boolean
+  /** Fail if the database exists, after taking its lock and before reading any file. */
+  readonly errorIfExists?: boolean
 }
 
 /** Lets a caller of `write` act between the last read and the batch. */
@@ -55,6 +57,7 @@ export class Database {
     const level: Level = new ClassicLevel<Uint8Array, Uint8Array>(directory, {
       keyEncoding: 'view',
       valueEncoding: 'view',
+      errorIfExists: options.errorIfExists ?? false,
       writeBufferSize: options.writeBufferBytes
     })
     await level.open()

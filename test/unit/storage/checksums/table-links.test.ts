@@ -2,6 +2,7 @@ import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
+import type { Timers } from '../../../../src/platform/clock.ts'
 import { TableLinks } from '../../../../src/storage/checksums/table-links.ts'
 
 async function watch(freeBytesMin: number, subdirectory = '') {
@@ -37,4 +38,24 @@ test.each([
 test('a directory that cannot be watched is polled', async () => {
   const { changed } = await watch(0, 'missing')
   await expect(changed).resolves.toBeUndefined()
+})
+
+test('the removal of a link is repeated until it succeeds', async () => {
+  const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-links-'))
+  onTestFinished(() => fs.rmSync(directory, { recursive: true }))
+  const retries: (() => void)[] = []
+  const after: Timers['after'] = (_, run) => {
+    retries.push(run)
+    return () => {}
+  }
+  const timers = { after, soon: setImmediate, nextTurn: setImmediate }
+  const links = new TableLinks({ directory, prefix: 'link-', freeBytesMin: 0 }, timers)
+  // A directory cannot be unlinked.
+  fs.mkdirSync(links.pathOf(7))
+  links.remove(7)
+  await expect.poll(() => retries).toHaveLength(1)
+  fs.rmdirSync(links.pathOf(7))
+  fs.writeFileSync(links.pathOf(7), '')
+  retries.pop()?.()
+  await expect.poll(() => fs.readdirSync(directory)).toEqual([])
 })
