@@ -8,9 +8,9 @@ import type { HardState, Message } from './types.ts'
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>
 type VoteReply = Extract<Message, { type: 'vote-reply' | 'pre-vote-reply' }>
 
-export function tickElection(core: Core): void {
+export function tickElection(core: Core, isPassive: boolean): void {
   core.electionElapsed++
-  if (core.electionElapsed >= core.electionTimeout) campaign(core)
+  if (!isPassive && core.electionElapsed >= core.electionTimeout) campaign(core)
 }
 
 /**

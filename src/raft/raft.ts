@@ -80,7 +80,7 @@ export class Raft {
     switch (input.type) {
       case 'tick':
         if (core.role === 'leader') tickLeader(core, input.sendsHeartbeats === true)
-        else tickElection(core)
+        else tickElection(core, input.isPassive === true)
         return
       case 'receive':
         receive(core, input.message)
@@ -230,6 +230,11 @@ export class Raft {
   /** 0 if no leader is known. */
   get leader(): ReplicaId {
     return this.#core.leader
+  }
+
+  /** The ticks for which a follower has heard from no leader and granted no vote. */
+  get silentTicks(): number {
+    return this.#core.electionElapsed
   }
 
   get commit(): Index {

@@ -120,8 +120,11 @@ export type Message = Envelope &
   )
 
 export type Input =
-  /** With `sendsHeartbeats`, a leader sends its heartbeats now and restarts their interval. */
-  | { readonly type: 'tick'; readonly sendsHeartbeats?: boolean }
+  /**
+   * With `sendsHeartbeats`, a leader sends its heartbeats now and restarts their interval. With
+   * `isPassive`, a follower starts no election, but stops waiting for a silent leader and votes.
+   */
+  | { readonly type: 'tick'; readonly sendsHeartbeats?: boolean; readonly isPassive?: boolean }
   | { readonly type: 'receive'; readonly message: Message }
   /** Starts a pre-vote now, without waiting for the election timeout. */
   | { readonly type: 'campaign' }

@@ -37,7 +37,9 @@ export class ConsistencyCheck {
     const own: DigestClaim[] = []
     for (const replica of this.#host.replicas()) {
       const { group, state } = replica
-      own.push({ group, index: state.applied.index, digest: state.digest() })
+      const { index } = state.applied
+      const digest = replica.digestAt(index)
+      if (digest !== undefined) own.push({ group, index, digest })
       const checkpoint = replica.checkpoints.latest
       if (checkpoint !== undefined) own.push({ group, ...checkpoint })
     }

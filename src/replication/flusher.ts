@@ -182,7 +182,8 @@ export class Flusher {
    * segment forever.
    */
   #touchApplied(): void {
-    for (const { group, state, raft, installing } of this.#host.replicas()) {
+    for (const { group, state, raft, installing, damage } of this.#host.replicas()) {
+      if (damage !== undefined) continue
       // Skip a group that is installing a snapshot, because a flush would mix its old state into
       // the snapshot's.
       if (installing || state.applied.index <= this.durableIndex(group)) continue

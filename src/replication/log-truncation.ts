@@ -125,7 +125,9 @@ export class LogTruncator {
    */
   #compact(replica: Replica, old: Index): boolean {
     const { raft, group } = replica
-    const durable = this.#durableIndex(group)
+    // A damaged replica flushes nothing, and must not fill the disk while it awaits its replacement.
+    const skipped = this.#isOverLimit ? replica.skippedIndex : 0
+    const durable = Math.max(this.#durableIndex(group), skipped)
     const needed = this.#firstNeededIndex(replica) - 1
     const index = Math.min(
       durable,

@@ -4,6 +4,7 @@ import type { Member } from '../protocol/cluster-map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import type { ConfirmGroup } from '../protocol/node-messages.ts'
 import type { Index, Term } from '../raft/types.ts'
+import { runUnlessDamaged } from '../storage/errors.ts'
 import type { ReplicaView } from './replica-view.ts'
 
 /** A round that takes longer than this is repeated, since its frames may have been lost. */
@@ -232,8 +233,13 @@ function newGroupRound(replica: ReadReplica, term: Term, waits: IndexedRead[]): 
 }
 
 function runWhenApplied({ state, waits }: ReadReplica, index: Index, read: PendingRead): void {
-  if (state.applied.index >= index) read.run()
+  if (state.applied.index >= index) runRead(read)
   else waits.untilApplied(index, read)
+}
+
+/** A damaged row must not keep the reads of other groups from running. */
+function runRead(read: PendingRead): void {
+  if (!runUnlessDamaged(() => read.run())) read.fail()
 }
 
 function failAll({ waits }: GroupRound): void {
@@ -303,7 +309,7 @@ export class ApplyWaits {
     let count = 0
     while (count < this.#awaitingApply.length && (this.#awaitingApply[count]?.index ?? 0) <= index)
       count++
-    if (count > 0) for (const { read } of this.#awaitingApply.splice(0, count)) read.run()
+    if (count > 0) for (const { read } of this.#awaitingApply.splice(0, count)) runRead(read)
   }
 
   failAll(): void {

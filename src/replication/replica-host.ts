@@ -176,7 +176,7 @@ export class ReplicaHost implements ReplicaDeps {
       // (hashicorp/raft#503). Followers get no ticks and so do not campaign, because they could not
       // persist their own vote.
       if (!stalled) replica.tick(isHeartbeatTick)
-      else if (replica.isLeader) {
+      else if (replica.raft.isLeader) {
         probe('replication: a leader steps down because its disk hangs')
         replica.stepDown()
       }

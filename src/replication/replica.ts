@@ -9,6 +9,7 @@ import type { Raft } from '../raft/raft.ts'
 import type { Entry, Index, Input, Message, Ready, Term } from '../raft/types.ts'
 import { encodeBody } from '../state/log-entry.ts'
 import type { ApplyResult, StateMachine } from '../state/state-machine.ts'
+import { StateDamaged } from '../storage/errors.ts'
 import type { NodeLog } from '../storage/log.ts'
 import { WritePause } from './backup/write-pause.ts'
 import {
@@ -31,6 +32,7 @@ import { LockWaits } from './lock-waits.ts'
 import type { HostCounts, ReplicaObserver } from './ports.ts'
 import { type OnBlocked, Proposal } from './proposals.ts'
 import { ApplyWaits, type ReadIndex } from './read-index.ts'
+import { ReplicaLocations } from './replica-locations.ts'
 import type { ReplicaView } from './replica-view.ts'
 import { StalenessTracker } from './staleness-tracker.ts'
 
@@ -115,6 +117,9 @@ export class Replica implements ReplicaView {
   #hasSeenLeader = false
   #transferStartedAt = Number.NEGATIVE_INFINITY
   #damage: string | undefined
+  /** Whether damage has interrupted an entry, so that the state matches no index. */
+  #isStatePartial = false
+  #skippedIndex: Index = 0
   /** Committed entries wait here while a snapshot is being installed. */
   #installing: Entry[] | undefined
 
@@ -156,24 +161,34 @@ export class Replica implements ReplicaView {
     return this.#damage
   }
 
-  /** Stops serving and leading until restart. The replica still votes and stores entries. */
+  /** The last committed entry that was not applied because the replica is damaged, or 0. */
+  get skippedIndex(): Index {
+    return this.#skippedIndex
+  }
+
+  /**
+   * Stops serving, leading and applying entries for good. The replica still votes and stores
+   * entries, because its log is intact and its group may need it for a majority.
+   */
   markDamaged(reason: string): void {
     this.#damage ??= reason
     this.stepDown()
   }
 
   digestAt(index: Index): string | undefined {
-    if (this.state.applied.index === index) return this.state.digest()
+    if (this.state.applied.index === index && !this.#isStatePartial) return this.state.digest()
     return this.checkpoints.digestAt(index)
   }
 
+  /** A damaged replica can lead in Raft, but only to hand over its log (see DamagedReplicas). */
   get isLeader(): boolean {
-    return this.raft.isLeader
+    return this.raft.isLeader && this.#damage === undefined
   }
 
   get leaderNode(): NodeId | undefined {
     const { leader } = this.raft
-    return leader === 0 ? undefined : this.nodeOf(leader)
+    const isUnusable = leader === 0 || (leader === this.id && this.#damage !== undefined)
+    return isUnusable ? undefined : this.nodeOf(leader)
   }
 
   nodeOf(replica: ReplicaId): NodeId | undefined {
@@ -181,14 +196,13 @@ export class Replica implements ReplicaView {
   }
 
   tick(sendsHeartbeats = false): void {
-    if (this.#damage !== undefined) {
-      // A damaged replica must not lead. It starts no elections on its own, but a leadership
-      // transfer may have made it the leader.
-      if (this.isLeader) this.stepDown()
-      return
-    }
-    this.raft.step({ type: 'tick', sendsHeartbeats })
+    this.raft.step({ type: 'tick', sendsHeartbeats, isPassive: this.#damage !== undefined })
     this.#afterStep()
+  }
+
+  campaign(): void {
+    this.raft.step({ type: 'campaign' })
+    this.#deps.markDirty(this)
   }
 
   leaderGone(): void {
@@ -364,6 +378,10 @@ export class Replica implements ReplicaView {
 
   #propose(proposal: Proposal): void {
     this.#checkLeadership()
+    if (this.#damage !== undefined) {
+      proposal.respondAll(this.notLeader())
+      return
+    }
     const { commands } = proposal
     const clusterVersion = this.#deps.clusterVersion()
     const result = this.raft.propose(encodeBody(this.clock.now(), commands, clusterVersion))
@@ -423,6 +441,17 @@ export class Replica implements ReplicaView {
       this.#installing.push(...entries)
       return
     }
+    try {
+      if (this.#damage === undefined) this.#applyToState(entries)
+    } catch (error) {
+      if (!(error instanceof StateDamaged)) throw error
+      probe('replication: an entry meets a damaged row')
+      this.#isStatePartial = true
+    }
+    if (this.#damage !== undefined) this.#skippedIndex = entries.at(-1)?.index ?? this.#skippedIndex
+  }
+
+  #applyToState(entries: readonly Entry[]): void {
     const { expiredCount } = this.state.expiries
     for (const entry of entries) {
       const { index, term, kind, data } = entry
@@ -446,7 +475,7 @@ export class Replica implements ReplicaView {
   }
 
   get #leaderTerm(): Term {
-    return this.raft.isLeader ? this.raft.currentTerm : 0
+    return this.isLeader ? this.raft.currentTerm : 0
   }
 
   #afterStep(): void {
@@ -526,52 +555,4 @@ class Checkpoints {
     this.#digests.push({ index, digest: state.digest() })
     if (this.#digests.length > CHECKPOINTS_MAX) this.#digests.shift()
   }
-}
-
-class ReplicaLocations {
-  readonly #raft: Raft
-  readonly #nodes = new Map<ReplicaId, NodeId>()
-  #placement: Placement
-
-  constructor(raft: Raft, placement: Placement) {
-    this.#raft = raft
-    this.#placement = placement
-    this.#recordMembers(placement)
-  }
-
-  /** The group's desired members according to the cluster map, preferred leader first. */
-  get placement(): Placement {
-    return this.#placement
-  }
-
-  setPlacement(placement: Placement, self: ReplicaId): void {
-    this.#placement = placement
-    this.#raft.preferred = isPreferred(placement, self)
-    this.#recordMembers(placement)
-  }
-
-  /**
-   * Records that `replica` is on `node`, as learned from a message. The local configuration may not
-   * list that replica yet.
-   */
-  record(replica: ReplicaId, node: NodeId): void {
-    if (this.#nodes.get(replica) !== node) this.#nodes.set(replica, node)
-  }
-
-  nodeOf(replica: ReplicaId): NodeId | undefined {
-    for (const member of this.#raft.configuration.members) {
-      if (member.replica === replica) return member.node
-    }
-    return this.#nodes.get(replica)
-  }
-
-  #recordMembers({ members }: Placement): void {
-    for (const { replica, node } of members) this.#nodes.set(replica, node)
-  }
-}
-
-/** Whether `id` is in the first half of `members`, and so gets a shorter election timeout. */
-export function isPreferred({ members }: Placement, id: ReplicaId): boolean {
-  const rank = members.findIndex((member) => member.replica === id)
-  return rank >= 0 && rank < Math.ceil(members.length / 2)
 }

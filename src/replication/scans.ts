@@ -20,6 +20,7 @@ import type { Index } from '../raft/types.ts'
 import type { HeldKey } from '../state/intents.ts'
 import { decodeRecord, withoutValue } from '../state/keys.ts'
 import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../state/row-keys.ts'
+import { runUnlessDamaged } from '../storage/errors.ts'
 import type { RangeOptions, RangePage } from '../storage/range-read.ts'
 import type { WriteBackCache } from '../storage/write-back-cache.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from './commands.ts'
@@ -79,14 +80,14 @@ interface ReadPoint {
 export class Scans {
   readonly #host: ReplicaHost
   readonly #cache: WriteBackCache
-  readonly #fatal: (fault: Error) => void
+  readonly #onFault: (fault: Error) => void
   #waiting: Scan[] = []
   #readCost = 0
 
-  constructor(host: ReplicaHost, cache: WriteBackCache, fatal: (fault: Error) => void) {
+  constructor(host: ReplicaHost, cache: WriteBackCache, onFault: (fault: Error) => void) {
     this.#host = host
     this.#cache = cache
-    this.#fatal = fatal
+    this.#onFault = onFault
   }
 
   answer(scan: Scan): void {
@@ -164,20 +165,18 @@ export class Scans {
     const timing = { point, readAt, ageMs }
     const options = rangeOptionsOf(request, point)
     const cached = isEmpty(scan) ? NO_KEYS : this.#readCached(replica, options)
-    if (cached !== undefined) {
-      this.#buildPage(cached, scan, timing)
+    if (cached !== undefined || !replica.isReadable) {
+      if (cached === undefined) responder.respond(redirectToLeader(replica))
+      else this.#buildPage(cached, scan, timing)
       return
     }
     const cost = request.entriesMax > SMALL_ENTRIES_MAX ? LARGE_PAGE_COST : 1
     this.#readCost += cost
     this.#cache.readRange(replica.group, options, (fault, rows) => {
+      if (fault !== undefined) this.#onFault(fault)
       if (this.#host.isStopped) return
-      if (fault !== undefined) {
-        this.#fatal(fault)
-        return
-      }
-      if (this.#host.get(replica.group) !== replica) {
-        // The replica was removed, so its state may have been dropped during the read.
+      // A removed replica counts as damaged. Its state may have been dropped during the read.
+      if (replica.damage !== undefined) {
         probe('replication: a replica is removed during a scan')
         responder.respond(redirectToLeader(replica))
         this.#release(cost)
@@ -189,7 +188,12 @@ export class Scans {
   }
 
   #readCached({ group }: Replica, options: RangeOptions): RangePage | undefined {
-    return options.cachesKeys ? this.#cache.readCachedRange(group, options) : undefined
+    if (!options.cachesKeys) return undefined
+    let page: RangePage | undefined
+    runUnlessDamaged(() => {
+      page = this.#cache.readCachedRange(group, options)
+    })
+    return page
   }
 
   #buildPage(

@@ -1,9 +1,7 @@
 import type { Clock, Timers } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
-import { type DiskFault, diskDamage } from '../platform/disk.ts'
 import { ViewExpired } from '../platform/state-store.ts'
 import type { NodeId, ReplicaId } from '../protocol/ids.ts'
-import { groupName } from '../protocol/ids.ts'
 import {
   encodeSnapshotChunk,
   encodeStatePage,
@@ -12,8 +10,8 @@ import {
 } from '../protocol/node-messages.ts'
 import { encodeSnapshotMetadata } from '../raft/codec.ts'
 import type { SnapshotMetadata, Term } from '../raft/types.ts'
-import { isIntactRow } from '../state/keys.ts'
-import { REPLACE_NODE } from '../storage/errors.ts'
+import { IntegrityCheck } from '../state/integrity-check.ts'
+import { StateDamaged } from '../storage/errors.ts'
 import type { GroupView } from '../storage/write-back-cache.ts'
 import type { Replica } from './replica.ts'
 
@@ -58,7 +56,7 @@ interface SenderDeps {
   readonly now: () => number
   readonly limits: SnapshotLimits
   readonly isStopped: () => boolean
-  /** Called if the state cannot be read. No other callback follows. */
+  /** Called if the state is damaged or cannot be read. */
   readonly onFault: (fault: Error) => void
   /** Called once. `ok` is true if the follower has the whole snapshot. */
   readonly onEnd: (sender: SnapshotSender, ok: boolean) => void
@@ -91,6 +89,7 @@ export class SnapshotSender {
   readonly #deps: SenderDeps
   readonly #term: Term
   readonly #metadata: Uint8Array
+  readonly #check = new IntegrityCheck()
   #unacknowledged: Chunk[] = []
   #unacknowledgedBytes = 0
   #sequence = 0
@@ -185,7 +184,7 @@ export class SnapshotSender {
   }
 
   get #isStopped(): boolean {
-    return this.#ended || this.#deps.isStopped()
+    return this.#ended || this.#deps.isStopped() || this.options.replica.damage !== undefined
   }
 
   /** Reads a full chunk from the store and queues it at the rate limiter. */
@@ -244,13 +243,10 @@ export class SnapshotSender {
       (fault, entries) => {
         this.#reading = false
         if (this.#ended) return
-        if (fault instanceof ViewExpired) {
-          this.#end(false)
-          return
-        }
         const problem = fault ?? this.#findDamage(entries)
         if (problem !== undefined) {
-          this.#deps.onFault(problem)
+          if (!(problem instanceof ViewExpired)) this.#deps.onFault(problem)
+          if (!this.#deps.isStopped()) this.#end(false)
           return
         }
         for (const entry of entries) {
@@ -265,13 +261,12 @@ export class SnapshotSender {
   }
 
   /**
-   * Returns a fault if a row is damaged, so that the node stops instead of repeatedly sending a
-   * snapshot that the follower refuses.
+   * Verifies the rows as the follower will, so that this replica is replaced instead of repeatedly
+   * sending a snapshot that the follower refuses.
    */
-  #findDamage(entries: readonly StateEntry[]): DiskFault | undefined {
-    if (entries.every(([key, record]) => isIntactRow(key, record))) return undefined
-    const { group } = this.options.replica
-    return diskDamage(`the state of ${groupName(group)} is damaged on disk. ${REPLACE_NODE}`)
+  #findDamage(entries: readonly StateEntry[]): StateDamaged | undefined {
+    const problem = this.#check.addPage(entries)
+    return problem && new StateDamaged(this.options.replica.group, problem.message)
   }
 
   #end(ok: boolean): void {

@@ -32,6 +32,8 @@ interface SnapshotOptions {
   readonly sendReply: (node: NodeId, parts: readonly Uint8Array[]) => boolean
   readonly openState: (group: GroupId, done: (state: StateMachine) => void) => void
   readonly isLinked: (node: NodeId) => boolean
+  /** Called if the state that is being sent is damaged or cannot be read. */
+  readonly onReadFault: (fault: Error) => void
   readonly fatal: (fault: Error) => void
   readonly limits: SnapshotLimits
 }
@@ -251,7 +253,7 @@ export class Snapshots {
         now: () => this.#options.clock.monotonic(),
         limits: this.#options.limits,
         isStopped: () => this.#host.isStopped,
-        onFault: this.#options.fatal,
+        onFault: this.#options.onReadFault,
         onEnd: (_, ok) => {
           this.#sending.delete(transfer)
           if (ok) this.#catchingUp.set(transfer, { replica, to, node })

@@ -46,7 +46,7 @@ interface ExpiredKeys {
 export class TtlSweeper {
   readonly #host: ReplicaHost
   readonly #cache: WriteBackCache
-  readonly #fatal: (fault: Error) => void
+  readonly #onFault: (fault: Error) => void
   /** The groups that wait for a sweep, in order of arrival. */
   readonly #queue = new Set<Replica>()
   /** The running sweeps, each with its share of `#keysInFlight`. */
@@ -57,10 +57,10 @@ export class TtlSweeper {
   /** Where each sweep continues, so that keys held by stuck transactions cannot block the rest. */
   readonly #resumeFrom = new WeakMap<Replica, Uint8Array>()
 
-  constructor(host: ReplicaHost, cache: WriteBackCache, fatal: (fault: Error) => void) {
+  constructor(host: ReplicaHost, cache: WriteBackCache, onFault: (fault: Error) => void) {
     this.#host = host
     this.#cache = cache
-    this.#fatal = fatal
+    this.#onFault = onFault
   }
 
   /** Call about ten times a second. */
@@ -104,9 +104,10 @@ export class TtlSweeper {
     const from = this.#resumeFrom.get(replica)
     const range = { ...EXPIRY_SPAN, gte: from ?? EXPIRY_SPAN.gte }
     this.#cache.readRange(replica.group, { range, limit }, (fault, page) => {
+      if (fault !== undefined) this.#onFault(fault)
       if (this.#host.isStopped) return
-      if (fault !== undefined) {
-        this.#fatal(fault)
+      if (replica.damage !== undefined) {
+        this.#setKeysInFlight(replica, 0)
         return
       }
       const now = replica.clock.peek()

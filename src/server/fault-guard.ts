@@ -1,7 +1,7 @@
 import type { Timers } from '../platform/clock.ts'
 import { type Disk, DiskFault, isDiskDamage } from '../platform/disk.ts'
 import type { StateStore } from '../platform/state-store.ts'
-import { LogCorrupt, StoreNewer, StoreUnsupported } from '../storage/errors.ts'
+import { LogCorrupt, StateDamaged, StoreNewer, StoreUnsupported } from '../storage/errors.ts'
 import type { TransportHandlers } from '../transport/transport.ts'
 import { UnusableData } from './data/identity.ts'
 import type { NodeDeps } from './ports.ts'
@@ -126,6 +126,10 @@ export class FaultGuard {
   }
 }
 
-/** Whether a restart would fail in the same way until the operator acts. */
+/**
+ * Whether a restart would fail in the same way until the operator acts. A restart repairs the
+ * damaged state of one group.
+ */
 export const isPermanentFault = (fault: Error): boolean =>
-  isDiskDamage(fault) || PERMANENT_FAULTS.some((type) => fault instanceof type)
+  (isDiskDamage(fault) && !(fault instanceof StateDamaged)) ||
+  PERMANENT_FAULTS.some((type) => fault instanceof type)

@@ -3,11 +3,11 @@ import { TransientMap } from '../platform/transient-map.ts'
 import { type ClusterMap, encodeClusterMap } from '../protocol/cluster-map.ts'
 import { isDecisionType, isNodeOnlyType, operationTypeOf, sessionOf } from '../protocol/command.ts'
 import { isOlderVersion, requestSince, upgradeRequiredMessage } from '../protocol/formats.ts'
-import { groupName, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
+import { type GroupId, groupName, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import { KEY_BYTES_MAX, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
 import { isLockMaintenanceType } from '../protocol/lock.ts'
 import { pageCountOf } from '../protocol/ranges/scan-batch.ts'
-import type { Request } from '../protocol/request.ts'
+import type { Request, RequestKind } from '../protocol/request.ts'
 import type { BackupReads } from '../replication/backup/reads.ts'
 import {
   ok,
@@ -16,11 +16,13 @@ import {
   readOutcomeRequest,
   readScan,
   rejected,
-  resultReply
+  resultReply,
+  unknown
 } from '../replication/commands.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import type { Scans } from '../replication/scans.ts'
+import { runUnlessDamaged } from '../storage/errors.ts'
 import type { PeerId } from '../transport/transport.ts'
 import {
   AdmissionLimiter,
@@ -54,6 +56,14 @@ const OVERLOAD_RETRY = { waitMs: 250 } as const
 export const NODES_ONLY = 'only nodes may send this command'
 
 const EMPTY = new Uint8Array(0)
+/** The requests that no single replica serves. */
+const NODE_KINDS: ReadonlySet<RequestKind> = new Set([
+  'map',
+  'clients',
+  'inspect',
+  'watch',
+  'scans'
+])
 
 type Respond = (answer: ReplyContent) => void
 
@@ -256,7 +266,7 @@ export class RequestHandler implements RequestTracker {
     this.#inFlight++
     this.#inFlightBytes += active.bytes
     const queue = this.#queueOf(request)
-    if (queue === undefined) this.#serve(request, active)
+    if (queue === undefined) this.#start(active)
     else queue.submit(active)
     if (active.isAnswered) return
     const requests = this.#active.get(from)
@@ -275,6 +285,16 @@ export class RequestHandler implements RequestTracker {
     this.#active.delete(from)
     if (requests.size > 0) probe('server: a link closes with requests in flight')
     for (const active of requests.values()) active.cancel(this.#now())
+  }
+
+  /** Sends the requests of a damaged replica elsewhere, wherever the damage interrupted them. */
+  endRequestsOf(group: GroupId): void {
+    const message = `this node's replica of ${groupName(group)} is damaged`
+    for (const active of [...this.#active.values()].flatMap((requests) => requests.values())) {
+      const { kind } = active.request
+      if (active.request.group !== group || NODE_KINDS.has(kind)) continue
+      active.respond(kind === 'mutate' ? unknown(message) : rejected('not_leader', message))
+    }
   }
 
   onFinished(active: ActiveRequest, { code }: ReplyContent): void {
@@ -372,7 +392,11 @@ export class RequestHandler implements RequestTracker {
   }
 
   #resume(active: ActiveRequest): void {
-    if (!active.isExpired(this.#now())) this.#serve(active.request, active)
+    if (!active.isExpired(this.#now())) this.#start(active)
+  }
+
+  #start(active: ActiveRequest): void {
+    runUnlessDamaged(() => this.#serve(active.request, active))
   }
 
   /** Only writes and strong reads on a leader are queued. */
@@ -411,7 +435,11 @@ export class RequestHandler implements RequestTracker {
     }
     const replica = this.#deps.host.get(group)
     // A new replica cannot answer anything until it has received its first snapshot.
-    if (replica === undefined || replica.state.applied.index === 0) {
+    if (
+      replica === undefined ||
+      replica.state.applied.index === 0 ||
+      replica.damage !== undefined
+    ) {
       const leader = this.#deps.leaderOf(group) ?? ''
       responder.respond(
         rejected('not_leader', `${groupName(group)} is not on this node`, { leader })

@@ -9,6 +9,7 @@ import { isPermanentFault } from '../server/fault-guard.ts'
 import type { NodeLimits } from '../server/limits.ts'
 import type { NodeServer } from '../server/node.ts'
 import type { StateLimits } from '../state/state-machine.ts'
+import { StateDamaged } from '../storage/errors.ts'
 import { SimulatedClient } from './client.ts'
 import { storeProblem } from './disk-state.ts'
 import { Invariants } from './invariants/all.ts'
@@ -272,7 +273,9 @@ export class SimulatedCluster {
 
   #fatal(node: SimulatedNode, fault: Error): void {
     // Exiting after a disk fault is correct behaviour. The fault injector will restart the node.
-    if (fault instanceof DiskFault && !isPermanentFault(fault)) return
+    // Damage within one partition is no reason to exit.
+    const isDiskFault = fault instanceof DiskFault && !(fault instanceof StateDamaged)
+    if (isDiskFault && !isPermanentFault(fault)) return
     if (node.diskLoss !== undefined && isPermanentFault(fault)) return
     if (this.#isRemoved(node)) {
       node.markAbsent('removed')

@@ -79,6 +79,18 @@ export class IntegrityCheck {
     }
   }
 
+  /** Adds the next page of a state, and returns the damage found. An empty page ends the state. */
+  addPage(rows: readonly Row[]): Malformed | undefined {
+    try {
+      for (const [key, value] of rows) this.add(key, value)
+      if (rows.length === 0) this.finish()
+      return undefined
+    } catch (error) {
+      if (error instanceof Malformed) return error
+      throw error
+    }
+  }
+
   /** Adds a row that does not contain its own hash. */
   #addUnsealed(key: Uint8Array, value: Uint8Array): void {
     switch (key[0]) {

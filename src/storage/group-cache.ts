@@ -1,11 +1,9 @@
 import { assert, panic } from '../platform/assert.ts'
-import { type DiskFault, diskDamage } from '../platform/disk.ts'
 import type { StateStore, StateWrite } from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
-import { groupName } from '../protocol/ids.ts'
 import type { Table } from '../state/rows.ts'
-import { REPLACE_NODE } from './errors.ts'
+import { StateDamaged } from './errors.ts'
 import { KeyFilter, type KeyFilterBudget } from './key-filter.ts'
 import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
 import { type RecordCache, RecordMap, type Slot, slotBytes } from './record-cache.ts'
@@ -31,6 +29,7 @@ export interface GroupCacheDeps {
   readonly keyFilterBudget: KeyFilterBudget
   readonly isIntact: (key: Uint8Array, record: Uint8Array) => boolean
   readonly onDirty: () => void
+  readonly onDamage: (damage: StateDamaged) => void
 }
 
 /** One group's unflushed changes and cached records, layered over its records in the store. */
@@ -42,6 +41,7 @@ export class GroupCache implements Table {
   readonly #storedKeys: KeyFilter
   readonly #isIntact: GroupCacheDeps['isIntact']
   readonly #onDirty: () => void
+  readonly #onDamage: GroupCacheDeps['onDamage']
   #generation: Generation
   #prefix: Uint8Array
   #highestGeneration: Generation
@@ -60,6 +60,8 @@ export class GroupCache implements Table {
   #touched = false
   /** Whether the group's stored state is being replaced or dropped. */
   #switching = false
+  /** Whether the changes must never be flushed. Ends when the state is replaced or dropped. */
+  #isAbandoned = false
   receiving = false
 
   constructor(group: GroupId, deps: GroupCacheDeps) {
@@ -71,6 +73,7 @@ export class GroupCache implements Table {
     this.#storedKeys = new KeyFilter(deps.keyFilterBudget)
     this.#isIntact = deps.isIntact
     this.#onDirty = deps.onDirty
+    this.#onDamage = deps.onDamage
     const stored = store.get(pointerKey(group))
     const pointer = stored === undefined ? undefined : decodePointer(stored)
     this.#generation = pointer?.generation ?? 0
@@ -92,7 +95,7 @@ export class GroupCache implements Table {
   }
 
   get dirty(): boolean {
-    return !this.#switching && (this.#touched || this.#dirty.length > 0)
+    return !this.#switching && !this.#isAbandoned && (this.#touched || this.#dirty.length > 0)
   }
 
   get(key: Uint8Array): Uint8Array | undefined {
@@ -104,7 +107,7 @@ export class GroupCache implements Table {
       this.#missingKey = key
       this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)
     } else if (this.#isIntact(key, stored)) this.#records.addClean(key, stored)
-    else throw this.damageFault()
+    else throw this.reportDamage()
     return stored
   }
 
@@ -176,8 +179,15 @@ export class GroupCache implements Table {
     return this.#isIntact(key, record)
   }
 
-  damageFault(): DiskFault {
-    return diskDamage(`the state of ${groupName(this.group)} is damaged on disk. ${REPLACE_NODE}`)
+  /** Reports a row that failed its check, and returns the fault for the reader. */
+  reportDamage(): StateDamaged {
+    const damage = new StateDamaged(this.group, 'a row does not match its hash')
+    this.#onDamage(damage)
+    return damage
+  }
+
+  abandon(): void {
+    this.#isAbandoned = true
   }
 
   /** Returns a generation that no record in the store uses. */
@@ -210,6 +220,7 @@ export class GroupCache implements Table {
     this.keyOrder.clear()
     this.#touched = false
     this.#switching = false
+    this.#isAbandoned = false
   }
 
   pointerWrite(pointer: { generation: Generation; live: boolean }): StateWrite {

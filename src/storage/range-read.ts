@@ -89,7 +89,7 @@ export function readRange(
     view.page(rest, pageLimit, (fault, found) => {
       const isIntact = found.every(([key, value]) => group.isIntact(subKeyOf(key), value))
       if (fault !== undefined || !isIntact) {
-        fail(fault ?? group.damageFault())
+        fail(fault ?? group.reportDamage())
         return
       }
       for (const [key, value] of found) {
@@ -159,7 +159,7 @@ export function readCachedRange(
     const key = transientSlab.allocate(text.length)
     for (let i = 0; i < text.length; i++) key[i] = text.charCodeAt(i)
     const value = group.get(key)
-    if (value === undefined) throw group.damageFault()
+    if (value === undefined) throw group.reportDamage()
     return [key, value] as const
   })
   const last = entries?.[limit - 1]?.[0]

@@ -46,8 +46,10 @@ export interface WriteBackCacheOptions {
   readonly hashSeed?: number
   /** The number of lookups of absent keys after which a group gets a KeyFilter. Default: never. */
   readonly keyFilterMisses?: number
-  /** Verifies each record read from the store; a failure throws DiskFault. Default: no check. */
+  /** Verifies each record read from the store. Default: no check. */
   readonly isIntact?: GroupCacheDeps['isIntact']
+  /** Called for a record that is not intact, before its read fails with the same fault. */
+  readonly onDamage?: GroupCacheDeps['onDamage']
   /** The newest readable format version. Default PROTOCOL_VERSION. */
   readonly version?: number
 }
@@ -105,6 +107,7 @@ export class WriteBackCache {
   readonly #keyFilterBudget: KeyFilterBudget
   readonly #onFault: (fault: DiskFault) => void
   readonly #isIntact: GroupCacheDeps['isIntact']
+  readonly #onDamage: GroupCacheDeps['onDamage']
   readonly #groups = new Map<GroupId, GroupCache>()
   readonly #dirty = new Set<GroupId>()
   #flushing = false
@@ -120,6 +123,7 @@ export class WriteBackCache {
     const bytesMax = KEY_FILTER_BYTES
     this.#keyFilterBudget = new KeyFilterBudget({ store, hashSeed, missesMin, bytesMax, onFault })
     this.#isIntact = options.isIntact ?? (() => true)
+    this.#onDamage = options.onDamage ?? (() => {})
     const { version: supported = PROTOCOL_VERSION } = options
     const version = store.get(VERSION_KEY)?.[0] ?? 0
     if (version > supported) {
@@ -295,6 +299,12 @@ export class WriteBackCache {
     }
   }
 
+  /** Flushes no more changes of `group` until its state is replaced or dropped. */
+  abandon(group: GroupId): void {
+    this.#group(group).abandon()
+    this.#dirty.delete(group)
+  }
+
   /** Durably empties `group`. Its records are deleted in the background. */
   drop(group: GroupId, done: Done): void {
     const from = this.#group(group)
@@ -320,13 +330,13 @@ export class WriteBackCache {
     let found = this.#groups.get(group)
     if (found === undefined) {
       const onDirty = (): void => void this.#dirty.add(group)
-      const isIntact = this.#isIntact
       const deps = {
         store: this.#store,
         cache: this.#recordCache,
         keyOrderBudget: this.#keyOrderBudget,
         keyFilterBudget: this.#keyFilterBudget,
-        isIntact,
+        isIntact: this.#isIntact,
+        onDamage: this.#onDamage,
         onDirty
       }
       found = new GroupCache(group, deps)

@@ -2,6 +2,7 @@ import type { KeyRange } from '../../platform/state-store.ts'
 import { type GroupId, groupName } from '../../protocol/ids.ts'
 import { type ReplyContent, type Responder, rejected } from '../../replication/commands.ts'
 import type { Replica } from '../../replication/replica.ts'
+import { StateDamaged } from '../../storage/errors.ts'
 import type { RangeOptions, RangePage } from '../../storage/range-read.ts'
 import type { ReporterDeps } from '../ports.ts'
 
@@ -34,7 +35,7 @@ export class StoreReader {
     if (!this.#mayContinue(replica)) return
     this.#deps.cache.readRange(replica.group, options, (fault, page) => {
       // The node's FaultGuard catches this and stops the node.
-      if (fault !== undefined) throw fault
+      if (fault !== undefined && !(fault instanceof StateDamaged)) throw fault
       if (this.#mayContinue(replica)) done(page)
     })
   }

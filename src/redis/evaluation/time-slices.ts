@@ -1,4 +1,5 @@
 import type { Clock, Timers } from '../../platform/clock.ts'
+import { runUnlessDamaged } from '../../storage/errors.ts'
 
 /** Once evaluations have taken this long without a break, the next one waits. */
 const SLICE_MS = 50
@@ -31,7 +32,7 @@ export class TimeSlices {
       return
     }
     const startedAt = this.#clock.monotonic()
-    evaluate()
+    runUnlessDamaged(evaluate)
     this.#usedMs += this.#clock.monotonic() - startedAt
     if (this.#usedMs >= SLICE_MS) this.#pause()
     else if (this.#usedMs >= COUNTED_MS_MIN && !this.#isResetDue) {

@@ -105,7 +105,9 @@ export class LeaderService {
       reads.tick(now)
       writes.tick(now)
       polls.tick(now)
-      if (!replica.mayServe && writes.isIdle) this.#partitions.delete(replica)
+      // Damage may have interrupted a batch, after which the queue never becomes idle.
+      const isDone = replica.damage !== undefined || (!replica.mayServe && writes.isIdle)
+      if (isDone) this.#partitions.delete(replica)
     }
   }
 

@@ -2,6 +2,7 @@ import { KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { ok, type ReplyContent, type Responder } from '../../replication/commands.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { unlessExpired } from '../../state/keys.ts'
+import { runUnlessDamaged } from '../../storage/errors.ts'
 import { toBytes } from '../engine/byte-string.ts'
 import { ELSEWHERE } from '../evaluation/call.ts'
 import type { Evaluation } from '../evaluation/evaluation.ts'
@@ -45,7 +46,8 @@ function serveFetch(replica: Replica, query: Fetch, responder: Responder): void 
     const key = toBytes(storedKey)
     const fetched = key.length > KEY_BYTES_MAX ? ABSENT : readKey(replica, key, time)
     if (fetched === undefined) {
-      awaitKey(replica, key, responder, () => serveFetch(replica, query, responder))
+      const retry = (): void => serveFetch(replica, query, responder)
+      awaitKey(replica, key, responder, () => runUnlessDamaged(retry))
       return
     }
     if (query.mode === 'watch' && fetched.revision === 0) state.trackAbsence(key)

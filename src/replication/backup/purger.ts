@@ -21,17 +21,17 @@ const END_LEASES: PurgeBackup = { type: 'purge-backup', position: 0, rows: [], i
 export class BackupPurger {
   readonly #host: ReplicaHost
   readonly #cache: WriteBackCache
-  readonly #fatal: (fault: Error) => void
+  readonly #onFault: (fault: Error) => void
   readonly #busy = new Set<Replica>()
   /**
    * The key at which each purge continues, so that it need not scan over the rows already deleted.
    */
   readonly #resumeFrom = new WeakMap<OpenBackup, Uint8Array>()
 
-  constructor(host: ReplicaHost, cache: WriteBackCache, fatal: (fault: Error) => void) {
+  constructor(host: ReplicaHost, cache: WriteBackCache, onFault: (fault: Error) => void) {
     this.#host = host
     this.#cache = cache
-    this.#fatal = fatal
+    this.#onFault = onFault
   }
 
   /** Call a few times a second. A purge that fails is repeated by a later tick. */
@@ -57,11 +57,12 @@ export class BackupPurger {
     const range = { gte, lt: savedKey(position + 1, CUT_ROW) }
     const options = { range, limit: ROWS_MAX }
     this.#cache.readRange(replica.group, options, (fault, { entries, next }) => {
+      if (fault !== undefined) this.#onFault(fault)
       if (this.#host.isStopped) return
       const rows = entries.slice(0, ROWS_MAX).map(([key]) => originalKey(key))
       const rest = entries[ROWS_MAX]?.[0] ?? next
       const purge = { type: 'purge-backup', position, rows, isLast: rest === undefined } as const
-      if (fault !== undefined) this.#fatal(fault)
+      if (replica.damage !== undefined) this.#busy.delete(replica)
       else this.#propose(replica, purge, () => this.#resumeFrom.set(backup, rest ?? gte))
     })
   }

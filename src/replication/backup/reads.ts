@@ -51,13 +51,13 @@ const NOT_THE_OWNER = rejected(
 export class BackupReads {
   readonly #host: ReplicaHost
   readonly #cache: WriteBackCache
-  readonly #fatal: (fault: Error) => void
+  readonly #onFault: (fault: Error) => void
   #reads = 0
 
-  constructor(host: ReplicaHost, cache: WriteBackCache, fatal: (fault: Error) => void) {
+  constructor(host: ReplicaHost, cache: WriteBackCache, onFault: (fault: Error) => void) {
     this.#host = host
     this.#cache = cache
-    this.#fatal = fatal
+    this.#onFault = onFault
   }
 
   handle(replica: Replica, body: Uint8Array, responder: Responder): void {
@@ -97,14 +97,14 @@ export class BackupReads {
     this.#reads++
     for (const [i, range] of ranges.entries()) {
       this.#cache.readRange(replica.group, { range, limit: query.entriesMax }, (fault, page) => {
+        if (fault !== undefined) this.#onFault(fault)
         if (this.#host.isStopped) return
-        if (fault === undefined) pages[i] = page
-        else this.#fatal(fault)
+        pages[i] = page
         const [current, saved] = pages
         if (current === undefined || saved === undefined) return
         this.#reads--
-        // The state of a removed replica may have been dropped during the read.
-        if (this.#host.get(replica.group) !== replica) responder.respond(replica.notLeader())
+        // A removed replica counts as damaged. Its state may have been dropped during the read.
+        if (replica.damage !== undefined) responder.respond(replica.notLeader())
         else responder.respond(ok(index, encodeRows(current, saved, rows, query.bytesMax)))
       })
     }

@@ -20,13 +20,13 @@ type OnSwept = (isSwept: boolean) => void
 export class PageSweeper {
   readonly #host: ReplicaHost
   readonly #cache: WriteBackCache
-  readonly #fatal: (fault: Error) => void
+  readonly #onFault: (fault: Error) => void
   readonly #busy = new Set<Replica>()
 
-  constructor(host: ReplicaHost, cache: WriteBackCache, fatal: (fault: Error) => void) {
+  constructor(host: ReplicaHost, cache: WriteBackCache, onFault: (fault: Error) => void) {
     this.#host = host
     this.#cache = cache
-    this.#fatal = fatal
+    this.#onFault = onFault
   }
 
   tick(): void {
@@ -87,8 +87,9 @@ export class PageSweeper {
     }
     const options = { range, limit, project: () => NO_BYTES }
     this.#cache.readRange(replica.group, options, (fault, { entries, next }) => {
+      if (fault !== undefined) this.#onFault(fault)
       if (this.#host.isStopped) return
-      if (fault !== undefined) this.#fatal(fault)
+      if (replica.damage !== undefined) done(false)
       else onPage({ entries: entries.slice(0, limit), next: entries[limit]?.[0] ?? next })
     })
   }

@@ -2,7 +2,7 @@ import { probe } from '../../platform/code-probe.ts'
 import type { Disk } from '../../platform/disk.ts'
 import type { Logger } from '../../platform/logger.ts'
 import type { ClusterMap } from '../../protocol/cluster-map.ts'
-import type { ClusterId, GroupId } from '../../protocol/ids.ts'
+import type { ClusterId } from '../../protocol/ids.ts'
 import type { PeerId } from '../../transport/transport.ts'
 import {
   type Identity,
@@ -158,10 +158,6 @@ export class MapManager {
       this.#isOpen = true
       done()
     })
-  }
-
-  markDamaged(group: GroupId): void {
-    this.updateIdentity(({ damaged }) => ({ damaged: [...damaged, group] }))
   }
 
   updateIdentity(change: (identity: Identity) => Partial<Identity>): void {

@@ -3,7 +3,7 @@ import { probe } from '../../platform/code-probe.ts'
 import type { DiskFault } from '../../platform/disk.ts'
 import type { ClusterMap } from '../../protocol/cluster-map.ts'
 import { FRAME } from '../../protocol/frame.ts'
-import { type GroupId, groupName, type NodeId } from '../../protocol/ids.ts'
+import type { GroupId, NodeId } from '../../protocol/ids.ts'
 import {
   decodeRemovalQueries,
   decodeRemovalReplies,
@@ -137,13 +137,8 @@ export class LocalReplicas {
 
   #onOpened(): void {
     const { maps, identity, services } = this.#deps
-    const { logBorn, damaged } = identity()
+    const { logBorn } = identity()
     if (!logBorn && services.log.groups().length > 0) maps.updateIdentity(() => ({ logBorn: true }))
-    for (const group of damaged) {
-      this.#host
-        .get(group)
-        ?.markDamaged(`the replica of ${groupName(group)} on this node is marked as damaged`)
-    }
   }
 
   /**
@@ -158,6 +153,7 @@ export class LocalReplicas {
         .filter(({ replica }) => replica === 0)
         .map(({ group }) => group)
     )
+    for (const group of tombstones) services.damaged.unmark(group)
     const orphans = stored.filter((group) => tombstones.has(group))
     const next = (): void => {
       const group = orphans.shift()
@@ -199,8 +195,8 @@ export class LocalReplicas {
   #answerRemovalQueries(peer: NodeId, queries: readonly RemovalQuery[]): void {
     const confirmations: RemovalReply[] = []
     for (const { group, replica } of queries) {
-      const state = this.#host.get(group)?.state
-      if (state === undefined || state.applied.index === 0) continue
+      const { state, damage } = this.#host.get(group) ?? {}
+      if (state === undefined || state.applied.index === 0 || damage !== undefined) continue
       const { members } = decodeConfiguration(state.configuration)
       if (members.some((member) => member.replica === replica)) continue
       confirmations.push({ group, replica, ...state.applied })
@@ -226,8 +222,8 @@ export class LocalReplicas {
    * look like data loss.
    */
   #remove(replica: Replica): void {
-    const { services, fatal, maps } = this.#deps
-    const { log, host, flusher, cache } = services
+    const { services, fatal } = this.#deps
+    const { log, host, flusher, cache, damaged } = services
     const { group, id } = replica
     probe('server: removes a replica')
     this.#removing.add(group)
@@ -239,12 +235,7 @@ export class LocalReplicas {
         return
       }
       this.#removing.delete(group)
-      // Clear the group's damage mark, but only if it has one: saving the identity file blocks the
-      // event loop for two syncs.
-      const { damaged } = this.#deps.identity()
-      if (damaged.includes(group)) {
-        maps.updateIdentity(() => ({ damaged: damaged.filter((other) => other !== group) }))
-      }
+      damaged.unmark(group)
       this.#openMore()
     }
     log.commit((fault) => {

@@ -1,3 +1,4 @@
+import { panic } from '../../platform/assert.ts'
 import { probe } from '../../platform/code-probe.ts'
 import { isError } from '../../platform/errors.ts'
 import type { Random } from '../../platform/random.ts'
@@ -22,28 +23,35 @@ import type {
   Term
 } from '../../raft/types.ts'
 import type { Flusher } from '../../replication/flusher.ts'
-import { isPreferred, Replica } from '../../replication/replica.ts'
+import { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
+import { isPreferred } from '../../replication/replica-locations.ts'
 import { loadSavedState, type StoredRows } from '../../state/meta.ts'
 import { LOCK_PREFIX, META_KEY, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../state/row-keys.ts'
-import type { Row } from '../../state/rows.ts'
+import type { Row, Table } from '../../state/rows.ts'
 import {
   type StateLimits,
   StateMachine,
   type StateMachineOptions
 } from '../../state/state-machine.ts'
+import { REPLACE_NODE, StateDamaged } from '../../storage/errors.ts'
 import type { NodeLog, RecoveredGroup } from '../../storage/log.ts'
 import { NO_HARD_STATE, NO_SNAPSHOT } from '../../storage/log-records.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { NodeLimits } from '../limits.ts'
+import type { DamagedReplicas } from './damaged-replicas.ts'
 import { UnusableData } from './identity.ts'
-import { damagedStateError, type StateVerifier } from './state-verifier.ts'
+import type { StateVerifier } from './state-verifier.ts'
 
 /** All initial members start a group at this position, so their logs match from the start. */
 export const INITIAL_POSITION = { index: 1, term: 1 } as const
 /** How many replicas are opened at once. Each holds up to 1 MiB of its state in memory. */
 const CONCURRENT_OPENS_MAX = 8
 const INITIAL_HARD_STATE: HardState = { term: 1, vote: 0 }
+const NO_ROWS: Table = {
+  get: () => undefined,
+  set: () => panic('a damaged replica must not write')
+}
 
 export interface OpenDeps {
   readonly host: ReplicaHost
@@ -51,6 +59,7 @@ export interface OpenDeps {
   readonly cache: WriteBackCache
   readonly flusher: Flusher
   readonly verifier: StateVerifier
+  readonly damaged: DamagedReplicas
   readonly random: Random
   readonly limits: NodeLimits
   readonly stateLimits: Partial<StateLimits> | undefined
@@ -105,26 +114,65 @@ export function openReplicas(
   const openNext = (): void => {
     const spec = specs[nextIndex++]
     if (spec === undefined || isClosed()) return
-    const open = (state: StateMachine): void => {
-      try {
-        deps.host.add(openReplica(deps, spec, state))
-      } catch (error) {
-        if (!(error instanceof UnusableData)) throw error
-        fatal(error)
-        return
-      }
+    addReplica({ ...deps, fatal, isClosed }, spec, () => {
       remaining--
       if (remaining === 0) done()
       else openNext()
-    }
-    const { group } = spec.placement
-    const { cache, stateLimits } = deps
-    const onVerified = (): void => {
-      if (!isClosed()) openState({ cache, stateLimits, fatal, isClosed }, group, open)
-    }
-    deps.verifier.beforeOpen(group, onVerified, fatal)
+    })
   }
   for (let i = 0; i < CONCURRENT_OPENS_MAX; i++) openNext()
+}
+
+/** Calls `done` unless the node has failed or stopped. */
+function addReplica(
+  deps: OpenDeps & { readonly isClosed: () => boolean },
+  spec: ReplicaSpec,
+  done: () => void
+): void {
+  const { host, damaged, fatal, isClosed } = deps
+  const { group } = spec.placement
+  const open = (state: StateMachine): void => {
+    try {
+      host.add(openReplica(deps, spec, state))
+    } catch (error) {
+      if (!(error instanceof UnusableData)) throw error
+      fatal(error)
+      return
+    }
+    done()
+  }
+  const openDamaged = (known: RecoveredGroup, reason: string): void => {
+    host.add(replicaWithoutState(deps, spec, known))
+    damaged.mark(group, reason)
+    if (!isClosed()) done()
+  }
+  const onFault = (fault: Error): void => {
+    if (!(fault instanceof StateDamaged)) fatal(fault)
+    else if (spec.origin === 'log') openDamaged(spec.known, fault.message)
+    else fatal(new UnusableData(`${fault.message}, and its log is missing. ${REPLACE_NODE}`))
+  }
+  const onVerified = (damage: StateDamaged | undefined): void => {
+    if (isClosed()) return
+    if (damage !== undefined) onFault(damage)
+    else openState({ ...deps, fatal: onFault }, group, open)
+  }
+  if (spec.origin === 'log' && damaged.isMarked(group)) {
+    openDamaged(spec.known, `the replica of ${groupName(group)} on this node is marked as damaged`)
+  } else deps.verifier.beforeOpen(group, onVerified, fatal)
+}
+
+/** A damaged replica needs only its log. Its state stays empty, since it applies no entries. */
+function replicaWithoutState(
+  deps: OpenDeps,
+  { placement, id }: ReplicaSpec,
+  { start }: RecoveredGroup
+): Replica {
+  probe('server: opens a damaged replica')
+  const options = { group: placement.group, table: NO_ROWS, limits: deps.stateLimits }
+  const saved = loadSavedState(undefined, { sessions: [], transactions: [], locks: [] })
+  const state = new StateMachine(options, saved)
+  const applied = start.snapshot.index
+  return createReplica(deps, { placement, id, start: { ...start, applied }, state })
 }
 
 export function openState(
@@ -154,13 +202,13 @@ export function openState(
 function readState(
   { group, table, limits }: StateMachineOptions,
   rows: StoredRows
-): StateMachine | UnusableData {
+): StateMachine | StateDamaged {
   try {
     const saved = loadSavedState(table.get(META_KEY), rows)
     return new StateMachine({ group, table, limits }, saved)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
-    return damagedStateError(group, error)
+    return new StateDamaged(group, error.message)
   }
 }
 

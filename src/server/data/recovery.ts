@@ -18,6 +18,7 @@ import { encodeConfiguration } from '../../raft/codec.ts'
 import type { Entry, Index, Term } from '../../raft/types.ts'
 import { clusterVersionIn } from '../../state/log-entry.ts'
 import type { StateLimits, StateMachine } from '../../state/state-machine.ts'
+import { StateDamaged } from '../../storage/errors.ts'
 import { openLog } from '../../storage/log.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import { Decisions, type ResolutionCounts, resolveAll } from '../../two-phase-commit/recovery.ts'
@@ -178,7 +179,8 @@ class ClusterRecovery {
   ): void {
     // If the state is damaged, only this group is lost. A read error aborts the whole recovery.
     const onFault = (fault: Error): void => {
-      if (fault instanceof UnusableData) onLost(reasonOf(fault))
+      if (fault instanceof StateDamaged)
+        onLost(`its state on this disk is damaged (${fault.reason})`)
       else this.#fatal(fault)
     }
     const onOpened = (state: StateMachine): void => {
@@ -191,7 +193,9 @@ class ClusterRecovery {
       else done(state)
     }
     const deps = { cache, fatal: onFault }
-    verifyState(deps, group, () => this.#openState(group, onOpened, deps))
+    verifyState(deps, group, (damage) =>
+      damage === undefined ? this.#openState(group, onOpened, deps) : onFault(damage)
+    )
   }
 
   #openState(
@@ -404,8 +408,3 @@ function* entriesAfter({ stable, lastIndex }: Survivor['start'], index: Index): 
 }
 
 /** Describes why a group is lost, without the usual advice to rejoin the cluster. */
-function reasonOf({ message, cause }: UnusableData): string {
-  return cause instanceof Malformed
-    ? `its state on this disk is damaged (${cause.message})`
-    : message
-}

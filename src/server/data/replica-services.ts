@@ -12,13 +12,17 @@ import { ConsistencyCheck } from '../../replication/consistency-check.ts'
 import type { DiskSpace } from '../../replication/disk-space.ts'
 import { Flusher } from '../../replication/flusher.ts'
 import { PageSweeper } from '../../replication/pages/page-sweeper.ts'
-import { ReplicaHost, type TransactionDeps } from '../../replication/replica-host.ts'
+import {
+  type HostOptions,
+  ReplicaHost,
+  type TransactionDeps
+} from '../../replication/replica-host.ts'
 import { Scans } from '../../replication/scans.ts'
 import { Snapshots } from '../../replication/snapshots.ts'
 import { StalenessRounds } from '../../replication/staleness.ts'
 import { TtlSweeper } from '../../replication/ttl-sweeper.ts'
 import { isIntactRow } from '../../state/keys.ts'
-import { logTruncated } from '../../storage/errors.ts'
+import { logTruncated, type StateDamaged } from '../../storage/errors.ts'
 import { type NodeLog, openLog } from '../../storage/log.ts'
 import { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { ClusterClock } from '../cluster/cluster-clock.ts'
@@ -27,6 +31,7 @@ import { MOVE_DEFAULTS } from '../limits.ts'
 import { MessageBatcher } from '../message-batching.ts'
 import type { NodeDeps } from '../ports.ts'
 import type { ClockRecord } from './clock-record.ts'
+import { type DamageDeps, DamagedReplicas } from './damaged-replicas.ts'
 import { type Identity, UnusableData } from './identity.ts'
 import { LOG_END_KEY, readRecord } from './node-records.ts'
 import { openState } from './open-replicas.ts'
@@ -42,12 +47,13 @@ export interface ReplicaServices {
   readonly scans: Scans
   readonly backupReads: BackupReads
   readonly verifier: StateVerifier
+  readonly damaged: DamagedReplicas
   readonly consistencyCheck: ConsistencyCheck
   readonly staleness: StalenessRounds
   readonly tick: (now: number) => void
 }
 
-interface ReplicaServicesDeps {
+interface ReplicaServicesDeps extends DamageDeps {
   readonly incarnationWrites: () => readonly StateWrite[]
   readonly bootNonce: number
   readonly time: ClusterClock
@@ -58,18 +64,20 @@ interface ReplicaServicesDeps {
   readonly versions: Versions
   readonly isLinked: (node: NodeId) => boolean
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
-  /** The callback must record on disk that the replica is damaged. */
-  readonly onDamage: (group: GroupId) => void
-  readonly fatal: (fault: Error) => void
   readonly startQueued: () => boolean
   readonly map: () => ClusterMap | undefined
   readonly isClosed: () => boolean
 }
 
-function openCache({ store, limits, random }: NodeDeps, deps: ReplicaServicesDeps): WriteBackCache {
+function openCache(
+  { store, limits, random }: NodeDeps,
+  deps: ReplicaServicesDeps,
+  onDamage: (damage: StateDamaged) => void
+): WriteBackCache {
   return new WriteBackCache(store, {
     onFault: deps.fatal,
     isIntact: isIntactRow,
+    onDamage,
     keyFilterMisses: limits.keyFilterMisses,
     hashSeed: random.fork('cache').below(2 ** 32),
     version: deps.versions.own
@@ -82,46 +90,64 @@ export function openReplicaServices(
   identity: Identity,
   deps: ReplicaServicesDeps
 ): ReplicaServices {
-  const { transport, clock, timers, limits } = options
+  const { transport, clock, limits } = options
   const { fatal, isLinked, diskMonitor } = deps
+  const onFault = (fault: Error): void => damaged.onFault(fault)
   const log = openVerifiedLog(options, identity)
-  const cache = openCache(options, deps)
-  const host = new ReplicaHost({
+  const cache = openCache(options, deps, onFault)
+  const host = createHost(options, deps, {
+    log,
+    snapshotsNeeded: (replica, to) => snapshots.request(replica, to)
+  })
+  const damaged: DamagedReplicas = new DamagedReplicas({ ...options, ...deps, host, cache })
+  const nodeRecords = new NodeRecords({ ...deps, clock, log })
+  const flusher = new Flusher(host, cache, { ...limits, clock, fatal, isLinked, nodeRecords })
+  const snapshots: Snapshots = createSnapshots({ host, cache, flusher, damaged }, options, deps)
+  const staleness = createStalenessTracker(host, options, deps.bootNonce)
+  const sweepers = [TtlSweeper, PageSweeper, BackupPurger].map((Of) => new Of(host, cache, onFault))
+  const tick = (now: number): void => {
+    diskMonitor.unflushedBytes = flusher.unflushedBytes
+    cache.tick(now, diskMonitor.level)
+    snapshots.tick()
+    staleness.tick(now)
+    damaged.tick()
+    if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick()
+  }
+  const scans = new Scans(host, cache, onFault)
+  const backupReads = new BackupReads(host, cache, onFault)
+  const verifier = new StateVerifier({ ...options, ...deps, cache, onDamage: onFault })
+  const consistencyCheck = new ConsistencyCheck(host, {
+    self: transport.self,
+    broadcast: deps.broadcastDigests,
+    onDamage: ({ group }, reason) => damaged.mark(group, reason)
+  })
+  const checks = { verifier, consistencyCheck, damaged }
+  return { log, cache, host, flusher, snapshots, scans, backupReads, ...checks, staleness, tick }
+}
+
+function createHost(
+  { transport, clock, timers, limits, observer }: NodeDeps,
+  deps: ReplicaServicesDeps,
+  parts: Pick<HostOptions, 'log' | 'snapshotsNeeded'>
+): ReplicaHost {
+  return new ReplicaHost({
+    ...parts,
     self: transport.self,
     clock,
     trusted: deps.time,
     timers,
-    log,
-    diskSpace: diskMonitor,
+    diskSpace: deps.diskMonitor,
     outbox: new MessageBatcher(transport, deps.bootNonce),
-    fatal,
-    observer: options.observer,
+    fatal: deps.fatal,
+    observer,
     admitQueued: deps.startQueued,
     transactions: deps.transactions,
     limits,
     onElected: deps.onLeadership,
     checkOperation: (operation) => deps.versions.rejectionReason(operation),
     clusterVersion: () => deps.versions.cluster,
-    syncStallMs: limits.syncStallMs,
-    snapshotsNeeded: (replica, to) => snapshots.request(replica, to)
+    syncStallMs: limits.syncStallMs
   })
-  const nodeRecords = new NodeRecords({ ...deps, clock, log })
-  const flusher = new Flusher(host, cache, { ...limits, clock, fatal, isLinked, nodeRecords })
-  const snapshots = createSnapshots({ host, cache, flusher }, options, deps)
-  const staleness = createStalenessTracker(host, options, deps.bootNonce)
-  const sweepers = [TtlSweeper, PageSweeper, BackupPurger].map((Of) => new Of(host, cache, fatal))
-  const tick = (now: number): void => {
-    diskMonitor.unflushedBytes = flusher.unflushedBytes
-    cache.tick(now, diskMonitor.level)
-    snapshots.tick()
-    staleness.tick(now)
-    if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick()
-  }
-  const scans = new Scans(host, cache, fatal)
-  const backupReads = new BackupReads(host, cache, fatal)
-  const verifier = new StateVerifier({ ...options, ...deps, cache })
-  const checks = { verifier, consistencyCheck: createConsistencyCheck(host, options, deps) }
-  return { log, cache, host, flusher, snapshots, scans, backupReads, ...checks, staleness, tick }
 }
 
 /** Throws if the log has lost records that were once durable. */
@@ -141,7 +167,12 @@ export function openVerifiedLog(
 }
 
 function createSnapshots(
-  { host, cache, flusher }: Pick<ReplicaServices, 'host' | 'cache' | 'flusher'>,
+  {
+    host,
+    cache,
+    flusher,
+    damaged
+  }: Pick<ReplicaServices, 'host' | 'cache' | 'flusher' | 'damaged'>,
   { transport, clock, timers, limits, stateLimits }: NodeDeps,
   { fatal, isLinked, map, isClosed }: ReplicaServicesDeps
 ): Snapshots {
@@ -153,25 +184,9 @@ function createSnapshots(
     sendReply: (node, parts) => transport.send(node, parts),
     isLinked,
     openState: (group, opened) => openState({ cache, stateLimits, fatal, isClosed }, group, opened),
+    onReadFault: (fault) => damaged.onFault(fault),
     fatal,
     limits
-  })
-}
-
-function createConsistencyCheck(
-  host: ReplicaHost,
-  { transport, logger }: NodeDeps,
-  { broadcastDigests, onDamage }: ReplicaServicesDeps
-): ConsistencyCheck {
-  return new ConsistencyCheck(host, {
-    self: transport.self,
-    broadcast: broadcastDigests,
-    onDamage: (replica, reason) => {
-      if (replica.damage !== undefined) return
-      logger.log('error', 'replica damaged', { reason })
-      replica.markDamaged(reason)
-      onDamage(replica.group)
-    }
   })
 }
 

@@ -1,14 +1,15 @@
 import { type StoreVerification, ViewExpired } from '../../platform/state-store.ts'
-import { Malformed } from '../../protocol/bytes.ts'
-import { type GroupId, groupName } from '../../protocol/ids.ts'
+import type { GroupId } from '../../protocol/ids.ts'
 import { IntegrityCheck } from '../../state/integrity-check.ts'
-import type { StateEntry, WriteBackCache } from '../../storage/write-back-cache.ts'
+import { StateDamaged } from '../../storage/errors.ts'
+import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { NodeDeps } from '../ports.ts'
-import { UnusableData } from './identity.ts'
 
 const PAGE_ENTRIES = 512
 /** The pause before each page that is verified in the background. A page takes about 2 ms. */
 const PAUSE_MS = 20
+
+type OnVerified = (damage: StateDamaged | undefined) => void
 
 interface VerifyDeps {
   readonly cache: WriteBackCache
@@ -19,6 +20,8 @@ interface VerifyDeps {
 
 interface StateVerifierDeps extends VerifyDeps, Pick<NodeDeps, 'store' | 'timers' | 'logger'> {
   readonly isClosed: () => boolean
+  /** Called for damage that the background check finds. */
+  readonly onDamage: (damage: StateDamaged) => void
 }
 
 /**
@@ -42,12 +45,12 @@ export class StateVerifier {
     if (this.#verification?.isInherited) this.#deferred = []
   }
 
-  /** Calls `done`, possibly synchronously, when the stored state of `group` may be used. */
-  beforeOpen(group: GroupId, done: () => void, fatal: (fault: Error) => void): void {
+  /** Calls `done`, possibly synchronously, when the replica of `group` may be opened. */
+  beforeOpen(group: GroupId, done: OnVerified, fatal: (fault: Error) => void): void {
     if (this.#deferred === undefined) verifyState({ cache: this.#deps.cache, fatal }, group, done)
     else {
       this.#deferred.push(group)
-      done()
+      done(undefined)
     }
   }
 
@@ -86,7 +89,10 @@ export class StateVerifier {
         if (!isClosed()) read()
       })
     }
-    verifyState({ cache, fatal, schedule }, group, () => this.#verifyInBackground(rest, done))
+    verifyState({ cache, fatal, schedule }, group, (damage) => {
+      if (damage !== undefined) this.#deps.onDamage(damage)
+      this.#verifyInBackground(rest, done)
+    })
   }
 }
 
@@ -95,48 +101,24 @@ export class StateVerifier {
  * flush. This detects missing keys, which occur because LevelDB silently skips damaged blocks of
  * its write-ahead log. The check takes about 3 µs per record.
  */
-export function verifyState(deps: VerifyDeps, group: GroupId, done: () => void): void {
+export function verifyState(deps: VerifyDeps, group: GroupId, done: OnVerified): void {
   const { cache, fatal, schedule = (read) => read() } = deps
   const check = new IntegrityCheck()
   const view = cache.snapshot(group)
-  let hasEntries = false
   const read = (after: Uint8Array | undefined): void => {
     view.page(after, PAGE_ENTRIES, (fault, entries) => {
-      const problem = fault ?? checkPage(check, entries, hasEntries)
-      if (problem !== undefined || entries.length === 0) {
-        view.release()
-        if (problem === undefined) done()
-        else if (problem instanceof ViewExpired) verifyState(deps, group, done)
-        else fatal(problem instanceof Malformed ? damagedStateError(group, problem) : problem)
+      // A group that was never flushed has no rows at all.
+      const isUnused = after === undefined && entries.length === 0
+      const damage = fault === undefined && !isUnused ? check.addPage(entries) : undefined
+      if (damage === undefined && entries.length > 0) {
+        schedule(() => read(entries.at(-1)?.[0]))
         return
       }
-      hasEntries = true
-      schedule(() => read(entries.at(-1)?.[0]))
+      view.release()
+      if (fault instanceof ViewExpired) verifyState(deps, group, done)
+      else if (fault !== undefined) fatal(fault)
+      else done(damage && new StateDamaged(group, damage.message))
     })
   }
   schedule(() => read(undefined))
-}
-
-/** Adds a page to `check`, and returns the damage found, if any. An empty page ends the check. */
-function checkPage(
-  check: IntegrityCheck,
-  entries: readonly StateEntry[],
-  hasEntries: boolean
-): Malformed | undefined {
-  try {
-    for (const [key, value] of entries) check.add(key, value)
-    if (entries.length === 0 && hasEntries) check.finish()
-    return undefined
-  } catch (error) {
-    if (error instanceof Malformed) return error
-    throw error
-  }
-}
-
-export function damagedStateError(group: GroupId, cause: Malformed): UnusableData {
-  return new UnusableData(
-    `the state of ${groupName(group)} is damaged (${cause.message}). Remove this node from ` +
-      'the cluster and start it with an empty data directory; it then rejoins as a new node',
-    { cause }
-  )
 }

@@ -219,8 +219,8 @@ test('drops a corrupt partition and keeps a diverged one', () => {
   for (let i = 0; i < 20; i++) expect(fixture.put(old, `k${i}`, 'value')).toBeGreaterThan(0)
   fixture.run(3_000)
   const survivor = fixture.node(1)
-  survivor.server?.host.get(2)?.markDamaged('planted')
-  survivor.server?.maps.markDamaged(2)
+
+  survivor.server?.services.damaged.mark(2, 'planted')
   for (const node of fixture.nodes) node.kill()
   const random = fixture.sim.random.fork('rot')
   // Reopening the store moves its log into tables.

@@ -190,7 +190,7 @@ test('a new node at the address of a lost one joins and serves requests', () => 
 const isRecordOfKey = (key: Uint8Array): boolean =>
   key[0] === 1 && subKeyOf(key)[0] === DATA_PREFIX[0]
 
-test('a running node exits instead of serving a corrupt record', () => {
+test('a running node exits if it cannot read a block of its store', () => {
   let ended = 0
   for (let seed = 0; seed < 8 && (IS_LONG || ended <= 2); seed++) {
     const { cluster } = startCluster(`rot ${seed}`)
@@ -204,8 +204,7 @@ test('a running node exits instead of serving a corrupt record', () => {
     const random = seededRandom(`rot ${seed}`)
     const leader = cluster.nodes.find(({ server }) => server?.host.get(1)?.isLeader)
     leader?.markDiskLost('rot')
-    const ways = ['value', 'unreadable'] as const
-    expect(leader?.store.damageTable(random, ways, isRecordOfKey)).toBe(true)
+    expect(leader?.store.damageTable(random, ['unreadable'], isRecordOfKey)).toBe(true)
     for (let i = 0; i < 6; i++) expect(get(cluster, `key${i}`)).toBe(`value${i}`)
     if (leader?.server === undefined) ended++
   }

@@ -64,7 +64,8 @@ test('a key that never reached the store gets no tombstone', () => {
     keyOrderBudget: new KeyOrderBudget(0),
     cache: new RecordCache(0),
     isIntact: () => true,
-    onDirty: () => {}
+    onDirty: () => {},
+    onDamage: () => {}
   }
   const table = new GroupCache(1, { ...deps, store })
   const key = utf8('job')

@@ -1,0 +1,273 @@
+import { expect, test } from 'vitest'
+import { seededRandom } from '../../../src/platform/random.ts'
+import { equalBytes, utf8 } from '../../../src/protocol/bytes.ts'
+import { SYSTEM_GROUP } from '../../../src/protocol/ids.ts'
+import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+import type { ClusterOptions, SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { CLUSTER_MAP_KEY, dataKey } from '../../../src/state/row-keys.ts'
+import { groupOfStateKey, subKeyOf } from '../../../src/storage/store-keys.ts'
+import { awaitResult, fill, missingKeys, startCluster } from '../harness/cluster.ts'
+import { Connection } from '../redis/connection.ts'
+
+// Goal: a node rebuilds a damaged replica from the others, and no caller notices.
+// Method: damage one row, and meet it in each way in which a node reads rows.
+
+const GROUP = 1
+const KEY = utf8('k0')
+const KEYS = 4
+/** The system group and the partition begin with three replicas each. */
+const LAST_INITIAL_ID = 6
+
+function start(seed: string, nodes = 3, more: Partial<ClusterOptions> = {}): SimulatedCluster {
+  const cluster = startCluster(seed, nodes, 0, { partitions: 1, ...more })
+  fill(cluster, KEYS)
+  return cluster
+}
+
+function bootStopped({ nodes }: SimulatedCluster): void {
+  for (const node of nodes) if (node.server === undefined) node.boot()
+}
+
+/** Moves all rows from the caches and write-ahead logs into tables. */
+function restartAll(cluster: SimulatedCluster): void {
+  cluster.run(1_500)
+  for (const node of cluster.nodes) node.kill(false)
+  bootStopped(cluster)
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+}
+
+const replicaOn = (node: SimulatedNode, group = GROUP) => node.server?.host.get(group)
+const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode =>
+  nodes.find((node) => replicaOn(node)?.isLeader) as SimulatedNode
+const followersOf = (cluster: SimulatedCluster): SimulatedNode[] =>
+  cluster.nodes.filter((node) => node !== leaderOf(cluster))
+const call = (cluster: SimulatedCluster, operation: CallOperation): CallOutcome =>
+  awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 15_000, done))
+const put = (key: Uint8Array, value: string): CallOperation => ({
+  kind: 'mutate',
+  operation: { type: 'put', key, value: utf8(value) }
+})
+
+function flipBit(node: SimulatedNode, row = dataKey(KEY)): void {
+  const isRow = (key: Uint8Array): boolean => key[0] === 1 && equalBytes(subKeyOf(key), row)
+  node.markDiskLost('rot')
+  expect(node.store.damageTable(seededRandom('rot'), ['value'], isRow)).toBe(true)
+}
+
+/** Expects that each node gets a new replica without a restart, and that all data is right. */
+function expectRebuilt(cluster: SimulatedCluster, nodes: SimulatedNode[], group = GROUP): void {
+  const servers = nodes.map(({ server }) => server)
+  const isRebuilt = (node: SimulatedNode): boolean => {
+    const replica = replicaOn(node, group)
+    const members = replica?.raft.configuration.members ?? []
+    const isVoter = members.some((one) => one.voter && one.replica === replica?.id)
+    return isVoter && replica?.isReadable === true && replica.id > LAST_INITIAL_ID
+  }
+  expect(cluster.runTo(40_000, () => nodes.every(isRebuilt))).toBe(true)
+  expect(nodes.every(({ server }, i) => server === servers[i])).toBe(true)
+  expect(missingKeys(cluster, KEYS)).toEqual([])
+  const digests = (): Set<unknown> =>
+    new Set(cluster.nodes.map((node) => replicaOn(node, group)?.state.digest()))
+  expect(cluster.runTo(5_000, () => digests().size === 1)).toBe(true)
+  for (const { server } of nodes) {
+    expect(server?.membership.identity.damaged).toEqual([])
+    expect(server?.requestHandler.inFlight).toBe(0)
+  }
+}
+
+const SCAN = {
+  start: utf8('k'),
+  end: utf8('l'),
+  reverse: false,
+  keysOnly: false,
+  entriesMax: 100,
+  bytesMax: 100_000
+}
+
+test.each<[string, CallOperation]>([
+  ['a strong read', { kind: 'get', key: KEY, consistency: 'strong' }],
+  ['a write', put(KEY, 'v0')],
+  ['a scan', { kind: 'scan', group: GROUP, scan: SCAN, consistency: 'strong' }],
+  [
+    'a scan in a batch',
+    { kind: 'scan', group: GROUP, scan: SCAN, consistency: 'strong', batch: {} }
+  ]
+])('%s succeeds although it meets a damaged row at the leader', (name, operation) => {
+  const cluster = start(name)
+  restartAll(cluster)
+  const leader = leaderOf(cluster)
+  flipBit(leader)
+  const startedAt = cluster.sim.now
+  expect(call(cluster, operation)).toMatchObject({ ok: true })
+  expect(cluster.sim.now - startedAt).toBeLessThan(5_000)
+  expectRebuilt(cluster, [leader])
+})
+
+test('a follower that meets a damaged row while it applies a write is rebuilt', () => {
+  const cluster = start('follower')
+  restartAll(cluster)
+  const [follower] = followersOf(cluster) as [SimulatedNode]
+  flipBit(follower)
+  expect(call(cluster, put(KEY, 'v0'))).toMatchObject({ ok: true })
+  expectRebuilt(cluster, [follower])
+})
+
+test('an eventual read that meets a damaged row is answered by another replica', () => {
+  const cluster = start('eventual')
+  restartAll(cluster)
+  const [follower] = followersOf(cluster) as [SimulatedNode]
+  flipBit(follower)
+  const read = { kind: 'get', key: KEY, consistency: 'eventual' } as const
+  const outcome = awaitResult(cluster, (done) =>
+    follower.server?.call(read, { timeoutMs: 5_000 }, done)
+  )
+  expect(outcome).toMatchObject({ ok: true, record: { value: utf8('v0') } })
+  expectRebuilt(cluster, [follower])
+})
+
+test.each([
+  ['get n', '1'],
+  ['incr n', 2]
+])('the Redis command %s succeeds although it meets a damaged row', (command, reply) => {
+  const cluster = start(command)
+  expect(new Connection(cluster).run('set n 1')).toBe('OK')
+  restartAll(cluster)
+  const leader = leaderOf(cluster)
+  flipBit(leader, dataKey(utf8('{redis:0}n')))
+  expect(new Connection(cluster, leader).run(command)).toBe(reply)
+  expectRebuilt(cluster, [leader])
+})
+
+/** Deletes a key, stops `node`, and puts the key's old row back into its store. */
+function bringBackDeletedKey(cluster: SimulatedCluster, node: SimulatedNode): void {
+  const key = utf8('deleted')
+  call(cluster, put(key, 'old'))
+  cluster.run(1_500)
+  const old = [...node.store.image()].filter(([text]) => text.endsWith('kdeleted'))
+  expect(old).toHaveLength(1)
+  call(cluster, { kind: 'mutate', operation: { type: 'delete', key } })
+  cluster.run(1_500)
+  node.kill(false)
+  node.store.restore(new Map([...node.store.image(), ...old]))
+  node.markDiskLost('a deleted key is back')
+}
+
+test('a node that starts with a damaged replica serves the rest and rebuilds it', () => {
+  const cluster = start('at the start')
+  const node = leaderOf(cluster)
+  bringBackDeletedKey(cluster, node)
+  node.boot()
+  expect(cluster.runTo(5_000, () => replicaOn(node)?.damage !== undefined)).toBe(true)
+  expect(replicaOn(node)?.damage).toMatch(/partition 0 is damaged \(found 5 keys/)
+  expect(cluster.runTo(5_000, () => node.server?.notReadyReasons.length === 0)).toBe(true)
+  expectRebuilt(cluster, [node])
+})
+
+test.each([300, 1_200, 2_100, 3_000])('a power cut after %i ms does not end a rebuild', (ms) => {
+  const cluster = start(`power cut ${ms}`)
+  const node = leaderOf(cluster)
+  bringBackDeletedKey(cluster, node)
+  node.boot()
+  cluster.run(ms)
+  node.kill()
+  node.boot()
+  expectRebuilt(cluster, [node])
+})
+
+test('a damaged replica of the system group is rebuilt', () => {
+  const cluster = start('system')
+  restartAll(cluster)
+  const [node] = cluster.nodes as [SimulatedNode]
+  node.kill(false)
+  const image = [...node.store.image()].filter(([text]) => {
+    const key = Uint8Array.from(text, (character) => character.charCodeAt(0))
+    return groupOfStateKey(key) !== SYSTEM_GROUP || !equalBytes(subKeyOf(key), CLUSTER_MAP_KEY)
+  })
+  node.store.restore(new Map(image))
+  node.markDiskLost('a row is missing')
+  node.boot()
+  expectRebuilt(cluster, [node], SYSTEM_GROUP)
+})
+
+test('a leader finds a missing row in its snapshot before it completes the transfer', () => {
+  const cluster = start('source', 3, { limits: { logEntriesKept: 1 } })
+  const leader = leaderOf(cluster)
+  const [behind] = followersOf(cluster) as [SimulatedNode]
+  behind.kill(false)
+  for (let i = 0; i < 5; i++) call(cluster, put(utf8('other'), `${i}`))
+  cluster.run(3_000)
+  const [text = ''] = [...leader.store.image().keys()].filter((one) => one.endsWith('kk0'))
+  const key = Uint8Array.from(text, (character) => character.charCodeAt(0))
+  leader.markDiskLost('a row is missing')
+  awaitResult(cluster, (done) => leader.store.write([{ key, value: undefined }], () => done(true)))
+  behind.boot()
+  expectRebuilt(cluster, [leader])
+  expect(behind.server?.services.snapshots.counts.received).toBe(1)
+})
+
+test('two damaged replicas hand their latest entries to the intact one', () => {
+  const cluster = start('two of three')
+  restartAll(cluster)
+  const leader = leaderOf(cluster)
+  const [follower, behind] = followersOf(cluster) as [SimulatedNode, SimulatedNode]
+  behind.kill(false)
+  expect(call(cluster, put(utf8('latest'), 'value'))).toMatchObject({ ok: true })
+  cluster.run(1_500)
+  for (const node of [leader, follower]) {
+    node.kill(false)
+    flipBit(node)
+  }
+  bootStopped(cluster)
+  expectRebuilt(cluster, [leader, follower])
+  const outcome = call(cluster, { kind: 'get', key: utf8('latest'), consistency: 'strong' })
+  expect(outcome).toMatchObject({ record: { value: utf8('value') } })
+})
+
+test('if all replicas are damaged, none serves and none is deleted', () => {
+  const cluster = start('all')
+  restartAll(cluster)
+  for (const node of cluster.nodes) {
+    node.kill(false)
+    flipBit(node)
+  }
+  bootStopped(cluster)
+  expect(call(cluster, { kind: 'get', key: utf8('k1'), consistency: 'strong' }).ok).toBe(false)
+  expect(cluster.nodes.map((node) => replicaOn(node)?.id).sort()).toEqual([4, 5, LAST_INITIAL_ID])
+})
+
+test('a damaged replica completes a majority, and its log stays bounded meanwhile', () => {
+  const limits = { logBytesMax: 20_000, segmentBytes: 4_096 }
+  const cluster = start('majority', 3, { limits })
+  restartAll(cluster)
+  const [damaged, down] = followersOf(cluster) as [SimulatedNode, SimulatedNode]
+  down.kill(false)
+  flipBit(damaged)
+  expect(call(cluster, put(KEY, 'v0'))).toMatchObject({ ok: true })
+  for (let i = 0; i < 100; i++) {
+    expect(call(cluster, put(utf8('large'), 'x'.repeat(1_000)))).toMatchObject({ ok: true })
+  }
+  cluster.run(2_500)
+  expect(replicaOn(damaged)?.damage).toBeDefined()
+  expect(damaged.server?.services.log.bytes).toBeLessThan(30_000)
+  damaged.kill()
+  bootStopped(cluster)
+  expectRebuilt(cluster, [damaged])
+})
+
+test.each(['at its start', 'later'])(
+  'a node exits if it finds the only replica damaged %s',
+  (when) => {
+    const cluster = start(when, 1, { replicas: 1 })
+    restartAll(cluster)
+    const [node] = cluster.nodes as [SimulatedNode]
+    flipBit(node)
+    if (when === 'later') call(cluster, { kind: 'get', key: KEY, consistency: 'strong' })
+    else {
+      node.kill(false)
+      node.boot()
+    }
+    expect(cluster.runTo(5_000, () => node.server === undefined)).toBe(true)
+    expect(node.fault?.message).toMatch(/partition 0 is damaged .* No other replica can repair it/)
+  }
+)
