@@ -4,6 +4,8 @@ import { DiskFault, type DiskSpace } from './disk.ts'
 export interface StateWrite {
   readonly key: Uint8Array
   readonly value: Uint8Array | undefined
+  /** The size of the stored value that this write replaces, if any. The store ignores it. */
+  readonly replacedBytes?: number | undefined
 }
 
 /** All keys k with gte <= k < lt, in byte order. */

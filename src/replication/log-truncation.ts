@@ -1,3 +1,4 @@
+import type { Clock } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { GroupId, NodeId } from '../protocol/ids.ts'
 import type { Index } from '../raft/types.ts'
@@ -11,6 +12,11 @@ export interface TruncationOptions {
   readonly isLinked: (node: NodeId) => boolean
   readonly logEntriesKept: number
   readonly logBytesMax: number
+  readonly logAgeMsMax: number
+  readonly segmentBytes: number
+  readonly clock: Clock
+  /** The size of the state of all groups on disk. */
+  readonly stateBytes: () => number
 }
 
 /**
@@ -22,6 +28,13 @@ const PINNED_FACTOR_MAX = 2
  * The fraction of the log's size limit up to which recent entries are kept for lagging followers.
  */
 const RETAINED_RATIO = 0.5
+/**
+ * Entries older than `logAgeMsMax` are kept up to this fraction of the state's size. The larger the
+ * state, the more a snapshot costs, and the longer an outage the log should cover.
+ */
+const STATE_RATIO = 1 / 8
+/** A segment is ended early if this fraction of a full one could then be deleted. */
+const EARLY_ROTATION_RATIO = 0.25
 /**
  * While the log is too large, each tick copies live entries out of the oldest segments: twice as
  * many bytes as were appended since the last tick, so that the log shrinks under load. The amount
@@ -47,6 +60,12 @@ export class LogTruncator {
   readonly #options: TruncationOptions
   /** The snapshot indexes of outgoing transfers, by transfer id. */
   readonly #pins = new Map<number, { readonly group: GroupId; readonly index: Index }>()
+  /** `log.bytesWritten` over time, oldest first. Only the first can be older than `logAgeMsMax`. */
+  readonly #history: { readonly at: number; readonly bytes: number }[] = []
+  /**
+   * The bytes written within `logAgeMsMax`. Unknown, and so Infinity, until that time has passed.
+   */
+  #recentBytes = Number.POSITIVE_INFINITY
   #isOverLimit = false
   #bytesAtLastTick = 0
 
@@ -74,8 +93,9 @@ export class LogTruncator {
     const { log } = this.#host
     this.#isOverLimit = log.bytes >= this.#bytesMax
     if (this.#isOverLimit) probe('replication: the log exceeds its size limit')
+    this.#measureRecentBytes()
+    let dropped = this.#rotateEarly()
     const old = log.oldEntries(this.#retainedBytes)
-    let dropped = false
     for (const replica of this.#host.replicas()) {
       if (this.#compact(replica, old.get(replica.group) ?? 0)) dropped = true
     }
@@ -115,7 +135,31 @@ export class LogTruncator {
   }
 
   get #retainedBytes(): number {
-    return this.#bytesMax * RETAINED_RATIO
+    const { stateBytes, segmentBytes } = this.#options
+    // The log keeps whole segments, and so up to one more than it is asked for.
+    const wanted = Math.max(this.#recentBytes, stateBytes() * STATE_RATIO - segmentBytes)
+    return Math.min(this.#bytesMax * RETAINED_RATIO, wanted)
+  }
+
+  #measureRecentBytes(): void {
+    const { clock, logAgeMsMax } = this.#options
+    const history = this.#history
+    const now = { at: clock.monotonic(), bytes: this.#host.log.bytesWritten }
+    const isOld = (index: number): boolean => now.at - (history[index] ?? now).at >= logAgeMsMax
+    history.push(now)
+    while (isOld(1)) history.shift()
+    if (isOld(0)) this.#recentBytes = now.bytes - (history[0] ?? now).bytes
+  }
+
+  /** An idle node would otherwise keep its newest segment for ever. */
+  #rotateEarly(): boolean {
+    const { log, diskSpace } = this.#host
+    const excessBytes = log.newestSegmentBytes - this.#retainedBytes
+    const isWorthIt = excessBytes > this.#options.segmentBytes * EARLY_ROTATION_RATIO
+    if (!isWorthIt || diskSpace.level !== 'ok') return false
+    probe('replication: a segment is ended early')
+    log.rotate()
+    return true
   }
 
   /**
@@ -125,12 +169,12 @@ export class LogTruncator {
    */
   #compact(replica: Replica, old: Index): boolean {
     const { raft, group } = replica
-    // A damaged replica flushes nothing, and must not fill the disk while it awaits its replacement.
+    const durable = this.#durableIndex(group)
+    // A damaged replica flushes nothing, and must not fill the disk until it is replaced.
     const skipped = this.#isOverLimit ? replica.skippedIndex : 0
-    const durable = Math.max(this.#durableIndex(group), skipped)
     const needed = this.#firstNeededIndex(replica) - 1
     const index = Math.min(
-      durable,
+      Math.max(durable, skipped),
       Math.max(durable - this.#options.logEntriesKept, old),
       this.#isOverLimit ? Math.max(needed, old) : needed,
       this.#pinnedIndex(group)

@@ -4,7 +4,7 @@ import type { Member } from '../protocol/cluster-map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import type { ConfirmGroup } from '../protocol/node-messages.ts'
 import type { Index, Term } from '../raft/types.ts'
-import { runUnlessDamaged } from '../storage/errors.ts'
+import { runUnlessDamaged } from '../state/damage.ts'
 import type { ReplicaView } from './replica-view.ts'
 
 /** A round that takes longer than this is repeated, since its frames may have been lost. */

@@ -30,6 +30,8 @@ export interface NodeLimits {
   readonly logEntriesKept: number
   /** Above this log size, flushed entries are dropped even if a follower needs them. */
   readonly logBytesMax: number
+  /** Older flushed entries are kept only while the log is small compared with the state. */
+  readonly logAgeMsMax: number
   readonly segmentBytes: number
   /** The next five fields are documented in RaftOptions. */
   readonly appendBytesMax: number
@@ -80,6 +82,7 @@ export const NODE_LIMITS: NodeLimits = {
   busyEntriesPerTick: 100,
   logEntriesKept: 10_000,
   logBytesMax: 1024 * MIB,
+  logAgeMsMax: 45_000,
   segmentBytes: 64 * MIB,
   appendBytesMax: 256 * 1024,
   inflightAppendsMax: 64,

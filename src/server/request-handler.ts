@@ -22,7 +22,7 @@ import {
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import type { Scans } from '../replication/scans.ts'
-import { runUnlessDamaged } from '../storage/errors.ts'
+import { runUnlessDamaged } from '../state/damage.ts'
 import type { PeerId } from '../transport/transport.ts'
 import {
   AdmissionLimiter,

@@ -2,11 +2,12 @@ import { assert, panic } from '../platform/assert.ts'
 import type { StateStore, StateWrite } from '../platform/state-store.ts'
 import { compareBytes } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
+import { StateDamaged } from '../state/damage.ts'
 import type { Table } from '../state/rows.ts'
-import { StateDamaged } from './errors.ts'
+import type { LargeRowSizes } from './compaction/stale-data.ts'
 import { KeyFilter, type KeyFilterBudget } from './key-filter.ts'
 import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
-import { type RecordCache, RecordMap, type Slot, slotBytes } from './record-cache.ts'
+import { isCacheable, type RecordCache, RecordMap, type Slot, slotBytes } from './record-cache.ts'
 import {
   decodePointer,
   encodePointer,
@@ -27,6 +28,7 @@ export interface GroupCacheDeps {
   readonly cache: RecordCache
   readonly keyOrderBudget: KeyOrderBudget
   readonly keyFilterBudget: KeyFilterBudget
+  readonly largeRowSizes: LargeRowSizes
   readonly isIntact: (key: Uint8Array, record: Uint8Array) => boolean
   readonly onDirty: () => void
   readonly onDamage: (damage: StateDamaged) => void
@@ -39,6 +41,7 @@ export class GroupCache implements Table {
   readonly #store: StateStore
   readonly #records: RecordMap
   readonly #storedKeys: KeyFilter
+  readonly #largeRowSizes: LargeRowSizes
   readonly #isIntact: GroupCacheDeps['isIntact']
   readonly #onDirty: () => void
   readonly #onDamage: GroupCacheDeps['onDamage']
@@ -71,6 +74,7 @@ export class GroupCache implements Table {
     this.#store = store
     this.#records = new RecordMap(deps.cache)
     this.#storedKeys = new KeyFilter(deps.keyFilterBudget)
+    this.#largeRowSizes = deps.largeRowSizes
     this.#isIntact = deps.isIntact
     this.#onDirty = deps.onDirty
     this.#onDamage = deps.onDamage
@@ -106,8 +110,9 @@ export class GroupCache implements Table {
     if (stored === undefined) {
       this.#missingKey = key
       this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)
-    } else if (this.#isIntact(key, stored)) this.#records.addClean(key, stored)
-    else throw this.reportDamage()
+    } else if (!this.#isIntact(key, stored)) throw this.reportDamage()
+    else if (isCacheable(stored)) this.#records.addClean(key, stored)
+    else this.#largeRowSizes.set(this.#records.lastHash, stored.length)
     return stored
   }
 
@@ -115,12 +120,15 @@ export class GroupCache implements Table {
     if (this.#switching) panic(`group ${this.group} was changed while its state is being replaced`)
     if (this.#dirty.length === 0) this.#onDirty()
     this.keyOrder.onChange(key, value)
-    const before = this.#records.find(key)?.value?.length ?? 0
+    const slot = this.#records.find(key)
+    const before = slot?.value?.length
     const added = this.#records.set(key, value, this.#flushNumber)
-    if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - before
+    if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - (before ?? 0)
     else {
       if (key === this.#missingKey || !this.#storedKeys.mayContain(added.hash))
         added.mayBeStored = false
+      const isUncached = slot === undefined && added.mayBeStored
+      added.replacedBytes = isUncached ? this.#largeRowSizes.get(added.hash) : before
       this.#dirty.push(added)
       this.#dirtyBytes += slotBytes(added)
     }
@@ -166,7 +174,11 @@ export class GroupCache implements Table {
       // A key that was created and deleted between two flushes, as in a queue, needs no tombstone.
       slot.mayBeStored ||= value !== undefined
       if (value !== undefined) this.#storedKeys.add(slot.hash)
-      if (slot.mayBeStored) batch.push({ key: stateKey(this.#prefix, key), value })
+      if (value !== undefined && !isCacheable(value))
+        this.#largeRowSizes.set(slot.hash, value.length)
+      // Every deleted row is stale data, even if its size is unknown.
+      const replacedBytes = slot.replacedBytes ?? (value === undefined ? 0 : undefined)
+      if (slot.mayBeStored) batch.push({ key: stateKey(this.#prefix, key), value, replacedBytes })
     }
   }
 

@@ -40,6 +40,7 @@ export interface NodeLog {
   /** The bytes written since the log was opened. */
   readonly bytesWritten: number
   readonly segmentCount: number
+  readonly newestSegmentBytes: number
   groups(): readonly RecoveredGroup[]
   /** Starts a group's log at an initial configuration or a received snapshot. */
   create(group: GroupId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void
@@ -61,6 +62,8 @@ export interface NodeLog {
    * at most half of their bytes are live. Returns the size of the records that were replaced.
    */
   moveOldest(bytes: number, bytesMax: number): number
+  /** Begins a new segment, so that the newest one can become old. Does nothing amid a batch. */
+  rotate(): void
   /** Removes the group permanently. Replica ids below `minReplica` may not return. */
   tombstone(group: GroupId, minReplica: ReplicaId): void
   /** Calls `done` when all earlier changes are durable. After a fault, every commit fails. */
@@ -142,6 +145,10 @@ class SegmentedLog implements NodeLog {
     return this.#segments.all.length
   }
 
+  get newestSegmentBytes(): number {
+    return this.#segments.newest?.bytes ?? 0
+  }
+
   groups(): readonly RecoveredGroup[] {
     return [...this.#groups.values()].map((index) => ({
       group: index.group,
@@ -218,6 +225,11 @@ class SegmentedLog implements NodeLog {
       }
     }
     return moved
+  }
+
+  rotate(): void {
+    assert(!this.#closed, 'the log is closed')
+    if (this.#buffer.length === 0) this.#rotateAt(1)
   }
 
   tombstone(group: GroupId, minReplica: ReplicaId): void {
@@ -333,15 +345,15 @@ class SegmentedLog implements NodeLog {
   /** Starts a record and returns its offset in the buffer. */
   #begin(kind: RecordKind, group: GroupId): number {
     assert(!this.#closed, 'the log is closed')
-    if (this.#buffer.length === 0) this.#rotateIfFull()
+    if (this.#buffer.length === 0) this.#rotateAt(this.#segmentBytes)
     const at = this.#buffer.length
     this.#buffer.begin(kind, group)
     return at
   }
 
-  #rotateIfFull(): void {
+  #rotateAt(segmentBytes: number): void {
     const last = this.#segments.newest
-    const full = last === undefined || last.bytes >= this.#segmentBytes
+    const full = last === undefined || last.bytes >= segmentBytes
     if (full) this.#segments.begin()
     // Only an empty segment needs a checkpoint. It is either new, or was left empty by a crash.
     if (!full && last.bytes > 0) return

@@ -13,6 +13,8 @@ export interface Slot {
    * value for it.
    */
   mayBeStored: boolean
+  /** The size of the stored value that the next flush replaces. Undefined if none is known. */
+  replacedBytes: number | undefined
   /** Whether the slot has been used since the last `rotate`. */
   isRecent: boolean
 }
@@ -71,9 +73,8 @@ export class RecordMap {
     return slot
   }
 
-  /** Caches a record from the store. Must directly follow the `find` that missed `key`. */
+  /** Caches a stored record that `isCacheable`. Must directly follow the `find` that missed it. */
   addClean(key: Uint8Array, value: Uint8Array): void {
-    if (value.length > RECORD_BYTES_MAX) return
     // Copy both: LevelDB's buffers are off-heap, and the key may be a view into a frame.
     this.#addBytes(slotBytes(this.#add(stateSlab.copy(key), stateSlab.copy(value), 0)))
     this.#cache.trim()
@@ -125,7 +126,15 @@ export class RecordMap {
   }
 
   #add(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot {
-    const slot = { key, hash: this.#lastHash, value, flush, mayBeStored: true, isRecent: true }
+    const slot = {
+      key,
+      hash: this.#lastHash,
+      value,
+      flush,
+      mayBeStored: true,
+      replacedBytes: undefined,
+      isRecent: true
+    }
     this.#slots.add(slot)
     this.#lastSlot = slot
     return slot

@@ -6,23 +6,18 @@ import {
   type StateStore,
   type StateWrite
 } from '../platform/state-store.ts'
-import { compareBytes } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import { groupName } from '../protocol/ids.ts'
-import type { DiskLevel } from '../protocol/limits.ts'
 import { REPLACE_NODE } from './errors.ts'
 import { readAll } from './range-read.ts'
 import {
   decodePointer,
   type Generation,
-  groupOfStateKey,
   pointerKey,
   prefixRange,
   rangeAfter,
   readStaleMarkerKey,
   STALE_MARKERS,
-  STATE_BEGIN,
-  STATE_END,
   staleMarkerKey,
   statePrefix
 } from './store-keys.ts'
@@ -30,13 +25,6 @@ import type { WriteQueue } from './write-queue.ts'
 
 /** Delete batches are small, so that they do not delay a flush for long. */
 const BATCH_KEYS = 512
-/** Compaction waits this long after the last delete, since deletes come in bursts. */
-const QUIET_MS = 1_000
-
-interface Range {
-  first: Uint8Array
-  last: Uint8Array
-}
 
 /**
  * Deletes stale generations (replaced, dropped or unfinished copies of a group's state) in the
@@ -130,7 +118,11 @@ export class StaleDataCleaner {
       else if (this.#stopped) return
       else if (last === undefined) done()
       else {
-        const batch = entries.map(([key]) => ({ key, value: undefined }))
+        const batch = entries.map(([key, { length }]) => ({
+          key,
+          value: undefined,
+          replacedBytes: length
+        }))
         this.#write(batch, () => this.#delete(rangeAfter(range, last[0]), done))
       }
     })
@@ -145,68 +137,5 @@ export class StaleDataCleaner {
       if (fault === undefined) done()
       else this.#onFault(fault)
     })
-  }
-}
-
-/**
- * LevelDB frees deleted records only when it rewrites their files, which may never happen. While
- * disk space is low, this class compacts the ranges with deletes, one group at a time.
- */
-export class CompactionScheduler {
-  readonly #store: StateStore
-  readonly #onFault: (fault: DiskFault) => void
-  /** Each group's range of keys deleted since its last compaction. */
-  readonly #deleted = new Map<GroupId, Range>()
-  /**
-   * The key range that covers all groups. It is compacted once, because the node does not know
-   * which keys were deleted before it started.
-   */
-  #initialRange: Range | undefined = { first: STATE_BEGIN, last: STATE_END }
-  #busy = false
-  /** The time of the first tick after the last delete. */
-  #quietSince: number | undefined
-
-  constructor(store: StateStore, onFault: (fault: DiskFault) => void) {
-    this.#store = store
-    this.#onFault = onFault
-  }
-
-  recordDeletes(batch: readonly StateWrite[]): void {
-    for (const { key, value } of batch) {
-      const group = value === undefined ? groupOfStateKey(key) : undefined
-      if (group === undefined) continue
-      this.#quietSince = undefined
-      const range = this.#deleted.get(group)
-      // Copy the keys, because a long-lived view would keep its whole slab alive.
-      if (range === undefined) this.#deleted.set(group, { first: key.slice(), last: key.slice() })
-      else if (compareBytes(key, range.first) < 0) range.first = key.slice()
-      else if (compareBytes(key, range.last) > 0) range.last = key.slice()
-    }
-  }
-
-  /** Compacts only while disk space is `low`. A `full` disk has no space to rewrite files. */
-  tick(now: number, level: DiskLevel): void {
-    this.#quietSince ??= now
-    const isQuiet = now - this.#quietSince >= QUIET_MS
-    if (level !== 'low' || this.#busy || !isQuiet) return
-    const range = this.#take()
-    if (range === undefined) return
-    this.#busy = true
-    this.#store.compact(range.first, range.last, (fault) => {
-      this.#busy = false
-      if (fault !== undefined) this.#onFault(fault)
-    })
-  }
-
-  #take(): Range | undefined {
-    const { value: known } = this.#deleted.entries().next()
-    if (known !== undefined) {
-      const [group, range] = known
-      this.#deleted.delete(group)
-      return range
-    }
-    const initialRange = this.#initialRange
-    this.#initialRange = undefined
-    return initialRange
   }
 }

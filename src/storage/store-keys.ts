@@ -59,8 +59,13 @@ export function groupOfStateKey(key: Uint8Array): GroupId | undefined {
   return ((a << 24) | (b << 16) | (c << 8) | d) >>> 0
 }
 
-export const STATE_BEGIN: Uint8Array = Uint8Array.of(1)
-export const STATE_END: Uint8Array = Uint8Array.of(2)
+export const ALL_STATES: KeyRange = prefixRange(Uint8Array.of(1))
+
+/** The keys of all generations of `group`. */
+export const groupRange = (group: GroupId): KeyRange => ({
+  gte: statePrefix(group, 0),
+  lt: statePrefix(group + 1, 0)
+})
 
 export function stateKey(prefix: Uint8Array, subKey: Uint8Array): Uint8Array {
   const key = transientSlab.allocate(PREFIX_BYTES + subKey.length)

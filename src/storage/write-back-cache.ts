@@ -6,6 +6,8 @@ import { PROTOCOL_VERSION } from '../protocol/handshake.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { DiskLevel } from '../protocol/limits.ts'
 import type { Table } from '../state/rows.ts'
+import { CompactionScheduler } from './compaction/scheduler.ts'
+import { LargeRowSizes } from './compaction/stale-data.ts'
 import { StoreNewer } from './errors.ts'
 import { GroupCache, type GroupCacheDeps } from './group-cache.ts'
 import { KeyFilterBudget } from './key-filter.ts'
@@ -19,7 +21,7 @@ import {
   readRange
 } from './range-read.ts'
 import { RecordCache } from './record-cache.ts'
-import { CompactionScheduler, StaleDataCleaner } from './store-cleanup.ts'
+import { StaleDataCleaner } from './store-cleanup.ts'
 import {
   decodePointer,
   groupOfPointerKey,
@@ -98,12 +100,13 @@ const CACHE_BYTES = 16 * 1024 * 1024
  * separate a state from its applied index.
  */
 export class WriteBackCache {
+  readonly compactions: CompactionScheduler
   readonly #store: StateStore
   readonly #queue: WriteQueue
   readonly #cleaner: StaleDataCleaner
-  readonly #compactions: CompactionScheduler
   readonly #recordCache: RecordCache
   readonly #keyOrderBudget = new KeyOrderBudget(KEY_ORDER_BYTES)
+  readonly #largeRowSizes = new LargeRowSizes()
   readonly #keyFilterBudget: KeyFilterBudget
   readonly #onFault: (fault: DiskFault) => void
   readonly #isIntact: GroupCacheDeps['isIntact']
@@ -134,8 +137,8 @@ export class WriteBackCache {
     }
     this.#versionWritten = version
     this.#version = Math.max(1, version)
-    this.#compactions = new CompactionScheduler(store, options.onFault)
-    this.#queue = new WriteQueue(store, (batch) => this.#compactions.recordDeletes(batch))
+    this.compactions = new CompactionScheduler(store, options.onFault)
+    this.#queue = new WriteQueue(store, (batch) => this.compactions.stale.onWritten(batch))
     this.#cleaner = new StaleDataCleaner(store, this.#queue, options.onFault)
     this.#cleaner.start()
   }
@@ -318,7 +321,7 @@ export class WriteBackCache {
    */
   tick(now: number, level: DiskLevel): void {
     this.#cleaner.pause(level === 'full')
-    this.#compactions.tick(now, level)
+    this.compactions.tick(now, level)
   }
 
   close(done: () => void): void {
@@ -335,6 +338,7 @@ export class WriteBackCache {
         cache: this.#recordCache,
         keyOrderBudget: this.#keyOrderBudget,
         keyFilterBudget: this.#keyFilterBudget,
+        largeRowSizes: this.#largeRowSizes,
         isIntact: this.#isIntact,
         onDamage: this.#onDamage,
         onDirty

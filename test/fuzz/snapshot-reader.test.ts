@@ -8,7 +8,7 @@ import {
   type StateEntry
 } from '../../src/protocol/node-messages.ts'
 import { decodeConfiguration, encodeSnapshotMetadata } from '../../src/raft/codec.ts'
-import { SnapshotReceiver } from '../../src/replication/snapshot-receiver.ts'
+import { SnapshotReceiver } from '../../src/replication/snapshots/snapshot-receiver.ts'
 import { IntegrityCheck } from '../../src/state/integrity-check.ts'
 import { encodeBody } from '../../src/state/log-entry.ts'
 import { loadSavedState } from '../../src/state/meta.ts'

@@ -45,7 +45,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a received snapshot loses its sessions, locks and transactions',
     edits: [
       {
-        file: 'src/replication/snapshot-receiver.ts',
+        file: 'src/replication/snapshots/snapshot-receiver.ts',
         from: 'this.#writer.put(entries, (fault) => {',
         to: `const filtered = entries.filter(([key]) => ![0x73, 0x6c, 0x74].includes(key[0] ?? 0))
     this.#writer.put(filtered, (fault) => {`
@@ -78,12 +78,12 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'duplicate and out-of-order snapshot chunks are accepted',
     edits: [
       {
-        file: 'src/replication/snapshot-receiver.ts',
+        file: 'src/replication/snapshots/snapshot-receiver.ts',
         from: 'if (chunk.sequence !== this.#receivedChunks || this.#complete) {',
         to: 'if (this.#complete) {'
       },
       {
-        file: 'src/replication/snapshot-receiver.ts',
+        file: 'src/replication/snapshots/snapshot-receiver.ts',
         from: 'if (!this.#verify(entries, last)) {',
         to: 'if (!this.#verify(entries, last) && entries.length < 0) {'
       }

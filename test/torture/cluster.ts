@@ -53,6 +53,7 @@ interface Incarnation {
 
 export class TortureCluster {
   readonly options: TortureClusterOptions
+  readonly #corruptedLogs = new Set<string>()
   readonly #incarnations: Incarnation[] = []
   readonly #current: Incarnation[] = []
   readonly #paused = new Set<Incarnation>()
@@ -246,14 +247,21 @@ export class TortureCluster {
     })
   }
 
-  /** Returns the log lines of all nodes that report an internal error or a damaged replica. */
+  /** Expects the node of `process` to find damaged replicas, because its state was corrupted. */
+  allowDamage({ logFile }: NodeProcess): void {
+    this.#corruptedLogs.add(logFile)
+  }
+
+  /** Returns the log lines that report an internal error or an unexpected damaged replica. */
   loggedErrors(): string[] {
     const names = new Set(this.#incarnations.map(({ process }) => process.logFile))
-    const pattern = /"msg":"(replica damaged|request failed|fault)"/
+    const isError = (file: string, line: string): boolean =>
+      /"msg":"(request failed|fault)"/.test(line) ||
+      (line.includes('"msg":"replica damaged"') && !this.#corruptedLogs.has(file))
     return [...names].flatMap((file) =>
       readFileSync(file, 'utf8')
         .split('\n')
-        .filter((line) => pattern.test(line))
+        .filter((line) => isError(file, line))
     )
   }
 

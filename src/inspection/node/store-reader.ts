@@ -2,7 +2,7 @@ import type { KeyRange } from '../../platform/state-store.ts'
 import { type GroupId, groupName } from '../../protocol/ids.ts'
 import { type ReplyContent, type Responder, rejected } from '../../replication/commands.ts'
 import type { Replica } from '../../replication/replica.ts'
-import { StateDamaged } from '../../storage/errors.ts'
+import { StateDamaged } from '../../state/damage.ts'
 import type { RangeOptions, RangePage } from '../../storage/range-read.ts'
 import type { ReporterDeps } from '../ports.ts'
 

@@ -1,5 +1,5 @@
 import type { Clock, Timers } from '../../platform/clock.ts'
-import { runUnlessDamaged } from '../../storage/errors.ts'
+import { runUnlessDamaged } from '../../state/damage.ts'
 
 /** Once evaluations have taken this long without a break, the next one waits. */
 const SLICE_MS = 50

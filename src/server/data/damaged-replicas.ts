@@ -2,7 +2,7 @@ import { probe } from '../../platform/code-probe.ts'
 import type { GroupId, NodeId } from '../../protocol/ids.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
-import { StateDamaged } from '../../storage/errors.ts'
+import { StateDamaged } from '../../state/damage.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { NodeDeps } from '../ports.ts'
 import { UnusableData } from './identity.ts'
@@ -46,7 +46,9 @@ export class DamagedReplicas {
     else this.#deps.fatal(fault)
   }
 
-  /** May be called in the middle of any read or entry. Stops the node if no other replica exists. */
+  /**
+   * May be called in the middle of any read or entry. Stops the node if no other replica exists.
+   */
   mark(group: GroupId, reason: string): void {
     const { host, cache, logger, timers } = this.#deps
     const replica = host.get(group)
@@ -98,7 +100,6 @@ export class DamagedReplicas {
       if (successor === undefined) replica.stepDown()
       else if (!raft.transferring) replica.transfer(successor.replica)
     } else if (successor && raft.silentTicks >= TIMEOUTS_BEFORE_CAMPAIGN * limits.electionTicks) {
-      probe('server: a damaged replica campaigns to hand over its log')
       replica.campaign()
     }
   }

@@ -153,7 +153,10 @@ export class LocalReplicas {
         .filter(({ replica }) => replica === 0)
         .map(({ group }) => group)
     )
-    for (const group of tombstones) services.damaged.unmark(group)
+    for (const group of tombstones) {
+      services.damaged.unmark(group)
+      services.cache.compactions.onMeasured(group, 0)
+    }
     const orphans = stored.filter((group) => tombstones.has(group))
     const next = (): void => {
       const group = orphans.shift()

@@ -26,6 +26,7 @@ import type { Flusher } from '../../replication/flusher.ts'
 import { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import { isPreferred } from '../../replication/replica-locations.ts'
+import { StateDamaged } from '../../state/damage.ts'
 import { loadSavedState, type StoredRows } from '../../state/meta.ts'
 import { LOCK_PREFIX, META_KEY, SESSION_PREFIX, TRANSACTION_PREFIX } from '../../state/row-keys.ts'
 import type { Row, Table } from '../../state/rows.ts'
@@ -34,7 +35,7 @@ import {
   StateMachine,
   type StateMachineOptions
 } from '../../state/state-machine.ts'
-import { REPLACE_NODE, StateDamaged } from '../../storage/errors.ts'
+import { REPLACE_NODE } from '../../storage/errors.ts'
 import type { NodeLog, RecoveredGroup } from '../../storage/log.ts'
 import { NO_HARD_STATE, NO_SNAPSHOT } from '../../storage/log-records.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'

@@ -18,11 +18,12 @@ import {
   type TransactionDeps
 } from '../../replication/replica-host.ts'
 import { Scans } from '../../replication/scans.ts'
-import { Snapshots } from '../../replication/snapshots.ts'
+import { Snapshots } from '../../replication/snapshots/snapshots.ts'
 import { StalenessRounds } from '../../replication/staleness.ts'
 import { TtlSweeper } from '../../replication/ttl-sweeper.ts'
+import type { StateDamaged } from '../../state/damage.ts'
 import { isIntactRow } from '../../state/keys.ts'
-import { logTruncated, type StateDamaged } from '../../storage/errors.ts'
+import { logTruncated } from '../../storage/errors.ts'
 import { type NodeLog, openLog } from '../../storage/log.ts'
 import { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { ClusterClock } from '../cluster/cluster-clock.ts'
@@ -101,7 +102,9 @@ export function openReplicaServices(
   })
   const damaged: DamagedReplicas = new DamagedReplicas({ ...options, ...deps, host, cache })
   const nodeRecords = new NodeRecords({ ...deps, clock, log })
-  const flusher = new Flusher(host, cache, { ...limits, clock, fatal, isLinked, nodeRecords })
+  const stateBytes = (): number => cache.compactions.storedBytes
+  const flushDeps = { clock, fatal, isLinked, nodeRecords, stateBytes }
+  const flusher = new Flusher(host, cache, { ...limits, ...flushDeps })
   const snapshots: Snapshots = createSnapshots({ host, cache, flusher, damaged }, options, deps)
   const staleness = createStalenessTracker(host, options, deps.bootNonce)
   const sweepers = [TtlSweeper, PageSweeper, BackupPurger].map((Of) => new Of(host, cache, onFault))

@@ -1,7 +1,8 @@
 import { type StoreVerification, ViewExpired } from '../../platform/state-store.ts'
 import type { GroupId } from '../../protocol/ids.ts'
+import { StateDamaged } from '../../state/damage.ts'
 import { IntegrityCheck } from '../../state/integrity-check.ts'
-import { StateDamaged } from '../../storage/errors.ts'
+import { PREFIX_BYTES } from '../../storage/store-keys.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { NodeDeps } from '../ports.ts'
 
@@ -105,16 +106,20 @@ export function verifyState(deps: VerifyDeps, group: GroupId, done: OnVerified):
   const { cache, fatal, schedule = (read) => read() } = deps
   const check = new IntegrityCheck()
   const view = cache.snapshot(group)
+  let liveBytes = 0
   const read = (after: Uint8Array | undefined): void => {
     view.page(after, PAGE_ENTRIES, (fault, entries) => {
       // A group that was never flushed has no rows at all.
       const isUnused = after === undefined && entries.length === 0
       const damage = fault === undefined && !isUnused ? check.addPage(entries) : undefined
+      for (const [key, value] of entries) liveBytes += PREFIX_BYTES + key.length + value.length
       if (damage === undefined && entries.length > 0) {
         schedule(() => read(entries.at(-1)?.[0]))
         return
       }
       view.release()
+      if (fault === undefined && damage === undefined)
+        cache.compactions.onMeasured(group, liveBytes)
       if (fault instanceof ViewExpired) verifyState(deps, group, done)
       else if (fault !== undefined) fatal(fault)
       else done(damage && new StateDamaged(group, damage.message))

@@ -123,6 +123,7 @@ function drawTiny(random: Random): Partial<NodeLimits> {
     snapshotChunkBytes: 1 + random.below(200),
     snapshotPageEntries: 1 + random.below(5),
     logBytesMax: 16_384 + random.below(50_000),
+    logAgeMsMax: 3_000,
     historyChangesMax: 1 + random.below(60),
     historyBytesMax: 900 + random.below(36_000),
     nodeHistoryBytesMax: 2_000 + random.below(50_000)

@@ -7,6 +7,7 @@ import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { encodeBody } from '../../../src/state/log-entry.ts'
 import { scaled } from '../../scale.ts'
+import { awaitResult, startCluster as startHealthyCluster } from '../harness/cluster.ts'
 
 // Goal: no single group can make the log of a node exceed its limit. Method: continuous writes with
 // tiny segments and a tiny limit.
@@ -104,4 +105,33 @@ test('a group without a majority does not pin log segments', () => {
   expect(lastIndex).toBeGreaterThanOrEqual(stuck.state.applied.index + 40)
   for (const other of others) other.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+})
+
+test('an idle node drops entries beyond their age limit, and keeps younger ones', () => {
+  const limits = { segmentBytes: 16_384, logAgeMsMax: 5_000 }
+  const cluster = startHealthyCluster('age limit', 3, 0, { partitions: 2, limits })
+  for (let i = 0; i < 100; i++) {
+    awaitResult(cluster, (done) => put(cluster.clients[0] as SimulatedClient, 'key', () => done(1)))
+  }
+  cluster.run(2_000)
+  for (const node of cluster.nodes) expect(logBytes(node)).toBeGreaterThan(50_000)
+  cluster.run(12_000)
+  for (const node of cluster.nodes) expect(logBytes(node)).toBeLessThan(5_000)
+  for (const node of cluster.nodes) node.kill()
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+})
+
+test('a large state keeps old entries, up to an eighth of its size', () => {
+  const limits = { segmentBytes: 4_096, logAgeMsMax: 2_000 }
+  const cluster = startHealthyCluster('large state', 1, 0, { partitions: 1, replicas: 1, limits })
+  for (let i = 0; i < 400; i++) {
+    awaitResult(cluster, (done) =>
+      put(cluster.clients[0] as SimulatedClient, `${i}`, () => done(1))
+    )
+  }
+  cluster.run(12_000)
+  const bytes = logBytes(cluster.nodes[0] as SimulatedNode)
+  expect(bytes).toBeGreaterThan(20_000)
+  expect(bytes).toBeLessThan(30_000)
 })

@@ -12,7 +12,7 @@ const NEWEST_SHARE = 0.7
 const NEWEST_BYTES_MIN = 64 * 1024
 
 /**
- * Corrupts a file of a stopped node. The node must either tolerate the damage or exit with an
+ * Corrupts a file of a stopped node. The node must tolerate or repair the damage, or exit with an
  * explanation, while the others keep serving. After the file is restored, the node must rejoin.
  */
 export const corruptFile: Fault = {
@@ -26,6 +26,7 @@ export const corruptFile: Fault = {
     log(`node ${victim}: ${damage.message}`)
     damage.apply()
     const process = cluster.start(victim)
+    if (damage.isInState) cluster.allowDamage(process)
     const problems = await checkStartup(process, damage)
     if (process.exitStatus === undefined) {
       // The node tolerated the damage. The checkers verify any responses it sent.
@@ -42,6 +43,7 @@ interface Damage {
   readonly message: string
   /** True if the node must refuse to start. */
   readonly isFatal: boolean
+  readonly isInState: boolean
   readonly apply: () => void
   readonly undo: () => void
 }
@@ -77,16 +79,16 @@ function drawDamage(random: Random, data: string): Damage {
   const bytes = readFileSync(file)
   const length = file === newest ? Math.floor(bytes.length * NEWEST_SHARE) : bytes.length
   const undo = (): void => writeFileSync(file, bytes)
-  const isFatal = name.endsWith('.segment')
+  const common = { isFatal: name.endsWith('.segment'), isInState: name.startsWith('state/'), undo }
   const at = random.below(length)
   const choice = random.below(6)
   if (choice === 0) {
     const apply = (): void => rmSync(file)
-    return { message: `${name} deleted`, isFatal, apply, undo }
+    return { message: `${name} deleted`, apply, ...common }
   }
   if (choice === 1 && file !== newest) {
     const apply = (): void => writeFileSync(file, bytes.subarray(0, at))
-    return { message: `${name} truncated to ${at} of ${length} bytes`, isFatal, apply, undo }
+    return { message: `${name} truncated to ${at} of ${length} bytes`, apply, ...common }
   }
   const bit = random.below(8)
   const apply = (): void => {
@@ -96,9 +98,8 @@ function drawDamage(random: Random, data: string): Damage {
   }
   return {
     message: `bit ${bit} of byte ${at} of ${length} of ${name} flipped`,
-    isFatal,
     apply,
-    undo
+    ...common
   }
 }
 

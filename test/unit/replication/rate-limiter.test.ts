@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { RateLimiter } from '../../../src/replication/snapshot-sender.ts'
+import { RateLimiter } from '../../../src/replication/snapshots/snapshot-sender.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 
 const PIECE = 1_000

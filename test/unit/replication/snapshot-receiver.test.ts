@@ -3,7 +3,7 @@ import { compareBytes } from '../../../src/protocol/bytes.ts'
 import { encodeStatePage, type StateEntry } from '../../../src/protocol/node-messages.ts'
 import { encodeConfiguration, encodeSnapshotMetadata } from '../../../src/raft/codec.ts'
 import type { SnapshotMetadata } from '../../../src/raft/types.ts'
-import { SnapshotReceiver } from '../../../src/replication/snapshot-receiver.ts'
+import { SnapshotReceiver } from '../../../src/replication/snapshots/snapshot-receiver.ts'
 import type { SnapshotWriter } from '../../../src/storage/write-back-cache.ts'
 import { Runner } from '../state/fixture.ts'
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Replica } from '../../../src/replication/replica.ts'
-import { RateLimiter, SnapshotSender } from '../../../src/replication/snapshot-sender.ts'
+import { RateLimiter, SnapshotSender } from '../../../src/replication/snapshots/snapshot-sender.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import type { StateEntry } from '../../../src/storage/write-back-cache.ts'

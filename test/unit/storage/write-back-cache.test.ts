@@ -4,6 +4,7 @@ import { utf8 } from '../../../src/protocol/bytes.ts'
 import { PROTOCOL_VERSION } from '../../../src/protocol/handshake.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { SimulatedStore } from '../../../src/simulation/state-store.ts'
+import { LargeRowSizes } from '../../../src/storage/compaction/stale-data.ts'
 import { StoreNewer } from '../../../src/storage/errors.ts'
 import { GroupCache } from '../../../src/storage/group-cache.ts'
 import { KeyFilterBudget } from '../../../src/storage/key-filter.ts'
@@ -65,7 +66,8 @@ test('a key that never reached the store gets no tombstone', () => {
     cache: new RecordCache(0),
     isIntact: () => true,
     onDirty: () => {},
-    onDamage: () => {}
+    onDamage: () => {},
+    largeRowSizes: new LargeRowSizes()
   }
   const table = new GroupCache(1, { ...deps, store })
   const key = utf8('job')
@@ -331,7 +333,7 @@ test('a corrupt record is never returned', () => {
     sim.runUntil(sim.now + 100)
   }
   write('corrupt')
-  expect(() => cache.table(1).get(utf8('key'))).toThrow('damaged on disk')
+  expect(() => cache.table(1).get(utf8('key'))).toThrow('partition 0 is damaged')
   write('abc')
   expect(cache.table(1).get(utf8('key'))).toEqual(utf8('abc'))
 })

@@ -1,11 +1,15 @@
-import { probe } from '../platform/code-probe.ts'
-import { compareBytes, equalBytes, Malformed } from '../protocol/bytes.ts'
-import { SYSTEM_GROUP } from '../protocol/ids.ts'
-import { decodeStatePage, type SnapshotChunk, type StateEntry } from '../protocol/node-messages.ts'
-import { decodeConfiguration } from '../raft/codec.ts'
-import type { SnapshotMetadata } from '../raft/types.ts'
-import { IntegrityCheck } from '../state/integrity-check.ts'
-import type { SnapshotWriter } from '../storage/write-back-cache.ts'
+import { probe } from '../../platform/code-probe.ts'
+import { compareBytes, equalBytes, Malformed } from '../../protocol/bytes.ts'
+import { SYSTEM_GROUP } from '../../protocol/ids.ts'
+import {
+  decodeStatePage,
+  type SnapshotChunk,
+  type StateEntry
+} from '../../protocol/node-messages.ts'
+import { decodeConfiguration } from '../../raft/codec.ts'
+import type { SnapshotMetadata } from '../../raft/types.ts'
+import { IntegrityCheck } from '../../state/integrity-check.ts'
+import type { SnapshotWriter } from '../../storage/write-back-cache.ts'
 
 interface ReceiverDeps {
   /** Reports that every chunk below `next` is durable. */

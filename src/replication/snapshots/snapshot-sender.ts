@@ -1,19 +1,19 @@
-import type { Clock, Timers } from '../platform/clock.ts'
-import { probe } from '../platform/code-probe.ts'
-import { ViewExpired } from '../platform/state-store.ts'
-import type { NodeId, ReplicaId } from '../protocol/ids.ts'
+import type { Clock, Timers } from '../../platform/clock.ts'
+import { probe } from '../../platform/code-probe.ts'
+import { ViewExpired } from '../../platform/state-store.ts'
+import type { NodeId, ReplicaId } from '../../protocol/ids.ts'
 import {
   encodeSnapshotChunk,
   encodeStatePage,
   type SnapshotReply,
   type StateEntry
-} from '../protocol/node-messages.ts'
-import { encodeSnapshotMetadata } from '../raft/codec.ts'
-import type { SnapshotMetadata, Term } from '../raft/types.ts'
-import { IntegrityCheck } from '../state/integrity-check.ts'
-import { StateDamaged } from '../storage/errors.ts'
-import type { GroupView } from '../storage/write-back-cache.ts'
-import type { Replica } from './replica.ts'
+} from '../../protocol/node-messages.ts'
+import { encodeSnapshotMetadata } from '../../raft/codec.ts'
+import type { SnapshotMetadata, Term } from '../../raft/types.ts'
+import { StateDamaged } from '../../state/damage.ts'
+import { IntegrityCheck } from '../../state/integrity-check.ts'
+import type { GroupView } from '../../storage/write-back-cache.ts'
+import type { Replica } from '../replica.ts'
 
 const NOTHING = new Uint8Array(0)
 const RESEND_MS = 1_000

@@ -1,18 +1,18 @@
-import type { Clock, Timers } from '../platform/clock.ts'
-import { probe } from '../platform/code-probe.ts'
-import { Malformed } from '../protocol/bytes.ts'
-import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
+import type { Clock, Timers } from '../../platform/clock.ts'
+import { probe } from '../../platform/code-probe.ts'
+import { Malformed } from '../../protocol/bytes.ts'
+import type { GroupId, NodeId, ReplicaId } from '../../protocol/ids.ts'
 import {
   encodeSnapshotReply,
   type SnapshotChunk,
   type SnapshotReply
-} from '../protocol/node-messages.ts'
-import { decodeConfiguration, decodeSnapshotMetadata } from '../raft/codec.ts'
-import type { StateMachine } from '../state/state-machine.ts'
-import type { WriteBackCache } from '../storage/write-back-cache.ts'
-import type { Flusher } from './flusher.ts'
-import type { Replica } from './replica.ts'
-import type { ReplicaHost } from './replica-host.ts'
+} from '../../protocol/node-messages.ts'
+import { decodeConfiguration, decodeSnapshotMetadata } from '../../raft/codec.ts'
+import type { StateMachine } from '../../state/state-machine.ts'
+import type { WriteBackCache } from '../../storage/write-back-cache.ts'
+import type { Flusher } from '../flusher.ts'
+import type { Replica } from '../replica.ts'
+import type { ReplicaHost } from '../replica-host.ts'
 import { SnapshotReceiver } from './snapshot-receiver.ts'
 import {
   DISCONNECTED_MS_MAX,
