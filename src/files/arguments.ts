@@ -5,7 +5,7 @@ import type { WriteFileOptions } from './api.ts'
 import type { Target } from './changes.ts'
 import type { Attributes } from './layout.ts'
 
-const PATH_BYTES_MAX = 2_048
+export const PATH_BYTES_MAX = 2_048
 const METADATA_BYTES_MAX = 8 * 1024
 /** Metadata names and media types must be valid in HTTP headers (RFC 9110, 5.6.2). */
 const HEADER_NAME = /^[a-z0-9!#$%&'*+.^_`|~-]+$/

@@ -3,6 +3,7 @@ import { ConflictError } from '../protocol/errors.ts'
 import { collectIfDue, deleteExtents } from './collector.ts'
 import { type Attributes, type FileRecord, fileKey, INLINE_BYTES_MAX } from './layout.ts'
 import { releaseExtents } from './marks.ts'
+import { unreferenced } from './references.ts'
 import type { Store } from './store.ts'
 import { upload } from './upload.ts'
 
@@ -53,7 +54,8 @@ export async function deleteImmediately(store: Store, target: Target): Promise<b
   const entry = await store.records.getEntry(key, store.strong)
   const record = checkCondition(store, target, entry)
   if (entry === undefined || record === undefined) return false
-  await deleteExtents(store, record.extents)
+  const ids = new Set(record.extents.map(([id]) => id))
+  await deleteExtents(store, record.extents, await unreferenced(store, ids, key))
   await store.deleteIfUnchanged(key, entry.revision)
   return true
 }

@@ -3,42 +3,62 @@ import {
   CHUNK_BYTES,
   chunkCount,
   chunkKey,
+  chunkKeys,
   type Extent,
   leaseKey,
   markKey,
   type PartRecord,
   partPrefix
 } from './layout.ts'
-import { markOps, type StoredMark, scanMarks } from './marks.ts'
+import { extentsOfMark, markOps, type StoredMark, scanMarks } from './marks.ts'
+import { type Ids, unreferenced } from './references.ts'
 import type { Store } from './store.ts'
 import { mapConcurrently } from './window.ts'
 
 const DELETES_IN_FLIGHT_MAX = 8
 /** Progress is saved after this many chunks, so that an interrupted collector repeats little. */
 const CHECKPOINT_CHUNKS = 1_024
+/** One search for references covers up to this many marks and extents. */
+const BATCH_ITEMS_MAX = 100_000
+/** A background collector rests this many times as long as it has worked. */
+const REST_FACTOR = 10
 
 /**
- * Deletes unused chunks and counts them. A mark lists chunks that belong to no file, and they are
- * due once its lease key has expired. Several collectors may run at once.
+ * Deletes unused chunks and counts them. A mark lists chunks that should belong to no file, and
+ * they are due once its lease key has expired. Several collectors may run at once.
  */
 export async function collect(store: Store, isImmediate = false): Promise<number> {
+  const marks: StoredMark[] = []
+  const ids = new Set<string>()
   let chunks = 0
+  const flush = async (): Promise<void> => {
+    const unused = await unreferenced(store, ids)
+    for (const stored of marks.splice(0)) chunks += await collectMark(store, stored, unused)
+    ids.clear()
+  }
   for await (const stored of scanMarks(store)) {
     const isDue = (isImmediate && !stored.mark.isOpen) || (await hasExpired(store, stored))
-    if (isDue) chunks += await collectMark(store, stored)
+    if (!isDue) continue
+    marks.push(stored)
+    for await (const [id] of extentsOfMark(store, stored)) ids.add(id)
+    if (marks.length + ids.size >= BATCH_ITEMS_MAX) await flush()
   }
+  await flush()
   return chunks
 }
 
 /** Starts the collector in the background, unless this process has run it recently. */
 export function collectIfDue(store: Store): void {
   const { state, records } = store
-  if (records.runtime.monotonic() < state.collectAt) return
+  const startedAt = records.runtime.monotonic()
+  if (startedAt < state.collectAt) return
   state.collectAt = Number.POSITIVE_INFINITY
   // Ignore errors, because no caller waits for this collection. The next collection retries, and an
   // explicit `files.collect` reports errors.
   void Promise.allSettled([collect(store.withSignal(undefined))]).then(() => {
-    state.collectAt = records.runtime.monotonic() + store.renewalMs
+    const now = records.runtime.monotonic()
+    const restMs = Math.min(REST_FACTOR * (now - startedAt), state.graceMs)
+    state.collectAt = now + Math.max(store.renewalMs, restMs)
   })
 }
 
@@ -50,14 +70,19 @@ async function hasExpired({ records, strong }: Store, { id, isLeased }: StoredMa
   return !isLeased && !(await records.has(leaseKey(id), strong))
 }
 
-/** Deletes all chunks of `extents`, and counts those that existed. */
-export function deleteExtents(store: Store, extents: readonly Extent[]): Promise<number> {
-  return deleteChunks(store, takeChunks([...extents], Number.POSITIVE_INFINITY))
+/** Deletes the chunks of those `extents` that are `unused`, and counts the chunks that existed. */
+export function deleteExtents(
+  store: Store,
+  extents: readonly Extent[],
+  unused: Ids
+): Promise<number> {
+  return deleteChunks(store, chunkKeys(extents.filter(([id]) => unused.has(id))))
 }
 
-async function collectMark(store: Store, stored: StoredMark): Promise<number> {
+/** An extent that is in use leaves the mark. Its file marks it again when that file is deleted. */
+async function collectMark(store: Store, stored: StoredMark, unused: Ids): Promise<number> {
   const { id, mark } = stored
-  const extents = [...mark.extents]
+  const extents = mark.extents.filter(([extent]) => unused.has(extent))
   let { revision } = stored
   let deleted = 0
   do {
@@ -66,9 +91,7 @@ async function collectMark(store: Store, stored: StoredMark): Promise<number> {
     revision = saved
     deleted += await deleteChunks(store, takeChunks(extents, CHECKPOINT_CHUNKS))
   } while (extents.length > 0)
-  if (mark.multipart !== undefined) {
-    deleted += await deleteParts(store, id, new Set(mark.multipart.usedParts))
-  }
+  if (mark.multipart !== undefined) deleted += await deleteParts(store, id, unused)
   // Delete the mark only if it is unchanged: a writer may have listed more chunks in it.
   await store.deleteIfUnchanged(markKey(id), revision)
   await store.records.delete(leaseKey(id), store.call)
@@ -98,12 +121,12 @@ async function closeMark(
   }
 }
 
-async function deleteParts(store: Store, id: string, used: ReadonlySet<number>): Promise<number> {
+async function deleteParts(store: Store, id: string, unused: Ids): Promise<number> {
   const { records, strong, call } = store
   let deleted = 0
   const parts = records.scan<PartRecord>({ prefix: partPrefix(id), ...strong })
   for await (const { key, value } of parts) {
-    if (!used.has(value.number)) deleted += await deleteExtents(store, value.extents)
+    deleted += await deleteExtents(store, value.extents, unused)
     await records.delete(key, call)
   }
   return deleted

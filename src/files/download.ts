@@ -80,7 +80,7 @@ function* slicesOf(
  * Tries the nearest replica first, since chunks never change. Falls back to a strong read if the
  * chunk is missing or damaged there.
  */
-async function readChunk(store: Store, key: string): Promise<Uint8Array | undefined> {
+export async function readChunk(store: Store, key: string): Promise<Uint8Array | undefined> {
   for (const consistency of ['eventual', 'strong'] as const) {
     const chunk = await store.chunks.get(key, { ...store.call, consistency })
     if (chunk !== undefined && isIntact(key, chunk)) return dataOf(chunk)

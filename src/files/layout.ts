@@ -10,6 +10,7 @@ import type { LayerLayout } from '../client/claim-prefix.ts'
 //   b/NAME         an S3 bucket
 //
 // Each extent belongs to exactly one file, part or mark, and changes its owner in a transaction.
+// A raw copy of keys can break that rule, so the collector does not rely on it (references.ts).
 // Leases expire by the cluster's clock, so the clocks of clients decide nothing.
 
 /** `claimPrefix` writes this key. */
@@ -17,10 +18,12 @@ export const CLAIM_KEY = '.layer'
 export const FILES = 'm/'
 export const MARKS = 'u/'
 export const BUCKETS = 'b/'
+export const CHUNKS = 'c/'
+export const PARTS = 'p/'
 export const LAYOUT: LayerLayout = {
   name: 'files',
   format: 1,
-  sections: [FILES, MARKS, BUCKETS, 'c/', 'p/']
+  sections: [FILES, MARKS, BUCKETS, CHUNKS, PARTS]
 }
 export const PREFIX_DEFAULT = 'files/'
 
@@ -95,10 +98,10 @@ export interface Multipart {
 }
 
 export const fileKey = (path: string): string => FILES + path
-export const chunkKey = (id: string, index: number): string => `c/${id}/${index}`
+export const chunkKey = (id: string, index: number): string => `${CHUNKS}${id}/${index}`
 export const markKey = (id: string): string => `${MARKS}{${id}}mark`
 export const leaseKey = (id: string): string => `${MARKS}{${id}}lease`
-export const partPrefix = (id: string): string => `p/{${id}}`
+export const partPrefix = (id: string): string => `${PARTS}{${id}}`
 export const partKey = (id: string, number: number): string =>
   partPrefix(id) + String(number).padStart(5, '0')
 
@@ -107,3 +110,24 @@ export const isExtentList = (value: unknown): value is readonly Extent[] =>
   value.every((extent) => Array.isArray(extent) && Number.isSafeInteger(extent[1]))
 
 export const chunkCount = (size: number): number => Math.ceil(size / CHUNK_BYTES)
+
+/** Returns the id in the key of a mark, lease or part. */
+export const idOfKey = (key: string): string => key.slice(key.indexOf('{') + 1, key.indexOf('}'))
+
+export function* chunkKeys(extents: readonly Extent[]): Generator<string> {
+  for (const [id, size] of extents) {
+    for (let index = 0; index < chunkCount(size); index++) yield chunkKey(id, index)
+  }
+}
+
+/** Decodes a file, part or mark. Returns undefined for a value that is none of these. */
+export function parseRecord<T extends Pick<Content, 'extents'> = FileRecord>(
+  value: Uint8Array | undefined
+): T | undefined {
+  try {
+    const record = JSON.parse(new TextDecoder().decode(value)) as T | null
+    return record !== null && isExtentList(record.extents) ? record : undefined
+  } catch {
+    return undefined
+  }
+}

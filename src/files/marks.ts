@@ -1,5 +1,15 @@
 import type { Tx } from '../client/api.ts'
-import { type Extent, isExtentList, leaseKey, MARKS, type Mark, markKey } from './layout.ts'
+import {
+  type Extent,
+  idOfKey,
+  isExtentList,
+  leaseKey,
+  MARKS,
+  type Mark,
+  markKey,
+  type PartRecord,
+  partPrefix
+} from './layout.ts'
 import type { Store } from './store.ts'
 
 export interface StoredMark {
@@ -47,11 +57,24 @@ export async function* scanMarks(store: Store): AsyncGenerator<StoredMark> {
   let previous = ''
   for await (const entry of store.records.scan<Mark>({ prefix: MARKS, ...store.strong })) {
     const { key, revision } = entry
-    const id = key.slice(key.indexOf('{') + 1, key.indexOf('}'))
+    const id = idOfKey(key)
     // A lease sorts directly before its mark.
     const isLeased = previous === leaseKey(id)
     if (key === markKey(id) && isExtentList(entry.value?.extents))
       yield { id, mark: entry.value, revision, isLeased }
     previous = key
+  }
+}
+
+/** Yields the extents that a mark gives to the collector: its own, and those of unused parts. */
+export async function* extentsOfMark(
+  { records, strong }: Store,
+  { id, mark }: Pick<StoredMark, 'id' | 'mark'>
+): AsyncGenerator<Extent> {
+  yield* mark.extents
+  if (mark.multipart === undefined) return
+  const used = new Set(mark.multipart.usedParts)
+  for await (const { value } of records.scan<PartRecord>({ prefix: partPrefix(id), ...strong })) {
+    if (!used.has(value.number)) yield* value.extents
   }
 }

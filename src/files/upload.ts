@@ -1,4 +1,5 @@
 import type { Tx } from '../client/api.ts'
+import { concatBytes } from '../protocol/bytes.ts'
 import { errorOf, failure, KeyMeshError, UnknownOutcomeError } from '../protocol/errors.ts'
 import { createMd5, dataOf, setHash, splitIntoChunks } from './chunks.ts'
 import {
@@ -6,13 +7,16 @@ import {
   type Content,
   chunkCount,
   chunkKey,
+  chunkKeys,
+  type Extent,
+  HASH_BYTES,
   leaseKey,
   type Mark,
   markKey
 } from './layout.ts'
 import { markOps, readLiveMark } from './marks.ts'
 import { bestEffort, type Store } from './store.ts'
-import { RequestWindow } from './window.ts'
+import { mapConcurrently, RequestWindow } from './window.ts'
 
 /**
  * The limit on concurrent chunk writes. A higher limit is hardly faster, and delays the small
@@ -34,16 +38,38 @@ const EXPIRED = failure(
  * Stores `source`, then runs `commit` in a transaction. `commit` must write a record that refers to
  * the content. Content of up to `inlineBytesMax` is kept inline, without chunks.
  */
-export async function upload<R>(
+export function upload<R>(
   store: Store,
   source: AsyncIterable<Uint8Array>,
   inlineBytesMax: number,
   commit: (tx: Tx, content: Content) => Promise<R>
 ): Promise<R> {
+  return writeAndCommit(store, (writer) => writeContent(writer, source, inlineBytesMax), commit)
+}
+
+/**
+ * Like `upload`, but copies `extents` under new ids, which no mark and no other file can name.
+ * `read` returns the data of a chunk of the original.
+ */
+export function uploadCopy<R>(
+  store: Store,
+  extents: readonly Extent[],
+  read: (key: string) => Promise<Uint8Array>,
+  commit: (tx: Tx, copies: readonly Extent[]) => Promise<R>
+): Promise<R> {
+  const chunks = mapConcurrently(chunkKeys(extents), WRITES_IN_FLIGHT_MAX, read)
+  return writeAndCommit(store, (writer) => writer.copy(extents, chunks), commit)
+}
+
+async function writeAndCommit<C, R>(
+  store: Store,
+  write: (writer: ExtentWriter) => Promise<C>,
+  commit: (tx: Tx, content: C) => Promise<R>
+): Promise<R> {
   const writer = new ExtentWriter(store)
   let isCommitting = false
   try {
-    const content = await writeContent(writer, source, inlineBytesMax)
+    const content = await write(writer)
     isCommitting = true
     return await store.records.transaction(async (tx) => {
       const [result] = await Promise.all([commit(tx, content), writer.removeMark(tx)])
@@ -94,8 +120,10 @@ class ExtentWriter {
   readonly id: string
   readonly #store: Store
   readonly #writes = new RequestWindow<unknown>()
-  #reservedBytes = 0
-  #sentBytes = 0
+  /** The extents in the upload's mark. */
+  #reserved: readonly Extent[] = []
+  /** Covers all chunks that have been sent. */
+  #sent: readonly Extent[] = []
   stopRenewing = (): void => {}
 
   constructor(store: Store) {
@@ -104,12 +132,25 @@ class ExtentWriter {
   }
 
   async write(chunk: Uint8Array, offset: number): Promise<void> {
-    const key = chunkKey(this.id, chunkCount(offset))
-    setHash(key, chunk)
-    if (offset >= this.#reservedBytes) await this.#reserve()
-    if (this.#writes.size === WRITES_IN_FLIGHT_MAX) await this.#writes.take()
-    this.#sentBytes = offset + CHUNK_BYTES
-    this.#writes.add(this.#store.chunks.put(key, chunk, this.#store.call))
+    const reservedBytes = this.#reserved[0]?.[1] ?? 0
+    if (offset >= reservedBytes) await this.#reserve([[this.id, reservedBytes + RESERVATION_BYTES]])
+    this.#sent = [[this.id, offset + CHUNK_BYTES]]
+    await this.#send(chunkKey(this.id, chunkCount(offset)), chunk)
+  }
+
+  /** Writes `data`, one item for each chunk of `extents`, and returns the new extents. */
+  async copy(extents: readonly Extent[], data: AsyncIterable<Uint8Array>): Promise<Extent[]> {
+    const copies = extents.map(
+      ([, size], i): Extent => [i === 0 ? this.id : this.#store.newId(), size]
+    )
+    const keys = chunkKeys(copies)
+    for await (const piece of data) {
+      if (this.#reserved.length === 0) await this.#reserve(copies)
+      this.#sent = copies
+      await this.#send(keys.next().value, concatBytes([new Uint8Array(HASH_BYTES), piece]))
+    }
+    await this.flush()
+    return copies
   }
 
   async flush(): Promise<void> {
@@ -117,7 +158,7 @@ class ExtentWriter {
   }
 
   async removeMark(tx: Tx): Promise<void> {
-    if (this.#reservedBytes === 0) return
+    if (this.#reserved.length === 0) return
     if ((await readLiveMark(tx, this.id)) === undefined) throw errorOf(EXPIRED)
     tx.delete(markKey(this.id))
     tx.delete(leaseKey(this.id))
@@ -128,21 +169,26 @@ class ExtentWriter {
    * this recreates it, so that chunks written since then are deleted too.
    */
   async discard(): Promise<void> {
-    if (this.#sentBytes === 0) return
+    if (this.#sent.length === 0) return
     await this.#writes.settle()
     const { records, state } = this.#store
-    const mark: Mark = { isOpen: false, extents: [[this.id, this.#sentBytes]] }
+    const mark: Mark = { isOpen: false, extents: this.#sent }
     await bestEffort(records.batch(markOps(this.id, mark, state.graceMs)))
   }
 
-  async #reserve(): Promise<void> {
+  async #send(key: string, chunk: Uint8Array): Promise<void> {
+    setHash(key, chunk)
+    if (this.#writes.size === WRITES_IN_FLIGHT_MAX) await this.#writes.take()
+    this.#writes.add(this.#store.chunks.put(key, chunk, this.#store.call))
+  }
+
+  async #reserve(extents: readonly Extent[]): Promise<void> {
     const { records, state, call } = this.#store
-    const isFirst = this.#reservedBytes === 0
-    const reserved = this.#reservedBytes + RESERVATION_BYTES
-    const ops = markOps(this.id, this.#openMark(reserved), state.graceMs)
+    const isFirst = this.#reserved.length === 0
+    const ops = markOps(this.id, { isOpen: true, extents }, state.graceMs)
     const { committed } = await records.txn({ if: isFirst ? [] : this.#liveChecks(), ops }, call)
     if (!committed) throw errorOf(EXPIRED)
-    this.#reservedBytes = reserved
+    this.#reserved = extents
     if (isFirst) this.#scheduleRenewal()
   }
 
@@ -161,12 +207,8 @@ class ExtentWriter {
 
   #liveChecks() {
     return [
-      { key: markKey(this.id), value: this.#openMark(this.#reservedBytes) },
+      { key: markKey(this.id), value: { isOpen: true, extents: this.#reserved } },
       { key: leaseKey(this.id), exists: true }
     ]
-  }
-
-  #openMark(size: number): Mark {
-    return { isOpen: true, extents: [[this.id, size]] }
   }
 }

@@ -28,12 +28,12 @@ export class RequestWindow<T> {
  * been started but not yet yielded.
  */
 export async function* mapConcurrently<I, T>(
-  items: Iterable<I>,
+  items: Iterable<I> | AsyncIterable<I>,
   concurrency: number,
   start: (item: I) => Promise<T>
 ): AsyncGenerator<T> {
   const window = new RequestWindow<T>()
-  for (const item of items) {
+  for await (const item of items) {
     window.add(start(item))
     if (window.size === concurrency) yield await window.take()
   }

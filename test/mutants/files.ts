@@ -31,8 +31,8 @@ export const FILE_MUTANTS: readonly Mutant[] = [
   {
     id: 'M763',
     detectedBy: COLLECTOR,
-    description: 'the collector deletes the parts of a completed upload',
-    edits: [{ file: 'src/files/collector.ts', from: 'used.has(value.number)', to: 'false' }]
+    description: 'the collector deletes chunks that a file refers to',
+    edits: [{ file: 'src/files/references.ts', from: 'unused.delete(id)', to: 'unused.has(id)' }]
   },
   {
     id: 'M764',

@@ -83,6 +83,20 @@ ten minutes ago. Nodes and writers also do this automatically.`,
     run: async (invocation) => (await import('./manage.ts')).collect(invocation)
   },
   {
+    name: 'files check',
+    args: [],
+    summary: 'find damaged and endangered files',
+    description: `Reads every file. Reports files that are damaged, that share chunks or whose
+chunks are marked for deletion, and chunks that nothing refers to. Exits with 1
+if a problem remains. The store may be in use meanwhile.`,
+    options: options(CLIENT_SETTINGS, [
+      flag('repair', 'give endangered files their own chunks, and release unused chunks'),
+      PREFIX
+    ]),
+    examples: ['keymesh files check --repair'],
+    run: async (invocation) => (await import('./check.ts')).check(invocation)
+  },
+  {
     name: 's3 add-key',
     args: [],
     summary: 'create an access key',
