@@ -16,7 +16,7 @@ import type { NodeStatus } from '../../protocol/inspection/api.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { withRouter } from '../connection.ts'
-import { writeStdout } from '../output.ts'
+import { printMessage, writeStdout } from '../output.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatRoundedDuration, formatRoundedSize } from '../units.ts'
 import { shortNodeNames, statusOf } from './status.ts'
@@ -80,6 +80,10 @@ function isBeingRemoved({ map }: ClusterView, change: OperatorChange): boolean {
   return map.nodes.some(({ id, state }) => id === change.node && state === 'removing')
 }
 
+const BACKUP_ADVICE =
+  'an upgrade cannot be undone; begin each one with "keymesh backup FILE", before the first node ' +
+  'is restarted'
+
 export async function upgrade(invocation: Invocation): Promise<CommandResult> {
   let previousVersion = 0
   const { view } = await applyChange(invocation, ({ map }) => {
@@ -87,6 +91,7 @@ export async function upgrade(invocation: Invocation): Promise<CommandResult> {
     return { type: 'upgrade', version: PROTOCOL_VERSION }
   })
   const { epoch, clusterVersion } = view.map
+  if (!invocation.connection.isQuiet) printMessage(BACKUP_ADVICE)
   const already = clusterVersion === previousVersion ? 'already ' : ''
   return {
     json: () => ({ epoch, settings: settingsStatus(view) }),
