@@ -1,4 +1,5 @@
 import { toPromise } from '../client/promises.ts'
+import { mapConcurrently } from '../files/window.ts'
 import type { BackupRecord } from '../protocol/backup/records.ts'
 import { ByteReader } from '../protocol/bytes.ts'
 import { invalid } from '../protocol/errors.ts'
@@ -6,14 +7,19 @@ import type { ClusterId } from '../protocol/ids.ts'
 import { type BackupContext, ClusterCut, type CutOptions, type CutOutcome } from './cut.ts'
 import { type BackupHeader, type RecordCounts, writeBackupFile } from './file-format.ts'
 import { type BackupReader, readChain } from './file-reader.ts'
-import { type Batches, mapBatches, mergeByKey } from './merge.ts'
+import { type Batches, itemsOf, mapBatches, mergeByKey } from './merge.ts'
 import { type MomentEntry, MomentReader } from './moment-reader.ts'
 import { batchesOf, deletionsOf } from './scan-batches.ts'
+import type { Scope } from './scope.ts'
+import { entriesOfScope, type UnreadChunk } from './scope-entries.ts'
 
 export interface BackupOptions extends CutOptions {
   readonly cluster: ClusterId
+  /** Saves only this part of the store at `prefix`. */
+  readonly scope?: Scope | undefined
   /**
-   * The earlier backups that an incremental backup builds on. Their cluster and prefix must match.
+   * The earlier backups that an incremental backup builds on. Their cluster, prefix and scope must
+   * match.
    */
   readonly base?: { readonly chain: readonly BackupReader[]; readonly path: string } | undefined
   readonly users?: Uint8Array | undefined
@@ -27,19 +33,25 @@ export interface BackupSummary {
   readonly counts: RecordCounts
 }
 
-type CurrentRecord = BackupRecord | { readonly type: 'known'; readonly key: Uint8Array }
+/** A `known` key is in the earlier backups. An `unread` one is a chunk that may be in them. */
+type CurrentRecord = BackupRecord | { type: 'known' | 'unread'; readonly key: Uint8Array }
+
+const CHUNKS_IN_FLIGHT_MAX = 4
 
 const REVISIONS_WENT_BACK =
   "the earlier backup has higher revisions than the cluster, so the cluster's data " +
   'directories must have been replaced by older copies. Make a full backup'
 
-/** Writes a point-in-time backup. Rejects with KeyMeshError, `signal.reason` or `write`'s error. */
+/**
+ * Writes a point-in-time backup. `keys` counts the selected keys, changed or not. Rejects with
+ * KeyMeshError, `signal.reason` or `write`'s error.
+ */
 export async function createBackup(
   context: BackupContext,
   options: BackupOptions,
   write: (bytes: Uint8Array) => Promise<void>
-): Promise<BackupSummary> {
-  const { cluster, prefix, base, users, timeoutMs, signal, onProgress } = options
+): Promise<BackupSummary & { readonly keys: number }> {
+  const { cluster, prefix, scope, base, users, timeoutMs, signal, onProgress } = options
   const cut = new ClusterCut(context, options)
   try {
     const { moment } = await toPromise<CutOutcome>(signal, (done) => cut.take(done))
@@ -55,15 +67,25 @@ export async function createBackup(
       time: Math.max(...cuts.map(({ time }) => time)),
       counter: Math.max(...cuts.map(({ position }) => position)),
       prefix,
+      ...(scope && { scope }),
       base: base && earlier && { id: earlier.id, path: base.path },
       settledUpTo: cuts.map(({ settledUpTo }) => settledUpTo)
     }
-    const total = cuts.reduce((sum, { keys }) => sum + keys, 0)
+    const total = scope ? 0 : cuts.reduce((sum, { keys }) => sum + keys, 0)
     const reader = new MomentReader(context, moment, { timeoutMs, knownUpTo })
-    const current = currentRecords(reader, signal, (keys) => onProgress?.(keys, total))
-    const all = base ? mergeByKey(current, deletionsOfChain(base.chain)) : current
-    const records = mapBatches(all, (batch) => batch.filter((one) => one.type !== 'known'))
-    return { header, counts: await writeBackupFile({ header, users, records }, write) }
+    const whole = new MomentReader(context, moment, { timeoutMs, knownUpTo: [] })
+    const entries = scope
+      ? entriesOfScope({ changes: reader, whole, prefix, signal }, scope)
+      : batchesOf(reader.keys(), signal)
+    let keys = 0
+    const current = currentRecords(reader, entries, signal, (count) => {
+      keys = count
+      onProgress?.(keys, total)
+    })
+    const all = base ? mergeByKey(current, deletionsOfChain(base.chain), markAsKnown) : current
+    const records = withChunks(all, whole, signal)
+    const counts = await writeBackupFile({ header, users, records }, write)
+    return { header, counts, keys }
   } finally {
     await new Promise<void>((resolve) => cut.release(resolve))
   }
@@ -80,14 +102,19 @@ function deletionsOfChain(chain: readonly BackupReader[]): Batches<BackupRecord>
 
 async function* currentRecords(
   reader: MomentReader,
+  batches: Batches<MomentEntry | UnreadChunk>,
   signal: AbortSignal | undefined,
   onProgress: (keys: number) => void
 ): Batches<CurrentRecord> {
-  const batches: Batches<MomentEntry> = batchesOf(reader.keys(), signal)
   let keys = 0
   for await (const entries of batches) {
     const records: CurrentRecord[] = []
-    for (const { key, value, expiresAt, attributes, isKnown } of entries) {
+    for (const entry of entries) {
+      if (!('value' in entry)) {
+        records.push({ type: 'unread', key: entry.key })
+        continue
+      }
+      const { key, value, expiresAt, attributes, isKnown } = entry
       const pageSet = attributes?.pageSet
       if (pageSet) {
         yield records.splice(0)
@@ -101,6 +128,34 @@ async function* currentRecords(
     yield records
     keys += entries.length
     onProgress(keys)
+  }
+}
+
+/**
+ * The revision of a chunk does not show whether an earlier backup of a folder has it: its file may
+ * still have been uploading then. A chunk never changes, so its key is enough.
+ */
+function markAsKnown(record: CurrentRecord): void {
+  if (record.type === 'unread') record.type = 'known'
+}
+
+/** Reads the `unread` chunks, and leaves out the `known` keys. */
+async function* withChunks(
+  batches: Batches<CurrentRecord>,
+  reader: MomentReader,
+  signal: AbortSignal | undefined
+): Batches<BackupRecord> {
+  const read = async (record: CurrentRecord): Promise<readonly BackupRecord[]> => {
+    if (record.type !== 'unread') return [record as BackupRecord]
+    for await (const { key, value } of itemsOf(batchesOf(reader.key(record.key), signal))) {
+      return [{ type: 'put', key, value }]
+    }
+    return []
+  }
+  for await (const batch of batches) {
+    const records = batch.filter(({ type }) => type !== 'known')
+    if (records.every(({ type }) => type !== 'unread')) yield records as BackupRecord[]
+    else yield* mapConcurrently(records, CHUNKS_IN_FLIGHT_MAX, read)
   }
 }
 

@@ -5,11 +5,16 @@ import { type ByteReader, ByteWriter, concatBytes, Malformed, utf8 } from '../pr
 import { type ClusterId, readSession, writeSession } from '../protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 import type { Batches } from './merge.ts'
+import { SCOPE_KINDS, type Scope } from './scope.ts'
 
 // docs/backup.md specifies this format.
 
 export const MAGIC: Uint8Array = utf8('KeyMesh backup\n')
-export const FORMAT_VERSION = 1
+/**
+ * Only a backup with a scope has version 2. A program that knows no scopes must refuse it, because
+ * it would take the file for a backup of the whole prefix.
+ */
+export const FORMAT_VERSION = { keys: 1, scoped: 2 } as const
 export const BLOCK = { header: 1, users: 2, records: 3, end: 4 } as const
 export const BLOCK_HEAD_BYTES = 13
 /** The limit for a block's payload, both compressed and uncompressed. */
@@ -28,6 +33,8 @@ export interface BackupHeader {
   /** The highest revision counter of any partition. */
   readonly counter: number
   readonly prefix: Uint8Array
+  /** Set if the backup has only a part of the store at `prefix`. */
+  readonly scope?: Scope | undefined
   /** Set in an incremental backup. `path` is relative to the directory of this backup. */
   readonly base: { readonly id: string; readonly path: string } | undefined
   /** `Cut.settledUpTo` of each partition. */
@@ -40,7 +47,7 @@ export interface BackupContents {
   readonly header: BackupHeader
   /** The encoded users and roles, if the backup has them. */
   readonly users: Uint8Array | undefined
-  readonly records: Batches<BackupRecord>
+  readonly records: Batches<BackupRecord> | Iterable<readonly BackupRecord[]>
 }
 
 /** Passes the file to `write` block by block. */
@@ -55,7 +62,7 @@ export async function writeBackupFile(
     checksum = crc32(head.written, checksum)
     await write(concatBytes([head.u32(checksum).finish(), payload]))
   }
-  await write(Uint8Array.of(...MAGIC, FORMAT_VERSION))
+  await write(Uint8Array.of(...MAGIC, header.scope ? FORMAT_VERSION.scoped : FORMAT_VERSION.keys))
   await writeBlock(BLOCK.header, encodeHeader(header))
   if (users !== undefined) await writeBlock(BLOCK.users, users)
   const counts = { put: 0, delete: 0, page: 0 }
@@ -79,11 +86,12 @@ export function encodeCounts(counts: RecordCounts): Uint8Array {
 }
 
 function encodeHeader(header: BackupHeader): Uint8Array {
-  const { id, cluster, time, counter, prefix, base, settledUpTo } = header
+  const { id, cluster, time, counter, prefix, scope, base, settledUpTo } = header
   const writer = new ByteWriter()
   writeSession(writer, id)
   writeSession(writer, cluster)
   writer.varint(time).varint(counter).bytes(prefix)
+  if (scope !== undefined) writer.u8(SCOPE_KINDS.indexOf(scope.kind) + 1).text(scope.name)
   writer.u8(base === undefined ? 0 : 1)
   if (base !== undefined) {
     writeSession(writer, base.id)
@@ -94,16 +102,23 @@ function encodeHeader(header: BackupHeader): Uint8Array {
 }
 
 /** Throws Malformed. */
-export function readHeader(reader: ByteReader): BackupHeader {
+export function readHeader(reader: ByteReader, version: number): BackupHeader {
   const header = {
     id: readSession(reader),
     cluster: readSession(reader),
     time: reader.varint(),
     counter: reader.varint(),
     prefix: reader.bytes(KEY_BYTES_MAX),
+    ...(version === FORMAT_VERSION.scoped ? { scope: readScope(reader) } : {}),
     base: reader.boolean() ? { id: readSession(reader), path: reader.text() } : undefined,
     settledUpTo: readToEnd(reader, () => reader.varint())
   }
   if (header.time > TIME_MAX) throw new Malformed(`the time ${header.time} is not a valid date`)
   return header
+}
+
+function readScope(reader: ByteReader): Scope {
+  const kind = SCOPE_KINDS[reader.u8() - 1]
+  if (kind === undefined) throw new Malformed('the scope of the backup is unknown')
+  return { kind, name: reader.text() }
 }

@@ -33,6 +33,13 @@ export interface ByteSource {
   read(offset: number, length: number): Promise<Uint8Array>
 }
 
+/** Where a block begins, with the number and the head checksum of the block before it. */
+export interface BlockPosition {
+  readonly offset: number
+  readonly number: number
+  readonly checksum: number
+}
+
 /** Reads a backup file once from start to end. All methods reject with InvalidBackup. */
 export class BackupReader {
   readonly header: BackupHeader
@@ -44,10 +51,10 @@ export class BackupReader {
 
   static async open(source: ByteSource): Promise<BackupReader> {
     const blocks = new BlockReader(source)
-    await blocks.checkStart()
+    const version = await blocks.checkStart()
     const header = await blocks.next((kind, content) => {
       if (kind !== BLOCK.header) throw new Malformed('the first block is not a header')
-      return readHeader(new ByteReader(content))
+      return readHeader(new ByteReader(content), version)
     })
     return new BackupReader(header, blocks)
   }
@@ -61,6 +68,12 @@ export class BackupReader {
     return this.#blocks.offset
   }
 
+  /** The position of the block that `records` reads next. */
+  get position(): BlockPosition {
+    return this.#blocks.position
+  }
+
+  /** Yields one batch for each block. */
   async *records(): Batches<BackupRecord> {
     for (;;) {
       const records = await this.#blocks.next((kind, content) => this.#decode(kind, content))
@@ -114,25 +127,52 @@ function mayFollow(last: BackupRecord, record: BackupRecord): boolean {
  * a full backup would contain if taken at the time of the last one.
  */
 export function readChain(chain: readonly BackupReader[]): Batches<BackupRecord> {
-  const merge = (readers: readonly BackupReader[]): Batches<BackupRecord> => {
-    if (readers.length === 1) return (readers[0] as BackupReader).records()
-    const half = readers.length >> 1
-    return mergeByKey(merge(readers.slice(half)), merge(readers.slice(0, half)))
+  return mergeChain(chain.map((reader) => reader.records()))
+}
+
+/** Like `readChain`, for the records of each file. */
+export function mergeChain(chain: readonly Batches<BackupRecord>[]): Batches<BackupRecord> {
+  const merge = (files: readonly Batches<BackupRecord>[]): Batches<BackupRecord> => {
+    if (files.length === 1) return files[0] as Batches<BackupRecord>
+    const half = files.length >> 1
+    return mergeByKey(merge(files.slice(half)), merge(files.slice(0, half)))
   }
   return mapBatches(merge(chain), (batch) => batch.filter(({ type }) => type !== 'delete'))
 }
 
-class BlockReader {
-  offset = 0
-  readonly #source: ByteSource
-  #number = 0
-  #checksum = 0
+/** Reads a block of records that a BackupReader has accepted before. */
+export function readBlockAt(source: ByteSource, position: BlockPosition): Promise<BackupRecord[]> {
+  return new BlockReader(source, position).next((_, content) => [
+    ...readToEnd(new ByteReader(content), readRecord)
+  ])
+}
 
-  constructor(source: ByteSource) {
+/** Whether the backup has users. Reads only its first two blocks. */
+export async function hasUsers(source: ByteSource): Promise<boolean> {
+  const reader = await BackupReader.open(source)
+  for await (const _ of reader.records()) break
+  return reader.users !== undefined
+}
+
+class BlockReader {
+  offset: number
+  readonly #source: ByteSource
+  #number: number
+  #checksum: number
+
+  constructor(source: ByteSource, position: BlockPosition = { offset: 0, number: 0, checksum: 0 }) {
     this.#source = source
+    this.offset = position.offset
+    this.#number = position.number
+    this.#checksum = position.checksum
   }
 
-  async checkStart(): Promise<void> {
+  get position(): BlockPosition {
+    return { offset: this.offset, number: this.#number, checksum: this.#checksum }
+  }
+
+  /** Returns the format version. */
+  async checkStart(): Promise<number> {
     const { name } = this.#source
     const start = await this.#read(MAGIC.length + 1)
     if (start.length === 0) throw new InvalidBackup(`${name} is empty`)
@@ -142,10 +182,11 @@ class BlockReader {
     }
     const version = start[MAGIC.length]
     if (version === undefined) throw this.#truncated('its signature')
-    if (version === FORMAT_VERSION) return
+    if (version === FORMAT_VERSION.keys || version === FORMAT_VERSION.scoped) return version
     throw new InvalidBackup(
-      `${name} has format version ${version} at byte ${MAGIC.length}; this KeyMesh reads version ` +
-        `${FORMAT_VERSION}. Use the version of KeyMesh that wrote the file, or a newer one`
+      `${name} has format version ${version} at byte ${MAGIC.length}; this KeyMesh reads up ` +
+        `to version ${FORMAT_VERSION.scoped}. Use the version of KeyMesh that wrote the file, or ` +
+        'a newer one'
     )
   }
 

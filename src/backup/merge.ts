@@ -9,16 +9,19 @@ export type Batches<T> = AsyncIterable<readonly T[]>
 
 /**
  * Yields all items of `preferred`, and those items of `fallback` whose key is not in `preferred`.
- * Holds one batch of each in memory.
+ * Holds one batch of each in memory. `onMatch` sees the items with equal keys before the preferred
+ * one is yielded.
  */
 export async function* mergeByKey<A extends Keyed, B extends Keyed>(
   preferred: Batches<A>,
-  fallback: Batches<B>
+  fallback: Batches<B>,
+  onMatch?: (preferred: A, fallback: B) => void
 ): Batches<A | B> {
   const first = new BatchCursor(preferred)
   const second = new BatchCursor(fallback)
   try {
-    while ((await first.fill()) && (await second.fill())) yield mergeBuffered(first, second)
+    while ((await first.fill()) && (await second.fill()))
+      yield mergeBuffered(first, second, onMatch)
     while (await first.fill()) yield first.takeRest()
     while (await second.fill()) yield second.takeRest()
   } finally {
@@ -29,12 +32,14 @@ export async function* mergeByKey<A extends Keyed, B extends Keyed>(
 
 function mergeBuffered<A extends Keyed, B extends Keyed>(
   first: BatchCursor<A>,
-  second: BatchCursor<B>
+  second: BatchCursor<B>,
+  onMatch: ((preferred: A, fallback: B) => void) | undefined
 ): readonly (A | B)[] {
   const merged: (A | B)[] = []
   while (first.item !== undefined && second.item !== undefined) {
     const order = compareBytes(first.item.key, second.item.key)
     if (order !== 0) merged.push(order < 0 ? first.item : second.item)
+    else onMatch?.(first.item, second.item)
     // If the keys are equal, advance only `second`, because it may have more items with that key.
     if (order < 0) first.advance()
     else second.advance()
@@ -47,6 +52,24 @@ export async function* mapBatches<A, B>(
   map: (batch: readonly A[]) => readonly B[]
 ): Batches<B> {
   for await (const batch of batches) yield map(batch)
+}
+
+export async function* itemsOf<T>(batches: Batches<T>): AsyncGenerator<T> {
+  for await (const batch of batches) yield* batch
+}
+
+/** Groups items into batches. A batch ends when the sum of its items' `share` reaches 1. */
+export async function* batched<T>(items: AsyncIterable<T>, share: (item: T) => number): Batches<T> {
+  let [batch, sum]: [T[], number] = [[], 0]
+  for await (const item of items) {
+    batch.push(item)
+    sum += share(item)
+    if (sum < 1) continue
+    yield batch
+    batch = []
+    sum = 0
+  }
+  if (batch.length > 0) yield batch
 }
 
 class BatchCursor<T> {

@@ -4,9 +4,16 @@ import type { Cancel } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { Cut, CutRow, RowsQuery } from '../protocol/backup/query.ts'
 import { definedFields } from '../protocol/backup/records.ts'
+import { compareBytes } from '../protocol/bytes.ts'
 import { type GroupId, groupOfPartition, partitionOfGroup } from '../protocol/ids.ts'
 import { partitionOf } from '../protocol/partitioning.ts'
-import type { ScanEntry, ScanRequest } from '../protocol/scan.ts'
+import {
+  type KeySpan,
+  keyAfter,
+  type ScanEntry,
+  type ScanPage,
+  type ScanRequest
+} from '../protocol/scan.ts'
 import { Semaphore, type Slot } from '../routing/semaphore.ts'
 import type { CallOutcome } from '../routing/types.ts'
 import type { BackupContext, Moment } from './cut.ts'
@@ -20,6 +27,12 @@ interface ReadOptions {
   readonly timeoutMs: number
   /** `Cut.settledUpTo` of each partition in an earlier backup; empty for a full backup. */
   readonly knownUpTo: readonly number[]
+}
+
+interface Range {
+  readonly groups: readonly GroupId[]
+  readonly span: KeySpan
+  readonly limit: number | undefined
 }
 
 /** Few and small reads keep the nodes responsive to other requests. */
@@ -46,9 +59,15 @@ export class MomentReader {
   }
 
   /** The entries of the stream are MomentEntry objects. */
-  keys(): ScanStream {
+  keys(span: KeySpan = EVERYTHING): ScanStream {
     const groups = this.#moment.cuts.map((_, partition) => groupOfPartition(partition))
-    return this.#stream(groups, undefined)
+    return this.#stream({ groups, span, limit: undefined }, undefined)
+  }
+
+  /** Streams the entry of one key, if it exists. */
+  key(key: Uint8Array): ScanStream {
+    const span = { start: key, end: keyAfter(key) }
+    return this.#stream({ groups: [this.#groupOf(key)], span, limit: 1 }, undefined)
   }
 
   /**
@@ -56,11 +75,15 @@ export class MomentReader {
    * u64.
    */
   pages(key: Uint8Array, pageSet: string): ScanStream {
-    const group = groupOfPartition(partitionOf(key, this.#moment.cuts.length))
-    return this.#stream([group], { key, pageSet })
+    const range = { groups: [this.#groupOf(key)], span: EVERYTHING, limit: undefined }
+    return this.#stream(range, { key, pageSet })
   }
 
-  #stream(groups: readonly GroupId[], owner: RowsQuery['owner']): ScanStream {
+  #groupOf(key: Uint8Array): GroupId {
+    return groupOfPartition(partitionOf(key, this.#moment.cuts.length))
+  }
+
+  #stream(range: Range, owner: RowsQuery['owner']): ScanStream {
     const { clock, timers } = this.#context
     /**
      * How many rows to request from each group. It follows the size of the last reply, because a
@@ -76,13 +99,12 @@ export class MomentReader {
           const { rows, next } = outcome.reply
           const isFull = rows.length >= query.entriesMax
           entriesMax.set(group, Math.ceil((rows.length + 1) * (isFull ? 2 : 1.125)))
-          const page = { entries: this.#entriesOf(group, query, rows), next }
+          const page = pageBefore(scan.end, this.#entriesOf(group, query, rows), next)
           done({ ok: true, kind: 'scan', page, group, applied: outcome.applied, stalenessMs: 0 })
         } else done(outcome)
       })
     }
-    const order = { reverse: false, keysOnly: false, limit: undefined }
-    const query = { groups, span: EVERYTHING, ...order, consistency: 'strong' } as const
+    const query = { ...range, reverse: false, keysOnly: false, consistency: 'strong' } as const
     return new ScanStream({ call, clock, timers }, query, this.#options)
   }
 
@@ -130,5 +152,19 @@ export class MomentReader {
       } else entries.push({ key, revision, ...definedFields(content) })
     }
     return entries
+  }
+}
+
+/** Cuts a page off at `end`, because a query for rows has no upper bound. */
+function pageBefore(
+  end: Uint8Array | undefined,
+  entries: readonly MomentEntry[],
+  next: Uint8Array | undefined
+): ScanPage {
+  if (end === undefined) return { entries, next }
+  const isBefore = (key: Uint8Array): boolean => compareBytes(key, end) < 0
+  return {
+    entries: entries.filter(({ key }) => isBefore(key)),
+    next: next !== undefined && isBefore(next) ? next : undefined
   }
 }

@@ -32,6 +32,12 @@ export async function withRouter<T>(
   }
 }
 
+/** The public API on the router of `withRouter`, with strong reads that wait out an overload. */
+export function clientOn(router: RequestRouter, timeoutMs: number): KeyMesh<Uint8Array> {
+  const defaults = { timeoutMs, consistency: 'strong', retryOverloaded: true } as const
+  return openKeyMesh(backendOf(router), defaults, bytes)
+}
+
 /** Returns the cluster view of the first node that responds. */
 export async function fetchView(
   connection: ConnectionSettings,

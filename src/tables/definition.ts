@@ -130,7 +130,7 @@ export function checkColumns(value: unknown, subject: string): readonly string[]
   throw invalid(`${subject} has a column twice: ${describeNames(columns)}`)
 }
 
-function checkName(name: string, subject: string): void {
+export function checkName(name: string, subject: string): void {
   if (NAME.test(name)) return
   throw invalid(
     `the name of ${subject} must have 1 to 64 letters, digits, "_", "." or "-", not ` +

@@ -29,7 +29,8 @@ export const SCENARIOS = [
   'tables',
   'lost-tokens',
   'export',
-  'backup'
+  'backup',
+  'names'
 ] as const
 
 const FENCE = /^([ \t]*)(```+|~~~+)([^\n]*)\n(.*?)^[ \t]*\2$/gms

@@ -3,6 +3,11 @@ import { type CliCommand, options } from '../command-spec.ts'
 import { anyText, count, duration, flag, setting } from '../settings.ts'
 
 const BASE64URL = flag('base64url', 'read prefixes as unpadded base64url, for binary keys')
+const namesFor = (verb: string) => [
+  setting('table', 'NAME', `${verb} only this table; P is then the prefix of its store`),
+  setting('folder', 'PATH', `${verb} only the files in this folder and its subfolders`),
+  setting('file', 'PATH', `${verb} only this file`)
+]
 const FILES = ['FILE...', 'the backup; - reads standard input'] as const
 
 const backup: CliCommand = {
@@ -15,16 +20,19 @@ keeps serving. The file appears only when it is complete. Unless --timeout is
 given, each request waits up to a minute for its partition.`,
   options: options(CLIENT_SETTINGS, [
     anyText('prefix', 'P', 'save only keys that begin with P'),
-    setting('since', 'FILE', 'save only the changes since this earlier backup'),
+    ...namesFor('save'),
+    setting('since', 'FILE', 'save only the changes since this backup, and keep its options'),
     flag('withUsers', 'also save users and roles'),
-    duration('every', 'write a full backup now, and again every TIME until Ctrl-C'),
+    duration('every', 'write a backup now, and again every TIME until Ctrl-C'),
+    duration('fullEvery', 'with --every, write incremental backups, and a full one every TIME'),
     count('keep', 'N', 'with --every, keep only the newest N backups (default: all)'),
     BASE64URL
   ]),
   examples: [
     'keymesh backup monday.backup',
     'keymesh backup --since monday.backup tuesday.backup',
-    'keymesh backup --every 1h --keep 24 /var/backups/keymesh'
+    'keymesh backup --folder photos photos.backup',
+    'keymesh backup --every 1h --full-every 1d --keep 48 /var/backups/keymesh'
   ],
   run: async (invocation) =>
     invocation.values.has('every')
@@ -53,10 +61,13 @@ const restore: CliCommand = {
   description: `Checks the backup, then writes its keys over those in the cluster. Other keys
 stay. The restore ends all locks and watches on the restored range. For an
 incremental backup, earlier backups in the same directory are found
-automatically. An interrupted restore can be run again.`,
+automatically. Files and tables stay consistent, and may be in use. An
+interrupted restore can be run again.`,
   options: options(CLIENT_SETTINGS, [
     anyText('prefix', 'P', "restore only keys that begin with P (default: the backup's prefix)"),
     anyText('toPrefix', 'Q', 'replace the prefix P of each key with Q'),
+    ...namesFor('restore'),
+    setting('to', 'NAME', 'restore the table, folder or file under this name'),
     flag('deleteOthers', 'delete keys that have the prefix but are not in the backup'),
     flag('yes', 'do not ask before deleting keys'),
     flag('withUsers', 'restore the users of the backup even if a prefix is given'),
@@ -65,6 +76,7 @@ automatically. An interrupted restore can be run again.`,
   examples: [
     'keymesh restore tuesday.backup',
     'keymesh restore monday.backup --prefix user: --to-prefix old/user:',
+    'keymesh restore monday.backup --table users --to users_monday',
     'keymesh restore monday.backup --delete-others  # exactly the keys of the backup'
   ],
   run: async (invocation) => (await import('./restore.ts')).restore(invocation)

@@ -9,7 +9,7 @@ import type { BackupHeader } from '../../backup/file-format.ts'
 import { BackupReader, type ByteSource, InvalidBackup } from '../../backup/file-reader.ts'
 import { errorCode, errorMessage } from '../../platform/errors.ts'
 import { InvalidOptions } from '../../server/options.ts'
-import { PARTIAL_SUFFIX, STANDARD_STREAM, withDiskFault } from './output-file.ts'
+import { PARTIAL_SUFFIX, STANDARD_STREAM, type Write, withDiskFault } from './output-file.ts'
 
 /** When searching a directory for an earlier backup, skip files that fail with these errors. */
 const UNREADABLE = new Set(['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'ELOOP'])
@@ -62,6 +62,11 @@ export class InputFiles implements AsyncDisposable {
       chains.unshift(chain)
     }
     return chains
+  }
+
+  /** Stores what `produce` writes in an unlinked temporary file, and opens that. */
+  async temporary(name: string, produce: (write: Write) => Promise<unknown>): Promise<ByteSource> {
+    return sourceOf(name, await this.#writeTemporary(produce), this.#signal)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -128,14 +133,20 @@ export class InputFiles implements AsyncDisposable {
   }
 
   /** Copies a pipe into an unlinked temporary file, so that the input can be read repeatedly. */
-  async #copyOf(input: Readable): Promise<FileHandle> {
-    const path = join(tmpdir(), `keymesh-${randomUUID()}`)
+  #copyOf(input: Readable): Promise<FileHandle> {
     const chunks = this.#signal === undefined ? input : addAbortSignal(this.#signal, input)
+    return this.#writeTemporary(async (write) => {
+      for await (const chunk of chunks) await write(chunk as Uint8Array)
+    })
+  }
+
+  async #writeTemporary(produce: (write: Write) => Promise<unknown>): Promise<FileHandle> {
+    const path = join(tmpdir(), `keymesh-${randomUUID()}`)
     return await withDiskFault(`copy the input to ${tmpdir()} (see TMPDIR)`, async () => {
       const handle = await open(path, 'wx+', 0o600)
       this.#handles.push(handle)
       await unlink(path)
-      for await (const chunk of chunks) await handle.writeFile(chunk as Uint8Array)
+      await produce((bytes) => handle.writeFile(bytes))
       return handle
     }).finally(() => this.#signal?.throwIfAborted())
   }

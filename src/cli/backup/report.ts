@@ -1,4 +1,5 @@
 import type { BackupSummary } from '../../backup/create.ts'
+import { describeScope } from '../../backup/scope.ts'
 import { quoteKey } from '../../backup/selection.ts'
 import { jsonBytes } from '../../http/json-bytes.ts'
 import { formatCount } from '../progress.ts'
@@ -18,6 +19,7 @@ export function reportJson({ name, size, header, counts, hasUsers }: FileReport)
     cluster: header.cluster,
     time: new Date(header.time).toISOString(),
     prefix: jsonBytes(header.prefix),
+    ...(header.scope && { [header.scope.kind]: header.scope.name }),
     since: header.base?.path ?? null,
     keys: counts.put,
     deleted: counts.delete,
@@ -27,12 +29,13 @@ export function reportJson({ name, size, header, counts, hasUsers }: FileReport)
 }
 
 export function reportLine({ name, size, header, counts, hasUsers }: FileReport): string {
-  const { base, prefix, time } = header
+  const { base, prefix, scope, time } = header
   const facts = [
     base === undefined
       ? `full backup of ${formatCount(counts.put, 'key')}`
       : `${formatCount(counts.put, 'changed key')} and ` +
         `${formatCount(counts.delete, 'deletion')} since ${base.path}`,
+    ...(scope ? [describeScope(scope)] : []),
     ...(prefix.length > 0 ? [`prefix ${quoteKey(prefix)}`] : []),
     ...(hasUsers ? ['with users'] : []),
     formatRoundedSize(size),

@@ -1,45 +1,45 @@
 import process from 'node:process'
 import { createInterface } from 'node:readline'
 import { fetchFullMap, importUsers } from '../../auth/administration.ts'
-import { readChain } from '../../backup/file-reader.ts'
-import { type Batches, mapBatches } from '../../backup/merge.ts'
-import { RedisPlacements } from '../../backup/redis-placements.ts'
-import { Restorer } from '../../backup/restore.ts'
-import { quoteKey, type Selection, select, selectionOf } from '../../backup/selection.ts'
+import { IndexedBackup } from '../../backup/indexed-backup.ts'
+import { Restorer, type RestoreTarget } from '../../backup/restore.ts'
+import { noTotals, RestorePlan, type Totals } from '../../backup/restore-plan.ts'
+import { isSameScope, SCOPE_KINDS } from '../../backup/scope.ts'
+import { quoteKey } from '../../backup/selection.ts'
 import { policyOf } from '../../protocol/access/policy.ts'
-import type { BackupRecord } from '../../protocol/backup/records.ts'
 import { equalBytes } from '../../protocol/bytes.ts'
 import { errorOf, failure } from '../../protocol/errors.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { awaitEnforcement } from '../access/changes.ts'
 import type { ConnectionSettings } from '../client-settings.ts'
-import { withRouter } from '../connection.ts'
+import { clientOn, withRouter } from '../connection.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { escapeControls } from '../table.ts'
 import { incomplete } from './incomplete.ts'
-import { type Chain, InputFiles, readersOf, requireComplete } from './input-files.ts'
+import { type Chain, InputFiles, requireComplete } from './input-files.ts'
+import { type Choice, NAME_ADVICE, readChoice, requireSaved } from './names.ts'
 import { STANDARD_STREAM } from './output-file.ts'
 import { readPrefix, targetOf } from './target.ts'
 
-interface Job extends Invocation {
+interface Job extends Invocation, Choice {
   readonly chain: Chain
-  readonly selection: Selection
-  readonly restorer: Restorer
+  readonly backup: IndexedBackup
 }
 
-interface Totals {
-  restored: number
-  expired: number
-  deleted: number
-  users: Uint8Array | undefined
+interface Outcome extends Totals {
+  readonly skipped: number
+  readonly users: Uint8Array | undefined
 }
+
+/** A file or row takes roughly as long as this many plain keys. */
+const STEPS_PER_ITEM = 10
 
 const DECLINED: CommandResult = {
-  json: () => ({ restored: 0, expired: 0, deleted: 0, users: false }),
+  json: () => ({ ...noTotals(), skipped: 0, users: false }),
   plain: () => 'nothing was changed',
   exitCode: EXIT.no
 }
@@ -47,39 +47,45 @@ const DECLINED: CommandResult = {
 /** `keymesh restore FILE...`. The files are read completely before the first write. */
 export async function restore(invocation: Invocation): Promise<CommandResult> {
   const { args, values, connection, signal } = invocation
-  const [prefix, toPrefix] = [readPrefix(values, 'prefix'), readPrefix(values, 'toPrefix')]
   await using inputs = new InputFiles(signal)
   const chain = newestChain(await inputs.chainsOf(await inputs.openAll(args)))
-  const { header } = chain.newest
-  const selection = selectionOf(header.prefix, prefix, toPrefix)
+  const choice = readChoice(values, chain.newest.header)
   return await withRouter(connection, signal, async (router) => {
-    const target = { ...targetOf(router, invocation), prefix: selection.to }
-    const restorer = new Restorer(router, target)
-    const job = { ...invocation, chain, selection, restorer }
-    const placements = new RedisPlacements()
-    const planned = await readRecords(job, 'checking', async (records) => {
-      for await (const batch of records) {
-        signal.throwIfAborted()
-        for (const record of batch) if (record.type === 'put') placements.add(record)
-      }
-    })
-    const users = usersToRestore(job, planned)
-    if (prefix?.length && planned.restored + planned.expired + planned.deleted === 0) {
-      const message = `the backup has no key that begins with ${quoteKey(prefix)}`
-      throw errorOf(failure('not_found', message))
-    }
-    if (planned.deleted > 0 && !(await confirmDeletion(job, planned.deleted))) return DECLINED
-    for (const warning of await placements.apply(router, target.timeoutMs)) printMessage(warning)
-    await restorer.begin(header)
-    try {
-      const totals = await readRecords(job, 'restoring', (records) => restorer.write(records))
-      if (users !== undefined)
-        await restoreUsers(router, users, { ...connection, timeoutMs: target.timeoutMs })
-      return resultOf({ ...totals, users }, new Date(header.time).toISOString())
-    } catch (error) {
-      throw incomplete('restore', error, signal)
-    }
+    const target = { ...targetOf(router, invocation), prefix: choice.selection.to }
+    const backup = await readBackup(chain, connection.isQuiet)
+    await requireSaved(backup, choice)
+    return await run({ ...invocation, ...choice, chain, backup }, router, target)
   })
+}
+
+async function run(job: Job, router: RequestRouter, target: RestoreTarget): Promise<CommandResult> {
+  const { backup, selection, named, values, connection, signal } = job
+  const { timeoutMs } = target
+  const users = usersToRestore(job)
+  const restorer = new Restorer(router, target)
+  let skipped = 0
+  const onSkipped = (message: string): void => {
+    skipped++
+    printMessage(message)
+  }
+  const request = {
+    ...{ kv: clientOn(router, timeoutMs), call: { signal, timeout: timeoutMs }, now: Date.now },
+    ...{ backup, selection, named: named?.store, restorer, onSkipped },
+    deletesOthers: values.get('deleteOthers') === true
+  }
+  const [planned, totals] = [noTotals(), noTotals()]
+  const plan = await showTotals(job, planned, undefined, () => RestorePlan.check(request, planned))
+  requireKeys(job, planned)
+  if (planned.deleted > 0 && !(await confirmDeletion(job, planned.deleted))) return DECLINED
+  for (const warning of await plan.placements.apply(router, timeoutMs)) printMessage(warning)
+  await restorer.begin(job.chain.newest.header)
+  try {
+    await showTotals(job, totals, planned, () => plan.run(totals))
+    if (users !== undefined) await restoreUsers(router, users, { ...connection, timeoutMs })
+    return resultOf(job, { ...totals, skipped, users })
+  } catch (error) {
+    throw incomplete('restore', error, signal)
+  }
 }
 
 /**
@@ -93,7 +99,8 @@ function newestChain(chains: readonly Chain[]): Chain {
   for (const { newest: older } of chains.slice(0, -1)) {
     if (
       older.header.cluster !== header.cluster ||
-      !equalBytes(older.header.prefix, header.prefix)
+      !equalBytes(older.header.prefix, header.prefix) ||
+      !isSameScope(older.header.scope, header.scope)
     ) {
       throw new InvalidOptions(
         `${older.name} and ${name} are backups of different clusters or prefixes; restore ` +
@@ -105,46 +112,59 @@ function newestChain(chains: readonly Chain[]): Chain {
   return chain
 }
 
-/** Passes the records of the restore to `consume`, and counts them. */
-function readRecords(
-  { chain, selection, restorer, values, connection }: Job,
-  label: string,
-  consume: (records: Batches<BackupRecord>) => Promise<void>
-): Promise<Totals> {
-  return withProgress({ label, isQuiet: connection.isQuiet }, async (progress) => {
-    const readers = await readersOf(chain)
-    const size = chain.files.reduce((sum, file) => sum + file.size, 0)
-    const selected = select(readChain(readers), selection)
-    const all = values.get('deleteOthers') === true ? restorer.withDeletions(selected) : selected
-    const totals: Totals = { restored: 0, expired: 0, deleted: 0, users: undefined }
-    const counted = mapBatches(all, (batch) => {
-      addTo(totals, batch, Date.now())
-      progress.keys = totals.restored
-      progress.bytes = readers.reduce((sum, { bytesRead }) => sum + bytesRead, 0)
+function readBackup({ files }: Chain, isQuiet: boolean): Promise<IndexedBackup> {
+  const size = files.reduce((sum, file) => sum + file.size, 0)
+  return withProgress({ label: 'verifying', isQuiet }, (progress) =>
+    IndexedBackup.open(files, (bytes) => {
+      progress.bytes += bytes
       progress.fraction = progress.bytes / size
-      return batch
     })
-    await consume(counted)
-    return { ...totals, users: readers.at(-1)?.users }
+  )
+}
+
+/** Shows `totals` while `work` updates them. `planned` is undefined during the check. */
+function showTotals<T>(
+  { connection: { isQuiet } }: Job,
+  totals: Totals,
+  planned: Totals | undefined,
+  work: () => Promise<T>
+): Promise<T> {
+  const stepsOf = ({ restored, files, rows }: Totals): number =>
+    restored + STEPS_PER_ITEM * (files + rows)
+  return withProgress({ label: planned ? 'restoring' : 'checking', isQuiet }, (progress) => {
+    Object.defineProperties(progress, {
+      keys: { get: () => totals.restored },
+      fraction: { get: () => planned && stepsOf(totals) / Math.max(1, stepsOf(planned)) }
+    })
+    return work()
   })
 }
 
-function addTo(totals: Totals, records: readonly BackupRecord[], now: number): void {
-  for (const record of records) {
-    if (record.type === 'delete') totals.deleted++
-    if (record.type !== 'put') continue
-    if (record.expiresAt !== undefined && record.expiresAt <= now) totals.expired++
-    else totals.restored++
-  }
+function requireKeys({ values, named }: Job, { restored, expired, deleted }: Totals): void {
+  const prefix = readPrefix(values, 'prefix')
+  if (named !== undefined || !prefix?.length || restored + expired + deleted > 0) return
+  const message = `the backup has no key that begins with ${quoteKey(prefix)}; ${NAME_ADVICE}`
+  throw errorOf(failure('not_found', message))
 }
 
-/** A restore of selected keys leaves the users alone, unless `--with-users` is given. */
-function usersToRestore({ values, chain }: Job, { users }: Totals): Uint8Array | undefined {
-  if (values.get('withUsers') !== true) {
-    return values.has('prefix') || values.has('toPrefix') ? undefined : users
+/**
+ * A restore of selected keys leaves the users alone, unless `--with-users` is given. Users that
+ * only an earlier backup of the chain has need that option too: some may have been removed since.
+ */
+function usersToRestore({ values, chain, backup }: Job): Uint8Array | undefined {
+  const { newest, files } = chain
+  const last = backup.users.findLastIndex((users) => users !== undefined)
+  if (values.get('withUsers') === true) {
+    if (last >= 0) return backup.users[last]
+    throw new InvalidOptions(`--with-users: ${newest.name} was written without users`)
   }
-  if (users !== undefined) return users
-  throw new InvalidOptions(`--with-users: ${chain.newest.name} was written without users`)
+  if (['prefix', 'toPrefix', ...SCOPE_KINDS].some((name) => values.has(name))) return undefined
+  if (last >= 0 && last < files.length - 1) {
+    printMessage(
+      `${newest.name} has no users; to restore those of ${files[last]?.name}, add --with-users`
+    )
+  }
+  return backup.users.at(-1)
 }
 
 async function confirmDeletion(job: Job, count: number): Promise<boolean> {
@@ -183,15 +203,22 @@ async function restoreUsers(
   )
 }
 
-function resultOf({ restored, expired, deleted, users }: Totals, time: string): CommandResult {
+function resultOf({ chain, named }: Job, outcome: Outcome): CommandResult {
+  const { restored, expired, deleted, files, rows, skipped, users } = outcome
+  const time = new Date(chain.newest.header.time).toISOString()
+  const items = [formatCount(files, 'file'), formatCount(rows, 'row')]
+  const among = items.filter((item) => !item.startsWith('0'))
+  const keys = formatCount(restored, 'key') + (among.length > 0 ? ` (${among.join(', ')})` : '')
+  const what = named === undefined ? keys : items[named.scope.kind === 'table' ? 1 : 0]
   const facts = [
-    `restored ${formatCount(restored, 'key')}${users ? ' and the users' : ''} as of ${time}`,
+    `restored ${what}${users ? ' and the users' : ''} as of ${time}`,
     ...(expired > 0 ? [`${formatCount(expired, 'key')} expired since then`] : []),
-    ...(deleted > 0 ? [`deleted ${formatCount(deleted, 'other key')}`] : [])
+    ...(deleted > 0 ? [`deleted ${formatCount(deleted, 'other key')}`] : []),
+    ...(skipped > 0 ? [`${formatCount(skipped, 'item')} could not be restored`] : [])
   ]
   return {
-    json: () => ({ restored, expired, deleted, users: users !== undefined, time }),
+    json: () => ({ ...outcome, users: users !== undefined, time }),
     plain: () => facts.join('; '),
-    exitCode: EXIT.done
+    exitCode: skipped > 0 ? EXIT.no : EXIT.done
   }
 }

@@ -2,17 +2,28 @@ import { existsSync, realpathSync } from 'node:fs'
 import { dirname, relative } from 'node:path'
 import { exportUsers } from '../../auth/administration.ts'
 import { type BackupOptions, createBackup } from '../../backup/create.ts'
+import { hasUsers } from '../../backup/file-reader.ts'
+import {
+  defaultPrefixOf,
+  describeScope,
+  isSameScope,
+  keyPrefixOf,
+  type Scope
+} from '../../backup/scope.ts'
 import { quoteKey } from '../../backup/selection.ts'
-import { equalBytes } from '../../protocol/bytes.ts'
+import { type Cluster, describeStore, storeAround } from '../../backup/stores/locate.ts'
+import { equalBytes, utf8 } from '../../protocol/bytes.ts'
+import { errorOf, failure } from '../../protocol/errors.ts'
 import type { ClusterId } from '../../protocol/ids.ts'
 import { InvalidOptions } from '../../server/options.ts'
-import { withRouter } from '../connection.ts'
-import { NO_PREFIX } from '../input.ts'
+import { descriptorKey } from '../../tables/catalogue.ts'
+import { clientOn, withRouter } from '../connection.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
 import { type Chain, InputFiles, readersOf } from './input-files.ts'
+import { readScope, storePrefixOf } from './names.ts'
 import { isStandardOutput, type Write, withOutput } from './output-file.ts'
 import { type FileReport, reportJson, reportLine } from './report.ts'
 import { readPrefix, targetOf } from './target.ts'
@@ -20,6 +31,8 @@ import { readPrefix, targetOf } from './target.ts'
 interface Job {
   readonly path: string
   readonly prefix: Uint8Array
+  readonly scope: Scope | undefined
+  readonly withUsers: boolean
   readonly chain: Chain | undefined
 }
 
@@ -30,49 +43,94 @@ export async function backup(invocation: Invocation): Promise<CommandResult | St
   if (path === '')
     throw new InvalidOptions('the file name is empty; give a path, or - for standard output')
   if (values.has('keep')) throw new InvalidOptions('--keep needs --every')
-  const result = await saveTo(path, invocation)
+  if (values.has('fullEvery')) throw new InvalidOptions('--full-every needs --every')
+  const result = await saveTo(path, invocation, values.get('since') as string | undefined)
   if (!isStandardOutput(path)) return result
   // Standard output carries the backup, so the report goes to standard error.
   sinkFor(2).write(`${values.get('json') ? JSON.stringify(result.json()) : result.plain()}\n`)
   return { type: 'streamed', exitCode: EXIT.done }
 }
 
-export async function saveTo(path: string, invocation: Invocation): Promise<CommandResult> {
+/**
+ * An incremental backup, which builds on `since`, keeps the prefix, scope and users of that one.
+ */
+export async function saveTo(
+  path: string,
+  invocation: Invocation,
+  since?: string
+): Promise<CommandResult> {
   const { values, signal } = invocation
-  const since = values.get('since') as string | undefined
   await using inputs = new InputFiles(signal)
   const [chain] = await inputs.chainsOf(await inputs.openAll(since === undefined ? [] : [since]))
-  const prefix = readPrefix(values, 'prefix') ?? chain?.newest.header.prefix ?? NO_PREFIX
-  if (chain !== undefined) checkBase(chain, path, prefix)
-  const report = await withOutput(path, (write) => run({ path, prefix, chain }, invocation, write))
+  const earlier = chain?.newest.header
+  const scope = readScope(values) ?? earlier?.scope
+  const prefix =
+    readPrefix(values, 'prefix') ?? earlier?.prefix ?? utf8(scope ? defaultPrefixOf(scope) : '')
+  if (scope !== undefined) storePrefixOf(prefix)
+  let withUsers = values.get('withUsers') === true
+  for (const file of chain?.files ?? []) withUsers ||= await hasUsers(file)
+  const job = { path, prefix, scope, withUsers, chain }
+  if (chain !== undefined) checkBase(chain, job)
+  const report = await withOutput(path, (write) => run(job, invocation, write))
   return { json: () => reportJson(report), plain: () => reportLine(report), exitCode: EXIT.done }
 }
 
 function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport> {
-  const { values, connection, signal } = invocation
+  const { connection, signal } = invocation
+  const { prefix, scope, withUsers } = job
   return withRouter(connection, signal, async (router) => {
     const target = targetOf(router, invocation)
+    const cluster = { kv: clientOn(router, target.timeoutMs), call: { signal } }
     const base = await baseOf(job, target.cluster)
-    const hasUsers = values.get('withUsers') === true
-    const users = hasUsers ? await exportUsers(router, target.timeoutMs) : undefined
-    return await withProgress({ label: 'saving', ...connection }, async (progress) => {
+    if (scope !== undefined && base === undefined) await requireStored(cluster, prefix, scope)
+    const users = withUsers ? await exportUsers(router, target.timeoutMs) : undefined
+    const report = await withProgress({ label: 'saving', ...connection }, async (progress) => {
       const onProgress = (keys: number, total: number): void => {
         progress.keys = keys
         progress.fraction = total > 0 ? keys / total : undefined
       }
-      const options = { ...target, prefix: job.prefix, base, users, onProgress }
+      const options = { ...target, prefix, scope, base, users, onProgress }
       const summary = await createBackup(router, options, (bytes) => {
         progress.bytes += bytes.length
         return write(bytes)
       })
       const name = isStandardOutput(job.path) ? 'standard output' : job.path
-      return { ...summary, name, size: progress.bytes, hasUsers }
+      return { ...summary, name, size: progress.bytes, hasUsers: withUsers }
     })
+    if (scope === undefined) await warnAboutPrefix(cluster, prefix, report.keys)
+    return report
   })
 }
 
-function checkBase({ files, newest }: Chain, path: string, prefix: Uint8Array): void {
-  const saved = newest.header.prefix
+/** Rejects with `not_found`, so that a mistyped name does not replace an earlier backup. */
+async function requireStored({ kv, call }: Cluster, prefix: Uint8Array, scope: Scope) {
+  const store = kv.namespace(prefix)
+  const { kind, name } = scope
+  if (kind === 'folder') {
+    for await (const _ of store.scan({ prefix: keyPrefixOf(scope), limit: 1, ...call })) return
+  } else if (await store.has(kind === 'table' ? descriptorKey(name) : keyPrefixOf(scope), call)) {
+    return
+  }
+  const advice = `see "keymesh ${kind === 'table' ? 'table' : 'files'} list"`
+  const message = `there is no ${describeScope(scope)} below ${quoteKey(prefix)}; ${advice}`
+  throw errorOf(failure('not_found', message))
+}
+
+async function warnAboutPrefix(cluster: Cluster, prefix: Uint8Array, keys: number): Promise<void> {
+  const store = prefix.length > 0 ? await storeAround(cluster, prefix) : undefined
+  const isPart = store !== undefined && utf8(store.prefix).length < prefix.length
+  const part = isPart ? `is only a part of ${describeStore(store)}; ${store.layer.advice}` : ''
+  if (keys === 0) {
+    const reason = prefix.length > 0 ? `no key begins with ${quoteKey(prefix)}` : 'there is no key'
+    printMessage(`the backup is empty: ${reason}${isPart ? `. That prefix ${part}` : ''}`)
+  } else if (isPart) printMessage(`the prefix ${quoteKey(prefix)} ${part}`)
+}
+
+function checkBase({ files, newest }: Chain, { path, prefix, scope }: Job): void {
+  const { prefix: saved, scope: own } = newest.header
+  if (scope !== undefined && !isSameScope(own, scope)) {
+    throw new InvalidOptions(`${newest.name} is not a backup of the ${describeScope(scope)}`)
+  }
   if (!equalBytes(saved, prefix)) {
     throw new InvalidOptions(
       `--prefix is ${quoteKey(prefix)}, but ${newest.name} has the prefix ${quoteKey(saved)}`

@@ -1,11 +1,15 @@
+import { existsSync } from 'node:fs'
 import { access, constants, mkdir, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
+import type { BackupHeader } from '../../backup/file-format.ts'
+import { InvalidBackup } from '../../backup/file-reader.ts'
+import { isSameScope } from '../../backup/scope.ts'
 import { errorMessage } from '../../platform/errors.ts'
 import { removeTemporary } from '../../platform/temporary-files.ts'
 import { equalBytes } from '../../protocol/bytes.ts'
 import { InvalidOptions } from '../../server/options.ts'
-import { printFailure, printResult } from '../output.ts'
+import { printFailure, printMessage, printResult } from '../output.ts'
 import { EXIT, type Invocation, type StreamedResult, toCommandFailure } from '../result.ts'
 import { formatDuration } from '../units.ts'
 import { peekHeader } from './input-files.ts'
@@ -15,7 +19,15 @@ import { saveTo } from './save.ts'
 interface Schedule {
   readonly directory: string
   readonly everyMs: number
+  /** The backups between two full ones are incremental. */
+  readonly fullEveryMs: number
   readonly keep: number
+}
+
+/** The last backup of this process, and when the full backup of its chain began. */
+interface Previous {
+  readonly path: string
+  readonly fullAt: number
 }
 
 const EVERY_MS_MIN = 1_000
@@ -28,15 +40,17 @@ const ABANDONED_MS = 3_600_000
 const COMPLETE = /^keymesh-\d{8}T\d{6}\.\d{3}Z\.backup$/
 const PARTIAL = /^keymesh-\d{8}T\d{6}\.\d{3}Z\.backup\.[0-9a-f]{8}\.partial$/
 
-/** `keymesh backup --every TIME DIR`: writes full backups until a signal arrives. */
+/** `keymesh backup --every TIME DIR`: writes backups until a signal arrives. */
 export async function schedule(invocation: Invocation): Promise<StreamedResult> {
   const { signal } = invocation
   const plan = await prepare(invocation)
   try {
-    for (;;) {
+    for (let previous: Previous | undefined; ; ) {
       const startedAt = performance.now()
-      const isSaved = await saveOnce(plan, invocation)
-      const dueAt = startedAt + (isSaved ? plan.everyMs : Math.min(plan.everyMs, RETRY_MS))
+      const base = usableBase(plan, previous, startedAt)
+      const path = await saveOnce(plan, invocation, base?.path)
+      if (path !== undefined) previous = { path, fullAt: base?.fullAt ?? startedAt }
+      const dueAt = startedAt + (path ? plan.everyMs : Math.min(plan.everyMs, RETRY_MS))
       for (let now = performance.now(); now < dueAt; now = performance.now()) {
         await delay(Math.min(dueAt - now, DELAY_MS_MAX), undefined, { signal })
       }
@@ -51,7 +65,11 @@ async function prepare({ args, values }: Invocation): Promise<Schedule> {
   const [directory = ''] = args
   const everyMs = values.get('every') as number
   const keep = (values.get('keep') as number | undefined) ?? Number.POSITIVE_INFINITY
-  if (values.has('since')) throw new InvalidOptions('--every and --since cannot be combined')
+  const fullEveryMs = (values.get('fullEvery') as number | undefined) ?? everyMs
+  if (values.has('since')) {
+    throw new InvalidOptions('--every and --since cannot be combined; use --full-every')
+  }
+  if (fullEveryMs < everyMs) throw new InvalidOptions('--full-every: must be at least --every')
   if (directory === STANDARD_STREAM)
     throw new InvalidOptions('--every needs a directory, not "-" (standard output)')
   if (keep === 0) throw new InvalidOptions('--keep: must be at least 1')
@@ -65,49 +83,73 @@ async function prepare({ args, values }: Invocation): Promise<Schedule> {
     const message = `cannot write to the directory ${directory}: ${errorMessage(cause)}`
     throw new InvalidOptions(message, { cause })
   }
-  return { directory, everyMs, keep }
+  return { directory, everyMs, fullEveryMs, keep }
+}
+
+/** Returns `previous`, unless a full backup is due or that file is gone. */
+function usableBase(plan: Schedule, previous: Previous | undefined, now: number) {
+  if (previous === undefined || now - previous.fullAt >= plan.fullEveryMs) return undefined
+  return existsSync(previous.path) ? previous : undefined
 }
 
 /**
- * Saves one backup. If it fails for a possibly temporary reason, such as an outage or a full disk,
- * reports that and returns false.
+ * Saves one backup and returns its path. If it fails for a possibly temporary reason, such as an
+ * outage or a full disk, reports that and returns undefined.
  */
-async function saveOnce(plan: Schedule, invocation: Invocation): Promise<boolean> {
+async function saveOnce(
+  plan: Schedule,
+  invocation: Invocation,
+  since: string | undefined
+): Promise<string | undefined> {
   const isJson = invocation.values.get('json') === true
   const name = `keymesh-${new Date().toISOString().replace(/[-:]/g, '')}.backup`
+  const path = join(plan.directory, name)
   try {
-    const result = await saveTo(join(plan.directory, name), invocation)
+    const result = await saveTo(path, invocation, since).catch((error: unknown) => {
+      if (!(error instanceof InvalidBackup)) throw error
+      printMessage(`writing a full backup instead of an incremental one: ${error.message}`)
+      return saveTo(path, invocation)
+    })
     await withDiskFault(`delete old backups in ${plan.directory}`, () => prune(plan, name))
     await printResult(result, isJson)
-    return true
+    return path
   } catch (error) {
     const { exitCode, json } = toCommandFailure(error) ?? {}
     const mayPass = exitCode === EXIT.unavailable || exitCode === EXIT.fault
     if (!mayPass || json?.error.code === 'unauthenticated') throw error
     await printFailure(error, isJson)
-    return false
+    return undefined
   }
 }
 
 /**
- * Deletes old backups, but only those with the same cluster and prefix as `latest`. This keeps the
- * backups of a lost cluster after an empty cluster has replaced it.
+ * Deletes old backups, but only those with the same cluster, prefix and scope as `latest`. This
+ * keeps the backups of a lost cluster after an empty cluster has replaced it. A backup stays as
+ * long as a kept one builds on it.
  */
 async function prune({ directory, keep }: Schedule, latest: string): Promise<void> {
   const own = await peekHeader(join(directory, latest))
   if (own === undefined) return
-  const earlier: { readonly path: string; readonly counter: number }[] = []
+  const earlier: { readonly path: string; readonly header: BackupHeader }[] = []
   for (const name of await readdir(directory)) {
     const path = join(directory, name)
     if (PARTIAL.test(name) && Date.now() - (await stat(path)).mtimeMs > ABANDONED_MS)
       removeTemporary(path)
     if (!COMPLETE.test(name) || name === latest || keep === Number.POSITIVE_INFINITY) continue
     const header = await peekHeader(path)
-    if (header?.cluster === own.cluster && equalBytes(header.prefix, own.prefix)) {
-      earlier.push({ path, counter: header.counter })
+    if (
+      header?.cluster === own.cluster &&
+      equalBytes(header.prefix, own.prefix) &&
+      isSameScope(header.scope, own.scope)
+    ) {
+      earlier.push({ path, header })
     }
   }
   // Sort by revision counter, because the time in a file name may come from a wrong clock.
-  earlier.sort((a, b) => b.counter - a.counter)
-  for (const { path } of earlier.slice(keep - 1)) await rm(path, { force: true })
+  earlier.sort((a, b) => b.header.counter - a.header.counter)
+  const needed = new Set([own.base?.id])
+  for (const [i, { path, header }] of earlier.entries()) {
+    if (i < keep - 1 || needed.has(header.id)) needed.add(header.base?.id)
+    else await rm(path, { force: true })
+  }
 }

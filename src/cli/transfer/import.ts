@@ -2,9 +2,11 @@ import { RedisPlacements } from '../../backup/redis-placements.ts'
 import { backendOf } from '../../client/keymesh.ts'
 import { concatBytes, equalBytes } from '../../protocol/bytes.ts'
 import { RemoteRedis } from '../../redis/remote-call.ts'
+import type { RequestRouter } from '../../routing/request-router.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { incomplete } from '../backup/incomplete.ts'
-import { withRouter } from '../connection.ts'
+import { InputFiles } from '../backup/input-files.ts'
+import { clientOn, withRouter } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
@@ -21,6 +23,7 @@ import {
 import { type CheckedRecord, writeAll } from './record-writer.ts'
 import { redisWritesOf } from './redis-values.ts'
 import { Source } from './source.ts'
+import { ImportedStores } from './stores.ts'
 
 const PROBLEMS_SHOWN_MAX = 10
 const LINES_PER_PROBLEM_MAX = 5
@@ -33,7 +36,7 @@ export async function importFile(invocation: Invocation): Promise<CommandResult>
     connection,
     signal
   } = invocation
-  const { isQuiet, timeoutMs } = connection
+  const { isQuiet } = connection
   const dryRun = values.get('dryRun') === true
   await using source = await Source.open(file, signal)
   const reader = new RecordReader(source, invocation)
@@ -44,34 +47,54 @@ export async function importFile(invocation: Invocation): Promise<CommandResult>
         'FIELD'
     )
   }
-  if (!dryRun) {
-    await withRouter(connection, signal, async (router) => {
-      for (const warning of await reader.placements.apply(router, timeoutMs)) printMessage(warning)
-      const writer = {
-        context: backendOf(router).context,
-        remote: new RemoteRedis(router),
-        timeoutMs
-      }
-      await withProgress({ label: 'importing', isQuiet }, (progress) =>
-        writeAll(reader.records(progress), writer)
-      ).catch((error: unknown) => {
-        throw incomplete('import', error, signal)
-      })
-    })
-  }
+  const failed = dryRun
+    ? 0
+    : await withRouter(connection, signal, (router) => write(reader, router, invocation))
   const { keys, expired } = reader
-  const skipped = expired === 0 ? '' : `; skipped ${formatCount(expired, 'expired key')}`
+  const facts = [
+    `${dryRun ? 'would import' : 'imported'} ${formatCount(keys, 'key')}`,
+    ...(expired > 0 ? [`skipped ${formatCount(expired, 'expired key')}`] : []),
+    ...(failed > 0 ? [`${formatCount(failed, 'item')} could not be imported`] : [])
+  ]
   return {
-    json: () => ({ keys, expired, dryRun }),
-    plain: () => `${dryRun ? 'would import' : 'imported'} ${formatCount(keys, 'key')}${skipped}`,
-    exitCode: EXIT.done
+    json: () => ({ keys, expired, dryRun, ...(failed > 0 && { skipped: failed }) }),
+    plain: () => facts.join('; '),
+    exitCode: failed > 0 ? EXIT.no : EXIT.done
   }
+}
+
+/** Returns the number of files, tables and indexes that had to be left out. */
+async function write(
+  reader: RecordReader,
+  router: RequestRouter,
+  { connection: { isQuiet, timeoutMs }, signal }: Invocation
+): Promise<number> {
+  const { stores } = reader
+  await using files = new InputFiles(signal)
+  await withProgress(
+    { label: 'checking stores', isQuiet: isQuiet || !stores.mayExist },
+    (progress) =>
+      stores.check(
+        { kv: clientOn(router, timeoutMs), call: { signal } },
+        files,
+        reader.records(progress)
+      )
+  )
+  for (const warning of await reader.placements.apply(router, timeoutMs)) printMessage(warning)
+  const writer = { context: backendOf(router).context, remote: new RemoteRedis(router), timeoutMs }
+  return await withProgress({ label: 'importing', isQuiet }, async (progress) => {
+    await writeAll(stores.without(reader.records(progress)), writer)
+    return await stores.write()
+  }).catch((error: unknown) => {
+    throw incomplete('import', error, signal)
+  })
 }
 
 class RecordReader {
   keys = 0
   expired = 0
   readonly placements = new RedisPlacements()
+  readonly stores = new ImportedStores()
   readonly ignoredFields = new Set<string>()
   readonly #source: Source
   readonly #invocation: Invocation
@@ -96,7 +119,10 @@ class RecordReader {
       if (lines.length < LINES_PER_PROBLEM_MAX) lines.push(line)
       if (problems.size < PROBLEMS_SHOWN_MAX) problems.set(reason, lines)
     })
-    for await (const record of records) this.placements.add(record)
+    for await (const record of records) {
+      this.placements.add(record)
+      this.stores.add(record)
+    }
     if (refused === 0) return
     const list = [...problems]
       .map(([reason, lines]) => `Line ${lines.join(', line ')}: ${reason}`)

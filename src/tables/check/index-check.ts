@@ -171,9 +171,9 @@ export class IndexCheck {
   }
 }
 
-function decodeRow(value: Uint8Array): Row | undefined {
+export function decodeRow(value: Uint8Array | undefined): Row | undefined {
   try {
-    const row: unknown = ROW_CODEC.decode(value)
+    const row: unknown = value && ROW_CODEC.decode(value)
     return isObject(row) ? row : undefined
   } catch {
     return undefined

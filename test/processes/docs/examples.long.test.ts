@@ -68,6 +68,7 @@ test('a store is backed up and restored', async () => {
   const environment = { KEYMESH_SEED: await node.listening(), KEYMESH_TIMEOUT: '30s' }
   await openTerminal({}, environment).runExample(scenario('backup'))
   await openTerminal({}, environment).runExample(scenario('export'))
+  await openTerminal({}, environment).runExample(scenario('names'))
 })
 
 test('the same command on three machines forms one cluster', async () => {

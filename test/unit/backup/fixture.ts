@@ -1,4 +1,4 @@
-import { BackupReader } from '../../../src/backup/file-reader.ts'
+import { BackupReader, type ByteSource } from '../../../src/backup/file-reader.ts'
 import type { Batches } from '../../../src/backup/merge.ts'
 import { concatBytes } from '../../../src/protocol/bytes.ts'
 
@@ -11,10 +11,13 @@ export async function capture(
   return concatBytes(parts)
 }
 
-export function readerOf(file: Uint8Array): Promise<BackupReader> {
+export function sourceOf(file: Uint8Array): ByteSource {
   const read = (at: number, length: number) => Promise.resolve(file.subarray(at, at + length))
-  return BackupReader.open({ name: 'FILE', read })
+  return { name: 'FILE', read }
 }
+
+export const readerOf = (file: Uint8Array): Promise<BackupReader> =>
+  BackupReader.open(sourceOf(file))
 
 export async function collect<T>(batches: Batches<T>): Promise<T[]> {
   const items: T[] = []

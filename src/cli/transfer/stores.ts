@@ -1,0 +1,118 @@
+import { type BackupHeader, writeBackupFile } from '../../backup/file-format.ts'
+import type { ByteSource } from '../../backup/file-reader.ts'
+import { IndexedBackup, type Put, prefixOfMarker } from '../../backup/indexed-backup.ts'
+import { batched } from '../../backup/merge.ts'
+import { FILES_LAYER, type Layer, layerOf } from '../../backup/stores/layers.ts'
+import {
+  type Cluster,
+  checkTarget,
+  type LocatedStore,
+  StoreFinder
+} from '../../backup/stores/locate.ts'
+import { ownerTest, StoreSet } from '../../backup/stores/store-set.ts'
+import { CHUNKS, FILES } from '../../files/layout.ts'
+import { recordSize } from '../../protocol/backup/records.ts'
+import { compareBytes, equalBytes, utf8, utf8Text } from '../../protocol/bytes.ts'
+import type { InputFiles } from '../backup/input-files.ts'
+import { NO_PREFIX } from '../input.ts'
+import { printMessage } from '../output.ts'
+import type { KeyRecord } from './record.ts'
+
+/** This many bytes of records are sorted in memory. */
+const RUN_BYTES = 16 * 1024 * 1024
+const NO_ID = '0'.repeat(32)
+const HEADER: BackupHeader = {
+  ...{ id: NO_ID, cluster: NO_ID, time: 0, counter: 0 },
+  ...{ prefix: NO_PREFIX, base: undefined, settledUpTo: [] }
+}
+
+/**
+ * Imports the keys of file, table and MQTT stores as a restore does. They are sorted into temporary
+ * backups, which form a chain, so the last line of a key wins.
+ */
+export class ImportedStores {
+  readonly #finder = new StoreFinder()
+  readonly #layers = new Map<string, Layer>()
+  #isOwned: (key: Uint8Array) => boolean = () => false
+  #set: StoreSet | undefined
+  #skipped = 0
+
+  /** Call with each record of the input, before `check`. */
+  add(record: KeyRecord): void {
+    this.#finder.add(record)
+    const prefix = prefixOfMarker(record.key)
+    if (prefix === undefined || prefix.includes('{')) return
+    const layer = layerOf(utf8Text(record.value))
+    if (layer !== undefined) this.#layers.set(prefix, layer)
+  }
+
+  /** Whether the input has keys that look like those of a store. */
+  get mayExist(): boolean {
+    return this.#layers.size > 0 || this.#finder.hasCandidates
+  }
+
+  /** Rejects if the import would break a store. Reads `records` only if it touches one. */
+  async check(cluster: Cluster, files: InputFiles, records: AsyncIterable<KeyRecord>) {
+    const found = await this.#finder.find(cluster)
+    const layers = new Map([
+      ...found.map(({ prefix, layer }) => [prefix, layer] as const),
+      ...this.#layers
+    ])
+    const stores = [...layers].map(([prefix, layer]) => {
+      return { layer, source: prefix, target: prefix, from: '', to: '', isExact: false }
+    })
+    if (stores.length === 0) return
+    for (const store of stores) await checkTarget(cluster, store)
+    this.#isOwned = ownerTest(stores)
+    const runs: ByteSource[] = []
+    for await (const run of batched(this.#owned(records), (put) => recordSize(put) / RUN_BYTES)) {
+      const contents = { header: HEADER, users: undefined, records: [sorted(run)] }
+      runs.push(await files.temporary('the input', (write) => writeBackupFile(contents, write)))
+    }
+    if (runs.length === 0) return
+    const onSkipped = (message: string): void => {
+      this.#skipped++
+      printMessage(message)
+    }
+    const backup = await IndexedBackup.open(runs)
+    const owners = await Promise.all(stores.map((store) => ownerIn(backup, store)))
+    this.#isOwned = ownerTest(owners)
+    this.#set = new StoreSet({ ...cluster, backup, deletesOthers: false, onSkipped }, stores)
+    await this.#set.check()
+  }
+
+  /** Leaves out the records that `write` takes care of. */
+  async *without<T extends KeyRecord>(records: AsyncIterable<T>): AsyncGenerator<T> {
+    for await (const record of records) if (!this.#isOwned(record.key)) yield record
+  }
+
+  /** Returns the number of items that had to be left out. */
+  async write(): Promise<number> {
+    await this.#set?.run({ files: 0, rows: 0, deleted: 0 })
+    return this.#skipped
+  }
+
+  async *#owned(records: AsyncIterable<KeyRecord>): AsyncGenerator<Put> {
+    for await (const { key, value, expiresAt } of records) {
+      if (this.#isOwned(key)) yield { type: 'put', key, value, expiresAt }
+    }
+  }
+}
+
+/**
+ * Chunks are written as they are if the input has no file at all. An export may have been split,
+ * and the files of a later part then need them.
+ */
+async function ownerIn(backup: IndexedBackup, store: LocatedStore): Promise<LocatedStore> {
+  const { layer, source } = store
+  if (layer !== FILES_LAYER) return store
+  for await (const _ of backup.puts(utf8(source + FILES))) return store
+  const sections = layer.sections.filter((section) => section !== CHUNKS)
+  return { ...store, layer: { ...layer, sections } }
+}
+
+/** Returns the last record of each key, in key order. */
+function sorted(run: readonly Put[]): readonly Put[] {
+  const all = run.toSorted((a, b) => compareBytes(a.key, b.key))
+  return all.filter(({ key }, i) => !equalBytes(key, all[i + 1]?.key ?? NO_PREFIX))
+}
