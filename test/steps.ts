@@ -56,6 +56,7 @@ export function longParts(): Step[] {
     seeds(SHORT_SEEDS + 1, LONG_SEEDS),
     ...folders.map((name) => vitest(name, ['processes'], `test/processes/${name}/`)),
     { name: 'rolling-update', command: ['node', '--no-warnings', 'test/torture/updates.ts'] },
+    { name: 'real-size', command: ['node', '--no-warnings', 'test/real-size/run.ts'] },
     ...Array.from({ length: MUTANT_SHARDS }, (_, i) => mutants(i + 1))
   ]
 }

@@ -19,6 +19,8 @@ export interface RunOptions {
   readonly stdin?: string | Uint8Array | number
   /** Added to the environment of this process, whose KEYMESH_ variables are not inherited. */
   readonly environment?: Readonly<Record<string, string>>
+  /** The `bin/keymesh.js` of another build. */
+  readonly program?: string
   /** Arguments for Node.js itself. */
   readonly execArguments?: readonly string[]
   /** A command prefix, for example `ip netns exec NAME`. */
@@ -28,8 +30,8 @@ export interface RunOptions {
 /** Starts the built `keymesh` command. The caller must wait for the process to exit. */
 export function spawnCommand(args: readonly string[], options: RunOptions = {}): ChildProcess {
   const own = Object.entries(process.env).filter(([name]) => !name.startsWith('KEYMESH_'))
-  const { launcher = [], execArguments = [] } = options
-  const [program = '', ...rest] = [...launcher, process.execPath, ...execArguments, BIN, ...args]
+  const { launcher = [], execArguments = [], program: bin = BIN } = options
+  const [program = '', ...rest] = [...launcher, process.execPath, ...execArguments, bin, ...args]
   return spawn(program, rest, {
     env: { ...Object.fromEntries(own), KEYMESH_WARM_UP: 'off', ...options.environment },
     stdio: [typeof options.stdin === 'number' ? options.stdin : 'pipe', 'pipe', 'pipe']

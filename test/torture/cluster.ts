@@ -4,7 +4,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { type ExitStatus, NodeProcess } from '../../cluster/nodes.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import type { ClusterStatus } from '../../src/protocol/inspection/api.ts'
-import type { Network } from './network.ts'
+import type { Endpoints, Network } from './network.ts'
 
 export interface Topology {
   readonly nodes: number
@@ -12,11 +12,13 @@ export interface Topology {
   readonly partitions: number
 }
 
-export interface TortureClusterOptions extends Topology {
+export interface TortureClusterOptions<N extends Endpoints = Network> extends Topology {
   readonly sandbox: Sandbox
   /** Holds the data directory and the log of each node. */
   readonly directory: string
-  readonly network: Network
+  readonly network: N
+  /** Added to the environment of every node. */
+  readonly environment?: Readonly<Record<string, string>>
 }
 
 const READY_MS_MAX = 120_000
@@ -51,20 +53,21 @@ interface Incarnation {
   expected: readonly ExitStatus[] | undefined
 }
 
-export class TortureCluster {
-  readonly options: TortureClusterOptions
+export class TortureCluster<N extends Endpoints = Network> {
+  readonly options: TortureClusterOptions<N>
   readonly #corruptedLogs = new Set<string>()
   readonly #incarnations: Incarnation[] = []
   readonly #current: Incarnation[] = []
   readonly #paused = new Set<Incarnation>()
   readonly #tokenFile: string
 
-  constructor(options: TortureClusterOptions) {
+  constructor(options: TortureClusterOptions<N>) {
     this.options = options
     this.#tokenFile = join(options.directory, 'token')
   }
 
   static readonly clusterKey = CLUSTER_KEY
+  static readonly token = TOKEN
 
   /** Starts all nodes on empty directories; resolves when all are ready. */
   async bootstrap(): Promise<void> {
@@ -73,8 +76,10 @@ export class TortureCluster {
     await Promise.all(this.all.map((node) => this.at(node).ready(READY_MS_MAX)))
   }
 
+  /** The initial nodes, and those that `start` has added. */
   get all(): number[] {
-    return Array.from({ length: this.options.nodes }, (_, node) => node)
+    const length = Math.max(this.options.nodes, this.#current.length)
+    return Array.from({ length }, (_, node) => node)
   }
 
   /** The nodes whose process is running. */
@@ -112,7 +117,7 @@ export class TortureCluster {
 
   startAs(incarnation: IncarnationOptions): NodeProcess {
     const { nodes, network, sandbox, directory } = this.options
-    const { listen, announce, http, launcher } = network.endpoint(incarnation.endpoint)
+    const { listen, announce, http, redis, launcher } = network.endpoint(incarnation.endpoint)
     const args = [
       '--data',
       incarnation.data,
@@ -124,6 +129,7 @@ export class TortureCluster {
       http
     ]
     args.push('--http-token-file', this.#tokenFile)
+    if (redis !== undefined) args.push('--redis', redis)
     if (incarnation.isStandalone === true) args.push('--bootstrap', '--partitions', '1')
     else {
       for (let other = 0; other < nodes; other++) {
@@ -132,7 +138,7 @@ export class TortureCluster {
     }
     if (incarnation.node === 0) args.push(...this.#bootstrapArgs())
     const log = join(directory, `${incarnation.name}.log`)
-    const environment = { KEYMESH_CLUSTER_KEY: CLUSTER_KEY }
+    const environment = { ...this.options.environment, KEYMESH_CLUSTER_KEY: CLUSTER_KEY }
     const process = new NodeProcess(args, log, { environment, launcher })
     // A paused node would not handle SIGTERM.
     sandbox.add({ kill: () => process.kill('SIGKILL'), exited: () => process.exited() })
@@ -254,14 +260,20 @@ export class TortureCluster {
 
   /** Returns the log lines that report an internal error or an unexpected damaged replica. */
   loggedErrors(): string[] {
+    return this.logLines(
+      (line, file) =>
+        /"msg":"(request failed|fault)"/.test(line) ||
+        (line.includes('"msg":"replica damaged"') && !this.#corruptedLogs.has(file))
+    )
+  }
+
+  /** Returns the selected lines of the logs of all processes. */
+  logLines(isSelected: (line: string, file: string) => boolean): string[] {
     const names = new Set(this.#incarnations.map(({ process }) => process.logFile))
-    const isError = (file: string, line: string): boolean =>
-      /"msg":"(request failed|fault)"/.test(line) ||
-      (line.includes('"msg":"replica damaged"') && !this.#corruptedLogs.has(file))
     return [...names].flatMap((file) =>
       readFileSync(file, 'utf8')
         .split('\n')
-        .filter((line) => isError(file, line))
+        .filter((line) => isSelected(line, file))
     )
   }
 

@@ -7,6 +7,8 @@ export interface Endpoint {
   readonly announce: string
   /** HOST:PORT of the HTTP API. */
   readonly http: string
+  /** HOST:PORT of the Redis protocol, which is off without it. */
+  readonly redis?: string
   /** The command prefix that runs a node at this endpoint. */
   readonly launcher: readonly string[]
 }
@@ -25,3 +27,6 @@ export interface Network {
   reset(): boolean
   close(): void
 }
+
+/** What a cluster needs of its network if no network faults are injected. */
+export type Endpoints = Pick<Network, 'endpoint' | 'heal' | 'close'>

@@ -1,0 +1,196 @@
+import { rmSync } from 'node:fs'
+import { freePorts } from '../../cluster/ports.ts'
+import type { Sandbox } from '../../cluster/sandbox.ts'
+import type { ClusterStatus } from '../../src/protocol/inspection/api.ts'
+import { type Topology, TortureCluster } from '../torture/cluster.ts'
+import type { Endpoints } from '../torture/network.ts'
+import { Anomaly, anomaly } from './model.ts'
+import { waitUntil } from './wait-until.ts'
+import { CALL_MS_MAX } from './workloads/workload.ts'
+
+/** One more node than `nodes` may join later. */
+export interface ClusterOptions extends Topology {
+  /** The path of `bin/keymesh.js`. */
+  readonly program: string
+  readonly hasSmallBuffers: boolean
+}
+
+/** The exit code of a removed node. */
+const REMOVED = 2
+const SMALL_BUFFERS = new URL('small-buffers.ts', import.meta.url).href
+/** A node that repairs itself hides the damage from readers, so its log must be checked. */
+const LOGGED_PROBLEM =
+  /damaged|rebuil[dt]|repairing split keys|"level":"fatal"|(request|command) failed"/i
+
+/** The operator's side of the test: nodes on loopback ports, their membership and their logs. */
+export class Cluster {
+  readonly nodes: TortureCluster<Endpoints>
+  readonly #options: ClusterOptions
+
+  private constructor(nodes: TortureCluster<Endpoints>, options: ClusterOptions) {
+    this.nodes = nodes
+    this.#options = options
+  }
+
+  static async create(sandbox: Sandbox, options: ClusterOptions): Promise<Cluster> {
+    const { program, hasSmallBuffers, ...topology } = options
+    const environment: Record<string, string> = hasSmallBuffers
+      ? { MEMBER_PROGRAM: SMALL_BUFFERS, SMALL_BUFFERS_PROGRAM: program }
+      : { MEMBER_PROGRAM: program }
+    const network = await loopback(topology.nodes + 1)
+    const { directory } = sandbox
+    const nodes = new TortureCluster({ sandbox, directory, network, environment, ...topology })
+    return new Cluster(nodes, options)
+  }
+
+  get redisAddresses(): string[] {
+    return this.nodes.all.map((node) => this.nodes.options.network.endpoint(node).redis ?? '')
+  }
+
+  async bootstrap(): Promise<void> {
+    await this.nodes.bootstrap()
+    const notices = this.nodes.logLines((line) => line.includes('small buffers'))
+    if (this.#options.hasSmallBuffers && notices.length === 0) {
+      throw new Error('small-buffers.ts no longer takes effect')
+    }
+  }
+
+  /** Resolves when the nodes are ready. */
+  async start(...nodes: readonly number[]): Promise<void> {
+    await Promise.all(nodes.map((node) => this.nodes.start(node).ready(CALL_MS_MAX)))
+  }
+
+  /** Stops the nodes as a service manager does. */
+  async stop(...nodes: readonly number[]): Promise<void> {
+    const processes = nodes.map((node) => this.nodes.at(node))
+    for (const process of processes) {
+      this.nodes.allowExit(process, 0)
+      process.kill('SIGTERM')
+    }
+    await Promise.all(processes.map((process) => process.exited()))
+    this.checkProcesses()
+  }
+
+  /** Throws if a node has exited unexpectedly, or has logged damage or a bug. */
+  checkProcesses(): void {
+    const logged = this.nodes.logLines((line) => LOGGED_PROBLEM.test(line))
+    const problems = [...this.nodes.unexpectedExits(), ...logged]
+    if (problems.length > 0) throw anomaly('a node has failed', problems)
+  }
+
+  async setMoveRate(moveBytesPerSecond: number): Promise<void> {
+    await this.#change('PATCH', '/v1/cluster', { moveBytesPerSecond })
+  }
+
+  async drain(node: number): Promise<void> {
+    await this.#change('POST', `${await this.#pathOf(node)}/drain`)
+  }
+
+  async undrain(node: number): Promise<void> {
+    await this.#change('DELETE', `${await this.#pathOf(node)}/drain`)
+  }
+
+  /** Removes the node, waits for its exit and deletes its data. */
+  async remove(node: number): Promise<void> {
+    const process = this.nodes.at(node)
+    this.nodes.allowExit(process, REMOVED)
+    await this.#change('DELETE', await this.#pathOf(node))
+    await waitUntil(() => (process.exitStatus === undefined ? 'a removed node runs' : undefined))
+    rmSync(this.nodes.data(node), { recursive: true })
+  }
+
+  /** Waits until a node sends a snapshot, and returns all that do. */
+  async waitForSenders(): Promise<number[]> {
+    let senders: number[] = []
+    await waitUntil(async () => {
+      const counts = await this.#readMetric('keymesh_snapshots_under_way{direction="out"}')
+      senders = this.nodes.all.filter((node) => Number(counts[node]) > 0)
+      return senders.length > 0 ? undefined : 'no node sends a snapshot'
+    })
+    return senders
+  }
+
+  /** Waits until all nodes agree that every partition is where it should be, and returns where. */
+  async waitForMoves(): Promise<ClusterStatus> {
+    let statuses: (ClusterStatus | undefined)[] = []
+    await waitUntil(async () => {
+      statuses = await Promise.all(this.nodes.all.map((node) => this.nodes.status(node)))
+      const node = statuses.findIndex(
+        (one) => !one || one.epoch !== statuses[0]?.epoch || !isSettled(one)
+      )
+      return node < 0 ? undefined : `node ${node} reports ${JSON.stringify(statuses[node])}`
+    })
+    return statuses[0] as ClusterStatus
+  }
+
+  /** Waits until no transaction is open and no replica has applied an entry for `quietMs`. */
+  async waitUntilIdle(quietMs: number): Promise<void> {
+    let last = { applied: '', since: 0 }
+    await waitUntil(async () => {
+      const counts = await this.#readMetric('keymesh_raft_entries_applied_total')
+      const records = await this.#readMetric('keymesh_transaction_records')
+      const isOpen = records.some((count) => count !== '0')
+      const applied = counts.join()
+      if (isOpen || applied !== last.applied) last = { applied, since: performance.now() }
+      if (performance.now() - last.since >= quietMs) return undefined
+      return `the cluster is not idle: ${applied} entries, ${records.join()} transaction records`
+    })
+  }
+
+  /** The bytes that the node's process has written to its Raft log; NaN if it does not answer. */
+  async loggedBytes(node: number): Promise<number> {
+    return Number((await this.#readMetric('keymesh_log_written_bytes_total'))[node])
+  }
+
+  /** Returns the value of a metric on each node that answers. */
+  async #readMetric(name: string): Promise<(string | undefined)[]> {
+    const texts = await Promise.all(this.nodes.all.map((node) => this.nodes.metrics(node)))
+    const isWanted = (line: string): boolean => line.startsWith(`${name} `)
+    return texts.map((text) =>
+      text
+        ?.split('\n')
+        .find(isWanted)
+        ?.slice(name.length + 1)
+    )
+  }
+
+  async #pathOf(node: number): Promise<string> {
+    return `/v1/cluster/nodes/${(await this.nodes.ids())[node]}`
+  }
+
+  async #change(method: string, path: string, body?: object): Promise<void> {
+    const [node = 0] = this.nodes.alive
+    const response = await fetch(`${this.nodes.url(node)}${path}?timeout=${CALL_MS_MAX}`, {
+      method,
+      // The node may have restarted before the next request.
+      headers: { authorization: `Bearer ${TortureCluster.token}`, connection: 'close' },
+      body: body === undefined ? null : JSON.stringify(body)
+    })
+    const text = await response.text()
+    if (!response.ok) throw new Anomaly(`${method} ${path}: ${response.status} ${text}`)
+  }
+}
+
+function isSettled({ moves, nodes, partitions, settings }: ClusterStatus): boolean {
+  const count = settings.replicas
+  const isInPlace = partitions.every(
+    ({ leader, moving, replicas, liveReplicas }) =>
+      leader !== null && !moving && replicas.length === count && liveReplicas === count
+  )
+  const hasItsShare = nodes.every(({ state, replicas }) => (state === 'up') === replicas > 0)
+  return moves.running + moves.waiting === 0 && isInPlace && hasItsShare
+}
+
+async function loopback(nodes: number): Promise<Endpoints> {
+  const ports = await freePorts(3 * nodes)
+  return {
+    endpoint: (node) => {
+      const [p2p, http, redis] = ports.slice(3 * node)
+      const listen = `/ip4/127.0.0.1/tcp/${p2p}`
+      const addresses = { http: `127.0.0.1:${http}`, redis: `127.0.0.1:${redis}` }
+      return { listen, announce: listen, ...addresses, launcher: [] }
+    },
+    heal: () => undefined,
+    close: () => undefined
+  }
+}
