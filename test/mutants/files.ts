@@ -30,7 +30,7 @@ export const FILE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M763',
-    detectedBy: COLLECTOR,
+    detectedBy: 'test/simulation/backup/files.test.ts',
     description: 'the collector deletes chunks that a file refers to',
     edits: [{ file: 'src/files/references.ts', from: 'unused.delete(id)', to: 'unused.has(id)' }]
   },

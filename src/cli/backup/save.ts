@@ -12,7 +12,7 @@ import {
 } from '../../backup/scope.ts'
 import { quoteKey } from '../../backup/selection.ts'
 import { type Cluster, describeStore, storeAround } from '../../backup/stores/locate.ts'
-import { equalBytes, utf8 } from '../../protocol/bytes.ts'
+import { equalBytes, utf8, utf8Text } from '../../protocol/bytes.ts'
 import { errorOf, failure } from '../../protocol/errors.ts'
 import type { ClusterId } from '../../protocol/ids.ts'
 import { InvalidOptions } from '../../server/options.ts'
@@ -83,6 +83,7 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
     const cluster = { kv: clientOn(router, target.timeoutMs), call: { signal } }
     const base = await baseOf(job, target.cluster)
     if (scope !== undefined && base === undefined) await requireStored(cluster, prefix, scope)
+    if (scope === undefined && hasSection(prefix)) await warnAboutPart(cluster, prefix)
     const users = withUsers ? await exportUsers(router, target.timeoutMs) : undefined
     const report = await withProgress({ label: 'saving', ...connection }, async (progress) => {
       const onProgress = (keys: number, total: number): void => {
@@ -97,7 +98,7 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
       const name = isStandardOutput(job.path) ? 'standard output' : job.path
       return { ...summary, name, size: progress.bytes, hasUsers: withUsers }
     })
-    if (scope === undefined) await warnAboutPrefix(cluster, prefix, report.keys)
+    if (scope === undefined && report.keys === 0) await warnAboutEmptyBackup(cluster, prefix)
     return report
   })
 }
@@ -116,14 +117,24 @@ async function requireStored({ kv, call }: Cluster, prefix: Uint8Array, scope: S
   throw errorOf(failure('not_found', message))
 }
 
-async function warnAboutPrefix(cluster: Cluster, prefix: Uint8Array, keys: number): Promise<void> {
-  const store = prefix.length > 0 ? await storeAround(cluster, prefix) : undefined
-  const isPart = store !== undefined && utf8(store.prefix).length < prefix.length
-  const part = isPart ? `is only a part of ${describeStore(store)}; ${store.layer.advice}` : ''
-  if (keys === 0) {
-    const reason = prefix.length > 0 ? `no key begins with ${quoteKey(prefix)}` : 'there is no key'
-    printMessage(`the backup is empty: ${reason}${isPart ? `. That prefix ${part}` : ''}`)
-  } else if (isPart) printMessage(`the prefix ${quoteKey(prefix)} ${part}`)
+/**
+ * Whether the prefix may name a section of a store, as `files/m/` does. Looking for a store around
+ * every prefix would fill the audit log with the refused reads of users who may read only theirs.
+ */
+const hasSection = (prefix: Uint8Array): boolean => /\b[a-z](\/|$)/.test(utf8Text(prefix) ?? '')
+
+async function warnAboutPart(cluster: Cluster, prefix: Uint8Array): Promise<void> {
+  const store = await storeAround(cluster, prefix)
+  if (store === undefined || utf8(store.prefix).length === prefix.length) return
+  printMessage(
+    `${quoteKey(prefix)} is only a part of ${describeStore(store)}; ${store.layer.advice}`
+  )
+}
+
+async function warnAboutEmptyBackup(cluster: Cluster, prefix: Uint8Array): Promise<void> {
+  const reason = prefix.length > 0 ? `no key begins with ${quoteKey(prefix)}` : 'there is no key'
+  printMessage(`the backup is empty: ${reason}`)
+  if (!hasSection(prefix)) await warnAboutPart(cluster, prefix)
 }
 
 function checkBase({ files, newest }: Chain, { path, prefix, scope }: Job): void {

@@ -48,7 +48,10 @@ export async function schedule(invocation: Invocation): Promise<StreamedResult> 
     for (let previous: Previous | undefined; ; ) {
       const startedAt = performance.now()
       const base = usableBase(plan, previous, startedAt)
-      const path = await saveOnce(plan, invocation, base?.path)
+      const path = await saveOnce(plan, invocation, {
+        since: base?.path,
+        isFirst: previous === undefined
+      })
       if (path !== undefined) previous = { path, fullAt: base?.fullAt ?? startedAt }
       const dueAt = startedAt + (path ? plan.everyMs : Math.min(plan.everyMs, RETRY_MS))
       for (let now = performance.now(); now < dueAt; now = performance.now()) {
@@ -99,7 +102,7 @@ function usableBase(plan: Schedule, previous: Previous | undefined, now: number)
 async function saveOnce(
   plan: Schedule,
   invocation: Invocation,
-  since: string | undefined
+  { since, isFirst }: { readonly since: string | undefined; readonly isFirst: boolean }
 ): Promise<string | undefined> {
   const isJson = invocation.values.get('json') === true
   const name = `keymesh-${new Date().toISOString().replace(/[-:]/g, '')}.backup`
@@ -115,7 +118,9 @@ async function saveOnce(
     return path
   } catch (error) {
     const { exitCode, json } = toCommandFailure(error) ?? {}
-    const mayPass = exitCode === EXIT.unavailable || exitCode === EXIT.fault
+    // A folder or file that existed at the first backup may return.
+    const isGone = !isFirst && json?.error.code === 'not_found'
+    const mayPass = isGone || exitCode === EXIT.unavailable || exitCode === EXIT.fault
     if (!mayPass || json?.error.code === 'unauthenticated') throw error
     await printFailure(error, isJson)
     return undefined

@@ -71,8 +71,9 @@ test('a folder and a file are saved and restored by name', async () => {
   await keymesh(['backup', '--file', 'photos', file('none')], 1)
   expect(existsSync(file('none'))).toBe(false)
   expect(await keymesh(['backup', '--prefix', 'files/photos/', file('empty')])).toMatch(
-    /the backup is empty: no key begins with .*use --folder/
+    /the backup is empty: no key begins with .*use --folder/s
   )
+  expect(await keymesh(['backup', '--prefix', 'files/m/', file('part')])).toContain('only a part')
   await files.write('photos/cat2', 'kept')
   await keymesh(['backup', '--file', 'photos/cat', file('cat')])
   const restore = ['restore', file('cat'), '--folder', 'photos', '--delete-others']
