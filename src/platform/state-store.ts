@@ -72,9 +72,9 @@ export interface StoreVerification {
   readonly isInherited: boolean
   /**
    * Records that the rows are intact. If an earlier process verified them (`isInherited`), also
-   * starts checking all files in the background. `onFault` is called at most once. If a compaction
-   * copies a file that could not be checked, the store calls `verifyRows` to check the rows
-   * instead.
+   * starts checking all files in the background. `onFault` is called with StateDamaged for each
+   * group that has a damaged block, and at most once with another fault. If a compaction copies a
+   * file that could not be checked, the store calls `verifyRows` to check the rows instead.
    */
   confirm(onFault: (fault: DiskFault) => void, verifyRows?: RowCheck): void
   /** Makes the next process verify all rows before it uses them. */

@@ -102,8 +102,15 @@ export class FaultGuard {
   }
 
   store(store: StateStore): StateStore {
+    const { verification } = store
     return {
-      verification: store.verification,
+      verification: verification && {
+        isInherited: verification.isInherited,
+        confirm: (onFault, verifyRows) => {
+          verification.confirm((fault) => this.run(() => onFault(fault)), verifyRows)
+        },
+        revoke: () => verification.revoke()
+      },
       get: (key) => store.get(key),
       view: (scope) => {
         const view = store.view(scope)

@@ -40,7 +40,10 @@ export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 type Done = (fault: DiskFault | undefined) => void
 
 export interface WriteBackCacheOptions {
-  /** Called when a background read or write fails. The node must stop. */
+  /**
+   * Called when a background read or write fails; the node must then stop. Also called with
+   * StateDamaged for a record that is not intact, before its read fails with the same fault.
+   */
   readonly onFault: (fault: DiskFault) => void
   /** The memory for caching records that are already in the store. Default 16 MiB. */
   readonly cacheBytes?: number
@@ -50,8 +53,6 @@ export interface WriteBackCacheOptions {
   readonly keyFilterMisses?: number
   /** Verifies each record read from the store. Default: no check. */
   readonly isIntact?: GroupCacheDeps['isIntact']
-  /** Called for a record that is not intact, before its read fails with the same fault. */
-  readonly onDamage?: GroupCacheDeps['onDamage']
   /** The newest readable format version. Default PROTOCOL_VERSION. */
   readonly version?: number
 }
@@ -110,7 +111,6 @@ export class WriteBackCache {
   readonly #keyFilterBudget: KeyFilterBudget
   readonly #onFault: (fault: DiskFault) => void
   readonly #isIntact: GroupCacheDeps['isIntact']
-  readonly #onDamage: GroupCacheDeps['onDamage']
   readonly #groups = new Map<GroupId, GroupCache>()
   readonly #dirty = new Set<GroupId>()
   #flushing = false
@@ -126,7 +126,6 @@ export class WriteBackCache {
     const bytesMax = KEY_FILTER_BYTES
     this.#keyFilterBudget = new KeyFilterBudget({ store, hashSeed, missesMin, bytesMax, onFault })
     this.#isIntact = options.isIntact ?? (() => true)
-    this.#onDamage = options.onDamage ?? (() => {})
     const { version: supported = PROTOCOL_VERSION } = options
     const version = store.get(VERSION_KEY)?.[0] ?? 0
     if (version > supported) {
@@ -340,7 +339,7 @@ export class WriteBackCache {
         keyFilterBudget: this.#keyFilterBudget,
         largeRowSizes: this.#largeRowSizes,
         isIntact: this.#isIntact,
-        onDamage: this.#onDamage,
+        onDamage: this.#onFault,
         onDirty
       }
       found = new GroupCache(group, deps)

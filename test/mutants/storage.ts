@@ -157,13 +157,81 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M890',
+    detectedBy: 'test/unit/storage/level/views.test.ts',
+    description: 'a snapshot is open while batches are written',
+    edits: [
+      {
+        file: 'src/storage/level/database.ts',
+        from: '    await level.open()\n',
+        to: '    await level.open()\n    level.snapshot()\n'
+      }
+    ]
+  },
+  {
+    id: 'M891',
+    detectedBy: 'test/unit/storage/level/database.test.ts',
+    description: 'a batch does not wait for the running reads',
+    edits: [
+      {
+        file: 'src/storage/level/database.ts',
+        from: 'if (this.#readCount > 0) await',
+        to: 'if (this.#readCount < 0) await'
+      }
+    ]
+  },
+  {
+    id: 'M892',
+    detectedBy: 'test/unit/storage/level/views.test.ts',
+    description: 'a second write replaces the old value that a view needs',
+    edits: [
+      {
+        file: 'src/storage/level/old-values.ts',
+        from: 'const earlier = saved.get(key)',
+        to: 'const earlier = undefined'
+      }
+    ]
+  },
+  {
+    id: 'M893',
+    detectedBy: 'test/simulation/storage/damaged-replica.test.ts',
+    description: 'a damaged replica does not hand over its log',
+    edits: [
+      { file: 'src/server/data/damaged-replicas.ts', from: '      replica.campaign()\n', to: '' }
+    ]
+  },
+  {
+    id: 'M894',
+    detectedBy: 'test/simulation/storage/damaged-replica.test.ts',
+    description: 'a leader does not verify the snapshot that it sends',
+    edits: [
+      {
+        file: 'src/replication/snapshots/snapshot-sender.ts',
+        from: 'fault ?? this.#findDamage(entries)',
+        to: 'fault'
+      }
+    ]
+  },
+  {
+    id: 'M895',
+    detectedBy: 'test/unit/storage/checksums/block-damage.test.ts',
+    description: 'a block with keys out of order counts as damage to single groups',
+    edits: [
+      {
+        file: 'src/storage/checksums/block-damage.ts',
+        from: 'if (!isInOrder(bytes, first, last)) return false',
+        to: ''
+      }
+    ]
+  },
+  {
     id: 'M170',
     detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
     description: 'a read uses a table whose checksums are not verified',
     edits: [
       {
         file: 'src/storage/checksums/verified-store.ts',
-        from: 'tables.isDone ? undefined : tables.verifyRange(key, key)',
+        from: 'tables.isDone ? undefined : verifyRange(key, key)',
         to: 'undefined'
       }
     ]
@@ -211,8 +279,8 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/storage/checksums/compaction-verifier.ts',
-        from: 'checkTable(readFrom(this.#links.pathOf(table.number), 0, this.#buffer), table)',
-        to: 'readFrom(this.#links.pathOf(table.number), 0)'
+        from: 'checkTable(file, table, this.#confine)',
+        to: 'void file'
       }
     ]
   },

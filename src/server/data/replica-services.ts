@@ -21,7 +21,6 @@ import { Scans } from '../../replication/scans.ts'
 import { Snapshots } from '../../replication/snapshots/snapshots.ts'
 import { StalenessRounds } from '../../replication/staleness.ts'
 import { TtlSweeper } from '../../replication/ttl-sweeper.ts'
-import type { StateDamaged } from '../../state/damage.ts'
 import { isIntactRow } from '../../state/keys.ts'
 import { logTruncated } from '../../storage/errors.ts'
 import { type NodeLog, openLog } from '../../storage/log.ts'
@@ -73,12 +72,11 @@ interface ReplicaServicesDeps extends DamageDeps {
 function openCache(
   { store, limits, random }: NodeDeps,
   deps: ReplicaServicesDeps,
-  onDamage: (damage: StateDamaged) => void
+  onFault: (fault: Error) => void
 ): WriteBackCache {
   return new WriteBackCache(store, {
-    onFault: deps.fatal,
+    onFault,
     isIntact: isIntactRow,
-    onDamage,
     keyFilterMisses: limits.keyFilterMisses,
     hashSeed: random.fork('cache').below(2 ** 32),
     version: deps.versions.own
@@ -118,7 +116,7 @@ export function openReplicaServices(
   }
   const scans = new Scans(host, cache, onFault)
   const backupReads = new BackupReads(host, cache, onFault)
-  const verifier = new StateVerifier({ ...options, ...deps, cache, onDamage: onFault })
+  const verifier = new StateVerifier({ ...options, ...deps, cache, onFault })
   const consistencyCheck = new ConsistencyCheck(host, {
     self: transport.self,
     broadcast: deps.broadcastDigests,

@@ -21,8 +21,8 @@ interface VerifyDeps {
 
 interface StateVerifierDeps extends VerifyDeps, Pick<NodeDeps, 'store' | 'timers' | 'logger'> {
   readonly isClosed: () => boolean
-  /** Called for damage that the background check finds. */
-  readonly onDamage: (damage: StateDamaged) => void
+  /** Called for what the background checks find, which includes StateDamaged. */
+  readonly onFault: (fault: Error) => void
 }
 
 /**
@@ -59,7 +59,7 @@ export class StateVerifier {
   onAllOpen(): void {
     const groups = this.#deferred
     this.#deferred = undefined
-    this.#verification?.confirm(this.#deps.fatal, (done) => this.#verifyAgain(done))
+    this.#verification?.confirm(this.#deps.onFault, (done) => this.#verifyAgain(done))
     if (groups !== undefined) this.#verifyInBackground(groups)
   }
 
@@ -91,7 +91,7 @@ export class StateVerifier {
       })
     }
     verifyState({ cache, fatal, schedule }, group, (damage) => {
-      if (damage !== undefined) this.#deps.onDamage(damage)
+      if (damage !== undefined) this.#deps.onFault(damage)
       this.#verifyInBackground(rest, done)
     })
   }
@@ -121,6 +121,7 @@ export function verifyState(deps: VerifyDeps, group: GroupId, done: OnVerified):
       if (fault === undefined && damage === undefined)
         cache.compactions.onMeasured(group, liveBytes)
       if (fault instanceof ViewExpired) verifyState(deps, group, done)
+      else if (fault instanceof StateDamaged) done(fault)
       else if (fault !== undefined) fatal(fault)
       else done(damage && new StateDamaged(group, damage.message))
     })

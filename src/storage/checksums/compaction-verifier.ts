@@ -3,7 +3,7 @@ import path from 'node:path'
 import type { DiskFault } from '../../platform/disk.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import { damagedFile, isFileError } from './file-errors.ts'
-import { checkTable, Manifest, type TableFile } from './file-formats.ts'
+import { type ConfineDamage, checkTable, Manifest, type TableFile } from './file-formats.ts'
 import { currentManifest, fileName, LINK_PREFIX } from './file-names.ts'
 import type { Marker } from './marker.ts'
 import type { TableLinks } from './table-links.ts'
@@ -26,6 +26,7 @@ export class CompactionVerifier {
   readonly #directory: string
   readonly #links: TableLinks
   readonly #onProgress: () => void
+  readonly #confine: ConfineDamage
   readonly #manifest = new Manifest()
   #manifestName: string | undefined
   readonly #queue: TableFile[] = []
@@ -38,7 +39,13 @@ export class CompactionVerifier {
   #buffer: Uint8Array | undefined
 
   /** The store must be open. */
-  constructor(directory: string, links: TableLinks, onProgress: () => void) {
+  constructor(
+    directory: string,
+    links: TableLinks,
+    onProgress: () => void,
+    confine: ConfineDamage
+  ) {
+    this.#confine = confine
     this.#directory = directory
     this.#links = links
     this.#onProgress = onProgress
@@ -108,7 +115,8 @@ export class CompactionVerifier {
       this.#queueBytes -= table.bytes
       const isIntact = this.#attempt(fileName(table.number, 'ldb'), () => {
         this.#buffer ??= new Uint8Array(BUFFER_BYTES)
-        checkTable(readFrom(this.#links.pathOf(table.number), 0, this.#buffer), table)
+        const file = readFrom(this.#links.pathOf(table.number), 0, this.#buffer)
+        checkTable(file, table, this.#confine)
       })
       const last = this.#position++
       if (!isIntact) this.#missed = { first: this.#missed?.first ?? last, last }

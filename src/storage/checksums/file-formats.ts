@@ -1,5 +1,6 @@
 import crc32c from 'crc-32/crc32c.js'
 import snappy from 'snappyjs'
+import { errorMessage } from '../../platform/errors.ts'
 import { ByteReader, compareBytes, concatBytes, Malformed } from '../../protocol/bytes.ts'
 import { type KeySpan, keyAfter } from '../../protocol/scan.ts'
 
@@ -50,6 +51,9 @@ export const KEY_SUFFIX_BYTES = 8
 export const FOOTER_BYTES = 48
 /** Compression type u8 and checksum u32. */
 export const BLOCK_TRAILER_BYTES = 5
+const COMPRESSION = { none: 0, snappy: 1 } as const
+/** Snappy encodes at most 64 bytes in 3, so a block that claims a larger ratio is damaged. */
+const SNAPPY_RATIO_MAX = 22
 
 /** The contents of a LevelDB manifest, the append-only file that lists the tables in use. */
 export class Manifest {
@@ -203,9 +207,25 @@ function* logRecords(file: Uint8Array, offset = 0): Generator<LogRecord, void> {
 /** Returns the bytes of a file from `start` up to `end`. */
 export type ReadFile = (start: number, end: number) => Uint8Array
 
-export function checkTable(file: Uint8Array, { bytes, span }: TableFile): void {
+/** A data block that does not match its checksum. */
+export interface DamagedBlock {
+  readonly offset: number
+  /** The block as it is stored, with its trailer. */
+  readonly bytes: Uint8Array
+  /** No key of the block is below this one. Undefined for the first block of a table. */
+  readonly after: Uint8Array | undefined
+  /** No key of the block is above this one. */
+  readonly upTo: Uint8Array
+}
+
+/** Returns true if the caller has dealt with the damage, so that the check may go on. */
+export type ConfineDamage = (table: TableFile, block: DamagedBlock) => boolean
+
+export function checkTable(file: Uint8Array, table: TableFile, confine?: ConfineDamage): void {
   const read: ReadFile = (start, end) => file.subarray(start, end)
-  new TableIndex(bytes, read).checkBlocks(read, span.start, undefined)
+  new TableIndex(table.bytes, read).checkBlocks(read, table.span.start, undefined, (block) =>
+    Boolean(confine?.(table, block))
+  )
 }
 
 /** Finds and checks the data blocks of one table. */
@@ -241,7 +261,12 @@ export class TableIndex {
   }
 
   /** Checks the blocks that may hold keys from `first` to `last`, or to the end without `last`. */
-  checkBlocks(read: ReadFile, first: Uint8Array, last: Uint8Array | undefined): void {
+  checkBlocks(
+    read: ReadFile,
+    first: Uint8Array,
+    last: Uint8Array | undefined,
+    confine: (block: DamagedBlock) => boolean
+  ): void {
     const count = entryCount(this.#index)
     let low = 0
     for (let high = count; low < high; ) {
@@ -251,8 +276,13 @@ export class TableIndex {
     }
     for (let i = low; i < count; i++) {
       const { separator, location } = indexEntry(this.#index, i)
-      this.#checkedBlock(read, location)
-      if (last !== undefined && compareBytes(withoutSuffix(separator), last) > 0) return
+      const { offset, block: bytes } = this.#block(read, location)
+      const upTo = withoutSuffix(separator)
+      if (!isIntactBlock(bytes)) {
+        const after = i === 0 ? undefined : withoutSuffix(this.separator(i - 1))
+        if (!confine({ offset, bytes, after, upTo })) throw wrongChecksum(offset)
+      }
+      if (last !== undefined && compareBytes(upTo, last) > 0) return
     }
   }
 
@@ -267,20 +297,27 @@ export class TableIndex {
 
   #checkedBlock(read: ReadFile, location: ByteReader): Uint8Array {
     const { offset, block } = this.#block(read, location)
-    if (!isIntactBlock(block)) {
-      throw new Malformed(`the block at offset ${offset} does not match its checksum`)
-    }
+    if (!isIntactBlock(block)) throw wrongChecksum(offset)
     return block
   }
 }
 
+const wrongChecksum = (offset: number): Malformed =>
+  new Malformed(`the block at offset ${offset} does not match its checksum`)
+
 export const isIntactBlock = (block: Uint8Array): boolean =>
   checksumOf(block.subarray(0, -4)) === viewOf(block).getUint32(block.length - 4, true)
 
-/** Returns the contents of an intact block. */
 export function uncompressed(block: Uint8Array): Uint8Array {
   const stored = block.subarray(0, -BLOCK_TRAILER_BYTES)
-  return block.at(-BLOCK_TRAILER_BYTES) === 0 ? stored : snappy.uncompress(stored)
+  const type = block.at(-BLOCK_TRAILER_BYTES)
+  if (type === COMPRESSION.none) return stored
+  if (type !== COMPRESSION.snappy) throw new Malformed(`a block has the compression type ${type}`)
+  try {
+    return snappy.uncompress(stored, SNAPPY_RATIO_MAX * stored.length)
+  } catch (error) {
+    throw new Malformed(`a block cannot be decompressed: ${errorMessage(error)}`)
+  }
 }
 
 const entryCount = (index: Uint8Array): number => viewOf(index).getUint32(index.length - 4, true)

@@ -6,6 +6,7 @@ import { Malformed } from '../../protocol/bytes.ts'
 import { IntervalTree } from '../interval-tree.ts'
 import { damagedFile } from './file-errors.ts'
 import {
+  type ConfineDamage,
   checkTable,
   checkWriteAheadLogs,
   type Manifest,
@@ -26,6 +27,8 @@ const INDEXES_MAX = 2_000
  * valid checksums and delete the old one.
  */
 export class TableVerifier {
+  /** Deals with damaged data blocks. By default, each is a fault. */
+  confine: ConfineDamage = () => false
   readonly #directory: string
   readonly #linkPrefix: string
   readonly #links: TableLinks
@@ -118,7 +121,7 @@ export class TableVerifier {
   #verify(tables: readonly TableFile[], contents?: Uint8Array): DiskFault | undefined {
     for (const table of tables) {
       try {
-        checkTable(contents ?? fs.readFileSync(this.#linkOf(table)), table)
+        checkTable(contents ?? fs.readFileSync(this.#linkOf(table)), table, this.confine)
         this.#links.removeFile(this.#linkOf(table))
         this.#unverified.delete(table)
         this.#indexes.delete(table)
@@ -139,7 +142,7 @@ export class TableVerifier {
     try {
       const index = this.#indexes.get(table) ?? new TableIndex(table.bytes, read)
       if (this.#indexes.size < INDEXES_MAX) this.#indexes.set(table, index)
-      index.checkBlocks(read, first, last)
+      index.checkBlocks(read, first, last, (block) => this.confine(table, block))
       return undefined
     } catch (error) {
       return this.#faultOf(fileName(table.number, 'ldb'), error)

@@ -12,6 +12,7 @@ import {
 import { realTimers } from '../../platform/system.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import { openSafeLevel, type SafeLevelOptions } from '../workarounds/safe-level.ts'
+import { BlockDamage } from './block-damage.ts'
 import { CompactionVerifier, verifyLeftovers } from './compaction-verifier.ts'
 import { ignoringFileErrors, isFileError } from './file-errors.ts'
 import { Manifest } from './file-formats.ts'
@@ -72,7 +73,8 @@ export async function openVerifiedLevel(
     throw error
   }
   removeLinks(directory, (name) => !name.startsWith(prefix))
-  const verification = new Verification(directory, tables, links, timers)
+  const blocks = new BlockDamage(store)
+  const verification = new Verification(directory, { tables, links, blocks }, timers)
   const write: StateStore['write'] = (batch, done) => {
     if (!isLarge()) for (const { key, value } of batch) bytes += key.length + (value?.length ?? 0)
     if (isLarge()) void links.watch()
@@ -86,7 +88,7 @@ export async function openVerifiedLevel(
       void release().then(done)
     })
   }
-  const reads = tables === undefined ? store : verifyingReads(store, tables)
+  const reads = tables === undefined ? store : verifyingReads(store, tables, blocks)
   return { ...reads, verification, write, close }
 }
 
@@ -128,10 +130,13 @@ function storedBytes(directory: string, bytesMax: number): number {
   return bytes
 }
 
-function verifyingReads(store: StateStore, tables: TableVerifier): StateStore {
+function verifyingReads(store: StateStore, tables: TableVerifier, blocks: BlockDamage): StateStore {
+  tables.confine = blocks.confine
+  const verifyRange = (first: Uint8Array, last: Uint8Array): DiskFault | undefined =>
+    blocks.during(first, () => tables.verifyRange(first, last))
   const get = (key: Uint8Array): Uint8Array | undefined => {
     const value = store.get(key)
-    const fault = tables.isDone ? undefined : tables.verifyRange(key, key)
+    const fault = tables.isDone ? undefined : verifyRange(key, key)
     if (fault !== undefined) throw fault
     return value
   }
@@ -144,7 +149,7 @@ function verifyingReads(store: StateStore, tables: TableVerifier): StateStore {
         const [first = range.gte, last = range.lt] = range.reverse
           ? [reached, undefined]
           : [undefined, reached]
-        const fault = failed ?? tables.verifyRange(first, last)
+        const fault = failed ?? verifyRange(first, last)
         done(fault, fault === undefined ? entries : [])
       }),
     release: () => view.release()
@@ -154,10 +159,17 @@ function verifyingReads(store: StateStore, tables: TableVerifier): StateStore {
   return { ...store, get, view }
 }
 
+interface VerificationParts {
+  readonly tables: TableVerifier | undefined
+  readonly links: TableLinks
+  readonly blocks: BlockDamage
+}
+
 class Verification implements StoreVerification {
   readonly isInherited: boolean
   readonly #directory: string
   readonly #tables: TableVerifier | undefined
+  readonly #blocks: BlockDamage
   readonly #timers: Timers
   readonly #compactions: CompactionVerifier
   /**
@@ -172,17 +184,18 @@ class Verification implements StoreVerification {
   /** Set from the scheduling of a row check until its end, so that only one runs at a time. */
   #cancelRowCheck: Cancel | undefined
 
-  constructor(
-    directory: string,
-    tables: TableVerifier | undefined,
-    links: TableLinks,
-    timers: Timers
-  ) {
+  constructor(directory: string, { tables, links, blocks }: VerificationParts, timers: Timers) {
+    this.#blocks = blocks
     this.#timers = timers
     this.isInherited = tables !== undefined
     this.#directory = directory
     this.#tables = tables
-    this.#compactions = new CompactionVerifier(directory, links, () => this.#onProgress())
+    this.#compactions = new CompactionVerifier(
+      directory,
+      links,
+      () => this.#onProgress(),
+      blocks.confine
+    )
     this.#compactions.drain()
     if (!this.isInherited) this.#endFirstRowCheck = this.#compactions.beginRowCheck()
     links.onChange = () => this.#compactions.poll()
@@ -199,6 +212,7 @@ class Verification implements StoreVerification {
     }
     this.#endFirstRowCheck?.()
     this.#confirmed = { onFault, verifyRows }
+    this.#blocks.reportTo(onFault)
     this.#onProgress()
     proceed()
   }
@@ -210,6 +224,7 @@ class Verification implements StoreVerification {
 
   stop(): void {
     this.#isStopped = true
+    this.#blocks.stop()
     this.#cancelTableCheck?.()
     this.#cancelRowCheck?.()
   }

@@ -40,7 +40,7 @@ test('a large store is verified after the start, unless damage was found in it',
   const table = files.find((file) => fs.statSync(file).size > body.length) as string
   const bytes = fs.readFileSync(table)
   fs.writeFileSync(table, bytes.fill(0, 250_000, 250_100))
-  for (const message of ['.ldb is damaged', 'a key record does not match its hash']) {
+  for (const message of ['does not match its checksum', 'a key record does not match its hash']) {
     node = start()
     expect([await node.exited(), node.log]).toEqual([2, expect.stringContaining(message)])
   }
@@ -68,7 +68,10 @@ test('a key that is damaged and then compacted is never served after a restart',
 
   // The last put fails if the node exits before it responds.
   for (let i = 0; i < 1_000 && fs.existsSync(table); i++) await Promise.allSettled([put(`key${i}`)])
-  expect([await node.exited(), node.log]).toEqual([2, expect.stringContaining('.ldb is damaged')])
+  expect([await node.exited(), node.log]).toEqual([
+    2,
+    expect.stringContaining('does not match its checksum')
+  ])
   node = start()
   await expect(node.ready(WAIT_MS)).rejects.toThrow()
   expect([await node.exited(), node.log]).toEqual([

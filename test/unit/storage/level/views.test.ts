@@ -4,6 +4,7 @@ import path from 'node:path'
 import fc from 'fast-check'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { DiskFault } from '../../../../src/platform/disk.ts'
+import { seededRandom } from '../../../../src/platform/random.ts'
 import {
   CONSECUTIVE_PAGES_MAX,
   isLastPage,
@@ -16,6 +17,7 @@ import {
 import { closeStore } from '../../../../src/server/lifecycle.ts'
 import { type LevelOptions, openLevel } from '../../../../src/storage/leveldb.ts'
 import { rangeAfter } from '../../../../src/storage/store-keys.ts'
+import { splitKeysIn } from '../../../../src/storage/workarounds/split-keys.ts'
 import { scaled } from '../../../scale.ts'
 
 type Entries = readonly (readonly [Uint8Array, Uint8Array])[]
@@ -68,6 +70,21 @@ async function readAll(view: StateView, range: KeyRange, limit: number): Promise
     rest = rangeAfter(rest, last[0])
   }
 }
+
+test('compactions split no key over two files, although a view is open', async () => {
+  await reopen({ writeBufferBytes: 1024 * 1024 })
+  const random = seededRandom('split keys')
+  const value = random.bytes(100_000)
+  await write([put(0, 0)])
+  const view = store.view(ALL)
+  for (let round = 0; round < 8; round++) {
+    const keys = numbers(5).map(() => random.bytes(8))
+    for (let i = 0; i < 4; i++) await write(keys.map((key) => ({ key, value })))
+    await new Promise((done) => store.compact(ALL.gte, ALL.lt, done))
+    expect(splitKeysIn(directory)).toEqual([])
+  }
+  expect(await readAll(view, ALL, 10)).toEqual(['0.0=0x1'])
+})
 
 test('neither scans nor writes starve', async () => {
   await write(numbers(600).map((i) => put(i, 0)))

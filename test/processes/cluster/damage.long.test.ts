@@ -1,0 +1,68 @@
+import { randomBytes } from 'node:crypto'
+import fs from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+
+const VALUES = Array.from({ length: 40 }, () => randomBytes(200_000))
+
+const urlOf = (node: string | undefined, key: number): string =>
+  `${node}/v1/kv/key${key}?timeout=${READY_MS_MAX}`
+
+async function metric(url: string | undefined, name: string): Promise<number> {
+  const text = await (await fetch(`${url}/metrics`)).text()
+  return Number(new RegExp(`^${name} (\\S+)`, 'm').exec(text)?.[1])
+}
+
+function flipBitOf(state: string, value: Buffer): void {
+  const tables = fs.readdirSync(state).filter((name) => name.endsWith('.ldb'))
+  const file = tables
+    .map((name) => join(state, name))
+    .find((one) => fs.readFileSync(one).includes(value))
+  const bytes = fs.readFileSync(file as string)
+  const at = bytes.indexOf(value) + 1_000
+  fs.writeFileSync(file as string, bytes.with(at, (bytes[at] as number) ^ 1))
+}
+
+test.each([
+  { when: 'while it serves', isVerified: true },
+  { when: 'at its start', isVerified: false }
+])('a node that finds a flipped bit $when rebuilds the replica', async ({ isVerified }) => {
+  await using sandbox = new NodeSandbox()
+  const cluster = await new ThreeNodeCluster(sandbox).bootstrap(4)
+  const putAll = async (): Promise<void> => {
+    for (const [key, body] of VALUES.entries()) {
+      expect((await fetch(urlOf(cluster.urls[0], key), { method: 'PUT', body })).status).toBe(200)
+    }
+  }
+  const stop = async (): Promise<void> => {
+    cluster.nodes[2]?.kill('SIGTERM')
+    expect(await cluster.nodes[2]?.exited()).toBe(0)
+  }
+  await putAll()
+  await expect.poll(() => metric(cluster.urls[2], 'keymesh_keys')).toBe(VALUES.length)
+  // A start moves the rows from LevelDB's log to a table.
+  await stop()
+  await cluster.restart(2, 0)
+  await stop()
+  const state = join(sandbox.directory, 'node-2', 'state')
+  flipBitOf(state, VALUES[20] as Buffer)
+  if (!isVerified) fs.rmSync(join(state, 'VERIFIED'))
+  await cluster.restart(2, 0)
+  const node = cluster.nodes[2]
+  await expect.poll(() => node?.log).toContain('"replica damaged"')
+  expect(node?.log).toContain(
+    isVerified ? 'does not match its checksum' : 'does not match its hash'
+  )
+  await expect.poll(() => metric(cluster.urls[2], 'keymesh_groups_damaged')).toBe(0)
+  await expect.poll(() => metric(cluster.urls[2], 'keymesh_keys')).toBe(VALUES.length)
+
+  // The damaged table is compacted without harm.
+  const tables = fs.readdirSync(state).filter((name) => /^\d+\.ldb$/.test(name))
+  while (tables.some((name) => fs.existsSync(join(state, name)))) await putAll()
+  for (const [key, value] of VALUES.entries()) {
+    const response = await fetch(`${urlOf(cluster.urls[2], key)}&consistency=eventual`)
+    expect(value.equals(Buffer.from(await response.arrayBuffer()))).toBe(true)
+  }
+  expect(node?.exitStatus).toBeUndefined()
+})
