@@ -46,10 +46,14 @@ export class CompactionScheduler {
   /** The live bytes of groups that were counted but not yet compared with their size on disk. */
   readonly #measured = new Map<GroupId, number>()
   /** The ranges that the current pass has yet to compact. */
-  #pass: KeyRange[] = []
+  readonly #pass: KeyRange[] = []
+  /**
+   * What this process has not compacted yet. A low disk works through it between passes, because
+   * compression can hide the stale data of earlier processes from `onMeasured`.
+   */
+  readonly #unvisited: KeyRange[] = [ALL_STATES]
   #policy: Policy = POLICIES.quiet
   #isWorking = false
-  #hasBeenLow = false
   #now = 0
   #resumeAt = 0
   #lastCheck = { at: Number.NEGATIVE_INFINITY, changedBytes: 0 }
@@ -74,8 +78,11 @@ export class CompactionScheduler {
       this.#policy = POLICIES[level === 'low' ? 'low' : isBusy ? 'busy' : 'quiet']
       this.#lastCheck = { at: now, changedBytes: this.stale.changedBytes }
       this.#work((done) => this.#check(done))
-    } else if (this.#pass.length > 0 && now >= this.#resumeAt) {
-      this.#work((done) => this.#compactSlice(done))
+      return
+    }
+    const ranges = this.#pass.length === 0 && level === 'low' ? this.#unvisited : this.#pass
+    if (ranges.length > 0 && now >= this.#resumeAt) {
+      this.#work((done) => this.#compactSlice(ranges, done))
     }
   }
 
@@ -93,11 +100,6 @@ export class CompactionScheduler {
   #check(done: () => void): void {
     const { stale } = this
     const policy = this.#policy
-    if (policy === POLICIES.low && !this.#hasBeenLow) {
-      // Do not wait until all groups are measured.
-      this.#hasBeenLow = true
-      this.#pass = [ALL_STATES]
-    }
     this.#estimate(ALL_STATES, (storedBytes) => {
       this.storedBytes = storedBytes
       if (this.#pass.length > 0 || storedBytes <= policy.bytesMin) return done()
@@ -155,10 +157,10 @@ export class CompactionScheduler {
     else this.#estimate({ gte: previous.lt, lt: range.gte }, (gap) => add(gap <= GAP_BYTES_MAX))
   }
 
-  #compactSlice(done: () => void): void {
-    const range = this.#pass.shift() as KeyRange
+  #compactSlice(ranges: KeyRange[], done: () => void): void {
+    const range = ranges.shift() as KeyRange
     findSliceEnd(this.#estimate, range, (end) => {
-      if (compareBytes(end, range.lt) < 0) this.#pass.unshift({ gte: end, lt: range.lt })
+      if (compareBytes(end, range.lt) < 0) ranges.unshift({ gte: end, lt: range.lt })
       const startedAt = this.#now
       probe('storage: a range with stale data is compacted')
       this.#store.compact(range.gte, end, (fault) => {
