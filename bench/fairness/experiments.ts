@@ -1,6 +1,8 @@
+import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { setTimeout as wait } from 'node:timers/promises'
 import { UserError } from '../../cluster/arguments.ts'
+import { usedBytes } from '../../cluster/disk-usage.ts'
 import { cpuMicros } from '../rig/cpu.ts'
 import { spread, whole } from '../rig/figures.ts'
 import { fillKeys } from '../rig/keymesh.ts'
@@ -20,11 +22,13 @@ export const EXPERIMENTS = {
   scan: { size: 2_000_000, run: scan },
   join: { size: 20_000, run: join },
   'large-join': { size: 1_000_000, run: join },
+  space: { size: 10_000, run: space },
   restart: { size: 10_000_000, run: restart }
 } as const satisfies Record<string, Experiment>
 
 const VALUE = new Uint8Array(100)
 const ROUNDS = 5
+const MIB = 1024 * 1024
 
 const times = <T>(length: number, create: (i: number) => T): T[] =>
   Array.from({ length }, (_, i) => create(i))
@@ -47,6 +51,28 @@ async function* expiry(testbed: Testbed, count: number): AsyncIterable<Row> {
     })
     return `deleted in ${duration}`
   })
+}
+
+async function* space(testbed: Testbed, count: number): AsyncIterable<Row> {
+  const largestMib = (): number => Math.max(...testbed.cluster.dataDirectories.map(usedBytes)) / MIB
+  const kv = await testbed.connect()
+  yield await testbed.measure('nothing', () => wait(10_000, ''))
+  const emptyMib = largestMib()
+  const value = randomBytes(100_000)
+  const keys = times(count, (i) => `space/${i}`)
+  await fillKeys(kv, keys, value)
+  const deleted = keys.filter((_, i) => i % 10 > 0)
+  const liveMib = ((count - deleted.length) * value.length) / MIB
+  const fullMib = largestMib() - emptyMib
+  for (const key of deleted) await kv.delete(key)
+  yield await testbed.measure(
+    `${whole(deleted.length)} of ${whole(count)} values of 100 kB are deleted`,
+    async () => {
+      const isReturned = async (): Promise<boolean> => largestMib() - emptyMib <= 1.5 * liveMib + 90
+      const duration = await timed(() => until('the space has returned', isReturned))
+      return `from ${whole(fullMib)} to ${whole(largestMib() - emptyMib)} MiB per node in ${duration}`
+    }
+  )
 }
 
 async function* watches(testbed: Testbed, count: number): AsyncIterable<Row> {

@@ -1,21 +1,13 @@
 import { randomBytes } from 'node:crypto'
-import fs from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import { usedBytes } from '../../../cluster/disk-usage.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
 const MIB = 1024 * 1024
 const KEYS = 400
 const VALUE = randomBytes(1_000_000)
 const RETURNED_MS_MAX = 120_000
-
-function bytesUnder(directory: string): number {
-  const names = fs.readdirSync(directory, { recursive: true, encoding: 'utf8' })
-  const stats = names.map((name) => fs.statSync(join(directory, name), { throwIfNoEntry: false }))
-  // Hard links share their space.
-  const sizes = new Map(stats.map((stat) => [stat?.ino, stat?.size ?? 0]))
-  return [...sizes.values()].reduce((sum, size) => sum + size, 0)
-}
 
 async function send(url: string, method: 'PUT' | 'DELETE', keys: readonly number[]): Promise<void> {
   const body = method === 'PUT' ? VALUE : null
@@ -33,10 +25,10 @@ test.concurrent.for([
   const args = ['--bootstrap', '--replicas', '1', '--partitions', variant.partitions]
   const node = sandbox.start('node', args)
   const url = await node.ready(READY_MS_MAX)
-  const usedBytes = (): number => bytesUnder(join(sandbox.directory, 'node'))
+  const nodeBytes = (): number => usedBytes(join(sandbox.directory, 'node'))
   // The node fills its disk reserve of 32 MiB in its first seconds.
-  await expect.poll(usedBytes).toBeGreaterThan(32 * MIB)
-  const emptyBytes = usedBytes()
+  await expect.poll(nodeBytes).toBeGreaterThan(32 * MIB)
+  const emptyBytes = nodeBytes()
   const keys = Array.from({ length: KEYS }, (_, i) => i)
   const deleted = keys.filter((key) => key % 10 !== 0)
   await send(url, 'PUT', keys)
@@ -48,6 +40,6 @@ test.concurrent.for([
   }
   const liveBytes = (KEYS - deleted.length) * VALUE.length
   await expect
-    .poll(() => usedBytes() - emptyBytes, { timeout: RETURNED_MS_MAX, interval: 1_000 })
+    .poll(() => nodeBytes() - emptyBytes, { timeout: RETURNED_MS_MAX, interval: 1_000 })
     .toBeLessThan(1.5 * liveBytes + 90 * MIB)
 })

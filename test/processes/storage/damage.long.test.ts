@@ -14,7 +14,8 @@ async function metric(url: string | undefined, name: string): Promise<number> {
   return Number(new RegExp(`^${name} (\\S+)`, 'm').exec(text)?.[1])
 }
 
-function flipBitOf(state: string, value: Buffer): void {
+/** Returns the table that it changed. */
+function flipBitOf(state: string, value: Buffer): string {
   const tables = fs.readdirSync(state).filter((name) => name.endsWith('.ldb'))
   const file = tables
     .map((name) => join(state, name))
@@ -22,6 +23,7 @@ function flipBitOf(state: string, value: Buffer): void {
   const bytes = fs.readFileSync(file as string)
   const at = bytes.indexOf(value) + 1_000
   fs.writeFileSync(file as string, bytes.with(at, (bytes[at] as number) ^ 1))
+  return file as string
 }
 
 test.each([
@@ -46,7 +48,7 @@ test.each([
   await cluster.restart(2, 0)
   await stop()
   const state = join(sandbox.directory, 'node-2', 'state')
-  flipBitOf(state, VALUES[20] as Buffer)
+  const table = flipBitOf(state, VALUES[20] as Buffer)
   if (!isVerified) fs.rmSync(join(state, 'VERIFIED'))
   await cluster.restart(2, 0)
   const node = cluster.nodes[2]
@@ -58,8 +60,7 @@ test.each([
   await expect.poll(() => metric(cluster.urls[2], 'keymesh_keys')).toBe(VALUES.length)
 
   // The damaged table is compacted without harm.
-  const tables = fs.readdirSync(state).filter((name) => /^\d+\.ldb$/.test(name))
-  while (tables.some((name) => fs.existsSync(join(state, name)))) await putAll()
+  while (fs.existsSync(table)) await putAll()
   for (const [key, value] of VALUES.entries()) {
     const response = await fetch(`${urlOf(cluster.urls[2], key)}&consistency=eventual`)
     expect(value.equals(Buffer.from(await response.arrayBuffer()))).toBe(true)
