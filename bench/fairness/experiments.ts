@@ -70,7 +70,8 @@ async function* space(testbed: Testbed, count: number): AsyncIterable<Row> {
     async () => {
       const isReturned = async (): Promise<boolean> => largestMib() - emptyMib <= 1.5 * liveMib + 90
       const duration = await timed(() => until('the space has returned', isReturned))
-      return `from ${whole(fullMib)} to ${whole(largestMib() - emptyMib)} MiB per node in ${duration}`
+      const leftMib = largestMib() - emptyMib
+      return `from ${whole(fullMib)} to ${whole(leftMib)} MiB per node in ${duration}`
     }
   )
 }

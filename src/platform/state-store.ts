@@ -77,6 +77,11 @@ export interface StoreVerification {
    * file that could not be checked, the store calls `verifyRows` to check the rows instead.
    */
   confirm(onFault: (fault: DiskFault) => void, verifyRows?: RowCheck): void
+  /**
+   * Checks all files at once, and returns any damage that reaches beyond single groups. `confirm`
+   * reports the rest.
+   */
+  verifyFiles(): DiskFault | undefined
   /** Makes the next process verify all rows before it uses them. */
   revoke(): void
 }

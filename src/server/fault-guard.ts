@@ -109,6 +109,7 @@ export class FaultGuard {
         confirm: (onFault, verifyRows) => {
           verification.confirm((fault) => this.run(() => onFault(fault)), verifyRows)
         },
+        verifyFiles: () => verification.verifyFiles(),
         revoke: () => verification.revoke()
       },
       get: (key) => store.get(key),

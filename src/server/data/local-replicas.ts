@@ -57,7 +57,8 @@ export class LocalReplicas {
     this.#isOpening = true
     const { services, fatal } = this.#deps
     const onOpen = (): void => {
-      services.verifier.onAllOpen()
+      const replicas = [...this.#host.replicas()]
+      services.verifier.onAllOpen(replicas.some(({ damage }) => damage !== undefined))
       if (!this.#host.isStopped) done()
     }
     services.cache.storedGroups((fault, stored) => {

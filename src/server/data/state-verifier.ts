@@ -56,7 +56,15 @@ export class StateVerifier {
   }
 
   /** Call once, when all replicas that the node had at its start are open. */
-  onAllOpen(): void {
+  onAllOpen(hasDamagedReplicas: boolean): void {
+    // Rebuilding replicas is of no use if LevelDB's own structure is damaged. An inherited
+    // verification finds that out by itself.
+    const mustVerifyFiles = hasDamagedReplicas && this.#deferred === undefined
+    const fault = mustVerifyFiles ? this.#verification?.verifyFiles() : undefined
+    if (fault !== undefined) {
+      this.#deps.fatal(fault)
+      return
+    }
     const groups = this.#deferred
     this.#deferred = undefined
     this.#verification?.confirm(this.#deps.onFault, (done) => this.#verifyAgain(done))

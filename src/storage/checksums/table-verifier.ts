@@ -160,9 +160,39 @@ export class TableVerifier {
   }
 
   #faultOf(name: string, cause: unknown): DiskFault {
-    const file = path.join(this.#directory, name)
-    if (cause instanceof Malformed) return damagedFile(file, cause)
-    if (errorCode(cause) === '') throw cause
-    return new DiskFault(`cannot verify ${file}: ${errorMessage(cause)}`, { cause })
+    return faultOf(path.join(this.#directory, name), cause)
   }
+}
+
+/**
+ * Verifies the tables of an open store at once, except those that a compaction replaces meanwhile.
+ */
+export function verifyAllTables(directory: string, confine: ConfineDamage): DiskFault | undefined {
+  let file = directory
+  try {
+    file = path.join(directory, currentManifest(directory))
+    for (const table of readManifest(fs.readFileSync(file)).tables.values()) {
+      file = path.join(directory, fileName(table.number, 'ldb'))
+      const contents = readIfPresent(file)
+      if (contents !== undefined) checkTable(contents, table, confine)
+    }
+    return undefined
+  } catch (error) {
+    return faultOf(file, error)
+  }
+}
+
+function readIfPresent(file: string): Uint8Array | undefined {
+  try {
+    return fs.readFileSync(file)
+  } catch (error) {
+    if (errorCode(error) === 'ENOENT') return undefined
+    throw error
+  }
+}
+
+function faultOf(file: string, cause: unknown): DiskFault {
+  if (cause instanceof Malformed) return damagedFile(file, cause)
+  if (errorCode(cause) === '') throw cause
+  return new DiskFault(`cannot verify ${file}: ${errorMessage(cause)}`, { cause })
 }

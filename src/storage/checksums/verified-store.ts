@@ -19,7 +19,7 @@ import { Manifest } from './file-formats.ts'
 import { currentManifest, LINK_PREFIX } from './file-names.ts'
 import { readMarker, removeMarker, writeMarker } from './marker.ts'
 import { removeLinks, TableLinks } from './table-links.ts'
-import { TableVerifier } from './table-verifier.ts'
+import { TableVerifier, verifyAllTables } from './table-verifier.ts'
 
 /**
  * A store below this size is verified row by row at every start, which takes less than a second.
@@ -215,6 +215,10 @@ class Verification implements StoreVerification {
     this.#blocks.reportTo(onFault)
     this.#onProgress()
     proceed()
+  }
+
+  verifyFiles(): DiskFault | undefined {
+    return verifyAllTables(this.#directory, this.#blocks.confine)
   }
 
   revoke(): void {

@@ -65,6 +65,7 @@ function bootWithVerification(node: SimulatedNode, isInherited: boolean): string
   const verification: StoreVerification = {
     isInherited,
     confirm: () => reports.push('confirm'),
+    verifyFiles: () => undefined,
     revoke: () => reports.push('revoke')
   }
   Object.assign(node.store, { verification })

@@ -4,8 +4,12 @@ import path from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { DiskFault } from '../../../../src/platform/disk.ts'
 import { seededRandom } from '../../../../src/platform/random.ts'
-import type { StateStore, StateWrite } from '../../../../src/platform/state-store.ts'
-import { utf8 } from '../../../../src/protocol/bytes.ts'
+import {
+  readLatestPage,
+  type StateStore,
+  type StateWrite
+} from '../../../../src/platform/state-store.ts'
+import { compareBytes, utf8 } from '../../../../src/protocol/bytes.ts'
 import { closeStore } from '../../../../src/server/lifecycle.ts'
 import { StateDamaged } from '../../../../src/state/damage.ts'
 import { openVerifiedLevel } from '../../../../src/storage/checksums/verified-store.ts'
@@ -22,6 +26,7 @@ import { scaled } from '../../../scale.ts'
 
 const GROUPS = [1, 2, 3]
 const NAMES = Array.from({ length: 60 }, (_, i) => `row${100 + i}`)
+const EVERYTHING = { gte: Uint8Array.of(), lt: Uint8Array.of(0xff) }
 const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-blocks-'))
 const original = path.join(root, 'original')
 const keyOf = (group: number, name: string): Uint8Array =>
@@ -54,13 +59,14 @@ beforeAll(async () => {
 afterAll(() => fs.rmSync(root, { recursive: true }))
 
 /** Opens a copy of the store whose table was passed through `change`. */
-function openDamaged(change: (table: Buffer) => void) {
+function openDamaged(change: (table: Buffer) => void, isVerified = true) {
   const directory = fs.mkdtempSync(path.join(root, 'copy-'))
   fs.cpSync(original, directory, { recursive: true })
   const [name = ''] = fs.readdirSync(directory).filter((one) => one.endsWith('.ldb'))
   const table = fs.readFileSync(path.join(directory, name))
   change(table)
   fs.writeFileSync(path.join(directory, name), table)
+  if (!isVerified) fs.rmSync(path.join(directory, 'VERIFIED'))
   return open(directory)
 }
 
@@ -98,7 +104,18 @@ test('damage in a state that was replaced is not reported', async () => {
   await closeStore(store)
 })
 
-test('a flipped bit that is not reported for the store harms only the reported groups', async () => {
+test('the files of an unverified store show whether its damage is confined', async () => {
+  const confined = await openDamaged(flipValue, false)
+  expect(confined.verification.verifyFiles()).toBeUndefined()
+  const unordered = await openDamaged(
+    (table) => table.write('9', table.indexOf('row116') + 3),
+    false
+  )
+  expect(unordered.verification.verifyFiles()?.message).toMatch(/ldb is damaged.*empty data/)
+  await Promise.all([confined, unordered].map(closeStore))
+})
+
+test('a flipped bit harms only the reported groups, or is reported for the store', async () => {
   const outcomes = new Set<number | string>()
   const step = scaled(11, 1)
   // These bytes hold the lengths, the key and its suffix of the first row of group 2.
@@ -122,6 +139,11 @@ test('a flipped bit that is not reported for the store harms only the reported g
 })
 
 async function expectIntact(store: StateStore, damaged: readonly unknown[]): Promise<void> {
+  // LevelDB aborts the process if it compacts keys that are out of order.
+  const keys = await new Promise<Uint8Array[]>((done) =>
+    readLatestPage(store, EVERYTHING, 1_000, (_, rows) => done(rows.map(([key]) => key)))
+  )
+  expect(keys).toEqual(keys.toSorted(compareBytes))
   expect(await compact(store)).toBeUndefined()
   for (const group of GROUPS.filter((one) => !damaged.includes(one))) {
     const values = NAMES.map((name) => Buffer.from(store.get(keyOf(group, name)) ?? []))
