@@ -57,8 +57,8 @@ export class DamagedReplicas {
     cache.abandon(group)
     if (isOnlyVoter(replica)) {
       const advice =
-        'No other replica can repair it. `keymesh recover --accept-data-loss` keeps the other ' +
-        'partitions and empties this one; then restore a backup'
+        'No other replica can repair it. Restore a backup into a new cluster; `keymesh recover ' +
+        '--accept-data-loss` makes one that has the intact partitions of this node'
       this.#deps.fatal(new UnusableData(`${reason}. ${advice}`))
       return
     }

@@ -129,6 +129,6 @@ test.each([
   node.markDiskLost('a damaged key')
   const reports = bootWithVerification(node, isInherited)
   cluster.run(1_000)
-  expect(node.fault?.message).toMatch(/is damaged.*empty data directory/)
+  expect(node.fault?.message).toMatch(/is damaged.*No other replica can repair it/)
   expect(reports).toEqual(expected)
 })
