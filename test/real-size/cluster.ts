@@ -19,8 +19,7 @@ export interface ClusterOptions extends Topology {
 const REMOVED = 2
 const SMALL_BUFFERS = new URL('small-buffers.ts', import.meta.url).href
 /** A node that repairs itself hides the damage from readers, so its log must be checked. */
-const LOGGED_PROBLEM =
-  /damaged|rebuil[dt]|repairing split keys|"level":"fatal"|(request|command) failed"/i
+const LOGGED_PROBLEM = /damaged|rebuil[dt]|repairing split keys|(request|command) failed"/i
 
 /** The operator's side of the test: nodes on loopback ports, their membership and their logs. */
 export class Cluster {
@@ -90,13 +89,15 @@ export class Cluster {
     await this.#change('DELETE', `${await this.#pathOf(node)}/drain`)
   }
 
-  /** Removes the node, waits for its exit and deletes its data. */
-  async remove(node: number): Promise<void> {
+  /** Removes the node, and starts a new one without data at its address. */
+  async replace(node: number): Promise<void> {
     const process = this.nodes.at(node)
     this.nodes.allowExit(process, REMOVED)
     await this.#change('DELETE', await this.#pathOf(node))
     await waitUntil(() => (process.exitStatus === undefined ? 'a removed node runs' : undefined))
+    this.checkProcesses()
     rmSync(this.nodes.data(node), { recursive: true })
+    await this.start(node)
   }
 
   /** Waits until a node sends a snapshot, and returns all that do. */

@@ -1,3 +1,4 @@
+import { setTimeout as wait } from 'node:timers/promises'
 import type { Random } from '../../src/platform/random.ts'
 import type { Build } from './build.ts'
 import type { States } from './model.ts'
@@ -14,6 +15,8 @@ import { type Workload, type WorkloadContext, Writer } from './workloads/workloa
 export type Progress = (fraction: number) => Promise<void>
 
 const SCANS_PER_STEP = 8
+/** Leaves most of the CPU to the restart, move or backup that a step is waiting for. */
+const SLOW_PAUSE_MS = 250
 
 interface Workloads {
   readonly small: KeyWorkload
@@ -67,7 +70,7 @@ export class Load {
 
   /**
    * Writes `bytes` while `step` runs. If the step takes longer, the writers of small values
-   * continue until it ends.
+   * continue slowly until it ends.
    */
   async during(bytes: number, step: (progress: Progress) => Promise<unknown>): Promise<void> {
     const start = this.bytes()
@@ -78,7 +81,11 @@ export class Load {
     await watcher.started
     let isRunning = true
     const writers = this.#writers.map(async ([workload, writer]) => {
-      while (!hasReached(1) || (isRunning && !workload.isBulk)) await workload.round(writer)
+      while (!hasReached(1)) await workload.round(writer)
+      while (isRunning && !workload.isBulk) {
+        await workload.round(writer)
+        await wait(SLOW_PAUSE_MS)
+      }
     })
     const stepping = step(progress).then(() => {
       isRunning = false

@@ -37,17 +37,9 @@ const fill: Step = {
 const join: Step = {
   name: 'a node joins',
   weight: 4,
-  run: async (context, bytes) => {
-    const { cluster, random, log } = context
-    const extra = cluster.nodes.options.nodes
-    // Node 0 has the bootstrap flags, so it cannot rejoin without data.
-    const isReplacement = cluster.nodes.all.includes(extra)
-    const node = isReplacement ? pick(random, cluster.nodes.all.slice(1)) : extra
-    if (isReplacement) {
-      log(`remove node ${node}`)
-      await cluster.remove(node)
-    }
-    await moveSlowly(context, bytes, () => cluster.start(node))
+  run: (context, bytes) => {
+    const { cluster } = context
+    return moveSlowly(context, bytes, () => cluster.start(cluster.nodes.all.length))
   }
 }
 
@@ -58,8 +50,13 @@ const drain: Step = {
     const { cluster, random, load, log } = context
     const node = pick(random, cluster.nodes.all)
     await moveSlowly(context, 0.8 * bytes, () => cluster.drain(node))
-    log(`node ${node} is empty; undrain it`)
-    await load.during(0.2 * bytes, () => cluster.undrain(node).then(() => cluster.waitForMoves()))
+    // Node 0 has the bootstrap flags, so it cannot rejoin without data.
+    const isReplaced = node > 0 && random.below(3) > 0
+    log(`node ${node} is empty; ${isReplaced ? 'replace it with a new node' : 'undrain it'}`)
+    await load.during(0.2 * bytes, async () => {
+      await (isReplaced ? cluster.replace(node) : cluster.undrain(node))
+      await cluster.waitForMoves()
+    })
   }
 }
 
@@ -115,13 +112,9 @@ const restoreAndKill: Step = {
 export const SHORT_STEPS: readonly Step[] = [fill, join, restore]
 
 export function longSteps(random: Random, megabytes: number): Step[] {
-  const cycle = (): Step[] => [
-    join,
-    ...shuffled(random, [drain, restart, killAll]),
-    restoreAndKill,
-    fill
-  ]
-  return [fill, ...Array.from({ length: Math.ceil(megabytes / CYCLE_MEGABYTES) }, cycle).flat()]
+  const cycle = (): Step[] => [...shuffled(random, [drain, restart, killAll]), restoreAndKill, fill]
+  const cycles = Array.from({ length: Math.ceil(megabytes / CYCLE_MEGABYTES) }, cycle)
+  return [fill, join, ...cycles.flat()]
 }
 
 /**

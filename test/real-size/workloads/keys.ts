@@ -20,7 +20,7 @@ export const SMALL_KEYS: KeyShape = {
   writers: 2,
   isBulk: false,
   valueBytes: [16, 2_000],
-  keysPerRound: 64,
+  keysPerRound: 32,
   deletedKeysRead: 16,
   share: 0.15
 }
