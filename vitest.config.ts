@@ -36,7 +36,7 @@ const processes = suite('processes', ['test/processes/**/*.test.ts'], 120_000)
 /** Real nodes can be slow on a busy machine. */
 const POLL = { timeout: 30_000 }
 /** Node.js loads the built package directly, as it does for users. */
-const BUILD = /\/dist\/(client|server)\/index\.js$/
+const BUILD = /\/dist\/(client|node)\/index\.js$/
 
 export default defineConfig({
   test: {

@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../../src/client/index.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
+import { scaled } from '../../scale.ts'
 import { NodeSandbox } from '../harness.ts'
 import { longTest } from '../long-test.ts'
 
@@ -46,11 +47,10 @@ test('connecting requires the cluster key, as hex digits or bytes', async () => 
     message: expect.stringContaining('different cluster key')
   }
   const others = [{}, { clusterKey: '5b'.repeat(32) }]
-  await Promise.all(
-    others.map((key) =>
-      expect(connect({ seeds, timeout: REFUSED_MS, ...key })).rejects.toMatchObject(failed)
-    )
-  )
+  const first = { wait: false, timeout: 60_000 }
+  const ways = scaled<object[]>([first], [first, { timeout: REFUSED_MS }])
+  const attempts = ways.flatMap((way) => others.map((key) => connect({ seeds, ...way, ...key })))
+  await Promise.all(attempts.map((attempt) => expect(attempt).rejects.toMatchObject(failed)))
 })
 
 longTest('the /p2p/ID of a seed is optional, and is verified if present', async () => {
