@@ -147,7 +147,9 @@ export function nextStep(
       ? removeVoter(status, others, desired)
       : transferLeadership(status, voters)
   }
-  const ready = members.find((member) => !member.voter && hasCaughtUp(status, member.replica))
+  const ready = members.find(
+    ({ voter, node, replica }) => !voter && !isDamaged(node) && hasCaughtUp(status, replica)
+  )
   const inactive = surplus.filter(({ replica }) => !isActive(status, replica))
   // Remove dead voters before promoting. Otherwise the majority would depend on the new voter, and
   // its failure would leave the group unable to change its configuration.

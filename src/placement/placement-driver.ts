@@ -1,7 +1,13 @@
 import { probe } from '../platform/code-probe.ts'
 import type { ClusterMap, Member } from '../protocol/cluster-map.ts'
 import type { PlacementChange, PlacementTarget } from '../protocol/cluster-operation.ts'
-import { type GroupId, groupOfPartition, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
+import {
+  type GroupId,
+  groupOfPartition,
+  type NodeId,
+  type ReplicaId,
+  SYSTEM_GROUP
+} from '../protocol/ids.ts'
 import { candidateNodes } from '../state/cluster.ts'
 import type { PlannedNode } from './balancing.ts'
 import { machinesOf, plan, planSystem } from './planner.ts'
@@ -29,6 +35,8 @@ const OBSERVATION_GAP_MS_MAX = 2_000
  * moves, because a node that returns is marked as up again.
  */
 const TAKEN_OVER_MS = 5_000
+/** A node that reports damage for this long may mean the replica that replaced the damaged one. */
+const RENEW_AGAIN_MS = 60_000
 
 type Target = ReadonlyMap<GroupId, readonly NodeId[]>
 
@@ -42,11 +50,14 @@ export class PlacementDriver {
   #target: { readonly cacheKey: string; readonly groups: Target } | undefined
   /** The nodes that the latest move of each group added. */
   readonly #addedNodes = new Map<GroupId, readonly NodeId[]>()
+  /** By group and node: the replica id that the map had when its damage was first seen. */
+  #damaged = new Map<string, { readonly replica: ReplicaId; readonly seenAt: number }>()
 
   /** Called on loss of leadership, because the observations will be outdated by the next term. */
   reset(): void {
     this.#unreachableSince.clear()
     this.#addedNodes.clear()
+    this.#damaged.clear()
     this.#target = undefined
   }
 
@@ -55,7 +66,7 @@ export class PlacementDriver {
     return (
       this.#markDown(health) ??
       finishRemoval(health) ??
-      replaceDamaged(health) ??
+      this.#replaceDamaged(health) ??
       this.#startMoves(health)
     )
   }
@@ -93,6 +104,28 @@ export class PlacementDriver {
     if (dead === undefined) return undefined
     probe('placement: a node is marked as down')
     return { type: 'mark-down', epoch: map.epoch, node: dead.id }
+  }
+
+  /**
+   * Proposes to replace a damaged replica, if its group has a leader to copy from. A node reports
+   * the damage until the old replica is gone, so a group that is still moving gets one new id.
+   */
+  #replaceDamaged({ map, now, isSettled, isDamaged }: ClusterHealth): PlacementChange | undefined {
+    const before = this.#damaged
+    this.#damaged = new Map()
+    let change: PlacementChange | undefined
+    for (const { group, members } of map.placements) {
+      for (const { node, replica } of members.filter((one) => isDamaged(one.node, group))) {
+        const known = before.get(`${group} ${node}`)
+        const seen = known && now - known.seenAt < RENEW_AGAIN_MS ? known : { replica, seenAt: now }
+        this.#damaged.set(`${group} ${node}`, seen)
+        const settled = isSettled(group)
+        if (settled === undefined || (!settled && seen.replica !== replica)) continue
+        change ??= { type: 'renew', epoch: map.epoch, node, group }
+      }
+    }
+    if (change !== undefined) probe('placement: a damaged replica is replaced')
+    return change
   }
 
   pendingMoves(map: ClusterMap): readonly PlacementTarget[] {
@@ -169,20 +202,6 @@ export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): T
   const target = new Map(desired.map((nodes, partition) => [groupOfPartition(partition), nodes]))
   target.set(SYSTEM_GROUP, planSystem(candidates, now.get(SYSTEM_GROUP) ?? []))
   return target
-}
-
-/**
- * Proposes to replace a damaged replica. Waits until the group has its assigned members and a
- * leader to copy from.
- */
-function replaceDamaged({ map, isSettled, isDamaged }: ClusterHealth): PlacementChange | undefined {
-  for (const { group, members } of map.placements) {
-    const damaged = members.find(({ node }) => isDamaged(node, group))
-    if (damaged === undefined || isSettled(group) !== true) continue
-    probe('placement: a damaged replica is replaced')
-    return { type: 'renew', epoch: map.epoch, node: damaged.node, group }
-  }
-  return undefined
 }
 
 /**

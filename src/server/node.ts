@@ -197,7 +197,10 @@ export class NodeServer implements NodeComponents {
       broadcastDigests: (claims) => this.#messages.broadcastDigests(claims),
       markedGroups: () => this.membership.identity.damaged,
       saveMarks: (damaged) => this.maps.updateIdentity(() => ({ damaged })),
-      endRequests: (group) => this.requestHandler.endRequestsOf(group),
+      onMarked: (group) => {
+        this.requestHandler.endRequestsOf(group)
+        this.#statusAt = 0
+      },
       mayLead: (node, group) => this.peerLinks.mayLead(node, group),
       fatal: (fault) => this.#fail(fault),
       startQueued: () => this.requestHandler.startQueued(),

@@ -24,8 +24,8 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/placement/membership-change.ts',
-        from: '!member.voter && hasCaughtUp(status, member.replica)',
-        to: '!member.voter'
+        from: '!voter && !isDamaged(node) && hasCaughtUp(status, replica)',
+        to: '!voter && !isDamaged(node)'
       }
     ]
   },

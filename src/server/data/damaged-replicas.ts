@@ -14,7 +14,8 @@ export interface DamageDeps {
   /** The groups whose replicas are recorded on disk as damaged. */
   readonly markedGroups: () => readonly GroupId[]
   readonly saveMarks: (groups: readonly GroupId[]) => void
-  readonly endRequests: (group: GroupId) => void
+  /** Ends the replica's requests, and tells the other nodes. */
+  readonly onMarked: (group: GroupId) => void
   /** Whether `node` is linked and has an intact replica of the group. */
   readonly mayLead: (node: NodeId, group: GroupId) => boolean
   readonly fatal: (fault: Error) => void
@@ -57,8 +58,9 @@ export class DamagedReplicas {
     cache.abandon(group)
     if (isOnlyVoter(replica)) {
       const advice =
-        'No other replica can repair it. Restore a backup into a new cluster; `keymesh recover ' +
-        '--accept-data-loss` makes one that has the intact partitions of this node'
+        'No other replica can repair it. If a restart fails too, restore a backup into a new ' +
+        'cluster; `keymesh recover --accept-data-loss` makes one that has the intact partitions ' +
+        'of this node'
       this.#deps.fatal(new UnusableData(`${reason}. ${advice}`))
       return
     }
@@ -67,7 +69,7 @@ export class DamagedReplicas {
     if (!this.isMarked(group)) this.#deps.saveMarks([...this.#deps.markedGroups(), group])
     timers.soon(() => {
       if (host.isStopped) return
-      this.#deps.endRequests(group)
+      this.#deps.onMarked(group)
       replica.waits.failAll()
     })
   }

@@ -7,7 +7,7 @@ import type { ClusterOptions, SimulatedCluster } from '../../../src/simulation/c
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { CLUSTER_MAP_KEY, dataKey } from '../../../src/state/row-keys.ts'
 import { groupOfStateKey, subKeyOf } from '../../../src/storage/store-keys.ts'
-import { awaitResult, fill, missingKeys, startCluster } from '../harness/cluster.ts'
+import { awaitResult, fill, missingKeys, requestChange, startCluster } from '../harness/cluster.ts'
 import { Connection } from '../redis/connection.ts'
 
 // Goal: a node rebuilds a damaged replica from the others, and no caller notices.
@@ -205,6 +205,26 @@ test('a leader finds a missing row in its snapshot before it completes the trans
   expectRebuilt(cluster, [leader])
   expect(behind.server?.services.snapshots.counts.received).toBe(1)
 })
+
+test.each([1, 3])(
+  'a move to a damaged learner ends with an intact voter (%i replicas)',
+  (replicas) => {
+    const cluster = startCluster('learner', replicas + 1, 1, { partitions: 1, replicas })
+    fill(cluster, KEYS)
+    const [drained, spare] = [leaderOf(cluster), cluster.nodes[replicas] as SimulatedNode]
+    spare.boot()
+    const nodeCount = () => drained.server?.membership.map?.nodes.length
+    expect(cluster.runTo(20_000, () => nodeCount() === replicas + 1)).toBe(true)
+    expect(requestChange(cluster, { type: 'drain', node: drained.name })).toBe('')
+    expect(cluster.runTo(20_000, () => replicaOn(spare) !== undefined)).toBe(true)
+    const damaged = replicaOn(spare)
+    expect(damaged?.isReadable).toBe(false)
+    spare.server?.services.damaged.mark(GROUP, 'planted')
+    expect(cluster.runTo(40_000, () => replicaOn(drained) === undefined)).toBe(true)
+    expect(replicaOn(spare)?.isReadable).toBe(true)
+    expect(missingKeys(cluster, KEYS)).toEqual([])
+  }
+)
 
 test('two damaged replicas hand their latest entries to the intact one', () => {
   const cluster = start('two of three')
