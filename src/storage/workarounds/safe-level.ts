@@ -9,6 +9,7 @@ import { currentManifest } from '../checksums/file-names.ts'
 import { readMarker } from '../checksums/marker.ts'
 import { syncParentNow } from '../directory-sync.ts'
 import { type LevelOptions, openLevel } from '../leveldb.ts'
+import { compactingOldTables } from './old-tables.ts'
 import { repairSplitKeys } from './split-key-repair.ts'
 import { realStoreFiles, type StoreFiles } from './store-files.ts'
 import { withStoreLock } from './store-lock.ts'
@@ -37,11 +38,11 @@ export async function openSafeLevel(
       // LevelDB syncs neither its new directory nor the renaming of CURRENT.
       files.syncDirectoryNow(directory)
       syncParentNow(directory)
+      return withDurableWrites(compactingOldTables(store, directory), directory, files)
     } catch (error) {
       await new Promise<void>((done) => store.close(done))
       throw error
     }
-    return withDurableWrites(store, directory, files)
   } catch (cause) {
     if (!isFileError(cause)) throw cause
     throw new DiskFault(`cannot open ${directory}: ${errorMessage(cause)}`, { cause })
