@@ -23,8 +23,11 @@ interface DatabaseOptions {
 interface WriteHooks {
   /** Called when new reads begin to wait for the batch. */
   onWaiting(): void
-  /** Called when the running reads have ended. The batch waits for the result. */
-  beforeBatch(): Promise<void>
+  /**
+   * Called when the running reads have ended. The batch waits for the result, which must await
+   * every page that it requests.
+   */
+  beforeBatch(readPage: ReadPage): Promise<void>
 }
 
 /**
@@ -95,7 +98,7 @@ export class Database {
     try {
       hooks?.onWaiting()
       if (this.#readCount > 0) await this.#readsEnded()
-      await hooks?.beforeBatch()
+      await hooks?.beforeBatch(this.#readPage)
       await commit()
     } finally {
       this.#waitingReads = undefined

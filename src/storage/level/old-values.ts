@@ -10,6 +10,7 @@ import { compareBytes, concatBytes } from '../../protocol/bytes.ts'
 import { ignoringFileErrors, isFileError } from '../checksums/file-errors.ts'
 import { rangeAfter } from '../store-keys.ts'
 import { Database, type ReadPage } from './database.ts'
+import { Gaps } from './gaps.ts'
 import type { Entry } from './pages.ts'
 
 const DIRECTORY_PREFIX = 'view-'
@@ -19,6 +20,8 @@ const ABSENT = Uint8Array.of(0)
 const PRESENT = Uint8Array.of(1)
 /** The most keys whose values are looked up in one turn of the event loop, at about 8 µs each. */
 const KEYS_PER_TURN = 256
+/** A page that passes over many new keys reads more and more rows per step, up to this many. */
+const STEP_ROWS_MAX = 8_192
 
 /**
  * The values that keys had when a view was opened, for the keys that have changed since. They are
@@ -26,6 +29,7 @@ const KEYS_PER_TURN = 256
  * synced, since no view outlives its process, and deleting it returns its space at once.
  */
 export class OldValues {
+  readonly gaps = new Gaps()
   readonly #store: Database
   readonly #directory: string
   readonly #opening: Promise<Database>
@@ -38,11 +42,12 @@ export class OldValues {
   }
 
   /**
-   * Saves the store's values of those `keys` that have none saved yet. Calls `reserve` with the
-   * size of each write, which may throw.
+   * Saves the store's values of the keys of `writes`, unless they are saved or in a gap. Calls
+   * `reserve` with the size of each write, which may throw.
    */
-  async save(keys: readonly Uint8Array[], reserve: (bytes: number) => void): Promise<void> {
+  async save(writes: readonly StateWrite[], reserve: (bytes: number) => void): Promise<void> {
     const saved = await this.#opening
+    const keys = writes.map(({ key }) => key).filter((key) => !this.gaps.contains(key))
     for (let next = 0; next < keys.length; ) {
       const batch: StateWrite[] = []
       const end = Math.min(next + KEYS_PER_TURN, keys.length)
@@ -65,16 +70,22 @@ export class OldValues {
     const saved = await this.#opening
     const entries: Entry[] = []
     let bytes = 0
-    // Batches may be written between the steps, of which there are many if many keys are new.
-    for (let rest: KeyRange | undefined = { ...range, skip: undefined }; rest !== undefined; ) {
+    let rest: KeyRange | undefined = { ...range, skip: undefined }
+    // Batches may be written between the steps.
+    for (let rows = limit; rest !== undefined; rows = Math.min(4 * rows, STEP_ROWS_MAX)) {
       const from: KeyRange = rest
-      const step = await this.#store.read((readPage) => readStep(readPage, saved, from, limit))
+      const step = await this.#store.read(async (readPage) => {
+        const section = this.gaps.firstSection(from)
+        const readCurrent: ReadPage = section.isGap ? async () => [] : readPage
+        const { entries, last } = await readStep(readCurrent, saved, section.range, rows)
+        return { entries, rest: last === undefined ? section.rest : rangeAfter(from, last) }
+      })
       for (const entry of step.entries) {
         entries.push(entry)
         bytes += entry[0].length + entry[1].length
         if (entries.length === limit || bytes >= PAGE_BYTES) return entries
       }
-      rest = step.last && rangeAfter(from, step.last)
+      rest = step.rest
     }
     return entries
   }

@@ -5,8 +5,9 @@ import { compareBytes } from '../../protocol/bytes.ts'
 type LevelIterator = Iterator<unknown, Uint8Array, Uint8Array>
 export type Entry = readonly [key: Uint8Array, value: Uint8Array]
 
-/** The most rows that a range read fetches in one turn of the event loop. */
+/** The rows that a page of up to 1,024 fetches in one turn of the event loop. */
 const ROWS_PER_TURN = 128
+const TURNS_PER_PAGE_MAX = 8
 /** How many rows to read after a seek. If the second one is skipped, the iterator seeks again. */
 const PROBE_ROWS = 2
 const READ_AHEAD_ROWS = 16
@@ -46,9 +47,10 @@ export async function readPage(
 
 /** Reads up to `limit` rows into `entries`, and resolves to their size in bytes. */
 async function readRows(iterator: LevelIterator, limit: number, entries: Entry[]): Promise<number> {
+  const rowsPerTurn = Math.max(ROWS_PER_TURN, Math.ceil(limit / TURNS_PER_PAGE_MAX))
   let bytes = 0
   while (entries.length < limit && bytes < PAGE_BYTES) {
-    const rows = await iterator.nextv(Math.min(ROWS_PER_TURN, limit - entries.length))
+    const rows = await iterator.nextv(Math.min(rowsPerTurn, limit - entries.length))
     if (rows.length === 0) break
     for (const [key, value] of rows) {
       if (bytes >= PAGE_BYTES) break

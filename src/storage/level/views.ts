@@ -54,15 +54,16 @@ export class Views {
   async write(batch: readonly StateWrite[]): Promise<void> {
     // Views that already have old values are long ones. Reads go on while these are served.
     const long = [...this.#open].filter(({ oldValues }) => oldValues !== undefined)
-    for (const view of long) await this.#save(view, batch)
+    const readBetween: ReadPage = (...args) => this.#database.read((readPage) => readPage(...args))
+    for (const view of long) await this.#save(view, batch, readBetween)
     // A view that is opened once reads wait for the batch will show the batch.
     let others: readonly View[] = []
     await this.#database.write(batch, {
       onWaiting: () => {
         others = [...this.#open].filter((view) => !long.includes(view))
       },
-      beforeBatch: async () => {
-        for (const view of others) if (this.#open.has(view)) await this.#save(view, batch)
+      beforeBatch: async (readPage) => {
+        for (const view of others) await this.#save(view, batch, readPage)
       }
     })
   }
@@ -73,12 +74,14 @@ export class Views {
     await Promise.all(this.#discarding)
   }
 
-  async #save(view: View, batch: readonly StateWrite[]): Promise<void> {
-    const keys = batch.filter(({ key }) => view.needs(key)).map(({ key }) => key)
-    if (keys.length === 0) return
+  async #save(view: View, batch: readonly StateWrite[], readPage: ReadPage): Promise<void> {
+    if (!this.#open.has(view)) return
+    const writes = batch.filter(({ key }) => view.needs(key))
+    if (writes.length === 0) return
     try {
       view.oldValues ??= this.#createOldValues()
-      await view.oldValues.save(keys, (bytes) => this.#reserve(bytes))
+      await view.oldValues.gaps.find(writes, view.end, readPage)
+      await view.oldValues.save(writes, (bytes) => this.#reserve(bytes))
     } catch (error) {
       // Releasing a view closes its old values, which fails a save in progress.
       if (!this.#open.has(view)) return
@@ -149,6 +152,11 @@ class View implements StateView {
   expire(fault: ViewExpired): void {
     this.#expiry = fault
     this.#onEnd()
+  }
+
+  /** The key before which the view ends. Gaps are not sought beyond it. */
+  get end(): Uint8Array {
+    return this.#range?.lt ?? Uint8Array.of(0xff)
   }
 
   needs(key: Uint8Array): boolean {

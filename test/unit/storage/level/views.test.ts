@@ -3,6 +3,7 @@ import os from 'node:os'
 import path from 'node:path'
 import fc from 'fast-check'
 import { afterEach, beforeEach, expect, test } from 'vitest'
+import { usedBytes } from '../../../../cluster/disk-usage.ts'
 import type { DiskFault } from '../../../../src/platform/disk.ts'
 import { seededRandom } from '../../../../src/platform/random.ts'
 import {
@@ -187,6 +188,29 @@ test('only keys that a view has yet to read are saved, and only until its releas
   view.release()
   await expect.poll(savedDirectories).toEqual([])
 })
+
+test.each([false, true])(
+  'a view skips keys that are appended meanwhile (reverse: %s)',
+  async (reverse) => {
+    await write([put(0, 0), put(50, 0), put(60_000, 0)])
+    const range = { ...ALL, reverse }
+    const view = store.view(range)
+    await write([{ key: keyOf(50), value: undefined }])
+    let isRead = false
+    let next = 1
+    const append = (): Promise<void> => write(numbers(2_000).map(() => put(next++, 1)))
+    for (let i = 0; i < 3; i++) await append()
+    const [name = ''] = savedDirectories()
+    expect(usedBytes(path.join(directory, name))).toBeLessThan(2_000)
+    const reading = readAll(view, range, 2).finally(() => {
+      isRead = true
+    })
+    while (!isRead && next < 50_000) await append()
+    expect(isRead).toBe(true)
+    const expected = ['0.0=0x1', '0.50=0x1', '234.96=0x1']
+    expect(await reading).toEqual(reverse ? expected.reverse() : expected)
+  }
+)
 
 /** Reads one row per page, each from the callback of the one before, while a write waits. */
 function readConsecutively(pageCount: number): Promise<DiskFault | undefined> {
