@@ -18,6 +18,8 @@ export interface KeyRange {
    * forward reads. A store may ignore this hint.
    */
   readonly skip?: ((key: Uint8Array, value: Uint8Array) => Uint8Array | undefined) | undefined
+  /** Verifies the checksums of the files under a page, even if they were verified before. */
+  readonly isRechecked?: boolean | undefined
 }
 
 /** The approximate maximum size of a page returned by `StateView.page`. */

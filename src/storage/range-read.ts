@@ -132,9 +132,14 @@ export function readAll(
 
 /** Adds the group's prefix to the keys of `range`. */
 function storedRange(group: GroupCache, range: KeyRange, changes: readonly Change[]): KeyRange {
-  const { gte, lt, reverse = false, skip } = range
+  const { gte, lt, reverse = false, skip, isRechecked } = range
   const { prefix } = group
-  const stored = { gte: stateKey(prefix, gte).slice(), lt: stateKey(prefix, lt).slice(), reverse }
+  const stored = {
+    gte: stateKey(prefix, gte).slice(),
+    lt: stateKey(prefix, lt).slice(),
+    reverse,
+    isRechecked
+  }
   if (skip === undefined) return stored
   const changed = new Set(changes.map(([key]) => keyText(key)))
   return {

@@ -1,6 +1,7 @@
 import type { KeyRange } from '../platform/state-store.ts'
 import { ByteReader, ByteWriter } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
+import { keyAfter } from '../protocol/scan.ts'
 import { transientSlab } from '../protocol/slab.ts'
 
 /*
@@ -86,12 +87,8 @@ export function prefixRange(prefix: Uint8Array): KeyRange {
 }
 
 /** The rest of a range after `key`, in the direction of the range. */
-export function rangeAfter(
-  { gte: first, lt, reverse = false }: KeyRange,
-  key: Uint8Array
-): KeyRange {
-  if (reverse) return { gte: first, lt: key, reverse }
-  const gte = new Uint8Array(key.length + 1)
-  gte.set(key)
-  return { gte, lt }
+export function rangeAfter(range: KeyRange, key: Uint8Array): KeyRange {
+  const { gte, lt, reverse = false, isRechecked } = range
+  const rest = reverse ? { gte, lt: key, reverse } : { gte: keyAfter(key), lt }
+  return isRechecked ? { ...rest, isRechecked } : rest
 }

@@ -231,7 +231,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/storage/checksums/verified-store.ts',
-        from: 'tables.isDone ? undefined : verifyRange(key, key)',
+        from: 'verification.hasUnverifiedTables ? verification.verifyRange(key, key) : undefined',
         to: 'undefined'
       }
     ]

@@ -96,7 +96,9 @@ export class BackupReads {
     const pages: (RangePage | undefined)[] = []
     this.#reads++
     for (const [i, range] of ranges.entries()) {
-      this.#cache.readRange(replica.group, { range, limit: query.entriesMax }, (fault, page) => {
+      // A row's own hash cannot show that another row is missing.
+      const options = { range: { ...range, isRechecked: true }, limit: query.entriesMax }
+      this.#cache.readRange(replica.group, options, (fault, page) => {
         if (fault !== undefined) this.#onFault(fault)
         if (this.#host.isStopped) return
         pages[i] = page

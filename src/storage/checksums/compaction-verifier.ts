@@ -1,10 +1,17 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import type { DiskFault } from '../../platform/disk.ts'
-import { Malformed } from '../../protocol/bytes.ts'
+import { compareBytes, Malformed } from '../../protocol/bytes.ts'
 import { damagedFile, isFileError } from './file-errors.ts'
-import { type ConfineDamage, checkTable, Manifest, type TableFile } from './file-formats.ts'
+import {
+  type ConfineDamage,
+  checkTable,
+  Manifest,
+  type TableFile,
+  TableIndex
+} from './file-formats.ts'
 import { currentManifest, fileName, LINK_PREFIX } from './file-names.ts'
+import { withFileReader } from './file-reader.ts'
 import type { Marker } from './marker.ts'
 import type { TableLinks } from './table-links.ts'
 
@@ -81,6 +88,29 @@ export class CompactionVerifier {
       this.#verifyUntil(Math.min(QUEUE_BYTES_MAX, this.#queueBytes - 1))
       if (this.#queue.length > 0) this.poll()
     })
+  }
+
+  /**
+   * Verifies the blocks that may hold keys from `first` to `last`, in the tables in use and in
+   * those that wait in the queue. Call after reading these keys.
+   */
+  verifyRange(first: Uint8Array, last: Uint8Array): DiskFault | undefined {
+    this.#readManifest()
+    if (this.#queue.length > 0) this.poll()
+    for (const table of [...this.#manifest.tables.values(), ...this.#queue]) {
+      const { start, end = last } = table.span
+      if (compareBytes(start, last) > 0 || compareBytes(first, end) > 0) continue
+      const name = fileName(table.number, 'ldb')
+      const link = this.#links.pathOf(table.number)
+      const file = fs.existsSync(link) ? link : path.join(this.#directory, name)
+      this.#attempt(name, () =>
+        withFileReader(file, (read) => {
+          const index = new TableIndex(table.bytes, read)
+          index.checkBlocks(read, first, last, (block) => this.#confine(table, block))
+        })
+      )
+    }
+    return this.fault
   }
 
   /** Verifies all tables that were compacted so far, and leaves no work scheduled. */

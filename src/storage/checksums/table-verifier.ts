@@ -15,6 +15,7 @@ import {
   TableIndex
 } from './file-formats.ts'
 import { currentManifest, fileName } from './file-names.ts'
+import { withFileReader } from './file-reader.ts'
 import type { TableLinks } from './table-links.ts'
 
 /** The most indexes of unverified tables to keep in memory. Each takes about 20 KiB. */
@@ -133,21 +134,15 @@ export class TableVerifier {
   }
 
   #verifyBlocks(table: TableFile, first: Uint8Array, last: Uint8Array): DiskFault | undefined {
-    let file: number | undefined
-    const read = (start: number, end: number): Uint8Array => {
-      file ??= fs.openSync(this.#linkOf(table), 'r')
-      const bytes = new Uint8Array(end - start)
-      return bytes.subarray(0, fs.readSync(file, bytes, 0, bytes.length, start))
-    }
     try {
-      const index = this.#indexes.get(table) ?? new TableIndex(table.bytes, read)
-      if (this.#indexes.size < INDEXES_MAX) this.#indexes.set(table, index)
-      index.checkBlocks(read, first, last, (block) => this.confine(table, block))
+      withFileReader(this.#linkOf(table), (read) => {
+        const index = this.#indexes.get(table) ?? new TableIndex(table.bytes, read)
+        if (this.#indexes.size < INDEXES_MAX) this.#indexes.set(table, index)
+        index.checkBlocks(read, first, last, (block) => this.confine(table, block))
+      })
       return undefined
     } catch (error) {
       return this.#faultOf(fileName(table.number, 'ldb'), error)
-    } finally {
-      if (file !== undefined) fs.closeSync(file)
     }
   }
 

@@ -88,8 +88,7 @@ export async function openVerifiedLevel(
       void release().then(done)
     })
   }
-  const reads = tables === undefined ? store : verifyingReads(store, tables, blocks)
-  return { ...reads, verification, write, close }
+  return { ...verifyingReads(store, verification), verification, write, close }
 }
 
 /**
@@ -130,13 +129,10 @@ function storedBytes(directory: string, bytesMax: number): number {
   return bytes
 }
 
-function verifyingReads(store: StateStore, tables: TableVerifier, blocks: BlockDamage): StateStore {
-  tables.confine = blocks.confine
-  const verifyRange = (first: Uint8Array, last: Uint8Array): DiskFault | undefined =>
-    blocks.during(first, () => tables.verifyRange(first, last))
+function verifyingReads(store: StateStore, verification: Verification): StateStore {
   const get = (key: Uint8Array): Uint8Array | undefined => {
     const value = store.get(key)
-    const fault = tables.isDone ? undefined : verifyRange(key, key)
+    const fault = verification.hasUnverifiedTables ? verification.verifyRange(key, key) : undefined
     if (fault !== undefined) throw fault
     return value
   }
@@ -149,13 +145,15 @@ function verifyingReads(store: StateStore, tables: TableVerifier, blocks: BlockD
         const [first = range.gte, last = range.lt] = range.reverse
           ? [reached, undefined]
           : [undefined, reached]
-        const fault = failed ?? verifyRange(first, last)
+        const fault = failed ?? verification.verifyRange(first, last, range.isRechecked)
         done(fault, fault === undefined ? entries : [])
       }),
     release: () => view.release()
   })
   const view: StateStore['view'] = (range) =>
-    tables.isDone ? store.view(range) : verifying(store.view(range))
+    verification.hasUnverifiedTables || range?.isRechecked
+      ? verifying(store.view(range))
+      : store.view(range)
   return { ...store, get, view }
 }
 
@@ -186,6 +184,7 @@ class Verification implements StoreVerification {
 
   constructor(directory: string, { tables, links, blocks }: VerificationParts, timers: Timers) {
     this.#blocks = blocks
+    if (tables !== undefined) tables.confine = blocks.confine
     this.#timers = timers
     this.isInherited = tables !== undefined
     this.#directory = directory
@@ -199,6 +198,18 @@ class Verification implements StoreVerification {
     this.#compactions.drain()
     if (!this.isInherited) this.#endFirstRowCheck = this.#compactions.beginRowCheck()
     links.onChange = () => this.#compactions.poll()
+  }
+
+  get hasUnverifiedTables(): boolean {
+    return this.#tables?.isDone === false
+  }
+
+  /** Call after reading the keys from `first` to `last`, and before using the result. */
+  verifyRange(first: Uint8Array, last: Uint8Array, isRechecked = false): DiskFault | undefined {
+    return this.#blocks.during(first, () => {
+      const fault = this.#tables?.verifyRange(first, last)
+      return fault ?? (isRechecked ? this.#compactions.verifyRange(first, last) : undefined)
+    })
   }
 
   confirm(onFault: (fault: DiskFault) => void, verifyRows?: RowCheck): void {

@@ -17,6 +17,7 @@ import {
   ALL_STATES,
   encodePointer,
   pointerKey,
+  prefixRange,
   stateKey,
   statePrefix
 } from '../../../../src/storage/store-keys.ts'
@@ -101,6 +102,28 @@ test('damage in a state that was replaced is not reported', async () => {
   await write(store, [{ key: pointerKey(2), value: encodePointer({ generation: 1, live: true }) }])
   store.verification.confirm(fail)
   expect(store.get(keyOf(2, 'row130'))).toHaveLength(400)
+  await closeStore(store)
+})
+
+test('a page for a backup shows a row that was lost after the store was verified', async () => {
+  // The byte after a key says whether the row is a put or a delete.
+  const store = await openDamaged(
+    (table) => table.writeUint8(0, table.indexOf(valueAt(2, 'row130')) - 8),
+    false
+  )
+  const faults: DiskFault[] = []
+  store.verification.confirm((fault) => faults.push(fault))
+  const range = prefixRange(statePrefix(2, 0))
+  const read = (isRechecked: boolean): Promise<DiskFault | number> =>
+    new Promise((done) =>
+      readLatestPage(store, { ...range, isRechecked }, 1_000, (fault, rows) =>
+        done(fault ?? rows.length)
+      )
+    )
+  // The group has one row besides NAMES.
+  expect(await read(false)).toBe(NAMES.length)
+  expect(await read(true)).toBeInstanceOf(StateDamaged)
+  expect(faults.map(describe)).toEqual([2])
   await closeStore(store)
 })
 
