@@ -42,6 +42,13 @@ interface Pair {
   stored?: Uint8Array | undefined
 }
 
+/** Why an index cannot hold the rows. */
+interface Violation {
+  readonly message: string
+  /** Whether only rows of the backup are involved. */
+  readonly isSaved: boolean
+}
+
 const BATCH_ROWS = 256
 const BATCH_BYTES = 1024 * 1024
 /** The codes with which an index build reports a row that the index cannot hold. */
@@ -74,7 +81,7 @@ export class TableRestore implements StoreRestore {
 
   async check(counts: Counts): Promise<void> {
     const indexes = this.#descriptor.indexes.filter(isMaintained)
-    const problems = new Map<Index, string>()
+    const problems = new Map<Index, Violation>()
     let rows = 0
     for await (const pair of this.#pairs()) {
       this.#count(counts, pair)
@@ -83,7 +90,8 @@ export class TableRestore implements StoreRestore {
       rows++
       for (const index of indexes) {
         const keys = this.#layout.indexKeys(index, pair.address, row)
-        if ('code' in keys) problems.set(index, keys.message)
+        if (!('code' in keys)) continue
+        problems.set(index, { message: keys.message, isSaved: pair.saved !== undefined })
       }
     }
     for (const index of indexes) {
@@ -136,7 +144,7 @@ export class TableRestore implements StoreRestore {
   }
 
   /** Refuses the restore, unless the table is new and so can do without the index. */
-  #giveUp(index: Index, problem: string): void {
+  #giveUp(index: Index, { message, isSaved }: Violation): void {
     const { name, source, current } = this.#plan
     if (current === undefined) {
       const indexes = this.#descriptor.indexes.filter((other) => other !== index)
@@ -146,23 +154,24 @@ export class TableRestore implements StoreRestore {
     const deletion = this.#job.deletesOthers
       ? ''
       : 'add --delete-others to delete the rows that the backup lacks, '
+    const advice = isSaved ? 'Run' : `Change or delete a row that the backup lacks, ${deletion}run`
     throw refusal(
-      `${problem}. Change or delete a row that the backup lacks, ${deletion}run "keymesh table ` +
-        `drop-index ${name} ${index.name}", or restore a copy with --table ${source} --to NAME`
+      `${message}. ${advice} "keymesh table drop-index ${name} ${index.name}", or restore a copy ` +
+        `with --table ${source} --to NAME`
     )
   }
 
-  async #duplicateIn(index: Index, rows: number): Promise<string | undefined> {
+  async #duplicateIn(index: Index, rows: number): Promise<Violation | undefined> {
     const pair = index.unique ? await findDuplicate(() => this.#claims(index), rows) : undefined
     if (pair === undefined) return undefined
     const [first, second] = pair.map(({ row, isSaved }) => {
       const origin = isSaved ? 'in the backup' : 'only in the cluster'
       return `${describeColumns(row, this.#descriptor.key)} (${origin})`
     })
-    return (
+    const message =
       `the rows ${first} and ${second} of the table ${this.#plan.name} would both have ` +
       `${describeColumns(pair[0].row, index.on)}, and its index ${index.name} is unique`
-    )
+    return { message, isSaved: pair.every(({ isSaved }) => isSaved) }
   }
 
   async *#claims(index: Index) {

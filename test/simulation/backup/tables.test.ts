@@ -81,6 +81,16 @@ scenario('a unique value of a newer row is refused, or deleted on request', asyn
   expect(await emailsOf(table)).toBe('1a 2b 3c')
 })
 
+scenario('the advice for duplicates within the backup names only what helps', async (kv, table) => {
+  const older = await save(kv)
+  await table.delete({ id: 1 })
+  await table.insert({ id: 4, email: 'a' })
+  await copyRawKeys(kv, older)
+  const broken = await save(kv)
+  await restore(kv, older, { deletesOthers: true })
+  await expect(restore(kv, broken)).rejects.toThrow(/is unique\. Run "keymesh table drop-index/)
+})
+
 scenario('a value that is taken after the check stops the restore', async (kv, table) => {
   const backup = await save(kv)
   await table.delete({ id: 1 })
