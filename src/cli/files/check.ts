@@ -2,6 +2,7 @@ import { checkStore, type Problem } from '../../files/check.ts'
 import { PREFIX_DEFAULT } from '../../files/layout.ts'
 import { Store, StoreState } from '../../files/store.ts'
 import { withClient } from '../connection.ts'
+import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { escapeControls } from '../table.ts'
@@ -41,6 +42,9 @@ function run({ values, connection, signal }: Invocation): Promise<Report> {
     withProgress({ label: 'checking', isQuiet: connection.isQuiet }, async (progress) => {
       const store = new Store(kv.namespace<unknown>(''), state, { ...timeout, signal })
       await store.verify()
+      if (!state.isClaimed) {
+        printMessage(`there is no file store at ${JSON.stringify(state.prefix)}`)
+      }
       const report: Report = { files: 0, found: 0, repaired: 0, problems: [] }
       const counts = { damaged: 0, marked: 0, shared: 0, unused: 0 }
       const onFile = (size: number): void => {

@@ -2,6 +2,7 @@ import { Buffer, isUtf8 } from 'node:buffer'
 import { checkTables } from '../../tables/check/check-tables.ts'
 import { isRepairable, type Problem } from '../../tables/check/problem.ts'
 import { withClient } from '../connection.ts'
+import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { escapeControls } from '../table.ts'
@@ -58,6 +59,9 @@ function run(invocation: Invocation): Promise<Report> {
         const count = (counts.get(problem.kind) ?? 0) + 1
         counts.set(problem.kind, count)
         if (count <= LISTED_PER_KIND_MAX) report.problems.push(problem)
+      }
+      if (progress.keys === 0) {
+        printMessage(`there is no table store at ${JSON.stringify(options.prefix)}`)
       }
       return report
     })
