@@ -137,7 +137,7 @@ async function firstKey(
 }
 
 /** Returns the ranges in which the layer stores nothing. */
-function gapsOf({ sections }: LayerLayout): Range[] {
+export function gapsOf({ sections }: LayerLayout): Range[] {
   const gaps: Range[] = []
   let start: Uint8Array = new Uint8Array(0)
   for (const section of [MARKER, ...sections].map(utf8).sort(compareBytes)) {

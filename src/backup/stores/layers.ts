@@ -1,5 +1,5 @@
 import { LAYOUT as MQTT_LAYOUT } from '../../aedes/layout.ts'
-import { markerOf } from '../../client/claim-prefix.ts'
+import { type LayerLayout, markerOf } from '../../client/claim-prefix.ts'
 import { BUCKETS, CHUNKS, FILES, LAYOUT as FILES_LAYOUT } from '../../files/layout.ts'
 import { LAYOUT as TABLES_LAYOUT } from '../../tables/catalogue.ts'
 import { FilesRestore } from './files.ts'
@@ -8,6 +8,7 @@ import type { StoreJob, StoreRestore } from './store-restore.ts'
 import { TablesRestore } from './tables.ts'
 
 export interface Layer {
+  readonly layout: LayerLayout
   /** The value of the key that marks a store of this layer. */
   readonly marker: string
   /** Names a store in messages. */
@@ -26,6 +27,7 @@ export interface Layer {
 const WHOLE_TABLE = /^r\/[^/]+\/$/
 
 export const FILES_LAYER: Layer = {
+  layout: FILES_LAYOUT,
   marker: markerOf(FILES_LAYOUT),
   noun: 'file store',
   sections: FILES_LAYOUT.sections.filter((section) => section !== BUCKETS),
@@ -36,6 +38,7 @@ export const FILES_LAYER: Layer = {
 }
 
 export const TABLES_LAYER: Layer = {
+  layout: TABLES_LAYOUT,
   marker: markerOf(TABLES_LAYOUT),
   noun: 'table store',
   sections: TABLES_LAYOUT.sections,
@@ -46,6 +49,7 @@ export const TABLES_LAYER: Layer = {
 }
 
 const MQTT_LAYER: Layer = {
+  layout: MQTT_LAYOUT,
   marker: markerOf(MQTT_LAYOUT),
   noun: 'MQTT store',
   sections: MQTT_LAYOUT.sections,

@@ -1,5 +1,5 @@
 import type { CallOptions, KeyMesh } from '../../client/api.ts'
-import { MARKER } from '../../client/claim-prefix.ts'
+import { gapsOf, MARKER } from '../../client/claim-prefix.ts'
 import { errorCode } from '../../platform/errors.ts'
 import { concatBytes, startsWith, utf8, utf8Text } from '../../protocol/bytes.ts'
 import { toByteString, toBytes } from '../../redis/engine/byte-string.ts'
@@ -19,6 +19,14 @@ export interface FoundStore {
 
 export interface LocatedStore extends StoreSelection {
   readonly layer: Layer
+}
+
+/** What is not in the way of a new store, because it is restored or deleted along with it. */
+interface Exceptions {
+  /** Is given the prefix of a store around the new one. */
+  readonly mayEnclose?: (prefix: string) => boolean
+  /** Is given a foreign key within the new store, without the prefix. True allows all. */
+  readonly mayHold?: true | ((key: Uint8Array) => Promise<boolean>)
 }
 
 /** Stores with a longer prefix are not looked for in the cluster. */
@@ -55,14 +63,14 @@ export async function layerAt({ kv, call }: Cluster, prefix: string): Promise<La
   }
 }
 
-/** Returns the store of the cluster whose prefix `key` begins with. */
+/** Returns the innermost store of the cluster whose prefix `key` begins with. */
 export async function storeAround(
   cluster: Cluster,
   key: Uint8Array
 ): Promise<FoundStore | undefined> {
   const [text = ''] = new TextDecoder().decode(key).split(/[{\ufffd]/, 1)
   const characters = [...text].slice(0, PREFIX_LENGTH_MAX)
-  for (let length = 0; length <= characters.length; length++) {
+  for (let length = characters.length; length >= 0; length--) {
     const prefix = characters.slice(0, length).join('')
     const layer = await layerAt(cluster, prefix)
     if (layer !== undefined) return { prefix, layer }
@@ -118,11 +126,21 @@ export async function locateStores(
     return layer === undefined ? [] : [{ prefix, layer }]
   })
   const whole = saved.flatMap((store) => wholeStore(store, selection))
-  for (const store of whole) await checkTarget(context, store)
+  const isDeleted = (prefix: string) => context.deletesOthers && startsWith(utf8(prefix), to)
+  for (const store of whole) {
+    const isSaved = async (key: Uint8Array): Promise<boolean> =>
+      (await context.backup.get(concatBytes([utf8(store.source), key]))) !== undefined
+    await checkTarget(context, store, {
+      mayEnclose: (prefix) => isDeleted(prefix) || whole.some(({ target }) => target === prefix),
+      mayHold: context.deletesOthers || isSaved
+    })
+  }
   const around = await storeAround(context, to)
   if (whole.some(({ target }) => target === around?.prefix)) return whole
-  const source =
-    saved.find(({ prefix }) => startsWith(from, utf8(prefix))) ?? (await storeAround(context, from))
+  const [innermost] = saved
+    .filter(({ prefix }) => startsWith(from, utf8(prefix)))
+    .sort((a, b) => b.prefix.length - a.prefix.length)
+  const source = innermost ?? (await storeAround(context, from))
   if (source === undefined || isAt(from, source) || whole.length > 0) {
     if (around === undefined || (context.deletesOthers && isAt(to, around))) return whole
     throw refusal(`the keys would be written into ${describeStore(around)}; choose another prefix`)
@@ -132,14 +150,30 @@ export async function locateStores(
   return part
 }
 
-/** Rejects if another store of the cluster is in the way. */
-export async function checkTarget(cluster: Cluster, { target, layer }: LocatedStore) {
+/** Rejects if the store does not exist yet, and another store or other keys are in its way. */
+export async function checkTarget(
+  cluster: Cluster,
+  { target, layer }: LocatedStore,
+  { mayEnclose, mayHold }: Exceptions = {}
+): Promise<void> {
   const around = await storeAround(cluster, utf8(target))
-  if (around === undefined || (around.prefix === target && around.layer === layer)) return
-  throw refusal(
-    `${describeStore({ prefix: target, layer })} would be written into ${describeStore(around)}; ` +
-      'choose another prefix with --to-prefix'
-  )
+  if (around?.prefix === target && around.layer === layer) return
+  const name = describeStore({ prefix: target, layer })
+  const advice = 'choose another prefix with --to-prefix'
+  if (around !== undefined && (around.prefix === target || !mayEnclose?.(around.prefix))) {
+    throw refusal(`${name} would be written into ${describeStore(around)}; ${advice}`)
+  }
+  if (mayHold === true) return
+  for (const gap of gapsOf(layer.layout)) {
+    const keys = cluster.kv.namespace(target).scan({ ...gap, keysOnly: true, ...cluster.call })
+    for await (const { keyBytes } of keys) {
+      if (await mayHold?.(keyBytes)) continue
+      const key = quoteKey(concatBytes([utf8(target), keyBytes]))
+      throw refusal(
+        `${name} could not be opened, because the key ${key} does not belong to it; ${advice}`
+      )
+    }
+  }
 }
 
 const isAt = (key: Uint8Array, { prefix }: FoundStore): boolean => utf8Text(key) === prefix

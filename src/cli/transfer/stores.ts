@@ -2,17 +2,23 @@ import { type BackupHeader, writeBackupFile } from '../../backup/file-format.ts'
 import type { ByteSource } from '../../backup/file-reader.ts'
 import { IndexedBackup, type Put, prefixOfMarker } from '../../backup/indexed-backup.ts'
 import { batched } from '../../backup/merge.ts'
+import { quoteKey } from '../../backup/selection.ts'
 import { FILES_LAYER, type Layer, layerOf } from '../../backup/stores/layers.ts'
 import {
   type Cluster,
   checkTarget,
+  describeStore,
   type LocatedStore,
   StoreFinder
 } from '../../backup/stores/locate.ts'
+import { refusal } from '../../backup/stores/store-restore.ts'
 import { ownerTest, StoreSet } from '../../backup/stores/store-set.ts'
+import { MARKER } from '../../client/claim-prefix.ts'
 import { CHUNKS, FILES } from '../../files/layout.ts'
+import { errorCode } from '../../platform/errors.ts'
 import { recordSize } from '../../protocol/backup/records.ts'
-import { compareBytes, equalBytes, utf8, utf8Text } from '../../protocol/bytes.ts'
+import { compareBytes, equalBytes, startsWith, utf8, utf8Text } from '../../protocol/bytes.ts'
+import { errorOf, failure } from '../../protocol/errors.ts'
 import type { InputFiles } from '../backup/input-files.ts'
 import { NO_PREFIX } from '../input.ts'
 import { printMessage } from '../output.ts'
@@ -20,6 +26,8 @@ import type { KeyRecord } from './record.ts'
 
 /** This many bytes of records are sorted in memory. */
 const RUN_BYTES = 16 * 1024 * 1024
+/** Matches the key of a row, and captures the prefix of its store. */
+const ROW_KEY = /^([^{]*)r\/([^/{]+)\/\{\2\.\d+\}/
 const NO_ID = '0'.repeat(32)
 const HEADER: BackupHeader = {
   ...{ id: NO_ID, cluster: NO_ID, time: 0, counter: 0 },
@@ -33,6 +41,10 @@ const HEADER: BackupHeader = {
 export class ImportedStores {
   readonly #finder = new StoreFinder()
   readonly #layers = new Map<string, Layer>()
+  /** The prefixes of the stores that the input has rows of. */
+  readonly #rowPrefixes = new Set<string>()
+  /** By the prefix of a store, the first key of the input that its layer would not write. */
+  readonly #foreignKeys = new Map<string, Uint8Array>()
   #isOwned: (key: Uint8Array) => boolean = () => false
   #set: StoreSet | undefined
   #skipped = 0
@@ -40,6 +52,8 @@ export class ImportedStores {
   /** Call with each record of the input, before `check`. */
   add(record: KeyRecord): void {
     this.#finder.add(record)
+    const row = record.key.includes(0x7b) && ROW_KEY.exec(new TextDecoder().decode(record.key))
+    if (row) this.#rowPrefixes.add(row[1] as string)
     const prefix = prefixOfMarker(record.key)
     if (prefix === undefined || prefix.includes('{')) return
     const layer = layerOf(utf8Text(record.value))
@@ -53,6 +67,9 @@ export class ImportedStores {
 
   /** Rejects if the import would break a store. Reads `records` only if it touches one. */
   async check(cluster: Cluster, files: InputFiles, records: AsyncIterable<KeyRecord>) {
+    for (const prefix of new Set([...this.#layers.keys(), ...this.#rowPrefixes])) {
+      await requireReadable(cluster, prefix)
+    }
     const found = await this.#finder.find(cluster)
     const layers = new Map([
       ...found.map(({ prefix, layer }) => [prefix, layer] as const),
@@ -62,13 +79,14 @@ export class ImportedStores {
       return { layer, source: prefix, target: prefix, from: '', to: '', isExact: false }
     })
     if (stores.length === 0) return
-    for (const store of stores) await checkTarget(cluster, store)
     this.#isOwned = ownerTest(stores)
     const runs: ByteSource[] = []
-    for await (const run of batched(this.#owned(records), (put) => recordSize(put) / RUN_BYTES)) {
+    const owned = this.#owned(records, stores)
+    for await (const run of batched(owned, (put) => recordSize(put) / RUN_BYTES)) {
       const contents = { header: HEADER, users: undefined, records: [sorted(run)] }
       runs.push(await files.temporary('the input', (write) => writeBackupFile(contents, write)))
     }
+    for (const store of stores) await this.#checkTarget(cluster, store)
     if (runs.length === 0) return
     const onSkipped = (message: string): void => {
       this.#skipped++
@@ -92,11 +110,48 @@ export class ImportedStores {
     return this.#skipped
   }
 
-  async *#owned(records: AsyncIterable<KeyRecord>): AsyncGenerator<Put> {
+  /** A store that the input has with its marker is imported as it was, also with foreign keys. */
+  async #checkTarget(cluster: Cluster, store: LocatedStore): Promise<void> {
+    const { target: prefix, layer } = store
+    const foreign = this.#foreignKeys.get(prefix)
+    if (foreign !== undefined && !this.#layers.has(prefix)) {
+      throw refusal(
+        `the key ${quoteKey(foreign)} would break ${describeStore({ prefix, layer })}; choose ` +
+          'another prefix with --to-prefix'
+      )
+    }
+    const mayEnclose = (outer: string): boolean => this.#layers.has(outer)
+    await checkTarget(cluster, store, { mayEnclose, ...(foreign && { mayHold: true }) })
+  }
+
+  async *#owned(records: AsyncIterable<KeyRecord>, stores: readonly LocatedStore[]) {
+    const layouts = stores.map(({ target, layer }) => ({
+      target,
+      prefix: utf8(target),
+      sections: layer.layout.sections.map((section) => utf8(target + section))
+    }))
     for await (const { key, value, expiresAt } of records) {
-      if (this.#isOwned(key)) yield { type: 'put', key, value, expiresAt }
+      if (this.#isOwned(key)) {
+        yield { type: 'put', key, value, expiresAt } as const
+        continue
+      }
+      for (const { target, prefix, sections } of layouts) {
+        const isForeign = startsWith(key, prefix) && !sections.some((one) => startsWith(key, one))
+        if (isForeign && !this.#foreignKeys.has(target)) this.#foreignKeys.set(target, key)
+      }
     }
   }
+}
+
+/** Without the permission, the keys could only be written as they are, and break the store. */
+async function requireReadable({ kv, call }: Cluster, prefix: string): Promise<void> {
+  await kv.get(prefix + MARKER, call).catch((error: unknown) => {
+    if (errorCode(error) !== 'forbidden') throw error
+    const message =
+      `an import into the store at ${JSON.stringify(prefix)} also needs the read permission on ` +
+      'that prefix. Nothing was changed'
+    throw errorOf(failure('forbidden', message))
+  })
 }
 
 /**

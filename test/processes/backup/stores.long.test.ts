@@ -120,6 +120,30 @@ test('an import keeps files and tables consistent', async () => {
   expect((await t.get({ email: 'old' }))?.id).toBe(1)
 })
 
+test('an import or a restore by name leaves every store usable', async () => {
+  const { t } = await openTables(kv, { t: definition }, { prefix: 'shop/t/' })
+  await t.insert({ id: 1, email: 'a' })
+  await keymesh(['backup', '--prefix', 'shop/', file('shop')])
+  await keymesh(['export', '--prefix', 'shop/t/', file('shop.jsonl')])
+  const around = ['--prefix', 'shop/t/', '--to-prefix', 'shop/']
+  for (const command of [
+    ['restore', file('shop'), '--table', 't'],
+    ['import', file('shop.jsonl')]
+  ]) {
+    expect(await keymesh([...command, ...around], 1)).toContain('could not be opened')
+  }
+  writeFileSync(file('staff.csv'), 'id,name\n1,Ada\n')
+  const plain = ['import', file('staff.csv'), '--key', 'id', '--to-prefix', 'files/']
+  expect(await keymesh(plain, 1)).toContain('"files/1"')
+  expect(await kv.getMany(['shop/.layer', 'files/1'])).toEqual([undefined, undefined])
+})
+
+test('a check says if there is no store', async () => {
+  for (const layer of ['files', 'table']) {
+    expect(await keymesh([layer, 'check', '--prefix', 'typo/'])).toContain('there is no ')
+  }
+})
+
 test('plain keys are not restored into a store', async () => {
   await kv.put('mqtt/m/x', 1)
   await keymesh(['backup', '--prefix', 'mqtt', file('plain')])

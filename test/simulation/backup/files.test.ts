@@ -98,6 +98,40 @@ scenario('a copy has its own chunks, also from a backup without chunks', async (
   return { 'old/cat': textOf('cat'), 'older/cat': textOf('cat') }
 })
 
+scenario('a new store is not created around other keys', async (kv, files) => {
+  await files.write('a', textOf('a'))
+  const backup = await save(kv)
+  await kv.put('old/note', 1)
+  const before = await entriesOf(kv)
+  for (const toPrefix of ['old/', 'files', '']) {
+    const refused = restore(kv, backup, { prefix: 'files/', toPrefix })
+    await expect(refused).rejects.toThrow(`"${toPrefix}" could not be opened, because the key`)
+  }
+  const part = { prefix: 'files/m/', toPrefix: 'old/m/', deletesOthers: true }
+  await expect(restore(kv, backup, part)).rejects.toThrow('"old/note"')
+  expect(await entriesOf(kv)).toEqual(before)
+  await restore(kv, backup, { prefix: 'files/', toPrefix: 'old/', deletesOthers: true })
+  return { a: textOf('a') }
+})
+
+scenario('a store within another one does not prevent a restore', async (kv, files) => {
+  await files.write('a', textOf('a'))
+  const single = await save(kv)
+  await copyRawKeys(kv, single, 'files/', 'old/')
+  await copyRawKeys(kv, single, 'files/', 'old/inner/')
+  const nested = await save(kv)
+  await restore(kv, nested, { prefix: 'old/inner/m/' })
+  // An interrupted restore has created only the outer store.
+  for (const key of ['old/inner/.layer', 'files/.layer']) await kv.delete(key)
+  expect(await restore(kv, nested)).toMatchObject({ files: 3 })
+  await kv.delete('files/.layer')
+  await rawOf(kv).put('file.layer', (await rawOf(kv).get('old/.layer')) as Uint8Array)
+  await expect(restore(kv, single)).rejects.toThrow('into the file store at "file"')
+  expect(await restore(kv, single, { deletesOthers: true })).toMatchObject({ files: 1 })
+  await kv.delete('file.layer')
+  return { a: textOf('a') }
+})
+
 scenario('only the other files of the selection are deleted', async (kv, files) => {
   await files.write('a/1', textOf('1'))
   const backup = await save(kv)
