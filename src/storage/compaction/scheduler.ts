@@ -29,6 +29,8 @@ const POLICIES = {
 
 /** A node that changes more than this many bytes per ms, or 1 MB per second, counts as busy. */
 const BUSY_BYTES_PER_MS = 1_000
+/** A slice that takes longer has mostly waited for LevelDB's own compactions. */
+const SLICE_MS_MAX = 2_000
 /** Two ranges are compacted as one if less than a table lies between them. */
 const GAP_BYTES_MAX = 2 * MIB
 
@@ -165,7 +167,8 @@ export class CompactionScheduler {
       probe('storage: a range with stale data is compacted')
       this.#store.compact(range.gte, end, (fault) => {
         if (fault !== undefined) return this.#onFault(fault)
-        this.#resumeAt = this.#now + (this.#now - startedAt) * this.#policy.pauseFactor
+        const tookMs = Math.min(this.#now - startedAt, SLICE_MS_MAX)
+        this.#resumeAt = this.#now + tookMs * this.#policy.pauseFactor
         done()
       })
     })

@@ -1,4 +1,4 @@
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as wait } from 'node:timers/promises'
 import { ClassicLevel } from 'classic-level'
 import { assert } from '../../platform/assert.ts'
 import { type KeyRange, PAGE_BYTES, type StateWrite } from '../../platform/state-store.ts'
@@ -10,6 +10,9 @@ export type ReadPage = (range: KeyRange, limit: number) => Promise<Entry[]>
 
 /** Adding a write to a batch takes about 1 µs; large batches yield to the event loop. */
 const WRITES_PER_TURN = 500
+/** LevelDB shrinks level 1 by itself, down to 10 MiB. */
+const FIRST_LEVEL_MIB_MAX = 32
+const BACKLOG_POLL_MS = 100
 
 interface DatabaseOptions {
   readonly writeBufferBytes: number
@@ -107,8 +110,18 @@ export class Database {
     }
   }
 
-  compact(first: Uint8Array, last: Uint8Array): Promise<void> {
-    return this.#level.compactRange(first, last)
+  /**
+   * Waits until LevelDB has caught up with its own compactions. Every compaction of a range merges
+   * the latest writes with all of level 1, which a bulk load can grow to hundreds of megabytes.
+   */
+  async compact(first: Uint8Array, last: Uint8Array): Promise<void> {
+    while (this.#firstLevelMib() > FIRST_LEVEL_MIB_MAX) await wait(BACKLOG_POLL_MS)
+    await this.#level.compactRange(first, last)
+  }
+
+  /** The statistics have a row for each level in use: its number, its files and its size. */
+  #firstLevelMib(): number {
+    return Number(/^ *1 +\d+ +(\d+) /m.exec(this.#level.getProperty('leveldb.stats'))?.[1] ?? 0)
   }
 
   estimateBytes({ gte, lt }: KeyRange): Promise<number> {
