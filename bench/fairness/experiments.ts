@@ -28,6 +28,7 @@ export const EXPERIMENTS = {
 
 const VALUE = new Uint8Array(100)
 const ROUNDS = 5
+const LARGE_CALLS_IN_FLIGHT = 16
 const MIB = 1024 * 1024
 
 const times = <T>(length: number, create: (i: number) => T): T[] =>
@@ -60,11 +61,20 @@ async function* space(testbed: Testbed, count: number): AsyncIterable<Row> {
   const emptyMib = largestMib()
   const value = randomBytes(100_000)
   const keys = times(count, (i) => `space/${i}`)
-  await fillKeys(kv, keys, value)
+  for (let i = 0; i < count; i += LARGE_CALLS_IN_FLIGHT) {
+    await fillKeys(kv, keys.slice(i, i + LARGE_CALLS_IN_FLIGHT), value)
+  }
   const deleted = keys.filter((_, i) => i % 10 > 0)
   const liveMib = ((count - deleted.length) * value.length) / MIB
   const fullMib = largestMib() - emptyMib
-  for (const key of deleted) await kv.delete(key)
+  yield await testbed.measure('the deletes themselves', async () => {
+    const duration = await timed(async () => {
+      for (let i = 0; i < deleted.length; i += LARGE_CALLS_IN_FLIGHT) {
+        await Promise.all(deleted.slice(i, i + LARGE_CALLS_IN_FLIGHT).map((key) => kv.delete(key)))
+      }
+    })
+    return `done in ${duration}`
+  })
   yield await testbed.measure(
     `${whole(deleted.length)} of ${whole(count)} values of 100 kB are deleted`,
     async () => {
