@@ -73,6 +73,7 @@ export class FaultGuard {
       hello: (peerHello) => handlers.hello(peerHello),
       up: (link) => this.run(() => handlers.up(link)),
       frame: (peer, frame, channel) => this.run(() => handlers.frame(peer, frame, channel)),
+      drained: (peer) => this.run(() => handlers.drained?.(peer)),
       down: (peer, reason) => this.run(() => handlers.down(peer, reason)),
       dialFailed: (address, failure) => this.run(() => handlers.dialFailed(address, failure)),
       answered: (address, peer) => this.run(() => handlers.answered?.(address, peer))

@@ -48,7 +48,7 @@ interface ForwardedRequest {
   readonly from: PeerId
   readonly node: NodeId
   readonly request: Request
-  /** Called at most once; not called if the client cancels or the reply is lost. */
+  /** Called once, unless the client cancels or disconnects. */
   readonly respond: (answer: ReplyContent | Omit<Reply, 'id'>) => void
 }
 
@@ -165,8 +165,14 @@ export class Forwarder {
     this.#bytes.tick(now)
     if (now < this.#expiryCheckAt) return
     this.#expiryCheckAt = now + EXPIRY_CHECK_MS
-    for (const [id, pending] of this.#pending)
-      if (now >= pending.expiresAt) this.#release(id, pending)
+    for (const [id, { node, request, expiresAt }] of this.#pending) {
+      if (now < expiresAt) continue
+      const message = `node ${node} did not answer the forwarded request in time`
+      this.#complete(
+        id,
+        request.kind === 'mutate' ? unknown(message) : rejected('timeout', message)
+      )
+    }
   }
 
   #admit({ body }: Request, isCounted: boolean): boolean {

@@ -17,6 +17,8 @@ export interface NodeLimits {
   readonly flushBytes: number
   /** Writes are rejected while more than this many bytes are waiting to be flushed. */
   readonly unflushedBytesMax: number
+  /** The size of the OutputBudget. */
+  readonly outputBytesMax: number
   /** A group gets a Bloom filter of its keys after this many lookups of absent ones. */
   readonly keyFilterMisses: number
   /** The next four fields are documented in TransactionTimeouts. */
@@ -74,6 +76,7 @@ export const NODE_LIMITS: NodeLimits = {
   flushMs: 1_000,
   flushBytes: 2 * MIB,
   unflushedBytesMax: 96 * MIB,
+  outputBytesMax: 256 * MIB,
   keyFilterMisses: 4_096,
   waitedForMsMax: 2_000,
   partAgeMsMax: 3_000,
@@ -142,14 +145,16 @@ const MEMORY_BYTES_FIXED = 256 * MIB
 const MEMORY_FACTOR_MIN = 1 / 8
 
 /**
- * Lowers `unflushedBytesMax` for a process with little memory. Unflushed changes need several
- * times their size, because LevelDB copies each flush twice while new changes accumulate.
+ * Lowers `unflushedBytesMax` and `outputBytesMax` for a process with little memory. Unflushed
+ * changes need several times their size, because LevelDB copies each flush twice while new changes
+ * accumulate.
  */
 export function limitsForMemory(memoryBytes: number): NodeLimits {
   if (memoryBytes >= MEMORY_BYTES_AMPLE) return NODE_LIMITS
   const factor = (memoryBytes - MEMORY_BYTES_FIXED) / (MEMORY_BYTES_AMPLE - MEMORY_BYTES_FIXED)
   const scaled = NODE_LIMITS.unflushedBytesMax * Math.max(factor, MEMORY_FACTOR_MIN)
-  return { ...NODE_LIMITS, unflushedBytesMax: Math.floor(scaled) }
+  const outputBytesMax = Math.floor((NODE_LIMITS.outputBytesMax * memoryBytes) / MEMORY_BYTES_AMPLE)
+  return { ...NODE_LIMITS, unflushedBytesMax: Math.floor(scaled), outputBytesMax }
 }
 
 /** The initial ClusterSettings of a new cluster. */

@@ -13,8 +13,9 @@ import type { Link, PeerId, Transport, TransportHandlers } from '../transport/tr
  * delay Raft messages. A ten times higher threshold causes elections.
  */
 const FORWARD_FILL_MAX = 1 / 16
-/** A frame below this size may be forwarded regardless of how full the peer's send queue is. */
 const LARGE_BYTES = 16 * 1024
+/** The same for smaller requests. The rest of the queue is kept for frames that cannot wait. */
+const SMALL_FILL_MAX = 1 / 4
 /**
  * The limit on calls in flight for the HTTP API and the node itself; further ones fail. Calls of
  * `createNode().kv` do not count, because they wait in a queue as in any client.
@@ -31,7 +32,7 @@ export function mayForward(
 ): boolean {
   let length = 0
   for (const part of parts) length += part.length
-  return length < LARGE_BYTES || transport.fill(peer) <= FORWARD_FILL_MAX
+  return transport.fill(peer) <= (length < LARGE_BYTES ? SMALL_FILL_MAX : FORWARD_FILL_MAX)
 }
 
 /**

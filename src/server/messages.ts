@@ -1,4 +1,5 @@
 import { probe } from '../platform/code-probe.ts'
+import type { OutputBudget } from '../platform/output-budget.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import {
   type ClusterMap,
@@ -84,6 +85,7 @@ export interface NodeComponents {
   readonly maps: MapManager
   readonly membership: Membership
   readonly moveTracker: MoveTracker
+  readonly output: OutputBudget
   readonly peerLinks: PeerLinks
   readonly placementLoop: PlacementLoop
   readonly redis: RedisLoader

@@ -15,6 +15,7 @@ import type { Caller } from './cluster/peer-links.ts'
 import { readinessProblems } from './node.ts'
 import { GROUP_METRICS, type MetricsSource, replicaMax, replicaSum } from './replica-metrics.ts'
 import type { RequestLog } from './request-log.ts'
+import { OUTPUT_METRICS } from './requests/output-metrics.ts'
 
 const MS_PER_SECOND = 1_000
 const CALLERS: readonly Caller[] = ['client', 'peer', 'self']
@@ -406,7 +407,7 @@ const LINK_METRICS: readonly Metric<MetricsSource>[] = [
   perPeer(
     'counter',
     'keymesh_peer_dropped_frames_total',
-    'Frames dropped because the send queue was full.',
+    'Frames refused because the send queue was full, which closes the link.',
     ({ framesDropped }) => framesDropped
   )
 ]
@@ -415,6 +416,7 @@ export const NODE_METRICS: readonly Metric<MetricsSource>[] = [
   ...GENERAL_METRICS,
   ...CLUSTER_METRICS,
   ...REQUEST_METRICS,
+  ...OUTPUT_METRICS,
   ...GROUP_METRICS,
   ...STORAGE_METRICS,
   ...TRANSACTION_METRICS,

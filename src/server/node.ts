@@ -1,14 +1,13 @@
 import type { AccessControl } from '../auth/access-control.ts'
-import { assert } from '../platform/assert.ts'
-import { type ClusterMap, type ClusterView, encodeClusterView } from '../protocol/cluster-map.ts'
-import { encodePlacementStatus } from '../protocol/cluster-operation.ts'
+import { OutputBudget } from '../platform/output-budget.ts'
+import type { ClusterMap, ClusterView } from '../protocol/cluster-map.ts'
 import { PROTOCOL_VERSION } from '../protocol/handshake.ts'
 import { isYounger, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import type { Link, PeerId } from '../transport/transport.ts'
-import { ClientLinks, createAccessControl, withoutPolicy } from './access/client-links.ts'
+import { ClientLinks, createAccessControl } from './access/client-links.ts'
 import { ClusterClock } from './cluster/cluster-clock.ts'
 import { checkSuperseded } from './cluster/duplicate-cluster.ts'
 import { Formation } from './cluster/formation.ts'
@@ -48,6 +47,8 @@ import type { NodeDeps } from './ports.ts'
 import { RedisLoader } from './redis-loader.ts'
 import { RequestHandler } from './request-handler.ts'
 import { RequestLog } from './request-log.ts'
+import type { LinkOutput } from './requests/link-output.ts'
+import { mapQueries } from './requests/map-queries.ts'
 import { TransactionService } from './transaction-service.ts'
 
 const STATUS_MS = 1_000
@@ -82,6 +83,7 @@ export class NodeServer implements NodeComponents {
   readonly versions: Versions
   readonly requestHandler: RequestHandler
   readonly forwarder: Forwarder
+  readonly output: OutputBudget
   readonly leaders = new LeaderTable()
   readonly moveTracker = new MoveTracker()
   readonly redis: RedisLoader = new RedisLoader(this, () => this.#deps)
@@ -143,6 +145,7 @@ export class NodeServer implements NodeComponents {
     this.maps = this.#createMapManager(fatal)
     this.access = createAccessControl(options, () => this.time.now())
     this.clientLinks = new ClientLinks(options, this.access)
+    this.output = new OutputBudget(options.limits.outputBytesMax, clock, timers)
     this.#messages = new MessageHandler(this, this.#bootNonce)
     const isClosed = (): boolean => this.#isClosed
     const call = callsUntilClosed(isClosed, () => this.localClient)
@@ -150,11 +153,7 @@ export class NodeServer implements NodeComponents {
     this.services = this.#createServices(identity, rollbackDetector)
     this.requestLog = new RequestLog({ ...options, host: this.host })
     this.requestHandler = this.#createRequestHandler(this.host)
-    this.localTransport = new LocalTransport(transport, timers, {
-      request: (request, onReply) =>
-        isClosed() || this.#messages.requests.onLocalRequest(request, onReply),
-      cancel: (id) => isClosed() || this.requestHandler.cancel(transport.self, id)
-    })
+    this.localTransport = this.#createLocalTransport()
     const clientTimers = faultGuard.clientTimers(rawDeps.timers)
     this.localClient = openLocalClient(this.localTransport, { ...rawDeps, timers: clientTimers })
     this.call = this.requestLog.instrument(this.localClient)
@@ -264,6 +263,15 @@ export class NodeServer implements NodeComponents {
     })
   }
 
+  #createLocalTransport(): LocalTransport {
+    const { transport, timers } = this.#deps
+    return new LocalTransport(transport, timers, {
+      request: (request, onReply) =>
+        this.#isClosed || this.#messages.requests.onLocalRequest(request, onReply),
+      cancel: (id) => this.#isClosed || this.requestHandler.cancel(transport.self, id)
+    })
+  }
+
   #createForwarder(): Forwarder {
     const { transport, clock } = this.#deps
     return new Forwarder({
@@ -275,22 +283,30 @@ export class NodeServer implements NodeComponents {
   }
 
   #createRequestHandler(host: ReplicaHost): RequestHandler {
+    const { timers } = this.#deps
+    const publishMap = (): void =>
+      timers.soon(() => {
+        if (!this.#isClosed) this.#learnFromSystemGroup()
+      })
     return new RequestHandler({
+      ...mapQueries(this, publishMap),
       requestLog: this.requestLog,
       host,
+      timers,
       scans: this.services.scans,
       backupReads: this.services.backupReads,
       redis: this.redis,
       map: () => this.membership.map,
-      view: (from, principal) => this.#encodedView(from, principal),
       clientReport: (from) => this.clientLinks.report(from),
       inspect: (body, responder) => this.inspection.serve(body, responder),
-      latestMap: () => this.#latestMap(),
-      placementStatus: (from) => this.#encodedPlacementStatus(from),
       isStoreBehind: () => this.diskMonitor.isBehind,
       callerOf: (peer) => this.peerLinks.callerOf(peer),
       leaderOf: (group) => this.leaders.leaderOf(group, host.get(group))
     })
+  }
+
+  get linkOutput(): LinkOutput {
+    return this.#messages.requests.output
   }
 
   get host(): ReplicaHost {
@@ -402,6 +418,7 @@ export class NodeServer implements NodeComponents {
       hello: (peerHello?: Uint8Array) => this.#messages.hello(this.#location(), peerHello),
       up: (link: Link) => this.#onLinkUp(link),
       frame: this.#messages.onFrame.bind(this.#messages),
+      drained: (peer: PeerId) => this.linkOutput.onDrained(peer),
       down: this.#messages.onLinkDown.bind(this.#messages),
       dialFailed: this.#messages.onDialFailed.bind(this.#messages),
       answered: this.#messages.onDialAnswered.bind(this.#messages)
@@ -450,6 +467,8 @@ export class NodeServer implements NodeComponents {
     this.peerLinks.tick(now)
     this.host.tick()
     this.forwarder.tick(now)
+    this.linkOutput.tick(now)
+    this.output.tick(now)
     this.requestHandler.tick(now, now - this.#tickDue)
     this.#tickDue = now + limits.tickMs
     // `services.tick` starts snapshot transfers. Run it before the flusher, because a transfer
@@ -530,33 +549,6 @@ export class NodeServer implements NodeComponents {
     }
     const view = this.view()
     if (view !== undefined) this.localClient.updateView(view)
-  }
-
-  #encodedView(from: PeerId, principal: string): Uint8Array | undefined {
-    const view = this.view()
-    if (view === undefined) return undefined
-    const isClient = this.peerLinks.callerOf(from) === 'client'
-    const visible = isClient ? this.clientLinks.routingView(view, principal) : view
-    return encodeClusterView(visible, this.versions.of(from))
-  }
-
-  #latestMap(): ClusterMap {
-    // Send the latest map to all nodes without waiting for the next tick, because the requester may
-    // rely on it at any node once it has this reply.
-    this.#deps.timers.soon(() => {
-      if (!this.#isClosed) this.#learnFromSystemGroup()
-    })
-    const map = this.host.get(SYSTEM_GROUP)?.state.clusterMap()
-    assert(map !== undefined, 'the system group has no cluster map')
-    return map
-  }
-
-  #encodedPlacementStatus(from: PeerId): Uint8Array {
-    const map = this.#latestMap()
-    const isClient = this.peerLinks.callerOf(from) === 'client'
-    const view = isClient ? withoutPolicy(this.viewOf(map)) : this.viewOf(map)
-    const status = this.placementLoop.placementStatus(map)
-    return encodePlacementStatus({ view, ...status }, this.versions.of(from))
   }
 
   #fail(fault: Error): void {

@@ -14,10 +14,12 @@ import type { Versions } from './cluster/versions.ts'
 import type { ReplicaServices } from './data/replica-services.ts'
 import { createLocalContext } from './local-client.ts'
 import type { NodeDeps } from './ports.ts'
+import type { LinkOutput } from './requests/link-output.ts'
 
 type Node = Parameters<typeof createLocalContext>[0] & {
   readonly access: AccessControl
   readonly host: ReplicaHost
+  readonly linkOutput: Pick<LinkOutput, 'sendBulk'>
   readonly membership: Membership
   readonly peerLinks: PeerLinks
   readonly services: ReplicaServices
@@ -87,11 +89,11 @@ export class RedisLoader {
   }
 
   #serviceDeps(): RedisDeps {
-    const { host, membership, peerLinks, versions } = this.#node
-    const { transport, timers, random, logger, limits } = this.#deps()
+    const { host, linkOutput, membership, peerLinks, versions } = this.#node
+    const { timers, random, logger, limits } = this.#deps()
     // Send on the bulk channel, so that large Redis messages do not delay Raft's.
     const send = (node: NodeId, frame: readonly Uint8Array[]): boolean =>
-      versions.cluster >= PAGES_SINCE && transport.send(node, frame, 'bulk')
+      versions.cluster >= PAGES_SINCE && linkOutput.sendBulk(node, frame)
     return {
       context: createLocalContext(this.#node),
       host,

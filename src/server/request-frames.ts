@@ -1,4 +1,5 @@
 import { probe } from '../platform/code-probe.ts'
+import type { OutputBudget } from '../platform/output-budget.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import { decodeNodeRecord } from '../protocol/cluster-map.ts'
 import { isOperatorChange } from '../protocol/cluster-operation.ts'
@@ -25,6 +26,7 @@ import { DuplicateFilter } from './duplicate-filter.ts'
 import { type Forwarder, RedirectTracker } from './forwarding.ts'
 import type { LocalTransport } from './local-client.ts'
 import { NODES_ONLY, type RequestHandler } from './request-handler.ts'
+import { type Answer, type Exchange, LinkOutput } from './requests/link-output.ts'
 
 /** The sender id for client requests that node `peer` forwards. */
 const clientsOf = (peer: NodeId): PeerId => `${peer}/clients`
@@ -35,33 +37,46 @@ interface RequestFramesDeps {
   readonly host: ReplicaHost
   readonly localTransport: LocalTransport
   readonly membership: Membership
+  readonly output: OutputBudget
   readonly peerLinks: PeerLinks
   readonly requestHandler: RequestHandler
   readonly versions: Versions
 }
 
+type Run = (request: Request, respond: (answer: Answer) => void) => void
+
 /** Decodes requests, checks that their sender may make them, and encodes the replies. */
 export class RequestFrames {
+  readonly output: LinkOutput
   readonly #node: RequestFramesDeps
   readonly #duplicates = new DuplicateFilter()
   readonly #redirects = new RedirectTracker()
 
   constructor(node: RequestFramesDeps) {
     this.#node = node
+    this.output = new LinkOutput({
+      budget: node.output,
+      now: () => node.host.clock.monotonic(),
+      transport: node.clientLinks,
+      encode: ({ peer, request }, answer) => this.#encode(peer, request, answer)
+    })
   }
 
-  onLinkUp({ peer, role }: Link): void {
+  onLinkUp(link: Link): void {
+    const { peer, role } = link
+    this.output.onLinkUp(link)
     this.#duplicates.open(peer)
     if (role !== 'client') return
     this.#node.clientLinks.onLinkUp(peer, (request, refusal) => {
       this.#cancel(peer, request.id)
-      this.#reply(peer, request, refusal)
+      this.#refuse(peer, request, refusal)
     })
   }
 
   onLinkDown(peer: PeerId): void {
     const { clientLinks, requestHandler, forwarder } = this.#node
     this.#duplicates.close(peer)
+    this.output.onLinkDown(peer)
     clientLinks.onLinkDown(peer)
     requestHandler.onLinkDown(peer)
     requestHandler.onLinkDown(clientsOf(peer))
@@ -82,13 +97,29 @@ export class RequestFrames {
     const request = this.#admit(peer, received)
     if (request === undefined) return
     if (!this.#isAuthorized(peer, request)) {
-      const refusal = rejected('forbidden', NODES_ONLY)
-      this.#reply(peer, request, refusal)
+      this.#refuse(peer, request, rejected('forbidden', NODES_ONLY))
       return
     }
-    this.#node.requestHandler.handle(peer, request, (answer) =>
-      this.#respond(peer, request, answer)
+    this.#serve(peer, request, (attempt, respond) =>
+      this.#node.requestHandler.handle(peer, attempt, (answer) => {
+        if (answer.code === 'not_leader' && this.#isLeaderUnreachable(peer, attempt, answer)) {
+          probe('server: an old client cannot reach the leader')
+          this.#node.forwarder.send({ from: peer, node: answer.leader, request: attempt, respond })
+        } else respond(answer)
+      })
     )
+  }
+
+  /** Calls `run`, and calls it again if its reply has to wait for the output budget. */
+  #serve(peer: PeerId, request: Request, run: Run): void {
+    const respond = (answer: Answer): void => this.output.reply(exchange, answer)
+    const exchange: Exchange = {
+      peer,
+      request,
+      deadline: this.#node.host.clock.monotonic() + request.timeoutMs,
+      repeat: (timeoutMs) => run({ ...request, timeoutMs }, respond)
+    }
+    run(request, respond)
   }
 
   /** Returns undefined for a duplicate, and for a client's request that has been refused. */
@@ -99,13 +130,6 @@ export class RequestFrames {
     }
     const { peerLinks, clientLinks } = this.#node
     return peerLinks.link(peer) === undefined ? clientLinks.admit(peer, request) : request
-  }
-
-  #respond(peer: PeerId, request: Request, answer: ReplyContent): void {
-    if (answer.code === 'not_leader' && this.#isLeaderUnreachable(peer, request, answer)) {
-      probe('server: an old client cannot reach the leader')
-      this.#forward(peer, answer.leader, request)
-    } else this.#reply(peer, request, answer)
   }
 
   /** Whether `peer` is a version 1 client that cannot reach the leader. */
@@ -125,23 +149,15 @@ export class RequestFrames {
     if (request === undefined) return
     const isFromNode = this.#node.peerLinks.link(peer) !== undefined
     const from = isFromNode ? clientsOf(peer) : peer
-    const respond = (answer: ReplyContent): void => {
-      this.#reply(peer, request, answer)
-    }
-    if (!this.#isAuthorized(from, request)) respond(rejected('forbidden', NODES_ONLY))
-    else if (node === this.#node.clientLinks.self)
-      this.#node.requestHandler.handle(from, request, respond)
-    else if (isFromNode) respond(rejected('closed', 'a request can be forwarded only once'))
-    else if (request.kind === 'mutate' && isNodeOnlyType(operationTypeOf(request.body))) {
-      respond(rejected('invalid_argument', NODES_ONLY))
-    } else this.#forward(peer, node, request)
-  }
-
-  #forward(from: PeerId, node: NodeId, request: Request): void {
-    const respond = (answer: ReplyContent | Omit<Reply, 'id'>): void => {
-      this.#reply(from, request, answer)
-    }
-    this.#node.forwarder.send({ from, node, request, respond })
+    const { clientLinks, requestHandler, forwarder } = this.#node
+    this.#serve(peer, request, (attempt, respond) => {
+      if (!this.#isAuthorized(from, request)) respond(rejected('forbidden', NODES_ONLY))
+      else if (node === clientLinks.self) requestHandler.handle(from, attempt, respond)
+      else if (isFromNode) respond(rejected('closed', 'a request can be forwarded only once'))
+      else if (request.kind === 'mutate' && isNodeOnlyType(operationTypeOf(request.body))) {
+        respond(rejected('invalid_argument', NODES_ONLY))
+      } else forwarder.send({ from: peer, node, request: attempt, respond })
+    })
   }
 
   /** Rejects newer formats when a test limits this node to an older version. */
@@ -159,6 +175,7 @@ export class RequestFrames {
 
   #cancel(peer: PeerId, id: number): void {
     const { requestHandler, forwarder } = this.#node
+    this.output.cancel(peer, id)
     requestHandler.cancel(peer, id)
     requestHandler.cancel(clientsOf(peer), id)
     forwarder.cancel(peer, id)
@@ -174,19 +191,18 @@ export class RequestFrames {
     return operation.type === 'register-node' && decodeNodeRecord(operation.node).id === peer
   }
 
-  #reply(peer: PeerId, request: Request, answer: ReplyContent | Omit<Reply, 'id'>): void {
-    const { clientLinks } = this.#node
-    clientLinks.onFinished(peer, request.id, answer)
+  #refuse(peer: PeerId, request: Request, refusal: ReplyContent): void {
+    this.#node.clientLinks.send(peer, this.#encode(peer, request, refusal))
+  }
+
+  #encode(peer: PeerId, request: Request, answer: Answer): readonly Uint8Array[] {
+    this.#node.clientLinks.onFinished(peer, request.id, answer)
     const version = this.#node.versions.of(peer) ?? 1
-    clientLinks.send(peer, encodeReply(this.#toReply(version, request, answer), version))
+    return encodeReply(this.#toReply(version, request, answer), version)
   }
 
   /** A reply forwarded from another node keeps that node's map epoch. */
-  #toReply(
-    version: number,
-    { id, kind }: Request,
-    answer: ReplyContent | Omit<Reply, 'id'>
-  ): Reply {
+  #toReply(version: number, { id, kind }: Request, answer: Answer): Reply {
     const body = answer.outcome === 'ok' ? downgradeBody(version, kind, answer.body) : answer.body
     const epoch = 'epoch' in answer ? answer.epoch : (this.#node.membership.map?.epoch ?? 0)
     const { outcome, code, message, applied, leader, waitMs } = answer

@@ -1,3 +1,4 @@
+import type { Timers } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import { TransientMap } from '../platform/transient-map.ts'
 import { type ClusterMap, encodeClusterMap } from '../protocol/cluster-map.ts'
@@ -36,11 +37,9 @@ import type { Caller } from './cluster/peer-links.ts'
 import { TransferWaits } from './cluster/transfer-waits.ts'
 import type { RedisLoader } from './redis-loader.ts'
 import type { RequestLog } from './request-log.ts'
-
-/** Handling this many body bytes costs about as much as one small request. */
-const BYTES_PER_WEIGHT = 16 * 1024
-/** A request that has been queued for this share of its timeout is unlikely to finish in time. */
-const QUEUE_TIME_SHARE_MAX = 0.7
+import { ActiveRequest, type RequestTracker, type Respond } from './requests/active-request.ts'
+import type { MapQueries } from './requests/map-queries.ts'
+import { ReadPacer } from './requests/read-pacer.ts'
 
 /**
  * If requests are waiting, a new request is rejected when the expected latency exceeds this
@@ -53,6 +52,7 @@ const LATENCY_SHARE_MAX = 0.6
  * admission control aims for, so retries arrive before the node runs out of work.
  */
 const OVERLOAD_RETRY = { waitMs: 250 } as const
+const DEFERRED_READS_MAX = 20_000
 export const NODES_ONLY = 'only nodes may send this command'
 
 const EMPTY = new Uint8Array(0)
@@ -65,123 +65,19 @@ const NODE_KINDS: ReadonlySet<RequestKind> = new Set([
   'scans'
 ])
 
-type Respond = (answer: ReplyContent) => void
-
-interface RequestTracker {
-  /** Called once per request, before its reply is sent. */
-  onFinished(active: ActiveRequest, answer: ReplyContent): void
-}
-
-interface Arrival {
-  readonly from: PeerId
-  readonly request: Request
-  readonly respond: Respond
-  readonly now: number
-}
-
-interface RequestHandlerDeps {
+interface RequestHandlerDeps extends MapQueries {
   readonly host: ReplicaHost
+  readonly timers: Timers
   readonly scans: Scans
   readonly backupReads: BackupReads
   readonly redis: Pick<RedisLoader, 'intercepts'>
   map(): ClusterMap | undefined
-  /** Returns the ClusterView encoded for `from`, or undefined if there is no map yet. */
-  view(from: PeerId, principal: string): Uint8Array | undefined
   clientReport(from: PeerId): Uint8Array
   inspect(body: Uint8Array, responder: Responder): void
-  /** Returns the system group's map and sends it to all nodes. This node must lead that group. */
-  latestMap(): ClusterMap
-  /** Returns the PlacementStatus encoded for `from`. This node must lead the system group. */
-  placementStatus(from: PeerId): Uint8Array
   leaderOf(group: number): NodeId | undefined
   isStoreBehind(): boolean
   callerOf(peer: PeerId): Caller
   readonly requestLog: RequestLog
-}
-
-/**
- * A request from its admission until it is answered, expires or is cancelled. A write that was
- * proposed cannot be withdrawn and stays in memory, so it counts as in flight until its entry is
- * applied or lost.
- */
-class ActiveRequest implements Responder {
-  readonly from: PeerId
-  readonly id: number
-  readonly bytes: number
-  readonly weight: number
-  readonly request: Request
-  readonly receivedAt: number
-  readonly #tracker: RequestTracker
-  readonly #isRead: boolean
-  readonly #deadline: number
-  /** Undefined once the request has finished. */
-  #respond: Respond | undefined
-  #isCancelled = false
-
-  constructor(tracker: RequestTracker, { from, request, respond, now }: Arrival) {
-    this.#tracker = tracker
-    this.from = from
-    this.id = request.id
-    this.request = request
-    this.receivedAt = now
-    this.#isRead = request.kind !== 'mutate'
-    this.bytes = request.body.length
-    this.weight = 1 + Math.floor(this.bytes / BYTES_PER_WEIGHT)
-    this.#deadline = now + request.timeoutMs
-    this.#respond = respond
-  }
-
-  get isCancelled(): boolean {
-    return this.#isCancelled
-  }
-
-  get isAnswered(): boolean {
-    return this.#respond === undefined
-  }
-
-  respond(answer: ReplyContent): void {
-    const respond = this.#respond
-    if (respond === undefined) return
-    this.#respond = undefined
-    this.#tracker.onFinished(this, answer)
-    if (!this.#isCancelled) respond(answer)
-  }
-
-  shedIfLate(now: number): void {
-    if (
-      this.isExpired(now) ||
-      now - this.receivedAt < QUEUE_TIME_SHARE_MAX * this.request.timeoutMs
-    )
-      return
-    this.respond(
-      rejected(
-        'overloaded',
-        `the request was queued for ${Math.round(now - this.receivedAt)} ms of its ` +
-          `${this.request.timeoutMs} ms timeout and was not run. Retry later or with a longer ` +
-          'timeout'
-      )
-    )
-  }
-
-  isExpired(now: number): boolean {
-    if (this.#respond === undefined) return true
-    if (!this.#isCancelled && now < this.#deadline) return false
-    this.respond(
-      rejected(
-        'timeout',
-        `the timeout of ${this.request.timeoutMs} ms passed before the request could run`
-      )
-    )
-    return true
-  }
-
-  /**
-   * Suppresses the reply. A read ends immediately; a write still runs if it was already proposed.
-   */
-  cancel(now: number): void {
-    this.#isCancelled = true
-    if (this.#isRead) this.isExpired(now)
-  }
 }
 
 /** The entry point for all requests: validates and admits them, and passes them to a replica. */
@@ -195,12 +91,14 @@ export class RequestHandler implements RequestTracker {
   readonly #mutationBytes: AdmissionLimiter
   readonly #queues = { get: this.#createQueue(), mutate: this.#createQueue() } as const
   readonly #transferWaits = new TransferWaits<ActiveRequest>((active) => this.#resume(active))
+  readonly #pacer: ReadPacer
   #inFlight = 0
   #inFlightBytes = 0
   #closing = false
 
   constructor(deps: RequestHandlerDeps) {
     this.#deps = deps
+    this.#pacer = new ReadPacer(deps.timers)
     this.#reads = new AdmissionLimiter(this.#now(), REQUEST_BOUNDS)
     this.#scans = new AdmissionLimiter(this.#now(), SCAN_PAGE_BOUNDS)
     this.#mutations = new AdmissionLimiter(this.#now(), REQUEST_BOUNDS)
@@ -297,7 +195,7 @@ export class RequestHandler implements RequestTracker {
     }
   }
 
-  onFinished(active: ActiveRequest, { code }: ReplyContent): void {
+  onFinished(active: ActiveRequest, { code, body }: ReplyContent): void {
     const result = active.isCancelled ? 'given_up' : code === '' ? 'ok' : code
     this.#record(active.from, active.request, result, active.receivedAt)
     this.#inFlight--
@@ -307,7 +205,13 @@ export class RequestHandler implements RequestTracker {
     // for a new one.
     const hadWaited = requests?.get(active.id) === active
     if (hadWaited) requests?.delete(active.id)
-    const isCompleted = hadWaited && code === ''
+    if (active.request.kind === 'get') this.#pacer.spend(body.length)
+    this.#releaseAdmission(active, hadWaited && code === '')
+  }
+
+  #releaseAdmission(active: ActiveRequest, isCompleted: boolean): void {
+    if (!active.isAdmitted) return
+    active.isAdmitted = false
     const { kind } = active.request
     if (kind === 'get' || kind === 'mutate') this.#queues[kind].release(active)
     const limiter = this.#limiterOf(active.request)
@@ -343,13 +247,7 @@ export class RequestHandler implements RequestTracker {
       return rejected('invalid_argument', NODES_ONLY)
     }
     const exceeded = this.#admit(request)
-    if (exceeded === undefined) return undefined
-    return rejected(
-      'overloaded',
-      `the node is overloaded: too many ${exceeded} in progress. The request was not run; ` +
-        'retry later',
-      OVERLOAD_RETRY
-    )
+    return exceeded === undefined ? undefined : overloaded(exceeded)
   }
 
   #isInternal({ kind, body }: Request): boolean {
@@ -519,9 +417,9 @@ export class RequestHandler implements RequestTracker {
     )
   }
 
-  #get(replica: Replica, request: Request, responder: Responder): void {
+  #get(replica: Replica, request: Request, responder: ActiveRequest): void {
     const { body: key, consistency, minApplied } = request
-    const { host } = this.#deps
+    const { followerReads } = this.#deps.host
     if (key.length === 0 || key.length > KEY_BYTES_MAX) {
       responder.respond(
         rejected(
@@ -529,11 +427,44 @@ export class RequestHandler implements RequestTracker {
           `the key has ${key.length} bytes; it must have 1 to ${KEY_BYTES_MAX}`
         )
       )
-    } else if (consistency === 'eventual') host.followerReads.readEventual(replica, key, responder)
-    else if (consistency === 'session') {
-      host.followerReads.readSession(replica, { key, index: minApplied }, responder)
-    } else replica.leaderReads.get(key, responder)
+    } else if (consistency === 'eventual') {
+      this.#pace(responder, () => followerReads.readEventual(replica, key, responder))
+    } else if (consistency === 'session') {
+      const read = { key, index: minApplied }
+      this.#pace(responder, () => followerReads.readSession(replica, read, responder))
+    } else {
+      // A read that is deferred after its confirmation sees a newer state, which is safe.
+      const serve = (): void =>
+        replica.isReadable
+          ? replica.leaderReads.serve(key, responder)
+          : responder.respond(replica.notLeader())
+      replica.leaderReads.confirm(responder, () => this.#pace(responder, serve))
+    }
   }
+
+  /**
+   * Runs a read now, or in a later turn if this one has read enough. A deferred read gives up its
+   * admission, so that a burst of large reads does not get small ones rejected.
+   */
+  #pace(active: ActiveRequest, read: () => void): void {
+    if (!this.#pacer.isSpent) read()
+    else if (this.#pacer.waiting >= DEFERRED_READS_MAX) active.respond(overloaded('requests'))
+    else {
+      this.#releaseAdmission(active, false)
+      this.#pacer.defer(active.from, () => {
+        if (!this.#deps.host.isStopped && !active.isExpired(this.#now())) runUnlessDamaged(read)
+      })
+    }
+  }
+}
+
+function overloaded(exceeded: 'bytes' | 'requests'): ReplyContent {
+  return rejected(
+    'overloaded',
+    `the node is overloaded: too many ${exceeded} in progress. The request was not run; ` +
+      'retry later',
+    OVERLOAD_RETRY
+  )
 }
 
 /**

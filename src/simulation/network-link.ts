@@ -3,13 +3,15 @@ import type { Cancel } from '../platform/clock.ts'
 import type { Random } from '../platform/random.ts'
 import { concatBytes } from '../protocol/bytes.ts'
 import { FRAME_BYTES_MAX } from '../protocol/limits.ts'
-import type {
-  Channel,
-  DialFailure,
-  Link,
-  PeerId,
-  Transport,
-  TransportHandlers
+import {
+  type Channel,
+  type DialFailure,
+  DRAINED_BYTES,
+  type Link,
+  type PeerId,
+  QUEUE_FULL,
+  type Transport,
+  type TransportHandlers
 } from '../transport/transport.ts'
 import type { NetworkKnobs } from './network-knobs.ts'
 import type { Process, Simulator } from './simulator.ts'
@@ -126,10 +128,9 @@ export class SimulatedLink {
     return true
   }
 
-  /** Returns how full the send queue of the main channel is, from 0 to 1. */
-  fill(from: End): number {
-    const { queuedBytes, stuckBytes } = this.#pipeTo(this.other(from), 'main')
-    return Math.min(1, (queuedBytes + stuckBytes) / this.#network.knobs.queuedBytesMax)
+  queuedBytes(from: End, channel: Channel): number {
+    const { queuedBytes, stuckBytes } = this.#pipeTo(this.other(from), channel)
+    return queuedBytes + stuckBytes
   }
 
   /**
@@ -272,7 +273,9 @@ export class SimulatedLink {
   }
 
   #deliver(to: End, pipe: Pipe, frame: Uint8Array): void {
+    const wasBackedUp = pipe.queuedBytes >= DRAINED_BYTES
     pipe.queuedBytes -= frame.length
+    if (wasBackedUp && pipe.queuedBytes < DRAINED_BYTES) this.other(to).endpoint.onDrained(this)
     this.#network.sim.step(to.endpoint.process, 'frame')
     if (this.broken || to.state !== 'up') return
     if (this.#isBlockedTo(to)) this.#network.startTimeout(this)
@@ -368,12 +371,25 @@ export class SimulatedEndpoint implements Transport {
     assert(frame.length <= FRAME_BYTES_MAX, `a frame of ${frame.length} bytes is too large`)
     this.#network.sent.frames++
     this.#network.sent.bytes += frame.length
-    return open.link.send(open.end, frame, channel)
+    const isQueued = open.link.send(open.end, frame, channel)
+    if (!isQueued && this.#role === 'node') this.close(peer, QUEUE_FULL)
+    return isQueued
   }
 
   fill(peer: PeerId): number {
+    return Math.min(1, this.queuedBytes(peer, 'main') / this.#network.knobs.queuedBytesMax)
+  }
+
+  queuedBytes(peer: PeerId, channel: Channel): number {
     const open = this.#links.get(peer)
-    return open === undefined ? 0 : open.link.fill(open.end)
+    return open === undefined ? 0 : open.link.queuedBytes(open.end, channel)
+  }
+
+  onDrained(link: SimulatedLink): void {
+    this.#network.sim.schedule(this.process, 0, 'drained', () => {
+      for (const [peer, open] of this.#links)
+        if (open.link === link) this.#handlers?.drained?.(peer)
+    })
   }
 
   close(peer: PeerId, reason: string): void {

@@ -3,6 +3,7 @@ import { errorMessage } from '../platform/errors.ts'
 import { turnEnd } from '../platform/system.ts'
 import { Malformed, putU32 } from '../protocol/bytes.ts'
 import type { Traffic } from './traffic.ts'
+import { DRAINED_BYTES } from './transport.ts'
 
 /** Frames queued in one event-loop turn are joined into writes of about this size. */
 const WRITE_BYTES = 256 * 1024
@@ -11,6 +12,8 @@ export interface FrameStreamHandlers {
   readonly traffic: Traffic
   /** The handler may keep the frame. Never called synchronously from a FrameStream method. */
   onFrame(frame: Uint8Array): void
+  /** Called when the queue has fallen below DRAINED_BYTES. */
+  onDrained?(): void
   /** Called when the peer has closed its write side. Return false to abort the stream. */
   onRemoteEnd(): boolean
   /**
@@ -43,6 +46,7 @@ export class FrameStream {
   #queue: (number | Uint8Array)[] = []
   #queuedBytes = 0
   #scheduled = false
+  #needsDrain = false
   #ended = false
   /** Whether to close the write side as soon as the queue is empty. */
   #retiring = false
@@ -95,6 +99,7 @@ export class FrameStream {
     this.#queue.push(length)
     for (const part of parts) this.#queue.push(part)
     this.#queuedBytes += 4 + length
+    this.#needsDrain ||= waiting + 4 + length >= DRAINED_BYTES
     this.#schedule()
     return true
   }
@@ -165,10 +170,15 @@ export class FrameStream {
   }
 
   #schedule(): void {
-    if (this.#scheduled || this.#queue.length === 0) return
+    if (this.#scheduled || (this.#queue.length === 0 && !this.#needsDrain)) return
     this.#scheduled = true
     // Flush last in the event-loop turn, so that all frames of the turn share one write.
-    turnEnd.last(() => this.#flush())
+    turnEnd.last(() => {
+      this.#flush()
+      if (!this.#needsDrain || this.#ended || this.queuedBytes >= DRAINED_BYTES) return
+      this.#needsDrain = false
+      runOrCrash(() => this.#handlers.onDrained?.())
+    })
   }
 
   #flush(): void {

@@ -19,13 +19,14 @@ import {
 } from './link-handshake.ts'
 import { RENEWAL_PROTOCOL, type RenewalBounds, Renewals } from './link-renewal.ts'
 import { type PeerTraffic, TrafficStats } from './traffic.ts'
-import type {
-  Channel,
-  DialFailure,
-  Link,
-  PeerId,
-  Transport,
-  TransportHandlers
+import {
+  type Channel,
+  type DialFailure,
+  type Link,
+  type PeerId,
+  QUEUE_FULL,
+  type Transport,
+  type TransportHandlers
 } from './transport.ts'
 
 /** The protocol ids include a version, so incompatible peers fail to negotiate a stream. */
@@ -162,7 +163,14 @@ export class Links implements Transport {
   send(peer: PeerId, parts: readonly Uint8Array[], channel: Channel = 'main'): boolean {
     const link = this.#links.get(peer)
     const stream = channel === 'main' ? link?.main : link?.bulk
-    return stream?.send(parts) ?? false
+    if (stream === undefined) return false
+    const isQueued = stream.send(parts)
+    if (!isQueued && this.#role === 'node') this.close(peer, QUEUE_FULL)
+    return isQueued
+  }
+
+  queuedBytes(peer: PeerId, channel: Channel): number {
+    return this.#links.get(peer)?.[channel]?.queuedBytes ?? 0
   }
 
   fill(peer: PeerId): number {
@@ -299,6 +307,9 @@ export class Links implements Transport {
     const handlers = {
       traffic: this.#traffic.countersFor(conn.peer, conn.role),
       onFrame: (frame: Uint8Array) => this.#onFrame(conn, frame, channel),
+      onDrained: () => {
+        if (this.#links.get(conn.peer) === conn) this.#notify((it) => it.drained?.(conn.peer))
+      },
       onRemoteEnd: () => this.#renewals.onRemoteEnd(conn, channel),
       onEnd: (reason: string, complete: boolean) => {
         if (complete && conn.isRetired) this.#renewals.onStreamEnd(conn, channel)

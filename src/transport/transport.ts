@@ -4,10 +4,14 @@ import { toUint8Array } from '../protocol/bytes.ts'
 export type PeerId = string
 
 /**
- * `main` carries requests and Raft messages. `bulk` is a separate stream for snapshot chunks, so
- * that they do not delay heartbeats.
+ * `main` carries requests and Raft messages. `bulk` is a separate stream for snapshot chunks and
+ * large replies, so that they do not delay heartbeats.
  */
 export type Channel = 'main' | 'bulk'
+
+/** A sender of large frames pauses while this much is queued, and continues on `drained`. */
+export const DRAINED_BYTES = 256 * 1024
+export const QUEUE_FULL = 'the send queue is full'
 
 /** Why a dial failed. DIAL_FAILURES has the message for each reason. */
 export type DialFailure =
@@ -50,6 +54,8 @@ export interface TransportHandlers {
    * The handler may keep the frame. It is a view into a buffer that is at most four times its size.
    */
   frame(peer: PeerId, frame: Uint8Array, channel: Channel): void
+  /** A send queue of the link has fallen below DRAINED_BYTES. */
+  drained?(peer: PeerId): void
   /** The link has ended. Frames in flight may be lost. */
   down(peer: PeerId, reason: string): void
   dialFailed(address: string, failure: DialFailure): void
@@ -75,7 +81,9 @@ export interface Transport {
   dial(address: string): void
   /**
    * Queues one frame, the concatenation of `parts`, which must not change afterwards. Returns false
-   * if there is no link or its queue is full. The `bulk` channel exists only between nodes.
+   * if there is no link or its queue is full. A node then closes the link, so it never loses a
+   * frame on a link that stays open. A client keeps the link, and sends its request again later.
+   * The `bulk` channel exists only between nodes.
    */
   send(peer: PeerId, parts: readonly Uint8Array[], channel?: Channel): boolean
   /**
@@ -83,6 +91,8 @@ export interface Transport {
    * urgent traffic check this first, to leave space for Raft messages.
    */
   fill(peer: PeerId): number
+  /** The bytes that `send` has accepted and the connection has not; 0 without a link. */
+  queuedBytes(peer: PeerId, channel: Channel): number
   /** The IP address of a linked peer. */
   hostOf?(peer: PeerId): string | undefined
   /**

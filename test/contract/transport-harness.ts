@@ -34,6 +34,7 @@ export class Recorder implements TransportHandlers {
   readonly downs: { readonly peer: PeerId; readonly reason: string }[] = []
   readonly failures: { readonly address: string; readonly failure: DialFailure }[] = []
   readonly ups: Link[] = []
+  readonly drains: PeerId[] = []
   readonly answers: { readonly address: string; readonly peer: PeerId }[] = []
   readonly links = new Map<PeerId, Link>()
   /** Violations of the Transport contract. */
@@ -63,6 +64,10 @@ export class Recorder implements TransportHandlers {
     const received = { peer, frame, channel }
     this.frames.push(received)
     this.onFrame(received)
+  }
+
+  drained(peer: PeerId): void {
+    this.drains.push(peer)
   }
 
   down(peer: PeerId, reason: string): void {

@@ -1,5 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { utf8 } from '../../src/protocol/bytes.ts'
+import { DRAINED_BYTES, QUEUE_FULL } from '../../src/transport/transport.ts'
 import { Recorder, type TransportFixture } from './transport-harness.ts'
 
 const MIB = 1024 * 1024
@@ -123,8 +124,35 @@ export function transportContract(
       expect(a.transport.send('nobody', [utf8('x')])).toBe(false)
     })
 
-    test('a full send queue refuses frames until it has drained', async () => {
-      const [a, b] = [await open('a'), await open('b')]
+    test.each(['main', 'bulk'] as const)(
+      'a node closes a link whose %s queue is full',
+      async (channel) => {
+        const [a, b] = [await open('a'), await open('b')]
+        await connect(a, b)
+        const chunk = new Uint8Array(MIB)
+        for (let i = 0; i < 64 && a.transport.send(b.transport.self, [chunk], channel); i++);
+        await fixture.until(() => a.downs.length + b.downs.length === 2, 'the end of the link')
+        expect(a.downs).toEqual([{ peer: b.transport.self, reason: QUEUE_FULL }])
+      }
+    )
+
+    test.each(['main', 'bulk'] as const)(
+      'a sender learns when its %s queue has drained',
+      async (channel) => {
+        const [a, b] = [await open('a'), await open('b')]
+        await connect(a, b)
+        const peer = b.transport.self
+        for (let round = 1; round <= 3; round++) {
+          a.transport.send(peer, [new Uint8Array(round * MIB)], channel)
+          expect(a.transport.queuedBytes(peer, channel)).toBeGreaterThanOrEqual(round * MIB)
+          await fixture.until(() => a.drains.length === round, 'the drained queue')
+          expect(a.transport.queuedBytes(peer, channel)).toBeLessThan(DRAINED_BYTES)
+        }
+      }
+    )
+
+    test('the full send queue of a client refuses frames until it has drained', async () => {
+      const [a, b] = [await open('a', 'client'), await open('b')]
       await connect(a, b)
       const chunk = new Uint8Array(MIB)
       let acceptedCount = 0

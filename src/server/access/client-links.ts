@@ -5,7 +5,7 @@ import type { ClusterView } from '../../protocol/cluster-map.ts'
 import type { Request } from '../../protocol/request.ts'
 import type { ReplyContent } from '../../replication/commands.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
-import type { PeerId, TransportHandlers } from '../../transport/transport.ts'
+import type { Channel, PeerId, TransportHandlers } from '../../transport/transport.ts'
 import type { NodeDeps } from '../ports.ts'
 import { ClientGuard, type Refuse } from './client-guard.ts'
 import { isTokenPeer, TokenListener } from './token-listener.ts'
@@ -55,15 +55,19 @@ export class ClientLinks {
   }
 
   /** Like `Transport.send`, but also reaches clients on the listener for tokens. */
-  send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
-    return this.#transportOf(peer).send(peer, parts)
+  send(peer: PeerId, parts: readonly Uint8Array[], channel?: Channel): boolean {
+    return this.#transportOf(peer).send(peer, parts, channel)
+  }
+
+  queuedBytes(peer: PeerId, channel: Channel): number {
+    return this.#transportOf(peer).queuedBytes(peer, channel)
   }
 
   close(peer: PeerId, reason: string): void {
     this.#transportOf(peer).close(peer, reason)
   }
 
-  #transportOf(peer: PeerId): Pick<ClientLinks, 'send' | 'close'> {
+  #transportOf(peer: PeerId): Pick<ClientLinks, 'send' | 'queuedBytes' | 'close'> {
     const isToken = this.#access.isActive && isTokenPeer(peer)
     return (isToken ? this.#listener : undefined) ?? this.#deps.transport
   }

@@ -76,6 +76,10 @@ export class TokenListener {
     return client !== undefined && this.#transport?.send(client.link.peer, parts) === true
   }
 
+  queuedBytes(id: PeerId): number {
+    return this.#transport?.queuedBytes(id.slice(PEER_PREFIX.length), 'main') ?? 0
+  }
+
   close(id: PeerId, reason: string): void {
     this.#transport?.close(id.slice(PEER_PREFIX.length), reason)
   }
@@ -150,6 +154,7 @@ export class TokenListener {
         if (client?.caller !== undefined) handlers.frame(client.id, frame, channel)
         else if (client?.hasSentToken === false) this.#login(transport, client, frame)
       },
+      drained: (peer) => handlers.drained?.(PEER_PREFIX + peer),
       down: (peer, reason) => {
         const client = this.#byPeer.get(peer)
         this.#byPeer.delete(peer)

@@ -73,6 +73,10 @@ export class OneNode implements Transport {
     this.sim.runUntil(this.now + ms)
   }
 
+  queuedBytes(): number {
+    return 0
+  }
+
   fill(): number {
     return this.full ? 1 : 0
   }

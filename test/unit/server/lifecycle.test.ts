@@ -36,6 +36,7 @@ class SingleNode {
       dial: (address) => outer.dial(address),
       send: (...frame) => outer.send(...frame),
       fill: (...queue) => outer.fill(...queue),
+      queuedBytes: (...queue) => outer.queuedBytes(...queue),
       close: (...link) => outer.close(...link),
       stop: (done) => outer.stop(() => this.#record('unlinked', done))
     }
@@ -50,16 +51,15 @@ class SingleNode {
     }
     const onFatal = (fault: Error, exitCode: number): void =>
       this.#record(`fatal, ${exitCode}: ${fault.message}`)
+    const platform = { clock, timers, logger: silentLogger }
     const resources = { store, transport, http: undefined }
-    this.lifecycle = new Lifecycle({ resources, clock, timers, logger: silentLogger, onFatal })
+    this.lifecycle = new Lifecycle({ ...platform, resources, onFatal })
     this.server = new NodeServer({
       transport,
       store,
       disk: this.disk,
-      clock,
-      timers,
+      ...platform,
       random,
-      logger: silentLogger,
       limits: { ...NODE_LIMITS, diskLowBytes: 0, diskFullBytes: 0, diskReserveBytes: 0 },
       seeds: [],
       formation: { bootstrap: true, expect: 1, partitions: 2, replicas: 1 },

@@ -17,6 +17,7 @@ function createTransport(
     start: () => {},
     dial: () => {},
     fill: () => link.fill,
+    queuedBytes: () => 0,
     send: () => ++link.sent > 0,
     close: () => {},
     stop: (done) => done()

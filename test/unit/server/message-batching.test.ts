@@ -22,6 +22,7 @@ class Link {
       start: () => {},
       dial: () => {},
       fill: () => this.fill,
+      queuedBytes: () => 0,
       send: (_, parts) => this.frames.push(concatBytes(parts)) > 0,
       close: () => {},
       stop: (done) => done()

@@ -22,6 +22,7 @@ function createPeerLinks(seeds: readonly string[], failure: DialFailure) {
     dial: (address) => void dials.push({ address, at: now }),
     send: () => false,
     fill: () => 0,
+    queuedBytes: () => 0,
     close: () => {},
     stop: (done) => done()
   }

@@ -1,0 +1,57 @@
+import { assert } from '../../platform/assert.ts'
+import { type ClusterMap, type ClusterView, encodeClusterView } from '../../protocol/cluster-map.ts'
+import { encodePlacementStatus } from '../../protocol/cluster-operation.ts'
+import { SYSTEM_GROUP } from '../../protocol/ids.ts'
+import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { PeerId } from '../../transport/transport.ts'
+import { type ClientLinks, withoutPolicy } from '../access/client-links.ts'
+import type { PeerLinks } from '../cluster/peer-links.ts'
+import type { PlacementLoop } from '../cluster/placement-loop.ts'
+import type { Versions } from '../cluster/versions.ts'
+
+interface Node {
+  readonly clientLinks: ClientLinks
+  readonly host: ReplicaHost
+  readonly peerLinks: PeerLinks
+  readonly placementLoop: PlacementLoop
+  readonly versions: Versions
+  view(): ClusterView | undefined
+  viewOf(map: ClusterMap): ClusterView
+}
+
+export interface MapQueries {
+  /** Returns the ClusterView encoded for `from`, or undefined if there is no map yet. */
+  view(from: PeerId, principal: string): Uint8Array | undefined
+  /** Returns the system group's map and sends it to all nodes. This node must lead that group. */
+  latestMap(): ClusterMap
+  /** Returns the PlacementStatus encoded for `from`. This node must lead the system group. */
+  placementStatus(from: PeerId): Uint8Array
+}
+
+/** Answers the requests for the cluster map, with what their sender may see of it. */
+export function mapQueries(node: Node, publishMap: () => void): MapQueries {
+  const isClient = (from: PeerId): boolean => node.peerLinks.callerOf(from) === 'client'
+  const latestMap = (): ClusterMap => {
+    // Send the latest map to all nodes without waiting for the next tick, because the requester may
+    // rely on it at any node once it has this reply.
+    publishMap()
+    const map = node.host.get(SYSTEM_GROUP)?.state.clusterMap()
+    assert(map !== undefined, 'the system group has no cluster map')
+    return map
+  }
+  return {
+    latestMap,
+    view: (from, principal) => {
+      const view = node.view()
+      if (view === undefined) return undefined
+      const visible = isClient(from) ? node.clientLinks.routingView(view, principal) : view
+      return encodeClusterView(visible, node.versions.of(from))
+    },
+    placementStatus: (from) => {
+      const map = latestMap()
+      const view = isClient(from) ? withoutPolicy(node.viewOf(map)) : node.viewOf(map)
+      const status = node.placementLoop.placementStatus(map)
+      return encodePlacementStatus({ view, ...status }, node.versions.of(from))
+    }
+  }
+}
