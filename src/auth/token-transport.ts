@@ -15,7 +15,8 @@ import { formatToken, membershipOf, type Token } from './token.ts'
  */
 export const LOGIN_ACCEPTED = Uint8Array.of(1)
 export const LOGIN_REFUSED = Uint8Array.of(0)
-export const LOGIN_TIMEOUT_MS = 5_000
+/** Allows for the slowest link on which a node completes the handshake. */
+export const LOGIN_TIMEOUT_MS = 15_000
 const SIGNATURE_BYTES = 64
 
 /**
@@ -70,6 +71,7 @@ export class TokenTransport implements RouterTransport {
         if (login === undefined) handlers.down(peer, reason)
         else this.#fail(login, 'unreachable')
       },
+      answered: (address, peer) => handlers.answered?.(address, peer),
       dialFailed: (address, failure) =>
         handlers.dialFailed(address, failure === 'wrong-key' ? 'not-client-address' : failure)
     })

@@ -108,7 +108,9 @@ export async function openClient(
   await loadHash()
   const start = async (stalledMs: number): Promise<RequestRouter> => {
     if (stalledMs >= timeoutMs) throw timeoutError(timeoutMs, `not connected; ${seeds.join(', ')}`)
-    const transport = await (token === undefined ? openTransport(keys) : openTokenTransport(token))
+    const transport = await (token === undefined
+      ? openTransport(keys, timeoutMs)
+      : openTokenTransport(token, timeoutMs))
     const router = new RequestRouter({
       random: systemRandom(),
       seeds,
@@ -145,7 +147,7 @@ function warnOutOfReach(addresses: readonly string[]): void {
   globalThis.process?.emitWarning(message, { type: 'KeyMeshWarning', code: 'KEYMESH_OUT_OF_REACH' })
 }
 
-async function openTokenTransport(text: unknown): Promise<RouterTransport> {
+async function openTokenTransport(text: unknown, timeoutMs: number): Promise<RouterTransport> {
   const { parseToken, TOKEN_LENGTH, TOKEN_PREFIX } = await import('../auth/token.ts')
   const { CLIENT_ADDRESS_KEY, TokenTransport } = await import('../auth/token-transport.ts')
   if (typeof text !== 'string') throw invalid('token must be a string')
@@ -159,17 +161,27 @@ async function openTokenTransport(text: unknown): Promise<RouterTransport> {
     throw errorOf(failure('unauthenticated', message))
   }
   return new TokenTransport(
-    await openTransport({ clusterKey: CLIENT_ADDRESS_KEY }),
+    await openTransport({ clusterKey: CLIENT_ADDRESS_KEY }, timeoutMs),
     token,
     realTimers,
     verifySignature
   )
 }
 
-async function openTransport(keys: ClusterKeys): Promise<Transport> {
+async function openTransport(keys: ClusterKeys, timeoutMs: number): Promise<Transport> {
   const role = 'client' as const
+  // The caller's timeout decides how slow a handshake may be, but later calls may have longer ones.
+  const handshakeMs = Math.max(timeoutMs, TIMEOUT_MS_DEFAULT)
+  const bounds = { upgradeTimeoutMs: handshakeMs, helloTimeoutMs: handshakeMs }
   try {
-    return await openLibp2p({ privateKey: undefined, listen: [], announce: [], ...keys, role })
+    return await openLibp2p({
+      privateKey: undefined,
+      listen: [],
+      announce: [],
+      ...keys,
+      role,
+      bounds
+    })
   } catch (cause) {
     const reason = errorMessage(cause)
     const message = `the libp2p transport could not be opened: ${reason}`

@@ -119,7 +119,10 @@ export interface GroupRoute extends TimerEntry {
 export interface Fetch extends TimerEntry {
   readonly type: 'fetch'
   readonly route: GroupRoute | undefined
-  request: SentRequest | undefined
+  /** The requests in flight, oldest first. The first reply to any of them counts. */
+  requests: readonly SentRequest[]
+  /** Whether the latest attempt has sent a request that is still unanswered. */
+  isWaiting: boolean
   attempt: number
 }
 

@@ -5,7 +5,9 @@ import type { DialFailure } from '../transport/transport.ts'
 import { Relays } from './forwarding.ts'
 import { backOff } from './retry.ts'
 
-/** A dial without a result fails after this time, which exceeds every transport's own timeout. */
+/**
+ * After a dial has had no result for this time, other addresses are tried. It may still succeed.
+ */
 const DIAL_TIMEOUT_MS = 10_000
 const SEED_DIALS_MAX = 3
 /** After this time, a pending dial no longer counts towards SEED_DIALS_MAX. */
@@ -168,7 +170,7 @@ export class Connections {
 
   get haveAllSeedsFailed(): boolean {
     if (this.#links.size > 0) return false
-    return this.#seeds.every((seed) => this.#dials.get(seed)?.dialling === false)
+    return this.#seeds.every((seed) => this.#dials.get(seed)?.failure !== undefined)
   }
 
   /** A cheap precheck: if this is false, `rejection()` returns undefined. */

@@ -4,7 +4,7 @@ import { Malformed } from '../protocol/bytes.ts'
 import { type ClusterView, decodeClusterView } from '../protocol/cluster-map.ts'
 import { type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { Reply } from '../protocol/request.ts'
-import type { Call, Fetch, GroupRoute } from './call.ts'
+import type { Call, Fetch, GroupRoute, SentRequest } from './call.ts'
 import type { Connections } from './connections.ts'
 import type { InFlightRequests } from './in-flight.ts'
 import type { LatencyTracker } from './latency.ts'
@@ -15,7 +15,10 @@ import type { Semaphore } from './semaphore.ts'
 import type { Throttle } from './throttle.ts'
 import type { TimerQueue } from './timer-queue.ts'
 
+/** After this time without a reply, plus the round trip, the next node is queried too. */
 const FETCH_TIMEOUT_MS = 1_000
+/** Beyond this many unanswered requests of a fetch, the oldest is abandoned. */
+const REQUESTS_MAX = 32
 const FETCH_INTERVAL_MS = 100
 const MAP_AGE_MS_MAX = 30_000
 const DIALS_MAX = 3
@@ -90,31 +93,29 @@ export class Fetcher {
     this.run(fetch, now)
   }
 
-  /** Abandons the request in flight, if any, and queries the next node. */
+  /** Queries the next node. Earlier requests stay in flight, because the link may just be slow. */
   run(fetch: Fetch, now: number): void {
-    if (fetch.request !== undefined) {
-      this.#deps.requests.forget(fetch.request)
-      fetch.request = undefined
-      fetch.attempt++
-    }
+    if (fetch.isWaiting) fetch.attempt++
+    this.#abandon(fetch, REQUESTS_MAX - 1)
     const node =
       fetch.route === undefined ? this.#pickMapSource(now) : this.#pickReplica(fetch.route, now)
-    const { timerQueue, random } = this.#deps
+    const { timerQueue, random, links } = this.#deps
+    fetch.isWaiting = node !== undefined
     if (node !== undefined) {
-      fetch.request = this.#send(fetch, node, now)
-      timerQueue.set(fetch, now + FETCH_TIMEOUT_MS)
+      fetch.requests = [...fetch.requests, this.#send(fetch, node, now)]
+      timerQueue.set(fetch, now + FETCH_TIMEOUT_MS + links.roundTripMs)
     } else {
       timerQueue.set(fetch, now + backOff(fetch.attempt++, random))
     }
   }
 
   onLinkUp(now: number): void {
-    for (const fetch of this.#active) if (fetch.request === undefined) this.run(fetch, now)
+    for (const fetch of this.#active) if (!fetch.isWaiting) this.run(fetch, now)
   }
 
   /** Returns true if the fetch succeeded. */
   onReply(fetch: Fetch, reply: Reply, now: number): boolean {
-    fetch.request = undefined
+    fetch.isWaiting = false
     try {
       if (reply.outcome === 'ok' && this.#apply(fetch, reply, now)) return true
     } catch (error) {
@@ -127,7 +128,7 @@ export class Fetcher {
   }
 
   retryLater(fetch: Fetch, now: number): void {
-    fetch.request = undefined
+    fetch.isWaiting = false
     this.#deps.timerQueue.set(fetch, now + backOff(fetch.attempt++, this.#deps.random))
   }
 
@@ -159,9 +160,16 @@ export class Fetcher {
   #finish(fetch: Fetch): void {
     this.#active.delete(fetch)
     this.#deps.timerQueue.remove(fetch)
-    if (fetch.request !== undefined) this.#deps.requests.forget(fetch.request)
-    fetch.request = undefined
+    this.#abandon(fetch, 0)
+    fetch.isWaiting = false
     fetch.attempt = 0
+  }
+
+  /** Abandons all but the latest `keptCount` requests. */
+  #abandon(fetch: Fetch, keptCount: number): void {
+    const count = Math.max(0, fetch.requests.length - keptCount)
+    for (const request of fetch.requests.slice(0, count)) this.#deps.requests.forget(request)
+    fetch.requests = fetch.requests.slice(count)
   }
 
   /** Rotates over the linked nodes, and dials more nodes after repeated failures. */
@@ -217,7 +225,7 @@ export class Fetcher {
     return linked[attempt % Math.max(1, linked.length)]
   }
 
-  #send(fetch: Fetch, node: NodeId, now: number): Fetch['request'] {
+  #send(fetch: Fetch, node: NodeId, now: number): SentRequest {
     const { requests, connections, leaders } = this.#deps
     const { route } = fetch
     const sent = requests.add(fetch, node, connections.linkTo(node, now), now)
@@ -239,5 +247,5 @@ export class Fetcher {
 }
 
 function newFetch(route: GroupRoute | undefined): Fetch {
-  return { type: 'fetch', at: 0, slot: -1, route, request: undefined, attempt: 0 }
+  return { type: 'fetch', at: 0, slot: -1, route, requests: [], isWaiting: false, attempt: 0 }
 }

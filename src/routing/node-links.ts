@@ -1,4 +1,4 @@
-import type { Cancel, Timers } from '../platform/clock.ts'
+import type { Cancel, Clock, Timers } from '../platform/clock.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import { isOlderVersion, RELAYS_SINCE, requestSince, SCANS_SINCE } from '../protocol/formats.ts'
 import { decodeFrame, FRAME } from '../protocol/frame.ts'
@@ -23,11 +23,10 @@ import { DIAL_FAILURES } from '../transport/errors.ts'
 import type { Link } from '../transport/transport.ts'
 import { localRejection, type SentRequest } from './call.ts'
 import type { DialError } from './connections.ts'
+import { LinkSpeeds } from './link-speeds.ts'
 import { ScanBatches } from './scan-batches.ts'
 import type { LocalNode, RouterOptions, RouterTransport } from './types.ts'
 
-/** A link with pending requests and no incoming frame for this time is presumed dead. */
-const SILENCE_MS = 3_000
 /**
  * How many times a silent link is rechecked, RECHECK_MS apart, before it is closed. If this process
  * was merely busy, it sends its requests and reads the replies between the checks.
@@ -63,12 +62,15 @@ export class NodeLinks {
    * entry.
    */
   readonly #silentSince = new Map<NodeId, number>()
+  readonly #speeds = new LinkSpeeds()
+  readonly #clock: Clock
   readonly #timers: Timers
   readonly #batches: ScanBatches
   #stopRecheck: Cancel | undefined
 
-  constructor({ transport, timers, local }: RouterOptions, handlers: LinkHandlers) {
+  constructor({ transport, clock, timers, local }: RouterOptions, handlers: LinkHandlers) {
     this.#transport = transport
+    this.#clock = clock
     this.#timers = timers
     this.#local = local
     this.#handlers = handlers
@@ -89,13 +91,25 @@ export class NodeLinks {
       frame: (node, frame) => this.#onFrame(node, frame),
       down: (node) => {
         this.#silentSince.delete(node)
+        this.#speeds.onLinkDown(node)
         this.#batches.onLinkDown(node)
         if (this.#versions.delete(node)) this.#handlers.onDown(node)
       },
+      answered: (address) => this.#speeds.onDialEnded(address),
       dialFailed: (address, failure) => {
+        this.#speeds.onDialEnded(address)
         this.#handlers.onDialFailed({ address, failure, reason: DIAL_FAILURES[failure] })
       }
     })
+  }
+
+  dial(address: string): void {
+    this.#speeds.onDial(address, this.#clock.monotonic())
+    this.#transport.dial(address)
+  }
+
+  get roundTripMs(): number {
+    return this.#speeds.roundTripMs
   }
 
   send(sent: SentRequest, request: Request): void {
@@ -136,7 +150,7 @@ export class NodeLinks {
   }
 
   closeSilent(now: number): void {
-    if (this.#stopRecheck === undefined) this.#recheck(now - SILENCE_MS, RECHECKS)
+    if (this.#stopRecheck === undefined) this.#recheck(now, RECHECKS)
   }
 
   stop(done: () => void): void {
@@ -144,13 +158,15 @@ export class NodeLinks {
     this.#transport.stop(done)
   }
 
-  #recheck(silentBefore: number, remaining: number): void {
+  #recheck(checkedAt: number, remaining: number): void {
     this.#stopRecheck = undefined
     for (const [node, since] of this.#silentSince) {
-      if (since >= silentBefore) continue
-      if (remaining === 0) this.#transport.close(node, 'silent')
-      else {
-        const recheck = (): void => this.#recheck(silentBefore, remaining - 1)
+      if (checkedAt - since <= this.#speeds.silenceMsMax(node, checkedAt)) continue
+      if (remaining === 0) {
+        this.#speeds.onSilent(node, checkedAt)
+        this.#transport.close(node, 'silent')
+      } else {
+        const recheck = (): void => this.#recheck(checkedAt, remaining - 1)
         this.#stopRecheck ??= this.#timers.after(RECHECK_MS, recheck)
       }
     }
@@ -171,12 +187,15 @@ export class NodeLinks {
     if (role !== 'node') return
     const hello = this.#checkHello(bytes)
     if (typeof hello !== 'string') {
+      if (address !== undefined && this.#local === undefined)
+        this.#speeds.onLinkUp(peer, address, this.#clock.monotonic())
       this.#versions.set(peer, hello.version)
       this.#handlers.onUp(peer, hello.version >= RELAYS_SINCE)
       return
     }
     this.#transport.close(peer, hello)
     if (address === undefined) return
+    this.#speeds.onDialEnded(address)
     const isForeign = hello === 'wrong_cluster'
     const failure = isForeign ? 'wrong-cluster' : 'incompatible'
     const reason = isForeign ? 'a node of another cluster' : hello

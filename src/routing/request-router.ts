@@ -76,15 +76,16 @@ export class RequestRouter {
   #phase: 'open' | 'draining' | 'stopping' | 'closed' = 'open'
 
   constructor(options: RouterOptions) {
-    const { clock, random, seeds, transport, local } = options
+    const { clock, random, seeds, local } = options
     this.#options = options
     this.clock = clock
     this.timers = options.timers
-    const dial = local === undefined ? (address: string) => transport.dial(address) : undefined
+    const links = new NodeLinks(options, this.#linkHandlers())
+    const dial = local === undefined ? (address: string) => links.dial(address) : undefined
     this.#deps = {
       clock,
       random,
-      links: new NodeLinks(options, this.#linkHandlers()),
+      links,
       requests: new InFlightRequests(),
       connections: new Connections(seeds, random, dial),
       leaders: new LeaderCache(random),
@@ -132,7 +133,10 @@ export class RequestRouter {
       this.#endEvent(now)
       return () => {}
     }
-    const call = newCall(operation, options, done, { now, random: this.#deps.random })
+    const call = newCall(operation, this.#withRoundTrip(operation, options), done, {
+      now,
+      random: this.#deps.random
+    })
     // An `inspect` call names its node, and needs no map.
     if (operation.kind !== 'inspect') this.#fetcher.refreshMapIfOld(now)
     this.#dispatcher.submit(call, now)
@@ -226,6 +230,12 @@ export class RequestRouter {
       return failure('wrong_cluster', `${reason}. ${CODES.wrong_cluster.advice}`)
     const advice = rejection === 'wrong-key' ? `. ${CODES.unauthenticated.advice}` : ''
     return failure('unauthenticated', reason + advice)
+  }
+
+  /** The timeout of a watch's poll is not the caller's, and assumes a fast link. */
+  #withRoundTrip({ kind }: CallOperation, options: RequestOptions): RequestOptions {
+    if (kind !== 'watch') return options
+    return { ...options, timeoutMs: options.timeoutMs + this.#deps.links.roundTripMs }
   }
 
   #checkLimits({ queues = false }: RequestOptions): Failure | undefined {

@@ -17,14 +17,19 @@ import { Listeners, observedTcp, type TcpFactory } from './libp2p-tcp.ts'
 import type { PeerId } from './transport.ts'
 
 const MIB = 1024 * 1024
+/** libp2p's own limit of a dial. It is longer than a node waits for an inbound connection. */
+const ADDRESS_DIAL_MS_MAX = 60_000
 
 export interface Host {
   readonly self: PeerId
   /** The announced addresses, or else the listen addresses, with the `/p2p` suffix. */
   addresses(): readonly string[]
   readonly failures: readonly ListenFailure[]
-  /** Rejects with a libp2p error, which `dialFailureOf` classifies. */
-  connect(address: string, signal: AbortSignal): Promise<Connection>
+  /**
+   * Calls `onConnected` when the TCP connection is open. Rejects with
+   * a libp2p error, which `dialFailureOf` classifies.
+   */
+  connect(address: string, signal: AbortSignal, onConnected?: () => void): Promise<Connection>
   handle(
     protocol: string,
     onStream: (stream: Stream, connection: Connection) => void
@@ -41,7 +46,8 @@ export interface HostOptions {
   /** Addresses to advertise. If empty, the listen addresses are advertised. */
   readonly announce: readonly string[]
   readonly connectionsMax: number
-  readonly dialTimeoutMs: number
+  /** The time limit for setting up Noise and yamux on an inbound connection. */
+  readonly acceptTimeoutMs: number
   readonly tcp: TcpFactory
   readonly encrypters: NonNullable<Libp2pOptions['connectionEncrypters']>
 }
@@ -77,9 +83,8 @@ export async function openHost(options: HostOptions): Promise<Host> {
       // clients behind a proxy.
       inboundConnectionThreshold: 10_000,
       maxIncomingPendingConnections: options.connectionsMax,
-      dialTimeout: options.dialTimeoutMs,
-      addressDialTimeout: options.dialTimeoutMs,
-      inboundUpgradeTimeout: options.dialTimeoutMs,
+      addressDialTimeout: ADDRESS_DIAL_MS_MAX,
+      inboundUpgradeTimeout: options.acceptTimeoutMs,
       reconnectRetries: 0
     },
     // KeyMesh has its own heartbeats, and the monitor would open a stream every ten seconds.
@@ -127,8 +132,12 @@ function createHost(libp2p: Libp2p, listeners: Listeners, announce: readonly str
     },
     failures: listeners.failures,
     // `force` avoids reusing a connection that the peer may be about to close.
-    connect: async (address, signal) =>
-      await libp2p.dial(multiaddr(address), { signal, force: true }),
+    connect: async (address, signal, onConnected) => {
+      const onProgress = ({ type }: { readonly type: string }): void => {
+        if (type === 'upgrader:encrypt-outbound-connection') onConnected?.()
+      }
+      return await libp2p.dial(multiaddr(address), { signal, force: true, onProgress })
+    },
     handle: (protocol, onStream) =>
       libp2p.handle(protocol, onStream, { maxInboundStreams: 1, maxOutboundStreams: 1 }),
     onInbound: (onConnection) => {

@@ -29,6 +29,8 @@ const KEY_ID_TAG = utf8('keymesh/key-id/')
 const BOUNDS: LinkBounds = {
   helloTimeoutMs: 5_000,
   dialTimeoutMs: 3_000,
+  upgradeTimeoutMs: 3_000,
+  acceptTimeoutMs: 30_000,
   clientsMax: 1_024,
   queuedBytesMax: 16 * 1024 * 1024,
   closeTimeoutMs: 500,
@@ -56,7 +58,7 @@ export async function openLibp2p(options: Libp2pTransportOptions): Promise<Libp2
     listen: options.listen,
     announce: options.announce,
     connectionsMax: bounds.clientsMax + NODES_MAX,
-    dialTimeoutMs: bounds.dialTimeoutMs,
+    acceptTimeoutMs: bounds.acceptTimeoutMs,
     tcp: corkedTcp({}, patchCounts),
     encrypters: await encryptersOf(options)
   })

@@ -1,10 +1,11 @@
 import type { Connection, Stream } from '@libp2p/interface'
 import { assert } from '../platform/assert.ts'
-import { realClock } from '../platform/system.ts'
+import { realClock, realTimers } from '../platform/system.ts'
 import { TaskQueues } from '../platform/task-queues.ts'
 import { Malformed } from '../protocol/bytes.ts'
 import { HELLO_BYTES_MAX } from '../protocol/handshake.ts'
 import { FRAME_BYTES_MAX } from '../protocol/limits.ts'
+import { type DialBounds, Dialler } from './dialler.ts'
 import type { ListenFailure } from './errors.ts'
 import { runOrCrash } from './frame-stream.ts'
 import { dialFailureOf } from './libp2p-errors.ts'
@@ -42,7 +43,12 @@ export const PROTOCOL = {
  */
 const clientDials = new TaskQueues(8, realClock)
 
-export interface LinkBounds extends RenewalBounds {
+export interface LinkBounds extends RenewalBounds, DialBounds {
+  /**
+   * The time limit for each of the two steps of an inbound connection: Noise and yamux, then the
+   * hello. It is long, because only the dialler knows how long its caller waits.
+   */
+  readonly acceptTimeoutMs: number
   /** The maximum number of client links. Further clients are refused and try another node. */
   readonly clientsMax: number
   /** The size of the send queue per peer and channel. `send` returns false when it is full. */
@@ -82,6 +88,7 @@ interface PendingDial {
 export class Links implements Transport {
   readonly self: PeerId
   readonly #host: Host
+  readonly #dialler: Dialler
   readonly #role: Link['role']
   readonly #bounds: LinkBounds
   readonly #traffic = new TrafficStats()
@@ -100,6 +107,7 @@ export class Links implements Transport {
   constructor(host: Host, role: Link['role'], bounds: LinkBounds) {
     this.self = host.self
     this.#host = host
+    this.#dialler = new Dialler(host, realTimers, bounds, role === 'client')
     this.#role = role
     this.#bounds = bounds
     this.#renewals = new Renewals({
@@ -216,8 +224,7 @@ export class Links implements Transport {
     if (this.#stopped) return
     let connection: Connection
     try {
-      const signal = AbortSignal.timeout(this.#bounds.dialTimeoutMs)
-      connection = await this.#host.connect(address, signal)
+      connection = await this.#dialler.connect(address)
     } catch (error) {
       // If a link to the peer is already being set up, wait for it. libp2p merges concurrent dials
       // to a peer, so another dial may have received the connection.
@@ -278,7 +285,8 @@ export class Links implements Transport {
       conn.stopTimer()
       this.#fail(conn, 'connection closed', 'unreachable')
     })
-    conn.startTimer(this.#bounds.helloTimeoutMs, () => {
+    const { acceptTimeoutMs, helloTimeoutMs } = this.#bounds
+    conn.startTimer(conn.dialAddress === undefined ? acceptTimeoutMs : helloTimeoutMs, () => {
       this.#fail(conn, 'timed out waiting for the hello of the peer', 'timed-out')
     })
   }

@@ -21,7 +21,7 @@ beforeEach(async () => {
   process.on('uncaughtException', onUnexpected)
   process.on('unhandledRejection', onUnexpected)
   fixture = await libp2pFixture()
-  node = new Recorder(await fixture.openWith({ bounds: { helloTimeoutMs: 300 } }), 'node')
+  node = new Recorder(await fixture.openWith({ bounds: { acceptTimeoutMs: 300 } }), 'node')
   proxy = await tcpProxy(node.address(), () => {
     const plan = damage
     damage = undefined
@@ -57,7 +57,7 @@ test('a flipped bit affects only its own connection', async () => {
   })
   await fc.assert(
     fc.asyncProperty(cases, async ({ role, direction, offset }) => {
-      const bounds = { helloTimeoutMs: 300, dialTimeoutMs: 300 }
+      const bounds = { helloTimeoutMs: 300, upgradeTimeoutMs: 300 }
       const peer = new Recorder(await fixture.openWith({ role, bounds }), role)
       damage = { direction, offset }
       const redial = setInterval(() => peer.transport.dial(address), 20)

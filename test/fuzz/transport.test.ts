@@ -61,7 +61,7 @@ afterAll(() => {
 
 beforeEach(async () => {
   fixture = await libp2pFixture()
-  const bounds = { helloTimeoutMs: HELLO_TIMEOUT_MS }
+  const bounds = { helloTimeoutMs: HELLO_TIMEOUT_MS, acceptTimeoutMs: HELLO_TIMEOUT_MS }
   node = new Recorder(await fixture.openWith({ bounds }), 'node')
   healthyPeer = new Recorder(await fixture.open('node'), 'friend')
   healthyPeer.transport.dial(node.address())

@@ -151,7 +151,7 @@ test('a dial to a server that sends nothing times out', async () => {
   const server = createServer((socket) => void socket.on('error', () => {}))
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const { port } = server.address() as AddressInfo
-  const a = new Recorder(await stage.openWith({ bounds: { dialTimeoutMs: 200 } }), 'a')
+  const a = new Recorder(await stage.openWith({ bounds: { upgradeTimeoutMs: 200 } }), 'a')
   a.transport.dial(`/ip4/127.0.0.1/tcp/${port}`)
   await until(() => a.failures.length > 0, 'the end of the dial')
   expect(a.failures[0]?.failure).toBe('timed-out')
