@@ -95,7 +95,7 @@ async function startCluster(title: string) {
   })
   for (const node of nodes) node.boot()
   sim.runUntil(sim.now + 5_000)
-  const client = new source.SimulatedClient(sim, network, 'client1', addresses)
+  const client = new source.SimulatedClient(sim, network, 'client1', { seeds: addresses })
   return { title, partitions, sim, nodes, client }
 }
 

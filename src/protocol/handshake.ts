@@ -3,7 +3,7 @@ import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import type { ClusterId, NodeId, StoreId } from './ids.ts'
 
 /** The newest version of hellos, frames, commands and records that this build supports. */
-export const PROTOCOL_VERSION = 2
+export const PROTOCOL_VERSION = 3
 
 /** The first message from each end of a new link. A client leaves most fields empty. */
 export interface Hello {

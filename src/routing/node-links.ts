@@ -56,6 +56,7 @@ export class NodeLinks {
   readonly #transport: RouterTransport
   readonly #local: LocalNode | undefined
   readonly #handlers: LinkHandlers
+  readonly #version: number
   readonly #versions = new Map<NodeId, number>()
   /**
    * For each node, when this client began waiting for a reply. Any frame from the node clears the
@@ -68,7 +69,8 @@ export class NodeLinks {
   readonly #batches: ScanBatches
   #stopRecheck: Cancel | undefined
 
-  constructor({ transport, clock, timers, local }: RouterOptions, handlers: LinkHandlers) {
+  constructor({ transport, clock, timers, local, version }: RouterOptions, handlers: LinkHandlers) {
+    this.#version = version ?? PROTOCOL_VERSION
     this.#transport = transport
     this.#clock = clock
     this.#timers = timers
@@ -85,8 +87,9 @@ export class NodeLinks {
   }
 
   start(): void {
+    const hello = { ...CLIENT_HELLO, version: this.#version }
     this.#transport.start({
-      hello: () => encodeHello({ ...CLIENT_HELLO, clusterId: this.#handlers.clusterId() }),
+      hello: () => encodeHello({ ...hello, clusterId: this.#handlers.clusterId() }),
       up: (link) => this.#onUp(link),
       frame: (node, frame) => this.#onFrame(node, frame),
       down: (node) => {
@@ -206,7 +209,10 @@ export class NodeLinks {
   #checkHello(bytes: Uint8Array): Hello | string {
     try {
       const hello = decodeHello(bytes)
-      if (!isPeerCompatible(hello.version)) return 'protocol version'
+      if (!isPeerCompatible(hello.version, this.#version)) {
+        const versions = `version ${hello.version}; this client runs version ${this.#version}`
+        return `protocol version: the node runs ${versions}`
+      }
       const own = this.#handlers.clusterId()
       const isForeign = own !== '' && hello.clusterId !== '' && hello.clusterId !== own
       return isForeign ? 'wrong_cluster' : hello

@@ -262,6 +262,8 @@ export interface RouterOptions {
   readonly seeds: readonly string[]
   /** A router inside a node uses the node's links and never dials. */
   readonly local?: LocalNode
+  /** The protocol version to announce. Default: the latest; simulations choose older ones. */
+  readonly version?: number | undefined
   /** The limit of unfinished calls; further calls fail with `overloaded`. Default 100,000. */
   readonly inFlightMax?: number
   /** The concurrency limit for calls that set `queues`; further ones wait. Default 1,024. */

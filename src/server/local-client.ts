@@ -139,11 +139,12 @@ export function callsUntilClosed(
 
 export function openLocalClient(
   transport: LocalTransport,
-  platform: { readonly clock: Clock; readonly timers: Timers; readonly random: Random }
+  platform: { readonly clock: Clock; readonly timers: Timers; readonly random: Random },
+  version: number
 ): RequestRouter {
   const random = platform.random.fork('gateway')
   const options = { seeds: [], unqueuedMax: CALLS_MAX, transport, random, local: transport }
-  return new RequestRouter({ ...platform, ...options })
+  return new RequestRouter({ ...platform, ...options, version })
 }
 
 /** Creates a call context for the local client, with its own transaction queues and locks. */

@@ -154,8 +154,8 @@ export class NodeServer implements NodeComponents {
     this.requestLog = new RequestLog({ ...options, host: this.host })
     this.requestHandler = this.#createRequestHandler(this.host)
     this.localTransport = this.#createLocalTransport()
-    const clientTimers = faultGuard.clientTimers(rawDeps.timers)
-    this.localClient = openLocalClient(this.localTransport, { ...rawDeps, timers: clientTimers })
+    const clientDeps = { ...rawDeps, timers: faultGuard.clientTimers(rawDeps.timers) }
+    this.localClient = openLocalClient(this.localTransport, clientDeps, version)
     this.call = this.requestLog.instrument(this.localClient)
     this.forwarder = this.#createForwarder()
     this.linkLog = new LinkLog(options.logger)

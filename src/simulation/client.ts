@@ -1,25 +1,27 @@
 import type { Cancel } from '../platform/clock.ts'
 import { RequestRouter } from '../routing/request-router.ts'
-import type { CallOperation, CallOutcome } from '../routing/types.ts'
+import type { CallOperation, CallOutcome, RouterOptions } from '../routing/types.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { Process, Simulator } from './simulator.ts'
+
+type ClientOptions = Pick<RouterOptions, 'seeds' | 'version'>
 
 /** A simulated client process that runs the real RequestRouter. */
 export class SimulatedClient {
   readonly name: string
   readonly #sim: Simulator
   readonly #network: SimulatedNetwork
-  readonly #seeds: readonly string[]
+  readonly #options: ClientOptions
   #process: Process
   #router: RequestRouter
   #starts = 0
   #killCallbacks = new Set<() => void>()
 
-  constructor(sim: Simulator, network: SimulatedNetwork, name: string, seeds: readonly string[]) {
+  constructor(sim: Simulator, network: SimulatedNetwork, name: string, options: ClientOptions) {
     this.name = name
     this.#sim = sim
     this.#network = network
-    this.#seeds = seeds
+    this.#options = options
     this.#process = sim.spawn(name)
     this.#router = this.#start()
   }
@@ -67,7 +69,7 @@ export class SimulatedClient {
   #start(): RequestRouter {
     const { clock, timers, random } = this.#process
     const transport = this.#network.endpoint(this.#process, this.name, 'client', '')
-    const router = new RequestRouter({ transport, clock, timers, random, seeds: this.#seeds })
+    const router = new RequestRouter({ transport, clock, timers, random, ...this.#options })
     router.start(() => {})
     return router
   }

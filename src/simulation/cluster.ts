@@ -1,5 +1,6 @@
 import { DiskFault } from '../platform/disk.ts'
 import type { Logger } from '../platform/logger.ts'
+import { PROTOCOL_VERSION } from '../protocol/handshake.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { ReplicaObserver } from '../replication/ports.ts'
 import type { Replica } from '../replication/replica.ts'
@@ -91,9 +92,11 @@ export class SimulatedCluster {
       })
     })
     const seeds = names.map(addressOf)
+    // A client may be one version ahead of the nodes.
+    const version = Math.min((options.version ?? PROTOCOL_VERSION) + 1, PROTOCOL_VERSION)
     this.clients = Array.from(
       { length: options.clients },
-      (_, i) => new SimulatedClient(sim, this.network, `client${i + 1}`, seeds)
+      (_, i) => new SimulatedClient(sim, this.network, `client${i + 1}`, { seeds, version })
     )
   }
 

@@ -42,12 +42,9 @@ export class ClusterControl implements TestCluster {
     const { sim, network, nodes } = this.#deps.cluster
     const name = `client${this.#processes.size + 1}`
     for (const [side, heals] of this.#cuts) heals.push(network.partition(side, [name]))
-    const client = new SimulatedClient(
-      sim,
-      network,
-      name,
-      nodes.map((node) => addressOf(node.name))
-    )
+    const client = new SimulatedClient(sim, network, name, {
+      seeds: nodes.map((node) => addressOf(node.name))
+    })
     const kv = openClient(client, this.#deps)
     this.#processes.set(kv.runtime, client)
     await this.#waitFor(`${name} did not connect`, () => client.router.view !== undefined)

@@ -24,7 +24,7 @@ export class FuzzTarget {
     this.cluster = new SmallCluster(seed)
     this.cluster.boot()
     const { sim, network } = this.cluster
-    this.#client = new SimulatedClient(sim, network, 'friend', [addressOf('node2')])
+    this.#client = new SimulatedClient(sim, network, 'friend', { seeds: [addressOf('node2')] })
   }
 
   run(ms: number): void {

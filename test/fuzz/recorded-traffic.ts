@@ -79,7 +79,7 @@ export function record(seed: string): Recording {
     return transport
   }
   cluster.boot()
-  const client = new SimulatedClient(sim, network, 'client1', [addressOf('node1')])
+  const client = new SimulatedClient(sim, network, 'client1', { seeds: [addressOf('node1')] })
   const [, , third] = cluster.nodes
   runWorkload(cluster, client, 10)
   third?.kill(false)

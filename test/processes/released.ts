@@ -3,7 +3,8 @@ import process from 'node:process'
 import { pathToFileURL } from 'node:url'
 import { buildCommit, resolveCommit } from '../../bench/compare/build.ts'
 
-const RELEASED = 'e760921'
+/** The released commit of each protocol version. */
+const RELEASES = { 1: 'e760921', 2: 'd96e6599' } as const
 
 export interface ReleasedBuild {
   /** The path of `bin/keymesh.js`. */
@@ -13,10 +14,12 @@ export interface ReleasedBuild {
 }
 
 /**
- * Builds the released commit unless it is cached. If the git history lacks that commit, warns and
- * returns undefined; in CI it throws instead, so that the update tests cannot be skipped unnoticed.
+ * Builds the release of `version` unless it is cached. If the git history lacks that commit, warns
+ * and returns undefined; in CI it throws instead, so that the update tests cannot be skipped
+ * unnoticed.
  */
-export function releasedBuild(commit: string = RELEASED): ReleasedBuild | undefined {
+export function releasedBuild(version: keyof typeof RELEASES): ReleasedBuild | undefined {
+  const commit = RELEASES[version]
   const hash = resolveCommit(commit)
   if (hash === undefined) {
     const advice = `the update tests need commit ${commit}; fetch the full git history`

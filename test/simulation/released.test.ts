@@ -11,15 +11,16 @@ import { addressOf, type SimulatedNode } from '../../src/simulation/node.ts'
 import { releasedBuild } from '../processes/released.ts'
 import { awaitResult, fill, missingKeys, requestChange, startCluster } from './harness/cluster.ts'
 
-// Goal: the released build interoperates with this one. Method: run its compiled nodes and clients
-// in simulated clusters, with all invariant checks.
+// Goal: the released builds interoperate with this one. Method: run their compiled nodes and
+// clients in simulated clusters, with all invariant checks.
 
 interface Released {
+  readonly version: number
   readonly Node: typeof NodeServer
   readonly Driver: typeof RequestRouter
 }
 
-/** Pairs of a member's current name and its name in the released build. */
+/** Pairs of a member's current name and its name in version 1. */
 const RENAMED = [
   ['formation', 'forming'],
   ['observer', 'onlooker'],
@@ -43,8 +44,9 @@ const RENAMED = [
   ['push', 'settle']
 ] as const
 
-const build = releasedBuild()
-const released = build === undefined ? undefined : await load(build.module)
+const [firstBuild, previousBuild] = [releasedBuild(1), releasedBuild(2)]
+const first = firstBuild && (await loadFirst(firstBuild.module))
+const previous = previousBuild && (await loadPrevious(previousBuild.module))
 
 /** Makes each renamed member of `object` available under both names. */
 function withAliases<T extends object>(object: T): T {
@@ -69,7 +71,7 @@ function adaptObserver(observer: ReplicaObserver): ReplicaObserver {
   })
 }
 
-async function load(module: (file: string) => string): Promise<Released> {
+async function loadFirst(module: (file: string) => string): Promise<Released> {
   const Base: typeof NodeServer = (await import(module('node/machine.js'))).NodeMachine
   const Node = new Proxy(Base, {
     construct: (_, [deps]: [NodeDeps]) => {
@@ -78,13 +80,19 @@ async function load(module: (file: string) => string): Promise<Released> {
       return withAliases(new Base(withAliases({ ...deps, observer, limits })))
     }
   })
-  return { Node, Driver: (await import(module('client/driver.js'))).ClientDriver }
+  return { version: 1, Node, Driver: (await import(module('client/driver.js'))).ClientDriver }
 }
 
-function startReleasedCluster(seed: string, { Node }: Released): SimulatedCluster {
-  const cluster = startCluster(seed, 3, 0, { version: 1, program: Node })
-  // Released nodes have no `versions`, unlike current nodes that are limited to version 1.
-  expect(cluster.nodes.map(({ server }) => server?.versions)).toEqual(Array(3).fill(undefined))
+async function loadPrevious(module: (file: string) => string): Promise<Released> {
+  const { NodeServer: Node } = await import(module('server/node.js'))
+  const { RequestRouter: Driver } = await import(module('routing/request-router.js'))
+  await (await import(module('protocol/partitioning.js'))).loadHash()
+  return { version: 2, Node, Driver }
+}
+
+function startReleasedCluster(seed: string, { version, Node }: Released): SimulatedCluster {
+  const cluster = startCluster(seed, 3, 0, { version, program: Node })
+  expect(cluster.nodes.map(({ server }) => server instanceof Node)).toEqual([true, true, true])
   return cluster
 }
 
@@ -129,20 +137,20 @@ function count(cluster: SimulatedCluster, { Driver }: Released): () => object {
   }
 }
 
-test.skipIf(released === undefined)(
+test.skipIf(previous === undefined)(
   'a released client loses no write during a rolling update, rollback and upgrade',
   () => {
-    const old = released as Released
+    const old = previous as Released
     const cluster = startReleasedCluster('updates', old)
     fill(cluster, 20)
     const stop = count(cluster, old)
     for (const program of [undefined, old.Node, undefined]) {
       for (const node of cluster.nodes) replace(cluster, node, program)
-      expect(cluster.nodes[0]?.server?.membership.map?.clusterVersion).toBe(1)
+      expect(cluster.nodes[0]?.server?.membership.map?.clusterVersion).toBe(2)
     }
-    expect(requestChange(cluster, { type: 'upgrade', version: 2 })).toBe('')
+    expect(requestChange(cluster, { type: 'upgrade', version: 3 })).toBe('')
     cluster.run(5_000)
-    expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([2, 2, 2])
+    expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([3, 3, 3])
     expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
     expect(missingKeys(cluster, 20)).toEqual([])
     // The counter's partition may be returning to its preferred leader, now that it is idle.
@@ -153,12 +161,34 @@ test.skipIf(released === undefined)(
     const [node] = cluster.nodes as [SimulatedNode]
     node.kill(false)
     node.program = old.Node
-    expect(() => node.boot()).toThrow(/format version 2.*this one knows 1/)
+    expect(() => node.boot()).toThrow(/format version 3.*this one knows 2/)
   }
 )
 
-test.skipIf(released === undefined)('an upgrade fails under a released leader', () => {
-  const cluster = startReleasedCluster('old leader', released as Released)
+test.skipIf(first === undefined)('all nodes of version 1 are updated at once', () => {
+  const old = first as Released
+  const cluster = startReleasedCluster('at once', old)
+  const stop = count(cluster, old)
+  cluster.run(2_000)
+  for (const node of cluster.nodes) node.kill(false)
+  for (const node of cluster.nodes) {
+    node.program = undefined
+    node.version = undefined
+    node.boot()
+  }
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([1, 1, 1])
+  fill(cluster, 20)
+  expect(requestChange(cluster, { type: 'upgrade', version: 3 })).toBe('')
+  cluster.run(5_000)
+  expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([3, 3, 3])
+  expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
+  expect(missingKeys(cluster, 20)).toEqual([])
+  expect(cluster.network.malformed).toEqual([])
+})
+
+test.skipIf(previous === undefined)('an upgrade fails under a released leader', () => {
+  const cluster = startReleasedCluster('old leader', previous as Released)
   const isLeader = ({ server }: SimulatedNode): boolean =>
     server?.host.get(SYSTEM_GROUP)?.isLeader === true
   const leader = cluster.nodes.find(isLeader)
@@ -166,9 +196,9 @@ test.skipIf(released === undefined)('an upgrade fails under a released leader', 
   expect(cluster.nodes.filter(isLeader)).toEqual([leader])
   const driver = cluster.clients[0]?.router as RequestRouter
   const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
-    changeCluster(driver, { type: 'upgrade', version: 2 }, { timeoutMs: 10_000 }, done)
+    changeCluster(driver, { type: 'upgrade', version: 3 }, { timeoutMs: 10_000 }, done)
   )
-  const message = expect.stringContaining(`node ${leader?.name} runs version 1`)
+  const message = expect.stringContaining(`${leader?.name} runs version 2`)
   expect(outcome).toMatchObject({ failure: { code: 'too_few_nodes', message } })
   expect(cluster.network.malformed).toEqual([])
 })

@@ -52,7 +52,7 @@ async function withSandbox(main: (sandbox: NodeSandbox) => Promise<number>): Pro
 }
 
 async function run(sandbox: NodeSandbox, { rounds, calls }: Options): Promise<number> {
-  const released = releasedBuild()
+  const released = releasedBuild(2)
   if (released === undefined) return 1
   const cluster = await new RollingCluster(sandbox, released.program).bootstrap(PARTITIONS)
   const load = await ClientLoad.start(released.module('client/index.js'), await cluster.seeds())
@@ -95,7 +95,7 @@ async function run(sandbox: NodeSandbox, { rounds, calls }: Options): Promise<nu
 async function upgrade(cluster: RollingCluster): Promise<string[]> {
   const seed = (await cluster.seeds()).flatMap((address) => ['--seed', address])
   const problems: string[] = []
-  for (const expected of ['the cluster is at version 2', 'the cluster is already at version 2']) {
+  for (const expected of ['the cluster is at version 3', 'the cluster is already at version 3']) {
     const { code, stdout, stderr }: Run = await runCommand([
       'cluster',
       'upgrade',
@@ -115,7 +115,7 @@ async function checkRejection(cluster: RollingCluster, released: ReleasedBuild):
   const [seed = ''] = await cluster.seeds()
   const late = cluster.join('late', 'released', seed)
   const end = performance.now() + READY_MS_MAX
-  const reason = 'the refused node runs version 1, and the cluster runs version 2'
+  const reason = 'the refused node runs version 2, and the cluster runs version 3'
   while (!late.log.includes(reason) && performance.now() < end) await pause(50)
   const isRejected = late.log.includes(reason)
   late.kill('SIGKILL')

@@ -15,7 +15,7 @@ const CURRENT = new URL('../../../dist/client/index.js', import.meta.url).href
 /** Allows for a busy machine. */
 const LONG_TIMEOUT = ['--timeout', '60s']
 
-const released = releasedBuild()
+const released = releasedBuild(2)
 const sandbox = new NodeSandbox()
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
@@ -66,7 +66,7 @@ describe.skipIf(released === undefined)('updates', () => {
       seed,
       ...LONG_TIMEOUT
     ])
-    expect([code, stderr]).toEqual([1, expect.stringMatching(/runs version 1.*\(too_few_nodes\)/)])
+    expect([code, stderr]).toEqual([1, expect.stringMatching(/runs version 2.*\(too_few_nodes\)/)])
   })
 
   longTest('the node is rolled back under load', async () => {
@@ -83,9 +83,13 @@ describe.skipIf(released === undefined)('updates', () => {
     expect(await load.lost(CURRENT, seeds)).toEqual([])
   })
 
-  test('released data is readable, and an upgrade locks out the released build', async () => {
-    const environment = { MEMBER_PROGRAM: program }
-    const old = sandbox.start('single', ['--bootstrap', '--partitions', '4'], environment)
+  test('data of version 2 is readable, and an upgrade locks out that build', () => openData(2))
+  longTest('data of version 1 is readable, and an upgrade locks out that build', () => openData(1))
+
+  async function openData(version: 1 | 2): Promise<void> {
+    const environment = { MEMBER_PROGRAM: releasedBuild(version)?.program ?? '' }
+    const name = `single-${version}`
+    const old = sandbox.start(name, ['--bootstrap', '--partitions', '4'], environment)
     const before = await old.ready(READY_MS_MAX)
     await Promise.all(Array.from({ length: 300 }, (_, i) => put(before, `k${i}`, `v${i}`)))
     await request(before, 'POST /v1/kv/hits/increment', { by: 7 })
@@ -104,13 +108,13 @@ describe.skipIf(released === undefined)('updates', () => {
     old.kill('SIGKILL')
     await old.exited()
 
-    const node = sandbox.start('single', [])
+    const node = sandbox.start(name, [])
     const url = await node.ready(READY_MS_MAX)
     expect(await readAll(url)).toEqual(written)
-    // The released build does not mark counters, so msgpack decodes the ASCII digit 7.
+    // Version 1 does not mark counters, so msgpack decodes the ASCII digit 7.
     const counter = (): Promise<unknown> => readCounter(node, 'hits')
-    expect(await counter()).toBe('7'.charCodeAt(0))
-    expect(await encodingOf(url)).toBeNull()
+    expect(await counter()).toBe(version === 1 ? '7'.charCodeAt(0) : 7)
+    expect(await encodingOf(url)).toBe(version === 1 ? null : 'x-own')
     expect(await request(url, 'GET /v1/locks/held')).toMatchObject([
       200,
       null,
@@ -119,7 +123,7 @@ describe.skipIf(released === undefined)('updates', () => {
     expect(await request(url, 'POST /v1/cluster/upgrade')).toMatchObject([
       200,
       null,
-      expect.stringContaining('"clusterVersion":2')
+      expect.stringContaining('"clusterVersion":3')
     ])
     expect(await readAll(url)).toEqual(written)
     await request(url, 'POST /v1/kv/hits/increment', { by: 1 })
@@ -127,8 +131,9 @@ describe.skipIf(released === undefined)('updates', () => {
     expect(await encodingOf(url)).toBe('x-own')
     node.kill('SIGTERM')
     expect(await node.exited()).toBe(0)
-    const downgraded = sandbox.start('single', [], environment)
+    const downgraded = sandbox.start(name, [], environment)
     expect(await downgraded.exited()).toBe(2)
-    expect(downgraded.log).toMatch(/format version 2.*this one knows 1/)
-  })
+    expect(downgraded.log).toMatch(`format version 3, written by a newer version`)
+    expect(downgraded.log).toMatch(`this one knows ${version}`)
+  }
 })

@@ -205,7 +205,7 @@ test(
       string
     ]
     // The released build writes the data, so the test also covers its format.
-    const program = releasedBuild()?.program
+    const program = releasedBuild(1)?.program
     const environment = program === undefined ? {} : { MEMBER_PROGRAM: program }
     const alone = sandbox.start('alone', ['--bootstrap', '--partitions', '2'], environment)
     expect((await put(await alone.ready(READY_MS_MAX), 'key', 'value')).status).toBe(200)

@@ -10,7 +10,7 @@ import { splitKeysIn } from '../../../src/storage/workarounds/split-keys.ts'
 import { compact, fail, temporaryDirectory } from '../../unit/storage/workarounds/layouts.ts'
 import { releasedBuild } from '../released.ts'
 
-const released = releasedBuild('d96e6599')
+const released = releasedBuild(2)
 const KEYS = Array.from({ length: 3_000 }, (_, i) => `key ${1_000 + i}`)
 const random = seededRandom('split keys')
 const isKept = (key: string): boolean => key.endsWith('0')

@@ -202,7 +202,9 @@ test('a node with an invalid hello is rejected', () => {
 test('a client cannot register a node', () => {
   const fixture = new FormationFixture('client registers')
   fixture.formCluster()
-  const client = new SimulatedClient(fixture.sim, fixture.network, 'client', [addressOf('node1')])
+  const client = new SimulatedClient(fixture.sim, fixture.network, 'client', {
+    seeds: [addressOf('node1')]
+  })
   const record = fixture.nodes[1]?.server?.membership.record
   const node = encodeNodeRecord({ ...(record as NodeRecord), addresses: ['/sim/elsewhere'] })
   let result = ''

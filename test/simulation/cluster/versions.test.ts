@@ -123,12 +123,12 @@ function upgradeEntry({ sim }: SimulatedCluster): Uint8Array {
 }
 
 test('a new cluster starts at the highest version that all nodes support', () => {
-  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([2, 2, 2])
-  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 1 })
+  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([3, 3, 3])
+  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 2 })
   for (const node of mixed.nodes.slice(0, 2)) node.version = undefined
   mixed.boot()
   expect(mixed.runTo(20_000, () => mixed.isHealthy)).toBe(true)
-  expect(mixed.nodes.map(versionOf)).toEqual([1, 1, 1])
+  expect(mixed.nodes.map(versionOf)).toEqual([2, 2, 2])
 })
 
 test('nodes update and roll back under load until the cluster is upgraded', () => {
@@ -257,11 +257,11 @@ test('a node that is too old is rejected, and both sides log the reason', () => 
   const log = new RecordingLogger()
   const cluster = startCluster('too old', 4, 1, { logger: log })
   const late = cluster.nodes[3] as SimulatedNode
-  late.version = 1
+  late.version = 2
   late.boot()
   cluster.run(5_000)
   expect(late.server?.membership.isMember).toBe(false)
-  const versions = /refused node runs version 1, and the cluster runs version 2/
+  const versions = /refused node runs version 2, and the cluster runs version 3/
   expect(log.of('peer refused')).toContainEqual({
     peer: 'node4',
     reason: expect.stringMatching(versions)

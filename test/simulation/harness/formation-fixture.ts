@@ -84,7 +84,7 @@ export class FormationFixture {
 
   client(seed: string): SimulatedClient {
     const name = `client${this.sim.now.toFixed(0)}`
-    return new SimulatedClient(this.sim, this.network, name, [addressOf(seed)])
+    return new SimulatedClient(this.sim, this.network, name, { seeds: [addressOf(seed)] })
   }
 }
 

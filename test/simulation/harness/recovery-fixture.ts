@@ -63,7 +63,9 @@ export class RecoveryFixture {
 
   client(...seeds: readonly number[]): SimulatedClient {
     const addresses = seeds.map((number) => addressOf(this.node(number).name))
-    return new SimulatedClient(this.sim, this.network, `client${++this.#clients}`, addresses)
+    return new SimulatedClient(this.sim, this.network, `client${++this.#clients}`, {
+      seeds: addresses
+    })
   }
 
   call(client: SimulatedClient, operation: CallOperation, timeoutMs = 10_000): CallOutcome {

@@ -4,7 +4,6 @@ import { runTransaction } from '../../../src/operations/transaction.ts'
 import type { TransactionOutcome } from '../../../src/operations/transaction-steps.ts'
 import { Watcher, type WatchItem } from '../../../src/operations/watcher.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import { CLIENT_HELLO, encodeHello } from '../../../src/protocol/handshake.ts'
 import { groupOfPartition } from '../../../src/protocol/ids.ts'
 import type { LockResult } from '../../../src/protocol/lock.ts'
 import { partitionOf } from '../../../src/protocol/partitioning.ts'
@@ -15,7 +14,6 @@ import type { SimulatedClient } from '../../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { addressOf } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
-import type { TransportHandlers } from '../../../src/transport/transport.ts'
 import { routerContext } from '../harness/callers.ts'
 
 // Goal: every operation works for a client that can reach only one node.
@@ -229,16 +227,9 @@ test('a version 1 client is served for the partitions that its node hosts', () =
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   const process = sim.spawn('old')
   const { clock, timers, random } = process
-  const endpoint = network.endpoint(process, 'old', 'client', '')
-  const start = (handlers: TransportHandlers): void => {
-    const hello = (): Uint8Array => encodeHello({ ...CLIENT_HELLO, version: 1 })
-    endpoint.start({ ...handlers, hello })
-  }
-  const transport = new Proxy(endpoint, {
-    get: (target, name) => (name === 'start' ? start : Reflect.get(target, name).bind?.(target))
-  })
+  const transport = network.endpoint(process, 'old', 'client', '')
   const seeds = [addressOf('node1')]
-  const driver = new RequestRouter({ transport, clock, timers, random, seeds })
+  const driver = new RequestRouter({ transport, clock, timers, random, seeds, version: 1 })
   driver.start(() => {})
   const tookMs: number[] = []
   for (let round = 0; round < 2; round++) {

@@ -55,11 +55,13 @@ export class OneNode implements Transport {
   #linked = false
   #counter = 0
 
-  constructor() {
+  /** `version` is that of the client. */
+  constructor(version?: number) {
     this.driver = new RequestRouter({
       random: this.process.random,
       seeds: ['/ip4/127.0.0.1/tcp/1'],
       transport: this,
+      version,
       timers: this.process.timers,
       clock: this.process.clock
     })

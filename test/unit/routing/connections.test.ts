@@ -33,7 +33,14 @@ class Dialler {
       close: () => {},
       stop: () => {}
     }
-    this.router = new RequestRouter({ random: this.#sim.random, clock, timers, transport, seeds })
+    this.router = new RequestRouter({
+      random: this.#sim.random,
+      clock,
+      timers,
+      transport,
+      seeds,
+      version: 2
+    })
   }
 
   start(): void {

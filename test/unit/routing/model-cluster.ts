@@ -120,7 +120,7 @@ export class ModelCluster {
       timers: this.#timers(),
       transport: this.#transport()
     }
-    this.router = new RequestRouter({ ...ports, random, seeds, ...options })
+    this.router = new RequestRouter({ ...ports, random, seeds, version: 2, ...options })
   }
 
   get now(): number {

@@ -81,12 +81,12 @@ test('a node with an incompatible version gets no requests', () => {
   node.hello = { ...node.hello, version: 9 }
   node.driver.start(() => {})
   node.run(50)
-  expect(node.closed[0]).toBe('protocol version')
+  expect(node.closed[0]).toMatch(/^protocol version: the node runs version 9; this client runs/)
   expect(node.requests).toEqual([])
 })
 
 test('a request too new for a node fails without closing the link', () => {
-  const node = new OneNode()
+  const node = new OneNode(2)
   node.hello = { ...node.hello, version: 1 }
   node.driver.start(() => {})
   node.run(50)
