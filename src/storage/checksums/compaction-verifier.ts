@@ -16,10 +16,10 @@ import type { Marker } from './marker.ts'
 import type { TableLinks } from './table-links.ts'
 
 /**
- * One table is verified per turn of the event loop, or more while the queued tables exceed this
- * size.
+ * One turn of the event loop verifies this share of the queued bytes, and at least one table. A
+ * long queue thus catches up with LevelDB, and even a compaction of gigabytes stalls no request.
  */
-const QUEUE_BYTES_MAX = 128 * 1024 * 1024
+const SHARE_PER_TURN = 1 / 128
 /** Files up to this size are read into one reused buffer. Most tables are just over 2 MiB. */
 const BUFFER_BYTES = 4 * 1024 * 1024
 
@@ -85,7 +85,7 @@ export class CompactionVerifier {
     this.#turn ??= setImmediate(() => {
       this.#turn = undefined
       this.#readManifest()
-      this.#verifyUntil(Math.min(QUEUE_BYTES_MAX, this.#queueBytes - 1))
+      this.#verifyUntil(this.#queueBytes * (1 - SHARE_PER_TURN))
       if (this.#queue.length > 0) this.poll()
     })
   }

@@ -1,0 +1,71 @@
+import fs from 'node:fs'
+import os from 'node:os'
+import path from 'node:path'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { afterEach, beforeEach, expect, test } from 'vitest'
+import { seededRandom } from '../../../src/platform/random.ts'
+import { CompactionVerifier } from '../../../src/storage/checksums/compaction-verifier.ts'
+import { LINK_PREFIX } from '../../../src/storage/checksums/file-names.ts'
+import { TableLinks } from '../../../src/storage/checksums/table-links.ts'
+import { Database } from '../../../src/storage/level/database.ts'
+
+const MIB = 1024 * 1024
+const BATCH_MIB = 32
+const VALUE = seededRandom('value').bytes(MIB / 16)
+const [FIRST, LAST] = [Uint8Array.of(0), Uint8Array.of(0xff)]
+let directory = ''
+let database: Database
+
+beforeEach(async () => {
+  directory = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-compactions-'))
+  database = await Database.open(directory, { writeBufferBytes: BATCH_MIB * MIB, sync: false })
+})
+afterEach(async () => {
+  await database.close()
+  fs.rmSync(directory, { recursive: true })
+})
+
+/** Writes batches whose key ranges overlap. Each becomes one table. */
+async function load(batchCount: number): Promise<void> {
+  for (let batch = 0; batch < batchCount; batch++) {
+    const keyOf = (i: number): Uint8Array => Uint8Array.of(1, i >> 8, i, batch)
+    const length = (BATCH_MIB * MIB) / VALUE.length
+    await database.write(Array.from({ length }, (_, i) => ({ key: keyOf(i), value: VALUE })))
+  }
+}
+
+/** The number of tables in level 1 after each of LevelDB's own compactions. */
+function firstLevelSizes(): number[] {
+  const [log = ''] = fs.readFileSync(path.join(directory, 'LOG'), 'utf8').split('Manual compaction')
+  return [...log.matchAll(/files\[ \d+ (\d+) /g)].map(([, count]) => Number(count))
+}
+
+test('a large compaction is verified a few tables at a time', async () => {
+  await load(7)
+  await database.compact(FIRST, LAST)
+  const links = new TableLinks({ directory, prefix: LINK_PREFIX, freeBytesMin: 0 })
+  const perTurn: number[] = []
+  let count = 0
+  const verifier = new CompactionVerifier(
+    directory,
+    links,
+    () => count++,
+    () => false
+  )
+  verifier.poll()
+  do {
+    count = 0
+    await nextTurn()
+    perTurn.push(count)
+  } while (count > 0)
+  await links.stopWatching()
+  expect(perTurn.length).toBeGreaterThan(40)
+  expect(Math.max(...perTurn)).toBeLessThanOrEqual(8)
+})
+
+test('a range is compacted only after LevelDB has shrunk level 1', async () => {
+  await load(7)
+  await expect.poll(() => Math.max(...firstLevelSizes()), { interval: 2 }).toBeGreaterThan(50)
+  await database.compact(FIRST, LAST)
+  expect(firstLevelSizes().at(-1)).toBeLessThanOrEqual(17)
+})
