@@ -55,19 +55,22 @@ export class TablesRestore implements StoreRestore {
     const job = this.#job
     const current = await this.#storedDescriptor(name)
     const hasRows = (await this.#firstSaved(`r/${source}/`, utf8(`r/${source}/`))) !== undefined
-    const own = descriptorOf(
-      (await job.backup.get(utf8(job.source + descriptorKey(source))))?.value
-    )
+    const entry = await job.backup.get(utf8(job.source + descriptorKey(source)))
+    const own = descriptorOf(entry?.value)
     // A backup of a key prefix may have rows without their descriptor.
     const saved = own ?? (hasRows ? await this.#descriptorForRows(source, name) : undefined)
     const restore = (plan: { saved?: Descriptor | undefined; current?: Descriptor | undefined }) =>
       new TableRestore(job, { source, name, saved: plan.saved, current: plan.current })
-    const emptying = current && job.deletesOthers ? [restore({ current })] : []
-    if (saved === undefined && hasRows) {
-      const reason = 'neither the backup nor the cluster has its catalogue entry'
+    if (saved === undefined && (hasRows || entry !== undefined)) {
+      const reason = entry
+        ? 'its catalogue entry is invalid'
+        : 'neither the backup nor the cluster has its catalogue entry'
       return [step(() => job.onSkipped(`the table ${source} was not restored: ${reason}`))]
     }
-    if (saved === undefined) return job.from === '' ? [...emptying, this.#drop(name)] : emptying
+    const emptying = current && job.deletesOthers ? [restore({ current })] : []
+    if (saved === undefined) {
+      return job.deletesOthers && job.from === '' ? [...emptying, this.#drop(name)] : emptying
+    }
     if (current !== undefined && hasSameShape(saved, current)) return [restore({ saved, current })]
     const isWhole = `r/${name}/`.startsWith(job.to)
     if (job.deletesOthers && isWhole) return [...emptying, this.#drop(name), restore({ saved })]

@@ -3,7 +3,7 @@ import type { ByteSource } from '../../backup/file-reader.ts'
 import { IndexedBackup, type Put, prefixOfMarker } from '../../backup/indexed-backup.ts'
 import { batched } from '../../backup/merge.ts'
 import { quoteKey } from '../../backup/selection.ts'
-import { FILES_LAYER, type Layer, layerOf } from '../../backup/stores/layers.ts'
+import { FILES_LAYER, type Layer, layerOf, TABLES_LAYER } from '../../backup/stores/layers.ts'
 import {
   type Cluster,
   checkTarget,
@@ -95,6 +95,7 @@ export class ImportedStores {
     const backup = await IndexedBackup.open(runs)
     const owners = await Promise.all(stores.map((store) => ownerIn(backup, store)))
     this.#isOwned = ownerTest(owners)
+    for (const store of stores) await warnOfLoneIndexes(backup, store)
     this.#set = new StoreSet({ ...cluster, backup, deletesOthers: false, onSkipped }, stores)
     await this.#set.check()
   }
@@ -160,10 +161,23 @@ async function requireReadable({ kv, call }: Cluster, prefix: string): Promise<v
  */
 async function ownerIn(backup: IndexedBackup, store: LocatedStore): Promise<LocatedStore> {
   const { layer, source } = store
-  if (layer !== FILES_LAYER) return store
-  for await (const _ of backup.puts(utf8(source + FILES))) return store
+  if (layer !== FILES_LAYER || (await hasKeys(backup, source + FILES))) return store
   const sections = layer.sections.filter((section) => section !== CHUNKS)
   return { ...store, layer: { ...layer, sections } }
+}
+
+async function warnOfLoneIndexes(backup: IndexedBackup, { layer, source }: LocatedStore) {
+  if (layer !== TABLES_LAYER || (await hasKeys(backup, `${source}r/`))) return
+  if (!(await hasKeys(backup, `${source}i/`))) return
+  printMessage(
+    `the input has no rows for ${describeStore({ prefix: source, layer })}, so its index entries ` +
+      'are left out; they are written together with their rows'
+  )
+}
+
+async function hasKeys(backup: IndexedBackup, prefix: string): Promise<boolean> {
+  for await (const _ of backup.puts(utf8(prefix))) return true
+  return false
 }
 
 /** Returns the last record of each key, in key order. */

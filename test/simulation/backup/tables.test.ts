@@ -1,5 +1,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
+import { TABLES_LAYER } from '../../../src/backup/stores/layers.ts'
+import { StoreSet } from '../../../src/backup/stores/store-set.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { readCatalogue } from '../../../src/tables/catalogue.ts'
 import { defineTable } from '../../../src/tables/definition.ts'
@@ -66,6 +68,24 @@ scenario('changed, swapped and deleted rows come back, and others stay', async (
   await table.insert({ id: 4, email: 'd' })
   expect(await restore(kv, backup)).toMatchObject({ rows: 3, deleted: 0 })
   expect(await emailsOf(table)).toBe('1a 2b 3c 4d')
+})
+
+scenario('an unreadable catalogue entry deletes nothing', async (kv, table) => {
+  const intact = await kv.get('tables/c/users')
+  await kv.put('tables/c/users', 'not a descriptor')
+  const backup = await save(kv, 'tables/c/')
+  await kv.put('tables/c/users', intact)
+  const skipped: string[] = []
+  const onSkipped = (message: string): void => void skipped.push(message)
+  for (const deletesOthers of [false, true]) {
+    const job = { kv: rawOf(kv), call: {}, backup, deletesOthers, onSkipped }
+    const whole = { source: 'tables/', target: 'tables/', from: '', to: '', isExact: false }
+    const stores = new StoreSet(job, [{ layer: TABLES_LAYER, ...whole }])
+    await stores.check()
+    await stores.run({ files: 0, rows: 0, deleted: 0 })
+    expect(await emailsOf(table)).toBe('1a 2b 3c')
+  }
+  expect(skipped).toEqual(Array(2).fill(expect.stringContaining('catalogue entry is invalid')))
 })
 
 scenario('a unique value of a newer row is refused, or deleted on request', async (kv, table) => {
