@@ -169,7 +169,15 @@ export type Change<V> =
       readonly cursor: string
     }
   /** All changes up to this cursor have been delivered. */
-  | { readonly type: 'progress'; readonly cursor: string }
+  | {
+      readonly type: 'progress'
+      readonly cursor: string
+      /**
+       * How many ms ago the watch last heard from all its partitions. It is a few seconds at most,
+       * unless a partition is unreachable or you read too slowly.
+       */
+      readonly staleness: number
+    }
 
 /** The result of `put` or `touch`. The write is on disk on a majority of the replicas. */
 export interface Written {

@@ -27,6 +27,8 @@ interface Poll extends WatchQuery {
   readonly graceMs: number
   /** Whether `holdMs` may be raised to LONG_HOLD_MS. */
   readonly mayHoldLong: boolean
+  /** Called whenever a heartbeat shows that the node still holds the poll. */
+  readonly onHeld: () => void
 }
 
 interface NodePolls {
@@ -97,6 +99,7 @@ export class WatchPolls {
         if (isStopped) return
         const lateMs = clock.monotonic() - dueAt
         this.#scheduleHeartbeat(polls, Math.max(0, -lateMs))
+        if (ok) for (const { onHeld } of polls.long.keys()) onHeld()
         // Fail the long polls only if the heartbeat timed out. An early failure is a rejection, so
         // the node is still responding.
         if (ok || lateMs < graceMs / 2) return

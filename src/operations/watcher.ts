@@ -69,7 +69,8 @@ export interface WatchSpec {
 /** `cursor` resumes the watch after this item. */
 export type WatchItem =
   | { readonly type: 'change'; readonly change: WatchedChange; readonly cursor: string }
-  | { readonly type: 'progress'; readonly cursor: string }
+  /** `staleness`: the longest time, in ms, for which a group has had no replica that answers. */
+  | { readonly type: 'progress'; readonly cursor: string; readonly staleness: number }
 
 export type OpenWatch = Pick<Watcher, 'start' | 'take' | 'failure' | 'close'>
 
@@ -93,6 +94,8 @@ interface GroupFeed {
   buffered: number
   node: NodeId | undefined
   isInFlight: boolean
+  /** When a replica that is up to date last answered, on the monotonic clock. */
+  confirmedAt: number
   /**
    * The value of the watcher's page counter when this feed last received changes. The feed with the
    * lowest value is polled first.
@@ -248,7 +251,12 @@ export class Watcher {
       this.#isProgressDue = true
       this.#notify()
     })
-    return { type: 'progress', cursor: this.cursor }
+    const now = this.#context.clock.monotonic()
+    const confirmedAt = this.#feeds.reduce(
+      (oldest, feed) => Math.min(oldest, feed.confirmedAt),
+      now
+    )
+    return { type: 'progress', cursor: this.cursor, staleness: Math.round(now - confirmedAt) }
   }
 
   /**
@@ -275,6 +283,7 @@ export class Watcher {
       }
       const { byGroup } = positions
       this.#feeds = groups.map((group) => newFeed(group, { position: byGroup.get(group) ?? 0 }))
+      this.#markConfirmed(this.#feeds)
       this.#onStarted()
     })
     this.#calls.add(cancel)
@@ -387,7 +396,7 @@ export class Watcher {
     for (const feed of feeds) feed.isInFlight = true
     this.#inFlight += feeds.length
     const poll = { node, group: first.group, span, bytesMax, positions, mayHoldLong, ...times }
-    this.#send(poll, (outcome) => {
+    this.#send({ ...poll, onHeld: () => this.#markConfirmed(feeds) }, (outcome) => {
       for (const feed of feeds) feed.isInFlight = false
       this.#inFlight -= feeds.length
       if (outcome.ok && outcome.kind === 'watch') this.#onPages(node, feeds, outcome.pages)
@@ -395,6 +404,11 @@ export class Watcher {
       if (this.#isStarted || !this.#feeds.every((feed) => feed.isConfirmed)) this.#pollAll()
       else this.#onStarted()
     })
+  }
+
+  #markConfirmed(feeds: readonly GroupFeed[]): void {
+    const now = this.#context.clock.monotonic()
+    for (const feed of feeds) feed.confirmedAt = now
   }
 
   #onPollFailed(node: NodeId, feeds: readonly GroupFeed[], outcome: CallOutcome): void {
@@ -414,8 +428,10 @@ export class Watcher {
     for (const page of pages) {
       const feed = byGroup.get(page.group)
       if (feed === undefined) continue
-      if (page.verdict === 'ok') this.#bufferPage(feed, page)
-      else if (page.verdict === 'ahead') {
+      if (page.verdict === 'ok') {
+        feed.confirmedAt = now
+        this.#bufferPage(feed, page)
+      } else if (page.verdict === 'ahead') {
         const message =
           'from: the cursor is ahead of the cluster, which may have been restored or replaced. ' +
           'Start a new watch'
@@ -493,6 +509,7 @@ export function newFeed(group: GroupId, start: WatchPosition): GroupFeed {
     buffered: 0,
     node: undefined,
     isInFlight: false,
+    confirmedAt: 0,
     lastPage: 0,
     isConfirmed: false,
     misses: new Map()

@@ -5,6 +5,9 @@ import type { ClusterId, NodeId, StoreId } from './ids.ts'
 /** The newest version of hellos, frames, commands and records that this build supports. */
 export const PROTOCOL_VERSION = 3
 
+/** One start of a node, and the number of a record that was durable in its log at some time. */
+export type Boot = Pick<Hello, 'bootCount' | 'bootNonce' | 'durableSequence'>
+
 /** The first message from each end of a new link. A client leaves most fields empty. */
 export interface Hello {
   /** The sender's protocol version. A node answers an older client with the client's version. */
@@ -30,9 +33,15 @@ export interface Hello {
   readonly addresses: readonly string[]
   readonly http: string
   readonly zone: string
+  /**
+   * From version 3: the sender's latest boots, oldest first, with the log position at each start.
+   */
+  readonly boots?: readonly Boot[] | undefined
 }
 
 export const HELLO_BYTES_MAX = 64 * 1024
+export const BOOTS_MAX = 256
+export const BOOTS_SINCE = 3
 const ADDRESSES_MAX = 32
 const TEXT_BYTES_MAX = 1_024
 const CLIENT = 1
@@ -65,7 +74,8 @@ export const isClientCompatible = (version: number, own: number = PROTOCOL_VERSI
 
 /**
  * Layout: version varint · flags u8 · clusterId, nodeId, storeId texts · bootCount, bootNonce,
- * durableSequence, epoch, expect varints · count u8 · addresses · http, zone texts
+ * durableSequence, epoch, expect varints · count u8 · addresses · http, zone texts ·
+ * for a node from version 3: count varint · bootCount, bootNonce, durableSequence varints of each boot
  *
  * From version 2 on, readers ignore trailing bytes. To add a field, append it under `if
  * (hello.version >= 2)`, and give it a default in `decodeHello` for when no bytes remain.
@@ -81,6 +91,7 @@ export function encodeHello(hello: Hello): Uint8Array {
   writer.u8(hello.addresses.length)
   for (const address of hello.addresses) writer.text(address)
   writer.text(hello.http).text(hello.zone)
+  if (hello.version >= BOOTS_SINCE && !hello.client) writeBoots(writer, hello.boots ?? [])
   return writer.finish()
 }
 
@@ -105,6 +116,7 @@ export function decodeHello(bytes: Uint8Array): Hello {
   const zone = reader.text(TEXT_BYTES_MAX)
   if (version === 1) reader.end()
   const client = (flags & CLIENT) !== 0
+  const boots = version >= BOOTS_SINCE && !client ? readBoots(reader) : []
   if (client !== (nodeId === ''))
     throw new Malformed(
       'the hello comes from a node but has no node id, or from a client but has one'
@@ -121,8 +133,23 @@ export function decodeHello(bytes: Uint8Array): Hello {
     ...incarnation,
     bootstrap,
     expect,
-    ...location
+    ...location,
+    ...(boots.length === 0 ? {} : { boots })
   }
+}
+
+function writeBoots(writer: ByteWriter, boots: readonly Boot[]): void {
+  writer.varint(boots.length)
+  for (const { bootCount, bootNonce, durableSequence } of boots)
+    writer.varint(bootCount).varint(bootNonce).varint(durableSequence)
+}
+
+function readBoots(reader: ByteReader): readonly Boot[] {
+  return Array.from({ length: reader.count(BOOTS_MAX) }, () => ({
+    bootCount: reader.varint(),
+    bootNonce: reader.varint(),
+    durableSequence: reader.varint()
+  }))
 }
 
 function readAddresses(reader: ByteReader): string[] {

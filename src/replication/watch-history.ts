@@ -6,6 +6,13 @@ export interface HistoryEntry {
   readonly ordinal: number
 }
 
+/** All changes of a group with a position above `after`, up to and including `upTo`. */
+export interface HistoryCopy {
+  readonly after: number
+  readonly upTo: number
+  readonly changes: Iterable<KeyChange>
+}
+
 /**
  * What a change counts towards the limits besides its key and record. It exceeds the header, and
  * thus also limits the number of small changes that a watch may have to scan.
@@ -100,7 +107,7 @@ class Block {
  */
 export class History {
   /** Ordered by position. Each block holds a change that is not evicted. */
-  readonly #blocks: Block[] = []
+  #blocks: Block[] = []
   /** The offset of the oldest change in the first block. */
   #first = 0
   #count = 0
@@ -139,6 +146,35 @@ export class History {
     block.add(change)
     this.#count++
     this.#bytes += ENTRY_BYTES + keyLength + recordLength
+  }
+
+  /** The changes remain valid until the history changes. */
+  copy(upTo: number): HistoryCopy {
+    const entries = this.after(this.#compactedUpTo)
+    function* changes(): Iterable<KeyChange> {
+      for (const { change } of entries) yield change
+    }
+    return { after: this.#compactedUpTo, upTo, changes: changes() }
+  }
+
+  /** Extends the history into the past, unless that would leave a gap. */
+  prepend({ after, upTo, changes }: HistoryCopy): void {
+    const start = this.#compactedUpTo
+    if (after >= start || upTo < start) return
+    const merged = new History(after)
+    for (const change of changes) {
+      if (change.position > start) break
+      // `add` keeps a large record itself, and so would keep the buffer that it is part of.
+      const { record } = change
+      const isLarge = record !== undefined && kindOf(change) === KIND.large
+      merged.add(isLarge ? { ...change, record: new Uint8Array(record) } : change)
+    }
+    for (const { change } of this.after(start)) merged.add(change)
+    this.#blocks = merged.#blocks
+    this.#first = 0
+    this.#count = merged.#count
+    this.#bytes = merged.#bytes
+    this.#compactedUpTo = after
   }
 
   /** The position of the latest change, or 0 if there is none. */

@@ -19,7 +19,7 @@ import type { StateMachine } from '../state/state-machine.ts'
 import { IntervalTree } from '../storage/interval-tree.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from './commands.ts'
 import type { Replica } from './replica.ts'
-import { History, type HistoryEntry } from './watch-history.ts'
+import { History, type HistoryCopy, type HistoryEntry } from './watch-history.ts'
 
 const WAITING_MAX = 10_000
 /** The maximum number of watched groups, summed over all pending watches. */
@@ -152,6 +152,21 @@ export class Watches {
   retainsAllAfter(replica: Replica, position: number): boolean {
     const tracked = this.#histories.get(replica)
     return tracked?.state === replica.state && position >= tracked.history.compactedUpTo
+  }
+
+  /** Returns undefined if the history does not match the replica's state. */
+  copyHistory(replica: Replica): HistoryCopy | undefined {
+    const tracked = this.#histories.get(replica)
+    const isCurrent = replica.isReadable && tracked?.state === replica.state
+    return isCurrent ? tracked.history.copy(replica.state.counter) : undefined
+  }
+
+  /** Adds the history that an earlier process has saved. */
+  restoreHistory(replica: Replica, copy: HistoryCopy): void {
+    const tracked = this.#histories.get(replica)
+    if (tracked === undefined) return
+    tracked.history.prepend(copy)
+    this.#shrink(tracked)
   }
 
   onOpened(replica: Replica): void {

@@ -54,7 +54,6 @@ import type { PeerLinks } from './cluster/peer-links.ts'
 import type { MoveTracker, PlacementLoop } from './cluster/placement-loop.ts'
 import type { Versions } from './cluster/versions.ts'
 import type { DiskMonitor } from './data/disk-monitor.ts'
-import { UnusableData } from './data/identity.ts'
 import type { LocalReplicas } from './data/local-replicas.ts'
 import type { ReplicaServices } from './data/replica-services.ts'
 import type { Forwarder } from './forwarding.ts'
@@ -129,6 +128,7 @@ export class MessageHandler {
       bootCount,
       bootNonce: this.#bootNonce,
       durableSequence: this.#node.services.log.durableSequence,
+      boots: membership.rollbackDetector.boots,
       epoch: this.#epoch,
       bootstrap: membership.wantsToForm,
       expect: membership.expectedNodes,
@@ -144,7 +144,7 @@ export class MessageHandler {
     const own = this.ownHello(location)
     const peer = peerHello === undefined ? undefined : readHello(peerHello)
     if (peer?.client !== true) return encodeHello(own)
-    return encodeHello({ ...own, version: Math.min(own.version, peer.version) })
+    return encodeHello({ ...own, boots: [], version: Math.min(own.version, peer.version) })
   }
 
   onLinkUp(link: Link, hello: Hello): void {
@@ -376,12 +376,7 @@ export class MessageHandler {
     if (reason.startsWith(SUPERSEDED_BY) && membership.map?.nodes.some(({ id }) => id === peer)) {
       maps.stopAsDuplicateOf(reason.slice(SUPERSEDED_BY.length))
     }
-    if (reason !== 'stale_disk') return
-    throw new UnusableData(
-      `node ${peer} refuses this node because its data directory is an older copy, or a copy ` +
-        'of it runs elsewhere. Use the latest copy, or remove the node from the cluster and ' +
-        'start it with an empty data directory to rejoin as a new node'
-    )
+    if (reason === 'stale_disk') throw membership.rollbackDetector.onRefusedBy(peer)
   }
 
   #onConfirm(peer: PeerId, head: readonly unknown[]): void {

@@ -133,7 +133,7 @@ export class NodeServer implements NodeComponents {
     this.#bootNonce = random.fork('boot').below(0x1_0000_0000)
     const identity = openIdentity(disk, transport.self, random.fork('identity'))
     checkSuperseded(disk, identity.clusterId)
-    const rollbackDetector = new RollbackDetector(options.store)
+    const rollbackDetector = new RollbackDetector(options)
     const { version = PROTOCOL_VERSION } = options
     const map = readMap(disk)
     const membership = new Membership(identity, { map, formation, rollbackDetector, version })
@@ -150,7 +150,8 @@ export class NodeServer implements NodeComponents {
     const isClosed = (): boolean => this.#isClosed
     const call = callsUntilClosed(isClosed, () => this.localClient)
     this.transactions = new TransactionService(clock, options.limits, call)
-    this.services = this.#createServices(identity, rollbackDetector)
+    this.services = this.#createServices(identity)
+    membership.recordBoot(this.#bootNonce, this.services.log, diskMonitor)
     this.requestLog = new RequestLog({ ...options, host: this.host })
     this.requestHandler = this.#createRequestHandler(this.host)
     this.localTransport = this.#createLocalTransport()
@@ -184,14 +185,12 @@ export class NodeServer implements NodeComponents {
     })
   }
 
-  #createServices(identity: Identity, rollbackDetector: RollbackDetector): ReplicaServices {
+  #createServices(identity: Identity): ReplicaServices {
     return openReplicaServices(this.#deps, identity, {
       bootNonce: this.#bootNonce,
       time: this.time,
       clockRecord: this.#clockRecord,
       diskMonitor: this.diskMonitor,
-      incarnationWrites: () =>
-        rollbackDetector.takeWrites((storeId) => this.membership.isRegistered(storeId)),
       isLinked: (node) => this.peerLinks.link(node) !== undefined,
       broadcastDigests: (claims) => this.#messages.broadcastDigests(claims),
       markedGroups: () => this.membership.identity.damaged,
@@ -401,6 +400,7 @@ export class NodeServer implements NodeComponents {
   }
 
   #close(done: () => void): void {
+    this.services.histories.save()
     this.#isClosed = true
     this.host.stop()
     const { log, cache } = this.services
@@ -475,6 +475,7 @@ export class NodeServer implements NodeComponents {
     // cannot start during a flush.
     if (!this.#isClosed) this.services.tick(now)
     if (!this.#stopping) this.services.flusher.tick()
+    if (!this.#isClosed) this.membership.rollbackDetector.tick(now, this.#statusAt)
     // A disk fault above may have closed the node.
     if (this.#isClosed) return
     this.#tickLocation ??= this.#location()

@@ -1,6 +1,6 @@
 import { Malformed, utf8Text } from '../protocol/bytes.ts'
 import type { StoreId } from '../protocol/ids.ts'
-import { incarnationKey, LOG_END_KEY, readRecord } from '../server/data/node-records.ts'
+import { LOG_END_KEY, readRecord } from '../server/data/node-records.ts'
 import { IntegrityCheck } from '../state/integrity-check.ts'
 import { decodeRecord } from '../state/keys.ts'
 import { DATA_PREFIX } from '../state/row-keys.ts'
@@ -34,7 +34,7 @@ export interface FileRange {
 /** An expired key must be deleted within this time, half of which is a margin for clock skew. */
 const EXPIRY_DELAY_MS_MAX = 10_000
 
-function identityOf(image: DiskImage): DiskIdentity | undefined {
+export function identityOf(image: DiskImage): DiskIdentity | undefined {
   const bytes = image.get('identity.json')
   if (bytes === undefined) return undefined
   return JSON.parse(utf8Text(bytes) ?? '') as DiskIdentity
@@ -45,7 +45,7 @@ export function isMember({ disk }: SimulatedNode): boolean {
   return identity !== undefined && identity.clusterId !== ''
 }
 
-function logEnd(image: DiskImage): number {
+export function logEnd(image: DiskImage): number {
   let last = 0
   for (const bytes of segmentsOf(image).values()) {
     for (const [sequence] of records(bytes)) last = sequence
@@ -86,19 +86,6 @@ function newestBatch(image: DiskImage): number {
     for (const [, , batch] of records(bytes)) newest = batch
   }
   return newest
-}
-
-/**
- * Whether the durable state of `node` proves that `image` is an outdated copy of some node's disk.
- */
-export function detectsRollback(node: SimulatedNode, image: DiskImage): boolean {
-  const identity = identityOf(image)
-  if (identity === undefined) return false
-  const record = readRecord(node.store, incarnationKey(identity.storeId), 3)
-  if (record === undefined) return false
-  const [bootCount = 0, , durable = 0] = record
-  const isSameIncarnation = bootCount === identity.bootCount
-  return bootCount > identity.bootCount || (isSameIncarnation && durable > logEnd(image))
 }
 
 function segmentsOf(image: DiskImage): Map<string, Uint8Array> {

@@ -85,6 +85,10 @@ export class SimulatedDisk implements Disk {
     this.#hungSyncs ??= []
   }
 
+  get isSlow(): boolean {
+    return this.#hungSyncs !== undefined || this.syncDelayMs > 0
+  }
+
   resumeSyncs(): void {
     const syncs = this.#hungSyncs ?? []
     this.#hungSyncs = undefined

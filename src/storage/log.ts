@@ -64,6 +64,8 @@ export interface NodeLog {
   moveOldest(bytes: number, bytesMax: number): number
   /** Begins a new segment, so that the newest one can become old. Does nothing amid a batch. */
   rotate(): void
+  /** Appends a record that changes nothing, so that the next commit raises `durableSequence`. */
+  touch(): void
   /** Removes the group permanently. Replica ids below `minReplica` may not return. */
   tombstone(group: GroupId, minReplica: ReplicaId): void
   /** Calls `done` when all earlier changes are durable. After a fault, every commit fails. */
@@ -230,6 +232,16 @@ class SegmentedLog implements NodeLog {
   rotate(): void {
     assert(!this.#closed, 'the log is closed')
     if (this.#buffer.length === 0) this.#rotateAt(1)
+  }
+
+  touch(): void {
+    for (const { alive, group, hardState } of this.#groups.values()) {
+      if (!alive) continue
+      this.setHardState(group, hardState)
+      return
+    }
+    const summaries = [...this.#groups.values()].map((index) => index.summary())
+    this.#write(RecordKind.checkpoint, 0, encodeCheckpoint(summaries))
   }
 
   tombstone(group: GroupId, minReplica: ReplicaId): void {

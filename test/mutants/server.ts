@@ -23,5 +23,25 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
         to: 'if (Number.isFinite(step)) this.#offset += step'
       }
     ]
+  },
+  {
+    id: 'M983',
+    detectedBy: 'test/simulation/storage/old-copy.test.ts',
+    description: 'a node ignores the earlier boots of a peer',
+    edits: [
+      {
+        file: 'src/server/data/rollback-detection.ts',
+        from: 'const history = [...(peer.boots ?? []), peer]',
+        to: 'const history = [peer]'
+      }
+    ]
+  },
+  {
+    id: 'M984',
+    detectedBy: 'test/simulation/storage/old-copy.test.ts',
+    description: 'the log of an idle node does not grow',
+    edits: [
+      { file: 'src/server/data/rollback-detection.ts', from: '    node.log.touch()\n', to: '' }
+    ]
   }
 ]

@@ -113,5 +113,17 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
         to: ''
       }
     ]
+  },
+  {
+    id: 'M985',
+    detectedBy: 'test/simulation/requests/watch.test.ts',
+    description: 'a saved history is restored although later changes are missing from it',
+    edits: [
+      {
+        file: 'src/replication/watch-history.ts',
+        from: 'if (after >= start || upTo < start) return',
+        to: 'if (after >= start) return'
+      }
+    ]
   }
 ]

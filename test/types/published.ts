@@ -71,7 +71,7 @@ export type Change<V> =
       readonly expired: boolean
       readonly cursor: string
     }
-  | { readonly type: 'progress'; readonly cursor: string }
+  | { readonly type: 'progress'; readonly cursor: string; readonly staleness: number }
 export interface Written {
   readonly revision: number
 }

@@ -36,7 +36,8 @@ function parseTarget({ args, values }: Invocation, isBase64url: boolean): WatchO
 
 function jsonLine(change: Change<Uint8Array>, isBase64url: boolean): string {
   const { type, cursor } = change
-  if (type === 'progress') return `${JSON.stringify({ type, cursor })}\n`
+  if (type === 'progress')
+    return `${JSON.stringify({ type, cursor, staleness: change.staleness })}\n`
   const { keyBytes, revision } = change
   const key = isBase64url ? Buffer.from(keyBytes).toString('base64url') : jsonBytes(keyBytes)
   const details =

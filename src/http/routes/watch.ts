@@ -249,7 +249,8 @@ function watchTarget(
 
 function formatEvent(item: WatchItem, encoding: Encoding): string {
   const { cursor } = item
-  if (item.type === 'progress') return `event: progress\nid: ${cursor}\ndata: {}\n\n`
+  if (item.type === 'progress')
+    return `event: progress\nid: ${cursor}\ndata: {"staleness":${item.staleness}}\n\n`
   const { key, value, revision, expired } = item.change
   const name = encoding === undefined ? jsonBytes(key) : Buffer.from(key).toString('base64url')
   const data =

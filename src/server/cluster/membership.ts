@@ -18,7 +18,9 @@ import {
   isPeerCompatible
 } from '../../protocol/handshake.ts'
 import { type ClusterId, newClusterId, type StoreId, SYSTEM_GROUP } from '../../protocol/ids.ts'
+import type { DiskLevel } from '../../protocol/limits.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
+import type { NodeLog } from '../../storage/log.ts'
 import type { Link, PeerId, Transport } from '../../transport/transport.ts'
 import type { Identity } from '../data/identity.ts'
 import type { RollbackDetector } from '../data/rollback-detection.ts'
@@ -99,7 +101,7 @@ export class Membership {
   #identity: Identity
   #map: ClusterMap | undefined
   #mapFrom: PeerId | undefined
-  readonly #rollbackDetector: RollbackDetector
+  readonly rollbackDetector: RollbackDetector
   readonly version: number
   readonly #hellos = new Map<PeerId, Hello>()
 
@@ -117,7 +119,7 @@ export class Membership {
     this.#map = identity.clusterId === '' ? undefined : deps.map
     if (this.#map !== deps.map) probe('server: restarts after an incomplete join')
     this.#formation = deps.formation
-    this.#rollbackDetector = deps.rollbackDetector
+    this.rollbackDetector = deps.rollbackDetector
     this.version = deps.version
   }
 
@@ -187,7 +189,7 @@ export class Membership {
       return { type: 'two-bootstrappers' }
     }
     this.#hellos.set(link.peer, hello)
-    this.#rollbackDetector.observe(hello)
+    this.rollbackDetector.observe(hello)
     return { type: 'accept', hello }
   }
 
@@ -195,16 +197,27 @@ export class Membership {
     const storeId = this.#hellos.get(peer)?.storeId
     this.#hellos.delete(peer)
     if (!this.isMember && peer === this.#mapFrom) this.#map = undefined
-    if (storeId !== undefined && !this.isRegistered(storeId)) this.#rollbackDetector.forget(storeId)
+    if (storeId !== undefined && !this.#isRegistered(storeId)) this.rollbackDetector.forget(storeId)
   }
 
-  isRegistered(storeId: StoreId): boolean {
+  /** Adds this boot to the node's history. Call it before the node writes to `log`. */
+  recordBoot(bootNonce: number, log: NodeLog, disk: { readonly level: DiskLevel }): void {
+    this.rollbackDetector.start({
+      ...this.#identity,
+      bootNonce,
+      log,
+      isActive: () => this.isMember && (this.#map?.nodes.length ?? 0) > 1 && disk.level !== 'full',
+      isRelevant: (id) => this.#isRegistered(id) || [...this.hellos].some((it) => it.storeId === id)
+    })
+  }
+
+  #isRegistered(storeId: StoreId): boolean {
     return this.#map?.nodes.some((node) => node.storeId === storeId) === true
   }
 
   onDurableSequence(peer: PeerId, sequence: number): void {
     const hello = this.#hellos.get(peer)
-    if (hello !== undefined) this.#rollbackDetector.advance(hello.storeId, sequence)
+    if (hello !== undefined) this.rollbackDetector.advance(hello.storeId, sequence)
   }
 
   mapRejectionReason(map: ClusterMap): string | undefined {
@@ -264,7 +277,7 @@ export class Membership {
     if (tooOld !== undefined) return tooOld
     // Refuse a node whose disk was restored from a copy: it could vote twice in a term and lose
     // acknowledged entries.
-    if (!this.#rollbackDetector.isStale(hello)) return undefined
+    if (!this.rollbackDetector.isStale(hello)) return undefined
     probe('server: refuses a rolled-back disk')
     return 'stale_disk'
   }

@@ -59,7 +59,9 @@ export class LocalReplicas {
     const onOpen = (): void => {
       const replicas = [...this.#host.replicas()]
       services.verifier.onAllOpen(replicas.some(({ damage }) => damage !== undefined))
-      if (!this.#host.isStopped) done()
+      if (this.#host.isStopped) return
+      services.histories.restore()
+      done()
     }
     services.cache.storedGroups((fault, stored) => {
       if (fault !== undefined) fatal(fault)

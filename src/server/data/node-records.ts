@@ -10,7 +10,8 @@ import { checksum } from '../../storage/log-records.ts'
  *
  * - `00 'd'`: the durable sequence number of the log at the time of the flush
  * - `00 'c'`: cluster time, wall clock, boot id and uptime
- * - `00 'n' storeId`: the last boot count, boot nonce and durable sequence seen from a peer
+ * - `00 'n' storeId`: the last boot count, boot nonce and durable sequence seen from a peer. Only
+ *   older versions write this record; see RollbackDetector.
  *
  * A value consists of varints followed by the CRC-32 (u32) of the key and the varints.
  */

@@ -1,4 +1,3 @@
-import type { StateWrite } from '../../platform/state-store.ts'
 import type { ClusterMap } from '../../protocol/cluster-map.ts'
 import type { GroupId, NodeId } from '../../protocol/ids.ts'
 import {
@@ -33,9 +32,10 @@ import type { NodeDeps } from '../ports.ts'
 import type { ClockRecord } from './clock-record.ts'
 import { type DamageDeps, DamagedReplicas } from './damaged-replicas.ts'
 import { type Identity, UnusableData } from './identity.ts'
+import { NodeRecords } from './node-record-source.ts'
 import { LOG_END_KEY, readRecord } from './node-records.ts'
 import { openState } from './open-replicas.ts'
-import { NodeRecords } from './rollback-detection.ts'
+import { SavedHistories } from './saved-histories.ts'
 import { StateVerifier } from './state-verifier.ts'
 
 export interface ReplicaServices {
@@ -50,11 +50,11 @@ export interface ReplicaServices {
   readonly damaged: DamagedReplicas
   readonly consistencyCheck: ConsistencyCheck
   readonly staleness: StalenessRounds
+  readonly histories: SavedHistories
   readonly tick: (now: number) => void
 }
 
 interface ReplicaServicesDeps extends DamageDeps {
-  readonly incarnationWrites: () => readonly StateWrite[]
   readonly bootNonce: number
   readonly time: ClusterClock
   readonly clockRecord: ClockRecord
@@ -122,8 +122,10 @@ export function openReplicaServices(
     broadcast: deps.broadcastDigests,
     onDamage: ({ group }, reason) => damaged.mark(group, reason)
   })
+  const histories = new SavedHistories({ ...options, host, map: deps.map })
   const checks = { verifier, consistencyCheck, damaged }
-  return { log, cache, host, flusher, snapshots, scans, backupReads, ...checks, staleness, tick }
+  const readers = { scans, backupReads, staleness, histories }
+  return { log, cache, host, flusher, snapshots, ...readers, ...checks, tick }
 }
 
 function createHost(

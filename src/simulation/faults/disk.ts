@@ -2,13 +2,12 @@ import type { Random } from '../../platform/random.ts'
 import { DATA_PREFIX } from '../../state/row-keys.ts'
 import { subKeyOf } from '../../storage/store-keys.ts'
 import type { SimulatedCluster } from '../cluster.ts'
-import type { DiskImage } from '../disk.ts'
-import { detectsRollback, type FileRange, verifiableRanges } from '../disk-state.ts'
+import { type FileRange, verifiableRanges } from '../disk-state.ts'
 import type { SimulatedNode } from '../node.ts'
 import type { Process } from '../simulator.ts'
-import type { StoreImage } from '../state-store.ts'
 import { Violation } from '../violation.ts'
 import { between, canLose, type DurationRange, pick } from './fault.ts'
+import { OldImage } from './old-image.ts'
 import { restartIfDown } from './process.ts'
 
 const TRANSIENT = ['full-disk'] as const
@@ -39,7 +38,7 @@ const PAUSE_MS = [200, 4_000] as const
 const FULL_MS = [200, 4_000] as const
 const DOWNTIME_MS = [50, 4_000] as const
 /** The age of the disk copy that the `old-image` fault restores. */
-const IMAGE_AGE_MS = [1_500, 8_000] as const
+const IMAGE_AGE_MS = [300, 6_000] as const
 /** Files that are replaced atomically. */
 const SMALL_FILES = ['identity.json', 'cluster-map', 'founding-map'] as const
 
@@ -217,28 +216,28 @@ export class DiskFaults {
   }
 
   /**
-   * Copies the log and the store at different times, and later restores both copies. Skips the
-   * restore unless all peers have durably recorded a newer state, and so can detect the rollback.
+   * Copies the node's data, and later restores the copy. Skips the restore unless all peers have
+   * seen the node since, because the others may accept it and lose data.
    */
   #scheduleRollback(node: SimulatedNode): boolean {
-    let store: StoreImage = node.store.image()
-    let disk: DiskImage = node.disk.image()
-    this.#after([0, 300], 'second half of an image', () => {
-      if (this.#random.below(2) === 0) store = node.store.image()
-      else disk = node.disk.image()
+    const image = new OldImage(this.#cluster, node, {
+      random: this.#random,
+      process: this.#process
     })
     this.#after(IMAGE_AGE_MS, 'restore an image', () => {
       const { nodes, intactNodes } = this.#cluster
-      if (this.#stopped || nodes.some(({ diskLoss }) => diskLoss !== undefined)) return
-      if (!intactNodes.includes(node) || !canLose(this.#cluster, node)) return
-      const others = intactNodes.filter((other) => other !== node)
-      if (!others.every((other) => detectsRollback(other, disk))) return
+      const mayRestore =
+        !this.#stopped &&
+        nodes.every(({ diskLoss }) => diskLoss === undefined) &&
+        intactNodes.includes(node) &&
+        canLose(this.#cluster, node) &&
+        image.isKnownToAll
+      if (!mayRestore) {
+        image.discard()
+        return
+      }
       this.#count('old-image')
-      this.#damageAtRest(node, 'old-image', () => {
-        node.disk.restore(disk)
-        node.store.restore(store)
-        return true
-      })
+      this.#damageAtRest(node, 'old-image', () => image.restore())
     })
     return false
   }

@@ -6,6 +6,7 @@ import type { DataOperation } from '../../../src/protocol/key-operation.ts'
 import { spanOfPrefix } from '../../../src/protocol/scan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import type { NodeLimits } from '../../../src/server/limits.ts'
+import type { SimulatedClient } from '../../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
@@ -166,13 +167,77 @@ test('bookmarkable: progress events arrive at the start and periodically', () =>
   const fixture = new WatchFixture('bookmarkable')
   fixture.put('a1', 'before')
   fixture.watch({})
-  expect(fixture.drain(3_000)).toEqual([{ type: 'progress', cursor: fixture.watcher.cursor }])
+  expect(fixture.drain(3_000)).toMatchObject([{ type: 'progress', cursor: fixture.watcher.cursor }])
   fixture.put('a1', 'after')
   const later = fixture.drain(21_000)
   expect(changesOf(later)).toEqual(['a1 after'])
   expect(later.filter(({ type }) => type === 'progress').length).toBeGreaterThanOrEqual(2)
   fixture.watch({ from: cursorAfter(later) })
   expect(changesOf(fixture.drain(3_000))).toEqual([])
+})
+
+test.each([1, 20])('progress says how long no node has answered one of %i watches', (count) => {
+  const fixture = new WatchFixture('staleness')
+  // Beyond eight watches, polls are long.
+  const { router } = fixture.cluster.clients[0] as SimulatedClient
+  const spec = { span: spanOfPrefix(utf8('b')), groupsOf: () => [1], timeoutMs: 5_000 }
+  const preferredNode = fixture.cluster.nodes[0]?.name
+  for (let i = 1; i < count; i++) new Watcher(router, { ...spec, preferredNode }, () => {}).start()
+  fixture.cluster.run(500)
+  fixture.watch({ preferredNode })
+  const stalenessWithin = (ms: number): readonly number[] =>
+    fixture.drain(ms).flatMap((item) => (item.type === 'progress' ? [item.staleness] : []))
+  expect(Math.max(...stalenessWithin(16_000))).toBeLessThan(2_500)
+  for (const node of fixture.cluster.nodes) node.kill()
+  const [, second = 0] = stalenessWithin(10_000)
+  expect(second).toBeGreaterThan(8_500)
+  expect(second).toBeLessThan(12_000)
+  fixture.cluster.boot()
+  expect(stalenessWithin(15_000).at(-1)).toBeLessThan(2_500)
+})
+
+function restartAll({ cluster }: WatchFixture, whileDown = (_: SimulatedNode): void => {}): void {
+  for (const node of cluster.nodes) node.stop()
+  expect(cluster.runTo(10_000, () => cluster.nodes.every(({ server }) => !server))).toBe(true)
+  cluster.nodes.forEach(whileDown)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+}
+
+test('watches and cursors survive orderly restarts of all nodes', () => {
+  const fixture = new WatchFixture('restart')
+  const from = cursorAfter(fixture.drain(100))
+  const large = 'x'.repeat(5_000)
+  fixture.put('a', large)
+  fixture.write({ type: 'delete', key: utf8('a') })
+  for (let round = 0; round < 2; round++) {
+    for (let i = 0; i < 8; i++) fixture.put(`b${i}`, 'unwatched')
+    restartAll(fixture)
+  }
+  fixture.put('a', 'new')
+  const all = [`a ${large}`, 'a deleted', 'a new']
+  expect(changesOf(fixture.drain())).toEqual(all)
+  fixture.watch({ from })
+  expect(changesOf(fixture.drain())).toEqual(all)
+})
+
+test.each(['damaged', 'outdated'])('a saved history that is %s hides no change', (problem) => {
+  const fixture = new WatchFixture('saved')
+  const from = cursorAfter(fixture.drain(100))
+  fixture.watcher.close()
+  for (let i = 0; i < 8; i++) fixture.put(`b${i}`, 'unwatched')
+  const first = new Map<SimulatedNode, Uint8Array | undefined>()
+  restartAll(fixture, (node) => first.set(node, node.disk.image().get('watch-history')))
+  fixture.put('a', 'new')
+  fixture.cluster.run(2_000)
+  restartAll(fixture, (node) => {
+    const old = first.get(node) as Uint8Array
+    if (problem === 'damaged') node.disk.flipBit('watch-history', 100)
+    else node.disk.restore(new Map([...node.disk.image(), ['watch-history', old]]))
+  })
+  fixture.watch({ from })
+  fixture.drain(8_000)
+  expect(fixture.watcher.failure?.code).toBe('compacted')
 })
 
 test('overwriting an expired key reports the expiry and then the put', () => {

@@ -68,7 +68,7 @@ async function open(setUp: (watch: FakeWatch) => void = () => {}): Promise<strin
   return String(server.url)
 }
 
-const progress = (cursor: string): WatchItem => ({ type: 'progress', cursor })
+const progress = (cursor: string): WatchItem => ({ type: 'progress', cursor, staleness: 7 })
 
 const change = (key: string, value: string | undefined, cursor: string): WatchItem => {
   const bytes = value === undefined ? undefined : utf8(value)
@@ -94,7 +94,9 @@ test('each change is sent as an event with its cursor', async () => {
   const response = await fetch(`${url}v1/watch?prefix=user:`)
   expect(response.status).toBe(200)
   expect(response.headers.get('content-type')).toBe('text/event-stream')
-  expect(await read(response, '\n\n')).toBe('event: progress\nid: 1-a-1-0\ndata: {}\n\n')
+  expect(await read(response, '\n\n')).toBe(
+    'event: progress\nid: 1-a-1-0\ndata: {"staleness":7}\n\n'
+  )
   const [watch] = watches
   watch?.emit(change('user:1', 'Ada', '1-a-1-4'), change('user:2', undefined, '1-a-1-5'))
   expect(await read(response, 'expired":true}\n\n')).toBe(
@@ -126,7 +128,9 @@ test('a transient failure returns 200 and only delays the first event', async ()
   const [first, second] = watches
   expect([first?.isClosed, second?.request.from]).toEqual([true, '1-a-1-7'])
   second?.emit(progress('1-a-1-9'))
-  expect(await read(response, 'data: {}\n\n')).toMatch(/^: waiting.*\n\nevent: progress/)
+  expect(await read(response, 'data: {"staleness":7}\n\n')).toMatch(
+    /^: waiting.*\n\nevent: progress/
+  )
   await response.body?.cancel()
   await poll(() => second?.isClosed).toBe(true)
 })

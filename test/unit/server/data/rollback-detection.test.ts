@@ -1,119 +1,112 @@
 import { expect, test } from 'vitest'
-import type { StateWrite } from '../../../../src/platform/state-store.ts'
-import { ClusterClock } from '../../../../src/server/cluster/cluster-clock.ts'
-import { ClockRecord } from '../../../../src/server/data/clock-record.ts'
-import {
-  incarnationKey,
-  LOG_END_KEY,
-  readRecord,
-  recordWrite
-} from '../../../../src/server/data/node-records.ts'
-import { NodeRecords, RollbackDetector } from '../../../../src/server/data/rollback-detection.ts'
+import { seededRandom } from '../../../../src/platform/random.ts'
+import { BOOTS_MAX } from '../../../../src/protocol/handshake.ts'
+import { incarnationKey, recordWrite } from '../../../../src/server/data/node-records.ts'
+import { RollbackDetector } from '../../../../src/server/data/rollback-detection.ts'
+import { SimulatedDisk } from '../../../../src/simulation/disk.ts'
+import { Simulator } from '../../../../src/simulation/simulator.ts'
 
-const STORE = '0123456789abcdef0123456789abcdef'
-const incarnation = (bootCount: number, bootNonce: number, durableSequence: number) => ({
-  storeId: STORE,
+const PEER = '0123456789abcdef0123456789abcdef'
+const OWN = 'f'.repeat(32)
+
+type Numbers = readonly [bootCount: number, bootNonce: number, durableSequence: number]
+
+const boot = ([bootCount, bootNonce, durableSequence]: Numbers) => ({
+  storeId: PEER,
   bootCount,
   bootNonce,
   durableSequence
 })
+const hello = (own: Numbers, ...history: Numbers[]) => ({ ...boot(own), boots: history.map(boot) })
 
-class MemoryStore {
-  readonly #values = new Map<string, Uint8Array>()
-
-  write(writes: readonly StateWrite[]): void {
-    for (const { key, value } of writes)
-      if (value !== undefined) this.#values.set(String(key), value)
+function machine(oldRecord?: Numbers) {
+  const sim = new Simulator('rollback detection')
+  const disk = new SimulatedDisk(sim, 'disk')
+  const store = { get: () => oldRecord && recordWrite(incarnationKey(PEER), oldRecord).value }
+  let bootCount = 0
+  const start = (isRelevant = true): RollbackDetector => {
+    const process = sim.spawn(`boot ${++bootCount}`)
+    disk.attach(process)
+    const detector = new RollbackDetector({ disk, store, clock: process.clock })
+    const log = { durableSequence: 10 * bootCount, touch: () => {}, commit: () => {} }
+    const own = { storeId: OWN, bootCount, bootNonce: bootCount, log }
+    detector.start({ ...own, isActive: () => true, isRelevant: () => isRelevant })
+    return detector
   }
-
-  get(key: Uint8Array): Uint8Array | undefined {
-    return this.#values.get(String(key))
-  }
+  return { sim, disk, start }
 }
 
-const isMember = (): boolean => true
-
 test('a disk is stale with a lower boot count, another nonce or a shorter log', () => {
-  const detector = new RollbackDetector(new MemoryStore())
-  expect(detector.isStale(incarnation(3, 30, 100))).toBe(false)
-  detector.observe(incarnation(3, 30, 100))
-  expect(detector.isStale(incarnation(3, 30, 90))).toBe(false)
-  expect(detector.isStale(incarnation(3, 31, 100))).toBe(true)
-  expect(detector.isStale(incarnation(2, 20, 100))).toBe(true)
-  expect(detector.isStale(incarnation(4, 40, 99))).toBe(true)
-  expect(detector.isStale(incarnation(4, 40, 100))).toBe(false)
-  detector.advance(STORE, 150)
-  expect(detector.isStale(incarnation(4, 40, 149))).toBe(true)
-  detector.advance(STORE, 120)
-  expect(detector.isStale(incarnation(4, 40, 149))).toBe(true)
-  detector.observe(incarnation(4, 40, 150))
-  expect(detector.isStale(incarnation(3, 30, 150))).toBe(true)
+  const detector = machine().start()
+  expect(detector.isStale(hello([3, 30, 100]))).toBe(false)
+  detector.observe(hello([3, 30, 100]))
+  expect(detector.isStale(hello([3, 30, 90]))).toBe(false)
+  expect(detector.isStale(hello([3, 31, 100]))).toBe(true)
+  expect(detector.isStale(hello([2, 20, 100]))).toBe(true)
+  expect(detector.isStale(hello([4, 40, 99]))).toBe(true)
+  expect(detector.isStale(hello([4, 40, 100]))).toBe(false)
+  detector.advance(PEER, 150)
+  detector.advance(PEER, 120)
+  expect(detector.isStale(hello([4, 40, 149]))).toBe(true)
+  detector.observe(hello([4, 40, 150]))
+  expect(detector.isStale(hello([3, 30, 150]))).toBe(true)
 })
 
-test('observations are written once and survive a restart', () => {
-  const store = new MemoryStore()
-  const detector = new RollbackDetector(store)
-  detector.observe(incarnation(3, 30, 100))
-  store.write(detector.takeWrites(isMember))
-  expect(detector.takeWrites(isMember)).toEqual([])
-  detector.observe(incarnation(3, 30, 100))
-  expect(detector.takeWrites(isMember)).toEqual([])
-  detector.advance(STORE, 101)
-  store.write(detector.takeWrites(isMember))
-  const next = new RollbackDetector(store)
-  expect(next.isStale(incarnation(4, 40, 100))).toBe(true)
-  expect(next.isStale(incarnation(3, 31, 101))).toBe(true)
-  expect(next.isStale(incarnation(4, 40, 101))).toBe(false)
+test('a copy does not catch up by restarting or by writing', () => {
+  const detector = machine().start()
+  detector.observe(hello([3, 30, 100]))
+  expect(detector.isStale(hello([5, 50, 900], [3, 31, 100], [4, 40, 200]))).toBe(true)
+  expect(detector.isStale(hello([4, 40, 900], [3, 30, 50], [4, 40, 99]))).toBe(true)
+  expect(detector.isStale(hello([5, 50, 900], [3, 30, 50], [4, 40, 100]))).toBe(false)
+  // An older version ran during boots 3 and 4.
+  expect(detector.isStale(hello([5, 50, 900], [2, 20, 10], [5, 50, 800]))).toBe(false)
 })
 
-test('non-members are not stored and can be forgotten', () => {
-  const detector = new RollbackDetector(new MemoryStore())
-  detector.observe(incarnation(3, 30, 100))
-  expect(detector.takeWrites(() => false)).toEqual([])
-  detector.forget(STORE)
-  expect(detector.isStale(incarnation(1, 1, 1))).toBe(false)
+test('a hello survives a power cut at once, and a status after the next sync', () => {
+  const { sim, disk, start } = machine()
+  start().observe(hello([3, 30, 100]))
+  disk.crash(seededRandom('first'))
+  const second = start()
+  expect(second.isStale(hello([3, 31, 100]))).toBe(true)
+  second.advance(PEER, 101)
+  disk.kill()
+  const third = start()
+  expect(third.isStale(hello([4, 40, 100]))).toBe(true)
+  third.advance(PEER, 102)
+  third.tick(0, 1_000)
+  sim.runUntil(100)
+  expect(disk.durable('boots')).toHaveLength(disk.size('boots'))
 })
 
-test('a corrupted record is reported as damage', () => {
-  const key = incarnationKey(STORE)
-  const { value } = recordWrite(key, [3, 30, 100]) as { value: Uint8Array }
-  for (let bit = 0; bit < value.length * 8; bit++) {
-    const corrupted = value.slice()
-    corrupted[bit >> 3] = (corrupted[bit >> 3] as number) ^ (1 << (bit & 7))
-    expect(() => readRecord({ get: () => corrupted }, key, 3)).toThrow('damaged')
-  }
-  for (let length = 0; length < value.length; length++) {
-    expect(() => readRecord({ get: () => value.subarray(0, length) }, key, 3)).toThrow('damaged')
-  }
-  // The checksum covers the key.
-  expect(() => readRecord({ get: () => value }, LOG_END_KEY, 3)).toThrow('damaged')
-  expect(readRecord({ get: () => value }, key, 3)).toEqual([3, 30, 100])
+test('the file stays small, and a damaged record hides no other', () => {
+  const { disk, start } = machine()
+  const detector = start()
+  detector.observe(hello([3, 30, 0]))
+  for (let sequence = 1; sequence <= 5_000; sequence++) detector.advance(PEER, sequence)
+  expect(disk.size('boots')).toBeLessThan(100_000)
+  disk.flipBit('boots', 1_000)
+  expect(start().lastSeen(PEER)?.durableSequence).toBe(5_000)
 })
 
-test('records are written with a flush, or trigger one after ten seconds', () => {
-  let now = 0
-  const log = { durableSequence: 5 }
-  const clock = { monotonic: () => now, wall: () => now }
-  const time = new ClusterClock(clock)
-  const clockRecord = new ClockRecord({ get: () => undefined }, clock, undefined)
-  const clockWrite = (): StateWrite => clockRecord.write(time)
-  const writes: StateWrite[] = []
-  const records = new NodeRecords({
-    clock,
-    log,
-    incarnationWrites: () => writes.splice(0),
-    time,
-    clockRecord
-  })
-  expect(records.due).toBe(true)
-  expect(records.take()).toEqual([recordWrite(LOG_END_KEY, [5]), clockWrite()])
-  expect(records.take()).toEqual([])
-  now = 9_999
-  expect(records.due).toBe(false)
-  now = 10_000
-  expect(records.due).toBe(true)
-  log.durableSequence = 6
-  writes.push(recordWrite(incarnationKey(STORE), [1, 2, 3]))
-  expect(records.take()).toHaveLength(3)
-  expect(records.due).toBe(false)
+test('the history has the latest boots with the log position at each start', () => {
+  const { start } = machine()
+  for (let i = 0; i < BOOTS_MAX; i++) start()
+  const { boots } = start()
+  expect(boots).toHaveLength(BOOTS_MAX)
+  expect(boots[0]).toMatchObject({ bootCount: 2, bootNonce: 2, durableSequence: 20 })
+})
+
+test('the record of an older version counts, if it is the later one', () => {
+  const { start } = machine([3, 30, 100])
+  const detector = start()
+  expect(detector.isStale(hello([4, 40, 99]))).toBe(true)
+  detector.observe(hello([4, 40, 100]))
+  expect(start().lastSeen(PEER)?.bootCount).toBe(4)
+})
+
+test('nodes that have left are forgotten', () => {
+  const { start } = machine()
+  start().observe(hello([3, 30, 100]))
+  start(false).observe({ ...hello([1, 1, 0]), storeId: 'e'.repeat(32) })
+  expect(start().lastSeen(PEER)).toBeUndefined()
 })

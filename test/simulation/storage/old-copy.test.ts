@@ -1,0 +1,73 @@
+import { expect, test } from 'vitest'
+import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { fill, missingKeys, startCluster } from '../harness/cluster.ts'
+
+// Goal: a member that has seen a node since its directory was copied refuses the copy. Method: the
+// member loses power before keys are written, and is the only node that runs when the copy starts.
+
+const KEYS = 10
+
+function start(seed: string) {
+  const cluster = startCluster(seed, 3, 0, { partitions: 1 })
+  cluster.run(3_000)
+  const leads = ({ server }: SimulatedNode): boolean =>
+    [...(server?.host.replicas() ?? [])].some(({ isLeader }) => isLeader)
+  // A restart of a node that leads nothing causes no writes.
+  const victim = cluster.nodes.find((node) => !leads(node)) as SimulatedNode
+  const [witness, other] = cluster.nodes.filter((node) => node !== victim) as [
+    SimulatedNode,
+    SimulatedNode
+  ]
+  const copy = () => ({ disk: victim.disk.image(), store: victim.store.image() })
+  const restore = ({ disk, store }: ReturnType<typeof copy>): void => {
+    witness.kill()
+    fill(cluster, KEYS)
+    victim.kill()
+    other.kill()
+    victim.disk.restore(disk)
+    victim.store.restore(store)
+    victim.markDiskLost('old image')
+  }
+  const expectRefused = (): void => {
+    witness.boot()
+    victim.boot()
+    cluster.run(3_000)
+    expect(victim.server).toBeUndefined()
+    expect(victim.fault?.message).toMatch(/its data directory is an older copy/)
+    victim.boot()
+    expect(victim.server, 'a refused node stays down').toBeUndefined()
+    other.boot()
+    expect(missingKeys(cluster, KEYS)).toEqual([])
+  }
+  return { cluster, victim, witness, copy, restore, expectRefused }
+}
+
+test.each([0, 3])('one hello reveals the copy of a stopped node, after %i boots', (boots) => {
+  const { cluster, victim, witness, copy, restore, expectRefused } = start('stopped')
+  victim.kill(false)
+  const image = copy()
+  cluster.run(500)
+  victim.boot()
+  const hasSeen = (): boolean => witness.server?.membership.hello(victim.name) !== undefined
+  expect(cluster.runTo(3_000, hasSeen)).toBe(true)
+  restore(image)
+  for (let i = 0; i < boots; i++) {
+    victim.boot()
+    cluster.run(2_000)
+    victim.kill()
+  }
+  expectRefused()
+})
+
+test.each([0, 350, 700])('two idle seconds reveal the copy of a running node (%i)', (phaseMs) => {
+  const { cluster, victim, copy, restore, expectRefused } = start('running')
+  cluster.run(phaseMs)
+  const image = copy()
+  cluster.run(2_000)
+  restore(image)
+  // Alone, the copy writes more log records than the witness has seen.
+  victim.boot()
+  cluster.run(10_000)
+  victim.kill()
+  expectRefused()
+})
