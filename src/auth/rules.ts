@@ -8,6 +8,7 @@ import { type ClusterChange, isOperatorChange } from '../protocol/cluster-operat
 import { decodeCommand, type Operation } from '../protocol/command.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import { type LockName, readLockName } from '../protocol/lock.ts'
+import { decodeLockSetRequest, type LockSetRequest } from '../protocol/ranges/lock-set.ts'
 import { decodePageRequests } from '../protocol/ranges/scan-batch.ts'
 import type { Request } from '../protocol/request.ts'
 import { decodeScan, type KeySpan } from '../protocol/scan.ts'
@@ -42,6 +43,8 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
       return backupAction(decodeBackupQuery(body))
     case 'evaluate':
       return redisAction('read', body)
+    case 'lock-set':
+      return lockSetAction(decodeLockSetRequest(body))
     case 'lock':
       return lockAction('lock-view', 'read', [readLockName(new ByteReader(body))])
     case 'await-grant':
@@ -75,6 +78,8 @@ export function actionOfCall(call: CallOperation): Action {
       return backupAction(call.query)
     case 'evaluate':
       return redisAction('read', call.body)
+    case 'lock-set':
+      return lockSetAction(call.request)
     case 'lock-view':
       return lockAction(call.kind, 'read', [call])
     case 'await-grant':
@@ -134,6 +139,17 @@ export function acquireAction({
   if (!guard) return lockAction('acquire', 'write', [{ key, guard }])
   const permission = shared ? 'read' : 'write'
   return { call: 'transaction', category: 'other', needs: [{ permission, key }] }
+}
+
+/** Renewing and releasing need no permission: only the transaction knows its random id. */
+function lockSetAction(request: LockSetRequest): Action {
+  const { shared = [], exclusive = [], spans = [] } = request.type === 'acquire' ? request : {}
+  const needs = [
+    ...shared.map((key): Need => ({ permission: 'read', key })),
+    ...exclusive.map((key): Need => ({ permission: 'write', key })),
+    ...spans.map((span): Need => ({ permission: 'read', span }))
+  ]
+  return { call: 'transaction', category: 'other', needs }
 }
 
 function actionOfCommand(operation: Operation): Action {

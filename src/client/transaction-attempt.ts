@@ -1,5 +1,5 @@
 import type { RetryLoop } from '../operations/retry-loop.ts'
-import type { StreamQuery } from '../operations/scan.ts'
+import type { StreamEntry, StreamQuery } from '../operations/scan.ts'
 import { readAll } from '../operations/snapshot-read.ts'
 import {
   type Condition,
@@ -126,8 +126,13 @@ export class Attempt {
     const query = { ...target, limit, reverse, keysOnly, consistency: 'strong' } as const
     const scan = new TransactionScan(query, this.writes, partitions)
     this.#scans.push(scan)
-    const read = (stored: StreamQuery) =>
-      iterateScan(context, stored, { timeoutMs, signal: this.signal, decode: (entry) => entry })
+    const { signal } = this
+    const lock = () =>
+      new Promise<void>((resolve) => this.#retryLoop.beforeScan(scan.spans, resolve))
+    async function* read(stored: StreamQuery): AsyncGenerator<StreamEntry> {
+      await lock()
+      yield* iterateScan(context, stored, { timeoutMs, signal, decode: (entry) => entry })
+    }
     const onAdvance = (keys: number): void => this.#countScanned(keys)
     return scan.entries({ read, onAdvance }, scanDecoder<V, T>(namespace, keysOnly))
   }

@@ -1,3 +1,4 @@
+import type { GroupSpan } from '../operations/lock-sets/transaction-locks.ts'
 import type { ScanPrefix, StreamEntry, StreamQuery } from '../operations/scan.ts'
 import { compareBytes } from '../protocol/bytes.ts'
 import type { GroupId } from '../protocol/ids.ts'
@@ -62,6 +63,14 @@ export class TransactionScan {
       }
     }
     this.#ownWrites.sort((a, b) => this.#compare(b, a))
+  }
+
+  /** All that the scan may read, however far it gets. */
+  get spans(): readonly GroupSpan[] {
+    return this.#prefixes.flatMap(({ bytes, groups }) => {
+      const { start, end } = prefixedSpan(bytes, this.#query.span)
+      return groups.map((group) => ({ group, start, end }))
+    })
   }
 
   async *entries<E>(

@@ -14,6 +14,8 @@ const CALLS_WAITING_MAX = 65_536
 /** A router, and the state that all transactions and locks of one client share. */
 export interface CallContext extends BaseContext {
   readonly view: ClusterView | undefined
+  /** Replaces `limiter` for transactions that hold locks, because the others may wait for them. */
+  readonly holderLimiter: Semaphore
   readonly keyQueues: KeyQueues
   readonly contendedKeys: ContendedKeys
   readonly locks: LockManager
@@ -32,6 +34,7 @@ export function createCallContext(
   }
   return {
     ...base,
+    holderLimiter: new Semaphore(callsInFlightMax, CALLS_WAITING_MAX),
     keyQueues: new KeyQueues(),
     contendedKeys: new ContendedKeys(),
     locks: new LockManager(base),

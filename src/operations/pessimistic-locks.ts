@@ -16,7 +16,7 @@ interface PessimisticLock {
 }
 
 /**
- * Locks the keys of a transaction that keeps being aborted, so that it cannot starve. Isolation
+ * Locks a few keys through the log, in a cluster that is too old for TransactionLocks. Isolation
  * does not depend on these locks. They cannot deadlock, because transactions acquire them in byte
  * order and wait for nothing else meanwhile.
  * Each lock costs a log sync, and one is usually enough, since conflicting transactions tend to use

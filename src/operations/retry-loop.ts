@@ -1,6 +1,7 @@
 import type { Cancel } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
+import { LOCK_SETS_SINCE } from '../protocol/formats.ts'
 import type { IdempotentTransaction } from '../protocol/idempotency.ts'
 import type { AbortReason } from '../protocol/result.ts'
 import { keysOfWork, type Work } from '../protocol/transaction.ts'
@@ -9,9 +10,10 @@ import type { CallOperation, CallOutcome, RequestOptions } from '../routing/type
 import type { CallContext } from './call-context.ts'
 import { handOver } from './hand-over.ts'
 import type { KeyModes, QueueSlot } from './key-queues.ts'
+import { type GroupSpan, type LockNeeds, TransactionLocks } from './lock-sets/transaction-locks.ts'
 import { PessimisticLocks } from './pessimistic-locks.ts'
-import { QueuedCall } from './queued-call.ts'
-import { nameOfKey, type ReadKey } from './transaction-steps.ts'
+import { type Caller, QueuedCall } from './queued-call.ts'
+import { keyModesOf, nameOfKey, type ReadKey, sharedModes } from './transaction-steps.ts'
 
 /** Called without an error when the transaction may proceed. */
 export type OnReady = (error: Failure | undefined) => void
@@ -24,13 +26,17 @@ const BACK_OFF: BackOffPolicy = { firstMs: 5, maxMs: 500, jitter: 'full' }
 const IN_ORDER_FROM = 3
 /** After this many conflicts, a transaction locks its keys. */
 const PESSIMISTIC_AFTER = 3
+/** After this share of the timeout, one conflict is enough. */
+const PESSIMISTIC_SHARE = 1 / 8
 /** A retry needs this much time left to commit; with less, its outcome would likely be unknown. */
 const COMMIT_MS_MIN = 50
 /**
- * A transaction holds its locks and its place in the key queues for at most this long, because its
- * callback may be slow, or may be waiting for another transaction on the same keys.
+ * A transaction holds its locks and its place in the key queues for twice as long as its last
+ * attempt took, within these bounds. There is a limit because its callback may be waiting for
+ * another transaction on the same keys. The maximum is below the default timeout of a write.
  */
-const HOLD_MS_MAX = 2_000
+const HOLD_MS = { min: 2_000, max: 4_000 }
+const NO_MODES: KeyModes = new Map()
 
 /** Reported instead of sending a commit that would probably fail on another transaction's locks. */
 const ABORTED_BY_LOCK: CallOutcome = {
@@ -52,6 +58,8 @@ const ABORT_TEXTS: Readonly<Record<AbortReason, string>> = {
   absent: 'a required key did not exist'
 }
 
+type Commit = Work & { readonly idempotent?: IdempotentTransaction | undefined }
+
 interface Pause {
   readonly stop: Cancel
   readonly onReady: OnReady
@@ -71,6 +79,12 @@ export class RetryLoop {
   #pause: Pause | undefined
   #queueEntry: QueueEntry | undefined
   #locks: PessimisticLocks | undefined
+  /** Defined from the first attempt that takes lock sets. All later attempts take them too. */
+  #lockSets: TransactionLocks | undefined
+  /** The ranges that the current attempt has begun to scan. */
+  #scanned: GroupSpan[] = []
+  #attemptAt: number
+  #holdMs: number = HOLD_MS.min
   #stopHoldTimer: Cancel = () => {}
   #isCancelled = false
   #isDone = false
@@ -85,7 +99,8 @@ export class RetryLoop {
   constructor(context: CallContext, options: RequestOptions) {
     this.context = context
     this.options = options
-    this.#deadline = context.clock.monotonic() + options.timeoutMs
+    this.#attemptAt = context.clock.monotonic()
+    this.#deadline = this.#attemptAt + options.timeoutMs
   }
 
   get remainingMs(): number {
@@ -96,13 +111,57 @@ export class RetryLoop {
     return this.#isDone
   }
 
+  get isLocked(): boolean {
+    return this.#lockSets?.priority !== undefined
+  }
+
+  /** Whether there is no time for further optimistic attempts. */
+  get isLate(): boolean {
+    return this.remainingMs < this.options.timeoutMs * (1 - PESSIMISTIC_SHARE)
+  }
+
+  /** Whether the cluster can lock any number of keys and ranges. */
+  get hasLockSets(): boolean {
+    return (this.context.view?.map.clusterVersion ?? 0) >= LOCK_SETS_SINCE
+  }
+
+  /** Call before reading. An attempt that holds locks first locks the keys that are new to it. */
+  beforeRead(keys: readonly Uint8Array[], proceed: () => void): void {
+    if (this.isLocked) this.#lockSets?.extend({ modes: sharedModes(keys), spans: [] }, proceed)
+    else proceed()
+  }
+
+  /** Like `beforeRead`. If the next attempt takes locks, it begins with these ranges. */
+  beforeScan(spans: readonly GroupSpan[], proceed: () => void): void {
+    for (const span of spans) this.#scanned.push(span)
+    if (this.isLocked) this.#lockSets?.extend({ modes: NO_MODES, spans }, proceed)
+    else proceed()
+  }
+
+  /** The calls of a lock holder must not queue behind those that wait for its locks. */
+  get #caller(): Caller {
+    if (!this.isLocked) return this
+    const { call, clock, timers, random, holderLimiter: limiter } = this.context
+    const [remainingMs, isDone] = [() => this.remainingMs, () => this.#isDone]
+    return {
+      context: { call, clock, timers, random, limiter },
+      options: { ...this.options, admitted: true },
+      get remainingMs() {
+        return remainingMs()
+      },
+      get isDone() {
+        return isDone()
+      }
+    }
+  }
+
   call(operation: CallOperation, done: (outcome: CallOutcome) => void): Cancel {
     const error = this.#stopReason()
     if (error !== undefined) {
       done({ ok: false, failure: error })
       return () => {}
     }
-    const call = new QueuedCall(this, operation, (outcome) => {
+    const call = new QueuedCall(this.#caller, operation, (outcome) => {
       this.#calls.delete(call)
       done(this.#explainTimeout(outcome))
     })
@@ -129,33 +188,44 @@ export class RetryLoop {
     return { ok: false, failure: this.#contention(why) }
   }
 
-  transact(
-    {
-      checks,
-      writes,
-      idempotent
-    }: Work & { readonly idempotent?: IdempotentTransaction | undefined },
-    done: (outcome: CallOutcome) => void
-  ): void {
+  transact(commit: Commit, done: (outcome: CallOutcome) => void): void {
+    if (!this.isLocked) {
+      this.#commit(commit, done)
+      return
+    }
+    const checked = commit.checks.filter((check) => check.type !== 'lock' && check.type !== 'range')
+    const modes = keyModesOf(keysOf(checked), keysOf(commit.writes))
+    this.#lockSets?.extend({ modes, spans: [] }, () => this.#commit(commit, done))
+  }
+
+  #commit({ checks, writes, idempotent }: Commit, done: (outcome: CallOutcome) => void): void {
     if (this.#lastAbort !== undefined && !this.#isCancelled && this.remainingMs < COMMIT_MS_MIN) {
       done({ ok: false, failure: this.#contention(this.#lastAbort) })
       return
     }
-    if (this.#locks === undefined && this.#isContended({ checks, writes })) {
+    const hasTakenLocks = this.#locks !== undefined || this.#lockSets !== undefined
+    if (!hasTakenLocks && this.#isContended({ checks, writes })) {
       done(ABORTED_BY_LOCK)
       return
     }
-    const inOrder = ++this.#commitsSent >= IN_ORDER_FROM
+    // A priority ends the locks in the commit's groups, so a mere check of fences must have none.
+    const usesKeys = writes.length > 0 || checks.some(({ type }) => type !== 'lock')
+    const priority = usesKeys ? this.#lockSets?.priority : undefined
+    const inOrder = ++this.#commitsSent >= IN_ORDER_FROM && priority === undefined
     if (inOrder) probe('operations: a transaction prepares its groups in order')
     const idempotency = idempotent === undefined ? {} : { idempotent }
     const lockChecks = this.#locks?.checksFor({ checks, writes }) ?? []
     const all = lockChecks.length === 0 ? checks : [...lockChecks, ...checks]
     const slot = this.#uncontendedSlot
     const passOn = slot && handOver(this.context, slot, writes)
-    this.call({ kind: 'transact', checks: all, writes, inOrder, ...idempotency }, (outcome) => {
+    const more = priority === undefined ? idempotency : { ...idempotency, priority }
+    this.call({ kind: 'transact', checks: all, writes, inOrder, ...more }, (outcome) => {
       passOn?.(outcome)
       const isDecided = outcome.ok && outcome.kind === 'transact'
-      if (isDecided && outcome.decision.type === 'committed') this.#locks?.markReleased(lockChecks)
+      if (isDecided && outcome.decision.type === 'committed') {
+        this.#locks?.markReleased(lockChecks)
+        if (priority !== undefined) this.#lockSets?.onCommitted(outcome.groups)
+      }
       // A transaction without writes changes nothing, so its outcome is never unknown.
       const isUnknown = !outcome.ok && outcome.failure.outcome === 'unknown'
       const isReadOnly = isUnknown && writes.length === 0 && idempotent === undefined
@@ -191,33 +261,72 @@ export class RetryLoop {
     return contendedKeys.hasAny(names, clock.monotonic())
   }
 
-  retry(why: AbortReason, modes: KeyModes, onReady: OnReady): void {
-    const delayMs = backOff(this.#backOffs++, this.context.random, BACK_OFF)
-    const resumeAt = this.context.clock.monotonic() + delayMs
+  /** Prepares the next attempt. With `mustLock`, that attempt takes locks in any case. */
+  retry(why: AbortReason, modes: KeyModes, proceed: OnReady, mustLock = false): void {
+    const { clock, random } = this.context
+    const now = clock.monotonic()
+    const resumeAt = now + backOff(this.#backOffs++, random, BACK_OFF)
+    const spans = this.#scanned.splice(0)
+    this.#holdMs = Math.min(HOLD_MS.max, Math.max(HOLD_MS.min, 2 * (now - this.#attemptAt)))
     this.#lastAbort = why
     this.#aborts++
     if (isConflict(why)) this.#conflicts++
+    this.#lockSets?.release()
     if (resumeAt >= this.#deadline) {
       this.releaseKeys()
-      onReady(this.#contention(why))
+      proceed(this.#contention(why))
       return
     }
-    const afterBackOff: OnReady = (error) => {
-      const waitMs = resumeAt - this.context.clock.monotonic()
-      if (error !== undefined || waitMs <= 0) onReady(error)
-      else this.#wait(waitMs, () => this.#stopReason(), onReady)
+    const onReady: OnReady = (error) => {
+      this.#attemptAt = clock.monotonic()
+      proceed(error)
     }
-    const isStuck = this.#locks !== undefined || this.#conflicts >= PESSIMISTIC_AFTER
-    const needsLocks = why === 'guarded' || (isConflict(why) && isStuck)
+    const afterBackOff = this.#notBefore(resumeAt, onReady)
+    const isStuck = this.#locks !== undefined || this.#conflicts >= PESSIMISTIC_AFTER || this.isLate
+    const needsLocks = mustLock || why === 'guarded' || (isConflict(why) && isStuck)
     const next: OnReady = (error) => {
-      if (error === undefined && needsLocks) this.#lockKeys(modes, { onReady, afterBackOff })
-      else afterBackOff(error)
+      if (error !== undefined || (!needsLocks && this.#lockSets === undefined)) afterBackOff(error)
+      else if (this.hasLockSets) this.#takeLockSets({ modes, spans }, resumeAt, onReady)
+      else this.#lockKeys(modes, { onReady, afterBackOff })
     }
     // Do not queue again while holding locks: a transaction ahead may be waiting for those locks.
     if (this.#locks?.cover(modes)) next(undefined)
     // Join the key queues before the back-off, so that transactions retry in the order in which
     // they were aborted.
     else this.acquireKeys(modes, next)
+  }
+
+  #notBefore(resumeAt: number, onReady: OnReady): OnReady {
+    return (error) => {
+      const waitMs = resumeAt - this.context.clock.monotonic()
+      if (error !== undefined || waitMs <= 0) onReady(error)
+      else this.#wait(waitMs, () => this.#stopReason(), onReady)
+    }
+  }
+
+  /**
+   * The first attempt with locks needs no back-off. A later one backs off before it takes them, so
+   * that writers need not wait meanwhile. If locking fails, the attempt runs without locks.
+   */
+  #takeLockSets(needs: LockNeeds, resumeAt: number, onReady: OnReady): void {
+    const isFirst = this.#lockSets === undefined
+    const partitions = this.context.view?.map.settings.partitions ?? 1
+    const lockSets = this.#lockSets ?? new TransactionLocks(this, partitions)
+    this.#lockSets = lockSets
+    // The cluster may have been upgraded since the last attempt.
+    this.#locks?.release()
+    this.#locks = undefined
+    const acquire: OnReady = (error) => {
+      if (error !== undefined) return onReady(error)
+      probe('operations: a transaction takes lock sets')
+      this.#wait(this.remainingMs, () => this.#contention('guarded'), onReady)
+      lockSets.acquire(needs, (isHeld) => {
+        if (isHeld) this.#startHoldTimer()
+        if (isFirst) this.#backOffs = 0
+        this.#resume(this.#stopReason())
+      })
+    }
+    this.#notBefore(isFirst ? 0 : resumeAt, acquire)(undefined)
   }
 
   /**
@@ -285,6 +394,7 @@ export class RetryLoop {
     this.#locks?.release()
     this.#locks = undefined
     this.#releaseQueueSlot()
+    this.#lockSets?.release()
   }
 
   #releaseQueueSlot(): void {
@@ -311,11 +421,11 @@ export class RetryLoop {
 
   #startHoldTimer(): void {
     this.#stopHoldTimer()
-    this.#stopHoldTimer = this.context.timers.after(HOLD_MS_MAX, () => {
+    this.#stopHoldTimer = this.context.timers.after(this.#holdMs, () => {
       probe('operations: a slow transaction releases its keys')
       // If the transaction is waiting for a pessimistic lock, it keeps the locks that it has, and
       // gives up only its place in this client's key queues.
-      if (this.#locks?.isWaiting) this.#releaseQueueSlot()
+      if (this.#locks?.isWaiting || this.#lockSets?.isWaiting) this.#releaseQueueSlot()
       else this.releaseKeys()
     })
   }
@@ -356,4 +466,8 @@ export class RetryLoop {
 
 function isConflict(why: AbortReason): boolean {
   return why === 'moved' || why === 'blocked' || why === 'guarded'
+}
+
+function keysOf(all: readonly { readonly key: Uint8Array }[]): readonly Uint8Array[] {
+  return all.map(({ key }) => key)
 }

@@ -19,12 +19,14 @@ import {
 } from './transaction-steps.ts'
 
 /**
- * The maximum number of rereads. If the keys are still changing after that, a read-only transaction
- * validates the reads instead.
+ * The maximum number of rereads. If the keys are still changing after that, they are locked. Many
+ * keys are locked after the first reread.
  */
 const REREADS_MAX = 5
 
 const READS_IN_FLIGHT_MAX = 64
+/** Writers wait for the reads of a lock holder, whose earlier attempt has shown that they fit. */
+const LOCKED_READS_IN_FLIGHT_MAX = 512
 
 /** The records at one point in time, in the order of the keys. */
 export type SnapshotOutcome =
@@ -119,13 +121,22 @@ class ReadValidator {
   reread(first: ReadSet): void {
     this.#readAll(first, (second) => {
       if (isUnchanged(first, second)) this.#succeed(second, [], undefined)
-      // No back-off: it would only give the keys more time to change.
-      else if (++this.#rereads < REREADS_MAX) this.reread(second)
-      else
-        this.#validateQueued(second, (proceed) =>
-          this.#loop.acquireKeys(modesOfReads(second), proceed)
-        )
+      else this.#onChanged(second)
     })
+  }
+
+  #onChanged(reads: ReadSet): void {
+    const loop = this.#loop
+    const isCostly = reads.size > READS_IN_FLIGHT_MAX || loop.isLate
+    const isExhausted = ++this.#rereads >= REREADS_MAX
+    if ((isExhausted || isCostly) && loop.hasLockSets)
+      this.#validateQueued(reads, (proceed) =>
+        loop.retry('moved', modesOfReads(reads), proceed, true)
+      )
+    else if (isExhausted)
+      this.#validateQueued(reads, (proceed) => loop.acquireKeys(modesOfReads(reads), proceed))
+    // No back-off: it would only give the keys more time to change.
+    else this.reread(reads)
   }
 
   /**
@@ -245,7 +256,7 @@ export function readAll(
   query: ReadQuery,
   done: (all: ReadAllOutcome) => void
 ): void {
-  new ParallelReader(loop, query, done).advance()
+  loop.beforeRead(query.keys, () => new ParallelReader(loop, query, done).advance())
 }
 
 class ParallelReader {
@@ -271,7 +282,8 @@ class ParallelReader {
     if (this.#isAdvancing) return
     this.#isAdvancing = true
     const { keys } = this.#query
-    while (!this.#isDone && this.#next < keys.length && this.#inFlight < READS_IN_FLIGHT_MAX) {
+    const inFlightMax = this.#loop.isLocked ? LOCKED_READS_IN_FLIGHT_MAX : READS_IN_FLIGHT_MAX
+    while (!this.#isDone && this.#next < keys.length && this.#inFlight < inFlightMax) {
       this.#read(this.#next++)
     }
     this.#isAdvancing = false

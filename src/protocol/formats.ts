@@ -84,6 +84,7 @@ const REQUESTS: Since<RequestKind> = {
   outcome: 1,
   lock: 1,
   'await-grant': 1,
+  'lock-set': 3,
   scan: 1,
   scans: 2,
   watch: 1,
@@ -135,6 +136,9 @@ export const PAGES_SINCE = COMMANDS.evaluate
 /** The first version in which one request can scan several groups. */
 export const SCANS_SINCE = REQUESTS.scans
 
+/** The first version in which leaders keep pessimistic locks in memory. */
+export const LOCK_SETS_SINCE = REQUESTS['lock-set']
+
 export const INSPECTION_SINCE = REQUESTS.inspect
 
 export const BACKUPS_SINCE = COMMANDS.backup
@@ -173,8 +177,8 @@ export function commandSince(operation: Operation): number {
   }
 }
 
-function workSince({ checks, writes }: Work): number {
-  let since = 1
+function workSince({ checks, writes, priority }: Work): number {
+  let since = priority === undefined ? 1 : LOCK_SETS_SINCE
   for (const { type } of checks) since = Math.max(since, CHECKS[type])
   for (const write of writes) since = Math.max(since, dataSince(write))
   return since

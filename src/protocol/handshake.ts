@@ -75,7 +75,7 @@ export const isClientCompatible = (version: number, own: number = PROTOCOL_VERSI
 /**
  * Layout: version varint · flags u8 · clusterId, nodeId, storeId texts · bootCount, bootNonce,
  * durableSequence, epoch, expect varints · count u8 · addresses · http, zone texts ·
- * for a node from version 3: count varint · bootCount, bootNonce, durableSequence varints of each boot
+ * for a node from version 3: count, then bootCount, bootNonce, durableSequence varints per boot
  *
  * From version 2 on, readers ignore trailing bytes. To add a field, append it under `if
  * (hello.version >= 2)`, and give it a default in `decodeHello` for when no bytes remain.

@@ -16,6 +16,7 @@ export type Consistency = 'strong' | 'session' | 'eventual'
  * - `outcome`: TransactionId → Result (`pending`, `ended` or `gone`), from the anchor's leader.
  * - `lock`: LockName → LockView.
  * - `await-grant`: LockEntryId of a waiter → Result (`granted` or `lost`) when the wait ends.
+ * - `lock-set`: LockSetRequest → LockSetStatus or nothing, from the leader.
  * - `scan`: ScanRequest → ScanPage.
  * - `scans`: PageRequest[] → PageReply[], for several groups of one node.
  * - `watch`: WatchQuery, which may cover several groups → WatchPage[], from any node.
@@ -47,6 +48,7 @@ export type RequestKind =
   | 'policy'
   | 'clients'
   | 'inspect'
+  | 'lock-set'
 
 /** A request from a router to a node, on a client link or a link between nodes. */
 export interface Request {
@@ -102,27 +104,32 @@ export interface Reply {
   readonly body: Uint8Array
 }
 
+/** Wire tags; they must never change. */
+const KINDS: Readonly<Record<RequestKind, number>> = {
+  get: 0,
+  mutate: 1,
+  basis: 2,
+  map: 3,
+  outcome: 4,
+  lock: 5,
+  'await-grant': 6,
+  scan: 7,
+  watch: 8,
+  position: 9,
+  prospect: 10,
+  evaluate: 11,
+  'await-keys': 12,
+  policy: 13,
+  clients: 14,
+  backup: 15,
+  scans: 16,
+  inspect: 17,
+  'lock-set': 28
+}
+const KINDS_BY_TAG: ReadonlyMap<unknown, RequestKind> = new Map(
+  (Object.keys(KINDS) as RequestKind[]).map((kind) => [KINDS[kind], kind])
+)
 /** These values are encoded as their index, so never reorder them. */
-const KINDS: readonly RequestKind[] = [
-  'get',
-  'mutate',
-  'basis',
-  'map',
-  'outcome',
-  'lock',
-  'await-grant',
-  'scan',
-  'watch',
-  'position',
-  'prospect',
-  'evaluate',
-  'await-keys',
-  'policy',
-  'clients',
-  'backup',
-  'scans',
-  'inspect'
-]
 const CONSISTENCIES: readonly Consistency[] = ['strong', 'session', 'eventual']
 const OUTCOMES: readonly ReplyOutcome[] = ['ok', 'rejected', 'unknown']
 
@@ -191,7 +198,7 @@ function headOf(request: Request): readonly unknown[] {
   return [
     FRAME.request,
     request.id,
-    KINDS.indexOf(request.kind),
+    KINDS[request.kind],
     request.clusterId,
     request.group,
     request.epoch,
@@ -210,7 +217,7 @@ export function decodeRequest(head: readonly unknown[], body: Uint8Array): Reque
   const clusterId = fields[2]
   return {
     id: asInteger(fields[0]),
-    kind: asChoice(fields[1], KINDS),
+    kind: asKind(fields[1]),
     clusterId: clusterId === '' ? '' : asHexId(clusterId),
     group: asInteger(fields[3], 0, GROUP_MAX),
     epoch: asInteger(fields[4]),
@@ -281,6 +288,12 @@ export function decodeCancel(head: readonly unknown[], body: Uint8Array): number
   const [kind, id] = asTuple(head, 2)
   if (kind !== FRAME.cancel || body.length > 0) throw new Malformed('invalid cancel frame')
   return asInteger(id)
+}
+
+function asKind(value: unknown): RequestKind {
+  const kind = KINDS_BY_TAG.get(value)
+  if (kind === undefined) throw new Malformed('unknown kind of request')
+  return kind
 }
 
 function asCode(value: unknown): AnyCode {

@@ -23,6 +23,7 @@ import {
   VALUE_BYTES_MAX
 } from './limits.ts'
 import { type LockName, readLockEntryId, writeLockEntryId } from './lock.ts'
+import { type Priority, readPriority, writePriority } from './ranges/lock-set.ts'
 import {
   RANGE_CHECKS_MAX,
   type RangeCheck,
@@ -85,6 +86,8 @@ export interface Work {
   readonly checks: readonly WorkCheck[]
   /** These must not have `ifRevision`. */
   readonly writes: readonly DataOperation[]
+  /** Set if the transaction holds lock sets. */
+  readonly priority?: Priority | undefined
 }
 
 /** The part of a transaction that runs in `group`. See Command for `knownApplied`. */
@@ -170,6 +173,8 @@ export const TRANSACTION_OPERATION = {
 export const IDEMPOTENT_OPERATION = { transact: 21, create: 22 } as const
 
 const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5, range: 6 } as const
+/** A priority is encoded like a check with this tag. */
+const PRIORITY = 7
 
 /** The public form of a transaction id: SESSION-SEQ-ANCHOR. */
 const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
@@ -325,8 +330,7 @@ function readTransact(
     isFirst = false
     const group = readGroup(reader)
     const knownApplied = reader.varint()
-    const { checks, writes } = readWork(reader, mayBeEmpty)
-    return { group, knownApplied, checks, writes }
+    return { group, knownApplied, ...readWork(reader, mayBeEmpty) }
   })
   const [first] = parts
   if (first === undefined) throw new Malformed('the transaction has no parts')
@@ -403,8 +407,9 @@ function workSize({ checks, writes }: Work): number {
 }
 
 /** Layout: count, checks · count, writes. */
-function writeWork(writer: ByteWriter, { checks, writes }: Work): void {
-  writer.varint(checks.length)
+function writeWork(writer: ByteWriter, { checks, writes, priority }: Work): void {
+  writer.varint(checks.length + (priority === undefined ? 0 : 1))
+  if (priority !== undefined) writePriority(writer.u8(PRIORITY), priority)
   for (const check of checks) writeCheck(writer, check)
   writer.varint(writes.length)
   for (const write of writes) writeDataOperation(writer, write)
@@ -438,7 +443,13 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
   // Checks come from explicit conditions, from validated reads and scans, and from pessimistic
   // locks.
   const max = 2 * TRANSACTION_OPERATIONS_MAX + RANGE_CHECKS_MAX + PESSIMISTIC_LOCKS_MAX
-  const checks = readList(reader, max, () => readCheck(reader))
+  const checks: WorkCheck[] = []
+  let priority: Priority | undefined
+  for (let i = 0, count = reader.count(max); i < count; i++) {
+    const kind = reader.u8()
+    if (kind === PRIORITY && i === 0) priority = readPriority(reader)
+    else checks.push(readCheck(reader, kind))
+  }
   const writes = readList(reader, TRANSACTION_OPERATIONS_MAX, () => {
     const write = readDataOperation(reader, reader.u8())
     if (write.ifRevision !== undefined)
@@ -447,11 +458,10 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
   })
   if (checks.length + writes.length === 0 && !mayBeEmpty)
     throw new Malformed('a part of the transaction has no checks and no writes')
-  return { checks, writes }
+  return priority === undefined ? { checks, writes } : { checks, writes, priority }
 }
 
-function readCheck(reader: ByteReader): WorkCheck {
-  const kind = reader.u8()
+function readCheck(reader: ByteReader, kind: number): WorkCheck {
   if (kind === CHECK.range) return readRangeCheck(reader)
   if (kind === CHECK.lock) {
     const { number, ...lock } = readLockEntryId(reader)

@@ -171,6 +171,7 @@ export class ReplicaHost implements ReplicaDeps {
       replica.waits.dropExpired(now)
       replica.intentWaits.tick()
       replica.lockWaits.tick()
+      replica.lockSets.tick()
       replica.writePause.tick()
       // While the disk hangs, leaders step down, or they would block their groups
       // (hashicorp/raft#503). Followers get no ticks and so do not campaign, because they could not

@@ -2,7 +2,7 @@ import { assert } from '../platform/assert.ts'
 import type { Clock } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { Placement } from '../protocol/cluster-map.ts'
-import { decodeCommand, type Operation } from '../protocol/command.ts'
+import { type Command, decodeCommand, type Operation } from '../protocol/command.ts'
 import { DECIDE_SINCE } from '../protocol/formats.ts'
 import { type GroupId, groupName, type NodeId, type ReplicaId } from '../protocol/ids.ts'
 import type { Raft } from '../raft/raft.ts'
@@ -31,6 +31,7 @@ import { LeaderReads } from './leader-reads.ts'
 import { LockWaits } from './lock-waits.ts'
 import type { HostCounts, ReplicaObserver } from './ports.ts'
 import { type OnBlocked, Proposal } from './proposals.ts'
+import { LockSets } from './ranges/lock-sets.ts'
 import { ApplyWaits, type ReadIndex } from './read-index.ts'
 import { ReplicaLocations } from './replica-locations.ts'
 import type { ReplicaView } from './replica-view.ts'
@@ -105,6 +106,7 @@ export class Replica implements ReplicaView {
   readonly checkpoints = new Checkpoints()
   readonly intentWaits: IntentWaits
   readonly lockWaits: LockWaits
+  readonly lockSets: LockSets
   readonly leaderReads: LeaderReads
   readonly writePause: WritePause
   readonly #deps: ReplicaDeps
@@ -142,6 +144,11 @@ export class Replica implements ReplicaView {
     this.writePause = new WritePause(now, (bytes, responder) => this.mutate(bytes, responder))
     this.lockWaits = new LockWaits(this, now, deps.counts)
     this.lockWaits.attach(state)
+    this.lockSets = new LockSets(this, now)
+  }
+
+  get proposedIndex(): Index {
+    return this.raft.status.lastIndex + (this.#nextProposal === undefined ? 0 : 1)
   }
 
   get isReadable(): boolean {
@@ -284,17 +291,22 @@ export class Replica implements ReplicaView {
       return
     }
     if (this.writePause.defer(command.operation, bytes, responder)) return
+    if (this.lockSets.intercepts(bytes, responder, command)) return
     const blocker = blockerOf(this.state, command.operation)
     if (blocker !== undefined && !this.intentWaits.canFollow(blocker, responder))
       this.#waitFor(blocker, bytes, responder)
     else if (isTwoPhase(command)) this.#deps.coordinate(this, command, responder)
-    else {
-      this.#addCommand(bytes, responder)
-      this.writePause.onProposed(command.operation)
-      for (const write of this.lockWaits.takeUnblocked(command)) {
-        this.#addCommand(write.bytes, write.responder)
-      }
+    else this.#accept(command, bytes, responder)
+  }
+
+  #accept(command: Command, bytes: Uint8Array, responder: Responder): void {
+    this.#addCommand(bytes, responder)
+    this.writePause.onProposed(command.operation)
+    for (const write of this.lockWaits.takeUnblocked(command)) {
+      if (this.lockSets.intercepts(write.bytes, write.responder)) continue
+      this.#addCommand(write.bytes, write.responder)
     }
+    this.lockSets.onProposed(command)
   }
 
   #addCommand(bytes: Uint8Array, responder: Responder): void {
@@ -471,6 +483,7 @@ export class Replica implements ReplicaView {
     this.#deps.onApplied(this, entries)
     this.intentWaits.onApplied()
     this.lockWaits.onApplied()
+    this.lockSets.advance()
     this.waits.onApplied(this.state.applied.index)
   }
 
@@ -492,6 +505,7 @@ export class Replica implements ReplicaView {
     this.#abandonProposals()
     this.waits.releaseCommitWaiters(false)
     this.intentWaits.rejectAll(this.notLeader())
+    this.lockSets.rejectAll(this.notLeader())
     this.writePause.rejectAll(this.notLeader())
     this.lockWaits.onLeadershipChanged()
     this.#deps.onLeadershipChanged(this)

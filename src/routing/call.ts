@@ -5,6 +5,7 @@ import type { Operation } from '../protocol/command.ts'
 import { CODES, type Failure, failure } from '../protocol/errors.ts'
 import type { GroupId, NodeId } from '../protocol/ids.ts'
 import { writeLockEntryId, writeLockName } from '../protocol/lock.ts'
+import { encodeLockSetRequest } from '../protocol/ranges/lock-set.ts'
 import type { ObservedExpiry } from '../protocol/read.ts'
 import type { Consistency, Reply } from '../protocol/request.ts'
 import { encodeScan } from '../protocol/scan.ts'
@@ -137,6 +138,7 @@ export function loadClassOf({ kind }: Pick<CallOperation, 'kind'>): LoadClass {
     case 'get':
     case 'outcome':
     case 'lock-view':
+    case 'lock-set':
     case 'await-grant':
     case 'evaluate':
     case 'await-keys':
@@ -347,6 +349,8 @@ function bodyOf(operation: CallOperation): Uint8Array | undefined {
       return encodeScan(operation.scan)
     case 'backup':
       return encodeBackupQuery(operation.query)
+    case 'lock-set':
+      return encodeLockSetRequest(operation.request)
     case 'forward':
       return operation.command
     case 'evaluate':

@@ -162,7 +162,8 @@ export class Dispatcher {
       `expected a write or a planned transaction, got a ${operation.kind} call`
     )
     const parts = plan.map(({ group, checks, writes }) => {
-      return { group, knownApplied: knownAppliedOf(this.#deps.leaders.of(group)), checks, writes }
+      const knownApplied = knownAppliedOf(this.#deps.leaders.of(group))
+      return { group, knownApplied, checks, writes, priority: operation.priority }
     })
     const { inOrder, idempotent } = operation
     const knownApplied = parts[0]?.knownApplied ?? 0

@@ -84,6 +84,7 @@ export class LeaderCache {
       case 'evaluate':
       case 'await-keys':
       case 'watch':
+      case 'lock-set':
       case 'position':
         return this.of(operation.group)
       case 'prospect':

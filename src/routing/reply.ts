@@ -10,6 +10,7 @@ import {
   type LockResult,
   type Lost
 } from '../protocol/lock.ts'
+import { decodeLockSetStatus, type LockSetStatus } from '../protocol/ranges/lock-set.ts'
 import { decodeRead, isKnownExpired, type ObservedExpiry } from '../protocol/read.ts'
 import type { Reply } from '../protocol/request.ts'
 import { type KeyResult, type Result, readResult, readStoredResult } from '../protocol/result.ts'
@@ -42,14 +43,14 @@ export function decodeOutcome(
     case 'transact':
       return readTransaction(call, route, reply, partitions)
     case 'forward':
-    case 'outcome': {
-      const result = decodeWhole(body, readResult)
-      return { ok: true, kind: operation.kind, result, group, applied }
-    }
+    case 'outcome':
+      return readForwarded(operation.kind, group, reply)
     case 'lock':
       return readLock(decodeWhole(body, readResult), group, applied)
     case 'lock-view':
       return { ok: true, kind: 'lock-view', view: decodeLockView(body), group, applied }
+    case 'lock-set':
+      return { ok: true, kind: 'lock-set', status: readLockSet(body), group, applied }
     case 'await-grant':
       return { ok: true, kind: 'await-grant', result: readWaitEnd(body), group, applied }
     case 'evaluate':
@@ -72,6 +73,11 @@ export function decodeOutcome(
   }
 }
 
+function readForwarded(kind: 'forward' | 'outcome', group: number, reply: Reply): CallOutcome {
+  const result = decodeWhole(reply.body, readResult)
+  return { ok: true, kind, result, group, applied: reply.applied }
+}
+
 function readMutation(
   { group }: GroupRoute,
   { applied, body }: Reply,
@@ -89,6 +95,9 @@ function readLock(result: Result, group: number, applied: number): CallOutcome {
     throw new Malformed(`unexpected result of a lock operation: ${result.type}`)
   return { ok: false, failure: failure('invalid_argument', result.reason) }
 }
+
+const readLockSet = (body: Uint8Array): LockSetStatus | undefined =>
+  body.length === 0 ? undefined : decodeLockSetStatus(body)
 
 function isLockResult(result: Result): result is LockResult {
   return Object.hasOwn(LOCK_RESULT, result.type)

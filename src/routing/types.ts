@@ -16,6 +16,7 @@ import type {
   LockView,
   Lost
 } from '../protocol/lock.ts'
+import type { LockSetRequest, LockSetStatus, Priority } from '../protocol/ranges/lock-set.ts'
 import type { ObservedExpiry, ReadRecord } from '../protocol/read.ts'
 import type { Consistency, Reply, Request } from '../protocol/request.ts'
 import type {
@@ -71,6 +72,7 @@ export type CallOperation =
       readonly writes: readonly DataOperation[]
       /** Prepares the groups sequentially instead of in parallel. */
       readonly inOrder: boolean
+      readonly priority?: Priority | undefined
       readonly idempotent?: IdempotentTransaction
     }
   /** A two-phase commit command, already encoded under the client's session. */
@@ -88,6 +90,7 @@ export type CallOperation =
       readonly group: GroupId
       readonly query: Uint8Array
     }
+  | { readonly kind: 'lock-set'; readonly group: GroupId; readonly request: LockSetRequest }
   | { readonly kind: 'position'; readonly group: GroupId }
   | { readonly kind: 'backup'; readonly group: GroupId; readonly query: BackupQuery }
   /** A Redis query for the group's leader. The router does not interpret it or its answer. */
@@ -202,6 +205,14 @@ export type CallOutcome =
       readonly ok: true
       readonly kind: 'lock'
       readonly result: LockResult
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'lock-set'
+      /** Only for `acquire`. */
+      readonly status: LockSetStatus | undefined
       readonly group: GroupId
       readonly applied: number
     }

@@ -92,6 +92,8 @@ export class RequestHandler implements RequestTracker {
   readonly #queues = { get: this.#createQueue(), mutate: this.#createQueue() } as const
   readonly #transferWaits = new TransferWaits<ActiveRequest>((active) => this.#resume(active))
   readonly #pacer: ReadPacer
+  /** These commits bypass admission, because the writes that wait for them may use it up. */
+  readonly #ofLockHolders = new WeakSet<Request>()
   #inFlight = 0
   #inFlightBytes = 0
   #closing = false
@@ -246,6 +248,8 @@ export class RequestHandler implements RequestTracker {
       probe('server: a client sends an internal command')
       return rejected('invalid_argument', NODES_ONLY)
     }
+    const { lockSets } = (request.kind === 'mutate' && this.#deps.host.get(request.group)) || {}
+    if (lockSets?.isOfHolder(request.body)) this.#ofLockHolders.add(request)
     const exceeded = this.#admit(request)
     return exceeded === undefined ? undefined : overloaded(exceeded)
   }
@@ -273,7 +277,8 @@ export class RequestHandler implements RequestTracker {
   }
 
   /** Returns the request's limiter, or undefined if it bypasses admission, as map queries do. */
-  #limiterOf({ kind, group, body }: Request): AdmissionLimiter | undefined {
+  #limiterOf(request: Request): AdmissionLimiter | undefined {
+    const { kind, group, body } = request
     if (kind === 'get' || kind === 'evaluate') return this.#reads
     if (kind === 'scan' || kind === 'scans') return this.#scans
     if (kind !== 'mutate' || group === SYSTEM_GROUP) return undefined
@@ -281,7 +286,7 @@ export class RequestHandler implements RequestTracker {
     const type = operationTypeOf(body)
     // Backup commands bypass the limit too. A starting backup pauses writes until its `confirm`
     // command, so that command must not queue behind them.
-    if (type === 'backup') return undefined
+    if (type === 'backup' || this.#ofLockHolders.has(request)) return undefined
     return isDecisionType(type) || isLockMaintenanceType(type) ? undefined : this.#mutations
   }
 
@@ -358,6 +363,7 @@ export class RequestHandler implements RequestTracker {
     else if (kind === 'outcome') this.#outcome(replica, body, responder)
     else if (kind === 'scan') this.#scan(replica, request, responder)
     else if (kind === 'backup') this.#deps.backupReads.handle(replica, body, responder)
+    else if (kind === 'lock-set') replica.lockSets.handle(body, responder)
     else if (kind === 'position') replica.leaderReads.position(responder)
     else if (kind === 'prospect' || kind === 'policy') this.#readSystemGroup(replica, responder)
     else if (kind !== 'get') this.#lock(replica, request, responder)

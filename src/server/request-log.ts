@@ -194,7 +194,7 @@ function keyOfCall(operation: CallOperation): Uint8Array | undefined {
 }
 
 function isLongPoll({ kind }: { readonly kind: string }): boolean {
-  return kind === 'watch' || kind === 'await-grant' || kind === 'await-keys'
+  return kind === 'watch' || kind === 'await-grant' || kind === 'await-keys' || kind === 'lock-set'
 }
 
 /** A transaction is logged under its anchor group. */

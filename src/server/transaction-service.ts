@@ -76,6 +76,7 @@ export class TransactionService implements TransactionDeps {
     this.#partAgeMsMax = timeouts.partAgeMsMax
     const deps: CoordinatorDeps = {
       ...sender,
+      unthrottled: createCommandSender(call, timeouts.stepMsMax, true),
       verifyRanges: (checks, done) =>
         verifyRanges({ call, clock, deadline: clock.monotonic() + VERIFY_TIMEOUT_MS }, checks, done)
     }
@@ -204,12 +205,16 @@ class ReplicaAnchor implements Anchor {
   }
 }
 
-function createCommandSender(call: RequestRouter['call'], stepMsMax: number): CommandSender {
+function createCommandSender(
+  call: RequestRouter['call'],
+  stepMsMax: number,
+  isUnthrottled = false
+): CommandSender {
   return {
     send: (group, command, requestedMs, done) => {
       const timeoutMs = Math.min(requestedMs, stepMsMax)
       // Commit, abort, resolve and forget commands bypass throttling, because they free resources.
-      const admitted = isDecisionType(operationTypeOf(command))
+      const admitted = isUnthrottled || isDecisionType(operationTypeOf(command))
       call({ kind: 'forward', group, command }, { timeoutMs, admitted }, (outcome) => {
         done(outcomeOfCall(outcome))
       })

@@ -5,6 +5,7 @@ import type { IdempotentTransaction } from '../protocol/idempotency.ts'
 import type { GroupId } from '../protocol/ids.ts'
 import type { DataOperation } from '../protocol/key-operation.ts'
 import type { LockName } from '../protocol/lock.ts'
+import type { LockSet } from '../protocol/ranges/lock-set.ts'
 import type { AbortReason, KeyResult, Result, Vote } from '../protocol/result.ts'
 import type { KeySpan } from '../protocol/scan.ts'
 import {
@@ -180,6 +181,15 @@ export class Transactions {
     if (writer !== undefined) return writer.ref
     const keyChecks = checks.filter(isKeyCheck)
     return (this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref
+  }
+
+  blockerOfLockSet({ shared, exclusive, spans }: LockSet): AnchoredTransaction | undefined {
+    const prepared = this.#prepared
+    if (prepared.count === 0) return undefined
+    let part = prepared.writerIn(spans)
+    for (const key of shared) part ??= prepared.blockerOf(key, 'read')
+    for (const key of exclusive) part ??= prepared.blockerOf(key, 'write')
+    return part?.ref
   }
 
   /** The transaction that must be resolved before `lock` can be released or expire. */
@@ -447,13 +457,14 @@ export class Transactions {
     return { group: this.#group, applied: index, results }
   }
 
-  #evaluate({ checks, writes }: Work, context: CommandContext): Evaluation | Blocked | AbortReason {
+  #evaluate(work: Work, context: CommandContext): Evaluation | Blocked | AbortReason {
+    const { checks, writes } = work
     const required = checks.filter(isLockCheck).filter(({ guard }) => !guard)
     const keyChecks = checks.filter(isKeyCheck)
     // Check fencing tokens first: if a lock is lost, waiting for other transactions is pointless.
     if (!required.every((check) => this.#locks.isHeld(check, check.token))) return 'fenced'
     const ownLocks = heldPessimisticLocks(this.#locks, { checks, writes })
-    if (isLockedByOthers(this.#locks, { checks, writes }, ownLocks)) return 'guarded'
+    if (isLockedByOthers(this.#locks, work, ownLocks)) return 'guarded'
     const by =
       this.blockerOfWork({ checks, writes }) ?? this.#holderOfExpiredKey(keyChecks, context.time)
     if (by !== undefined) return { by }
@@ -564,12 +575,13 @@ function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockChec
   return checks.filter(isLockCheck).filter((one) => one.guard && locks.isHeld(one, one.token))
 }
 
+/** False for work with a priority, whose turn the leader has already decided. */
 function isLockedByOthers(
   locks: Locks,
-  { checks, writes }: Work,
+  { checks, writes, priority }: Work,
   own: readonly LockCheck[]
 ): boolean {
-  if (!locks.hasPessimisticLocks) return false
+  if (!locks.hasPessimisticLocks || priority !== undefined) return false
   const ownKeys = new Set(own.map(({ key }) => keyText(key)))
   return [...checks.filter(isKeyCheck), ...writes].some(({ key }) => {
     return locks.pessimisticLockOn(key) !== undefined && !ownKeys.has(keyText(key))

@@ -11,7 +11,8 @@ import {
   isRangeCheck,
   type Part,
   type TransactionId,
-  type TransactionOperation
+  type TransactionOperation,
+  type Work
 } from '../protocol/transaction.ts'
 import { transactionName } from '../state/row-keys.ts'
 import type { TransactionRecord } from '../state/transaction-records.ts'
@@ -94,6 +95,8 @@ export interface CommandSender {
 }
 
 export interface CoordinatorDeps extends CommandSender {
+  /** For the holders of locks. The load that throttles others may be waiting for their commit. */
+  readonly unthrottled?: CommandSender
   /** Scans the ranges. Calls `done` with a reason unless all of them satisfy their checks. */
   verifyRanges(checks: readonly RangeCheck[], done: (why?: AbortReason) => void): void
 }
@@ -203,7 +206,7 @@ export class Coordinator {
     const { anchor, others } = running
     const { operation } = command
     const groups = others.map(({ group }) => group)
-    const work = { checks: own.checks, writes: own.writes }
+    const work = workOf(own)
     const idempotency =
       operation.idempotent === undefined ? {} : { idempotent: operation.idempotent }
     const create = { type: 'create', others: groups, work, ...idempotency } as const
@@ -213,9 +216,10 @@ export class Coordinator {
 
   #prepareNext(running: ActiveTransaction, command: Transact): void {
     const index = running.sent++
-    const { group, knownApplied, checks, writes } = running.others[index] as Part
+    const part = running.others[index] as Part
+    const { group, knownApplied } = part
     const anchor = running.anchor.group
-    const work = { checks, writes }
+    const work = workOf(part)
     const operation = {
       type: 'prepare',
       anchor,
@@ -223,7 +227,8 @@ export class Coordinator {
       work
     } as const
     const bytes = encodeCommand({ ...command, knownApplied, operation })
-    this.#sender.send(group, bytes, PREPARE_MS, (outcome) => {
+    const sender = (part.priority && this.#sender.unthrottled) ?? this.#sender
+    sender.send(group, bytes, PREPARE_MS, (outcome) => {
       if (!this.#isCurrent(running, 'preparing')) return
       const vote =
         outcome.type === 'result' && outcome.result.type === 'prepared' && outcome.result.vote
@@ -461,6 +466,10 @@ export class Coordinator {
   ): boolean {
     return this.#running.get(running.name) === running && phases.includes(running.phase)
   }
+}
+
+function workOf({ checks, writes, priority }: Part): Work {
+  return { checks, writes, priority }
 }
 
 function abortReasonOf(outcome: CommandOutcome): AbortReason {

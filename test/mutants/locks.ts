@@ -130,7 +130,7 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/state/transactions.ts',
-        from: 'if (isLockedByOthers(this.#locks, { checks, writes }, ownLocks))',
+        from: 'if (isLockedByOthers(this.#locks, work, ownLocks))',
         to: 'if (isLockedByOthers(this.#locks, { checks: [], writes: [] }, ownLocks))'
       }
     ]

@@ -14,6 +14,7 @@ export function reportTransactions(
 ): Reports['transactions'] {
   const rows = replicas.flatMap((replica) => [
     ...preparedParts(replica),
+    ...lockSets(replica),
     ...pessimisticLocks(replica)
   ])
   const byId = Map.groupBy(
@@ -51,8 +52,31 @@ function* preparedParts({ group, state, intentWaits }: Replica): Iterable<Transa
   }
 }
 
+function* lockSets({ group, lockSets: sets }: Replica): Iterable<TransactionRow> {
+  for (const set of sets.all) {
+    if (set.state === 'queued') continue
+    const { read, written, spans } = set.footprint
+    const keys = [
+      ...Array.from(written, (key) => ({ key, access: 'write' }) as const),
+      ...[...read, ...spans.map(([start]) => start)].map(
+        (key) => ({ key, access: 'read' }) as const
+      )
+    ]
+    // The id of a priority is not shown, because it is enough to release the locks.
+    yield {
+      id: `lock-${partitionOfGroup(group)}-${set.priority.time}-${set.request.number}`,
+      state: 'locking',
+      since: set.priority.time,
+      partitions: [partitionOfGroup(group)],
+      keys: keys.slice(0, LISTED_KEYS_MAX),
+      keyCount: keys.length,
+      ...sets.blockedBy(set)
+    }
+  }
+}
+
 /**
- * Lists each holder of a pessimistic lock as a separate row. Locks cannot be grouped by
+ * Lists each holder of a pessimistic lock in the log as a separate row. Locks cannot be grouped by
  * transaction, because a transaction has no id until it commits.
  */
 function* pessimisticLocks({ group, state, clock, lockWaits }: Replica): Iterable<TransactionRow> {

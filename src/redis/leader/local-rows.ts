@@ -49,6 +49,7 @@ export class LocalRows implements RowSource {
   #isHeld(key: Uint8Array, hasJustExpired: boolean): boolean {
     const { transactions } = this.#replica.state
     if (this.#isReadOnly) return hasJustExpired || transactions.intentOn(key) !== undefined
+    if (this.#replica.lockSets.blocks(key)) return true
     return transactions.holdsAny && transactions.blockerOf(key) !== undefined
   }
 }

@@ -319,7 +319,9 @@ function accessesOf(
   }
 }
 
-function accessesOfWork({ checks, writes }: Work): readonly KeyAccess[] {
+function accessesOfWork({ checks, writes, priority }: Work): readonly KeyAccess[] {
+  // A transaction with lock sets overrides the locks in the log.
+  if (priority !== undefined) return []
   const tokens = checks.flatMap((check) => (check.type === 'lock' && check.guard ? [check] : []))
   const keys = [
     ...checks.filter((check) => check.type !== 'lock' && check.type !== 'range'),

@@ -2,6 +2,7 @@ import { type CallContext, createCallContext } from '../../../src/operations/cal
 import { readSnapshot, type SnapshotOutcome } from '../../../src/operations/snapshot-read.ts'
 import type { Cancel } from '../../../src/platform/clock.ts'
 import type { Random } from '../../../src/platform/random.ts'
+import type { ClusterView } from '../../../src/protocol/cluster-map.ts'
 import type { GroupId } from '../../../src/protocol/ids.ts'
 import { mergeExpiries } from '../../../src/protocol/read.ts'
 import { consistencyOf } from '../../../src/routing/call.ts'
@@ -30,6 +31,8 @@ export interface Caller {
   readonly process: Process
   /** Overrides the limit on concurrent calls of its transactions. */
   readonly callsMax?: number | undefined
+  /** Without a view, its transactions lock keys as older clients do. */
+  readonly view?: ClusterView | undefined
   /** If set, snapshot reads are checked. */
   readonly invariants?: TransactionInvariants
   /** Calls `onKilled` instead of `done` if the process dies. Returns a function to cancel. */
@@ -58,7 +61,7 @@ export function contextOf(caller: Caller, { clock, timers }: Process, random: Ra
   const own = { call, clock, timers, random }
   const shared = contexts.get(caller) ?? createCallContext(own, caller.callsMax)
   contexts.set(caller, shared)
-  return { ...shared, ...own }
+  return { ...shared, ...own, view: caller.view }
 }
 
 /** All transactions of one caller or router share their queues and locks. */
@@ -76,6 +79,9 @@ export function withChecks(cluster: SimulatedCluster, caller: Caller): Caller {
     name: caller.name,
     callsMax: caller.callsMax,
     invariants: cluster.invariants.transactions,
+    get view() {
+      return caller.view
+    },
     get session() {
       return caller.session
     },
@@ -131,7 +137,8 @@ export function readCheckedSnapshot(
 
 /** Returns the applied index of each group in the outcome. */
 function observedGroups(outcome: CallOutcome & { ok: true }): readonly ObservedGroup[] {
-  if (outcome.kind === 'watch') return []
+  // Locks are granted without confirming the leadership, and reveal no data.
+  if (outcome.kind === 'watch' || outcome.kind === 'lock-set') return []
   return outcome.kind === 'transact' ? outcome.groups : [outcome]
 }
 
@@ -152,6 +159,9 @@ export function clientCaller(client: SimulatedClient): Caller {
   return {
     name: client.name,
     callsMax: callsMaxOf(client.process),
+    get view() {
+      return client.router.view
+    },
     get session() {
       return client.process.name
     },

@@ -5,6 +5,7 @@ import { Simulator } from '../../../src/simulation/simulator.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import { BURST_MS_MAX, ContentionWorkload } from '../workloads/contention.ts'
 import { LockWorkload } from '../workloads/locks.ts'
+import { checkNobodyStarves } from '../workloads/wide-transactions.ts'
 import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
 import { drawShape, hasDefaultLimits } from './shape.ts'
 
@@ -53,6 +54,7 @@ export function runLockSeed(seed: string): LockSeedReport {
     settle(cluster, SETTLED_MS_MAX, busy)
     if (hasDefaultLimits(few)) contention.burst()
     settle(cluster, BURST_MS_MAX, busy)
+    if (hasDefaultLimits(few)) checkNobodyStarves(cluster, sim.random.fork('wide'))
     locks.readAll()
     contention.readAll()
     settle(cluster, SETTLED_MS_MAX, busy)
@@ -64,11 +66,6 @@ export function runLockSeed(seed: string): LockSeedReport {
     if (!(error instanceof Error)) throw error
     failure = error instanceof Violation ? error.message : (error.stack ?? error.message)
   }
-  return {
-    seed,
-    simulatedMs: sim.now,
-    faults: swarm.count,
-    calls: locks.calls + contention.calls,
-    failure
-  }
+  const calls = locks.calls + contention.calls
+  return { seed, simulatedMs: sim.now, faults: swarm.count, calls, failure }
 }

@@ -28,6 +28,7 @@ import { TransactionWorkload } from '../workloads/transactions.ts'
 import { TtlWorkload } from '../workloads/ttl.ts'
 import { verifyIdempotentWorkload } from '../workloads/verify-idempotent.ts'
 import { WatchWorkload } from '../workloads/watches.ts'
+import { checkNobodyStarves } from '../workloads/wide-transactions.ts'
 import { type Caller, clientCaller, HttpCaller, withChecks } from './callers.ts'
 import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
 import { operationOf, outcomeOf } from './operations.ts'
@@ -287,6 +288,8 @@ class SeedScenario {
     this.#watchers?.catchUp()
     settle(cluster, WATCHED_MS_MAX, () => this.#watchers?.behind)
     this.#watchers?.stop()
+    const wide = this.#sim.random.fork('wide')
+    if (wide.below(4) === 0 && hasDefaultLimits(this.#shape)) checkNobodyStarves(cluster, wide)
     const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...limits }
     awaitQuiescence(cluster, logBytesMax + segmentBytes)
   }

@@ -110,9 +110,11 @@ export class ContentionWorkload implements Workload {
     const localClients = this.#cluster.intactNodes.flatMap(({ server, process }) => {
       return server === undefined || process?.paused ? [] : [server.localClient]
     })
-    return [...this.#cluster.clients.map(({ router }) => router), ...localClients].map(
-      routerContext
-    )
+    const routers = [...this.#cluster.clients.map(({ router }) => router), ...localClients]
+    // Without a view, a context locks keys through the log, as older clients do.
+    return routers
+      .map(routerContext)
+      .map((it, i) => (i % 2 === 0 ? it : { ...it, view: undefined }))
   }
 
   /** Reads and increments two keys or, one time in four, touches a single key. */
