@@ -1,7 +1,7 @@
 import { unreachable } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
 import type { Member } from '../protocol/cluster-map.ts'
-import type { GroupId } from '../protocol/ids.ts'
+import type { GroupId, ReplicaId } from '../protocol/ids.ts'
 import { LOG_NUMBER_MAX } from '../protocol/limits.ts'
 import type {
   Configuration,
@@ -16,6 +16,7 @@ import type {
 // Integers are varints; texts and byte strings are length-prefixed.
 //
 //   configuration   version:u8=1  count  { replica  node:text  voter:u8 }*
+//   joint           version:u8=2  count  { replica  node:text  halves:u8 }*
 //   snapshot        index  term  configuration (may be empty at index 0)
 //   head            count  { group  type:u8  from  to  term  fields }*
 //   append          previousIndex  previousTerm  commit  count  { kind:u8  termStep  length }*
@@ -24,6 +25,10 @@ import type {
 // of a batch is the data of all entries, concatenated in the order of the head.
 
 const CONFIGURATION_VERSION = 1
+const JOINT_VERSION = 2
+/** The bits of `halves`. A learner has neither. */
+const INCOMING = 1
+const OUTGOING = 2
 const MEMBERS_MAX = 64
 const NODE_ID_BYTES_MAX = 128
 /** Upper bounds of the encoded sizes, used to keep a batch within the limit of a frame head. */
@@ -118,34 +123,45 @@ export function headBytesMax(message: Message): number {
   return FIELDS_BYTES_MAX + entries * ENTRY_HEAD_BYTES_MAX
 }
 
-function writeConfiguration(writer: ByteWriter, configuration: Configuration): void {
-  writer.u8(CONFIGURATION_VERSION).varint(configuration.members.length)
-  for (const member of configuration.members) {
+function writeConfiguration(writer: ByteWriter, { members, joint }: Configuration): void {
+  writer.u8(joint === undefined ? CONFIGURATION_VERSION : JOINT_VERSION).varint(members.length)
+  for (const { replica, node, voter } of members) {
+    const incoming = (joint?.incoming.includes(replica) ?? voter) ? INCOMING : 0
+    const outgoing = joint?.outgoing.includes(replica) ? OUTGOING : 0
     writer
-      .varint(member.replica)
-      .text(member.node)
-      .u8(member.voter ? 1 : 0)
+      .varint(replica)
+      .text(node)
+      .u8(incoming | outgoing)
   }
 }
 
 function readConfiguration(reader: ByteReader, votersMin = 1): Configuration {
   const version = reader.u8()
-  if (version !== CONFIGURATION_VERSION)
+  if (version !== CONFIGURATION_VERSION && version !== JOINT_VERSION)
     throw new Malformed(`unknown configuration version ${version}`)
+  const halvesMax = version === JOINT_VERSION ? INCOMING | OUTGOING : INCOMING
   const count = reader.count(MEMBERS_MAX)
   const members: Member[] = []
+  const outgoing: ReplicaId[] = []
+  const incoming: ReplicaId[] = []
   for (let i = 0; i < count; i++) {
     const replica = reader.varint()
     const node = reader.text(NODE_ID_BYTES_MAX)
-    members.push({ replica, node, voter: reader.boolean() })
+    const halves = reader.u8()
+    if (halves > halvesMax) throw new Malformed(`replica ${replica} has the unknown role ${halves}`)
+    members.push({ replica, node, voter: halves !== 0 })
+    if ((halves & OUTGOING) !== 0) outgoing.push(replica)
+    if ((halves & INCOMING) !== 0) incoming.push(replica)
   }
   const replicas = new Set(members.map((member) => member.replica))
   if (replicas.has(0)) throw new Malformed('the configuration contains the invalid replica 0')
   if (replicas.size !== members.length)
     throw new Malformed('the configuration lists a replica twice')
-  const voters = members.filter((member) => member.voter).length
-  if (voters < votersMin) throw new Malformed('the configuration has no voter')
-  return { members }
+  if (incoming.length < votersMin) throw new Malformed('the configuration has no voter')
+  if (version === CONFIGURATION_VERSION) return { members }
+  if (outgoing.length === 0 || incoming.length === 0)
+    throw new Malformed('a half of the joint configuration has no voter')
+  return { members, joint: { outgoing, incoming } }
 }
 
 function writeFields(writer: ByteWriter, message: Message, bodies: Uint8Array[]): void {

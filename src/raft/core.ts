@@ -58,6 +58,8 @@ export interface Core {
   readonly log: RaftLog
   readonly outbox: Outbox
   preferred: boolean
+  /** The flag of the latest tick; see `Input`. */
+  isPassive: boolean
   role: Role
   term: Term
   /** The candidate voted for in `term`, or 0. */
@@ -89,6 +91,7 @@ export function newCore(options: RaftOptions, start: RaftStart): Core {
     self: options.self,
     log,
     preferred: options.preferred,
+    isPassive: false,
     outbox: { reset: undefined, messages: [], messagesAfterPersist: [], snapshotsNeeded: [] },
     role: 'follower',
     term: isBehind ? log.lastTerm : term,
@@ -171,4 +174,16 @@ export function hasActiveLeader(core: Core): boolean {
 
 export function mayCampaign(core: Core): boolean {
   return core.log.configurations.isVoter(core.self) && core.term < LOG_NUMBER_MAX
+}
+
+export const hasCommittedInTerm = ({ leaderState, log }: Core): boolean =>
+  leaderState !== undefined && log.commit >= leaderState.firstIndex
+
+/**
+ * Whether the leader may append a configuration. Changes are safe only one at a time, and only
+ * after the leader has committed an entry in its term (Ongaro, raft-dev 2015).
+ */
+export function mayChangeConfiguration(core: Core): boolean {
+  if (!hasCommittedInTerm(core)) return false
+  return core.log.configurations.activeIndex <= core.log.commit
 }

@@ -8,9 +8,9 @@ import type { HardState, Message } from './types.ts'
 type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>
 type VoteReply = Extract<Message, { type: 'vote-reply' | 'pre-vote-reply' }>
 
-export function tickElection(core: Core, isPassive: boolean): void {
+export function tickElection(core: Core): void {
   core.electionElapsed++
-  if (!isPassive && core.electionElapsed >= core.electionTimeout) campaign(core)
+  if (!core.isPassive && core.electionElapsed >= core.electionTimeout) campaign(core)
 }
 
 /**
@@ -106,7 +106,7 @@ function requestVote(
 }
 
 function tallyVotes(core: Core): void {
-  const outcome = voteOutcome(core.log.configurations.voters, core.votes)
+  const outcome = voteOutcome(core.log.configurations.voterSets, core.votes)
   if (outcome === 'lost') {
     probe('raft: loses an election')
     becomeFollower(core, core.term, 0)

@@ -1,7 +1,16 @@
 import { assert } from '../platform/assert.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { ReplicaId } from '../protocol/ids.ts'
-import { becomeFollower, type Core, changeRole, type LeaderState, send } from './core.ts'
+import { encodeConfiguration } from './codec.ts'
+import { leaveJoint } from './configuration.ts'
+import {
+  becomeFollower,
+  type Core,
+  changeRole,
+  type LeaderState,
+  mayChangeConfiguration,
+  send
+} from './core.ts'
 import { entryBytes } from './log.ts'
 import {
   advanceMatch,
@@ -10,7 +19,7 @@ import {
   decreaseNext,
   newProgress
 } from './progress.ts'
-import { isMajority, majorityIndex } from './quorum.ts'
+import { isQuorum, majorityIndex } from './quorum.ts'
 import type { EntryKind, Index, Message } from './types.ts'
 
 type AppendReply = Extract<Message, { type: 'append-reply' }>
@@ -74,6 +83,7 @@ export function tickLeader(core: Core, sendsHeartbeats: boolean): void {
   leaderState.wasBusy = leaderState.busy
   leaderState.busy = false
   tickTransfer(core, leaderState)
+  maybeLeaveJoint(core, leaderState)
   core.electionElapsed++
   // Move the quorum check to a tick with heartbeats. It marks all followers as inactive, and
   // nothing is transferred to them until they have replied again.
@@ -98,10 +108,10 @@ export function tickLeader(core: Core, sendsHeartbeats: boolean): void {
   }
 }
 
-/** Whether a majority has replied since the last check (Ongaro's thesis 6.2). */
+/** Whether a quorum has replied since the last check (Ongaro's thesis 6.2). */
 function checkQuorum(core: Core, leaderState: LeaderState): boolean {
-  const alive = isMajority(
-    core.log.configurations.voters,
+  const alive = isQuorum(
+    core.log.configurations.voterSets,
     (replica) => replica === core.self || leaderState.progress.get(replica)?.recentActive === true
   )
   for (const progress of leaderState.progress.values()) progress.recentActive = false
@@ -146,21 +156,16 @@ export function handleHeartbeatReply(core: Core, from: ReplicaId): void {
 }
 
 /**
- * Commits the highest index that is durable on a majority. Only entries of the current term are
+ * Commits the highest index that is durable on a quorum. Only entries of the current term are
  * committed by counting; earlier ones are committed with them (paper 5.4.2).
  */
 export function advanceCommit(core: Core): void {
   const leaderState = leaderStateOf(core)
   const { log } = core
-  const { matches } = leaderState
-  const { voters } = log.configurations
-  if (matches.length !== voters.length) matches.length = voters.length
-  let count = 0
-  for (const voter of voters) {
-    const match = voter === core.self ? log.persisted : leaderState.progress.get(voter)?.match
-    matches[count++] = match ?? 0
+  let index = log.last
+  for (const voters of log.configurations.voterSets) {
+    index = Math.min(index, majorityMatch(core, leaderState, voters))
   }
-  const index = majorityIndex(matches)
   if (index <= log.commit) return
   if (log.term(index) !== core.term) {
     probe('raft: a majority has only entries of earlier terms')
@@ -172,6 +177,30 @@ export function advanceCommit(core: Core): void {
   )
   log.commitTo(index)
   announceCommit(leaderState)
+  maybeLeaveJoint(core, leaderState)
+}
+
+function majorityMatch(core: Core, leaderState: LeaderState, voters: readonly ReplicaId[]): Index {
+  const { matches, progress } = leaderState
+  if (matches.length !== voters.length) matches.length = voters.length
+  let count = 0
+  for (const voter of voters) {
+    const match = voter === core.self ? core.log.persisted : progress.get(voter)?.match
+    matches[count++] = match ?? 0
+  }
+  return majorityIndex(matches)
+}
+
+/**
+ * Leaves a committed joint configuration, whichever leader entered it. A leader that is not among
+ * the incoming voters cannot, so its driver must transfer the leadership to one that is.
+ */
+function maybeLeaveJoint(core: Core, leaderState: LeaderState): void {
+  const { active } = core.log.configurations
+  if (active.joint === undefined || !active.joint.incoming.includes(core.self)) return
+  if (core.isPassive || leaderState.transferTo !== 0 || !mayChangeConfiguration(core)) return
+  probe('raft: leaves a joint configuration')
+  appendEntry(core, 'configuration', encodeConfiguration(leaveJoint(active, 'incoming')))
 }
 
 /**

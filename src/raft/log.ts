@@ -2,6 +2,7 @@ import { assert, panic } from '../platform/assert.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { ReplicaId } from '../protocol/ids.ts'
 import { decodeConfiguration } from './codec.ts'
+import { type VoterSets, voterSetsOf, votersOf } from './configuration.ts'
 import type {
   Configuration,
   Entry,
@@ -453,6 +454,7 @@ class ConfigurationHistory {
   #base: Configuration
   #appended: ConfigurationEntry[]
   #voters: readonly ReplicaId[] = []
+  #voterSets: VoterSets = []
   #active: Configuration
 
   constructor(base: Configuration, appended: readonly (readonly [Index, Configuration])[]) {
@@ -471,8 +473,13 @@ class ConfigurationHistory {
     return this.#appended[this.#appended.length - 1]?.index ?? 0
   }
 
+  /** During joint consensus, the voters of both halves. */
   get voters(): readonly ReplicaId[] {
     return this.#voters
+  }
+
+  get voterSets(): VoterSets {
+    return this.#voterSets
   }
 
   isVoter(replica: ReplicaId): boolean {
@@ -513,8 +520,7 @@ class ConfigurationHistory {
 
   #refresh(): void {
     this.#active = this.#appended[this.#appended.length - 1]?.configuration ?? this.#base
-    this.#voters = this.active.members
-      .filter((member) => member.voter)
-      .map((member) => member.replica)
+    this.#voters = votersOf(this.#active.members)
+    this.#voterSets = voterSetsOf(this.#active)
   }
 }

@@ -1,4 +1,5 @@
 import type { ReplicaId } from '../protocol/ids.ts'
+import type { VoterSets } from './configuration.ts'
 import type { Index } from './types.ts'
 
 type VoteOutcome = 'won' | 'lost' | 'pending'
@@ -31,19 +32,13 @@ export function isMajority(
   return count >= majority(voters.length)
 }
 
-/** Tallies an election, ignoring the votes of replicas that are not in `voters`. */
-export function voteOutcome(
-  voters: readonly ReplicaId[],
-  votes: ReadonlyMap<ReplicaId, boolean>
-): VoteOutcome {
-  let granted = 0
-  let missing = 0
-  for (const voter of voters) {
-    const vote = votes.get(voter)
-    if (vote === undefined) missing++
-    else if (vote) granted++
-  }
-  const needed = majority(voters.length)
-  if (granted >= needed) return 'won'
-  return granted + missing >= needed ? 'pending' : 'lost'
+export function isQuorum(sets: VoterSets, holds: (replica: ReplicaId) => boolean): boolean {
+  for (const voters of sets) if (!isMajority(voters, holds)) return false
+  return true
+}
+
+/** Tallies an election, ignoring the votes of replicas that are not voters. */
+export function voteOutcome(sets: VoterSets, votes: ReadonlyMap<ReplicaId, boolean>): VoteOutcome {
+  if (isQuorum(sets, (voter) => votes.get(voter) === true)) return 'won'
+  return isQuorum(sets, (voter) => votes.get(voter) !== false) ? 'pending' : 'lost'
 }

@@ -2,7 +2,16 @@ import { unreachable } from '../platform/assert.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { ReplicaId } from '../protocol/ids.ts'
 import { decodeConfiguration } from './codec.ts'
-import { becomeFollower, type Core, hasActiveLeader, newCore, send } from './core.ts'
+import { isValidChange } from './configuration.ts'
+import {
+  becomeFollower,
+  type Core,
+  hasActiveLeader,
+  hasCommittedInTerm,
+  mayChangeConfiguration,
+  newCore,
+  send
+} from './core.ts'
 import {
   campaign,
   countOwnVote,
@@ -28,7 +37,7 @@ import {
   transferLeadership
 } from './leader.ts'
 import type { ProgressView } from './progress.ts'
-import { isMajority } from './quorum.ts'
+import { isQuorum } from './quorum.ts'
 import { mayReplicate, replicate, sentToAll } from './replication.ts'
 import type {
   Configuration,
@@ -79,8 +88,9 @@ export class Raft {
     this.#changed = true
     switch (input.type) {
       case 'tick':
+        core.isPassive = input.isPassive === true
         if (core.role === 'leader') tickLeader(core, input.sendsHeartbeats === true)
-        else tickElection(core, input.isPassive === true)
+        else tickElection(core)
         return
       case 'receive':
         receive(core, input.message)
@@ -272,7 +282,7 @@ export class Raft {
 
   isQuorum(acks: (replica: ReplicaId) => boolean): boolean {
     const { self, log } = this.#core
-    return isMajority(log.configurations.voters, (replica) => replica === self || acks(replica))
+    return isQuorum(log.configurations.voterSets, (replica) => replica === self || acks(replica))
   }
 
   /** Returns undefined if the entry was compacted or does not exist. */
@@ -349,9 +359,6 @@ function isCurrent(status: Status, core: Core): boolean {
     status.transferring === isTransferring(core)
   )
 }
-
-const hasCommittedInTerm = ({ leaderState, log }: Core): boolean =>
-  leaderState !== undefined && log.commit >= leaderState.firstIndex
 
 const isTransferring = ({ leaderState }: Core): boolean =>
   leaderState !== undefined && leaderState.transferTo !== 0
@@ -443,33 +450,7 @@ function dispatch(core: Core, message: Message): void {
   }
 }
 
-/**
- * Whether the leader may propose the configuration `next`. Single-server changes are safe only one
- * at a time, and only after the leader has committed an entry in its term (Ongaro, raft-dev 2015).
- * Any number of learners may change at once. The leader must not remove itself or demote a voter. A
- * replica that loses its vote in an uncommitted entry stops campaigning, yet refuses to vote for
- * peers that lack the entry, so a group of two might never elect a leader. Removing a follower is
- * safe, because the follower never receives the entry that removes it.
- */
 function mayChangeTo(core: Core, next: Configuration): boolean {
-  const { log } = core
-  const { configurations } = log
-  if (log.term(log.commit) !== core.term) return false
-  if (configurations.activeIndex > log.commit) return false
-  if (!next.members.some(({ replica }) => replica === core.self)) return false
-  if (next.members.some(({ replica, voter }) => !voter && configurations.isVoter(replica)))
-    return false
-  return votersChanged(configurations.voters, next) <= 1
-}
-
-function votersChanged(voters: readonly ReplicaId[], next: Configuration): number {
-  const current = new Set(voters)
-  let changed = 0
-  let retained = 0
-  for (const member of next.members) {
-    if (!member.voter) continue
-    if (current.has(member.replica)) retained++
-    else changed++
-  }
-  return changed + current.size - retained
+  const { active } = core.log.configurations
+  return mayChangeConfiguration(core) && isValidChange(active, next, core.self)
 }

@@ -1,7 +1,7 @@
 import { panic } from '../platform/assert.ts'
 import { probe } from '../platform/code-probe.ts'
 import type { ReplicaId } from '../protocol/ids.ts'
-import { type Core, send } from './core.ts'
+import { type Core, hasCommittedInTerm, send } from './core.ts'
 import { entryBytes } from './log.ts'
 import { becomeSnapshot, type Progress } from './progress.ts'
 import type { Entry, Index } from './types.ts'
@@ -15,14 +15,14 @@ const NONE: readonly Entry[] = []
 export function replicate(core: Core): void {
   if (core.leaderState === undefined) return
   for (const [to, progress] of core.leaderState.progress) {
-    while (mayAppend(core, progress)) sendAppend(core, to, progress)
+    while (mayAppend(core, to, progress)) sendAppend(core, to, progress)
   }
 }
 
 export function mayReplicate(core: Core): boolean {
   if (core.leaderState === undefined) return false
-  for (const progress of core.leaderState.progress.values()) {
-    if (mayAppend(core, progress)) return true
+  for (const [to, progress] of core.leaderState.progress) {
+    if (mayAppend(core, to, progress)) return true
   }
   return false
 }
@@ -38,8 +38,14 @@ export function sentToAll({ leaderState, log }: Core): Index {
   return index
 }
 
-function mayAppend(core: Core, progress: Progress): boolean {
+/**
+ * A learner gets no entries until the leader has committed in its term. Otherwise it could be the
+ * only survivor with an entry of that term. It would never campaign, and would refuse its vote to a
+ * replica that needs it, because an uncommitted entry in that replica's log promotes the learner.
+ */
+function mayAppend(core: Core, to: ReplicaId, progress: Progress): boolean {
   if (progress.state === 'snapshot' || progress.paused) return false
+  if (!hasCommittedInTerm(core) && !core.log.configurations.isVoter(to)) return false
   return progress.forceAppend || (progress.next <= core.log.last && !isFull(core, progress))
 }
 

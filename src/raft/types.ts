@@ -25,6 +25,14 @@ export interface HardState {
 /** The members of the group. A configuration takes effect as soon as it is appended. */
 export interface Configuration {
   readonly members: readonly Member[]
+  /** Set during joint consensus. A member is then a `voter` if it is in either half. */
+  readonly joint?: JointVoters
+}
+
+/** Elections, commits and reads need a majority of each half (Raft paper, section 6). */
+export interface JointVoters {
+  readonly outgoing: readonly ReplicaId[]
+  readonly incoming: readonly ReplicaId[]
 }
 
 /** The last entry that a snapshot covers, and the configuration in effect at that entry. */
@@ -122,7 +130,8 @@ export type Message = Envelope &
 export type Input =
   /**
    * With `sendsHeartbeats`, a leader sends its heartbeats now and restarts their interval. With
-   * `isPassive`, a follower starts no election, but stops waiting for a silent leader and votes.
+   * `isPassive`, a follower starts no election, but stops waiting for a silent leader and votes,
+   * and a leader does not leave a joint configuration.
    */
   | { readonly type: 'tick'; readonly sendsHeartbeats?: boolean; readonly isPassive?: boolean }
   | { readonly type: 'receive'; readonly message: Message }

@@ -1,6 +1,8 @@
 import { isDecisionType, type Operation } from '../protocol/command.ts'
 import { type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { DiskLevel } from '../protocol/limits.ts'
+import { voterSetsOf } from '../raft/configuration.ts'
+import { isQuorum } from '../raft/quorum.ts'
 import type { Message } from '../raft/types.ts'
 import { type ReplyContent, rejected } from './commands.ts'
 import type { ReplicaView } from './replica-view.ts'
@@ -39,9 +41,10 @@ export function diskSpaceRejection(
     const level = diskSpace.levelOf(node)
     return level === 'ok' || (level === 'low' && (type === 'delete' || type === 'sweep'))
   }
-  const voters = replica.raft.configuration.members.filter(({ voter }) => voter)
-  const withSpace = voters.filter(({ node }) => hasSpace(node))
-  const isMajority = withSpace.length > voters.length / 2
+  const { configuration } = replica.raft
+  const voters = configuration.members.filter(({ voter }) => voter)
+  const withSpace = voters.filter(({ node }) => hasSpace(node)).map((member) => member.replica)
+  const isMajority = isQuorum(voterSetsOf(configuration), (voter) => withSpace.includes(voter))
   const ownNode = replica.nodeOf(replica.id)
   if (isMajority && ownNode !== undefined && hasSpace(ownNode)) return undefined
   if (isMajority) return rejected('not_leader', 'the disk of this node is almost full')

@@ -7,7 +7,7 @@ import {
   decodeClusterView,
   encodeClusterView
 } from '../protocol/cluster-map.ts'
-import { frameSince, isOlderVersion } from '../protocol/formats.ts'
+import { frameSince, isOlderVersion, JOINT_CONSENSUS_SINCE } from '../protocol/formats.ts'
 import { decodeFrame, FRAME, type Frame } from '../protocol/frame.ts'
 import { encodeHello, type Hello } from '../protocol/handshake.ts'
 import type { ClusterId } from '../protocol/ids.ts'
@@ -30,7 +30,7 @@ import {
   encodeRefused,
   encodeStatus
 } from '../protocol/node-messages.ts'
-import { decodeGroupMessages } from '../raft/codec.ts'
+import { decodeConfiguration, decodeGroupMessages } from '../raft/codec.ts'
 import type { Entry } from '../raft/types.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
@@ -460,5 +460,11 @@ export class MessageHandler {
 
 /** Rejects unreadable entries on receipt; once committed, they would stop the replica. */
 function checkEntries({ entries }: { readonly entries: readonly Entry[] }, version: number): void {
-  for (const { kind, data } of entries) if (kind === 'command') checkEntry(data, version)
+  for (const { kind, data } of entries) {
+    if (kind === 'command') checkEntry(data, version)
+    else if (kind === 'configuration' && version < JOINT_CONSENSUS_SINCE) {
+      if (decodeConfiguration(data).joint !== undefined)
+        throw new Malformed(`version ${version} does not support joint configurations`)
+    }
+  }
 }

@@ -7,8 +7,8 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a leader changes members before it has committed in its term',
     edits: [
       {
-        file: 'src/raft/raft.ts',
-        from: '  if (log.term(log.commit) !== core.term) return false\n',
+        file: 'src/raft/core.ts',
+        from: '  if (!hasCommittedInTerm(core)) return false\n',
         to: ''
       },
       {
@@ -23,9 +23,9 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a learner is promoted before it has caught up',
     edits: [
       {
-        file: 'src/placement/membership-change.ts',
-        from: '!voter && !isDamaged(node) && hasCaughtUp(status, replica)',
-        to: '!voter && !isDamaged(node)'
+        file: 'src/placement/group-status.ts',
+        from: '!voter && !status.isDamaged(node) && hasCaughtUp(status, replica)',
+        to: '!voter && !status.isDamaged(node)'
       }
     ]
   },
@@ -93,6 +93,54 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     id: 'M191',
     detectedBy: 'test/unit/placement/membership-change.test.ts',
     description: 'a move leaves a majority of the voters on one machine',
-    edits: [{ file: 'src/placement/membership-change.ts', from: ' || sharesMachine(one)', to: '' }]
+    edits: [{ file: 'src/placement/single-voter-steps.ts', from: ' || sharesMachine(one)', to: '' }]
+  },
+  {
+    id: 'M906',
+    detectedBy: 'test/simulation/cluster/joint-consensus.test.ts',
+    description: 'an upgraded cluster changes one voter at a time',
+    edits: [
+      {
+        file: 'src/placement/membership-change.ts',
+        from: 'if (clusterVersion < JOINT_CONSENSUS_SINCE)',
+        to: 'if (clusterVersion > 0)'
+      }
+    ]
+  },
+  {
+    id: 'M907',
+    detectedBy: 'test/simulation/cluster/joint-consensus.test.ts',
+    description: 'a cluster uses joint consensus before its upgrade',
+    edits: [
+      {
+        file: 'src/placement/membership-change.ts',
+        from: 'if (clusterVersion < JOINT_CONSENSUS_SINCE)',
+        to: 'if (clusterVersion < 0)'
+      }
+    ]
+  },
+  {
+    id: 'M908',
+    detectedBy: 'test/simulation/cluster/joint-consensus.test.ts',
+    description: 'a leader changes to voters that it has not confirmed',
+    edits: [
+      {
+        file: 'src/placement/membership-change.ts',
+        from: ' || !this.#isConfirmed(replica, step)',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M909',
+    detectedBy: 'test/unit/placement/membership-change.test.ts',
+    description: 'a move promotes its learners before all have caught up',
+    edits: [
+      {
+        file: 'src/placement/joint-steps.ts',
+        from: 'if (voters.length % 2 === 0) return',
+        to: 'if (voters.length > 0) return'
+      }
+    ]
   }
 ]

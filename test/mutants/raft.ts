@@ -101,5 +101,93 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     if (2 * (new Set(part.acks).size + 1) <= voters.length) return false`
       }
     ]
+  },
+  {
+    id: 'M900',
+    detectedBy: 'test/unit/raft/swarm.test.ts',
+    description: 'a joint configuration commits with its outgoing voters alone',
+    edits: [
+      {
+        file: 'src/raft/leader.ts',
+        from: 'for (const voters of log.configurations.voterSets) {',
+        to: 'for (const voters of log.configurations.voterSets.slice(0, 1)) {'
+      }
+    ]
+  },
+  {
+    id: 'M900b',
+    description: 'a joint configuration commits with its incoming voters alone',
+    edits: [
+      {
+        file: 'src/raft/leader.ts',
+        from: 'for (const voters of log.configurations.voterSets) {',
+        to: 'for (const voters of log.configurations.voterSets.slice(-1)) {'
+      }
+    ]
+  },
+  {
+    id: 'M901',
+    detectedBy: 'test/unit/raft/joint.test.ts',
+    description: 'a joint configuration elects with its outgoing voters alone',
+    edits: [
+      {
+        file: 'src/raft/election.ts',
+        from: 'configurations.voterSets, core.votes',
+        to: 'configurations.voterSets.slice(0, 1), core.votes'
+      }
+    ]
+  },
+  {
+    id: 'M901b',
+    detectedBy: 'test/unit/raft/joint.test.ts',
+    description: 'a joint configuration elects with its incoming voters alone',
+    edits: [
+      {
+        file: 'src/raft/election.ts',
+        from: 'configurations.voterSets, core.votes',
+        to: 'configurations.voterSets.slice(-1), core.votes'
+      }
+    ]
+  },
+  {
+    id: 'M902',
+    detectedBy: 'test/unit/raft/joint.test.ts',
+    description: 'a joint configuration confirms reads with a majority of all its voters',
+    edits: [
+      {
+        file: 'src/raft/raft.ts',
+        from: 'isQuorum(log.configurations.voterSets,',
+        to: 'isQuorum([log.configurations.voters],'
+      }
+    ]
+  },
+  {
+    id: 'M903',
+    detectedBy: 'test/unit/raft/swarm.test.ts',
+    description: 'a leader leaves a joint configuration before it is committed',
+    edits: [{ file: 'src/raft/leader.ts', from: ' || !mayChangeConfiguration(core)', to: '' }]
+  },
+  {
+    id: 'M904',
+    description: 'only the leader that entered a joint configuration leaves it',
+    edits: [
+      {
+        file: 'src/raft/leader.ts',
+        from: '(core.isPassive || ',
+        to: '(core.isPassive || core.log.configurations.activeIndex < leaderState.firstIndex || '
+      }
+    ]
+  },
+  {
+    id: 'M905',
+    detectedBy: 'test/unit/raft/joint.test.ts',
+    description: 'a learner gets entries before its leader has committed in its term',
+    edits: [
+      {
+        file: 'src/raft/replication.ts',
+        from: '!hasCommittedInTerm(core) && !core.log.configurations.isVoter(to)',
+        to: 'to < 0'
+      }
+    ]
   }
 ]

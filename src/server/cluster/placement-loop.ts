@@ -2,11 +2,11 @@ import { MembershipChanger } from '../../placement/membership-change.ts'
 import { PlacementDriver } from '../../placement/placement-driver.ts'
 import type { Clock, Timers } from '../../platform/clock.ts'
 import { probe } from '../../platform/code-probe.ts'
-import type { ClusterMap, GroupMove } from '../../protocol/cluster-map.ts'
+import type { ClusterMap, GroupMove, Member } from '../../protocol/cluster-map.ts'
 import type { PlacementChange, PlacementStatus } from '../../protocol/cluster-operation.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../protocol/ids.ts'
 import { STATUS_MOVES_MAX } from '../../protocol/node-messages.ts'
-import type { Term } from '../../raft/types.ts'
+import type { Configuration, Term } from '../../raft/types.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 
@@ -79,9 +79,7 @@ export class PlacementLoop {
 
   constructor(deps: PlacementLoopDeps) {
     this.#deps = deps
-    const machineOf = (node: NodeId): NodeId =>
-      deps.map()?.nodes.find(({ id }) => id === node)?.machine ?? node
-    this.#membershipChanger = new MembershipChanger(deps.host, deps.isDamaged, machineOf)
+    this.#membershipChanger = new MembershipChanger(deps.host, deps.isDamaged)
   }
 
   get report(): LeaderReport {
@@ -97,7 +95,7 @@ export class PlacementLoop {
       moves: moving.slice(0, STATUS_MOVES_MAX).map(({ group, raft }) => {
         return {
           group,
-          members: raft.configuration.members,
+          members: reportedMembers(raft.configuration),
           sentBytes: this.#deps.sentBytes(group)
         }
       }),
@@ -140,10 +138,11 @@ export class PlacementLoop {
    * waits for that report before it starts further moves.
    */
   #advanceMoves(steps: number): void {
-    const { host, clock, timers, map, reportToDriver } = this.#deps
-    if (host.isStopped) return
-    const moving = this.#membershipChanger.tick().map(({ group }) => group)
-    const summary = `${map()?.epoch} ${moving}`
+    const { host, clock, timers, reportToDriver } = this.#deps
+    const map = this.#deps.map()
+    if (host.isStopped || map === undefined) return
+    const moving = this.#membershipChanger.tick(map).map(({ group }) => group)
+    const summary = `${map.epoch} ${moving}`
     if (summary !== this.#reported.summary) {
       this.#reported = { summary, at: clock.monotonic() }
       reportToDriver()
@@ -175,6 +174,15 @@ export class PlacementLoop {
       if (!outcome.ok) probe('server: a placement change fails')
     })
   }
+}
+
+/**
+ * The members for status output. During joint consensus, only the outgoing voters count as voters,
+ * because the group needs their majority; the placement in the map names the others.
+ */
+function reportedMembers({ members, joint }: Configuration): readonly Member[] {
+  if (joint === undefined) return members
+  return members.map((member) => ({ ...member, voter: joint.outgoing.includes(member.replica) }))
 }
 
 /** Tracks moves in progress from the leaders' reports, which can be a second old. */

@@ -1,5 +1,4 @@
 import type { GroupId, NodeId, ReplicaId } from '../../protocol/ids.ts'
-import { majority } from '../../raft/quorum.ts'
 import type {
   Configuration,
   Entry,
@@ -16,6 +15,7 @@ import type { SimulatedDisk } from '../disk.ts'
 import { type DurableGroup, DurableLog } from '../durable-log.ts'
 import type { SimulatedStore } from '../state-store.ts'
 import { Violation } from '../violation.ts'
+import { halvesOf } from './majorities.ts'
 
 type Reply = Extract<Message, { type: 'append-reply' }>
 
@@ -113,13 +113,15 @@ export class DurabilityInvariants {
   }
 
   checkDurable({ group, index, term, configurations }: CommittedEntry): void {
-    const shortfalls = configurations.map(({ members }) => {
-      const voters = members.filter(({ voter }) => voter)
-      const without = voters.filter(({ node }) => !this.has(node, group, { index, term }))
-      const have = voters.length - without.length
-      if (have >= majority(voters.length)) return undefined
-      const names = without.map(({ node }) => node).join(', ')
-      return `only ${have} of ${voters.length} voters have it on disk (missing on ${names})`
+    const shortfalls = configurations.map((configuration) => {
+      for (const voters of halvesOf(configuration)) {
+        const without = voters.filter(({ node }) => !this.has(node, group, { index, term }))
+        const have = voters.length - without.length
+        if (2 * have > voters.length) continue
+        const names = without.map(({ node }) => node).join(', ')
+        return `only ${have} of ${voters.length} voters have it on disk (missing on ${names})`
+      }
+      return undefined
     })
     if (shortfalls.includes(undefined)) return
     const entry = `the committed entry ${index} of term ${term}`

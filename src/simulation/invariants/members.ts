@@ -1,3 +1,4 @@
+import type { Member } from '../../protocol/cluster-map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../protocol/ids.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { Configuration, Entry, Index, Ready, Term } from '../../raft/types.ts'
@@ -5,6 +6,7 @@ import type { ReplicaView } from '../../replication/replica-view.ts'
 import type { TermList } from '../durable-log.ts'
 import { Violation } from '../violation.ts'
 import type { DurabilityInvariants } from './durability.ts'
+import { halvesOf, hasMajorities } from './majorities.ts'
 
 interface Appended {
   readonly index: Index
@@ -13,10 +15,11 @@ interface Appended {
 }
 
 /**
- * Checks membership changes (Ongaro's thesis, 4.1 to 4.2.1). Only a leader that has committed in
- * its term changes voters, one at a time. A learner is promoted only after it has stored the entry
- * that added it. A voter is deleted only after its removal is committed, and replica ids are never
- * reused.
+ * Checks membership changes (Ongaro's thesis, 4.1 to 4.3). Only a leader that has committed in its
+ * term changes voters, one at a time or through a joint configuration. It leaves that only after
+ * majorities of both halves have stored it. A learner is promoted only after it has stored the
+ * entry that added it. A voter is deleted only after its removal is committed, and replica ids are
+ * never reused.
  */
 export class MembershipInvariants {
   readonly #durability: DurabilityInvariants
@@ -124,27 +127,46 @@ export class MembershipInvariants {
   #checkChange({ group, id, raft }: ReplicaView, { index }: Entry, next: Configuration): void {
     const before = raft.snapshotMetadataAt(index - 1)?.configuration ?? { members: [] }
     const oldVoters = votersOf(before)
-    const newVoters = votersOf(next)
     const added = next.members.filter(({ replica, voter }) => voter && !oldVoters.has(replica))
-    const removed = [...oldVoters].filter((replica) => !newVoters.has(replica))
     const prefix = `group ${group}: replica ${id}`
     if (!raft.committedInTerm) {
       throw new Violation(`${prefix} changes members before it has committed an entry in its term`)
     }
-    if (added.length + removed.length > 1) {
-      throw new Violation(`${prefix} changes ${added.length + removed.length} voters at once`)
-    }
+    const problem = transitionProblem(before, next)
+    if (problem !== undefined) throw new Violation(`${prefix} ${problem}`)
     const known = this.#of(group).filter((one) => one.index < index && isIn(raft, one))
     const addedAt = Math.max(raft.status.firstIndex - 1, ...known.map((one) => one.index))
-    for (const { node, replica } of added) {
-      if (this.#durability.has(node, group, { index: addedAt, term: raft.term(addedAt) ?? 0 }))
-        continue
+    const hasStored = ({ node }: Member): boolean =>
+      this.#durability.has(node, group, { index: addedAt, term: raft.term(addedAt) ?? 0 })
+    if (before.joint !== undefined && !hasMajorities(before, hasStored)) {
       throw new Violation(
-        `${prefix} promotes replica ${replica} before that replica has stored the entry that ` +
-          'added it'
+        `${prefix} leaves a joint configuration before majorities of both halves have stored it`
+      )
+    }
+    for (const member of added) {
+      if (hasStored(member)) continue
+      throw new Violation(
+        `${prefix} promotes replica ${member.replica} before that replica has stored the ` +
+          'entry that added it'
       )
     }
   }
+}
+
+/** Describes why a quorum of `before` and one of `next` might not overlap, if that is so. */
+function transitionProblem(before: Configuration, next: Configuration): string | undefined {
+  const [first = [], second] = halvesOf(next)
+  const distances = halvesOf(before).map((half) => {
+    const kept = half.filter(({ replica }) => first.some((one) => one.replica === replica))
+    return half.length + first.length - 2 * kept.length
+  })
+  const changed = Math.min(...distances)
+  if (before.joint !== undefined) {
+    if (second === undefined && changed === 0) return undefined
+    return 'leaves a joint configuration for voters that are neither of its halves'
+  }
+  if (second === undefined) return changed > 1 ? `changes ${changed} voters at once` : undefined
+  return changed > 0 ? 'enters a joint configuration with other outgoing voters' : undefined
 }
 
 const isIn = (raft: ReplicaView['raft'], { index, term }: Appended): boolean =>

@@ -1,11 +1,11 @@
 import type { ReplicaId } from '../../protocol/ids.ts'
 import type { ConfirmGroup } from '../../protocol/node-messages.ts'
-import { isMajority } from '../../raft/quorum.ts'
 import type { Configuration, Term } from '../../raft/types.ts'
 import type { PendingRead } from '../../replication/read-index.ts'
 import type { ReplicaView } from '../../replication/replica-view.ts'
 import { Violation } from '../violation.ts'
 import type { CommitInvariants } from './commits.ts'
+import { hasMajorities } from './majorities.ts'
 import type { MembershipInvariants } from './members.ts'
 import type { TermInvariants } from './terms.ts'
 
@@ -89,10 +89,8 @@ export class ReadInvariants {
     const confirmed = this.#confirmed.get(`${group}/${term}`)
     const hasConfirmed = (voter: ReplicaId): boolean =>
       voter === id || (confirmed?.get(voter) ?? 0) > arrivedAt
-    for (const { members } of configurations) {
-      const voters = members.flatMap(({ replica, voter }) => (voter ? [replica] : []))
-      if (isMajority(voters, hasConfirmed)) return
-    }
+    if (configurations.some((one) => hasMajorities(one, ({ replica }) => hasConfirmed(replica))))
+      return
     throw new Violation(
       `group ${group}: replica ${id} serves a strong read in term ${term}, but no majority ` +
         'has confirmed the leader since the read arrived'

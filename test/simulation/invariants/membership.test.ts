@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import type { Member } from '../../../src/protocol/cluster-map.ts'
 import { encodeConfiguration } from '../../../src/raft/codec.ts'
+import { enterJoint, votersOf } from '../../../src/raft/configuration.ts'
 import type { Replica } from '../../../src/replication/replica.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
@@ -35,14 +36,15 @@ function setUp(seed: string): Fixture {
 /** Returns a function that reports a configuration entry appended by the leader. */
 function changeMembers(
   { cluster, leader, replica }: Fixture,
-  members: readonly Member[]
+  members: readonly Member[],
+  incoming?: readonly number[]
 ): () => void {
   const { currentTerm, status } = replica.raft
   const entry = {
     index: status.lastIndex + 1,
     term: currentTerm,
     kind: 'configuration',
-    data: encodeConfiguration({ members })
+    data: encodeConfiguration(incoming ? enterJoint(members, incoming) : { members })
   } as const
   const nothing = { messages: [], messagesAfterPersist: [], committed: [], snapshotsNeeded: [] }
   const ready = { ...nothing, entries: [entry], hardState: undefined, reset: undefined }
@@ -61,6 +63,30 @@ test('detects a change of two voters at once', () => {
   const fixture = setUp('two')
   const { members } = fixture.replica.raft.configuration
   expect(changeMembers(fixture, members.slice(0, 1))).toThrow(/changes 2 voters at once/)
+})
+
+test('accepts a joint configuration only from the current voters', () => {
+  const fixture = setUp('joint')
+  const { id, raft } = fixture.replica
+  const { members } = raft.configuration
+  expect(changeMembers(fixture, members, [id])).not.toThrow()
+  expect(changeMembers(fixture, members.slice(0, 2), [id])).toThrow(/other outgoing voters/)
+})
+
+test('detects a joint configuration that is left too early or for other voters', () => {
+  const fixture = setUp('leaves')
+  const { raft } = fixture.replica
+  const { members } = raft.configuration
+  const stranger = { replica: 99, node: 'node9', voter: false }
+  const pretend = (incoming: readonly number[]): void => {
+    const configuration = enterJoint([...members, stranger], incoming)
+    raft.snapshotMetadataAt = (index) => ({ index, term: 1, configuration })
+  }
+  pretend(votersOf(members.slice(0, 1)))
+  expect(changeMembers(fixture, members.slice(0, 1))).not.toThrow()
+  expect(changeMembers(fixture, members.slice(0, 2))).toThrow(/neither of its halves/)
+  pretend([99])
+  expect(changeMembers(fixture, members)).toThrow(/before majorities of both halves/)
 })
 
 test('detects a change by a leader that has not committed in its term', () => {

@@ -1,13 +1,16 @@
 import { expect, test } from 'vitest'
 import { isSettled, MembershipChanger, nextStep } from '../../../src/placement/membership-change.ts'
 import type { Member } from '../../../src/protocol/cluster-map.ts'
+import { JOINT_CONSENSUS_SINCE } from '../../../src/protocol/formats.ts'
+import { enterJoint } from '../../../src/raft/configuration.ts'
+import type { Configuration } from '../../../src/raft/types.ts'
 import type { ReplicaHost } from '../../../src/replication/replica-host.ts'
 
 // One example for each kind of membership step and each reason to wait.
 
 /**
  * Parses `1a 2b 3c?`: replica ids with their nodes. A question mark denotes a learner. The nodes
- * `a` and `A` are on one machine.
+ * `a` and `A` are on one machine, and `a` and `aa` are in one zone.
  */
 const read = (text: string): Member[] =>
   text.split(' ').map((word) => ({
@@ -19,8 +22,16 @@ const read = (text: string): Member[] =>
 const show = (members: readonly Member[]): string =>
   members.map(({ replica, node, voter }) => `${replica}${node}${voter ? '' : '?'}`).join(' ')
 
+/** Shows a joint configuration as its outgoing and incoming voters: `1 2 3 > 1 2 4`. */
+const showStep = ({ members, joint }: Configuration): string =>
+  joint === undefined
+    ? show(members)
+    : `${[...joint.outgoing].sort().join(' ')} > ${joint.incoming.join(' ')}`
+
 interface Situation {
   readonly has: string
+  /** If set, the group is in a joint configuration from the voters of `has` to these. */
+  readonly incoming?: readonly number[]
   readonly wants: string
   /** Default 1. */
   readonly leader?: number
@@ -30,14 +41,17 @@ interface Situation {
   readonly match?: Readonly<Record<number, number>>
 }
 
-function stepOf({ has, wants, leader = 1, silent = [], damaged, match = {} }: Situation): string {
+function stepOf(situation: Situation, clusterVersion: number): string {
+  const { has, incoming, wants, leader = 1, silent = [], damaged = '', match = {} } = situation
   const status = {
     self: leader,
-    configuration: { members: read(has) },
+    configuration: incoming ? enterJoint(read(has), incoming) : { members: read(has) },
     configurationIndex: 900,
+    commit: 990,
     lastIndex: 1_000,
-    isDamaged: (node: string) => node === damaged,
+    isDamaged: (node: string) => damaged.includes(node),
     machineOf: (node: string) => node.toLowerCase(),
+    zoneOf: (node: string) => node.toLowerCase().charAt(0),
     progress: (replica: number) => {
       if (replica === leader) return undefined
       const reached = match[replica] ?? 1_000
@@ -45,12 +59,14 @@ function stepOf({ has, wants, leader = 1, silent = [], damaged, match = {} }: Si
       return { match: reached, next: reached + 1, state: 'replicate', recentActive } as const
     }
   }
-  const step = nextStep(status, read(wants))
+  const step = nextStep(status, read(wants), { clusterVersion, nextReplica: 10 })
   if (step === undefined) return 'waits'
-  return step.type === 'transfer' ? `to ${step.to}` : show(step.configuration.members)
+  return step.type === 'transfer' ? `to ${step.to}` : showStep(step.configuration)
 }
 
-const CASES: readonly (readonly [string, Situation, string])[] = [
+type Case = readonly [string, Situation, string]
+
+const SINGLE_VOTER_CASES: readonly Case[] = [
   ['does nothing when settled', { has: '1a 2b 3c', wants: '1a 2b 3c' }, 'waits'],
   ['adds new replicas as learners', { has: '1a', wants: '1a 2b 3c' }, '1a 2b? 3c?'],
   ['promotes a caught-up learner', { has: '1a 2b? 3c?', wants: '1a 2b 3c' }, '1a 2b 3c?'],
@@ -131,8 +147,85 @@ const CASES: readonly (readonly [string, Situation, string])[] = [
   ]
 ]
 
-test.each(CASES)('a group %s', (_, situation, expected) => {
-  expect(stepOf(situation)).toBe(expected)
+test.each(SINGLE_VOTER_CASES)('before the upgrade, a group %s', (_, situation, expected) => {
+  expect(stepOf(situation, JOINT_CONSENSUS_SINCE - 1)).toBe(expected)
+})
+
+const MOVE = { has: '1a 2b 3c 4d?', wants: '1a 2b 4d' }
+const TWO_MOVES = { has: '1a 2b 3c 4d? 5e?', wants: '1a 4d 5e' }
+const LEADER_LEAVES = { has: '4d? 2b 3c 1a', incoming: [4, 2, 3], wants: '4d 2b 3c' }
+
+const JOINT_CASES: readonly Case[] = [
+  ['does nothing when settled', { has: '1a 2b 3c', wants: '3c 1a 2b' }, 'waits'],
+  ['adds new replicas as learners', { has: '1a', wants: '1a 2b 3c' }, '1a 2b? 3c?'],
+  ['replaces a live voter in one change', MOVE, '1 2 3 > 1 2 4'],
+  ['replaces a dead voter in one change', { ...MOVE, silent: [3] }, '1 2 3 > 1 2 4'],
+  ['replaces two voters in one change', TWO_MOVES, '1 2 3 > 1 4 5'],
+  ['grows in one change', { has: '1a 2b? 3c?', wants: '1a 2b 3c' }, '1 > 1 2 3'],
+  ['shrinks in one change', { has: '1a 2b 3c 4d 5e', wants: '1a 2b 3c' }, '1 2 3 4 5 > 1 2 3'],
+  ['waits for a lagging learner', { ...MOVE, match: { 4: 899 } }, 'waits'],
+  ['waits for a damaged learner', { ...MOVE, damaged: 'd' }, 'waits'],
+  ['waits for all learners', { ...TWO_MOVES, match: { 5: 0 } }, 'waits'],
+  [
+    'waits for a majority of the new voters',
+    { has: '1a 2b 3c 4d 5e', wants: '1a 2b 3c', silent: [2, 3] },
+    'waits'
+  ],
+  [
+    'replaces a dead voter while another learner lags',
+    { ...TWO_MOVES, silent: [3], match: { 5: 0 } },
+    '1 2 3 > 1 4 2'
+  ],
+  [
+    'does not put a second voter into a zone for that',
+    { has: '1a 2b 3c 4bb? 5e?', wants: '1a 4bb 5e', silent: [3], match: { 5: 0 } },
+    'waits'
+  ],
+  [
+    'replaces a dead voter within its zone',
+    { has: '1a 2b 3c 4bb? 5e?', wants: '1a 4bb 5e', silent: [2], match: { 5: 0 } },
+    '1 2 3 > 1 4 3'
+  ],
+  [
+    'adds a third voter while another learner lags',
+    { has: '1a 2b 4d? 5e?', wants: '1a 2b 4d 5e', silent: [5] },
+    '1 2 > 1 2 4'
+  ],
+  ['replaces its leader', { has: '1a 2b?', wants: '2b' }, '1 > 2'],
+  ['keeps its only intact voter', { has: '1a 2b 3c', wants: '2b', damaged: 'b' }, 'waits'],
+  ['lets Raft leave a joint configuration', { ...MOVE, incoming: [1, 2, 4] }, 'waits'],
+  ['hands over to the first incoming voter', LEADER_LEAVES, 'to 4'],
+  ['hands over whatever the map says', { ...LEADER_LEAVES, wants: '1a 2b 3c' }, 'to 4'],
+  [
+    'prefers a successor with all committed entries',
+    { ...LEADER_LEAVES, match: { 4: 980 } },
+    'to 2'
+  ],
+  ['skips a damaged successor', { ...LEADER_LEAVES, damaged: 'd' }, 'to 2'],
+  [
+    'returns to its old voters if all new ones are damaged',
+    { ...LEADER_LEAVES, damaged: 'bcd' },
+    '2b 3c 1a'
+  ],
+  [
+    'ignores a map that is older than its members',
+    { has: '1a 2b 10d', wants: '1a 2b 3c' },
+    'waits'
+  ],
+  [
+    'removes a damaged voter that blocks its replacement',
+    { has: '1a 2b 7c? 3c', wants: '1a 2b 7c', damaged: 'c', match: { 7: 0 } },
+    '1 2 3 > 1 2'
+  ],
+  [
+    'keeps a damaged voter while another voter is missing',
+    { has: '1a 8b? 7c? 3c', wants: '1a 8b 7c', damaged: 'c', match: { 7: 0, 8: 0 } },
+    'waits'
+  ]
+]
+
+test.each(JOINT_CASES)('a group %s', (_, situation, expected) => {
+  expect(stepOf(situation, JOINT_CONSENSUS_SINCE)).toBe(expected)
 })
 
 test('a group is settled when exactly the desired members vote', () => {
@@ -144,6 +237,7 @@ test('a group is settled when exactly the desired members vote', () => {
   expect(settled('1a 2b?', '1a 2b')).toBe(false)
   expect(settled('1a 2b 3c', '1a 2b')).toBe(false)
   expect(settled('1a 3c', '1a 2b')).toBe(false)
+  expect(isSettled(enterJoint(read('1a 2b?'), [1, 2]), read('1a 2b'), () => false)).toBe(false)
 })
 
 /** The leader of a group with the committed configuration `has` and the placement `wants`. */
@@ -153,7 +247,7 @@ function leaderOf(has: string, wants: string) {
   const replica = { group: 1, isLeader: true, raft, locations }
   const damaged = new Set<string>()
   const host = { replicas: () => [replica] } as unknown as ReplicaHost
-  const changer = new MembershipChanger(host, (node) => damaged.has(node), String)
+  const changer = new MembershipChanger(host, (node) => damaged.has(node))
   return { raft, locations, damaged, isMoving: () => changer.moving.length > 0 }
 }
 

@@ -1,16 +1,18 @@
-import {
-  type GroupStatus,
-  isSettled,
-  type MembershipStep,
-  mayRemoveReplica,
-  nextStep
-} from '../../../src/placement/membership-change.ts'
+import type { GroupStatus, MembershipStep } from '../../../src/placement/group-status.ts'
+import { isSettled, mayRemoveReplica, nextStep } from '../../../src/placement/membership-change.ts'
 import { assert } from '../../../src/platform/assert.ts'
 import type { ClusterMap, Member } from '../../../src/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../../src/protocol/cluster-operation.ts'
+import { JOINT_CONSENSUS_SINCE } from '../../../src/protocol/formats.ts'
 import type { NodeId, ReplicaId } from '../../../src/protocol/ids.ts'
-import { isMajority } from '../../../src/raft/quorum.ts'
-import type { Configuration } from '../../../src/raft/types.ts'
+import {
+  isValidChange,
+  leaveJoint,
+  voterSetsOf,
+  votersOf
+} from '../../../src/raft/configuration.ts'
+import { isQuorum } from '../../../src/raft/quorum.ts'
+import type { Configuration, JointVoters } from '../../../src/raft/types.ts'
 import { applyClusterChange } from '../../../src/state/cluster.ts'
 import { clusterMap, nodeRecord } from '../state/cluster-maps.ts'
 
@@ -23,10 +25,9 @@ interface ModelReplica {
   damaged?: boolean
 }
 
-interface CommittedConfiguration {
+interface CommittedConfiguration extends Configuration {
   readonly index: number
   readonly term: number
-  readonly members: readonly Member[]
 }
 
 /** A model of one group whose leader follows `nextStep`. Every entry commits immediately. */
@@ -39,23 +40,32 @@ export class MovingGroup {
   #term = 1
   #leader: ReplicaId = 1
 
-  constructor(first: readonly NodeId[]) {
+  constructor(first: readonly NodeId[], clusterVersion: number) {
     const map = clusterMap(
       NODES.map((id) => nodeRecord(id)),
       [first]
     )
-    this.#maps = [map]
+    this.#maps = [{ ...map, clusterVersion }]
     const members = map.placements[0]?.members ?? []
     this.#configurations = [{ index: 1, term: 1, members }]
     for (const { node, replica } of members) this.#replicas.set(node, { id: replica, match: 1 })
   }
 
   get members(): readonly Member[] {
-    return (this.#configurations.at(-1) as CommittedConfiguration).members
+    return this.configuration.members
+  }
+
+  get configuration(): Configuration {
+    const { index: _, term: __, ...configuration } = this.#latest
+    return configuration
+  }
+
+  get #latest(): CommittedConfiguration {
+    return this.#configurations.at(-1) as CommittedConfiguration
   }
 
   get isSettled(): boolean {
-    return isSettled({ members: this.members }, this.#desired(0), this.#isDamaged)
+    return isSettled(this.configuration, this.#desired(0), this.#isDamaged)
   }
 
   get #epoch(): number {
@@ -68,6 +78,10 @@ export class MovingGroup {
 
   setPlacement(nodes: readonly NodeId[]): void {
     this.#changeMap({ type: 'place', epoch: this.#epoch, targets: [{ group: 0, nodes }] })
+  }
+
+  upgrade(): void {
+    this.#changeMap({ type: 'upgrade', version: JOINT_CONSENSUS_SINCE })
   }
 
   /** Marks the replica on `node` as damaged, unless it leads. */
@@ -111,7 +125,7 @@ export class MovingGroup {
   disconnect(node: NodeId): void {
     if (this.#replicas.get(node)?.id === this.#leader) return
     this.#lost.add(node)
-    if (!this.#isAlive(this.members)) this.#lost.delete(node)
+    if (!this.#isAlive(this.configuration)) this.#lost.delete(node)
   }
 
   reconnect(node: NodeId): void {
@@ -128,13 +142,23 @@ export class MovingGroup {
     this.#term++
     local.match = this.#last
     this.write(1)
+    this.#leaveJoint()
   }
 
   /** Takes the leader's next step, using a map that is `mapLag` changes old. */
   step(mapLag: number): MembershipStep | undefined {
-    const step = nextStep(this.#status(), this.#desired(mapLag))
-    if (step?.type === 'change') this.#change(step.configuration, this.#desired(mapLag).length)
-    else if (step?.type === 'transfer') {
+    const map = this.#mapAt(mapLag)
+    const step = nextStep(this.#status(), this.#desired(mapLag), map)
+    if (step?.type === 'change') {
+      const { configuration } = step
+      if (configuration.joint !== undefined) {
+        assert(map.clusterVersion >= JOINT_CONSENSUS_SINCE, 'the version has no joint consensus')
+        this.#checkJoint(configuration.joint, this.#desired(mapLag).length)
+      } else if (this.configuration.joint === undefined)
+        this.#checkSingle(configuration, this.#desired(mapLag).length)
+      this.#append(configuration)
+      this.#leaveJoint()
+    } else if (step?.type === 'transfer') {
       const successor = this.members.find(({ replica }) => replica === step.to)
       assert(
         successor?.voter === true && successor.replica !== this.#leader,
@@ -169,13 +193,17 @@ export class MovingGroup {
     this.#replicas.delete(node)
   }
 
-  /** Applies a configuration change after asserting that it is safe. */
-  #change({ members }: Configuration, desired: number): void {
+  #checkJoint({ outgoing, incoming }: JointVoters, desired: number): void {
+    const damaged = this.members.filter(({ voter, node }) => voter && this.#isDamaged(node))
+    const fewest = Math.min(outgoing.length, desired) - Math.min(1, damaged.length)
+    assert(incoming.length >= fewest, 'too few voters')
+  }
+
+  #checkSingle({ members }: Configuration, desired: number): void {
     const before = votersOf(this.members)
     const after = votersOf(members)
     const kept = after.filter((id) => before.includes(id)).length
     assert(before.length + after.length - 2 * kept <= 1, 'more than one voter changes')
-    assert(after.includes(this.#leader), 'the leader was removed')
     assert(after.length <= Math.max(before.length, desired + 1), 'the group has two surplus voters')
     // A damaged or unreachable voter may be removed before its replacement is promoted.
     const gone = this.members.find(({ replica }) => !members.some((one) => one.replica === replica))
@@ -183,23 +211,34 @@ export class MovingGroup {
       !this.#isDamaged(node) && this.#matchOf(node, replica) !== undefined
     const spared = gone === undefined || isOfUse(gone) ? 0 : 1
     assert(after.length >= Math.min(before.length, desired) - spared, 'too few voters')
-    assert(this.#isAlive(members), 'no majority is reachable')
+  }
+
+  #append(next: Configuration): void {
+    assert(isValidChange(this.configuration, next, this.#leader), 'Raft refuses the change')
+    assert(this.#isAlive(next), 'no majority is reachable')
     this.#last++
-    this.#configurations.push({ index: this.#last, term: this.#term, members })
+    this.#configurations.push({ index: this.#last, term: this.#term, ...next })
     this.#replicate()
   }
 
+  /** Does what Raft does by itself. */
+  #leaveJoint(): void {
+    const { configuration } = this
+    if (configuration.joint?.incoming.includes(this.#leader))
+      this.#append(leaveJoint(configuration, 'incoming'))
+  }
+
   #status(): GroupStatus {
-    const { members, index: configurationIndex } = this.#configurations.at(
-      -1
-    ) as CommittedConfiguration
+    const { members, index: configurationIndex } = this.#latest
     return {
       self: this.#leader,
-      configuration: { members },
+      configuration: this.configuration,
       configurationIndex,
+      commit: this.#last,
       lastIndex: this.#last,
       isDamaged: this.#isDamaged,
       machineOf: (node) => node,
+      zoneOf: (node) => node,
       progress: (replica) => {
         if (replica === this.#leader) return undefined
         const node = members.find((member) => member.replica === replica)?.node ?? ''
@@ -219,15 +258,20 @@ export class MovingGroup {
     return local?.id === replica && !this.#lost.has(node) ? local.match : undefined
   }
 
-  #isAlive(members: readonly Member[]): boolean {
-    const nodes = new Map(members.map(({ replica, node }) => [replica, node]))
+  #isAlive(configuration: Configuration): boolean {
+    const nodes = new Map(configuration.members.map(({ replica, node }) => [replica, node]))
     const isThere = (id: ReplicaId): boolean => this.#matchOf(nodes.get(id) ?? '', id) !== undefined
-    return isMajority(votersOf(members), isThere)
+    return isQuorum(voterSetsOf(configuration), isThere)
   }
 
   /** Commits the log on the smallest majority: the leader and the most advanced voters. */
   #replicate(): void {
-    const voting = this.members.filter(({ voter }) => voter)
+    for (const voters of voterSetsOf(this.configuration)) {
+      this.#replicateTo(this.members.filter(({ replica }) => voters.includes(replica)))
+    }
+  }
+
+  #replicateTo(voting: readonly Member[]): void {
     const replicas = voting.flatMap(({ node, replica }) => {
       const isThere = this.#matchOf(node, replica) !== undefined
       return isThere ? [this.#replicas.get(node) as ModelReplica] : []
@@ -239,8 +283,11 @@ export class MovingGroup {
   }
 
   #desired(mapLag: number): readonly Member[] {
-    const map = this.#maps.at(-1 - Math.min(mapLag, this.#maps.length - 1))
-    return map?.placements[0]?.members ?? []
+    return this.#mapAt(mapLag).placements[0]?.members ?? []
+  }
+
+  #mapAt(mapLag: number): ClusterMap {
+    return this.#maps.at(-1 - Math.min(mapLag, this.#maps.length - 1)) as ClusterMap
   }
 
   /** A node holds one replica per group, so a new one opens only after the old one is gone. */
@@ -251,6 +298,3 @@ export class MovingGroup {
     }
   }
 }
-
-const votersOf = (members: readonly Member[]): readonly ReplicaId[] =>
-  members.filter(({ voter }) => voter).map(({ replica }) => replica)

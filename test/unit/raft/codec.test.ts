@@ -12,18 +12,29 @@ import {
   type GroupMessage,
   headBytesMax
 } from '../../../src/raft/codec.ts'
+import { enterJoint } from '../../../src/raft/configuration.ts'
 import type { Configuration, Entry, Message } from '../../../src/raft/types.ts'
 
 const number = fc.integer({ min: 0, max: 2 ** 50 })
 const replica = fc.integer({ min: 1, max: 2 ** 40 })
 
-const configuration: fc.Arbitrary<Configuration> = fc
+const simple: fc.Arbitrary<Configuration> = fc
   .uniqueArray(fc.record({ replica, node: fc.string({ maxLength: 20 }), voter: fc.boolean() }), {
     selector: (member) => member.replica,
     minLength: 1,
     maxLength: 7
   })
   .map((members) => ({ members: members.map((m, i) => (i === 0 ? { ...m, voter: true } : m)) }))
+
+const joint = simple.chain(({ members }) =>
+  fc
+    .subarray(
+      members.map((member) => member.replica),
+      { minLength: 1 }
+    )
+    .map((incoming) => enterJoint(members, incoming))
+)
+const configuration = fc.oneof(simple, joint)
 
 const entries = (from: number, term: number): fc.Arbitrary<Entry[]> =>
   fc
@@ -208,6 +219,27 @@ test('a configuration without a voter, with a replica twice or replica 0 is refu
   ]
   for (const members of bad) {
     expect(() => decodeConfiguration(encodeConfiguration({ members }))).toThrow(Malformed)
+  }
+})
+
+test('only a joint configuration has the new format, and both halves need a voter', () => {
+  const members = [
+    { replica: 1, node: 'a', voter: true },
+    { replica: 2, node: 'b', voter: false }
+  ]
+  expect([...encodeConfiguration({ members })]).toEqual([1, 2, 1, 1, 97, 1, 2, 1, 98, 0])
+  expect([...encodeConfiguration(enterJoint(members, [2]))]).toEqual([
+    2, 2, 1, 1, 97, 2, 2, 1, 98, 1
+  ])
+  for (const [version, halves] of [
+    [1, 2],
+    [2, 1],
+    [2, 2],
+    [2, 7],
+    [3, 3]
+  ] as const) {
+    const bytes = Uint8Array.of(version, 1, 1, 1, 97, halves)
+    expect(() => decodeConfiguration(bytes)).toThrow(Malformed)
   }
 })
 

@@ -1,11 +1,11 @@
 import { assert } from '../../../src/platform/assert.ts'
 import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import type { Member } from '../../../src/protocol/cluster-map.ts'
 import type { ReplicaId } from '../../../src/protocol/ids.ts'
 import { decodeConfiguration, encodeConfiguration } from '../../../src/raft/codec.ts'
 import { Raft } from '../../../src/raft/raft.ts'
 import type {
+  Configuration,
   Entry,
   EntryKind,
   HardState,
@@ -156,8 +156,8 @@ export class Group {
   }
 
   /** Proposes a configuration. */
-  change(id: ReplicaId, members: readonly Member[]): boolean {
-    return this.#propose(id, encodeConfiguration({ members }), 'configuration')
+  change(id: ReplicaId, configuration: Configuration): boolean {
+    return this.#propose(id, encodeConfiguration(configuration), 'configuration')
   }
 
   #propose(id: ReplicaId, data: Uint8Array, kind: EntryKind): boolean {

@@ -4,6 +4,7 @@ import type { Member } from '../../../src/protocol/cluster-map.ts'
 import type { ReplicaId } from '../../../src/protocol/ids.ts'
 import { decodeConfiguration } from '../../../src/raft/codec.ts'
 import type { Entry, HardState, Message, Term } from '../../../src/raft/types.ts'
+import { hasMajorities } from '../../../src/simulation/invariants/majorities.ts'
 import type { Group, Node, Observer } from './group.ts'
 
 /**
@@ -112,12 +113,13 @@ export class InvariantChecker implements Observer {
       const entry = node.writtenLog.entries(index, index + 1, 1)[0]
       assert(entry !== undefined, `leader ${node.id} committed ${index}, which is not in its log`)
       this.#committed.push({ term: entry.term, text: show(entry) })
-      const voters = node.raft.configuration.members.filter(({ voter }) => voter)
       const isDurable = ({ replica }: Member): boolean =>
         this.#group?.node(replica).durableLog.term(index) === entry.term
-      const durable = voters.filter(isDurable).length
-      assert(durable * 2 > voters.length, `${index} is committed on ${durable} of ${voters.length}`)
-      if (entry.kind === 'configuration') this.#members = decodeConfiguration(entry.data).members
+      const changed = entry.kind === 'configuration' ? decodeConfiguration(entry.data) : undefined
+      // The leader has already left a joint configuration that it has just committed.
+      const configuration = changed?.joint === undefined ? node.raft.configuration : changed
+      assert(hasMajorities(configuration, isDurable), `${index} is committed without a quorum`)
+      if (changed !== undefined) this.#members = changed.members
     }
   }
 

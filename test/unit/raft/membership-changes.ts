@@ -1,6 +1,7 @@
 import { type LogPosition, mayRemoveReplica } from '../../../src/placement/membership-change.ts'
 import type { Random } from '../../../src/platform/random.ts'
 import type { Member } from '../../../src/protocol/cluster-map.ts'
+import { enterJoint, leaveJoint } from '../../../src/raft/configuration.ts'
 import type { Group, Node } from './group.ts'
 import type { InvariantChecker } from './invariants.ts'
 
@@ -12,8 +13,8 @@ interface Announcement extends LogPosition {
 }
 
 /**
- * Adds and removes members at random, including changes that a leader with a stale map could
- * propose, and removals that are triggered by delayed replies.
+ * Changes members at random, singly and by joint consensus, including changes that a leader with a
+ * stale map could propose, and removals that are triggered by delayed replies.
  */
 export class RandomMembershipChanges {
   readonly #group: Group
@@ -30,9 +31,22 @@ export class RandomMembershipChanges {
   proposeChange(): void {
     const leader = this.#group.leader()
     if (leader === undefined) return
-    const { members } = leader.raft.configuration
-    const next = this.#next(leader, members)
-    if (next?.some(({ voter }) => voter)) this.#group.change(leader.id, next)
+    const { configuration } = leader.raft
+    const { members, joint } = configuration
+    if (joint !== undefined) {
+      // Raft must refuse the half that lacks the leader.
+      const half = this.#random.below(2) === 0 ? 'outgoing' : 'incoming'
+      this.#group.change(leader.id, leaveJoint(configuration, half))
+    } else if (this.#random.below(3) === 0) {
+      const incoming = members
+        .filter((member) => member.voter || isReady(leader, member))
+        .filter(() => this.#random.below(4) > 0)
+        .map(({ replica }) => replica)
+      if (incoming.length > 0) this.#group.change(leader.id, enterJoint(members, incoming))
+    } else {
+      const next = this.#next(leader, members)
+      if (next?.some(({ voter }) => voter)) this.#group.change(leader.id, { members: next })
+    }
   }
 
   /** Records one replica's configuration, and delivers a random recorded one to a replica. */
@@ -63,7 +77,6 @@ export class RandomMembershipChanges {
   }
 
   #next(leader: Node, members: readonly Member[]): readonly Member[] | undefined {
-    const { configurationIndex } = leader.raft
     switch (this.#random.below(4)) {
       case 0: {
         const replica = this.#pickNewMember(members)
@@ -77,9 +90,7 @@ export class RandomMembershipChanges {
         return members.map((one) => (one === removed ? { ...one, voter: false } : one))
       }
       default: {
-        const ready = members.filter(({ replica, voter }) => {
-          return !voter && (leader.raft.progress(replica)?.match ?? 0) >= configurationIndex
-        })
+        const ready = members.filter((member) => isReady(leader, member))
         const next = this.#pick(ready)
         return next && members.map((one) => (one === next ? { ...one, voter: true } : one))
       }
@@ -101,6 +112,9 @@ export class RandomMembershipChanges {
     return list[this.#random.below(Math.max(1, list.length))]
   }
 }
+
+const isReady = ({ raft }: Node, { replica, voter }: Member): boolean =>
+  !voter && (raft.progress(replica)?.match ?? 0) >= raft.configurationIndex
 
 const isIn = (members: readonly Member[], id: number): boolean =>
   members.some(({ replica }) => replica === id)

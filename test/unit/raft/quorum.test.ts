@@ -34,10 +34,28 @@ test('a vote is won by more than half, lost once that is out of reach', () => {
       for (const [i, answer] of list.entries()) if (answer !== undefined) votes.set(i + 1, answer)
       const granted = list.filter((answer) => answer === true).length
       const open = list.filter((answer) => answer === undefined).length
-      const outcome = voteOutcome(voters, votes)
+      const outcome = voteOutcome([voters], votes)
       expect(outcome === 'won').toBe(granted * 2 > list.length)
       expect(outcome === 'lost').toBe((granted + open) * 2 <= list.length)
       expect(isMajority(voters, (voter) => votes.get(voter) === true)).toBe(outcome === 'won')
     })
   )
+})
+
+test('a joint vote is won by both halves and lost by either', () => {
+  const outcome = (granted: readonly number[], rejected: readonly number[]) => {
+    const votes = new Map([...granted, ...rejected].map((id) => [id, granted.includes(id)]))
+    return voteOutcome(
+      [
+        [1, 2, 3],
+        [1, 4, 5]
+      ],
+      votes
+    )
+  }
+  expect(outcome([1, 2, 3], [])).toBe('pending')
+  expect(outcome([1, 4, 5], [])).toBe('pending')
+  expect(outcome([1, 2, 4], [3, 5])).toBe('won')
+  expect(outcome([1, 2, 3], [4, 5])).toBe('lost')
+  expect(outcome([1, 4, 5], [2, 3])).toBe('lost')
 })

@@ -7,6 +7,7 @@ import type {
   EntryKind,
   HardState,
   Index,
+  JointVoters,
   Message,
   RaftOptions,
   Ready,
@@ -30,13 +31,15 @@ export class SingleReplica {
 
   constructor(setup: {
     readonly members: readonly Member[]
+    readonly joint?: JointVoters
     /** Terms of entries 2, 3, … */
     readonly log?: readonly Term[]
     readonly hardState?: HardState
     readonly options?: Partial<RaftOptions>
   }) {
-    const { members, log = [], hardState, options } = setup
-    const snapshot: SnapshotMetadata = { index: 1, term: 1, configuration: { members } }
+    const { members, joint, log = [], hardState, options } = setup
+    const configuration = joint === undefined ? { members } : { members, joint }
+    const snapshot: SnapshotMetadata = { index: 1, term: 1, configuration }
     this.disk = new LogImage(hardState ?? { term: log.at(-1) ?? 1, vote: 0 }, snapshot)
     this.disk.list = log.map((term, i) => entry(i + 2, term))
     this.raft = new Raft(

@@ -125,6 +125,13 @@ class Swarm {
       this.#settle()
       const leader = group.leader()
       if (leader === undefined) continue
+      const { joint } = leader.raft.configuration
+      if (joint !== undefined) {
+        // Raft leaves a joint configuration by itself once an incoming voter leads.
+        const [to = 0] = joint.incoming
+        if (!joint.incoming.includes(leader.id)) group.step(leader.id, { type: 'transfer', to })
+        continue
+      }
       if (targetIndex === 0 && group.propose(leader.id, 'the last'))
         targetIndex = leader.raft.status.lastIndex
       if (targetIndex === 0 || !this.#allApplied(leader, targetIndex)) continue
