@@ -32,7 +32,7 @@ export function clusterStatus(
     system:
       system === undefined
         ? { leader: null, replicas: [], liveReplicas: 0, state: 'unavailable' }
-        : statusOf(system, systemReplicas(candidates)),
+        : statusOf(system, systemReplicas(candidates, map.settings.replicas)),
     partitions
   }
 }

@@ -200,7 +200,7 @@ export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): T
   })
   const { desired } = plan({ nodes: candidates, settings, current })
   const target = new Map(desired.map((nodes, partition) => [groupOfPartition(partition), nodes]))
-  target.set(SYSTEM_GROUP, planSystem(candidates, now.get(SYSTEM_GROUP) ?? []))
+  target.set(SYSTEM_GROUP, planSystem(candidates, settings.replicas, now.get(SYSTEM_GROUP) ?? []))
   return target
 }
 

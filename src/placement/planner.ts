@@ -144,7 +144,9 @@ export function initialPlacement(
   let nextReplica = firstReplicaId
   const members = (ids: readonly NodeId[]): Placement['members'] =>
     ids.map((node) => ({ replica: nextReplica++, node, voter: true }))
-  const placements: Placement[] = [{ group: SYSTEM_GROUP, members: members(planSystem(nodes, [])) }]
+  const placements: Placement[] = [
+    { group: SYSTEM_GROUP, members: members(planSystem(nodes, settings.replicas, [])) }
+  ]
   const { desired } = plan({ nodes, settings, current: [] })
   for (const [partition, ids] of desired.entries()) {
     placements.push({ group: groupOfPartition(partition), members: members(ids) })
@@ -152,16 +154,26 @@ export function initialPlacement(
   return { placements, nextReplica }
 }
 
-/** The size of the system group. It is odd, since an even size tolerates no extra failure. */
-export function systemReplicas(nodes: readonly PlannedNode[]): number {
-  return machinesOf(nodes).size >= 5 ? 5 : nodes.length >= 3 ? 3 : 1
+/**
+ * The size of the system group, which must survive whatever the partitions survive with `replicas`.
+ * It is odd, since an even size tolerates no extra failure.
+ */
+export function systemReplicas(nodes: readonly PlannedNode[], replicas: number): number {
+  const machines = [...machinesOf(nodes).values()]
+  const zones = [...Map.groupBy(machines, (own, i) => own[0]?.zone || i).values()]
+  // With three zones of which two have a single machine, the third would hold three of five.
+  const isLopsided = zones.length === 3 && zones.filter(({ length }) => length > 1).length === 1
+  const wanted = Math.max(replicas, machines.length >= 5 && !isLopsided ? 5 : 3)
+  const size = Math.min(wanted, nodes.length)
+  return size % 2 === 1 ? size : Math.max(1, size - 1)
 }
 
 export function planSystem(
   nodes: readonly PlannedNode[],
+  replicas: number,
   current: readonly NodeId[]
 ): readonly NodeId[] {
-  const settings = { partitions: 1, replicas: systemReplicas(nodes) }
+  const settings = { partitions: 1, replicas: systemReplicas(nodes, replicas) }
   return plan({ nodes, settings, current: [current] }).desired[0] ?? []
 }
 

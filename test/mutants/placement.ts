@@ -142,5 +142,11 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
         to: 'if (voters.length > 0) return'
       }
     ]
+  },
+  {
+    id: 'M910',
+    detectedBy: 'test/unit/placement/machines.test.ts',
+    description: 'five replicas of the system group have a majority in one zone',
+    edits: [{ file: 'src/placement/planner.ts', from: ' && !isLopsided', to: '' }]
   }
 ]

@@ -60,8 +60,24 @@ test('new processes take replicas only from their own machine, and the plan is s
 
 test('the system group survives the loss of the largest of three machines', () => {
   const nodes = nodesOf([8, 1, 1].map((processes) => ({ zone: '', processes })))
-  expect(planSystem(nodes, []).map(machineOf).sort()).toEqual([0, 1, 2])
+  expect(planSystem(nodes, 3, []).map(machineOf).sort()).toEqual([0, 1, 2])
 })
+
+test.each([
+  ['aaabc', 1, 3, 3],
+  ['aabbc', 1, 3, 5],
+  ['aaabc', 1, 5, 5],
+  ['abc', 2, 3, 3],
+  ['abc', 2, 5, 5],
+  ['abcdefgh', 1, 8, 7],
+  ['ab', 1, 3, 1]
+])(
+  'in the zones %s, with %i processes and %i replicas, the system group has %i',
+  (zones, processes, replicas, size) => {
+    const nodes = nodesOf([...zones].map((zone) => ({ zone, processes })))
+    expect(planSystem(nodes, replicas, [])).toHaveLength(size)
+  }
+)
 
 test('a node record keeps zone and machine apart', () => {
   const node = { id: 'b', storeId: 's', addresses: [], http: '', state: 'up' } as const
