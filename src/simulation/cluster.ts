@@ -26,7 +26,9 @@ export interface ClusterOptions {
   /** The number of nodes, at the end of the list, that `boot` skips so that they can join later. */
   readonly spares?: number
   /** Number of failure domains. Default: none. */
-  readonly zones?: number
+  readonly zones?: number | undefined
+  /** The nodes are dealt out to this many machines, and those to the zones. Default: one each. */
+  readonly machines?: number | undefined
   readonly replicas: number
   /** The lowest replication factor that a fault may set. Default: `replicas`. */
   readonly replicasMin?: number
@@ -74,7 +76,7 @@ export class SimulatedCluster {
       const neighbours = names.filter((other) => other !== name).map(addressOf)
       return new SimulatedNode(sim, this.network, {
         name,
-        zone: options.zones === undefined ? '' : `zone${(i % options.zones) + 1}`,
+        ...locationOf(i, options),
         seeds: i === 0 ? [] : i < expect ? [addressOf('node1')] : neighbours,
         replacementSeeds: neighbours,
         // `listenMs: 0` skips the wait for an existing cluster to dial this node, because none
@@ -286,6 +288,12 @@ export class SimulatedCluster {
     }
     throw new Violation(`${node.name} exited unexpectedly: ${fault.message}`, { cause: fault })
   }
+}
+
+function locationOf(index: number, { zones, machines }: ClusterOptions) {
+  const machine = index % (machines ?? Number.POSITIVE_INFINITY)
+  const zone = zones === undefined ? '' : `zone${(machine % zones) + 1}`
+  return machines === undefined ? { zone } : { zone, machine: `node${machine + 1}` }
 }
 
 export function problemOf({ notReadyReasons, diskMonitor, host }: NodeServer): string | undefined {

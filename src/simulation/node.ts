@@ -22,6 +22,8 @@ interface SimulatedNodeOptions {
   /** The name from which the listen address is derived. Default: `name`. */
   readonly at?: string
   readonly zone?: string
+  /** The first name of the first node on the same machine. Default: `name`. */
+  readonly machine?: string
   readonly seeds: readonly string[]
   /** The seeds to use after the disk is wiped. Default: `seeds`. */
   readonly replacementSeeds?: readonly string[]
@@ -81,7 +83,6 @@ export class SimulatedNode {
   #name: string
   #diskLoss: string | undefined
   #absence: Absence | undefined
-  #goneAt = Number.NEGATIVE_INFINITY
   #hasOriginalDisk = true
   #fault: Error | undefined
 
@@ -109,11 +110,6 @@ export class SimulatedNode {
     return this.#absence
   }
 
-  /** Virtual time at which the node last lost its disk or became absent. */
-  get goneAt(): number {
-    return this.#goneAt
-  }
-
   get fault(): Error | undefined {
     return this.#fault
   }
@@ -121,14 +117,12 @@ export class SimulatedNode {
   /** Records disk damage. From now on the node may refuse to start or be rejected by its peers. */
   markDiskLost(reason: string): void {
     this.#diskLoss ??= reason
-    this.#goneAt = this.#sim.now
     this.#options.onDiskLost?.(this)
   }
 
   /** Records that the node is permanently unavailable. The cluster must progress without it. */
   markAbsent(absence: Absence): void {
     this.#absence = absence
-    if (absence !== 'removed') this.#goneAt = this.#sim.now
   }
 
   /**
@@ -145,7 +139,6 @@ export class SimulatedNode {
   replace(name = `${this.#name}b`): void {
     this.wipe()
     this.#options.onDiskLost?.(this)
-    this.#goneAt = this.#sim.now
     this.#name = name
     this.#boots = 0
     this.#diskLoss = undefined
@@ -154,6 +147,10 @@ export class SimulatedNode {
 
   get zone(): string {
     return this.#options.zone ?? ''
+  }
+
+  get machine(): string {
+    return this.#options.machine ?? this.name
   }
 
   get boots(): number {
@@ -254,6 +251,7 @@ export class SimulatedNode {
       http: this.http,
       access: this.access?.(process),
       zone: this.zone,
+      machine: this.machine === this.name ? undefined : this.machine,
       slowMs,
       loadRedis: (onLoaded) =>
         onLoaded((deps) => new RedisService(deps, scriptCommands(measureNothing))),

@@ -6,9 +6,10 @@ import { type FileRange, verifiableRanges } from '../disk-state.ts'
 import type { SimulatedNode } from '../node.ts'
 import type { Process } from '../simulator.ts'
 import { Violation } from '../violation.ts'
-import { between, canLose, type DurationRange, pick } from './fault.ts'
+import { between, type DurationRange, pick } from './fault.ts'
 import { OldImage } from './old-image.ts'
 import { restartIfDown } from './process.ts'
+import type { Redundancy } from './redundancy.ts'
 
 const TRANSIENT = ['full-disk'] as const
 /** Faults from which a node cannot recover. They affect at most a minority of each group. */
@@ -51,13 +52,15 @@ export class DiskFaults {
   readonly kinds: readonly DiskFaultName[]
   readonly counts = new Map<DiskFaultName, number>()
   readonly #cluster: SimulatedCluster
+  readonly #redundancy: Redundancy
   readonly #random: Random
   readonly #process: Process
   readonly #undo = new Set<() => void>()
   #stopped = false
 
-  constructor(cluster: SimulatedCluster) {
+  constructor(cluster: SimulatedCluster, redundancy: Redundancy) {
     this.#cluster = cluster
+    this.#redundancy = redundancy
     this.#random = cluster.sim.random.fork('disk faults')
     this.#process = cluster.sim.spawn('disk faults')
     const isEnabled = this.#random.below(2) === 0
@@ -93,7 +96,7 @@ export class DiskFaults {
   #inject(name: DiskFaultName): boolean {
     const node = pick(this.#random, this.#cluster.intactNodes)
     if (name === 'full-disk') return this.#fill(node)
-    if (!canLose(this.#cluster, node)) return false
+    if (!this.#redundancy.canLose([node])) return false
     switch (name) {
       case 'rot-log-awake':
         return this.#damage(node, name, () =>
@@ -230,7 +233,7 @@ export class DiskFaults {
         !this.#stopped &&
         nodes.every(({ diskLoss }) => diskLoss === undefined) &&
         intactNodes.includes(node) &&
-        canLose(this.#cluster, node) &&
+        this.#redundancy.canLose([node]) &&
         image.isKnownToAll
       if (!mayRestore) {
         image.discard()

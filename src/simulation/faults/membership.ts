@@ -3,16 +3,20 @@ import type { Random } from '../../platform/random.ts'
 import type { ClusterMap } from '../../protocol/cluster-map.ts'
 import type { OperatorChange } from '../../protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../protocol/ids.ts'
-import { candidateNodes } from '../../state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import { newestMap } from '../invariants/placement.ts'
 import type { Process } from '../simulator.ts'
-import { between, canLose, type DurationRange, pick } from './fault.ts'
+import { between, type DurationRange, failuresWith, pick } from './fault.ts'
+import { AFTER_MS, MOVE_STEPS } from './protocol-step.ts'
+import type { Redundancy } from './redundancy.ts'
 
 const NAMES = [
   /** Starts a spare node, or replaces an absent node with a new one on an empty disk. */
   'join',
+  /** Kills a node, two nodes, a machine or a zone for good. */
   'lose',
+  /** Does the same when a move next reaches a chosen step. */
+  'lose-at-step',
   'drain',
   'undrain',
   'remove',
@@ -29,13 +33,15 @@ const MOVES: readonly number[] = [1, 3, 8]
 export class MembershipFaults {
   readonly counts = new Map<MembershipFault, number>()
   readonly #cluster: SimulatedCluster
+  readonly #redundancy: Redundancy
   readonly #random: Random
   readonly #process: Process
   readonly #names: readonly MembershipFault[]
   #stopped = false
 
-  constructor(cluster: SimulatedCluster) {
+  constructor(cluster: SimulatedCluster, redundancy: Redundancy) {
     this.#cluster = cluster
+    this.#redundancy = redundancy
     this.#random = cluster.sim.random.fork('migrations')
     this.#process = cluster.sim.spawn('migrations')
     const names = cluster.isElastic ? NAMES.filter(() => this.#random.below(3) > 0) : []
@@ -54,7 +60,7 @@ export class MembershipFaults {
     this.#cluster.sim.schedule(this.#process, pauseMs, 'next migration', () => {
       if (this.#stopped) return
       const name = pick(this.#random, this.#names)
-      if (this.#begin(name)) this.counts.set(name, (this.counts.get(name) ?? 0) + 1)
+      if (this.#begin(name)) this.#count(name)
       this.start()
     })
   }
@@ -63,13 +69,20 @@ export class MembershipFaults {
     this.#stopped = true
   }
 
-  /** Returns false if the fault is not possible now. */
+  #count(name: MembershipFault): void {
+    this.counts.set(name, (this.counts.get(name) ?? 0) + 1)
+  }
+
+  /** Returns false if the fault is not possible now, or deferred. */
   #begin(name: MembershipFault): boolean {
     switch (name) {
       case 'join':
         return this.#join()
       case 'lose':
         return this.#lose()
+      case 'lose-at-step':
+        this.#loseAtStep()
+        return false
       case 'drain':
       case 'undrain':
       case 'remove':
@@ -77,11 +90,8 @@ export class MembershipFaults {
           type: name,
           node: pick(this.#random, map.nodes).id
         }))
-      case 'replicas': {
-        const { replicasMin } = this.#cluster
-        const value = replicasMin + this.#random.below(REPLICAS_MAX - replicasMin + 1)
-        return this.#requestChange(() => ({ type: 'set', settings: { replicas: value } }))
-      }
+      case 'replicas':
+        return this.#setReplicas()
       case 'moves':
         return this.#requestChange(() => {
           return { type: 'set', settings: { movesMax: pick(this.#random, MOVES) } }
@@ -101,25 +111,46 @@ export class MembershipFaults {
     return true
   }
 
-  /** Kills a node permanently, provided that enough nodes remain to take over its replicas. */
   #lose(): boolean {
-    const node = pick(this.#random, this.#cluster.intactNodes)
-    const map = newestMap(this.#cluster)
-    const candidates = candidateNodes(map?.nodes ?? [])
-    if (map === undefined || candidates.length <= map.settings.replicas) return false
-    if (!canLose(this.#cluster, node)) return false
-    node.markAbsent('dead')
-    node.kill(this.#random.below(2) === 0)
-    return true
+    const first = pick(this.#random, this.#cluster.intactNodes)
+    const failures = failuresWith(this.#cluster, this.#random, first)
+    const nodes = failures.find((set) => this.#redundancy.canLose(set))
+    for (const node of nodes ?? []) {
+      this.#cluster.sim.trace(`${node.name} is lost`)
+      node.markAbsent('dead')
+      node.kill(this.#random.below(2) === 0)
+    }
+    return nodes !== undefined
   }
 
-  #requestChange(draw: (map: ClusterMap) => OperatorChange): boolean {
+  #loseAtStep(): void {
+    const { sim, steps } = this.#cluster
+    const disarm = steps.subscribe(pick(this.#random, MOVE_STEPS), () => {
+      disarm()
+      sim.schedule(this.#process, between(this.#random, AFTER_MS), 'lose at a step', () => {
+        if (!this.#stopped && this.#lose()) this.#count('lose-at-step')
+      })
+    })
+  }
+
+  #setReplicas(): boolean {
+    const { replicasMin } = this.#cluster
+    const replicas = replicasMin + this.#random.below(REPLICAS_MAX - replicasMin + 1)
+    if (newestMap(this.#cluster) === undefined || !this.#redundancy.canSetReplicas(replicas))
+      return false
+    const onDecided = this.#redundancy.onReplicasRequested(replicas)
+    return this.#requestChange(() => ({ type: 'set', settings: { replicas } }), onDecided)
+  }
+
+  #requestChange(draw: (map: ClusterMap) => OperatorChange, onDecided = (): void => {}): boolean {
     const map = newestMap(this.#cluster)
     if (map === undefined) return false
     const operation = { type: 'change-cluster', change: draw(map) } as const
     this.#cluster.sim.trace(JSON.stringify(operation.change))
     const client = pick(this.#random, this.#cluster.clients)
-    client.call({ kind: 'mutate', group: SYSTEM_GROUP, operation }, TIMEOUT_MS, () => {})
+    client.call({ kind: 'mutate', group: SYSTEM_GROUP, operation }, TIMEOUT_MS, (outcome) => {
+      if (outcome.ok || outcome.failure.outcome === 'not_applied') onDecided()
+    })
     return true
   }
 }

@@ -2,7 +2,15 @@ import { unreachable } from '../../platform/assert.ts'
 import type { Random } from '../../platform/random.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import { ABSENCES, type PermanentFault, type SimulatedNode } from '../node.ts'
-import { between, canLose, type DurationRange, type FaultContext, pick, shuffled } from './fault.ts'
+import {
+  between,
+  type DurationRange,
+  type FaultContext,
+  failuresWith,
+  pick,
+  shuffled
+} from './fault.ts'
+import type { Redundancy } from './redundancy.ts'
 
 export const PROCESS_FAULTS = [
   'kill',
@@ -137,13 +145,20 @@ export function restartIfDown(node: SimulatedNode): void {
 const DETECTABLE: readonly PermanentFault[] = ['dead', 'paused', 'cut-off']
 
 /** Makes random nodes permanently unavailable, while every group keeps a majority. */
-export function injectPermanentFaults(cluster: SimulatedCluster, random: Random): void {
-  for (const node of shuffled(random, cluster.intactNodes)) {
-    if (random.below(3) === 0 || !canLose(cluster, node)) continue
-    const absence = pick(random, cluster.isElastic ? DETECTABLE : ABSENCES)
-    node.markAbsent(absence)
-    cluster.sim.trace(`${node.name} ${absence}`)
-    begin(cluster, random, node, absence)
+export function injectPermanentFaults(
+  cluster: SimulatedCluster,
+  random: Random,
+  redundancy: Redundancy
+): void {
+  for (const first of shuffled(random, cluster.intactNodes)) {
+    if (random.below(3) === 0 || first.absence !== undefined) continue
+    const nodes = failuresWith(cluster, random, first).find((set) => redundancy.canLose(set))
+    for (const node of nodes ?? []) {
+      const absence = pick(random, cluster.isElastic ? DETECTABLE : ABSENCES)
+      node.markAbsent(absence)
+      cluster.sim.trace(`${node.name} ${absence}`)
+      begin(cluster, random, node, absence)
+    }
   }
 }
 

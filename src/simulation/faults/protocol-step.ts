@@ -22,7 +22,7 @@ const STEPS: readonly ProtocolStep[] = [
   'forget',
   'term'
 ]
-const MOVE_STEPS: readonly ProtocolStep[] = [
+export const MOVE_STEPS: readonly ProtocolStep[] = [
   'change-cluster',
   'blank',
   'receive',
@@ -34,7 +34,7 @@ const MOVE_STEPS: readonly ProtocolStep[] = [
 const ARMED_MS: DurationRange = [300, 4_000]
 const INJECTIONS_MAX = 3
 /** The delay from the step to the fault. Meanwhile the step's log entry may be synced and sent. */
-const AFTER_MS: DurationRange = [0, 8]
+export const AFTER_MS: DurationRange = [0, 8]
 const DURATIONS: Readonly<Record<StepFault, DurationRange>> = {
   'kill-at-step': [20, 3_000],
   'pause-at-step': [100, 4_000],

@@ -17,6 +17,7 @@ import {
   restartIfDown
 } from './process.ts'
 import { injectStepFault, STEP_FAULTS, type StepFault } from './protocol-step.ts'
+import { Redundancy } from './redundancy.ts'
 import { injectReplicaFault, REPLICA_FAULTS, type ReplicaFault } from './replica.ts'
 import { Upgrades } from './upgrades.ts'
 
@@ -71,6 +72,7 @@ export class Swarm {
   readonly upgrades: Upgrades
   readonly #kinds: readonly Kind[]
   readonly #cluster: SimulatedCluster
+  readonly #redundancy: Redundancy
   readonly #random: Random
   readonly #process: Process
   readonly #pauseMs: DurationRange
@@ -95,8 +97,9 @@ export class Swarm {
     this.#pauseMs = [busy, busy * 3]
     drawKnobs(this.#context)
     drawClocks(this.#context)
-    this.disks = new DiskFaults(cluster)
-    this.membership = new MembershipFaults(cluster)
+    this.#redundancy = new Redundancy(cluster)
+    this.disks = new DiskFaults(cluster, this.#redundancy)
+    this.membership = new MembershipFaults(cluster, this.#redundancy)
     this.upgrades = new Upgrades(cluster)
   }
 
@@ -153,6 +156,7 @@ export class Swarm {
     this.disks.stop()
     this.membership.stop()
     this.upgrades.stop()
+    this.#redundancy.stop()
     const { knobs } = this.#cluster.network
     knobs.loss = 0
     knobs.duplicate = 0
@@ -164,7 +168,7 @@ export class Swarm {
       if (node.process?.isPausedFor(PAUSE_MS_MAX)) node.kill()
       restartIfDown(node)
     }
-    if (!keepAllNodes) injectPermanentFaults(this.#cluster, this.#random)
+    if (!keepAllNodes) injectPermanentFaults(this.#cluster, this.#random, this.#redundancy)
   }
 
   #inject({ fault, inject }: Kind): void {

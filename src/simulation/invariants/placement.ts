@@ -1,5 +1,6 @@
 import { targetOf } from '../../placement/placement-driver.ts'
-import type { ClusterMap, Placement } from '../../protocol/cluster-map.ts'
+import { machinesOf } from '../../placement/planner.ts'
+import type { ClusterMap, NodeRecord, Placement } from '../../protocol/cluster-map.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../protocol/ids.ts'
 import { candidateNodes } from '../../state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
@@ -19,9 +20,9 @@ export function placementProblem(cluster: SimulatedCluster): string | undefined 
   const runningIds = new Set(running.map(({ name }) => name))
   const candidates = candidateNodes(map.nodes)
   const missing = candidates.find(({ id }) => !runningIds.has(id))
-  if (missing !== undefined && cluster.isElastic && candidates.length > map.settings.replicas) {
-    return `${missing.id} is missing and has not been replaced`
-  }
+  const replaceable = candidates.find((node) => !runningIds.has(node.id) && hasSpare(map, node))
+  if (replaceable !== undefined && cluster.isElastic)
+    return `${replaceable.id} is missing and has not been replaced`
   // A node may stay in state `removing` while the node that should get its replicas is missing.
   const stuck = map.nodes.find(
     ({ id, state }) =>
@@ -33,6 +34,17 @@ export function placementProblem(cluster: SimulatedCluster): string | undefined 
     if (problem !== undefined) return `group ${placement.group}: ${problem}`
   }
   return missing === undefined ? (unplanned(map) ?? overloaded(running, map)) : undefined
+}
+
+/** Whether other nodes can take the replicas of `node` without sharing more machines. */
+function hasSpare({ nodes, settings }: ClusterMap, node: NodeRecord): boolean {
+  const candidates = candidateNodes(nodes)
+  const others = candidates.filter((other) => other !== node)
+  if (others.length < settings.replicas) return false
+  return (
+    machinesOf(candidates).size !== settings.replicas ||
+    machinesOf(others).size === settings.replicas
+  )
 }
 
 /**
@@ -76,11 +88,15 @@ function unplanned(map: ClusterMap): string | undefined {
   return undefined
 }
 
-/** Describes a node with too many partitions, if any. The system group does not count. */
+/**
+ * Describes a node with too many partitions, if any. The system group does not count. Zones and
+ * machines make the shares uneven; the planner's own tests check those.
+ */
 function overloaded(
   running: readonly SimulatedNode[],
   { settings, nodes }: ClusterMap
 ): string | undefined {
+  if (nodes.some(({ zone, machine }) => zone !== '' || machine !== undefined)) return undefined
   const candidates = candidateNodes(nodes).length
   const replicas = settings.partitions * Math.min(settings.replicas, candidates)
   const most = Math.ceil((replicas / candidates) * IMBALANCE_MAX - 1e-9)

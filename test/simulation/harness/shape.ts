@@ -8,6 +8,9 @@ export interface Shape {
   readonly nodes: number
   /** How many of `nodes` are not started at first. */
   readonly spares: number
+  /** Unset if each node is a failure domain of its own. */
+  readonly zones?: number
+  readonly machines?: number
   readonly replicas: number
   readonly partitions: number
   readonly clients: number
@@ -69,7 +72,22 @@ export function drawShape(random: Random): Shape {
     moves: undefined
   }
   const fixed = { ...shape, replicasMin: shape.replicas }
-  return random.below(2) === 0 ? fixed : drawElastic(random, fixed)
+  const drawn = random.below(2) === 0 ? fixed : drawElastic(random, fixed)
+  return drawn.nodes > 3 ? { ...drawn, ...drawDomains(random) } : drawn
+}
+
+function drawDomains(random: Random): Pick<Shape, 'zones' | 'machines'> {
+  const domains = [
+    {},
+    {},
+    {},
+    { zones: 3 },
+    { zones: 3 },
+    { zones: 2 },
+    { machines: 3 },
+    { zones: 3, machines: 4 }
+  ]
+  return domains[random.below(domains.length)] ?? {}
 }
 
 /** Some clusters start with one node. Partitions are limited because moves are slow. */
@@ -141,12 +159,14 @@ function drawWeighted(random: Random, weights: Weights): number {
 
 /** Returns the properties for the summary. `gone` counts absent nodes, `lost` damaged disks. */
 export function factsOf(
-  { nodes, spares, replicas, partitions, isTiny, moves }: Shape,
+  { nodes, spares, zones, machines, replicas, partitions, isTiny, moves }: Shape,
   { gone, lost }: { readonly gone: number; readonly lost: number }
 ): Readonly<Record<string, string>> {
   return {
     nodes: String(nodes - spares),
     members: moves === undefined ? 'fixed' : 'changing',
+    zones: String(zones ?? 'none'),
+    machines: String(machines ?? 'one per node'),
     replicas: String(replicas),
     partitions: String(partitions),
     limits: isTiny ? 'tiny' : 'plain',

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { MembershipFaults } from '../../../src/simulation/faults/membership.ts'
+import { Redundancy } from '../../../src/simulation/faults/redundancy.ts'
 import { placementProblem } from '../../../src/simulation/invariants/placement.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { requestChange } from '../harness/cluster.ts'
@@ -49,14 +50,14 @@ test('reports each kind of placement problem until it is resolved', () => {
 
 test('placement converges after every kind of membership fault', () => {
   const seen = new Set<string>()
-  for (let seed = 0; seed < 12 && seen.size < 7; seed++) {
+  for (let seed = 0; seed < 12 && seen.size < 8; seed++) {
     const cluster = startCluster(`drawn ${seed}`)
-    const membership = new MembershipFaults(cluster)
+    const membership = new MembershipFaults(cluster, new Redundancy(cluster))
     membership.start()
     cluster.run(20_000)
     membership.stop()
     expect(cluster.runTo(120_000, () => placementProblem(cluster) === undefined)).toBe(true)
     for (const name of membership.counts.keys()) seen.add(name)
   }
-  expect(seen.size).toBe(7)
+  expect(seen.size).toBe(8)
 })

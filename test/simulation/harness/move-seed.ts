@@ -1,0 +1,43 @@
+import { utf8 } from '../../../src/protocol/bytes.ts'
+import { NODE_LIMITS } from '../../../src/server/limits.ts'
+import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { Swarm } from '../../../src/simulation/faults/swarm.ts'
+import { Simulator } from '../../../src/simulation/simulator.ts'
+import { awaitQuiescence, awaitRecovery } from './liveness.ts'
+import { drawShape } from './shape.ts'
+
+const CHAOS_MS = 20_000
+const PARTITIONS_MAX = 2
+const WRITE_EVERY_MS = 100
+
+/**
+ * Runs a cluster with changing members under random faults, with only a few writes. Such a run is
+ * several times faster than one of `runSeed`. Throws a Violation.
+ */
+export function runMoveSeed(seed: number): SimulatedCluster {
+  const sim = new Simulator(`moves ${seed}`)
+  const random = sim.random.fork('shape')
+  let shape = drawShape(random)
+  while (shape.moves === undefined) shape = drawShape(random)
+  const partitions = Math.min(PARTITIONS_MAX, shape.partitions)
+  const cluster = new SimulatedCluster(sim, { ...shape, partitions, clients: 1 })
+  const swarm = new Swarm(cluster)
+  const writer = sim.spawn('writer')
+  let isWriting = true
+  const write = (): void => {
+    const operation = { type: 'put', key: utf8(`k${random.below(20)}`), value: utf8('v') } as const
+    cluster.clients[0]?.call({ kind: 'mutate', operation }, 1_000, () => {})
+    if (isWriting) sim.schedule(writer, WRITE_EVERY_MS, 'next write', write)
+  }
+  cluster.boot()
+  cluster.runTo(CHAOS_MS, () => cluster.isHealthy)
+  write()
+  swarm.start()
+  cluster.run(CHAOS_MS)
+  swarm.stop(false)
+  awaitRecovery(cluster, shape.limits)
+  isWriting = false
+  const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...shape.limits }
+  awaitQuiescence(cluster, logBytesMax + segmentBytes)
+  return cluster
+}
