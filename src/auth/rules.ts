@@ -193,6 +193,7 @@ function actionOfCommand(operation: Operation): Action {
     case 'resolve':
     case 'forget':
     case 'expire':
+    case 'checkpoint-locks':
     case 'sweep':
     case 'store-batch':
     case 'sweep-pages':

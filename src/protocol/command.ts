@@ -172,7 +172,7 @@ export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefine
  * transactions with a two-phase commit step, or take away each other's locks with `expire`.
  */
 export function isNodeOnlyType(type: Operation['type'] | undefined): boolean {
-  if (type === 'decide' || type === 'decline') return true
+  if (type === 'decide' || type === 'decline' || type === 'checkpoint-locks') return true
   if (type === 'store-batch' || type === 'sweep-pages' || type === 'purge-backup') return true
   return type === 'create' || type === 'prepare' || type === 'expire' || isDecisionType(type)
 }
@@ -197,6 +197,7 @@ function operationSize(operation: Operation): number {
     case 'release':
     case 'leave':
     case 'expire':
+    case 'checkpoint-locks':
       return lockOperationSize(operation)
     case 'evaluate':
     case 'store-batch':
@@ -240,6 +241,7 @@ function writeOperation(writer: ByteWriter, operation: Operation): void {
     case 'release':
     case 'leave':
     case 'expire':
+    case 'checkpoint-locks':
       writeLockOperation(writer, operation)
       return
     case 'evaluate':

@@ -41,6 +41,7 @@ const COMMANDS: Since<Operation['type']> = {
   release: 1,
   leave: 1,
   expire: 1,
+  'checkpoint-locks': 3,
   backup: 2,
   'purge-backup': 2,
   'begin-restore': 2,
@@ -140,6 +141,8 @@ export const SCANS_SINCE = REQUESTS.scans
 export const LOCK_SETS_SINCE = REQUESTS['lock-set']
 
 export const INSPECTION_SINCE = REQUESTS.inspect
+
+export const LOCK_CHECKPOINTS_SINCE = COMMANDS['checkpoint-locks']
 
 export const BACKUPS_SINCE = COMMANDS.backup
 

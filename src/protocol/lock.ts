@@ -33,6 +33,11 @@ export interface LockExpiry extends LockEntryId {
   readonly renewals: number
 }
 
+export interface LockCheckpoint extends LockExpiry {
+  /** How much of the TTL was left when the leader proposed the command. */
+  readonly remainingMs: number
+}
+
 export type LockOperation =
   | (LockName & {
       readonly type: 'acquire'
@@ -52,6 +57,8 @@ export type LockOperation =
    * Removes lock holders and waiters that did not renew within their TTL. Proposed by the leader.
    */
   | { readonly type: 'expire'; readonly entries: readonly LockExpiry[] }
+  /** Stores remaining TTLs, from which the next leader continues. Proposed by the leader. */
+  | { readonly type: 'checkpoint-locks'; readonly entries: readonly LockCheckpoint[] }
 
 /** Wire tags; they must never change. */
 export const LOCK_OPERATION = {
@@ -59,7 +66,8 @@ export const LOCK_OPERATION = {
   renew: 17,
   release: 18,
   leave: 19,
-  expire: 20
+  expire: 20,
+  'checkpoint-locks': 75
 } as const
 
 const GUARD = 1
@@ -102,7 +110,7 @@ export type RenewalStatus =
   | Granted
   | Lost
 
-/** The token is valid for at least `ttlMs` from the time the request was sent. */
+/** The token is valid for at least `ttlMs` from when the acquire or last renewal was sent. */
 export interface Granted {
   readonly type: 'granted'
   readonly token: number
@@ -142,6 +150,7 @@ export const LOCK_RESULT = {
 const RENEWAL_STATUS = { held: 1, queued: 2, granted: 3, lost: 4 } as const
 
 export function isLockKind(kind: number): boolean {
+  if (kind === LOCK_OPERATION['checkpoint-locks']) return true
   return kind >= LOCK_OPERATION.acquire && kind <= LOCK_OPERATION.expire
 }
 
@@ -157,6 +166,7 @@ export function lockOperationSize(operation: LockOperation): number {
       return operation.key.length + operation.owner.length * 3 + 16
     case 'renew':
     case 'expire':
+    case 'checkpoint-locks':
       return operation.entries.reduce((sum, { key }) => sum + key.length + 24, 8)
     case 'release':
     case 'leave':
@@ -191,10 +201,11 @@ export function writeLockOperation(writer: ByteWriter, operation: LockOperation)
       return
     case 'expire':
       writer.varint(operation.entries.length)
-      for (const entry of operation.entries) {
-        writeLockEntryId(writer, entry)
-        writer.varint(entry.renewals)
-      }
+      for (const entry of operation.entries) writeExpiry(writer, entry)
+      return
+    case 'checkpoint-locks':
+      writer.varint(operation.entries.length)
+      for (const entry of operation.entries) writeExpiry(writer, entry).varint(entry.remainingMs)
       return
     default:
       unreachable(operation)
@@ -223,9 +234,11 @@ export function readLockOperation(reader: ByteReader, kind: number): LockOperati
       const { number, ...lock } = readLockEntryId(reader)
       return { type: 'leave', ...lock, ticket: number }
     }
-    case LOCK_OPERATION.expire: {
-      const read = (): LockExpiry => ({ ...readLockEntryId(reader), renewals: reader.varint() })
-      return { type: 'expire', entries: readBatch(reader, read) }
+    case LOCK_OPERATION.expire:
+      return { type: 'expire', entries: readBatch(reader, readExpiry) }
+    case LOCK_OPERATION['checkpoint-locks']: {
+      const read = (): LockCheckpoint => ({ ...readExpiry(reader), remainingMs: reader.varint() })
+      return { type: 'checkpoint-locks', entries: readBatch(reader, read) }
     }
     default:
       throw new Malformed(`unknown operation ${kind}`)
@@ -251,6 +264,15 @@ export function writeLockEntryId(writer: ByteWriter, entry: LockEntryId): void {
 /** Throws Malformed. The key is a view into the input. */
 export function readLockEntryId(reader: ByteReader): LockEntryId {
   return { ...readLockName(reader), number: reader.varint() }
+}
+
+function writeExpiry(writer: ByteWriter, expiry: LockExpiry): ByteWriter {
+  writeLockEntryId(writer, expiry)
+  return writer.varint(expiry.renewals)
+}
+
+function readExpiry(reader: ByteReader): LockExpiry {
+  return { ...readLockEntryId(reader), renewals: reader.varint() }
 }
 
 function readRenewal(reader: ByteReader): Renewal {

@@ -1,10 +1,9 @@
 import { probe } from '../platform/code-probe.ts'
 import type { Command } from '../protocol/command.ts'
+import { LOCK_CHECKPOINTS_SINCE } from '../protocol/formats.ts'
 import { groupName } from '../protocol/ids.ts'
-import { LOCK_BATCH_MAX } from '../protocol/limits.ts'
 import {
   encodeLockView,
-  type LockExpiry,
   type LockName,
   type LockResult,
   readLockEntryId,
@@ -25,6 +24,7 @@ import {
   resultReply
 } from './commands.ts'
 import { type Blockage, blockageOf } from './intent-waits.ts'
+import { LockTimers } from './lock-timers.ts'
 import type { HostCounts } from './ports.ts'
 import type { ReplicaView } from './replica-view.ts'
 
@@ -35,14 +35,6 @@ const LOST: LockResult = { type: 'lost' }
 /** Expiry commands need no reply: the timers fire again if a command is lost. */
 const NO_RESPONDER: Responder = { respond: () => {}, isExpired: () => false }
 const NO_WRITES: readonly PendingCommand[] = []
-/** An expiry that has not taken effect is proposed again after this delay. */
-const RETRY_MS = 500
-/**
- * A longer gap between ticks means that the process was paused and could not receive renewals. The
- * gap counts as one TICK_MS, not as zero, so that locks still expire on a slow leader.
- */
-const GAP_MS_MIN = 300
-const TICK_MS = 100
 
 interface PendingCommand {
   readonly bytes: Uint8Array
@@ -58,15 +50,9 @@ interface BlockedWrites {
 type LockReplica = Pick<
   ReplicaView,
   'group' | 'state' | 'clock' | 'isLeader' | 'notLeader' | 'mutate'
->
+> & { readonly clusterVersion: number }
 
 type LockCounts = Pick<HostCounts, 'lockGrants' | 'lockExpirations'>
-
-interface Timer {
-  readonly lock: LockName
-  /** When the timer is due, in ms on the monotonic clock. */
-  dueAt: number
-}
 
 /**
  * The leader's side of a group's locks: expires queue entries that are not renewed, and holds
@@ -81,6 +67,7 @@ export class LockWaits implements LockListener {
   readonly #blockedWrites = new Map<string, BlockedWrites>()
   #count = 0
   #isLeader = false
+  #isCheckpointInFlight = false
   /** Lock entries granted or removed since the last `onApplied`, whose waiters need a reply. */
   #changedEntries: LockEntry[] = []
   readonly #removedEntries = new WeakSet<LockEntry>()
@@ -109,11 +96,23 @@ export class LockWaits implements LockListener {
     this.#timers.start(lock, entry, this.#now())
   }
 
+  onTtlResume(lock: LockName, entry: LockEntry): void {
+    if (this.#isLeader) this.#timers.resume(lock, entry, this.#now())
+  }
+
+  /**
+   * A waiter's lease counts from its last renewal, so a dead waiter holds the lock only for the rest
+   * of its TTL. One that is evidently alive gets a full TTL, because an HTTP caller cannot know when
+   * its node last renewed for it.
+   */
   onGrant(lock: LockName, entry: LockEntry): void {
     if (!this.#isLeader) return
     this.#counts.lockGrants++
-    this.#timers.start(lock, entry, this.#now())
-    if (this.#grantWaiters.has(entry)) this.#changedEntries.push(entry)
+    const now = this.#now()
+    const isPolling = this.#grantWaiters.has(entry)
+    const isAlive = isPolling && !this.#timers.isOverdue(entry, now)
+    if (isAlive || !this.#timers.has(entry)) this.#timers.start(lock, entry, now)
+    if (isPolling) this.#changedEntries.push(entry)
   }
 
   onEnd(entry: LockEntry, reason: 'released' | 'expired'): void {
@@ -131,7 +130,6 @@ export class LockWaits implements LockListener {
     locks.listen(this)
   }
 
-  /** A new leader does not know when locks were last renewed, so it restarts every TTL. */
   onLeadershipChanged(): void {
     this.#isLeader = this.#replica.isLeader
     const now = this.#now()
@@ -139,7 +137,7 @@ export class LockWaits implements LockListener {
     this.#rejectAll(this.#replica.notLeader())
     if (!this.#isLeader) return
     for (const [lock, entry] of this.#replica.state.locks.entries()) {
-      this.#timers.start(lock, entry, now)
+      this.#timers.resume(lock, entry, now)
     }
   }
 
@@ -156,6 +154,23 @@ export class LockWaits implements LockListener {
       const operation = { type: 'expire', entries } as const
       this.#replica.mutate(leaderCommand(operation), NO_RESPONDER)
     }
+    if (this.#replica.clusterVersion >= LOCK_CHECKPOINTS_SINCE) this.#proposeCheckpoints(now)
+  }
+
+  /**
+   * Only one command is in flight at a time. A leader that cannot commit it cannot commit renewals
+   * either, and must not use up the TTLs.
+   */
+  #proposeCheckpoints(now: number): void {
+    if (this.#isCheckpointInFlight) return
+    const entries = this.#timers.takeCheckpoints(now)
+    if (entries.length === 0) return
+    this.#isCheckpointInFlight = true
+    const respond = (): void => {
+      this.#isCheckpointInFlight = false
+    }
+    const command = leaderCommand({ type: 'checkpoint-locks', entries })
+    this.#replica.mutate(command, { respond, isExpired: () => false })
   }
 
   waitForUnlock(key: Uint8Array, write: PendingCommand): void {
@@ -284,66 +299,5 @@ export class LockWaits implements LockListener {
     this.#changedEntries = []
     this.#count = 0
     for (const responders of all) for (const responder of responders) responder.respond(reply)
-  }
-}
-
-/** One timer per lock queue entry. It restarts when the entry is created, renewed or granted. */
-export class LockTimers {
-  readonly #timers = new Map<LockEntry, Timer>()
-  /** No timer is due before this time. */
-  #earliest = Number.POSITIVE_INFINITY
-  #tickedAt = Number.POSITIVE_INFINITY
-
-  start(lock: LockName, entry: LockEntry, now: number): void {
-    const dueAt = now + entry.ttlMs
-    const timer = this.#timers.get(entry)
-    if (timer === undefined) this.#timers.set(entry, { lock, dueAt })
-    else timer.dueAt = dueAt
-    this.#earliest = Math.min(this.#earliest, dueAt)
-  }
-
-  stop(entry: LockEntry): void {
-    this.#timers.delete(entry)
-  }
-
-  reset(now: number): void {
-    this.#timers.clear()
-    this.#earliest = Number.POSITIVE_INFINITY
-    this.#tickedAt = now
-  }
-
-  remainingMs(entry: LockEntry, now: number): number {
-    const dueAt = this.#timers.get(entry)?.dueAt ?? now + entry.ttlMs
-    return Math.max(0, Math.ceil(dueAt - now))
-  }
-
-  /**
-   * Returns the lock holders and waiters whose TTL has run out, as many as fit into one command.
-   * Call at every tick.
-   */
-  takeDue(now: number): readonly LockExpiry[] {
-    this.#skipGap(now)
-    if (now < this.#earliest) return []
-    const expiries: LockExpiry[] = []
-    this.#earliest = Number.POSITIVE_INFINITY
-    for (const [entry, timer] of this.#timers) {
-      if (timer.dueAt <= now && expiries.length < LOCK_BATCH_MAX) {
-        const { guard, key } = timer.lock
-        const number = entry.token > 0 ? entry.token : entry.ticket
-        expiries.push({ guard, key, number, renewals: entry.renewals })
-        timer.dueAt = now + RETRY_MS
-      }
-      this.#earliest = Math.min(this.#earliest, timer.dueAt)
-    }
-    return expiries
-  }
-
-  #skipGap(now: number): void {
-    const gap = now - this.#tickedAt
-    this.#tickedAt = now
-    if (gap < GAP_MS_MIN || this.#timers.size === 0) return
-    probe('replication: lock timers are extended after a pause')
-    for (const timer of this.#timers.values()) timer.dueAt += gap - TICK_MS
-    this.#earliest += gap - TICK_MS
   }
 }

@@ -200,6 +200,7 @@ export function keyOf(operation: Operation): Uint8Array | undefined {
       return operation.key
     case 'renew':
     case 'expire':
+    case 'checkpoint-locks':
       // The first lock's key is enough for routing, because all locks in the command are in one
       // group.
       return operation.entries[0]?.key

@@ -4,6 +4,7 @@ import { ByteReader, ByteWriter, Malformed } from '../protocol/bytes.ts'
 import { LOCK_OWNER_BYTES_MAX } from '../protocol/limits.ts'
 import type {
   Granted,
+  LockCheckpoint,
   LockExpiry,
   LockHolder,
   LockName,
@@ -43,12 +44,10 @@ export interface LockedKey {
 
 /** Lets the leader run TTL timers and answer waiting requests. */
 export interface LockListener {
-  /**
-   * Called when a waiter is queued, or a holder or waiter renews. `listen` also calls it for all
-   * existing holders and waiters.
-   */
+  /** Called when a waiter is queued, or a holder or waiter renews. */
   onTtlStart(lock: LockName, entry: LockEntry): void
-  /** Called when `entry` gets the lock. The grant restarts the entry's TTL. */
+  /** Called after a checkpoint. `listen` also calls it for all existing holders and waiters. */
+  onTtlResume(lock: LockName, entry: LockEntry): void
   onGrant(lock: LockName, entry: LockEntry): void
   onEnd(entry: LockEntry, why: 'released' | 'expired'): void
 }
@@ -67,6 +66,8 @@ export interface LockEntry {
   readonly owner: string
   ttlMs: number
   renewals: number
+  /** How much of the TTL was left at the last checkpoint; undefined if renewed since. */
+  remainingMs?: number | undefined
   /** When the lock was granted or, for a waiter, requested (group time). */
   since: number
 }
@@ -86,6 +87,7 @@ export interface LockRecord extends LockName {
 
 const VERSION = 1
 const SHARED = 1
+const HAS_CHECKPOINT = 2
 /** A record with more holders and waiters than this is corrupt. */
 const STORED_ENTRIES_MAX = 100_000
 
@@ -135,7 +137,7 @@ export class Locks {
 
   listen(listener: LockListener): void {
     this.#listener = listener
-    for (const [lock, entry] of this.entries()) listener.onTtlStart(lock, entry)
+    for (const [lock, entry] of this.entries()) listener.onTtlResume(lock, entry)
   }
 
   /** Returns all locks, including the free ones that are kept for their last token. */
@@ -261,9 +263,7 @@ export class Locks {
   expire(expiry: LockExpiry, { time }: CommandPosition): void {
     const lock = this.#find(expiry)
     const { number, renewals } = expiry
-    const entry =
-      lock?.holders.find(({ token }) => token === number) ??
-      lock?.queue.find(({ ticket }) => ticket === number)
+    const entry = lock && numberedEntry(lock, number)
     if (lock === undefined || entry === undefined) return
     if (entry.renewals !== renewals) {
       probe('state: a lock is renewed before it expires')
@@ -272,6 +272,17 @@ export class Locks {
     if (entry.token > 0) probe('state: a lock expires')
     else probe('state: a waiter expires')
     this.#end(lock, entry, time, 'expired')
+  }
+
+  /** Stores the remaining TTL of a holder or waiter, unless it has renewed in the meantime. */
+  checkpoint(checkpoint: LockCheckpoint): void {
+    const lock = this.#find(checkpoint)
+    const entry = lock && numberedEntry(lock, checkpoint.number)
+    if (lock === undefined || entry?.renewals !== checkpoint.renewals) return
+    probe('state: the remaining TTL of a lock is stored')
+    entry.remainingMs = checkpoint.remainingMs
+    this.#rows.markChanged(lock.name, lock)
+    this.#listener?.onTtlResume(lock, entry)
   }
 
   /** Drops all locks and their queues, which invalidates all tokens. */
@@ -319,6 +330,7 @@ export class Locks {
     const entry = holder ?? lock.queue[ahead]
     if (entry === undefined) return LOST
     entry.renewals++
+    if (entry.remainingMs !== undefined) entry.remainingMs = undefined
     if (ttlMs !== undefined) entry.ttlMs = ttlMs
     this.#restartTtl(lock, entry)
     if (holder === undefined) return { type: 'queued', ahead }
@@ -394,6 +406,13 @@ function holderOf({ holders }: LockRecord, number: number): LockEntry | undefine
   return holders.find(({ token, ticket }) => token === number || ticket === number)
 }
 
+/** Finds a holder by its fencing token, or a waiter by its ticket. */
+function numberedEntry({ holders, queue }: LockRecord, number: number): LockEntry | undefined {
+  return (
+    holders.find(({ token }) => token === number) ?? queue.find(({ ticket }) => ticket === number)
+  )
+}
+
 const grantOf = ({ token, ttlMs }: LockEntry): Granted => ({ type: 'granted', token, ttlMs })
 
 /** Requires: the lock is held. */
@@ -404,7 +423,8 @@ function firstHolder({ holders }: LockRecord, time: number): LockHolder {
 
 /**
  * Layout: version u8 · token, freed, holder count, waiter count varints · entries.
- * Entry: flags u8 · ticket, token, ttlMs, renewals, since varints · owner with its length.
+ * Entry: flags u8 · ticket, token, ttlMs, renewals, since varints · owner with its length ·
+ * [remainingMs varint].
  */
 function lockRow(lock: LockRecord): Row {
   const { token, freed, holders, queue } = lock
@@ -450,19 +470,20 @@ function checkLock({ token, freed, holders, queue }: LockRecord): void {
 }
 
 function writeEntry(writer: ByteWriter, entry: LockEntry): void {
-  const { ticket, token, ttlMs, renewals, since, owner } = entry
+  const { ticket, token, ttlMs, renewals, since, owner, remainingMs } = entry
   writer
-    .u8(entry.shared ? SHARED : 0)
+    .u8((entry.shared ? SHARED : 0) | (remainingMs === undefined ? 0 : HAS_CHECKPOINT))
     .varint(ticket)
     .varint(token)
     .varint(ttlMs)
   writer.varint(renewals).varint(since).text(owner)
+  if (remainingMs !== undefined) writer.varint(remainingMs)
 }
 
 function readEntry(reader: ByteReader): LockEntry {
-  const flags = reader.flags(SHARED)
-  return {
-    shared: flags === SHARED,
+  const flags = reader.flags(SHARED | HAS_CHECKPOINT)
+  const entry = {
+    shared: (flags & SHARED) !== 0,
     ticket: reader.varint(),
     token: reader.varint(),
     ttlMs: reader.varint(),
@@ -470,4 +491,5 @@ function readEntry(reader: ByteReader): LockEntry {
     since: reader.varint(),
     owner: reader.text(LOCK_OWNER_BYTES_MAX)
   }
+  return flags & HAS_CHECKPOINT ? { ...entry, remainingMs: reader.varint() } : entry
 }

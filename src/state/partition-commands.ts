@@ -15,7 +15,7 @@ import type { Blocked, Transactions } from './transactions.ts'
 /** Proposed by the leader itself. These operations are idempotent and need no session. */
 export type ExpiryOperation = Extract<
   Operation,
-  { readonly type: 'expire' | 'sweep' | 'purge-backup' }
+  { readonly type: 'expire' | 'checkpoint-locks' | 'sweep' | 'purge-backup' }
 >
 
 export interface Parts {
@@ -26,13 +26,14 @@ export interface Parts {
   readonly transactions: Transactions
 }
 
-type ClientLockOperation = Exclude<LockOperation, { readonly type: 'expire' }>
+type ClientLockOperation = Exclude<LockOperation, ExpiryOperation>
 
 const DONE: Result = { type: 'done' }
 
 export function isExpiry(operation: Operation): operation is ExpiryOperation {
+  const { type } = operation
   return (
-    operation.type === 'expire' || operation.type === 'sweep' || operation.type === 'purge-backup'
+    type === 'expire' || type === 'checkpoint-locks' || type === 'sweep' || type === 'purge-backup'
   )
 }
 
@@ -43,7 +44,9 @@ export function runExpiry(
 ): Result {
   if (operation.type === 'expire') return expireLocks(parts, operation, context)
   if (operation.type === 'sweep') sweepKeys(parts, operation.keys, context)
-  else {
+  else if (operation.type === 'checkpoint-locks') {
+    for (const entry of operation.entries) parts.locks.checkpoint(entry)
+  } else {
     parts.backups.purge(operation)
     parts.restores.dropAbandonedPages(context.time)
   }

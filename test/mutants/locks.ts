@@ -45,10 +45,10 @@ const MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/replication/lock-waits.ts',
-        from: `      this.#timers.start(lock, entry, now)
+        from: `      this.#timers.resume(lock, entry, now)
     }
 `,
-        to: `      this.#timers.start(lock, entry, now)
+        to: `      this.#timers.resume(lock, entry, now)
     }
     const locks = new Set([...this.#replica.state.locks.entries()].map(([lock]) => lock))
     for (const { queue } of locks) queue.reverse()
@@ -106,9 +106,33 @@ const MUTANTS: readonly Mutant[] = [
     description: 'lock entries expire after a quarter of their TTL',
     edits: [
       {
-        file: 'src/replication/lock-waits.ts',
-        from: 'const dueAt = now + entry.ttlMs\n    const timer',
-        to: 'const dueAt = now + entry.ttlMs / 4\n    const timer'
+        file: 'src/replication/lock-timers.ts',
+        from: 'const dueAt = now + entry.ttlMs\n',
+        to: 'const dueAt = now + entry.ttlMs / 4\n'
+      }
+    ]
+  },
+  {
+    id: 'M750',
+    detectedBy: 'test/unit/replication/lock-waits.test.ts',
+    description: 'a checkpoint shortens a lock that was renewed in the meantime',
+    edits: [
+      {
+        file: LOCKS,
+        from: 'entry?.renewals !== checkpoint.renewals',
+        to: 'entry === undefined'
+      }
+    ]
+  },
+  {
+    id: 'M751',
+    detectedBy: 'test/unit/replication/lock-waits.test.ts',
+    description: 'a new leader uses a checkpoint from before the last renewal',
+    edits: [
+      {
+        file: LOCKS,
+        from: '    if (entry.remainingMs !== undefined) entry.remainingMs = undefined\n',
+        to: ''
       }
     ]
   },

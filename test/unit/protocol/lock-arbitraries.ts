@@ -25,6 +25,7 @@ export function lockOperations(arbitraries: Arbitraries): fc.Arbitrary<LockOpera
   const entry = { ...name, number: count }
   const renewal = fc.record({ ...entry, ttlMs }, { requiredKeys: ['key', 'guard', 'number'] })
   const renewals = fc.array(renewal, { minLength: 1, maxLength: 4 })
+  const checkpoint = fc.record({ ...entry, renewals: count, remainingMs: count })
   const expiries = fc.array(fc.record({ ...entry, renewals: count }), {
     minLength: 1,
     maxLength: 4
@@ -47,6 +48,10 @@ export function lockOperations(arbitraries: Arbitraries): fc.Arbitrary<LockOpera
     fc.record({
       type: fc.constant('expire' as const),
       entries: expiries as fc.Arbitrary<readonly LockExpiry[]>
+    }),
+    fc.record({
+      type: fc.constant('checkpoint-locks' as const),
+      entries: fc.array(checkpoint, { minLength: 1, maxLength: 4 })
     })
   )
 }

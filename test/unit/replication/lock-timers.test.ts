@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { LOCK_BATCH_MAX } from '../../../src/protocol/limits.ts'
-import { LockTimers } from '../../../src/replication/lock-waits.ts'
+import { LockTimers } from '../../../src/replication/lock-timers.ts'
 import type { LockEntry } from '../../../src/state/locks.ts'
 
 // A lock entry expires after a full TTL without renewal. Pauses of the leader do not count.
@@ -53,15 +53,15 @@ test('a renewal restarts the timer with the new TTL', () => {
   expect(fixture.runTo(1_500)).toEqual(['1@1400'])
 })
 
-test('an expiry names the token or ticket, and the renewal count', () => {
+test('an expiry names the token or ticket, and the renewal count; waiters come first', () => {
   const timers = new LockTimers()
   const [a, b] = [lockEntry(1, 100), lockEntry(2, 100)]
   Object.assign(a, { token: 9, renewals: 4 })
   timers.start(LOCK, a, 0)
   timers.start({ ...LOCK, guard: true }, b, 0)
   expect(timers.takeDue(100)).toEqual([
-    { ...LOCK, number: 9, renewals: 4 },
-    { ...LOCK, guard: true, number: 2, renewals: 0 }
+    { ...LOCK, guard: true, number: 2, renewals: 0 },
+    { ...LOCK, number: 9, renewals: 4 }
   ])
 })
 
@@ -93,4 +93,26 @@ test('expiries that do not fit into one command are due at the next tick', () =>
   const second = timers.takeDue(200)
   expect([first.length, second.length]).toEqual([LOCK_BATCH_MAX, 10])
   expect(new Set([...first, ...second].map(({ number }) => number)).size).toBe(count)
+})
+
+/** Ticks up to `until` and returns the times of the checkpoints. */
+function checkpointTimes(timers: LockTimers, until: number): number[] {
+  const times: number[] = []
+  for (let now = TICK; now <= until; now += TICK) {
+    timers.takeDue(now)
+    for (const _ of timers.takeCheckpoints(now)) times.push(now)
+  }
+  return times
+}
+
+test('checkpoints begin after half of the TTL, and end with it', () => {
+  const timers = new LockTimers()
+  timers.start(LOCK, lockEntry(1, 10_000), 0)
+  expect(checkpointTimes(timers, 12_000)).toEqual([5_000, 6_000, 7_000, 8_000, 9_000])
+})
+
+test('a new leader makes checkpoints at once, at growing intervals', () => {
+  const timers = new LockTimers()
+  timers.resume(LOCK, lockEntry(1, 30_000), 0)
+  expect(checkpointTimes(timers, 11_000)).toEqual([300, 600, 1_100, 2_100, 4_100, 7_100, 10_100])
 })

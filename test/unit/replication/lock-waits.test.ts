@@ -3,7 +3,12 @@ import { ByteReader, ByteWriter, utf8 } from '../../../src/protocol/bytes.ts'
 import { decodeCommand, encodeCommand, type Operation } from '../../../src/protocol/command.ts'
 import { decodeLockView, writeLockEntryId, writeLockName } from '../../../src/protocol/lock.ts'
 import { readResult } from '../../../src/protocol/result.ts'
-import { type ReplyContent, type Responder, rejected } from '../../../src/replication/commands.ts'
+import {
+  ok,
+  type ReplyContent,
+  type Responder,
+  rejected
+} from '../../../src/replication/commands.ts'
 import { GroupClock } from '../../../src/replication/group-clock.ts'
 import { LockWaits } from '../../../src/replication/lock-waits.ts'
 import { A, PartitionFixture } from '../state/partition-fixture.ts'
@@ -18,6 +23,10 @@ class Fixture {
   readonly site = new PartitionFixture()
   now = 0
   isLeader = true
+  clusterVersion = 3
+  /** Whether proposals get no reply, as on a leader that has lost its majority. */
+  isStalled = false
+  readonly proposed: Operation[] = []
   readonly log: string[] = []
   readonly counts = { lockGrants: 0, lockExpirations: 0 }
   readonly waits: LockWaits
@@ -37,8 +46,17 @@ class Fixture {
         get isLeader() {
           return self.isLeader
         },
+        get clusterVersion() {
+          return self.clusterVersion
+        },
         notLeader: () => rejected('not_leader', ''),
-        mutate: (bytes) => this.run(decodeCommand(bytes).operation)
+        mutate: (bytes, responder) => {
+          const { operation } = decodeCommand(bytes)
+          this.proposed.push(operation)
+          if (this.isStalled) return
+          this.run(operation)
+          if (operation.type === 'checkpoint-locks') responder.respond(ok(0, new Uint8Array(0)))
+        }
       },
       () => this.now,
       this.counts
@@ -74,6 +92,14 @@ class Fixture {
       this.now += 100
       this.waits.tick()
     }
+  }
+
+  changeLeader(downMs = 0): void {
+    this.isLeader = false
+    this.waits.onLeadershipChanged()
+    this.advance(downMs)
+    this.isLeader = true
+    this.waits.onLeadershipChanged()
   }
 
   get holder(): number {
@@ -120,6 +146,7 @@ test('a renewed lock stays, and an expired one goes to the next live waiter', ()
   expect(fixture.site.machine.locks.entry(LOCK, dead)).toBeUndefined()
   fixture.advance(500)
   fixture.renew(next)
+  fixture.await(next, 'next')
   fixture.advance(500)
   expect(fixture.holder).toBeGreaterThan(next)
   expect(fixture.leftMs).toBe(TTL)
@@ -167,20 +194,56 @@ test('a former leader rejects new waiters', () => {
   expect([fixture.log, fixture.waits.count]).toEqual([['late gets not_leader'], 0])
 })
 
-test('a follower expires nothing, and a new leader restarts every TTL', () => {
+test.each([
+  [3, 500],
+  [2, TTL]
+])('at version %i, a new leader counts %i ms of an unrenewed TTL', (version, leftMs) => {
   const fixture = new Fixture()
+  fixture.clusterVersion = version
   const first = fixture.acquire()
-  fixture.advance(100)
-  fixture.isLeader = false
-  fixture.waits.onLeadershipChanged()
-  fixture.advance(10 * TTL)
-  expect(fixture.holder).toBe(first)
-  fixture.isLeader = true
-  fixture.waits.onLeadershipChanged()
-  fixture.advance(TTL - 100)
+  fixture.advance(600)
+  fixture.changeLeader(10 * TTL)
+  fixture.advance(leftMs - 100)
   expect(fixture.holder).toBe(first)
   fixture.advance(100)
   expect(fixture.holder).toBe(0)
+})
+
+test('a renewal cancels earlier checkpoints, even those that are applied after it', () => {
+  const fixture = new Fixture()
+  const first = fixture.acquire()
+  fixture.advance(900)
+  fixture.renew(first)
+  expect(fixture.proposed).toHaveLength(2)
+  for (const checkpoint of fixture.proposed) fixture.run(checkpoint)
+  expect(fixture.leftMs).toBe(TTL)
+  fixture.changeLeader()
+  expect(fixture.leftMs).toBe(TTL)
+})
+
+test('a leader that cannot commit makes one checkpoint, which its successor applies', () => {
+  const fixture = new Fixture()
+  fixture.acquire()
+  fixture.isStalled = true
+  fixture.advance(900)
+  fixture.changeLeader()
+  expect(fixture.proposed).toHaveLength(1)
+  fixture.run(fixture.proposed[0] as Operation)
+  expect(fixture.leftMs).toBe(500)
+})
+
+test.each([
+  ['no poll', 300, false, 700],
+  ['a poll', 300, true, TTL],
+  ['a poll but no renewal', 600, true, 400]
+])('the grant to a waiter with %s', (_, waitMs, isPolling, leftMs) => {
+  const fixture = new Fixture()
+  const token = fixture.acquire()
+  const ticket = fixture.acquire()
+  if (isPolling) fixture.await(ticket, 'waiter')
+  fixture.advance(waitMs)
+  fixture.run({ type: 'release', ...LOCK, token })
+  expect(fixture.leftMs).toBe(leftMs)
 })
 
 test('a malformed lock request is rejected', () => {

@@ -27,7 +27,11 @@ const STEPS: readonly Operation[] = [
   { type: 'abort', why: 'ended', knownApplied: 0 },
   { type: 'resolve', committed: true },
   { type: 'forget', transactions: [{ session: SESSION, seq: 1 }] },
-  { type: 'expire', entries: [{ key: utf8('key'), guard: false, number: 1, renewals: 0 }] }
+  { type: 'expire', entries: [{ key: utf8('key'), guard: false, number: 1, renewals: 0 }] },
+  {
+    type: 'checkpoint-locks',
+    entries: [{ key: utf8('key'), guard: false, number: 1, renewals: 0, remainingMs: 0 }]
+  }
 ]
 
 interface Fixture {

@@ -296,6 +296,7 @@ test('the listener receives existing entries and every later change', () => {
   }
   fixture.machine.locks.listen({
     onTtlStart: (_, entry) => note('began', entry),
+    onTtlResume: (_, entry) => note('resumed', entry),
     onGrant: (_, entry) => note('granted', entry),
     onEnd: (entry, why) => note(why, entry)
   })
@@ -303,7 +304,7 @@ test('the listener receives existing entries and every later change', () => {
   fixture.result(3, renew(1, 3))
   fixture.result(4, release(2), { session: A })
   expect(events).toEqual([
-    'began 1 2',
+    'resumed 1 2',
     'began 3 0',
     'began 1 2',
     'began 3 0',
