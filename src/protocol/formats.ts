@@ -119,7 +119,9 @@ const FRAMES: Since<keyof typeof FRAME> = {
   removalQuery: 1,
   removalReply: 1,
   relay: 2,
-  redis: 2
+  redis: 2,
+  clock: 3,
+  clockReply: 3
 }
 
 /** The first version in which nodes forward client requests to other nodes. */
@@ -141,6 +143,8 @@ export const SCANS_SINCE = REQUESTS.scans
 export const LOCK_SETS_SINCE = REQUESTS['lock-set']
 
 export const INSPECTION_SINCE = REQUESTS.inspect
+
+export const CLOCK_QUERIES_SINCE = FRAMES.clock
 
 export const LOCK_CHECKPOINTS_SINCE = COMMANDS['checkpoint-locks']
 

@@ -24,7 +24,9 @@ export const FRAME = {
   removalQuery: 17,
   removalReply: 18,
   relay: 19,
-  redis: 24
+  redis: 24,
+  clock: 30,
+  clockReply: 31
 } as const
 
 const KIND_MAX = 255

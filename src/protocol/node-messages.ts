@@ -126,6 +126,32 @@ function asPairs(value: unknown): [GroupId, number][] {
   return pairs
 }
 
+export interface ReportedTime {
+  /** The sender's cluster time, in Unix ms. */
+  readonly time: number
+  /** False if `time` is only taken from the sender's wall clock. */
+  readonly isKnown: boolean
+}
+
+/** Asks a node for its cluster time. Head: [kind, the sender's monotonic clock] */
+export const encodeClockQuery = (queriedAt: number): Parts => encodeFrame([FRAME.clock, queriedAt])
+
+export const decodeClockQuery = (head: Head): number => asInteger(asTuple(head, 2)[1])
+
+/** Head: [kind, the clock in the query, time, isKnown] */
+export interface ClockReply extends ReportedTime {
+  readonly queriedAt: number
+}
+
+export function encodeClockReply({ queriedAt, time, isKnown }: ClockReply): Parts {
+  return encodeFrame([FRAME.clockReply, queriedAt, time, isKnown])
+}
+
+export function decodeClockReply(head: Head): ClockReply {
+  const [, queriedAt, time, isKnown] = asTuple(head, 4)
+  return { queriedAt: asInteger(queriedAt), time: asInteger(time), isKnown: asBoolean(isKnown) }
+}
+
 export interface KnownPeer {
   readonly node: NodeId
   readonly addresses: readonly string[]

@@ -75,7 +75,9 @@ export class FollowerReads {
 
   /** An upper bound for the ms elapsed since `time`, a timestamp from a group's clock. */
   msSince(time: number): number {
-    return Math.max(0, this.#options.trusted.now() - time) + SKEW_MS
+    const { trusted } = this.#options
+    const elapsed = trusted.now() - time
+    return trusted.isKnown && elapsed >= -SKEW_MS ? Math.max(0, elapsed) + SKEW_MS : UNKNOWN_AGE_MS
   }
 
   readSession(
@@ -165,12 +167,7 @@ export class FollowerReads {
     probe('replication: staleness is estimated from the wall clock')
     // No leader has told this replica how current it is since startup, so use the age of the last
     // applied entry.
-    const { trusted } = this.#options
-    const elapsed = trusted.now() - state.time
-    // If the clock was set back, the elapsed time is unknown.
-    return trusted.isGuess === true || elapsed < -SKEW_MS
-      ? UNKNOWN_AGE_MS
-      : Math.max(0, elapsed) + SKEW_MS
+    return this.msSince(state.time)
   }
 }
 

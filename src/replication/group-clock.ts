@@ -1,34 +1,22 @@
 import type { Clock } from '../platform/clock.ts'
 
-/** The wall clock, checked against the other nodes; see ClusterClock. */
+/** This node's copy of cluster time; see ClusterClock. */
 export interface TrustedClock {
-  /** Unix time in whole ms. Not monotonic. */
+  /** The best available estimate of cluster time, in whole Unix ms. Not monotonic. */
   now(): number
-  /**
-   * Whether `now()` is close to the time that the nodes agree on. If so, it can be trusted even if
-   * the clock has jumped.
-   */
-  readonly isReliable: boolean
-  /**
-   * Returns `now()` if `isReliable`. Otherwise returns the time that the other nodes agree on, or
-   * undefined if there is none.
-   */
-  agreed(): number | undefined
-  /** The best available estimate of Unix time, even if the clock is unreliable. */
-  estimate(): number
-  /** True if the clock was set back, so that the node cannot know how long it was down. */
-  readonly isGuess?: boolean
+  /** Whether the time is confirmed, and not just taken from this node's wall clock. */
+  readonly isKnown: boolean
+  /** Whether the node has yet to learn the time. Until then, no TTL may start or end by `now()`. */
+  readonly isWaiting: boolean
 }
 
-/** A group clock that is ahead of the wall clock runs at this rate until the two agree. */
+/** A group clock that is ahead of cluster time runs at this rate until the two agree. */
 const AHEAD_RATE = 0.9
 
 /**
  * The time of one group, which never stops or goes back. It advances with the monotonic clock from
  * the latest entry time, and jumps forward only to a time that the nodes agree on. So a faulty wall
  * clock neither stretches nor shortens a TTL.
- * A new group starts from the best estimate even if the clock is unreliable. If it started from 0,
- * every TTL would expire under the first leader with a correct clock.
  */
 export class GroupClock {
   readonly #clock: Clock
@@ -67,9 +55,7 @@ export class GroupClock {
   }
 
   #latest(): number {
-    const agreed = this.#trusted.agreed()
-    if (agreed !== undefined) return Math.max(this.#time, agreed)
-    return this.#time === 0 ? this.#trusted.estimate() : this.#time
+    return this.#trusted.isWaiting ? this.#time : Math.max(this.#time, this.#trusted.now())
   }
 
   #advance(): void {
@@ -77,9 +63,9 @@ export class GroupClock {
     const elapsed = monotonic - this.#updatedAt
     this.#updatedAt = monotonic
     if (this.#time === 0) return
-    const wallTime = this.#trusted.isReliable ? this.#trusted.now() : Number.POSITIVE_INFINITY
+    const agreed = this.#trusted.isWaiting ? Number.POSITIVE_INFINITY : this.#trusted.now()
     const atFullRate = this.#time + elapsed
     this.#time =
-      atFullRate > wallTime ? Math.max(wallTime, this.#time + elapsed * AHEAD_RATE) : atFullRate
+      atFullRate > agreed ? Math.max(agreed, this.#time + elapsed * AHEAD_RATE) : atFullRate
   }
 }

@@ -12,13 +12,13 @@ const RETRY_MS = 500
 const GAP_MS_MIN = 300
 const TICK_MS = 100
 /**
- * An entry is overdue after this share of its TTL. Clients renew after a third, so a live one causes
- * no checkpoints.
+ * An entry is overdue after this share of its TTL. Clients renew after a third, so a live one
+ * causes no checkpoints.
  */
 const OVERDUE_SHARE = 1 / 2
 /**
- * A new leader doubles the interval between checkpoints from the minimum to a share of the TTL. Even
- * a short term thus counts by at least half.
+ * A new leader doubles the interval between checkpoints from the minimum to a share of the TTL.
+ * Even a short term thus counts by at least half.
  */
 const CHECKPOINT_MS_MIN = 250
 const CHECKPOINT_SHARE_MAX = 1 / 10
@@ -103,7 +103,9 @@ export class LockTimers {
     })
   }
 
-  /** Returns the checkpoints that are due, as many as fit into one command. Call after `takeDue`. */
+  /**
+   * Returns the checkpoints that are due, as many as fit into one command. Call after `takeDue`.
+   */
   takeCheckpoints(now: number): readonly LockCheckpoint[] {
     if (now < this.#earliestCheckpoint) return []
     const checkpoints: LockCheckpoint[] = []

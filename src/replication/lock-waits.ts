@@ -101,9 +101,9 @@ export class LockWaits implements LockListener {
   }
 
   /**
-   * A waiter's lease counts from its last renewal, so a dead waiter holds the lock only for the rest
-   * of its TTL. One that is evidently alive gets a full TTL, because an HTTP caller cannot know when
-   * its node last renewed for it.
+   * A waiter's lease counts from its last renewal, so a dead waiter holds the lock only for the
+   * rest of its TTL. One that is evidently alive gets a full TTL, because an HTTP caller cannot
+   * know when its node last renewed for it.
    */
   onGrant(lock: LockName, entry: LockEntry): void {
     if (!this.#isLeader) return

@@ -371,7 +371,7 @@ export class Replica implements ReplicaView {
 
   get mayServe(): boolean {
     const { isLeader, transferring } = this.raft
-    return isLeader && !transferring && this.#damage === undefined
+    return isLeader && !transferring && this.#damage === undefined && !this.#deps.trusted.isWaiting
   }
 
   notLeader(): ReplyContent {

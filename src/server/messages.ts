@@ -37,6 +37,7 @@ import type { RequestRouter } from '../routing/request-router.ts'
 import { checkEntry } from '../state/log-entry.ts'
 import type { Channel, DialFailure, Link, PeerId, Transport } from '../transport/transport.ts'
 import type { ClientLinks } from './access/client-links.ts'
+import { ClockQueries } from './cluster/clock-queries.ts'
 import type { ClusterClock } from './cluster/cluster-clock.ts'
 import { SUPERSEDED_BY } from './cluster/duplicate-cluster.ts'
 import type { Formation } from './cluster/formation.ts'
@@ -102,6 +103,7 @@ export class MessageHandler {
   readonly #bootNonce: number
   #statusSentAt = 0
   readonly requests: RequestFrames
+  readonly #clockQueries: ClockQueries
 
   readonly #lastReceivedAt = new Map<PeerId, number>()
   /** Refused peers whose links are still open. */
@@ -113,6 +115,7 @@ export class MessageHandler {
     this.#node = node
     this.#transport = node.clientLinks
     this.requests = new RequestFrames(node)
+    this.#clockQueries = new ClockQueries(node)
     this.#bootNonce = bootNonce
   }
 
@@ -190,6 +193,7 @@ export class MessageHandler {
     formation.onLinkChange(peer)
     this.#lastReceivedAt.delete(peer)
     this.#stalePeers.delete(peer)
+    this.#clockQueries.onLinkDown(peer)
     leaders.forget(peer)
     this.#node.moveTracker.forget(peer)
     peerLinks.onLinkDown(peer, this.#node.host.clock.monotonic())
@@ -220,7 +224,10 @@ export class MessageHandler {
         throw new Malformed(`clients may not send frames of kind ${frame.kind}`)
       else {
         this.#lastReceivedAt.set(peer, this.#node.host.clock.monotonic())
+        this.#clockQueries.onActivity(peer)
         if (frame.kind === FRAME.redis) this.#node.redis.onFrame(peer, frame.body)
+        else if (frame.kind === FRAME.clock || frame.kind === FRAME.clockReply)
+          this.#clockQueries.onFrame(peer, frame.kind, frame.head)
         else this.#onNodeFrame(peer, frame, bytes, channel)
       }
     } catch (error) {
@@ -320,6 +327,7 @@ export class MessageHandler {
         return
       case FRAME.map:
         this.#node.maps.learn(decodeClusterView(body).map, peer)
+        this.#clockQueries.onMap(peer)
         return
       case FRAME.removalQuery:
       case FRAME.removalReply:
@@ -389,12 +397,12 @@ export class MessageHandler {
   }
 
   #onStatus(peer: PeerId, head: readonly unknown[]): void {
-    const { membership, leaders, peerLinks, time, diskMonitor, localClient } = this.#node
+    const { membership, leaders, peerLinks, diskMonitor, localClient } = this.#node
     const status = decodeStatus(head)
-    const { durableSequence, led, ineligible: damaged, disk, peers, epoch, wall } = status
+    const { durableSequence, led, ineligible: damaged, disk, peers, epoch } = status
     this.#node.moveTracker.onReport(peer, status)
     this.#node.formation.onStatus(peer, status)
-    time.onReport(peer, wall, status.time)
+    this.#clockQueries.onStatus(peer, status)
     peerLinks.markAccepted(peer)
     peerLinks.setDamagedGroups(peer, damaged)
     diskMonitor.onPeerLevel(peer, disk)
@@ -435,6 +443,7 @@ export class MessageHandler {
       peers: membership.isMember ? [] : peerLinks.linkedPeers()
     }
     this.#transport.send(peer, encodeStatus(status))
+    this.#clockQueries.query(peer)
   }
 
   /**

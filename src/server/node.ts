@@ -129,7 +129,7 @@ export class NodeServer implements NodeComponents {
     this.#deps = options
     this.#faultGuard = faultGuard
     this.#clockRecord = new ClockRecord(options.store, clock, options.boot)
-    this.time = new ClusterClock(clock, this.#clockRecord.initialTime(), () => this.#memberCount)
+    this.time = new ClusterClock(clock, this.#clockRecord.initialTime(), () => membership.others)
     this.#bootNonce = random.fork('boot').below(0x1_0000_0000)
     const identity = openIdentity(disk, transport.self, random.fork('identity'))
     checkSuperseded(disk, identity.clusterId)
@@ -342,6 +342,7 @@ export class NodeServer implements NodeComponents {
     if (this.membership.isMember && !this.maps.isOpen)
       reasons.push('the replicas of this node are being opened')
     if (this.#isRefused) reasons.push(...this.linkLog.reasons)
+    else if (this.time.isWaiting) reasons.push('this node waits for the cluster time')
     const openMs = this.#deps.clock.monotonic() - this.#openAt
     const leaderless = leaderlessReason(this.host.replicas(), openMs)
     return leaderless === undefined ? reasons : [...reasons, leaderless]
@@ -515,8 +516,8 @@ export class NodeServer implements NodeComponents {
 
   #maybeForm(location: NodeLocation): void {
     const nodes = this.formation.tick(location)
-    if (nodes === undefined) return
-    const { formation, random, clock } = this.#deps
+    const { formation, random, clock, transport } = this.#deps
+    if (nodes === undefined || !this.time.bootstrap(nodes, transport.self)) return
     const version = Math.min(...nodes.map(({ id }) => this.versions.of(id) ?? 1))
     const inputs = { random: random.fork('cluster'), wallMs: clock.wall(), version }
     this.maps.onClusterFormed()

@@ -311,6 +311,7 @@ export class SimulatedEndpoint implements Transport {
   readonly #role: Link['role']
   /** Multiaddrs without /p2p. A client has none. */
   readonly listenAddresses: string[]
+  onDeliver: ((frame: Uint8Array) => void) | undefined
   #handlers: TransportHandlers | undefined
   #stopped = false
   readonly #links = new Map<PeerId, OpenLink>()
@@ -423,6 +424,7 @@ export class SimulatedEndpoint implements Transport {
   }
 
   deliver(peer: PeerId, frame: Uint8Array, channel: Channel): void {
+    this.onDeliver?.(frame)
     this.#handlers?.frame(peer, frame, channel)
   }
 

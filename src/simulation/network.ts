@@ -4,7 +4,7 @@ import { concatBytes } from '../protocol/bytes.ts'
 import { operationTypeOf } from '../protocol/command.ts'
 import { decodeFrame, FRAME } from '../protocol/frame.ts'
 import { decodeRequest, encodeRequest } from '../protocol/request.ts'
-import type { Channel, PeerId, Transport } from '../transport/transport.ts'
+import type { Channel, PeerId } from '../transport/transport.ts'
 import { DEFAULT_KNOBS, drawDelay, type NetworkKnobs } from './network-knobs.ts'
 import { SimulatedEndpoint, type SimulatedLink } from './network-link.ts'
 import type { Process, Simulator } from './simulator.ts'
@@ -85,7 +85,12 @@ export class SimulatedNetwork {
    * Creates the transport of a process. `address` is a multiaddr without /p2p, or empty for a
    * client. A later endpoint with the same address replaces this one.
    */
-  endpoint(process: Process, peer: PeerId, role: 'node' | 'client', address: string): Transport {
+  endpoint(
+    process: Process,
+    peer: PeerId,
+    role: 'node' | 'client',
+    address: string
+  ): SimulatedEndpoint {
     const endpoint = new SimulatedEndpoint(this, process, { peer, role, address })
     this.#reap()
     this.#endpoints.push(endpoint)

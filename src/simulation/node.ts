@@ -11,6 +11,7 @@ import { NODE_LIMITS, type NodeLimits } from '../server/limits.ts'
 import { NodeServer } from '../server/node.ts'
 import type { AccessDeps } from '../server/ports.ts'
 import type { StateLimits } from '../state/state-machine.ts'
+import { ClockObserver } from './clock-observer.ts'
 import { SimulatedDisk } from './disk.ts'
 import type { SimulatedNetwork } from './network.ts'
 import { type Process, runInProcess, type Simulator } from './simulator.ts'
@@ -67,11 +68,9 @@ export class SimulatedNode {
   http = ''
   /** Supplies the client address and the audit log each time the node starts. */
   access: ((process: Process) => AccessDeps) | undefined
-  /**
-   * How far the wall clock was off at startup. Has one entry for each time the node started without
-   * knowing the cluster time.
-   */
-  readonly initialClockErrors: number[] = []
+  /** Whether a power cut changes the boot id, so that the node has to learn the time again. */
+  rebootsAfterPowerLoss = false
+  readonly clockObserver: ClockObserver
   readonly #sim: Simulator
   readonly #network: SimulatedNetwork
   readonly #options: SimulatedNodeOptions
@@ -80,6 +79,7 @@ export class SimulatedNode {
   #boots = 0
   #machineBoots = 1
   #wallShiftMs = 0
+  #wasClockSet = false
   #name: string
   #diskLoss: string | undefined
   #absence: Absence | undefined
@@ -93,6 +93,7 @@ export class SimulatedNode {
     this.#options = options
     this.version = options.version
     this.program = options.program
+    this.clockObserver = new ClockObserver(sim)
     this.disk = new SimulatedDisk(sim, options.name)
     this.store = new SimulatedStore(sim, options.name)
   }
@@ -172,9 +173,14 @@ export class SimulatedNode {
     return this.#process
   }
 
+  get wasClockSet(): boolean {
+    return this.#wasClockSet
+  }
+
   /** Shifts the wall clock by `ms`. The shift survives restarts. */
   setClock(ms: number): void {
     this.#wallShiftMs += ms
+    this.#wasClockSet = true
     this.#process?.shiftWall(ms)
   }
 
@@ -233,6 +239,7 @@ export class SimulatedNode {
     const { logger = silentLogger, slowMs = 0 } = this.#options
     const address = addressOf(this.#options.at ?? this.#options.name)
     const transport = this.#network.endpoint(process, this.name, 'node', address)
+    transport.onDeliver = (frame) => this.clockObserver.onFrame(frame)
     const { clock, timers, random } = process
     this.#server = new (this.program ?? NodeServer)({
       transport,
@@ -259,8 +266,7 @@ export class SimulatedNode {
       onRemoved: (reason) => this.#server?.stop(() => fatal(reason)),
       fatal
     })
-    // `time` is undefined if `program` is an older release, which has no cluster clock.
-    if (this.#server.time?.isKnown === false) this.initialClockErrors.push(this.#wallShiftMs)
+    this.clockObserver.onStart(this.#server)
     this.#server.start()
   }
 
@@ -268,6 +274,7 @@ export class SimulatedNode {
   kill(powerLoss = true): void {
     const process = this.#process
     if (process === undefined) return
+    this.clockObserver.onKill()
     this.#process = undefined
     this.#server = undefined
     process.end()
@@ -276,5 +283,6 @@ export class SimulatedNode {
     if (powerLoss) this.disk.crash(random)
     else this.disk.kill()
     this.store.crash(random)
+    if (powerLoss && this.rebootsAfterPowerLoss) this.restartMachine()
   }
 }

@@ -51,7 +51,7 @@ export interface Process {
 const LIVELOCK_STEPS = 100_000
 const LIVELOCK_MS = 100
 
-const UNIX_START = 1_700_000_000_000
+export const UNIX_START = 1_700_000_000_000
 
 /** Thrown to kill a process in the middle of an event. */
 export class ProcessKilled extends Error {

@@ -109,6 +109,10 @@ export const forgedStatus: fc.Arbitrary<RecordedFrame> = fc.oneof(
       fc.array(fc.oneof(group, replica, edgeInteger), { maxLength: 12 })
     )
     .map((head) => frame(encodeFrame(head))),
+  edgeInteger.map((queriedAt) => frame(encodeFrame([FRAME.clock, queriedAt]))),
+  fc
+    .tuple(fc.constant(FRAME.clockReply), edgeInteger, edgeInteger, fc.boolean())
+    .map((head) => frame(encodeFrame(head))),
   fc
     .array(fc.tuple(group, edgeInteger, fc.string({ minLength: 1, maxLength: 20 })), {
       maxLength: 5

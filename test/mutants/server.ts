@@ -19,9 +19,28 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/server/cluster/cluster-clock.ts',
-        from: 'if (Math.abs(step) <= CLOCK_STEP_MS) this.#offset += step',
-        to: 'if (Number.isFinite(step)) this.#offset += step'
+        from: 'if (Math.abs(step) > CLOCK_STEP_MS) this.#stepMs += step',
+        to: 'this.#offset += step'
       }
+    ]
+  },
+  {
+    id: 'M752',
+    description: 'a node keeps a clock that is up to 5 s ahead of the others',
+    edits: [
+      {
+        file: 'src/server/cluster/cluster-clock.ts',
+        from: 'areMeasured(readings) ? 0 : SKEW_MS_MAX',
+        to: 'SKEW_MS_MAX'
+      }
+    ]
+  },
+  {
+    id: 'M753',
+    detectedBy: 'test/simulation/time.test.ts',
+    description: 'a leader serves before its node has learned the cluster time',
+    edits: [
+      { file: 'src/replication/replica.ts', from: ' && !this.#deps.trusted.isWaiting', to: '' }
     ]
   },
   {

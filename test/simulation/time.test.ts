@@ -5,8 +5,9 @@ import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import { CLOCK_KEY } from '../../src/server/data/node-records.ts'
 import { type ClusterOptions, SimulatedCluster } from '../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../src/simulation/node.ts'
-import { Simulator } from '../../src/simulation/simulator.ts'
+import { Simulator, UNIX_START } from '../../src/simulation/simulator.ts'
 import { scaled } from '../scale.ts'
+import { requestChange } from './harness/cluster.ts'
 
 // Goal: a key expires after its TTL, whatever the wall clocks of the nodes show.
 
@@ -14,18 +15,23 @@ const SESSION_TTL_MS = scaled(60_000, 600_000)
 const HOUR_MS = 3_600_000
 const YEAR_MS = 365 * 24 * HOUR_MS
 
+/** The clocks of the nodes at their first start. */
+interface Clocks {
+  readonly wallErrors?: readonly number[]
+  readonly rates?: readonly number[]
+}
+
 function startCluster(
   seed: string,
   nodes = 3,
-  limits: ClusterOptions['limits'] = {}
+  { wallErrors = [], rates = [], ...more }: Partial<ClusterOptions> & Clocks = {}
 ): SimulatedCluster {
-  const cluster = new SimulatedCluster(new Simulator(seed), {
-    nodes,
-    replicas: nodes,
-    partitions: 1,
-    clients: 1,
-    limits
-  })
+  const options = { nodes, replicas: nodes, partitions: 1, clients: 1, limits: {}, ...more }
+  const cluster = new SimulatedCluster(new Simulator(seed), options)
+  for (const [i, node] of cluster.nodes.entries()) {
+    node.setClock(wallErrors[i] ?? 0)
+    node.clockRate = rates[i] ?? 1
+  }
   cluster.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   // Wait until the nodes have exchanged their status and leadership is stable.
@@ -303,7 +309,7 @@ test('a thousand reads of one expired key cost a few entries', () => {
 })
 
 test('an overloaded group rejects a read that has to log an expiry', () => {
-  const cluster = startCluster('overloaded', 3, { uncommittedBytesMax: 100 })
+  const cluster = startCluster('overloaded', 3, { limits: { uncommittedBytesMax: 100 } })
   put(cluster, 'short', 500)
   const host = leader(cluster).server?.host
   const replica = host?.get(1)
@@ -354,4 +360,107 @@ test.each([
   cluster.run(15_000)
   expect(has(cluster, 'session')).toBe(true)
   expectTimeGoesOn(cluster)
+})
+
+function transferTo(cluster: SimulatedCluster, { name }: SimulatedNode): void {
+  const replica = leader(cluster).server?.host.get(1)
+  const member = replica?.raft.configuration.members.find(({ node }) => node === name)
+  if (member?.replica !== replica?.id) replica?.transfer(member?.replica ?? 0)
+  const leads = ({ server }: SimulatedNode): boolean => server?.host.get(1)?.mayServe === true
+  expect(cluster.runTo(500, () => cluster.nodes.find(leads)?.name === name)).toBe(true)
+}
+
+/**
+ * Expects that a TTL of one second is exact to `boundMs`, with `during` called right after the put.
+ */
+function expectExactTtl(cluster: SimulatedCluster, boundMs: number, during = (): void => {}): void {
+  const key = `exact at ${cluster.sim.now}`
+  put(cluster, key, 1_000)
+  const end = cluster.sim.now + 1_000
+  during()
+  cluster.run(end - boundMs - cluster.sim.now)
+  expect(has(cluster, key), 'before the end of the TTL').toBe(true)
+  cluster.run(end + boundMs - cluster.sim.now)
+  expect(has(cluster, key), 'after the end of the TTL').toBe(false)
+}
+
+/** Passes the leadership round all nodes, in both directions. */
+function expectExactTransfers(cluster: SimulatedCluster, boundMs = 30): void {
+  const nodes = cluster.nodes.filter(({ server }) => server !== undefined)
+  for (const node of [...nodes, ...nodes.toReversed().slice(1)]) {
+    expectExactTtl(cluster, boundMs, () => transferTo(cluster, node))
+  }
+}
+
+test.each([[[0, 0, 4_000]], [[4_000, 0, 0]], [[0, -4_000, 700]], [[HOUR_MS, 0, -HOUR_MS]]])(
+  'nodes that form a cluster with clock errors %j use their median',
+  (wallErrors) => {
+    const cluster = startCluster('skew', 3, { wallErrors })
+    expectExactTransfers(cluster)
+    const errorMs = (leader(cluster).server?.time.now() ?? 0) - UNIX_START - cluster.sim.now
+    expect(Math.abs(errorMs)).toBeLessThan(20)
+  }
+)
+
+test('nodes that join with fast clocks take the time of the first', () => {
+  const cluster = startCluster('join', 3, { spares: 2, wallErrors: [0, 4_000, 4_000] })
+  put(cluster, 'session', 9_000)
+  for (const node of cluster.nodes.slice(1)) node.boot()
+  cluster.run(8_500)
+  expect(has(cluster, 'session')).toBe(true)
+  expectExactTransfers(cluster)
+})
+
+test('an upgrade ends the skew that a cluster of version 2 has kept', () => {
+  const cluster = startCluster('upgrade', 3, { version: 2, wallErrors: [0, 0, 4_000] })
+  for (const node of cluster.nodes) node.version = undefined
+  restart(cluster)
+  const spread = (): number => {
+    const times = cluster.nodes.map(({ server }) => server?.time.now() ?? 0)
+    return Math.max(...times) - Math.min(...times)
+  }
+  expect(spread()).toBeGreaterThan(3_900)
+  expect(requestChange(cluster, { type: 'upgrade', version: 3 })).toBe('')
+  expect(cluster.runTo(2_500, () => spread() < 10)).toBe(true)
+})
+
+test.each([0.9, 1.1])('a clock that runs at %d times the speed builds up no skew', (rate) => {
+  const cluster = startCluster('drift', 3, { rates: [1, 1, rate] })
+  cluster.run(20_000)
+  // A tenth of the TTL and of the second between two readings.
+  expectExactTransfers(cluster, 230)
+})
+
+test.each([
+  ['agree', [0, 3_000, -2_000]],
+  ['disagree', [HOUR_MS, 0, 2 * HOUR_MS]]
+])('machines that reboot with clocks that %s count the downtime', (_, wallErrors) => {
+  const cluster = startCluster('reboot')
+  put(cluster, 'short', 10_000)
+  put(cluster, 'long', 30_000)
+  for (const [i, node] of cluster.nodes.entries()) {
+    node.kill()
+    node.restartMachine()
+    node.setClock(wallErrors[i] as number)
+  }
+  cluster.run(15_000)
+  restart(cluster)
+  expect([has(cluster, 'short'), has(cluster, 'long')]).toEqual([false, true])
+  expectExactTransfers(cluster)
+})
+
+test('a sole replica starts no TTL before its rebooted node has the time', () => {
+  const cluster = startCluster('sole replica', 3, { replicas: 1 })
+  const node = leader(cluster)
+  node.kill()
+  node.restartMachine()
+  node.setClock(HOUR_MS)
+  cluster.run(5_000)
+  const heal = cluster.network.partition(
+    [node.name],
+    cluster.nodes.map(({ name }) => name)
+  )
+  node.boot()
+  cluster.sim.spawn('repair').timers.after(2_500, heal)
+  expectExactTtl(cluster, 30, () => expect(node.server?.time.isKnown).toBe(true))
 })

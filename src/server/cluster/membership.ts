@@ -151,6 +151,14 @@ export class Membership {
     return this.#map?.nodes.find((node) => node.id === this.#identity.nodeId)
   }
 
+  /** The other members of the cluster, or undefined if this node belongs to none. */
+  get others(): readonly PeerId[] | undefined {
+    if (!this.isMember) return undefined
+    return this.#map?.nodes
+      .filter(({ id, state }) => id !== this.#identity.nodeId && state !== 'removed')
+      .map(({ id }) => id)
+  }
+
   hello(peer: PeerId): Hello | undefined {
     return this.#hellos.get(peer)
   }

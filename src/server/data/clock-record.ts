@@ -3,6 +3,9 @@ import type { StateStore, StateWrite } from '../../platform/state-store.ts'
 import { CLOCK_STEP_MS, type ClusterClock, type InitialTime } from '../cluster/cluster-clock.ts'
 import { CLOCK_KEY, readRecord, recordWrite } from './node-records.ts'
 
+/** The record is rewritten when cluster time has moved this far against the wall clock. */
+const DRIFT_MS_MAX = 20
+
 /** Simultaneous readings of all clocks, in whole milliseconds. */
 interface ClockSample {
   /** Cluster time. */
@@ -46,7 +49,7 @@ export class ClockRecord {
     if (stored === undefined || stored.boot !== now.boot) return true
     const driftMs = now.time - stored.time - (now.wall - stored.wall)
     return (
-      Math.abs(driftMs) > CLOCK_STEP_MS ||
+      Math.abs(driftMs) > DRIFT_MS_MAX ||
       Math.abs(extrapolate(stored, now).time - now.time) > CLOCK_STEP_MS
     )
   }
@@ -73,7 +76,7 @@ function extrapolate(stored: ClockSample, now: ClockSample): InitialTime {
   // the cluster has already reached.
   if (!isSameBoot) {
     const time = Math.max(stored.time, byWall)
-    return { time, stepMs: 0, isGuess: byWall < stored.time, beforeReboot: stored.time }
+    return { time, stepMs: 0, beforeReboot: stored.time }
   }
   const byBoot = stored.time + now.bootMs - stored.bootMs
   const stepMs = byWall - byBoot

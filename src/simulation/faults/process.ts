@@ -1,5 +1,6 @@
 import { unreachable } from '../../platform/assert.ts'
 import type { Random } from '../../platform/random.ts'
+import { SKEW_MS_MAX } from '../../server/cluster/clock-readings.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import { ABSENCES, type PermanentFault, type SimulatedNode } from '../node.ts'
 import {
@@ -42,12 +43,15 @@ const DURATIONS: Readonly<Record<ProcessFault, DurationRange>> = {
 }
 /** Maximum time that a slow process spends on one event. */
 const EVENT_MS_MAX = 10
-/** The smallest injected clock jump. It exceeds the normal corrections of time synchronization. */
+/**
+ * Clocks jump by multiples of this, which exceeds the normal corrections of time synchronization.
+ */
 const JUMP_MS_MIN = 1_000
 const JUMPS_MS_MAX = [10_000, 7_200_000] as const
 /** Normal clock drift in parts per million. One clock per run may have LARGE_DRIFT instead. */
 const DRIFT_PPM_MAX = 200
 const LARGE_DRIFT = 0.1
+const HOUR_MS = 3_600_000
 
 export function drawClocks({ cluster, random }: FaultContext): void {
   if (random.below(2) === 0) return
@@ -56,6 +60,28 @@ export function drawClocks({ cluster, random }: FaultContext): void {
   }
   if (random.below(3) > 0) return
   pick(random, cluster.nodes).clockRate = random.below(2) === 0 ? 1 - LARGE_DRIFT : 1 + LARGE_DRIFT
+}
+
+/** Sets some clocks wrong before the nodes start: by seconds, and at most one by an hour. */
+export function drawClockErrors({ nodes }: SimulatedCluster, random: Random): void {
+  if (random.below(2) === 0) return
+  for (const node of nodes) {
+    if (random.below(2) === 0) node.setClock(random.below(2 * SKEW_MS_MAX) - SKEW_MS_MAX)
+  }
+  // The first node may form the cluster alone, and the clients must agree with its time.
+  if (random.below(4) === 0)
+    pick(random, nodes.slice(1)).setClock(pick(random, [-HOUR_MS, HOUR_MS]))
+}
+
+/**
+ * Chooses the machines that reboot after a power cut. A rebooted node that reaches no other must
+ * trust its clock. So if clocks jump, only one machine reboots, and none that leads without others.
+ */
+export function drawReboots(cluster: SimulatedCluster, random: Random, hasJumps: boolean): void {
+  if (random.below(2) === 0 || (hasJumps && cluster.replicasMin === 1)) return
+  for (const node of hasJumps ? cluster.nodes.slice(-1) : cluster.nodes) {
+    node.rebootsAfterPowerLoss = true
+  }
 }
 
 export function injectProcessFault(
@@ -88,10 +114,7 @@ export function injectProcessFault(
       return
     }
     case 'clock-jump': {
-      const drawn = pick(random, JUMPS_MS_MAX)
-      // Keep jumps small beside old versions, which expire idempotency keys by the wall clock.
-      const isMixed = cluster.nodes.some(({ version }) => version !== undefined)
-      const ms = JUMP_MS_MIN + random.below(isMixed ? JUMPS_MS_MAX[0] : drawn)
+      const ms = JUMP_MS_MIN * (1 + random.below(pick(random, JUMPS_MS_MAX) / JUMP_MS_MIN))
       const isForward = random.below(2) === 0
       // All clocks may jump together, as when a time server comes back.
       const set = random.below(3) === 0 ? cluster.nodes : [node]

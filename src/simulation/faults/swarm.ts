@@ -9,7 +9,9 @@ import { injectLeaderFault, LEADER_FAULTS, type LeaderFault } from './leader.ts'
 import { MembershipFaults } from './membership.ts'
 import { drawKnobs, injectNetworkFault, NETWORK_FAULTS, type NetworkFault } from './network.ts'
 import {
+  drawClockErrors,
   drawClocks,
+  drawReboots,
   injectPermanentFaults,
   injectProcessFault,
   PROCESS_FAULTS,
@@ -97,6 +99,8 @@ export class Swarm {
     this.#pauseMs = [busy, busy * 3]
     drawKnobs(this.#context)
     drawClocks(this.#context)
+    drawClockErrors(cluster, cluster.sim.random.fork('clock errors'))
+    drawReboots(cluster, cluster.sim.random.fork('reboots'), this.kinds.includes('clock-jump'))
     this.#redundancy = new Redundancy(cluster)
     this.disks = new DiskFaults(cluster, this.#redundancy)
     this.membership = new MembershipFaults(cluster, this.#redundancy)

@@ -1,15 +1,15 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
-import { checkExpiry, type TtlKey, type TtlRead, toleratedSkew } from './expiry.ts'
+import { checkExpiry, type TtlKey, type TtlRead } from './expiry.ts'
 
 // In the handwritten histories, session a puts one key between times 0 and 10 with a TTL of 100 ms.
 // Each line is a read: `SESSION CALLED-RETURNED here|gone [session]`.
 
 const TTL_KEY: TtlKey = { key: 'k', session: 'a', ttlMs: 100, called: 0, returned: 10 }
 
-function violations(history: string, hasAccurateClocks = true): string[] {
-  return checkExpiry([TTL_KEY], history.split('\n').map(parse), hasAccurateClocks)
+function violations(history: string, skewMs = 0, driftRate = 0): string[] {
+  return checkExpiry([TTL_KEY], history.split('\n').map(parse), { skewMs, driftRate })
 }
 
 function parse(line: string): TtlRead {
@@ -53,10 +53,9 @@ test.each([
   expect(violations(history)).toEqual([])
 })
 
-test('does not check the expiry time if clocks were inaccurate', () => {
-  expect(violations('b 11-12 gone\n b 4000-4001 gone', false)).toEqual([])
-  expect(violations('b 9000-9001 here', false)).toEqual([])
-  expect(violations('b 11-12 gone\n b 20-21 here', false)).not.toEqual([])
+test('no tolerance lets a key reappear', () => {
+  expect(violations('b 11-12 gone\n b 20-21 here', 5_000)).not.toEqual([])
+  expect(violations('a 11-12 gone session\n a 20-21 here', 5_000)).not.toEqual([])
 })
 
 /** Generates a history in which each key expires at a single instant. */
@@ -84,19 +83,17 @@ function correct(random: Random): { ttlKeys: TtlKey[]; reads: TtlRead[] } {
   return { ttlKeys, reads }
 }
 
-test('tolerates the skew with which nodes started, and no more', () => {
-  expect([[], [7, 7], [0, -3_451, 3_600_000], [0, 5_001]].map(toleratedSkew)).toEqual([
-    0, 0, 3_451, 0
-  ])
-  const count = (line: string): number => checkExpiry([TTL_KEY], [parse(line)], true, 50).length
-  const reads = ['b 40-49 gone', 'b 40-50 gone', 'b 162-170 here', 'b 163-170 here']
-  expect(reads.map(count)).toEqual([1, 0, 0, 1])
+test('tolerates the skew and the drift, and no more', () => {
+  const skewed = ['b 40-49 gone', 'b 40-50 gone', 'b 162-170 here', 'b 163-170 here']
+  expect(skewed.map((read) => violations(read, 50).length)).toEqual([1, 0, 0, 1])
+  const drifted = ['b 80-90 gone', 'b 80-91 gone', 'b 125-130 here', 'b 126-130 here']
+  expect(drifted.map((read) => violations(read, 0, 0.1).length)).toEqual([1, 0, 0, 1])
 })
 
 test('accepts generated correct histories', () => {
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     const { ttlKeys, reads } = correct(seededRandom(`expiry-${seed}`))
-    const wrong = checkExpiry(ttlKeys, reads, true)
+    const wrong = checkExpiry(ttlKeys, reads)
     expect(wrong, `seed ${seed}`).toEqual([])
   }
 })

@@ -8,7 +8,6 @@ import { Swarm } from '../../../src/simulation/faults/swarm.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
-import { toleratedSkew } from '../checkers/expiry.ts'
 import {
   checkFollowerReads,
   type ReadGuarantee,
@@ -62,8 +61,6 @@ const TIMEOUT_MS = 4_000
 const WATCHED_MS_MAX = 30_000
 /** An impatient call is cancelled or times out within this time. */
 const IMPATIENT_MS_MAX = 300
-/** A reported staleness this high may come from wall clocks, which jump in some runs. */
-const WALL_CLAIM_MS = 5_000
 const FOLLOWER_READS_OF_TEN = 6
 
 /**
@@ -309,9 +306,7 @@ class SeedScenario {
     const strong = this.#history.filter(({ guarantee }) => guarantee === undefined)
     const verdict = checkLinearizable(strong)
     if (verdict.type !== 'linearizable') throw new Violation(verdict.message)
-    const hasClockJumps = this.#swarm.kinds.includes('clock-jump')
-    const stalenessMsMax = hasClockJumps ? WALL_CLAIM_MS : Number.POSITIVE_INFINITY
-    const [violation] = checkFollowerReads(this.#history, { stalenessMsMax })
+    const [violation] = checkFollowerReads(this.#history)
     if (violation !== undefined) throw new Violation(violation)
     const last = this.#history.slice(-this.#keys.length)
     const unread = last.filter(({ outcome }) => outcome.type !== 'ok')
@@ -322,14 +317,8 @@ class SeedScenario {
     this.#transactions?.check()
     this.#watchers?.check()
     const rate = Math.min(1, ...this.#cluster.nodes.map(({ clockRate }) => clockRate))
-    this.#followerReads?.check({ rate, claimMsMax: stalenessMsMax })
-    const hasNoDrift = this.#cluster.nodes.every(({ clockRate }) => clockRate === 1)
-    // A cluster with nodes of the old version uses wall clocks. If all machines rebooted with
-    // clocks that disagree, no node knows how long they were off.
-    const isTimeLost = !this.#cluster.nodes.some(({ server }) => server?.time?.isKnown)
-    const usesElapsedTime = !(hasClockJumps && (this.#swarm.upgrades.isMixed || isTimeLost))
-    const skewMs = toleratedSkew(this.#cluster.nodes.flatMap((node) => node.initialClockErrors))
-    this.#expiring?.check(hasNoDrift && usesElapsedTime, skewMs)
+    this.#followerReads?.check(rate)
+    this.#expiring?.check()
   }
 
   #work(caller: Caller): void {

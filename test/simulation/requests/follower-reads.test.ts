@@ -3,6 +3,7 @@ import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
 import { decodeRead } from '../../../src/protocol/read.ts'
 import type { Consistency } from '../../../src/protocol/request.ts'
 import type { ReplyContent } from '../../../src/replication/commands.ts'
+import type { GroupClock } from '../../../src/replication/group-clock.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import type { SimulatedClient } from '../../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
@@ -298,11 +299,11 @@ test('an expired key never reappears to a session, despite clock skew', () => {
   for (let seed = 0; seed < 6 && (IS_LONG || early <= 50); seed++) {
     const cluster = startCluster(`skewed ${seed}`)
     const followers = cluster.nodes.filter((node) => !leads(node))
-    // Shift gradually, because nodes ignore clock jumps.
-    for (let step = 0; step < 8; step++) {
-      followers[0]?.process?.shiftWall(400)
-      followers[1]?.process?.shiftWall(-200)
-      cluster.run(1_100)
+    // The nodes would correct wrong wall clocks, so skew the times that the replicas use.
+    for (const [i, { server }] of followers.entries()) {
+      const clock = server?.host.get(1)?.clock as GroupClock
+      const peek = clock.peek.bind(clock)
+      clock.peek = () => peek() + (i === 0 ? 3_200 : -1_600)
     }
     const client = clientCaller(cluster.clients[0] as SimulatedClient)
     for (const caller of [client, new HttpCaller(cluster, cluster.sim.spawn('http'))]) {

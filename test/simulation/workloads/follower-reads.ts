@@ -62,15 +62,11 @@ export class FollowerReadWorkload implements Workload {
     this.#workers.isRunning = false
   }
 
-  /**
-   * `rate` is the speed of the slowest clock. A reported staleness of `claimMsMax` or more is not
-   * checked, because it may come from a wall clock that jumped.
-   */
-  check({ rate, claimMsMax }: { readonly rate: number; readonly claimMsMax: number }): void {
+  /** `rate` is the speed of the slowest clock. */
+  check(rate: number): void {
     for (const read of this.#reads) {
       const { consistency, session, called, list } = read
       const ageMs = read.stalenessMs / rate
-      if (consistency === 'eventual' && read.stalenessMs >= claimMsMax) continue
       const required = this.#added.filter((one) =>
         consistency === 'session'
           ? one.session === session && one.at < called

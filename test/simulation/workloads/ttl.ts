@@ -4,6 +4,7 @@ import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import { checkExpiry, type TtlKey, type TtlRead } from '../checkers/expiry.ts'
 import type { Caller } from '../harness/callers.ts'
+import { clockToleranceOf } from '../harness/clock-tolerance.ts'
 import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 
 const TIMEOUT_MS = 4_000
@@ -52,9 +53,9 @@ export class TtlWorkload implements Workload {
     for (const { key } of this.#keys.slice(-WATCHED_MAX)) this.#get(first, key, 'strong')
   }
 
-  /** Call with nothing in flight. See checkExpiry for the arguments. */
-  check(hasAccurateClocks: boolean, skewMs: number): void {
-    const [violation] = checkExpiry(this.#keys, this.#reads, hasAccurateClocks, skewMs)
+  /** Call with nothing in flight. */
+  check(): void {
+    const [violation] = checkExpiry(this.#keys, this.#reads, clockToleranceOf(this.#cluster))
     if (violation !== undefined) throw new Violation(`TTL workload: ${violation}`)
   }
 

@@ -8,20 +8,14 @@ const DAY_MS = 86_400_000
 
 function fixture(time: number): {
   group: GroupClock
-  at: { monotonic: number; wall: number; estimate: number; isReliable: boolean; agreed?: number }
+  at: { monotonic: number; wall: number; isWaiting: boolean }
 } {
-  const at: ReturnType<typeof fixture>['at'] = {
-    monotonic: 0.5,
-    wall: START,
-    estimate: START,
-    isReliable: true
-  }
+  const at = { monotonic: 0.5, wall: START, isWaiting: false }
   const trusted = {
     now: () => at.wall,
-    estimate: () => at.estimate,
-    agreed: () => (at.isReliable ? at.wall : at.agreed),
-    get isReliable() {
-      return at.isReliable
+    isKnown: true,
+    get isWaiting() {
+      return at.isWaiting
     }
   }
   const clock = { monotonic: () => at.monotonic, wall: () => -1 }
@@ -33,32 +27,17 @@ test('a group that is behind jumps to a reliable clock', () => {
   expect(group.now()).toBe(START)
 })
 
-test('a new group starts from the estimate and ignores later estimates', () => {
-  const { group, at } = fixture(0)
-  at.isReliable = false
-  at.wall = START + DAY_MS
-  at.monotonic += 5_000
-  group.observe(0)
-  expect(group.peek()).toBe(START)
-  at.estimate = START + 10
-  expect(group.now()).toBe(START + 10)
-  at.estimate = START + DAY_MS
-  at.monotonic += 250
-  expect(group.now()).toBe(START + 260)
-  expect(group.peek()).toBe(START + 260)
-})
-
 test('a follower continues from the time of an applied entry', () => {
   const { group, at } = fixture(0)
-  at.isReliable = false
+  at.isWaiting = true
   group.observe(START - 100)
   at.monotonic += 250
   expect(group.now()).toBe(START + 150)
 })
 
-test('with an unreliable clock only elapsed time counts', () => {
+test('while the node waits for the time, only elapsed time counts', () => {
   const { group, at } = fixture(START)
-  at.isReliable = false
+  at.isWaiting = true
   at.wall = START + DAY_MS
   at.monotonic += 250
   expect(group.now()).toBe(START + 250)
@@ -96,22 +75,9 @@ test('time continues from an entry that is far in the future', () => {
 
 test('time advances between entries without a reliable clock', () => {
   const { group, at } = fixture(START)
-  at.isReliable = false
+  at.isWaiting = true
   group.observe(START + 50)
   at.monotonic += 2_000
   group.observe(START + 60)
   expect(group.now()).toBe(START + 2_050)
-})
-
-test('with an unreliable clock a group follows the time of the other nodes', () => {
-  const { group, at } = fixture(START - 10_000)
-  at.isReliable = false
-  at.wall = START + DAY_MS
-  // The replica was down for 10 s and leads before its node has corrected its clock.
-  at.agreed = START
-  expect(group.peek()).toBe(START)
-  expect(group.now()).toBe(START)
-  at.agreed = START - 5_000
-  at.monotonic += 250
-  expect(group.now()).toBe(START + 250)
 })

@@ -34,7 +34,7 @@ class Fixture {
 
   constructor() {
     const clock = { monotonic: () => this.now, wall: () => 0 }
-    const trusted = { now: () => 0, isReliable: false, agreed: () => undefined, estimate: () => 0 }
+    const trusted = { now: () => 0, isKnown: false, isWaiting: true }
     const self = this
     this.waits = new LockWaits(
       {

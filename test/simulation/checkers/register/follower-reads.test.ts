@@ -115,11 +115,6 @@ test.each(GOOD)('allows: %s', (_, history) => {
   expect(checkFollowerReads(parse(history))).toEqual([])
 })
 
-test('does not check a staleness of stalenessMsMax or more', () => {
-  const history = parse('a 0-1 put x = @1\n b 20-21 get = absent ~ 18')
-  expect(checkFollowerReads(history, { stalenessMsMax: 18 })).toEqual([])
-})
-
 test('accepts generated correct histories with lagging replicas', () => {
   let guarantee = 0
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {

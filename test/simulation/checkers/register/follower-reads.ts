@@ -13,21 +13,13 @@ export interface SessionOperation extends Operation {
   readonly guarantee?: ReadGuarantee
 }
 
-export interface FollowerReadOptions {
-  /** A reported staleness of this value or more depends on wall clocks and is not checked. */
-  readonly stalenessMsMax: number
-}
-
 /**
  * Checks `session` and `eventual` reads, and returns the violations. Each read must return a
  * written value, a session must never go back, and an eventual read must be within its reported
  * staleness. Revisions order the writes of a key. An absence has no revision, so it may stem from
  * any delete.
  */
-export function checkFollowerReads(
-  history: readonly SessionOperation[],
-  { stalenessMsMax }: FollowerReadOptions = { stalenessMsMax: Number.POSITIVE_INFINITY }
-): string[] {
+export function checkFollowerReads(history: readonly SessionOperation[]): string[] {
   const violations: string[] = []
   for (const operations of byKey(history).values()) {
     const key = new KeyHistory(operations as SessionOperation[])
@@ -36,7 +28,7 @@ export function checkFollowerReads(
       const { consistency, stalenessMs } = read.guarantee
       const faults = [key.checkWritten(read)]
       if (consistency === 'session') faults.push(key.checkMonotonic(read))
-      else if (stalenessMs < stalenessMsMax) faults.push(key.checkStaleness(read, stalenessMs))
+      else faults.push(key.checkStaleness(read, stalenessMs))
       for (const fault of faults) {
         if (fault !== undefined)
           violations.push(`${describeOperation(read)}, ${consistency}: ${fault}`)

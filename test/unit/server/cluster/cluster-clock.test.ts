@@ -1,273 +1,257 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { GroupClock } from '../../../../src/replication/group-clock.ts'
-import { ClusterClock } from '../../../../src/server/cluster/cluster-clock.ts'
+import { ClusterClock, type InitialTime } from '../../../../src/server/cluster/cluster-clock.ts'
 
-// Goal: cluster time follows elapsed time on all nodes, whatever the local wall clock shows.
+// Goal: all nodes converge on one time, which follows elapsed time whatever the wall clocks show.
 
 const START = 1_700_000_000_000
 const HOUR_MS = 3_600_000
 const YEAR_MS = 365 * 24 * HOUR_MS
 
-/** `shift` is the error of this node's wall clock, and `peers` are the errors of the others. */
+type Origin = Pick<InitialTime, 'isNew' | 'beforeReboot'>
+
+const NEW: Origin = { isNew: true }
+const REBOOTED: Origin = { beforeReboot: START - 60_000 }
+
+/** Nodes whose times start with the given errors. Their wall clocks have the same errors. */
 class Fixture {
-  shift = 0
-  peers: number[]
   elapsed = 0
-  readonly port = {
-    monotonic: () => 77.25 + this.elapsed,
-    wall: () => Math.floor(START + this.elapsed + this.shift)
-  }
-  readonly clock: ClusterClock
+  readonly wallErrors: number[]
+  readonly clocks: readonly ClusterClock[]
+  readonly down = new Set<number>()
+  /** The delays of a query and of its reply. */
+  delaysMs: readonly [number, number] = [0, 0]
+  /** Whether the nodes send statuses instead of queries, as at cluster version 2. */
+  isOneWay = false
 
-  constructor(peers: number[], shift = 0) {
-    this.shift = shift
-    this.clock = new ClusterClock(this.port)
-    this.peers = peers
-    this.#status()
+  constructor(errors: readonly number[], origins: readonly Origin[] = []) {
+    this.wallErrors = [...errors]
+    this.clocks = errors.map((error, i) => {
+      const clock = {
+        monotonic: () => this.elapsed,
+        wall: () => START + this.elapsed + (this.wallErrors[i] as number)
+      }
+      const others = errors.flatMap((_, other) => (other === i ? [] : [`n${other}`]))
+      const start = { time: START + error, stepMs: 0, ...origins[i] }
+      return new ClusterClock(clock, start, () => others)
+    })
   }
 
-  get trueTime(): number {
-    return START + this.elapsed
+  get first(): ClusterClock {
+    return this.clocks[0] as ClusterClock
   }
 
-  get error(): number {
-    return this.clock.now() - Math.floor(this.trueTime)
+  get errors(): number[] {
+    return this.clocks.map((clock) => clock.now() - START - this.elapsed)
   }
 
-  run(seconds: number): void {
-    for (let i = 0; i < seconds; i++) {
+  get spread(): number {
+    return Math.max(...this.errors) - Math.min(...this.errors)
+  }
+
+  /** Lets node `to` read the clock of node `from`. */
+  read(to: number, from: number): void {
+    const [reader, peer] = [this.clocks[to], this.clocks[from]] as [ClusterClock, ClusterClock]
+    const queriedAt = this.elapsed
+    this.elapsed += this.delaysMs[0]
+    const reported = { time: peer.now(), isKnown: peer.isKnown }
+    this.elapsed += this.delaysMs[1]
+    reader.onWallClock(`n${from}`, START + this.elapsed + (this.wallErrors[from] as number))
+    if (this.isOneWay) reader.onReport(`n${from}`, reported)
+    else reader.onReply(`n${from}`, { ...reported, queriedAt })
+  }
+
+  run(ticks: number): void {
+    const up = [...this.clocks.keys()].filter((i) => !this.down.has(i))
+    for (let tick = 0; tick < ticks; tick++) {
       this.elapsed += 1_000
-      this.#status()
-      this.clock.tick()
+      for (const i of up) this.clocks[i]?.tick()
+      for (const to of up) for (const from of up) if (to !== from) this.read(to, from)
     }
   }
 
-  #status(): void {
-    this.peers.forEach(
-      (shift, i) => void this.clock.onReport(`n${i}`, Math.floor(this.trueTime + shift))
-    )
+  /** Expects that the running nodes are within `boundMs` of `errorMs`. */
+  expectAt(errorMs: number, boundMs = 3): void {
+    const errors = this.errors.filter((_, i) => !this.down.has(i))
+    expect(errors.filter((error) => Math.abs(error - errorMs) > boundMs)).toEqual([])
   }
 }
 
-test.each([[[]], [[0]], [[0, 0]]])('ignores wall clock steps with peers %j', (peers) => {
-  const fixture = new Fixture(peers)
-  let stepMs = 0
-  for (const shift of [YEAR_MS, -YEAR_MS, 700, HOUR_MS, 0]) {
-    stepMs += shift - fixture.shift
-    fixture.shift = shift
-    expect(fixture.error).toBe(0)
-    fixture.run(20)
-    expect([fixture.error, fixture.clock.isReliable]).toEqual([0, true])
+test.each([1, 2, 3])(
+  '%i nodes ignore steps of their wall clocks, and report them once',
+  (count) => {
+    const fixture = new Fixture(Array(count).fill(0))
+    for (const error of [YEAR_MS, -YEAR_MS, 7_000, HOUR_MS, 0]) {
+      const stepMs = error - (fixture.wallErrors[0] as number)
+      fixture.wallErrors.fill(error)
+      fixture.run(20)
+      fixture.expectAt(0, 0)
+      expect(fixture.first.takeAdjustments()).toEqual({ stepMs, correctionMs: 0 })
+    }
   }
-  expect(fixture.clock.takeAdjustments()).toEqual({ stepMs, correctionMs: 0 })
-})
-
-test('reports a wall clock step once', () => {
-  const fixture = new Fixture([])
-  fixture.shift = HOUR_MS
-  fixture.run(1)
-  expect(fixture.clock.takeAdjustments()).toEqual({ stepMs: HOUR_MS, correctionMs: 0 })
-  fixture.run(5)
-  expect(fixture.clock.takeAdjustments()).toEqual({ stepMs: 0, correctionMs: 0 })
-})
-
-test('follows small adjustments of the wall clock', () => {
-  const fixture = new Fixture([])
-  for (let i = 1; i <= 10; i++) {
-    fixture.shift = i * 100
-    fixture.run(1)
-  }
-  expect(fixture.error).toBe(1_000)
-})
-
-test('a node that starts with a wrong clock adopts the median after 3 s', () => {
-  const fixture = new Fixture([0, 0], HOUR_MS)
-  expect([fixture.clock.isReliable, fixture.error]).toEqual([false, HOUR_MS])
-  fixture.run(2)
-  expect([fixture.clock.isReliable, fixture.error]).toEqual([false, HOUR_MS])
-  fixture.run(1)
-  expect([fixture.clock.isReliable, Math.abs(fixture.error) <= 1]).toEqual([true, true])
-  expect(Math.abs(fixture.clock.takeAdjustments().correctionMs + HOUR_MS)).toBeLessThanOrEqual(1)
-})
-
-test.each([
-  [4_990, true],
-  [5_010, false],
-  [-4_990, true],
-  [-5_010, false]
-])('at %i ms from the median, in sync is %s', (shift, isInSync) => {
-  expect(new Fixture([0, 0], shift).clock.isReliable).toBe(isInSync)
-})
-
-test('the earlier of two times wins, and three different times have no median', () => {
-  const ahead = new Fixture([0], HOUR_MS)
-  expect([ahead.clock.isReliable, ahead.clock.isPeerInSync('n0')]).toEqual([false, true])
-  const behind = new Fixture([0], -HOUR_MS)
-  expect([behind.clock.isReliable, behind.clock.isPeerInSync('n0')]).toEqual([true, false])
-  const three = new Fixture([HOUR_MS, 2 * HOUR_MS])
-  expect([three.clock.isReliable, three.clock.isPeerInSync('n0'), three.error]).toEqual([
-    false,
-    true,
-    0
-  ])
-  three.run(30)
-  expect(three.error).toBe(0)
-})
-
-test('the best estimate is the median if the node is skewed, else its own time', () => {
-  const fixture = new Fixture([0, 0], 4_000)
-  const likely = (): number => Math.abs(fixture.clock.estimate() - fixture.trueTime)
-  expect(likely()).toBe(4_000)
-  const off = new Fixture([0, 0], HOUR_MS)
-  expect(Math.abs(off.clock.estimate() - off.trueTime)).toBeLessThanOrEqual(1)
-  const apart = new Fixture([HOUR_MS, 2 * HOUR_MS])
-  expect(apart.clock.estimate()).toBe(apart.clock.now())
-})
-
-test('a peer is in sync if it is close to the median or has not reported', () => {
-  const fixture = new Fixture([0, 0, YEAR_MS], -YEAR_MS)
-  expect(['n0', 'n1', 'n2', 'n9'].map((node) => fixture.clock.isPeerInSync(node))).toEqual([
-    true,
-    true,
-    false,
-    true
-  ])
-})
-
-test('measures the wall clock offset against the wall clocks of the peers', () => {
-  const fixture = new Fixture([0, 0])
-  fixture.shift = HOUR_MS
-  expect(Math.round((fixture.clock.offsetMs ?? 0) / 10) * 10).toBe(HOUR_MS)
-  expect(new Fixture([]).clock.offsetMs).toBeUndefined()
-})
-
-test('uses the wall clock of a peer that reports no cluster time', () => {
-  const fixture = new Fixture([])
-  fixture.clock.onReport('old', START + HOUR_MS)
-  fixture.clock.onReport('new', START + HOUR_MS, { time: START, isKnown: true })
-  expect([fixture.clock.isPeerInSync('old'), fixture.clock.isPeerInSync('new')]).toEqual([
-    false,
-    true
-  ])
-})
-
-test('readings expire by ticks, not by the time that the process was paused', () => {
-  const fixture = new Fixture([0, 0], HOUR_MS)
-  fixture.peers = []
-  fixture.elapsed += 60_000
-  expect(fixture.clock.isReliable).toBe(false)
-  for (let i = 0; i < 2; i++) fixture.run(1)
-  expect(fixture.clock.isReliable).toBe(false)
-})
-
-const steps = fc.array(
-  fc.record({
-    seconds: fc.integer({ min: 0, max: 20 }),
-    ms: fc.double({ min: 0, max: 999, noNaN: true }),
-    shift: fc.oneof(
-      fc.integer({ min: -6_000, max: 6_000 }),
-      fc.integer({ min: -YEAR_MS, max: YEAR_MS })
-    )
-  }),
-  { maxLength: 40 }
 )
 
-test('with two correct peers, group time stays within about 5 s of true time', () => {
+test('the time approaches the wall clocks of the majority by 0.05%', () => {
+  const fixture = new Fixture([1_000, 1_000, 1_000])
+  fixture.wallErrors[0] = 0
+  fixture.run(200)
+  fixture.expectAt(1_000)
+  fixture.wallErrors[1] = 0
+  fixture.run(200)
+  fixture.expectAt(900)
+  fixture.run(2_000)
+  fixture.expectAt(0)
+})
+
+test.each([30, 4_000, -4_000, HOUR_MS, -HOUR_MS])('a node that is off by %i ms moves', (error) => {
+  const fixture = new Fixture([error, 0, 0])
+  fixture.run(1)
+  fixture.expectAt(0)
+  const { correctionMs } = fixture.first.takeAdjustments()
+  expect(Math.abs(correctionMs + (error === 30 ? 0 : error))).toBeLessThanOrEqual(2)
+})
+
+test('of two times the earlier wins, but not before the third node had time to reply', () => {
+  const fixture = new Fixture([0, -HOUR_MS, 0])
+  fixture.down.add(2)
+  fixture.run(2)
+  expect([fixture.errors[0], fixture.first.isPeerInSync('n1')]).toEqual([0, false])
+  expect(fixture.first.isPeerInSync('n2')).toBe(true)
+  fixture.run(3)
+  fixture.expectAt(-HOUR_MS)
+})
+
+const delays = fc.tuple(fc.nat(700), fc.nat(700))
+
+test('no delay disturbs correct clocks', () => {
   fc.assert(
-    fc.property(
-      fc.tuple(fc.integer({ min: -400, max: 400 }), fc.integer({ min: -400, max: 400 })),
-      steps,
-      (peers, walk) => {
-        const fixture = new Fixture(peers)
-        const group = new GroupClock(fixture.port, fixture.clock, START)
-        let last = 0
-        for (const { seconds, ms, shift } of walk) {
-          fixture.shift = shift
-          fixture.elapsed += ms
-          for (let i = 0; i < seconds; i++) {
-            fixture.run(1)
-            group.observe(last)
-          }
-          const now = group.now()
-          expect(now).toBeGreaterThanOrEqual(last)
-          expect(Math.abs(now - fixture.trueTime)).toBeLessThanOrEqual(5_402)
-          last = now
-        }
+    fc.property(fc.array(delays, { maxLength: 10 }), (rounds) => {
+      const fixture = new Fixture([0, 0, 0], [NEW])
+      for (const delaysMs of rounds) {
+        fixture.delaysMs = delaysMs
+        fixture.run(1)
+        fixture.expectAt(0, 0)
       }
-    )
+    })
   )
 })
 
-/** A node with a new disk in a cluster of five. */
-function newNode(shift: number): { clock: ClusterClock; report: (...peers: Peer[]) => void } {
-  const port = { monotonic: () => 0, wall: () => START + shift }
-  const clock = new ClusterClock(port, { time: START + shift, stepMs: 0, isNew: true }, () => 5)
-  const report = (...peers: Peer[]): void =>
-    peers.forEach(([ahead, isKnown], i) => {
-      clock.onReport(`n${i}`, START + HOUR_MS, { time: START + ahead, isKnown })
+test('any times converge to within a round trip, and stay between the extremes', () => {
+  const error = fc.oneof(fc.integer({ min: -6_000, max: 6_000 }), fc.integer())
+  const errors = fc.array(error, { minLength: 2, maxLength: 7 })
+  fc.assert(
+    fc.property(errors, fc.tuple(fc.nat(20), fc.nat(20)), (initial, delaysMs) => {
+      const fixture = new Fixture(initial)
+      fixture.wallErrors.fill(YEAR_MS)
+      fixture.delaysMs = delaysMs
+      fixture.run(4)
+      expect(fixture.spread).toBeLessThanOrEqual(delaysMs[0] + delaysMs[1] + 4)
+      expect(Math.min(...fixture.errors)).toBeGreaterThanOrEqual(Math.min(...initial))
+      expect(Math.max(...fixture.errors)).toBeLessThanOrEqual(Math.max(...initial))
     })
-  return { clock, report }
-}
-type Peer = readonly [ahead: number, isKnown: boolean]
-
-test('a new node whose clock is a few seconds slow takes the time of a node that knows it', () => {
-  const { clock, report } = newNode(-3_451)
-  report([0, true])
-  clock.tick()
-  expect([clock.now(), clock.isKnown]).toEqual([START, true])
+  )
 })
 
-test('a new node does not set its time back for a delayed status message', () => {
-  const { clock, report } = newNode(0)
-  report([-3_451, true])
-  clock.tick()
-  expect([clock.now(), clock.isKnown]).toEqual([START, true])
+test('a reply that was overtaken, or that no query can have caused, is ignored', () => {
+  const fixture = new Fixture([0, 0])
+  fixture.run(2)
+  for (const queriedAt of [1_999, 2_001]) {
+    fixture.first.onReply('n1', { queriedAt, time: START, isKnown: true })
+  }
+  fixture.expectAt(0, 0)
 })
 
-test('new nodes cannot outvote a node that knows the cluster time', () => {
-  const { clock, report } = newNode(HOUR_MS)
-  report([HOUR_MS, false])
-  expect([clock.agreed(), clock.isReliable, clock.isKnown]).toEqual([undefined, false, false])
-  report([HOUR_MS, false], [0, true])
-  expect([clock.agreed(), clock.isReliable, clock.isPeerInSync('n0')]).toEqual([
-    START,
-    false,
-    false
-  ])
-  for (let i = 0; i < 3; i++) clock.tick()
-  expect([clock.now(), clock.isKnown]).toEqual([START, true])
-  const old = new Fixture([])
-  old.clock.onReport('n0', START, { time: START + HOUR_MS, isKnown: false })
-  old.clock.onReport('n1', START, { time: START + HOUR_MS, isKnown: false })
-  expect([old.clock.isReliable, old.error]).toEqual([true, 0])
+test.each([
+  [-4_000, 0],
+  [4_000, 4_000],
+  [HOUR_MS, 0]
+])('with statuses alone, an error of %i ms becomes %i ms', (error, left) => {
+  const fixture = new Fixture([error, 0, 0])
+  fixture.isOneWay = true
+  fixture.run(4)
+  expect(Math.abs((fixture.errors[0] as number) - left)).toBeLessThanOrEqual(3)
 })
 
-test('if all nodes are new, a majority determines the time', () => {
-  const { clock, report } = newNode(0)
-  report([0, false])
-  clock.tick()
-  expect([clock.isReliable, clock.isKnown]).toEqual([false, false])
-  report([0, false], [HOUR_MS, false], [0, false])
-  expect([clock.isReliable, clock.agreed()]).toEqual([true, START])
-  clock.tick()
-  expect(clock.isKnown).toBe(true)
+test('statuses that waited during a pause do not set the time back', () => {
+  const { first } = new Fixture([0, 0, 0])
+  for (const node of ['n1', 'n2']) first.onReport(node, { time: START - 60_000, isKnown: true })
+  first.tick()
+  expect(first.now()).toBe(START)
 })
 
-test('a rebooted node ignores a clock that is before its stored time', () => {
-  const start = { time: START, stepMs: 0, beforeReboot: START - HOUR_MS }
-  const clock = new ClusterClock({ monotonic: () => 0, wall: () => START }, start, () => 3)
-  clock.onReport('n0', 1_000, { time: 1_000, isKnown: false })
-  for (let i = 0; i < 4; i++) clock.tick()
-  expect([clock.now(), clock.isKnown]).toEqual([START, false])
-  clock.onReport('n1', START, { time: START, isKnown: false })
-  clock.tick()
-  expect([clock.now(), clock.isKnown]).toEqual([START, true])
+test('the node that forms a cluster waits for all clocks, and takes their median', () => {
+  const fixture = new Fixture([4_000, 0, -HOUR_MS], [NEW, NEW, NEW])
+  const members = ['n0', 'n1', 'n2'].map((id) => ({ id }))
+  fixture.read(0, 1)
+  expect([fixture.first.bootstrap(members, 'n0'), fixture.first.isWaiting]).toEqual([false, true])
+  fixture.read(0, 2)
+  expect([fixture.first.bootstrap(members, 'n0'), fixture.first.isWaiting]).toEqual([true, false])
+  fixture.run(1)
+  fixture.expectAt(0)
 })
 
-test('an updated node does not adopt the fast clock of one node of version 1', () => {
-  const { clock } = newNode(0)
-  clock.onReport('old', START + HOUR_MS)
-  for (let i = 0; i < 4; i++) clock.tick()
-  expect([clock.now(), clock.agreed()]).toEqual([START, START])
+test.each([NEW, REBOOTED])('nodes that are %j cannot outvote one that knows the time', (origin) => {
+  const fixture = new Fixture([4_000, 4_000, 4_000, 4_000, 0], Array(4).fill(origin))
+  fixture.down.add(4)
+  fixture.run(2)
+  expect(fixture.first.isWaiting).toBe(true)
+  fixture.down.clear()
+  fixture.read(0, 4)
+  fixture.run(1)
+  fixture.expectAt(0)
+})
+
+test.each([
+  [50, 5, 50],
+  [HOUR_MS, 12, 100]
+])('new nodes that reach none that knows the time need a majority', (error, ticks, expected) => {
+  const fixture = new Fixture([0, 100, error, 0, 0], Array(5).fill(NEW))
+  fixture.down.add(3).add(4)
+  fixture.run(ticks - 2)
+  expect(fixture.clocks.filter(({ isWaiting }) => !isWaiting)).toEqual([])
+  fixture.run(2)
+  fixture.expectAt(expected)
+})
+
+test('a minority of new nodes waits for ever', () => {
+  const fixture = new Fixture([0, 0, 0, 0], Array(4).fill(NEW))
+  fixture.down.add(2).add(3)
+  fixture.run(30)
+  expect(fixture.first.isWaiting).toBe(true)
+})
+
+test.each([
+  ['the median of clocks that agree', [3_000, 0, -HOUR_MS / 100], 0],
+  ['the earliest of clocks that disagree', [HOUR_MS, 0, 2 * HOUR_MS], 0]
+])('rebooted nodes take %s', (_, errors, expected) => {
+  const fixture = new Fixture(errors, Array(3).fill(REBOOTED))
+  fixture.run(2)
+  expect(fixture.first.isKnown).toBe(true)
+  fixture.expectAt(expected)
+})
+
+test('a rebooted node ignores a clock before its stored time, and then relies on its own', () => {
+  const fixture = new Fixture([0, -YEAR_MS, 0], [REBOOTED, NEW, REBOOTED])
+  fixture.down.add(2)
+  fixture.run(10)
+  const { first } = fixture
+  expect(first.isWaiting).toBe(true)
+  first.tick()
+  expect([first.isWaiting, first.isKnown, fixture.errors[0]]).toEqual([false, false, 0])
+  first.expectReading('n2')
+  expect(first.isWaiting).toBe(true)
+  fixture.down.clear()
+  fixture.run(2)
+  fixture.expectAt(0)
+})
+
+test('measures the wall clock against the wall clocks of the peers', () => {
+  const fixture = new Fixture([0, 0, 0])
+  expect(fixture.first.offsetMs).toBeUndefined()
+  fixture.wallErrors[0] = HOUR_MS
+  fixture.run(1)
+  expect(fixture.first.offsetMs).toBe(HOUR_MS)
+  fixture.wallErrors[1] = 2 * HOUR_MS
+  fixture.run(1)
+  expect(fixture.first.offsetMs).toBeUndefined()
 })

@@ -69,7 +69,6 @@ test('measures downtime by the wall clock after a reboot', () => {
   expect(machine.start()).toEqual({
     time: START + 65_000,
     stepMs: 0,
-    isGuess: false,
     beforeReboot: START + 5_000
   })
   // The same applies if a container resets the uptime or the boot id is unknown.
@@ -87,7 +86,6 @@ test('never starts before the stored time', () => {
   expect(machine.start()).toEqual({
     time: START + 5_000,
     stepMs: 0,
-    isGuess: true,
     beforeReboot: START + 5_000
   })
 })

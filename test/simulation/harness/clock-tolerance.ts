@@ -1,0 +1,25 @@
+import { SKEW_MS_MAX } from '../../../src/server/cluster/clock-readings.ts'
+import { SLEW_RATE } from '../../../src/server/cluster/cluster-clock.ts'
+import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import type { ClockTolerance } from '../checkers/expiry.ts'
+
+const spreadOf = (values: readonly number[]): number =>
+  values.length === 0 ? 0 : Math.max(...values) - Math.min(...values)
+
+/**
+ * How far the clock faults of a run may move the end of a TTL: by the drift, and if a clock was
+ * wrong, by the round trip in which a node learned the time. A node that could not measure the time
+ * adds its error, as in docs/testing.md, "Exemptions". Without clock faults the tolerance is zero.
+ */
+export function clockToleranceOf({ nodes }: SimulatedCluster): ClockTolerance {
+  const driftRate = spreadOf([1, ...nodes.map(({ clockRate }) => clockRate)])
+  if (!nodes.some(({ wasClockSet }) => wasClockSet)) return { skewMs: 0, driftRate }
+  const observers = nodes.map(({ clockObserver }) => clockObserver)
+  // One node can be ahead by the delay of its query, and another behind by that of its reply.
+  const measuredMs = 2 * Math.max(...observers.map(({ roundTripMs }) => roundTripMs))
+  const unmeasuredMs = spreadOf(observers.flatMap(({ unmeasuredErrorsMs }) => unmeasuredErrorsMs))
+  return {
+    skewMs: measuredMs + Math.min(2 * SKEW_MS_MAX, unmeasuredMs),
+    driftRate: driftRate + 2 * SLEW_RATE
+  }
+}
