@@ -1,0 +1,81 @@
+import { existsSync, renameSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { NodeProcess } from '../../../cluster/nodes.ts'
+import type { ClusterStatus } from '../../../src/protocol/inspection/api.ts'
+import { runCommand } from '../command.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+import { Load } from '../load.ts'
+import { type KillOrder, MOVE_STEPS } from './move-steps.ts'
+
+// Three zones, of which zone a has two nodes. Replicas move between those two while clients are
+// writing, and the zone is killed at one step of a move after the other.
+
+const sandbox = new NodeSandbox()
+const orderFile = join(sandbox.directory, 'kill-order')
+const environment = {
+  MEMBER_PROGRAM: new URL('./kill-at-step.ts', import.meta.url).href,
+  KILL_ORDER: orderFile
+}
+const loads: Load[] = []
+let seed: string
+let urls: readonly [string, string]
+let zone: readonly NodeProcess[]
+/** The node ids in zone a. The tests drain them in turn. */
+let ids: readonly string[]
+
+const start = (name: string, args: readonly string[]): NodeProcess =>
+  sandbox.start(name, ['--zone', name.charAt(0), ...args], environment)
+
+async function cluster(...words: string[]): Promise<void> {
+  const settings = { KEYMESH_SEED: seed, KEYMESH_TIMEOUT: '60s' }
+  const { code, stderr } = await runCommand(['cluster', ...words], { environment: settings })
+  expect({ code, stderr }).toMatchObject({ code: 0 })
+}
+
+beforeAll(async () => {
+  const b = start('b', ['--bootstrap', '--expect', '4', '--partitions', '16'])
+  seed = await b.listening()
+  const c = start('c', ['--seed', seed])
+  zone = ['a1', 'a2'].map((name) => start(name, ['--seed', seed]))
+  urls = await Promise.all([b.ready(READY_MS_MAX), c.ready(READY_MS_MAX)])
+  const addresses = await Promise.all(zone.map((node) => node.listening()))
+  ids = addresses.map((address) => address.slice(address.lastIndexOf('/') + 1))
+})
+afterAll(() => sandbox[Symbol.asyncDispose]())
+
+/** The groups that have no leader in zone b or c. */
+async function leaderless(): Promise<readonly unknown[]> {
+  const response = await fetch(`${urls[0]}/v1/cluster`)
+  const { system, partitions } = (await response.json()) as ClusterStatus
+  return [system, ...partitions].filter(({ leader }) => leader === null || ids.includes(leader))
+}
+
+test.each(MOVE_STEPS)('all partitions serve if a zone dies as a leader %s', async (step) => {
+  const [drained = '', other = ''] = MOVE_STEPS.indexOf(step) % 2 === 0 ? ids : ids.toReversed()
+  await cluster('undrain', other, '--wait')
+  const load = new Load(`step${loads.length}`, () => urls)
+  loads.push(load)
+  try {
+    await load.waitForWrites(50)
+    const order: KillOrder = { step, pids: zone.map(({ pid }) => pid) }
+    writeFileSync(`${orderFile}.new`, JSON.stringify(order))
+    renameSync(`${orderFile}.new`, orderFile)
+    await cluster('drain', drained)
+    await expect.poll(() => existsSync(orderFile), { timeout: 30_000 }).toBe(false)
+    expect(await Promise.all(zone.map((node) => node.exited()))).toEqual(['SIGKILL', 'SIGKILL'])
+    await expect.poll(leaderless, { timeout: 20_000 }).toEqual([])
+    // These writes reach every partition.
+    await load.waitForWrites(200)
+  } finally {
+    await load.stop()
+  }
+  await load.expectAll([urls[1]])
+  expect(await leaderless()).toEqual([])
+  zone = ['a1', 'a2'].map((name) => start(name, ['--seed', seed]))
+  await cluster('drain', drained, '--wait')
+})
+
+test('no acknowledged write is lost', async () => {
+  for (const load of loads) await load.expectAll([urls[0]])
+})
