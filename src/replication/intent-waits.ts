@@ -152,6 +152,11 @@ export class IntentWaits {
     return part !== undefined && this.#decisions.has(part)
   }
 
+  /** Whether the part's RESOLVE has arrived, and so precedes all later commands in the log. */
+  isDecided(part: PreparedPart): boolean {
+    return this.#decisions.has(part)
+  }
+
   #submitDeferred(): void {
     if (this.#deferred.length === 0) return
     const deferred = this.#deferred

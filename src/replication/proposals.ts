@@ -9,6 +9,8 @@ export type OnBlocked = (blocker: Blocker, command: Uint8Array, responder: Respo
 export class Proposal {
   readonly commands: Uint8Array[] = []
   bytes = 0
+  /** Whether all commands are RESOLVEs, whose effect strong reads see before it is applied. */
+  onlyResolves = true
   /** `index` and `term` are set when Raft appends the entry. */
   index: Index = 0
   term: Term = 0

@@ -147,8 +147,11 @@ export class Replica implements ReplicaView {
     this.lockSets = new LockSets(this, now)
   }
 
-  get proposedIndex(): Index {
-    return this.raft.status.lastIndex + (this.#nextProposal === undefined ? 0 : 1)
+  get lastWriteIndex(): Index {
+    const { lastIndex, committedInTerm } = this.raft.status
+    if (this.#nextProposal?.onlyResolves === false) return lastIndex + 1
+    if (!committedInTerm) return lastIndex
+    return this.#proposals.findLast(({ onlyResolves }) => !onlyResolves)?.index ?? 0
   }
 
   get isReadable(): boolean {
@@ -300,7 +303,7 @@ export class Replica implements ReplicaView {
   }
 
   #accept(command: Command, bytes: Uint8Array, responder: Responder): void {
-    this.#addCommand(bytes, responder)
+    this.#addCommand(bytes, responder, command.operation.type === 'resolve')
     this.writePause.onProposed(command.operation)
     for (const write of this.lockWaits.takeUnblocked(command)) {
       if (this.lockSets.intercepts(write.bytes, write.responder)) continue
@@ -309,12 +312,13 @@ export class Replica implements ReplicaView {
     this.lockSets.onProposed(command)
   }
 
-  #addCommand(bytes: Uint8Array, responder: Responder): void {
+  #addCommand(bytes: Uint8Array, responder: Responder, isResolve = false): void {
     if (this.#nextProposal === undefined) {
       this.#nextProposal = new Proposal()
       this.#deps.markDirty(this)
     }
     this.#nextProposal.add(bytes, responder)
+    this.#nextProposal.onlyResolves &&= isResolve
     if (this.#nextProposal.bytes >= ENTRY_BYTES_MAX) this.#proposeCommands()
   }
 

@@ -5,6 +5,7 @@ import { ByteReader, ByteWriter, compareBytes, Malformed } from '../protocol/byt
 import { readPageChanges, writePageChanges } from '../protocol/evaluation/pages.ts'
 import { KEY_BYTES_MAX } from '../protocol/limits.ts'
 import type { LockName } from '../protocol/lock.ts'
+import type { LockSet } from '../protocol/ranges/lock-set.ts'
 import { readSpan, writeSpan } from '../protocol/ranges/range-check.ts'
 import { readVote, type Vote, writeVote } from '../protocol/result.ts'
 import type { KeySpan } from '../protocol/scan.ts'
@@ -167,6 +168,21 @@ export class PreparedParts {
     if (access === 'read' || lock.intent !== undefined) return lock.intent?.part
     for (const reader of lock.readers ?? []) return reader
     return undefined
+  }
+
+  blockerOfLockSet(
+    { shared, exclusive, spans }: LockSet,
+    isDecided: (part: PreparedPart) => boolean
+  ): PreparedPart | undefined {
+    if (this.#parts.size === 0) return undefined
+    const blockerOf = (key: Uint8Array, access: 'read' | 'write'): PreparedPart | undefined => {
+      const part = this.blockerOf(key, access)
+      return part && part === this.intentOn(key)?.part && isDecided(part) ? undefined : part
+    }
+    let part = this.writerIn(spans)
+    for (const key of shared) part ??= blockerOf(key, 'read')
+    for (const key of exclusive) part ??= blockerOf(key, 'write')
+    return part
   }
 
   /** A prepared transaction that has an intent in one of the spans. */

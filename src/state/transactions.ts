@@ -183,13 +183,12 @@ export class Transactions {
     return (this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref
   }
 
-  blockerOfLockSet({ shared, exclusive, spans }: LockSet): AnchoredTransaction | undefined {
-    const prepared = this.#prepared
-    if (prepared.count === 0) return undefined
-    let part = prepared.writerIn(spans)
-    for (const key of shared) part ??= prepared.blockerOf(key, 'read')
-    for (const key of exclusive) part ??= prepared.blockerOf(key, 'write')
-    return part?.ref
+  /** A prepared transaction that conflicts with the locks. Intents of decided ones do not. */
+  blockerOfLockSet(
+    locks: LockSet,
+    isDecided: (part: PreparedPart) => boolean
+  ): AnchoredTransaction | undefined {
+    return this.#prepared.blockerOfLockSet(locks, isDecided)?.ref
   }
 
   /** The transaction that must be resolved before `lock` can be released or expire. */

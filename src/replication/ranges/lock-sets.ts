@@ -42,9 +42,9 @@ const PRECEDENCE_MS = 500
 const RETRY_LATER = { waitMs: 100 } as const
 
 interface LockSetReplica extends ReplicaView {
-  readonly intentWaits: Pick<IntentWaits, 'wait'>
-  /** No command that has been accepted so far gets a higher index. */
-  readonly proposedIndex: Index
+  readonly intentWaits: Pick<IntentWaits, 'wait' | 'isDecided'>
+  /** No accepted command other than a RESOLVE is pending beyond this index. */
+  readonly lastWriteIndex: Index
 }
 
 /** Something that a younger lock set may have to wait for. */
@@ -185,6 +185,7 @@ export class LockSets {
     if (this.#sets.length === 0) return
     const id = localWorkOf(command.operation)?.priority?.id
     if (id !== undefined) this.#remove(({ priority }) => priority.id === id)
+    else if (command.operation.type === 'resolve') this.advance()
   }
 
   /** Grants the lock sets that need not wait any longer. Call after applying entries. */
@@ -293,22 +294,29 @@ export class LockSets {
     set.waitsFor = older ?? [...this.#writes.values()].findLast(isAhead)
     if (set.waitsFor !== undefined) return
     set.state = 'draining'
-    set.barrier = this.#replica.proposedIndex
+    set.barrier = this.#replica.lastWriteIndex
   }
 
   #isDrained(set: HeldSet): boolean {
-    const { state, intentWaits, proposedIndex } = this.#replica
+    const { state, intentWaits, lastWriteIndex } = this.#replica
     // The last proposal gets no entry if all its requests expire.
-    set.barrier = Math.min(set.barrier, proposedIndex)
-    if (set.awaitsIntent || state.applied.index < set.barrier) return false
-    const ref = state.transactions.blockerOfLockSet(set.request)
+    set.barrier = Math.min(set.barrier, lastWriteIndex)
+    if (state.applied.index < set.barrier) return false
+    const ref = state.transactions.blockerOfLockSet(set.request, (part) =>
+      intentWaits.isDecided(part)
+    )
     if (ref === undefined) return !this.#followsReplicatedLock(set)
+    if (set.awaitsIntent) return false
     probe('replication: a lock set waits for a prepared transaction')
     set.awaitsIntent = true
     const stopWaiting = (): void => {
       set.awaitsIntent = false
     }
-    intentWaits.wait(ref, { respond: stopWaiting, isExpired: () => set.isEnded }, stopWaiting)
+    intentWaits.wait(
+      ref,
+      { respond: stopWaiting, isExpired: () => set.isEnded || set.state === 'granted' },
+      stopWaiting
+    )
     return false
   }
 

@@ -35,29 +35,32 @@ async function besideWriters(
 ): Promise<void> {
   const keys = Array.from({ length: accounts }, (_, i) => `account:${i}`)
   for (let seed = 1; seed <= scaled(1, 5); seed++) {
-    await simulate({ seed, nodes: 1, replicas: 1, partitions: 4, ...options }, async (sim) => {
-      const { clients, sleep, random, now } = sim
-      const [kv, writer] = clients
-      for (let from = 0; from < accounts; from += 1_000)
-        await writer.batch(
-          keys.slice(from, from + 1_000).map((increment) => ({ increment, by: 0 }))
-        )
-      const draw = (): string => keys[Math.floor(random() * accounts)] as string
-      const latencies: Promise<number>[] = []
-      let isDone = false
-      const load = async (): Promise<void> => {
-        for (let i = 0; !isDone; i++) {
-          const startedAt = now()
-          latencies.push(write(writer, [draw(), draw()], i).then(() => now() - startedAt))
-          await sleep(WRITE_EVERY_MS)
+    await simulate(
+      { seed, nodes: 1, replicas: 1, partitions: 4, timeout: 5_000, ...options },
+      async (sim) => {
+        const { clients, sleep, random, now } = sim
+        const [kv, writer] = clients
+        for (let from = 0; from < accounts; from += 1_000)
+          await writer.batch(
+            keys.slice(from, from + 1_000).map((increment) => ({ increment, by: 0 }))
+          )
+        const draw = (): string => keys[Math.floor(random() * accounts)] as string
+        const latencies: Promise<number>[] = []
+        let isDone = false
+        const load = async (): Promise<void> => {
+          for (let i = 0; !isDone; i++) {
+            const startedAt = now()
+            latencies.push(write(writer, [draw(), draw()], i).then(() => now() - startedAt))
+            await sleep(WRITE_EVERY_MS)
+          }
         }
+        const work = run(kv, keys, sim).finally(() => {
+          isDone = true
+        })
+        await Promise.all([load(), work])
+        expect(Math.max(...(await Promise.all(latencies)))).toBeLessThan(stallMsMax)
       }
-      const work = run(kv, keys, sim).finally(() => {
-        isDone = true
-      })
-      await Promise.all([load(), work])
-      expect(Math.max(...(await Promise.all(latencies)))).toBeLessThan(stallMsMax)
-    })
+    )
   }
 }
 
