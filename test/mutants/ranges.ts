@@ -1,6 +1,8 @@
 import type { Mutant } from './mutant.ts'
 
 const SCANS = 'test/simulation/testing/transaction-scans.test.ts'
+const STARVATION = 'test/simulation/requests/starvation.test.ts'
+const LOCK_SETS = 'test/simulation/requests/lock-sets.test.ts'
 const LOCKS = 'test/unit/state/range-locks.test.ts'
 
 export const RANGE_MUTANTS: readonly Mutant[] = [
@@ -79,6 +81,54 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
         file: 'src/client/transaction-attempt.ts',
         from: 'this.#isRolledBack = true',
         to: 'this.#isRolledBack = false'
+      }
+    ]
+  },
+  {
+    id: 'M986',
+    detectedBy: STARVATION,
+    description: 'pessimistic locks delay no command',
+    edits: [
+      {
+        file: 'src/replication/ranges/lock-sets.ts',
+        from: 'if (blocker === undefined) return false',
+        to: 'if (blocker !== null) return false'
+      }
+    ]
+  },
+  {
+    id: 'M987',
+    detectedBy: STARVATION,
+    description: 'an attempt with locks does not lock the keys that are new to it',
+    edits: [
+      {
+        file: 'src/operations/retry-loop.ts',
+        from: 'modes: sharedModes(keys), spans',
+        to: 'modes: sharedModes([]), spans'
+      }
+    ]
+  },
+  {
+    id: 'M988',
+    detectedBy: LOCK_SETS,
+    description: 'locks are granted before earlier writes are applied',
+    edits: [
+      {
+        file: 'src/replication/ranges/lock-sets.ts',
+        from: 'state.applied.index < set.barrier',
+        to: 'state.applied.index < 0'
+      }
+    ]
+  },
+  {
+    id: 'M989',
+    detectedBy: LOCK_SETS,
+    description: 'the commit of a lock holder is subject to admission',
+    edits: [
+      {
+        file: 'src/server/request-handler.ts',
+        from: 'this.#ofLockHolders.add(request)',
+        to: 'this.#ofLockHolders.delete(request)'
       }
     ]
   }

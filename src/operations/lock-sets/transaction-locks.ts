@@ -50,6 +50,8 @@ type Done = (isHeld: boolean) => void
 interface Batch {
   readonly missing: Set<GroupSet>
   readonly done: Done
+  /** Gives up all locks, and waits for `group` first. */
+  readonly restartAt?: (group: GroupId | undefined) => void
 }
 
 /**
@@ -97,21 +99,23 @@ export class TransactionLocks {
     this.#state = 'acquiring'
     const sets = this.#setsFor(needs)
     const first = sets.find(({ group }) => group === firstGroup) ?? sets[0]
-    let slowGroup: GroupId | undefined
+    let isRestarted = false
+    const restartAt = (group: GroupId | undefined): void => {
+      probe('operations: a transaction gives up its locks while it waits for more')
+      isRestarted = true
+      this.acquire(needs, done, group)
+    }
     const onAll: Done = (isHeld) => {
       this.#stopPartialTimer()
       if (isHeld) this.#state = 'held'
-      if (slowGroup === undefined) done(isHeld)
+      if (!isRestarted) done(isHeld)
     }
     this.#request(first === undefined ? [] : [first], (isHeld) => {
       if (!isHeld) return done(false)
-      const batch = { missing: new Set(sets.filter((set) => set !== first)), done: onAll }
-      this.#stopPartialTimer = this.#owner.context.timers.after(PARTIAL_MS_MAX, () => {
-        probe('operations: a transaction gives up its locks while it waits for more')
-        slowGroup = [...batch.missing][0]?.group
-        this.acquire(needs, done, slowGroup)
-      })
-      this.#start(batch)
+      const missing = new Set(sets.filter((set) => set !== first))
+      const { timers } = this.#owner.context
+      this.#stopPartialTimer = timers.after(PARTIAL_MS_MAX, () => restartAt([...missing][0]?.group))
+      this.#start({ missing, done: onAll, restartAt })
     })
   }
 
@@ -179,7 +183,9 @@ export class TransactionLocks {
     }
     this.#priority = { ...this.#priority, time: this.#priority.time || status.time }
     if (!status.isGranted) {
-      this.#send(set)
+      const restartAt = status.mustWaitAlone ? [...this.#batches][0]?.restartAt : undefined
+      if (restartAt === undefined) this.#send(set)
+      else restartAt(set.group)
       return
     }
     if (status.isContended && this.#modes.size <= CONTENDED_KEYS_MAX) {

@@ -43,12 +43,18 @@ export interface LockSetStatus {
   readonly isGranted: boolean
   /** Whether the set had to wait for the locks of another transaction. */
   readonly isContended: boolean
+  /**
+   * The set waits for an older client, whose locks have no priority in other groups. It must wait
+   * without holding locks there, or the two could wait for each other.
+   */
+  readonly mustWaitAlone: boolean
 }
 
 /** Encoded as their index, so never reorder them. */
 const TYPES = ['acquire', 'renew', 'release'] as const
 const GRANTED = 1
 const CONTENDED = 2
+const ALONE = 4
 
 export const comparePriorities = (a: Priority, b: Priority): number =>
   a.time - b.time || a.id - b.id
@@ -106,8 +112,10 @@ function readAcquire(reader: ByteReader): LockSetAcquire {
 }
 
 /** Layout: time varint · flags u8. */
-export function encodeLockSetStatus({ time, isGranted, isContended }: LockSetStatus): Uint8Array {
-  const flags = (isGranted ? GRANTED : 0) | (isContended ? CONTENDED : 0)
+export function encodeLockSetStatus(status: LockSetStatus): Uint8Array {
+  const { time, isGranted, isContended, mustWaitAlone } = status
+  const flags =
+    (isGranted ? GRANTED : 0) | (isContended ? CONTENDED : 0) | (mustWaitAlone ? ALONE : 0)
   return new ByteWriter(12).varint(time).u8(flags).finish()
 }
 
@@ -115,7 +123,8 @@ export function encodeLockSetStatus({ time, isGranted, isContended }: LockSetSta
 export function decodeLockSetStatus(bytes: Uint8Array): LockSetStatus {
   const reader = new ByteReader(bytes)
   const time = reader.varint()
-  const flags = reader.flags(GRANTED | CONTENDED)
+  const flags = reader.flags(GRANTED | CONTENDED | ALONE)
   reader.end()
-  return { time, isGranted: (flags & GRANTED) !== 0, isContended: (flags & CONTENDED) !== 0 }
+  const is = (flag: number): boolean => (flags & flag) !== 0
+  return { time, isGranted: is(GRANTED), isContended: is(CONTENDED), mustWaitAlone: is(ALONE) }
 }

@@ -65,6 +65,7 @@ export interface HeldSet extends Claim {
   state: 'queued' | 'draining' | 'granted'
   waitsFor: Claim | undefined
   isContended: boolean
+  mustWaitAlone: boolean
   /** While `draining`: the index up to which the log must be applied. */
   barrier: Index
   awaitsIntent: boolean
@@ -253,6 +254,7 @@ export class LockSets {
       state: 'queued',
       waitsFor: undefined,
       isContended: false,
+      mustWaitAlone: false,
       barrier: 0,
       awaitsIntent: false,
       poll: undefined
@@ -267,9 +269,14 @@ export class LockSets {
   }
 
   #answer(set: HeldSet): void {
-    const { poll, priority, state, isContended } = set
+    const { poll, priority, state, isContended, mustWaitAlone } = set
     set.poll = undefined
-    const status = { time: priority.time, isGranted: state === 'granted', isContended }
+    const status = {
+      time: priority.time,
+      isGranted: state === 'granted',
+      isContended,
+      mustWaitAlone
+    }
     poll?.responder.respond(ok(this.#replica.state.applied.index, encodeLockSetStatus(status)))
   }
 
@@ -305,7 +312,7 @@ export class LockSets {
     const ref = state.transactions.blockerOfLockSet(set.request, (part) =>
       intentWaits.isDecided(part)
     )
-    if (ref === undefined) return !this.#followsReplicatedLock(set)
+    if (ref === undefined) return !this.#waitsForOlderClient(set)
     if (set.awaitsIntent) return false
     probe('replication: a lock set waits for a prepared transaction')
     set.awaitsIntent = true
@@ -318,6 +325,17 @@ export class LockSets {
       stopWaiting
     )
     return false
+  }
+
+  #waitsForOlderClient(set: HeldSet): boolean {
+    if (!this.#followsReplicatedLock(set)) return false
+    // The queued sets may be waiting for this one, and so for the same client.
+    for (const other of this.#sets) {
+      if (other.mustWaitAlone || (other !== set && other.state !== 'queued')) continue
+      other.mustWaitAlone = true
+      this.#answer(other)
+    }
+    return true
   }
 
   /**

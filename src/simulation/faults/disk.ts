@@ -38,8 +38,8 @@ const MUST_REFUSE: ReadonlySet<DiskFaultName> = new Set(['rot-log', 'cut-log'])
 const PAUSE_MS = [200, 4_000] as const
 const FULL_MS = [200, 4_000] as const
 const DOWNTIME_MS = [50, 4_000] as const
-/** The age of the disk copy that the `old-image` fault restores. */
-const IMAGE_AGE_MS = [300, 6_000] as const
+/** How long the `old-image` fault waits before each attempt to restore its copy. */
+const IMAGE_AGE_MS = [300, 3_000] as const
 /** Files that are replaced atomically. */
 const SMALL_FILES = ['identity.json', 'cluster-map', 'founding-map'] as const
 
@@ -219,29 +219,29 @@ export class DiskFaults {
   }
 
   /**
-   * Copies the node's data, and later restores the copy. Skips the restore unless all peers have
-   * seen the node since, because the others may accept it and lose data.
+   * Copies the node's data, and later restores the copy. Waits with the restore until all peers
+   * have seen the node since, because the others may accept it and lose data.
    */
   #scheduleRollback(node: SimulatedNode): boolean {
     const image = new OldImage(this.#cluster, node, {
       random: this.#random,
       process: this.#process
     })
-    this.#after(IMAGE_AGE_MS, 'restore an image', () => {
+    const restore = (): void => {
       const { nodes, intactNodes } = this.#cluster
       const mayRestore =
-        !this.#stopped &&
         nodes.every(({ diskLoss }) => diskLoss === undefined) &&
         intactNodes.includes(node) &&
         this.#redundancy.canLose([node]) &&
         image.isKnownToAll
-      if (!mayRestore) {
-        image.discard()
-        return
+      if (this.#stopped) image.discard()
+      else if (!mayRestore) this.#after(IMAGE_AGE_MS, 'restore an image', restore)
+      else {
+        this.#count('old-image')
+        this.#damageAtRest(node, 'old-image', () => image.restore())
       }
-      this.#count('old-image')
-      this.#damageAtRest(node, 'old-image', () => image.restore())
-    })
+    }
+    this.#after(IMAGE_AGE_MS, 'restore an image', restore)
     return false
   }
 

@@ -63,6 +63,11 @@ function callsBelow(prefix: string, node: string): readonly CallOperation[] {
     { ...transact, writes: [own, { type: 'delete', key }] },
     { ...transact, checks: [{ type: 'exists', key, exists: true }] },
     { ...transact, checks: [{ type: 'range', ...scan, group: 1, count: 0, digest: sha256('') }] },
+    ...[{ shared: [key] }, { exclusive: [key] }, { spans: [scan] }].map((locks): CallOperation => {
+      const set = { shared: [], exclusive: [], spans: [], ...locks }
+      const request = { type: 'acquire', priority: { time: 0, id: 1 }, number: 0, ...set } as const
+      return { kind: 'lock-set', group: 1, request }
+    }),
     ...[false, true].flatMap((guard): CallOperation[] => [
       { ...transact, checks: [{ type: 'lock', key, guard, token: 1 }] },
       { kind: 'lock-view', key, guard },

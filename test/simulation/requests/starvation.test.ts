@@ -2,9 +2,9 @@ import { expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import type { SimulateOptions, Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { scaled } from '../../scale.ts'
+import { IS_LONG, scaled } from '../../scale.ts'
 
-// Goal: every transaction within the limits commits beside busy writers, within the default
+// Goal: every transaction within the limits commits beside busy writers, within its
 // timeout, and no writer fails or waits for long. Method: run it while transfers and deposits never
 // pause.
 
@@ -64,19 +64,25 @@ async function besideWriters(
   }
 }
 
-test.each([
+const SHAPES = [
+  { accounts: 200, partitions: 16, nodes: 3, replicas: 3 },
   { accounts: 1_023, partitions: 1 },
-  { accounts: 200, partitions: 16, nodes: 3, replicas: 3 }
-])('a transaction reads $accounts busy keys in $partitions partitions', async (scenario) => {
-  await besideWriters(scenario, async (kv, keys, { sleep }) => {
-    await kv.transaction(async (tx) => {
-      const total = sum(await tx.getMany(keys))
-      await sleep(100)
-      tx.put('total', total)
+  { accounts: 1_023, partitions: 256, nodes: 5, replicas: 3 }
+]
+
+test.each(SHAPES.slice(0, scaled(1, SHAPES.length)))(
+  'a transaction reads $accounts busy keys in $partitions partitions',
+  async (scenario) => {
+    await besideWriters(scenario, async (kv, keys, { sleep }) => {
+      await kv.transaction(async (tx) => {
+        const total = sum(await tx.getMany(keys))
+        await sleep(100)
+        tx.put('total', total)
+      })
+      expect(await kv.get('total')).toBe(0)
     })
-    expect(await kv.get('total')).toBe(0)
-  })
-})
+  }
+)
 
 test('getMany, txn and a read-only callback see 1,024 busy keys at one moment', async () => {
   await besideWriters({ accounts: 1_024 }, async (kv, keys) => {
@@ -114,7 +120,7 @@ test('a transaction commits although each attempt reads other keys', async () =>
   )
 })
 
-test('a callback of three seconds commits, and no write times out', async () => {
+test.runIf(IS_LONG)('a callback of three seconds commits, and no write times out', async () => {
   await besideWriters({ accounts: 100, stallMsMax: 3_500 }, (kv, keys, { sleep }) =>
     kv.transaction(
       async (tx) => {
@@ -148,7 +154,7 @@ test('wide transactions of several clients take turns with writers', async () =>
   })
 })
 
-test('the locks of a dead client end after two seconds', async () => {
+test.runIf(IS_LONG)('the locks of a dead client end after two seconds', async () => {
   await besideWriters({ accounts: 100, stallMsMax: 2_500 }, async (kv, keys, sim) => {
     await new Promise<void>((resolve) => {
       void kv.transaction(async (tx) => {

@@ -35,3 +35,28 @@ test('transactions that overlap without a gap do not keep an index from being bu
     await recount(kv)
   })
 })
+
+test('a transaction reads a whole table whose rows keep changing', async () => {
+  const options = { seed: 1, nodes: 1, replicas: 1, partitions: 4 }
+  await simulate(options, async ({ clients: [kv, other], sleep, random }) => {
+    const [db, writer] = [await openTables(kv, { items }), await openTables(other, { items })]
+    await db.transaction((tx) =>
+      Promise.all(range(80).map((id) => tx.items.insert({ id, name: `${id}` })))
+    )
+    let isDone = false
+    const write = async (): Promise<void> => {
+      for (let i = 0; !isDone; i++)
+        await writer.items.update({ id: Math.floor(random() * 80) }, { name: `new ${i}` })
+    }
+    const count = async (): Promise<void> => {
+      await db.transaction(async (tx) => {
+        const { rows } = await tx.items.find({ limit: 100 })
+        await sleep(50)
+        await tx.items.insert({ id: -1, name: `${rows.length} rows` })
+      })
+      isDone = true
+    }
+    await Promise.all([write(), count()])
+    expect(await db.items.get({ id: -1 })).toMatchObject({ name: '80 rows' })
+  })
+})
