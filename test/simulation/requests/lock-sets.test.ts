@@ -81,10 +81,15 @@ test('locks are granted only after the writes that the leader accepted before', 
 test('a commit is admitted although the writes that wait for it overload the node', () => {
   const { cluster, call, step, lock } = start('admission')
   const priority = { time: 1, id: 1 }
+  // A client sends one request at a time until it has found the leader.
+  for (const client of [1, 2]) call('', { kind: 'mutate', operation: PUT }, client)
+  cluster.run(50)
   lock('lock', priority, { exclusive: [KEY] })
   for (let i = 0; i < REQUEST_BOUNDS.initial + 100; i++)
     call('', { kind: 'mutate', operation: PUT }, 1 + (i % 2))
   cluster.run(50)
+  const handler = cluster.nodes[0]?.server?.requestHandler
+  expect(handler?.inFlight).toBe(handler?.limits.mutations)
   const commit = { kind: 'transact', checks: [], writes: [PUT], inOrder: false } as const
   expect(step('holder', { ...commit, priority })).toEqual(['holder'])
 })
