@@ -88,8 +88,7 @@ test('a commit is admitted although the writes that wait for it overload the nod
   for (let i = 0; i < REQUEST_BOUNDS.initial + 100; i++)
     call('', { kind: 'mutate', operation: PUT }, 1 + (i % 2))
   cluster.run(50)
-  const handler = cluster.nodes[0]?.server?.requestHandler
-  expect(handler?.inFlight).toBe(handler?.limits.mutations)
+  expect(cluster.nodes[0]?.server?.requestHandler.inFlight).toBe(REQUEST_BOUNDS.initial)
   const commit = { kind: 'transact', checks: [], writes: [PUT], inOrder: false } as const
   expect(step('holder', { ...commit, priority })).toEqual(['holder'])
 })
