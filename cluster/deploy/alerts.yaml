@@ -34,6 +34,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no leader for {{ $value }} Raft groups"
 
+      - alert: KeyMeshDegraded
+        expr: max by (job) (keymesh_cluster_health) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster is not healthy; keymesh status names the cause"
+
       - alert: KeyMeshDamage
         expr: keymesh_groups_damaged > 0
         labels: { severity: critical }

@@ -55,8 +55,8 @@ spec:
     metadata:
       labels: { app: keymesh }
     spec:
-      # 5 s for preStop, 10 s for the shutdown, and a margin.
-      terminationGracePeriodSeconds: 30
+      # Up to 125 s for preStop, 10 s for the shutdown, and a margin.
+      terminationGracePeriodSeconds: 150
       automountServiceAccountToken: false
       # Service links would add KEYMESH_ variables, which the node reads as settings.
       enableServiceLinks: false
@@ -128,9 +128,18 @@ spec:
             # before 1.34 ignores minReadySeconds with the Parallel policy.
             successThreshold: 3
           lifecycle:
-            # Wait until the removal of this endpoint has reached all proxies.
+            # Wait until the removal of this endpoint has reached all proxies, and then until every
+            # partition keeps a majority without this node. --no-wait ends the wait if the node
+            # does not run.
             preStop:
-              exec: { command: [sleep, "5"] }
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - >-
+                    sleep 5;
+                    keymesh cluster can-stop "$POD_NAME" --wait --timeout 2m
+                    --seed 127.0.0.1:7101 --no-wait
           resources:
             requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 2Gi }

@@ -84,6 +84,7 @@ export function actionOfCall(call: CallOperation): Action {
       return lockAction(call.kind, 'read', [call])
     case 'await-grant':
       return lockAction(call.kind, 'other', [call])
+    case 'view':
     case 'forward':
       return NODES_ONLY
     default:

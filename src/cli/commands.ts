@@ -275,11 +275,14 @@ const status: ClientCommand = {
   name: 'status',
   args: [],
   summary: 'show the health of the cluster',
-  description: `Reports the cluster as healthy, degraded (a node is down, a disk is almost full
-or replicas are missing) or unavailable (a partition has no leader). Exits with
-1 if the cluster is unavailable, and with 3 if no node responds.`,
-  options: options(CLIENT_SETTINGS, []),
-  examples: ['keymesh status', 'keymesh status --json'],
+  description: `Asks every node, and reports the cluster as healthy (all replicas are reachable
+and current), degraded (a node, disk or link has a problem, or replicas lag or
+are missing) or unavailable (a partition has no leader). Exits with 1 if the
+cluster is unavailable, and with 3 if no node responds.`,
+  options: options(CLIENT_SETTINGS, [
+    flag('wait', 'wait until the cluster is healthy; exit with 1 if a given --timeout passes first')
+  ]),
+  examples: ['keymesh status', 'keymesh status --json', 'keymesh status --wait --timeout 5m'],
   run: async (invocation) => (await import('./cluster/status.ts')).status(invocation)
 }
 
@@ -288,7 +291,7 @@ const nodes: ClientCommand = {
   name: 'cluster nodes',
   args: [],
   summary: 'list the nodes',
-  description: 'Lists the state, load and addresses of each node, as one node sees them.',
+  description: 'Lists the state, load and addresses of each node.',
   options: options(CLIENT_SETTINGS, []),
   examples: ['keymesh cluster nodes', 'keymesh cluster nodes --json  # with full ids'],
   run: async (invocation) => (await import('./cluster/status.ts')).nodes(invocation)
@@ -308,8 +311,26 @@ const partitions: ClientCommand = {
 const WAIT = flag('wait', 'print progress until all moves have finished')
 const NODE = [
   'NODE',
-  'the id of a node, the id suffix that `cluster nodes` shows, or its host name'
+  'the id of a node, the id suffix that `cluster nodes` shows, or its host name or IP address'
 ] as const
+
+const canStop: ClientCommand = {
+  kind: 'client',
+  name: 'cluster can-stop',
+  args: [NODE],
+  summary: 'check whether a node can be stopped now',
+  description: `Exits with 0 if every partition keeps a majority of reachable and current
+replicas without the node, with 1 if not, and with 3 if no node responds. All
+processes of the node's machine count as stopped. Changes nothing.`,
+  options: options(CLIENT_SETTINGS, [
+    flag('wait', 'wait until the node can stop; exit with 1 if a given --timeout passes first')
+  ]),
+  examples: [
+    'keymesh cluster can-stop 3fGh7KqW',
+    'keymesh cluster can-stop node-2 --wait --timeout 5m'
+  ],
+  run: async (invocation) => (await import('./cluster/can-stop.ts')).canStop(invocation)
+}
 
 const plan: ClientCommand = {
   kind: 'client',
@@ -459,6 +480,7 @@ export const COMMANDS: readonly CliCommand[] = [
   lock,
   nodes,
   partitions,
+  canStop,
   plan,
   drain,
   undrain,

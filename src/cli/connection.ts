@@ -38,21 +38,17 @@ export function clientOn(router: RequestRouter, timeoutMs: number): KeyMesh<Uint
   return openKeyMesh(backendOf(router), defaults, bytes)
 }
 
-/** Returns the cluster view of the first node that responds. */
-export async function fetchView(
-  connection: ConnectionSettings,
-  signal: AbortSignal
+/** Returns the router's view of the cluster. Rejects if the caller may not see the status. */
+export async function permittedView(
+  router: RequestRouter,
+  { timeoutMs }: ConnectionSettings
 ): Promise<ClusterView> {
-  return await withRouter(connection, signal, async (router) => {
-    const { view } = router
-    if (view === undefined) throw new TypeError('the connected client has no cluster view')
-    if (view.refusal === undefined) return view
-    // The caller is not allowed to see the status. Request it anyway, so that the refusal
-    // appears in the audit log.
-    const { timeoutMs } = connection
-    await new Promise((resolve) => router.call({ kind: 'prospect' }, { timeoutMs }, resolve))
-    throw errorOf(view.refusal)
-  })
+  const { view } = router
+  if (view === undefined) throw new TypeError('the connected client has no cluster view')
+  if (view.refusal === undefined) return view
+  // Request the status anyway, so that the refusal appears in the audit log.
+  await new Promise((resolve) => router.call({ kind: 'prospect' }, { timeoutMs }, resolve))
+  throw errorOf(view.refusal)
 }
 
 async function open(connection: ConnectionSettings, signal: AbortSignal) {

@@ -67,8 +67,6 @@ export interface Backend {
   /** The cluster time in ms since the Unix epoch. */
   time(): number
   notReadyReasons(): readonly string[]
-  /** Whether this node recently had a link to `node`. */
-  isReachable(node: NodeId): boolean
   /** The node's metrics in the Prometheus text format. */
   metrics(): string
   /** With `--processes`: the metrics of all processes that share the HTTP address. */
@@ -113,6 +111,5 @@ export const STARTING_BACKEND: Backend = {
   clusterId: () => '',
   time: () => 0,
   notReadyReasons: () => ['this node is starting'],
-  isReachable: () => true,
   metrics: () => ''
 }

@@ -25,7 +25,7 @@ export interface ClusterDeps {
   view(): ClusterView | undefined
   /** Empty if no leader is known. */
   leaderOf(group: GroupId): NodeId
-  /** Whether this node is connected to `node`, or is `node` itself. */
+  /** Whether this node reaches `node`, directly or through a relay, or is `node` itself. */
   isLinked(node: NodeId): boolean
 }
 

@@ -17,7 +17,8 @@ export interface ClusterHealth {
   readonly map: ClusterMap
   /** Monotonic time in ms. */
   readonly now: number
-  readonly isLinked: (node: NodeId) => boolean
+  /** Whether the node is reachable, directly or through another node, and its disk responds. */
+  readonly isWorking: (node: NodeId) => boolean
   /** Whether the group has the members in `map`; undefined if it has no known leader. */
   readonly isSettled: (group: GroupId) => boolean | undefined
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
@@ -25,7 +26,7 @@ export interface ClusterHealth {
 }
 
 /**
- * If two calls of `observeLinks` are further apart than this, the downtime of every node is counted
+ * If two calls of `observeNodes` are further apart than this, the downtime of every node is counted
  * from zero again.
  */
 const OBSERVATION_GAP_MS_MAX = 2_000
@@ -71,12 +72,12 @@ export class PlacementDriver {
     )
   }
 
-  /** Records since when each node has been unreachable. Call a few times a second. */
-  observeLinks({ map, now, isLinked }: Pick<ClusterHealth, 'map' | 'now' | 'isLinked'>): void {
+  /** Records since when each node has not been working. Call a few times a second. */
+  observeNodes({ map, now, isWorking }: Pick<ClusterHealth, 'map' | 'now' | 'isWorking'>): void {
     if (now - this.#observedAt > OBSERVATION_GAP_MS_MAX) this.#unreachableSince.clear()
     this.#observedAt = now
     for (const { id } of map.nodes) {
-      if (isLinked(id)) this.#unreachableSince.delete(id)
+      if (isWorking(id)) this.#unreachableSince.delete(id)
       else if (!this.#unreachableSince.has(id)) this.#unreachableSince.set(id, now)
     }
   }
@@ -84,7 +85,7 @@ export class PlacementDriver {
   /**
    * Proposes to mark a dead node as down, if enough nodes and machines remain to take its replicas.
    */
-  #markDown({ map, now, isLinked }: ClusterHealth): PlacementChange | undefined {
+  #markDown({ map, now, isWorking }: ClusterHealth): PlacementChange | undefined {
     const { replaceAfterMs, replicas } = map.settings
     const candidates = candidateNodes(map.nodes)
     if (candidates.length <= replicas) return undefined
@@ -98,7 +99,7 @@ export class PlacementDriver {
       if (unreachableMs < TAKEN_OVER_MS || addresses.length === 0) return false
       return candidates.some(
         (other) =>
-          isLinked(other.id) && addresses.every((address) => other.addresses.includes(address))
+          isWorking(other.id) && addresses.every((address) => other.addresses.includes(address))
       )
     })
     if (dead === undefined) return undefined
@@ -140,7 +141,7 @@ export class PlacementDriver {
     map,
     isSettled,
     hasDiskSpace,
-    isLinked
+    isWorking
   }: ClusterHealth): PlacementChange | undefined {
     const target = this.#targetOf(map)
     const moves: PlacementTarget[] = []
@@ -149,7 +150,7 @@ export class PlacementDriver {
     for (const { group, members } of map.placements) {
       // A move that waits for an unreachable node or for disk space is not counted in `movesMax`.
       const haveDiskSpace = this.#addedNodes.get(group)?.every(hasDiskSpace) ?? true
-      const canProgress = haveDiskSpace && members.every(({ node }) => isLinked(node))
+      const canProgress = haveDiskSpace && members.every(({ node }) => isWorking(node))
       if (isSettled(group) === false && canProgress) freeSlots--
     }
     for (const { group, members } of map.placements) {
@@ -165,7 +166,7 @@ export class PlacementDriver {
       if (hasSameNodes(members, nodes)) continue
       const isNew = (id: NodeId): boolean => !members.some(({ node }) => node === id)
       // A move to a node that is unreachable or low on disk space would stall.
-      if (!nodes.every((id) => !isNew(id) || (hasDiskSpace(id) && isLinked(id)))) continue
+      if (!nodes.every((id) => !isNew(id) || (hasDiskSpace(id) && isWorking(id)))) continue
       moves.push({ group, nodes })
       this.#addedNodes.set(group, nodes.filter(isNew))
       freeSlots--

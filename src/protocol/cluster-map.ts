@@ -1,6 +1,7 @@
 import { assert } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
 import { type Failure, failure } from './errors.ts'
+import { decodeHealthReport, encodeHealthReport, type HealthReport } from './health/report.ts'
 import type { ClusterId, GroupId, NodeId, ReplicaId, StoreId } from './ids.ts'
 import { asHexId } from './msgpack.ts'
 
@@ -93,7 +94,7 @@ export interface ClusterView {
   readonly map: ClusterMap
   /** Indexed by group. An empty id means that no leader is known. */
   readonly leaders: readonly NodeId[]
-  /** Nodes that the reporting node could not reach recently. */
+  /** Nodes that the reporting node reaches neither directly nor through another, or that stop. */
   readonly unreachable: readonly NodeId[]
   /** Nodes that last reported the disk level `low` or `full`. */
   readonly low: readonly NodeId[]
@@ -107,6 +108,8 @@ export interface ClusterView {
    * node runs version 1.
    */
   readonly versions?: ReadonlyMap<NodeId, number> | undefined
+  /** The latest report of each reachable node. Absent if the reporting node is below version 3. */
+  readonly reports?: ReadonlyMap<NodeId, HealthReport> | undefined
   /**
    * Set if the receiver lacks permission to see the status. The view then has only routing data.
    */
@@ -193,8 +196,8 @@ export function decodeClusterMap(bytes: Uint8Array): ClusterMap {
  * Layout: version u8 · map · count, leaders (node index + 1, or 0) · three counted lists of node
  * indexes (unreachable, low, full) · count, moves (placement, sentBytes) · waiting.
  * `reader` is the receiver's protocol version. From version 2 on, the version of each node follows
- * (0 if unknown), then optionally a refusal (code u8, message). The receiver ignores any further
- * bytes.
+ * (0 if unknown), then optionally a refusal (code u8, message). From version 3 on, the code 0 and
+ * each node's report (empty if unknown) take its place. The receiver ignores any further bytes.
  */
 export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   const writer = new ByteWriter(1024)
@@ -229,9 +232,10 @@ export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
   writer.varint(view.waiting)
   if (reader >= 2) {
     for (const { id } of view.map.nodes) writer.varint(view.versions?.get(id) ?? 0)
-    const { refusal } = view
+    const { refusal, reports } = view
     if (refusal !== undefined)
       writer.u8(refusal.code === 'unauthenticated' ? 1 : 2).text(refusal.message)
+    else if (reader >= 3 && reports !== undefined) writeReports(writer.u8(0), view.map, reports)
   }
   return writer.finish()
 }
@@ -260,8 +264,31 @@ export function decodeClusterView(bytes: Uint8Array): ClusterView {
   const view = { map, leaders, ...levels, moving, waiting: reader.varint() }
   if (reader.remaining === 0) return view
   const versions = readVersions(reader, map)
-  const code = reader.remaining === 0 ? undefined : REFUSAL_CODES[reader.u8()]
+  if (reader.remaining === 0) return { ...view, versions }
+  const tag = reader.u8()
+  if (tag === 0) return { ...view, versions, reports: readReports(reader, map) }
+  const code = REFUSAL_CODES[tag]
   return { ...view, versions, ...(code && { refusal: failure(code, reader.text()) }) }
+}
+
+function writeReports(
+  writer: ByteWriter,
+  map: ClusterMap,
+  reports: ReadonlyMap<NodeId, HealthReport>
+): void {
+  for (const { id } of map.nodes) {
+    const report = reports.get(id)
+    writer.bytes(report === undefined ? new Uint8Array(0) : encodeHealthReport(report))
+  }
+}
+
+function readReports(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, HealthReport> {
+  const reports = new Map<NodeId, HealthReport>()
+  for (const { id } of map.nodes) {
+    const bytes = reader.bytes()
+    if (bytes.length > 0) reports.set(id, decodeHealthReport(bytes))
+  }
+  return reports
 }
 
 function readVersions(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, number> {

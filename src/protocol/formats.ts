@@ -121,11 +121,17 @@ const FRAMES: Since<keyof typeof FRAME> = {
   relay: 2,
   redis: 2,
   clock: 3,
-  clockReply: 3
+  clockReply: 3,
+  nodeRelay: 3,
+  health: 3,
+  envelope: 3
 }
 
 /** The first version in which nodes forward client requests to other nodes. */
 export const RELAYS_SINCE = FRAMES.relay
+
+/** The first version in which nodes exchange health reports, and relay for each other. */
+export const HEALTH_REPORTS_SINCE = FRAMES.health
 
 /** The first version in which the anchor of a transaction commits it with a single command. */
 export const DECIDE_SINCE = COMMANDS.decide

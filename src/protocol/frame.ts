@@ -26,7 +26,10 @@ export const FRAME = {
   relay: 19,
   redis: 24,
   clock: 30,
-  clockReply: 31
+  clockReply: 31,
+  nodeRelay: 32,
+  health: 33,
+  envelope: 34
 } as const
 
 const KIND_MAX = 255

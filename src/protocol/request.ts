@@ -174,12 +174,17 @@ export function encodeRequest(request: Request): readonly Uint8Array[] {
 }
 
 /**
- * Asks the receiver to forward a request to `node` and return the reply. A request is forwarded at
- * most once. Head: [19, node, id, kind, …], with the same fields as a request after `node`.
+ * Asks the receiver to forward a request to `node` and return the reply. Head: [kind, node, id, …],
+ * with the same fields as a request after `node`. The kind says who made the request, because nodes
+ * may do more than clients.
  */
-export function encodeRelay(node: NodeId, request: Request): readonly Uint8Array[] {
+export function encodeRelay(
+  node: NodeId,
+  request: Request,
+  isByNode = false
+): readonly Uint8Array[] {
   const [, ...fields] = headOf(request)
-  const head = [FRAME.relay, node, ...fields]
+  const head = [isByNode ? FRAME.nodeRelay : FRAME.relay, node, ...fields]
   return encodeFrame(head, request.body.length === 0 ? [] : [request.body])
 }
 

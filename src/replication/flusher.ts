@@ -89,6 +89,11 @@ export class Flusher {
     return this.#busy
   }
 
+  /** The age of the flush in progress, or 0 if there is none. */
+  get flushAgeMs(): number {
+    return this.#busy ? this.#options.clock.monotonic() - this.#lastFlushAt : 0
+  }
+
   tick(): void {
     this.truncator.tick()
     if (this.#busy) return

@@ -147,6 +147,7 @@ export function loadClassOf({ kind }: Pick<CallOperation, 'kind'>): LoadClass {
     case 'prospect':
     case 'policy':
     case 'clients':
+    case 'view':
     case 'inspect':
       return 'get'
     default:
@@ -163,12 +164,11 @@ export function consistencyOf(operation: CallOperation): Consistency {
 }
 
 export function needsLeader({ operation }: Pick<Call, 'operation'>): boolean {
-  return (
-    operation.kind !== 'watch' &&
-    operation.kind !== 'clients' &&
-    operation.kind !== 'inspect' &&
-    consistencyOf(operation) === 'strong'
-  )
+  return !namesNode(operation) && consistencyOf(operation) === 'strong'
+}
+
+function namesNode({ kind }: CallOperation): boolean {
+  return kind === 'watch' || kind === 'clients' || kind === 'view' || kind === 'inspect'
 }
 
 export function minAppliedOf(
@@ -333,8 +333,7 @@ export function newCall(
 
 function hedgeDelayOf(operation: CallOperation, timeoutMs: number): number {
   // Long polls and requests for a particular node are never hedged.
-  const { kind } = operation
-  if (kind === 'watch' || kind === 'clients' || kind === 'inspect') return timeoutMs
+  if (namesNode(operation)) return timeoutMs
   if (isLongPoll({ operation })) return Number.POSITIVE_INFINITY
   // Scans use the longer delay even on followers. Under load, a page often takes longer than
   // READ_HEDGE_MS, and hedging would double the load.
@@ -364,6 +363,7 @@ function bodyOf(operation: CallOperation): Uint8Array | undefined {
     case 'prospect':
     case 'policy':
     case 'clients':
+    case 'view':
       return EMPTY
     case 'outcome': {
       const writer = new ByteWriter(32)

@@ -4,6 +4,7 @@ import type { NodeId } from '../protocol/ids.ts'
 import type { DialFailure } from '../transport/transport.ts'
 import { Relays } from './forwarding.ts'
 import { backOff } from './retry.ts'
+import type { LocalNode } from './types.ts'
 
 /**
  * After a dial has had no result for this time, other addresses are tried. It may still succeed.
@@ -76,16 +77,20 @@ export class Connections {
   readonly #random: Random
   /** Undefined inside a node, which manages the links itself. */
   readonly #dial: ((address: string) => void) | undefined
+  /** A client tries one relay after another, but a node knows which links the others have. */
+  readonly #relaySource: Pick<Relays, 'relayFor'>
 
   constructor(
     seeds: readonly string[],
     random: Random,
-    dial: ((address: string) => void) | undefined
+    dialOrNode: ((address: string) => void) | Pick<LocalNode, 'relayFor'>
   ) {
     this.#seeds = seeds
     this.#random = random
     this.relays = new Relays(random)
-    this.#dial = dial
+    const isClient = typeof dialOrNode === 'function'
+    this.#dial = isClient ? dialOrNode : undefined
+    this.#relaySource = isClient ? this.relays : dialOrNode
   }
 
   get links(): readonly NodeId[] {
@@ -97,13 +102,13 @@ export class Connections {
   }
 
   linkTo(node: NodeId, now: number): NodeId {
-    return this.#links.has(node) ? node : (this.relays.relayFor(node, now) ?? node)
+    return this.#links.has(node) ? node : (this.#relaySource.relayFor(node, now) ?? node)
   }
 
   reachable(nodes: readonly NodeId[], now: number): readonly NodeId[] {
     const linked = nodes.filter((node) => this.#links.has(node))
-    if (linked.length > 0 || this.#dial === undefined) return linked
-    return nodes.filter((node) => this.relays.relayFor(node, now) !== undefined)
+    if (linked.length > 0) return linked
+    return nodes.filter((node) => this.#relaySource.relayFor(node, now) !== undefined)
   }
 
   onLinkUp(node: NodeId, canRelay: boolean, now: number): void {
@@ -198,7 +203,7 @@ export class Connections {
   /** Dials `node` if necessary, one address at a time. Uses a relay until there is a link. */
   connect(node: NodeId, addresses: readonly string[], now: number): Reachability {
     if (this.#links.has(node)) return 'linked'
-    const isRelayed = this.relays.relayFor(node, now) !== undefined
+    const isRelayed = this.#relaySource.relayFor(node, now) !== undefined
     if (isRelayed && !this.relays.isRedialDue(node, now)) return 'relayed'
     const direct = this.#connectDirectly(node, addresses, now)
     return isRelayed ? 'relayed' : direct

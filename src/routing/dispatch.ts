@@ -376,5 +376,6 @@ export class Dispatcher {
 
 function requestKindOf({ kind }: CallOperation): Request['kind'] {
   if (kind === 'transact' || kind === 'forward' || kind === 'lock') return 'mutate'
+  if (kind === 'view') return 'map'
   return kind === 'lock-view' ? 'lock' : kind
 }

@@ -90,6 +90,7 @@ export class LeaderCache {
       case 'prospect':
       case 'policy':
       case 'clients':
+      case 'view':
       case 'inspect':
         return this.of(SYSTEM_GROUP)
       case 'outcome':

@@ -139,7 +139,9 @@ export class NodeLinks {
     }
     const isDirect = node === link
     if (!isDirect) this.#handlers.onRelayed()
-    const frame = isDirect ? encodeRequest(request) : encodeRelay(node, request)
+    const frame = isDirect
+      ? encodeRequest(request)
+      : encodeRelay(node, request, this.#local !== undefined)
     if (!this.#transport.send(link, frame)) return false
     // Do not start the dead-link timer for lock waits and relayed requests, which can stay
     // unanswered on a healthy link.

@@ -1,4 +1,3 @@
-import { unreachable } from '../platform/assert.ts'
 import { decodeBackupReply } from '../protocol/backup/query.ts'
 import { ByteReader, Malformed } from '../protocol/bytes.ts'
 import { decodePlacementStatus } from '../protocol/cluster-operation.ts'
@@ -62,14 +61,11 @@ export function decodeOutcome(
       return { ok: true, kind: 'backup', reply: decodeBackupReply(body), group, applied }
     case 'position':
       return { ok: true, kind: 'position', position: decodePosition(body), group, applied }
-    case 'policy':
-    case 'clients':
-    case 'inspect':
-      return { ok: true, kind: operation.kind, body, group, applied }
     case 'prospect':
       return { ok: true, kind: 'prospect', placement: decodePlacementStatus(body), group, applied }
     default:
-      return unreachable(operation)
+      // The callers of the remaining kinds decode the body themselves.
+      return { ok: true, kind: operation.kind, body, group, applied }
   }
 }
 

@@ -81,13 +81,12 @@ export class RequestRouter {
     this.clock = clock
     this.timers = options.timers
     const links = new NodeLinks(options, this.#linkHandlers())
-    const dial = local === undefined ? (address: string) => links.dial(address) : undefined
     this.#deps = {
       clock,
       random,
       links,
       requests: new InFlightRequests(),
-      connections: new Connections(seeds, random, dial),
+      connections: new Connections(seeds, random, local ?? ((address) => links.dial(address))),
       leaders: new LeaderCache(random),
       latencies: new LatencyTracker(),
       limiter: new Semaphore(options.concurrencyMax ?? CONCURRENCY_MAX),
@@ -184,6 +183,11 @@ export class RequestRouter {
     return this.#deps.leaders.view
   }
 
+  /** An upper bound of the round trip to the nearest linked node. */
+  get roundTripMs(): number {
+    return this.#deps.links.roundTripMs
+  }
+
   get inFlight(): number {
     return this.#dispatcher.calls.size
   }
@@ -235,7 +239,7 @@ export class RequestRouter {
   /** The timeout of a watch's poll is not the caller's, and assumes a fast link. */
   #withRoundTrip({ kind }: CallOperation, options: RequestOptions): RequestOptions {
     if (kind !== 'watch') return options
-    return { ...options, timeoutMs: options.timeoutMs + this.#deps.links.roundTripMs }
+    return { ...options, timeoutMs: options.timeoutMs + this.roundTripMs }
   }
 
   #checkLimits({ queues = false }: RequestOptions): Failure | undefined {

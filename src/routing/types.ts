@@ -99,7 +99,7 @@ export type CallOperation =
   | { readonly kind: 'prospect' }
   | { readonly kind: 'policy' }
   /** Sent only to `node`. */
-  | { readonly kind: 'clients'; readonly node: NodeId }
+  | { readonly kind: 'clients' | 'view'; readonly node: NodeId }
   | { readonly kind: 'inspect'; readonly node: NodeId; readonly body: Uint8Array }
 
 /**
@@ -174,7 +174,7 @@ export type CallOutcome =
     }
   | {
       readonly ok: true
-      readonly kind: 'policy' | 'clients' | 'inspect'
+      readonly kind: 'policy' | 'clients' | 'view' | 'inspect'
       readonly body: Uint8Array
       readonly group: GroupId
       readonly applied: number
@@ -260,6 +260,8 @@ export interface LocalNode {
   /** Must not call `onReply` synchronously, or modify the body of the reply afterwards. */
   request(request: Request, onReply: (reply: Reply) => void): void
   cancel(id: number): void
+  /** A linked node that has a link to `node`, if there is one. */
+  relayFor(node: NodeId): NodeId | undefined
 }
 
 export interface RouterOptions {

@@ -36,6 +36,11 @@ const REDIRECT_TTL_MS = 10_000
 /** How long a client's requests are forwarded before it is redirected to the leader again. */
 const UNREACHABLE_TTL_MS = 60_000
 
+/** The sender id for client requests that node `peer` forwards. */
+export const clientsOf = (peer: NodeId): PeerId => `${peer}/clients`
+
+export const isForwarded = (sender: PeerId): boolean => sender.endsWith(clientsOf(''))
+
 interface ForwarderDeps {
   readonly transport: Pick<Transport, 'send' | 'fill'>
   now(): number
@@ -47,12 +52,18 @@ interface ForwarderDeps {
 interface ForwardedRequest {
   readonly from: PeerId
   readonly node: NodeId
+  /** The next hop, if this node has no link to `node`. */
+  readonly relay?: NodeId | undefined
+  /** Whether a node made the request, and not a client. */
+  readonly isByNode?: boolean
   readonly request: Request
   /** Called once, unless the client cancels or disconnects. */
   readonly respond: (answer: ReplyContent | Omit<Reply, 'id'>) => void
 }
 
 interface PendingRequest extends ForwardedRequest {
+  /** The next hop. */
+  readonly node: NodeId
   readonly expiresAt: number
   readonly isCounted: boolean
 }
@@ -66,8 +77,8 @@ interface Redirect {
 }
 
 /**
- * Forwards requests to nodes that a client cannot reach, and returns the replies. The client still
- * chooses the target and handles retries. A request is forwarded at most once.
+ * Forwards requests to nodes that a client or another node cannot reach, and returns the replies.
+ * The sender still chooses the target and handles retries.
  */
 export class Forwarder {
   readonly #deps: ForwarderDeps
@@ -97,7 +108,8 @@ export class Forwarder {
   }
 
   send(forwarded: ForwardedRequest): void {
-    const { node, request, respond } = forwarded
+    const { node: target, relay, isByNode, request, respond } = forwarded
+    const node = relay ?? target
     const version = this.#isClosed ? undefined : this.#deps.versionOf(node)
     if (version === undefined) {
       probe('server: has no link to forward a request on')
@@ -117,9 +129,10 @@ export class Forwarder {
     }
     const id = this.#deps.newRequestId()
     const outgoing = { ...request, id }
-    const parts = version < RELAYS_SINCE ? encodeRequest(outgoing) : encodeRelay(node, outgoing)
+    const parts =
+      version < RELAYS_SINCE ? encodeRequest(outgoing) : encodeRelay(target, outgoing, isByNode)
     const expiresAt = this.#deps.now() + request.timeoutMs + REPLY_GRACE_MS
-    this.#pending.set(id, { ...forwarded, expiresAt, isCounted })
+    this.#pending.set(id, { ...forwarded, node, expiresAt, isCounted })
     const ids = this.#clients.get(forwarded.from)
     if (ids === undefined) this.#clients.set(forwarded.from, new Map([[request.id, id]]))
     else ids.set(request.id, id)

@@ -17,6 +17,8 @@ const CLOCK_SKEW_MS = 1_000
 const CLOCK_SKEW_DELAY_MS = 5_000
 /** 80% of the session limit of a partition. */
 const SESSIONS_WARNING = 8_000
+/** Relays are used briefly whenever a node starts, until it has all its links. */
+const RELAYED_MS = 5_000
 const LOGGED_GROUPS_MAX = 16
 
 const RECOVERY_MS = 3_000
@@ -30,6 +32,7 @@ interface HealthChecks {
   readonly shedding: HealthCheck
   readonly clock: HealthCheck
   readonly sessions: HealthCheck
+  readonly relays: HealthCheck
 }
 
 interface HealthCheckOptions {
@@ -74,6 +77,8 @@ export class HealthLog {
     this.#checkLoad(now)
     this.#checkSnapshots()
     this.#checkTime()
+    const nodes = this.#server.detector.relayedNodes
+    this.#checks.relays.update(now, nodes.length > 0, () => ({ nodes }))
     const { offsetMs } = this.#server.time
     this.#checks.clock.update(now, Math.abs(offsetMs ?? 0) > CLOCK_SKEW_MS, () => ({ offsetMs }))
   }
@@ -180,6 +185,7 @@ function createChecks(logger: Logger): HealthChecks {
       'clock matches the other nodes again',
       CLOCK_SKEW_DELAY_MS
     ),
+    relays: check('nodes are reachable only through others', 'no node needs a relay', RELAYED_MS),
     sessions: check('partition is close to its session limit', 'session count is back to normal')
   }
 }

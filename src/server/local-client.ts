@@ -22,7 +22,7 @@ const SMALL_FILL_MAX = 1 / 4
  */
 const CALLS_MAX = 10_000
 
-type LocalHandler = Pick<LocalNode, 'request' | 'cancel'>
+type LocalHandler = Pick<LocalNode, 'request' | 'cancel' | 'relayFor'>
 
 /** Whether a request can be queued for `peer` without delaying Raft messages. */
 export function mayForward(
@@ -72,6 +72,10 @@ export class LocalTransport implements RouterTransport, LocalNode {
 
   cancel(id: number): void {
     this.#defer(this.#requests, () => this.#node.cancel(id))
+  }
+
+  relayFor(node: PeerId): PeerId | undefined {
+    return this.#node.relayFor(node)
   }
 
   start(handlers: TransportHandlers): void {

@@ -1,12 +1,7 @@
 import { probe } from '../platform/code-probe.ts'
 import type { OutputBudget } from '../platform/output-budget.ts'
 import { Malformed } from '../protocol/bytes.ts'
-import {
-  type ClusterMap,
-  type ClusterView,
-  decodeClusterView,
-  encodeClusterView
-} from '../protocol/cluster-map.ts'
+import { decodeClusterView, encodeClusterView } from '../protocol/cluster-map.ts'
 import { frameSince, isOlderVersion, JOINT_CONSENSUS_SINCE } from '../protocol/formats.ts'
 import { decodeFrame, FRAME, type Frame } from '../protocol/frame.ts'
 import { encodeHello, type Hello } from '../protocol/handshake.ts'
@@ -58,6 +53,8 @@ import type { DiskMonitor } from './data/disk-monitor.ts'
 import type { LocalReplicas } from './data/local-replicas.ts'
 import type { ReplicaServices } from './data/replica-services.ts'
 import type { Forwarder } from './forwarding.ts'
+import type { FailureDetector } from './health/failure-detector.ts'
+import type { NodeHealth } from './health/node-health.ts'
 import type { LocalTransport } from './local-client.ts'
 import type { RedisLoader } from './redis-loader.ts'
 import { RequestFrames } from './request-frames.ts'
@@ -73,9 +70,11 @@ const DIGESTS_PER_FRAME = 1_000
 
 export interface NodeComponents {
   readonly clientLinks: ClientLinks
+  readonly detector: FailureDetector
   readonly diskMonitor: DiskMonitor
   readonly formation: Formation
   readonly forwarder: Forwarder
+  readonly health: NodeHealth
   readonly host: ReplicaHost
   readonly leaders: LeaderTable
   readonly linkLog: LinkLog
@@ -93,7 +92,6 @@ export interface NodeComponents {
   readonly services: ReplicaServices
   readonly time: ClusterClock
   readonly versions: Versions
-  viewOf(map: ClusterMap): ClusterView
 }
 
 /** Decodes incoming frames and dispatches them; sends this node's status and map to its peers. */
@@ -105,7 +103,6 @@ export class MessageHandler {
   readonly requests: RequestFrames
   readonly #clockQueries: ClockQueries
 
-  readonly #lastReceivedAt = new Map<PeerId, number>()
   /** Refused peers whose links are still open. */
   readonly #refusedPeers = new Map<PeerId, { readonly at: number; readonly clusterId: ClusterId }>()
   /** Peers whose last status had an older map epoch than ours. */
@@ -157,8 +154,8 @@ export class MessageHandler {
     this.#node.versions.onLinkUp(link.peer, hello.version)
     this.#node.linkLog.onLinkUp(link)
     if (link.role === 'client') return
-    this.#lastReceivedAt.set(link.peer, this.#node.host.clock.monotonic())
     peerLinks.onLinkUp(link)
+    this.#node.health.onLinkUp(link.peer)
     peerLinks.addTarget({ node: link.peer, addresses: hello.addresses })
     formation.onLinkChange(link.peer)
     localTransport.up(link)
@@ -191,7 +188,7 @@ export class MessageHandler {
     // Only links to nodes get this far, so reconnecting clients cannot keep restarting cluster
     // formation.
     formation.onLinkChange(peer)
-    this.#lastReceivedAt.delete(peer)
+    this.#node.detector.onLinkDown(peer)
     this.#stalePeers.delete(peer)
     this.#clockQueries.onLinkDown(peer)
     leaders.forget(peer)
@@ -223,11 +220,14 @@ export class MessageHandler {
       else if (this.#node.peerLinks.link(peer) === undefined)
         throw new Malformed(`clients may not send frames of kind ${frame.kind}`)
       else {
-        this.#lastReceivedAt.set(peer, this.#node.host.clock.monotonic())
+        this.#node.detector.onFrame(peer)
         this.#clockQueries.onActivity(peer)
         if (frame.kind === FRAME.redis) this.#node.redis.onFrame(peer, frame.body)
         else if (frame.kind === FRAME.clock || frame.kind === FRAME.clockReply)
           this.#clockQueries.onFrame(peer, frame.kind, frame.head)
+        else if (frame.kind === FRAME.nodeRelay) this.requests.onNodeRelay(peer, frame)
+        else if (frame.kind === FRAME.health || frame.kind === FRAME.envelope)
+          this.#node.health.onFrame(peer, frame, bytes)
         else this.#onNodeFrame(peer, frame, bytes, channel)
       }
     } catch (error) {
@@ -253,20 +253,19 @@ export class MessageHandler {
    */
   broadcastStatus(): void {
     const now = this.#node.host.clock.monotonic()
-    // Reset the silence timeouts if this process was paused. The peers may have sent frames that it
-    // has not read yet.
+    const { detector, health, peerLinks } = this.#node
     if (now - this.#statusSentAt > SILENCE_MS_MAX / 2) {
       probe('server: wakes from a long pause')
-      for (const peer of this.#lastReceivedAt.keys()) this.#lastReceivedAt.set(peer, now)
+      detector.onResumed()
     }
     this.#statusSentAt = now
     this.#node.moveTracker.onReport(this.#transport.self, this.#node.placementLoop.report)
     for (const [peer, { at }] of this.#refusedPeers) {
       if (now - at > REFUSAL_LINGER_MS) this.#transport.close(peer, 'refused')
     }
-    const silentSince = now - SILENCE_MS_MAX
-    for (const { peer } of this.#node.peerLinks.links()) {
-      if ((this.#lastReceivedAt.get(peer) ?? 0) < silentSince) {
+    health.broadcast()
+    for (const peer of health.nodesInReach()) {
+      if (peerLinks.link(peer) !== undefined && detector.silenceMs(peer) > SILENCE_MS_MAX) {
         probe('server: closes a silent link')
         this.#transport.close(peer, 'silent')
       } else this.sendStatus(peer)
@@ -442,7 +441,7 @@ export class MessageHandler {
       disk: diskMonitor.level,
       peers: membership.isMember ? [] : peerLinks.linkedPeers()
     }
-    this.#transport.send(peer, encodeStatus(status))
+    this.#node.health.send(peer, encodeStatus(status))
     this.#clockQueries.query(peer)
   }
 
@@ -454,7 +453,7 @@ export class MessageHandler {
     if (push === undefined) return
     const bootstrapMap = hello.clusterId === '' ? this.#node.maps.bootstrapMap : undefined
     if (bootstrapMap?.nodes.some(({ id }) => id === peer)) {
-      const first = encodeClusterView(this.#node.viewOf(bootstrapMap))
+      const first = encodeClusterView(this.#node.health.viewOf(bootstrapMap))
       this.#transport.send(peer, encodeMapPush(first))
     }
     this.#transport.send(peer, push)
@@ -463,7 +462,7 @@ export class MessageHandler {
   #mapPush(): readonly Uint8Array[] | undefined {
     const { map, isMember } = this.#node.membership
     if (map === undefined || !isMember) return undefined
-    return encodeMapPush(encodeClusterView(this.#node.viewOf(map)))
+    return encodeMapPush(encodeClusterView(this.#node.health.viewOf(map)))
   }
 }
 

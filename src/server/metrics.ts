@@ -12,6 +12,7 @@ import type { Replica } from '../replication/replica.ts'
 import type { PeerTraffic } from '../transport/traffic.ts'
 import { ACCESS_METRICS } from './access/metrics.ts'
 import type { Caller } from './cluster/peer-links.ts'
+import { HEALTH_METRICS } from './health/metrics.ts'
 import { readinessProblems } from './node.ts'
 import { GROUP_METRICS, type MetricsSource, replicaMax, replicaSum } from './replica-metrics.ts'
 import type { RequestLog } from './request-log.ts'
@@ -415,6 +416,7 @@ const LINK_METRICS: readonly Metric<MetricsSource>[] = [
 export const NODE_METRICS: readonly Metric<MetricsSource>[] = [
   ...GENERAL_METRICS,
   ...CLUSTER_METRICS,
+  ...HEALTH_METRICS,
   ...REQUEST_METRICS,
   ...OUTPUT_METRICS,
   ...GROUP_METRICS,

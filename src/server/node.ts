@@ -2,7 +2,7 @@ import type { AccessControl } from '../auth/access-control.ts'
 import { OutputBudget } from '../platform/output-budget.ts'
 import type { ClusterMap, ClusterView } from '../protocol/cluster-map.ts'
 import { PROTOCOL_VERSION } from '../protocol/handshake.ts'
-import { isYounger, type NodeId, SYSTEM_GROUP } from '../protocol/ids.ts'
+import { isYounger, SYSTEM_GROUP } from '../protocol/ids.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
@@ -41,6 +41,8 @@ import { openReplicaServices, type ReplicaServices } from './data/replica-servic
 import { RollbackDetector } from './data/rollback-detection.ts'
 import { FaultGuard, isPermanentFault } from './fault-guard.ts'
 import { Forwarder } from './forwarding.ts'
+import { FailureDetector } from './health/failure-detector.ts'
+import { NodeHealth } from './health/node-health.ts'
 import { callsUntilClosed, LocalTransport, openLocalClient } from './local-client.ts'
 import { MessageHandler, type NodeComponents } from './messages.ts'
 import type { NodeDeps } from './ports.ts'
@@ -52,8 +54,6 @@ import { mapQueries } from './requests/map-queries.ts'
 import { TransactionService } from './transaction-service.ts'
 
 const STATUS_MS = 1_000
-/** A node is shown as down after this long without a link. */
-const DOWN_AFTER_MS = 10_000
 /**
  * The interval of leader balancing. It must differ from the check-quorum period, or balancing could
  * always run just after that check, when all followers look inactive.
@@ -79,6 +79,8 @@ export class NodeServer implements NodeComponents {
   readonly clientLinks: ClientLinks
   readonly membership: Membership
   readonly peerLinks: PeerLinks
+  readonly detector: FailureDetector
+  readonly health: NodeHealth
   readonly formation: Formation
   readonly versions: Versions
   readonly requestHandler: RequestHandler
@@ -139,8 +141,9 @@ export class NodeServer implements NodeComponents {
     const membership = new Membership(identity, { map, formation, rollbackDetector, version })
     this.membership = membership
     this.versions = new Versions({ self: transport.self, own: version, map: () => membership.map })
-    this.peerLinks = this.#createPeerLinks()
-    const { peerLinks } = this
+    this.detector = new FailureDetector(transport.self, clock)
+    const peerLinks = this.#createPeerLinks()
+    this.peerLinks = peerLinks
     this.formation = new Formation({ ...options, options: formation, membership, peerLinks })
     this.maps = this.#createMapManager(fatal)
     this.access = createAccessControl(options, () => this.time.now())
@@ -152,6 +155,7 @@ export class NodeServer implements NodeComponents {
     this.transactions = new TransactionService(clock, options.limits, call)
     this.services = this.#createServices(identity)
     membership.recordBoot(this.#bootNonce, this.services.log, diskMonitor)
+    this.health = new NodeHealth(this, options)
     this.requestLog = new RequestLog({ ...options, host: this.host })
     this.requestHandler = this.#createRequestHandler(this.host)
     this.localTransport = this.#createLocalTransport()
@@ -162,7 +166,7 @@ export class NodeServer implements NodeComponents {
     this.linkLog = new LinkLog(options.logger)
     this.#registration = new Registration(this.localClient, this.membership, clock)
     this.#evictor = new LeaderEvictor(this.host, this.peerLinks, { clock, timers })
-    this.#balancer = new LeaderBalancer(this.host, this.peerLinks, clock)
+    this.#balancer = new LeaderBalancer(this, clock)
     this.placementLoop = this.#createPlacementLoop()
     this.localReplicas = this.#createLocalReplicas()
     this.inspection = new Inspection(this, options)
@@ -180,7 +184,10 @@ export class NodeServer implements NodeComponents {
       seeds,
       random: random.fork('mesh'),
       onProcessExit: (peer) => this.host.leaderGone(peer),
-      isEligible: (peer) => this.time.isPeerInSync(peer) && this.diskMonitor.levelOf(peer) === 'ok',
+      isEligible: (peer) =>
+        this.health.isWorking(peer) &&
+        this.time.isPeerInSync(peer) &&
+        this.diskMonitor.levelOf(peer) === 'ok',
       verifiesSeeds: () => formation.bootstrap === 'auto' && !this.membership.isMember
     })
   }
@@ -248,7 +255,7 @@ export class NodeServer implements NodeComponents {
       localClient,
       moveTracker,
       map: () => (membership.isMember ? membership.map : undefined),
-      isLinked: (node) => node === transport.self || peerLinks.link(node) !== undefined,
+      isWorking: (node) => this.health.isWorking(node),
       isDamaged: (node, group) => {
         if (node !== transport.self) return peerLinks.isDamaged(node, group)
         return host.get(group)?.damage !== undefined
@@ -256,7 +263,7 @@ export class NodeServer implements NodeComponents {
       hasDiskSpace: (node) => this.diskMonitor.levelOf(node) === 'ok',
       reportToDriver: () => {
         const leader = this.leaders.leaderOf(SYSTEM_GROUP, host.get(SYSTEM_GROUP))
-        if (leader !== undefined && peerLinks.link(leader)) this.#messages.sendStatus(leader)
+        if (leader !== undefined && leader !== transport.self) this.#messages.sendStatus(leader)
       },
       sentBytes: (group) => this.services.snapshots.sentBytes(group)
     })
@@ -267,7 +274,8 @@ export class NodeServer implements NodeComponents {
     return new LocalTransport(transport, timers, {
       request: (request, onReply) =>
         this.#isClosed || this.#messages.requests.onLocalRequest(request, onReply),
-      cancel: (id) => this.#isClosed || this.requestHandler.cancel(transport.self, id)
+      cancel: (id) => this.#isClosed || this.requestHandler.cancel(transport.self, id),
+      relayFor: (node) => this.detector.relayFor(node)
     })
   }
 
@@ -353,34 +361,16 @@ export class NodeServer implements NodeComponents {
     return !this.membership.isMember || this.linkLog.reasons.length > (this.#memberCount - 1) / 2
   }
 
-  isReachable(node: NodeId): boolean {
-    return this.peerLinks.isReachable(node, DOWN_AFTER_MS, this.#deps.clock.monotonic())
-  }
-
   view(): ClusterView | undefined {
     const { map } = this.membership
-    return map === undefined ? undefined : this.viewOf(map)
-  }
-
-  viewOf(map: ClusterMap): ClusterView {
-    const { leaders, host, diskMonitor, moveTracker } = this
-    const nodes = map.nodes.map(({ id }) => id)
-    return {
-      map,
-      leaders: map.placements.map(({ group }) => leaders.leaderOf(group, host.get(group)) ?? ''),
-      unreachable: nodes.filter((id) => !this.isReachable(id)),
-      low: nodes.filter((id) => diskMonitor.levelOf(id) === 'low'),
-      full: nodes.filter((id) => diskMonitor.levelOf(id) === 'full'),
-      moving: moveTracker.movesIn(map),
-      waiting: moveTracker.waiting,
-      versions: this.versions.ofNodes(nodes)
-    }
+    return map === undefined ? undefined : this.health.viewOf(map)
   }
 
   /** Transfers leadership, finishes requests in progress, flushes and closes. */
   stop(done: () => void): void {
     if (this.#stopping) return
     this.#stopping = true
+    this.health.broadcast()
     const { flusher, log } = this.services
     // After a fault the remaining steps and `done` are skipped; the `fatal` handler cleans up.
     const unlessClosed = (run: () => void) => (): void => {
@@ -493,6 +483,7 @@ export class NodeServer implements NodeComponents {
       this.time.tick()
       this.inspection.tick(now)
     }
+    this.health.tick()
     if (now >= this.#balanceAt && !this.#stopping) {
       this.#balanceAt = now + BALANCE_MS
       this.#balancer.tick()
@@ -507,7 +498,8 @@ export class NodeServer implements NodeComponents {
     if (this.membership.map !== undefined && !this.#stopping) this.redis.service?.tick(now)
     if (!this.#stopping) this.placementLoop.tick(now)
     if (!this.#stopping) this.transactions.tick(this.host)
-    if (!this.#stopping) this.#registration.tick(location)
+    // A node whose disk hangs stays marked as down, because registering would undo its replacement.
+    if (!this.#stopping && !this.health.isStalled) this.#registration.tick(location)
   }
 
   #location(): NodeLocation {

@@ -12,14 +12,14 @@ import type { Membership } from './cluster/membership.ts'
 import type { PeerLinks } from './cluster/peer-links.ts'
 import type { Versions } from './cluster/versions.ts'
 import type { ReplicaServices } from './data/replica-services.ts'
+import type { NodeHealth } from './health/node-health.ts'
 import { createLocalContext } from './local-client.ts'
 import type { NodeDeps } from './ports.ts'
-import type { LinkOutput } from './requests/link-output.ts'
 
 type Node = Parameters<typeof createLocalContext>[0] & {
   readonly access: AccessControl
+  readonly health: Pick<NodeHealth, 'send' | 'nodesInReach'>
   readonly host: ReplicaHost
-  readonly linkOutput: Pick<LinkOutput, 'sendBulk'>
   readonly membership: Membership
   readonly peerLinks: PeerLinks
   readonly services: ReplicaServices
@@ -89,11 +89,11 @@ export class RedisLoader {
   }
 
   #serviceDeps(): RedisDeps {
-    const { host, linkOutput, membership, peerLinks, versions } = this.#node
+    const { health, host, membership, versions } = this.#node
     const { timers, random, logger, limits } = this.#deps()
     // Send on the bulk channel, so that large Redis messages do not delay Raft's.
     const send = (node: NodeId, frame: readonly Uint8Array[]): boolean =>
-      versions.cluster >= PAGES_SINCE && linkOutput.sendBulk(node, frame)
+      versions.cluster >= PAGES_SINCE && health.send(node, frame, true)
     return {
       context: createLocalContext(this.#node),
       host,
@@ -107,8 +107,7 @@ export class RedisLoader {
       },
       access: this.#node.access,
       send,
-      sendToAll: (frame) =>
-        Array.from(peerLinks.links(), ({ peer }) => peer).filter((peer) => send(peer, frame))
+      sendToAll: (frame) => health.nodesInReach().filter((peer) => send(peer, frame))
     }
   }
 }

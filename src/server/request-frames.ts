@@ -23,16 +23,15 @@ import type { Membership } from './cluster/membership.ts'
 import type { PeerLinks } from './cluster/peer-links.ts'
 import type { Versions } from './cluster/versions.ts'
 import { DuplicateFilter } from './duplicate-filter.ts'
-import { type Forwarder, RedirectTracker } from './forwarding.ts'
+import { clientsOf, type Forwarder, RedirectTracker } from './forwarding.ts'
+import type { FailureDetector } from './health/failure-detector.ts'
 import type { LocalTransport } from './local-client.ts'
 import { NODES_ONLY, type RequestHandler } from './request-handler.ts'
 import { type Answer, type Exchange, LinkOutput } from './requests/link-output.ts'
 
-/** The sender id for client requests that node `peer` forwards. */
-const clientsOf = (peer: NodeId): PeerId => `${peer}/clients`
-
 interface RequestFramesDeps {
   readonly clientLinks: ClientLinks
+  readonly detector: FailureDetector
   readonly forwarder: Forwarder
   readonly host: ReplicaHost
   readonly localTransport: LocalTransport
@@ -142,6 +141,7 @@ export class RequestFrames {
 
   /**
    * Handles a request that a client wants forwarded, or one that another node has forwarded here.
+   * Only the client's own node may use a relay in turn, so there are at most three hops.
    */
   onRelay(peer: PeerId, { head, body }: Frame): void {
     const { node, request: received } = decodeRelay(head, body)
@@ -149,14 +149,31 @@ export class RequestFrames {
     if (request === undefined) return
     const isFromNode = this.#node.peerLinks.link(peer) !== undefined
     const from = isFromNode ? clientsOf(peer) : peer
-    const { clientLinks, requestHandler, forwarder } = this.#node
+    const { clientLinks, requestHandler, forwarder, peerLinks, detector } = this.#node
     this.#serve(peer, request, (attempt, respond) => {
       if (!this.#isAuthorized(from, request)) respond(rejected('forbidden', NODES_ONLY))
       else if (node === clientLinks.self) requestHandler.handle(from, attempt, respond)
-      else if (isFromNode) respond(rejected('closed', 'a request can be forwarded only once'))
       else if (request.kind === 'mutate' && isNodeOnlyType(operationTypeOf(request.body))) {
         respond(rejected('invalid_argument', NODES_ONLY))
-      } else forwarder.send({ from: peer, node, request: attempt, respond })
+      } else {
+        const needsRelay = !isFromNode && peerLinks.link(node) === undefined
+        const relay = needsRelay ? detector.relayFor(node) : undefined
+        forwarder.send({ from: peer, node, relay, request: attempt, respond })
+      }
+    })
+  }
+
+  /** Handles a request between two nodes that have no link. The node between them authorizes it. */
+  onNodeRelay(peer: NodeId, { head, body }: Frame): void {
+    const { node, request: received } = decodeRelay(head, body)
+    const request = this.#admit(peer, received)
+    if (request === undefined) return
+    const { clientLinks, requestHandler, forwarder } = this.#node
+    probe('server: relays a request between two nodes')
+    this.#serve(peer, request, (attempt, respond) => {
+      if (node === clientLinks.self) requestHandler.handle(peer, attempt, respond)
+      else if (!this.#isAuthorized(peer, request)) respond(rejected('forbidden', NODES_ONLY))
+      else forwarder.send({ from: peer, node, isByNode: true, request: attempt, respond })
     })
   }
 

@@ -263,7 +263,6 @@ export function createHttpBackend(
     clusterId: () => server.membership.map?.clusterId ?? '',
     time: () => server.time.now(),
     notReadyReasons: () => readinessProblems(server),
-    isReachable: (node) => server.isReachable(node),
     metrics,
     machineMetrics
   }

@@ -1,12 +1,11 @@
 import { toPromise } from '../../client/promises.ts'
-import { settingsStatus } from '../../http/cluster-status.ts'
+import { clusterStatus, settingsStatus } from '../../http/cluster-status.ts'
 import {
   changeCluster,
   fetchPlacementStatus,
   type PlacementStatusOutcome
 } from '../../operations/cluster-admin.ts'
 import { unreachable } from '../../platform/assert.ts'
-import type { Timers } from '../../platform/clock.ts'
 import type { ClusterView, NodeRecord } from '../../protocol/cluster-map.ts'
 import type { OperatorChange, PlacementStatus } from '../../protocol/cluster-operation.ts'
 import { errorOf, failure } from '../../protocol/errors.ts'
@@ -19,7 +18,8 @@ import { withRouter } from '../connection.ts'
 import { printMessage, writeStdout } from '../output.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatRoundedDuration, formatRoundedSize } from '../units.ts'
-import { shortNodeNames, statusOf } from './status.ts'
+import { pause } from './poll.ts'
+import { shortNodeNames } from './status.ts'
 
 type NodeChange = Extract<OperatorChange, { readonly node: NodeId }>['type']
 
@@ -101,7 +101,7 @@ export async function upgrade(invocation: Invocation): Promise<CommandResult> {
 }
 
 function nodeChangeResult(type: NodeChange, id: NodeId, view: ClusterView): CommandResult {
-  const status = statusOf(view)
+  const status = clusterStatus(view)
   const node = status.nodes.find((candidate) => candidate.id === id)
   if (node === undefined)
     throw new TypeError(`the changed node ${id} is missing from the cluster status`)
@@ -135,8 +135,9 @@ export function countUnderReplicated({ view }: PlacementStatus): number {
   const { replicas } = view.map.settings
   const isFullyReplicated = (members: readonly { readonly voter: boolean }[]): boolean =>
     members.filter(({ voter }) => voter).length >= replicas
-  return statusOf(view).partitions.filter((partition) => !isFullyReplicated(partition.replicas))
-    .length
+  return clusterStatus(view).partitions.filter(
+    (partition) => !isFullyReplicated(partition.replicas)
+  ).length
 }
 
 async function waitForMoves(
@@ -152,7 +153,7 @@ async function waitForMoves(
       progress.describe(placement, router.clock.monotonic()) || describeUnderReplicated(placement)
     if (showsProgress && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
     previousLine = line
-    await sleepUntilNextPoll(router.timers, signal)
+    await pause(router.timers, POLL_INTERVAL_MS, signal)
     const outcome = await toPromise<PlacementStatusOutcome>(signal, (done) =>
       fetchPlacementStatus(router, { timeoutMs: POLL_TIMEOUT_MS }, done)
     )
@@ -199,23 +200,9 @@ export class MoveProgress {
   }
 }
 
-function sleepUntilNextPoll(timers: Timers, signal: AbortSignal): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const onAbort = (): void => {
-      cancel()
-      reject(signal.reason)
-    }
-    const cancel = timers.after(POLL_INTERVAL_MS, () => {
-      signal.removeEventListener('abort', onAbort)
-      resolve()
-    })
-    if (signal.aborted) onAbort()
-    else signal.addEventListener('abort', onAbort, { once: true })
-  })
-}
-
 /**
- * Finds a node by its id, a suffix of its id, or the leading labels of its host name. Throws
+ * Finds a node by its id, a suffix of its id, its IP address, or the leading labels of its host
+ * name. Throws
  * InvalidOptions if several nodes match, and KeyMeshError if none does.
  */
 export function resolveNodeName(nodes: readonly NodeRecord[], name: string): NodeId {
@@ -233,10 +220,11 @@ export function resolveNodeName(nodes: readonly NodeRecord[], name: string): Nod
   throw new InvalidOptions(`NODE: ${name} matches ${matches.join(' and ')}; use the full id`)
 }
 
-function matchesName({ id, addresses, state }: NodeRecord, name: string): boolean {
+export function matchesName({ id, addresses, state }: NodeRecord, name: string): boolean {
   if (id.endsWith(name)) return true
   // Never match a removed node by host name: its replacement often has the same name.
   if (state === 'removed') return false
+  if (addresses.some((address) => /^\/ip[46]\/([^/]+)/.exec(address)?.[1] === name)) return true
   const hosts = addresses.map((address) => /^\/dns[46]?\/([^/]+)/.exec(address)?.[1] ?? '')
   return hosts.some((host) => `${host}.`.startsWith(`${name}.`))
 }

@@ -1,7 +1,7 @@
 import type { ClusterSettings, ClusterView, SettingName } from '../../protocol/cluster-map.ts'
 import { InvalidOptions } from '../../server/options.ts'
 import { SETTING_BOUNDS } from '../../state/cluster.ts'
-import { fetchView } from '../connection.ts'
+import { permittedView, withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
 import { formatDuration, formatSize, parseDuration, parseSize } from '../units.ts'
@@ -55,8 +55,11 @@ const SETTINGS: Readonly<
 /** Without arguments, lists the current settings. */
 export async function set(invocation: Invocation): Promise<CommandResult> {
   const [name, value] = invocation.args
-  if (name === undefined)
-    return settingsResult(await fetchView(invocation.connection, invocation.signal))
+  if (name === undefined) {
+    const { connection, signal } = invocation
+    const view = await withRouter(connection, signal, (router) => permittedView(router, connection))
+    return settingsResult(view)
+  }
   const settings = parseSetting(name, value)
   const { view } = await applyChange(invocation, () => ({ type: 'set', settings }))
   return settingsResult(view)

@@ -1,24 +1,15 @@
 import { clusterStatus } from '../../http/cluster-status.ts'
-import type { ClusterView } from '../../protocol/cluster-map.ts'
 import type { ClusterStatus } from '../../protocol/inspection/api.ts'
 import { withoutPeerId } from '../../transport/transport.ts'
-import { fetchView } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
+import { pollNow, pollUntil } from './poll.ts'
 
 type Partition = ClusterStatus['partitions'][number]
 
-/**
- * - `healthy`: every node is up and has free disk space, and every partition has a leader and as
- *   many replicas as the number of nodes allows.
- * - `degraded`: not healthy, but every partition has a leader.
- * - `unavailable`: at least one partition has no leader.
- */
-type Health = 'healthy' | 'degraded' | 'unavailable'
-
 /** The output of `keymesh status --json`. */
 export interface Summary {
-  readonly state: Health
+  readonly state: ClusterStatus['health']
   readonly clusterId: string
   readonly epoch: number
   /** The configured replication factor. */
@@ -33,42 +24,59 @@ export interface Summary {
     readonly down: readonly string[]
     /** The nodes whose disk is full or almost full. */
     readonly withoutRoom: readonly string[]
+    /** The nodes whose disk does not finish its writes; absent if there are none. */
+    readonly stalled?: readonly string[]
   }
+  /** The pairs of running nodes that have no link; absent if there are none. */
+  readonly brokenLinks?: readonly (readonly [string, string])[]
   readonly partitions: {
     readonly total: number
     readonly withLeader: number
     /** The number of under-replicated partitions. */
     readonly degraded: number
+    /** The number of partitions with a replica that is not current; absent if there are none. */
+    readonly lagging?: number
     readonly withoutLeader: readonly number[]
   }
   readonly moves: ClusterStatus['moves']
   /** The system group's state. If it is unavailable, keys are served but the map cannot change. */
   readonly system: ClusterStatus['system']['state']
+  /** The nodes with a replica that is not current; absent if there are none. */
+  readonly lagging?: readonly string[]
 }
 
 const NAME_LENGTH = 8
+const LISTED_LINKS_MAX = 5
 
-export async function status({ connection, signal }: Invocation): Promise<CommandResult> {
-  return statusResult(summarize(statusOf(await fetchView(connection, signal))))
+export async function status(invocation: Invocation): Promise<CommandResult> {
+  const view = await pollUntil(invocation, (polled) => {
+    const summary = summarize(clusterStatus(polled))
+    return summary.state === 'healthy' ? undefined : describeProblems(summary).join('; ')
+  })
+  return statusResult(summarize(clusterStatus(view)), invocation.values.get('wait') === true)
 }
 
-/** The exit code is 1 if any partition has no leader. */
-export function statusResult(summary: Summary): CommandResult {
+/** The exit code is 1 if any partition has no leader, or if `needsHealthy` is not met. */
+export function statusResult(summary: Summary, needsHealthy = false): CommandResult {
+  const isGood = needsHealthy ? summary.state === 'healthy' : summary.state !== 'unavailable'
   return {
     json: () => summary,
     plain: () => formatSummary(summary).join('\n'),
-    exitCode: summary.state === 'unavailable' ? EXIT.no : EXIT.done
+    exitCode: isGood ? EXIT.done : EXIT.no
   }
 }
 
 function formatSummary(summary: Summary): readonly string[] {
   const { state, clusterId, epoch, replicas, nodes, partitions, moves } = summary
-  const { clusterVersion, upgradeTo } = summary
-  const name = shortNames([...nodes.down, ...nodes.withoutRoom])
-  const formatNodes = (label: string, ids: readonly string[]): string =>
-    ids.length === 0 ? '' : `; ${label}: ${ids.map(name).join(', ')}`
-  const nodeProblems =
-    formatNodes('down', nodes.down) + formatNodes('low on disk space', nodes.withoutRoom)
+  const { clusterVersion, upgradeTo, brokenLinks = [], lagging = [] } = summary
+  const { down, withoutRoom, stalled = [] } = nodes
+  const problems = { down, 'low on disk space': withoutRoom, 'disk stalled': stalled, lagging }
+  const name = shortNames([...Object.values(problems), ...brokenLinks].flat())
+  const nodeProblems = Object.entries(problems)
+    .map(([label, ids]) => (ids.length === 0 ? '' : `; ${label}: ${ids.map(name).join(', ')}`))
+    .join('')
+  const links = brokenLinks.slice(0, LISTED_LINKS_MAX).map((link) => link.map(name).join(' and '))
+  if (brokenLinks.length > links.length) links.push(`${brokenLinks.length - links.length} more`)
   const tooFewNodes =
     nodes.total < replicas
       ? `, but the cluster has only ${pluralize(nodes.total, 'node', 'nodes')}`
@@ -77,6 +85,7 @@ function formatSummary(summary: Summary): readonly string[] {
     `${state}: ${describeProblems(summary).join('; ')}`,
     `cluster     ${clusterId}, epoch ${epoch}`,
     `nodes       ${nodes.up} of ${nodes.total} up${nodeProblems}`,
+    ...(links.length === 0 ? [] : [`no link     ${links.join('; ')}`]),
     `partitions  ${partitions.withLeader} of ${partitions.total} have a leader`,
     `replicas    ${replicas} per partition${tooFewNodes}`,
     ...(upgradeTo === undefined
@@ -91,8 +100,9 @@ function formatSummary(summary: Summary): readonly string[] {
   ]
 }
 
-function describeProblems({ nodes, partitions, system }: Summary): readonly string[] {
-  const { withoutLeader, degraded } = partitions
+export function describeProblems(summary: Summary): readonly string[] {
+  const { nodes, partitions, system, brokenLinks } = summary
+  const { withoutLeader, degraded, lagging } = partitions
   const problems: string[] = []
   if (withoutLeader.length > 0) {
     problems.push(
@@ -104,6 +114,13 @@ function describeProblems({ nodes, partitions, system }: Summary): readonly stri
   if (nodes.withoutRoom.length > 0) {
     problems.push(`${pluralize(nodes.withoutRoom.length, 'disk is', 'disks are')} almost full`)
   }
+  if (nodes.stalled !== undefined)
+    problems.push(`${pluralize(nodes.stalled.length, 'disk is', 'disks are')} stalled`)
+  if (brokenLinks !== undefined)
+    problems.push(`${pluralize(brokenLinks.length, 'link is', 'links are')} broken`)
+  if (lagging !== undefined)
+    problems.push(`${pluralize(lagging, 'partition has', 'partitions have')} a lagging replica`)
+  else if (summary.lagging !== undefined) problems.push('the system group has a lagging replica')
   if (degraded > 0) {
     problems.push(
       `${pluralize(degraded, 'partition has', 'partitions have')} fewer replicas than configured`
@@ -113,16 +130,16 @@ function describeProblems({ nodes, partitions, system }: Summary): readonly stri
   return problems.length > 0 ? problems : ['all nodes are up, all partitions have a leader']
 }
 
-function pluralize(n: number, singular: string, plural: string): string {
+export function pluralize(n: number, singular: string, plural: string): string {
   return `${n} ${n === 1 ? singular : plural}`
 }
 
-export async function nodes({ connection, signal }: Invocation): Promise<CommandResult> {
-  return nodesResult(statusOf(await fetchView(connection, signal)))
+export async function nodes(invocation: Invocation): Promise<CommandResult> {
+  return nodesResult(clusterStatus(await pollNow(invocation)))
 }
 
-export async function partitions({ connection, signal }: Invocation): Promise<CommandResult> {
-  return partitionsResult(statusOf(await fetchView(connection, signal)))
+export async function partitions(invocation: Invocation): Promise<CommandResult> {
+  return partitionsResult(clusterStatus(await pollNow(invocation)))
 }
 
 export function nodesResult(status: ClusterStatus): CommandResult {
@@ -134,7 +151,7 @@ export function nodesResult(status: ClusterStatus): CommandResult {
         [
           { header: 'NODE', cell: ({ id }) => name(id) },
           { header: 'STATE', cell: ({ state }) => state },
-          { header: 'DISK', cell: ({ disk }) => disk },
+          { header: 'DISK', cell: ({ disk, stalled }) => (stalled ? 'stalled' : disk) },
           { header: 'ZONE', cell: ({ zone }) => zone },
           { header: 'LEADS', cell: ({ leads }) => leads },
           { header: 'REPLICAS', cell: ({ replicas }) => replicas },
@@ -151,12 +168,13 @@ export function nodesResult(status: ClusterStatus): CommandResult {
 export function partitionsResult(status: ClusterStatus): CommandResult {
   const name = shortNodeNames(status)
   const states = new Map(status.nodes.map(({ id, state }) => [id, state]))
-  const replicasOf = ({ replicas, moving }: Partition): string => {
+  const replicasOf = ({ replicas, moving, lagging }: Partition): string => {
     const labels = replicas.map(({ node, voter }) => {
       const state = states.get(node) ?? 'gone'
       const notes = [
         ...(state === 'up' ? [] : [state]),
         ...(voter ? [] : ['learner']),
+        ...(lagging?.includes(node) ? ['lagging'] : []),
         ...(moving === undefined || moving.to.includes(node) ? [] : ['leaving'])
       ]
       return notes.length === 0 ? name(node) : `${name(node)} (${notes.join(', ')})`
@@ -179,25 +197,28 @@ export function partitionsResult(status: ClusterStatus): CommandResult {
   }
 }
 
-/** Builds the same status as the HTTP API, from the viewpoint of the node that sent `view`. */
-export function statusOf(view: ClusterView): ClusterStatus {
-  const unreachable = new Set(view.unreachable)
-  return clusterStatus(view, (node) => !unreachable.has(node))
-}
-
 export function summarize(status: ClusterStatus): Summary {
   const { clusterId, epoch, settings, partitions, moves, system } = status
   const nodes = status.nodes.filter(({ state }) => state !== 'removed')
-  const down = nodes.filter(({ state }) => state === 'down').map(({ id }) => id)
+  const groups = [system, ...partitions]
+  const holders = new Set(groups.flatMap(({ replicas }) => replicas.map(({ node }) => node)))
+  // A drained node may be switched off.
+  const down = nodes
+    .filter(({ id, state, reachable }) => state === 'down' || (!reachable && holders.has(id)))
+    .map(({ id }) => id)
+  const stalled = nodes.filter((node) => node.stalled).map(({ id }) => id)
+  const brokenLinks = nodes.flatMap(({ id, unlinked = [] }) =>
+    unlinked.filter((other) => id < other).map((other) => [id, other] as const)
+  )
+  const laggingNodes = [...new Set(groups.flatMap((group) => group.lagging ?? []))]
+  const lagging = partitions.filter((partition) => partition.lagging !== undefined).length
   const withoutRoom = nodes.filter(({ disk }) => disk !== 'ok').map(({ id }) => id)
   const withoutLeader = partitions
     .filter(({ leader }) => leader === null)
     .map(({ partition }) => partition)
   const degraded = partitions.filter(({ state }) => state === 'degraded').length
-  const problemCount = down.length + withoutRoom.length + degraded
-  const isHealthy = problemCount === 0 && system.state === 'serving'
   return {
-    state: withoutLeader.length > 0 ? 'unavailable' : isHealthy ? 'healthy' : 'degraded',
+    state: status.health,
     clusterId,
     epoch,
     replicas: settings.replicas,
@@ -207,16 +228,20 @@ export function summarize(status: ClusterStatus): Summary {
       total: nodes.length,
       up: nodes.filter(({ state }) => state === 'up').length,
       down,
-      withoutRoom
+      withoutRoom,
+      ...(stalled.length > 0 && { stalled })
     },
+    ...(brokenLinks.length > 0 && { brokenLinks }),
     partitions: {
       total: partitions.length,
       withLeader: partitions.length - withoutLeader.length,
       degraded,
+      ...(lagging > 0 && { lagging }),
       withoutLeader
     },
     moves,
-    system: system.state
+    system: system.state,
+    ...(laggingNodes.length > 0 && { lagging: laggingNodes })
   }
 }
 

@@ -37,24 +37,46 @@ export function healthOf(cluster: ClusterStatus, nameOf: NameOf): Health {
     }
   }
   if (down.length > 0) return degraded(cluster, areDown)
-  const full = membersOf(cluster).filter(({ disk }) => disk !== 'ok')
-  if (full.length > 0) {
-    return {
-      tone: 'warn',
-      headline: `All data is available, but disk space is short on ${names(full)}.`,
-      consequence: 'Writes may be refused until you free some space.',
-      action: 'See the nodes'
-    }
+  const [problem, consequence = ''] = problemOf(cluster, names) ?? []
+  if (problem !== undefined) {
+    const headline = `All data is available, but ${problem}.`
+    return { tone: 'warn', headline, consequence, action: 'See the nodes' }
   }
   const moving = moves.running + moves.waiting
   if (moving === 0)
     return { tone: 'ok', headline: 'All data is available.', ...redundancy(cluster) }
   return {
-    tone: 'ok',
+    tone: cluster.health === 'healthy' ? 'ok' : 'busy',
     headline: 'All data is available while replicas move.',
     consequence: `${plural(moving, 'move')} to go.`,
     action: 'See the progress'
   }
+}
+
+/** Describes why a cluster whose nodes all run is not healthy, and what follows from that. */
+function problemOf(
+  cluster: ClusterStatus,
+  names: (nodes: readonly NodeStatus[]) => string
+): readonly [problem: string, consequence: string] | undefined {
+  const members = membersOf(cluster)
+  const groups = [cluster.system, ...cluster.partitions]
+  const risk = 'Stopping another node can stop reads and writes.'
+  const stalled = members.filter((node) => node.stalled)
+  if (stalled.length > 0) return [`the disk hangs on ${names(stalled)}`, risk]
+  const unlinked = members.filter((node) => node.unlinked !== undefined)
+  if (unlinked.length > 0)
+    return [`a link is broken between ${names(unlinked)}`, 'Check the firewall and the addresses.']
+  const full = members.filter(({ disk }) => disk !== 'ok')
+  if (full.length > 0)
+    return [
+      `disk space is short on ${names(full)}`,
+      'Writes may be refused until you free some space.'
+    ]
+  const laggingIds = new Set(groups.flatMap(({ lagging = [] }) => lagging))
+  const lagging = members.filter(({ id }) => laggingIds.has(id))
+  if (lagging.length > 0) return [`replicas lag on ${names(lagging)}`, risk]
+  const isMoving = cluster.moves.running + cluster.moves.waiting > 0
+  return cluster.health === 'healthy' || isMoving ? undefined : ['replicas are missing', risk]
 }
 
 const share = (affected: number, { partitions }: ClusterStatus): string =>

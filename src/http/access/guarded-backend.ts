@@ -92,7 +92,6 @@ function uncheckedMethodsOf(backend: Backend) {
     clusterId: () => backend.clusterId(),
     time: () => backend.time(),
     notReadyReasons: () => backend.notReadyReasons(),
-    isReachable: (node) => backend.isReachable(node),
     metrics: () => backend.metrics(),
     machineMetrics: backend.machineMetrics
   } satisfies Partial<Backend>

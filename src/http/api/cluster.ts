@@ -76,9 +76,16 @@ const NODE = strictObject(
     },
     reachable: {
       type: 'boolean',
-      description:
-        'Whether the responding node has a link to this node. `state` reflects a change after ' +
-        '10 s.'
+      description: 'Whether the responding node hears this node, directly or through another.'
+    },
+    stalled: {
+      type: 'boolean',
+      description: 'Present only while the disk of the node does not finish its writes.'
+    },
+    unlinked: {
+      type: 'array',
+      items: node,
+      description: 'The reachable nodes to which this one has no link; absent if there are none.'
     },
     disk: {
       enum: DISK_LEVELS,
@@ -107,6 +114,11 @@ const group = {
     items: strictObject(['node', 'voter'], { node, voter: { type: 'boolean' } })
   },
   liveReplicas: { ...count, description: 'The number of voters on reachable nodes.' },
+  lagging: {
+    type: 'array',
+    items: node,
+    description: 'The voters that are over 3 s behind the leader; absent if there are none.'
+  },
   state: {
     enum: ['serving', 'degraded', 'unavailable'],
     description: 'A `degraded` partition has too few replicas; an `unavailable` one has no leader.'
@@ -128,33 +140,42 @@ const requiredGroupFields = ['leader', 'replicas', 'liveReplicas', 'state'] as c
 export const CLUSTER_RESPONSE = {
   description: 'The cluster as the responding node sees it.',
   content: json(
-    strictObject(['clusterId', 'epoch', 'settings', 'nodes', 'moves', 'system', 'partitions'], {
-      clusterId: { type: 'string' },
-      epoch,
-      settings: SETTINGS,
-      upgradeTo: {
-        type: 'integer',
-        description:
-          'The version that `POST /v1/cluster/upgrade` would set. Present only if all ' +
-          'nodes support a version above `settings.clusterVersion`.'
-      },
-      nodes: { type: 'array', items: NODE },
-      moves: {
-        type: 'object',
-        description: 'The number of partition moves, including a move of the system group.',
-        required: ['running', 'waiting'],
-        additionalProperties: false,
-        properties: { running: count, waiting: count }
-      },
-      system: strictObject(requiredGroupFields, group),
-      partitions: {
-        type: 'array',
-        items: strictObject(['partition', ...requiredGroupFields], {
-          partition: { type: 'integer' },
-          ...group
-        })
+    strictObject(
+      ['clusterId', 'epoch', 'health', 'settings', 'nodes', 'moves', 'system', 'partitions'],
+      {
+        clusterId: { type: 'string' },
+        epoch,
+        health: {
+          enum: ['healthy', 'degraded', 'unavailable'],
+          description:
+            'In a `healthy` cluster, every replica that the present nodes allow is reachable and ' +
+            'current. In an `unavailable` one, some partition has no leader.'
+        },
+        settings: SETTINGS,
+        upgradeTo: {
+          type: 'integer',
+          description:
+            'The version that `POST /v1/cluster/upgrade` would set. Present only if all ' +
+            'nodes support a version above `settings.clusterVersion`.'
+        },
+        nodes: { type: 'array', items: NODE },
+        moves: {
+          type: 'object',
+          description: 'The number of partition moves, including a move of the system group.',
+          required: ['running', 'waiting'],
+          additionalProperties: false,
+          properties: { running: count, waiting: count }
+        },
+        system: strictObject(requiredGroupFields, group),
+        partitions: {
+          type: 'array',
+          items: strictObject(['partition', ...requiredGroupFields], {
+            partition: { type: 'integer' },
+            ...group
+          })
+        }
       }
-    })
+    )
   )
 } as const satisfies ResponseShape
 

@@ -83,10 +83,10 @@ export const TOPICS: { readonly [Name in TopicName]: Topic<LiveTopics[Name]> } =
     action: () => monitorAction('cluster'),
     rounds: 0,
     version: clusterVersion,
-    read: ({ viewer: { backend, deps } }) => {
+    read: ({ viewer: { deps } }) => {
       const view = deps.view()
       assert(view !== undefined, 'a viewer has no cluster map')
-      return clusterStatus(view, (node) => backend.isReachable(node), deps.isLinked)
+      return clusterStatus(view)
     }
   },
   stats: {

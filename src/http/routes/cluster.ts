@@ -6,7 +6,6 @@ import type { ClusterView } from '../../protocol/cluster-map.ts'
 import type { OperatorChange } from '../../protocol/cluster-operation.ts'
 import { PROTOCOL_VERSION } from '../../protocol/handshake.ts'
 import type { IdempotentRequest } from '../../protocol/idempotency.ts'
-import type { ClusterStatus } from '../../protocol/inspection/api.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { NO_MAP } from '../backend.ts'
@@ -67,7 +66,7 @@ export class ClusterRoutes {
   state(request: FastifyRequest, reply: FastifyReply): void {
     READERS.cluster(request)
     const view = this.#backend(request).view()
-    if (view !== undefined) reply.send(this.#statusOf(request, view))
+    if (view !== undefined) reply.send(clusterStatus(view))
     else sendError(reply, NO_MAP)
   }
 
@@ -102,7 +101,7 @@ export class ClusterRoutes {
     const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
     const idempotency = idempotentRequestOf(idempotencyKey, NODE_ENDPOINTS[type], utf8(node), {})
     this.#applyChange(reply, { change: { type, node }, timeoutMs, idempotency }, (view) => {
-      return this.#statusOf(request, view).nodes.find(({ id }) => id === node) ?? {}
+      return clusterStatus(view).nodes.find(({ id }) => id === node) ?? {}
     })
   }
 
@@ -134,10 +133,5 @@ export class ClusterRoutes {
         else sendError(reply, outcome.failure)
       }
     )
-  }
-
-  #statusOf(request: FastifyRequest, view: ClusterView): ClusterStatus {
-    const backend = this.#backend(request)
-    return clusterStatus(view, (node) => backend.isReachable(node), backend.inspection?.isLinked)
   }
 }

@@ -33,8 +33,13 @@ export class EventLog {
       ...this.#leaderEvents(before, view)
     ]
     for (const event of found) this.events.add({ ...event, time })
-    const { map, unreachable, moving, waiting } = view
-    const summary = [map.epoch, moving.length, waiting, this.downSince.size, unreachable].join()
+    const { map, unreachable, moving, waiting, reports } = view
+    const problems = Array.from(reports?.values() ?? [], (it) => [
+      it.isStalled,
+      it.unlinked,
+      it.lagging
+    ])
+    const summary = [map.epoch, moving.length, waiting, unreachable, problems].join()
     if (found.length > 0 || moving.length > 0 || summary !== this.#summary) this.version++
     this.#summary = summary
   }

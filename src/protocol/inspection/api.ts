@@ -29,6 +29,8 @@ export interface GroupStatus {
   readonly replicas: readonly { readonly node: string; readonly voter: boolean }[]
   /** The number of voters on nodes that the responding node can reach. */
   readonly liveReplicas: number
+  /** The reachable voters that are behind their leader. Absent if there are none. */
+  readonly lagging?: readonly string[]
   readonly state: 'serving' | 'degraded' | 'unavailable'
   readonly moving?: { readonly to: readonly string[]; readonly sentBytes: number }
 }
@@ -41,6 +43,10 @@ export interface NodeStatus {
   /** A node that is `up` in the map but unreachable is reported as `down`. */
   readonly state: 'joining' | 'up' | 'draining' | 'removing' | 'down' | 'removed'
   readonly reachable: boolean
+  /** Set while the node's disk does not finish its writes. */
+  readonly stalled?: boolean
+  /** The reachable nodes to which this one has no link. Absent if there are none. */
+  readonly unlinked?: readonly string[]
   readonly disk: 'ok' | 'low' | 'full'
   /** `leads` and `replicas` count partitions and exclude the system group. */
   readonly leads: number
@@ -53,6 +59,13 @@ export interface NodeStatus {
 export interface ClusterStatus {
   readonly clusterId: string
   readonly epoch: number
+  /**
+   * - `healthy`: every replica that the present nodes allow is reachable and current. No node is
+   *   down, short of disk space, stalled or without a link to another.
+   * - `degraded`: not healthy, but every partition has a leader.
+   * - `unavailable`: at least one partition has no leader.
+   */
+  readonly health: 'healthy' | 'degraded' | 'unavailable'
   readonly settings: {
     readonly partitions: number
     readonly replicas: number

@@ -6,6 +6,7 @@ import type { ClusterView } from '../../protocol/cluster-map.ts'
 import { ok, type Responder } from '../../replication/commands.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
+import type { FailureDetector } from '../health/failure-detector.ts'
 import type { NodeDeps } from '../ports.ts'
 import type { RedisLoader } from '../redis-loader.ts'
 import type { RequestLog } from '../request-log.ts'
@@ -15,6 +16,7 @@ import type { Membership } from './membership.ts'
 import type { PeerLinks } from './peer-links.ts'
 
 interface Node {
+  readonly detector: FailureDetector
   readonly leaders: LeaderTable
   readonly localClient: RequestRouter
   readonly membership: Membership
@@ -50,7 +52,7 @@ export class Inspection {
       map: () => node.membership.map,
       view: () => node.view(),
       leaderOf: (group) => node.leaders.leaderOf(group, services.host.get(group)) ?? '',
-      isLinked: (peer) => peerLinks.callerOf(peer) !== 'client',
+      isLinked: (peer) => node.detector.isReachable(peer),
       mayLead: (peer, group) => peerLinks.mayLead(peer, group),
       diskSpace: () => store.space(),
       databaseSizes: () => node.redis.service?.databaseSizes.sizes ?? []

@@ -1,8 +1,9 @@
 import type { Clock, Timers } from '../../platform/clock.ts'
 import { probe } from '../../platform/code-probe.ts'
-import type { ReplicaId } from '../../protocol/ids.ts'
+import { type NodeId, type ReplicaId, SYSTEM_GROUP } from '../../protocol/ids.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { FailureDetector } from '../health/failure-detector.ts'
 import type { PeerLinks } from './peer-links.ts'
 
 /** A preferred leader must be linked for this long before leadership returns to it. */
@@ -18,16 +19,29 @@ const TRANSFERS_MAX = 8
 const HANDOVER_MS_MAX = 2_000
 const HANDOVER_POLL_MS = 50
 
-/** Transfers leadership to each group's preferred replica, which spreads leaders evenly. */
+interface BalancerDeps {
+  readonly detector: FailureDetector
+  readonly host: ReplicaHost
+  readonly peerLinks: PeerLinks
+}
+
+/**
+ * Transfers leadership to each group's preferred replica, which spreads leaders evenly. Raft
+ * messages are not relayed, so a replica with links to more of its group takes precedence.
+ */
 export class LeaderBalancer {
+  readonly #detector: FailureDetector
   readonly #host: ReplicaHost
   readonly #peerLinks: PeerLinks
   readonly #clock: Clock
   readonly #linkedSince = new Map<string, number>()
   /** When each replica was last seen to follow its preferred leader. */
   readonly #followedAt = new WeakMap<Replica, number>()
+  /** Since when each leader has lacked a link to a reachable member of its group. */
+  readonly #unlinkedSince = new WeakMap<Replica, number>()
 
-  constructor(host: ReplicaHost, peerLinks: PeerLinks, clock: Clock) {
+  constructor({ detector, host, peerLinks }: BalancerDeps, clock: Clock) {
+    this.#detector = detector
     this.#host = host
     this.#peerLinks = peerLinks
     this.#clock = clock
@@ -42,10 +56,59 @@ export class LeaderBalancer {
       if (!linked.has(peer)) this.#linkedSince.delete(peer)
     for (const peer of linked) if (!this.#linkedSince.has(peer)) this.#linkedSince.set(peer, now)
     let remaining = TRANSFERS_MAX
+    const { relayedNodes } = this.#detector
     for (const replica of this.#host.replicas()) {
+      const isMisplaced = this.#lacksLinks(replica, relayedNodes, now)
       if (followsPreferred(replica)) this.#followedAt.set(replica, now)
-      else if (remaining > 0 && this.#transferToPreferred(replica, now)) remaining--
+      else if (remaining === 0) continue
+      else if (isMisplaced && this.#transferToBetterLinked(replica)) remaining--
+      else if (this.#transferToPreferred(replica, now)) remaining--
     }
+  }
+
+  /** Whether `replica` has led for a while without a link to a node that it needs. */
+  #lacksLinks(replica: Replica, relayedNodes: readonly NodeId[], now: number): boolean {
+    const isUnlinked =
+      relayedNodes.length > 0 &&
+      replica.isLeader &&
+      this.#neededNodes(replica).some((node) => relayedNodes.includes(node))
+    const since = this.#unlinkedSince.get(replica) ?? now
+    if (isUnlinked) this.#unlinkedSince.set(replica, since)
+    else this.#unlinkedSince.delete(replica)
+    return isUnlinked && now - since >= STABLE_LINK_MS
+  }
+
+  /** The system group's leader should reach all nodes, because it checks them for an upgrade. */
+  #neededNodes({ group, raft }: Replica): readonly NodeId[] {
+    const members = raft.configuration.members.map(({ node }) => node)
+    if (group !== SYSTEM_GROUP) return members
+    const linked = Array.from(this.#peerLinks.links(), ({ peer }) => peer)
+    return [...new Set([...members, ...linked, ...this.#detector.relayedNodes])]
+  }
+
+  /** How many more of the needed nodes `candidate` has a link to than the leader `replica` has. */
+  #linksGained(replica: Replica, candidate: NodeId): number {
+    const detector = this.#detector
+    let gained = 0
+    for (const node of this.#neededNodes(replica)) {
+      if (!detector.isReachable(node)) continue
+      gained += Number(detector.areLinked(candidate, node)) - Number(detector.hasLink(node))
+    }
+    return gained
+  }
+
+  #transferToBetterLinked(replica: Replica): boolean {
+    const better = replica.raft.configuration.members.find(
+      ({ replica: id, node, voter }) =>
+        voter &&
+        this.#peerLinks.mayLead(node, replica.group) &&
+        this.#linksGained(replica, node) > 0 &&
+        canTakeOver(replica, id)
+    )
+    if (better === undefined) return false
+    probe('server: transfers leadership to a replica with more links')
+    replica.transfer(better.replica)
+    return true
   }
 
   #transferToPreferred(replica: Replica, now: number): boolean {
@@ -61,15 +124,19 @@ export class LeaderBalancer {
     if (since === undefined || now - since < STABLE_LINK_MS) return false
     const followedAt = this.#followedAt.get(replica)
     if (followedAt !== undefined && now - followedAt < RETURN_DELAY_MS) return false
-    const { status } = raft
-    const progress = raft.progress(preferred.replica)
-    if (status.transferring || !status.committedInTerm || progress === undefined) return false
-    if (!progress.recentActive || progress.match < status.commit) return false
-    if (isSendingSnapshot(replica)) return false
+    if (!canTakeOver(replica, preferred.replica)) return false
+    if (this.#linksGained(replica, preferred.node) < 0) return false
     probe('server: transfers leadership to the preferred replica')
     replica.transfer(preferred.replica)
     return true
   }
+}
+
+function canTakeOver(leader: Replica, successor: ReplicaId): boolean {
+  const { status } = leader.raft
+  const progress = leader.raft.progress(successor)
+  if (status.transferring || !status.committedInTerm || progress === undefined) return false
+  return progress.recentActive && progress.match >= status.commit && !isSendingSnapshot(leader)
 }
 
 function followsPreferred({ isLeader, leaderNode, locations }: Replica): boolean {

@@ -69,7 +69,6 @@ export class PeerLinks {
   readonly #seeds: DialState[]
   readonly #targets = new Map<PeerId, Target>()
   readonly #links = new Map<PeerId, Link>()
-  readonly #lostAt = new Map<PeerId, number>()
   readonly #damagedGroups = new Map<PeerId, ReadonlySet<GroupId>>()
 
   constructor(
@@ -79,7 +78,7 @@ export class PeerLinks {
       readonly random: Random
       /** Called when a peer's link has closed and its address refuses connections. */
       readonly onProcessExit: (peer: PeerId) => void
-      /** Whether the peer's clock and disk space allow it to lead. */
+      /** Whether the peer's health, clock and disk space allow it to lead. */
       readonly isEligible: (peer: PeerId) => boolean
       /**
        * If true, a seed address counts as reached only after it answers a dial. It is not enough
@@ -106,12 +105,6 @@ export class PeerLinks {
   callerOf(peer: PeerId): Caller {
     if (peer === this.#transport.self) return 'self'
     return this.#links.has(peer) ? 'peer' : 'client'
-  }
-
-  isReachable(peer: PeerId, ms: number, now: number): boolean {
-    return (
-      this.#isLinkedOrSelf(peer) || now - (this.#lostAt.get(peer) ?? Number.NEGATIVE_INFINITY) < ms
-    )
   }
 
   setDamagedGroups(peer: PeerId, groups: readonly GroupId[]): void {
@@ -211,7 +204,6 @@ export class PeerLinks {
   onLinkDown(peer: PeerId, now: number): void {
     const address = this.#links.get(peer)?.address
     this.#links.delete(peer)
-    this.#lostAt.set(peer, now)
     const target = this.#targets.get(peer)
     if (target === undefined) return
     target.isSuspect = true

@@ -37,7 +37,7 @@ interface PlacementLoopDeps {
   readonly localClient: RequestRouter
   readonly moveTracker: MoveTracker
   readonly map: () => ClusterMap | undefined
-  readonly isLinked: (node: NodeId) => boolean
+  readonly isWorking: (node: NodeId) => boolean
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
   readonly sentBytes: (group: GroupId) => number
@@ -114,7 +114,7 @@ export class PlacementLoop {
   }
 
   tick(now: number): void {
-    const { self, host, moveTracker, isLinked, map: latest } = this.#deps
+    const { self, host, moveTracker, isWorking, map: latest } = this.#deps
     const map = latest()
     if (map === undefined) return
     this.#advanceMoves(STEPS_PER_TICK)
@@ -123,7 +123,7 @@ export class PlacementLoop {
       this.#waiting = 0
       return
     }
-    this.#driver.observeLinks({ map, now, isLinked })
+    this.#driver.observeNodes({ map, now, isWorking })
     const sinceChangeMs = now - this.#proposedAt
     const isMoving = this.#waiting > 0 && sinceChangeMs < SMALL_MOVE_MS_MAX
     const isDue = now >= this.#decideAt || (isMoving && sinceChangeMs >= AFTER_CHANGE_MS)

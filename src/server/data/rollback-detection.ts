@@ -61,6 +61,8 @@ export class RollbackDetector {
   #node: RunningNode | undefined
   #touchedFor = 0
   #touchFrom = 0
+  /** When the touch that is being synced began. */
+  #touchedAt: number | undefined
   #syncAt = 0
 
   /** Throws UnusableData if a peer has refused this directory. */
@@ -75,6 +77,11 @@ export class RollbackDetector {
 
   get boots(): readonly Boot[] {
     return this.#boots
+  }
+
+  /** How long the sync of the latest touch has been pending, or 0 if it has ended. */
+  get touchAgeMs(): number {
+    return this.#touchedAt === undefined ? 0 : this.#clock.monotonic() - this.#touchedAt
   }
 
   /** Durably adds this boot to the history. Call it before the node writes to its log. */
@@ -149,8 +156,10 @@ export class RollbackDetector {
     if (!isDue || now < this.#touchFrom || !node?.isActive()) return
     this.#touchedFor = statusAt
     this.#touchFrom = Number.POSITIVE_INFINITY
+    this.#touchedAt = now
     node.log.touch()
     node.log.commit((fault) => {
+      this.#touchedAt = undefined
       const tookMs = Math.min(TOUCH_MS_MAX, this.#clock.monotonic() - now)
       this.#touchFrom = now + tookMs / TOUCH_SHARE_MAX
       if (fault !== undefined) throw fault

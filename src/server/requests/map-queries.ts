@@ -8,15 +8,17 @@ import { type ClientLinks, withoutPolicy } from '../access/client-links.ts'
 import type { PeerLinks } from '../cluster/peer-links.ts'
 import type { PlacementLoop } from '../cluster/placement-loop.ts'
 import type { Versions } from '../cluster/versions.ts'
+import { isForwarded } from '../forwarding.ts'
+import type { NodeHealth } from '../health/node-health.ts'
 
 interface Node {
   readonly clientLinks: ClientLinks
+  readonly health: NodeHealth
   readonly host: ReplicaHost
   readonly peerLinks: PeerLinks
   readonly placementLoop: PlacementLoop
   readonly versions: Versions
   view(): ClusterView | undefined
-  viewOf(map: ClusterMap): ClusterView
 }
 
 export interface MapQueries {
@@ -45,11 +47,14 @@ export function mapQueries(node: Node, publishMap: () => void): MapQueries {
       const view = node.view()
       if (view === undefined) return undefined
       const visible = isClient(from) ? node.clientLinks.routingView(view, principal) : view
-      return encodeClusterView(visible, node.versions.of(from))
+      // A client that has this request forwarded is new enough to ignore unknown fields.
+      const version = isForwarded(from) ? node.versions.own : node.versions.of(from)
+      return encodeClusterView(visible, version)
     },
     placementStatus: (from) => {
       const map = latestMap()
-      const view = isClient(from) ? withoutPolicy(node.viewOf(map)) : node.viewOf(map)
+      const full = node.health.viewOf(map)
+      const view = isClient(from) ? withoutPolicy(full) : full
       const status = node.placementLoop.placementStatus(map)
       return encodePlacementStatus({ view, ...status }, node.versions.of(from))
     }

@@ -101,6 +101,12 @@ const CASES: Readonly<Record<string, Case>> = {
     summary: 'a knows no leader for 3 Raft groups',
     at: '3m'
   },
+  KeyMeshDegraded: {
+    series: gauge('keymesh_cluster_health', 1),
+    labels: { job: 'keymesh' },
+    summary: 'The cluster is not healthy; keymesh status names the cause',
+    at: '17m'
+  },
   KeyMeshDamage: {
     series: gauge('keymesh_groups_damaged', 1),
     labels: NODE,

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { nodeNames } from '../../../src/console/cluster/nodes.ts'
 import { healthOf } from '../../../src/console/overview/health.ts'
 import { cellOf, columnsOf } from '../../../src/console/overview/map-layout.ts'
+import type { ClusterStatus, NodeStatus } from '../../../src/protocol/inspection/api.ts'
 import { sampleCluster } from './sample-cluster.ts'
 
 test.each([
@@ -18,6 +19,23 @@ test.each([
     headline,
     consequence: expect.stringMatching(consequence)
   })
+})
+
+test('a cluster whose nodes all run shows its other problems', () => {
+  const cluster = { ...sampleCluster(3, 4), health: 'degraded' } as const
+  const headline = (changes: Partial<ClusterStatus>): string =>
+    healthOf({ ...cluster, ...changes }, nodeNames(cluster)).headline.replace(/.*, but /, '')
+  const nodes = (...changes: readonly Partial<NodeStatus>[]) => ({
+    nodes: cluster.nodes.map((node, i) => ({ ...node, ...changes[i] }))
+  })
+  expect(headline(nodes({ stalled: true }))).toBe('the disk hangs on node-0.')
+  expect(headline(nodes({ unlinked: ['n1'] }, { unlinked: ['n0'] }))).toBe(
+    'a link is broken between node-0 and node-1.'
+  )
+  expect(headline({ system: { ...cluster.system, lagging: ['n2'] } })).toBe(
+    'replicas lag on node-2.'
+  )
+  expect(headline({})).toBe('replicas are missing.')
 })
 
 test('a failure moves no column, and a cell for several replicas shows the worst', () => {

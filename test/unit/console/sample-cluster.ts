@@ -24,6 +24,7 @@ export function sampleCluster(
   return {
     clusterId: 'sample',
     epoch: 1,
+    health: down.length === 0 ? 'healthy' : 'degraded',
     settings: { partitions, replicas: 3, hash: 'xxh64-0', clusterVersion: 2, ...limits },
     nodes: ids.map((id, i) => ({
       id,

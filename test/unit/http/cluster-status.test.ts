@@ -30,7 +30,7 @@ function view(): ClusterView {
 }
 
 test('an unreachable node is down and the partitions it led are unavailable', () => {
-  const status = clusterStatus(view(), (node) => node !== 'c')
+  const status = clusterStatus({ ...view(), unreachable: ['c'] })
   expect(status.nodes.map(({ state }) => state)).toEqual(['up', 'up', 'down'])
   expect(status.system).toMatchObject({ leader: 'a', state: 'serving' })
   expect(status.partitions).toMatchObject([

@@ -234,10 +234,6 @@ export class FakeBackend implements Backend {
 
   onStopping(): void {}
 
-  isReachable(): boolean {
-    return true
-  }
-
   metrics(): string {
     return ''
   }

@@ -10,7 +10,7 @@ test('no move to an unreachable node starts', () => {
     const change = new PlacementDriver().decide({
       map,
       now: 0,
-      isLinked: (node) => node !== silent,
+      isWorking: (node) => node !== silent,
       isSettled: () => true,
       isDamaged: () => false,
       hasDiskSpace: () => true
@@ -31,7 +31,7 @@ test('movesMax holds even if an existing member is low on disk space', () => {
     const change = driver.decide({
       map: clusterMap(nodes, placements, { settings: { ...SETTINGS, partitions: 32 } }),
       now: 0,
-      isLinked: () => true,
+      isWorking: () => true,
       isSettled: (group) => !begun.has(group),
       isDamaged: () => false,
       hasDiskSpace: (node) => node !== low
@@ -55,10 +55,10 @@ test.each([
   const all = ['a', 'b', 'c']
   const nodes = [...all.map((id) => nodeRecord(id)), nodeRecord('A', { machine: 'a' })]
   const map = clusterMap(nodes, [all, all])
-  const isLinked = (node: string): boolean => node !== dead
+  const isWorking = (node: string): boolean => node !== dead
   const driver = new PlacementDriver()
-  driver.observeLinks({ map, now: 0, isLinked })
+  driver.observeNodes({ map, now: 0, isWorking })
   const health = { isSettled: () => undefined, isDamaged: () => false, hasDiskSpace: () => true }
   const now = map.settings.replaceAfterMs
-  expect(driver.decide({ ...health, map, now, isLinked })?.type).toBe(type)
+  expect(driver.decide({ ...health, map, now, isWorking })?.type).toBe(type)
 })

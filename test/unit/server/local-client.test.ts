@@ -22,7 +22,11 @@ function createTransport(
     close: () => {},
     stop: (done) => done()
   }
-  return new LocalTransport(outer, realTimers, { request, cancel: () => {} })
+  return new LocalTransport(outer, realTimers, {
+    request,
+    cancel: () => {},
+    relayFor: () => undefined
+  })
 }
 
 test('a congested link rejects large frames, but not small or local ones', async () => {

@@ -1,13 +1,15 @@
 import { expect, test } from 'vitest'
+import { canStopResult } from '../../../../src/cli/cluster/can-stop.ts'
 import {
   nodesResult,
   partitionsResult,
   shortNames,
-  statusOf,
   statusResult,
   summarize
 } from '../../../../src/cli/cluster/status.ts'
+import { clusterStatus } from '../../../../src/http/cluster-status.ts'
 import type { ClusterView, NodeRecord } from '../../../../src/protocol/cluster-map.ts'
+import { type HealthReport, NO_PROBLEMS } from '../../../../src/protocol/health/report.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../../state/cluster-maps.ts'
 
 const A = '12D3KooWaaaaAAAA1111'
@@ -45,7 +47,7 @@ function view(
 }
 
 const statusText = (clusterView: ClusterView) => {
-  const result = statusResult(summarize(statusOf(clusterView)))
+  const result = statusResult(summarize(clusterStatus(clusterView)))
   return `${result.plain()}\nexit ${result.exitCode}`
 }
 
@@ -115,7 +117,7 @@ test('status reports missing replicas and too few nodes', () => {
 })
 
 test('the JSON summary lists node ids and partition numbers', () => {
-  expect(summarize(statusOf(view([A, B, ''], [C])))).toEqual({
+  expect(summarize(clusterStatus(view([A, B, ''], [C])))).toEqual({
     state: 'unavailable',
     clusterId: CLUSTER,
     clusterVersion: 1,
@@ -128,12 +130,100 @@ test('the JSON summary lists node ids and partition numbers', () => {
   })
 })
 
+function withReports(
+  base: ClusterView,
+  reports: Readonly<Record<string, Partial<HealthReport>>>
+): ClusterView {
+  const all = [A, B, C].map((id) => [id, { ...NO_PROBLEMS, ...reports[id] }] as const)
+  return { ...base, reports: new Map(all) }
+}
+
+test('status names lagging replicas, stalled disks and broken links', () => {
+  const reports = { [B]: { unlinked: [C], lagging: [1] }, [C]: { isStalled: true } }
+  const clusterView = withReports(view([A, A, A]), reports)
+  expect(statusText(clusterView)).toBe(
+    `degraded: 1 disk is stalled; 1 link is broken; 1 partition has a lagging replica
+cluster     ${CLUSTER}, epoch 7
+nodes       3 of 3 up; disk stalled: CCCC3333; lagging: BBBB2222
+no link     BBBB2222 and CCCC3333
+partitions  2 of 2 have a leader
+replicas    3 per partition
+exit 0`
+  )
+  expect(statusResult(summarize(clusterStatus(clusterView)), true).exitCode).toBe(1)
+})
+
+test('a draining node may be off only once it has no replicas', () => {
+  const nodes = [node(A, 1), node(B, 2), { ...node(C, 3), state: 'draining' } as const]
+  const draining = view([A, B, B], [C], nodes)
+  expect(statusText(draining)).toMatch(/^degraded: 1 node is down\n/)
+  const { placements } = view([], [], nodes.slice(0, 2)).map
+  expect(statusText({ ...draining, map: { ...draining.map, placements } })).toMatch(/^healthy/)
+})
+
+const canStopText = (clusterView: ClusterView, name: string): string => {
+  const result = canStopResult(clusterView, name)
+  return `${result.exitCode} ${result.plain()}`
+}
+
+test('a node can stop if all groups keep a majority of current replicas', () => {
+  const healthy = view([A, B, C])
+  expect(canStopText(healthy, '1111')).toBe(
+    '0 yes: AAAA1111 can stop; every partition keeps a majority'
+  )
+  const lagging = withReports(healthy, { [C]: { lagging: [1] } })
+  expect(canStopText(lagging, '1111')).toBe(
+    '1 no: AAAA1111 cannot stop; 1 partition would have no majority ' +
+      '(1 partition has a lagging replica)'
+  )
+  expect(canStopResult(lagging, B).json()).toEqual({
+    canStop: false,
+    nodes: [B],
+    partitions: [0],
+    system: false
+  })
+  expect(canStopResult(lagging, C).exitCode).toBe(0)
+  expect(canStopResult({ ...healthy, full: [C] }, A).exitCode).toBe(1)
+  expect(() => canStopResult(healthy, 'nobody')).toThrow('no node has the id')
+  expect(() => canStopResult(healthy, '10.0.0.1')).toThrow('use the full id')
+})
+
+test('the processes of a machine stop together', () => {
+  const other = { ...node(C, 7101), addresses: ['/ip4/10.0.0.2/tcp/7101'] }
+  const shared = view([A, B, C], [], [node(A, 7101), { ...node(B, 7102), machine: A }, other])
+  for (const name of [A, B, '10.0.0.1'])
+    expect(canStopText(shared, name)).toMatch(
+      /^1 no: AAAA1111, BBBB2222 cannot stop; 2 partitions and the system/
+    )
+  expect(canStopResult(shared, '10.0.0.2').exitCode).toBe(0)
+})
+
+test('a joint configuration needs a majority of both halves', () => {
+  const joint = withReports(view([A, A, A]), {
+    [A]: {
+      voters: new Map([
+        [
+          1,
+          [
+            [A, B, C],
+            [A, B]
+          ]
+        ]
+      ])
+    }
+  })
+  expect([A, B, C].map((id) => canStopResult(joint, id).exitCode)).toEqual([1, 1, 0])
+  expect(summarize(clusterStatus({ ...joint, unreachable: [B] })).partitions.withoutLeader).toEqual(
+    [0]
+  )
+})
+
 test('the table of nodes', () => {
   const versions = new Map([
     [A, 2],
     [B, 1]
   ])
-  const status = statusOf({ ...view([A, B, B], [C]), low: [B], versions })
+  const status = clusterStatus({ ...view([A, B, B], [C]), low: [B], versions })
   expect(`\n${nodesResult(status).plain()}\n`).toBe(`
 NODE      STATE  DISK  ZONE   LEADS  REPLICAS  HTTP                  ADDRESS                 VERSION
 AAAA1111  up     ok    north      0         2  http://10.0.0.1:8101  /ip4/10.0.0.1/tcp/7101        2
@@ -165,7 +255,7 @@ test('the table of partitions', () => {
   const placements = map.placements.map((placement) =>
     placement.group === 2 ? { ...placement, members } : placement
   )
-  const status = statusOf({ map: { ...map, placements }, ...hints })
+  const status = clusterStatus({ map: { ...map, placements }, ...hints })
   expect(`\n${partitionsResult(status).plain()}\n`).toBe(`
 PARTITION  STATE        LEADER    REPLICAS
         0  serving      BBBB2222  AAAA1111 BBBB2222 CCCC3333 (down)

@@ -1,0 +1,75 @@
+import { clusterStatus } from '../../http/cluster-status.ts'
+import { Majorities } from '../../placement/majorities.ts'
+import type { ClusterView, NodeRecord } from '../../protocol/cluster-map.ts'
+import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../protocol/ids.ts'
+import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { matchesName, resolveNodeName } from './change.ts'
+import { pollUntil } from './poll.ts'
+import { describeProblems, pluralize, shortNodeNames, summarize } from './status.ts'
+
+/** The output of `keymesh cluster can-stop --json`. */
+interface Verdict {
+  readonly canStop: boolean
+  /** The named node, and the other processes of its machine. */
+  readonly nodes: readonly NodeId[]
+  /** The partitions that would be left without a majority of current replicas. */
+  readonly partitions: readonly number[]
+  /** Whether the system group would. */
+  readonly system: boolean
+}
+
+export async function canStop(invocation: Invocation): Promise<CommandResult> {
+  const [name = ''] = invocation.args
+  const view = await pollUntil(invocation, (polled) => obstacleOf(polled, verdictOf(polled, name)))
+  return canStopResult(view, name)
+}
+
+export function canStopResult(view: ClusterView, name: string): CommandResult {
+  const verdict = verdictOf(view, name)
+  const names = verdict.nodes.map(shortNodeNames(clusterStatus(view))).join(', ')
+  const obstacle = obstacleOf(view, verdict)
+  return {
+    json: () => verdict,
+    plain: () =>
+      obstacle === undefined
+        ? `yes: ${names} can stop; every partition keeps a majority`
+        : `no: ${names} cannot stop; ${obstacle}`,
+    exitCode: verdict.canStop ? EXIT.done : EXIT.no
+  }
+}
+
+function verdictOf(view: ClusterView, name: string): Verdict {
+  const nodes = machineNamed(view.map.nodes, name)
+  const groups = new Majorities(view).groupsThatNeed(new Set(nodes))
+  const partitions = groups.filter((group) => group !== SYSTEM_GROUP).map(partitionOfGroup)
+  return { canStop: groups.length === 0, nodes, partitions, system: groups.includes(SYSTEM_GROUP) }
+}
+
+/** The processes of a machine stop together, and share their host name. */
+function machineNamed(nodes: readonly NodeRecord[], name: string): readonly NodeId[] {
+  const machineOf = ({ id, machine = id }: NodeRecord): NodeId => machine
+  const matches = name === '' ? [] : nodes.filter((node) => matchesName(node, name))
+  const isOneMachine = new Set(matches.map(machineOf)).size === 1
+  const id = isOneMachine ? matches[0]?.id : resolveNodeName(nodes, name)
+  const machine = nodes.filter((node) => node.id === id).map(machineOf)[0]
+  return nodes
+    .filter((node) => node.id === id || (machineOf(node) === machine && node.state !== 'removed'))
+    .map((node) => node.id)
+}
+
+function obstacleOf(
+  view: ClusterView,
+  { canStop, partitions, system }: Verdict
+): string | undefined {
+  if (canStop) return undefined
+  const losers = [
+    ...(partitions.length > 0 ? [pluralize(partitions.length, 'partition', 'partitions')] : []),
+    ...(system ? ['the system group'] : [])
+  ]
+  const summary = summarize(clusterStatus(view))
+  const reason =
+    summary.state === 'healthy'
+      ? 'too few replicas are on other machines'
+      : describeProblems(summary).join('; ')
+  return `${losers.join(' and ')} would have no majority (${reason})`
+}

@@ -1,0 +1,76 @@
+import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
+import type { GroupId, NodeId } from '../ids.ts'
+
+/** The voters of a group: one set, or the outgoing and the incoming set during joint consensus. */
+export type VotingNodes = readonly (readonly NodeId[])[]
+
+/** What a node knows about its own health. */
+export interface HealthReport {
+  /** Whether a write to its disk has been pending for too long. */
+  readonly isStalled: boolean
+  /** A stopping node still answers, but others count it as gone. */
+  readonly isStopping: boolean
+  /** The members to which it has no link that works in both directions. */
+  readonly unlinked: readonly NodeId[]
+  /** The groups of which it should have a replica, but has none that is current. */
+  readonly lagging: readonly GroupId[]
+  /** The voters of the moving groups that it leads. Other groups have those in the cluster map. */
+  readonly voters: ReadonlyMap<GroupId, VotingNodes>
+}
+
+/** The report that is assumed for a linked node of an older version. */
+export const NO_PROBLEMS: HealthReport = {
+  isStalled: false,
+  isStopping: false,
+  unlinked: [],
+  lagging: [],
+  voters: new Map()
+}
+
+const ITEMS_MAX = 131_072
+const ID_BYTES_MAX = 128
+
+/**
+ * Layout: flags u8 (1 stalled, 2 stopping) · count, node ids · count, unlinked nodes · count,
+ * lagging groups · count, moving groups (group · count, sets (count, nodes)). A node is an index
+ * into the ids. Readers ignore any further bytes.
+ */
+export function encodeHealthReport(report: HealthReport): Uint8Array {
+  const { isStalled, isStopping, unlinked, lagging, voters } = report
+  const ids = [...new Set([...unlinked, ...[...voters.values()].flat(2)])]
+  const indexes = new Map(ids.map((id, index) => [id, index]))
+  const writer = new ByteWriter(64)
+    .u8((isStalled ? 1 : 0) | (isStopping ? 2 : 0))
+    .varint(ids.length)
+  const writeNodes = (nodes: readonly NodeId[]): void => {
+    writer.varint(nodes.length)
+    for (const node of nodes) writer.varint(indexes.get(node) ?? 0)
+  }
+  for (const id of ids) writer.text(id)
+  writeNodes(unlinked)
+  writer.varint(lagging.length)
+  for (const group of lagging) writer.varint(group)
+  writer.varint(voters.size)
+  for (const [group, sets] of voters) {
+    writer.varint(group).varint(sets.length)
+    for (const nodes of sets) writeNodes(nodes)
+  }
+  return writer.finish()
+}
+
+/** Throws Malformed. */
+export function decodeHealthReport(bytes: Uint8Array): HealthReport {
+  const reader = new ByteReader(bytes)
+  const list = <T>(read: () => T): T[] => Array.from({ length: reader.count(ITEMS_MAX) }, read)
+  const flags = reader.u8()
+  const ids = list(() => reader.text(ID_BYTES_MAX))
+  const readNode = (): NodeId => {
+    const id = ids[reader.varint()]
+    if (id === undefined) throw new Malformed('a health report has an invalid node index')
+    return id
+  }
+  const unlinked = list(readNode)
+  const lagging = list(() => reader.varint())
+  const voters = new Map(list(() => [reader.varint(), list(() => list(readNode))] as const))
+  return { isStalled: (flags & 1) !== 0, isStopping: (flags & 2) !== 0, unlinked, lagging, voters }
+}
