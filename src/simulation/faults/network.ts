@@ -1,4 +1,8 @@
 import { unreachable } from '../../platform/assert.ts'
+import type { Random } from '../../platform/random.ts'
+import { HEALTH_REPORTS_SINCE } from '../../protocol/formats.ts'
+import type { SimulatedCluster } from '../cluster.ts'
+import { newestMap } from '../invariants/placement.ts'
 import { DISTRIBUTIONS } from '../network-knobs.ts'
 import { between, type DurationRange, type FaultContext, pick, shuffled } from './fault.ts'
 
@@ -84,6 +88,20 @@ export function injectNetworkFault(context: FaultContext, fault: NetworkFault): 
     default:
       unreachable(fault)
   }
+}
+
+/**
+ * Cuts the link between two nodes for good, if every group then has a third replica that can lead,
+ * and the cluster's version has relays between nodes.
+ */
+export function breakLink(cluster: SimulatedCluster, random: Random): void {
+  const { nodes, intactNodes, replicasMin, network, sim } = cluster
+  const hasRelays = (newestMap(cluster)?.clusterVersion ?? 1) >= HEALTH_REPORTS_SINCE
+  const hasAllNodes = nodes.every((node) => node.boots === 0 || intactNodes.includes(node))
+  const [a, b, third] = shuffled(random, intactNodes)
+  if (!hasRelays || !hasAllNodes || replicasMin < 3 || !a || !b || !third) return
+  sim.trace(`no link between ${a.name} and ${b.name}`)
+  network.partition([a.name], [b.name])
 }
 
 function split({ cluster, random }: FaultContext): [string[], string[]] {

@@ -1,7 +1,9 @@
 import { unreachable } from '../../platform/assert.ts'
 import type { Random } from '../../platform/random.ts'
+import { HEALTH_REPORTS_SINCE } from '../../protocol/formats.ts'
 import { SKEW_MS_MAX } from '../../server/cluster/clock-readings.ts'
 import type { SimulatedCluster } from '../cluster.ts'
+import { newestMap } from '../invariants/placement.ts'
 import { ABSENCES, type PermanentFault, type SimulatedNode } from '../node.ts'
 import {
   between,
@@ -161,11 +163,6 @@ function end(
 export function restartIfDown(node: SimulatedNode): void {
   if (node.server === undefined && node.shouldRun) node.boot()
 }
-/**
- * Faults in which the node neither sends nor receives. The cluster can detect these faults and
- * repair itself.
- */
-const DETECTABLE: readonly PermanentFault[] = ['dead', 'paused', 'cut-off']
 
 /** Makes random nodes permanently unavailable, while every group keeps a majority. */
 export function injectPermanentFaults(
@@ -173,11 +170,14 @@ export function injectPermanentFaults(
   random: Random,
   redundancy: Redundancy
 ): void {
+  // A node reports a hung disk only from version 3 on. Before, it is not replaced automatically.
+  const isReported = (newestMap(cluster)?.clusterVersion ?? 1) >= HEALTH_REPORTS_SINCE
+  const absences = ABSENCES.filter((it) => it !== 'hung-disk' || isReported || !cluster.isElastic)
   for (const first of shuffled(random, cluster.intactNodes)) {
     if (random.below(3) === 0 || first.absence !== undefined) continue
     const nodes = failuresWith(cluster, random, first).find((set) => redundancy.canLose(set))
     for (const node of nodes ?? []) {
-      const absence = pick(random, cluster.isElastic ? DETECTABLE : ABSENCES)
+      const absence = pick(random, absences)
       node.markAbsent(absence)
       cluster.sim.trace(`${node.name} ${absence}`)
       begin(cluster, random, node, absence)

@@ -4,8 +4,8 @@ import type { CallOutcome } from '../../../src/routing/types.ts'
 import { NODE_LIMITS } from '../../../src/server/limits.ts'
 import type { SimulatedClient } from '../../../src/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { breakLink } from '../../../src/simulation/faults/network.ts'
 import { Swarm } from '../../../src/simulation/faults/swarm.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
 import {
@@ -29,6 +29,7 @@ import { verifyIdempotentWorkload } from '../workloads/verify-idempotent.ts'
 import { WatchWorkload } from '../workloads/watches.ts'
 import { checkNobodyStarves } from '../workloads/wide-transactions.ts'
 import { type Caller, clientCaller, HttpCaller, withChecks } from './callers.ts'
+import { Firewalls } from './firewalls.ts'
 import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
 import { operationOf, outcomeOf } from './operations.ts'
 import { DEFAULT_STEP_MS, drawShape, factsOf, hasDefaultLimits, type Shape } from './shape.ts'
@@ -104,8 +105,7 @@ class SeedScenario {
   readonly #history: SessionOperation[] = []
   readonly #shape: Shape
   readonly #keepsAllNodes: boolean
-  /** Clients that can reach one node only, in one run of four. */
-  readonly #firewalled: readonly SimulatedClient[]
+  readonly #firewalls: Firewalls
   /** One call in this many is impatient; 0 means none. */
   readonly #impatientEvery: number
   /** Each of these workloads is enabled in half of the runs. */
@@ -134,7 +134,7 @@ class SeedScenario {
     this.#shape = drawShape(sim.random.fork('shape'))
     this.#keepsAllNodes = sim.random.fork('ending').below(2) === 0
     this.#cluster = new SimulatedCluster(sim, this.#shape)
-    this.#firewalled = this.#drawFirewalls()
+    this.#firewalls = new Firewalls(this.#cluster)
     this.#swarm = new Swarm(this.#cluster)
     this.#impatientEvery = draw(0, 0, 2, 10)
     this.#increments = this.#drawWorkload(IdempotentIncrementWorkload, 'repeats', 'repeaters')
@@ -151,23 +151,6 @@ class SeedScenario {
     this.#followerReads = this.#drawWorkload(FollowerReadWorkload, 'glances', 'glancers')
     this.#locks = this.#drawWorkload(LockWorkload, 'locksmiths')
     this.#keys = Array.from({ length: 1 + this.#random.below(6) }, (_, i) => `key${i}`)
-  }
-
-  #drawFirewalls(): readonly SimulatedClient[] {
-    const random = this.#sim.random.fork('walls')
-    if (random.below(4) > 0) return []
-    const { clients, nodes } = this.#cluster
-    const firewalled = clients.filter(() => random.below(2) === 0)
-    for (const { name } of firewalled) this.#restrictTo(name, nodes[random.below(nodes.length)])
-    return firewalled
-  }
-
-  #restrictTo(client: string, node: SimulatedNode | undefined): void {
-    const others = this.#cluster.nodes.filter((other) => other !== node)
-    this.#cluster.network.setFirewall(
-      client,
-      others.map(({ name }) => name)
-    )
   }
 
   /** The two names seed the workload's random streams, so changing them changes every run. */
@@ -265,9 +248,11 @@ class SeedScenario {
     this.#swarm.stop(this.#keepsAllNodes)
     // No transaction could finish with a step timeout below the round-trip time.
     if ((limits.stepMsMax ?? DEFAULT_STEP_MS) < DEFAULT_STEP_MS) cluster.network.resetLatency()
-    // The only reachable node may be permanently down, or too old to forward requests.
-    for (const { name } of this.#firewalled) cluster.network.setFirewall(name, [])
+    const links = this.#sim.random.fork('broken link')
+    if (links.below(2) === 0) breakLink(cluster, links)
+    this.#firewalls.replaceLostRelays()
     awaitRecovery(cluster, limits)
+    this.#firewalls.replaceLostRelays()
     this.#working = false
     this.#increments?.stop()
     this.#transfers?.stop()
