@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../src/protocol/bytes.ts'
+import { DIGEST_BYTES } from '../../src/protocol/idempotency.ts'
 import type { ReplyContent } from '../../src/replication/commands.ts'
 import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
 import { CLOCK_KEY } from '../../src/server/data/node-records.ts'
@@ -463,4 +464,25 @@ test('a sole replica starts no TTL before its rebooted node has the time', () =>
   node.boot()
   cluster.sim.spawn('repair').timers.after(2_500, heal)
   expectExactTtl(cluster, 30, () => expect(node.server?.time.isKnown).toBe(true))
+})
+
+test('an idempotency key survives a jump of all clocks during an update', () => {
+  const cluster = startCluster('update', 3, { version: 2 })
+  const increment = (): CallOutcome => {
+    const notAfter = (leader(cluster).server?.time.now() ?? 0) + 60_000
+    const idempotency = { key: utf8('request'), digest: new Uint8Array(DIGEST_BYTES), notAfter }
+    const operation = { type: 'increment', key: utf8('counter'), by: 1 } as const
+    return call(cluster, { kind: 'mutate', operation: { type: 'once', idempotency, operation } })
+  }
+  expect(increment()).toMatchObject({ result: { value: 1 } })
+  for (const node of cluster.nodes) {
+    node.kill()
+    node.restartMachine()
+    shiftAll(cluster, 2 * HOUR_MS)
+    node.version = undefined
+    node.boot()
+    cluster.run(4_000)
+    transferTo(cluster, node)
+    expect(increment()).toMatchObject({ result: { value: 1 } })
+  }
 })

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { scaled } from '../../scale.ts'
-import { type Append, checkFencedList, checkGrants, type Grant } from './locks.ts'
+import { type Append, checkFencedList, checkGrants, checkWaiters, type Grant } from './locks.ts'
 
 // A grant is written as:
 // `OWNER [shared] [ticket T] token N: CALLED-GRANTED until U [lost L] [released R]`.
@@ -130,4 +130,9 @@ test('accepts generated correct histories', () => {
   for (let seed = 0; seed < scaled(500, 10_000); seed++) {
     expect(checkGrants(correct(seededRandom(`locks-${seed}`))), `seed ${seed}`).toEqual([])
   }
+})
+
+test('finds a waiter that lost its place during its lease', () => {
+  const waiters = [99, 100].map((lostAt) => ({ owner: 'a', until: 100, lostAt }))
+  expect(checkWaiters(waiters)).toEqual(['a lost its place at 99; its lease ran until 100'])
 })

@@ -17,6 +17,13 @@ export interface Grant {
   releasedAt: number | undefined
 }
 
+/** A waiter that learned at `lostAt` that it had left the queue. Its lease ran until `until`. */
+export interface LostWaiter {
+  readonly owner: string
+  readonly until: number
+  readonly lostAt: number
+}
+
 /** An append to a list, made of a read and a fenced write. */
 export interface Append {
   readonly element: string
@@ -99,6 +106,16 @@ function findEarlyLosses(grants: readonly Grant[]): string[] {
     if (lostAt === undefined || releasedAt !== undefined || lostAt >= until) return []
     return [`${describeGrant(grant)} lost the lock at ${lostAt}; its lease ran until ${until}`]
   })
+}
+
+/** A waiter keeps its place for as long as its lease runs. */
+export function checkWaiters(waiters: readonly LostWaiter[]): string[] {
+  return waiters
+    .filter(({ lostAt, until }) => lostAt < until)
+    .map(
+      ({ owner, lostAt, until }) =>
+        `${owner} lost its place at ${lostAt}; its lease ran until ${until}`
+    )
 }
 
 /** Checks the final `elements` of a list that was written only with fenced writes. */

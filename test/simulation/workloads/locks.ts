@@ -6,7 +6,14 @@ import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { UNIQUE_OWNER_PREFIX } from '../../../src/simulation/invariants/locks.ts'
 import type { Process } from '../../../src/simulation/simulator.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
-import { type Append, checkFencedList, checkGrants, type Grant } from '../checkers/locks.ts'
+import {
+  type Append,
+  checkFencedList,
+  checkGrants,
+  checkWaiters,
+  type Grant,
+  type LostWaiter
+} from '../checkers/locks.ts'
 import { type Caller, clientCaller, HttpCaller, withChecks } from '../harness/callers.ts'
 import type { Workload, WorkloadDeps } from '../harness/workers.ts'
 
@@ -50,6 +57,7 @@ export class LockWorkload implements Workload {
   readonly #random: Random
   readonly #process: Process
   readonly #tenures: Grant[] = []
+  readonly #lostWaiters: LostWaiter[] = []
   readonly #appends = new Map<string, Append[]>(NAMES.map((name) => [name, []]))
   readonly #lists = new Map<string, readonly string[]>()
   #working = true
@@ -83,7 +91,7 @@ export class LockWorkload implements Workload {
   }
 
   check(): void {
-    const violations = checkGrants(this.#tenures)
+    const violations = [...checkGrants(this.#tenures), ...checkWaiters(this.#lostWaiters)]
     for (const lock of NAMES) {
       const elements = this.#lists.get(lock)
       if (elements === undefined) violations.push(`the list protected by ${lock} cannot be read`)
@@ -146,7 +154,7 @@ export class LockWorkload implements Workload {
     this.#call(caller, operation, waitMs, (outcome) => {
       const result = outcome?.ok && outcome.kind === 'await-grant' ? outcome.result : undefined
       if (result?.type === 'granted') this.#granted(attempt, result.token)
-      else if (result?.type === 'lost') this.#finish(caller)
+      else if (result?.type === 'lost') this.#onPlaceLost(attempt)
       else this.#poll(attempt)
     })
   }
@@ -157,9 +165,16 @@ export class LockWorkload implements Workload {
       if (verdict?.type === 'queued' || verdict?.type === 'granted') attempt.sent = sent
       if (verdict?.type === 'granted') this.#granted(attempt, verdict.token)
       else if (verdict?.type === 'queued') this.#wait(attempt)
+      else if (verdict?.type === 'lost') this.#onPlaceLost(attempt)
       // A remaining queue entry will expire.
       else this.#finish(attempt.caller)
     })
+  }
+
+  #onPlaceLost(attempt: Attempt): void {
+    const until = attempt.sent + this.#leaseMs(attempt)
+    this.#lostWaiters.push({ owner: attempt.owner, until, lostAt: this.#now })
+    this.#finish(attempt.caller)
   }
 
   #leave(attempt: Attempt): void {
