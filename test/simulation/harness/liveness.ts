@@ -1,3 +1,4 @@
+import { DISCONNECTED_MS_MAX } from '../../../src/replication/snapshots/snapshot-sender.ts'
 import { NODE_LIMITS, type NodeLimits } from '../../../src/server/limits.ts'
 import { problemOf, type SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { placementProblem } from '../../../src/simulation/invariants/placement.ts'
@@ -64,7 +65,8 @@ export function awaitQuiescence(cluster: SimulatedCluster, logBytesMax: number):
   settle(cluster, EQUAL_MS_MAX, () =>
     labelled('a transaction is pending', cluster.pendingTransaction)
   )
-  settle(cluster, EQUAL_MS_MAX, () =>
+  // A snapshot transfer to a node that has died keeps its log entries while it may still resume.
+  settle(cluster, DISCONNECTED_MS_MAX + EQUAL_MS_MAX, () =>
     labelled('a log is too large', cluster.oversizedLog(logBytesMax))
   )
   settle(cluster, EQUAL_MS_MAX, () => labelled('replicas differ', cluster.divergence))
