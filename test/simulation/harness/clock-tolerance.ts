@@ -1,7 +1,12 @@
+import { CLOCK_QUERIES_SINCE } from '../../../src/protocol/formats.ts'
 import { SKEW_MS_MAX } from '../../../src/server/cluster/clock-readings.ts'
 import { SLEW_RATE } from '../../../src/server/cluster/cluster-clock.ts'
 import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { ClockTolerance } from '../checkers/expiry.ts'
+
+/** A node that misses a member corrects its time only every few seconds. */
+const CORRECTION_MS_MAX = 4_000
+const ROUNDING_MS = 5
 
 const spreadOf = (values: readonly number[]): number =>
   values.length === 0 ? 0 : Math.max(...values) - Math.min(...values)
@@ -22,4 +27,14 @@ export function clockToleranceOf({ nodes }: SimulatedCluster): ClockTolerance {
     skewMs: measuredMs + Math.min(2 * SKEW_MS_MAX, unmeasuredMs),
     driftRate: driftRate + 2 * SLEW_RATE
   }
+}
+
+/** Describes the nodes' times if they differ by more than a network without faults explains. */
+export function clockDivergence(cluster: SimulatedCluster): string | undefined {
+  const times = cluster.intactNodes.flatMap(({ server }) =>
+    server !== undefined && server.versions.cluster >= CLOCK_QUERIES_SINCE ? server.time.now() : []
+  )
+  const roundTripMs = 2 * cluster.network.knobs.latencyMs[1]
+  const driftMs = clockToleranceOf(cluster).driftRate * CORRECTION_MS_MAX
+  return spreadOf(times) > roundTripMs + driftMs + ROUNDING_MS ? times.join(', ') : undefined
 }

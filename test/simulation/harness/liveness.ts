@@ -3,6 +3,7 @@ import { NODE_LIMITS, type NodeLimits } from '../../../src/server/limits.ts'
 import { problemOf, type SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { placementProblem } from '../../../src/simulation/invariants/placement.ts'
 import { Violation } from '../../../src/simulation/violation.ts'
+import { clockDivergence } from './clock-tolerance.ts'
 
 /** Time to finish a bootstrap that faults interrupted. */
 const FORMED_MS_MAX = 20_000
@@ -70,6 +71,7 @@ export function awaitQuiescence(cluster: SimulatedCluster, logBytesMax: number):
     labelled('a log is too large', cluster.oversizedLog(logBytesMax))
   )
   settle(cluster, EQUAL_MS_MAX, () => labelled('replicas differ', cluster.divergence))
+  settle(cluster, EQUAL_MS_MAX, () => labelled('times differ', clockDivergence(cluster)))
   let problem: string | undefined = 'no flush completed'
   settle(cluster, EQUAL_MS_MAX, () => {
     cluster.checkStores((found) => {
