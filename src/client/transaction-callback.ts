@@ -172,7 +172,7 @@ class CallbackRunner {
    */
   async #validateReads(input: CommitInput): Promise<CommitResult> {
     const { readSet } = input
-    const current = await this.#read(keysOf(readSet))
+    const current = await this.#read(keysOf(readSet), true)
     if (isUnchanged(readSet, current)) return { committed: true }
     // The revisions match, but an absent key may have been created and deleted between the two
     // reads. Commit the transaction to check all keys atomically.
@@ -219,9 +219,9 @@ class CallbackRunner {
     return isSameValue ? { ...condition, value: record.value } : condition
   }
 
-  #read(keys: readonly Uint8Array[]): Promise<ReadSet> {
+  #read(keys: readonly Uint8Array[], isReread = false): Promise<ReadSet> {
     return new Promise((resolve, reject) => {
-      readAll(this.#retryLoop, { keys, consistency: 'strong' }, (all) => {
+      readAll(this.#retryLoop, { keys, consistency: 'strong', isReread }, (all) => {
         if (all.ok) resolve(toReadSet(all.keysRead))
         else reject(this.#errorOf(all.failure))
       })

@@ -25,8 +25,11 @@ import {
 const REREADS_MAX = 5
 
 const READS_IN_FLIGHT_MAX = 64
-/** Writers wait for the reads of a lock holder, whose earlier attempt has shown that they fit. */
-const LOCKED_READS_IN_FLIGHT_MAX = 512
+/**
+ * For keys that were read before, and so are known to fit. Fewer round trips give them less time to
+ * change, or keep writers waiting for less long.
+ */
+const REREADS_IN_FLIGHT_MAX = 256
 
 /** The records at one point in time, in the order of the keys. */
 export type SnapshotOutcome =
@@ -55,6 +58,7 @@ type ReadAllOutcome =
 interface ReadQuery {
   readonly keys: readonly Uint8Array[]
   readonly consistency: Consistency
+  readonly isReread?: boolean
 }
 
 export type ReadManyOutcome =
@@ -195,7 +199,7 @@ class ReadValidator {
 
   #readAll(reads: ReadSet, proceed: (reads: ReadSet) => void): void {
     const keys = [...reads.values()].map(({ key }) => key)
-    readAll(this.#loop, { keys, consistency: 'strong' }, (all) => {
+    readAll(this.#loop, { keys, consistency: 'strong', isReread: true }, (all) => {
       if (all.ok) proceed(toReadSet(all.keysRead))
       else this.#done(all)
     })
@@ -282,7 +286,8 @@ class ParallelReader {
     if (this.#isAdvancing) return
     this.#isAdvancing = true
     const { keys } = this.#query
-    const inFlightMax = this.#loop.isLocked ? LOCKED_READS_IN_FLIGHT_MAX : READS_IN_FLIGHT_MAX
+    const isReread = this.#query.isReread === true || this.#loop.isLocked
+    const inFlightMax = isReread ? REREADS_IN_FLIGHT_MAX : READS_IN_FLIGHT_MAX
     while (!this.#isDone && this.#next < keys.length && this.#inFlight < inFlightMax) {
       this.#read(this.#next++)
     }

@@ -99,7 +99,7 @@ const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
   replicaSum(
     'keymesh_lock_waiting',
     'Requests on this node that are waiting for a lock to be granted.',
-    ({ lockWaits }) => lockWaits.count
+    ({ lockWaits, lockSets }) => lockWaits.count + lockSets.waiting
   ),
   counter(
     'keymesh_lock_grants_total',

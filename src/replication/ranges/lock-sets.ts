@@ -109,6 +109,12 @@ export class LockSets {
     return this.#sets
   }
 
+  /** The number of requests that wait for locks, or for their release. */
+  get waiting(): number {
+    const writes = [...this.#writes.values()].filter(({ waitsFor }) => waitsFor !== undefined)
+    return writes.length + this.#sets.filter(({ poll }) => poll !== undefined).length
+  }
+
   /** The number of lock sets and writes that wait for `set`, and the longest wait of a write. */
   blockedBy(set: HeldSet): { readonly blocked: number; readonly blockedMs: number } {
     const writes = [...this.#writes.values()].filter(({ waitsFor }) => waitsFor === set)

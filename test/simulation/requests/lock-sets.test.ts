@@ -44,13 +44,14 @@ function start(seed: string, clients = 3) {
 }
 
 test('a write waits only for older locks, and younger ones wait for the write', () => {
-  const { step, lock, release } = start('order')
+  const { cluster, step, lock, release } = start('order')
   expect(lock('first', { time: 0, id: 1 }, { spans: [spanOfPrefix(KEY)] })).toEqual(['first'])
   const other = { ...PUT, key: utf8('other') }
   expect(step('other', { kind: 'mutate', operation: other })).toEqual(['other'])
   expect(step('put', { kind: 'mutate', operation: PUT })).toEqual([])
   expect(step('get', { kind: 'get', key: KEY, consistency: 'strong' })).toEqual(['get'])
   expect(lock('second', { time: 0, id: 2 }, { shared: [KEY] })).toEqual([])
+  expect(cluster.nodes[0]?.server?.host.get(1)?.lockSets.waiting).toBe(2)
   expect(release(1)).toEqual(['put', 'second'])
 })
 

@@ -133,7 +133,7 @@ test.runIf(IS_LONG)('a callback of three seconds commits, and no write times out
   )
 })
 
-test('wide transactions of several clients take turns with writers', async () => {
+test.runIf(IS_LONG)('wide transactions of several clients take turns', async () => {
   const scenario = { accounts: 80, clients: 5, stallMsMax: 2_000 }
   await besideWriters(scenario, async (_, keys, { clients, sleep }) => {
     const rotate = (kv: KeyMesh, i: number) =>
@@ -146,7 +146,7 @@ test('wide transactions of several clients take turns with writers', async () =>
       })
     await Promise.all(
       clients.map(async (kv, i) => {
-        for (let round = 0; round < scaled(2, 10); round++)
+        for (let round = 0; round < 10; round++)
           await (i % 2 === 0 ? rotate(kv, i) : kv.getMany(keys))
       })
     )

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { scaled } from '../../scale.ts'
 import { fill, missingKeys, startCluster } from '../harness/cluster.ts'
 
 // Goal: a member that has seen a node since its directory was copied refuses the copy. Method: the
@@ -59,7 +60,9 @@ test.each([0, 3])('one hello reveals the copy of a stopped node, after %i boots'
   expectRefused()
 })
 
-test.each([0, 350, 700])('two idle seconds reveal the copy of a running node (%i)', (phaseMs) => {
+const PHASES_MS = scaled([0], [0, 350, 700])
+
+test.each(PHASES_MS)('two idle seconds reveal the copy of a running node (%i)', (phaseMs) => {
   const { cluster, victim, copy, restore, expectRefused } = start('running')
   cluster.run(phaseMs)
   const image = copy()
