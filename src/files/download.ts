@@ -32,11 +32,15 @@ export function openVersion({ records }: Store, path: string, content: Content):
   return { path, content, renewedAt: records.runtime.monotonic() }
 }
 
-/** Yields the bytes of `range`, each after its chunk has been verified. */
+/**
+ * Yields the bytes of `range`, each after its chunk has been verified. The read of each chunk waits
+ * for a call of `beforeRead`.
+ */
 export async function* download(
   store: Store,
   file: OpenVersion,
-  range: ByteRange
+  range: ByteRange,
+  beforeRead?: () => Promise<void>
 ): AsyncGenerator<Uint8Array> {
   store.call.signal?.throwIfAborted()
   if (range.start >= range.end) return
@@ -48,6 +52,7 @@ export async function* download(
   }
   const { runtime } = store.records
   yield* mapConcurrently(slicesOf(extents, range), READS_IN_FLIGHT_MAX, async (slice) => {
+    if (beforeRead !== undefined) await beforeRead()
     if (runtime.monotonic() >= file.renewedAt + store.renewalMs) {
       file.renewedAt = runtime.monotonic()
       await bestEffort(extendGrace(store, version))

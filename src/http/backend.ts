@@ -6,18 +6,20 @@ import type { LockOutcome, LockSpec } from '../operations/lock-renewal.ts'
 import type { TransactionOutcome, TransactionRequest } from '../operations/transaction-steps.ts'
 import type { OpenWatch, WatchSpec } from '../operations/watcher.ts'
 import type { Cancel } from '../platform/clock.ts'
+import { OutputBudget } from '../platform/output-budget.ts'
 import type { ClusterMap, ClusterView } from '../protocol/cluster-map.ts'
 import { failure } from '../protocol/errors.ts'
 import type { ClusterId, NodeId } from '../protocol/ids.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
 
 /** The timeout covers the whole operation, including its retries. */
-export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace'>
+export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace' | 'mayHold'>
 
 export interface Backend {
   /** Undefined while the node is starting. */
   readonly access?: AccessControl | undefined
   readonly nodeId?: NodeId | undefined
+  readonly output: OutputBudget
   /** The caller whose permissions this backend enforces. Absent if it enforces none. */
   readonly caller?: Caller
   /**
@@ -85,6 +87,8 @@ const STARTING = failure(
 
 /** The backend in use while the node starts. It fails every operation with `unavailable`. */
 export const STARTING_BACKEND: Backend = {
+  // Nothing ever waits for an unlimited budget, so it needs no real clock.
+  output: new OutputBudget(Number.POSITIVE_INFINITY, { monotonic: () => 0 }, { soon: () => {} }),
   call: (_operation, _options, done) => {
     done({ ok: false, failure: STARTING })
     return () => {}

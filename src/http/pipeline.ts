@@ -1,8 +1,19 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 
-/** The maximum number of queued requests per connection. */
-export const QUEUED_MAX = 1_024
+/** The number of pipelined reads that run at the same time on a connection, by default. */
+const READS_MAX = 32
+/**
+ * Node.js stops reading a connection while 64 KiB of responses wait for their turn. Each queued
+ * request is reported to it as this many bytes, so that it stops for them too.
+ */
+const QUEUED_REQUEST_BYTES = 1_024
+
+interface PipelineOptions {
+  readonly readsMax?: number
+  /** Called when a response has been passed to its socket completely. */
+  readonly onWritten?: (response: ServerResponse) => void
+}
 
 interface Exchange {
   readonly request: IncomingMessage
@@ -15,6 +26,7 @@ interface QueuedExchange extends Exchange {
 
 interface ConnectionQueue {
   readonly active: Set<ServerResponse>
+  readonly options: PipelineOptions
   reads: number
   /**
    * Whether a request is being served straight from the socket. It has no ServerResponse in
@@ -36,20 +48,23 @@ interface ConnectionQueue {
  */
 export class RequestPipeline {
   readonly #queues = new WeakMap<Socket, ConnectionQueue>()
+  readonly #options: PipelineOptions
 
-  /**
-   * Calls `run` as soon as `request` may start, unless the client disconnects first. Returns false
-   * if the queue is full.
-   */
-  enqueue(request: IncomingMessage, response: ServerResponse, run: () => void): boolean {
+  constructor(options: PipelineOptions = {}) {
+    this.#options = options
+  }
+
+  /** Calls `run` as soon as `request` may start, unless the client disconnects first. */
+  enqueue(request: IncomingMessage, response: ServerResponse, run: () => void): void {
     const queue = this.#queueOf(request.socket)
     const exchange = { request, response, run }
     queue.last = exchange
-    if (!request.socket.writable) return true
+    if (!request.socket.writable) return
     if (queue.waiting.length === 0 && canStart(queue, request)) start(queue, exchange)
-    else if (queue.waiting.length < QUEUED_MAX) queue.waiting.push(exchange)
-    else return false
-    return true
+    else {
+      queue.waiting.push(exchange)
+      addPendingBytes(response, QUEUED_REQUEST_BYTES)
+    }
   }
 
   /**
@@ -75,6 +90,12 @@ export class RequestPipeline {
 
   active(socket: Socket): Iterable<ServerResponse> {
     return this.#queues.get(socket)?.active ?? []
+  }
+
+  /** Whether the connection is not being read because of the requests before the latest one. */
+  isBacklogged(socket: Socket): boolean {
+    const queue = this.#queues.get(socket)
+    return queue !== undefined && queue.active.size + queue.waiting.length > 1 && socket.isPaused()
   }
 
   isIdle(socket: Socket): boolean {
@@ -109,6 +130,7 @@ export class RequestPipeline {
     if (previous !== undefined) return previous
     const queue: ConnectionQueue = {
       active: new Set(),
+      options: this.#options,
       reads: 0,
       isDirect: false,
       write: undefined,
@@ -131,6 +153,8 @@ function start(queue: ConnectionQueue, { request, response, run }: QueuedExchang
   if (reads) queue.reads++
   else queue.write = request
   queue.active.add(response)
+  const { onWritten } = queue.options
+  if (onWritten !== undefined) response.on('prefinish', () => onWritten(response))
   // 'close' fires once, after the response is sent or the client disconnects.
   response.on('close', () => {
     queue.active.delete(response)
@@ -148,6 +172,7 @@ function startQueued(queue: ConnectionQueue): void {
     else if (!canStart(queue, next.request)) return
     else {
       queue.waiting.shift()
+      addPendingBytes(next.response, -QUEUED_REQUEST_BYTES)
       start(queue, next)
     }
   }
@@ -162,7 +187,14 @@ function notifyDrained(queue: ConnectionQueue): void {
 }
 
 function canStart(queue: ConnectionQueue, request: IncomingMessage): boolean {
-  return queue.write === undefined && (queue.reads === 0 || isRead(request))
+  const { write, reads, options } = queue
+  const { readsMax = READS_MAX } = options
+  return write === undefined && (reads === 0 || (isRead(request) && reads < readsMax))
+}
+
+/** Uses the flood protection of Node.js, for which there is no documented interface. */
+function addPendingBytes(response: ServerResponse, bytes: number): void {
+  ;(response as ServerResponse & { _onPendingData(bytes: number): void })._onPendingData(bytes)
 }
 
 function isRead({ method }: IncomingMessage): boolean {

@@ -27,7 +27,8 @@ import { uploading } from './files/uploading.ts'
 import { InspectionLoader } from './inspection/loader.ts'
 import { LoadShedder } from './load-shedding.ts'
 import { HttpMetrics, ownMetrics, sendMetrics } from './metrics.ts'
-import { QUEUED_MAX, RequestPipeline } from './pipeline.ts'
+import { countUnsent } from './output/response-output.ts'
+import { RequestPipeline } from './pipeline.ts'
 import { endpointOf, internalPath, internalUrl, requestReader } from './request.ts'
 import { checkFraming, parserFailure } from './request-checks.ts'
 import { clusterOf, internalFailure, sendBadRequest, sendError } from './response.ts'
@@ -90,7 +91,9 @@ const FILE_SHARE_MIN = 1 / 4
 export async function startHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { address, token, certificates, logger } = options
   let backend = STARTING_BACKEND
-  const pipeline = new RequestPipeline()
+  const pipeline = new RequestPipeline({
+    onWritten: (response) => countUnsent(backend.output, response, 'http')
+  })
   const metrics = new HttpMetrics(logger)
   const origins = options.ui ? new ConsoleOrigins(() => backend, token !== undefined) : undefined
   const access = new HttpAccess(() => backend, address.host, token, origins)
@@ -170,7 +173,7 @@ function createApp(
     // error format.
     return503OnClosing: false,
     clientErrorHandler: (error, socket) => {
-      if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && uploading.has(socket)) return
+      if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && mayBeLate(socket, pipeline)) return
       logger.log('debug', 'cannot parse HTTP request', { reason: error.code ?? error.message })
       if (error.code === 'ECONNRESET') socket.destroy()
       // No request has arrived, so close silently. The client would mistake an error for the
@@ -185,6 +188,11 @@ function createApp(
         )
     }
   })
+}
+
+/** Whether a request may be late: it uploads a file, or the node has stopped reading it. */
+function mayBeLate(socket: Socket, pipeline: RequestPipeline): boolean {
+  return uploading.has(socket) || pipeline.isBacklogged(socket)
 }
 
 export function openServer(
@@ -215,15 +223,7 @@ function addPipelining(app: FastifyInstance, pipeline: RequestPipeline): void {
   app.addHook('onRequest', (request, reply, next) => {
     // Prevents heuristic caching (RFC 9111, 4.2.2).
     reply.header('cache-control', 'no-store')
-    if (pipeline.enqueue(request.raw, reply.raw, next)) return
-    sendError(
-      reply,
-      failure(
-        'overloaded',
-        `this connection has reached its limit of ${QUEUED_MAX} queued requests; wait for ` +
-          'responses before sending more'
-      )
-    )
+    pipeline.enqueue(request.raw, reply.raw, next)
   })
 }
 

@@ -81,9 +81,14 @@ function asValue(json: JsonBytes | undefined, location: string): Uint8Array {
   return checkSize(bytesOf(json, location), 'value', location)
 }
 
-export function jsonOutcome(outcome: TransactionOutcome & { ok: true }): object | undefined {
+type ValueEncoder = (value: Uint8Array) => unknown
+
+export function jsonOutcome(
+  outcome: TransactionOutcome & { ok: true },
+  encode: ValueEncoder = jsonBytes
+): object | undefined {
   const { id, committed, failed } = outcome
-  const results = outcome.results.map(jsonResult)
+  const results = outcome.results.map((result) => jsonResult(result, encode))
   if (results.includes(undefined)) return undefined
   const idText = id === undefined ? null : formatTransactionId(id)
   return { id: idText, committed, ...(committed ? {} : { failed }), results }
@@ -102,7 +107,7 @@ export function stateOf(result: Result): TransactionState | undefined {
   }
 }
 
-function jsonResult(result: StepResult): object | null | undefined {
+function jsonResult(result: StepResult, encode: ValueEncoder): object | null | undefined {
   switch (result.type) {
     case 'written':
       return { revision: result.revision }
@@ -113,16 +118,16 @@ function jsonResult(result: StepResult): object | null | undefined {
     case 'counted':
       return { value: result.value, revision: result.revision, ...expiry(result.expiresInMs) }
     case 'got':
-      return jsonRecord(result)
+      return jsonRecord(result, encode)
     default:
       return undefined
   }
 }
 
-function jsonRecord({ record }: GetResult): object | null {
+function jsonRecord({ record }: GetResult, encode: ValueEncoder): object | null {
   if (record === undefined) return null
   const { value, revision, expiresInMs } = record
-  return { value: jsonBytes(value), revision, ...expiry(expiresInMs) }
+  return { value: encode(value), revision, ...expiry(expiresInMs) }
 }
 
 function expiry(expiresInMs: number | undefined): { readonly expiresIn?: number } {

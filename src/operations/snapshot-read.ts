@@ -332,6 +332,12 @@ class ParallelReader {
       this.#fail(failure('too_large', message))
       return
     }
+    const expectedBytes = (this.#bytes / this.#completed) * this.#query.keys.length
+    const { mayHold } = this.#loop.options
+    if (mayHold?.(this.#bytes, Math.min(expectedBytes, TRANSACTION_BYTES_MAX)) === false) {
+      this.#fail(failure('overloaded', 'the node cannot hold the values now'))
+      return
+    }
     const key = this.#query.keys[index] as Uint8Array
     const absence = absentSince === undefined ? {} : { absentSince }
     this.#keysRead[index] = { key, record, group, applied, ...absence }

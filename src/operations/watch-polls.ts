@@ -31,6 +31,11 @@ interface Poll extends WatchQuery {
   readonly onHeld: () => void
 }
 
+/** Calls `send` any number of times for `poll`, and `done` with the outcome for the watch. */
+export type PollSender = (poll: Poll, send: WatchPolls['send'], done: Done) => Cancel
+
+export const sendOnce: PollSender = (poll, send, done) => send(poll, done)
+
 interface NodePolls {
   shortCount: number
   readonly long: Map<Poll, Cancel>

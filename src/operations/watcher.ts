@@ -23,7 +23,7 @@ import {
   type WatchPosition,
   type WatchScope
 } from './watch-cursor.ts'
-import { POLL_TIMES, WatchPolls } from './watch-polls.ts'
+import { POLL_TIMES, type PollSender, sendOnce, WatchPolls } from './watch-polls.ts'
 import { PositionReader } from './watch-positions.ts'
 
 /** The fraction of its timeout that a starting watch waits for one node before trying another. */
@@ -64,6 +64,8 @@ export interface WatchSpec {
   /** Applies only to starting the watch. */
   readonly timeoutMs: number
   readonly preferredNode?: NodeId | undefined
+  /** By default each poll is sent once. */
+  readonly sendPoll?: PollSender
 }
 
 /** `cursor` resumes the watch after this item. */
@@ -470,11 +472,17 @@ export class Watcher {
   #send(poll: Parameters<WatchPolls['send']>[0], done: (outcome: CallOutcome) => void): void {
     let cancel: Cancel | undefined
     let isDone = false
-    const stop = sharedOf(this.#context).polls.send(poll, (outcome) => {
-      isDone = true
-      if (cancel !== undefined) this.#calls.delete(cancel)
-      if (!this.#isDone) done(outcome)
-    })
+    const { polls } = sharedOf(this.#context)
+    const { sendPoll = sendOnce } = this.#spec
+    const stop = sendPoll(
+      poll,
+      (each, finish) => polls.send(each, finish),
+      (outcome) => {
+        isDone = true
+        if (cancel !== undefined) this.#calls.delete(cancel)
+        if (!this.#isDone) done(outcome)
+      }
+    )
     if (isDone) return
     cancel = stop
     this.#calls.add(stop)

@@ -61,8 +61,8 @@ export class OutputBudget {
   /** Reservations that had to wait. */
   waits = 0
   readonly closed = countPerKind()
-  readonly #clock: Clock
-  readonly #timers: Timers
+  readonly #clock: Pick<Clock, 'monotonic'>
+  readonly #timers: Pick<Timers, 'soon'>
   readonly #holders = new Set<OutputAccount>()
   /** The accounts with waiters, in the order in which they are served. */
   readonly #waiting = new Set<OutputAccount>()
@@ -72,7 +72,7 @@ export class OutputBudget {
   #overdraft: Overdraft | undefined
   #isScheduled = false
 
-  constructor(bytesMax: number, clock: Clock, timers: Timers) {
+  constructor(bytesMax: number, clock: Pick<Clock, 'monotonic'>, timers: Pick<Timers, 'soon'>) {
     this.bytesMax = bytesMax
     this.#clock = clock
     this.#timers = timers

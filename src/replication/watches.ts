@@ -5,7 +5,6 @@ import type { GroupId } from '../protocol/ids.ts'
 import type { KeySpan } from '../protocol/scan.ts'
 import {
   decodeWatchQuery,
-  encodeWatchResponse,
   type GroupPosition,
   isWithin,
   LONG_HOLD_MS,
@@ -19,6 +18,7 @@ import type { StateMachine } from '../state/state-machine.ts'
 import { IntervalTree } from '../storage/interval-tree.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, rejected } from './commands.ts'
 import type { Replica } from './replica.ts'
+import { WatchEncoder } from './watch-encoder.ts'
 import { History, type HistoryCopy, type HistoryEntry } from './watch-history.ts'
 
 const WAITING_MAX = 10_000
@@ -115,6 +115,7 @@ export class Watches {
    */
   readonly #matchedUpTo = new Map<GroupId, number>()
   readonly #limiter: TurnLimiter
+  readonly #encoder = new WatchEncoder()
   #refreshedAt = Number.NEGATIVE_INFINITY
   /**
    * The bytes added to all histories since the last `refresh`, as a fraction of
@@ -233,11 +234,12 @@ export class Watches {
   /** Replies as soon as there is something to report, or after `holdMs`. */
   poll(request: WatchQuery, responder: Responder): void {
     if (this.#limiter.waiting >= WAITING_MAX) responder.respond(tooManyWatches())
-    else this.#limiter.run(() => this.#examine(request, responder))
+    else this.#runInTime(responder, () => this.#examine(request, responder))
   }
 
   /** Call a few times a second; `now` is monotonic. */
   tick(now: number): void {
+    this.#encoder.tick()
     if (this.#waiting.size === 0) return
     const unserved = new Set<GroupId>()
     for (const replica of this.#histories.keys()) {
@@ -249,6 +251,12 @@ export class Watches {
       if (waiting.responder.isExpired(now)) this.#remove(waiting)
       else if (this.#isDue(waiting, unserved, now)) this.#complete(waiting)
     }
+  }
+
+  #runInTime(responder: Responder, task: () => void): void {
+    this.#limiter.run(() => {
+      if (!responder.isExpired(this.#options.clock.monotonic())) task()
+    })
   }
 
   #isDue(waiting: PendingWatch, unserved: ReadonlySet<GroupId>, now: number): boolean {
@@ -357,7 +365,7 @@ export class Watches {
     const skipTo = request.positions.map(({ group, after }) =>
       request.bytesMax === 0 ? after : Math.max(after, this.#matchedUpTo.get(group) ?? 0)
     )
-    this.#limiter.run(() => {
+    this.#runInTime(responder, () => {
       const pages = this.#pages(request, skipTo).pages.map((page, i): WatchPage => {
         const { group, after } = request.positions[i] as GroupPosition
         if (this.#isAhead(group, after, requestedAt)) return { ...page, verdict: 'ahead' }
@@ -377,7 +385,7 @@ export class Watches {
       for (const { key, value } of changes) bytes += key.length + (value?.length ?? 0) + 24
     }
     this.#limiter.spend(bytes / POLL_COST.bytes)
-    responder.respond(ok(0, encodeWatchResponse(pages, bytes)))
+    responder.respond(ok(0, this.#encoder.encode(pages, bytes)))
   }
 
   /**

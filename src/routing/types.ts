@@ -290,6 +290,12 @@ export interface RouterOptions {
   readonly onOutOfReach?: (addresses: readonly string[]) => void
 }
 
+/**
+ * Whether an operation may hold `bytes` of results in all. `expectedBytes` estimates the size of
+ * its complete result.
+ */
+export type MayHold = (bytes: number, expectedBytes?: number) => boolean
+
 export interface RequestOptions {
   readonly timeoutMs: number
   readonly trace?: string
@@ -302,4 +308,6 @@ export interface RequestOptions {
    * requests of a transaction or lock: the calls that hold all slots may be waiting for them.
    */
   readonly queues?: boolean
+  /** Reads of several keys consult this as values arrive, and fail if it returns false. */
+  readonly mayHold?: MayHold
 }

@@ -22,7 +22,7 @@ export class S3Handler {
   readonly #logger: Logger
   readonly #authenticator: Authenticator
   readonly #stores = new Stores()
-  readonly #transfers = new Transfers()
+  readonly #transfers = new Transfers('s3')
 
   constructor(backend: Backend, masterKeys: MasterKeys, logger: Logger) {
     this.#backend = backend
@@ -57,7 +57,8 @@ export class S3Handler {
     const store = await this.#stores.open(kv, { prefix, response })
     const transfers = this.#transfers
     const payload = new Payload(request, signatures, this.#receive(raw, response))
-    return await operation({ ...request, store, payload, response, transfers })
+    const budget = this.#backend.output
+    return await operation({ ...request, store, payload, response, transfers, budget })
   }
 
   /**

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { STARTING_BACKEND } from '../http/backend.ts'
 import { Connections } from '../http/connections.ts'
+import { countUnsent } from '../http/output/response-output.ts'
 import { RequestPipeline } from '../http/pipeline.ts'
 import { connectionLimit, type HttpServer, openFilesMax, openServer } from '../http/server.ts'
 import type { Logger } from '../platform/logger.ts'
@@ -29,10 +30,14 @@ const CONNECTION_SHARE = 1 / 4
 export async function startS3Server(options: S3Options): Promise<S3Server> {
   const { host, port, masterKeys, certificates, logger } = options
   let handler = new S3Handler(STARTING_BACKEND, masterKeys, logger)
-  const pipeline = new RequestPipeline()
+  let { output } = STARTING_BACKEND
+  // Listings are large and cannot wait for the output budget, so they run one at a time.
+  const pipeline = new RequestPipeline({
+    readsMax: 1,
+    onWritten: (response) => countUnsent(output, response, 's3')
+  })
   const server = openServer(certificates, (request, response) => {
-    const run = (): void => void handler.handle(request, response)
-    if (!pipeline.enqueue(request, response, run)) request.socket.destroy()
+    pipeline.enqueue(request, response, () => void handler.handle(request, response))
   })
   // Keep Node.js from sending 100 Continue before the request has been checked.
   server.on('checkContinue', (request, response) => server.emit('request', request, response))
@@ -47,6 +52,7 @@ export async function startS3Server(options: S3Options): Promise<S3Server> {
   return {
     url: new URL(`${scheme}://${host.includes(':') ? `[${host}]` : host}:${bound}`),
     serve: (backend) => {
+      output = backend.output
       handler = new S3Handler(backend, masterKeys, logger)
     },
     stop: async (graceMs) => {

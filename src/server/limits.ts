@@ -152,9 +152,13 @@ const MEMORY_FACTOR_MIN = 1 / 8
 export function limitsForMemory(memoryBytes: number): NodeLimits {
   if (memoryBytes >= MEMORY_BYTES_AMPLE) return NODE_LIMITS
   const factor = (memoryBytes - MEMORY_BYTES_FIXED) / (MEMORY_BYTES_AMPLE - MEMORY_BYTES_FIXED)
-  const scaled = NODE_LIMITS.unflushedBytesMax * Math.max(factor, MEMORY_FACTOR_MIN)
-  const outputBytesMax = Math.floor((NODE_LIMITS.outputBytesMax * memoryBytes) / MEMORY_BYTES_AMPLE)
-  return { ...NODE_LIMITS, unflushedBytesMax: Math.floor(scaled), outputBytesMax }
+  const scale = (bytes: number): number => Math.floor(bytes * Math.max(factor, MEMORY_FACTOR_MIN))
+  const { unflushedBytesMax, outputBytesMax } = NODE_LIMITS
+  return {
+    ...NODE_LIMITS,
+    unflushedBytesMax: scale(unflushedBytesMax),
+    outputBytesMax: scale(outputBytesMax)
+  }
 }
 
 /** The initial ClusterSettings of a new cluster. */

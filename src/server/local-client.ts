@@ -22,6 +22,9 @@ const SMALL_FILL_MAX = 1 / 4
  */
 const CALLS_MAX = 10_000
 
+/** A large reply to these requests has a buffer of its own. */
+const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set(['get', 'scan', 'scans'])
+
 type LocalHandler = Pick<LocalNode, 'request' | 'cancel' | 'relayFor'>
 
 /** Whether a request can be queued for `peer` without delaying Raft messages. */
@@ -64,7 +67,8 @@ export class LocalTransport implements RouterTransport, LocalNode {
       request.kind === 'get' ? { ...request, body: new Uint8Array(request.body) } : request
     const respond = (reply: Reply): void => {
       // Copy the body, so that the caller cannot modify the node's cache or shared buffers.
-      const copy = { ...reply, body: new Uint8Array(reply.body) }
+      const isOwn = reply.body.length >= LARGE_BYTES && NEWLY_ENCODED.has(request.kind)
+      const copy = isOwn ? reply : { ...reply, body: new Uint8Array(reply.body) }
       this.#defer(this.#replies, () => onReply(copy))
     }
     this.#defer(this.#requests, () => this.#node.request(own, respond))

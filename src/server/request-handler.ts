@@ -100,7 +100,7 @@ export class RequestHandler implements RequestTracker {
 
   constructor(deps: RequestHandlerDeps) {
     this.#deps = deps
-    this.#pacer = new ReadPacer(deps.timers)
+    this.#pacer = new ReadPacer(deps.host.clock, deps.timers)
     this.#reads = new AdmissionLimiter(this.#now(), REQUEST_BOUNDS)
     this.#scans = new AdmissionLimiter(this.#now(), SCAN_PAGE_BOUNDS)
     this.#mutations = new AdmissionLimiter(this.#now(), REQUEST_BOUNDS)
@@ -207,7 +207,7 @@ export class RequestHandler implements RequestTracker {
     // for a new one.
     const hadWaited = requests?.get(active.id) === active
     if (hadWaited) requests?.delete(active.id)
-    if (active.request.kind === 'get') this.#pacer.spend(body.length)
+    if (active.request.kind === 'get') this.#pacer.onRead(active.request.body, body.length)
     this.#releaseAdmission(active, hadWaited && code === '')
   }
 
@@ -457,9 +457,10 @@ export class RequestHandler implements RequestTracker {
     else if (this.#pacer.waiting >= DEFERRED_READS_MAX) active.respond(overloaded('requests'))
     else {
       this.#releaseAdmission(active, false)
-      this.#pacer.defer(active.from, () => {
+      const run = (): void => {
         if (!this.#deps.host.isStopped && !active.isExpired(this.#now())) runUnlessDamaged(read)
-      })
+      }
+      this.#pacer.defer({ sender: active.from, key: active.request.body, run })
     }
   }
 }

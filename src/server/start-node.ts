@@ -243,6 +243,7 @@ export function createHttpBackend(
     access: server.access,
     inspection: server.inspection.deps,
     nodeId: server.membership.identity.nodeId,
+    output: server.output,
     call: server.call,
     transact: (request, call, done) => runTransaction(context, request, call, done),
     lock: (request, call, done) => locks.acquire(request, call, done),

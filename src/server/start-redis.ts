@@ -33,6 +33,7 @@ export function serveRedis(
       ...options,
       executor,
       access: server.access,
+      output: server.output,
       clock: realClock,
       timers: realTimers,
       measure: measureProcess,

@@ -12,7 +12,7 @@ import { nodeIgnoresHangUp } from '../hang-up.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { isMissingFile } from '../settings.ts'
-import { disablePretenuring, letHeapDouble } from './heap.ts'
+import { disablePretenuring, keepHeapSmall, letHeapDouble } from './heap.ts'
 import { stderrLogger } from './logger.ts'
 import { consoleHint, joinHint, readyHint, type StartedNode } from './next-steps.ts'
 
@@ -68,6 +68,7 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     stopOnSignals(starting, stopping, logger)
     const { node, options } = await starting
     letHeapDouble(memoryLimit())
+    keepHeapSmall(memoryLimit())
     disablePretenuring()
     logger.log('info', 'listening', {
       p2p: node.p2p,

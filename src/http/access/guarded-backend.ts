@@ -83,6 +83,7 @@ function uncheckedMethodsOf(backend: Backend) {
   return {
     access: backend.access,
     nodeId: backend.nodeId,
+    output: backend.output,
     onStopping: () => backend.onStopping(),
     isShedding: () => backend.isShedding(),
     shedMs: (kind, key) => backend.shedMs(kind, key),

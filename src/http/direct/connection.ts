@@ -6,6 +6,7 @@ import { realClock } from '../../platform/system.ts'
 import type { RequestBodies } from '../body.ts'
 import type { Connections } from '../connections.ts'
 import type { HttpMetrics } from '../metrics.ts'
+import type { ResponseOutput } from '../output/response-output.ts'
 import type { RequestPipeline } from '../pipeline.ts'
 import type { ResponseParts } from '../response.ts'
 import { HeadReader, type RequestHead } from './request-head.ts'
@@ -125,17 +126,17 @@ class DirectConnection {
     metrics.inFlight++
     pipeline.setDirect(socket, true)
     connections.markUsed(socket)
-    const cancel = routes.run(call, (response) => {
+    const cancel = routes.run(call, (response, output) => {
       if (this.#call !== call) return
       bodies.release(bodyBytes)
       metrics.recordDirect(call.path, socket.writable ? response : undefined, startedAt)
-      this.#finish(response)
+      this.#finish(response, output)
     })
     if (this.#call === call) this.#cancel = cancel
     return true
   }
 
-  #finish(response: ResponseParts): void {
+  #finish(response: ResponseParts, output: ResponseOutput | undefined): void {
     const { pipeline, server } = this.#deps
     const socket = this.#socket
     this.#call = undefined
@@ -143,6 +144,8 @@ class DirectConnection {
     pipeline.setDirect(socket, false)
     if (!socket.writable) return
     writeResponse(socket, response, server.keepAliveTimeout)
+    if (socket.writableLength === 0) output?.end()
+    else if (output !== undefined) socket.write('', () => output.end())
     if (this.#hasEnded) this.#parser.onEnd()
     if (this.#isPaused) socket.resume()
     this.#isPaused = false

@@ -9,9 +9,16 @@ import { API } from '../api/table.ts'
 import type { Backend } from '../backend.ts'
 import { BadRequest } from '../bad-request.ts'
 import { LEADER_OVERLOADED } from '../load-shedding.ts'
+import { BudgetedRead } from '../output/budgeted-read.ts'
+import type { ResponseOutput } from '../output/response-output.ts'
 import { internalPath, requestReader } from '../request.ts'
 import { failureResponse, internalFailure, type ResponseParts } from '../response.ts'
-import { isPart, recordResponse, writeResultResponse } from '../routes/key-responses.ts'
+import {
+  heldBytesOf,
+  isPart,
+  recordResponse,
+  writeResultResponse
+} from '../routes/key-responses.ts'
 import { conditionOf } from '../routes/keys.ts'
 import { firstToken } from '../session-token.ts'
 import { newTraceId, parseTraceId, TRACE_HEADER } from '../tracing.ts'
@@ -32,6 +39,7 @@ interface KeyRequest {
 
 export interface DirectCall extends KeyRequest {
   readonly backend: Backend
+  readonly socket: Socket
   readonly head: RequestHead
 }
 
@@ -67,18 +75,25 @@ export class DirectRoutes {
     if (request === undefined) return undefined
     const backend = this.#authorize(socket, head.headers, head.url)
     const { path, operation, timeoutMs } = request
-    return backend && { path, operation, timeoutMs, backend, head }
+    return backend && { path, operation, timeoutMs, backend, socket, head }
   }
 
-  /** Calls `done` once: possibly synchronously, and also after cancellation. */
-  run(call: DirectCall, done: (response: ResponseParts) => void): Cancel | undefined {
-    const { backend, operation, timeoutMs, head } = call
+  /**
+   * Calls `done` once: possibly synchronously, and also after cancellation. If it gets an `output`,
+   * it must end that when the response has been sent.
+   */
+  run(
+    call: DirectCall,
+    done: (response: ResponseParts, output?: ResponseOutput) => void
+  ): Cancel | undefined {
+    const { backend, operation, timeoutMs, head, socket } = call
+    let read: BudgetedRead<CallOutcome> | undefined
     let trace = parseTraceId(head.headers)
     if (trace === '' && this.#verbose) trace = newTraceId()
     const finish = (outcome: CallOutcome): void => {
       const response = responseOf(call, outcome)
       if (trace !== '') response.headers[TRACE_HEADER] = trace
-      done(response)
+      done(response, read?.output)
     }
     // Reject early if the key's leader is overloaded. With a query string, leave that to the
     // router, because the query may allow a read from a follower.
@@ -89,7 +104,22 @@ export class DirectRoutes {
       return undefined
     }
     try {
-      return backend.call(operation, { timeoutMs, trace, admitted }, finish)
+      if (operation.kind !== 'get')
+        return backend.call(operation, { timeoutMs, trace, admitted }, finish)
+      read = new BudgetedRead(
+        { budget: backend.output, socket },
+        {
+          timeoutMs,
+          start: (remainingMs, mayHold, end) =>
+            backend.call(operation, { timeoutMs: remainingMs, trace, admitted }, (outcome) => {
+              mayHold(heldBytesOf(outcome, head.headers['if-none-match']))
+              end(outcome)
+            }),
+          done: finish,
+          fail: (failed) => finish({ ok: false, failure: failed })
+        }
+      )
+      return read.start()
     } catch (error) {
       trace ||= newTraceId()
       finish({ ok: false, failure: internalFailure(this.#logger, head.method, trace, error) })

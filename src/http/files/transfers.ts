@@ -5,9 +5,12 @@ import {
   openVersion,
   UnsatisfiableRangeError
 } from '../../files/download.ts'
-import type { FileRecord } from '../../files/layout.ts'
+import { CHUNK_BYTES, type FileRecord } from '../../files/layout.ts'
 import type { Store } from '../../files/store.ts'
+import type { Cancel } from '../../platform/clock.ts'
+import type { OutputBudget, OutputKind } from '../../platform/output-budget.ts'
 import { errorOf, failure } from '../../protocol/errors.ts'
+import { ResponseOutput, targetOf } from '../output/response-output.ts'
 import { evaluateConditions, rangeOf } from './conditions.ts'
 import { DISCONNECTED } from './stores.ts'
 import { uploading } from './uploading.ts'
@@ -28,6 +31,7 @@ const SANDBOX = 'sandbox allow-same-origin allow-downloads'
 
 export interface FileResponse {
   readonly store: Store
+  readonly budget: OutputBudget
   readonly path: string
   readonly record: FileRecord
   /** If given, this range is sent instead of the one in the Range header. */
@@ -38,7 +42,12 @@ export interface FileResponse {
 
 /** Moves files between a store and the connections of one listener, in bounded memory. */
 export class Transfers {
+  readonly #kind: OutputKind
   #active = 0
+
+  constructor(kind: OutputKind) {
+    this.#kind = kind
+  }
 
   /** Yields the request body. If the consumer stops early, a response can still be sent. */
   async *receive(request: IncomingMessage): AsyncGenerator<Uint8Array> {
@@ -67,16 +76,25 @@ export class Transfers {
    * destroy the response, so that the client notices that the file is incomplete.
    */
   async send(response: ServerResponse, file: FileResponse): Promise<void> {
-    const { store, path, record } = file
+    const { store, path, record, budget } = file
     const { status, range, headers } = planResponse(response, file)
     if (status !== 304 && response.req.method !== 'HEAD') {
       response.strictContentLength = true
+      const output = ResponseOutput.of({ ...targetOf(budget, response), kind: this.#kind })
+      await untilEnd(output, (resolve) => output.whenFirst(resolve))
+      // Chunks are reserved, read and sent in the same order.
+      const releases: Cancel[] = []
+      const reserveChunk = async (): Promise<void> => {
+        releases.push(await reserve(output, Math.min(CHUNK_BYTES, record.size)))
+      }
       await this.run(range.end - range.start, async () => {
+        const version = openVersion(store, path, record)
         // Send the headers only once the first chunk is read, so that most failures get an error
         // status.
-        for await (const piece of download(store, openVersion(store, path, record), range)) {
+        for await (const piece of download(store, version, range, reserveChunk)) {
           if (!response.headersSent) response.writeHead(status, headers)
           if (!response.write(piece)) await drained(response)
+          releases.shift()?.()
         }
       })
     }
@@ -106,6 +124,31 @@ export class Transfers {
     this.#active++
     return () => void this.#active--
   }
+}
+
+async function reserve(output: ResponseOutput, bytes: number): Promise<Cancel> {
+  return (
+    output.tryReserve(bytes) ??
+    (await untilEnd<Cancel>(output, (resolve) => output.wait(bytes, resolve)))
+  )
+}
+
+/** Resolves when `start` calls back, and rejects if the connection closes first. */
+function untilEnd<T = void>(
+  output: ResponseOutput,
+  start: (resolve: (value: T) => void) => void
+): Promise<T> {
+  return new Promise((resolve, reject) => {
+    let isResolved = false
+    const stop = output.onEnd(() => {
+      if (!isResolved) reject(errorOf(DISCONNECTED))
+    })
+    start((value) => {
+      isResolved = true
+      stop()
+      resolve(value)
+    })
+  })
 }
 
 function planResponse(response: ServerResponse, file: FileResponse) {

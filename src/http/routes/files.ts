@@ -31,7 +31,7 @@ export class FileRoutes {
   readonly #backend: BackendOf
   readonly #logger: Logger
   readonly #stores = new Stores()
-  readonly #transfers = new Transfers()
+  readonly #transfers = new Transfers('http')
 
   constructor(backend: BackendOf, logger: Logger) {
     this.#backend = backend
@@ -69,7 +69,8 @@ export class FileRoutes {
     }
     const common = reply.getHeaders() as Record<string, string>
     const headers = { ...common, 'cache-control': record.headers?.['cache-control'] ?? 'no-cache' }
-    await this.#transfers.send(reply.raw, { store, path, record, headers })
+    const budget = this.#backend(request).output
+    await this.#transfers.send(reply.raw, { store, path, record, headers, budget })
   }
 
   async #put(request: FastifyRequest, reply: FastifyReply): Promise<void> {

@@ -4,6 +4,7 @@ import { failure } from '../../protocol/errors.ts'
 import type { DataOperation } from '../../protocol/key-operation.ts'
 import type { ReadRecord } from '../../protocol/read.ts'
 import type { KeyResult } from '../../protocol/result.ts'
+import type { CallOutcome } from '../../routing/types.ts'
 import { conflict, failureResponse, type ResponseParts, revisionHeaders } from '../response.ts'
 
 const NO_SUCH_KEY = failure('not_found', 'the key does not exist')
@@ -28,6 +29,14 @@ export function recordResponse(
   else if (attributes?.pageSet !== undefined) headers['keymesh-value-type'] = 'redis'
   headers['content-type'] = 'application/octet-stream'
   return ok(headers, Buffer.from(value.buffer, value.byteOffset, value.length))
+}
+
+/** The bytes of the value that the response to a `get` holds until it has been sent. */
+export function heldBytesOf(outcome: CallOutcome, ifNoneMatch: string | undefined): number {
+  const record = outcome.ok && outcome.kind === 'get' ? outcome.record : undefined
+  if (record === undefined) return 0
+  const isNotModified = ifNoneMatch !== undefined && matchesRevision(ifNoneMatch, record.revision)
+  return isNotModified ? 0 : record.value.length
 }
 
 interface Part {

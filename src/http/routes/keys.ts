@@ -27,13 +27,15 @@ import {
 } from '../idempotency.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { isAdmitted } from '../load-shedding.ts'
+import { BudgetedRead } from '../output/budgeted-read.ts'
+import { targetOf } from '../output/response-output.ts'
 import { keyRequestReader } from '../request.ts'
 import { advanceSession, readSession, runCancellable, send, sendError } from '../response.ts'
 import { hideExpired, inSession, sessionHeaders } from '../session-token.ts'
 import { type Change, runChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 import { decodeHeaderKey } from '../url-keys.ts'
-import { partOf, recordResponse, writeResultResponse } from './key-responses.ts'
+import { heldBytesOf, partOf, recordResponse, writeResultResponse } from './key-responses.ts'
 
 const READERS = {
   get: keyRequestReader(API.get),
@@ -252,8 +254,21 @@ export class KeyRoutes {
     const { request } = reply
     const options = { timeoutMs, trace: traceOf(request), admitted: isAdmitted(request.raw) }
     const sessionCall = inSession(operation, session.state, session.cluster)
+    const read = (finish: OnDone): Cancel =>
+      new BudgetedRead<CallOutcome>(targetOf(backend.output, reply.raw), {
+        timeoutMs,
+        start: (remainingMs, mayHold, end) =>
+          backend.call(sessionCall.operation, { ...options, timeoutMs: remainingMs }, (outcome) => {
+            mayHold(heldBytesOf(outcome, request.headers['if-none-match']))
+            end(outcome)
+          }),
+        done: finish,
+        fail: (failed) => finish({ ok: false, failure: failed })
+      }).start()
     const begin = (finish: OnDone): Cancel =>
-      start?.(finish) ?? backend.call(sessionCall.operation, options, finish)
+      request.method === 'GET'
+        ? read(finish)
+        : (start?.(finish) ?? backend.call(sessionCall.operation, options, finish))
     runCancellable(reply, begin, (outcome) => {
       reply.headers(sessionHeaders(operation, outcome, session))
       done(hideExpired(outcome, sessionCall.observedExpiry))

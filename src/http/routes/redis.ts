@@ -1,16 +1,19 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { realClock, realTimers, systemRandom } from '../../platform/system.ts'
-import { failure } from '../../protocol/errors.ts'
+import { type Failure, failure } from '../../protocol/errors.ts'
 import { toByteString } from '../../redis/engine/byte-string.ts'
 import { DATABASES } from '../../redis/engine/rows.ts'
 import type { RemoteRedis } from '../../redis/remote-call.ts'
-import type { ValueOutcome, ValuePage } from '../../redis/value-reader.ts'
+import type { ValuePage } from '../../redis/value-reader.ts'
+import type { MayHold } from '../../routing/types.ts'
 import { API } from '../api/table.ts'
 import type { Backend } from '../backend.ts'
 import { BadRequest } from '../bad-request.ts'
 import { redisJson } from '../json-bytes.ts'
+import { BudgetedRead } from '../output/budgeted-read.ts'
+import { targetOf } from '../output/response-output.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
-import { sendError } from '../response.ts'
+import { failureResponse, type ResponseParts, send } from '../response.ts'
 import { traceOf } from '../tracing.ts'
 import { decodeUrlKey } from '../url-keys.ts'
 
@@ -36,12 +39,25 @@ export async function getRedisValue(
   // Import on first use, so that a node that serves no Redis keys never loads the Redis modules.
   const { readValue } = await import('../../redis/value-reader.ts')
   const remote = remotes.get(backend) ?? (await openRemote(backend))
-  const outcome = await new Promise<ValueOutcome>((resolve) =>
-    readValue(remote, { database, key, ...part }, { timeoutMs, trace: traceOf(request) }, resolve)
-  )
-  if (!outcome.ok) sendError(reply, outcome.failure)
-  else if (outcome.value !== undefined) sendPage(reply, outcome.value, cursor !== undefined)
-  else sendError(reply, failure('not_found', `the key does not exist in database ${database}`))
+  const trace = traceOf(request)
+  const missing = failure('not_found', `the key does not exist in database ${database}`)
+  const start = (remainingMs: number, mayHold: MayHold, end: (response: ResponseParts) => void) => {
+    readValue(remote, { database, key, ...part }, { timeoutMs: remainingMs, trace }, (outcome) => {
+      if (!outcome.ok) end(failureResponse(outcome.failure))
+      else if (outcome.value === undefined) end(failureResponse(missing))
+      else {
+        const response = pageResponse(outcome.value, cursor !== undefined)
+        mayHold(response.body.length)
+        end(response)
+      }
+    })
+    return () => {}
+  }
+  const response = await new Promise<ResponseParts>((done) => {
+    const fail = (failed: Failure): void => done(failureResponse(failed))
+    new BudgetedRead(targetOf(backend.output, reply.raw), { timeoutMs, start, done, fail }).start()
+  })
+  send(reply, response)
   await reply
 }
 
@@ -60,12 +76,21 @@ async function openRemote(backend: Backend): Promise<RemoteRedis> {
   return remote
 }
 
-function sendPage(reply: FastifyReply, { entry, cursor }: ValuePage, isPaged: boolean): void {
+function pageResponse({ entry, cursor }: ValuePage, isPaged: boolean) {
   const { type, value, expiresIn } = entry
-  reply.headers({ 'keymesh-redis-type': type, 'x-content-type-options': 'nosniff' })
-  if (expiresIn !== undefined) reply.header('keymesh-expires-in', expiresIn)
-  if (isPaged) reply.type(JSON_TYPE).send(redisJson({ type, value, cursor }))
-  else if (type !== 'string') reply.type(JSON_TYPE).send(redisJson(value))
-  else if (typeof value === 'string') reply.type('text/plain; charset=utf-8').send(value)
-  else reply.type('application/octet-stream').send(Buffer.from(value))
+  const headers: Record<string, string> = {
+    'keymesh-redis-type': type,
+    'x-content-type-options': 'nosniff',
+    'content-type': JSON_TYPE
+  }
+  if (expiresIn !== undefined) headers['keymesh-expires-in'] = String(expiresIn)
+  let body: Buffer
+  if (isPaged) body = Buffer.from(redisJson({ type, value, cursor }))
+  else if (type !== 'string') body = Buffer.from(redisJson(value))
+  else {
+    const isText = typeof value === 'string'
+    headers['content-type'] = isText ? 'text/plain; charset=utf-8' : 'application/octet-stream'
+    body = Buffer.from(value)
+  }
+  return { status: 200, code: undefined, headers, body } satisfies ResponseParts
 }

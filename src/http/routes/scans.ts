@@ -1,9 +1,10 @@
 import { Buffer } from 'node:buffer'
+import type { Readable } from 'node:stream'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { deleteRangeAction } from '../../auth/rules.ts'
 import { groupsOf, type KeyRange } from '../../client/arguments.ts'
 import { deleteRange } from '../../operations/delete-range.ts'
-import { PAGES_IN_FLIGHT_MAX } from '../../operations/scan.ts'
+import { PAGES_IN_FLIGHT_MAX, type ScanContext } from '../../operations/scan.ts'
 import { type MergedPage, scanPage } from '../../operations/scan-page.ts'
 import type { Cancel } from '../../platform/clock.ts'
 import { realClock, realTimers } from '../../platform/system.ts'
@@ -12,6 +13,7 @@ import type { GroupId } from '../../protocol/ids.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../protocol/limits.ts'
 import { isKnownExpired } from '../../protocol/read.ts'
 import { type KeySpan, keyAfter, type ScanEntry } from '../../protocol/scan.ts'
+import type { CallOutcome, MayHold } from '../../routing/types.ts'
 import { loginOf } from '../access/credentials.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
@@ -20,6 +22,9 @@ import { type Backend, NO_MAP } from '../backend.ts'
 import { BadRequest } from '../bad-request.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
+import { BudgetedRead } from '../output/budgeted-read.ts'
+import { jsonSizeOf, jsonStream } from '../output/json-stream.ts'
+import { ResponseOutput, targetOf } from '../output/response-output.ts'
 import { encodeCursor, rangeOf, remainingSpan } from '../ranges.ts'
 import { requestReader } from '../request.ts'
 import { advanceSession, readSession, runCancellable, sendError } from '../response.ts'
@@ -34,6 +39,9 @@ const PAGE_BYTES_MAX = 4 * 1024 * 1024
 /** The part of PAGE_BYTES_MAX that is reserved for the enclosing JSON object and the cursor. */
 const ENVELOPE_BYTES = 8 * 1024
 
+/** A page with a larger value is serialized as the client reads it. */
+const STREAMED_VALUE_BYTES_MIN = 64 * 1024
+
 const READERS = {
   scan: requestReader(API.scan),
   deleteRange: requestReader(API.deleteRange)
@@ -43,6 +51,8 @@ const BUSY = failure(
   'the scan timed out waiting for other large scans on this node; retry later or with a ' +
     'longer timeout'
 )
+
+const NOT_HELD = { ok: false, failure: failure('too_large', 'the page does not fit now') } as const
 
 /** How much each scanned group adds to the default timeout. An idle node needs under 1 ms. */
 const TIMEOUT_MS_PER_GROUP = 5
@@ -94,10 +104,9 @@ export class ScanRoutes {
       : { readOptions: { consistency }, observedExpiry: undefined }
     const scan = { groups, span, reverse, keysOnly, limit, ...readOptions }
     const { timeout = defaultTimeoutMs(groups.length) } = query
-    const options = { timeoutMs: timeout, trace: traceOf(request) }
     runCancellable<MergedPage>(
       reply,
-      (finish) => this.#scan(backend, scan, options, finish),
+      (finish) => this.#scanWithinBudget(reply, scan, timeout, finish),
       (page) => {
         if (!page.ok) {
           sendError(reply, page.failure)
@@ -111,7 +120,8 @@ export class ScanRoutes {
         const entries = page.entries.filter(
           (entry) => observedExpiry === undefined || !isKnownExpired(entry, observedExpiry)
         )
-        const body = encodePage({ ...page, entries }, { reverse, keysOnly, encoding })
+        const output = ResponseOutput.of(targetOf(backend.output, reply.raw))
+        const body = encodePage({ ...page, entries }, { reverse, keysOnly, encoding }, output)
         reply.type('application/json; charset=utf-8').send(body)
       }
     )
@@ -147,18 +157,36 @@ export class ScanRoutes {
     serveChange(reply, backend, { idempotency, run }, options)
   }
 
+  #scanWithinBudget(
+    { request, raw }: FastifyReply,
+    scan: Parameters<typeof scanPage>[1],
+    timeoutMs: number,
+    finish: (page: MergedPage) => void
+  ): Cancel {
+    const backend = this.#backend(request)
+    const trace = traceOf(request)
+    return new BudgetedRead<MergedPage>(targetOf(backend.output, raw), {
+      timeoutMs,
+      start: (remainingMs, mayHold, end) => {
+        const context = countingContext(backend, scan.groups.length, mayHold)
+        return this.#scan(context, scan, { timeoutMs: remainingMs, trace }, end)
+      },
+      done: finish,
+      fail: (failed) => finish({ ok: false, failure: failed })
+    }).start()
+  }
+
   #scan(
-    backend: Backend,
+    context: ScanContext,
     scan: Parameters<typeof scanPage>[1],
     options: Parameters<typeof scanPage>[2],
     finish: (page: MergedPage) => void
   ): Cancel {
-    if (scan.groups.length <= PAGES_IN_FLIGHT_MAX)
-      return scanPage(contextOf(backend), scan, options, finish)
+    if (scan.groups.length <= PAGES_IN_FLIGHT_MAX) return scanPage(context, scan, options, finish)
     return this.#slots.acquire(
       options.timeoutMs,
       (timeoutMs, done) =>
-        scanPage(contextOf(backend), scan, { ...options, timeoutMs }, (page) => {
+        scanPage(context, scan, { ...options, timeoutMs }, (page) => {
           done()
           finish(page)
         }),
@@ -171,37 +199,72 @@ function contextOf(backend: Backend) {
   return { call: backend.call.bind(backend), clock: realClock, timers: realTimers }
 }
 
+/** Reports the size of the latest pages of all groups, and fails a page that may not be held. */
+function countingContext(backend: Backend, groups: number, mayHold: MayHold): ScanContext {
+  const pageBytes = new Map<GroupId, number>()
+  let bytes = 0
+  const isHeld = (outcome: CallOutcome): boolean => {
+    if (!outcome.ok || outcome.kind !== 'scan') return true
+    let size = 0
+    for (const { key, value } of outcome.page.entries) size += key.length + value.length
+    bytes += size - (pageBytes.get(outcome.group) ?? 0)
+    pageBytes.set(outcome.group, size)
+    return mayHold(bytes, (bytes / pageBytes.size) * groups)
+  }
+  return {
+    ...contextOf(backend),
+    call: (operation, options, done) =>
+      backend.call(operation, options, (outcome) => done(isHeld(outcome) ? outcome : NOT_HELD))
+  }
+}
+
 function groupsIn(backend: Backend, range: KeyRange): readonly GroupId[] | undefined {
   const partitions = backend.map()?.settings.partitions
   return partitions === undefined ? undefined : groupsOf(range, partitions)
 }
 
-function encodePage({ entries, rest }: Page, format: PageFormat): Buffer {
-  const texts: string[] = []
+/** Also sets the reservation of `output` to what the result holds. */
+function encodePage(page: Page, format: PageFormat, output: ResponseOutput): Buffer | Readable {
+  const isStreamed = page.entries.some(({ value }) => value.length > STREAMED_VALUE_BYTES_MIN)
+  const entries: unknown[] = []
   let bytes = ENVELOPE_BYTES
-  let remaining: KeySpan | undefined = rest
-  for (const entry of entries) {
-    const text = JSON.stringify(jsonEntry(entry, format))
-    bytes += Buffer.byteLength(text) + 1
-    if (bytes > PAGE_BYTES_MAX && texts.length > 0) {
+  let remaining: KeySpan | undefined = page.rest
+  // A value is a view of the reply that it came in, and keeps all of that in memory.
+  const replies = new Set<ArrayBufferLike>()
+  for (const entry of page.entries) {
+    const json = jsonEntry(entry, format, isStreamed ? (value) => value : jsonBytes)
+    const text = isStreamed ? undefined : JSON.stringify(json)
+    bytes += (text === undefined ? jsonSizeOf(json) : Buffer.byteLength(text)) + 1
+    if (bytes > PAGE_BYTES_MAX && entries.length > 0) {
       const { key } = entry
       // The next page begins at `key`. A forward cursor uses `start`, and a reverse cursor `end`.
       remaining = { start: key, end: keyAfter(key) }
       break
     }
-    texts.push(text)
+    entries.push(text ?? json)
+    if (isStreamed) replies.add(entry.value.buffer)
   }
-  const cursorField =
-    remaining === undefined ? '' : `,"cursor":"${encodeCursor(remaining, format.reverse)}"`
-  return Buffer.from(`{"entries":[${texts.join(',')}]${cursorField}}`)
+  const cursor = remaining === undefined ? undefined : encodeCursor(remaining, format.reverse)
+  if (isStreamed) {
+    output.resize([...replies].reduce((sum, { byteLength }) => sum + byteLength, 0))
+    return jsonStream(cursor === undefined ? { entries } : { entries, cursor })
+  }
+  const cursorField = cursor === undefined ? '' : `,"cursor":"${cursor}"`
+  const body = Buffer.from(`{"entries":[${entries.join(',')}]${cursorField}}`)
+  output.resize(body.length)
+  return body
 }
 
-function jsonEntry(entry: ScanEntry, { keysOnly, encoding }: PageFormat): object {
+function jsonEntry(
+  entry: ScanEntry,
+  { keysOnly, encoding }: PageFormat,
+  encode: (value: Uint8Array) => unknown
+): object {
   const { key, value, revision, expiresInMs } = entry
   const name = encoding === undefined ? jsonBytes(key) : Buffer.from(key).toString('base64url')
   return {
     key: name,
-    ...(keysOnly ? {} : { value: jsonBytes(value) }),
+    ...(keysOnly ? {} : { value: encode(value) }),
     revision,
     ...(expiresInMs === undefined ? {} : { expiresIn: expiresInMs })
   }

@@ -9,13 +9,17 @@ import {
   parseTransactionId,
   type TransactionRef
 } from '../../protocol/transaction.ts'
-import type { ObservedGroup } from '../../routing/types.ts'
+import type { MayHold, ObservedGroup } from '../../routing/types.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import type { Backend } from '../backend.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
 import { digestOfTransaction, readIdempotencyKey, transactIdempotent } from '../idempotency.ts'
+import { jsonBytes } from '../json-bytes.ts'
+import { BudgetedRead } from '../output/budgeted-read.ts'
+import { jsonStream } from '../output/json-stream.ts'
+import { type OutputTarget, ResponseOutput, targetOf } from '../output/response-output.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
 import {
   advanceSession,
@@ -33,6 +37,11 @@ import {
 } from '../transaction-json.ts'
 
 const READERS = { txn: requestReader(API.txn), txnState: requestReader(API.txnState) } as const
+
+/** With more bytes of values, the response is serialized as the client reads it. */
+const STREAMED_BYTES_MIN = 256 * 1024
+
+type OnOutcome = (outcome: TransactionOutcome) => void
 
 const UNEXPECTED_RESULT = 'the partition returned an unexpected result for a transaction'
 
@@ -55,13 +64,23 @@ export class TransactionRoutes {
       const transaction = readTransaction(body, query.encoding)
       const backend = this.#backend(request)
       const session = readSession(reply, backend)
-      const options = { timeoutMs: remainingMs, trace: traceOf(request) }
-      const run = (finish: (outcome: TransactionOutcome) => void): Cancel => {
-        if (idempotencyKey === undefined) return backend.transact(transaction, options, finish)
+      const trace = traceOf(request)
+      const start = (timeoutMs: number, mayHold: MayHold, end: OnOutcome): Cancel => {
+        const options = { timeoutMs, trace, mayHold }
+        if (idempotencyKey === undefined) return backend.transact(transaction, options, end)
         const digest = digestOfTransaction(transaction)
-        return transactIdempotent(backend, { transaction, idempotencyKey, digest }, options, finish)
+        return transactIdempotent(backend, { transaction, idempotencyKey, digest }, options, end)
       }
-      runCancellable(reply, run, (outcome) => sendOutcome(reply, outcome, session))
+      const target = targetOf(backend.output, reply.raw)
+      const run = (finish: OnOutcome): Cancel =>
+        new BudgetedRead(target, {
+          timeoutMs: remainingMs,
+          start,
+          mayHaveWritten: (outcome) => outcome.ok || outcome.failure.outcome !== 'not_applied',
+          done: finish,
+          fail: (failed) => finish({ ok: false, failure: failed, id: undefined })
+        }).start()
+      runCancellable(reply, run, (outcome) => sendOutcome(reply, outcome, session, target))
     })
   }
 
@@ -87,20 +106,34 @@ export class TransactionRoutes {
   }
 }
 
-function sendOutcome(reply: FastifyReply, outcome: TransactionOutcome, session: HttpSession): void {
+function sendOutcome(
+  reply: FastifyReply,
+  outcome: TransactionOutcome,
+  session: HttpSession,
+  target: OutputTarget
+): void {
   if (!outcome.ok) {
     const { failure: failed, id, groups = [] } = outcome
     advanceSession(reply, session, groups)
     sendError(reply, failed, failed.outcome === 'unknown' ? id : undefined)
     return
   }
-  const json = jsonOutcome(outcome)
+  let valueBytes = 0
+  for (const result of outcome.results)
+    if (result.type === 'got') valueBytes += result.record?.value.length ?? 0
+  const isStreamed = valueBytes > STREAMED_BYTES_MIN
+  const json = jsonOutcome(outcome, isStreamed ? (value) => value : jsonBytes)
   if (json === undefined) {
     sendError(reply, failure('internal', UNEXPECTED_RESULT, 'unknown'), outcome.id)
     return
   }
   advanceSession(reply, session, outcome.groups)
-  reply.send(json)
+  if (!isStreamed) {
+    reply.send(json)
+    return
+  }
+  ResponseOutput.of(target).growTo(valueBytes)
+  reply.type('application/json; charset=utf-8').send(jsonStream(json))
 }
 
 function readTransactionId(text: string): TransactionRef {

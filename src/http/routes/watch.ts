@@ -1,8 +1,8 @@
-import { Buffer } from 'node:buffer'
 import type { ServerResponse } from 'node:http'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { groupsOf } from '../../client/arguments.ts'
-import type { OpenWatch, WatchItem, WatchSpec } from '../../operations/watcher.ts'
+import type { PollSender } from '../../operations/watch-polls.ts'
+import type { OpenWatch, WatchSpec } from '../../operations/watcher.ts'
 import type { Cancel } from '../../platform/clock.ts'
 import { realTimers } from '../../platform/system.ts'
 import { type Failure, failure } from '../../protocol/errors.ts'
@@ -13,8 +13,11 @@ import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
 import { probeOnHalfClose } from '../half-close.ts'
-import { jsonBytes } from '../json-bytes.ts'
 import { recordErrorCode } from '../metrics.ts'
+import { ResponseOutput, targetOf } from '../output/response-output.ts'
+import { SharedPolls } from '../output/shared-polls.ts'
+import { formatEvent } from '../output/watch-events.ts'
+import { WatchOutput } from '../output/watch-output.ts'
 import { rangeOf } from '../ranges.ts'
 import { requestReader } from '../request.ts'
 import { errorResponseOf, sendError } from '../response.ts'
@@ -45,6 +48,7 @@ const read = requestReader(API.watch)
 export class WatchRoutes {
   readonly #backend: BackendOf
   readonly #streams = new Set<EventStream>()
+  readonly #polls = new SharedPolls(realTimers)
   #isClosed = false
 
   constructor(backend: BackendOf) {
@@ -63,7 +67,12 @@ export class WatchRoutes {
     }
     const stream = new EventStream(reply, {
       encoding,
-      watch: (onUpdate) => this.#backend(request).watch(spec, onUpdate, traceOf(request)),
+      output: () => ResponseOutput.of(targetOf(this.#backend(request).output, reply.raw)),
+      watch: (sendWithinBudget, onUpdate) => {
+        const sendPoll: PollSender = (poll, send, done) =>
+          sendWithinBudget(poll, (each, finish) => this.#polls.send(each, send, finish), done)
+        return this.#backend(request).watch({ ...spec, sendPoll }, onUpdate, traceOf(request))
+      },
       onEnd: () => this.#streams.delete(stream)
     })
     if (this.#isClosed) stream.end()
@@ -89,8 +98,9 @@ export class WatchRoutes {
 
 interface EventStreamOptions {
   readonly encoding: Encoding
+  readonly output: () => ResponseOutput
   /** Returns undefined while the node is starting. */
-  readonly watch: (onUpdate: () => void) => OpenWatch | undefined
+  readonly watch: (sendPoll: PollSender, onUpdate: () => void) => OpenWatch | undefined
   readonly onEnd: () => void
 }
 
@@ -98,6 +108,7 @@ class EventStream {
   readonly #reply: FastifyReply
   readonly #response: ServerResponse
   readonly #options: EventStreamOptions
+  readonly #output: WatchOutput
   #watcher: OpenWatch | undefined
   #stopTimer: Cancel = () => {}
   #headersSent = false
@@ -109,6 +120,7 @@ class EventStream {
     this.#reply = reply
     this.#response = reply.raw
     this.#options = options
+    this.#output = new WatchOutput(options.output, reply.raw)
   }
 
   begin(): void {
@@ -119,13 +131,20 @@ class EventStream {
       if (this.#isStalled) this.#response.destroy()
     })
     probeOnHalfClose(this.#response, () => {
-      if (!this.#isClosed && !this.#response.writableNeedDrain) this.#write(':\n\n')
+      if (!this.#isClosed && !this.#isBackpressured()) this.#write(':\n\n')
     })
-    this.#start()
+    // A pipelined watch could not send its changes, so it starts after the earlier responses.
+    if (this.#response.socket !== null) this.#start()
+    else {
+      const output = this.#options.output()
+      output.onEnd(() => this.#close())
+      output.whenFirst(() => this.#start())
+    }
   }
 
   #start(): void {
-    const watcher = this.#options.watch(() => this.flush())
+    if (this.#isClosed) return
+    const watcher = this.#options.watch(this.#output.send, () => this.flush())
     this.#watcher = watcher
     if (watcher === undefined) this.#retryLater()
     else {
@@ -144,21 +163,38 @@ class EventStream {
 
   flush(): void {
     const watcher = this.#watcher
-    if (watcher === undefined || this.#isClosed || this.#isBackpressured()) return
-    let text = ''
-    for (let item = watcher.take(); item !== undefined; item = watcher.take()) {
-      this.#hasSentEvent = true
-      text += formatEvent(item, this.#options.encoding)
-      if (text.length < CHUNK_CHARACTERS) continue
-      this.#write(text)
-      text = ''
-      if (this.#isBackpressured()) return
-    }
-    if (text !== '') this.#write(text)
+    if (watcher === undefined || this.#isClosed) return
+    const isComplete = !this.#isBackpressured() && this.#writeEvents(watcher)
+    this.#output.countUnsent()
+    if (!isComplete) return
     const failed = watcher.failure
     if (failed === undefined) return
     if (!this.#hasSentEvent && TRANSIENT_CODES.has(failed.code)) this.#retryLater()
     else this.fail(failed)
+  }
+
+  /** Returns false if it had to stop before the last event. */
+  #writeEvents(watcher: OpenWatch): boolean {
+    let text = ''
+    for (let item = watcher.take(); item !== undefined; item = watcher.take()) {
+      this.#hasSentEvent = true
+      const [head, data] = formatEvent(item, this.#options.encoding)
+      if (item.type === 'change') this.#output.onTaken(item.change)
+      if (typeof data !== 'string') {
+        this.#write(text + head)
+        this.#output.writeLarge(data, () => this.flush())
+        this.#startStallTimeout()
+        return false
+      }
+      text += head + data
+      if (text.length < CHUNK_CHARACTERS) continue
+      this.#write(text)
+      text = ''
+      if (this.#isBackpressured()) return false
+    }
+    this.#output.onTaken(undefined)
+    if (text !== '') this.#write(text)
+    return true
   }
 
   /**
@@ -182,16 +218,19 @@ class EventStream {
     if (this.#isClosed) return
     this.#sendHeaders()
     this.#close()
-    this.#response.end()
+    this.#output.end()
   }
 
   #isBackpressured(): boolean {
-    if (!this.#response.writableNeedDrain) return false
-    if (!this.#isStalled) {
-      this.#isStalled = true
-      this.#response.setTimeout(STALLED_MS_MAX)
-    }
+    if (!this.#response.writableNeedDrain && !this.#output.isInEvent) return false
+    this.#startStallTimeout()
     return true
+  }
+
+  #startStallTimeout(): void {
+    if (this.#isStalled) return
+    this.#isStalled = true
+    this.#response.setTimeout(STALLED_MS_MAX)
   }
 
   #write(text: string): void {
@@ -245,18 +284,4 @@ function watchTarget(
   }
   const range = rangeOf({ prefix: prefix ?? '' }, encoding)
   return { span: range.span, groupsOf: (partitions) => groupsOf(range, partitions) }
-}
-
-function formatEvent(item: WatchItem, encoding: Encoding): string {
-  const { cursor } = item
-  if (item.type === 'progress')
-    return `event: progress\nid: ${cursor}\ndata: {"staleness":${item.staleness}}\n\n`
-  const { key, value, revision, expired } = item.change
-  const name = encoding === undefined ? jsonBytes(key) : Buffer.from(key).toString('base64url')
-  const data =
-    value === undefined
-      ? { key: name, revision, ...(expired ? { expired } : {}) }
-      : { key: name, value: jsonBytes(value), revision }
-  const type = value === undefined ? 'delete' : 'put'
-  return `event: ${type}\nid: ${cursor}\ndata: ${JSON.stringify(data)}\n\n`
 }

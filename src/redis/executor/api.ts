@@ -1,7 +1,26 @@
+import type { Reservation } from '../../platform/output-budget.ts'
 import type { Argv, CommandSpec } from '../engine/command.ts'
 import type { ByteString, Reply } from '../engine/reply.ts'
 
 export type OnReply = (reply: Reply) => void
+
+export interface HeldReplies {
+  readonly bytes: number
+  /** What to reserve for the next attempt if they are refused. Default: `bytes`. */
+  readonly expectedBytes?: number
+  /** Only replies that can be produced again are ever refused. */
+  readonly isRepeatable: boolean
+  /** Whether they include the next reply to deliver. */
+  readonly isFirst: boolean
+}
+
+/** Lets a connection slow its session down to the speed at which the client reads. */
+export interface ReplyFlow {
+  /** No command is sent to a leader while this is true. */
+  readonly isPaused: boolean
+  /** Counts replies until they are delivered, or refuses them and pauses until they fit. */
+  reserve(replies: HeldReplies): Reservation | undefined
+}
 
 /**
  * The commands of one connection. They take effect and are answered in the order of the calls, so a
@@ -15,6 +34,9 @@ export interface RedisSession {
   readonly isBlocked: boolean
   /** Called when a blocking command starts to wait. */
   onBlocked: (() => void) | undefined
+  flow: ReplyFlow | undefined
+  /** Continues if `flow` had paused the session. */
+  resume(): void
   run(database: number, argv: Argv, done: OnReply): void
   /**
    * Runs the commands atomically, and forgets the watched keys. The reply is an array of their

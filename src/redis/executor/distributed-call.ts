@@ -7,6 +7,7 @@ import { KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../protocol/limits
 import type { AbortReason } from '../../protocol/result.ts'
 import type { Check, Work } from '../../protocol/transaction.ts'
 import { planOf } from '../../routing/transaction-plan.ts'
+import type { MayHold } from '../../routing/types.ts'
 import { commandKeys } from '../engine/command.ts'
 import { type ByteString, errorReply, isArrayReply, type Reply } from '../engine/reply.ts'
 import { type Call, completed, type Outcome } from '../evaluation/call.ts'
@@ -34,19 +35,22 @@ const LISTED_PREFETCH_MAX = 4_096
 export class DistributedCall {
   readonly #deps: ExecutorDeps
   readonly #call: Call
+  readonly #mayHold: MayHold
   readonly #done: (outcome: Outcome) => void
   readonly #loop: RetryLoop
   readonly #seed: number
   #rows: RemoteRows
   #attempts = 0
 
-  constructor(deps: ExecutorDeps, call: Call, done: (outcome: Outcome) => void) {
+  /** If `mayHold` refuses the rows, the call fails before it commits anything. */
+  constructor(deps: ExecutorDeps, call: Call, mayHold: MayHold, done: (outcome: Outcome) => void) {
+    this.#mayHold = mayHold
     this.#deps = deps
     this.#call = call
     this.#done = done
     this.#loop = new RetryLoop(deps.context, UNQUEUED_OPTIONS)
     this.#seed = deps.random.below(2 ** 32)
-    this.#rows = new RemoteRows(deps)
+    this.#rows = new RemoteRows(deps, mayHold)
   }
 
   start(): void {
@@ -88,7 +92,7 @@ export class DistributedCall {
 
   #attempt(storedKeys: readonly ByteString[]): void {
     this.#attempts++
-    this.#rows = new RemoteRows(this.#deps)
+    this.#rows = new RemoteRows(this.#deps, this.#mayHold)
     this.#rows.fetch(storedKeys, this.#onFetched)
   }
 

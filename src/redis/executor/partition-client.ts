@@ -1,6 +1,7 @@
 import type { CallContext } from '../../operations/call-context.ts'
 import { assert } from '../../platform/assert.ts'
 import type { Cancel } from '../../platform/clock.ts'
+import { LARGE_BYTES_MIN, LargeKeys } from '../../platform/large-keys.ts'
 import { Malformed, utf8 } from '../../protocol/bytes.ts'
 import { type Failure, failure } from '../../protocol/errors.ts'
 import type { GroupId } from '../../protocol/ids.ts'
@@ -15,6 +16,8 @@ import {
   decodeOutcomes,
   encodeProgram,
   encodeQuery,
+  type Outcomes,
+  outcomeBytes,
   POLL_MS,
   type Program,
   type Query
@@ -66,19 +69,21 @@ export class PartitionClient {
   readonly #context: CallContext
   readonly #replicas: LocalReplicas
   readonly #settings: () => Settings
-  /** The requests not yet sent. The key is `group` for writes and `-group` for reads. */
+  /** The requests not yet sent, by the result of `#slotOf`. */
   #open = new Map<number, OpenRequest>()
+  readonly #largeKeys: LargeKeys
 
   constructor(context: CallContext, replicas: LocalReplicas, settings: () => Settings) {
     this.#context = context
     this.#replicas = replicas
     this.#settings = settings
+    this.#largeKeys = new LargeKeys(context.clock)
   }
 
   submit(run: Run): void {
     if (this.#open.size === 0) this.#context.timers.soon(() => this.sendAll())
     const { group, isReadOnly, bytes } = run
-    const slot = isReadOnly ? -group : group
+    const slot = this.#slotOf(run)
     const request = this.#open.get(slot)
     if (request !== undefined && request.bytes + bytes <= REQUEST_BYTES_TARGET) {
       request.runs.push(run)
@@ -108,10 +113,36 @@ export class PartitionClient {
     )
   }
 
+  /** Whether one of the calls names a key that had a large reply recently. */
+  hasLargeKey(calls: readonly Call[]): boolean {
+    const keys = this.#largeKeys
+    return !keys.isEmpty && calls.some((call) => keys.has(firstKeyOf(call)))
+  }
+
   sendAll(): void {
     const open = this.#open
     this.#open = new Map()
     for (const request of open.values()) this.#send(request)
+  }
+
+  /**
+   * A leader answers about 1 MiB of each request. So reads of large keys share no request with
+   * other reads, which would have to wait for all of them.
+   */
+  #slotOf({ group, isReadOnly, calls }: Run): number {
+    if (!isReadOnly) return group
+    return -2 * group - Number(this.hasLargeKey(calls))
+  }
+
+  #noteLargeKeys(runs: readonly Run[], answers: Outcomes, replyBytes: number): void {
+    for (const [i, outcomes] of answers.entries()) {
+      if (replyBytes < LARGE_BYTES_MIN && outcomes.at(-1)?.type !== 'elsewhere') continue
+      for (const [at, outcome] of outcomes.entries()) {
+        // A leader answers `elsewhere` if the reply is too large to send.
+        if (outcome.type === 'elsewhere' || outcomeBytes(outcome) >= LARGE_BYTES_MIN)
+          this.#largeKeys.add(firstKeyOf(runs[i]?.calls[at]))
+      }
+    }
   }
 
   #send({ group, isReadOnly, runs }: OpenRequest): void {
@@ -126,6 +157,7 @@ export class PartitionClient {
         for (const run of runs) run.onOutcomes(run.calls.map(() => failed))
         return
       }
+      if ('body' in outcome) this.#noteLargeKeys(runs, answer.value, outcome.body.length)
       // First notify the runs that the leader did not get to. They are then resubmitted ahead of
       // the others, so none starves.
       for (const [at, run] of runs.entries()) if (!answer.value[at]?.length) run.onOutcomes([])
@@ -135,6 +167,8 @@ export class PartitionClient {
     })
   }
 }
+
+const firstKeyOf = (call: Call | undefined): string => call?.commands[0]?.[1] ?? ''
 
 export function programOperation(
   group: GroupId,

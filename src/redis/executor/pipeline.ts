@@ -1,10 +1,12 @@
+import { GUARANTEED_BYTES, type Reservation } from '../../platform/output-budget.ts'
 import type { GroupId } from '../../protocol/ids.ts'
 import { type Argv, hasValidArity } from '../engine/command.ts'
 import { type ByteString, errorReply, OK, type Reply, ReplyError } from '../engine/reply.ts'
 import { type Call, type Message, newCall, type Outcome } from '../evaluation/call.ts'
 import { CHANGE_BYTES_MAX } from '../evaluation/evaluation.ts'
+import { outcomeBytes } from '../evaluation/messages.ts'
 import { channelName, type RedisKey } from '../key-layout.ts'
-import type { OnReply, RedisSession } from './api.ts'
+import type { OnReply, RedisSession, ReplyFlow } from './api.ts'
 import { publishAndCount } from './broadcast.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { DistributedCall } from './distributed-call.ts'
@@ -17,6 +19,8 @@ import { Task, type TaskOwner } from './task.ts'
 const WINDOW_MAX = 1_024
 /** While a round has more calls in flight, later calls gather, so that more share a log entry. */
 const JOINED_CALLS_MAX = 16
+/** What is reserved for a call over several partitions whose rows did not fit. */
+const DISTRIBUTED_BYTES_EXPECTED = 16 * 1024 * 1024
 /** The revision recorded for a failed `WATCH`. It matches no key, so the transaction fails too. */
 const UNKNOWN_REVISION = Number.MAX_SAFE_INTEGER
 
@@ -30,15 +34,23 @@ class TaskRun implements Run {
   readonly calls: Call[]
   isReadOnly: boolean
   bytes: number
+  readonly #pipeline: Pipeline
   readonly #tasks: Task[]
 
-  constructor(group: GroupId, first: Task) {
+  constructor(pipeline: Pipeline, group: GroupId, first: Task) {
+    this.#pipeline = pipeline
     this.group = group
     // Most runs have one call, and the first `push` to an array allocates room for 17.
     this.#tasks = [first]
     this.calls = [first.call]
     this.isReadOnly = first.isReadOnly
     this.bytes = first.bytes
+  }
+
+  /** Reads of large keys do not share a run with writes, because that could not be repeated. */
+  accepts(task: Task): boolean {
+    if (task.isReadOnly === this.isReadOnly) return true
+    return !this.#pipeline.deps.client.hasLargeKey(task.isReadOnly ? [task.call] : this.calls)
   }
 
   add(task: Task): void {
@@ -49,8 +61,7 @@ class TaskRun implements Run {
   }
 
   onOutcomes(outcomes: readonly Outcome[]): void {
-    let at = 0
-    for (const task of this.#tasks) task.onOutcome(outcomes[at++])
+    this.#pipeline.onOutcomes(this.#tasks, outcomes, this.isReadOnly)
   }
 }
 
@@ -65,6 +76,7 @@ class TaskRun implements Run {
 export class Pipeline implements RedisSession, TaskOwner {
   principal = ''
   onBlocked: (() => void) | undefined
+  flow: ReplyFlow | undefined
   readonly deps: ExecutorDeps
   readonly isQuiet: boolean
   /** The tasks from `#head` on have not been answered. */
@@ -83,6 +95,9 @@ export class Pipeline implements RedisSession, TaskOwner {
   #window = WINDOW_MAX
   #answeredInRound = 0
   #sentInRound = 0
+  #isPaused = false
+  /** Whether `flow` has refused replies in this round. */
+  #wasRefused = false
   #isClosed = false
   readonly #schedule: (pipeline: Pipeline) => void
 
@@ -143,6 +158,36 @@ export class Pipeline implements RedisSession, TaskOwner {
     for (const task of this.#tasks.splice(0)) task.abandon()
   }
 
+  resume(): void {
+    if (!this.#isPaused || this.flow?.isPaused) return
+    this.#isPaused = false
+    this.#scheduleAdvance()
+  }
+
+  /**
+   * Passes outcomes to their tasks. If they are reads that `flow` refuses, all of them are dropped
+   * and run again, so that a later read cannot return an older state than an earlier one.
+   */
+  onOutcomes(tasks: readonly Task[], outcomes: readonly Outcome[], isReadOnly: boolean): void {
+    let bytes = 0
+    let last: Task | undefined
+    for (let at = 0; at < outcomes.length; at++) {
+      const outcome = outcomes[at]
+      if (outcome?.type !== 'completed') continue
+      bytes += outcomeBytes(outcome)
+      last = tasks[at]
+    }
+    let isKept = true
+    if (bytes > GUARANTEED_BYTES && last !== undefined && this.flow && !this.#isClosed) {
+      const isFirst = tasks[0] === this.#tasks[this.#head]
+      last.reservation = this.flow.reserve({ bytes, isRepeatable: isReadOnly, isFirst })
+      isKept = last.reservation !== undefined
+      this.#wasRefused ||= !isKept
+    }
+    let at = 0
+    for (const task of tasks) task.onOutcome(isKept ? outcomes[at++] : undefined)
+  }
+
   onAttemptEnded(task: Task): void {
     this.#attempts--
     if (task.reply === undefined) {
@@ -177,6 +222,8 @@ export class Pipeline implements RedisSession, TaskOwner {
       this.#tasks = this.#tasks.slice(this.#head)
       this.#head = 0
     }
+    this.#isPaused = this.flow?.isPaused ?? false
+    if (this.#isPaused) return
     if (this.#attempts > 0) {
       if (this.#mayJoin) this.#sendConcurrently()
       return
@@ -186,6 +233,9 @@ export class Pipeline implements RedisSession, TaskOwner {
       WINDOW_MAX,
       2 * (hasStoppedEarly ? this.#answeredInRound + 8 : this.#window)
     )
+    // The bytes that `flow` has reserved meanwhile are for the first call.
+    if (this.#wasRefused) this.#window = 1
+    this.#wasRefused = false
     this.#answeredInRound = 0
     this.#sentInRound = 0
     this.#isConcurrent = false
@@ -216,6 +266,7 @@ export class Pipeline implements RedisSession, TaskOwner {
     ) {
       this.#head++
       this.#answeredInRound++
+      task.reservation?.release()
       task.done(task.reply)
     }
   }
@@ -263,13 +314,37 @@ export class Pipeline implements RedisSession, TaskOwner {
     const { call, bytes } = first
     const group = bytes > CHANGE_BYTES_MAX ? undefined : first.group()
     if (group === undefined) {
-      new DistributedCall(this.deps, call, (outcome) => first.onOutcome(outcome)).start()
+      this.#runDistributed(first)
     } else if (this.deps.settings.layout.isSpread(call.database) && this.#isSimple(call)) {
       this.#attempts = 0
       this.#isConcurrent = true
       first.concurrent = { group, isSent: false }
       this.#sendConcurrently()
-    } else this.#sendRun(new TaskRun(group, first))
+    } else this.#sendRun(new TaskRun(this, group, first))
+  }
+
+  /** The rows that this node fetches for the call count against the output budget too. */
+  #runDistributed(task: Task): void {
+    const held: Reservation[] = []
+    const isRepeatable = task.isReadOnly && !task.wasRefused
+    let heldBytes = GUARANTEED_BYTES
+    let isRefused = false
+    const mayHold = (bytes: number): boolean => {
+      if (isRefused || bytes <= heldBytes || !this.flow || this.#isClosed) return !isRefused
+      const expectedBytes = Math.max(bytes, DISTRIBUTED_BYTES_EXPECTED)
+      const added = { bytes: bytes - heldBytes, expectedBytes, isRepeatable, isFirst: true }
+      const reservation = this.flow.reserve(added)
+      if (reservation !== undefined) held.push(reservation)
+      heldBytes += reservation?.bytes ?? 0
+      isRefused = reservation === undefined
+      return !isRefused
+    }
+    new DistributedCall(this.deps, task.call, mayHold, (outcome) => {
+      for (const reservation of held) reservation.release()
+      task.wasRefused ||= isRefused
+      if (isRefused) task.onOutcome(undefined)
+      else this.onOutcomes([task], [outcome], isRepeatable && held.length === 0)
+    }).start()
   }
 
   /** Adds the next calls for the same group to `run`, and sends it. */
@@ -279,6 +354,7 @@ export class Pipeline implements RedisSession, TaskOwner {
       const task = this.#tasks[at] as Task
       if (task.reply !== undefined) continue
       if (run.bytes + task.bytes > REQUEST_BYTES_TARGET || this.#groupOf(task) !== run.group) break
+      if (!run.accepts(task)) break
       run.add(task)
     }
     this.#attempts = run.calls.length
@@ -303,7 +379,8 @@ export class Pipeline implements RedisSession, TaskOwner {
       if (task.concurrent === undefined) break
       const { group, isSent } = task.concurrent
       const run = isSent ? null : runs.get(group)
-      if (run === undefined) runs.set(group, new TaskRun(group, task))
+      if (run?.accepts(task) === false) break
+      if (run === undefined) runs.set(group, new TaskRun(this, group, task))
       else if (run !== null) run.add(task)
       else {
         runs.set(group, null)

@@ -1,5 +1,6 @@
 import { type Failure, failure } from '../../protocol/errors.ts'
 import type { GroupId } from '../../protocol/ids.ts'
+import type { MayHold } from '../../routing/types.ts'
 import { toBytes } from '../engine/byte-string.ts'
 import type { ByteString } from '../engine/reply.ts'
 import { ELSEWHERE } from '../evaluation/call.ts'
@@ -62,6 +63,7 @@ export class RemoteRows implements RowSource {
   /** Set when a key is found to have changed since it was fetched. */
   isOutdated = false
   readonly #deps: ExecutorDeps
+  readonly #mayHold: MayHold
   readonly #keys = new Map<ByteString, RemoteKey>()
   readonly #missingKeys: ByteString[] = []
   #missingPage: { readonly owner: CommittedKey; readonly page: number } | undefined
@@ -77,8 +79,10 @@ export class RemoteRows implements RowSource {
   #pagesPerFetch = 4
   #bytes = 0
 
-  constructor(deps: ExecutorDeps) {
+  /** A fetch fails once `mayHold` has refused the size of all rows. */
+  constructor(deps: ExecutorDeps, mayHold: MayHold) {
     this.#deps = deps
+    this.#mayHold = mayHold
   }
 
   get storedKeys(): readonly ByteString[] {
@@ -126,7 +130,7 @@ export class RemoteRows implements RowSource {
       const { time, applied } = rows
       this.time = Math.min(this.time, time)
       this.#bytes += fetched.head?.bytes.length ?? 0
-      if (this.#bytes > BYTES_MAX) return
+      if (this.#sizeFailure !== undefined) return
       const key = toBytes(storedKey)
       this.#keys.set(storedKey, { ...fetched, storedKey, key, pages: undefined, applied })
     }
@@ -177,6 +181,6 @@ export class RemoteRows implements RowSource {
   }
 
   get #sizeFailure(): Failure | undefined {
-    return this.#bytes > BYTES_MAX ? TOO_LARGE : undefined
+    return this.#bytes > BYTES_MAX || !this.#mayHold(this.#bytes) ? TOO_LARGE : undefined
   }
 }

@@ -1,5 +1,6 @@
 import { unreachable } from '../../platform/assert.ts'
 import { probe } from '../../platform/code-probe.ts'
+import type { Reservation } from '../../platform/output-budget.ts'
 import type { Failure } from '../../protocol/errors.ts'
 import type { GroupId } from '../../protocol/ids.ts'
 import { type BackOffPolicy, backOff } from '../../routing/retry.ts'
@@ -64,6 +65,10 @@ export class Task {
   bytes: number
   readonly done: OnReply
   reply: Reply | undefined
+  /** Counts the replies up to this one against the output budget, until it is delivered. */
+  reservation: Reservation | undefined
+  /** Whether the call has waited for the output budget. Its rows are then never refused again. */
+  wasRefused = false
   isReadOnly = true
   /** Whether the settings were read after the call arrived. */
   hasFreshSettings = false
@@ -135,6 +140,7 @@ export class Task {
    */
   abandon(): void {
     this.#isAbandoned = true
+    this.reservation?.release()
     this.unblock()
   }
 

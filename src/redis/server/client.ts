@@ -2,7 +2,9 @@ import type { AccessControl } from '../../auth/access-control.ts'
 import type { Caller } from '../../auth/caller.ts'
 import type { Cancel, Clock, Timers } from '../../platform/clock.ts'
 import type { Logger } from '../../platform/logger.ts'
+import type { OutputBudget } from '../../platform/output-budget.ts'
 import type { MeasureUsage } from '../../platform/resource-usage.ts'
+import type { TurnAllowance } from '../../platform/turn-allowance.ts'
 import type { ClusterMap } from '../../protocol/cluster-map.ts'
 import type { Argv, CommandSpec } from '../engine/command.ts'
 import type { ByteString, Reply } from '../engine/reply.ts'
@@ -17,6 +19,7 @@ export interface ServerDeps {
   readonly clock: Clock
   readonly timers: Timers
   readonly logger: Logger
+  readonly output: OutputBudget
   readonly measure: MeasureUsage
   /** Whether the node has an HTTP token. Clients then need a token even if there are no users. */
   readonly hasToken: boolean
@@ -31,6 +34,7 @@ export interface ServerDeps {
 /** What the connections of one node share. */
 export interface ServerState extends ServerDeps {
   readonly startedAt: number
+  readonly allowance: TurnAllowance
   readonly commands: ReadonlyMap<string, Command>
   readonly clients: Map<number, Client>
   readonly subscriptions: Subscriptions
@@ -69,6 +73,8 @@ export interface Transaction {
 export interface ClientLink extends Subscriber {
   readonly remoteHost: string
   readonly remotePort: number
+  /** Sends a reply in the form of a message, such as the confirmation of `SUBSCRIBE`. */
+  push(items: readonly Reply[]): void
   /** Closes the connection after the reply to the current command. */
   quit(): void
   disconnect(reason: DisconnectReason): void

@@ -3,10 +3,12 @@ import type { Argv } from '../engine/command.ts'
 import { type ByteString, errorReply, type Reply } from '../engine/reply.ts'
 import { actionOf, audit, refusalText } from './authorization.ts'
 import { Client, type ClientLink, type Request, type ServerState } from './client.ts'
+import { CLOSED_SOCKET, type ClientSocket, ConnectionOutput } from './connection-output.ts'
 import { checkRequest, replyForError, runLocally } from './dispatch.ts'
 import type { DisconnectReason } from './metrics.ts'
 import { encodeReply } from './reply-encoder.ts'
 import { ProtocolError, RequestParser, sizeOf } from './request-parser.ts'
+import type { PublishedMessage } from './subscriptions.ts'
 import { auditAll, enqueue, isDataOnly, isQueued } from './transactions.ts'
 
 const MIB = 1024 * 1024
@@ -21,42 +23,12 @@ const WINDOW_MAX = 1_024
  */
 const WINDOW_BYTES_MAX = 8 * MIB
 const COMMANDS_PER_TURN_MAX = 4_096
-/** No command starts while this much output is unsent. */
-const OUTPUT_BYTES_HIGH = MIB
-const SUBSCRIBER_OUTPUT_BYTES_MAX = 32 * MIB
 const INPUT_BYTES_HIGH = MIB
-/**
- * Limits the input, and separately the output, buffered for a client that is not reading replies.
- * The limit is high because synchronous clients send a whole pipeline before they read.
- */
-const UNREAD_PIPELINE_BYTES_MAX = 256 * MIB
-const UNREAD_PIPELINE_MS_MAX = 60_000
 /**
  * How long buffered commands may still start after their socket has closed. Without a limit, they
  * could run after an outage and overwrite what the client has written since.
  */
 const RUN_AFTER_CLOSE_MS_MAX = 10_000
-
-export interface ClientSocket {
-  readonly remoteHost: string
-  readonly remotePort: number
-  unsentBytes(): number
-  write(bytes: ByteString): void
-  setReading(isReading: boolean): void
-  /** Closes the socket once the output has been sent. */
-  end(): void
-  destroy(): void
-}
-
-const CLOSED_SOCKET: ClientSocket = {
-  remoteHost: '',
-  remotePort: 0,
-  unsentBytes: () => 0,
-  write: () => {},
-  setReading: () => {},
-  end: () => {},
-  destroy: () => {}
-}
 
 /** A command that the executor has not answered yet. */
 interface InFlight {
@@ -81,7 +53,7 @@ export class Connection implements ClientLink {
   readonly remotePort: number
   readonly client: Client
   readonly #server: ServerState
-  #socket: ClientSocket
+  readonly #output: ConnectionOutput
   readonly #parser = new RequestParser()
   readonly #inFlight: InFlight[] = []
   #inFlightBytes = 0
@@ -89,20 +61,22 @@ export class Connection implements ClientLink {
   /** A command with `runLocally` that waits until all commands in flight are answered. */
   #waiting: Request | undefined
   #isSuspended = false
-  #output = ''
   #isScheduled = false
   #isReading = true
   #hasInputEnded = false
   #state: 'open' | 'quitting' | 'closed' = 'open'
-  #cancelStallTimer: Cancel | undefined
   #cancelCloseTimer: Cancel | undefined
 
   constructor(id: number, server: ServerState, socket: ClientSocket) {
     this.remoteHost = socket.remoteHost
     this.remotePort = socket.remotePort
     this.#server = server
-    this.#socket = socket
+    this.#output = new ConnectionOutput(server, socket, {
+      onReady: () => this.#schedule(),
+      onStalled: () => this.disconnect('slow_reader')
+    })
     this.client = new Client(id, server, this)
+    this.client.session.flow = this.#output
   }
 
   onData(chunk: Buffer): void {
@@ -124,8 +98,8 @@ export class Connection implements ClientLink {
 
   /** As in Redis, the commands that have arrived still run. Their replies are discarded. */
   onClose(): void {
+    this.#output.onSocketClosed()
     if (this.#state === 'closed') return
-    this.#socket = CLOSED_SOCKET
     this.#cancelCloseTimer = this.#server.timers.after(RUN_AFTER_CLOSE_MS_MAX, () =>
       this.disconnect('slow_reader')
     )
@@ -134,7 +108,6 @@ export class Connection implements ClientLink {
 
   #release(): void {
     this.#state = 'closed'
-    this.#cancelStallTimer?.()
     this.#cancelCloseTimer?.()
     this.#server.clients.delete(this.client.id)
     this.client.session.close()
@@ -143,9 +116,13 @@ export class Connection implements ClientLink {
   }
 
   push(items: readonly Reply[]): void {
-    this.#output += encodeReply({ kind: 'push', items }, this.client.isResp3)
-    if (this.#unsentBytes > SUBSCRIBER_OUTPUT_BYTES_MAX) this.disconnect('slow_reader')
-    else this.#schedule()
+    this.#output.append(encodeReply({ kind: 'push', items }, this.client.isResp3))
+    this.#schedule()
+  }
+
+  publish(message: PublishedMessage): void {
+    if (this.#output.appendMessage(message.encode(this.client.isResp3))) this.#schedule()
+    else this.disconnect('slow_reader')
   }
 
   quit(): void {
@@ -154,7 +131,9 @@ export class Connection implements ClientLink {
   }
 
   disconnect(reason: DisconnectReason): void {
-    if (this.#state === 'closed') return
+    // A connection that has ended keeps its socket until the client has read the last replies.
+    const { socket } = this.#output
+    if (this.#state === 'closed') return socket.destroy()
     const count = ++this.#server.stats.disconnects[reason]
     // Logging only at powers of two keeps a client that reconnects from flooding the log.
     if (Number.isInteger(Math.log2(count))) {
@@ -165,16 +144,12 @@ export class Connection implements ClientLink {
       })
     }
     this.#release()
-    this.#socket.destroy()
-  }
-
-  get #unsentBytes(): number {
-    return this.#output.length + this.#socket.unsentBytes()
+    this.#output.onSocketClosed()
+    socket.destroy()
   }
 
   get #canStartCommand(): boolean {
-    if (this.#state !== 'open' || this.#isSuspended || this.#unsentBytes >= OUTPUT_BYTES_HIGH)
-      return false
+    if (this.#state !== 'open' || this.#isSuspended || this.#output.isPaused) return false
     const window = this.#waiting === undefined ? this.#window : 1
     return this.#inFlight.length < window && this.#inFlightBytes < WINDOW_BYTES_MAX
   }
@@ -200,9 +175,9 @@ export class Connection implements ClientLink {
     ) {
       needsInput = !this.#startNext()
     }
+    this.#output.flush()
     if (this.#state === 'closed') return
-    if (this.#output !== '') this.#socket.write(this.#output)
-    this.#output = ''
+    this.client.session.resume()
     if (!needsInput && this.#canStartCommand) this.#yieldToOthers()
     this.#limitInput(needsInput)
     if (this.#state === 'quitting' || this.#hasInputEnded) this.#endIfDone(needsInput)
@@ -219,23 +194,17 @@ export class Connection implements ClientLink {
   }
 
   #limitInput(needsInput: boolean): void {
-    const isUnread = this.#unsentBytes >= OUTPUT_BYTES_HIGH
-    const limit = isUnread && !this.client.needsLogin ? UNREAD_PIPELINE_BYTES_MAX : INPUT_BYTES_HIGH
-    const isReading = needsInput || this.#parser.bufferedBytes < limit
-    if (isReading !== this.#isReading) this.#socket.setReading(isReading)
+    const { bufferedBytes } = this.#parser
+    const isHigh = !needsInput && bufferedBytes >= INPUT_BYTES_HIGH
+    const isHeld = isHigh && this.#output.isUnread && !this.client.needsLogin
+    const mayHoldMore = this.#output.holdInput(isHeld ? bufferedBytes : 0)
+    const isReading = !isHigh || (isHeld && mayHoldMore)
+    if (isReading !== this.#isReading) this.#output.socket.setReading(isReading)
     this.#isReading = isReading
-    if (isUnread && !isReading) {
-      this.#cancelStallTimer ??= this.#server.timers.after(UNREAD_PIPELINE_MS_MAX, () =>
-        this.disconnect('slow_reader')
-      )
-    } else {
-      this.#cancelStallTimer?.()
-      this.#cancelStallTimer = undefined
-    }
   }
 
   #endIfDone(needsInput: boolean): void {
-    if (this.#state === 'quitting' && this.#socket === CLOSED_SOCKET) {
+    if (this.#state === 'quitting' && this.#output.socket === CLOSED_SOCKET) {
       this.#end()
     } else if (this.#inFlight.length === 0) {
       if (!this.#isSuspended && (needsInput || this.#state === 'quitting')) this.#end()
@@ -252,7 +221,7 @@ export class Connection implements ClientLink {
 
   #end(): void {
     this.#release()
-    this.#socket.end()
+    this.#output.end()
   }
 
   /** Returns false if the next command has not arrived completely. */
@@ -344,7 +313,7 @@ export class Connection implements ClientLink {
   readonly #onReply = (reply: Reply): void => {
     const command = this.#inFlight.shift() as InFlight
     const encoded = command.isMuted ? '' : encodeReply(reply, this.client.isResp3)
-    this.#output += encoded + command.laterOutput
+    this.#output.appendReply(encoded + command.laterOutput)
     this.#inFlightBytes -= command.bytes
     this.#window = Math.min(
       this.#window + 1,
@@ -353,12 +322,7 @@ export class Connection implements ClientLink {
     )
     this.#count(command.request, reply, command.startedAt)
     this.#finish(command, reply)
-    if (this.#output.length >= OUTPUT_BYTES_HIGH) {
-      this.#socket.write(this.#output)
-      this.#output = ''
-    }
-    if (this.#unsentBytes > UNREAD_PIPELINE_BYTES_MAX) this.disconnect('slow_reader')
-    else this.#schedule()
+    this.#schedule()
   }
 
   #finish({ request, queued, stopWatchingToken }: InFlight, reply: Reply | undefined): void {
@@ -377,7 +341,7 @@ export class Connection implements ClientLink {
     const encoded = encodeReply(reply, this.client.isResp3)
     const previous = this.#inFlight.at(-1)
     if (previous === undefined) {
-      this.#output += encoded
+      this.#output.append(encoded)
     } else {
       previous.laterOutput += encoded
       previous.bytes += encoded.length

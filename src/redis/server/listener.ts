@@ -3,9 +3,10 @@ import { once } from 'node:events'
 import net, { type AddressInfo, type Socket } from 'node:net'
 import tls from 'node:tls'
 import type { Logger } from '../../platform/logger.ts'
+import { progressOf } from '../../platform/socket-progress.ts'
 import type { Certificates } from '../../tls/certificates.ts'
 import type { ServerDeps } from './client.ts'
-import type { ClientSocket } from './connection.ts'
+import type { ClientSocket } from './connection-output.ts'
 import { REDIS_SERVER_METRICS, ServerStats } from './metrics.ts'
 import { RedisServer } from './redis-server.ts'
 import { readInput } from './socket-input.ts'
@@ -121,6 +122,7 @@ function adapt(socket: Socket): ClientSocket {
     remoteHost: socket.remoteAddress ?? '',
     remotePort: socket.remotePort ?? 0,
     unsentBytes: () => socket.writableLength,
+    progress: () => progressOf(socket),
     write: (bytes) => void socket.write(bytes, 'latin1'),
     setReading: (isReading) => void (isReading ? socket.resume() : socket.pause()),
     end: () =>

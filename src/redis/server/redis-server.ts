@@ -1,3 +1,4 @@
+import { TurnAllowance } from '../../platform/turn-allowance.ts'
 import type { CommandSpec } from '../engine/command.ts'
 import type { Command, ServerDeps, ServerState } from './client.ts'
 import { CLIENT_COMMANDS, CLIENT_QUERIES } from './commands/clients.ts'
@@ -8,12 +9,16 @@ import { CONNECTIONS_MAX, INFO_COMMANDS } from './commands/info.ts'
 import { INTROSPECTION_COMMANDS } from './commands/introspection.ts'
 import { PUBSUB_COMMANDS, PUBSUB_QUERIES } from './commands/pubsub.ts'
 import { SERVER_COMMANDS } from './commands/server.ts'
-import { type ClientSocket, Connection } from './connection.ts'
+import { Connection } from './connection.ts'
+import type { ClientSocket } from './connection-output.ts'
 import { findEndpoints } from './endpoints.ts'
 import type { ServerStats } from './metrics.ts'
 import { isSentinelChannel, SentinelEvents } from './sentinel-events.ts'
 import { Subscriptions } from './subscriptions.ts'
 import { TRANSACTION_COMMANDS } from './transactions.ts'
+
+/** Once all subscribers together have been sent this much, each gets one slice per turn. */
+const MESSAGE_BYTES_PER_TURN = 8 * 1024 * 1024
 
 const LOCAL_COMMANDS: readonly Command[] = [
   ...CLIENT_COMMANDS,
@@ -45,6 +50,7 @@ export class RedisServer {
       ...deps,
       stats,
       startedAt: deps.clock.wall(),
+      allowance: new TurnAllowance(deps.timers, MESSAGE_BYTES_PER_TURN),
       commands: allCommands(deps.executor.commands.values()),
       clients: new Map(),
       subscriptions: new Subscriptions(),

@@ -1,12 +1,30 @@
 import { matchesGlob } from '../engine/glob.ts'
 import type { ByteString, Reply } from '../engine/reply.ts'
+import type { SharedText } from './connection-output.ts'
+import { encodeReply } from './reply-encoder.ts'
 
 /** The prefix that each kind of subscription gives to the names of its commands and messages. */
 export const SUBSCRIPTION_PREFIXES = { channel: '', pattern: 'p', shard: 's' } as const
 export type SubscriptionKind = keyof typeof SUBSCRIPTION_PREFIXES
 
 export interface Subscriber {
-  push(items: readonly Reply[]): void
+  publish(message: PublishedMessage): void
+}
+
+/** A message for several subscribers. It is encoded once for each version of the protocol. */
+export class PublishedMessage {
+  readonly #items: readonly Reply[]
+  readonly #encoded: SharedText[] = []
+
+  constructor(items: readonly Reply[]) {
+    this.#items = items
+  }
+
+  encode(isResp3: boolean): SharedText {
+    const at = Number(isResp3)
+    this.#encoded[at] ??= { text: encodeReply({ kind: 'push', items: this.#items }, isResp3) }
+    return this.#encoded[at]
+  }
 }
 
 /** The subscribers that are connected to one node. */
@@ -50,6 +68,7 @@ export class Subscriptions {
 
 function send(subscribers: ReadonlySet<Subscriber> | undefined, items: readonly Reply[]): number {
   if (subscribers === undefined) return 0
-  for (const subscriber of subscribers) subscriber.push(items)
+  const message = new PublishedMessage(items)
+  for (const subscriber of subscribers) subscriber.publish(message)
   return subscribers.size
 }

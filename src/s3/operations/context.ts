@@ -1,6 +1,7 @@
 import type { ServerResponse } from 'node:http'
 import type { Store } from '../../files/store.ts'
 import type { Transfers } from '../../http/files/transfers.ts'
+import type { OutputBudget } from '../../platform/output-budget.ts'
 import type { Payload } from '../payload.ts'
 import type { S3Request } from '../request.ts'
 import type { Xml } from '../xml.ts'
@@ -11,6 +12,7 @@ export interface Context extends S3Request {
   readonly payload: Payload
   readonly response: ServerResponse
   readonly transfers: Transfers
+  readonly budget: OutputBudget
 }
 
 export interface Result {

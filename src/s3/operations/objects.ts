@@ -28,14 +28,14 @@ export function checkVersion(version: string | null | undefined): void {
 }
 
 export async function getObject(context: Context): Promise<undefined> {
-  const { store, transfers, response } = context
+  const { store, transfers, response, budget } = context
   const record = await findObject(store, context)
   const headers = objectHeadersOf(context, record)
   const range = context.query.has('partNumber') ? partRange(context, record) : undefined
   if (range !== undefined && record.uploadId !== undefined) {
     headers['x-amz-mp-parts-count'] = String(record.extents.length)
   }
-  await transfers.send(response, { store, path: pathOf(context), record, range, headers })
+  await transfers.send(response, { store, path: pathOf(context), record, range, headers, budget })
 }
 
 /**

@@ -1,69 +1,95 @@
-import type { Timers } from '../../platform/clock.ts'
+import type { Clock, Timers } from '../../platform/clock.ts'
+import { LARGE_BYTES_MIN, LargeKeys } from '../../platform/large-keys.ts'
+import { TurnAllowance } from '../../platform/turn-allowance.ts'
+import { keyText } from '../../state/row-keys.ts'
 import type { PeerId } from '../../transport/transport.ts'
 
 /** Reading and sending this much takes about 10 ms. */
 const BYTES_PER_TURN = 2 * 1024 * 1024
-/** Smaller values are not counted: the limits on requests already bound their time per turn. */
-const LARGE_BYTES_MIN = 8 * 1024
 
-interface SenderQueue {
-  readonly reads: (() => void)[]
-  takesNewest: boolean
+interface DeferredRead {
+  readonly sender: PeerId
+  readonly key: Uint8Array
+  readonly run: () => void
 }
 
 /**
  * Spreads reads of large values over several turns of the event loop. A thousand of them in one
  * turn would take a gigabyte of memory, and would delay Raft messages by seconds.
  *
- * The size of a value is unknown before the read, so small reads wait too. To keep that short, the
- * senders take turns, and each alternates between its oldest and its newest read.
+ * The size of a value is unknown before the read, so small reads wait too. To keep that short, they
+ * overtake the reads of keys that were large recently.
  */
 export class ReadPacer {
-  readonly #timers: Timers
-  /** In the order in which the senders are served. */
-  readonly #queues = new Map<PeerId, SenderQueue>()
-  #waiting = 0
-  #spentBytes = 0
+  readonly #allowance: TurnAllowance
+  readonly #largeKeys: LargeKeys
+  readonly #large = new FairQueue('oldest')
+  /** A small read that arrives after a burst of large ones does not wait for all of them. */
+  readonly #unknown = new FairQueue('oldest and newest')
 
-  constructor(timers: Timers) {
-    this.#timers = timers
+  constructor(clock: Clock, timers: Timers) {
+    this.#largeKeys = new LargeKeys(clock)
+    this.#allowance = new TurnAllowance(timers, BYTES_PER_TURN, () => this.#resume())
   }
 
   get waiting(): number {
-    return this.#waiting
+    return this.#large.size + this.#unknown.size
   }
 
   /** Whether further reads must be deferred. */
   get isSpent(): boolean {
-    return this.#spentBytes >= BYTES_PER_TURN
+    return this.#allowance.isSpent
   }
 
-  /** Counts a value that was read. */
-  spend(bytes: number): void {
+  onRead(key: Uint8Array, bytes: number): void {
     if (bytes < LARGE_BYTES_MIN) return
-    if (this.#spentBytes === 0) this.#timers.nextTurn(() => this.#resume())
-    this.#spentBytes += bytes
+    this.#allowance.spend(bytes)
+    this.#largeKeys.add(keyText(key))
   }
 
-  /** Runs `read` in a later turn. Call it only while `isSpent` is true. */
-  defer(sender: PeerId, read: () => void): void {
-    const queue = this.#queues.get(sender)
-    if (queue === undefined) this.#queues.set(sender, { reads: [read], takesNewest: false })
-    else queue.reads.push(read)
-    this.#waiting++
+  /** Runs the read in a later turn. Call it only while `isSpent` is true. */
+  defer(read: DeferredRead): void {
+    this.#unknown.add(read)
   }
 
   #resume(): void {
-    this.#spentBytes = 0
-    // A sender that is served moves to the end of the map, where this loop reaches it again.
-    for (const [sender, queue] of this.#queues) {
-      if (this.isSpent) return
-      const read = queue.takesNewest ? queue.reads.pop() : queue.reads.shift()
-      queue.takesNewest = !queue.takesNewest
-      this.#waiting--
-      this.#queues.delete(sender)
-      if (queue.reads.length > 0) this.#queues.set(sender, queue)
-      read?.()
+    while (!this.isSpent && this.#unknown.size > 0) {
+      const read = this.#unknown.take() as DeferredRead
+      if (this.#largeKeys.has(keyText(read.key))) this.#large.add(read)
+      else read.run()
     }
+    do this.#large.take()?.run()
+    while (!this.isSpent && this.#large.size > 0)
+  }
+}
+
+/** A queue in which the senders take turns. */
+class FairQueue {
+  size = 0
+  readonly #alternates: boolean
+  /** In the order in which the senders are served. */
+  readonly #bySender = new Map<PeerId, { readonly reads: DeferredRead[]; takesNewest: boolean }>()
+
+  constructor(order: 'oldest' | 'oldest and newest') {
+    this.#alternates = order !== 'oldest'
+  }
+
+  add(read: DeferredRead): void {
+    const queue = this.#bySender.get(read.sender)
+    if (queue === undefined) this.#bySender.set(read.sender, { reads: [read], takesNewest: false })
+    else queue.reads.push(read)
+    this.size++
+  }
+
+  take(): DeferredRead | undefined {
+    for (const [sender, queue] of this.#bySender) {
+      const read = queue.takesNewest ? queue.reads.pop() : queue.reads.shift()
+      queue.takesNewest = this.#alternates && !queue.takesNewest
+      this.size--
+      this.#bySender.delete(sender)
+      if (queue.reads.length > 0) this.#bySender.set(sender, queue)
+      return read
+    }
+    return undefined
   }
 }

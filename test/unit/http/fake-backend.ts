@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { Backend, OperationOptions } from '../../../src/http/backend.ts'
+import { STARTING_BACKEND } from '../../../src/http/backend.ts'
 import { type HttpServer, startHttpServer } from '../../../src/http/server.ts'
 import {
   FENCED,
@@ -78,6 +79,7 @@ interface Tables {
 
 /** An in-memory backend that records requests. Tests set the `forced*` fields to inject results. */
 export class FakeBackend implements Backend {
+  output = STARTING_BACKEND.output
   readonly table = new Map<string, ReadRecord>()
   readonly locks = new ModelLocks(() => this.now)
   readonly timeouts: number[] = []

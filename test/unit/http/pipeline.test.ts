@@ -82,20 +82,22 @@ test('requests after Connection: close do not run', async () => {
   expect(backend.table.size).toBe(0)
 })
 
-test('a request beyond the queue limit gets 429, in order', async () => {
+test('a long pipeline is read only as fast as it runs', async () => {
+  const count = 1_500
+  const request = rawRequest('DELETE /v1/kv/a', `padding: ${'x'.repeat(500)}\r\n`)
   const connection = new RawHttp(server.url)
   backend.isPaused = true
-  connection.write(rawRequest('DELETE /v1/kv/a').repeat(1_025))
+  connection.write(request.repeat(count) + rawRequest('DELETE /v1/kv/b', CLOSE))
   await poll(() => backend.pending).toHaveLength(1)
-  connection.write(rawRequest('DELETE /v1/kv/b', CLOSE))
+  // These round trips give the server time to read on.
+  let received = 0
+  for (let i = 0; i < 5; i++) {
+    const metrics = await (await fetch(new URL('/metrics', server.url))).text()
+    received = Number(/^keymesh_http_requests_inside (\d+)/m.exec(metrics)?.[1])
+  }
+  expect(received).toBeLessThan(count / 3)
   backend.isPaused = false
-  // This round trip lets the server reject the extra request while the first is pending.
-  const probe = new RawHttp(server.url)
-  probe.write(rawRequest('GET /livez', CLOSE))
-  await probe.end()
   backend.complete(0)
   await connection.end()
-  expect(connection.statuses).toHaveLength(1_026)
-  expect(connection.statuses.slice(0, 1_025)).toEqual(Array(1_025).fill(200))
-  expect(connection.statuses[1_025]).toBe(429)
+  expect(connection.statuses).toEqual(Array(count + 1).fill(200))
 })

@@ -9,7 +9,7 @@ const GIB = 1024 ** 3
 function changesFlags(call: string, flags: readonly string[] = []): boolean {
   const program = `
     const { cachedDataVersionTag } = await import('node:v8')
-    const { disablePretenuring, letHeapDouble } = await import('${MODULE}')
+    const { disablePretenuring, keepHeapSmall, letHeapDouble } = await import('${MODULE}')
     const before = cachedDataVersionTag()
     ${call}
     console.log(cachedDataVersionTag() !== before)`
@@ -23,6 +23,11 @@ test('the heap may double, unless memory is scarce or the user has chosen the gr
   expect(changesFlags(`letHeapDouble(${GIB})`)).toBe(true)
   expect(changesFlags(`letHeapDouble(${GIB / 2})`)).toBe(false)
   expect(changesFlags(`letHeapDouble(${GIB})`, ['--heap_growing_percent=20'])).toBe(false)
+})
+
+test('the heap is kept small only if memory is scarce', () => {
+  expect(changesFlags(`keepHeapSmall(${GIB / 2})`)).toBe(true)
+  expect(changesFlags(`keepHeapSmall(${GIB})`)).toBe(false)
 })
 
 test('pretenuring is disabled, unless the user has asked for it', () => {

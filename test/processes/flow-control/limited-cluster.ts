@@ -1,0 +1,112 @@
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect } from 'vitest'
+import type { NodeProcess } from '../../../cluster/nodes.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
+
+export const MIB = 1024 * 1024
+/** The timeout of large requests, which wait for each other. */
+export const PATIENT_MS = 150_000
+const SMALL_CALL_MS_MAX = 1_000
+
+/** Nodes that the kernel limits to 512 MiB each. Readers use the first one. */
+export class LimitedCluster implements AsyncDisposable {
+  readonly sandbox = new NodeSandbox()
+  readonly nodes: NodeProcess[] = []
+  readonly environment: Record<string, string> = {
+    KEYMESH_S3_MASTER_KEY_FILE: join(this.sandbox.directory, 's3.key')
+  }
+  urls: string[] = []
+  seed = ''
+  redis = ''
+  s3 = ''
+
+  get http(): string {
+    return this.urls[0] ?? ''
+  }
+
+  /** `argsOf` returns the arguments of a node that set its libp2p address. */
+  async start(
+    count: number,
+    argsOf = (_node: number) => ['--listen', '127.0.0.1:0']
+  ): Promise<this> {
+    writeFileSync(this.environment.KEYMESH_S3_MASTER_KEY_FILE ?? '', 'ab'.repeat(32))
+    const options = { environment: this.environment, launcher: ['prlimit', `--data=${512 * MIB}`] }
+    const shape = ['--expect', `${count}`, '--replicas', `${count}`, '--partitions', '8']
+    for (let i = 0; i < count; i++) {
+      const args = [
+        ...['--data', join(this.sandbox.directory, `${i}`), ...argsOf(i)],
+        ...['--http', '--redis', '--s3'].flatMap((flag) => [flag, '127.0.0.1:0']),
+        ...(i === 0 ? ['--bootstrap', ...shape] : ['--seed', this.seed])
+      ]
+      const node = this.sandbox.run(`node-${i}`, args, options)
+      this.nodes.push(node)
+      if (i > 0) continue
+      this.seed = await node.listening()
+      this.redis = await node.listening('redis')
+      this.s3 = await node.listening('s3')
+      this.environment.KEYMESH_SEED = this.seed
+    }
+    this.urls = await Promise.all(this.nodes.map((node) => node.ready(READY_MS_MAX)))
+    return this
+  }
+
+  async put(path: string, body: Uint8Array<ArrayBuffer>): Promise<void> {
+    const response = await fetch(`${this.http}${path}?timeout=60000`, { method: 'PUT', body })
+    expect(response.ok, await response.text()).toBe(true)
+  }
+
+  /** The sum of all samples of a metric on all nodes. */
+  async metric(name: string): Promise<number> {
+    let sum = 0
+    for (const url of this.urls) {
+      const text = await (await fetch(`${url}/metrics`)).text()
+      for (const [, value] of text.matchAll(new RegExp(`^${name}(?:{.*})? (\\S+)$`, 'gm')))
+        sum += Number(value)
+    }
+    return sum
+  }
+
+  /** Checks that small calls stay fast during `load`, and that the nodes hold nothing after it. */
+  async withSmallCaller(load: () => Promise<void>): Promise<void> {
+    const program = new URL('./small-caller.ts', import.meta.url)
+    const caller = fork(program, [this.seed, this.http, this.redis], {
+      execArgv: ['--no-warnings']
+    })
+    const exited = this.nodes.map(async (node) => {
+      throw new Error(`a node ended with ${await node.exited()}: ${node.log.slice(-2_000)}`)
+    })
+    const startMiB = Math.max(...this.nodes.map(dataMiBOf))
+    let peakMiB = 0
+    const sampler = setInterval(() => {
+      peakMiB = Math.max(peakMiB, ...this.nodes.map(dataMiBOf))
+    }, 100)
+    try {
+      await Promise.race([once(caller, 'message').then(load), ...exited])
+      caller.send('stop')
+      const [{ slowestMs, errors }] = await once(caller, 'message')
+      const summary = JSON.stringify({ slowestMs, startMiB, peakMiB })
+      process.stdout.write(`${summary}\n`)
+      expect(errors).toEqual([])
+      expect(Math.max(...Object.values<number>(slowestMs)), summary).toBeLessThan(SMALL_CALL_MS_MAX)
+    } finally {
+      clearInterval(sampler)
+      caller.kill()
+    }
+    await expect.poll(() => this.metric('keymesh_output_bytes')).toBe(0)
+    expect(await this.metric('keymesh_peer_dropped_frames_total')).toBe(0)
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.sandbox[Symbol.asyncDispose]()
+  }
+}
+
+/** The memory that counts against the limit. */
+function dataMiBOf({ pid, exitStatus }: NodeProcess): number {
+  const file = `/proc/${pid}/status`
+  const status = exitStatus === undefined && existsSync(file) ? readFileSync(file, 'utf8') : ''
+  return Math.round(Number(/VmData:\s+(\d+)/.exec(status)?.[1] ?? 0) / 1024)
+}

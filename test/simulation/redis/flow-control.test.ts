@@ -1,0 +1,86 @@
+import { expect, test } from 'vitest'
+import { OutputBudget } from '../../../src/platform/output-budget.ts'
+import { TurnAllowance } from '../../../src/platform/turn-allowance.ts'
+import { CLOSED_SOCKET, ConnectionOutput } from '../../../src/redis/server/connection-output.ts'
+import { encodeReply } from '../../../src/redis/server/reply-encoder.ts'
+import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { startCluster } from '../harness/cluster.ts'
+import { Connection, numbered, spread } from './connection.ts'
+
+const VALUE_BYTES = 60_000
+const BUDGET_BYTES = 5 * VALUE_BYTES
+
+/** Submits all commands at once, and sends the replies to a socket that `read` empties. */
+function submit(cluster: SimulatedCluster, budget: OutputBudget, commands: readonly string[][]) {
+  const { session } = new Connection(cluster)
+  const { timers } = cluster.sim.spawn('socket')
+  let unsent = 0
+  const socket = {
+    ...CLOSED_SOCKET,
+    unsentBytes: () => unsent,
+    progress: () => (unsent === 0 ? undefined : 0),
+    write: (text: string) => {
+      unsent += text.length
+    }
+  }
+  const deps = { output: budget, timers, allowance: new TurnAllowance(timers, 1) }
+  const output = new ConnectionOutput(deps, socket, {
+    onReady: () => session.resume(),
+    onStalled: () => {}
+  })
+  session.flow = output
+  /** The size of each value or array of values, or the integer. */
+  const sizes: unknown[] = []
+  for (const argv of commands) {
+    session.run(0, argv, (reply) => {
+      sizes.push(typeof reply === 'number' ? reply : [reply].flat().join('').length)
+      output.appendReply(encodeReply(reply, false))
+      output.flush()
+    })
+  }
+  const read = (): void => {
+    unsent = 0
+    output.flush()
+    session.resume()
+  }
+  return { sizes, read }
+}
+
+test.each(['single', 'spread'])('reads that wait for the budget keep their order: %s', (layout) => {
+  const cluster = startCluster(`flow ${layout}`, 3, 0, { partitions: 4 })
+  if (layout === 'spread') spread(cluster, 0)
+  const { clock, timers } = cluster.sim.spawn('budget')
+  const budget = new OutputBudget(BUDGET_BYTES, clock, timers)
+  const clients = ['a', 'b']
+    .map((name) => {
+      const keys = numbered(name, 4)
+      new Connection(cluster).pipeline(keys.map((key) => ['set', key, 'x'.repeat(VALUE_BYTES)]))
+      const gets = keys.map((key) => ['get', key])
+      const round = [
+        ...gets,
+        ...gets,
+        ['mget', ...keys],
+        ...keys.map((key) => ['append', key, 'x'])
+      ]
+      return () => submit(cluster, budget, [...round, ...round])
+    })
+    .map((start) => start())
+  const expected = [VALUE_BYTES, VALUE_BYTES + 1].flatMap((size) => [
+    ...Array(8).fill(size),
+    4 * size,
+    ...Array(4).fill(size + 1)
+  ])
+  cluster.run(1_000)
+  for (const { sizes } of clients)
+    expect(sizes.length, 'nobody reads').toBeLessThan(expected.length)
+  for (let i = 0; i < 200 && clients.some(({ sizes }) => sizes.length < expected.length); i++) {
+    for (const { read } of clients) read()
+    cluster.run(20)
+  }
+  for (const { sizes, read } of clients) {
+    expect(sizes).toEqual(expected)
+    read()
+  }
+  expect(budget.waits).toBeGreaterThan(0)
+  expect(budget.usedBytes).toBe(0)
+})
