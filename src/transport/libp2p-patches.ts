@@ -14,6 +14,7 @@ interface PatchCounts {
   sockets: number
   decoders: number
   windows: number
+  windowLimits: number
   /** Streams and connections that were patched to dispatch an event only if it has a listener. */
   events: number
   fastPaths: number
@@ -24,6 +25,7 @@ export const patchCounts: PatchCounts = {
   sockets: 0,
   decoders: 0,
   windows: 0,
+  windowLimits: 0,
   events: 0,
   fastPaths: 0
 }
@@ -168,6 +170,27 @@ export function batchWindowUpdates(stream: unknown): void {
     if (state !== ESTABLISHED || !isOverHalfFree) update()
   }
   patchCounts.windows++
+}
+
+/** yamux doubles a window if half of it arrives within this many round trips. */
+const GROWTH_ROUND_TRIPS = 4
+
+/**
+ * Lets the window of a stream grow only as far as the link needs. Whatever is in flight delays the
+ * frames behind it, such as heartbeats. yamux measures round trips behind that data too, so on a
+ * slow link it would raise the window until seconds of data are in flight.
+ */
+export function limitWindowGrowth(stream: unknown): void {
+  const latestMs = boundMethod(stream, 'getRTT') as (() => number) | undefined
+  if (latestMs === undefined) return
+  let shortestMs = Number.POSITIVE_INFINITY
+  ;(stream as Record<string, unknown>).getRTT = (): number => {
+    const ms = latestMs()
+    if (ms < 0) return ms
+    shortestMs = Math.min(shortestMs, ms)
+    return Math.max(1, shortestMs / GROWTH_ROUND_TRIPS)
+  }
+  patchCounts.windowLimits++
 }
 
 /** Skips events that have no listeners. libp2p would dispatch three of them per message. */

@@ -4,7 +4,7 @@ import { HELLO_BYTES_MAX } from '../protocol/handshake.ts'
 import { hex } from '../protocol/ids.ts'
 import { FrameStream, type FrameStreamHandlers } from './frame-stream.ts'
 import { useFastPath } from './libp2p-fast-path.ts'
-import { batchWindowUpdates, skipUnobservedEvents } from './libp2p-patches.ts'
+import { batchWindowUpdates, limitWindowGrowth, skipUnobservedEvents } from './libp2p-patches.ts'
 import { type NonceCounter, nonceCounterOf } from './nonce-counter.ts'
 import type { Channel, Link, PeerId } from './transport.ts'
 
@@ -28,6 +28,12 @@ export type Greeting =
     }
   /** The peer rejects this connection in favour of another one between the same processes. */
   | { readonly type: 'refused' }
+
+interface StreamOptions {
+  readonly queuedBytesMax: number
+  /** Whether large replies arrive on the stream. */
+  readonly carriesReplies: boolean
+}
 
 /**
  * An encrypted connection to a peer, which becomes a link when both sides have sent a hello. Once
@@ -112,9 +118,10 @@ export class PeerConnection {
     stream: Stream,
     channel: Channel,
     handlers: FrameStreamHandlers,
-    queuedBytesMax: number
+    { queuedBytesMax, carriesReplies }: StreamOptions
   ): FrameStream {
     batchWindowUpdates(stream)
+    if (carriesReplies) limitWindowGrowth(stream)
     skipUnobservedEvents(stream)
     const frames = new FrameStream(stream, handlers, {
       bytesMax: GREETING_BYTES_MAX,

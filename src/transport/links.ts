@@ -324,7 +324,9 @@ export class Links implements Transport {
         else this.#fail(conn, reason, 'unreachable')
       }
     }
-    conn.attach(stream, channel, handlers, this.#bounds.queuedBytesMax)
+    const { queuedBytesMax } = this.#bounds
+    const carriesReplies = channel === 'bulk' || this.#role === 'client'
+    conn.attach(stream, channel, handlers, { queuedBytesMax, carriesReplies })
   }
 
   #onFrame(conn: PeerConnection, frame: Uint8Array, channel: Channel): void {
