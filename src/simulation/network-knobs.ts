@@ -12,6 +12,8 @@ export interface NetworkKnobs {
   /** Probability that a frame is replayed seconds later, possibly after either side restarted. */
   replay: number
   reorderMs: number
+  /** Whether the frames that a network partition blocks arrive after it, if their link survives. */
+  retransmits: boolean
   /** Time until a link across a network partition breaks. */
   linkTimeoutMs: readonly [number, number]
   /** The range of delays with which a peer may see a killed process's link close. */
@@ -29,6 +31,7 @@ export const DEFAULT_KNOBS: NetworkKnobs = {
   reorder: 0,
   replay: 0,
   reorderMs: 20,
+  retransmits: false,
   linkTimeoutMs: [3_000, 10_000],
   lateCloseMs: [50, 3_000],
   dialTimeoutMs: 3_000,

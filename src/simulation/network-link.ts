@@ -33,6 +33,9 @@ interface Network {
   onKilled(process: Process): void
 }
 
+/** The shortest retransmission timeout of TCP on Linux. */
+const RETRANSMIT_MS = 200
+
 /** The state of one end of a link: waiting for the hello reply, open, or closed. */
 type EndState = 'pending' | 'up' | 'over'
 
@@ -56,6 +59,8 @@ interface Pipe {
    * buffer of a real socket.
    */
   stuckBytes: number
+  /** Frames that a network partition has blocked, and those behind them. They count as queued. */
+  readonly blocked: Uint8Array[]
 }
 
 interface PendingDial {
@@ -109,7 +114,8 @@ export class SimulatedLink {
       return false
     }
     if (network.isBlocked(from.endpoint.self, to.endpoint.self)) {
-      pipe.stuckBytes += frame.length
+      if (network.knobs.retransmits) this.#queue(to, pipe, frame)
+      else pipe.stuckBytes += frame.length
       network.startTimeout(this)
       return true
     }
@@ -273,6 +279,22 @@ export class SimulatedLink {
   }
 
   #deliver(to: End, pipe: Pipe, frame: Uint8Array): void {
+    const isDelayed = this.#network.knobs.retransmits && this.#isBlockedTo(to)
+    if (!isDelayed && pipe.blocked.length === 0) this.#arrive(to, pipe, frame)
+    else if (pipe.blocked.push(frame) === 1) this.#retransmitLater(to, pipe)
+  }
+
+  #retransmitLater(to: End, pipe: Pipe): void {
+    const network = this.#network
+    if (this.#isBlockedTo(to)) network.startTimeout(this)
+    network.sim.schedule(to.endpoint.process, RETRANSMIT_MS, this.#label(to), () => {
+      if (this.broken || to.state === 'over') return
+      if (this.#isBlockedTo(to)) this.#retransmitLater(to, pipe)
+      else for (const frame of pipe.blocked.splice(0)) this.#arrive(to, pipe, frame)
+    })
+  }
+
+  #arrive(to: End, pipe: Pipe, frame: Uint8Array): void {
     const wasBackedUp = pipe.queuedBytes >= DRAINED_BYTES
     pipe.queuedBytes -= frame.length
     if (wasBackedUp && pipe.queuedBytes < DRAINED_BYTES) this.other(to).endpoint.onDrained(this)
@@ -300,7 +322,7 @@ export class SimulatedLink {
 }
 
 function emptyPipe(channel: Channel): Pipe {
-  return { channel, items: [], queuedBytes: 0, stuckBytes: 0 }
+  return { channel, items: [], queuedBytes: 0, stuckBytes: 0, blocked: [] }
 }
 
 /** The transport of a simulated process. Follows the dialling rules of transport/links.ts. */

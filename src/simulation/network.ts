@@ -47,8 +47,9 @@ interface LateCopy {
 /**
  * The network between simulated processes. By default links are ordered and lossless, like TCP.
  *
- * A network partition drops frames silently, and links and dials across it time out. A kill closes
- * the links of the process, and dials to it are refused. A clog delays frames in order.
+ * A network partition drops frames silently, or delays them with `knobs.retransmits`. Links and
+ * dials across it time out. A kill closes the links of the process, and dials to it are refused. A
+ * clog delays frames in order.
  */
 export class SimulatedNetwork {
   readonly knobs: NetworkKnobs
@@ -141,18 +142,6 @@ export class SimulatedNetwork {
       if (healed) return
       healed = true
       for (const pair of pairs) this.#heal(pair)
-    }
-  }
-
-  /**
-   * Resets the links that lost frames in a network partition that has healed, because TCP never
-   * delivers data after a gap.
-   */
-  resetInterruptedLinks(): void {
-    for (const endpoint of this.#endpoints) {
-      for (const link of endpoint.openLinks()) {
-        if (link.hasTimeout && !this.isSevered(link)) link.break('connection reset')
-      }
     }
   }
 

@@ -98,7 +98,6 @@ export class ClusterControl implements TestCluster {
 
   #reconnect(side: readonly string[]): void {
     for (const heal of this.#cuts.get(side) ?? []) heal()
-    this.#deps.cluster.network.resetInterruptedLinks()
     if (this.#cuts.delete(side)) this.#deps.record(`the network reconnects ${side.join(', ')}`)
   }
 

@@ -73,7 +73,7 @@ class Run {
     const scheduler = this.#scheduler
     const { seed, nodes, replicas, partitions, faults, timeout, timeLimit } = this.#settings
     const shape = { nodes, replicas, partitions, clients: 0, limits: {}, checksInvariants: false }
-    const simulated = new SimulatedCluster(sim, shape)
+    const simulated = new SimulatedCluster(sim, { ...shape, knobs: { retransmits: true } })
     const main = sim.spawn('program')
     const injector = sim.spawn('faults')
     const timers = scheduler.timersOf(main)

@@ -131,3 +131,17 @@ test('a call that was sent during a short cut completes after it', async () => {
     expect(await read).toBe(1)
   })
 })
+
+test('a reply that a short cut interrupted arrives after it', async () => {
+  await simulate(SMALL, async ({ clients: [kv], cluster }) => {
+    const value = 'x'.repeat(100_000)
+    await kv.put('key', value)
+    const reads = Array.from({ length: 30 }, () => kv.get('key'))
+    await reads[0]
+    const reconnect = cluster.cut([kv])
+    await kv.runtime.sleep(500)
+    reconnect()
+    await kv.get('other')
+    expect((await Promise.all(reads)).every((read) => read === value)).toBe(true)
+  })
+})
