@@ -32,15 +32,7 @@ export function nextJointStep(
     return isDone ? undefined : changeVoters(status, desired, desired)
   }
   const restored = withEarlyPromotion(status, ready, surplus)
-  if (restored !== undefined) return changeVoters(status, restored, desired)
-  // A damaged replica must leave its node before its replacement can start there.
-  const blocking = surplus.find(({ node }) => learners.some((learner) => learner.node === node))
-  if (blocking === undefined) return undefined
-  const isCopying = (learner: Member): boolean =>
-    !ready.includes(learner) && !surplus.some(({ node }) => node === learner.node)
-  if (voters.length < desired.length && learners.some(isCopying)) return undefined
-  const remaining = voters.filter((voter) => voter !== blocking)
-  return changeVoters(status, remaining, desired)
+  return restored && changeVoters(status, restored, desired)
 }
 
 /**

@@ -1,6 +1,6 @@
 import { probe } from '../platform/code-probe.ts'
 import type { ClusterMap, Member, Placement } from '../protocol/cluster-map.ts'
-import { JOINT_CONSENSUS_SINCE } from '../protocol/formats.ts'
+import { JOINT_CONSENSUS_SINCE, REPAIR_IN_PLACE_SINCE } from '../protocol/formats.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import { encodeConfiguration } from '../raft/codec.ts'
 import { voterSetsOf, votersOf } from '../raft/configuration.ts'
@@ -14,7 +14,7 @@ import { nextSingleVoterStep } from './single-voter-steps.ts'
 
 const NO_DATA = new Uint8Array(0)
 
-type IsDamaged = GroupStatus['isDamaged']
+type NodeTest = (node: NodeId) => boolean
 
 /** An empty entry that the replicas on which the next step relies must store first. */
 interface Barrier {
@@ -71,14 +71,16 @@ export class MembershipChanger {
     return moving
   }
 
-  #isMoving({ group, raft, locations: { placement } }: Replica): boolean {
+  #isMoving({ group, raft, clusterVersion, locations: { placement } }: Replica): boolean {
     if (raft.configurationIndex > raft.commit) return true
     const { configuration } = raft
     if (this.#reached.get(configuration) === placement) return false
     // If the members match even with every node damaged, they have exactly the placement's ids.
     // Later damage then cannot change the result.
-    if (!isSettled(configuration, placement.members, () => true))
-      return !isSettled(configuration, placement.members, (node) => this.#isDamaged(node, group))
+    if (!isSettled(configuration, placement.members, () => true)) {
+      const isDamaged = (node: NodeId): boolean => this.#isDamaged(node, group)
+      return !isSettled(configuration, placement.members, mustReplace(isDamaged, clusterVersion))
+    }
     this.#reached.set(configuration, placement)
     return false
   }
@@ -157,7 +159,7 @@ export function nextStep(
   if (joint !== undefined) return stepOutOfJoint(status, joint)
   // An earlier leader had a newer map. Following this one would undo its move.
   if (members.some(({ replica }) => replica >= nextReplica)) return undefined
-  const desired = desiredMembers(placement, configuration, isDamaged)
+  const desired = desiredMembers(placement, configuration, mustReplace(isDamaged, clusterVersion))
   const missing = desired.filter((one) => !isAmong(members, one))
   const surplusLearners = members.filter((member) => !member.voter && !isAmong(desired, member))
   if (missing.length > 0 || surplusLearners.length > 0) {
@@ -171,31 +173,35 @@ export function nextStep(
   return nextJointStep(status, desired)
 }
 
+/** Whether the replica on a node must make way for a new one there. */
+export const mustReplace = (isDamaged: NodeTest, clusterVersion: number): NodeTest =>
+  clusterVersion < REPAIR_IN_PLACE_SINCE ? isDamaged : () => false
+
 /** Whether the group has exactly its desired members, all of them voters. */
 export function isSettled(
   configuration: Configuration,
   placement: readonly Member[],
-  isDamaged: IsDamaged
+  isReplaced: NodeTest
 ): boolean {
   const { members, joint } = configuration
   if (joint !== undefined || members.length !== placement.length) return false
-  const desired = desiredMembers(placement, configuration, isDamaged)
+  const desired = desiredMembers(placement, configuration, isReplaced)
   return members.every((member) => member.voter && isAmong(desired, member))
 }
 
 /**
- * Returns the members in `placement`, but keeps a node's existing undamaged voter even if
- * `placement` gives the node a new replica id (after the node was removed and added back).
+ * Returns the members in `placement`, but keeps a node's existing voter, unless it `isReplaced`,
+ * even if `placement` gives the node a new replica id (after the node was removed and added back).
  * Replacing that voter would leave the group a replica short during the copy.
  */
 function desiredMembers(
   placement: readonly Member[],
   { members }: Configuration,
-  isDamaged: IsDamaged
+  isReplaced: NodeTest
 ): readonly Member[] {
   return placement.map((one) => {
     const existing = members.find(({ node, voter }) => voter && node === one.node)
-    return existing === undefined || isDamaged(one.node) ? one : existing
+    return existing === undefined || isReplaced(one.node) ? one : existing
   })
 }
 

@@ -1,6 +1,7 @@
 import { probe } from '../platform/code-probe.ts'
 import type { ClusterMap, Member } from '../protocol/cluster-map.ts'
 import type { PlacementChange, PlacementTarget } from '../protocol/cluster-operation.ts'
+import { REPAIR_IN_PLACE_SINCE } from '../protocol/formats.ts'
 import {
   type GroupId,
   groupOfPartition,
@@ -108,10 +109,12 @@ export class PlacementDriver {
   }
 
   /**
-   * Proposes to replace a damaged replica, if its group has a leader to copy from. A node reports
-   * the damage until the old replica is gone, so a group that is still moving gets one new id.
+   * Proposes to replace a damaged replica, if its group has a leader to copy from and the cluster's
+   * version cannot repair it in place. A node reports the damage until the old replica is gone, so
+   * a group that is still moving gets one new id.
    */
   #replaceDamaged({ map, now, isSettled, isDamaged }: ClusterHealth): PlacementChange | undefined {
+    if (map.clusterVersion >= REPAIR_IN_PLACE_SINCE) return undefined
     const before = this.#damaged
     this.#damaged = new Map()
     let change: PlacementChange | undefined

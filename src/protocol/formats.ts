@@ -165,6 +165,9 @@ export const PARTIAL_SESSION_SINCE = 2
 /** The first version in which a Raft configuration may be joint. */
 export const JOINT_CONSENSUS_SINCE = 3
 
+/** The first version in which a snapshot repairs a damaged replica, which keeps its id. */
+export const REPAIR_IN_PLACE_SINCE = 3
+
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
   (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])
 )

@@ -169,8 +169,10 @@ export class LogTruncator {
    */
   #compact(replica: Replica, old: Index): boolean {
     const { raft, group } = replica
+    // The snapshot that repairs a replica may be older than the state that it replaces.
+    if (replica.installing && replica.damage !== undefined) return false
     const durable = this.#durableIndex(group)
-    // A damaged replica flushes nothing, and must not fill the disk until it is replaced.
+    // A damaged replica flushes nothing, and must not fill the disk until it is rebuilt.
     const skipped = this.#isOverLimit ? replica.skippedIndex : 0
     const needed = this.#firstNeededIndex(replica) - 1
     const index = Math.min(

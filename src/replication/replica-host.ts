@@ -129,6 +129,11 @@ export class ReplicaHost implements ReplicaDeps {
   retire(replica: Replica): void {
     this.observer?.onEvent(replica, 'leave')
     replica.markDamaged('the replica was removed from its partition')
+    this.close(replica)
+  }
+
+  /** Stops a damaged replica. Its last writes to the log may not be durable yet. */
+  close(replica: Replica): void {
     replica.advance()
     replica.waits.failAll()
     replica.isDirty = false
@@ -137,7 +142,7 @@ export class ReplicaHost implements ReplicaDeps {
     this.watches.onClosed(replica)
   }
 
-  /** Call before the state of a retired replica is dropped. */
+  /** Call before the state of a retired or closed replica is dropped or opened again. */
   forgetRetired(group: GroupId): void {
     this.#retired.delete(group)
   }

@@ -200,6 +200,7 @@ export class NodeServer implements NodeComponents {
       diskMonitor: this.diskMonitor,
       isLinked: (node) => this.peerLinks.link(node) !== undefined,
       broadcastDigests: (claims) => this.#messages.broadcastDigests(claims),
+      isDamaged: (peer, group) => this.peerLinks.isDamaged(peer, group),
       markedGroups: () => this.membership.identity.damaged,
       saveMarks: (damaged) => this.maps.updateIdentity(() => ({ damaged })),
       onMarked: (group) => {

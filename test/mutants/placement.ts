@@ -148,5 +148,29 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/unit/placement/machines.test.ts',
     description: 'five replicas of the system group have a majority in one zone',
     edits: [{ file: 'src/placement/planner.ts', from: ' && !isLopsided', to: '' }]
+  },
+  {
+    id: 'M911',
+    detectedBy: 'test/simulation/storage/damaged-replica.test.ts',
+    description: 'a damaged replica drops the entries that follow its incoming snapshot',
+    edits: [
+      {
+        file: 'src/replication/snapshots/snapshots.ts',
+        from: 'pin(incomingPin(chunk.group), chunk.group, metadata.index)',
+        to: 'unpin(incomingPin(chunk.group))'
+      }
+    ]
+  },
+  {
+    id: 'M912',
+    detectedBy: 'test/simulation/storage/damaged-replica.test.ts',
+    description: 'a damaged replica is removed before its copy exists',
+    edits: [
+      {
+        file: 'src/protocol/formats.ts',
+        from: 'REPAIR_IN_PLACE_SINCE = 3',
+        to: 'REPAIR_IN_PLACE_SINCE = 99'
+      }
+    ]
   }
 ]

@@ -8,6 +8,7 @@ import {
   type SnapshotReply
 } from '../../protocol/node-messages.ts'
 import { decodeConfiguration, decodeSnapshotMetadata } from '../../raft/codec.ts'
+import type { Index } from '../../raft/types.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { Flusher } from '../flusher.ts'
@@ -53,7 +54,8 @@ interface Follower {
 
 /**
  * Sends snapshots to followers whose next entry is no longer in the log, and receives and installs
- * snapshots from other leaders.
+ * snapshots from other leaders. A snapshot also repairs a damaged replica, which keeps its log and
+ * votes until the copy is complete.
  */
 export class Snapshots {
   readonly #host: ReplicaHost
@@ -69,6 +71,7 @@ export class Snapshots {
   readonly #catchingUp = new Map<number, Follower>()
   #queue: { readonly replica: Replica; readonly to: ReplicaId }[] = []
   readonly #receiving = new Map<GroupId, SnapshotReceiver>()
+  #repaired: Replica[] = []
   #transfer = 0
   /** `sent`, `failed` and `received` count finished transfers. */
   readonly counts = { sent: 0, failed: 0, received: 0, sentBytes: 0, receivedBytes: 0 }
@@ -89,6 +92,23 @@ export class Snapshots {
   request(replica: Replica, to: readonly ReplicaId[]): void {
     for (const follower of to) this.#queue.push({ replica, to: follower })
     this.#sendMore()
+  }
+
+  /** Whether a transfer to the follower `to` is waiting or in progress. */
+  isRequested(replica: Replica, to: ReplicaId): boolean {
+    const transfers = [...this.#queue, ...Array.from(this.#sending.values(), (one) => one.options)]
+    return transfers.some((one) => one.replica === replica && one.to === to)
+  }
+
+  /**
+   * Returns the damaged replicas whose stored state has been replaced since the last call. The
+   * caller must close them at once, and open them again as after a restart.
+   */
+  takeRepaired(): readonly Replica[] {
+    const repaired = this.#repaired
+    if (repaired.length > 0) this.#repaired = []
+    for (const { group } of repaired) this.#endReceiving(group)
+    return repaired
   }
 
   /** The acknowledged bytes of the group's transfers in progress. */
@@ -128,7 +148,7 @@ export class Snapshots {
     if (this.#host.diskSpace.level === 'ok' || receiver?.isComplete) return false
     if (receiver !== undefined) {
       receiver.abort()
-      this.#receiving.delete(receiver.first.group)
+      this.#endReceiving(receiver.first.group)
     }
     return true
   }
@@ -141,18 +161,20 @@ export class Snapshots {
     const receiver = this.#receiving.get(group)
     if (receiver?.isComplete) return false
     receiver?.abort()
-    return this.#receiving.delete(group) || receiver === undefined
+    this.#endReceiving(group)
+    return true
   }
 
   /** Aborts a transfer if its sender has gone silent or the replica has caught up from the log. */
   #abortIfObsolete(group: GroupId, receiver: SnapshotReceiver): void {
     if (receiver.isComplete) return
-    const applied = this.#host.get(group)?.state.applied.index ?? 0
+    const replica = this.#host.get(group)
+    const isUseful = replica === undefined || canUse(replica, receiver.metadata.index)
     const silentMs = this.#options.clock.monotonic() - receiver.lastChunkAt
-    if (applied < receiver.metadata.index && silentMs < SILENT_MS_MAX) return
+    if (isUseful && silentMs < SILENT_MS_MAX) return
     probe('replication: an obsolete incoming snapshot is aborted')
     receiver.abort()
-    this.#receiving.delete(group)
+    this.#endReceiving(group)
   }
 
   reply(reply: SnapshotReply): void {
@@ -187,7 +209,7 @@ export class Snapshots {
       }
       probe('replication: a new snapshot replaces an unfinished one')
       receiver.abort()
-      this.#receiving.delete(chunk.group)
+      this.#endReceiving(chunk.group)
       receiver = undefined
     }
     receiver ??= this.#receive(node, replica, chunk)
@@ -271,7 +293,7 @@ export class Snapshots {
     const metadata = decodeSnapshotMetadata(chunk.metadata.slice())
     if (metadata.term > chunk.term)
       throw new Malformed('the snapshot has a higher term than its message')
-    if (metadata.index <= replica.state.applied.index) {
+    if (!canUse(replica, metadata.index)) {
       probe('replication: a snapshot arrives whose index is already applied')
       this.#reply(node, chunk, { next: 0, outcome: 'done' })
       return undefined
@@ -287,22 +309,29 @@ export class Snapshots {
       acknowledge: (next) => this.#reply(node, chunk, { next, outcome: 'more' }),
       onComplete: () => this.#install(node, replica, receiver),
       onDamaged: () => {
-        this.#receiving.delete(chunk.group)
+        this.#endReceiving(chunk.group)
         this.#reply(node, chunk, { next: 0, outcome: 'refused' })
       },
       onFault: this.#options.fatal
     })
     this.#receiving.set(chunk.group, receiver)
+    if (replica.damage !== undefined)
+      this.#flusher.truncator.pin(incomingPin(chunk.group), chunk.group, metadata.index)
     return receiver
+  }
+
+  #endReceiving(group: GroupId): void {
+    this.#receiving.delete(group)
+    this.#flusher.truncator.unpin(incomingPin(group))
   }
 
   #install(node: NodeId, replica: Replica, receiver: SnapshotReceiver): void {
     const { first, metadata } = receiver
     const { group } = replica
-    if (metadata.index <= replica.state.applied.index) {
+    if (!canUse(replica, metadata.index)) {
       probe('replication: the log overtakes an incoming snapshot')
       receiver.abort()
-      this.#receiving.delete(group)
+      this.#endReceiving(group)
       this.#reply(node, first, { next: 0, outcome: 'done' })
       return
     }
@@ -323,8 +352,14 @@ export class Snapshots {
         this.#options.fatal(fault)
         return
       }
+      if (replica.damage !== undefined) {
+        this.counts.received++
+        this.#repaired.push(replica)
+        this.#reply(node, first, { next: 0, outcome: 'done' })
+        return
+      }
       this.#options.openState(group, (state) => {
-        this.#receiving.delete(group)
+        this.#endReceiving(group)
         this.counts.received++
         this.#flusher.setDurable(group, state.applied)
         const configuration = decodeConfiguration(state.configuration)
@@ -348,3 +383,14 @@ export class Snapshots {
     this.#options.sendReply(node, encodeSnapshotReply(reply))
   }
 }
+
+/**
+ * An intact replica needs a snapshot that is ahead of its state. A damaged one can use any that its
+ * log continues, because it applies the later entries again.
+ */
+function canUse({ damage, state, raft }: Replica, index: Index): boolean {
+  return damage === undefined ? index > state.applied.index : index + 1 >= raft.status.firstIndex
+}
+
+/** The id under which an incoming snapshot pins the log. Outgoing transfers have positive ids. */
+const incomingPin = (group: GroupId): number => -1 - group

@@ -1,7 +1,9 @@
 import { probe } from '../../platform/code-probe.ts'
+import { REPAIR_IN_PLACE_SINCE } from '../../protocol/formats.ts'
 import type { GroupId, NodeId } from '../../protocol/ids.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { Snapshots } from '../../replication/snapshots/snapshots.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { NodeDeps } from '../ports.ts'
@@ -9,6 +11,8 @@ import { UnusableData } from './identity.ts'
 
 /** A damaged replica campaigns only after this many election timeouts without a leader. */
 const TIMEOUTS_BEFORE_CAMPAIGN = 5
+/** How often a leader looks for damaged followers. Their nodes report once a second. */
+const REPAIR_CHECK_MS = 1_000
 
 export interface DamageDeps {
   /** The groups whose replicas are recorded on disk as damaged. */
@@ -18,20 +22,24 @@ export interface DamageDeps {
   readonly onMarked: (group: GroupId) => void
   /** Whether `node` is linked and has an intact replica of the group. */
   readonly mayLead: (node: NodeId, group: GroupId) => boolean
+  readonly isDamaged: (peer: NodeId, group: GroupId) => boolean
   readonly fatal: (fault: Error) => void
 }
 
 interface DamagedReplicasDeps extends DamageDeps, Pick<NodeDeps, 'timers' | 'logger' | 'limits'> {
   readonly host: ReplicaHost
   readonly cache: WriteBackCache
+  readonly snapshots: () => Snapshots
 }
 
 /**
  * Takes replicas with a damaged state out of service, while the node serves its other groups. The
- * node's status tells the placement driver, which replaces each with a new replica on this node.
+ * node's status tells the leaders, which send a snapshot. In a cluster of an older version, the
+ * placement driver replaces each damaged replica with a new one on the same node instead.
  */
 export class DamagedReplicas {
   readonly #deps: DamagedReplicasDeps
+  #repairCheckAt = 0
 
   constructor(deps: DamagedReplicasDeps) {
     this.#deps = deps
@@ -74,17 +82,31 @@ export class DamagedReplicas {
     })
   }
 
-  /** Call when the group's replica has been removed from this node. */
+  /** Call when the group's replica has been repaired, or removed from this node. */
   unmark(group: GroupId): void {
     // Saving blocks the event loop for two syncs.
     if (!this.isMarked(group)) return
     this.#deps.saveMarks(this.#deps.markedGroups().filter((other) => other !== group))
   }
 
-  tick(): void {
+  tick(now: number): void {
     for (const group of this.#deps.markedGroups()) {
       const replica = this.#deps.host.get(group)
       if (replica?.damage !== undefined) this.#handOverLog(replica)
+    }
+    if (now < this.#repairCheckAt) return
+    this.#repairCheckAt = now + REPAIR_CHECK_MS
+    for (const replica of this.#deps.host.replicas()) {
+      if (replica.isLeader && replica.clusterVersion >= REPAIR_IN_PLACE_SINCE)
+        this.#repairFollowers(replica)
+    }
+  }
+
+  #repairFollowers(leader: Replica): void {
+    const snapshots = this.#deps.snapshots()
+    for (const { replica, node } of leader.raft.configuration.members) {
+      if (!this.#deps.isDamaged(node, leader.group)) continue
+      if (!snapshots.isRequested(leader, replica)) snapshots.request(leader, [replica])
     }
   }
 

@@ -43,7 +43,7 @@ export class LocalReplicas {
   readonly #host: ReplicaHost
   #map: ClusterMap | undefined
   #isOpening = false
-  readonly #removing = new Set<GroupId>()
+  readonly #closing = new Set<GroupId>()
   #queryAt = 0
 
   constructor(deps: LocalReplicasDeps) {
@@ -81,6 +81,7 @@ export class LocalReplicas {
   }
 
   tick(now: number): void {
+    for (const replica of this.#deps.services.snapshots.takeRepaired()) this.#reopen(replica)
     if (now < this.#queryAt) return
     this.#queryAt = now + REMOVAL_QUERY_MS
     this.#sendRemovalQueries()
@@ -134,7 +135,7 @@ export class LocalReplicas {
     if (this.#map === undefined) return []
     const known = { self, groups: services.log.groups(), bootstrapMap: maps.bootstrapMap }
     return replicasToOpen(this.#map, known).filter(({ placement: { group } }) => {
-      return this.#host.get(group) === undefined && !this.#removing.has(group)
+      return this.#host.get(group) === undefined && !this.#closing.has(group)
     })
   }
 
@@ -228,19 +229,35 @@ export class LocalReplicas {
    * look like data loss.
    */
   #remove(replica: Replica): void {
-    const { services, fatal } = this.#deps
-    const { log, host, flusher, cache, damaged } = services
+    const { log, host, cache } = this.#deps.services
     const { group, id } = replica
     probe('server: removes a replica')
-    this.#removing.add(group)
     host.retire(replica)
     log.tombstone(group, id + 1)
-    const onDropped = (fault: DiskFault | undefined): void => {
+    this.#release(group, (done) => cache.drop(group, done))
+  }
+
+  /** Opens a damaged replica again, from its log and the snapshot that it has received. */
+  #reopen(replica: Replica): void {
+    probe('server: reopens a repaired replica')
+    this.#host.close(replica)
+    this.#release(replica.group, (done) => done(undefined))
+  }
+
+  /**
+   * Syncs the log of a stopped replica and runs `cleanUp`. Then opens the replica that this node
+   * should have of `group`, if any.
+   */
+  #release(group: GroupId, cleanUp: (done: (fault: DiskFault | undefined) => void) => void): void {
+    const { services, fatal } = this.#deps
+    const { log, host, flusher, damaged } = services
+    this.#closing.add(group)
+    const onCleanedUp = (fault: DiskFault | undefined): void => {
       if (fault !== undefined) {
         fatal(fault)
         return
       }
-      this.#removing.delete(group)
+      this.#closing.delete(group)
       damaged.unmark(group)
       this.#openMore()
     }
@@ -252,7 +269,7 @@ export class LocalReplicas {
       }
       host.forgetRetired(group)
       flusher.forget(group)
-      cache.drop(group, onDropped)
+      cleanUp(onCleanedUp)
     })
   }
 }

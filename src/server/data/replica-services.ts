@@ -98,7 +98,13 @@ export function openReplicaServices(
     log,
     snapshotsNeeded: (replica, to) => snapshots.request(replica, to)
   })
-  const damaged: DamagedReplicas = new DamagedReplicas({ ...options, ...deps, host, cache })
+  const damaged: DamagedReplicas = new DamagedReplicas({
+    ...options,
+    ...deps,
+    host,
+    cache,
+    snapshots: () => snapshots
+  })
   const nodeRecords = new NodeRecords({ ...deps, clock, log })
   const stateBytes = (): number => cache.compactions.storedBytes
   const flushDeps = { clock, fatal, isLinked, nodeRecords, stateBytes }
@@ -111,7 +117,7 @@ export function openReplicaServices(
     cache.tick(now, diskMonitor.level)
     snapshots.tick()
     staleness.tick(now)
-    damaged.tick()
+    damaged.tick(now)
     if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick()
   }
   const scans = new Scans(host, cache, onFault)

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { REPAIR_IN_PLACE_SINCE } from '../../../src/protocol/formats.ts'
 import { groupOfPartition, type NodeId } from '../../../src/protocol/ids.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
@@ -77,8 +78,8 @@ test('the cluster and the system group grow from one node to five', () => {
   expect(missingKeys(cluster, 20)).toEqual([])
 })
 
-test('a damaged replica is rebuilt on the same node', () => {
-  const cluster = startCluster('renews', 3, 0)
+test('before the upgrade, a damaged replica is replaced on the same node', () => {
+  const cluster = startCluster('renews', 3, 0, { version: REPAIR_IN_PLACE_SINCE - 1 })
   fill(cluster, 20)
   const host = cluster.nodes[0]?.server?.host
   const before = host?.get(3)

@@ -119,7 +119,8 @@ test('a damaged preferred leader never leads again, even after a restart', () =>
   while (cluster.sim.now < until) {
     expect(read(cluster)).toBe('c')
     const replica = node?.server?.host.get(1)
-    if (replica?.id === corrupted?.id) expect(replica?.isLeader).toBe(false)
+    const hasSnapshot = (node?.server?.services.snapshots.counts.received ?? 0) > 0
+    if (!hasSnapshot) expect(replica?.isLeader).toBe(false)
   }
   // The rebuilt replica may lead.
   expect(node?.server?.host.get(1)?.isLeader).toBe(true)

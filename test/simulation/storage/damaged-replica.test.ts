@@ -1,12 +1,14 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/platform/random.ts'
 import { equalBytes, utf8 } from '../../../src/protocol/bytes.ts'
+import { REPAIR_IN_PLACE_SINCE } from '../../../src/protocol/formats.ts'
 import { SYSTEM_GROUP } from '../../../src/protocol/ids.ts'
 import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/simulation/node.ts'
 import { CLUSTER_MAP_KEY, dataKey } from '../../../src/state/row-keys.ts'
 import { groupOfStateKey, subKeyOf } from '../../../src/storage/store-keys.ts'
+import { scaled } from '../../scale.ts'
 import { awaitResult, fill, missingKeys, requestChange, startCluster } from '../harness/cluster.ts'
 import { Connection } from '../redis/connection.ts'
 
@@ -55,14 +57,15 @@ function flipBit(node: SimulatedNode, row = dataKey(KEY)): void {
   expect(node.store.damageTable(seededRandom('rot'), ['value'], isRow)).toBe(true)
 }
 
-/** Expects that each node gets a new replica without a restart, and that all data is right. */
+/** Expects that each node gets a snapshot without a restart, and that all data is right. */
 function expectRebuilt(cluster: SimulatedCluster, nodes: SimulatedNode[], group = GROUP): void {
   const servers = nodes.map(({ server }) => server)
   const isRebuilt = (node: SimulatedNode): boolean => {
     const replica = replicaOn(node, group)
     const members = replica?.raft.configuration.members ?? []
     const isVoter = members.some((one) => one.voter && one.replica === replica?.id)
-    return isVoter && replica?.isReadable === true && replica.id > LAST_INITIAL_ID
+    const hasSnapshot = (node.server?.services.snapshots.counts.received ?? 0) > 0
+    return isVoter && replica?.isReadable === true && hasSnapshot
   }
   expect(cluster.runTo(40_000, () => nodes.every(isRebuilt))).toBe(true)
   expect(nodes.every(({ server }, i) => server === servers[i])).toBe(true)
@@ -74,6 +77,18 @@ function expectRebuilt(cluster: SimulatedCluster, nodes: SimulatedNode[], group 
     expect(server?.membership.identity.damaged).toEqual([])
     expect(server?.requestHandler.inFlight).toBe(0)
   }
+}
+
+/** For a node that has restarted, and may have received its snapshot before that. */
+function expectIntact(cluster: SimulatedCluster, node: SimulatedNode): void {
+  const isEqual = (): boolean =>
+    replicaOn(node)?.isReadable === true &&
+    cluster.nodes.every(
+      (other) => replicaOn(other)?.state.digest() === replicaOn(node)?.state.digest()
+    )
+  expect(cluster.runTo(20_000, isEqual)).toBe(true)
+  expect(node.server?.membership.identity.damaged).toEqual([])
+  expect(missingKeys(cluster, KEYS)).toEqual([])
 }
 
 const SCAN = {
@@ -172,7 +187,7 @@ test.each([300, 1_200, 2_100, 3_000])('a power cut after %i ms does not end a re
   cluster.run(ms)
   node.kill()
   node.boot()
-  expectRebuilt(cluster, [node])
+  expectIntact(cluster, node)
 })
 
 test('a damaged replica of the system group is rebuilt', () => {
@@ -258,7 +273,8 @@ test('if all replicas are damaged, none serves and none is deleted', () => {
 
 test('a damaged replica completes a majority, and its log stays bounded meanwhile', () => {
   const limits = { logBytesMax: 20_000, segmentBytes: 4_096 }
-  const cluster = start('majority', 3, { limits })
+  // In this version, the rebuild waits until the third node is back.
+  const cluster = start('majority', 3, { limits, version: REPAIR_IN_PLACE_SINCE - 1 })
   restartAll(cluster)
   const [damaged, down] = followersOf(cluster) as [SimulatedNode, SimulatedNode]
   down.kill(false)
@@ -274,6 +290,53 @@ test('a damaged replica completes a majority, and its log stays bounded meanwhil
   bootStopped(cluster)
   expectRebuilt(cluster, [damaged])
 })
+
+/** Starts a slow repair of 300 KB, and returns the nodes that lead and that are damaged. */
+function startSlowRepair(seed: string, more: Partial<ClusterOptions> = {}) {
+  const cluster = start(seed, 3, more)
+  for (let i = 0; i < 30; i++) call(cluster, put(utf8(`large${i}`), 'x'.repeat(10_000)))
+  const settings = { moveBytesPerSecond: 64 * 1024 }
+  expect(requestChange(cluster, { type: 'set', settings })).toBe('')
+  cluster.run(1_500)
+  const [leader, [damaged]] = [leaderOf(cluster), followersOf(cluster) as [SimulatedNode]]
+  damaged.server?.services.damaged.mark(GROUP, 'planted')
+  const isReceiving = () => damaged.server?.services.snapshots.inProgress.receiving === 1
+  expect(cluster.runTo(10_000, isReceiving)).toBe(true)
+  return { cluster, leader, damaged }
+}
+
+test('a partition survives the loss of its leader while another replica is rebuilt', () => {
+  const { cluster, leader, damaged } = startSlowRepair('leader lost')
+  leader.kill()
+  expect(call(cluster, put(KEY, 'v0'))).toMatchObject({ ok: true })
+  expect(replicaOn(damaged)?.damage).toBeDefined()
+  expect(cluster.runTo(20_000, () => replicaOn(damaged)?.isReadable === true)).toBe(true)
+  leader.boot()
+  expectRebuilt(cluster, [damaged])
+})
+
+test('a rebuilt replica applies the writes that it stored during the copy', () => {
+  const limits = { logBytesMax: 20_000, segmentBytes: 4_096, logEntriesKept: 0 }
+  const { cluster, damaged } = startSlowRepair('writes', { limits })
+  damaged.markDiskLost('its log may drop entries that it has not applied')
+  for (let i = 0; i < 30; i++) call(cluster, put(utf8(`later${i}`), 'x'.repeat(1_000)))
+  expect(replicaOn(damaged)?.damage).toBeDefined()
+  expectRebuilt(cluster, [damaged])
+  expect(leaderOf(cluster).server?.services.snapshots.counts).toMatchObject({ sent: 1, failed: 0 })
+})
+
+test.each(scaled([3], [0, 1, 2, 3, 5, 8, 50, 100, 105]))(
+  'a power cut %i ms after the copy is complete does not end a rebuild',
+  (ms) => {
+    const { cluster, damaged } = startSlowRepair(`installs ${ms}`)
+    const isInstalling = (): boolean => replicaOn(damaged)?.installing === true
+    expect(cluster.sim.runWhile(cluster.sim.now + 20_000, isInstalling)).toBe(true)
+    cluster.run(ms)
+    damaged.kill()
+    damaged.boot()
+    expectIntact(cluster, damaged)
+  }
+)
 
 test.each(['at its start', 'later'])(
   'a node exits if it finds the only replica damaged %s',

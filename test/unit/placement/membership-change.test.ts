@@ -212,15 +212,11 @@ const JOINT_CASES: readonly Case[] = [
     { has: '1a 2b 10d', wants: '1a 2b 3c' },
     'waits'
   ],
+  ['keeps a damaged voter', { has: '1a 2b 3c', wants: '1a 2b 7c', damaged: 'c' }, 'waits'],
   [
-    'removes a damaged voter that blocks its replacement',
-    { has: '1a 2b 7c? 3c', wants: '1a 2b 7c', damaged: 'c', match: { 7: 0 } },
-    '1 2 3 > 1 2'
-  ],
-  [
-    'keeps a damaged voter while another voter is missing',
-    { has: '1a 8b? 7c? 3c', wants: '1a 8b 7c', damaged: 'c', match: { 7: 0, 8: 0 } },
-    'waits'
+    'drops a replacement from before the upgrade',
+    { has: '1a 2b 7c? 3c', wants: '1a 2b 7c', damaged: 'c' },
+    '1a 2b 3c'
   ]
 ]
 
@@ -244,7 +240,7 @@ test('a group is settled when exactly the desired members vote', () => {
 function leaderOf(has: string, wants: string) {
   const raft = { configuration: { members: read(has) }, configurationIndex: 1, commit: 1 }
   const locations = { placement: { members: read(wants) } }
-  const replica = { group: 1, isLeader: true, raft, locations }
+  const replica = { group: 1, isLeader: true, clusterVersion: 2, raft, locations }
   const damaged = new Set<string>()
   const host = { replicas: () => [replica] } as unknown as ReplicaHost
   const changer = new MembershipChanger(host, (node) => damaged.has(node))

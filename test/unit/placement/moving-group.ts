@@ -1,9 +1,14 @@
 import type { GroupStatus, MembershipStep } from '../../../src/placement/group-status.ts'
-import { isSettled, mayRemoveReplica, nextStep } from '../../../src/placement/membership-change.ts'
+import {
+  isSettled,
+  mayRemoveReplica,
+  mustReplace,
+  nextStep
+} from '../../../src/placement/membership-change.ts'
 import { assert } from '../../../src/platform/assert.ts'
 import type { ClusterMap, Member } from '../../../src/protocol/cluster-map.ts'
 import type { ClusterChange } from '../../../src/protocol/cluster-operation.ts'
-import { JOINT_CONSENSUS_SINCE } from '../../../src/protocol/formats.ts'
+import { JOINT_CONSENSUS_SINCE, REPAIR_IN_PLACE_SINCE } from '../../../src/protocol/formats.ts'
 import type { NodeId, ReplicaId } from '../../../src/protocol/ids.ts'
 import {
   isValidChange,
@@ -65,7 +70,11 @@ export class MovingGroup {
   }
 
   get isSettled(): boolean {
-    return isSettled(this.configuration, this.#desired(0), this.#isDamaged)
+    return isSettled(
+      this.configuration,
+      this.#desired(0),
+      mustReplace(this.#isDamaged, this.#mapAt(0).clusterVersion)
+    )
   }
 
   get #epoch(): number {
@@ -90,8 +99,15 @@ export class MovingGroup {
     if (local !== undefined && local.id !== this.#leader) local.damaged = true
   }
 
-  /** Requests a replacement for each damaged replica in the map. */
+  /** Repairs the damaged members, or before the upgrade requests replacements for them. */
   renew(): void {
+    if (this.#mapAt(0).clusterVersion >= REPAIR_IN_PLACE_SINCE) {
+      for (const { node, replica } of this.members) {
+        const local = this.#replicas.get(node)
+        if (local?.id === replica && !this.#lost.has(node)) local.damaged = false
+      }
+      return
+    }
     for (const { node, replica } of this.#desired(0)) {
       const local = this.#replicas.get(node)
       const isDue = local?.damaged === true && local.id === replica
@@ -194,9 +210,7 @@ export class MovingGroup {
   }
 
   #checkJoint({ outgoing, incoming }: JointVoters, desired: number): void {
-    const damaged = this.members.filter(({ voter, node }) => voter && this.#isDamaged(node))
-    const fewest = Math.min(outgoing.length, desired) - Math.min(1, damaged.length)
-    assert(incoming.length >= fewest, 'too few voters')
+    assert(incoming.length >= Math.min(outgoing.length, desired), 'too few voters')
   }
 
   #checkSingle({ members }: Configuration, desired: number): void {
