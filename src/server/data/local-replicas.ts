@@ -72,12 +72,16 @@ export class LocalReplicas {
   /** Must not be called before `open`. */
   applyMap(map: ClusterMap): void {
     this.#map = map
-    for (const placement of map.placements) {
+    this.#updatePlacements()
+    this.#openMore()
+  }
+
+  #updatePlacements(): void {
+    for (const placement of this.#map?.placements ?? []) {
       const replica = this.#host.get(placement.group)
       if (replica === undefined || replica.locations.placement === placement) continue
       replica.locations.setPlacement(placement, replica.id)
     }
-    this.#openMore()
   }
 
   tick(now: number): void {
@@ -141,6 +145,8 @@ export class LocalReplicas {
 
   #onOpened(): void {
     const { maps, identity, services } = this.#deps
+    // The replicas were opened with the placements of a map that may be outdated by now.
+    this.#updatePlacements()
     const { logBorn } = identity()
     if (!logBorn && services.log.groups().length > 0) maps.updateIdentity(() => ({ logBorn: true }))
   }

@@ -175,6 +175,27 @@ test('a replica that missed its removal does not block a move to its node', () =
   expect(replicaCounts(cluster)).toEqual({ node1: 0, node2: 0, node3: 1 })
 })
 
+test('a replica whose move is cancelled while it opens is removed', () => {
+  const cluster = startCluster('cancelled', 4, 0, { partitions: 1 })
+  const idle = cluster.nodes.find(
+    ({ server }) => !server?.host.get(FIRST_PARTITION)
+  ) as SimulatedNode
+  const isPlaced = (): boolean =>
+    idle.server?.membership.map?.placements
+      .at(-1)
+      ?.members.some(({ node }) => node === idle.name) === true
+  idle.store.delayMs = 1_500
+  expect(requestChange(cluster, { type: 'set', settings: { replicas: 4 } })).toBe('')
+  expect(cluster.runTo(10_000, isPlaced)).toBe(true)
+  expect(requestChange(cluster, { type: 'set', settings: { replicas: 3 } })).toBe('')
+  expect(requestChange(cluster, { type: 'drain', node: idle.name })).toBe('')
+  expect(cluster.runTo(10_000, () => !isPlaced())).toBe(true)
+  expect(idle.server?.host.get(FIRST_PARTITION)).toBe(undefined)
+  idle.store.delayMs = 0
+  cluster.run(8_000)
+  expect(idle.server?.host.get(FIRST_PARTITION)).toBe(undefined)
+})
+
 test('a joining node can be stopped at any moment', () => {
   for (let ms = 0; ms < 1_500; ms += scaled(300, 50)) {
     const cluster = startCluster(`stops after ${ms}`, 4, 1)
