@@ -16,6 +16,12 @@ const NO_DATA = new Uint8Array(0)
 
 type NodeTest = (node: NodeId) => boolean
 
+interface ChangerDeps {
+  readonly host: ReplicaHost
+  readonly isDamaged: (node: NodeId, group: GroupId) => boolean
+  readonly isRelayed: NodeTest
+}
+
 /** An empty entry that the replicas on which the next step relies must store first. */
 interface Barrier {
   /** The term and the placement for which it was appended. */
@@ -39,12 +45,14 @@ export interface KnownConfiguration extends LogPosition {
  */
 export class MembershipChanger {
   readonly #host: ReplicaHost
-  readonly #isDamaged: (node: NodeId, group: GroupId) => boolean
+  readonly #isDamaged: ChangerDeps['isDamaged']
+  readonly #isRelayed: NodeTest
   /** The placement that each configuration is known to match, so that a tick need not compare. */
   readonly #reached = new WeakMap<Configuration, Placement>()
   readonly #barriers = new WeakMap<Replica, Barrier>()
 
-  constructor(host: ReplicaHost, isDamaged: (node: NodeId, group: GroupId) => boolean) {
+  constructor({ host, isDamaged, isRelayed }: ChangerDeps) {
+    this.#isRelayed = isRelayed
     this.#host = host
     this.#isDamaged = isDamaged
   }
@@ -134,6 +142,7 @@ export class MembershipChanger {
       lastIndex: raft.status.lastIndex,
       progress: (replica) => raft.progress(replica),
       isDamaged: (node) => this.#isDamaged(node, group),
+      isRelayed: this.#isRelayed,
       machineOf,
       zoneOf: (node) => recordOf(node)?.zone || machineOf(node)
     }

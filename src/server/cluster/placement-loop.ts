@@ -38,6 +38,7 @@ interface PlacementLoopDeps {
   readonly moveTracker: MoveTracker
   readonly map: () => ClusterMap | undefined
   readonly isWorking: (node: NodeId) => boolean
+  readonly isRelayed: (node: NodeId) => boolean
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
   readonly sentBytes: (group: GroupId) => number
@@ -79,7 +80,7 @@ export class PlacementLoop {
 
   constructor(deps: PlacementLoopDeps) {
     this.#deps = deps
-    this.#membershipChanger = new MembershipChanger(deps.host, deps.isDamaged)
+    this.#membershipChanger = new MembershipChanger(deps)
   }
 
   get report(): LeaderReport {

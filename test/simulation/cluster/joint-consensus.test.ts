@@ -162,6 +162,19 @@ test('a move whose only new replica is damaged in the joint configuration starts
   expectToServe(cluster)
 })
 
+test('a single replica becomes three although it has no link to one of the others', () => {
+  const cluster = startCluster('unlinked', 3, 0, { replicas: 1, partitions: 1 })
+  fill(cluster, KEYS)
+  const [from] = nodesOf(cluster, PARTITION)
+  const other = cluster.nodes.find((node) => node !== from)
+  cluster.network.partition([from?.name ?? ''], [other?.name ?? ''])
+  cluster.run(8_000)
+  expect(requestChange(cluster, { type: 'set', settings: { replicas: 3 } })).toBe('')
+  runToChange(cluster, PARTITION, 1)
+  settle(cluster, 30_000, () => placementProblem(cluster))
+  expect(missingKeys(cluster, KEYS)).toEqual([])
+})
+
 test('a move uses no joint configuration before the upgrade', () => {
   const version = JOINT_CONSENSUS_SINCE - 1
   const cluster = startCluster('older', 4, 0, { partitions: 1, version })

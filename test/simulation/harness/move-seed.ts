@@ -1,6 +1,7 @@
 import { utf8 } from '../../../src/protocol/bytes.ts'
 import { NODE_LIMITS } from '../../../src/server/limits.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { breakLink } from '../../../src/simulation/faults/network.ts'
 import { Swarm } from '../../../src/simulation/faults/swarm.ts'
 import { Simulator } from '../../../src/simulation/simulator.ts'
 import { awaitQuiescence, awaitRecovery } from './liveness.ts'
@@ -35,6 +36,7 @@ export function runMoveSeed(seed: number): SimulatedCluster {
   swarm.start()
   cluster.run(CHAOS_MS)
   swarm.stop(false)
+  if (random.below(2) === 0) breakLink(cluster, random)
   awaitRecovery(cluster, shape.limits)
   isWriting = false
   const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...shape.limits }

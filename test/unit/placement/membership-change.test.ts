@@ -50,6 +50,7 @@ function stepOf(situation: Situation, clusterVersion: number): string {
     commit: 990,
     lastIndex: 1_000,
     isDamaged: (node: string) => damaged.includes(node),
+    isRelayed: () => false,
     machineOf: (node: string) => node.toLowerCase(),
     zoneOf: (node: string) => node.toLowerCase().charAt(0),
     progress: (replica: number) => {
@@ -165,6 +166,11 @@ const JOINT_CASES: readonly Case[] = [
   ['shrinks in one change', { has: '1a 2b 3c 4d 5e', wants: '1a 2b 3c' }, '1 2 3 4 5 > 1 2 3'],
   ['waits for a lagging learner', { ...MOVE, match: { 4: 899 } }, 'waits'],
   ['waits for a damaged learner', { ...MOVE, damaged: 'd' }, 'waits'],
+  [
+    'does not grow to two voters first',
+    { has: '1a 2b? 3c?', wants: '1a 2b 3c', silent: [3] },
+    'waits'
+  ],
   ['waits for all learners', { ...TWO_MOVES, match: { 5: 0 } }, 'waits'],
   [
     'waits for a majority of the new voters',
@@ -243,7 +249,11 @@ function leaderOf(has: string, wants: string) {
   const replica = { group: 1, isLeader: true, clusterVersion: 2, raft, locations }
   const damaged = new Set<string>()
   const host = { replicas: () => [replica] } as unknown as ReplicaHost
-  const changer = new MembershipChanger(host, (node) => damaged.has(node))
+  const changer = new MembershipChanger({
+    host,
+    isDamaged: (node) => damaged.has(node),
+    isRelayed: () => false
+  })
   return { raft, locations, damaged, isMoving: () => changer.moving.length > 0 }
 }
 

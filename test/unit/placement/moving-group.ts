@@ -251,6 +251,7 @@ export class MovingGroup {
       commit: this.#last,
       lastIndex: this.#last,
       isDamaged: this.#isDamaged,
+      isRelayed: () => false,
       machineOf: (node) => node,
       zoneOf: (node) => node,
       progress: (replica) => {
