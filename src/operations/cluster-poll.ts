@@ -9,6 +9,8 @@ import type { CallOutcome } from '../routing/types.ts'
 
 /** A node that does not answer within this time, plus the client's round trips, is unreachable. */
 const ANSWER_MS = 2_000
+/** More handshakes at once could keep the client too busy to read the answers in time. */
+const CONCURRENCY_MAX = 12
 
 const NO_ANSWER = failure('unavailable', `no node answered. ${CODES.unavailable.advice}`)
 
@@ -31,15 +33,23 @@ export function pollCluster(
 ): Cancel {
   const views = new Map<NodeId, ClusterView>()
   const options = { timeoutMs: ANSWER_MS + 2 * context.roundTripMs, admitted: true }
+  const waiting = [...nodes]
+  const cancels: Cancel[] = []
   let remaining = nodes.length
-  const cancels = nodes.map((node) =>
-    context.call({ kind: 'view', node }, options, (outcome) => {
+  const queryNext = (): void => {
+    const node = waiting.shift()
+    if (node === undefined) return
+    const onOutcome = (outcome: CallOutcome): void => {
       const view = viewIn(outcome)
       if (view !== undefined) views.set(node, view)
       if (--remaining === 0) done(combine(views))
-    })
-  )
+      else queryNext()
+    }
+    cancels.push(context.call({ kind: 'view', node }, options, onOutcome))
+  }
+  for (let i = 0; i < CONCURRENCY_MAX; i++) queryNext()
   return () => {
+    remaining -= waiting.splice(0).length
     for (const cancel of cancels) cancel()
   }
 }
