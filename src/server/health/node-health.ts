@@ -37,6 +37,12 @@ const STALENESS_MS_MAX = 3_000
 const SYNC_MS_MAX = 2_000
 /** A flush may wait for compactions, which take long even on a good disk. */
 const FLUSH_MS_MAX = 30_000
+/**
+ * A link that is silent for this long is closed early if another node reaches the peer, so that its
+ * requests take a relay within their default timeout. If the peer itself had failed, the others
+ * would have reported that by now.
+ */
+const BYPASS_MS = 3_700
 
 type Parts = readonly Uint8Array[]
 
@@ -122,9 +128,13 @@ export class NodeHealth {
     }
   }
 
-  /** Sends a report at once if a problem has begun or ended. */
+  /** Reacts to broken links, and sends a report at once if a problem has begun or ended. */
   tick(): void {
-    const { detector, leaders, moveTracker } = this.#node
+    const { detector, leaders, moveTracker, peerLinks } = this.#node
+    for (const { peer } of peerLinks.links()) {
+      if (detector.silenceMs(peer) > BYPASS_MS && detector.relayFor(peer) !== undefined)
+        this.#deps.transport.close(peer, 'silent')
+    }
     for (const node of detector.expireRelayed()) {
       leaders.forget(node)
       moveTracker.forget(node)

@@ -64,6 +64,20 @@ test('requests, commits and Redis messages are relayed', () => {
     expect(connections.map((connection) => connection.run(`incr ${key}`))).toEqual([1, 2, 3])
 })
 
+test('calls that are in flight when the link breaks finish within the default timeout', () => {
+  const cluster = startHealthy(3, { replicas: 1, knobs: { linkTimeoutMs: [60_000, 60_000] } })
+  const router = serverOf(cluster, 2).localClient
+  expectServed(cluster, router)
+  cluster.network.partition(['node2'], ['node3'])
+  const results: boolean[] = []
+  for (const key of KEYS) {
+    const operation = { type: 'increment', key, by: 1 } as const
+    router.call({ kind: 'mutate', operation }, { timeoutMs: 5_000 }, ({ ok }) => results.push(ok))
+  }
+  cluster.run(5_000)
+  expect(results).toEqual(KEYS.map(() => true))
+})
+
 test('a client that reaches only one of the two nodes is served', () => {
   const cluster = startHealthy(3, { replicas: 1 })
   cluster.network.setFirewall('client1', ['node1', 'node3'])
