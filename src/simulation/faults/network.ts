@@ -92,16 +92,21 @@ export function injectNetworkFault(context: FaultContext, fault: NetworkFault): 
 
 /**
  * Cuts the link between two nodes for good, if every group then has a third replica that can lead,
- * and the cluster's version has relays between nodes.
+ * and the cluster's version has relays between nodes. Returns whether it has done so.
  */
-export function breakLink(cluster: SimulatedCluster, random: Random): void {
-  const { nodes, intactNodes, replicasMin, network, sim } = cluster
-  const hasRelays = (newestMap(cluster)?.clusterVersion ?? 1) >= HEALTH_REPORTS_SINCE
-  const hasAllNodes = nodes.every((node) => node.boots === 0 || intactNodes.includes(node))
+export function breakLink(cluster: SimulatedCluster, random: Random): boolean {
+  const { intactNodes, replicasMin, network, sim } = cluster
+  const { nodes = [], clusterVersion = 1 } = newestMap(cluster) ?? {}
+  const hasRelays = clusterVersion >= HEALTH_REPORTS_SINCE
+  const hasAllNodes = nodes.every(
+    ({ id, state }) => state === 'removed' || intactNodes.some(({ name }) => name === id)
+  )
   const [a, b, third] = shuffled(random, intactNodes)
-  if (!hasRelays || !hasAllNodes || replicasMin < 3 || !a || !b || !third) return
+  if (!hasRelays || !hasAllNodes || replicasMin < 3 || !a || !b || !third) return false
   sim.trace(`no link between ${a.name} and ${b.name}`)
   network.partition([a.name], [b.name])
+  network.reset(a.name, b.name)
+  return true
 }
 
 function split({ cluster, random }: FaultContext): [string[], string[]] {

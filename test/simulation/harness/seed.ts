@@ -249,9 +249,9 @@ class SeedScenario {
     // No transaction could finish with a step timeout below the round-trip time.
     if ((limits.stepMsMax ?? DEFAULT_STEP_MS) < DEFAULT_STEP_MS) cluster.network.resetLatency()
     const links = this.#sim.random.fork('broken link')
-    if (links.below(2) === 0) breakLink(cluster, links)
+    const hasBrokenLink = links.below(2) === 0 && breakLink(cluster, links)
     this.#firewalls.replaceLostRelays()
-    awaitRecovery(cluster, limits)
+    awaitRecovery(cluster, limits, hasBrokenLink)
     this.#firewalls.replaceLostRelays()
     this.#working = false
     this.#increments?.stop()
