@@ -50,6 +50,8 @@ interface Follower {
   readonly replica: Replica
   readonly to: ReplicaId
   readonly node: NodeId
+  /** The index with which the follower has caught up. Set once it lags only slightly. */
+  caughtUpAt?: Index
 }
 
 /**
@@ -136,11 +138,18 @@ export class Snapshots {
     for (const [group, receiver] of this.#receiving) this.#abortIfObsolete(group, receiver)
   }
 
-  #isBehind({ replica, to, node }: Follower): boolean {
+  /**
+   * A short lag is not enough: a log that is too large would drop those few entries next. So the
+   * follower must also get every entry that existed when its lag became short.
+   */
+  #isBehind(follower: Follower): boolean {
+    const { replica, to, node } = follower
     const { raft, group } = replica
     const match = raft.progress(to)?.match
     if (match === undefined || !replica.isLeader || this.#host.get(group) !== replica) return false
-    return this.#options.isLinked(node) && match + LAG_ENTRIES_MAX < raft.status.lastIndex
+    const { lastIndex } = raft.status
+    if (match + LAG_ENTRIES_MAX >= lastIndex) follower.caughtUpAt ??= lastIndex
+    return this.#options.isLinked(node) && match < (follower.caughtUpAt ?? lastIndex)
   }
 
   /** Aborts the transfer and returns true if disk space is too low for a second state copy. */
