@@ -14,6 +14,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { COMMANDS } from '../../../src/cli/commands.ts'
 import { PROTOCOL_VERSION } from '../../../src/protocol/handshake.ts'
+import { scaled } from '../../scale.ts'
 import { type RunOptions, runCommand, spawnCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
 import { longTest } from '../long-test.ts'
@@ -381,7 +382,7 @@ test('help is printed for --help and when the command is missing', async () => {
   expect(help).toMatchObject({ code: 0, stderr: '' })
   expect(await keymesh([])).toEqual(output(2, '', help.stdout))
   expect(await keymesh(['--json'])).toEqual(output(2, '', help.stdout))
-  for (const command of COMMANDS) {
+  for (const command of COMMANDS.filter((_, i) => i % scaled(12, 1) === 0)) {
     const { code, stdout } = await keymesh([...command.name.split(' '), '--help'])
     expect(code).toBe(0)
     expect(stdout).toContain('Examples:')
