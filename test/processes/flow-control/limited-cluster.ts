@@ -87,7 +87,12 @@ export class LimitedCluster implements AsyncDisposable {
       await Promise.race([once(caller, 'message').then(load), ...exited])
       caller.send('stop')
       const [{ slowestMs, errors }] = await once(caller, 'message')
-      const summary = JSON.stringify({ slowestMs, startMiB, peakMiB })
+      const summary = JSON.stringify({
+        slowestMs,
+        startMiB,
+        peakMiB,
+        cpuShare: cpuShareOf(this.nodes[0])
+      })
       process.stdout.write(`${summary}\n`)
       expect(errors).toEqual([])
       expect(Math.max(...Object.values<number>(slowestMs)), summary).toBeLessThan(SMALL_CALL_MS_MAX)
@@ -109,4 +114,11 @@ function dataMiBOf({ pid, exitStatus }: NodeProcess): number {
   const file = `/proc/${pid}/status`
   const status = exitStatus === undefined && existsSync(file) ? readFileSync(file, 'utf8') : ''
   return Math.round(Number(/VmData:\s+(\d+)/.exec(status)?.[1] ?? 0) / 1024)
+}
+
+/** How much of the CPU time that the node wanted it got. Far below 1, the machine is too busy. */
+function cpuShareOf(node: NodeProcess | undefined): number {
+  const fields = readFileSync(`/proc/${node?.pid}/schedstat`, 'utf8').split(' ')
+  const [running = 0, waiting = 0] = fields.map(Number)
+  return Math.round((100 * running) / (running + waiting)) / 100
 }

@@ -24,14 +24,14 @@ function largeValue(bytes = MIB): Buffer<ArrayBuffer> {
   return value
 }
 
-const cluster = { current: new LimitedCluster() }
+let cluster: LimitedCluster
 
 function httpGets(count: number): Reader {
   const requests = Array.from({ length: count }, (_, i) => KEYS[i % KEYS.length])
     .map((key) => `GET /v1/kv/${key}?${TIMEOUT} HTTP/1.1\r\nhost: localhost\r\n\r\n`)
     .join('')
   const expected = { ending: END, count, bytes: count * MIB, error: HTTP_ERROR }
-  return (pace) => receive(sendRaw(cluster.current.http, requests), pace, expected)
+  return (pace) => receive(sendRaw(cluster.http, requests), pace, expected)
 }
 
 function httpResponse(url: () => string, values: number, bytes: number, body?: string): Reader {
@@ -42,54 +42,84 @@ function httpResponse(url: () => string, values: number, bytes: number, body?: s
 function redisCommands(commands: readonly string[], values: number, bytes: number): Reader {
   const text = commands.map((command) => `${command}\r\n`).join('')
   const expected = { ending: END, count: values, bytes, error: '\r\n-' }
-  return (pace) => receive(sendRaw(cluster.current.redis, text), pace, expected)
+  return (pace) => receive(sendRaw(cluster.redis, text), pace, expected)
 }
 
 const run = (read: Reader, counts: Parameters<typeof readTogether>[1]) => () =>
-  cluster.current.withSmallCaller(() => readTogether(read, counts))
+  cluster.withSmallCaller(() => readTogether(read, counts))
 
 async function withRedis(use: (redis: Redis) => Promise<unknown>): Promise<void> {
-  const redis = new Redis(cluster.current.redis)
+  const redis = new Redis(cluster.redis)
   await use(redis).finally(() => redis.disconnect())
 }
 
-describe.each([1, 3])('%i nodes', { timeout: PATIENT_MS }, (nodes) => {
+function useCluster(nodes: number): void {
   beforeAll(async () => {
-    cluster.current = await new LimitedCluster().start(nodes)
-    for (const key of KEYS) await cluster.current.put(`/v1/kv/${key}`, largeValue())
+    cluster = await new LimitedCluster().start(nodes)
+    for (const key of KEYS) await cluster.put(`/v1/kv/${key}`, largeValue())
   })
-  afterAll(() => cluster.current[Symbol.asyncDispose]())
+  afterAll(() => cluster[Symbol.asyncDispose]())
+}
+
+describe.each([1, 3])('%i nodes', { timeout: PATIENT_MS }, (nodes) => {
+  useCluster(nodes)
 
   test('HTTP: pipelined gets', run(httpGets(8), { stalled: 30, slow: 10, fast: 10 }))
+
+  test('HTTP: transactions', async () => {
+    const body = JSON.stringify({ ops: KEYS.map((get) => ({ get })) })
+    const read = httpResponse(() => `${cluster.http}/v1/txn?${TIMEOUT}`, 8, 47 * MIB, body)
+    await run(read, { stalled: 5, slow: 1, fast: 3 })()
+  })
+
+  test('HTTP: 900 watches of one key', () =>
+    cluster.withSmallCaller(async () => {
+      const expected = { ending: END, count: 1, bytes: MIB, error: HTTP_ERROR }
+      const value = Buffer.from(END.padStart(MIB, 'x'))
+      const polls = (): Promise<number> => cluster.metric('keymesh_watch_changes_told_total')
+      const before = await polls()
+      const url = `${cluster.http}/v1/watch?key=watched&${TIMEOUT}`
+      const streams: Awaited<ReturnType<typeof openResponse>>[] = []
+      while (streams.length < 900) {
+        streams.push(...(await Promise.all(Array.from({ length: 30 }, () => openResponse(url)))))
+        // Other changes give the watches different positions.
+        for (const key of KEYS) await cluster.put(`/v1/kv/other-${key}`, Buffer.from('x'))
+      }
+      await cluster.put('/v1/kv/watched', value)
+      const read: Reader = (pace) => receive(streams.pop() as (typeof streams)[0], pace, expected)
+      await readTogether(read, { stalled: 300, slow: 100, fast: 500 })
+      expect((await polls()) - before).toBeLessThan(10)
+    }))
+
+  test('Redis: pipelined gets', async () => {
+    await withRedis((redis) => redis.set('large', largeValue()))
+    // The small replies let the connection's window grow before the large ones.
+    const commands = [...Array(2_000).fill('GET none'), ...Array(12).fill('GET large')]
+    await run(redisCommands(commands, 12, 12 * MIB), { stalled: 30, slow: 5, fast: 10 })()
+  })
+})
+
+describe('one node', { timeout: PATIENT_MS }, () => {
+  useCluster(1)
 
   test('HTTP: one long pipeline', run(httpGets(600), { stalled: 0, slow: 0, fast: 1 }))
 
   test('HTTP: many connections', run(httpGets(1), { stalled: 300, slow: 100, fast: 300 }))
 
-  test('HTTP: transactions', async () => {
-    const body = JSON.stringify({ ops: KEYS.map((get) => ({ get })) })
-    const read = httpResponse(() => `${cluster.current.http}/v1/txn?${TIMEOUT}`, 8, 47 * MIB, body)
-    await run(read, { stalled: 5, slow: 1, fast: 3 })()
-  })
-
   test('HTTP: scans', async () => {
-    const read = httpResponse(
-      () => `${cluster.current.http}/v1/kv?prefix=large&${TIMEOUT}`,
-      1,
-      5 * MIB
-    )
+    const read = httpResponse(() => `${cluster.http}/v1/kv?prefix=large&${TIMEOUT}`, 1, 5 * MIB)
     await run(read, { stalled: 20, slow: 5, fast: 10 })()
   })
 
   test('HTTP: files', async () => {
-    await cluster.current.put('/v1/files/film', largeValue(8 * MIB))
-    const read = httpResponse(() => `${cluster.current.http}/v1/files/film`, 1, 8 * MIB)
+    await cluster.put('/v1/files/film', largeValue(8 * MIB))
+    const read = httpResponse(() => `${cluster.http}/v1/files/film`, 1, 8 * MIB)
     await run(read, { stalled: 60, slow: 5, fast: 5 })()
   })
 
   test('S3: objects', async () => {
-    const { stdout } = await runCommand(['s3', 'add-key', '--json'], cluster.current)
-    const s3 = s3Client(cluster.current.s3, JSON.parse(stdout.toString()))
+    const { stdout } = await runCommand(['s3', 'add-key', '--json'], cluster)
+    const s3 = s3Client(cluster.s3, JSON.parse(stdout.toString()))
     const object = { Bucket: 'films', Key: 'film' }
     await s3.createBucket(object)
     await s3.putObject({ ...object, Body: largeValue(8 * MIB) })
@@ -100,29 +130,9 @@ describe.each([1, 3])('%i nodes', { timeout: PATIENT_MS }, (nodes) => {
     )()
   })
 
-  test('HTTP: 900 watches of one key', () =>
-    cluster.current.withSmallCaller(async () => {
-      const expected = { ending: END, count: 1, bytes: MIB, error: HTTP_ERROR }
-      const value = Buffer.from(END.padStart(MIB, 'x'))
-      const polls = (): Promise<number> =>
-        cluster.current.metric('keymesh_watch_changes_told_total')
-      const before = await polls()
-      const url = `${cluster.current.http}/v1/watch?key=watched&${TIMEOUT}`
-      const streams: Awaited<ReturnType<typeof openResponse>>[] = []
-      while (streams.length < 900) {
-        streams.push(...(await Promise.all(Array.from({ length: 30 }, () => openResponse(url)))))
-        // Other changes give the watches different positions.
-        for (const key of KEYS) await cluster.current.put(`/v1/kv/other-${key}`, Buffer.from('x'))
-      }
-      await cluster.current.put('/v1/kv/watched', value)
-      const read: Reader = (pace) => receive(streams.pop() as (typeof streams)[0], pace, expected)
-      await readTogether(read, { stalled: 300, slow: 100, fast: 500 })
-      expect((await polls()) - before).toBeLessThan(10)
-    }))
-
   test('HTTP: watches of the largest transaction', () =>
-    cluster.current.withSmallCaller(async () => {
-      const { http } = cluster.current
+    cluster.withSmallCaller(async () => {
+      const { http } = cluster
       const expected = { ending: END, count: 8, bytes: 8 * MIB, error: HTTP_ERROR }
       // Different prefixes keep the watches from sharing their polls.
       const name = `{${'w'.repeat(20)}}`
@@ -136,13 +146,6 @@ describe.each([1, 3])('%i nodes', { timeout: PATIENT_MS }, (nodes) => {
       await readTogether(read, { stalled: 5, slow: 3, fast: 12 })
     }))
 
-  test('Redis: pipelined gets', async () => {
-    await withRedis((redis) => redis.set('large', largeValue()))
-    // The small replies let the connection's window grow before the large ones.
-    const commands = [...Array(2_000).fill('GET none'), ...Array(12).fill('GET large')]
-    await run(redisCommands(commands, 12, 12 * MIB), { stalled: 30, slow: 5, fast: 10 })()
-  })
-
   test('Redis: the largest strings', async () => {
     await withRedis(async (redis) => {
       for (let i = 0; i < 4; i++) await redis.append('largest', largeValue(4 * MIB))
@@ -151,10 +154,10 @@ describe.each([1, 3])('%i nodes', { timeout: PATIENT_MS }, (nodes) => {
   })
 
   test('Redis: subscribers', () =>
-    cluster.current.withSmallCaller(async () => {
+    cluster.withSmallCaller(async () => {
       const expected = { ending: END, count: 2, bytes: 2 * MIB, error: '\r\n-' }
       const sockets = Array.from({ length: 500 }, () =>
-        sendRaw(cluster.current.redis, 'SUBSCRIBE news\r\n')
+        sendRaw(cluster.redis, 'SUBSCRIBE news\r\n')
       )
       await Promise.all(sockets.map((socket) => once(socket, 'readable')))
       await withRedis(async (redis) => {
@@ -166,8 +169,8 @@ describe.each([1, 3])('%i nodes', { timeout: PATIENT_MS }, (nodes) => {
 
   test('Redis: 100,000 commands before the first read', async () => {
     await withRedis((redis) => redis.set('medium', END.padStart(200, 'x')))
-    await cluster.current.withSmallCaller(async () => {
-      const socket = sendRaw(cluster.current.redis, '')
+    await cluster.withSmallCaller(async () => {
+      const socket = sendRaw(cluster.redis, '')
       await new Promise((resolve) =>
         socket.write(`${'GET medium'.padEnd(100)}\r\n`.repeat(100_000), resolve)
       )

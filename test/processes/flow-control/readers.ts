@@ -142,6 +142,6 @@ export async function slowLink(port: number, pace: Pace): Promise<SlowLink> {
     }
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
-  const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
+  const address = `/ip4/127.0.0.1/tcp/${(server.address() as AddressInfo).port}`
   return { address, [Symbol.dispose]: () => void server.close() }
 }
