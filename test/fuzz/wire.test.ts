@@ -12,7 +12,7 @@ import {
 } from '../../src/protocol/request.ts'
 import { scaled } from '../scale.ts'
 
-const RUNS = { numRuns: scaled(1_000, 5_000) }
+const RUNS = { numRuns: scaled(400, 5_000) }
 
 function expectOnlyMalformed(decode: () => unknown): void {
   try {

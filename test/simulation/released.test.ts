@@ -9,6 +9,7 @@ import type { NodeDeps } from '../../src/server/ports.ts'
 import type { SimulatedCluster } from '../../src/simulation/cluster.ts'
 import { addressOf, type SimulatedNode } from '../../src/simulation/node.ts'
 import { releasedBuild } from '../processes/released.ts'
+import { IS_LONG } from '../scale.ts'
 import { awaitResult, fill, missingKeys, requestChange, startCluster } from './harness/cluster.ts'
 
 // Goal: the released builds interoperate with this one. Method: run their compiled nodes and
@@ -44,7 +45,7 @@ const RENAMED = [
   ['push', 'settle']
 ] as const
 
-const [firstBuild, previousBuild] = [releasedBuild(1), releasedBuild(2)]
+const [firstBuild, previousBuild] = [IS_LONG ? releasedBuild(1) : undefined, releasedBuild(2)]
 const first = firstBuild && (await loadFirst(firstBuild.module))
 const previous = previousBuild && (await loadPrevious(previousBuild.module))
 

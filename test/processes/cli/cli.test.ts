@@ -346,7 +346,7 @@ test('a client command loads no server modules', async () => {
   expect(usageModules).not.toContain('libp2p')
 })
 
-test('the code cache is reused, and replaced if it is damaged or not private', async () => {
+longTest('the code cache is reused, and replaced if it is damaged or not private', async () => {
   const directory = mkdtempSync(join(sandbox.directory, 'cache-'))
   const get = async (TMPDIR = directory) => {
     const environment = { TMPDIR, NODE_DISABLE_COMPILE_CACHE: '' }

@@ -24,7 +24,7 @@ beforeAll(async () => {
 })
 afterAll(() => consumer[Symbol.dispose]())
 
-test('publint and attw report no problems', async () => {
+longTest('publint and attw report no problems', async () => {
   expect(await consumer.check('publint', ['--strict', consumer.tarball])).toContain('All good')
   const config = resolve(import.meta.dirname, '../../../.attw.json')
   // attw exits with 1 for any problem that .attw.json does not ignore. Its text output depends on
@@ -198,7 +198,7 @@ test('a strict TypeScript program compiles, runs and exits', async () => {
   }
 })
 
-test('require() and esbuild bundles work for the client and the node', async () => {
+longTest('require() and esbuild bundles work for the client and the node', async () => {
   await using sandbox = new NodeSandbox()
   writeFileSync(join(consumer.directory, 'plain.cjs'), COMMONJS)
   expect(await consumer.run('plain.cjs', [join(sandbox.directory, 'plain')])).toBe('1\n')

@@ -21,7 +21,7 @@ function start(seed: string, spares = 0) {
 test('every backup during uninterrupted transfers shows one moment', () => {
   const { cluster, workload } = start('transfers')
   workload.startWrites(1)
-  const count = scaled(8, 40)
+  const count = scaled(4, 40)
   for (let i = 0; i < count; i++) {
     cluster.run(150)
     workload.backUp()
