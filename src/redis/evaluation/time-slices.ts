@@ -2,11 +2,16 @@ import type { Clock, Timers } from '../../platform/clock.ts'
 import { runUnlessDamaged } from '../../state/damage.ts'
 
 /** Once evaluations have taken this long without a break, the next one waits. */
-const SLICE_MS = 50
+export const SLICE_MS = 50
 /** The length of the break, relative to the time that the evaluations took. */
 const BREAK_SHARE = 0.25
 /** After this much evaluation time, a timer resets the count in the next event-loop turn. */
 const COUNTED_MS_MIN = 5
+
+interface Waiting {
+  readonly evaluate: () => void
+  readonly isSlow: (() => boolean) | undefined
+}
 
 /**
  * Keeps the evaluations of a node from running back to back for long. Each script is limited in
@@ -15,7 +20,7 @@ const COUNTED_MS_MIN = 5
 export class TimeSlices {
   readonly #clock: Clock
   readonly #timers: Timers
-  readonly #waiting: (() => void)[] = []
+  readonly #waiting: Waiting[] = []
   #usedMs = 0
   #isResetDue = false
   #isPaused = false
@@ -25,10 +30,13 @@ export class TimeSlices {
     this.#timers = timers
   }
 
-  /** Calls `evaluate` now, or after the current break. */
-  run(evaluate: () => void): void {
+  /**
+   * Calls `evaluate` now, or after the current break. If `isSlow` is true then, the others that
+   * wait go first.
+   */
+  run(evaluate: () => void, isSlow?: () => boolean): void {
     if (this.#isPaused) {
-      this.#waiting.push(evaluate)
+      this.#waiting.push({ evaluate, isSlow })
       return
     }
     const startedAt = this.#clock.monotonic()
@@ -50,7 +58,14 @@ export class TimeSlices {
     this.#usedMs = 0
     this.#timers.after(breakMs, () => {
       this.#isPaused = false
-      for (const evaluate of this.#waiting.splice(0)) this.run(evaluate)
+      const slow: Waiting[] = []
+      const others: Waiting[] = []
+      for (const waiting of this.#waiting.splice(0))
+        (waiting.isSlow?.() ? slow : others).push(waiting)
+      for (const { evaluate } of others) this.run(evaluate)
+      // The oldest slow evaluation is overtaken only once, so that it cannot starve.
+      for (const [i, { evaluate, isSlow }] of slow.entries())
+        this.run(evaluate, i === 0 ? undefined : isSlow)
     })
   }
 }

@@ -98,7 +98,11 @@ export class DistributedCall {
 
   readonly #onFetched = this.#unlessFailed(() => {
     if (this.#rows.isOutdated || this.#loop.remainingMs <= 0) this.#retry('moved')
-    else this.#deps.slices.run(() => this.#evaluate())
+    else
+      this.#deps.slices.run(
+        () => this.#evaluate(),
+        () => this.#rows.isLarge
+      )
   })
 
   #evaluate(): void {

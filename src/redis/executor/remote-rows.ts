@@ -29,6 +29,7 @@ const KEYS_PER_FETCH_MAX = 1_024
 const MISSING_KEYS_MAX = 4_096
 const PAGES_PER_FETCH_MAX = 4_096
 const ABSENT = { revision: 0, head: undefined, pageSet: '', applied: 0, absentSince: 0 }
+const LARGE_BYTES = 1024 * 1024
 const BYTES_MAX = 256 * 1024 * 1024
 const TOO_LARGE = failure(
   'invalid_argument',
@@ -83,6 +84,10 @@ export class RemoteRows implements RowSource {
   constructor(deps: ExecutorDeps, mayHold: MayHold) {
     this.#deps = deps
     this.#mayHold = mayHold
+  }
+
+  get isLarge(): boolean {
+    return this.#bytes >= LARGE_BYTES
   }
 
   get storedKeys(): readonly ByteString[] {

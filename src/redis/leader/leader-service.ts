@@ -1,5 +1,6 @@
 import type { AccessControl } from '../../auth/access-control.ts'
 import { probe } from '../../platform/code-probe.ts'
+import { LargeKeys } from '../../platform/large-keys.ts'
 import { Malformed } from '../../protocol/bytes.ts'
 import { decodeCommand } from '../../protocol/command.ts'
 import { groupName, SYSTEM_GROUP } from '../../protocol/ids.ts'
@@ -20,6 +21,7 @@ import {
   type Query,
   type ReadQuery
 } from '../evaluation/messages.ts'
+import { SLICE_MS } from '../evaluation/time-slices.ts'
 import { CATALOG_DATABASE, KeyLayout, NO_PLACEMENTS } from '../key-layout.ts'
 import { ChangePolls } from './change-polls.ts'
 import type { DatabaseSizes } from './database-sizes.ts'
@@ -57,11 +59,14 @@ interface Partition {
 export class LeaderService {
   readonly #deps: LeaderDeps
   readonly #partitions = new Map<Replica, Partition>()
+  /** The first keys of the reads that took long. */
+  readonly #largeKeys: LargeKeys
   /** The layout that the latest read used. It is reused because it caches each database's group. */
   #readLayout: KeyLayout | undefined
 
   constructor(deps: LeaderDeps) {
     this.#deps = deps
+    this.#largeKeys = new LargeKeys(deps.clock)
   }
 
   serve(replica: Replica, request: RedisRequest, responder: Responder, isFromNode: boolean): void {
@@ -139,6 +144,7 @@ export class LeaderService {
       this.#readLayout = new KeyLayout(placements, deps.partitions())
     }
     const layout = this.#readLayout
+    const firstKey = program.runs[0]?.[0]?.commands[0]?.[1] ?? ''
     const evaluate = (): void => {
       if (deps.host.isStopped || responder.isExpired(deps.clock.monotonic())) return
       if (!replica.isReadable) {
@@ -148,8 +154,10 @@ export class LeaderService {
       const source = new LocalRows(replica, true)
       const evaluation = new Evaluation(deps, { source, layout, isReadOnly: true })
       responder.respond(evaluateReads(evaluation, program))
+      if (deps.clock.monotonic() - evaluation.startedAt >= SLICE_MS) this.#largeKeys.add(firstKey)
     }
-    const run = (): void => deps.slices.run(evaluate)
+    const run = (): void =>
+      deps.slices.run(evaluate, () => !this.#largeKeys.isEmpty && this.#largeKeys.has(firstKey))
     if (confirmation !== undefined && isConfirmedBy(replica, confirmation)) {
       probe('redis: the sender of a read confirms the leader')
       run()
