@@ -2,7 +2,6 @@ import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { defineTable, openTables } from '../../../src/tables/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { IS_LONG } from '../../scale.ts'
 import { range } from './bank.ts'
 import { recount } from './recount.ts'
 
@@ -11,7 +10,7 @@ const items = defineTable({ ...base, shards: 2, indexes: { byName: { on: 'name',
 const WRITERS = 48
 
 // Each transaction holds read locks on the catalogue entry and on versions, which a build writes.
-test.runIf(IS_LONG)('overlapping transactions do not keep an index from being built', async () => {
+test('transactions that overlap without a gap do not keep an index from being built', async () => {
   await simulate({ seed: 1, partitions: 8 }, async ({ clients: [kv, other], sleep, random }) => {
     const db = await openTables(kv, { items })
     let isBuilt = false
