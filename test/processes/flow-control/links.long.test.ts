@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import type * as Client from '../../../src/client/index.ts'
+import type { ClusterStatus } from '../../../src/protocol/inspection/api.ts'
 import { releasedBuild } from '../released.ts'
 import { LimitedCluster, MIB, PATIENT_MS } from './limited-cluster.ts'
 import { openResponse, type Pace, receive, slowLink } from './readers.ts'
@@ -20,6 +21,12 @@ const portOf = (address: string): number => Number(/\/tcp\/(\d+)/.exec(address)?
 
 async function putValues(cluster: LimitedCluster): Promise<void> {
   for (const key of KEYS) await cluster.put(`/v1/kv/${key}`, Buffer.from('end'.padStart(MIB)))
+}
+
+/** Until then a new cluster transfers leadership, and each transfer counts as an election. */
+async function hasPreferredLeaders({ http }: LimitedCluster): Promise<boolean> {
+  const { system, partitions } = (await (await fetch(`${http}/v1/cluster`)).json()) as ClusterStatus
+  return [system, ...partitions].every(({ leader, replicas }) => leader === replicas[0]?.node)
 }
 
 /** A client whose link to the first node has the given pace. */
@@ -79,6 +86,7 @@ test(
       ...['--announce', links[i]?.address ?? '']
     ])
     await putValues(cluster)
+    await expect.poll(() => hasPreferredLeaders(cluster)).toBe(true)
     pace.bytesPerSecond = 8 * MIB
     await cluster.withSmallCaller(async () => {
       const elections = await cluster.metric('keymesh_raft_elections_total')
