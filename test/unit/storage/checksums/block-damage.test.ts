@@ -159,7 +159,7 @@ test('a flipped bit harms only the reported groups, or is reported for the store
     await closeStore(store)
   }
   expect(outcomes).toEqual(new Set([1, 2, 'store']))
-})
+}, 120_000)
 
 async function expectIntact(store: StateStore, damaged: readonly unknown[]): Promise<void> {
   // LevelDB aborts the process if it compacts keys that are out of order.

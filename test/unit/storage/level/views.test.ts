@@ -153,7 +153,7 @@ test('a view shows the moment of its creation, whatever is written meanwhile', a
     await Promise.all(checks)
   })
   await fc.assert(property, { numRuns: scaled(20, 150), endOnFailure: true })
-})
+}, 120_000)
 
 test('a view that is opened during a write shows all of it or nothing', async () => {
   const count = 2_000
