@@ -129,6 +129,7 @@ test('each refusal has an audit line, with its keys and a request id', async () 
       'client: status []',
       'client: redis read ["{redis:0}other"]',
       'client: redis read []',
+      ...['b/', 'b', ''].map((store) => `client: get ["${store}.layer"]`),
       'client: restore [{"prefix":"b/"}]',
       'http: redis read ["{redis:0}other"]',
       'redis: GET ["{redis:0}other"]'
