@@ -94,7 +94,7 @@ function runTestFile(copy: string, file: string): Verdict {
 
 function copyWithMutant(root: string, mutant: Mutant): string {
   const copy = mkdtempSync(join(tmpdir(), 'keymesh-mutant-'))
-  for (const part of ['src', 'test', 'package.json', 'vitest.config.ts']) {
+  for (const part of ['src', 'test', 'cluster', 'package.json', 'vitest.config.ts']) {
     cpSync(join(root, part), join(copy, part), { recursive: true })
   }
   symlinkSync(join(root, 'node_modules'), join(copy, 'node_modules'))
