@@ -10,7 +10,7 @@ export interface Step {
   readonly printsCounts?: true
   /**
    * Runs at low priority beside the other steps, on the CPU time that waiting tests leave unused.
-   * Only for steps that have no timeouts of their own.
+   * Only for steps that do not depend on real time.
    */
   readonly isBackground?: true
 }
@@ -36,8 +36,9 @@ export function shortSteps(seedCount: number): Step[] {
     { name: 'types', command: ['npm', 'run', '--silent', 'typecheck'], isBackground: true },
     { name: 'lint', command: ['biome', 'check', '--error-on-warnings'], isBackground: true },
     { ...seeds(1, seedCount), isBackground: true },
+    { ...vitest('simulation', ['simulation']), isBackground: true },
     vitest('processes', ['processes']),
-    vitest('in-process', ['tidy', 'unit', 'scenario', 'model', 'contract', 'fuzz', 'simulation'])
+    vitest('in-process', ['tidy', 'unit', 'scenario', 'model', 'contract', 'fuzz'])
   ]
 }
 
