@@ -16,6 +16,15 @@ import { NodeSandbox, READY_MS_MAX } from '../../processes/harness.ts'
 
 // Runs the tests of BullMQ's repository against a KeyMesh node. Nothing of the repository is built:
 // the tests use the published package of the same version.
+//
+// Some tests assume that a write takes about a millisecond, so use an idle machine. Three can fail
+// even then, although no job is lost or repeated. The first two assume that a worker's first script
+// is answered before its second connection is ready, but KeyMesh first syncs the answer to disk. A
+// Redis whose replies to writes are delayed by 5 ms shows both effects too.
+// - "do not call moveToActive more than concurrency factor + 1" also counts the first BZPOPMIN.
+// - "does not process a job that is being processed when a new queue starts" adds the job before
+//   the first worker waits, so the second worker gets it.
+// - "should emit an event when a job becomes active" listens only after `add` has returned.
 
 const REPOSITORY = 'https://github.com/taskforcesh/bullmq.git'
 const TAG = 'v6.2.0'

@@ -22,6 +22,17 @@ import {
 } from './results.ts'
 import { copySuite, downloadSource } from './source.ts'
 
+// Runs the test suite of Redis against a node, without the checks of internal encodings. With the
+// suite of Redis 7.0.15, the failing tests need:
+// - list: SWAPDB; a timeout of 1 ms that lasts longer (2 of 220)
+// - zset: scores with 17 digits, as before Redis 7.2 (4 of 308)
+// - multi: BUSY, SWAPDB and SHUTDOWN (7 of 35)
+// - scripting: a ban on blocking commands, as before Redis 7.2; BUSY; another database; ACL;
+//   string.dump; settings; statistics; more running time (34 of 186)
+// - streams: stream-node-max-entries; a statistic (3 of 111)
+// - bitops: a statistic (1 of 45)
+// - hyperloglog: the cached count (1 of 16)
+
 const TYPE_UNITS = ['string', 'incr', 'hash', 'list', 'set', 'zset']
 const STREAM_UNITS = ['stream', 'stream-cgroups']
 const BASIC_UNITS = [...TYPE_UNITS, 'keyspace', 'expire', 'multi', 'scan', 'pubsub']
