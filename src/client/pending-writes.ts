@@ -1,9 +1,8 @@
 import { nameOfKey, type TransactionStep } from '../operations/transaction-steps.ts'
-import { COUNTER } from '../protocol/attributes.ts'
+import { COUNTER, integerIn } from '../protocol/attributes.ts'
 import { utf8 } from '../protocol/bytes.ts'
 import { CODES, errorOf, failure } from '../protocol/errors.ts'
 import type { ReadRecord } from '../protocol/read.ts'
-import { integerIn } from '../state/keys.ts'
 
 type Write = Exclude<TransactionStep, { type: 'get' }>
 

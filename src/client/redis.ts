@@ -1,7 +1,7 @@
 import type { CallContext } from '../operations/call-context.ts'
 import { errorOf, failure } from '../protocol/errors.ts'
 import { toByteString } from '../redis/engine/byte-string.ts'
-import { DATABASES } from '../redis/engine/rows.ts'
+import { DATABASES } from '../redis/key-layout.ts'
 import type { RemoteRedis } from '../redis/remote-call.ts'
 import type { ValueOutcome, ValuePage } from '../redis/value-reader.ts'
 import type { RedisEntry, RedisValue } from '../redis/value-types.ts'

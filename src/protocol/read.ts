@@ -1,5 +1,6 @@
 import { type Attributes, encodeAttributes, readAttributes } from './attributes.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
+import type { ReplicaId } from './ids.ts'
 import { LOG_NUMBER_MAX, VALUE_BYTES_MAX } from './limits.ts'
 
 export interface ReadRecord {
@@ -140,4 +141,10 @@ function readValue(reader: ByteReader): Uint8Array {
   if (reader.remaining > VALUE_BYTES_MAX)
     throw new Malformed(`the value has more than ${VALUE_BYTES_MAX} bytes`)
   return reader.raw(reader.remaining)
+}
+
+/** The term in which a replica was at some moment after the caller of a read had sent it. */
+export interface Confirmation {
+  readonly replica: ReplicaId
+  readonly term: number
 }

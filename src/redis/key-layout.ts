@@ -2,8 +2,8 @@ import { type GroupId, groupOfPartition } from '../protocol/ids.ts'
 import { partitionOf } from '../protocol/partitioning.ts'
 import { toBytes } from './engine/byte-string.ts'
 import type { ByteString } from './engine/reply.ts'
-import { DATABASES } from './engine/rows.ts'
 
+export const DATABASES = 16
 /** The hidden database that holds scripts, function libraries and settings. */
 export const CATALOG_DATABASE = DATABASES
 

@@ -1,14 +1,16 @@
+import { assert } from '../platform/assert.ts'
+import { Malformed } from '../protocol/bytes.ts'
 import type { Failure } from '../protocol/errors.ts'
 import { failure } from '../protocol/errors.ts'
+import type { GroupId } from '../protocol/ids.ts'
+import type { Confirmation } from '../protocol/read.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import { backOff } from '../routing/retry.ts'
-import type { RequestOptions } from '../routing/types.ts'
+import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
 import { toBytes } from './engine/byte-string.ts'
-import type { Argv } from './engine/command.ts'
-import { isArrayReply, type Reply } from './engine/reply.ts'
+import { type Argv, isArrayReply, type Reply } from './engine/reply.ts'
 import { newCall, type Outcome } from './evaluation/call.ts'
-import { decodeOutcomes } from './evaluation/messages.ts'
-import { decodeAnswer, type Fallible, programOperation } from './executor/partition-client.ts'
+import { decodeOutcomes, encodeProgram, encodeQuery, type Program } from './evaluation/messages.ts'
 import { KeyLayout, type RedisKey } from './key-layout.ts'
 import {
   DEFAULT_SETTINGS,
@@ -23,6 +25,10 @@ export interface KeyCommands extends RedisKey {
   readonly commands: readonly Argv[]
   readonly isWrite: boolean
 }
+
+export type Fallible<T> =
+  | { readonly ok: true; readonly value: T }
+  | { readonly ok: false; readonly failure: Failure }
 
 type Router = Pick<RequestRouter, 'call' | 'clock' | 'timers' | 'random' | 'view'>
 type Done = (replies: Fallible<readonly Reply[]>) => void
@@ -114,5 +120,31 @@ export class RemoteRedis {
 
   #optionsOf({ options, deadline }: Attempt): RequestOptions {
     return { ...options, timeoutMs: Math.max(1, deadline - this.#router.clock.monotonic()) }
+  }
+}
+
+export function programOperation(
+  group: GroupId,
+  program: Program,
+  isReadOnly: boolean,
+  confirmation?: Confirmation
+): CallOperation {
+  return isReadOnly
+    ? { kind: 'evaluate', group, body: encodeQuery({ type: 'read', program, confirmation }) }
+    : { kind: 'mutate', group, operation: { type: 'evaluate', program: encodeProgram(program) } }
+}
+
+export function decodeAnswer<T>(
+  outcome: CallOutcome,
+  decode: (body: Uint8Array) => T
+): Fallible<T> {
+  if (!outcome.ok) return outcome
+  assert(outcome.kind === 'evaluate', `expected the result of a Redis command, got ${outcome.kind}`)
+  try {
+    return { ok: true, value: decode(outcome.body) }
+  } catch (error) {
+    if (!(error instanceof Malformed)) throw error
+    const message = `the leader sent a malformed reply: ${error.message}`
+    return { ok: false, failure: failure('unknown_outcome', message, 'unknown') }
   }
 }

@@ -3,10 +3,10 @@ import { type Failure, failure } from '../protocol/errors.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import type { RequestOptions } from '../routing/types.ts'
 import { toByteString, toBytes } from './engine/byte-string.ts'
-import { DATABASES } from './engine/rows.ts'
 import {
   arePlacements,
   CATALOG_DATABASE,
+  DATABASES,
   homePrefix,
   NO_PLACEMENTS,
   PLACEMENT,

@@ -1,7 +1,6 @@
 import { fail } from './engine/arguments.ts'
-import type { Argv } from './engine/command.ts'
 import type { Args } from './engine/definition.ts'
-import type { Reply } from './engine/reply.ts'
+import type { Argv, Reply } from './engine/reply.ts'
 import { type Subcommand, withSubcommands } from './engine/subcommands.ts'
 
 /**

@@ -2,13 +2,10 @@ import { utf8Text } from '../protocol/bytes.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
 import type { RequestOptions } from '../routing/types.ts'
 import { toBytes } from './engine/byte-string.ts'
-import type { Argv } from './engine/command.ts'
-import { type ByteString, isTagged, type Reply } from './engine/reply.ts'
-import type { ValueType } from './engine/values/paged-value.ts'
-import type { Fallible } from './executor/partition-client.ts'
+import { type Argv, type ByteString, isTagged, type Reply } from './engine/reply.ts'
 import type { RedisKey } from './key-layout.ts'
 import { pairsOf } from './pairs.ts'
-import { type RemoteRedis, TOO_LARGE } from './remote-call.ts'
+import { type Fallible, type RemoteRedis, TOO_LARGE } from './remote-call.ts'
 import type { RedisEntry, RedisFields, RedisText, RedisValue } from './value-types.ts'
 
 // Reads a Redis key of any type, for the client library, the HTTP API and the command line.
@@ -52,7 +49,7 @@ interface TypeReader {
 const after = (cursor: string, count: number): string => String(Number(cursor) + count)
 
 /** Range commands request one extra element, to detect whether another page follows. */
-const READERS: Readonly<Record<ValueType, TypeReader>> = {
+const READERS: Readonly<Record<RedisEntry['type'], TypeReader>> = {
   string: {
     command: ({ key, cursor }) => ['getrange', key, cursor, after(cursor, STRING_PAGE_BYTES)],
     decode: (reply, { cursor }) => {
@@ -146,7 +143,7 @@ function decodePage(replies: readonly Reply[], query: PageQuery): ValueOutcome {
   const [typeReply = null, ttlMs, ...reads] = replies
   const refusal = failureOf(typeReply)
   if (refusal !== undefined) return { ok: false, failure: refusal }
-  const type = (typeReply as { text: string }).text as ValueType | 'none'
+  const type = (typeReply as { text: string }).text as RedisEntry['type'] | 'none'
   if (type === 'none') return { ok: true, value: undefined }
   const reply = reads[Object.keys(READERS).indexOf(type)] ?? null
   const failed = failureOf(reply)

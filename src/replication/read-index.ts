@@ -3,6 +3,7 @@ import { Histogram, RecentSpans } from '../platform/metrics.ts'
 import type { Member } from '../protocol/cluster-map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../protocol/ids.ts'
 import type { ConfirmGroup } from '../protocol/node-messages.ts'
+import type { Confirmation } from '../protocol/read.ts'
 import type { Index, Term } from '../raft/types.ts'
 import { runUnlessDamaged } from '../state/damage.ts'
 import type { ReplicaView } from './replica-view.ts'
@@ -255,12 +256,6 @@ function dropExpired(groups: Map<GroupId, GroupRound>, now: number): void {
 
 export function followsLeader({ id, raft }: ReadReplica, requested: ConfirmGroup): boolean {
   return id === requested.to && raft.currentTerm === requested.term
-}
-
-/** The term in which a replica was at some moment after the caller of a read had sent it. */
-export interface Confirmation {
-  readonly replica: ReplicaId
-  readonly term: Term
 }
 
 /**

@@ -3,6 +3,7 @@ import {
   type Attributes,
   COUNTER,
   encodeAttributes,
+  integerIn,
   readAttributes
 } from '../protocol/attributes.ts'
 import { ByteReader, Malformed } from '../protocol/bytes.ts'
@@ -76,9 +77,6 @@ interface StoredKey {
   /** The revision reported for a delete. Defaults to the command's counter value. */
   readonly deleteRevision?: number
 }
-
-/** The longest safe integer as text: -9007199254740991. */
-const DIGITS_MAX = 17
 
 interface Content {
   readonly value: Uint8Array
@@ -415,32 +413,6 @@ function sum(current: KeyRecord | undefined, by: number): number | undefined {
   if (before === undefined) return undefined
   const after = before + by
   return Number.isSafeInteger(after) ? after : undefined
-}
-
-/**
- * Parses the value as an integer. Returns undefined if it is not one, or if it has a content
- * encoding or pages.
- */
-export function integerIn({ value, attributes }: Content): number | undefined {
-  return attributes === undefined || attributes.isCounter ? canonicalInteger(value) : undefined
-}
-
-/** Parses a safe integer in canonical decimal form: no plus sign, leading zeros or "-0". */
-export function canonicalInteger(value: Uint8Array): number | undefined {
-  const length = value.length
-  if (length === 0 || length > DIGITS_MAX) return undefined
-  const negative = value[0] === 0x2d
-  const first = negative ? 1 : 0
-  if (first === length) return undefined
-  if (value[first] === 0x30) return length === 1 ? 0 : undefined
-  let magnitude = 0
-  for (let i = first; i < length; i++) {
-    const digit = (value[i] as number) - 0x30
-    if (digit < 0 || digit > 9) return undefined
-    magnitude = magnitude * 10 + digit
-  }
-  if (!Number.isSafeInteger(magnitude)) return undefined
-  return negative ? -magnitude : magnitude
 }
 
 function encodeInteger(value: number): Uint8Array {

@@ -2,10 +2,10 @@ import { assert } from '../../src/platform/assert.ts'
 import { seededRandom } from '../../src/platform/random.ts'
 import { VALUE_BYTES_MAX } from '../../src/protocol/limits.ts'
 import { commandName } from '../../src/redis/engine/arguments.ts'
-import { type Argv, type Blocked, isBlocked } from '../../src/redis/engine/command.ts'
+import { isBlocked } from '../../src/redis/engine/command.ts'
 import { DATA_COMMANDS, runCommand } from '../../src/redis/engine/command-table.ts'
 import { Keyspace } from '../../src/redis/engine/keyspace.ts'
-import type { Reply } from '../../src/redis/engine/reply.ts'
+import type { Argv, Blocked, Reply } from '../../src/redis/engine/reply.ts'
 import type { DatabaseRows, Head, Rows } from '../../src/redis/engine/rows.ts'
 
 /** The engine on rows in memory, without a cluster. */

@@ -2,10 +2,9 @@ import { toPromise } from '../../client/promises.ts'
 import { errorOf, failure } from '../../protocol/errors.ts'
 import { PAGES_SINCE, upgradeRequiredMessage } from '../../protocol/formats.ts'
 import { partitionOfGroup } from '../../protocol/ids.ts'
-import { DATABASES } from '../../redis/engine/rows.ts'
 import { type DatabaseSize, decodeSize, encodeQuery } from '../../redis/evaluation/messages.ts'
-import { decodeAnswer, type Fallible } from '../../redis/executor/partition-client.ts'
-import { KeyLayout, OVERSIZED_ADVICE } from '../../redis/key-layout.ts'
+import { DATABASES, KeyLayout, OVERSIZED_ADVICE } from '../../redis/key-layout.ts'
+import { decodeAnswer, type Fallible } from '../../redis/remote-call.ts'
 import {
   readSettings,
   type SettingsOutcome,

@@ -1,5 +1,5 @@
 import { unescape as percentDecode } from 'node:querystring'
-import { DATABASES } from '../../redis/engine/rows.ts'
+import { DATABASES } from '../../redis/key-layout.ts'
 import { InvalidOptions } from '../../server/options.ts'
 
 const PORT_DEFAULT = 6379

@@ -1,9 +1,7 @@
 import { errorOf } from '../../protocol/errors.ts'
-import type { Argv } from '../../redis/engine/command.ts'
-import { type Reply, ReplyError } from '../../redis/engine/reply.ts'
-import type { Fallible } from '../../redis/executor/partition-client.ts'
+import { type Argv, type Reply, ReplyError } from '../../redis/engine/reply.ts'
 import type { RedisKey } from '../../redis/key-layout.ts'
-import type { RemoteRedis } from '../../redis/remote-call.ts'
+import type { Fallible, RemoteRedis } from '../../redis/remote-call.ts'
 import { failureOf } from '../../redis/value-reader.ts'
 import type { Write } from './source-values.ts'
 

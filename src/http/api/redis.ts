@@ -1,4 +1,4 @@
-import { DATABASES } from '../../redis/engine/rows.ts'
+import { DATABASES } from '../../redis/key-layout.ts'
 import { KEY_QUERY } from './schemas.ts'
 import type { Endpoint } from './types.ts'
 

@@ -1,6 +1,5 @@
 import { ArgumentReader, double, fail, integerAtLeast, oneOf } from './arguments.ts'
-import type { Argv, Blocked } from './command.ts'
-import { type ByteString, NULL_ARRAY } from './reply.ts'
+import { type Argv, type Blocked, type ByteString, NULL_ARRAY } from './reply.ts'
 
 export function blocked(
   type: Blocked['type'],

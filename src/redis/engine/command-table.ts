@@ -1,6 +1,6 @@
 import { Malformed } from '../../protocol/bytes.ts'
 import { commandName, failArity } from './arguments.ts'
-import { type Argv, type Blocked, type DataCommand, hasValidArity } from './command.ts'
+import { type DataCommand, hasValidArity } from './command.ts'
 import { BITFIELD_COMMANDS } from './commands/bitfields.ts'
 import { BITMAP_COMMANDS } from './commands/bitmaps.ts'
 import { CONSUMER_GROUP_COMMANDS } from './commands/consumer-groups.ts'
@@ -23,7 +23,7 @@ import { STREAM_COMMANDS } from './commands/streams.ts'
 import { STRING_COMMANDS } from './commands/strings.ts'
 import type { Definition } from './definition.ts'
 import type { Keyspace } from './keyspace.ts'
-import { errorReply, type Reply, ReplyError } from './reply.ts'
+import { type Argv, type Blocked, errorReply, type Reply, ReplyError } from './reply.ts'
 
 const GROUPS: Readonly<Record<string, readonly Definition[]>> = {
   generic: [...KEY_COMMANDS, ...EXPIRY_COMMANDS, ...SORT_COMMANDS, ...DUMP_COMMANDS],

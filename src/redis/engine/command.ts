@@ -1,8 +1,5 @@
 import type { Keyspace } from './keyspace.ts'
-import type { ByteString, Reply } from './reply.ts'
-
-/** A command as the client sent it. The first element is its name, in upper or lower case. */
-export type Argv = readonly ByteString[]
+import type { Argv, Blocked, ByteString, Reply } from './reply.ts'
 
 /**
  * The positions of a command's keys, as in `COMMAND INFO`. A negative `last` counts from the end.
@@ -23,22 +20,6 @@ export interface CommandSpec {
    * the keys and never throws.
    */
   readonly keys: KeyRange | ((argv: Argv) => ByteString[])
-}
-
-/** The result of a blocking command that found nothing to return. */
-export interface Blocked {
-  readonly kind: 'blocked'
-  readonly keys: readonly ByteString[]
-  /** The type that the command waits for. A key of another type does not end the wait. */
-  readonly type: 'list' | 'zset' | 'stream'
-  /** 0 means no timeout. */
-  readonly timeoutMs: number
-  /** The command to run when a key has changed. For XREAD, each `$` is resolved to a fixed id. */
-  readonly retry: Argv
-  /** The reply after the timeout. */
-  readonly timeoutReply: Reply
-  /** The reply inside `MULTI` and scripts, where commands do not wait. */
-  readonly immediateReply: Reply
 }
 
 /** Runs a command whose arity has been checked. It may throw a `ReplyError`. */

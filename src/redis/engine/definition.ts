@@ -1,7 +1,7 @@
-import type { Argv, Blocked, CommandSpec, DataCommand, Handler, KeyRange } from './command.ts'
+import type { CommandSpec, DataCommand, Handler, KeyRange } from './command.ts'
 import type { Keyspace } from './keyspace.ts'
 import { parseInteger } from './numbers.ts'
-import type { ByteString, Reply } from './reply.ts'
+import type { Argv, Blocked, ByteString, Reply } from './reply.ts'
 
 type Arg = ByteString
 

@@ -57,3 +57,22 @@ export function isTagged(reply: Reply): reply is TaggedReply {
 export class ReplyError extends Error {
   override readonly name = 'ReplyError'
 }
+
+/** A command as the client sent it. The first element is its name, in upper or lower case. */
+export type Argv = readonly ByteString[]
+
+/** The result of a blocking command that found nothing to return. */
+export interface Blocked {
+  readonly kind: 'blocked'
+  readonly keys: readonly ByteString[]
+  /** The type that the command waits for. A key of another type does not end the wait. */
+  readonly type: 'list' | 'zset' | 'stream'
+  /** 0 means no timeout. */
+  readonly timeoutMs: number
+  /** The command to run when a key has changed. For XREAD, each `$` is resolved to a fixed id. */
+  readonly retry: Argv
+  /** The reply after the timeout. */
+  readonly timeoutReply: Reply
+  /** The reply inside `MULTI` and scripts, where commands do not wait. */
+  readonly immediateReply: Reply
+}

@@ -1,7 +1,5 @@
 import type { ByteString } from './reply.ts'
 
-export const DATABASES = 16
-
 /**
  * The main row of a key. It holds a plain string, or the root of a value with further rows (pages).
  */

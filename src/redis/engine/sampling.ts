@@ -1,6 +1,6 @@
 import { ArgumentReader, fail, signedCount } from './arguments.ts'
-import type { Argv } from './command.ts'
 import type { Keyspace } from './keyspace.ts'
+import type { Argv } from './reply.ts'
 
 /** The size limit of a sample with repetitions, which can be larger than the collection itself. */
 const SAMPLE_SIZE_MAX = 1_000_000

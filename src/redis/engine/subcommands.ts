@@ -1,8 +1,7 @@
 import { commandName, fail, failArity } from './arguments.ts'
-import type { Blocked } from './command.ts'
 import type { Args } from './definition.ts'
 import type { Keyspace } from './keyspace.ts'
-import { type Reply, statusReply } from './reply.ts'
+import { type Blocked, type Reply, statusReply } from './reply.ts'
 
 type Run<Context, Result> = (context: Context, args: Args) => Result | Reply
 

@@ -2,18 +2,13 @@ import type { Clock } from '../../platform/clock.ts'
 import type { Logger } from '../../platform/logger.ts'
 import type { Random } from '../../platform/random.ts'
 import { failArity } from '../engine/arguments.ts'
-import {
-  type Argv,
-  type Blocked,
-  type CommandSpec,
-  commandKeys,
-  hasValidArity,
-  isBlocked
-} from '../engine/command.ts'
+import { type CommandSpec, commandKeys, hasValidArity, isBlocked } from '../engine/command.ts'
 import { resumeBlocked, runCommand } from '../engine/command-table.ts'
 import { matchesGlob } from '../engine/glob.ts'
 import type { Keyspace } from '../engine/keyspace.ts'
 import {
+  type Argv,
+  type Blocked,
   type ByteString,
   errorReply,
   isArrayReply,

@@ -1,5 +1,4 @@
-import type { Argv, Blocked } from '../engine/command.ts'
-import type { ByteString, Reply } from '../engine/reply.ts'
+import type { Argv, Blocked, ByteString, Reply } from '../engine/reply.ts'
 import type { RedisKey } from '../key-layout.ts'
 
 /** Revision 0 means that the key is absent. */

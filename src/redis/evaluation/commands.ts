@@ -1,8 +1,16 @@
 import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../engine/arguments.ts'
-import type { Argv, Blocked, CommandSpec, DataCommand } from '../engine/command.ts'
+import type { CommandSpec, DataCommand } from '../engine/command.ts'
 import { DATA_COMMANDS } from '../engine/command-table.ts'
-import { type ByteString, isTagged, OK, type Reply, statusReply } from '../engine/reply.ts'
-import { DATABASES } from '../engine/rows.ts'
+import {
+  type Argv,
+  type Blocked,
+  type ByteString,
+  isTagged,
+  OK,
+  type Reply,
+  statusReply
+} from '../engine/reply.ts'
+import { DATABASES } from '../key-layout.ts'
 import type { CallContext, ContextCommand } from './context.ts'
 
 /** Extends the context that scripts use with the methods that this file's commands need. */

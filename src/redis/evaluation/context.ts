@@ -1,5 +1,5 @@
-import type { Argv, Blocked, CommandSpec } from '../engine/command.ts'
-import type { ByteString, Reply } from '../engine/reply.ts'
+import type { CommandSpec } from '../engine/command.ts'
+import type { Argv, Blocked, ByteString, Reply } from '../engine/reply.ts'
 import type { Budget } from '../lua/execution.ts'
 
 /**

@@ -1,6 +1,6 @@
 import type { Reservation } from '../../platform/output-budget.ts'
-import type { Argv, CommandSpec } from '../engine/command.ts'
-import type { ByteString, Reply } from '../engine/reply.ts'
+import type { CommandSpec } from '../engine/command.ts'
+import type { Argv, ByteString, Reply } from '../engine/reply.ts'
 
 export type OnReply = (reply: Reply) => void
 

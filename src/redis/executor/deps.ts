@@ -1,6 +1,6 @@
 import type { AccessControl } from '../../auth/access-control.ts'
 import type { CallContext } from '../../operations/call-context.ts'
-import type { Argv } from '../engine/command.ts'
+import type { Argv } from '../engine/reply.ts'
 import type { EvaluationDeps } from '../evaluation/call-runner.ts'
 import type { OnReply } from './api.ts'
 import type { Broadcast } from './broadcast.ts'

@@ -5,8 +5,9 @@ import { toByteString, toBytes } from '../engine/byte-string.ts'
 import { matchesGlob } from '../engine/glob.ts'
 import type { ByteString, Reply } from '../engine/reply.ts'
 import { CATALOG_DATABASE, homePrefix, spreadPrefix } from '../key-layout.ts'
+import type { Fallible } from '../remote-call.ts'
 import type { ExecutorDeps } from './deps.ts'
-import { CALL_OPTIONS, type Fallible, failureReply, forAll } from './partition-client.ts'
+import { CALL_OPTIONS, failureReply, forAll } from './partition-client.ts'
 import type { ScanPosition } from './scan-cursors.ts'
 
 export interface KeySelection {

@@ -1,5 +1,11 @@
-import type { Argv } from '../engine/command.ts'
-import { type ByteString, errorReply, isTagged, OK, type Reply } from '../engine/reply.ts'
+import {
+  type Argv,
+  type ByteString,
+  errorReply,
+  isTagged,
+  OK,
+  type Reply
+} from '../engine/reply.ts'
 import type { Call } from '../evaluation/call.ts'
 import { flushDenial } from '../evaluation/call-runner.ts'
 import { replyBytes } from '../evaluation/codec.ts'

@@ -1,27 +1,24 @@
 import type { CallContext } from '../../operations/call-context.ts'
-import { assert } from '../../platform/assert.ts'
 import type { Cancel } from '../../platform/clock.ts'
 import { LARGE_BYTES_MIN, LargeKeys } from '../../platform/large-keys.ts'
-import { Malformed, utf8 } from '../../protocol/bytes.ts'
-import { type Failure, failure } from '../../protocol/errors.ts'
+import { utf8 } from '../../protocol/bytes.ts'
+import type { Failure } from '../../protocol/errors.ts'
 import type { GroupId } from '../../protocol/ids.ts'
-import type { Confirmation } from '../../replication/read-index.ts'
 import type { ReplicaView } from '../../replication/replica-view.ts'
-import type { CallOperation, CallOutcome, RequestOptions } from '../../routing/types.ts'
+import type { CallOutcome, RequestOptions } from '../../routing/types.ts'
 import { toByteString } from '../engine/byte-string.ts'
 import { errorReply, type Reply } from '../engine/reply.ts'
 import { type Call, completed, type Outcome } from '../evaluation/call.ts'
 import { decodeFetchedRows, type FetchedRows } from '../evaluation/fetched-rows.ts'
 import {
   decodeOutcomes,
-  encodeProgram,
   encodeQuery,
   type Outcomes,
   outcomeBytes,
   POLL_MS,
-  type Program,
   type Query
 } from '../evaluation/messages.ts'
+import { decodeAnswer, type Fallible, programOperation } from '../remote-call.ts'
 import type { Settings } from '../settings.ts'
 
 /** Most Redis clients never repeat a command, so the timeout allows for several elections. */
@@ -32,10 +29,6 @@ const POLL_OPTIONS: RequestOptions = { timeoutMs: POLL_MS + 1_000, admitted: tru
 /** Another `Run` is added to a request only if the request stays below this size. */
 export const REQUEST_BYTES_TARGET = 512 * 1024
 const TEMPORARY_CODES = new Set(['unavailable', 'timeout', 'overloaded', 'contention', 'closed'])
-
-export type Fallible<T> =
-  | { readonly ok: true; readonly value: T }
-  | { readonly ok: false; readonly failure: Failure }
 
 /** Consecutive calls of one connection for one partition. */
 export interface Run {
@@ -169,32 +162,6 @@ export class PartitionClient {
 }
 
 const firstKeyOf = (call: Call | undefined): string => call?.commands[0]?.[1] ?? ''
-
-export function programOperation(
-  group: GroupId,
-  program: Program,
-  isReadOnly: boolean,
-  confirmation?: Confirmation
-): CallOperation {
-  return isReadOnly
-    ? { kind: 'evaluate', group, body: encodeQuery({ type: 'read', program, confirmation }) }
-    : { kind: 'mutate', group, operation: { type: 'evaluate', program: encodeProgram(program) } }
-}
-
-export function decodeAnswer<T>(
-  outcome: CallOutcome,
-  decode: (body: Uint8Array) => T
-): Fallible<T> {
-  if (!outcome.ok) return outcome
-  assert(outcome.kind === 'evaluate', `expected the result of a Redis command, got ${outcome.kind}`)
-  try {
-    return { ok: true, value: decode(outcome.body) }
-  } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    const message = `the leader sent a malformed reply: ${error.message}`
-    return { ok: false, failure: failure('unknown_outcome', message, 'unknown') }
-  }
-}
 
 /**
  * Converts a failure to a Redis error. Uses `TRYAGAIN` only if the command had no effect, because

@@ -1,7 +1,14 @@
 import { GUARANTEED_BYTES, type Reservation } from '../../platform/output-budget.ts'
 import type { GroupId } from '../../protocol/ids.ts'
-import { type Argv, hasValidArity } from '../engine/command.ts'
-import { type ByteString, errorReply, OK, type Reply, ReplyError } from '../engine/reply.ts'
+import { hasValidArity } from '../engine/command.ts'
+import {
+  type Argv,
+  type ByteString,
+  errorReply,
+  OK,
+  type Reply,
+  ReplyError
+} from '../engine/reply.ts'
 import { type Call, type Message, newCall, type Outcome } from '../evaluation/call.ts'
 import { CHANGE_BYTES_MAX } from '../evaluation/evaluation.ts'
 import { outcomeBytes } from '../evaluation/messages.ts'

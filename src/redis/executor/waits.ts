@@ -4,8 +4,9 @@ import { unknownOutcome } from '../../routing/call.ts'
 import type { CallOutcome } from '../../routing/types.ts'
 import { type Call, completed, type Outcome, type Waiting } from '../evaluation/call.ts'
 import { decodeOutcomes, encodeQuery, type Query } from '../evaluation/messages.ts'
+import { decodeAnswer } from '../remote-call.ts'
 import type { ExecutorDeps } from './deps.ts'
-import { CALL_OPTIONS, decodeAnswer, failureReply, groupBy } from './partition-client.ts'
+import { CALL_OPTIONS, failureReply, groupBy } from './partition-client.ts'
 import type { Lease } from './session-pool.ts'
 
 const RETRY_MS = 100

@@ -6,9 +6,8 @@ import { spanOfPrefix } from '../../protocol/scan.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import { ALL_PAGES_SPAN } from '../../state/pages.ts'
 import { dataSpan } from '../../state/row-keys.ts'
-import { DATABASES } from '../engine/rows.ts'
 import type { DatabaseSize } from '../evaluation/messages.ts'
-import { homePrefix, type KeyLayout, OVERSIZED_ADVICE } from '../key-layout.ts'
+import { DATABASES, homePrefix, type KeyLayout, OVERSIZED_ADVICE } from '../key-layout.ts'
 
 export interface SizeDeps {
   readonly host: ReplicaHost

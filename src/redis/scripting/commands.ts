@@ -1,7 +1,6 @@
 import type { MeasureUsage } from '../../platform/resource-usage.ts'
 import { fail } from '../engine/arguments.ts'
-import type { Argv } from '../engine/command.ts'
-import type { Reply } from '../engine/reply.ts'
+import type { Argv, Reply } from '../engine/reply.ts'
 import type { CallContext, ContextCommand } from '../evaluation/context.ts'
 import { subcommands } from '../subcommands.ts'
 import { declaredKeys } from './declarations.ts'

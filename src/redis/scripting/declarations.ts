@@ -1,5 +1,5 @@
 import { fail, integer } from '../engine/arguments.ts'
-import type { Argv } from '../engine/command.ts'
+import type { Argv } from '../engine/reply.ts'
 import { Table } from '../lua/values.ts'
 
 // What scripts and functions declare about themselves: their keys, flags and engine.

@@ -1,6 +1,6 @@
-import { type Argv, hasValidArity } from '../engine/command.ts'
+import { hasValidArity } from '../engine/command.ts'
 import { formatDouble, parseInteger } from '../engine/numbers.ts'
-import { errorReply, isTagged, type Reply } from '../engine/reply.ts'
+import { type Argv, errorReply, isTagged, type Reply } from '../engine/reply.ts'
 import type { CallContext } from '../evaluation/context.ts'
 import { execution } from '../lua/execution.ts'
 import { type Arguments, functionsOf, library } from '../lua/library/arguments.ts'

@@ -1,7 +1,6 @@
 import type { MeasureUsage } from '../../platform/resource-usage.ts'
 import { fail } from '../engine/arguments.ts'
-import type { Argv } from '../engine/command.ts'
-import type { Reply } from '../engine/reply.ts'
+import type { Argv, Reply } from '../engine/reply.ts'
 import { BoundedCache } from '../evaluation/bounded-cache.ts'
 import { SCRIPT_PREFIX } from '../evaluation/catalog-cache.ts'
 import type { CallContext } from '../evaluation/context.ts'

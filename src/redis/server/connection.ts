@@ -1,6 +1,5 @@
 import type { Cancel } from '../../platform/clock.ts'
-import type { Argv } from '../engine/command.ts'
-import { type ByteString, errorReply, type Reply } from '../engine/reply.ts'
+import { type Argv, type ByteString, errorReply, type Reply } from '../engine/reply.ts'
 import { actionOf, audit, refusalText } from './authorization.ts'
 import { Client, type ClientLink, type Request, type ServerState } from './client.ts'
 import { CLOSED_SOCKET, type ClientSocket, ConnectionOutput } from './connection-output.ts'

@@ -1,6 +1,6 @@
 import { commandName, fail, failArity } from '../engine/arguments.ts'
-import { type Argv, hasValidArity } from '../engine/command.ts'
-import { errorReply, type Reply, ReplyError } from '../engine/reply.ts'
+import { hasValidArity } from '../engine/command.ts'
+import { type Argv, errorReply, type Reply, ReplyError } from '../engine/reply.ts'
 import { audit, authorizeRequest } from './authorization.ts'
 import type { Client, LocalResult, Request } from './client.ts'
 import { SCRIPT_FLUSH } from './commands/server.ts'

@@ -1,6 +1,5 @@
 import { sliceToByteString } from '../engine/byte-string.ts'
-import type { Argv } from '../engine/command.ts'
-import { ReplyError } from '../engine/reply.ts'
+import { type Argv, ReplyError } from '../engine/reply.ts'
 import { CHANGE_BYTES_MAX } from '../evaluation/evaluation.ts'
 import { splitInline } from './inline.ts'
 

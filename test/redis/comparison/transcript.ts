@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
-import { type Argv, isBlocked } from '../../../src/redis/engine/command.ts'
+import { isBlocked } from '../../../src/redis/engine/command.ts'
+import type { Argv } from '../../../src/redis/engine/reply.ts'
 import { encodeReply } from '../../../src/redis/server/reply-encoder.ts'
 import { MemoryEngine } from '../memory-engine.ts'
 

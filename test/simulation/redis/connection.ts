@@ -1,5 +1,5 @@
 import { assert } from '../../../src/platform/assert.ts'
-import type { Argv } from '../../../src/redis/engine/command.ts'
+import type { Argv } from '../../../src/redis/engine/reply.ts'
 import type { OnReply, RedisSession } from '../../../src/redis/executor/api.ts'
 import { KeyLayout, NO_PLACEMENTS } from '../../../src/redis/key-layout.ts'
 import type { RedisService } from '../../../src/redis/service.ts'

@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import { Packr } from 'msgpackr/pack'
 import { expect, test } from 'vitest'
 import { msgpack } from '../../../src/client/msgpack.ts'
-import { canonicalInteger } from '../../../src/state/keys.ts'
+import { canonicalInteger } from '../../../src/protocol/attributes.ts'
 
 const codec = msgpack()
 

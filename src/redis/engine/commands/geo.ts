@@ -1,5 +1,4 @@
 import { ArgumentReader, double, fail, integer, oneOf, SYNTAX_ERROR } from '../arguments.ts'
-import type { Argv } from '../command.ts'
 import {
   type Args,
   type Definition,
@@ -10,7 +9,7 @@ import {
 } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { formatDouble } from '../numbers.ts'
-import { type ByteString, doubleReply, NULL_ARRAY, type Reply } from '../reply.ts'
+import { type Argv, type ByteString, doubleReply, NULL_ARRAY, type Reply } from '../reply.ts'
 import {
   contains,
   coveringRanges,

@@ -1,3 +1,4 @@
+import { DATABASES } from '../../key-layout.ts'
 import { ArgumentReader, fail, integer, NO_SUCH_KEY, SYNTAX_ERROR } from '../arguments.ts'
 import {
   ALL_KEYS,
@@ -12,7 +13,6 @@ import {
 import type { Keyspace } from '../keyspace.ts'
 import { parseInt64 } from '../numbers.ts'
 import { type ByteString, OK, type Reply, statusReply } from '../reply.ts'
-import { DATABASES } from '../rows.ts'
 import { withSubcommands } from '../subcommands.ts'
 import { Dictionary, SMALL_COLLECTION_SIZE_MAX } from '../values/dictionary.ts'
 import { itemCount, leafOf } from '../values/page.ts'

@@ -12,7 +12,6 @@ import {
   signedCount
 } from '../arguments.ts'
 import { blocked, type MultiPop, parseMultiPop, parseTimeout } from '../blocking.ts'
-import type { Blocked } from '../command.ts'
 import {
   type Args,
   blocks,
@@ -25,7 +24,7 @@ import {
   writes
 } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
-import { type ByteString, NULL_ARRAY, OK, type Reply } from '../reply.ts'
+import { type Blocked, type ByteString, NULL_ARRAY, OK, type Reply } from '../reply.ts'
 import { Tree } from '../values/tree.ts'
 
 const ENDS = ['left', 'right'] as const

@@ -1,5 +1,4 @@
 import { ArgumentReader, commandName, double, fail, integer, oneOf } from '../arguments.ts'
-import type { Argv } from '../command.ts'
 import {
   type Args,
   countedKeys,
@@ -9,7 +8,7 @@ import {
   reads
 } from '../definition.ts'
 import { type Keyspace, WRONG_TYPE } from '../keyspace.ts'
-import type { ByteString, Reply } from '../reply.ts'
+import type { Argv, ByteString, Reply } from '../reply.ts'
 import { Dictionary } from '../values/dictionary.ts'
 import { type ScoredMember, SortedSet } from '../values/sorted-set.ts'
 import { parseCardinalityLimit } from './sets.ts'

@@ -10,7 +10,6 @@ import {
 } from '../arguments.ts'
 import { blocked, type MultiPop, parseMultiPop, parseTimeout } from '../blocking.ts'
 import { scanCommand } from '../collection-scan.ts'
-import type { Blocked } from '../command.ts'
 import {
   type Args,
   blocks,
@@ -23,7 +22,14 @@ import {
 } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { formatDouble } from '../numbers.ts'
-import { type ByteString, doubleReply, NULL_ARRAY, pairsReply, type Reply } from '../reply.ts'
+import {
+  type Blocked,
+  type ByteString,
+  doubleReply,
+  NULL_ARRAY,
+  pairsReply,
+  type Reply
+} from '../reply.ts'
 import { parseSample, sample } from '../sampling.ts'
 import { type ScoredMember, SortedSet } from '../values/sorted-set.ts'
 

@@ -1,6 +1,5 @@
 import { fail, integerAtLeast, oneOf, SYNTAX_ERROR } from '../../engine/arguments.ts'
-import type { Argv } from '../../engine/command.ts'
-import { errorReply, OK, type Reply } from '../../engine/reply.ts'
+import { type Argv, errorReply, OK, type Reply } from '../../engine/reply.ts'
 import { pairsOf } from '../../pairs.ts'
 import { subcommands } from '../../subcommands.ts'
 import { mayMonitor } from '../authorization.ts'

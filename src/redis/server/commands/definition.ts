@@ -1,5 +1,4 @@
-import type { Argv } from '../../engine/command.ts'
-import { isArrayReply, type Reply } from '../../engine/reply.ts'
+import { type Argv, isArrayReply, type Reply } from '../../engine/reply.ts'
 import type { Command, ServerState } from '../client.ts'
 
 type Definition = Required<Pick<Command, 'arity' | 'runLocally'>> &

@@ -1,6 +1,5 @@
-import type { Argv } from '../../engine/command.ts'
-import type { Reply } from '../../engine/reply.ts'
-import { DATABASES } from '../../engine/rows.ts'
+import type { Argv, Reply } from '../../engine/reply.ts'
+import { DATABASES } from '../../key-layout.ts'
 import { REDIS_VERSION } from '../../version.ts'
 import { mayMonitor } from '../authorization.ts'
 import type { Client, ServerState } from '../client.ts'

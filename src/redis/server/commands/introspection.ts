@@ -1,6 +1,6 @@
 import { commandName, fail } from '../../engine/arguments.ts'
-import { type Argv, type CommandSpec, commandKeys, hasValidArity } from '../../engine/command.ts'
-import { type Reply, setReply, statusReply } from '../../engine/reply.ts'
+import { type CommandSpec, commandKeys, hasValidArity } from '../../engine/command.ts'
+import { type Argv, type Reply, setReply, statusReply } from '../../engine/reply.ts'
 import { subcommands } from '../../subcommands.ts'
 import type { Client } from '../client.ts'
 import { commandGroup } from './definition.ts'

@@ -1,6 +1,5 @@
 import { integerAtLeast, NOT_POSITIVE, oneOf } from '../../engine/arguments.ts'
-import type { Argv } from '../../engine/command.ts'
-import { OK, type Reply } from '../../engine/reply.ts'
+import { type Argv, OK, type Reply } from '../../engine/reply.ts'
 import { SCRIPT_PREFIX } from '../../evaluation/catalog-cache.ts'
 import { subcommands } from '../../subcommands.ts'
 import type { Client, Command } from '../client.ts'

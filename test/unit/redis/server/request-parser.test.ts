@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import type { Argv } from '../../../../src/redis/engine/command.ts'
+import type { Argv } from '../../../../src/redis/engine/reply.ts'
 import { encodeReply } from '../../../../src/redis/server/reply-encoder.ts'
 import { COMMAND_BYTES_MAX, RequestParser } from '../../../../src/redis/server/request-parser.ts'
 
