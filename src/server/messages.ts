@@ -52,11 +52,11 @@ import type { Versions } from './cluster/versions.ts'
 import type { DiskMonitor } from './data/disk-monitor.ts'
 import type { LocalReplicas } from './data/local-replicas.ts'
 import type { ReplicaServices } from './data/replica-services.ts'
+import type { Feature } from './feature.ts'
 import type { Forwarder } from './forwarding.ts'
 import type { FailureDetector } from './health/failure-detector.ts'
 import type { NodeHealth } from './health/node-health.ts'
 import type { LocalTransport } from './local-client.ts'
-import type { RedisLoader } from './redis-loader.ts'
 import { RequestFrames } from './request-frames.ts'
 import type { RequestHandler } from './request-handler.ts'
 
@@ -72,6 +72,7 @@ export interface NodeComponents {
   readonly clientLinks: ClientLinks
   readonly detector: FailureDetector
   readonly diskMonitor: DiskMonitor
+  readonly features: readonly Feature[]
   readonly formation: Formation
   readonly forwarder: Forwarder
   readonly health: NodeHealth
@@ -87,7 +88,6 @@ export interface NodeComponents {
   readonly output: OutputBudget
   readonly peerLinks: PeerLinks
   readonly placementLoop: PlacementLoop
-  readonly redis: RedisLoader
   readonly requestHandler: RequestHandler
   readonly services: ReplicaServices
   readonly time: ClusterClock
@@ -222,8 +222,7 @@ export class MessageHandler {
       else {
         this.#node.detector.onFrame(peer)
         this.#clockQueries.onActivity(peer)
-        if (frame.kind === FRAME.redis) this.#node.redis.onFrame(peer, frame.body)
-        else if (frame.kind === FRAME.clock || frame.kind === FRAME.clockReply)
+        if (frame.kind === FRAME.clock || frame.kind === FRAME.clockReply)
           this.#clockQueries.onFrame(peer, frame.kind, frame.head)
         else if (frame.kind === FRAME.nodeRelay) this.requests.onNodeRelay(peer, frame)
         else if (frame.kind === FRAME.health || frame.kind === FRAME.envelope)
@@ -294,12 +293,8 @@ export class MessageHandler {
     }
   }
 
-  #onNodeFrame(
-    peer: PeerId,
-    { kind, head, body }: Frame,
-    bytes: Uint8Array,
-    channel: Channel
-  ): void {
+  #onNodeFrame(peer: PeerId, frame: Frame, bytes: Uint8Array, channel: Channel): void {
+    const { kind, head, body } = frame
     const { services, localTransport } = this.#node
     const { snapshots } = services
     switch (kind) {
@@ -341,6 +336,7 @@ export class MessageHandler {
         else snapshots.reply(decodeSnapshotReply(head))
         return
       default:
+        if (this.#node.features.some((feature) => feature.onFrame?.(peer, frame))) return
         throw new Malformed(`unknown frame kind ${kind} on ${channel}`)
     }
   }

@@ -53,31 +53,6 @@ const CLUSTER_METRICS: readonly Metric<MetricsSource>[] = [
   )
 ]
 
-const DATABASE_METRICS: readonly Metric<MetricsSource>[] = (
-  [
-    [
-      'bytes',
-      'bytes',
-      'Estimated disk space of each single-partition Redis database that this node leads.'
-    ],
-    [
-      'oversized',
-      'isOversized',
-      'Whether a single-partition Redis database has outgrown its partition (1) or not (0).'
-    ]
-  ] as const
-).map(([suffix, field, help]) =>
-  labelled(
-    'gauge',
-    { name: `keymesh_redis_database_${suffix}`, help, labels: ['database'] },
-    ({ server }) =>
-      Array.from(server.redis.service?.databaseSizes.sizes ?? [], ([database, size]) => ({
-        labels: [`${database}`],
-        value: Number(size[field])
-      }))
-  )
-)
-
 /** Only leaders report locks, so the sum over all nodes counts each lock once. */
 const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
   replicaSum(
@@ -422,7 +397,6 @@ export const NODE_METRICS: readonly Metric<MetricsSource>[] = [
   ...GROUP_METRICS,
   ...STORAGE_METRICS,
   ...TRANSACTION_METRICS,
-  ...DATABASE_METRICS,
   ...LOCK_METRICS,
   ...WATCH_METRICS,
   ...ACCESS_METRICS,

@@ -11,7 +11,6 @@ import { ClientLinks, createAccessControl } from './access/client-links.ts'
 import { ClusterClock } from './cluster/cluster-clock.ts'
 import { checkSuperseded } from './cluster/duplicate-cluster.ts'
 import { Formation } from './cluster/formation.ts'
-import { Inspection } from './cluster/inspection.ts'
 import { LeaderTable } from './cluster/leader-table.ts'
 import { LeaderBalancer, LeaderEvictor } from './cluster/leadership-transfer.ts'
 import { LinkLog } from './cluster/link-log.ts'
@@ -40,13 +39,13 @@ import { LocalReplicas } from './data/local-replicas.ts'
 import { openReplicaServices, type ReplicaServices } from './data/replica-services.ts'
 import { RollbackDetector } from './data/rollback-detection.ts'
 import { FaultGuard, isPermanentFault } from './fault-guard.ts'
+import type { Feature } from './feature.ts'
 import { Forwarder } from './forwarding.ts'
 import { FailureDetector } from './health/failure-detector.ts'
 import { NodeHealth } from './health/node-health.ts'
 import { callsUntilClosed, LocalTransport, openLocalClient } from './local-client.ts'
 import { MessageHandler, type NodeComponents } from './messages.ts'
 import type { NodeDeps } from './ports.ts'
-import { RedisLoader } from './redis-loader.ts'
 import { RequestHandler } from './request-handler.ts'
 import { RequestLog } from './request-log.ts'
 import type { LinkOutput } from './requests/link-output.ts'
@@ -88,10 +87,12 @@ export class NodeServer implements NodeComponents {
   readonly output: OutputBudget
   readonly leaders = new LeaderTable()
   readonly moveTracker = new MoveTracker()
-  readonly redis: RedisLoader = new RedisLoader(this, () => this.#deps)
+  /** Must be complete before `start`. */
+  readonly features: Feature[] = []
+  /** The dependencies, wrapped so that their callbacks end after a disk fault. */
+  readonly deps: NodeDeps
   readonly services: ReplicaServices
   readonly linkLog: LinkLog
-  readonly inspection: Inspection
   readonly requestLog: RequestLog
   readonly time: ClusterClock
   readonly diskMonitor: DiskMonitor
@@ -99,7 +100,6 @@ export class NodeServer implements NodeComponents {
   readonly localReplicas: LocalReplicas
   readonly maps: MapManager
   readonly localTransport: LocalTransport
-  readonly #deps: NodeDeps
   readonly #faultGuard: FaultGuard
   readonly #clockRecord: ClockRecord
   readonly #messages: MessageHandler
@@ -128,7 +128,7 @@ export class NodeServer implements NodeComponents {
     const { diskMonitor, options } = openDiskMonitor(faultGuard.wrapDeps(rawDeps), fatal)
     this.diskMonitor = diskMonitor
     const { transport, clock, timers, random, disk, formation } = options
-    this.#deps = options
+    this.deps = options
     this.#faultGuard = faultGuard
     this.#clockRecord = new ClockRecord(options.store, clock, options.boot)
     this.time = new ClusterClock(clock, this.#clockRecord.initialTime(), () => membership.others)
@@ -169,7 +169,6 @@ export class NodeServer implements NodeComponents {
     this.#balancer = new LeaderBalancer(this, clock)
     this.placementLoop = this.#createPlacementLoop()
     this.localReplicas = this.#createLocalReplicas()
-    this.inspection = new Inspection(this, options)
   }
 
   /** Infinity while there is no cluster map, so that no set of nodes counts as a majority. */
@@ -179,7 +178,7 @@ export class NodeServer implements NodeComponents {
   }
 
   #createPeerLinks(): PeerLinks {
-    const { transport, seeds, random, formation } = this.#deps
+    const { transport, seeds, random, formation } = this.deps
     return new PeerLinks(transport, {
       seeds,
       random: random.fork('mesh'),
@@ -193,7 +192,7 @@ export class NodeServer implements NodeComponents {
   }
 
   #createServices(identity: Identity): ReplicaServices {
-    return openReplicaServices(this.#deps, identity, {
+    return openReplicaServices(this.deps, identity, {
       bootNonce: this.#bootNonce,
       time: this.time,
       clockRecord: this.#clockRecord,
@@ -211,7 +210,7 @@ export class NodeServer implements NodeComponents {
       fatal: (fault) => this.#fail(fault),
       startQueued: () => this.requestHandler.startQueued(),
       transactions: this.transactions,
-      onLeadership: (group) => this.localClient.setLeader(group, this.#deps.transport.self),
+      onLeadership: (group) => this.localClient.setLeader(group, this.deps.transport.self),
       versions: this.versions,
       map: () => this.membership.map,
       isClosed: () => this.#isClosed
@@ -220,7 +219,7 @@ export class NodeServer implements NodeComponents {
 
   #createMapManager(fatal: (fault: Error) => void): MapManager {
     return new MapManager({
-      ...this.#deps,
+      ...this.deps,
       membership: this.membership,
       localReplicas: () => this.localReplicas,
       broadcastRefusal: (reason) => this.#messages.broadcastRefusal(reason),
@@ -230,7 +229,7 @@ export class NodeServer implements NodeComponents {
   }
 
   #createLocalReplicas(): LocalReplicas {
-    const { transport, random, limits, stateLimits } = this.#deps
+    const { transport, random, limits, stateLimits } = this.deps
     return new LocalReplicas({
       ...this.services,
       services: this.services,
@@ -246,7 +245,7 @@ export class NodeServer implements NodeComponents {
   }
 
   #createPlacementLoop(): PlacementLoop {
-    const { transport, clock, timers } = this.#deps
+    const { transport, clock, timers } = this.deps
     const { host, localClient, moveTracker, peerLinks, membership } = this
     return new PlacementLoop({
       self: transport.self,
@@ -272,7 +271,7 @@ export class NodeServer implements NodeComponents {
   }
 
   #createLocalTransport(): LocalTransport {
-    const { transport, timers } = this.#deps
+    const { transport, timers } = this.deps
     return new LocalTransport(transport, timers, {
       request: (request, onReply) =>
         this.#isClosed || this.#messages.requests.onLocalRequest(request, onReply),
@@ -282,7 +281,7 @@ export class NodeServer implements NodeComponents {
   }
 
   #createForwarder(): Forwarder {
-    const { transport, clock } = this.#deps
+    const { transport, clock } = this.deps
     return new Forwarder({
       transport,
       now: () => clock.monotonic(),
@@ -292,7 +291,7 @@ export class NodeServer implements NodeComponents {
   }
 
   #createRequestHandler(host: ReplicaHost): RequestHandler {
-    const { timers } = this.#deps
+    const { timers } = this.deps
     const publishMap = (): void =>
       timers.soon(() => {
         if (!this.#isClosed) this.#learnFromSystemGroup()
@@ -304,10 +303,9 @@ export class NodeServer implements NodeComponents {
       timers,
       scans: this.services.scans,
       backupReads: this.services.backupReads,
-      redis: this.redis,
+      features: this.features,
       map: () => this.membership.map,
       clientReport: (from) => this.clientLinks.report(from),
-      inspect: (body, responder) => this.inspection.serve(body, responder),
       isStoreBehind: () => this.diskMonitor.isBehind,
       callerOf: (peer) => this.peerLinks.callerOf(peer),
       leaderOf: (group) => this.leaders.leaderOf(group, host.get(group))
@@ -353,7 +351,7 @@ export class NodeServer implements NodeComponents {
       reasons.push('the replicas of this node are being opened')
     if (this.#isRefused) reasons.push(...this.linkLog.reasons)
     else if (this.time.isWaiting) reasons.push('this node waits for the cluster time')
-    const openMs = this.#deps.clock.monotonic() - this.#openAt
+    const openMs = this.deps.clock.monotonic() - this.#openAt
     const leaderless = leaderlessReason(this.host.replicas(), openMs)
     return leaderless === undefined ? reasons : [...reasons, leaderless]
   }
@@ -398,7 +396,7 @@ export class NodeServer implements NodeComponents {
     this.host.stop()
     const { log, cache } = this.services
     this.clientLinks.stop()
-    this.#deps.transport.stop(() => log.close(() => cache.close(done)))
+    this.deps.transport.stop(() => log.close(() => cache.close(done)))
   }
 
   get stopping(): boolean {
@@ -406,7 +404,7 @@ export class NodeServer implements NodeComponents {
   }
 
   #connect(): void {
-    const { transport, timers, limits } = this.#deps
+    const { transport, timers, limits } = this.deps
     const handlers = {
       hello: (peerHello?: Uint8Array) => this.#messages.hello(this.#location(), peerHello),
       up: (link: Link) => this.#onLinkUp(link),
@@ -454,7 +452,7 @@ export class NodeServer implements NodeComponents {
   }
 
   #tick(): void {
-    const { clock, limits } = this.#deps
+    const { clock, limits } = this.deps
     const now = clock.monotonic()
     this.diskMonitor.tick()
     this.peerLinks.tick(now)
@@ -483,7 +481,6 @@ export class NodeServer implements NodeComponents {
       this.#messages.broadcastStatus()
       this.formation.logWaitReason()
       this.time.tick()
-      this.inspection.tick(now)
     }
     this.health.tick()
     if (now >= this.#balanceAt && !this.#stopping) {
@@ -497,7 +494,7 @@ export class NodeServer implements NodeComponents {
     this.#learnFromSystemGroup()
     this.clientLinks.tick(now)
     this.localReplicas.tick(now)
-    if (this.membership.map !== undefined && !this.#stopping) this.redis.service?.tick(now)
+    for (const feature of this.features) feature.tick?.(now)
     if (!this.#stopping) this.placementLoop.tick(now)
     if (!this.#stopping) this.transactions.tick(this.host)
     // A node whose disk hangs stays marked as down, because registering would undo its replacement.
@@ -505,12 +502,12 @@ export class NodeServer implements NodeComponents {
   }
 
   #location(): NodeLocation {
-    return locationOf(this.#deps)
+    return locationOf(this.deps)
   }
 
   #maybeForm(location: NodeLocation): void {
     const nodes = this.formation.tick(location)
-    const { formation, random, clock, transport } = this.#deps
+    const { formation, random, clock, transport } = this.deps
     if (nodes === undefined || !this.time.bootstrap(nodes, transport.self)) return
     const version = Math.min(...nodes.map(({ id }) => this.versions.of(id) ?? 1))
     const inputs = { random: random.fork('cluster'), wallMs: clock.wall(), version }
@@ -553,8 +550,8 @@ export class NodeServer implements NodeComponents {
     this.host.stop()
     this.clientLinks.stop()
     this.diskMonitor.onFatal(fault)
-    if (isPermanentFault(fault)) this.#deps.store.verification?.revoke()
-    this.#deps.fatal(fault, isPermanentFault(fault) ? 2 : 1)
+    if (isPermanentFault(fault)) this.deps.store.verification?.revoke()
+    this.deps.fatal(fault, isPermanentFault(fault) ? 2 : 1)
   }
 }
 

@@ -4,7 +4,6 @@ import type { Disk } from '../platform/disk.ts'
 import type { Logger } from '../platform/logger.ts'
 import type { Random } from '../platform/random.ts'
 import type { StateStore } from '../platform/state-store.ts'
-import type { RedisDeps, RedisService } from '../redis/service.ts'
 import type { ReplicaObserver } from '../replication/ports.ts'
 import type { StateLimits } from '../state/state-machine.ts'
 import type { Transport } from '../transport/transport.ts'
@@ -33,8 +32,6 @@ export interface NodeDeps {
   readonly machine?: string | undefined
   readonly slowMs: number
   readonly access?: AccessDeps | undefined
-  /** Called at most once, when the node first needs the code for Redis commands. */
-  readonly loadRedis: (onLoaded: (create: (deps: RedisDeps) => RedisService) => void) => void
   readonly observer?: ReplicaObserver | undefined
   /**
    * Called once if the node is removed, or if its cluster turns out to duplicate an older cluster.

@@ -1,3 +1,4 @@
+import { unreachable } from '../platform/assert.ts'
 import type { Timers } from '../platform/clock.ts'
 import { probe } from '../platform/code-probe.ts'
 import { TransientMap } from '../platform/transient-map.ts'
@@ -35,7 +36,7 @@ import {
 } from './admission-control.ts'
 import type { Caller } from './cluster/peer-links.ts'
 import { TransferWaits } from './cluster/transfer-waits.ts'
-import type { RedisLoader } from './redis-loader.ts'
+import type { Feature } from './feature.ts'
 import type { RequestLog } from './request-log.ts'
 import { ActiveRequest, type RequestTracker, type Respond } from './requests/active-request.ts'
 import type { MapQueries } from './requests/map-queries.ts'
@@ -57,23 +58,18 @@ export const NODES_ONLY = 'only nodes may send this command'
 
 const EMPTY = new Uint8Array(0)
 /** The requests that no single replica serves. */
-const NODE_KINDS: ReadonlySet<RequestKind> = new Set([
-  'map',
-  'clients',
-  'inspect',
-  'watch',
-  'scans'
-])
+const NODE_KINDS = ['map', 'clients', 'inspect', 'watch', 'scans'] as const
+type NodeKind = (typeof NODE_KINDS)[number]
+const isNodeKind = (kind: RequestKind): kind is NodeKind => NODE_KINDS.includes(kind as NodeKind)
 
 interface RequestHandlerDeps extends MapQueries {
   readonly host: ReplicaHost
   readonly timers: Timers
   readonly scans: Scans
   readonly backupReads: BackupReads
-  readonly redis: Pick<RedisLoader, 'intercepts'>
+  readonly features: readonly Feature[]
   map(): ClusterMap | undefined
   clientReport(from: PeerId): Uint8Array
-  inspect(body: Uint8Array, responder: Responder): void
   leaderOf(group: number): NodeId | undefined
   isStoreBehind(): boolean
   callerOf(peer: PeerId): Caller
@@ -192,7 +188,7 @@ export class RequestHandler implements RequestTracker {
     const message = `this node's replica of ${groupName(group)} is damaged`
     for (const active of [...this.#active.values()].flatMap((requests) => requests.values())) {
       const { kind } = active.request
-      if (active.request.group !== group || NODE_KINDS.has(kind)) continue
+      if (active.request.group !== group || isNodeKind(kind)) continue
       active.respond(kind === 'mutate' ? unknown(message) : rejected('not_leader', message))
     }
   }
@@ -299,7 +295,7 @@ export class RequestHandler implements RequestTracker {
   }
 
   #start(active: ActiveRequest): void {
-    runUnlessDamaged(() => this.#serve(active.request, active))
+    runUnlessDamaged(() => this.#serve(active))
   }
 
   /** Only writes and strong reads on a leader are queued. */
@@ -312,28 +308,10 @@ export class RequestHandler implements RequestTracker {
     return kind === 'get' && consistency === 'strong' ? this.#queues.get : undefined
   }
 
-  #serve(request: Request, responder: ActiveRequest): void {
-    const { kind, group, body } = request
-    if (kind === 'map') {
-      const view = this.#deps.view(responder.from, request.principal)
-      responder.respond(
-        view === undefined
-          ? rejected('not_leader', 'this node has no cluster map yet')
-          : ok(0, view)
-      )
-      return
-    }
-    if (kind === 'clients') {
-      responder.respond(ok(0, this.#deps.clientReport(responder.from)))
-      return
-    }
-    if (kind === 'inspect') {
-      this.#deps.inspect(body, responder)
-      return
-    }
-    if (kind === 'watch' || kind === 'scans') {
-      if (kind === 'scans') this.#deps.scans.answerBatch(request, responder)
-      else this.#deps.host.watches.handle(body, responder)
+  #serve(active: ActiveRequest): void {
+    const { kind, group } = active.request
+    if (isNodeKind(kind)) {
+      if (!this.#offerToFeatures(active, undefined)) this.#serveOnNode(kind, active)
       return
     }
     const replica = this.#deps.host.get(group)
@@ -344,30 +322,79 @@ export class RequestHandler implements RequestTracker {
       replica.damage !== undefined
     ) {
       const leader = this.#deps.leaderOf(group) ?? ''
-      responder.respond(
-        rejected('not_leader', `${groupName(group)} is not on this node`, { leader })
-      )
+      active.respond(rejected('not_leader', `${groupName(group)} is not on this node`, { leader }))
       return
     }
-    if (this.#transferWaits.hold(replica, responder)) return
-    if (kind === 'basis') responder.respond(ok(replica.state.applied.index, EMPTY))
-    else if (kind === 'mutate' && this.#isSessionTableFull(replica, responder))
-      responder.respond(tooManySessions(replica))
-    else if (!this.#deps.redis.intercepts(replica, request, responder))
-      this.#serveOn(replica, request, responder)
+    if (this.#transferWaits.hold(replica, active)) return
+    if (kind === 'mutate' && this.#isSessionTableFull(replica, active))
+      active.respond(tooManySessions(replica))
+    else if (!this.#offerToFeatures(active, replica)) this.#serveOnReplica(kind, active, replica)
   }
 
-  #serveOn(replica: Replica, request: Request, responder: ActiveRequest): void {
-    const { kind, body } = request
-    if (kind === 'mutate') replica.mutate(body, responder)
-    else if (kind === 'outcome') this.#outcome(replica, body, responder)
-    else if (kind === 'scan') this.#scan(replica, request, responder)
-    else if (kind === 'backup') this.#deps.backupReads.handle(replica, body, responder)
-    else if (kind === 'lock-set') replica.lockSets.handle(body, responder)
-    else if (kind === 'position') replica.leaderReads.position(responder)
-    else if (kind === 'prospect' || kind === 'policy') this.#readSystemGroup(replica, responder)
-    else if (kind !== 'get') this.#lock(replica, request, responder)
-    else this.#get(replica, request, responder)
+  #offerToFeatures(active: ActiveRequest, replica: Replica | undefined): boolean {
+    for (const feature of this.#deps.features) if (feature.serve?.(active, replica)) return true
+    return false
+  }
+
+  #serveOnNode(kind: NodeKind, active: ActiveRequest): void {
+    const { from, request } = active
+    switch (kind) {
+      case 'map': {
+        const view = this.#deps.view(from, request.principal)
+        return active.respond(
+          view ? ok(0, view) : rejected('not_leader', 'this node has no cluster map yet')
+        )
+      }
+      case 'clients':
+        return active.respond(ok(0, this.#deps.clientReport(from)))
+      case 'scans':
+        return this.#deps.scans.answerBatch(request, active)
+      case 'watch':
+        return this.#deps.host.watches.handle(request.body, active)
+      case 'inspect':
+        return active.respond(missingFeature(kind))
+      default:
+        unreachable(kind)
+    }
+  }
+
+  #serveOnReplica(
+    kind: Exclude<RequestKind, NodeKind>,
+    active: ActiveRequest,
+    replica: Replica
+  ): void {
+    const { request } = active
+    const { body } = request
+    switch (kind) {
+      case 'mutate':
+        return replica.mutate(body, active)
+      case 'get':
+        return this.#get(replica, request, active)
+      case 'basis':
+        return active.respond(ok(replica.state.applied.index, EMPTY))
+      case 'outcome':
+        return this.#outcome(replica, body, active)
+      case 'scan':
+        return this.#scan(replica, request, active)
+      case 'backup':
+        return this.#deps.backupReads.handle(replica, body, active)
+      case 'lock-set':
+        return replica.lockSets.handle(body, active)
+      case 'position':
+        return replica.leaderReads.position(active)
+      case 'prospect':
+      case 'policy':
+        return this.#readSystemGroup(replica, active)
+      case 'lock':
+        return replica.leaderReads.confirm(active, () => replica.lockWaits.view(body, active))
+      case 'await-grant':
+        return replica.leaderReads.confirm(active, () => replica.lockWaits.awaitGrant(body, active))
+      case 'evaluate':
+      case 'await-keys':
+        return active.respond(missingFeature(kind))
+      default:
+        unreachable(kind)
+    }
   }
 
   /** Whether the request comes from a client that needs a new session and cannot get one. */
@@ -416,13 +443,6 @@ export class RequestHandler implements RequestTracker {
     })
   }
 
-  #lock(replica: Replica, { kind, body }: Request, responder: Responder): void {
-    const { lockWaits } = replica
-    replica.leaderReads.confirm(responder, () =>
-      kind === 'lock' ? lockWaits.view(body, responder) : lockWaits.awaitGrant(body, responder)
-    )
-  }
-
   #get(replica: Replica, request: Request, responder: ActiveRequest): void {
     const { body: key, consistency, minApplied } = request
     const { followerReads } = this.#deps.host
@@ -463,6 +483,10 @@ export class RequestHandler implements RequestTracker {
       this.#pacer.defer({ sender: active.from, key: active.request.body, run })
     }
   }
+}
+
+function missingFeature(kind: RequestKind): ReplyContent {
+  return rejected('invalid_argument', `this node has no feature that serves "${kind}" requests`)
 }
 
 function overloaded(exceeded: 'bytes' | 'requests'): ReplyContent {

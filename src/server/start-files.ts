@@ -41,6 +41,6 @@ export function scheduleFileCollection(
 
 async function collect(backend: Backend): Promise<void> {
   const { openFiles } = await import('../files/files.ts')
-  const { clientOf } = await import('../http/files/stores.ts')
+  const { clientOf } = await import('../http/client.ts')
   await (await openFiles(clientOf(backend))).collect()
 }

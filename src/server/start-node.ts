@@ -16,6 +16,7 @@ import { machineBoot, realClock, realTimers, systemRandom } from '../platform/sy
 import type { ClusterSettings } from '../protocol/cluster-map.ts'
 import { type Failure, failure } from '../protocol/errors.ts'
 import { loadHash } from '../protocol/partitioning.ts'
+import { REDIS_DATABASE_METRICS } from '../redis/feature.ts'
 import type { RedisListener } from '../redis/server/listener.ts'
 import type { S3Server } from '../s3/listener.ts'
 import { openVerifiedLevel } from '../storage/checksums/verified-store.ts'
@@ -38,6 +39,7 @@ import {
   markDataDirectory
 } from './data/data-directory.ts'
 import { UnusableData } from './data/identity.ts'
+import { addFeatures, type Features } from './features.ts'
 import { closeStore, Lifecycle, type NodeResources, stopTransport } from './lifecycle.ts'
 import { limitsForDisk, limitsForMemory, type NodeLimits } from './limits.ts'
 import { createLocalContext } from './local-client.ts'
@@ -114,6 +116,7 @@ export async function startNode(
   const lifecycle = new Lifecycle({ ...platform, resources, onFatal })
   const disk = new DiskCounts()
   let server: NodeServer
+  let features: Features
   try {
     server = new NodeServer({
       ...platform,
@@ -130,11 +133,11 @@ export async function startNode(
       machine,
       slowMs: checked.slowMs,
       access: await openAccess(checked, resources.privateKey),
-      loadRedis,
       onRemoved: (reason) => lifecycle.stopAfterRemoval(reason),
       fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)
     })
     withDiskFault(`initialize ${checked.data}`, () => markDataDirectory(checked.data))
+    features = addFeatures(server, loadRedis)
     server.start()
   } catch (error) {
     await lifecycle.abort()
@@ -142,28 +145,35 @@ export async function startNode(
   }
   lifecycle.attach(server)
   logOpened(server, options, logger)
-  serveListeners(server, resources, { checked, disk, logger, machineMetrics, lifecycle })
+  serveListeners(server, resources, { checked, features, disk, logger, machineMetrics, lifecycle })
   return handleOf(server, resources, lifecycle)
 }
 
 interface ServeDeps extends Pick<Backend, 'machineMetrics'> {
   readonly checked: CheckedOptions
+  readonly features: Features
   readonly lifecycle: Lifecycle
   readonly disk: DiskCounts
   readonly logger: Logger
 }
 
 function serveListeners(server: NodeServer, resources: OpenedNode, deps: ServeDeps): void {
-  const { checked, disk, logger, machineMetrics } = deps
+  const { checked, features, disk, logger, machineMetrics } = deps
   const { transport, http, redis } = resources
-  const metrics = (): string => renderMetrics(server, resources, disk, logger)
-  const backend = createHttpBackend(server, metrics, machineMetrics)
+  const metrics = (): string =>
+    renderMetrics(server, resources, disk, logger) +
+    metricsText(REDIS_DATABASE_METRICS, features.redis)
+  const backend = {
+    ...createHttpBackend(server, metrics, machineMetrics),
+    inspection: features.inspection.deps
+  }
   http?.serve(backend)
   resources.s3?.serve(backend)
   deps.lifecycle.onStopping(scheduleFileCollection(backend, logger))
   if (redis !== undefined) {
     const announced = announcedHttp(redis.url, transport.addresses())
-    serveRedis(redis, server, { announced, hasToken: checked.httpToken !== undefined, logger })
+    const hasToken = checked.httpToken !== undefined
+    serveRedis(redis, server, { feature: features.redis, announced, hasToken, logger })
   }
 }
 
@@ -241,7 +251,6 @@ export function createHttpBackend(
   const { locks } = context
   return {
     access: server.access,
-    inspection: server.inspection.deps,
     nodeId: server.membership.identity.nodeId,
     output: server.output,
     call: server.call,

@@ -1,18 +1,19 @@
 import type { Logger } from '../platform/logger.ts'
 import { measureProcess } from '../platform/process-usage.ts'
 import { realClock, realTimers } from '../platform/system.ts'
+import type { LoadRedis, RedisFeature } from '../redis/feature.ts'
 import type { RedisListener } from '../redis/server/listener.ts'
 import type { NodeServer } from './node.ts'
-import type { NodeDeps } from './ports.ts'
 
 interface ServeOptions {
+  readonly feature: RedisFeature
   /** The URL at which clients reach the listener. */
   readonly announced: string
   readonly hasToken: boolean
   readonly logger: Logger
 }
 
-export const loadRedis: NodeDeps['loadRedis'] = async (onLoaded) => {
+export const loadRedis: LoadRedis = async (onLoaded) => {
   const { RedisService } = await import('../redis/service.ts')
   const { scriptCommands } = await import('../redis/scripting/commands.ts')
   onLoaded((deps) => new RedisService(deps, scriptCommands(measureProcess)))
@@ -26,9 +27,9 @@ export const openRedisListener: typeof RedisListener.open = async (options) => {
 export function serveRedis(
   listener: RedisListener,
   server: NodeServer,
-  { announced, ...options }: ServeOptions
+  { feature, announced, ...options }: ServeOptions
 ): void {
-  server.redis.use((executor) =>
+  feature.use((executor) =>
     listener.serve({
       ...options,
       executor,

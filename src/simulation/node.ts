@@ -2,11 +2,13 @@ import { DiskFault } from '../platform/disk.ts'
 import { isError } from '../platform/errors.ts'
 import { type Logger, silentLogger } from '../platform/logger.ts'
 import { measureNothing } from '../platform/resource-usage.ts'
+import type { LoadRedis } from '../redis/feature.ts'
 import { scriptCommands } from '../redis/scripting/commands.ts'
 import { RedisService } from '../redis/service.ts'
 import type { ReplicaObserver } from '../replication/ports.ts'
 import type { FormationOptions } from '../server/cluster/membership.ts'
 import { isPermanentFault } from '../server/fault-guard.ts'
+import { addFeatures, type Features } from '../server/features.ts'
 import { NODE_LIMITS, type NodeLimits } from '../server/limits.ts'
 import { NodeServer } from '../server/node.ts'
 import type { AccessDeps } from '../server/ports.ts'
@@ -53,6 +55,9 @@ type Absence = PermanentFault | 'removed'
 export const ABSENCES = ['dead', 'paused', 'cut-off', 'deaf', 'mute', 'hung-disk'] as const
 export type PermanentFault = (typeof ABSENCES)[number]
 
+const loadRedis: LoadRedis = (onLoaded) =>
+  onLoaded((deps) => new RedisService(deps, scriptCommands(measureNothing)))
+
 export const addressOf = (name: string): string => `/sim/${name}`
 
 /** A simulated machine: a disk, a state store, and the NodeServer that currently runs on them. */
@@ -65,6 +70,8 @@ export class SimulatedNode {
   version: number | undefined
   /** The server class to run. Default: the NodeServer of this build. */
   program: typeof NodeServer | undefined
+  /** The features of the running server. */
+  features: Features | undefined
   http = ''
   /** Supplies the client address and the audit log each time the node starts. */
   access: ((process: Process) => AccessDeps) | undefined
@@ -260,12 +267,12 @@ export class SimulatedNode {
       zone: this.zone,
       machine: this.machine === this.name ? undefined : this.machine,
       slowMs,
-      loadRedis: (onLoaded) =>
-        onLoaded((deps) => new RedisService(deps, scriptCommands(measureNothing))),
       observer: observer?.(this),
       onRemoved: (reason) => this.#server?.stop(() => fatal(reason)),
       fatal
     })
+    // The server of an older build has its features built in.
+    if (this.program === undefined) this.features = addFeatures(this.#server, loadRedis)
     this.clockObserver.onStart(this.#server)
     this.#server.start()
   }
@@ -277,6 +284,7 @@ export class SimulatedNode {
     this.clockObserver.onKill()
     this.#process = undefined
     this.#server = undefined
+    this.features = undefined
     process.end()
     this.#network.onKilled(process)
     const random = this.#sim.random.fork(`crash ${this.name} ${this.#boots}`)

@@ -7,6 +7,7 @@ import { HTTP_METRICS } from '../../src/http/metrics.ts'
 import { measureNothing } from '../../src/platform/resource-usage.ts'
 import { CODES, type Code } from '../../src/protocol/errors.ts'
 import { CommandTable } from '../../src/redis/evaluation/commands.ts'
+import { REDIS_DATABASE_METRICS } from '../../src/redis/feature.ts'
 import { scriptCommands } from '../../src/redis/scripting/commands.ts'
 import { REDIS_SERVER_METRICS } from '../../src/redis/server/metrics.ts'
 import { allCommands } from '../../src/redis/server/redis-server.ts'
@@ -72,7 +73,7 @@ export const GENERATORS: Readonly<Record<string, () => string>> = {
   metrics: () =>
     formatTable(
       ['name', 'type', 'labels', 'meaning'],
-      [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_SERVER_METRICS].map(
+      [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_DATABASE_METRICS, ...REDIS_SERVER_METRICS].map(
         ({ name, type, labels, help }) => [code(name), type, labels.join(', '), help]
       )
     ),

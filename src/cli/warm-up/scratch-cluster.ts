@@ -3,6 +3,7 @@ import { startHttpServer } from '../../http/server.ts'
 import { assert } from '../../platform/assert.ts'
 import { silentLogger } from '../../platform/logger.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../../platform/system.ts'
+import { addFeatures } from '../../server/features.ts'
 import { stopTransport } from '../../server/lifecycle.ts'
 import { NODE_LIMITS } from '../../server/limits.ts'
 import { NodeServer } from '../../server/node.ts'
@@ -104,13 +105,13 @@ export class ScratchCluster {
       limits: this.#limits,
       seeds: [...this.#seeds],
       formation: { bootstrap, expect, partitions: PARTITIONS, replicas: NODES, listenMs: 0 },
-      loadRedis: () => assert(false, 'the scratch cluster received a Redis command'),
       http: '',
       zone: '',
       slowMs: 0,
       onRemoved: fatal,
       fatal
     })
+    addFeatures(server, () => assert(false, 'the scratch cluster received a Redis command'))
     server.start()
     const stop = (): Promise<void> => new Promise((resolve) => server.stop(resolve))
     this.#closers.push(() => Promise.race([stop(), this.#failed.promise]))

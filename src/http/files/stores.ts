@@ -1,13 +1,8 @@
 import type { ServerResponse } from 'node:http'
 import { setNewest } from '../../auth/login-throttle.ts'
 import type { KeyMesh } from '../../client/api.ts'
-import { openKeyMesh } from '../../client/keymesh.ts'
 import { REQUEST_TIMEOUT_MS, Store, StoreState } from '../../files/store.ts'
-import { createCallContext } from '../../operations/call-context.ts'
-import { realClock, realTimers, systemRandom } from '../../platform/system.ts'
 import { errorOf, failure } from '../../protocol/errors.ts'
-import { TIMEOUT_MS_DEFAULT } from '../../protocol/limits.ts'
-import type { Backend } from '../backend.ts'
 
 interface StoreRequest {
   readonly prefix: string
@@ -17,23 +12,6 @@ interface StoreRequest {
 }
 
 export const DISCONNECTED = failure('unavailable', 'the client has disconnected')
-
-const random = systemRandom()
-
-/** A client whose every call goes through `backend`, which checks permissions and audits. */
-export function clientOf(backend: Backend, trace = ''): KeyMesh {
-  const context = createCallContext({
-    call: (operation, options, done) => backend.call(operation, { ...options, trace }, done),
-    clock: realClock,
-    timers: realTimers,
-    random,
-    get view() {
-      return backend.view()
-    }
-  })
-  const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
-  return openKeyMesh({ context, close: (done) => done() }, defaults)
-}
 
 /**
  * Opens a file store for each request. Remembers recent prefixes, to avoid verifying them again.

@@ -27,6 +27,7 @@ import type { MoveTracker, PlacementLoop } from '../cluster/placement-loop.ts'
 import type { Versions } from '../cluster/versions.ts'
 import type { DiskMonitor } from '../data/disk-monitor.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
+import type { Feature } from '../feature.ts'
 import type { NodeDeps } from '../ports.ts'
 import type { LinkOutput } from '../requests/link-output.ts'
 import type { FailureDetector } from './failure-detector.ts'
@@ -49,6 +50,7 @@ type Parts = readonly Uint8Array[]
 interface Node {
   readonly detector: FailureDetector
   readonly diskMonitor: DiskMonitor
+  readonly features: readonly Feature[]
   readonly leaders: LeaderTable
   readonly linkOutput: Pick<LinkOutput, 'sendBulk'>
   readonly localClient: RequestRouter
@@ -56,11 +58,12 @@ interface Node {
   readonly moveTracker: MoveTracker
   readonly peerLinks: PeerLinks
   readonly placementLoop: PlacementLoop
-  readonly redis: { onFrame(from: NodeId, body: Uint8Array): void }
   readonly services: ReplicaServices
   readonly stopping: boolean
   readonly versions: Versions
 }
+
+const isReport = ({ kind }: Frame): boolean => kind === FRAME.health || kind === FRAME.status
 
 /** Reports this node's health to the others, and builds its view of the cluster from theirs. */
 export class NodeHealth {
@@ -166,7 +169,7 @@ export class NodeHealth {
     return [...Array.from(peerLinks.links(), ({ peer }) => peer), ...relayed]
   }
 
-  /** Sends a status, health or Redis frame, through a relay if there is no link to `to`. */
+  /** Sends a status, a health report or a feature's frame, through a relay if necessary. */
   send(to: NodeId, frame: Parts, isBulk = false): boolean {
     const { peerLinks, detector } = this.#node
     if (peerLinks.link(to) !== undefined) return this.#write(to, frame, isBulk)
@@ -185,17 +188,16 @@ export class NodeHealth {
     const { from, to, frame: inner } = decodeEnvelope(frame)
     if (to === this.#deps.transport.self) this.#onRelayed(from, inner)
     else if (from !== peer) throw new Malformed('a frame can be relayed only once')
-    else if (this.#node.peerLinks.link(to) !== undefined)
-      this.#write(to, [bytes], inner.kind === FRAME.redis)
+    else if (this.#node.peerLinks.link(to) !== undefined) this.#write(to, [bytes], !isReport(inner))
   }
 
   #onRelayed(from: NodeId, frame: Frame): void {
-    const { detector, peerLinks, redis } = this.#node
+    const { detector, peerLinks, features } = this.#node
     probe('server: receives a frame through a relay')
-    if (frame.kind === FRAME.redis) redis.onFrame(from, frame.body)
-    else if (frame.kind !== FRAME.health && frame.kind !== FRAME.status)
-      throw new Malformed(`frames of kind ${frame.kind} cannot be relayed`)
-    else if (peerLinks.link(from) !== undefined) return
+    if (!isReport(frame)) {
+      if (!features.some((feature) => feature.onFrame?.(from, frame)))
+        throw new Malformed(`frames of kind ${frame.kind} cannot be relayed`)
+    } else if (peerLinks.link(from) !== undefined) return
     else if (frame.kind === FRAME.health) detector.onRelayedReport(from, decodeHealth(frame).report)
     else if (detector.isReachable(from)) this.#onRelayedStatus(from, frame)
   }

@@ -48,12 +48,13 @@ const acquire = (key: string, owner: string, guard = false): CallOperation => ({
 /** `inspect` runs a call on the first node, and the simulator until that call has ended. */
 async function start(seed: string, nodes = 3, options: Partial<ClusterOptions> = {}) {
   const cluster = startCluster(seed, nodes, 0, options)
-  for (const { server } of cluster.nodes) await server?.inspection.load()
+  for (const { features } of cluster.nodes) await features?.inspection.load()
   cluster.run(2_000)
-  const server = cluster.nodes[0]?.server
-  assert(server !== undefined)
+  const { server, features } = cluster.nodes[0] ?? {}
+  assert(server !== undefined && features !== undefined)
+  const { inspection } = features
   const inspect = async <T>(read: (survey: Survey) => Promise<T>): Promise<T> => {
-    const result = read(new Survey(server.inspection.deps, 5_000))
+    const result = read(new Survey(inspection.deps, 5_000))
     const settled = Promise.allSettled([result])
     while (!(await Promise.race([settled, nextTurn()]))) cluster.run(5)
     return await result
@@ -62,7 +63,7 @@ async function start(seed: string, nodes = 3, options: Partial<ClusterOptions> =
     cluster.clients[0]?.call(operation, 10_000, done)
   const call = (operation: CallOperation) =>
     awaitResult<CallOutcome>(cluster, (done) => send(operation, done))
-  return { cluster, server, inspect, send, call }
+  return { cluster, server, inspection, inspect, send, call }
 }
 
 test('keys, locks and events stay visible while nodes fail', async () => {
@@ -99,14 +100,14 @@ test.each([
   { layout: 'spread', tag: '', calls: 3 },
   { layout: 'in one partition', tag: '{a}', calls: 6 }
 ])('a page has the first locks when they are $layout', async ({ tag, calls }) => {
-  const { server, inspect, call } = await start('lock pages', 3, { partitions: 64 })
+  const { inspection, inspect, call } = await start('lock pages', 3, { partitions: 64 })
   const keys = Array.from({ length: 300 }, (_, i) => `${i < 150 ? tag : '~'}${1_000 + i}`)
   for (const key of keys) call(acquire(key, 'owner'))
   const rows: number[] = []
   const deps: ClusterDeps = {
-    ...server.inspection.deps,
+    ...inspection.deps,
     call: (operation, options, done) =>
-      server.inspection.deps.call(operation, options, (outcome) => {
+      inspection.deps.call(operation, options, (outcome) => {
         assert(outcome.ok && outcome.kind === 'inspect')
         rows.push(decodeJson<Reports['locks']>(outcome.body).locks.length)
         done(outcome)
@@ -120,11 +121,11 @@ test.each([
 })
 
 test('a silent node does not take the time that the others need for their locks', async () => {
-  const { cluster, server, inspect, call } = await start('silent node', 3, { partitions: 64 })
+  const { cluster, inspection, inspect, call } = await start('silent node', 3, { partitions: 64 })
   for (let i = 0; i < 300; i++) call(acquire(`${1_000 + i}`, 'owner'))
   const [own, slow, silent] = cluster.nodes.map(({ name }) => name) as [string, string, string]
   const read = () => {
-    const { deps } = server.inspection
+    const { deps } = inspection
     // Each request takes 10 ms, so that it fails if no time is left.
     const delayed: ClusterDeps['call'] = (operation, options, done) =>
       deps.call(operation, options, (outcome) => {

@@ -30,7 +30,7 @@ export class Connection {
 
   constructor(cluster: SimulatedCluster, node = cluster.nodes[0]) {
     this.#cluster = cluster
-    this.service = awaitResult<RedisService>(cluster, (done) => node?.server?.redis.use(done))
+    this.service = awaitResult<RedisService>(cluster, (done) => node?.features?.redis.use(done))
     this.session = this.service.openSession()
   }
 

@@ -181,7 +181,8 @@ export class RedisWorkload implements Workload {
       else if (!hasEnded) timers.after(200, checkNode)
     }
     timers.after(200, checkNode)
-    server?.redis.use((service) => {
+    const { features } = this.#cluster.nodes.find((node) => node.server === server) ?? {}
+    features?.redis.use((service) => {
       const session = service.openSession()
       const onReply = (reply: Reply): void => endOnce(outcomeOf(plainReply(reply)))
       if (commands.length > 1) session.exec(database, commands, onReply)

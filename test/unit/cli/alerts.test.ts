@@ -11,6 +11,7 @@ import {
 } from '../../../src/http/metrics.ts'
 import { silentLogger } from '../../../src/platform/logger.ts'
 import type { Metric } from '../../../src/platform/metrics.ts'
+import { REDIS_DATABASE_METRICS } from '../../../src/redis/feature.ts'
 import { NODE_METRICS } from '../../../src/server/metrics.ts'
 import { parseMetrics } from '../http/metrics-parser.ts'
 
@@ -22,7 +23,7 @@ const TEXT = readFileSync(FILE, 'utf8')
 const NAMES = [...TEXT.matchAll(/- alert: (\w+)/g)].map(([, name = '']) => name)
 
 const METRICS = new Map(
-  [...HTTP_METRICS, ...NODE_METRICS, ...EVENT_LOOP_METRICS].map(
+  [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_DATABASE_METRICS, ...EVENT_LOOP_METRICS].map(
     (metric): [string, Pick<Metric<never>, 'type' | 'labels'>] => [metric.name, metric]
   )
 )

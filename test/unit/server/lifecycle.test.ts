@@ -65,7 +65,6 @@ class SingleNode {
       formation: { bootstrap: true, expect: 1, partitions: 2, replicas: 1 },
       http: '',
       zone: '',
-      loadRedis: () => {},
       slowMs: 0,
       onRemoved: (reason) => this.lifecycle.stopAfterRemoval(reason),
       fatal: (fault, exitCode) => this.lifecycle.fail(fault, exitCode)

@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { HTTP_METRICS, metricsText } from '../../../src/http/metrics.ts'
 import type { Metric } from '../../../src/platform/metrics.ts'
 import { utf8 } from '../../../src/protocol/bytes.ts'
+import { REDIS_DATABASE_METRICS } from '../../../src/redis/feature.ts'
 import { REDIS_SERVER_METRICS } from '../../../src/redis/server/metrics.ts'
 import { NODE_METRICS } from '../../../src/server/metrics.ts'
 import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
@@ -13,7 +14,8 @@ import { parseMetrics, type Scrape, total } from '../http/metrics-parser.ts'
 const ALL: readonly Pick<Metric<never>, 'name' | 'type' | 'labels' | 'help'>[] = [
   ...HTTP_METRICS,
   ...REDIS_SERVER_METRICS,
-  ...NODE_METRICS
+  ...NODE_METRICS,
+  ...REDIS_DATABASE_METRICS
 ]
 
 test('docs/metrics.md lists exactly the existing metrics', () => {
