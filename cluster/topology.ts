@@ -1,6 +1,6 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { checkOptions, InvalidOptions } from '../src/server/options.ts'
+import { checkOptions, InvalidOptions } from '../src/node/options.ts'
 import { UserError } from './arguments.ts'
 
 export interface Topology {

@@ -7,15 +7,15 @@ import { licenseNotices } from './licenses.js'
 const outdir = join(process.argv[2], 'console')
 const { metafile } = await build({
   entryPoints: [
-    { in: 'src/console/main.tsx', out: 'console' },
-    { in: 'src/console/styles/console.css', out: 'console' },
-    { in: 'src/console/index.html', out: 'index' },
-    { in: 'src/console/icon.svg', out: 'icon' }
+    { in: 'src/interfaces/console/main.tsx', out: 'console' },
+    { in: 'src/interfaces/console/styles/console.css', out: 'console' },
+    { in: 'src/interfaces/console/index.html', out: 'index' },
+    { in: 'src/interfaces/console/icon.svg', out: 'icon' }
   ],
   loader: { '.html': 'copy', '.svg': 'copy', '.woff2': 'file' },
-  // The font is the only asset. src/http/ui/console-files.ts lists the files by name.
+  // The font is the only asset. src/interfaces/http/ui/console-files.ts lists the files by name.
   assetNames: 'inter',
-  tsconfig: 'src/console/tsconfig.json',
+  tsconfig: 'src/interfaces/console/tsconfig.json',
   bundle: true,
   minify: true,
   metafile: true,

@@ -1,4 +1,4 @@
-import { loadHash } from '../src/protocol/partitioning.ts'
+import { loadHash } from '../src/base/protocol/partitioning.ts'
 
 // Vitest runs this before each test file: tests use the modules that `connect` and `createNode`
 // prepare.

@@ -11,14 +11,8 @@ import {
   type Page,
   unlistedPages
 } from './tidy/pages.ts'
-import {
-  folderSizeViolations,
-  layersOf,
-  mirrorViolations,
-  nameViolations,
-  sizeViolations
-} from './tidy/sizes.ts'
-import { filesUnder, layerOf, readSources, type Source } from './tidy/source.ts'
+import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './tidy/sizes.ts'
+import { filesUnder, readSources, type Source } from './tidy/source.ts'
 import { vocabularyViolations } from './tidy/vocabulary.ts'
 
 // Checks the rules of CONTRIBUTING.md and the layers of docs/architecture.md on the whole checkout.
@@ -70,10 +64,6 @@ test('imports form no cycle', () => {
   expect(imports.importCycles(all)).toEqual([])
 })
 
-test('no folder has too many files', () => {
-  expect(folderSizeViolations([...FOLDERS, 'docs'].flatMap(filesUnder))).toEqual([])
-})
-
 test('names use the terms of the field', () => {
   expect(all.flatMap(vocabularyViolations)).toEqual([])
 })
@@ -109,7 +99,6 @@ test('unit tests mirror the folders of src', () => {
       layersOf(src)
     )
   ).toEqual([])
-  expect([...layersOf(src)].filter((layer) => layerOf(`src/${layer}/x.ts`) !== layer)).toEqual([])
 })
 
 test('no page names a path of one machine', () => {

@@ -1,4 +1,4 @@
-import { loadHash, partitionOf } from '../../src/protocol/partitioning.ts'
+import { loadHash, partitionOf } from '../../src/base/protocol/partitioning.ts'
 import { type Cluster, openClient } from '../rig/keymesh.ts'
 
 export const FOLDERS = [

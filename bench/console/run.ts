@@ -7,7 +7,7 @@ import {
   type ClusterStatus,
   FIRST_ROWS_MS,
   type KeyListing
-} from '../../src/protocol/inspection/api.ts'
+} from '../../src/base/protocol/inspection/api.ts'
 import { type Cluster, startKeyMesh } from '../rig/keymesh.ts'
 import { markdown } from '../rig/markdown.ts'
 import { FOLDERS, fillCluster, keyOf } from './data.ts'

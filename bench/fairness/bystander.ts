@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import process from 'node:process'
-import { loadHash } from '../../src/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { clientCall, Loops } from '../faults/callers.ts'
 import { keyOfEach } from '../faults/restartable-cluster.ts'
 import { fillKeys, openClient } from '../rig/keymesh.ts'

@@ -1,6 +1,6 @@
 import { parseChoices, parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
-import { loadHash } from '../../src/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { whole } from '../rig/figures.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
 import { markdown } from '../rig/markdown.ts'

@@ -1,7 +1,7 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
 import type { Sandbox } from '../../cluster/sandbox.ts'
-import { partitionOf } from '../../src/protocol/partitioning.ts'
+import { partitionOf } from '../../src/base/protocol/partitioning.ts'
 import { rounded } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { type CallResult, Log, Loops } from './callers.ts'

@@ -4,8 +4,8 @@ import { UserError } from '../../cluster/arguments.ts'
 import { NodeProcess, waitForLeaders } from '../../cluster/nodes.ts'
 import { freePorts } from '../../cluster/ports.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
-import type { ClusterStatus } from '../../src/protocol/inspection/api.ts'
-import { partitionOf } from '../../src/protocol/partitioning.ts'
+import type { ClusterStatus } from '../../src/base/protocol/inspection/api.ts'
+import { partitionOf } from '../../src/base/protocol/partitioning.ts'
 
 const READY_MS_MAX = 60_000
 const SETTLED_MS_MAX = 120_000

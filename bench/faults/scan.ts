@@ -1,7 +1,7 @@
 import { parseArgs } from 'node:util'
 import { bytes, connect, type KeyMesh } from 'keymesh'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
-import { loadHash } from '../../src/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { residentBytes } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
 import { fillKeys } from '../rig/keymesh.ts'

@@ -1,7 +1,7 @@
 import { parseArgs } from 'node:util'
 import type { KeyMesh, ScanOptions } from 'keymesh'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
-import { seededRandom } from '../../src/platform/random.ts'
+import { seededRandom } from '../../src/base/platform/random.ts'
 import { cpuMicros } from '../rig/cpu.ts'
 import { digits, whole } from '../rig/figures.ts'
 import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'

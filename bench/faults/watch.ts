@@ -2,7 +2,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
-import { loadHash } from '../../src/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { RestartableCluster } from './restartable-cluster.ts'
 

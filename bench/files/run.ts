@@ -1,6 +1,6 @@
 import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { runInSandbox } from '../../cluster/sandbox.ts'
-import { parseSize } from '../../src/cli/units.ts'
+import { parseSize } from '../../src/base/platform/units.ts'
 import { transferLargeFile } from './large-file.ts'
 import { measureThroughput } from './throughput.ts'
 

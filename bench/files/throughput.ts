@@ -5,7 +5,7 @@ import { pipeline } from 'node:stream/promises'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { KeyMesh } from 'keymesh'
 import type { Sandbox } from '../../cluster/sandbox.ts'
-import type { Files } from '../../src/files/api.ts'
+import type { Files } from '../../src/layers/files/api.ts'
 import { digits } from '../rig/figures.ts'
 import { CURRENT_BUILD, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
@@ -27,8 +27,8 @@ interface Load {
 export async function measureThroughput(sandbox: Sandbox, ms: number): Promise<string> {
   const { seeds, urls } = await startKeyMesh(sandbox, 3, 64)
   const [kv, bystander] = await Promise.all([openClient(seeds), openClient(seeds)])
-  const { openFiles }: typeof import('../../src/files/index.ts') = await import(
-    new URL('../files/index.js', CURRENT_BUILD.client).href
+  const { openFiles }: typeof import('../../src/layers/files/index.ts') = await import(
+    new URL('../layers/files/index.js', CURRENT_BUILD.client).href
   )
   const files = await openFiles(kv)
   const idle = { name: 'none', size: 0, callers: 1, step: () => delay(ms) }

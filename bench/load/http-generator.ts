@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import autocannon from 'autocannon'
 import { HttpConnection } from '../../cluster/http-connection.ts'
-import { loadHash } from '../../src/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { serve, settingsOf } from '../rig/generator.ts'
 import { type HttpCall, httpCall } from './http-calls.ts'
 import { swap, twoPuts } from './http-transactions.ts'

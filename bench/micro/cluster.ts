@@ -1,10 +1,10 @@
 import process from 'node:process'
 import { pathToFileURL } from 'node:url'
 import { parseChoices, parseCommandLine, parseFlags } from '../../cluster/arguments.ts'
-import { assert } from '../../src/platform/assert.ts'
-import { utf8 } from '../../src/protocol/bytes.ts'
-import { loadHash } from '../../src/protocol/partitioning.ts'
-import type { CallOperation } from '../../src/routing/types.ts'
+import { assert } from '../../src/base/platform/assert.ts'
+import { utf8 } from '../../src/base/protocol/bytes.ts'
+import { loadHash } from '../../src/base/protocol/partitioning.ts'
+import type { CallOperation } from '../../src/client/routing/types.ts'
 import { orderOf } from '../compare/measure.ts'
 import { filled } from '../load/job.ts'
 import { count } from '../load/options.ts'
@@ -36,10 +36,10 @@ const VALUE = filled(100)
 
 type Load = keyof typeof CALLS_PER_ROUND
 type Cluster = Awaited<ReturnType<typeof startCluster>>
-type Source = typeof import('../../src/simulation/simulator.ts') &
-  typeof import('../../src/simulation/network.ts') &
-  typeof import('../../src/simulation/node.ts') &
-  typeof import('../../src/simulation/client.ts')
+type Source = typeof import('../../src/testing/simulation/simulator.ts') &
+  typeof import('../../src/testing/simulation/network.ts') &
+  typeof import('../../src/testing/simulation/node.ts') &
+  typeof import('../../src/testing/simulation/client.ts')
 
 /** The cost of one call in a round. */
 interface Cost {
@@ -70,9 +70,12 @@ if (options !== undefined) {
 
 async function importSource(checkout: string): Promise<Source> {
   const load = (path: string) => import(pathToFileURL(`${checkout}/src/${path}.ts`).href)
-  await (await load('protocol/partitioning')).loadHash()
+  await (await load('base/protocol/partitioning')).loadHash()
   const names = ['simulator', 'network', 'node', 'client']
-  return Object.assign({}, ...(await Promise.all(names.map((name) => load(`simulation/${name}`)))))
+  return Object.assign(
+    {},
+    ...(await Promise.all(names.map((name) => load(`testing/simulation/${name}`))))
+  )
 }
 
 async function startCluster(title: string) {

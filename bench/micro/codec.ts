@@ -1,8 +1,8 @@
-import { utf8 } from '../../src/protocol/bytes.ts'
-import { type Command, decodeCommand, encodeCommand } from '../../src/protocol/command.ts'
-import { decodeFrame, encodeFrame, FRAME } from '../../src/protocol/frame.ts'
-import { PROTOCOL_VERSION } from '../../src/protocol/handshake.ts'
-import { FRAME_BYTES_MAX } from '../../src/protocol/limits.ts'
+import { utf8 } from '../../src/base/protocol/bytes.ts'
+import { type Command, decodeCommand, encodeCommand } from '../../src/base/protocol/command.ts'
+import { decodeFrame, encodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
+import { PROTOCOL_VERSION } from '../../src/base/protocol/handshake.ts'
+import { FRAME_BYTES_MAX } from '../../src/base/protocol/limits.ts'
 import {
   decodeReply,
   decodeRequest,
@@ -10,14 +10,14 @@ import {
   encodeRequest,
   type Reply,
   type Request
-} from '../../src/protocol/request.ts'
+} from '../../src/base/protocol/request.ts'
+import { FrameReader } from '../../src/base/transport/frame-stream.ts'
 import {
   decodeGroupMessages,
   encodeGroupMessages,
   type GroupMessage
-} from '../../src/raft/codec.ts'
-import { decodeBody, encodeBody } from '../../src/state/log-entry.ts'
-import { FrameReader } from '../../src/transport/frame-stream.ts'
+} from '../../src/core/raft/codec.ts'
+import { decodeBody, encodeBody } from '../../src/core/state/log-entry.ts'
 import { keep, repeated, type Section, timed, type Work } from './measure.ts'
 
 // The codecs on the path of a put: command, request, reply, log entry and append message.

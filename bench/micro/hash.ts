@@ -1,7 +1,7 @@
-import { utf8 } from '../../src/protocol/bytes.ts'
-import { hash64, partitionOf } from '../../src/protocol/partitioning.ts'
-import { hashItem, MultisetHash } from '../../src/state/multiset-hash.ts'
-import { checksum } from '../../src/storage/log-records.ts'
+import { utf8 } from '../../src/base/protocol/bytes.ts'
+import { hash64, partitionOf } from '../../src/base/protocol/partitioning.ts'
+import { hashItem, MultisetHash } from '../../src/core/state/multiset-hash.ts'
+import { checksum } from '../../src/core/storage/log/log-records.ts'
 import { repeated, type Section, timed, type Work } from './measure.ts'
 
 // The key hash, the state digest and the log checksum.

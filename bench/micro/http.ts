@@ -3,11 +3,11 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import autocannon from 'autocannon'
 import Fastify from 'fastify'
-import { type Backend, STARTING_BACKEND } from '../../src/http/backend.ts'
-import { startHttpServer } from '../../src/http/server.ts'
-import { silentLogger } from '../../src/platform/logger.ts'
-import { failure } from '../../src/protocol/errors.ts'
-import type { CallOperation, CallOutcome } from '../../src/routing/types.ts'
+import { silentLogger } from '../../src/base/platform/logger.ts'
+import { failure } from '../../src/base/protocol/errors.ts'
+import type { CallOperation, CallOutcome } from '../../src/client/routing/types.ts'
+import { type Backend, STARTING_BACKEND } from '../../src/interfaces/backend/backend.ts'
+import { startHttpServer } from '../../src/interfaces/http/server.ts'
 
 /**
  * Compares our HTTP server with bare Fastify and bare node:http: requests per second, and CPU time

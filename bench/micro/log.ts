@@ -1,7 +1,7 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { openFiles } from '../../src/storage/files.ts'
-import { type NodeLog, openLog } from '../../src/storage/log.ts'
+import { openFiles } from '../../src/core/storage/files.ts'
+import { type NodeLog, openLog } from '../../src/core/storage/log/log.ts'
 import { at, rounded } from '../rig/figures.ts'
 import type { Section } from './measure.ts'
 

@@ -1,5 +1,5 @@
-import { openLibp2p } from '../../src/transport/libp2p.ts'
-import type { Transport, TransportHandlers } from '../../src/transport/transport.ts'
+import { openLibp2p } from '../../src/base/transport/libp2p.ts'
+import type { Transport, TransportHandlers } from '../../src/base/transport/transport.ts'
 
 interface CpuUsage {
   readonly user: number

@@ -1,4 +1,4 @@
-import { loadHash } from '../../src/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { runClosedLoop } from '../load/closed-loop.ts'
 import { filled, isTransaction, type Job, keysOf, randomIndexes } from '../load/job.ts'
 import { randomPairs } from '../load/pairs.ts'

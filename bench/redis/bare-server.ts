@@ -1,6 +1,6 @@
 import { createServer, type Socket } from 'node:net'
 import process from 'node:process'
-import { readInput } from '../../src/redis/server/socket-input.ts'
+import { readInput } from '../../src/interfaces/redis/server/socket-input.ts'
 import { HOST } from '../peers/peer.ts'
 
 // Shows what the sockets alone cost in Node.js. It answers each read with a constant, and neither

@@ -1,9 +1,9 @@
-import { assert } from '../../src/platform/assert.ts'
-import { utf8 } from '../../src/protocol/bytes.ts'
-import type { OperatorChange } from '../../src/protocol/cluster-operation.ts'
-import { SYSTEM_GROUP } from '../../src/protocol/ids.ts'
-import { SimulatedCluster } from '../../src/simulation/cluster.ts'
-import { Simulator } from '../../src/simulation/simulator.ts'
+import { assert } from '../../src/base/platform/assert.ts'
+import { utf8 } from '../../src/base/protocol/bytes.ts'
+import type { OperatorChange } from '../../src/base/protocol/cluster-operation.ts'
+import { SYSTEM_GROUP } from '../../src/base/protocol/ids.ts'
+import { SimulatedCluster } from '../../src/testing/simulation/cluster.ts'
+import { Simulator } from '../../src/testing/simulation/simulator.ts'
 import { rounded } from '../rig/figures.ts'
 
 /** What one node sends per second. Frames to one peer in one event-loop turn share a write. */

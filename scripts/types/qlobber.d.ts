@@ -1,4 +1,4 @@
-// qlobber has no type declarations. These cover the parts that src/aedes uses.
+// qlobber has no type declarations. These cover the parts that src/layers/aedes uses.
 
 interface Options {
   separator: string

@@ -1,5 +1,5 @@
-import { TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX } from '../protocol/limits.ts'
-import { InvalidOptions } from '../server/options.ts'
+import { TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX } from '../base/protocol/limits.ts'
+import { InvalidOptions } from '../node/options.ts'
 import {
   choice,
   duration,

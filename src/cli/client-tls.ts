@@ -1,7 +1,7 @@
 import { createSecureContext, type SecureContextOptions } from 'node:tls'
-import { errorMessage } from '../platform/errors.ts'
-import { invalid } from '../protocol/errors.ts'
-import { parseCertificate, readPemFile } from '../tls/certificate-files.ts'
+import { errorMessage } from '../base/platform/errors.ts'
+import { invalid } from '../base/protocol/errors.ts'
+import { parseCertificate, readPemFile } from '../base/transport/tls/certificate-files.ts'
 import type { ConnectionSettings } from './client-settings.ts'
 
 export const CLIENT_CERTIFICATE_ADVICE = 'check --client-cert and --client-key'

@@ -1,9 +1,9 @@
+import type { ClusterView } from '../base/protocol/cluster-map.ts'
+import { errorOf } from '../base/protocol/errors.ts'
 import type { CallOptions, KeyMesh } from '../client/api.ts'
 import { bytes } from '../client/codecs.ts'
 import { backendOf, openKeyMesh } from '../client/keymesh.ts'
-import type { ClusterView } from '../protocol/cluster-map.ts'
-import { errorOf } from '../protocol/errors.ts'
-import type { RequestRouter } from '../routing/request-router.ts'
+import type { RequestRouter } from '../client/routing/request-router.ts'
 import { type ConnectionSettings, isUrl } from './client-settings.ts'
 import { printMessage } from './output.ts'
 

@@ -1,13 +1,13 @@
 import { fstatSync, readFileSync, statSync } from 'node:fs'
 import process from 'node:process'
 import { addAbortSignal } from 'node:stream'
+import { errorMessage } from '../base/platform/errors.ts'
+import { concatBytes, utf8 } from '../base/protocol/bytes.ts'
+import { errorOf, failure, KeyMeshError } from '../base/protocol/errors.ts'
+import { VALUE_BYTES_MAX } from '../base/protocol/limits.ts'
 import { checkKey } from '../client/arguments.ts'
-import { decodeBase64url } from '../http/url-keys.ts'
-import { errorMessage } from '../platform/errors.ts'
-import { concatBytes, utf8 } from '../protocol/bytes.ts'
-import { errorOf, failure, KeyMeshError } from '../protocol/errors.ts'
-import { VALUE_BYTES_MAX } from '../protocol/limits.ts'
-import { InvalidOptions } from '../server/options.ts'
+import { decodeBase64url } from '../interfaces/http/url-keys.ts'
+import { InvalidOptions } from '../node/options.ts'
 
 export const NO_PREFIX = new Uint8Array(0)
 

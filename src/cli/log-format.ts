@@ -1,4 +1,4 @@
-import type { LogLevel } from '../platform/logger.ts'
+import type { LogLevel } from '../base/platform/logger.ts'
 import { escapeControls } from './table.ts'
 
 interface LogEntry {

@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
 import process from 'node:process'
 import { isatty } from 'node:tty'
-import { isError } from '../platform/errors.ts'
-import { type Descriptor, nonBlockingWriter } from '../platform/log-output.ts'
+import { isError } from '../base/platform/errors.ts'
+import { type Descriptor, nonBlockingWriter } from '../base/platform/log-output.ts'
 import { formatLogEntry } from './log-format.ts'
 
 /** When more output than this is buffered, the oldest lines are dropped. */

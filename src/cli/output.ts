@@ -1,6 +1,6 @@
 import process from 'node:process'
-import { isError } from '../platform/errors.ts'
-import { concatBytes } from '../protocol/bytes.ts'
+import { isError } from '../base/platform/errors.ts'
+import { concatBytes } from '../base/protocol/bytes.ts'
 import { sinkFor } from './log-sink.ts'
 import { type CommandResult, EXIT, type StreamedResult, toCommandFailure } from './result.ts'
 import { escapeControls } from './table.ts'

@@ -1,5 +1,5 @@
 import { Command, type CommanderError, Option } from 'commander'
-import { InvalidOptions } from '../server/options.ts'
+import { InvalidOptions } from '../node/options.ts'
 import { CLIENT_SETTINGS } from './client-settings.ts'
 import type { CliCommand } from './command-spec.ts'
 import { CONFIG, kebab, type Setting, type Sources } from './settings.ts'

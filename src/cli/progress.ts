@@ -1,7 +1,7 @@
 import process from 'node:process'
+import { formatRoundedDuration, formatRoundedSize } from '../base/platform/units.ts'
 import { sinkFor } from './log-sink.ts'
 import { escapeControls } from './table.ts'
-import { formatRoundedDuration, formatRoundedSize } from './units.ts'
 
 const TERMINAL_INTERVAL_MS = 100
 const PLAIN_INTERVAL_MS = 5_000

@@ -1,6 +1,6 @@
-import { DiskFault } from '../platform/disk.ts'
-import { KeyMeshError } from '../protocol/errors.ts'
-import { InvalidOptions } from '../server/options.ts'
+import { DiskFault } from '../base/platform/disk.ts'
+import { KeyMeshError } from '../base/protocol/errors.ts'
+import { InvalidOptions } from '../node/options.ts'
 import type { ConnectionSettings } from './client-settings.ts'
 import type { SettingValues } from './settings.ts'
 

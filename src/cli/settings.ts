@@ -1,9 +1,9 @@
 import { existsSync } from 'node:fs'
-import { errorCode, errorMessage } from '../platform/errors.ts'
-import { InvalidOptions } from '../server/options.ts'
-import { cleanPath, unquote } from '../server/setting-text.ts'
+import { errorCode, errorMessage } from '../base/platform/errors.ts'
+import { parseDuration } from '../base/platform/units.ts'
+import { InvalidOptions } from '../node/options.ts'
+import { cleanPath, unquote } from '../node/setting-text.ts'
 import { decodeTextFile, parseJson, readSmallFile } from './text-files.ts'
-import { parseDuration } from './units.ts'
 
 const CONFIG_BYTES_MAX = 1024 * 1024
 /** The size limit of a key or token file. A bearer token must fit into an HTTP header. */

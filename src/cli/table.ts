@@ -1,4 +1,4 @@
-import { jsonBytes } from '../http/json-bytes.ts'
+import { jsonBytes } from '../interfaces/http/json-bytes.ts'
 
 export interface Column<R> {
   readonly header: string

@@ -1,8 +1,12 @@
 import fs from 'node:fs'
-import { errorCode } from '../platform/errors.ts'
-import { utf8Text } from '../protocol/bytes.ts'
-import { findEncodingError, findJsonError, stripByteOrderMark } from '../protocol/json-syntax.ts'
-import { InvalidOptions } from '../server/options.ts'
+import { errorCode } from '../base/platform/errors.ts'
+import { utf8Text } from '../base/protocol/bytes.ts'
+import {
+  findEncodingError,
+  findJsonError,
+  stripByteOrderMark
+} from '../base/protocol/json-syntax.ts'
+import { InvalidOptions } from '../node/options.ts'
 
 const PIPE_MS_MAX = 5_000
 const PIPE_POLL_MS = 20

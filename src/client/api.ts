@@ -1,6 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { RedisEntry, RedisValue } from '../redis/value-types.ts'
+import type { RedisEntry, RedisValue } from './redis/value-types.ts'
 
 /**
  * A key of 1 to 4,096 bytes, including any namespace prefix. Strings are encoded as UTF-8. Keys

@@ -1,9 +1,14 @@
-import { compareBytes, concatBytes, toUint8Array, utf8 } from '../protocol/bytes.ts'
-import { errorOf, failure, invalid, KeyMeshError } from '../protocol/errors.ts'
-import { type GroupId, groupOfPartition } from '../protocol/ids.ts'
-import { KEY_BYTES_MAX, TIMEOUT_MS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX } from '../protocol/limits.ts'
-import { partitionOfPrefix } from '../protocol/partitioning.ts'
-import { type KeySpan, spanOfPrefix } from '../protocol/scan.ts'
+import { compareBytes, concatBytes, toUint8Array, utf8 } from '../base/protocol/bytes.ts'
+import { errorOf, failure, invalid, KeyMeshError } from '../base/protocol/errors.ts'
+import { type GroupId, groupOfPartition } from '../base/protocol/ids.ts'
+import {
+  KEY_BYTES_MAX,
+  TIMEOUT_MS_MAX,
+  TTL_MS_MAX,
+  VALUE_BYTES_MAX
+} from '../base/protocol/limits.ts'
+import { partitionOfPrefix } from '../base/protocol/partitioning.ts'
+import { type KeySpan, spanOfPrefix } from '../base/protocol/scan.ts'
 import type { Codec, Consistency, Fence, Key, Range } from './api.ts'
 import { describeValue } from './codecs.ts'
 

@@ -1,6 +1,6 @@
-import { compareBytes, utf8 } from '../protocol/bytes.ts'
-import { invalid, KeyMeshError } from '../protocol/errors.ts'
-import { spanOfPrefix } from '../protocol/scan.ts'
+import { compareBytes, utf8 } from '../base/protocol/bytes.ts'
+import { invalid, KeyMeshError } from '../base/protocol/errors.ts'
+import { spanOfPrefix } from '../base/protocol/scan.ts'
 import type { CallOptions, KeyMesh, Range } from './api.ts'
 import { bytes, describeValue } from './codecs.ts'
 

@@ -1,7 +1,7 @@
-import type { LockManager } from '../operations/lock-manager.ts'
-import type { WaitGroup } from '../platform/wait-group.ts'
-import type { Failure } from '../protocol/errors.ts'
-import type { RequestRouter } from '../routing/request-router.ts'
+import type { WaitGroup } from '../base/platform/wait-group.ts'
+import type { Failure } from '../base/protocol/errors.ts'
+import type { LockManager } from './operations/lock-manager.ts'
+import type { RequestRouter } from './routing/request-router.ts'
 
 /** Operations still running this long after `close` are cancelled. */
 const CLOSE_GRACE_MS = 5_000

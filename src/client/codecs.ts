@@ -1,7 +1,7 @@
-import { isError } from '../platform/errors.ts'
-import { toUint8Array, utf8 } from '../protocol/bytes.ts'
-import { invalid } from '../protocol/errors.ts'
-import { VALUE_DEPTH_MAX } from '../protocol/limits.ts'
+import { isError } from '../base/platform/errors.ts'
+import { toUint8Array, utf8 } from '../base/protocol/bytes.ts'
+import { invalid } from '../base/protocol/errors.ts'
+import { VALUE_DEPTH_MAX } from '../base/protocol/limits.ts'
 import type { Codec } from './api.ts'
 
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })

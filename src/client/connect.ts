@@ -1,19 +1,17 @@
-import { errorMessage } from '../platform/errors.ts'
-import { realClock, realTimers, systemRandom } from '../platform/system.ts'
-import { TaskQueues } from '../platform/task-queues.ts'
-import { errorOf, failure, invalid } from '../protocol/errors.ts'
-import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
-import { loadHash } from '../protocol/partitioning.ts'
-import { RequestRouter } from '../routing/request-router.ts'
-import type { RouterTransport } from '../routing/types.ts'
-import { openLibp2p } from '../transport/libp2p.ts'
-import { isDialable, verifySignature } from '../transport/libp2p-host.ts'
+import { errorMessage } from '../base/platform/errors.ts'
+import { realClock, realTimers, systemRandom } from '../base/platform/system.ts'
+import { TaskQueues } from '../base/platform/task-queues.ts'
+import { errorOf, failure, invalid } from '../base/protocol/errors.ts'
+import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
+import { loadHash } from '../base/protocol/partitioning.ts'
+import { openLibp2p } from '../base/transport/libp2p.ts'
+import { isDialable, verifySignature } from '../base/transport/libp2p-host.ts'
 import {
   type ClusterKeys,
   multiaddrOf,
   parseClusterKeys,
   type Transport
-} from '../transport/transport.ts'
+} from '../base/transport/transport.ts'
 import type { Codec, ConnectOptions, KeyMesh, Multiaddr } from './api.ts'
 import {
   checkCodec,
@@ -25,6 +23,8 @@ import {
 } from './arguments.ts'
 import { jsonOrText } from './codecs.ts'
 import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
+import { RequestRouter } from './routing/request-router.ts'
+import type { RouterTransport } from './routing/types.ts'
 
 const OPTIONS: readonly (keyof ConnectOptions | 'codec')[] = [
   'seeds',
@@ -148,8 +148,8 @@ function warnOutOfReach(addresses: readonly string[]): void {
 }
 
 async function openTokenTransport(text: unknown, timeoutMs: number): Promise<RouterTransport> {
-  const { parseToken, TOKEN_LENGTH, TOKEN_PREFIX } = await import('../auth/token.ts')
-  const { CLIENT_ADDRESS_KEY, TokenTransport } = await import('../auth/token-transport.ts')
+  const { parseToken, TOKEN_LENGTH, TOKEN_PREFIX } = await import('./auth/token.ts')
+  const { CLIENT_ADDRESS_KEY, TokenTransport } = await import('./auth/token-transport.ts')
   if (typeof text !== 'string') throw invalid('token must be a string')
   const token = parseToken(text.trim())
   if (token === undefined) {

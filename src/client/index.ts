@@ -4,8 +4,7 @@ export {
   LockedError,
   UndecodableError,
   UnknownOutcomeError
-} from '../protocol/errors.ts'
-export type { RedisEntry, RedisFields, RedisText, RedisValue } from '../redis/value-types.ts'
+} from '../base/protocol/errors.ts'
 export type {
   CallOptions,
   Change,
@@ -48,3 +47,4 @@ export { connect } from './connect.ts'
 export { type Locks, lockAll } from './locks.ts'
 export { msgpack } from './msgpack.ts'
 export { partitionOf, placementHash } from './placement.ts'
+export type { RedisEntry, RedisFields, RedisText, RedisValue } from './redis/value-types.ts'

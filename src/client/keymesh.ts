@@ -1,17 +1,5 @@
-import { type CallContext, createCallContext } from '../operations/call-context.ts'
-import { type FencedOutcome, writeFenced } from '../operations/fenced-write.ts'
-import type { LockManager } from '../operations/lock-manager.ts'
-import type { LockOutcome } from '../operations/lock-renewal.ts'
-import { type ReadManyOutcome, readMany } from '../operations/snapshot-read.ts'
-import { runTransaction } from '../operations/transaction.ts'
-import type {
-  StepResult,
-  TransactionOutcome,
-  TransactionRequest
-} from '../operations/transaction-steps.ts'
-import type { WatchItem } from '../operations/watcher.ts'
-import { WaitGroup } from '../platform/wait-group.ts'
-import { equalBytes } from '../protocol/bytes.ts'
+import { WaitGroup } from '../base/platform/wait-group.ts'
+import { equalBytes } from '../base/protocol/bytes.ts'
 import {
   CODES,
   ConflictError,
@@ -19,12 +7,10 @@ import {
   failure,
   invalid,
   UndecodableError
-} from '../protocol/errors.ts'
-import type { DataOperation } from '../protocol/key-operation.ts'
-import type { ReadRecord } from '../protocol/read.ts'
-import type { KeyResult } from '../protocol/result.ts'
-import type { RequestRouter } from '../routing/request-router.ts'
-import type { CallOperation, CallOutcome } from '../routing/types.ts'
+} from '../base/protocol/errors.ts'
+import type { DataOperation } from '../base/protocol/key-operation.ts'
+import type { ReadRecord } from '../base/protocol/read.ts'
+import type { KeyResult } from '../base/protocol/result.ts'
 import type {
   CallOptions,
   Change,
@@ -67,8 +53,22 @@ import { closeGracefully } from './close.ts'
 import { jsonOrText } from './codecs.ts'
 import { checkLockOptions, LockHandle, lockCheck } from './locks.ts'
 import { Namespace } from './namespace.ts'
+import { type CallContext, createCallContext } from './operations/call-context.ts'
+import { type FencedOutcome, writeFenced } from './operations/fenced-write.ts'
+import type { LockManager } from './operations/lock-manager.ts'
+import type { LockOutcome } from './operations/lock-renewal.ts'
+import { type ReadManyOutcome, readMany } from './operations/snapshot-read.ts'
+import { runTransaction } from './operations/transaction.ts'
+import type {
+  StepResult,
+  TransactionOutcome,
+  TransactionRequest
+} from './operations/transaction-steps.ts'
+import type { WatchItem } from './operations/watcher.ts'
 import { toPromise, unexpectedReply } from './promises.ts'
 import { RedisReader, type RedisReaderDeps } from './redis.ts'
+import type { RequestRouter } from './routing/request-router.ts'
+import type { CallOperation, CallOutcome } from './routing/types.ts'
 import { runtimeOf } from './runtime.ts'
 import { checkScan, iterateScan, partitionCount, scanDecoder, scanTarget } from './scan.ts'
 import { type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'

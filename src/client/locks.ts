@@ -1,17 +1,17 @@
-import type { HeldLock } from '../operations/lock-manager.ts'
-import { LOCK_LOST, type LockSpec } from '../operations/lock-renewal.ts'
-import { distinct } from '../operations/transaction-steps.ts'
-import { compareBytes, utf8 } from '../protocol/bytes.ts'
-import { errorOf, type Failure, invalid, KeyMeshError } from '../protocol/errors.ts'
+import { compareBytes, utf8 } from '../base/protocol/bytes.ts'
+import { errorOf, type Failure, invalid, KeyMeshError } from '../base/protocol/errors.ts'
 import {
   LOCK_OWNER_BYTES_MAX,
   LOCK_TTL_MS_MAX,
   LOCK_TTL_MS_MIN,
   LOCK_WAIT_MS_MAX
-} from '../protocol/limits.ts'
-import type { LockCheck } from '../protocol/transaction.ts'
+} from '../base/protocol/limits.ts'
+import type { LockCheck } from '../base/protocol/transaction.ts'
 import type { Fence, Key, KeyMesh, Lock, LockOptions } from './api.ts'
 import { checkInteger, checkNames, checkSignal, checkTimeout, keyPart } from './arguments.ts'
+import type { HeldLock } from './operations/lock-manager.ts'
+import { LOCK_LOST, type LockSpec } from './operations/lock-renewal.ts'
+import { distinct } from './operations/transaction-steps.ts'
 
 export const LOCK_TTL_MS_DEFAULT = 10_000
 export const LOCK_WAIT_MS_DEFAULT = 5_000

@@ -1,5 +1,5 @@
-import { ByteReader, Malformed, textAt } from '../protocol/bytes.ts'
-import { VALUE_DEPTH_MAX } from '../protocol/limits.ts'
+import { ByteReader, Malformed, textAt } from '../base/protocol/bytes.ts'
+import { VALUE_DEPTH_MAX } from '../base/protocol/limits.ts'
 
 export const UINT8 = 0xcc
 

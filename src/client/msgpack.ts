@@ -1,5 +1,5 @@
 import { Packr } from 'msgpackr/pack'
-import { builtinTypeOf, toUint8Array } from '../protocol/bytes.ts'
+import { builtinTypeOf, toUint8Array } from '../base/protocol/bytes.ts'
 import type { Codec } from './api.ts'
 import { checkEncodable, type Format } from './codecs.ts'
 import { decodeMsgpack, UINT8 } from './msgpack-decoder.ts'

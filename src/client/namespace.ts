@@ -1,6 +1,6 @@
-import { utf8Text } from '../protocol/bytes.ts'
-import { UndecodableError } from '../protocol/errors.ts'
-import type { ReadRecord } from '../protocol/read.ts'
+import { utf8Text } from '../base/protocol/bytes.ts'
+import { UndecodableError } from '../base/protocol/errors.ts'
+import type { ReadRecord } from '../base/protocol/read.ts'
 import type { Codec, Entry, Key, KeyEntry, Range } from './api.ts'
 import {
   checkCodec,

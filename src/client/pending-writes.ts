@@ -1,8 +1,8 @@
-import { nameOfKey, type TransactionStep } from '../operations/transaction-steps.ts'
-import { COUNTER, integerIn } from '../protocol/attributes.ts'
-import { utf8 } from '../protocol/bytes.ts'
-import { CODES, errorOf, failure } from '../protocol/errors.ts'
-import type { ReadRecord } from '../protocol/read.ts'
+import { COUNTER, integerIn } from '../base/protocol/attributes.ts'
+import { utf8 } from '../base/protocol/bytes.ts'
+import { CODES, errorOf, failure } from '../base/protocol/errors.ts'
+import type { ReadRecord } from '../base/protocol/read.ts'
+import { nameOfKey, type TransactionStep } from './operations/transaction-steps.ts'
 
 type Write = Exclude<TransactionStep, { type: 'get' }>
 

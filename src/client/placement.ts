@@ -1,5 +1,5 @@
-import { invalid } from '../protocol/errors.ts'
-import { hash64, hashedPart, isHashLoaded } from '../protocol/partitioning.ts'
+import { invalid } from '../base/protocol/errors.ts'
+import { hash64, hashedPart, isHashLoaded } from '../base/protocol/partitioning.ts'
 import type { Key } from './api.ts'
 import { describeArgument, keyPart } from './arguments.ts'
 

@@ -1,5 +1,5 @@
-import type { Cancel } from '../platform/clock.ts'
-import { errorOf, type Failure, failure } from '../protocol/errors.ts'
+import type { Cancel } from '../base/platform/clock.ts'
+import { errorOf, type Failure, failure } from '../base/protocol/errors.ts'
 
 type Outcome = { readonly ok: true } | { readonly ok: false; readonly failure: Failure }
 

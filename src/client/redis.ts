@@ -1,13 +1,13 @@
-import type { CallContext } from '../operations/call-context.ts'
-import { errorOf, failure } from '../protocol/errors.ts'
-import { toByteString } from '../redis/engine/byte-string.ts'
-import { DATABASES } from '../redis/key-layout.ts'
-import type { RemoteRedis } from '../redis/remote-call.ts'
-import type { ValueOutcome, ValuePage } from '../redis/value-reader.ts'
-import type { RedisEntry, RedisValue } from '../redis/value-types.ts'
+import { errorOf, failure } from '../base/protocol/errors.ts'
 import type { CallOptions, Key, RedisDatabase } from './api.ts'
 import { type CheckedOptions, checkInteger } from './arguments.ts'
+import type { CallContext } from './operations/call-context.ts'
 import { toPromise } from './promises.ts'
+import { toByteString } from './redis/byte-string.ts'
+import { DATABASES } from './redis/key-layout.ts'
+import type { RemoteRedis } from './redis/remote-call.ts'
+import type { ValueOutcome, ValuePage } from './redis/value-reader.ts'
+import type { RedisEntry, RedisValue } from './redis/value-types.ts'
 
 export interface RedisReaderDeps {
   readonly context: CallContext
@@ -71,8 +71,8 @@ export class RedisReader implements RedisDatabase {
     const target = { database: this.#database, key: toByteString(fullKey(key)) }
     const request = cursor === undefined ? { ...target, pagingCall } : { ...target, cursor }
     // Import lazily, so that programs that read no Redis keys never load these modules.
-    const { RemoteRedis } = await import('../redis/remote-call.ts')
-    const { readValue } = await import('../redis/value-reader.ts')
+    const { RemoteRedis } = await import('./redis/remote-call.ts')
+    const { readValue } = await import('./redis/value-reader.ts')
     const remote = remotes.get(context) ?? new RemoteRedis(context)
     remotes.set(context, remote)
     const outcome = await toPromise<ValueOutcome>(signal, (done) => {

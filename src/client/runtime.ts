@@ -1,7 +1,7 @@
-import type { CallContext } from '../operations/call-context.ts'
-import { invalid } from '../protocol/errors.ts'
+import { invalid } from '../base/protocol/errors.ts'
 import type { Runtime } from './api.ts'
 import { checkInteger, checkNames, checkSignal, describeArgument } from './arguments.ts'
+import type { CallContext } from './operations/call-context.ts'
 
 /** The longest delay that `setTimeout` supports, almost 25 days. */
 const DELAY_MS_MAX = 0x7fff_ffff

@@ -1,15 +1,5 @@
-import type { CallContext } from '../operations/call-context.ts'
-import {
-  type ScanBatch,
-  type ScanContext,
-  type ScanPrefix,
-  ScanStream,
-  type StreamEntry,
-  type StreamOptions,
-  type StreamQuery
-} from '../operations/scan.ts'
-import { compareBytes, concatBytes, equalBytes } from '../protocol/bytes.ts'
-import { errorOf, failure, invalid } from '../protocol/errors.ts'
+import { compareBytes, concatBytes, equalBytes } from '../base/protocol/bytes.ts'
+import { errorOf, failure, invalid } from '../base/protocol/errors.ts'
 import type { Entry, KeyEntry, ScanOptions } from './api.ts'
 import {
   type CheckedOptions,
@@ -21,6 +11,16 @@ import {
   resolveRange
 } from './arguments.ts'
 import type { Namespace } from './namespace.ts'
+import type { CallContext } from './operations/call-context.ts'
+import {
+  type ScanBatch,
+  type ScanContext,
+  type ScanPrefix,
+  ScanStream,
+  type StreamEntry,
+  type StreamOptions,
+  type StreamQuery
+} from './operations/scan.ts'
 import { toPromise } from './promises.ts'
 
 export async function* iterateScan<E>(

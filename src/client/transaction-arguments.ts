@@ -1,6 +1,5 @@
-import type { Condition, StepResult, TransactionStep } from '../operations/transaction-steps.ts'
-import { invalid, UndecodableError } from '../protocol/errors.ts'
-import type { ReadRecord } from '../protocol/read.ts'
+import { invalid, UndecodableError } from '../base/protocol/errors.ts'
+import type { ReadRecord } from '../base/protocol/read.ts'
 import type { Check, Key, TxnOp } from './api.ts'
 import {
   checkDelta,
@@ -12,6 +11,7 @@ import {
 } from './arguments.ts'
 import { lockCheck } from './locks.ts'
 import type { Namespace } from './namespace.ts'
+import type { Condition, StepResult, TransactionStep } from './operations/transaction-steps.ts'
 import { unexpectedReply } from './promises.ts'
 
 /** A transaction step, with the function that converts its result to the public form. */

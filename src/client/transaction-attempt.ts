@@ -1,6 +1,14 @@
-import type { RetryLoop } from '../operations/retry-loop.ts'
-import type { StreamEntry, StreamQuery } from '../operations/scan.ts'
-import { readAll } from '../operations/snapshot-read.ts'
+import { errorOf, type Failure, failure } from '../base/protocol/errors.ts'
+import { SCANNED_KEYS_MAX } from '../base/protocol/range-check.ts'
+import type { ReadRecord } from '../base/protocol/read.ts'
+import type { LockCheck, WorkCheck } from '../base/protocol/transaction.ts'
+import type { Check, Codec, Entry, Fence, Key, KeyEntry, Tx, TxScanOptions } from './api.ts'
+import { checkDelta, checkFence, checkNames, checkTtl, checkValue } from './arguments.ts'
+import { lockCheck } from './locks.ts'
+import type { Namespace } from './namespace.ts'
+import type { RetryLoop } from './operations/retry-loop.ts'
+import type { StreamEntry, StreamQuery } from './operations/scan.ts'
+import { readAll } from './operations/snapshot-read.ts'
 import {
   type Condition,
   distinct,
@@ -8,15 +16,7 @@ import {
   nameOfKey,
   type ReadKey,
   type ReadSet
-} from '../operations/transaction-steps.ts'
-import { errorOf, type Failure, failure } from '../protocol/errors.ts'
-import { SCANNED_KEYS_MAX } from '../protocol/ranges/range-check.ts'
-import type { ReadRecord } from '../protocol/read.ts'
-import type { LockCheck, WorkCheck } from '../protocol/transaction.ts'
-import type { Check, Codec, Entry, Fence, Key, KeyEntry, Tx, TxScanOptions } from './api.ts'
-import { checkDelta, checkFence, checkNames, checkTtl, checkValue } from './arguments.ts'
-import { lockCheck } from './locks.ts'
-import type { Namespace } from './namespace.ts'
+} from './operations/transaction-steps.ts'
 import { PendingWrites } from './pending-writes.ts'
 import {
   checkScan,

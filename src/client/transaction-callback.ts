@@ -1,15 +1,28 @@
-import type { CallContext } from '../operations/call-context.ts'
-import type { KeyModes, LockMode } from '../operations/key-queues.ts'
-import { verifyRanges } from '../operations/range-verification.ts'
-import { type OnReady, RetryLoop } from '../operations/retry-loop.ts'
+import { utf8Text } from '../base/protocol/bytes.ts'
+import { ConflictError, errorOf, type Failure, failure } from '../base/protocol/errors.ts'
+import { TRANSACTION_GROUPS_MAX } from '../base/protocol/limits.ts'
+import { RANGE_CHECKS_MAX, rangeCheckSize } from '../base/protocol/range-check.ts'
+import type { AbortReason } from '../base/protocol/result.ts'
+import {
+  isRangeCheck,
+  type LockCheck,
+  type Work,
+  type WorkCheck
+} from '../base/protocol/transaction.ts'
+import type { Tx } from './api.ts'
+import type { Namespace } from './namespace.ts'
+import type { CallContext } from './operations/call-context.ts'
+import type { KeyModes, LockMode } from './operations/key-queues.ts'
+import { verifyRanges } from './operations/range-verification.ts'
+import { type OnReady, RetryLoop } from './operations/retry-loop.ts'
 import {
   asReadFailure,
   hasSameRevisions,
   isUnchanged,
   readAll,
   toReadSet
-} from '../operations/snapshot-read.ts'
-import { permanentFailureOf } from '../operations/transaction.ts'
+} from './operations/snapshot-read.ts'
+import { permanentFailureOf } from './operations/transaction.ts'
 import {
   checkRequestSize,
   distinct,
@@ -19,19 +32,11 @@ import {
   nameOfKey,
   type ReadSet,
   revisionChecks
-} from '../operations/transaction-steps.ts'
-import { utf8Text } from '../protocol/bytes.ts'
-import { ConflictError, errorOf, type Failure, failure } from '../protocol/errors.ts'
-import { TRANSACTION_GROUPS_MAX } from '../protocol/limits.ts'
-import { RANGE_CHECKS_MAX, rangeCheckSize } from '../protocol/ranges/range-check.ts'
-import type { AbortReason } from '../protocol/result.ts'
-import { isRangeCheck, type LockCheck, type Work, type WorkCheck } from '../protocol/transaction.ts'
-import { planOf } from '../routing/transaction-plan.ts'
-import type { CallOutcome } from '../routing/types.ts'
-import type { Tx } from './api.ts'
-import type { Namespace } from './namespace.ts'
+} from './operations/transaction-steps.ts'
 import { PendingWrites } from './pending-writes.ts'
 import { abortError, unexpectedReply } from './promises.ts'
+import { planOf } from './routing/transaction-plan.ts'
+import type { CallOutcome } from './routing/types.ts'
 import { partitionCount } from './scan.ts'
 import { Attempt, TxView } from './transaction-attempt.ts'
 

@@ -1,16 +1,11 @@
-import {
-  type WatchContext,
-  Watcher,
-  type WatchItem,
-  type WatchSpec
-} from '../operations/watcher.ts'
-import { errorOf, type Failure, invalid } from '../protocol/errors.ts'
-import { groupOfPartition } from '../protocol/ids.ts'
-import { partitionOf } from '../protocol/partitioning.ts'
-import { keyAfter } from '../protocol/scan.ts'
+import { errorOf, type Failure, invalid } from '../base/protocol/errors.ts'
+import { groupOfPartition } from '../base/protocol/ids.ts'
+import { partitionOf } from '../base/protocol/partitioning.ts'
+import { keyAfter } from '../base/protocol/scan.ts'
 import type { Change, Key, Range, WatchOptions } from './api.ts'
 import { checkNames, checkSignal, groupsOf } from './arguments.ts'
 import type { Namespace } from './namespace.ts'
+import { type WatchContext, Watcher, type WatchItem, type WatchSpec } from './operations/watcher.ts'
 
 const WATCH_OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'signal'] as const
 

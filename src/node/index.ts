@@ -1,12 +1,12 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import type { Codec, KeyMesh } from '../client/api.ts'
 import { jsonOrText } from '../client/codecs.ts'
 import { openKeyMesh } from '../client/keymesh.ts'
-import { TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
-import { createLocalContext } from '../server/local-client.ts'
-import type { NodeOptions } from '../server/options.ts'
-import { STOPPING, startNode } from '../server/start-node.ts'
+import { createLocalContext } from '../core/server/local-client.ts'
+import type { NodeOptions } from './options.ts'
+import { STOPPING, startNode } from './start-node.ts'
 
 export type { NodeOptions }
 

@@ -1,14 +1,14 @@
+import { invalid } from '../base/protocol/errors.ts'
 import type { KeyMesh, Runtime } from '../client/api.ts'
 import { describeArgument } from '../client/arguments.ts'
 import { openKeyMesh } from '../client/keymesh.ts'
+import { createCallContext } from '../client/operations/call-context.ts'
 import { checkDelay } from '../client/runtime.ts'
-import { createCallContext } from '../operations/call-context.ts'
-import { invalid } from '../protocol/errors.ts'
-import { SimulatedClient } from '../simulation/client.ts'
-import type { SimulatedCluster } from '../simulation/cluster.ts'
-import { addressOf, type SimulatedNode } from '../simulation/node.ts'
 import type { TestCluster, TestNode } from './api.ts'
 import type { Scheduler } from './scheduler.ts'
+import { SimulatedClient } from './simulation/client.ts'
+import type { SimulatedCluster } from './simulation/cluster.ts'
+import { addressOf, type SimulatedNode } from './simulation/node.ts'
 
 const POLL_MS = 10
 const WAIT_MS_MAX = 120_000

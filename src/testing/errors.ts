@@ -1,4 +1,4 @@
-import { errorMessage } from '../platform/errors.ts'
+import { errorMessage } from '../base/platform/errors.ts'
 import type { SimulationReport } from './api.ts'
 
 const FAULTS_SHOWN_MAX = 10

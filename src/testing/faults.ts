@@ -1,7 +1,7 @@
-import type { Cancel } from '../platform/clock.ts'
-import type { Process } from '../simulation/simulator.ts'
+import type { Cancel } from '../base/platform/clock.ts'
 import type { Fault, TestNode } from './api.ts'
 import type { ClusterControl } from './cluster.ts'
+import type { Process } from './simulation/simulator.ts'
 
 export const FAULTS: readonly Fault[] = ['kill', 'cut', 'clock', 'pause']
 

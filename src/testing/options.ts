@@ -1,7 +1,7 @@
+import { invalid } from '../base/protocol/errors.ts'
+import { REPLICAS_MAX, TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import { checkInteger, checkNames, checkTimeout, describeArgument } from '../client/arguments.ts'
 import { checkPartitions } from '../client/placement.ts'
-import { invalid } from '../protocol/errors.ts'
-import { REPLICAS_MAX, TIMEOUT_MS_DEFAULT } from '../protocol/limits.ts'
 import type { Fault, SimulateOptions } from './api.ts'
 import { FAULTS } from './faults.ts'
 

@@ -1,5 +1,5 @@
-import type { Timers } from '../platform/clock.ts'
-import type { Simulator } from '../simulation/simulator.ts'
+import type { Timers } from '../base/platform/clock.ts'
+import type { Simulator } from './simulation/simulator.ts'
 
 /** The most virtual time that passes in one turn of the real event loop. */
 const STEP_MS = 5

@@ -1,16 +1,16 @@
 import { randomInt } from 'node:crypto'
 import { setImmediate } from 'node:timers'
+import { invalid } from '../base/protocol/errors.ts'
+import { loadHash } from '../base/protocol/partitioning.ts'
 import { runtimeOf } from '../client/runtime.ts'
-import { invalid } from '../protocol/errors.ts'
-import { loadHash } from '../protocol/partitioning.ts'
-import { SimulatedCluster } from '../simulation/cluster.ts'
-import { Simulator } from '../simulation/simulator.ts'
 import type { SimulateOptions, Simulation, SimulationReport, SimulationResult } from './api.ts'
 import { ClusterControl } from './cluster.ts'
 import { SimulationError } from './errors.ts'
 import { RandomFaults } from './faults.ts'
 import { checkSettings, type Settings } from './options.ts'
 import { Scheduler } from './scheduler.ts'
+import { SimulatedCluster } from './simulation/cluster.ts'
+import { Simulator } from './simulation/simulator.ts'
 
 /** Captured now, because the fake timers of a test runner may replace the function later. */
 const defer = setImmediate

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { type Disk, DiskFault } from '../../src/platform/disk.ts'
-import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import { type Disk, DiskFault } from '../../src/base/platform/disk.ts'
+import { utf8, utf8Text } from '../../src/base/protocol/bytes.ts'
 
 export interface DiskHarness {
   readonly disk: Disk

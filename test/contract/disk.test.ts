@@ -2,9 +2,9 @@ import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { afterAll, describe } from 'vitest'
-import { SimulatedDisk } from '../../src/simulation/disk.ts'
-import { Simulator } from '../../src/simulation/simulator.ts'
-import { openFiles } from '../../src/storage/files.ts'
+import { openFiles } from '../../src/core/storage/files.ts'
+import { SimulatedDisk } from '../../src/testing/simulation/disk.ts'
+import { Simulator } from '../../src/testing/simulation/simulator.ts'
 import { type DiskHarness, diskContract } from './disk.contract.ts'
 
 const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-disk-'))

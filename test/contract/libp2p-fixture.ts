@@ -3,9 +3,9 @@ import {
   type Libp2pTransport,
   type Libp2pTransportOptions,
   openLibp2p
-} from '../../src/transport/libp2p.ts'
-import { generateIdentity, peerIdOf } from '../../src/transport/libp2p-host.ts'
-import type { Transport } from '../../src/transport/transport.ts'
+} from '../../src/base/transport/libp2p.ts'
+import { generateIdentity, peerIdOf } from '../../src/base/transport/libp2p-host.ts'
+import type { Transport } from '../../src/base/transport/transport.ts'
 import type { TransportFixture } from './transport-harness.ts'
 
 const TIMEOUT_MS = 15_000

@@ -1,6 +1,6 @@
-import { SimulatedNetwork } from '../../src/simulation/network.ts'
-import { type Process, Simulator } from '../../src/simulation/simulator.ts'
-import type { PeerId, Transport } from '../../src/transport/transport.ts'
+import type { PeerId, Transport } from '../../src/base/transport/transport.ts'
+import { SimulatedNetwork } from '../../src/testing/simulation/network.ts'
+import { type Process, Simulator } from '../../src/testing/simulation/simulator.ts'
 import type { TransportFixture } from './transport-harness.ts'
 
 const TIMEOUT_MS = 60_000

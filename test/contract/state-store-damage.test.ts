@@ -3,20 +3,20 @@ import os from 'node:os'
 import path from 'node:path'
 import { ClassicLevel } from 'classic-level'
 import { afterAll, expect, test } from 'vitest'
-import { type DiskFault, isDiskDamage } from '../../src/platform/disk.ts'
-import { type Random, seededRandom } from '../../src/platform/random.ts'
-import type { StateStore, StateWrite } from '../../src/platform/state-store.ts'
-import { utf8 } from '../../src/protocol/bytes.ts'
+import { type DiskFault, isDiskDamage } from '../../src/base/platform/disk.ts'
+import { type Random, seededRandom } from '../../src/base/platform/random.ts'
+import type { StateStore, StateWrite } from '../../src/base/platform/state-store.ts'
+import { utf8 } from '../../src/base/protocol/bytes.ts'
+import { openLevel } from '../../src/core/storage/leveldb.ts'
 import {
   BLOCK_BYTES,
   batchBytes,
   survivingBatches,
   type WalDamage,
   walBytes
-} from '../../src/simulation/leveldb-wal.ts'
-import { Simulator } from '../../src/simulation/simulator.ts'
-import { SimulatedStore } from '../../src/simulation/state-store.ts'
-import { openLevel } from '../../src/storage/leveldb.ts'
+} from '../../src/testing/simulation/leveldb-wal.ts'
+import { Simulator } from '../../src/testing/simulation/simulator.ts'
+import { SimulatedStore } from '../../src/testing/simulation/state-store.ts'
 import { scaled } from '../scale.ts'
 
 // Verifies that the simulated store reacts to corruption as LevelDB does, by writing the same

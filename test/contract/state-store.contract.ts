@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
-import type { DiskFault } from '../../src/platform/disk.ts'
+import type { DiskFault } from '../../src/base/platform/disk.ts'
 import {
   type KeyRange,
   PAGE_BYTES,
   type StateStore,
   type StateView,
   type StateWrite
-} from '../../src/platform/state-store.ts'
-import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+} from '../../src/base/platform/state-store.ts'
+import { utf8, utf8Text } from '../../src/base/protocol/bytes.ts'
 
 export interface StoreHarness {
   readonly store: StateStore

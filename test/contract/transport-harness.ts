@@ -1,4 +1,4 @@
-import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
+import { utf8, utf8Text } from '../../src/base/protocol/bytes.ts'
 import type {
   Channel,
   DialFailure,
@@ -6,7 +6,7 @@ import type {
   PeerId,
   Transport,
   TransportHandlers
-} from '../../src/transport/transport.ts'
+} from '../../src/base/transport/transport.ts'
 
 /** The environment of a transport test: real sockets or the simulated network. */
 export interface TransportFixture {

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
-import { utf8 } from '../../src/protocol/bytes.ts'
-import { DRAINED_BYTES, QUEUE_FULL } from '../../src/transport/transport.ts'
+import { utf8 } from '../../src/base/protocol/bytes.ts'
+import { DRAINED_BYTES, QUEUE_FULL } from '../../src/base/transport/transport.ts'
 import { Recorder, type TransportFixture } from './transport-harness.ts'
 
 const MIB = 1024 * 1024

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { utf8 } from '../../src/protocol/bytes.ts'
+import { utf8 } from '../../src/base/protocol/bytes.ts'
 import { type Libp2pFixture, libp2pFixture, until } from '../contract/libp2p-fixture.ts'
 import { type TcpProxy, tcpProxy } from '../contract/tcp-proxy.ts'
 import { Recorder } from '../contract/transport-harness.ts'

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
-import { concatBytes, Malformed } from '../../src/protocol/bytes.ts'
-import { decodeFrame } from '../../src/protocol/frame.ts'
-import { packAfter } from '../../src/protocol/msgpack.ts'
+import { concatBytes, Malformed } from '../../src/base/protocol/bytes.ts'
+import { decodeFrame } from '../../src/base/protocol/frame.ts'
+import { packAfter } from '../../src/base/protocol/msgpack.ts'
 import type { RecordedFrame } from './recorded-traffic.ts'
 
 /** Non-negative integers: mostly small ones and those at the boundaries of the encodings. */

@@ -1,20 +1,20 @@
 import fc from 'fast-check'
-import { ByteWriter, concatBytes } from '../../src/protocol/bytes.ts'
+import { ByteWriter, concatBytes } from '../../src/base/protocol/bytes.ts'
 import {
   type ClusterMap,
   type ClusterView,
   decodeClusterView,
   encodeClusterView,
   type Member
-} from '../../src/protocol/cluster-map.ts'
-import { encodeCommand } from '../../src/protocol/command.ts'
-import { decodeFrame, encodeFrame, FRAME } from '../../src/protocol/frame.ts'
-import type { DataOperation } from '../../src/protocol/key-operation.ts'
-import { DISK_LEVELS, VALUE_BYTES_MAX } from '../../src/protocol/limits.ts'
-import { encodeMapPush, encodeStatus } from '../../src/protocol/node-messages.ts'
-import { encodeRequest, type Request } from '../../src/protocol/request.ts'
-import { writeTransactionId } from '../../src/protocol/transaction.ts'
-import { transactionOperations } from '../unit/protocol/transaction-arbitraries.ts'
+} from '../../src/base/protocol/cluster-map.ts'
+import { encodeCommand } from '../../src/base/protocol/command.ts'
+import { decodeFrame, encodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
+import type { DataOperation } from '../../src/base/protocol/key-operation.ts'
+import { DISK_LEVELS, VALUE_BYTES_MAX } from '../../src/base/protocol/limits.ts'
+import { encodeMapPush, encodeStatus } from '../../src/base/protocol/node-messages.ts'
+import { encodeRequest, type Request } from '../../src/base/protocol/request.ts'
+import { writeTransactionId } from '../../src/base/protocol/transaction.ts'
+import { transactionOperations } from '../unit/base/protocol/transaction-arbitraries.ts'
 import { edgeInteger } from './corruption.ts'
 import type { RecordedFrame } from './recorded-traffic.ts'
 

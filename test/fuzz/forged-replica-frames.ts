@@ -1,16 +1,16 @@
 import fc from 'fast-check'
-import { concatBytes } from '../../src/protocol/bytes.ts'
-import type { ClusterView, Member } from '../../src/protocol/cluster-map.ts'
-import { encodeFrame, FRAME } from '../../src/protocol/frame.ts'
-import { encodeSnapshotChunk, encodeStatePage } from '../../src/protocol/node-messages.ts'
+import { concatBytes } from '../../src/base/protocol/bytes.ts'
+import type { ClusterView, Member } from '../../src/base/protocol/cluster-map.ts'
+import { encodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
+import { encodeSnapshotChunk, encodeStatePage } from '../../src/base/protocol/node-messages.ts'
 import {
   encodeConfiguration,
   encodeGroupMessages,
   encodeSnapshotMetadata,
   type GroupMessage
-} from '../../src/raft/codec.ts'
-import type { Entry, Message, SnapshotMetadata } from '../../src/raft/types.ts'
-import { encodeBody } from '../../src/state/log-entry.ts'
+} from '../../src/core/raft/codec.ts'
+import type { Entry, Message, SnapshotMetadata } from '../../src/core/raft/types.ts'
+import { encodeBody } from '../../src/core/state/log-entry.ts'
 import { edgeInteger } from './corruption.ts'
 import { forgedState } from './forged-state.ts'
 import type { RecordedFrame } from './recorded-traffic.ts'

@@ -1,9 +1,9 @@
-import { assert } from '../../src/platform/assert.ts'
-import { utf8, utf8Text } from '../../src/protocol/bytes.ts'
-import { CLIENT_HELLO, encodeHello, type Hello } from '../../src/protocol/handshake.ts'
-import { SimulatedClient } from '../../src/simulation/client.ts'
-import { addressOf } from '../../src/simulation/node.ts'
-import type { Channel, Transport } from '../../src/transport/transport.ts'
+import { assert } from '../../src/base/platform/assert.ts'
+import { utf8, utf8Text } from '../../src/base/protocol/bytes.ts'
+import { CLIENT_HELLO, encodeHello, type Hello } from '../../src/base/protocol/handshake.ts'
+import type { Channel, Transport } from '../../src/base/transport/transport.ts'
+import { SimulatedClient } from '../../src/testing/simulation/client.ts'
+import { addressOf } from '../../src/testing/simulation/node.ts'
 import { SmallCluster } from './small-cluster.ts'
 
 /** A peer through which a test sends arbitrary frames to a node. */

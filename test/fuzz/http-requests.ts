@@ -1,6 +1,6 @@
 import fc from 'fast-check'
-import { API, type EndpointName } from '../../src/http/api/table.ts'
-import type { Endpoint } from '../../src/http/api/types.ts'
+import { API, type EndpointName } from '../../src/interfaces/http/api/table.ts'
+import type { Endpoint } from '../../src/interfaces/http/api/types.ts'
 import { edgeInteger } from './corruption.ts'
 
 export interface FuzzedRequest {

@@ -1,7 +1,7 @@
-import { assert } from '../../src/platform/assert.ts'
-import { SimulatedNetwork } from '../../src/simulation/network.ts'
-import { addressOf, SimulatedNode } from '../../src/simulation/node.ts'
-import { Simulator } from '../../src/simulation/simulator.ts'
+import { assert } from '../../src/base/platform/assert.ts'
+import { SimulatedNetwork } from '../../src/testing/simulation/network.ts'
+import { addressOf, SimulatedNode } from '../../src/testing/simulation/node.ts'
+import { Simulator } from '../../src/testing/simulation/simulator.ts'
 
 /**
  * Three nodes with short logs, so that a node that was down needs a snapshot. The simulator's

@@ -7,19 +7,19 @@ import { multiaddr } from '@multiformats/multiaddr'
 import fc from 'fast-check'
 import { createLibp2p, type Libp2p, type Libp2pOptions } from 'libp2p'
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest'
-import { utf8 } from '../../src/protocol/bytes.ts'
-import { FRAME_BYTES_MAX } from '../../src/protocol/limits.ts'
+import { utf8 } from '../../src/base/protocol/bytes.ts'
+import { FRAME_BYTES_MAX } from '../../src/base/protocol/limits.ts'
 import {
   containedMuxer,
   containedNoise,
   containSocket,
   MUXER_FRAME_BYTES_MAX
-} from '../../src/transport/libp2p-exceptions.ts'
-import { prologueOf } from '../../src/transport/libp2p-host.ts'
-import { observedTcp } from '../../src/transport/libp2p-tcp.ts'
-import { encodeHello } from '../../src/transport/link-handshake.ts'
-import { RENEWAL_PROTOCOL } from '../../src/transport/link-renewal.ts'
-import { PROTOCOL } from '../../src/transport/links.ts'
+} from '../../src/base/transport/libp2p-exceptions.ts'
+import { prologueOf } from '../../src/base/transport/libp2p-host.ts'
+import { observedTcp } from '../../src/base/transport/libp2p-tcp.ts'
+import { encodeHello } from '../../src/base/transport/link-handshake.ts'
+import { RENEWAL_PROTOCOL } from '../../src/base/transport/link-renewal.ts'
+import { PROTOCOL } from '../../src/base/transport/links.ts'
 import { type Libp2pFixture, libp2pFixture, until } from '../contract/libp2p-fixture.ts'
 import { Recorder } from '../contract/transport-harness.ts'
 import { scaled } from '../scale.ts'

@@ -9,7 +9,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     description: 'users share one space of session ids',
     edits: [
       {
-        file: 'src/server/access/client-guard.ts',
+        file: 'src/core/server/access/client-guard.ts',
         from: 'copy.set(this.#session.scoped, offset)',
         to: ''
       }
@@ -19,7 +19,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     id: 'M481',
     detectedBy,
     description: 'a long poll outlives its permission',
-    edits: [{ file: 'src/auth/caller.ts', from: 'rechecks.set(recheck, recheck)', to: '' }]
+    edits: [{ file: 'src/core/auth/caller.ts', from: 'rechecks.set(recheck, recheck)', to: '' }]
   },
   {
     id: 'M482',
@@ -27,7 +27,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     description: 'a client sends its token to a node that has not proved its cluster',
     edits: [
       {
-        file: 'src/auth/token-transport.ts',
+        file: 'src/client/auth/token-transport.ts',
         from: 'if (!this.#verify(this.#token.identity, membershipOf(peer), signature)) continue',
         to: ''
       }
@@ -39,7 +39,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     description: 'clients receive the policy with the cluster map',
     edits: [
       {
-        file: 'src/server/access/client-links.ts',
+        file: 'src/core/server/access/client-links.ts',
         from: '...view.map, policy: undefined',
         to: '...view.map'
       }
@@ -47,11 +47,11 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M484',
-    detectedBy: 'test/unit/auth/permissions.test.ts',
+    detectedBy: 'test/unit/core/auth/permissions.test.ts',
     description: 'only the start of a range is checked',
     edits: [
       {
-        file: 'src/auth/permissions.ts',
+        file: 'src/core/auth/permissions.ts',
         from: 'span !== undefined && endsWithin(end, span)',
         to: 'span !== undefined'
       }

@@ -2,7 +2,7 @@ import type { Mutant } from './mutant.ts'
 
 const MOMENT = 'test/simulation/backup/moment.test.ts'
 const RESTORE = 'test/simulation/backup/restore.test.ts'
-const STATE = 'test/unit/backup/state.test.ts'
+const STATE = 'test/unit/layers/backup/state.test.ts'
 
 export const BACKUP_MUTANTS: readonly Mutant[] = [
   {
@@ -11,7 +11,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     description: 'a backup uses cuts that were not confirmed',
     edits: [
       {
-        file: 'src/backup/cut.ts',
+        file: 'src/layers/backup/cut.ts',
         from: 'confirmations.every(isDone)',
         to: 'confirmations.length > 0'
       }
@@ -23,7 +23,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     description: 'a backup omits the intents of committed transactions',
     edits: [
       {
-        file: 'src/backup/moment-reader.ts',
+        file: 'src/layers/backup/moment-reader.ts',
         from: 'isCommitted ? intent.next : stored',
         to: 'stored'
       }
@@ -35,7 +35,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     description: 'a backup includes the intents of undecided transactions',
     edits: [
       {
-        file: 'src/backup/moment-reader.ts',
+        file: 'src/layers/backup/moment-reader.ts',
         from: ' && this.#committed.has(intent.transaction)',
         to: ''
       }
@@ -47,7 +47,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     description: 'an incremental backup misses writes that were prepared before its base',
     edits: [
       {
-        file: 'src/state/backup/backups.ts',
+        file: 'src/core/state/backup/backups.ts',
         from: 'Math.min(settledUpTo, intent.next.revision - 1)',
         to: 'position'
       }
@@ -59,7 +59,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     description: 'pages that change during a backup are not saved',
     edits: [
       {
-        file: 'src/state/backup/backups.ts',
+        file: 'src/core/state/backup/backups.ts',
         from: 'PAGE_PREFIX[0]) return true',
         to: 'PAGE_PREFIX[0]) return false'
       }
@@ -71,7 +71,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     description: 'a restore overwrites a key that a transaction holds',
     edits: [
       {
-        file: 'src/state/backup/restores.ts',
+        file: 'src/core/state/backup/restores.ts',
         from: 'if (transactions.blockerOf(record.key) !== undefined) break',
         to: ''
       }
@@ -83,7 +83,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     description: 'a restore does not raise the counter',
     edits: [
       {
-        file: 'src/state/backup/restores.ts',
+        file: 'src/core/state/backup/restores.ts',
         from: '= raiseCounter(counter)',
         to: '= raiseCounter(0)'
       }

@@ -10,7 +10,7 @@ export const FILE_MUTANTS: readonly Mutant[] = [
     description: 'an upload commits although its chunks were collected',
     edits: [
       {
-        file: 'src/files/upload.ts',
+        file: 'src/layers/files/upload.ts',
         from: '(await readLiveMark(tx, this.id)) === undefined',
         to: 'false'
       }
@@ -20,36 +20,42 @@ export const FILE_MUTANTS: readonly Mutant[] = [
     id: 'M761',
     detectedBy: COLLECTOR,
     description: 'the collector deletes chunks without closing their mark',
-    edits: [{ file: 'src/files/collector.ts', from: '...mark, isOpen: false', to: '...mark' }]
+    edits: [
+      { file: 'src/layers/files/collector.ts', from: '...mark, isOpen: false', to: '...mark' }
+    ]
   },
   {
     id: 'M762',
     detectedBy: COLLECTOR,
     description: 'an upload discards its chunks although its commit may have succeeded',
-    edits: [{ file: 'src/files/upload.ts', from: '!isCommitting || isNotApplied', to: 'true' }]
+    edits: [
+      { file: 'src/layers/files/upload.ts', from: '!isCommitting || isNotApplied', to: 'true' }
+    ]
   },
   {
     id: 'M763',
     detectedBy: 'test/simulation/backup/files.test.ts',
     description: 'the collector deletes chunks that a file refers to',
-    edits: [{ file: 'src/files/references.ts', from: 'unused.delete(id)', to: 'unused.has(id)' }]
+    edits: [
+      { file: 'src/layers/files/references.ts', from: 'unused.delete(id)', to: 'unused.has(id)' }
+    ]
   },
   {
     id: 'M764',
     detectedBy: API,
     description: 'a chunk is returned without checking its hash',
-    edits: [{ file: 'src/files/download.ts', from: ' && isIntact(key, chunk)', to: '' }]
+    edits: [{ file: 'src/layers/files/download.ts', from: ' && isIntact(key, chunk)', to: '' }]
   },
   {
     id: 'M765',
     detectedBy: COLLECTOR,
     description: 'an upload commits without its lease',
-    edits: [{ file: 'src/files/marks.ts', from: ' && lease !== undefined', to: '' }]
+    edits: [{ file: 'src/layers/files/marks.ts', from: ' && lease !== undefined', to: '' }]
   },
   {
     id: 'M766',
     detectedBy: COLLECTOR,
     description: 'an upload completes with a part that was replaced meanwhile',
-    edits: [{ file: 'src/files/multipart.ts', from: 'tx.scan', to: 'records.scan' }]
+    edits: [{ file: 'src/layers/files/multipart.ts', from: 'tx.scan', to: 'records.scan' }]
   }
 ]

@@ -7,14 +7,24 @@ export const INSPECTION_MUTANTS: readonly Mutant[] = [
     id: 'M820',
     detectedBy,
     description: 'a client may send the queries that nodes trust',
-    edits: [{ file: 'src/server/request-handler.ts', from: ": kind === 'inspect'", to: ': false' }]
+    edits: [
+      {
+        file: 'src/core/server/requests/request-handler.ts',
+        from: ": kind === 'inspect'",
+        to: ': false'
+      }
+    ]
   },
   {
     id: 'M821',
     detectedBy,
     description: 'a listing omits the partitions that do not answer',
     edits: [
-      { file: 'src/inspection/cluster/survey.ts', from: 'missing[0] === undefined', to: 'true' }
+      {
+        file: 'src/interfaces/inspection/cluster/survey.ts',
+        from: 'missing[0] === undefined',
+        to: 'true'
+      }
     ]
   },
   {
@@ -23,7 +33,7 @@ export const INSPECTION_MUTANTS: readonly Mutant[] = [
     description: 'a cached listing is used although changes have left the history',
     edits: [
       {
-        file: 'src/inspection/node/listing-cache.ts',
+        file: 'src/interfaces/inspection/node/listing-cache.ts',
         from: '!this.#watches.retainsAllAfter(replica, position)',
         to: 'false'
       }
@@ -33,6 +43,12 @@ export const INSPECTION_MUTANTS: readonly Mutant[] = [
     id: 'M823',
     detectedBy,
     description: 'a cached folder outlives its last key',
-    edits: [{ file: 'src/inspection/node/listing-cache.ts', from: ' || proof.key === key', to: '' }]
+    edits: [
+      {
+        file: 'src/interfaces/inspection/node/listing-cache.ts',
+        from: ' || proof.key === key',
+        to: ''
+      }
+    ]
   }
 ]

@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
-const LOCKS = 'src/state/locks.ts'
-const COMMANDS = 'src/state/partition-commands.ts'
+const LOCKS = 'src/core/state/locks.ts'
+const COMMANDS = 'src/core/state/partition-commands.ts'
 
 const MUTANTS: readonly Mutant[] = [
   {
@@ -33,7 +33,7 @@ const MUTANTS: readonly Mutant[] = [
     description: 'a retried acquire adds a second queue entry',
     edits: [
       {
-        file: 'src/state/state-machine.ts',
+        file: 'src/core/state/state-machine.ts',
         from: "if (result.type !== 'prepared' && result.type !== 'pending') {",
         to: "if (!['prepared', 'pending', 'waiting'].includes(result.type)) {"
       }
@@ -44,7 +44,7 @@ const MUTANTS: readonly Mutant[] = [
     description: 'a new leader reverses the queue of each lock',
     edits: [
       {
-        file: 'src/replication/lock-waits.ts',
+        file: 'src/core/replication/lock-waits.ts',
         from: `      this.#timers.resume(lock, entry, now)
     }
 `,
@@ -95,7 +95,7 @@ const MUTANTS: readonly Mutant[] = [
         to: 'if (transactions.blockerOfLock({ ...entry, guard: true }) === undefined) locks'
       },
       {
-        file: 'src/replication/commands.ts',
+        file: 'src/core/replication/commands.ts',
         from: 'return transactions.blockerOfLock(operation)',
         to: 'return transactions.blockerOfLock({ ...operation, guard: true })'
       }
@@ -106,7 +106,7 @@ const MUTANTS: readonly Mutant[] = [
     description: 'lock entries expire after a quarter of their TTL',
     edits: [
       {
-        file: 'src/replication/lock-timers.ts',
+        file: 'src/core/replication/lock-timers.ts',
         from: 'const dueAt = now + entry.ttlMs\n',
         to: 'const dueAt = now + entry.ttlMs / 4\n'
       }
@@ -114,7 +114,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M750',
-    detectedBy: 'test/unit/replication/lock-waits.test.ts',
+    detectedBy: 'test/unit/core/replication/lock-waits.test.ts',
     description: 'a checkpoint shortens a lock that was renewed in the meantime',
     edits: [
       {
@@ -126,7 +126,7 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M751',
-    detectedBy: 'test/unit/replication/lock-waits.test.ts',
+    detectedBy: 'test/unit/core/replication/lock-waits.test.ts',
     description: 'a new leader uses a checkpoint from before the last renewal',
     edits: [
       {
@@ -138,11 +138,11 @@ const MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M133',
-    detectedBy: 'test/unit/state/locks.test.ts',
+    detectedBy: 'test/unit/core/state/locks.test.ts',
     description: 'a pessimistic lock that was lost still gives access to its key',
     edits: [
       {
-        file: 'src/state/transactions.ts',
+        file: 'src/core/state/transactions.ts',
         from: 'one.guard && locks.isHeld(one, one.token)',
         to: 'one.guard && locks.hasPessimisticLocks'
       }
@@ -153,7 +153,7 @@ const MUTANTS: readonly Mutant[] = [
     description: 'transactions ignore the pessimistic locks of other transactions',
     edits: [
       {
-        file: 'src/state/transactions.ts',
+        file: 'src/core/state/transactions.ts',
         from: 'if (isLockedByOthers(this.#locks, work, ownLocks))',
         to: 'if (isLockedByOthers(this.#locks, { checks: [], writes: [] }, ownLocks))'
       }

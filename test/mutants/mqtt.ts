@@ -9,41 +9,45 @@ function mutant(id: string, description: string, edit: Edit, detectedBy = BROKER
 
 export const MQTT_MUTANTS: readonly Mutant[] = [
   mutant('M640', 'an MQTT message overtakes one that is still being stored', {
-    file: 'src/aedes/publish-order.ts',
+    file: 'src/layers/aedes/publish-order.ts',
     from: 'this.#storing.add(hold)',
     to: ''
   }),
   mutant('M641', 'a broker matches topics against outdated subscriptions', {
-    file: 'src/aedes/subscriptions.ts',
+    file: 'src/layers/aedes/subscriptions.ts',
     from: 'while (this.#revision < latest)',
     to: 'while (latest < 0)'
   }),
   mutant('M642', 'a replaced MQTT connection still changes its session', {
-    file: 'src/aedes/session-writer.ts',
+    file: 'src/layers/aedes/session-writer.ts',
     from: 'this.#fences.set(client, { key, value })',
     to: ''
   }),
   mutant('M643', 'a broker skips the messages that its watch has missed', {
-    file: 'src/aedes/message-log.ts',
+    file: 'src/layers/aedes/message-log.ts',
     from: 'else await this.#receive(batch)',
     to: ''
   }),
   mutant('M644', 'a broker sends a message from the emitter that it has sent from the queue', {
-    file: 'src/aedes/deliveries.ts',
+    file: 'src/layers/aedes/deliveries.ts',
     from: '!this.#byName.has(name) && ',
     to: ''
   }),
   mutant(
     'M645',
     'an MQTT client gets a message before CONNACK',
-    { file: 'src/aedes/subscribers.ts', from: 'connackSent !== false', to: 'connackSent !== null' },
+    {
+      file: 'src/layers/aedes/subscribers.ts',
+      from: 'connackSent !== false',
+      to: 'connackSent !== null'
+    },
     PROTOCOL
   ),
   mutant(
     'M646',
     'a subscription with QoS 0 takes a queued message',
     {
-      file: 'src/aedes/subscribers.ts',
+      file: 'src/layers/aedes/subscribers.ts',
       from: 'rankOf(a) - rankOf(b)',
       to: 'rankOf(b) - rankOf(a)'
     },
@@ -52,19 +56,19 @@ export const MQTT_MUTANTS: readonly Mutant[] = [
   mutant(
     'M647',
     'a late announcement closes a newer connection',
-    { file: 'src/aedes/announcements.ts', from: 'own > revision', to: 'own < 0' },
+    { file: 'src/layers/aedes/announcements.ts', from: 'own > revision', to: 'own < 0' },
     PROTOCOL
   ),
   mutant(
     'M648',
     'a replaced retained message follows its successor',
-    { file: 'src/aedes/retained.ts', from: 'if (retain) replaced.add(topic)', to: '' },
+    { file: 'src/layers/aedes/retained.ts', from: 'if (retain) replaced.add(topic)', to: '' },
     PROTOCOL
   ),
   mutant(
     'M649',
     'a refused subscription is stored',
-    { file: 'src/aedes/broker.ts', from: '!error && !!granted', to: '!error' },
+    { file: 'src/layers/aedes/broker.ts', from: '!error && !!granted', to: '!error' },
     PROTOCOL
   )
 ]

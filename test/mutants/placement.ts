@@ -7,12 +7,12 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a leader changes members before it has committed in its term',
     edits: [
       {
-        file: 'src/raft/core.ts',
+        file: 'src/core/raft/core.ts',
         from: '  if (!hasCommittedInTerm(core)) return false\n',
         to: ''
       },
       {
-        file: 'src/placement/membership-change.ts',
+        file: 'src/core/placement/membership-change.ts',
         from: 'if (isCommitted && raft.committedInTerm && !raft.transferring)',
         to: 'if (isCommitted && !raft.transferring)'
       }
@@ -23,7 +23,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a learner is promoted before it has caught up',
     edits: [
       {
-        file: 'src/placement/group-status.ts',
+        file: 'src/core/placement/group-status.ts',
         from: '!voter && !status.isDamaged(node) && hasCaughtUp(status, replica)',
         to: '!voter && !status.isDamaged(node)'
       }
@@ -34,7 +34,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'the tombstone of a removed replica is ignored at startup',
     edits: [
       {
-        file: 'src/server/data/open-replicas.ts',
+        file: 'src/core/server/data/open-replicas.ts',
         from: 'groups.map((group) => [group.group, group])',
         to: 'groups.filter(({ replica }) => replica !== 0).map((group) => [group.group, group])'
       }
@@ -45,7 +45,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a received snapshot loses its sessions, locks and transactions',
     edits: [
       {
-        file: 'src/replication/snapshots/snapshot-receiver.ts',
+        file: 'src/core/replication/snapshots/snapshot-receiver.ts',
         from: 'this.#writer.put(entries, (fault) => {',
         to: `const filtered = entries.filter(([key]) => ![0x73, 0x6c, 0x74].includes(key[0] ?? 0))
     this.#writer.put(filtered, (fault) => {`
@@ -57,17 +57,17 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a node with a wiped disk is admitted under its old id',
     edits: [
       {
-        file: 'src/server/cluster/membership.ts',
+        file: 'src/core/server/cluster/membership.ts',
         from: 'if (record !== undefined && record.storeId !== hello.storeId) {',
         to: 'if (record !== undefined && record.storeId.length < 0) {'
       },
       {
-        file: 'src/server/cluster/membership.ts',
+        file: 'src/core/server/cluster/membership.ts',
         from: 'if (record !== undefined && record.storeId !== storeId) {',
         to: 'if (record !== undefined && record.storeId.length < 0) {'
       },
       {
-        file: 'src/state/cluster.ts',
+        file: 'src/core/state/cluster.ts',
         from: 'if (known !== undefined && known.storeId !== node.storeId) {',
         to: 'if (known !== undefined && known.storeId.length < 0) {'
       }
@@ -78,12 +78,12 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'duplicate and out-of-order snapshot chunks are accepted',
     edits: [
       {
-        file: 'src/replication/snapshots/snapshot-receiver.ts',
+        file: 'src/core/replication/snapshots/snapshot-receiver.ts',
         from: 'if (chunk.sequence !== this.#receivedChunks || this.#complete) {',
         to: 'if (this.#complete) {'
       },
       {
-        file: 'src/replication/snapshots/snapshot-receiver.ts',
+        file: 'src/core/replication/snapshots/snapshot-receiver.ts',
         from: 'if (!this.#verify(entries, last)) {',
         to: 'if (!this.#verify(entries, last) && entries.length < 0) {'
       }
@@ -91,9 +91,11 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M191',
-    detectedBy: 'test/unit/placement/membership-change.test.ts',
+    detectedBy: 'test/unit/core/placement/membership-change.test.ts',
     description: 'a move leaves a majority of the voters on one machine',
-    edits: [{ file: 'src/placement/single-voter-steps.ts', from: ' || sharesMachine(one)', to: '' }]
+    edits: [
+      { file: 'src/core/placement/single-voter-steps.ts', from: ' || sharesMachine(one)', to: '' }
+    ]
   },
   {
     id: 'M906',
@@ -101,7 +103,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'an upgraded cluster changes one voter at a time',
     edits: [
       {
-        file: 'src/placement/membership-change.ts',
+        file: 'src/core/placement/membership-change.ts',
         from: 'if (clusterVersion < JOINT_CONSENSUS_SINCE)',
         to: 'if (clusterVersion > 0)'
       }
@@ -113,7 +115,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a cluster uses joint consensus before its upgrade',
     edits: [
       {
-        file: 'src/placement/membership-change.ts',
+        file: 'src/core/placement/membership-change.ts',
         from: 'if (clusterVersion < JOINT_CONSENSUS_SINCE)',
         to: 'if (clusterVersion < 0)'
       }
@@ -125,7 +127,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a leader changes to voters that it has not confirmed',
     edits: [
       {
-        file: 'src/placement/membership-change.ts',
+        file: 'src/core/placement/membership-change.ts',
         from: ' || !this.#isConfirmed(replica, step)',
         to: ''
       }
@@ -133,11 +135,11 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M909',
-    detectedBy: 'test/unit/placement/membership-change.test.ts',
+    detectedBy: 'test/unit/core/placement/membership-change.test.ts',
     description: 'a move promotes its learners before all have caught up',
     edits: [
       {
-        file: 'src/placement/joint-steps.ts',
+        file: 'src/core/placement/joint-steps.ts',
         from: 'if (voters.length % 2 === 0) return',
         to: 'if (voters.length > 0) return'
       }
@@ -145,9 +147,9 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M910',
-    detectedBy: 'test/unit/placement/machines.test.ts',
+    detectedBy: 'test/unit/core/placement/machines.test.ts',
     description: 'five replicas of the system group have a majority in one zone',
-    edits: [{ file: 'src/placement/planner.ts', from: ' && !isLopsided', to: '' }]
+    edits: [{ file: 'src/core/placement/planner.ts', from: ' && !isLopsided', to: '' }]
   },
   {
     id: 'M911',
@@ -155,7 +157,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a damaged replica drops the entries that follow its incoming snapshot',
     edits: [
       {
-        file: 'src/replication/snapshots/snapshots.ts',
+        file: 'src/core/replication/snapshots/snapshots.ts',
         from: 'pin(incomingPin(chunk.group), chunk.group, metadata.index)',
         to: 'unpin(incomingPin(chunk.group))'
       }
@@ -167,7 +169,7 @@ export const PLACEMENT_MUTANTS: readonly Mutant[] = [
     description: 'a damaged replica is removed before its copy exists',
     edits: [
       {
-        file: 'src/protocol/formats.ts',
+        file: 'src/base/protocol/formats.ts',
         from: 'REPAIR_IN_PLACE_SINCE = 3',
         to: 'REPAIR_IN_PLACE_SINCE = 99'
       }

@@ -6,7 +6,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'a leader commits entries of earlier terms by counting replicas',
     edits: [
       {
-        file: 'src/raft/leader.ts',
+        file: 'src/core/raft/leader.ts',
         from: 'if (log.term(index) !== core.term) {',
         to: 'if (index < 0) {'
       }
@@ -17,7 +17,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'a vote is sent before it is durable',
     edits: [
       {
-        file: 'src/raft/core.ts',
+        file: 'src/core/raft/core.ts',
         from: "    case 'vote':\n    case 'vote-reply':\n",
         to: "    case 'vote':\n"
       }
@@ -28,7 +28,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'a new leader serves reads before it has committed in its term',
     edits: [
       {
-        file: 'src/replication/read-index.ts',
+        file: 'src/core/replication/read-index.ts',
         from: 'else if (replica.raft.committedInTerm) this.#enqueue(replica, read)',
         to: 'else if (replica.isLeader) this.#enqueue(replica, read)'
       }
@@ -39,7 +39,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'a leader serves reads without confirmation by a quorum',
     edits: [
       {
-        file: 'src/replication/read-index.ts',
+        file: 'src/core/replication/read-index.ts',
         from: '    queued.waits.push({ index: raft.commit, read, rounds: 0 })\n',
         to: '    runWhenApplied(replica, raft.commit, read)\n'
       }
@@ -50,7 +50,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'read rounds restart at 1 whenever no round is in flight',
     edits: [
       {
-        file: 'src/replication/read-index.ts',
+        file: 'src/core/replication/read-index.ts',
         from: 'const round = ++this.#round',
         to: 'const round = this.#inFlight.size === 0 ? (this.#round = 1) : ++this.#round'
       }
@@ -58,11 +58,11 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M13',
-    detectedBy: 'test/unit/raft/log.test.ts',
+    detectedBy: 'test/unit/core/raft/log.test.ts',
     description: 'the sync of a truncated entry marks its replacement as durable',
     edits: [
       {
-        file: 'src/raft/log.ts',
+        file: 'src/core/raft/log.ts',
         from: 'write.validUpTo = Math.min(write.validUpTo, this.#last)',
         to: 'write.validUpTo = Math.min(write.validUpTo, write.index)'
       }
@@ -73,7 +73,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'a leader keeps leading while its disk is stalled',
     edits: [
       {
-        file: 'src/replication/replica-host.ts',
+        file: 'src/core/replication/replica-host.ts',
         from: 'const stalled = this.syncAgeMs > this.#options.syncStallMs',
         to: 'const stalled = this.syncAgeMs < 0'
       }
@@ -81,21 +81,21 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M163',
-    detectedBy: 'test/unit/replication/read-index.test.ts',
+    detectedBy: 'test/unit/core/replication/read-index.test.ts',
     description: 'learners and removed voters count toward a read quorum',
     edits: [
       {
-        file: 'src/replication/read-index.ts',
+        file: 'src/core/replication/read-index.ts',
         from: 'if (!member.voter || member.replica === replica.id) continue',
         to: 'if (member.replica === replica.id) continue'
       },
       {
-        file: 'src/replication/read-index.ts',
+        file: 'src/core/replication/read-index.ts',
         from: 'member.voter && member.node === node',
         to: 'member.node === node'
       },
       {
-        file: 'src/replication/read-index.ts',
+        file: 'src/core/replication/read-index.ts',
         from: 'if (!raft.isQuorum((replica) => part.acks.includes(replica))) return false',
         to: `const voters = raft.configuration.members.filter(({ voter }) => voter)
     if (2 * (new Set(part.acks).size + 1) <= voters.length) return false`
@@ -104,11 +104,11 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M900',
-    detectedBy: 'test/unit/raft/swarm.test.ts',
+    detectedBy: 'test/unit/core/raft/swarm.test.ts',
     description: 'a joint configuration commits with its outgoing voters alone',
     edits: [
       {
-        file: 'src/raft/leader.ts',
+        file: 'src/core/raft/leader.ts',
         from: 'for (const voters of log.configurations.voterSets) {',
         to: 'for (const voters of log.configurations.voterSets.slice(0, 1)) {'
       }
@@ -119,7 +119,7 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     description: 'a joint configuration commits with its incoming voters alone',
     edits: [
       {
-        file: 'src/raft/leader.ts',
+        file: 'src/core/raft/leader.ts',
         from: 'for (const voters of log.configurations.voterSets) {',
         to: 'for (const voters of log.configurations.voterSets.slice(-1)) {'
       }
@@ -127,11 +127,11 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M901',
-    detectedBy: 'test/unit/raft/joint.test.ts',
+    detectedBy: 'test/unit/core/raft/joint.test.ts',
     description: 'a joint configuration elects with its outgoing voters alone',
     edits: [
       {
-        file: 'src/raft/election.ts',
+        file: 'src/core/raft/election.ts',
         from: 'configurations.voterSets, core.votes',
         to: 'configurations.voterSets.slice(0, 1), core.votes'
       }
@@ -139,11 +139,11 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M901b',
-    detectedBy: 'test/unit/raft/joint.test.ts',
+    detectedBy: 'test/unit/core/raft/joint.test.ts',
     description: 'a joint configuration elects with its incoming voters alone',
     edits: [
       {
-        file: 'src/raft/election.ts',
+        file: 'src/core/raft/election.ts',
         from: 'configurations.voterSets, core.votes',
         to: 'configurations.voterSets.slice(-1), core.votes'
       }
@@ -151,11 +151,11 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M902',
-    detectedBy: 'test/unit/raft/joint.test.ts',
+    detectedBy: 'test/unit/core/raft/joint.test.ts',
     description: 'a joint configuration confirms reads with a majority of all its voters',
     edits: [
       {
-        file: 'src/raft/raft.ts',
+        file: 'src/core/raft/raft.ts',
         from: 'isQuorum(log.configurations.voterSets,',
         to: 'isQuorum([log.configurations.voters],'
       }
@@ -163,16 +163,16 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M903',
-    detectedBy: 'test/unit/raft/swarm.test.ts',
+    detectedBy: 'test/unit/core/raft/swarm.test.ts',
     description: 'a leader leaves a joint configuration before it is committed',
-    edits: [{ file: 'src/raft/leader.ts', from: ' || !mayChangeConfiguration(core)', to: '' }]
+    edits: [{ file: 'src/core/raft/leader.ts', from: ' || !mayChangeConfiguration(core)', to: '' }]
   },
   {
     id: 'M904',
     description: 'only the leader that entered a joint configuration leaves it',
     edits: [
       {
-        file: 'src/raft/leader.ts',
+        file: 'src/core/raft/leader.ts',
         from: '(core.isPassive || ',
         to: '(core.isPassive || core.log.configurations.activeIndex < leaderState.firstIndex || '
       }
@@ -180,11 +180,11 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M905',
-    detectedBy: 'test/unit/raft/joint.test.ts',
+    detectedBy: 'test/unit/core/raft/joint.test.ts',
     description: 'a learner gets entries before its leader has committed in its term',
     edits: [
       {
-        file: 'src/raft/replication.ts',
+        file: 'src/core/raft/replication.ts',
         from: '!hasCommittedInTerm(core) && !core.log.configurations.isVoter(to)',
         to: 'to < 0'
       }

@@ -3,7 +3,7 @@ import type { Mutant } from './mutant.ts'
 const SCANS = 'test/simulation/testing/transaction-scans.test.ts'
 const STARVATION = 'test/simulation/requests/starvation.test.ts'
 const LOCK_SETS = 'test/simulation/requests/lock-sets.test.ts'
-const LOCKS = 'test/unit/state/range-locks.test.ts'
+const LOCKS = 'test/unit/core/state/range-locks.test.ts'
 
 export const RANGE_MUTANTS: readonly Mutant[] = [
   {
@@ -12,7 +12,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'a transaction commits without verifying its ranges',
     edits: [
       {
-        file: 'src/two-phase-commit/coordinator.ts',
+        file: 'src/core/two-phase-commit/coordinator.ts',
         from: 'if (ranges.length === 0)',
         to: 'if (ranges.length >= 0)'
       }
@@ -24,7 +24,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'a range lock does not block writes',
     edits: [
       {
-        file: 'src/state/intents.ts',
+        file: 'src/core/state/intents.ts',
         from: 'this.#withRanges.size > 0',
         to: 'this.#withRanges.size < 0'
       }
@@ -36,7 +36,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'a range is locked although it contains an intent',
     edits: [
       {
-        file: 'src/state/intents.ts',
+        file: 'src/core/state/intents.ts',
         from: 'if (spans.length === 0)',
         to: 'if (spans.length >= 0)'
       }
@@ -60,7 +60,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'a range check ignores revisions',
     edits: [
       {
-        file: 'src/protocol/ranges/range-check.ts',
+        file: 'src/base/protocol/range-check.ts',
         from: '.varint(revision)',
         to: '.varint(0 * revision)'
       }
@@ -68,9 +68,11 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M605',
-    detectedBy: 'test/unit/storage/key-order-cache.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/key-order-cache.test.ts',
     description: 'the keys of a page are cached although a write overtook the read',
-    edits: [{ file: 'src/storage/key-order-cache.ts', from: ' || fill.isOutdated', to: '' }]
+    edits: [
+      { file: 'src/core/storage/cache/key-order-cache.ts', from: ' || fill.isOutdated', to: '' }
+    ]
   },
   {
     id: 'M606',
@@ -90,7 +92,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'pessimistic locks delay no command',
     edits: [
       {
-        file: 'src/replication/ranges/lock-sets.ts',
+        file: 'src/core/replication/lock-sets.ts',
         from: 'if (blocker === undefined) return false',
         to: 'if (blocker !== null) return false'
       }
@@ -102,7 +104,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'an attempt with locks does not lock the keys that are new to it',
     edits: [
       {
-        file: 'src/operations/retry-loop.ts',
+        file: 'src/client/operations/retry-loop.ts',
         from: 'modes: sharedModes(keys), spans',
         to: 'modes: sharedModes([]), spans'
       }
@@ -114,7 +116,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'locks are granted before earlier writes are applied',
     edits: [
       {
-        file: 'src/replication/ranges/lock-sets.ts',
+        file: 'src/core/replication/lock-sets.ts',
         from: 'state.applied.index < set.barrier',
         to: 'state.applied.index < 0'
       }
@@ -126,7 +128,7 @@ export const RANGE_MUTANTS: readonly Mutant[] = [
     description: 'the commit of a lock holder is subject to admission',
     edits: [
       {
-        file: 'src/server/request-handler.ts',
+        file: 'src/core/server/requests/request-handler.ts',
         from: 'this.#ofLockHolders.add(request)',
         to: 'this.#ofLockHolders.delete(request)'
       }

@@ -2,10 +2,10 @@ import type { Edit, Mutant } from './mutant.ts'
 
 const FAULTS = 'test/simulation/redis/faults.test.ts'
 const COMMANDS = 'test/simulation/redis/commands.test.ts'
-const CACHE = 'test/unit/storage/write-back-cache.test.ts'
+const CACHE = 'test/unit/core/storage/cache/write-back-cache.test.ts'
 const ROUND_TRIPS = 'test/simulation/redis/round-trips.test.ts'
 const PIPELINES = 'test/simulation/redis/pipelines.test.ts'
-const READS = 'test/unit/redis/read-queue.test.ts'
+const READS = 'test/unit/interfaces/redis/read-queue.test.ts'
 
 function mutant(id: string, description: string, detectedBy: string, edit: Edit): Mutant {
   return { id, description, detectedBy, edits: [edit] }
@@ -13,87 +13,87 @@ function mutant(id: string, description: string, detectedBy: string, edit: Edit)
 
 export const REDIS_MUTANTS: readonly Mutant[] = [
   mutant('M400', 'a batch applies although its keys have changed', FAULTS, {
-    file: 'src/state/batches.ts',
+    file: 'src/core/state/batches.ts',
     from: '!isSameState && !isCurrent(tables, batch, context.time)',
     to: 'false'
   }),
   mutant('M401', 'a batch applies although one of its commands has run', FAULTS, {
-    file: 'src/state/batches.ts',
+    file: 'src/core/state/batches.ts',
     from: 'session !== undefined && storedResult(session, answer.seq) !== undefined',
     to: 'false'
   }),
   mutant('M402', 'the answers of a batch are not stored', FAULTS, {
-    file: 'src/state/batches.ts',
+    file: 'src/core/state/batches.ts',
     from: 'if (storedResult(session, seq) !== undefined) continue',
     to: 'continue'
   }),
   mutant('M403', 'a wait times out without asking its leader', FAULTS, {
-    file: 'src/redis/executor/waits.ts',
+    file: 'src/interfaces/redis/executor/waits.ts',
     from: '    this.#cancelPoll()\n',
     to: '    this.#cancelPoll()\n    return this.#done(undefined)\n'
   }),
   mutant('M404', 'a Redis read reports an expiry that is not committed', FAULTS, {
-    file: 'src/redis/leader/local-rows.ts',
+    file: 'src/interfaces/redis/leader/local-rows.ts',
     from: 'return hasJustExpired || ',
     to: 'return '
   }),
   mutant('M405', 'a read over several partitions is not confirmed', FAULTS, {
-    file: 'src/redis/executor/remote-rows.ts',
+    file: 'src/interfaces/redis/executor/remote-rows.ts',
     from: 'this.#keys.size > 1 ? this.storedKeys : []',
     to: '[]'
   }),
   mutant('M406', 'the writes of an interrupted call stay in the draft', COMMANDS, {
-    file: 'src/redis/evaluation/evaluation.ts',
+    file: 'src/interfaces/redis/evaluation/evaluation.ts',
     from: 'this.draft.rollBack()',
     to: ''
   }),
   mutant('M407', 'the pages of a renamed key are swept', COMMANDS, {
-    file: 'src/state/pages.ts',
+    file: 'src/core/state/pages.ts',
     from: 'this.#write(setKey(UNREFERENCED_PREFIX, next), undefined)',
     to: ''
   }),
   mutant('M408', 'WATCH misses a key that is created and deleted again', COMMANDS, {
-    file: 'src/state/key-creations.ts',
+    file: 'src/core/state/key-creations.ts',
     from: 'if (this.#byHash.has(hash)) this.#byHash.set(hash, index)',
     to: ''
   }),
   mutant('M409', 'the deletion of a stored key is not flushed', CACHE, {
-    file: 'src/storage/group-cache.ts',
+    file: 'src/core/storage/cache/group-cache.ts',
     from: 'this.#flushNumber++\n    this.#missingKey = undefined',
     to: 'this.#flushNumber++'
   }),
   mutant('M410', 'a Redis read joins a round that began before it', READS, {
-    file: 'src/redis/leader/read-queue.ts',
+    file: 'src/interfaces/redis/leader/read-queue.ts',
     from: 'for (const read of reads) read.run()',
     to: 'for (const read of [...reads, ...this.#waiting.splice(0)]) read.run()'
   }),
   mutant('M411', 'a key that has not been fetched counts as absent', COMMANDS, {
-    file: 'src/redis/executor/remote-rows.ts',
+    file: 'src/interfaces/redis/executor/remote-rows.ts',
     from: 'if (keys.length > 0) this.fetch',
     to: 'if (2 * keys.length === this.#missingKeysMax) this.fetch'
   }),
   mutant('M420', 'a sender in a newer term confirms a deposed leader', ROUND_TRIPS, {
-    file: 'src/replication/read-index.ts',
+    file: 'src/core/replication/read-index.ts',
     from: 'sender.term === raft.currentTerm',
     to: 'true'
   }),
   mutant('M421', 'a sender confirms a leader without a majority', ROUND_TRIPS, {
-    file: 'src/replication/read-index.ts',
+    file: 'src/core/replication/read-index.ts',
     from: 'replica === sender.replica',
     to: 'true'
   }),
   mutant('M422', 'a sender confirms a leader before its first commit', ROUND_TRIPS, {
-    file: 'src/replication/read-index.ts',
+    file: 'src/core/replication/read-index.ts',
     from: 'raft.committedInTerm &&',
     to: ''
   }),
   mutant('M423', 'a confirmed read ignores unapplied entries', ROUND_TRIPS, {
-    file: 'src/replication/read-index.ts',
+    file: 'src/core/replication/read-index.ts',
     from: 'state.applied.index >= raft.commit',
     to: 'true'
   }),
   mutant('M853', 'a pipelined command overtakes one for the same partition', PIPELINES, {
-    file: 'src/redis/executor/pipeline.ts',
+    file: 'src/interfaces/redis/executor/pipeline.ts',
     from: 'const run = isSent ? null : runs.get(group)',
     to: 'if (isSent) continue\n      const run = runs.get(group)'
   })

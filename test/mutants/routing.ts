@@ -6,7 +6,7 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     description: 'the client reports a write with an unknown outcome as not applied',
     edits: [
       {
-        file: 'src/routing/call.ts',
+        file: 'src/client/routing/call.ts',
         from: 'return isMutation(call) && (call.inDoubt || call.copies.length > 0)',
         to: 'return isMutation(call) && call.copies.length < 0'
       }
@@ -17,7 +17,7 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     description: 'a leader that steps down rejects proposals that it has already appended',
     edits: [
       {
-        file: 'src/replication/replica.ts',
+        file: 'src/core/replication/replica.ts',
         from: 'proposal.respondAll(unknown(message))',
         to: 'proposal.respondAll(this.notLeader())'
       }
@@ -28,7 +28,7 @@ export const ROUTING_MUTANTS: readonly Mutant[] = [
     description: 'each retry of a command gets a new sequence number',
     edits: [
       {
-        file: 'src/routing/dispatch.ts',
+        file: 'src/client/routing/dispatch.ts',
         from: 'call.body ??= this.#encode(call, route)',
         to: 'if (call.ticket || !call.body) call.body = this.#encode(call, route)'
       }

@@ -3,11 +3,11 @@ import type { Mutant } from './mutant.ts'
 export const SCAN_MUTANTS: readonly Mutant[] = [
   {
     id: 'M140',
-    detectedBy: 'test/unit/storage/range-read.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/range-read.test.ts',
     description: 'a page omits the writes of a flush in progress',
     edits: [
       {
-        file: 'src/storage/group-cache.ts',
+        file: 'src/core/storage/cache/group-cache.ts',
         from: '    collect(this.#flushing ?? NONE, true)\n',
         to: ''
       }
@@ -15,11 +15,11 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M141',
-    detectedBy: 'test/unit/storage/range-read.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/range-read.test.ts',
     description: 'a range read collects the cached changes after the store read, not before',
     edits: [
       {
-        file: 'src/storage/range-read.ts',
+        file: 'src/core/storage/cache/range-read.ts',
         from: '    const page = merge(entries, changes, { last, order, reverse })',
         to: `    const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
     const page = merge(entries, changes, { last, order, reverse })`
@@ -32,7 +32,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'a page ignores the intents of a committed transaction',
     edits: [
       {
-        file: 'src/replication/scans.ts',
+        file: 'src/core/replication/scans.ts',
         from: "if (status === 'pending' || status === 'aborted') uncommitted.add(name)",
         to: "if (status !== 'unknown') uncommitted.add(name)"
       }
@@ -43,7 +43,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'a scan skips the key at which a page had to end',
     edits: [
       {
-        file: 'src/replication/scans.ts',
+        file: 'src/core/replication/scans.ts',
         from: '  return reverse ? keyAfter(key) : key\n',
         to: '  return reverse ? key : keyAfter(key)\n'
       }
@@ -54,7 +54,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'a scan returns keys before all groups have been read up to them',
     edits: [
       {
-        file: 'src/operations/scan.ts',
+        file: 'src/client/operations/scan.ts',
         from: 'isFurther(least, bound, reverse)',
         to: 'isFurther(bound, least, reverse)'
       }
@@ -65,12 +65,12 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'the sweeper deletes keys before their TTL has elapsed',
     edits: [
       {
-        file: 'src/state/keys.ts',
+        file: 'src/core/state/keys.ts',
         from: '    if (current !== undefined) {\n      // The key has not',
         to: '    if (current !== undefined && context.time < 0) {\n      // The key has not'
       },
       {
-        file: 'src/replication/ttl-sweeper.ts',
+        file: 'src/core/replication/ttl-sweeper.ts',
         from: 'if (expiresAt > now) return',
         to: 'if (expiresAt > now + 1_000) return'
       }
@@ -78,16 +78,16 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M146',
-    detectedBy: 'test/unit/state/expiries.test.ts',
+    detectedBy: 'test/unit/core/state/expiries.test.ts',
     description: 'the sweeper deletes keys that a transaction holds',
     edits: [
       {
-        file: 'src/state/partition-commands.ts',
+        file: 'src/core/state/partition-commands.ts',
         from: 'if (transactions.holderOf(key) === undefined) keys.expire(key, context)',
         to: 'if (transactions !== undefined) keys.expire(key, context)'
       },
       {
-        file: 'src/replication/ttl-sweeper.ts',
+        file: 'src/core/replication/ttl-sweeper.ts',
         from: 'if (transactions.holderOf(key) === undefined) keys.push(key)',
         to: 'if (transactions !== undefined) keys.push(key)'
       }
@@ -98,12 +98,12 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     description: 'the sweeper stops after a sweep that finds no expired key',
     edits: [
       {
-        file: 'src/state/keys.ts',
+        file: 'src/core/state/keys.ts',
         from: '    this.#table.set(rowKey, NO_BYTES)\n    this.schedule(after)\n',
         to: '    this.#table.set(rowKey, NO_BYTES)\n'
       },
       {
-        file: 'src/replication/ttl-sweeper.ts',
+        file: 'src/core/replication/ttl-sweeper.ts',
         from: 'state.expiries.schedule(hasHeldKeys ? 0 : due.next)',
         to: 'if (due.keys.length > 0) state.expiries.schedule(hasHeldKeys ? 0 : due.next)'
       }

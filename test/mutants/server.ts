@@ -6,7 +6,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'a node accepts a cluster map older than its current map',
     edits: [
       {
-        file: 'src/server/cluster/map-manager.ts',
+        file: 'src/core/server/cluster/map-manager.ts',
         from: 'if (map.epoch < known || (map.epoch === known && membership.isMember)) return',
         to: 'if (map.epoch === known && membership.isMember) return'
       }
@@ -14,11 +14,11 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M166',
-    detectedBy: 'test/unit/server/cluster/cluster-clock.test.ts',
+    detectedBy: 'test/unit/core/server/cluster/cluster-clock.test.ts',
     description: 'the cluster time follows a step of the wall clock',
     edits: [
       {
-        file: 'src/server/cluster/cluster-clock.ts',
+        file: 'src/core/server/cluster/cluster-clock.ts',
         from: 'if (Math.abs(step) > CLOCK_STEP_MS) this.#stepMs += step',
         to: 'this.#offset += step'
       }
@@ -29,7 +29,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'a node keeps a clock that is up to 5 s ahead of the others',
     edits: [
       {
-        file: 'src/server/cluster/cluster-clock.ts',
+        file: 'src/core/server/cluster/cluster-clock.ts',
         from: 'areMeasured(readings) ? 0 : SKEW_MS_MAX',
         to: 'SKEW_MS_MAX'
       }
@@ -40,7 +40,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/time.test.ts',
     description: 'a leader serves before its node has learned the cluster time',
     edits: [
-      { file: 'src/replication/replica.ts', from: ' && !this.#deps.trusted.isWaiting', to: '' }
+      { file: 'src/core/replication/replica.ts', from: ' && !this.#deps.trusted.isWaiting', to: '' }
     ]
   },
   {
@@ -49,7 +49,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     description: 'a node ignores the earlier boots of a peer',
     edits: [
       {
-        file: 'src/server/data/rollback-detection.ts',
+        file: 'src/core/server/data/rollback-detection.ts',
         from: 'const history = [...(peer.boots ?? []), peer]',
         to: 'const history = [peer]'
       }
@@ -60,7 +60,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/storage/old-copy.test.ts',
     description: 'the log of an idle node does not grow',
     edits: [
-      { file: 'src/server/data/rollback-detection.ts', from: '    node.log.touch()\n', to: '' }
+      { file: 'src/core/server/data/rollback-detection.ts', from: '    node.log.touch()\n', to: '' }
     ]
   }
 ]

@@ -6,7 +6,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
     description: 'a session is evicted by age alone, even within the index window',
     edits: [
       {
-        file: 'src/state/sessions.ts',
+        file: 'src/core/state/sessions.ts',
         from: `      if (index - session.lastUsed.index <= this.#limits.indexWindow) return
       if (!this.#isUnused(session, time)) return
 `,
@@ -19,17 +19,17 @@ export const STATE_MUTANTS: readonly Mutant[] = [
     description: 'the state machine reads the local clock when it applies an entry',
     edits: [
       {
-        file: 'src/replication/replica.ts',
+        file: 'src/core/replication/replica.ts',
         from: 'this.state.apply(index, term, data)',
         to: 'this.state.apply(index, term, data, this.#deps.clock.wall())'
       },
       {
-        file: 'src/state/state-machine.ts',
+        file: 'src/core/state/state-machine.ts',
         from: 'term: Term, body: Uint8Array): readonly ApplyResult[] {',
         to: 'term: Term, body: Uint8Array, now = 0): readonly ApplyResult[] {'
       },
       {
-        file: 'src/state/state-machine.ts',
+        file: 'src/core/state/state-machine.ts',
         from: 'if (time > this.#time) this.#time = time',
         to: 'this.#time = Math.max(this.#time, time, now)'
       }
@@ -40,7 +40,7 @@ export const STATE_MUTANTS: readonly Mutant[] = [
     description: 'all commands of an entry get the entry index as their revision',
     edits: [
       {
-        file: 'src/state/state-machine.ts',
+        file: 'src/core/state/state-machine.ts',
         from: 'number: ++this.#counter,',
         to: 'number: Math.max(++this.#counter, 0) * 0 + this.#applied.index,'
       }
@@ -48,11 +48,11 @@ export const STATE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M165',
-    detectedBy: 'test/unit/state/transactions.test.ts',
+    detectedBy: 'test/unit/core/state/transactions.test.ts',
     description: 'a session is evicted while it has an unfinished transaction',
     edits: [
       {
-        file: 'src/state/sessions.ts',
+        file: 'src/core/state/sessions.ts',
         from: '      if (session.pins > 0) continue\n',
         to: ''
       }

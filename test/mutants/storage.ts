@@ -6,13 +6,13 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a failed sync of the log is ignored',
     edits: [
       {
-        file: 'src/storage/log.ts',
+        file: 'src/core/storage/log/log.ts',
         from: `      if (fault !== undefined) this.#fail(fault)
       else this.#onSynced(last, oldestNeeded)`,
         to: '      this.#onSynced(last, oldestNeeded)'
       },
       {
-        file: 'src/storage/log.ts',
+        file: 'src/core/storage/log/log.ts',
         from: 'if (fault === undefined && opened) this.#disk.syncDirectory(onSynced)',
         to: 'if (opened) this.#disk.syncDirectory(onSynced)'
       }
@@ -23,7 +23,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'the log is truncated to the applied index instead of the durable index',
     edits: [
       {
-        file: 'src/replication/log-truncation.ts',
+        file: 'src/core/replication/log-truncation.ts',
         from: 'const durable = this.#durableIndex(group)',
         to: 'const durable = replica.state.applied.index'
       }
@@ -34,7 +34,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'the applied index and the state are written in separate batches',
     edits: [
       {
-        file: 'src/storage/write-back-cache.ts',
+        file: 'src/core/storage/cache/write-back-cache.ts',
         from: '    for (const group of frozen) group.freeze(batch)\n',
         to: `    const metaWrites: StateWrite[] = []
     for (const group of frozen) {
@@ -44,12 +44,12 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
 `
       },
       {
-        file: 'src/storage/write-back-cache.ts',
+        file: 'src/core/storage/cache/write-back-cache.ts',
         from: 'if (batch.length === 0) {',
         to: 'if (batch.length + metaWrites.length === 0) {'
       },
       {
-        file: 'src/storage/write-back-cache.ts',
+        file: 'src/core/storage/cache/write-back-cache.ts',
         from: `    this.#write(batch, (fault) => {
       this.#flushing = false
       if (fault === undefined) for (const group of frozen) group.onFlushed()
@@ -71,11 +71,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M29',
-    detectedBy: 'test/unit/storage/log-crash.test.ts',
+    detectedBy: 'test/unit/core/storage/log/log-crash.test.ts',
     description: 'recovery truncates the log at a damaged record even if synced records follow',
     edits: [
       {
-        file: 'src/storage/log-recovery.ts',
+        file: 'src/core/storage/log/log-recovery.ts',
         from: '    const bad = this.sequence + 1\n    if (!mayBeTorn)',
         to: '    if (offset >= 0) return\n    const bad = this.sequence + 1\n    if (!mayBeTorn)'
       }
@@ -86,7 +86,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a log write that fails on a full disk is acknowledged',
     edits: [
       {
-        file: 'src/storage/log.ts',
+        file: 'src/core/storage/log/log.ts',
         from: '      this.#fail(error)\n      return\n    }\n    target.bytes += batch.length\n',
         to: `      this.#buffer.clear()
       this.#onSynced(this.#buffer.sequence, 0)
@@ -102,7 +102,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a failed flush of the state is ignored',
     edits: [
       {
-        file: 'src/replication/flusher.ts',
+        file: 'src/core/replication/flusher.ts',
         from: `      if (fault !== undefined) {
         this.#options.fatal(fault)
         return
@@ -114,11 +114,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M880',
-    detectedBy: 'test/unit/storage/workarounds/split-key-repair.test.ts',
+    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.test.ts',
     description: 'an older version above a newer one is kept',
     edits: [
       {
-        file: 'src/storage/workarounds/misplaced-versions.ts',
+        file: 'src/core/storage/workarounds/misplaced-versions.ts',
         from: 'if (isOutdated) add(',
         to: 'if (false) add('
       }
@@ -126,11 +126,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M881',
-    detectedBy: 'test/unit/storage/workarounds/split-key-repair.test.ts',
+    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.test.ts',
     description: 'the repair deletes tables before its manifest is durable',
     edits: [
       {
-        file: 'src/storage/workarounds/split-key-repair.ts',
+        file: 'src/core/storage/workarounds/split-key-repair.ts',
         from: '  files.syncDirectoryNow(directory)\n  for (const [{ number }]',
         to: '  for (const [{ number }]'
       }
@@ -138,19 +138,23 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M882',
-    detectedBy: 'test/unit/storage/workarounds/split-key-repair.test.ts',
+    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.test.ts',
     description: 'the repair does not sync its files',
     edits: [
-      { file: 'src/storage/workarounds/split-key-repair.ts', from: '  files.sync(name)\n', to: '' }
+      {
+        file: 'src/core/storage/workarounds/split-key-repair.ts',
+        from: '  files.sync(name)\n',
+        to: ''
+      }
     ]
   },
   {
     id: 'M883',
-    detectedBy: 'test/unit/storage/workarounds/split-key-repair.test.ts',
+    detectedBy: 'test/unit/core/storage/workarounds/split-key-repair.test.ts',
     description: 'the marker of a version that splits keys is trusted',
     edits: [
       {
-        file: 'src/storage/checksums/marker.ts',
+        file: 'src/core/storage/checksums/marker.ts',
         from: '(\\d+) (\\S+) +$/.exec(text) ?? []\n  if (manifest === undefined || tag !== TAG)',
         to: '(\\d+) (\\S*) +$/.exec(text) ?? []\n  if (manifest === undefined)'
       }
@@ -158,11 +162,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M890',
-    detectedBy: 'test/unit/storage/level/views.test.ts',
+    detectedBy: 'test/unit/core/storage/level/views.test.ts',
     description: 'a snapshot is open while batches are written',
     edits: [
       {
-        file: 'src/storage/level/database.ts',
+        file: 'src/core/storage/level/database.ts',
         from: '    await level.open()\n',
         to: '    await level.open()\n    level.snapshot()\n'
       }
@@ -170,11 +174,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M891',
-    detectedBy: 'test/unit/storage/level/database.test.ts',
+    detectedBy: 'test/unit/core/storage/level/database.test.ts',
     description: 'a batch does not wait for the running reads',
     edits: [
       {
-        file: 'src/storage/level/database.ts',
+        file: 'src/core/storage/level/database.ts',
         from: 'if (this.#readCount > 0) await',
         to: 'if (this.#readCount < 0) await'
       }
@@ -182,11 +186,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M892',
-    detectedBy: 'test/unit/storage/level/views.test.ts',
+    detectedBy: 'test/unit/core/storage/level/views.test.ts',
     description: 'a second write replaces the old value that a view needs',
     edits: [
       {
-        file: 'src/storage/level/old-values.ts',
+        file: 'src/core/storage/level/old-values.ts',
         from: 'const earlier = saved.get(key)',
         to: 'const earlier = undefined'
       }
@@ -197,7 +201,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/storage/damaged-replica.test.ts',
     description: 'a damaged replica does not hand over its log',
     edits: [
-      { file: 'src/server/data/damaged-replicas.ts', from: '      replica.campaign()\n', to: '' }
+      {
+        file: 'src/core/server/data/damaged-replicas.ts',
+        from: '      replica.campaign()\n',
+        to: ''
+      }
     ]
   },
   {
@@ -206,7 +214,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a leader does not verify the snapshot that it sends',
     edits: [
       {
-        file: 'src/replication/snapshots/snapshot-sender.ts',
+        file: 'src/core/replication/snapshots/snapshot-sender.ts',
         from: 'fault ?? this.#findDamage(entries)',
         to: 'fault'
       }
@@ -214,11 +222,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M895',
-    detectedBy: 'test/unit/storage/checksums/block-damage.test.ts',
+    detectedBy: 'test/unit/core/storage/checksums/block-damage.test.ts',
     description: 'a block with keys out of order counts as damage to single groups',
     edits: [
       {
-        file: 'src/storage/checksums/block-damage.ts',
+        file: 'src/core/storage/checksums/block-damage.ts',
         from: 'if (!isInOrder(bytes, first, last)) return false',
         to: ''
       }
@@ -226,11 +234,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M170',
-    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
     description: 'a read uses a table whose checksums are not verified',
     edits: [
       {
-        file: 'src/storage/checksums/verified-store.ts',
+        file: 'src/core/storage/checksums/verified-store.ts',
         from: 'verification.hasUnverifiedTables ? verification.verifyRange(key, key) : undefined',
         to: 'undefined'
       }
@@ -238,11 +246,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M171',
-    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
     description: 'a compaction may copy a table that is not verified',
     edits: [
       {
-        file: 'src/storage/checksums/table-verifier.ts',
+        file: 'src/core/storage/checksums/table-verifier.ts',
         from: 'if (this.isDone) return undefined',
         to: 'if (this.#directory) return undefined'
       }
@@ -250,11 +258,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M172',
-    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
     description: 'a store with a damaged write-ahead log counts as verified',
     edits: [
       {
-        file: 'src/storage/checksums/table-verifier.ts',
+        file: 'src/core/storage/checksums/table-verifier.ts',
         from: '    checkWriteAheadLogs(logs)\n',
         to: ''
       }
@@ -262,11 +270,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M173',
-    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
     description: 'a store stays verified when another program has opened it',
     edits: [
       {
-        file: 'src/storage/checksums/verified-store.ts',
+        file: 'src/core/storage/checksums/verified-store.ts',
         from: 'marker?.manifest !== name',
         to: 'marker === undefined'
       }
@@ -274,11 +282,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M180',
-    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
     description: 'damage that a compaction has copied is served after a restart',
     edits: [
       {
-        file: 'src/storage/checksums/compaction-verifier.ts',
+        file: 'src/core/storage/checksums/compaction-verifier.ts',
         from: 'checkTable(file, table, this.#confine)',
         to: 'void file'
       }
@@ -286,11 +294,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M181',
-    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
     description: 'damage that a compaction has copied is served after a crash',
     edits: [
       {
-        file: 'src/storage/checksums/compaction-verifier.ts',
+        file: 'src/core/storage/checksums/compaction-verifier.ts',
         from: 'checkTable(readFrom(path.join(directory, link), 0), table)',
         to: ''
       }
@@ -298,11 +306,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M182',
-    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
     description: 'a compacted table that could not be read counts as verified',
     edits: [
       {
-        file: 'src/storage/checksums/compaction-verifier.ts',
+        file: 'src/core/storage/checksums/compaction-verifier.ts',
         from: 'this.#missed?.first ?? this.#position',
         to: 'this.#position'
       }
@@ -310,11 +318,11 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M183',
-    detectedBy: 'test/unit/storage/checksums/verified-store.test.ts',
+    detectedBy: 'test/unit/core/storage/checksums/verified-store.test.ts',
     description: 'a row check covers compactions that happened after it began',
     edits: [
       {
-        file: 'src/storage/checksums/compaction-verifier.ts',
+        file: 'src/core/storage/checksums/compaction-verifier.ts',
         from: 'last < first ? undefined : { first, last }',
         to: 'undefined'
       }
@@ -326,7 +334,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'the rows of a store with intact files are never verified',
     edits: [
       {
-        file: 'src/server/data/state-verifier.ts',
+        file: 'src/core/server/data/state-verifier.ts',
         from: '      this.#deferred.push(group)\n',
         to: ''
       }
@@ -338,30 +346,42 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     description: 'a node that found damage trusts its store at the next start',
     edits: [
       {
-        file: 'src/server/node.ts',
-        from: 'this.#deps.store.verification?.revoke()',
+        file: 'src/core/server/node.ts',
+        from: 'this.deps.store.verification?.revoke()',
         to: 'void 0'
       }
     ]
   },
   {
     id: 'M850',
-    detectedBy: 'test/unit/storage/key-filter.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/key-filter.test.ts',
     description: 'a key filter lacks the keys of the flush in progress',
     edits: [
-      { file: 'src/storage/key-filter.ts', from: 'flushing.map(({ hash }) => hash)', to: '[]' }
+      {
+        file: 'src/core/storage/cache/key-filter.ts',
+        from: 'flushing.map(({ hash }) => hash)',
+        to: '[]'
+      }
     ]
   },
   {
     id: 'M851',
-    detectedBy: 'test/unit/storage/key-filter.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/key-filter.test.ts',
     description: 'a key filter lacks the keys that are flushed during its scan',
-    edits: [{ file: 'src/storage/key-filter.ts', from: 'this.#build?.hashes.push(hash)', to: '' }]
+    edits: [
+      {
+        file: 'src/core/storage/cache/key-filter.ts',
+        from: 'this.#build?.hashes.push(hash)',
+        to: ''
+      }
+    ]
   },
   {
     id: 'M852',
-    detectedBy: 'test/unit/storage/key-filter.test.ts',
+    detectedBy: 'test/unit/core/storage/cache/key-filter.test.ts',
     description: 'a key filter outlasts a snapshot',
-    edits: [{ file: 'src/storage/group-cache.ts', from: 'this.#storedKeys.clear()', to: '' }]
+    edits: [
+      { file: 'src/core/storage/cache/group-cache.ts', from: 'this.#storedKeys.clear()', to: '' }
+    ]
   }
 ]

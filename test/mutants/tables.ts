@@ -9,7 +9,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     description: 'an insert does not check the version of its shard',
     edits: [
       {
-        file: 'src/tables/writes.ts',
+        file: 'src/layers/tables/writes.ts',
         from: '[table.versionCheck(address.shard, descriptor)]',
         to: '[]'
       }
@@ -21,7 +21,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     description: 'a transaction does not check the versions of its shards',
     edits: [
       {
-        file: 'src/tables/table-transaction.ts',
+        file: 'src/layers/tables/table-transaction.ts',
         from: 'if (!writtenShards.has(shard))',
         to: 'if (false)'
       }
@@ -33,7 +33,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     description: 'a writer does not raise a shard that a dead builder left behind',
     edits: [
       {
-        file: 'src/tables/transaction.ts',
+        file: 'src/layers/tables/transaction.ts',
         from: 'raiseShards(writtenShards,',
         to: 'raiseShards([],'
       }
@@ -44,7 +44,11 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     detectedBy: INDEXES,
     description: 'a builder indexes a row that has changed',
     edits: [
-      { file: 'src/tables/backfill.ts', from: 'tx.check({ key: address.key, revision })', to: '' }
+      {
+        file: 'src/layers/tables/backfill.ts',
+        from: 'tx.check({ key: address.key, revision })',
+        to: ''
+      }
     ]
   },
   {
@@ -53,7 +57,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     description: 'a builder writes to an index that was dropped',
     edits: [
       {
-        file: 'src/tables/backfill.ts',
+        file: 'src/layers/tables/backfill.ts',
         from: 'tx.check(table.versionCheck(this.#shard, descriptor))',
         to: ''
       }
@@ -65,7 +69,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     description: 'a builder assumes that a changed row holds its unique value',
     edits: [
       {
-        file: 'src/tables/backfill.ts',
+        file: 'src/layers/tables/backfill.ts',
         from: '({ claim }) => claim !== undefined',
         to: '() => false'
       }
@@ -76,14 +80,18 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     detectedBy: INDEXES,
     description: 'a writer skips unchanged values while an index is built',
     edits: [
-      { file: 'src/tables/writes.ts', from: "isSame && index.state === 'ready'", to: 'isSame' }
+      {
+        file: 'src/layers/tables/writes.ts',
+        from: "isSame && index.state === 'ready'",
+        to: 'isSame'
+      }
     ]
   },
   {
     id: 'M627',
     detectedBy: INDEXES,
     description: 'a writer deletes the claim of another row',
-    edits: [{ file: 'src/tables/writes.ts', from: 'return isOwner ?', to: 'return true ?' }]
+    edits: [{ file: 'src/layers/tables/writes.ts', from: 'return isOwner ?', to: 'return true ?' }]
   },
   {
     id: 'M628',
@@ -91,7 +99,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     description: 'a query reads an index that was dropped',
     edits: [
       {
-        file: 'src/tables/stored-table.ts',
+        file: 'src/layers/tables/stored-table.ts',
         from: 'if (!isCurrent) await this.reload(reader)',
         to: ''
       }
@@ -103,7 +111,7 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     description: 'overlapping read locks starve a write',
     edits: [
       {
-        file: 'src/replication/intent-waits.ts',
+        file: 'src/core/replication/intent-waits.ts',
         from: 'STARVED_AFTER_WAITS = 8',
         to: 'STARVED_AFTER_WAITS = Infinity'
       }
@@ -114,7 +122,11 @@ export const TABLE_MUTANTS: readonly Mutant[] = [
     detectedBy: INDEXES,
     description: 'a writer omits an entry of a dropped index that queries still trust',
     edits: [
-      { file: 'src/tables/writes.ts', from: 'raiseShards([address.shard]', to: 'raiseShards([]' }
+      {
+        file: 'src/layers/tables/writes.ts',
+        from: 'raiseShards([address.shard]',
+        to: 'raiseShards([]'
+      }
     ]
   }
 ]

@@ -1,7 +1,7 @@
 import type { Mutant } from './mutant.ts'
 
-const STATE = 'src/state/transactions.ts'
-const COORDINATOR = 'src/two-phase-commit/coordinator.ts'
+const STATE = 'src/core/state/transactions.ts'
+const COORDINATOR = 'src/core/two-phase-commit/coordinator.ts'
 
 export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   {
@@ -45,7 +45,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a strong read ignores intents',
     edits: [
       {
-        file: 'src/replication/leader-reads.ts',
+        file: 'src/core/replication/leader-reads.ts',
         from: 'const intent = state.transactions.intentOn(key)',
         to: 'const intent = undefined as ReturnType<typeof state.transactions.intentOn>'
       }
@@ -56,7 +56,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a transaction whose record is gone is treated as aborted',
     edits: [
       {
-        file: 'src/server/transaction-service.ts',
+        file: 'src/core/server/transaction-service.ts',
         from: "return result.type === 'gone' ? 'unknown' : (decisionOf(result) ?? 'unknown')",
         to: "return decisionOf(result) ?? 'unknown'"
       }
@@ -109,7 +109,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a snapshot read skips its validation round',
     edits: [
       {
-        file: 'src/operations/snapshot-read.ts',
+        file: 'src/client/operations/snapshot-read.ts',
         from: 'if (reads.size <= 1) done(',
         to: 'if (reads.size >= 0) done('
       }
@@ -117,11 +117,11 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M20b',
-    detectedBy: 'test/unit/operations/snapshot-read.test.ts',
+    detectedBy: 'test/unit/client/operations/snapshot-read.test.ts',
     description: 'a key created and deleted between two reads counts as unchanged',
     edits: [
       {
-        file: 'src/operations/snapshot-read.ts',
+        file: 'src/client/operations/snapshot-read.ts',
         from: 'record === undefined && absentSince > applied',
         to: 'record === undefined && absentSince < 0 && applied < 0'
       }
@@ -132,7 +132,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'revisions are counted per key and restart after a delete',
     edits: [
       {
-        file: 'src/state/keys.ts',
+        file: 'src/core/state/keys.ts',
         from: `  { number, time, flagsCounters }: CommandContext
 ): WriteEffect {
 `,
@@ -203,7 +203,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a session read at a follower ignores intents',
     edits: [
       {
-        file: 'src/replication/follower-reads.ts',
+        file: 'src/core/replication/follower-reads.ts',
         from: 'if (state.transactions.intentOn(key) !== undefined) {',
         to: 'if (replica.isLeader && state.transactions.intentOn(key) !== undefined) {'
       }
@@ -215,7 +215,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'the staleness of an eventual read ignores the age of an intent',
     edits: [
       {
-        file: 'src/replication/follower-reads.ts',
+        file: 'src/core/replication/follower-reads.ts',
         from: 'this.#intentAgeMs(replica, key)',
         to: 'Math.min(0, this.#intentAgeMs(replica, key))'
       }
@@ -237,7 +237,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'writes ignore read locks',
     edits: [
       {
-        file: 'src/state/intents.ts',
+        file: 'src/core/state/intents.ts',
         from: 'for (const reader of lock.readers ?? []) return reader',
         to: ''
       }
@@ -245,11 +245,11 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M109',
-    detectedBy: 'test/unit/two-phase-commit/resolver.test.ts',
+    detectedBy: 'test/unit/core/two-phase-commit/resolver.test.ts',
     description: 'a status query shares the result of a query that was sent earlier',
     edits: [
       {
-        file: 'src/two-phase-commit/resolver.ts',
+        file: 'src/core/two-phase-commit/resolver.ts',
         from: 'else query.next.push(onOutcome)',
         to: 'else query.current.push(onOutcome)'
       }
@@ -271,7 +271,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a read that finds the record pending takes the new value',
     edits: [
       {
-        file: 'src/replication/intent-waits.ts',
+        file: 'src/core/replication/intent-waits.ts',
         from: 'callbacks.answer(conflict.old)',
         to: "callbacks.answer(status === 'pending' ? intent.next : conflict.old)"
       }
@@ -282,7 +282,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a participant aborts its part without a decision from the anchor',
     edits: [
       {
-        file: 'src/two-phase-commit/resolver.ts',
+        file: 'src/core/two-phase-commit/resolver.ts',
         from: `      if (decision === undefined || ref.anchor === group) {
         done()
         return
@@ -298,7 +298,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M113',
-    detectedBy: 'test/unit/two-phase-commit/coordinator.test.ts',
+    detectedBy: 'test/unit/core/two-phase-commit/coordinator.test.ts',
     description: 'DECIDE is sent with the first vote, and forgets the other participants',
     edits: [
       {
@@ -310,7 +310,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M114',
-    detectedBy: 'test/unit/two-phase-commit/coordinator.test.ts',
+    detectedBy: 'test/unit/core/two-phase-commit/coordinator.test.ts',
     description: 'DECIDE leaves no record',
     edits: [
       {
@@ -322,7 +322,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M115',
-    detectedBy: 'test/unit/two-phase-commit/coordinator.property.test.ts',
+    detectedBy: 'test/unit/core/two-phase-commit/coordinator.property.test.ts',
     description: 'a refused DECIDE counts as an abort',
     edits: [
       {
@@ -336,11 +336,11 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M116',
-    detectedBy: 'test/unit/server/transaction-service.test.ts',
+    detectedBy: 'test/unit/core/server/transaction-service.test.ts',
     description: 'a late copy of a forgotten transaction is reported as pending',
     edits: [
       {
-        file: 'src/server/transaction-service.ts',
+        file: 'src/core/server/transaction-service.ts',
         from: 'state.transactions.mayHaveForgotten(id, at) ? outcome : ',
         to: ''
       }
@@ -351,7 +351,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     description: 'a read returns the old value while the RESOLVE of a commit is deferred',
     edits: [
       {
-        file: 'src/replication/intent-waits.ts',
+        file: 'src/core/replication/intent-waits.ts',
         from: "operation.committed ? 'committed' : 'aborted'",
         to: "'aborted'"
       }
@@ -359,11 +359,11 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'M118',
-    detectedBy: 'test/unit/operations/key-queues.test.ts',
+    detectedBy: 'test/unit/client/operations/key-queues.test.ts',
     description: 'a queued transaction reads a write that was sent before it began',
     edits: [
       {
-        file: 'src/operations/key-queues.ts',
+        file: 'src/client/operations/key-queues.ts',
         from: 'slot.ticket <= lastWrite.sentAfter ? lastWrite : undefined',
         to: 'lastWrite'
       }

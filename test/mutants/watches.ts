@@ -6,7 +6,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a change uses its revision as its position, even if it is committed later',
     edits: [
       {
-        file: 'src/state/keys.ts',
+        file: 'src/core/state/keys.ts',
         from: 'listener?.({ position, rowKey, record, revision: next.revision, expired: false })',
         to: `const { revision: own } = next
     listener?.({ position: own, rowKey, record, revision: own, expired: false })`
@@ -19,7 +19,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'the watch history continues across a snapshot and hides the gap',
     edits: [
       {
-        file: 'src/replication/watches.ts',
+        file: 'src/core/replication/watches.ts',
         from: `      tracked.state.listener = undefined
       this.onOpened(replica)
 `,
@@ -36,7 +36,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a watch from a compacted position is served from the remaining history',
     edits: [
       {
-        file: 'src/replication/watches.ts',
+        file: 'src/core/replication/watches.ts',
         from: 'if (after < history.compactedUpTo) {',
         to: 'if (after < 0) {'
       }
@@ -48,7 +48,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a watch that resumes within a transaction repeats its first changes',
     edits: [
       {
-        file: 'src/operations/watcher.ts',
+        file: 'src/client/operations/watcher.ts',
         from: 'if (position === feed.after + 1 && ordinal < feed.skip) continue',
         to: 'if (position === feed.after + 1 && ordinal < 0) continue'
       }
@@ -59,7 +59,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'the cursor of the first change of a reply covers the whole reply',
     edits: [
       {
-        file: 'src/operations/watcher.ts',
+        file: 'src/client/operations/watcher.ts',
         from: '? { position: next === undefined ? upTo : position }',
         to: '? { position: upTo }'
       }
@@ -71,11 +71,11 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a new watch shares position reads that were sent before it was requested',
     edits: [
       {
-        file: 'src/operations/watch-positions.ts',
+        file: 'src/client/operations/watch-positions.ts',
         from: 'running?.next ?? {',
         to: 'running ?? {'
       },
-      { file: 'src/operations/watch-positions.ts', from: 'running.next = round', to: '' }
+      { file: 'src/client/operations/watch-positions.ts', from: 'running.next = round', to: '' }
     ]
   },
   {
@@ -84,7 +84,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a poll that is answered in a later turn skips the changes that ended its wait',
     edits: [
       {
-        file: 'src/replication/watches.ts',
+        file: 'src/core/replication/watches.ts',
         from: 'this.#pages(request, skipTo)',
         to: 'this.#pages(request, request.positions.map((p) => this.#matchedUpTo.get(p.group)))'
       }
@@ -96,7 +96,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a long poll keeps its position until no other replica can resume from it',
     edits: [
       {
-        file: 'src/replication/watches.ts',
+        file: 'src/core/replication/watches.ts',
         from: 'if (requestedAt <= this.#refreshedAt) return true',
         to: ''
       }
@@ -108,7 +108,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a new watch starts before the writes of a committed transaction',
     edits: [
       {
-        file: 'src/replication/intent-waits.ts',
+        file: 'src/core/replication/intent-waits.ts',
         from: "if (status === 'committed') committed.push(part.ref)",
         to: ''
       }
@@ -120,7 +120,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     description: 'a saved history is restored although later changes are missing from it',
     edits: [
       {
-        file: 'src/replication/watch-history.ts',
+        file: 'src/core/replication/watch-history.ts',
         from: 'if (after >= start || upTo < start) return',
         to: 'if (after >= start) return'
       }

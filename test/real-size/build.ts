@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { UserError } from '../../cluster/arguments.ts'
 import type * as Client from '../../src/client/index.ts'
-import type * as Files from '../../src/files/index.ts'
-import type * as Tables from '../../src/tables/index.ts'
+import type * as Files from '../../src/layers/files/index.ts'
+import type * as Tables from '../../src/layers/tables/index.ts'
 
 /** The command and the libraries under test. */
 export interface Build {

@@ -1,7 +1,7 @@
 import { rmSync } from 'node:fs'
 import { freePorts } from '../../cluster/ports.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
-import type { ClusterStatus } from '../../src/protocol/inspection/api.ts'
+import type { ClusterStatus } from '../../src/base/protocol/inspection/api.ts'
 import { type Topology, TortureCluster } from '../torture/cluster.ts'
 import type { Endpoints } from '../torture/network.ts'
 import { Anomaly, anomaly } from './model.ts'

@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Random } from '../../src/platform/random.ts'
+import type { Random } from '../../src/base/platform/random.ts'
 import type { Build } from './build.ts'
 import type { States } from './model.ts'
 import { waitUntil } from './wait-until.ts'

@@ -1,6 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Sandbox } from '../../cluster/sandbox.ts'
-import { seededRandom } from '../../src/platform/random.ts'
+import { seededRandom } from '../../src/base/platform/random.ts'
 import { recount } from '../simulation/files/workload.ts'
 import { TortureCluster } from '../torture/cluster.ts'
 import { Backups } from './backups.ts'

@@ -1,15 +1,15 @@
 import { join } from 'node:path'
 import { ClassicLevel } from 'classic-level'
-import { equalBytes } from '../../src/protocol/bytes.ts'
-import { groupOfPartition } from '../../src/protocol/ids.ts'
-import { META_KEY } from '../../src/state/row-keys.ts'
+import { equalBytes } from '../../src/base/protocol/bytes.ts'
+import { groupOfPartition } from '../../src/base/protocol/ids.ts'
+import { META_KEY } from '../../src/core/state/row-keys.ts'
 import {
   decodePointer,
   pointerKey,
   prefixRange,
   statePrefix,
   subKeyOf
-} from '../../src/storage/store-keys.ts'
+} from '../../src/core/storage/store-keys.ts'
 import { Anomaly } from './model.ts'
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>

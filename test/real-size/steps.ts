@@ -1,4 +1,4 @@
-import type { Random } from '../../src/platform/random.ts'
+import type { Random } from '../../src/base/platform/random.ts'
 import { pick, shuffled } from '../torture/faults/fault.ts'
 import type { Backups } from './backups.ts'
 import type { Cluster } from './cluster.ts'

@@ -1,4 +1,4 @@
-import { errorCode } from '../../src/platform/errors.ts'
+import { errorCode } from '../../src/base/platform/errors.ts'
 import { ABSENT, Anomaly, describe } from './model.ts'
 import { waitUntil } from './wait-until.ts'
 import type { WorkloadContext } from './workloads/workload.ts'

@@ -96,7 +96,7 @@ export function formatDuration(ms: number): string {
   return `${Math.floor(seconds / 60)} min ${seconds % 60} s`
 }
 
-/** `test/unit/raft/log.test.ts` belongs to `unit`, and `test/tidy.test.ts` to `tidy`. */
+/** `test/unit/core/raft/log.test.ts` belongs to `unit`, and `test/tidy.test.ts` to `tidy`. */
 function suiteOf(path: string): string {
   return (path.split(sep)[1] ?? path).replace('.test.ts', '')
 }

@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util'
-import { loadHash } from '../../src/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { runLockSeed } from './harness/lock-seed.ts'
 
 await loadHash()

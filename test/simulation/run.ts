@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util'
-import { loadHash } from '../../src/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { reportFacts } from '../report/facts.ts'
 import { spreadLines, spreadOf } from '../report/spread.ts'
 import { ProbeCoverage } from './harness/probe-coverage.ts'

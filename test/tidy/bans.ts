@@ -11,7 +11,7 @@ const NONDETERMINISTIC = new Map([
   ['setImmediate', 'use Timers.soon of platform/clock.ts'],
   ['queueMicrotask', 'use Timers.soon of platform/clock.ts'],
   ['crypto', 'random bits come from platform/random.ts'],
-  ['process', 'settings come from src/server/limits.ts, signals are for src/cli'],
+  ['process', 'settings come from src/core/server/limits.ts, signals are for src/cli'],
   ['console', 'use the Logger of platform/logger.ts; src/cli may print'],
   ['fetch', 'go through the transport'],
   ['WebSocket', 'go through the transport'],
@@ -140,7 +140,7 @@ function forbiddenSyntax(node: Syntax, path: string): string | undefined {
 
 /** Under test runners, built-in objects may come from another realm and fail `instanceof`. */
 function isRealmDependent(node: Syntax, path: string): boolean {
-  if (!path.startsWith('src/') || path === 'src/platform/errors.ts') return false
+  if (!path.startsWith('src/') || path === 'src/base/platform/errors.ts') return false
   const type = node.operator === 'instanceof' ? identifier(node.right as Syntax) : undefined
   return /^(Aggregate|Range|Syntax|Type)?Error$/.test(type ?? '')
 }
@@ -168,7 +168,7 @@ function impureSyntax(node: Syntax, parent: Syntax, path: string): string | unde
     if (waits || promises) return 'async: pure code must be synchronous'
   }
   const member = memberName(node)
-  if (layerOf(path) === 'state' && member !== undefined && INEXACT.test(member.slice(5))) {
+  if (layerOf(path) === 'core/state' && member !== undefined && INEXACT.test(member.slice(5))) {
     if (member.startsWith('Math.')) return `${member}: not exact everywhere; use integers`
   }
   const method = methodName(node)

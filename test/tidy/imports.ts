@@ -3,11 +3,13 @@ import {
   COMPOSERS,
   DETERMINISTIC_FILES,
   ENTRIES,
-  LAYERS,
+  FOLDERS,
+  type Order,
   PACKAGE_IMPORTERS,
   PURE_FILES,
   PURE_LAYERS,
-  PURE_MODULES
+  PURE_MODULES,
+  SUBFOLDERS
 } from './layers.ts'
 import { layerOf, type Source } from './source.ts'
 
@@ -20,9 +22,17 @@ export function layerViolations(sources: readonly Source[]): string[] {
     if (from === undefined) return undefined
     if (to === undefined) return `${target} is not in a folder of src`
     if (from === to) return undefined
-    if (rowOf(to) === -1) return `${to} is not a known layer: add it to LAYERS`
-    if (rowOf(to) < rowOf(from)) return undefined
-    return `${from} may not import ${to}: see the layers in docs/architecture.md`
+    const [fromFolder = '', fromSubfolder] = from.split('/')
+    const [toFolder = '', toSubfolder] = to.split('/')
+    const order = SUBFOLDERS[toFolder] ?? []
+    if (rowOf(FOLDERS, toFolder) === -1 || rowOf(order, toSubfolder) === -1)
+      return `${to} is not a known layer: add it to test/tidy/layers.ts`
+    const isLower =
+      fromFolder === toFolder
+        ? rowOf(order, toSubfolder) < rowOf(order, fromSubfolder)
+        : rowOf(FOLDERS, toFolder) < rowOf(FOLDERS, fromFolder)
+    if (isLower) return undefined
+    return `${from} may not import ${to}: see the folders in docs/architecture.md`
   })
 }
 
@@ -49,7 +59,7 @@ export function pureViolations(sources: readonly Source[]): string[] {
     if (!isPure(source.path) || isPure(target)) return undefined
     const to = layerOf(target)
     // The adapters of `platform` are excluded by `adapterViolations`.
-    if (to === 'platform' || to === layerOf(source.path)) return undefined
+    if (to === 'base/platform' || to === layerOf(source.path)) return undefined
     return `pure code may not import ${to}: pass the dependency as an argument`
   })
 }
@@ -76,7 +86,7 @@ export function adapterViolations(
   const adapters = adaptersOf(sources, usesGlobals)
   const misplaced = [...adapters]
     .filter((path) => !matches(ADAPTER_PATHS, path) && !matches(COMPOSERS, path))
-    .map((path) => `${path} does I/O but is not an adapter: use an interface of src/platform`)
+    .map((path) => `${path} does I/O but is not an adapter: use an interface of src/base/platform`)
   const reached = eachImport(sources, (source, target) => {
     if (!adapters.has(target) || matches(COMPOSERS, target)) return undefined
     if (matches(COMPOSERS, source.path) || adapters.has(source.path)) return undefined
@@ -91,7 +101,7 @@ export function clientReachViolations(sources: readonly Source[]): string[] {
   return [...reachable(byPath, ['src/client/index.ts'])]
     .filter((path) => {
       const heavy = byPath.get(path)?.imports.some((i) => i.specifier === 'classic-level')
-      return heavy || layerOf(path) === 'storage'
+      return heavy || layerOf(path) === 'core/storage'
     })
     .map((path) => `${path} is loaded by the client, which must not reach storage`)
 }
@@ -101,7 +111,7 @@ export function deadFiles(sources: readonly Source[], tests: readonly Source[]):
   const byPath = new Map(sources.map((source) => [source.path, source]))
   const simulation = tests
     .flatMap((test) => test.imports.map((i) => i.target ?? ''))
-    .filter((path) => layerOf(path) === 'simulation')
+    .filter((path) => layerOf(path) === 'testing/simulation')
   const alive = reachable(byPath, [...ENTRIES, ...simulation])
   return sources
     .filter(({ path }) => !alive.has(path))
@@ -176,8 +186,9 @@ function reachable(byPath: ReadonlyMap<string, Source>, from: readonly string[])
   return seen
 }
 
-function rowOf(layer: string): number {
-  return LAYERS.findIndex((row) => row.includes(layer))
+/** A folder's own files have no name, and come after all rows. */
+function rowOf(order: Order, name: string | undefined): number {
+  return name === undefined ? order.length : order.findIndex((row) => row.includes(name))
 }
 
 export function isPure(path: string): boolean {

@@ -1,48 +1,59 @@
-/**
- * A folder of src may import the folders of earlier rows. docs/architecture.md has the same list.
- */
-export const LAYERS: readonly (readonly string[])[] = [
-  ['platform'],
-  ['protocol'],
-  ['raft', 'tls', 'transport'],
-  ['state'],
-  ['routing', 'storage'],
-  ['operations', 'replication', 'two-phase-commit'],
-  ['auth'],
-  ['redis'],
-  ['client', 'placement'],
-  ['inspection'],
-  ['files'],
-  ['aedes', 'http', 'tables'],
-  ['backup', 's3'],
-  ['server'],
-  ['cli', 'node', 'simulation'],
-  ['testing'],
-  ['console']
+/** Each entry may import the entries of earlier rows. */
+export type Order = readonly (readonly string[])[]
+
+/** The folders of src. docs/architecture.md has the same list. */
+export const FOLDERS: Order = [
+  ['base'],
+  ['client'],
+  ['core', 'layers'],
+  ['interfaces'],
+  ['node'],
+  ['cli', 'testing']
 ]
 
-/** These folders are synchronous and import only each other and the interfaces of `platform`. */
-export const PURE_LAYERS: ReadonlySet<string> = new Set(['protocol', 'raft', 'state'])
+/** The order within a folder. The folder's own files may import all of its subfolders. */
+export const SUBFOLDERS: Readonly<Record<string, Order>> = {
+  base: [['platform'], ['protocol'], ['transport']],
+  client: [['routing'], ['operations'], ['auth', 'redis']],
+  core: [
+    ['auth', 'raft'],
+    ['state'],
+    ['storage'],
+    ['replication', 'two-phase-commit'],
+    ['placement'],
+    ['server']
+  ],
+  layers: [['aedes', 'files', 'tables'], ['backup']],
+  interfaces: [['inspection', 'redis'], ['backend'], ['http'], ['s3'], ['console']],
+  testing: [['simulation']]
+}
+
+/** These layers are synchronous and import only each other and the interfaces of `platform`. */
+export const PURE_LAYERS: ReadonlySet<string> = new Set([
+  'base/protocol',
+  'core/raft',
+  'core/state'
+])
 
 /** Pure files in other folders. */
 export const PURE_FILES: ReadonlySet<string> = new Set([
-  'src/placement/balancing.ts',
-  'src/placement/hash-ring.ts',
-  'src/placement/planner.ts',
-  'src/routing/request-router.ts',
-  'src/two-phase-commit/coordinator.ts'
+  'src/core/placement/balancing.ts',
+  'src/core/placement/hash-ring.ts',
+  'src/core/placement/planner.ts',
+  'src/client/routing/request-router.ts',
+  'src/core/two-phase-commit/coordinator.ts'
 ])
 
 /** The files that the package exports or runs as a process. */
 export const ENTRIES: readonly string[] = [
   'src/client/index.ts',
-  'src/files/index.ts',
-  'src/aedes/index.ts',
+  'src/layers/files/index.ts',
+  'src/layers/aedes/index.ts',
   'src/node/index.ts',
-  'src/tables/index.ts',
+  'src/layers/tables/index.ts',
   'src/testing/index.ts',
   'src/cli/main.ts',
-  'src/console/main.tsx',
+  'src/interfaces/console/main.tsx',
   'src/cli/run-bundle.ts',
   'src/cli/keys/lock-watchdog.ts',
   'src/cli/node/dev-member.ts'
@@ -53,44 +64,43 @@ export const ENTRIES: readonly string[] = [
  * Only COMPOSERS and other adapters import one, so that all other code runs in the simulator.
  */
 export const ADAPTER_PATHS: readonly RegExp[] = [
-  /^src\/console\//,
-  /^src\/(platform|storage|tls|http|s3|cli)\//,
-  /^src\/redis\/server\/(listener|socket-input)\.ts$/,
-  /^src\/transport\/(?!(transport|traffic|errors)\.ts$)/
+  /^src\/(base\/platform|core\/storage|interfaces\/(console|http|s3)|cli)\//,
+  /^src\/interfaces\/redis\/server\/(listener|socket-input)\.ts$/,
+  /^src\/base\/transport\/(?!(transport|traffic|errors)\.ts$)/
 ]
 
 /** The files that build a node or a client from adapters. */
 export const COMPOSERS: readonly RegExp[] = [
-  /^src\/server\/(start-node|start-(files|redis)|access\/open-access|data\/data-directory)\.ts$/,
-  /^src\/client\/connect\.ts$/,
+  /^src\/node\/(?!features\.ts$)/,
+  /^src\/(client\/connect|interfaces\/backend\/client)\.ts$/,
   /^src\/testing\/simulate\.ts$/,
   /^src\/cli\//
 ]
 
 /** The files that may import each package. No file of src may import an unlisted package. */
 export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: RegExp])[] = [
-  [/^crc-32\/crc32c\.js$/, /^src\/(storage|s3)\//],
-  [/^@rgrove\/parse-xml$/, /^src\/s3\/xml\.ts$/],
-  [/^mrmime$/, /^src\/files\/arguments\.ts$/],
-  [/^classic-level$/, /^src\/storage\/level\/(database|pages)\.ts$/],
-  [/^snappyjs$/, /^src\/storage\//],
+  [/^crc-32\/crc32c\.js$/, /^src\/(core\/storage|interfaces\/s3)\//],
+  [/^@rgrove\/parse-xml$/, /^src\/interfaces\/s3\/xml\.ts$/],
+  [/^mrmime$/, /^src\/layers\/files\/arguments\.ts$/],
+  [/^classic-level$/, /^src\/core\/storage\/level\/(database|pages)\.ts$/],
+  [/^snappyjs$/, /^src\/core\/storage\//],
   [
     /^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/,
-    /^src\/(transport\/|server\/start-node\.ts$|client\/connect\.ts$)/
+    /^src\/(base\/transport\/|client\/connect\.ts$)/
   ],
-  [/^fastify$/, /^src\/(http\/|server\/start-node\.ts$)/],
-  [/^typebox\/schema$/, /^src\/http\/json-body\.ts$/],
-  [/^prom-client$/, /^src\/http\/metrics\.ts$/],
-  [/^pino$/, /^src\/(platform\/|server\/start-node\.ts$|cli\/)/],
-  [/^@noble\/hashes\/legacy\.js$/, /^src\/redis\/scripting\/sha1\.ts$/],
-  [/^@noble\/hashes\/sha2\.js$/, /^src\/protocol\/ranges\//],
-  [/^preact(\/hooks)?$/, /^src\/console\//],
-  [/^qlobber$/, /^src\/aedes\//],
+  [/^fastify$/, /^src\/interfaces\/http\//],
+  [/^typebox\/schema$/, /^src\/interfaces\/http\/json-body\.ts$/],
+  [/^prom-client$/, /^src\/interfaces\/http\/metrics\.ts$/],
+  [/^pino$/, /^src\/(base\/platform|cli)\//],
+  [/^@noble\/hashes\/legacy\.js$/, /^src\/interfaces\/redis\/scripting\/sha1\.ts$/],
+  [/^@noble\/hashes\/sha2\.js$/, /^src\/base\/protocol\/range-check\.ts$/],
+  [/^preact(\/hooks)?$/, /^src\/interfaces\/console\//],
+  [/^qlobber$/, /^src\/layers\/aedes\//],
   [/^commander$/, /^src\/cli\//],
   [/^csv-parse(\/sync)?$/, /^src\/cli\/transfer\//],
-  [/^msgpackr(\/pack)?$/, /^src\/(protocol|transport|client)\//],
-  [/^xxhash-wasm$/, /^src\/protocol\/partitioning\.ts$/],
-  [/^tinyqueue$/, /^src\/simulation\//]
+  [/^msgpackr(\/pack)?$/, /^src\/(base\/(protocol|transport)|client)\//],
+  [/^xxhash-wasm$/, /^src\/base\/protocol\/partitioning\.ts$/],
+  [/^tinyqueue$/, /^src\/testing\/simulation\//]
 ]
 
 /** Modules without I/O: importing one does not make a file an adapter. */
@@ -109,13 +119,13 @@ export const PURE_MODULES: ReadonlySet<string> = new Set([
 ])
 
 /** Pure files that may use `await`, because WebAssembly is compiled asynchronously at startup. */
-export const ASYNC_LOADERS: ReadonlySet<string> = new Set(['src/protocol/partitioning.ts'])
+export const ASYNC_LOADERS: ReadonlySet<string> = new Set(['src/base/protocol/partitioning.ts'])
 
 /** These files use only deterministic functions of Node.js modules, so they are not adapters. */
 export const DETERMINISTIC_FILES: ReadonlySet<string> = new Set([
-  'src/aedes/api.ts',
-  'src/aedes/emitter.ts',
-  'src/aedes/persistence.ts',
-  'src/auth/cryptography.ts',
-  'src/files/chunks.ts'
+  'src/layers/aedes/api.ts',
+  'src/layers/aedes/emitter.ts',
+  'src/layers/aedes/persistence.ts',
+  'src/client/auth/cryptography.ts',
+  'src/layers/files/chunks.ts'
 ])

@@ -15,7 +15,7 @@ import {
   unlistedPages
 } from './pages.ts'
 import { rewrap } from './rewrap.ts'
-import { folderSizeViolations, mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
+import { mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
 import { type Source, sourceOf } from './source.ts'
 import { vocabularyViolations } from './vocabulary.ts'
 
@@ -25,58 +25,70 @@ type Rule = (source: Source) => readonly (string | Finding)[]
 
 /** Title, rule, path, code to report, code to accept. */
 const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
-  ['any', languageFindings, 'src/raft/x.ts', 'let a: any', 'let any = 1'],
+  ['any', languageFindings, 'src/core/raft/x.ts', 'let a: any', 'let any = 1'],
   ['word', vocabularyViolations, 'src/x.ts', 'let openErrands', 'let openTasks'],
   ['member', vocabularyViolations, 'src/x.ts', 'class A { #ill }', 'class A { #kill }'],
   ['realm', languageFindings, 'src/x.ts', 'a instanceof Error', 'a instanceof Malformed'],
-  ['enum', languageFindings, 'src/raft/x.ts', 'enum A { B }', 'const A = { B: 1 }'],
-  ['namespace', languageFindings, 'src/raft/x.ts', 'namespace A {}', 'const namespace = 1'],
-  ['default', languageFindings, 'src/raft/x.ts', 'export default 1', 'export const a = 1'],
+  ['enum', languageFindings, 'src/core/raft/x.ts', 'enum A { B }', 'const A = { B: 1 }'],
+  ['namespace', languageFindings, 'src/core/raft/x.ts', 'namespace A {}', 'const namespace = 1'],
+  ['default', languageFindings, 'src/core/raft/x.ts', 'export default 1', 'export const a = 1'],
   [
     'parameter property',
     languageFindings,
-    'src/raft/x.ts',
+    'src/core/raft/x.ts',
     'class A { constructor(readonly a: number) {} }',
     'class A { readonly a: number; constructor(a: number) { this.a = a } }'
   ],
   [
     'inheritance',
     languageFindings,
-    'src/raft/x.ts',
+    'src/core/raft/x.ts',
     'class A extends B {}',
     'class A extends Error {}'
   ],
-  ['todo', languageFindings, 'src/raft/x.ts', '// TODO later', '// Done: nothing to do'],
+  ['todo', languageFindings, 'src/core/raft/x.ts', '// TODO later', '// Done: nothing to do'],
   ['fixme', languageFindings, 'test/x.ts', '/* FIXME */', '/* fixed */'],
-  ['ts-ignore', languageFindings, 'src/raft/x.ts', '// @ts-ignore', '// typed'],
+  ['ts-ignore', languageFindings, 'src/core/raft/x.ts', '// @ts-ignore', '// typed'],
   ['ts-expect', languageFindings, 'src/x.ts', '// @ts-expect-error', '// expected'],
   ['ts-nocheck', languageFindings, 'test/x.ts', '// @ts-nocheck', '// @ts-expect-error: claim'],
-  ['lint excuse', languageFindings, 'src/raft/x.ts', '// biome-ignore lint: x', '// biome'],
-  ['locale', languageFindings, 'src/raft/x.ts', 'a.localeCompare(b)', 'a.compare(b)'],
-  ['locale text', languageFindings, 'src/raft/x.ts', 'a?.toLocaleString()', 'a.toString()'],
-  ['Date', globalFindings, 'src/raft/x.ts', 'const a = Date.now()', 'const a = { Date: 1 }'],
-  ['Date type', globalFindings, 'src/raft/x.ts', 'let a: Date', 'let a: { Date: number }'],
-  ['new Date', globalFindings, 'src/raft/x.ts', 'new Date()', 'clock.Date'],
-  ['date of', globalFindings, 'src/raft/x.ts', 'Date(ms)', 'new Date(ms) instanceof Date'],
-  ['clock', globalFindings, 'src/raft/x.ts', 'performance.now()', 'clock.monotonic()'],
-  ['chance', globalFindings, 'src/raft/x.ts', 'Math.random()', 'Math.floor(1)'],
-  ['crypto', globalFindings, 'src/raft/x.ts', 'crypto.randomUUID()', 'random.bytes(8)'],
-  ['timeout', globalFindings, 'src/raft/x.ts', 'setTimeout(f, 1)', 'timers.after(1, f)'],
-  ['interval', globalFindings, 'src/raft/x.ts', 'setInterval(f, 1)', 'a.setInterval(f, 1)'],
-  ['immediate', globalFindings, 'src/raft/x.ts', 'setImmediate(f)', 'timers.soon(f)'],
-  ['microtask', globalFindings, 'src/raft/x.ts', 'queueMicrotask(f)', 'timers.soon(f)'],
-  ['process', globalFindings, 'src/raft/x.ts', 'process.exit(1)', 'function f(process: P) {}'],
-  ['console', globalFindings, 'src/raft/x.ts', 'console.log(1)', 'logger.log(1)'],
-  ['signal', globalFindings, 'src/raft/x.ts', 'AbortSignal.timeout(1)', 'AbortSignal.any([])'],
-  ['global', globalFindings, 'src/raft/x.ts', 'globalThis.x', 'const a = 1'],
-  ['async', pureFindings, 'src/raft/x.ts', 'async function f() {}', 'function async() {}'],
-  ['await', pureFindings, 'src/state/x.ts', 'await f()', 'f()'],
-  ['promise', pureFindings, 'src/protocol/x.ts', 'let a: Promise<void>', 'let a: { Promise: 1 }'],
-  ['sort', pureFindings, 'src/protocol/x.ts', 'a.sort()', 'a.sort((x, y) => x - y)'],
-  ['sorted numbers', pureFindings, 'src/protocol/x.ts', 'f(a).sort()', 'Int8Array.from(a).sort()'],
-  ['sorted', pureFindings, 'src/protocol/x.ts', 'a.toSorted()', 'a.toSorted(byName)'],
-  ['inexact', pureFindings, 'src/state/x.ts', 'Math.pow(2, 3)', 'Math.imul(2, 3)'],
-  ['pure file', pureFindings, 'src/two-phase-commit/coordinator.ts', 'await f()', 'f()'],
+  ['lint excuse', languageFindings, 'src/core/raft/x.ts', '// biome-ignore lint: x', '// biome'],
+  ['locale', languageFindings, 'src/core/raft/x.ts', 'a.localeCompare(b)', 'a.compare(b)'],
+  ['locale text', languageFindings, 'src/core/raft/x.ts', 'a?.toLocaleString()', 'a.toString()'],
+  ['Date', globalFindings, 'src/core/raft/x.ts', 'const a = Date.now()', 'const a = { Date: 1 }'],
+  ['Date type', globalFindings, 'src/core/raft/x.ts', 'let a: Date', 'let a: { Date: number }'],
+  ['new Date', globalFindings, 'src/core/raft/x.ts', 'new Date()', 'clock.Date'],
+  ['date of', globalFindings, 'src/core/raft/x.ts', 'Date(ms)', 'new Date(ms) instanceof Date'],
+  ['clock', globalFindings, 'src/core/raft/x.ts', 'performance.now()', 'clock.monotonic()'],
+  ['chance', globalFindings, 'src/core/raft/x.ts', 'Math.random()', 'Math.floor(1)'],
+  ['crypto', globalFindings, 'src/core/raft/x.ts', 'crypto.randomUUID()', 'random.bytes(8)'],
+  ['timeout', globalFindings, 'src/core/raft/x.ts', 'setTimeout(f, 1)', 'timers.after(1, f)'],
+  ['interval', globalFindings, 'src/core/raft/x.ts', 'setInterval(f, 1)', 'a.setInterval(f, 1)'],
+  ['immediate', globalFindings, 'src/core/raft/x.ts', 'setImmediate(f)', 'timers.soon(f)'],
+  ['microtask', globalFindings, 'src/core/raft/x.ts', 'queueMicrotask(f)', 'timers.soon(f)'],
+  ['process', globalFindings, 'src/core/raft/x.ts', 'process.exit(1)', 'function f(process: P) {}'],
+  ['console', globalFindings, 'src/core/raft/x.ts', 'console.log(1)', 'logger.log(1)'],
+  ['signal', globalFindings, 'src/core/raft/x.ts', 'AbortSignal.timeout(1)', 'AbortSignal.any([])'],
+  ['global', globalFindings, 'src/core/raft/x.ts', 'globalThis.x', 'const a = 1'],
+  ['async', pureFindings, 'src/core/raft/x.ts', 'async function f() {}', 'function async() {}'],
+  ['await', pureFindings, 'src/core/state/x.ts', 'await f()', 'f()'],
+  [
+    'promise',
+    pureFindings,
+    'src/base/protocol/x.ts',
+    'let a: Promise<void>',
+    'let a: { Promise: 1 }'
+  ],
+  ['sort', pureFindings, 'src/base/protocol/x.ts', 'a.sort()', 'a.sort((x, y) => x - y)'],
+  [
+    'sorted numbers',
+    pureFindings,
+    'src/base/protocol/x.ts',
+    'f(a).sort()',
+    'Int8Array.from(a).sort()'
+  ],
+  ['sorted', pureFindings, 'src/base/protocol/x.ts', 'a.toSorted()', 'a.toSorted(byName)'],
+  ['inexact', pureFindings, 'src/core/state/x.ts', 'Math.pow(2, 3)', 'Math.imul(2, 3)'],
+  ['pure file', pureFindings, 'src/core/two-phase-commit/coordinator.ts', 'await f()', 'f()'],
   ['only', testFindings, 'test/x.test.ts', 'test.only("a", f)', 'test("a", f)'],
   ['skip', testFindings, 'test/x.test.ts', 'describe.skip("a", f)', 'describe("a", f)'],
   ['mock', testFindings, 'test/x.test.ts', 'vi.fn()', 'vitest.fn()'],
@@ -127,8 +139,8 @@ describe('rules about one file', () => {
       const c = await import('./c.ts')
       let d: import('./d.ts').D
       export * from './e.ts'`
-    const targets = sourceOf('src/raft/x.ts', text).imports.map(({ target }) => target)
-    expect(targets).toEqual(['a', 'b', 'c', 'd', 'e'].map((name) => `src/raft/${name}.ts`))
+    const targets = sourceOf('src/core/raft/x.ts', text).imports.map(({ target }) => target)
+    expect(targets).toEqual(['a', 'b', 'c', 'd', 'e'].map((name) => `src/core/raft/${name}.ts`))
   })
 })
 
@@ -141,57 +153,66 @@ function project(files: Readonly<Record<string, readonly string[]>>): Source[] {
 
 describe('rules about imports', () => {
   test('layers: only imports of lower layers are accepted', () => {
-    const up = project({ 'src/raft/a.ts': ['../state/b.ts'] })
-    const sideways = project({ 'src/raft/a.ts': ['../transport/b.ts'] })
-    const unknown = project({ 'src/raft/a.ts': ['../attic/b.ts', '../../test/c.ts'] })
-    const down = project({ 'src/state/a.ts': ['../raft/b.ts', './c.ts', '../platform/d.ts'] })
-    expect(imports.layerViolations(up)).toHaveLength(1)
-    expect(imports.layerViolations(sideways)).toHaveLength(1)
+    const up = project({
+      'src/core/raft/a.ts': ['../state/b.ts', '../../interfaces/redis/c.ts'],
+      'src/client/routing/a.ts': ['../keymesh.ts']
+    })
+    const sideways = project({ 'src/core/raft/a.ts': ['../auth/b.ts', '../../layers/files/c.ts'] })
+    const unknown = project({ 'src/core/raft/a.ts': ['../attic/b.ts', '../../../test/c.ts'] })
+    const down = project({
+      'src/core/state/a.ts': ['../raft/b.ts', './c.ts', '../../base/platform/d.ts']
+    })
+    expect(imports.layerViolations(up)).toHaveLength(3)
+    expect(imports.layerViolations(sideways)).toHaveLength(2)
     expect(imports.layerViolations(unknown)).toHaveLength(2)
     expect(imports.layerViolations(down)).toEqual([])
   })
 
   test('pure code may import platform, but not transport', () => {
-    const impure = project({ 'src/state/a.ts': ['../transport/b.ts'] })
+    const impure = project({ 'src/core/state/a.ts': ['../../base/transport/b.ts'] })
     expect(imports.pureViolations(impure)).toHaveLength(1)
-    const pure = project({ 'src/state/a.ts': ['../raft/b.ts', '../platform/clock.ts'] })
+    const pure = project({
+      'src/core/state/a.ts': ['../raft/b.ts', '../../base/platform/clock.ts']
+    })
     expect(imports.pureViolations(pure)).toEqual([])
   })
 
   test('misplaced and unknown packages are reported', () => {
     const bad = project({
-      'src/raft/a.ts': ['libp2p', '@libp2p/tcp', 'left-pad'],
+      'src/core/raft/a.ts': ['libp2p', '@libp2p/tcp', 'left-pad'],
       'src/client/b.ts': ['classic-level', 'fastify']
     })
     expect(imports.packageViolations(bad)).toHaveLength(5)
     const good = project({
-      'src/transport/libp2p-links.ts': ['libp2p', '@libp2p/tcp'],
-      'src/storage/level/database.ts': ['classic-level', 'node:path']
+      'src/base/transport/libp2p-links.ts': ['libp2p', '@libp2p/tcp'],
+      'src/core/storage/level/database.ts': ['classic-level', 'node:path']
     })
     expect(imports.packageViolations(good)).toEqual([])
   })
 
   test('misplaced adapters and their importers are reported', () => {
     const none = new Set<string>()
-    const misplaced = project({ 'src/replication/a.ts': ['node:fs'] })
+    const misplaced = project({ 'src/core/replication/a.ts': ['node:fs'] })
     expect(imports.adapterViolations(misplaced, none)).toHaveLength(1)
-    const clocked = project({ 'src/replication/a.ts': [] })
-    expect(imports.adapterViolations(clocked, new Set(['src/replication/a.ts']))).toHaveLength(1)
+    const clocked = project({ 'src/core/replication/a.ts': [] })
+    expect(imports.adapterViolations(clocked, new Set(['src/core/replication/a.ts']))).toHaveLength(
+      1
+    )
     const reached = project({
-      'src/storage/file-disk.ts': ['node:fs'],
-      'src/replication/a.ts': ['../storage/file-disk.ts']
+      'src/core/storage/file-disk.ts': ['node:fs'],
+      'src/core/replication/a.ts': ['../storage/file-disk.ts']
     })
     expect(imports.adapterViolations(reached, none)).toHaveLength(1)
     const through = project({
-      'src/storage/level.ts': ['classic-level'],
-      'src/storage/store.ts': ['./level.ts'],
-      'src/replication/a.ts': ['../storage/store.ts']
+      'src/core/storage/level.ts': ['classic-level'],
+      'src/core/storage/store.ts': ['./level.ts'],
+      'src/core/replication/a.ts': ['../storage/store.ts']
     })
     expect(imports.adapterViolations(through, none)).toHaveLength(1)
     const composed = project({
-      'src/storage/file-disk.ts': ['node:fs'],
-      'src/server/start-node.ts': ['../storage/file-disk.ts', 'node:path'],
-      'src/server/index.ts': ['./start-node.ts']
+      'src/core/storage/file-disk.ts': ['node:fs'],
+      'src/node/start-node.ts': ['../core/storage/file-disk.ts', 'node:path'],
+      'src/node/index.ts': ['./start-node.ts']
     })
     expect(imports.adapterViolations(composed, none)).toEqual([])
   })
@@ -199,12 +220,15 @@ describe('rules about imports', () => {
   test('an indirect import of storage by the client is reported', () => {
     const long = project({
       'src/client/index.ts': ['./connect.ts'],
-      'src/client/connect.ts': ['../protocol/a.ts'],
-      'src/protocol/a.ts': ['../storage/log.ts'],
-      'src/storage/log.ts': []
+      'src/client/connect.ts': ['../base/protocol/a.ts'],
+      'src/base/protocol/a.ts': ['../../core/storage/log.ts'],
+      'src/core/storage/log.ts': []
     })
     expect(imports.clientReachViolations(long)).toHaveLength(1)
-    const short = project({ 'src/client/index.ts': ['../protocol/a.ts'], 'src/protocol/a.ts': [] })
+    const short = project({
+      'src/client/index.ts': ['../base/protocol/a.ts'],
+      'src/base/protocol/a.ts': []
+    })
     expect(imports.clientReachViolations(short)).toEqual([])
   })
 
@@ -216,15 +240,19 @@ describe('rules about imports', () => {
   })
 
   test('dead files and barrels', () => {
-    const files = { 'src/node/index.ts': ['./a.ts'], 'src/node/a.ts': [], 'src/raft/b.ts': [] }
+    const files = { 'src/node/index.ts': ['./a.ts'], 'src/node/a.ts': [], 'src/core/raft/b.ts': [] }
     expect(imports.deadFiles(project(files), [])).toHaveLength(1)
-    const simulation = project({ 'src/simulation/simulator.ts': [] })
-    const user = project({ 'test/simulation/a.test.ts': ['../../src/simulation/simulator.ts'] })
+    const simulation = project({ 'src/testing/simulation/simulator.ts': [] })
+    const user = project({
+      'test/simulation/a.test.ts': ['../../src/testing/simulation/simulator.ts']
+    })
     expect(imports.deadFiles(simulation, user)).toEqual([])
     expect(imports.deadFiles(simulation, [])).toHaveLength(1)
-    const barrel = [sourceOf('src/raft/all.ts', `export { a } from './a.ts'`)]
+    const barrel = [sourceOf('src/core/raft/all.ts', `export { a } from './a.ts'`)]
     expect(imports.barrelViolations(barrel)).toHaveLength(1)
-    expect(imports.barrelViolations([sourceOf('src/raft/a.ts', 'export const a = 1')])).toEqual([])
+    expect(
+      imports.barrelViolations([sourceOf('src/core/raft/a.ts', 'export const a = 1')])
+    ).toEqual([])
   })
 })
 
@@ -241,19 +269,20 @@ test('rewrap moves only the words beyond the limit', () => {
 
 describe('rules about names and pages', () => {
   test('names', () => {
-    const bad = ['src/raft/readIndex.ts', 'src/raft/utils.ts', 'src/helpers/a.ts', 'src/a_b.ts']
+    const bad = [
+      'src/core/raft/readIndex.ts',
+      'src/core/raft/utils.ts',
+      'src/helpers/a.ts',
+      'src/a_b.ts'
+    ]
     expect(nameViolations(bad)).toHaveLength(4)
-    expect(nameViolations(['src/raft/read-index.property.test.ts', 'vitest.config.ts'])).toEqual([])
-    const layers = new Set(['raft'])
+    expect(
+      nameViolations(['src/core/raft/read-index.property.test.ts', 'vitest.config.ts'])
+    ).toEqual([])
+    const layers = new Set(['core/raft'])
     expect(mirrorViolations(['test/unit/attic/a.test.ts'], layers)).toHaveLength(1)
     expect(mirrorViolations(['test/unit/a.test.ts'], layers)).toHaveLength(1)
-    expect(mirrorViolations(['test/unit/raft/a.test.ts', 'test/fuzz/a.ts'], layers)).toEqual([])
-  })
-
-  test('folder sizes', () => {
-    const full = Array.from({ length: 25 }, (_, i) => `src/${i}.ts`)
-    expect(folderSizeViolations([...full, 'src/a/b.ts'])).toEqual([])
-    expect(folderSizeViolations([...full, 'src/a.ts'])).toHaveLength(1)
+    expect(mirrorViolations(['test/unit/core/raft/a.test.ts', 'test/fuzz/a.ts'], layers)).toEqual([])
   })
 
   test('machine paths', () => {

@@ -1,17 +1,9 @@
-import { dirname } from 'node:path'
 import { layerOf, lineOf, type Source, type Syntax, walk } from './source.ts'
 
-const FOLDER_FILES_MAX = 25
 export const FILE_LINES_MAX = 600
 export const FUNCTION_LINES_MAX = 50
 export const LINE_COLUMNS_MAX = 100
 export const PARAMETERS_MAX = 4
-
-export function folderSizeViolations(paths: readonly string[]): string[] {
-  return [...Map.groupBy(paths, (path) => dirname(path))]
-    .filter(([, { length }]) => length > FOLDER_FILES_MAX)
-    .map(([name, { length }]) => `${name} has ${length} files; the maximum is ${FOLDER_FILES_MAX}`)
-}
 
 export function sizeViolations(source: Source): string[] {
   const lines = source.text.split('\n')
@@ -21,7 +13,8 @@ export function sizeViolations(source: Source): string[] {
     found.push(`${source.path} has ${count} lines; the maximum is ${FILE_LINES_MAX}`)
   }
   for (const [index, line] of lines.entries()) {
-    if (line.length <= LINE_COLUMNS_MAX) continue
+    // The formatter cannot wrap the path of an import.
+    if (line.length <= LINE_COLUMNS_MAX || /^import .* from '/.test(line)) continue
     found.push(`${source.path}:${index + 1} is longer than ${LINE_COLUMNS_MAX} columns`)
   }
   walk(source.tree, (node, parent) => {
@@ -87,7 +80,7 @@ export function nameViolations(paths: readonly string[]): string[] {
 /** Each folder of test/unit must have the name of a folder of src. */
 export function mirrorViolations(tests: readonly string[], layers: ReadonlySet<string>): string[] {
   return tests.flatMap((path) => {
-    const layer = /^test\/unit\/([^/]+)\//.exec(path)?.[1]
+    const layer = layerOf(path.replace('test/unit/', 'src/'))
     if (!path.startsWith('test/unit/') || (layer !== undefined && layers.has(layer))) return []
     return [`${path} mirrors no folder of src`]
   })

@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parse } from '@babel/parser'
+import { SUBFOLDERS } from './layers.ts'
 
 /** The fields of a syntax tree node that the rules use. */
 export interface Syntax {
@@ -69,9 +70,14 @@ export function lineOf(node: Syntax): number {
   return node.loc?.start.line ?? 0
 }
 
-/** Returns `raft` for `src/raft/log.ts`. */
+/**
+ * Returns `core/raft` for `src/core/raft/log.ts`. Returns only the folder for its own files, and
+ * where its subfolders have no order.
+ */
 export function layerOf(path: string): string | undefined {
-  return /^src\/([^/]+)\//.exec(path)?.[1]
+  const [, folder, subfolder] = /^src\/([^/]+)\/(?:([^/]+)\/)?/.exec(path) ?? []
+  if (folder === undefined) return undefined
+  return subfolder !== undefined && folder in SUBFOLDERS ? `${folder}/${subfolder}` : folder
 }
 
 function childrenOf(node: Syntax): Syntax[] {

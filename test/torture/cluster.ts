@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
 import { type ExitStatus, NodeProcess } from '../../cluster/nodes.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
-import type { ClusterStatus } from '../../src/protocol/inspection/api.ts'
+import type { ClusterStatus } from '../../src/base/protocol/inspection/api.ts'
 import type { Endpoints, Network } from './network.ts'
 
 export interface Topology {

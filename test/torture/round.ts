@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Random } from '../../src/platform/random.ts'
+import type { Random } from '../../src/base/platform/random.ts'
 import { checkFollowerReads } from '../simulation/checkers/register/follower-reads.ts'
 import { byKey, checkLinearizable } from '../simulation/checkers/register/linearizable.ts'
 import type { Caller } from './callers.ts'

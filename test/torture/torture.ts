@@ -1,6 +1,6 @@
 import { UserError } from '../../cluster/arguments.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
-import { type Random, seededRandom } from '../../src/platform/random.ts'
+import { type Random, seededRandom } from '../../src/base/platform/random.ts'
 import type { Topology, TortureCluster } from './cluster.ts'
 import type { Fault } from './faults/fault.ts'
 import { isIsolated } from './isolation.ts'

@@ -1,11 +1,11 @@
-import { fetchClientReport, fetchFullMap } from '../../auth/administration.ts'
-import type { TokenlessClient } from '../../protocol/access/client-report.ts'
-import { policyOf } from '../../protocol/access/policy.ts'
-import type { NodeId } from '../../protocol/ids.ts'
+import { formatRoundedDuration } from '../../base/platform/units.ts'
+import type { TokenlessClient } from '../../base/protocol/access/client-report.ts'
+import { policyOf } from '../../base/protocol/access/policy.ts'
+import type { NodeId } from '../../base/protocol/ids.ts'
+import { fetchClientReport, fetchFullMap } from '../../client/auth/administration.ts'
 import { withRouter } from '../connection.ts'
 import type { CommandResult, Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
-import { formatRoundedDuration } from '../units.ts'
 import { applyChange, doneWith, hostAndPort, membersOf } from './changes.ts'
 
 interface NodeStatus {

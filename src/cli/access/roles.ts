@@ -1,8 +1,12 @@
-import { jsonBytes } from '../../http/json-bytes.ts'
-import { KEY_PERMISSIONS, type KeyPermission, type Role } from '../../protocol/access/policy.ts'
-import { utf8 } from '../../protocol/bytes.ts'
-import { KEY_BYTES_MAX } from '../../protocol/limits.ts'
-import { InvalidOptions } from '../../server/options.ts'
+import {
+  KEY_PERMISSIONS,
+  type KeyPermission,
+  type Role
+} from '../../base/protocol/access/policy.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
+import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
+import { InvalidOptions } from '../../node/options.ts'
 import { printMessage } from '../output.ts'
 import type { CommandResult, Invocation } from '../result.ts'
 import { formatBytes, formatTable } from '../table.ts'

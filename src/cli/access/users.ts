@@ -1,15 +1,15 @@
 import { randomBytes } from 'node:crypto'
-import { publicKeyOf, sha256 } from '../../auth/cryptography.ts'
-import { formatToken } from '../../auth/token.ts'
 import {
   isExpired,
   type Policy,
   SECRET_BYTES,
   type StoredToken,
   type User
-} from '../../protocol/access/policy.ts'
-import type { PolicyChange } from '../../protocol/access/policy-change.ts'
-import { InvalidOptions } from '../../server/options.ts'
+} from '../../base/protocol/access/policy.ts'
+import type { PolicyChange } from '../../base/protocol/access/policy-change.ts'
+import { publicKeyOf, sha256 } from '../../client/auth/cryptography.ts'
+import { formatToken } from '../../client/auth/token.ts'
+import { InvalidOptions } from '../../node/options.ts'
 import { printMessage } from '../output.ts'
 import type { CommandResult, Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'

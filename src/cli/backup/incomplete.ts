@@ -1,4 +1,4 @@
-import { type Code, errorOf, failure, KeyMeshError } from '../../protocol/errors.ts'
+import { type Code, errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 
 /**
  * Builds the error for an unfinished restore or import. The outcome is unknown, as some keys may be

@@ -1,22 +1,22 @@
-import type { BackupHeader } from '../../backup/file-format.ts'
-import type { IndexedBackup } from '../../backup/indexed-backup.ts'
+import { startsWith, utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { checkPrefix } from '../../client/claim-prefix.ts'
+import type { BackupHeader } from '../../layers/backup/file-format.ts'
+import type { IndexedBackup } from '../../layers/backup/indexed-backup.ts'
 import {
   defaultPrefixOf,
   describeScope,
   keyPrefixOf,
   SCOPE_KINDS,
   type Scope
-} from '../../backup/scope.ts'
-import { quoteKey, type Selection, selectionOf } from '../../backup/selection.ts'
-import { FILES_LAYER, type Layer, TABLES_LAYER } from '../../backup/stores/layers.ts'
-import type { LocatedStore } from '../../backup/stores/locate.ts'
-import { checkPrefix } from '../../client/claim-prefix.ts'
-import { checkFolder, checkNewPath, checkPath } from '../../files/arguments.ts'
-import { startsWith, utf8, utf8Text } from '../../protocol/bytes.ts'
-import { errorOf, failure } from '../../protocol/errors.ts'
-import { InvalidOptions } from '../../server/options.ts'
-import { descriptorKey } from '../../tables/catalogue.ts'
-import { checkName } from '../../tables/definition.ts'
+} from '../../layers/backup/scope.ts'
+import { quoteKey, type Selection, selectionOf } from '../../layers/backup/selection.ts'
+import { FILES_LAYER, type Layer, TABLES_LAYER } from '../../layers/backup/stores/layers.ts'
+import type { LocatedStore } from '../../layers/backup/stores/locate.ts'
+import { checkFolder, checkNewPath, checkPath } from '../../layers/files/arguments.ts'
+import { descriptorKey } from '../../layers/tables/catalogue.ts'
+import { checkName } from '../../layers/tables/definition.ts'
+import { InvalidOptions } from '../../node/options.ts'
 import type { SettingValues } from '../settings.ts'
 import { readPrefix } from './target.ts'
 

@@ -1,10 +1,10 @@
-import type { BackupSummary } from '../../backup/create.ts'
-import { describeScope } from '../../backup/scope.ts'
-import { quoteKey } from '../../backup/selection.ts'
-import { jsonBytes } from '../../http/json-bytes.ts'
+import { formatRoundedSize } from '../../base/platform/units.ts'
+import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
+import type { BackupSummary } from '../../layers/backup/create.ts'
+import { describeScope } from '../../layers/backup/scope.ts'
+import { quoteKey } from '../../layers/backup/selection.ts'
 import { formatCount } from '../progress.ts'
 import { escapeControls } from '../table.ts'
-import { formatRoundedSize } from '../units.ts'
 
 export interface FileReport extends BackupSummary {
   readonly name: string

@@ -1,22 +1,22 @@
 import { existsSync, realpathSync } from 'node:fs'
 import { dirname, relative } from 'node:path'
-import { exportUsers } from '../../auth/administration.ts'
-import { type BackupOptions, createBackup } from '../../backup/create.ts'
-import { hasUsers } from '../../backup/file-reader.ts'
+import { equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import type { ClusterId } from '../../base/protocol/ids.ts'
+import { exportUsers } from '../../client/auth/administration.ts'
+import { type BackupOptions, createBackup } from '../../layers/backup/create.ts'
+import { hasUsers } from '../../layers/backup/file-reader.ts'
 import {
   defaultPrefixOf,
   describeScope,
   isSameScope,
   keyPrefixOf,
   type Scope
-} from '../../backup/scope.ts'
-import { quoteKey } from '../../backup/selection.ts'
-import { type Cluster, describeStore, storeAround } from '../../backup/stores/locate.ts'
-import { equalBytes, utf8, utf8Text } from '../../protocol/bytes.ts'
-import { errorOf, failure } from '../../protocol/errors.ts'
-import type { ClusterId } from '../../protocol/ids.ts'
-import { InvalidOptions } from '../../server/options.ts'
-import { descriptorKey } from '../../tables/catalogue.ts'
+} from '../../layers/backup/scope.ts'
+import { quoteKey } from '../../layers/backup/selection.ts'
+import { type Cluster, describeStore, storeAround } from '../../layers/backup/stores/locate.ts'
+import { descriptorKey } from '../../layers/tables/catalogue.ts'
+import { InvalidOptions } from '../../node/options.ts'
 import { clientOn, withRouter } from '../connection.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'

@@ -1,4 +1,4 @@
-import { BackupReader, InvalidBackup } from '../../backup/file-reader.ts'
+import { BackupReader, InvalidBackup } from '../../layers/backup/file-reader.ts'
 import { printFailure } from '../output.ts'
 import { type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type StreamedResult } from '../result.ts'

@@ -1,12 +1,12 @@
-import { toPromise } from '../../client/promises.ts'
+import type { ClusterMap, NodeRecord } from '../../base/protocol/cluster-map.ts'
+import type { OperatorChange } from '../../base/protocol/cluster-operation.ts'
+import { errorOf } from '../../base/protocol/errors.ts'
 import {
   fetchPlacementStatus,
   type PlacementStatusOutcome
-} from '../../operations/cluster-admin.ts'
-import { type ClusterPlan, computePlan } from '../../placement/preview.ts'
-import type { ClusterMap, NodeRecord } from '../../protocol/cluster-map.ts'
-import type { OperatorChange } from '../../protocol/cluster-operation.ts'
-import { errorOf } from '../../protocol/errors.ts'
+} from '../../client/operations/cluster-admin.ts'
+import { toPromise } from '../../client/promises.ts'
+import { type ClusterPlan, computePlan } from '../../core/placement/preview.ts'
 import { withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'

@@ -1,10 +1,10 @@
-import type { ClusterSettings, ClusterView, SettingName } from '../../protocol/cluster-map.ts'
-import { InvalidOptions } from '../../server/options.ts'
-import { SETTING_BOUNDS } from '../../state/cluster.ts'
+import { formatDuration, formatSize, parseDuration, parseSize } from '../../base/platform/units.ts'
+import type { ClusterSettings, ClusterView, SettingName } from '../../base/protocol/cluster-map.ts'
+import { SETTING_BOUNDS } from '../../core/state/cluster.ts'
+import { InvalidOptions } from '../../node/options.ts'
 import { permittedView, withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
-import { formatDuration, formatSize, parseDuration, parseSize } from '../units.ts'
 import { applyChange } from './change.ts'
 
 interface ValueFormat {

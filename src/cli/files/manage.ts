@@ -1,6 +1,6 @@
 import { basename } from 'node:path/posix'
-import type { Files, FolderEntry } from '../../files/api.ts'
-import { utf8 } from '../../protocol/bytes.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import type { Files, FolderEntry } from '../../layers/files/api.ts'
 import { doneWith } from '../access/changes.ts'
 import { writeStdout } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'

@@ -1,6 +1,6 @@
-import type { Files } from '../../files/api.ts'
-import { openFiles } from '../../files/files.ts'
-import { errorOf, failure } from '../../protocol/errors.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import type { Files } from '../../layers/files/api.ts'
+import { openFiles } from '../../layers/files/files.ts'
 import { withClient } from '../connection.ts'
 import type { Invocation } from '../result.ts'
 

@@ -2,7 +2,7 @@ import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_pr
 import { closeSync, constants, openSync, readdirSync, readFileSync } from 'node:fs'
 import process from 'node:process'
 import { setTimeout as pause } from 'node:timers/promises'
-import { errorCode } from '../../platform/errors.ts'
+import { errorCode } from '../../base/platform/errors.ts'
 import { ignoresHangUp } from '../hang-up.ts'
 
 const POLL_MS = 50

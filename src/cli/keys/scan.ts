@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { Consistency, Entry, KeyEntry, KeyMesh, ScanOptions } from '../../client/api.ts'
-import { jsonBytes } from '../../http/json-bytes.ts'
+import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import { withClient } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
 import type { Invocation, StreamedResult } from '../result.ts'

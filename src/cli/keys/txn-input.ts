@@ -1,11 +1,14 @@
-import { checkSize } from '../../http/json-bytes.ts'
-import { decodeBase64url } from '../../http/url-keys.ts'
-import type { TransactionRequest, TransactionStep } from '../../operations/transaction-steps.ts'
-import { utf8 } from '../../protocol/bytes.ts'
-import { TTL_MS_MAX } from '../../protocol/limits.ts'
-import type { Check } from '../../protocol/transaction.ts'
-import { InvalidOptions } from '../../server/options.ts'
-import { parseDuration } from '../units.ts'
+import { parseDuration } from '../../base/platform/units.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
+import type { Check } from '../../base/protocol/transaction.ts'
+import type {
+  TransactionRequest,
+  TransactionStep
+} from '../../client/operations/transaction-steps.ts'
+import { checkSize } from '../../interfaces/http/json-bytes.ts'
+import { decodeBase64url } from '../../interfaces/http/url-keys.ts'
+import { InvalidOptions } from '../../node/options.ts'
 
 // Parses the text format of `keymesh txn`, in which a line is a condition, an operation or `else`.
 

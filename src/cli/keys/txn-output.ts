@@ -1,13 +1,13 @@
 import { Buffer } from 'node:buffer'
-import { jsonOutcome, type TransactionState } from '../../http/transaction-json.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { type Check, formatTransactionId } from '../../base/protocol/transaction.ts'
 import type {
   StepResult,
   TransactionOutcome,
   TransactionRequest,
   TransactionStep
-} from '../../operations/transaction-steps.ts'
-import { errorOf, failure } from '../../protocol/errors.ts'
-import { type Check, formatTransactionId } from '../../protocol/transaction.ts'
+} from '../../client/operations/transaction-steps.ts'
+import { jsonOutcome, type TransactionState } from '../../interfaces/http/transaction-json.ts'
 import { type CommandResult, EXIT } from '../result.ts'
 import { type Column, formatCell, formatTable } from '../table.ts'
 

@@ -1,21 +1,24 @@
-import { BadRequest } from '../../http/bad-request.ts'
+import type { Cancel } from '../../base/platform/clock.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import { errorOf, type Failure, failure, UnknownOutcomeError } from '../../base/protocol/errors.ts'
+import {
+  formatTransactionId,
+  parseTransactionId,
+  type TransactionRef
+} from '../../base/protocol/transaction.ts'
+import { createCallContext } from '../../client/operations/call-context.ts'
+import type {
+  TransactionOutcome,
+  TransactionRequest
+} from '../../client/operations/transaction-steps.ts'
+import { BadRequest } from '../../interfaces/http/bad-request.ts'
 import {
   checkTransaction,
   readTransaction,
   stateOf,
   TRANSACTION_BODY_BYTES_MAX
-} from '../../http/transaction-json.ts'
-import { createCallContext } from '../../operations/call-context.ts'
-import type { TransactionOutcome, TransactionRequest } from '../../operations/transaction-steps.ts'
-import type { Cancel } from '../../platform/clock.ts'
-import { utf8 } from '../../protocol/bytes.ts'
-import { errorOf, type Failure, failure, UnknownOutcomeError } from '../../protocol/errors.ts'
-import {
-  formatTransactionId,
-  parseTransactionId,
-  type TransactionRef
-} from '../../protocol/transaction.ts'
-import { InvalidOptions } from '../../server/options.ts'
+} from '../../interfaces/http/transaction-json.ts'
+import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { readInputFile, readStdin } from '../input.ts'
 import type { CommandResult, Invocation } from '../result.ts'
@@ -76,7 +79,7 @@ async function run(
   { connection, signal }: Invocation,
   request: TransactionRequest
 ): Promise<TransactionOutcome & { ok: true }> {
-  const { runTransaction } = await import('../../operations/transaction.ts')
+  const { runTransaction } = await import('../../client/operations/transaction.ts')
   const { timeoutMs } = connection
   return await withRouter(connection, signal, async (router) => {
     const outcome = await awaitOutcome<TransactionOutcome>(signal, (done) =>

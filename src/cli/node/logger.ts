@@ -1,6 +1,6 @@
 import { isatty } from 'node:tty'
 import { pino } from 'pino'
-import type { Logger, LogLevel } from '../../platform/logger.ts'
+import type { Logger, LogLevel } from '../../base/platform/logger.ts'
 import { formatLogEntry } from '../log-format.ts'
 import { type LogSink, sinkFor } from '../log-sink.ts'
 import { LOG_LEVELS } from './start-settings.ts'

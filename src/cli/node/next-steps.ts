@@ -1,7 +1,7 @@
 import process from 'node:process'
-import type { NodeOptions } from '../../server/options.ts'
-import type { RunningNode } from '../../server/start-node.ts'
-import { withoutPeerId } from '../../transport/transport.ts'
+import { withoutPeerId } from '../../base/transport/transport.ts'
+import type { NodeOptions } from '../../node/options.ts'
+import type { RunningNode } from '../../node/start-node.ts'
 
 const SEEDS_SHOWN = 3
 

@@ -1,5 +1,5 @@
-import { NODE_DEFAULTS } from '../../server/limits.ts'
-import { checkOptions, type NodeOptions } from '../../server/options.ts'
+import { NODE_DEFAULTS } from '../../core/server/limits.ts'
+import { checkOptions, type NodeOptions } from '../../node/options.ts'
 import { isMissingFile, type SettingValues, type Sources } from '../settings.ts'
 import { parseProcessCount, processNumbers, WORKER_VARIABLE } from './processes/layout.ts'
 import { processSettings, startSettings } from './start-settings.ts'
@@ -24,7 +24,7 @@ export async function startCommand(values: SettingValues, sources: Sources): Pro
   const common = { ...settings, readNode: () => node ?? readNode() }
   const { start } = await import('./start.ts')
   if (processNumbers(data, count).length === 1) {
-    const { startNode } = await import('../../server/start-node.ts')
+    const { startNode } = await import('../../node/start-node.ts')
     return start({ ...common, open: (options) => startNode(options) })
   }
   const { Supervisor } = await import('./processes/supervisor.ts')

@@ -1,6 +1,6 @@
-import type { LogLevel } from '../../platform/logger.ts'
-import { NODE_DEFAULTS } from '../../server/limits.ts'
-import type { NodeOptions } from '../../server/options.ts'
+import type { LogLevel } from '../../base/platform/logger.ts'
+import { NODE_DEFAULTS } from '../../core/server/limits.ts'
+import type { NodeOptions } from '../../node/options.ts'
 import {
   choice,
   count,

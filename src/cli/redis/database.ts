@@ -1,23 +1,23 @@
+import { formatRoundedSize } from '../../base/platform/units.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { PAGES_SINCE, upgradeRequiredMessage } from '../../base/protocol/formats.ts'
+import { partitionOfGroup } from '../../base/protocol/ids.ts'
 import { toPromise } from '../../client/promises.ts'
-import { errorOf, failure } from '../../protocol/errors.ts'
-import { PAGES_SINCE, upgradeRequiredMessage } from '../../protocol/formats.ts'
-import { partitionOfGroup } from '../../protocol/ids.ts'
-import { type DatabaseSize, decodeSize, encodeQuery } from '../../redis/evaluation/messages.ts'
-import { DATABASES, KeyLayout, OVERSIZED_ADVICE } from '../../redis/key-layout.ts'
-import { decodeAnswer, type Fallible } from '../../redis/remote-call.ts'
+import { DATABASES, KeyLayout, OVERSIZED_ADVICE } from '../../client/redis/key-layout.ts'
+import { type DatabaseSize, decodeSize, encodeQuery } from '../../client/redis/messages.ts'
+import { decodeAnswer, type Fallible } from '../../client/redis/remote-call.ts'
 import {
   readSettings,
   type SettingsOutcome,
   updateSettings,
   withPlacement
-} from '../../redis/settings.ts'
-import type { RequestRouter } from '../../routing/request-router.ts'
-import { InvalidOptions } from '../../server/options.ts'
+} from '../../client/redis/settings.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
+import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage } from '../output.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
 import { type Column, formatTable } from '../table.ts'
-import { formatRoundedSize } from '../units.ts'
 
 interface DatabaseRow {
   readonly database: number

@@ -1,6 +1,6 @@
 import { unescape as percentDecode } from 'node:querystring'
-import { DATABASES } from '../../redis/key-layout.ts'
-import { InvalidOptions } from '../../server/options.ts'
+import { DATABASES } from '../../client/redis/key-layout.ts'
+import { InvalidOptions } from '../../node/options.ts'
 
 const PORT_DEFAULT = 6379
 

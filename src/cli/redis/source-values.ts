@@ -1,6 +1,6 @@
-import { type ByteString, ReplyError } from '../../redis/engine/reply.ts'
-import { formatId, ID_MAX, parseId } from '../../redis/engine/values/stream-id.ts'
-import { pairsOf } from '../../redis/pairs.ts'
+import { pairsOf } from '../../client/redis/pairs.ts'
+import { type ByteString, ReplyError } from '../../client/redis/reply.ts'
+import { formatId, ID_MAX, parseId } from '../../interfaces/redis/engine/values/stream-id.ts'
 import type { SourceConnection, SourceReply } from './source-connection.ts'
 
 // Values are read in pages with ordinary commands. DUMP would need fewer commands, but it blocks

@@ -1,8 +1,8 @@
-import { errorOf } from '../../protocol/errors.ts'
-import { type Argv, type Reply, ReplyError } from '../../redis/engine/reply.ts'
-import type { RedisKey } from '../../redis/key-layout.ts'
-import type { Fallible, RemoteRedis } from '../../redis/remote-call.ts'
-import { failureOf } from '../../redis/value-reader.ts'
+import { errorOf } from '../../base/protocol/errors.ts'
+import type { RedisKey } from '../../client/redis/key-layout.ts'
+import type { Fallible, RemoteRedis } from '../../client/redis/remote-call.ts'
+import { type Argv, type Reply, ReplyError } from '../../client/redis/reply.ts'
+import { failureOf } from '../../client/redis/value-reader.ts'
 import type { Write } from './source-values.ts'
 
 const BATCH_COMMANDS_MAX = 512

@@ -1,6 +1,6 @@
 import { Buffer, isUtf8 } from 'node:buffer'
-import { checkTables } from '../../tables/check/check-tables.ts'
-import { isRepairable, type Problem } from '../../tables/check/problem.ts'
+import { checkTables } from '../../layers/tables/check/check-tables.ts'
+import { isRepairable, type Problem } from '../../layers/tables/check/problem.ts'
 import { withClient } from '../connection.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'

@@ -1,5 +1,5 @@
-import { ROW_CODEC } from '../../tables/row.ts'
-import { StoredTable } from '../../tables/stored-table.ts'
+import { ROW_CODEC } from '../../layers/tables/row.ts'
+import { StoredTable } from '../../layers/tables/stored-table.ts'
 import type { Invocation, StreamedResult } from '../result.ts'
 import { jsonList, lines, printItems } from '../streamed-output.ts'
 import { rowJson } from './row-json.ts'

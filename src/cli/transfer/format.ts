@@ -1,4 +1,4 @@
-import { utf8Text } from '../../protocol/bytes.ts'
+import { utf8Text } from '../../base/protocol/bytes.ts'
 import { type Fields, type Row, refuse } from './record.ts'
 
 // Input is split into lines as Latin-1, one character per byte. Each line is then decoded as UTF-8,

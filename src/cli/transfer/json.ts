@@ -1,5 +1,5 @@
-import { errorMessage } from '../../platform/errors.ts'
-import { findJsonError } from '../../protocol/json-syntax.ts'
+import { errorMessage } from '../../base/platform/errors.ts'
+import { findJsonError } from '../../base/protocol/json-syntax.ts'
 import {
   decode,
   type Format,

@@ -1,8 +1,8 @@
-import { CONTENT_ENCODING_PATTERN } from '../../protocol/attributes.ts'
-import { utf8, utf8Text } from '../../protocol/bytes.ts'
-import { KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX } from '../../protocol/limits.ts'
-import type { ScanEntry } from '../../protocol/scan.ts'
-import { parseDuration } from '../units.ts'
+import { parseDuration } from '../../base/platform/units.ts'
+import { CONTENT_ENCODING_PATTERN } from '../../base/protocol/attributes.ts'
+import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX } from '../../base/protocol/limits.ts'
+import type { ScanEntry } from '../../base/protocol/scan.ts'
 
 // The fields of a key in the files of `export` and `import`: JSON properties or CSV columns.
 

@@ -1,24 +1,29 @@
-import { type BackupHeader, writeBackupFile } from '../../backup/file-format.ts'
-import type { ByteSource } from '../../backup/file-reader.ts'
-import { IndexedBackup, type Put, prefixOfMarker } from '../../backup/indexed-backup.ts'
-import { batched } from '../../backup/merge.ts'
-import { quoteKey } from '../../backup/selection.ts'
-import { FILES_LAYER, type Layer, layerOf, TABLES_LAYER } from '../../backup/stores/layers.ts'
+import { errorCode } from '../../base/platform/errors.ts'
+import { recordSize } from '../../base/protocol/backup/records.ts'
+import { compareBytes, equalBytes, startsWith, utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { MARKER } from '../../client/claim-prefix.ts'
+import { type BackupHeader, writeBackupFile } from '../../layers/backup/file-format.ts'
+import type { ByteSource } from '../../layers/backup/file-reader.ts'
+import { IndexedBackup, type Put, prefixOfMarker } from '../../layers/backup/indexed-backup.ts'
+import { batched } from '../../layers/backup/merge.ts'
+import { quoteKey } from '../../layers/backup/selection.ts'
+import {
+  FILES_LAYER,
+  type Layer,
+  layerOf,
+  TABLES_LAYER
+} from '../../layers/backup/stores/layers.ts'
 import {
   type Cluster,
   checkTarget,
   describeStore,
   type LocatedStore,
   StoreFinder
-} from '../../backup/stores/locate.ts'
-import { refusal } from '../../backup/stores/store-restore.ts'
-import { ownerTest, StoreSet } from '../../backup/stores/store-set.ts'
-import { MARKER } from '../../client/claim-prefix.ts'
-import { CHUNKS, FILES } from '../../files/layout.ts'
-import { errorCode } from '../../platform/errors.ts'
-import { recordSize } from '../../protocol/backup/records.ts'
-import { compareBytes, equalBytes, startsWith, utf8, utf8Text } from '../../protocol/bytes.ts'
-import { errorOf, failure } from '../../protocol/errors.ts'
+} from '../../layers/backup/stores/locate.ts'
+import { refusal } from '../../layers/backup/stores/store-restore.ts'
+import { ownerTest, StoreSet } from '../../layers/backup/stores/store-set.ts'
+import { CHUNKS, FILES } from '../../layers/files/layout.ts'
 import type { InputFiles } from '../backup/input-files.ts'
 import { NO_PREFIX } from '../input.ts'
 import { printMessage } from '../output.ts'

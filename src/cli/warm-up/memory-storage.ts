@@ -1,5 +1,5 @@
-import type { Disk, DiskSpace } from '../../platform/disk.ts'
-import type { StateStore } from '../../platform/state-store.ts'
+import type { Disk, DiskSpace } from '../../base/platform/disk.ts'
+import type { StateStore } from '../../base/platform/state-store.ts'
 
 type Row = readonly [key: Uint8Array, value: Uint8Array]
 

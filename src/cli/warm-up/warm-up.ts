@@ -1,7 +1,7 @@
 import process from 'node:process'
 import { setTimeout as pause } from 'node:timers/promises'
-import { errorMessage } from '../../platform/errors.ts'
-import type { Logger } from '../../platform/logger.ts'
+import { errorMessage } from '../../base/platform/errors.ts'
+import type { Logger } from '../../base/platform/logger.ts'
 import { ScratchCluster } from './scratch-cluster.ts'
 import { ScratchLoad } from './scratch-load.ts'
 

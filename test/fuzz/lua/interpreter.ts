@@ -1,5 +1,5 @@
-import { toNumber } from '../../../src/redis/lua/numbers.ts'
-import * as operators from '../../../src/redis/lua/operators.ts'
+import { toNumber } from '../../../src/interfaces/redis/lua/numbers.ts'
+import * as operators from '../../../src/interfaces/redis/lua/operators.ts'
 import {
   type Assignable,
   type Binary,
@@ -11,7 +11,7 @@ import {
   isMultiple,
   type Statement,
   type Variable
-} from '../../../src/redis/lua/syntax.ts'
+} from '../../../src/interfaces/redis/lua/syntax.ts'
 import {
   all,
   isTruthy,
@@ -19,7 +19,7 @@ import {
   raise,
   Table,
   type Value
-} from '../../../src/redis/lua/values.ts'
+} from '../../../src/interfaces/redis/lua/values.ts'
 
 // A plain interpreter to compare the compiler with. It looks up variables by name, so it also
 // checks how the parser resolves them.

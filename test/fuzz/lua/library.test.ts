@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { test } from 'vitest'
-import { ReplyError } from '../../../src/redis/engine/reply.ts'
+import { ReplyError } from '../../../src/client/redis/reply.ts'
 import { scaled } from '../../scale.ts'
-import { scriptRunner } from '../../unit/redis/scripting/script-runner.ts'
+import { scriptRunner } from '../../unit/interfaces/redis/scripting/script-runner.ts'
 import { fuzz } from '../fuzz.ts'
 
 const LIST_FUNCTIONS = `

@@ -1,4 +1,4 @@
-import { type Random, seededRandom } from '../../../src/platform/random.ts'
+import { type Random, seededRandom } from '../../../src/base/platform/random.ts'
 
 // Generates Lua programs that terminate and return a trace of the values that they computed. They
 // avoid what Lua leaves unspecified: the order of `pairs`, the length of a table with holes, and

@@ -1,9 +1,9 @@
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { changePolicy } from '../../../src/auth/administration.ts'
-import { formatToken } from '../../../src/auth/token.ts'
-import { startNode } from '../../../src/server/start-node.ts'
-import { tokenOf, USERS } from '../../unit/auth/users.ts'
+import { changePolicy } from '../../../src/client/auth/administration.ts'
+import { formatToken } from '../../../src/client/auth/token.ts'
+import { startNode } from '../../../src/node/start-node.ts'
+import { tokenOf, USERS } from '../../unit/core/auth/users.ts'
 import { runCommand } from '../command.ts'
 import { NodeSandbox } from '../harness.ts'
 

@@ -1,7 +1,7 @@
 import { existsSync, readFileSync, renameSync } from 'node:fs'
 import process from 'node:process'
 import type * as MainModule from '../../../src/cli/main.ts'
-import type * as RaftModule from '../../../src/raft/raft.ts'
+import type * as RaftModule from '../../../src/core/raft/raft.ts'
 import { isAtStep, type KillOrder } from './move-steps.ts'
 
 // Runs the built `keymesh` command. While the file KILL_ORDER exists, the first leader that reaches
@@ -9,7 +9,7 @@ import { isAtStep, type KillOrder } from './move-steps.ts'
 // them from outside.
 
 const dist = (path: string): string => new URL(`../../../dist/${path}`, import.meta.url).href
-const { Raft } = (await import(dist('raft/raft.js'))) as typeof RaftModule
+const { Raft } = (await import(dist('core/raft/raft.js'))) as typeof RaftModule
 const { main } = (await import(dist('cli/main.js'))) as typeof MainModule
 
 const file = process.env.KILL_ORDER ?? ''

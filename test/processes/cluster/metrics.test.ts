@@ -5,7 +5,7 @@ import {
   parseMetrics,
   type Scrape,
   total
-} from '../../unit/http/metrics-parser.ts'
+} from '../../unit/interfaces/http/metrics-parser.ts'
 import { get, NodeSandbox, put, ThreeNodeCluster } from '../harness.ts'
 import { longTest } from '../long-test.ts'
 

@@ -1,5 +1,5 @@
-import type { Raft } from '../../../src/raft/raft.ts'
-import type { Entry, Ready } from '../../../src/raft/types.ts'
+import type { Raft } from '../../../src/core/raft/raft.ts'
+import type { Entry, Ready } from '../../../src/core/raft/types.ts'
 
 type Leader = Pick<Raft, 'configuration' | 'snapshotMetadataAt'>
 type Change = 'learner' | 'joint' | 'final'

@@ -1,6 +1,6 @@
 import process from 'node:process'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { parseMetrics, total } from '../../unit/http/metrics-parser.ts'
+import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
 import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
 
 // A slow request can be traced through the logs from the receiving node to the leader.

@@ -5,8 +5,8 @@ import { gzipSync } from 'node:zlib'
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
+import type { KeyListing } from '../../../src/base/protocol/inspection/api.ts'
 import { connect, msgpack } from '../../../src/client/index.ts'
-import type { KeyListing } from '../../../src/protocol/inspection/api.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import {
   button,

@@ -3,8 +3,8 @@ import { readFileSync } from 'node:fs'
 import { createServer, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { basename } from 'node:path'
-import type { LiveTopics } from '../../../src/protocol/inspection/api.ts'
-import { sampleCluster } from '../../unit/console/sample-cluster.ts'
+import type { LiveTopics } from '../../../src/base/protocol/inspection/api.ts'
+import { sampleCluster } from '../../unit/interfaces/console/sample-cluster.ts'
 
 // A stand-in for a node. It reports states that real nodes cannot hold still, or only at high cost.
 

@@ -1,10 +1,10 @@
 import { readdirSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
 import { expect, onTestFinished, test } from 'vitest'
-import { type Backend, STARTING_BACKEND } from '../../../src/http/backend.ts'
-import { startHttpServer } from '../../../src/http/server.ts'
-import { silentLogger } from '../../../src/platform/logger.ts'
-import type { ClusterMap } from '../../../src/protocol/cluster-map.ts'
+import { silentLogger } from '../../../src/base/platform/logger.ts'
+import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import { type Backend, STARTING_BACKEND } from '../../../src/interfaces/backend/backend.ts'
+import { startHttpServer } from '../../../src/interfaces/http/server.ts'
 
 // These tests need the built files, but no browser.
 

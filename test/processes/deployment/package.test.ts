@@ -36,10 +36,10 @@ longTest('publint and attw report no problems', async () => {
   )
   expect(found.map(([name, file]) => [name, file?.replace('/node_modules/keymesh/', '')])).toEqual([
     ['.', 'dist/client/index.d.ts'],
-    ['./files', 'dist/files/index.d.ts'],
-    ['./aedes', 'dist/aedes/index.d.ts'],
+    ['./files', 'dist/layers/files/index.d.ts'],
+    ['./aedes', 'dist/layers/aedes/index.d.ts'],
     ['./node', 'dist/node/index.d.ts'],
-    ['./tables', 'dist/tables/index.d.ts'],
+    ['./tables', 'dist/layers/tables/index.d.ts'],
     ['./testing', 'dist/testing/index.d.ts'],
     ['./package.json', 'package.json']
   ])

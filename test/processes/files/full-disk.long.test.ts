@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
-import { openFiles } from '../../../src/files/files.ts'
+import { openFiles } from '../../../src/layers/files/files.ts'
 import { contentOf, recount } from '../../simulation/files/workload.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { SmallDisk } from '../node/small-disk.ts'

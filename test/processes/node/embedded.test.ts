@@ -2,8 +2,8 @@ import { once } from 'node:events'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import type { Logger } from '../../../src/base/platform/logger.ts'
 import type * as NodeModule from '../../../src/node/index.ts'
-import type { Logger } from '../../../src/platform/logger.ts'
 import { get, NodeSandbox } from '../harness.ts'
 
 const { createNode } = (await import(

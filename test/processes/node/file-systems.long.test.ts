@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ExitStatus, NodeProcess } from '../../../cluster/nodes.ts'
-import { parseMetrics, total } from '../../unit/http/metrics-parser.ts'
+import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import { SmallDisk } from './small-disk.ts'
 

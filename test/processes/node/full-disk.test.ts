@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
 import { afterAll, expect, test } from 'vitest'
-import { parseMetrics, total } from '../../unit/http/metrics-parser.ts'
+import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
 import { NodeSandbox, READY_MS_MAX, type TextResponse } from '../harness.ts'
 import { longTest } from '../long-test.ts'
 import { SmallDisk } from './small-disk.ts'

@@ -3,8 +3,8 @@ import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { afterAll, expect, test } from 'vitest'
-import { openFiles } from '../../../src/storage/files.ts'
-import { openLog } from '../../../src/storage/log.ts'
+import { openFiles } from '../../../src/core/storage/files.ts'
+import { openLog } from '../../../src/core/storage/log/log.ts'
 
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-log-kill-'))
 afterAll(() => fs.rmSync(directory, { recursive: true }))

@@ -1,6 +1,6 @@
 /** Appends to the log in the given directory and prints each durable index until it is killed. */
-import { openFiles } from '../../../src/storage/files.ts'
-import { openLog } from '../../../src/storage/log.ts'
+import { openFiles } from '../../../src/core/storage/files.ts'
+import { openLog } from '../../../src/core/storage/log/log.ts'
 
 const log = openLog(openFiles(process.argv[2] ?? ''), { segmentBytes: 64 * 1024 })
 const [found] = log.groups()

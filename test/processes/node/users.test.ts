@@ -3,16 +3,23 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { waitForLeaders } from '../../../cluster/nodes.ts'
-import { changePolicy } from '../../../src/auth/administration.ts'
-import { formatToken } from '../../../src/auth/token.ts'
+import type { PolicyChange } from '../../../src/base/protocol/access/policy-change.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { changePolicy } from '../../../src/client/auth/administration.ts'
+import { formatToken } from '../../../src/client/auth/token.ts'
 import { connect } from '../../../src/client/connect.ts'
-import { API } from '../../../src/http/api/table.ts'
-import type { Endpoint } from '../../../src/http/api/types.ts'
-import type { PolicyChange } from '../../../src/protocol/access/policy-change.ts'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { encodeQuery } from '../../../src/redis/evaluation/messages.ts'
-import { type RunningNode, startNode } from '../../../src/server/start-node.ts'
-import { IDENTITY_KEY, ownerRole, roleOf, tokenOf, USERS, userOf } from '../../unit/auth/users.ts'
+import { encodeQuery } from '../../../src/client/redis/messages.ts'
+import { API } from '../../../src/interfaces/http/api/table.ts'
+import type { Endpoint } from '../../../src/interfaces/http/api/types.ts'
+import { type RunningNode, startNode } from '../../../src/node/start-node.ts'
+import {
+  IDENTITY_KEY,
+  ownerRole,
+  roleOf,
+  tokenOf,
+  USERS,
+  userOf
+} from '../../unit/core/auth/users.ts'
 
 // A real node, used over HTTP and through the client library by users who try their limits.
 

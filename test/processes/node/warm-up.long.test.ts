@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { parseMetrics, total } from '../../unit/http/metrics-parser.ts'
+import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
 import { get, NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
 test('a warm-up leaves no data or counts in the real node, and can be turned off', async () => {

@@ -3,11 +3,11 @@ import os from 'node:os'
 import path from 'node:path'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { seededRandom } from '../../../src/platform/random.ts'
-import { CompactionVerifier } from '../../../src/storage/checksums/compaction-verifier.ts'
-import { LINK_PREFIX } from '../../../src/storage/checksums/file-names.ts'
-import { TableLinks } from '../../../src/storage/checksums/table-links.ts'
-import { Database } from '../../../src/storage/level/database.ts'
+import { seededRandom } from '../../../src/base/platform/random.ts'
+import { CompactionVerifier } from '../../../src/core/storage/checksums/compaction-verifier.ts'
+import { LINK_PREFIX } from '../../../src/core/storage/checksums/file-names.ts'
+import { TableLinks } from '../../../src/core/storage/checksums/table-links.ts'
+import { Database } from '../../../src/core/storage/level/database.ts'
 
 const MIB = 1024 * 1024
 const BATCH_MIB = 32

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { z } from 'zod'
 import { connect } from '../../../src/client/connect.ts'
-import { defineTable, openTables } from '../../../src/tables/index.ts'
+import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { range } from '../../simulation/tables/bank.ts'
 import { runCommand } from '../command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { HttpResponse } from '../../../cluster/http-connection.ts'
-import { seededRandom } from '../../../src/platform/random.ts'
+import { seededRandom } from '../../../src/base/platform/random.ts'
 import type { Caller, KeyRequest, KeyResult } from '../../torture/callers.ts'
 import { HttpTransactor, type Request } from '../../torture/transactors.ts'
 import { TransactionWorkload } from '../../torture/workloads/transactions.ts'

@@ -1,5 +1,5 @@
-import type { Files } from '../../../src/files/api.ts'
-import { errorCode } from '../../../src/platform/errors.ts'
+import { errorCode } from '../../../src/base/platform/errors.ts'
+import type { Files } from '../../../src/layers/files/api.ts'
 import type { Build } from '../build.ts'
 import { ABSENT, Anomaly, type States } from '../model.ts'
 import { CALL_MS_MAX, type Workload, type WorkloadContext, type Writer } from './workload.ts'

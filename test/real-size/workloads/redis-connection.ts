@@ -1,6 +1,6 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { Redis } from 'ioredis'
-import { errorMessage } from '../../../src/platform/errors.ts'
+import { errorMessage } from '../../../src/base/platform/errors.ts'
 import { TortureCluster } from '../../torture/cluster.ts'
 import { CALL_MS_MAX } from './workload.ts'
 

@@ -1,4 +1,4 @@
-import type { RedisEntry } from '../../../src/redis/value-types.ts'
+import type { RedisEntry } from '../../../src/client/redis/value-types.ts'
 import { ABSENT, Anomaly, describe, type States } from '../model.ts'
 import type { RedisConnection } from './redis-connection.ts'
 import type { Workload, WorkloadContext, Writer } from './workload.ts'

@@ -5,8 +5,8 @@ import { buffer } from 'node:stream/consumers'
 import { startServer, untilReady, versionOf } from '../../../bench/rig/server.ts'
 import { parseCommandLine, parseFlags, UserError } from '../../../cluster/arguments.ts'
 import { runInSandbox, type Sandbox } from '../../../cluster/sandbox.ts'
-import type { Argv } from '../../../src/redis/engine/reply.ts'
-import { encodeReply } from '../../../src/redis/server/reply-encoder.ts'
+import type { Argv } from '../../../src/client/redis/reply.ts'
+import { encodeReply } from '../../../src/interfaces/redis/server/reply-encoder.ts'
 import {
   digest,
   engineTranscript,

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { Swarm } from '../../../src/simulation/faults/swarm.ts'
+import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { scaled } from '../../scale.ts'
 import { startCluster } from '../harness/cluster.ts'
 import { BackupWorkload } from '../workloads/backups.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { clientKeys, LAYOUT, MESSAGES, SUBSCRIPTIONS } from '../../../src/aedes/layout.ts'
 import { claimPrefix } from '../../../src/client/claim-prefix.ts'
+import { clientKeys, LAYOUT, MESSAGES, SUBSCRIPTIONS } from '../../../src/layers/aedes/layout.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { toArray } from '../files/workload.ts'
 import { restore, save } from './stores-fixture.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { type Random, seededRandom } from '../../../src/platform/random.ts'
+import { type Random, seededRandom } from '../../../src/base/platform/random.ts'
 import { scaled } from '../../scale.ts'
 import { checkExpiry, type TtlKey, type TtlRead } from './expiry.ts'
 

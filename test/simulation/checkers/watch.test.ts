@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../../src/platform/random.ts'
+import { seededRandom } from '../../../src/base/platform/random.ts'
 import { scaled } from '../../scale.ts'
 import { checkWatch, type GroupDelivery, type SeenChange } from './watch.ts'
 

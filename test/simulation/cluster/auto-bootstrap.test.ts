@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { readBootstrapMap, readIdentity, readMap } from '../../../src/server/data/identity.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { readBootstrapMap, readIdentity, readMap } from '../../../src/core/server/data/identity.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
 import { clusterOf, FormationFixture, type Options, reasons } from '../harness/formation-fixture.ts'
 

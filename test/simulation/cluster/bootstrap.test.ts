@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
-import { encodeNodeRecord, type NodeRecord } from '../../../src/protocol/cluster-map.ts'
-import { CLIENT_HELLO, encodeHello } from '../../../src/protocol/handshake.ts'
-import { SimulatedClient } from '../../../src/simulation/client.ts'
-import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { addressOf, type SimulatedNode } from '../../../src/simulation/node.ts'
-import { SimulatedStore } from '../../../src/simulation/state-store.ts'
+import { encodeNodeRecord, type NodeRecord } from '../../../src/base/protocol/cluster-map.ts'
+import { CLIENT_HELLO, encodeHello } from '../../../src/base/protocol/handshake.ts'
+import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'
+import { addressOf, type SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { SimulatedStore } from '../../../src/testing/simulation/state-store.ts'
 import { clusterOf, FormationFixture, reasons } from '../harness/formation-fixture.ts'
 
 // Goal: the expected nodes form exactly one cluster, which rejects nodes with an unregistered disk.

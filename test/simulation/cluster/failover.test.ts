@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
 
 // Goal: after a node is killed or stopped, its groups have new leaders in less than an election

@@ -1,23 +1,27 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { assert, expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import { EventLog } from '../../../src/core/server/recording/events.ts'
 import {
   readChanges,
   readLocks,
   readSlowRequests,
   readTransactions
-} from '../../../src/inspection/cluster/activity.ts'
-import { readEvents } from '../../../src/inspection/cluster/events.ts'
-import { readHistory, readLoad, statsOf } from '../../../src/inspection/cluster/figures.ts'
-import { readFolder } from '../../../src/inspection/cluster/folders.ts'
-import { readPlan, transferLeader } from '../../../src/inspection/cluster/moves.ts'
-import { Survey } from '../../../src/inspection/cluster/survey.ts'
-import type { ClusterDeps } from '../../../src/inspection/ports.ts'
-import { decodeJson, type Reports } from '../../../src/inspection/queries.ts'
-import { EventLog } from '../../../src/inspection/recording/events.ts'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { partitionOf } from '../../../src/protocol/partitioning.ts'
-import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import type { ClusterOptions } from '../../../src/simulation/cluster.ts'
+} from '../../../src/interfaces/inspection/cluster/activity.ts'
+import { readEvents } from '../../../src/interfaces/inspection/cluster/events.ts'
+import {
+  readHistory,
+  readLoad,
+  statsOf
+} from '../../../src/interfaces/inspection/cluster/figures.ts'
+import { readFolder } from '../../../src/interfaces/inspection/cluster/folders.ts'
+import { readPlan, transferLeader } from '../../../src/interfaces/inspection/cluster/moves.ts'
+import { Survey } from '../../../src/interfaces/inspection/cluster/survey.ts'
+import type { ClusterDeps } from '../../../src/interfaces/inspection/ports.ts'
+import { decodeJson, type Reports } from '../../../src/interfaces/inspection/queries.ts'
+import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
 import {
   awaitResult,
   fill,

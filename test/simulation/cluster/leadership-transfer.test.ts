@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { ReplyContent } from '../../../src/replication/commands.ts'
-import type { Replica } from '../../../src/replication/replica.ts'
-import type { CallOperation } from '../../../src/routing/types.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { ReplyContent } from '../../../src/core/replication/commands.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 
 // Goal: a leadership transfer delays a call by the election and one redirect, without a back-off.
 // Method: call steadily with a constant network latency and slow syncs, and measure each call.

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { REPAIR_IN_PLACE_SINCE } from '../../../src/protocol/formats.ts'
-import { groupOfPartition, type NodeId } from '../../../src/protocol/ids.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+import { REPAIR_IN_PLACE_SINCE } from '../../../src/base/protocol/formats.ts'
+import { groupOfPartition, type NodeId } from '../../../src/base/protocol/ids.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
 import {
   fill,

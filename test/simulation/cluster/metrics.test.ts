@@ -1,16 +1,16 @@
 import { expect, test } from 'vitest'
-import { metricsText } from '../../../src/http/metrics.ts'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { CallOperation } from '../../../src/routing/types.ts'
-import { NODE_METRICS } from '../../../src/server/metrics.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { DiskCounts } from '../../../src/storage/disk-metrics.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { CallOperation } from '../../../src/client/routing/types.ts'
+import { NODE_METRICS } from '../../../src/core/server/metrics.ts'
+import { DiskCounts } from '../../../src/core/storage/disk-metrics.ts'
+import { metricsText } from '../../../src/interfaces/http/metrics.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import {
   decreasedSeries,
   parseMetrics,
   type Scrape,
   total
-} from '../../unit/http/metrics-parser.ts'
+} from '../../unit/interfaces/http/metrics-parser.ts'
 import {
   awaitResult,
   hasNoMoves,

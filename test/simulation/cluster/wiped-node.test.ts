@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { clusterOf, FormationFixture, reasons } from '../harness/formation-fixture.ts'
 
 // Goal: if wiped nodes form a second cluster, that one stops and the original never does. If a

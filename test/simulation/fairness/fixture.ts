@@ -1,8 +1,8 @@
 import { expect } from 'vitest'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult } from '../harness/cluster.ts'
 
 const BATCH_KEYS = 250

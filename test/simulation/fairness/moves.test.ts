@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { hasNoMoves, replicaCounts, startCluster } from '../harness/cluster.ts'
 import { fillInBatches } from './fixture.ts'
 

@@ -1,6 +1,6 @@
 import process from 'node:process'
 import { test } from 'vitest'
-import { openFiles } from '../../../src/files/files.ts'
+import { openFiles } from '../../../src/layers/files/files.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled } from '../../scale.ts'
 import { FileWorkload, recount } from './workload.ts'

@@ -1,10 +1,15 @@
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
+import { KeyMeshError } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
-import type { Files, FilesOptions, StoredFile } from '../../../src/files/api.ts'
-import { openFiles } from '../../../src/files/files.ts'
-import { CHUNK_BYTES, chunkCount, chunkKey, type FileRecord } from '../../../src/files/layout.ts'
-import { KeyMeshError } from '../../../src/protocol/errors.ts'
+import type { Files, FilesOptions, StoredFile } from '../../../src/layers/files/api.ts'
+import { openFiles } from '../../../src/layers/files/files.ts'
+import {
+  CHUNK_BYTES,
+  chunkCount,
+  chunkKey,
+  type FileRecord
+} from '../../../src/layers/files/layout.ts'
 
 // The same workload runs in the simulator and on real processes.
 

@@ -1,27 +1,27 @@
-import { type CallContext, createCallContext } from '../../../src/operations/call-context.ts'
-import { readSnapshot, type SnapshotOutcome } from '../../../src/operations/snapshot-read.ts'
-import type { Cancel } from '../../../src/platform/clock.ts'
-import type { Random } from '../../../src/platform/random.ts'
-import type { ClusterView } from '../../../src/protocol/cluster-map.ts'
-import type { GroupId } from '../../../src/protocol/ids.ts'
-import { mergeExpiries } from '../../../src/protocol/read.ts'
-import { consistencyOf } from '../../../src/routing/call.ts'
-import type { RequestRouter } from '../../../src/routing/request-router.ts'
+import type { Cancel } from '../../../src/base/platform/clock.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
+import type { ClusterView } from '../../../src/base/protocol/cluster-map.ts'
+import type { GroupId } from '../../../src/base/protocol/ids.ts'
+import { mergeExpiries } from '../../../src/base/protocol/read.ts'
+import { type CallContext, createCallContext } from '../../../src/client/operations/call-context.ts'
+import { readSnapshot, type SnapshotOutcome } from '../../../src/client/operations/snapshot-read.ts'
+import { consistencyOf } from '../../../src/client/routing/call.ts'
+import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type {
   CallOperation,
   CallOutcome,
   MinApplied,
   ObservedGroup
-} from '../../../src/routing/types.ts'
-import type { SimulatedClient } from '../../../src/simulation/client.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { KeyRead } from '../../../src/simulation/invariants/key-histories.ts'
+} from '../../../src/client/routing/types.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { KeyRead } from '../../../src/testing/simulation/invariants/key-histories.ts'
 import {
   keyNameOf,
   type TransactionInvariants
-} from '../../../src/simulation/invariants/transactions.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
-import type { Process } from '../../../src/simulation/simulator.ts'
+} from '../../../src/testing/simulation/invariants/transactions.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import type { Process } from '../../../src/testing/simulation/simulator.ts'
 
 /** A client with one session. */
 export interface Caller {

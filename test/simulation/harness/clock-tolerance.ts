@@ -1,7 +1,7 @@
-import { CLOCK_QUERIES_SINCE } from '../../../src/protocol/formats.ts'
-import { SKEW_MS_MAX } from '../../../src/server/cluster/clock-readings.ts'
-import { SLEW_RATE } from '../../../src/server/cluster/cluster-clock.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { CLOCK_QUERIES_SINCE } from '../../../src/base/protocol/formats.ts'
+import { SKEW_MS_MAX } from '../../../src/core/server/cluster/clock-readings.ts'
+import { SLEW_RATE } from '../../../src/core/server/cluster/cluster-clock.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { ClockTolerance } from '../checkers/expiry.ts'
 
 /** A node that misses a member corrects its time only every few seconds. */

@@ -1,7 +1,7 @@
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { pick } from '../../../src/simulation/faults/fault.ts'
-import { newestMap } from '../../../src/simulation/invariants/placement.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { pick } from '../../../src/testing/simulation/faults/fault.ts'
+import { newestMap } from '../../../src/testing/simulation/invariants/placement.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 
 /** In one run of four, some clients can reach only one node, their relay, until the end. */
 export class Firewalls {

@@ -1,10 +1,10 @@
 import { expect } from 'vitest'
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import type { FormationOptions } from '../../../src/server/cluster/membership.ts'
-import { SimulatedClient } from '../../../src/simulation/client.ts'
-import { SimulatedNetwork } from '../../../src/simulation/network.ts'
-import { addressOf, SimulatedNode } from '../../../src/simulation/node.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { FormationOptions } from '../../../src/core/server/cluster/membership.ts'
+import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'
+import { addressOf, SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 
 export interface Options {
   readonly bootstrap?: FormationOptions['bootstrap']

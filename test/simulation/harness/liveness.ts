@@ -1,8 +1,8 @@
-import { DISCONNECTED_MS_MAX } from '../../../src/replication/snapshots/snapshot-sender.ts'
-import { NODE_LIMITS, type NodeLimits } from '../../../src/server/limits.ts'
-import { problemOf, type SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { placementProblem } from '../../../src/simulation/invariants/placement.ts'
-import { Violation } from '../../../src/simulation/violation.ts'
+import { DISCONNECTED_MS_MAX } from '../../../src/core/replication/snapshots/snapshot-sender.ts'
+import { NODE_LIMITS, type NodeLimits } from '../../../src/core/server/limits.ts'
+import { problemOf, type SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { clockDivergence } from './clock-tolerance.ts'
 
 /** Time to finish a bootstrap that faults interrupted. */

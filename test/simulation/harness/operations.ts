@@ -1,8 +1,8 @@
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import type { Consistency } from '../../../src/protocol/request.ts'
-import type { KeyResult } from '../../../src/protocol/result.ts'
-import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import { Violation } from '../../../src/simulation/violation.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { Consistency } from '../../../src/base/protocol/request.ts'
+import type { KeyResult } from '../../../src/base/protocol/result.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import type { Operation } from '../checkers/register/linearizable.ts'
 import type { Answer, Call } from '../checkers/register/register.ts'
 

@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { probe, recordProbes } from '../../../src/platform/code-probe.ts'
+import { probe, recordProbes } from '../../../src/base/platform/code-probe.ts'
 import { filesUnder } from '../../tidy/source.ts'
 import { listProbes, ProbeCoverage } from './probe-coverage.ts'
 

@@ -1,11 +1,11 @@
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import { type Recovery, recoverCluster } from '../../../src/server/data/recovery.ts'
-import { SimulatedClient } from '../../../src/simulation/client.ts'
-import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import { SimulatedNetwork } from '../../../src/simulation/network.ts'
-import { addressOf, SimulatedNode } from '../../../src/simulation/node.ts'
-import { runInProcess, Simulator } from '../../../src/simulation/simulator.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import { type Recovery, recoverCluster } from '../../../src/core/server/data/recovery.ts'
+import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'
+import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'
+import { addressOf, SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { runInProcess, Simulator } from '../../../src/testing/simulation/simulator.ts'
 
 // A cluster that permanently loses its majority and is recovered from one disk. Invariants are not
 // checked, because recovery deliberately breaks the continuity of terms and indexes.

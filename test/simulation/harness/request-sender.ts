@@ -1,11 +1,11 @@
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { encodeCommand } from '../../../src/protocol/command.ts'
-import type { Request } from '../../../src/protocol/request.ts'
-import type { ReplyContent } from '../../../src/replication/commands.ts'
-import type { Replica } from '../../../src/replication/replica.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { encodeCommand } from '../../../src/base/protocol/command.ts'
+import type { Request } from '../../../src/base/protocol/request.ts'
+import type { ReplyContent } from '../../../src/core/replication/commands.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 
 const GROUP = 1
 /** The key of all requests. */

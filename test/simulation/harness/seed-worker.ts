@@ -1,5 +1,5 @@
-import { recordProbes } from '../../../src/platform/code-probe.ts'
-import { loadHash } from '../../../src/protocol/partitioning.ts'
+import { recordProbes } from '../../../src/base/platform/code-probe.ts'
+import { loadHash } from '../../../src/base/protocol/partitioning.ts'
 import { runSeed, type SeedReport } from './seed.ts'
 
 export interface SeedAnswer {

@@ -1,13 +1,13 @@
-import type { Random } from '../../../src/platform/random.ts'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { CallOutcome } from '../../../src/routing/types.ts'
-import { NODE_LIMITS } from '../../../src/server/limits.ts'
-import type { SimulatedClient } from '../../../src/simulation/client.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { breakLink } from '../../../src/simulation/faults/network.ts'
-import { Swarm } from '../../../src/simulation/faults/swarm.ts'
-import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
-import { Violation } from '../../../src/simulation/violation.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { breakLink } from '../../../src/testing/simulation/faults/network.ts'
+import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
+import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import {
   checkFollowerReads,
   type ReadGuarantee,

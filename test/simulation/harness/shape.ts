@@ -1,7 +1,7 @@
-import type { Random } from '../../../src/platform/random.ts'
-import type { FormationOptions } from '../../../src/server/cluster/membership.ts'
-import type { NodeLimits } from '../../../src/server/limits.ts'
-import type { StateLimits } from '../../../src/state/state-machine.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
+import type { FormationOptions } from '../../../src/core/server/cluster/membership.ts'
+import type { NodeLimits } from '../../../src/core/server/limits.ts'
+import type { StateLimits } from '../../../src/core/state/state-machine.ts'
 
 /** The cluster of one seed. */
 export interface Shape {

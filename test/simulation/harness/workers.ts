@@ -1,8 +1,8 @@
-import type { Cancel } from '../../../src/platform/clock.ts'
-import type { Random } from '../../../src/platform/random.ts'
-import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { Process } from '../../../src/simulation/simulator.ts'
+import type { Cancel } from '../../../src/base/platform/clock.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { type Caller, clientCaller, HttpCaller, KILLED, withChecks } from './callers.ts'
 
 /** A load generator with its own checks. A run calls the methods in this order. */

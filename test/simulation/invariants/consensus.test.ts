@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { decodeCommand, encodeCommand } from '../../../src/protocol/command.ts'
-import type { Entry, Message, Ready } from '../../../src/raft/types.ts'
-import type { Replica } from '../../../src/replication/replica.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { SimulatedDisk } from '../../../src/simulation/disk.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
-import { decodeBody, encodeBody } from '../../../src/state/log-entry.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { decodeCommand, encodeCommand } from '../../../src/base/protocol/command.ts'
+import type { Entry, Message, Ready } from '../../../src/core/raft/types.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
+import { decodeBody, encodeBody } from '../../../src/core/state/log-entry.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 
 // Goal: each invariant detects its violation. Method: break one guarantee in a working cluster, at
 // the point where a bug would break it.

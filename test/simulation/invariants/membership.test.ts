@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import type { Member } from '../../../src/protocol/cluster-map.ts'
-import { encodeConfiguration } from '../../../src/raft/codec.ts'
-import { enterJoint, votersOf } from '../../../src/raft/configuration.ts'
-import type { Replica } from '../../../src/replication/replica.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+import type { Member } from '../../../src/base/protocol/cluster-map.ts'
+import { encodeConfiguration } from '../../../src/core/raft/codec.ts'
+import { enterJoint, votersOf } from '../../../src/core/raft/configuration.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 
 // Goal: each membership invariant detects its violation. Method: report steps that a correct
 // replica never takes.

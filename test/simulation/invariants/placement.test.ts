@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { MembershipFaults } from '../../../src/simulation/faults/membership.ts'
-import { Redundancy } from '../../../src/simulation/faults/redundancy.ts'
-import { placementProblem } from '../../../src/simulation/invariants/placement.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { MembershipFaults } from '../../../src/testing/simulation/faults/membership.ts'
+import { Redundancy } from '../../../src/testing/simulation/faults/redundancy.ts'
+import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { requestChange } from '../harness/cluster.ts'
 
 /** Three nodes with four partitions, and two spare nodes. */

@@ -1,7 +1,7 @@
 import { Aedes, type AedesOptions } from 'aedes'
 import { expect } from 'vitest'
-import { emitter, persistence } from '../../../src/aedes/index.ts'
 import type { KeyMesh, Runtime } from '../../../src/client/api.ts'
+import { emitter, persistence } from '../../../src/layers/aedes/index.ts'
 import { Device } from './device.ts'
 
 const HOUR_MS = 3_600_000

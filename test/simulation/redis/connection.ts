@@ -1,12 +1,16 @@
-import { assert } from '../../../src/platform/assert.ts'
-import type { Argv } from '../../../src/redis/engine/reply.ts'
-import type { OnReply, RedisSession } from '../../../src/redis/executor/api.ts'
-import { KeyLayout, NO_PLACEMENTS } from '../../../src/redis/key-layout.ts'
-import type { RedisService } from '../../../src/redis/service.ts'
-import { type SettingsOutcome, updateSettings, withPlacement } from '../../../src/redis/settings.ts'
-import type { Replica } from '../../../src/replication/replica.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { assert } from '../../../src/base/platform/assert.ts'
+import { KeyLayout, NO_PLACEMENTS } from '../../../src/client/redis/key-layout.ts'
+import type { Argv } from '../../../src/client/redis/reply.ts'
+import {
+  type SettingsOutcome,
+  updateSettings,
+  withPlacement
+} from '../../../src/client/redis/settings.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
+import type { OnReply, RedisSession } from '../../../src/interfaces/redis/executor/api.ts'
+import type { RedisService } from '../../../src/interfaces/redis/service.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult } from '../harness/cluster.ts'
 import { type PlainReply, plainReply } from './plain-reply.ts'
 

@@ -1,9 +1,12 @@
 import { expect, test } from 'vitest'
-import { OutputBudget } from '../../../src/platform/output-budget.ts'
-import { TurnAllowance } from '../../../src/platform/turn-allowance.ts'
-import { CLOSED_SOCKET, ConnectionOutput } from '../../../src/redis/server/connection-output.ts'
-import { encodeReply } from '../../../src/redis/server/reply-encoder.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { OutputBudget } from '../../../src/base/platform/output-budget.ts'
+import { TurnAllowance } from '../../../src/base/platform/turn-allowance.ts'
+import {
+  CLOSED_SOCKET,
+  ConnectionOutput
+} from '../../../src/interfaces/redis/server/connection-output.ts'
+import { encodeReply } from '../../../src/interfaces/redis/server/reply-encoder.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { startCluster } from '../harness/cluster.ts'
 import { Connection, numbered, spread } from './connection.ts'
 

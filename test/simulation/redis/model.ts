@@ -1,4 +1,4 @@
-import type { Argv } from '../../../src/redis/engine/reply.ts'
+import type { Argv } from '../../../src/client/redis/reply.ts'
 import type { PlainReply } from './plain-reply.ts'
 
 /** The elements of two keys of one type. The model shares no code with the engine. */

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { KeyLayout } from '../../../src/redis/key-layout.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { KeyLayout } from '../../../src/client/redis/key-layout.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../harness/cluster.ts'
 import { Connection, numbered, spread } from './connection.ts'
 

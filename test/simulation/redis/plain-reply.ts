@@ -1,4 +1,4 @@
-import { isArrayReply, isTagged, type Reply } from '../../../src/redis/engine/reply.ts'
+import { isArrayReply, isTagged, type Reply } from '../../../src/client/redis/reply.ts'
 
 /** A reply as a RESP2 client sees it. An error is its text after a minus sign. */
 export type PlainReply = string | number | null | readonly PlainReply[]

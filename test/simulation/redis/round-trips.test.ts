@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { isConfirmedBy } from '../../../src/replication/read-index.ts'
-import type { Replica } from '../../../src/replication/replica.ts'
-import type { ClusterOptions } from '../../../src/simulation/cluster.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { isConfirmedBy } from '../../../src/core/replication/read-index.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
+import type { ClusterOptions } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../harness/cluster.ts'
 import { Connection, homeLeader } from './connection.ts'
 

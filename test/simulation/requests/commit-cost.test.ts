@@ -1,11 +1,11 @@
 import { assert, expect, test } from 'vitest'
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import type { Check } from '../../../src/protocol/transaction.ts'
-import type { Replica } from '../../../src/replication/replica.ts'
-import { groupOf } from '../../../src/routing/transaction-plan.ts'
-import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { Check } from '../../../src/base/protocol/transaction.ts'
+import { groupOf } from '../../../src/client/routing/transaction-plan.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { Replica } from '../../../src/core/replication/replica.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../harness/cluster.ts'
 
 // Goal: a transaction takes one entry per partition, and the work that is saved or deferred for

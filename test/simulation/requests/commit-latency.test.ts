@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { groupOfPartition } from '../../../src/protocol/ids.ts'
-import type { DataOperation } from '../../../src/protocol/key-operation.ts'
-import { partitionOf } from '../../../src/protocol/partitioning.ts'
-import type { CallOperation } from '../../../src/routing/types.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import type { CallOperation } from '../../../src/client/routing/types.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 
 // Goal: a transaction over several partitions waits for two sequential log syncs, and one within a
 // partition for a single sync, like a put. Method: slow the syncs and measure the added latency.

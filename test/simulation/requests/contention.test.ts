@@ -1,15 +1,15 @@
 import { expect, test } from 'vitest'
-import { runTransaction } from '../../../src/operations/transaction.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { runTransaction } from '../../../src/client/operations/transaction.ts'
 import type {
   TransactionOutcome,
   TransactionStep
-} from '../../../src/operations/transaction-steps.ts'
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import { partitionOf } from '../../../src/protocol/partitioning.ts'
-import type { CallOperation } from '../../../src/routing/types.ts'
-import type { SimulatedClient } from '../../../src/simulation/client.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+} from '../../../src/client/operations/transaction-steps.ts'
+import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
 import { routerContext } from '../harness/callers.ts'
 

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { releaseGrant } from '../../../src/operations/lock-acquire.ts'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { SimulatedClient } from '../../../src/simulation/client.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { releaseGrant } from '../../../src/client/operations/lock-acquire.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { routerContext } from '../harness/callers.ts'
 import { startCluster } from '../harness/cluster.ts'
 

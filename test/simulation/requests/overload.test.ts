@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { CallOutcome } from '../../../src/routing/types.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
 
 // Goal: under overload, excess requests are rejected at once, admitted ones meet their deadline, no

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { CONCURRENCY_MIN } from '../../../src/server/admission-control.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { CONCURRENCY_MIN } from '../../../src/core/server/requests/admission-control.ts'
 import { KEY, Sender, startSinglePartition } from '../harness/request-sender.ts'
 
 // Goal: under event-loop lag a node limits concurrency, queues the other requests, and rejects them

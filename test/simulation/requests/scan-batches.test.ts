@@ -1,10 +1,14 @@
 import { expect, test } from 'vitest'
-import { type ScanBatch, ScanStream, type StreamQuery } from '../../../src/operations/scan.ts'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { spanOfPrefix } from '../../../src/protocol/scan.ts'
-import type { RequestRouter } from '../../../src/routing/request-router.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import {
+  type ScanBatch,
+  ScanStream,
+  type StreamQuery
+} from '../../../src/client/operations/scan.ts'
+import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { SecuredCluster } from '../access/secured-cluster.ts'
 import { routerContext } from '../harness/callers.ts'
 import { awaitResult, fill, startCluster } from '../harness/cluster.ts'

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { runtimeOf } from '../../../src/client/runtime.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
 import { ClusterControl } from '../../../src/testing/cluster.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { toArray } from '../files/workload.ts'
 import { startCluster } from '../harness/cluster.ts'
 

@@ -1,9 +1,9 @@
 import { assert, expect, test } from 'vitest'
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import { type GroupId, groupOfPartition } from '../../../src/protocol/ids.ts'
-import { partitionOf } from '../../../src/protocol/partitioning.ts'
-import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { awaitResult, startCluster } from '../harness/cluster.ts'
 
 // Goal: reads keep their guarantees after a commit is acknowledged and before its intents are

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { decodeCommand, encodeCommand } from '../../../src/protocol/command.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
-import { decodeBody, encodeBody } from '../../../src/state/log-entry.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { decodeCommand, encodeCommand } from '../../../src/base/protocol/command.ts'
+import { decodeBody, encodeBody } from '../../../src/core/state/log-entry.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 
 // Goal: a replica with a diverged state stops serving and is rebuilt while the others continue.
 // Method: make one state machine apply different values.

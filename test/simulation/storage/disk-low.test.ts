@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { DiskLevel } from '../../../src/protocol/limits.ts'
-import type { CallOutcome } from '../../../src/routing/types.ts'
-import type { SimulatedClient } from '../../../src/simulation/client.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { DiskLevel } from '../../../src/base/protocol/limits.ts'
+import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 
 // Goal: a full disk affects only writes. Nodes keep running, reading and voting, and shrink their
 // logs. Writes are rejected at once if a majority lacks space, and resume without a restart.

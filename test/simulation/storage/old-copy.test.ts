@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { SimulatedNode } from '../../../src/simulation/node.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
 import { fill, missingKeys, startCluster } from '../harness/cluster.ts'
 

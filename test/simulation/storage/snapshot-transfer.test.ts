@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Simulator } from '../../../src/simulation/simulator.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { awaitResult, fill, hasNoMoves, requestChange, startCluster } from '../harness/cluster.ts'
 
 // Goal: a long snapshot transfer respects its rate limit and completes despite interruptions.

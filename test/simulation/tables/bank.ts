@@ -1,8 +1,13 @@
 import assert from 'node:assert/strict'
 import { z } from 'zod'
+import { KeyMeshError } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
-import { KeyMeshError } from '../../../src/protocol/errors.ts'
-import { DuplicateError, defineTable, openTables, type Tables } from '../../../src/tables/index.ts'
+import {
+  DuplicateError,
+  defineTable,
+  openTables,
+  type Tables
+} from '../../../src/layers/tables/index.ts'
 import { recount } from './recount.ts'
 
 // The workload of the torture tests, both in the simulator and on real processes.

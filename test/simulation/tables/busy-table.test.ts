@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import { defineTable, openTables } from '../../../src/tables/index.ts'
+import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { range } from './bank.ts'
 import { recount } from './recount.ts'

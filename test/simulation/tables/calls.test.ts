@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
+import { ConflictError } from '../../../src/base/protocol/errors.ts'
 import { claimPrefix } from '../../../src/client/claim-prefix.ts'
-import { ConflictError } from '../../../src/protocol/errors.ts'
 import {
   defineTable,
   openTables,
@@ -9,7 +9,7 @@ import {
   type RowOf,
   type Tables,
   type TablesTx
-} from '../../../src/tables/index.ts'
+} from '../../../src/layers/tables/index.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled } from '../../scale.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
+import { type Random, seededRandom } from '../../../src/base/platform/random.ts'
 import type { KeyMesh, Tx, TxScanOptions } from '../../../src/client/api.ts'
 import { partitionOf } from '../../../src/client/placement.ts'
-import { type Random, seededRandom } from '../../../src/platform/random.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { scaled } from '../../scale.ts'
 

@@ -1,11 +1,11 @@
-import { runTransaction } from '../../../src/operations/transaction.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { KeyCheck } from '../../../src/base/protocol/transaction.ts'
+import { runTransaction } from '../../../src/client/operations/transaction.ts'
 import type {
   TransactionRequest,
   TransactionStep
-} from '../../../src/operations/transaction-steps.ts'
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import type { KeyCheck } from '../../../src/protocol/transaction.ts'
-import { Violation } from '../../../src/simulation/violation.ts'
+} from '../../../src/client/operations/transaction-steps.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { type CoinEvent, checkCoin } from '../checkers/coin.ts'
 import { type Caller, contextOf, readCheckedSnapshot } from '../harness/callers.ts'
 import { Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'

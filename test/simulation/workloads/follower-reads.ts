@@ -1,8 +1,8 @@
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import type { Consistency } from '../../../src/protocol/request.ts'
-import type { CallOutcome } from '../../../src/routing/types.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Violation } from '../../../src/simulation/violation.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { Consistency } from '../../../src/base/protocol/request.ts'
+import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import type { Caller } from '../harness/callers.ts'
 import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 

@@ -1,13 +1,13 @@
-import { runTransaction } from '../../../src/operations/transaction.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import { runTransaction } from '../../../src/client/operations/transaction.ts'
 import type {
   StepResult,
   TransactionOutcome,
   TransactionRequest,
   TransactionStep
-} from '../../../src/operations/transaction-steps.ts'
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Violation } from '../../../src/simulation/violation.ts'
+} from '../../../src/client/operations/transaction-steps.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { type Caller, contextOf } from '../harness/callers.ts'
 import type { WorkloadDeps } from '../harness/workers.ts'
 import { isKnown, type RetriedRequest, Retrier, UNSENT } from './retrier.ts'

@@ -1,11 +1,11 @@
-import type { Random } from '../../../src/platform/random.ts'
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import type { LockOperation, LockResult, RenewalStatus } from '../../../src/protocol/lock.ts'
-import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { UNIQUE_OWNER_PREFIX } from '../../../src/simulation/invariants/locks.ts'
-import type { Process } from '../../../src/simulation/simulator.ts'
-import { Violation } from '../../../src/simulation/violation.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { LockOperation, LockResult, RenewalStatus } from '../../../src/base/protocol/lock.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { UNIQUE_OWNER_PREFIX } from '../../../src/testing/simulation/invariants/locks.ts'
+import type { Process } from '../../../src/testing/simulation/simulator.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import {
   type Append,
   checkFencedList,

@@ -1,6 +1,6 @@
-import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../src/protocol/limits.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Violation } from '../../../src/simulation/violation.ts'
+import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../src/base/protocol/limits.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import type { Caller } from '../harness/callers.ts'
 import { callersOf, Workers, type WorkloadDeps } from '../harness/workers.ts'
 

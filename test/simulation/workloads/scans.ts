@@ -1,11 +1,15 @@
-import { type ScanBatch, type ScanContext, ScanStream } from '../../../src/operations/scan.ts'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { groupOfPartition } from '../../../src/protocol/ids.ts'
-import type { DataOperation } from '../../../src/protocol/key-operation.ts'
-import type { KeySpan } from '../../../src/protocol/scan.ts'
-import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Violation } from '../../../src/simulation/violation.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import type { KeySpan } from '../../../src/base/protocol/scan.ts'
+import {
+  type ScanBatch,
+  type ScanContext,
+  ScanStream
+} from '../../../src/client/operations/scan.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { checkPage, checkScan, type SeenPage, spanText, textOf } from '../checkers/scans.ts'
 import type { Caller } from '../harness/callers.ts'
 import type { Shape } from '../harness/shape.ts'

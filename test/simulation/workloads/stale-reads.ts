@@ -1,6 +1,6 @@
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { CallOperation } from '../../../src/routing/types.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { clientCaller, HttpCaller, withChecks } from '../harness/callers.ts'
 import { Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 

@@ -1,7 +1,7 @@
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { CallOutcome } from '../../../src/routing/types.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { Violation } from '../../../src/simulation/violation.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import type { Caller } from '../harness/callers.ts'
 import { settle } from '../harness/liveness.ts'
 

@@ -1,23 +1,23 @@
+import type { Random } from '../../../src/base/platform/random.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { keyAfter, spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import {
   parseCursor,
   type WatchPosition,
   type WatchScope
-} from '../../../src/operations/watch-cursor.ts'
+} from '../../../src/client/operations/watch-cursor.ts'
 import {
   type WatchContext,
   Watcher,
   type WatchItem,
   type WatchSpec
-} from '../../../src/operations/watcher.ts'
-import type { Random } from '../../../src/platform/random.ts'
-import { utf8, utf8Text } from '../../../src/protocol/bytes.ts'
-import { type GroupId, groupOfPartition } from '../../../src/protocol/ids.ts'
-import { partitionOf } from '../../../src/protocol/partitioning.ts'
-import { keyAfter, spanOfPrefix } from '../../../src/protocol/scan.ts'
-import type { SimulatedCluster } from '../../../src/simulation/cluster.ts'
-import { ChangeInvariants } from '../../../src/simulation/invariants/changes.ts'
-import type { Process } from '../../../src/simulation/simulator.ts'
-import { Violation } from '../../../src/simulation/violation.ts'
+} from '../../../src/client/operations/watcher.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { ChangeInvariants } from '../../../src/testing/simulation/invariants/changes.ts'
+import type { Process } from '../../../src/testing/simulation/simulator.ts'
+import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { checkWatch, type SeenChange, type WatchRun } from '../checkers/watch.ts'
 
 const TIMEOUT_MS = 4_000

@@ -1,4 +1,4 @@
-import type { Random } from '../../../src/platform/random.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
 import type { TortureCluster } from '../cluster.ts'
 import type { Workload } from '../workloads/workload.ts'
 

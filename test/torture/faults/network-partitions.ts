@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Random } from '../../../src/platform/random.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
 import type { TortureCluster } from '../cluster.ts'
 import { CALLERS } from '../network.ts'
 import {

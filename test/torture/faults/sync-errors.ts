@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Random } from '../../../src/platform/random.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
 import type { TortureCluster } from '../cluster.ts'
 import { type Fault, findBusiestNode, majority, pick } from './fault.ts'
 

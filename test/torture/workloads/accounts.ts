@@ -1,4 +1,4 @@
-import type { Random } from '../../../src/platform/random.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
 import { type BankRead, checkBank, type Transfer } from '../../simulation/checkers/bank/bank.ts'
 import type { Caller } from '../callers.ts'
 import type { ClientTransactor, Request, TransactionResult } from '../transactors.ts'

@@ -1,5 +1,5 @@
 import type { TxnOp } from 'keymesh'
-import type { Random } from '../../../src/platform/random.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
 import { checkListAppend } from '../../simulation/checkers/list-append/list-append.ts'
 import type { Step, Transaction } from '../../simulation/checkers/list-append/transactions.ts'
 import { type Caller, sendOnce, sendUntilOk } from '../callers.ts'

@@ -1,4 +1,4 @@
-import type { Random } from '../../../src/platform/random.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
 import { checkCounter, type Increment } from '../../simulation/checkers/counter.ts'
 import type { Outcome } from '../../simulation/checkers/register/linearizable.ts'
 import type { Caller } from '../callers.ts'

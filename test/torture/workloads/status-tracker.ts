@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Random } from '../../../src/platform/random.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
 import type { Caller } from '../callers.ts'
 import type { State, TransactionResult } from '../transactors.ts'
 

@@ -1,4 +1,4 @@
-import type { Random } from '../../../src/platform/random.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
 import type { Caller } from '../callers.ts'
 import { Accounts } from './accounts.ts'
 import { Lists } from './lists.ts'

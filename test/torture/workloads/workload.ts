@@ -1,5 +1,5 @@
 import { setTimeout as wait } from 'node:timers/promises'
-import type { Random } from '../../../src/platform/random.ts'
+import type { Random } from '../../../src/base/platform/random.ts'
 import type { SessionOperation } from '../../simulation/checkers/register/follower-reads.ts'
 import type { Call } from '../../simulation/checkers/register/register.ts'
 import { type Caller, type KeyRequest, sendOnce, sendUntilOk } from '../callers.ts'

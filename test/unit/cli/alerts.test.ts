@@ -3,17 +3,17 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
+import { silentLogger } from '../../../src/base/platform/logger.ts'
+import type { Metric } from '../../../src/base/platform/metrics.ts'
+import { NODE_METRICS } from '../../../src/core/server/metrics.ts'
 import {
   EVENT_LOOP_METRICS,
   HTTP_METRICS,
   HttpMetrics,
   metricsText
-} from '../../../src/http/metrics.ts'
-import { silentLogger } from '../../../src/platform/logger.ts'
-import type { Metric } from '../../../src/platform/metrics.ts'
-import { REDIS_DATABASE_METRICS } from '../../../src/redis/feature.ts'
-import { NODE_METRICS } from '../../../src/server/metrics.ts'
-import { parseMetrics } from '../http/metrics-parser.ts'
+} from '../../../src/interfaces/http/metrics.ts'
+import { REDIS_DATABASE_METRICS } from '../../../src/interfaces/redis/feature.ts'
+import { parseMetrics } from '../interfaces/http/metrics-parser.ts'
 
 // Each shipped alert must fire on the first occurrence of its problem, and not otherwise. Without
 // promtool, the rules are only checked against the metric definitions.

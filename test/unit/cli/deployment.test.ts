@@ -14,12 +14,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import process from 'node:process'
 import { afterAll, expect, type TestContext, test } from 'vitest'
+import { silentLogger } from '../../../src/base/platform/logger.ts'
 import { CLIENT_SETTINGS } from '../../../src/cli/client-settings.ts'
 import { START_SETTINGS, startSettings } from '../../../src/cli/node/start-settings.ts'
 import { resolveSettings, variableOf } from '../../../src/cli/settings.ts'
-import { startHttpServer } from '../../../src/http/server.ts'
-import { silentLogger } from '../../../src/platform/logger.ts'
-import { checkOptions } from '../../../src/server/options.ts'
+import { startHttpServer } from '../../../src/interfaces/http/server.ts'
+import { checkOptions } from '../../../src/node/options.ts'
 
 // Checks the files in cluster/deploy against `keymesh start` and against the tools that they are
 // written for. A test is skipped if its tool is not installed.

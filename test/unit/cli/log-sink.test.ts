@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
+import { utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { LogSink } from '../../../src/cli/log-sink.ts'
-import { utf8Text } from '../../../src/protocol/bytes.ts'
 
 /** A sink whose file accepts `space` bytes, and then fails with `code`. */
 function sinkWith(space: number, code = 'EAGAIN') {

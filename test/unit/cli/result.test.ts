@@ -1,10 +1,5 @@
 import { expect, test } from 'vitest'
-import { argumentBytes, parseKey } from '../../../src/cli/input.ts'
-import { deleteResult, getResult } from '../../../src/cli/keys/get-put-delete.ts'
-import { plainBytes } from '../../../src/cli/output.ts'
-import { EXIT, toCommandFailure } from '../../../src/cli/result.ts'
-import { jsonBytes } from '../../../src/http/json-bytes.ts'
-import { utf8 } from '../../../src/protocol/bytes.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import {
   CODES,
   type Code,
@@ -12,8 +7,13 @@ import {
   errorOf,
   failure,
   KeyMeshError
-} from '../../../src/protocol/errors.ts'
-import { InvalidOptions } from '../../../src/server/options.ts'
+} from '../../../src/base/protocol/errors.ts'
+import { argumentBytes, parseKey } from '../../../src/cli/input.ts'
+import { deleteResult, getResult } from '../../../src/cli/keys/get-put-delete.ts'
+import { plainBytes } from '../../../src/cli/output.ts'
+import { EXIT, toCommandFailure } from '../../../src/cli/result.ts'
+import { jsonBytes } from '../../../src/interfaces/http/json-bytes.ts'
+import { InvalidOptions } from '../../../src/node/options.ts'
 
 test('error codes map to exit codes, and an unknown outcome always exits with 4', () => {
   const exits = (outcome: 'not_applied' | 'unknown') =>

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
+import { ConflictError } from '../../../src/base/protocol/errors.ts'
 import type { Lock } from '../../../src/client/api.ts'
-import { ConflictError } from '../../../src/protocol/errors.ts'
 import { type Fixture, open } from './open-model.ts'
 
 /** Returns a client with a held lock, and an earlier, released grant of the same lock. */

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { UnknownOutcomeError } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api.ts'
 import { bytes, json, text } from '../../../src/client/codecs.ts'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import { UnknownOutcomeError } from '../../../src/protocol/errors.ts'
 import { open } from './open-model.ts'
 
 const put = (key: string, value: string) =>

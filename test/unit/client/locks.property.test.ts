@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
+import type { Random } from '../../../src/base/platform/random.ts'
+import { KeyMeshError } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh, Lock } from '../../../src/client/api.ts'
 import { openKeyMesh } from '../../../src/client/keymesh.ts'
-import type { Random } from '../../../src/platform/random.ts'
-import { KeyMeshError } from '../../../src/protocol/errors.ts'
 import { ModelStore } from './model-store.ts'
 
 // A client whose lock signal is not aborted must hold the lock, and no lock or queue entry may

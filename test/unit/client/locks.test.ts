@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
+import { KeyMeshError, LockedError } from '../../../src/base/protocol/errors.ts'
 import { lockAll } from '../../../src/client/locks.ts'
-import type { LockOutcome } from '../../../src/operations/lock-renewal.ts'
-import { KeyMeshError, LockedError } from '../../../src/protocol/errors.ts'
-import type { CallOperation } from '../../../src/routing/types.ts'
+import type { LockOutcome } from '../../../src/client/operations/lock-renewal.ts'
+import type { CallOperation } from '../../../src/client/routing/types.ts'
 import { type Fixture, open } from './open-model.ts'
 
 /** Returns the types of the lock commands applied so far. */

@@ -1,4 +1,3 @@
-import { nameOfKey } from '../../../src/operations/transaction-steps.ts'
 import type {
   Granted,
   LockEntryId,
@@ -9,8 +8,9 @@ import type {
   LockView,
   Lost,
   RenewalStatus
-} from '../../../src/protocol/lock.ts'
-import type { LockCheck } from '../../../src/protocol/transaction.ts'
+} from '../../../src/base/protocol/lock.ts'
+import type { LockCheck } from '../../../src/base/protocol/transaction.ts'
+import { nameOfKey } from '../../../src/client/operations/transaction-steps.ts'
 
 interface QueueEntry {
   readonly ticket: number

@@ -3,8 +3,8 @@ import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'
 import { Packr } from 'msgpackr/pack'
 import { expect, test } from 'vitest'
+import { canonicalInteger } from '../../../src/base/protocol/attributes.ts'
 import { msgpack } from '../../../src/client/msgpack.ts'
-import { canonicalInteger } from '../../../src/protocol/attributes.ts'
 
 const codec = msgpack()
 

@@ -1,27 +1,27 @@
-import { ByteWriter, concatBytes, utf8 } from '../../../src/protocol/bytes.ts'
-import { encodeClusterView } from '../../../src/protocol/cluster-map.ts'
-import { decodeCommand, type Operation } from '../../../src/protocol/command.ts'
-import { decodeFrame, FRAME } from '../../../src/protocol/frame.ts'
+import { ByteWriter, concatBytes, utf8 } from '../../../src/base/protocol/bytes.ts'
+import { encodeClusterView } from '../../../src/base/protocol/cluster-map.ts'
+import { decodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
+import { decodeFrame, FRAME } from '../../../src/base/protocol/frame.ts'
 import {
   CLIENT_HELLO,
   encodeHello,
   type Hello,
   PROTOCOL_VERSION
-} from '../../../src/protocol/handshake.ts'
-import { hex } from '../../../src/protocol/ids.ts'
-import { encodeRead } from '../../../src/protocol/read.ts'
+} from '../../../src/base/protocol/handshake.ts'
+import { hex } from '../../../src/base/protocol/ids.ts'
+import { encodeRead } from '../../../src/base/protocol/read.ts'
 import {
   decodeRequest,
   encodeReply,
   type Reply,
   type Request
-} from '../../../src/protocol/request.ts'
-import { type Result, writeResult } from '../../../src/protocol/result.ts'
-import { RequestRouter } from '../../../src/routing/request-router.ts'
-import { type Process, Simulator } from '../../../src/simulation/simulator.ts'
-import type { Transport, TransportHandlers } from '../../../src/transport/transport.ts'
-import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
-import { isDataOperation } from '../state/model.ts'
+} from '../../../src/base/protocol/request.ts'
+import { type Result, writeResult } from '../../../src/base/protocol/result.ts'
+import type { Transport, TransportHandlers } from '../../../src/base/transport/transport.ts'
+import { RequestRouter } from '../../../src/client/routing/request-router.ts'
+import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { NOTHING_KNOWN, SETTINGS } from '../core/state/cluster-maps.ts'
+import { isDataOperation } from '../core/state/model.ts'
 
 const NODE = 'node1'
 const ID = 'a'.repeat(32)

@@ -1,7 +1,7 @@
+import { failure } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import { openKeyMesh } from '../../../src/client/keymesh.ts'
-import { createCallContext } from '../../../src/operations/call-context.ts'
-import { failure } from '../../../src/protocol/errors.ts'
+import { createCallContext } from '../../../src/client/operations/call-context.ts'
 import { ModelStore } from './model-store.ts'
 
 const STEPS_MAX = 100_000

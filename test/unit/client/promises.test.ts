@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
+import { failure } from '../../../src/base/protocol/errors.ts'
 import { toPromise } from '../../../src/client/promises.ts'
-import { failure } from '../../../src/protocol/errors.ts'
 
 test('a synchronous outcome settles the promise, with or without a signal', async () => {
   for (const signal of [undefined, new AbortController().signal]) {

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
-import { createCallContext } from '../../../src/operations/call-context.ts'
-import { runTransaction } from '../../../src/operations/transaction.ts'
+import { realClock, realTimers, systemRandom } from '../../../src/base/platform/system.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { createCallContext } from '../../../src/client/operations/call-context.ts'
+import { runTransaction } from '../../../src/client/operations/transaction.ts'
 import type {
   TransactionOutcome,
   TransactionStep
-} from '../../../src/operations/transaction-steps.ts'
-import { realClock, realTimers, systemRandom } from '../../../src/platform/system.ts'
-import { utf8 } from '../../../src/protocol/bytes.ts'
-import type { CallOperation, CallOutcome } from '../../../src/routing/types.ts'
+} from '../../../src/client/operations/transaction-steps.ts'
+import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 
 const MIB = 1024 * 1024
 const LARGE = new Uint8Array(MIB)

@@ -1,6 +1,6 @@
-import type { LogLevel } from '../../../platform/logger.ts'
-import type { NodeId } from '../../../protocol/ids.ts'
-import type { NodeOptions } from '../../../server/options.ts'
+import type { LogLevel } from '../../../base/platform/logger.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
+import type { NodeOptions } from '../../../node/options.ts'
 
 export interface WorkerSettings {
   readonly number: number

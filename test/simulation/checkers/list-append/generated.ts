@@ -1,4 +1,4 @@
-import type { Random } from '../../../../src/platform/random.ts'
+import type { Random } from '../../../../src/base/platform/random.ts'
 import type { Step, Transaction } from './transactions.ts'
 
 export interface TransactionsShape {

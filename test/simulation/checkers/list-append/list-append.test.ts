@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../../../src/platform/random.ts'
+import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { scaled } from '../../../scale.ts'
 import { dependencies } from './dependency-graph.ts'
 import { generateTransactions } from './generated.ts'

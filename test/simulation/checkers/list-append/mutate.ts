@@ -1,4 +1,4 @@
-import type { Random } from '../../../../src/platform/random.ts'
+import type { Random } from '../../../../src/base/platform/random.ts'
 import type { Step, Transaction } from './transactions.ts'
 
 /** Makes one random change to the history. The result may still be valid. */

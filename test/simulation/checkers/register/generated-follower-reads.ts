@@ -1,4 +1,4 @@
-import type { Random } from '../../../../src/platform/random.ts'
+import type { Random } from '../../../../src/base/platform/random.ts'
 import type { ReadGuarantee, SessionOperation } from './follower-reads.ts'
 import { Store } from './generated.ts'
 import type { Outcome } from './linearizable.ts'

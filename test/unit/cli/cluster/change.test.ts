@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
+import type { PlacementStatus } from '../../../../src/base/protocol/cluster-operation.ts'
 import {
   countUnderReplicated,
   isPlacementSettled,
   MoveProgress,
   resolveNodeName
 } from '../../../../src/cli/cluster/change.ts'
-import type { PlacementStatus } from '../../../../src/protocol/cluster-operation.ts'
-import { clusterMap, nodeRecord } from '../../state/cluster-maps.ts'
+import { clusterMap, nodeRecord } from '../../core/state/cluster-maps.ts'
 
 const nodes = ['12D3aaXY', '12D3bbXY', 'XY'].map((id) => nodeRecord(id))
 

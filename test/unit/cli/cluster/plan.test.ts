@@ -1,9 +1,12 @@
 import { expect, test } from 'vitest'
+import type { ClusterView } from '../../../../src/base/protocol/cluster-map.ts'
+import type {
+  OperatorChange,
+  PlacementStatus
+} from '../../../../src/base/protocol/cluster-operation.ts'
 import { planResult } from '../../../../src/cli/cluster/plan.ts'
-import { computePlan } from '../../../../src/placement/preview.ts'
-import type { ClusterView } from '../../../../src/protocol/cluster-map.ts'
-import type { OperatorChange, PlacementStatus } from '../../../../src/protocol/cluster-operation.ts'
-import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../state/cluster-maps.ts'
+import { computePlan } from '../../../../src/core/placement/preview.ts'
+import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../core/state/cluster-maps.ts'
 
 const NODES = ['a', 'b', 'c', 'd']
 

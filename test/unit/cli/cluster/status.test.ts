@@ -1,4 +1,6 @@
 import { expect, test } from 'vitest'
+import type { ClusterView, NodeRecord } from '../../../../src/base/protocol/cluster-map.ts'
+import { type HealthReport, NO_PROBLEMS } from '../../../../src/base/protocol/health/report.ts'
 import { canStopResult } from '../../../../src/cli/cluster/can-stop.ts'
 import {
   nodesResult,
@@ -7,10 +9,8 @@ import {
   statusResult,
   summarize
 } from '../../../../src/cli/cluster/status.ts'
-import { clusterStatus } from '../../../../src/http/cluster-status.ts'
-import type { ClusterView, NodeRecord } from '../../../../src/protocol/cluster-map.ts'
-import { type HealthReport, NO_PROBLEMS } from '../../../../src/protocol/health/report.ts'
-import { NOTHING_KNOWN, SETTINGS } from '../../state/cluster-maps.ts'
+import { clusterStatus } from '../../../../src/core/placement/cluster-status.ts'
+import { NOTHING_KNOWN, SETTINGS } from '../../core/state/cluster-maps.ts'
 
 const A = '12D3KooWaaaaAAAA1111'
 const B = '12D3KooWbbbbBBBB2222'

@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
+import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { parseTransaction } from '../../../../src/cli/keys/txn.ts'
 import { parseLines } from '../../../../src/cli/keys/txn-input.ts'
-import type { TransactionRequest } from '../../../../src/operations/transaction-steps.ts'
-import { utf8 } from '../../../../src/protocol/bytes.ts'
+import type { TransactionRequest } from '../../../../src/client/operations/transaction-steps.ts'
 
 const read = (text: string, isBase64url = false): TransactionRequest =>
   parseLines(text, isBase64url)

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
+import { utf8 } from '../../../../src/base/protocol/bytes.ts'
+import { failure, KeyMeshError } from '../../../../src/base/protocol/errors.ts'
 import { UnknownTransactionError } from '../../../../src/cli/keys/txn.ts'
 import { transactionResult, transactionStateResult } from '../../../../src/cli/keys/txn-output.ts'
 import { EXIT, toCommandFailure } from '../../../../src/cli/result.ts'
 import type {
   TransactionOutcome,
   TransactionRequest
-} from '../../../../src/operations/transaction-steps.ts'
-import { utf8 } from '../../../../src/protocol/bytes.ts'
-import { failure, KeyMeshError } from '../../../../src/protocol/errors.ts'
+} from '../../../../src/client/operations/transaction-steps.ts'
 
 const REF = { session: '000102030405060708090a0b0c0d0e0f', seq: 7, anchor: 3 }
 const ID = '000102030405060708090a0b0c0d0e0f-7-3'

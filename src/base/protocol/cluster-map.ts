@@ -1,0 +1,494 @@
+import { assert } from '../platform/assert.ts'
+import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
+import { type Failure, failure } from './errors.ts'
+import { decodeHealthReport, encodeHealthReport, type HealthReport } from './health/report.ts'
+import type { ClusterId, GroupId, NodeId, ReplicaId, StoreId } from './ids.ts'
+import { asHexId } from './msgpack.ts'
+
+/**
+ * - `draining`: the node's replicas move to other nodes, and it gets no new ones.
+ * - `removing`: like `draining`, but the node is removed once it is empty.
+ * - `down`: the node was unreachable for `replaceAfterMs`, so its replicas are being replaced.
+ * - `removed`: the node has left the cluster and cannot rejoin with its data directory.
+ */
+export type NodeState = 'joining' | 'up' | 'draining' | 'down' | 'removed' | 'removing'
+
+export interface NodeRecord {
+  readonly id: NodeId
+  readonly storeId: StoreId
+  /** libp2p multiaddrs without the /p2p suffix. */
+  readonly addresses: readonly string[]
+  /** The advertised address of the HTTP API; empty if there is none. */
+  readonly http: string
+  /** The failure domain; may be empty. */
+  readonly zone: string
+  /** With `--processes`: the node id of this machine's first process. Unset for that process. */
+  readonly machine?: NodeId | undefined
+  readonly state: NodeState
+}
+
+export interface Member {
+  readonly replica: ReplicaId
+  readonly node: NodeId
+  /** False for a learner, which receives the log but does not count towards a quorum. */
+  readonly voter: boolean
+}
+
+/** Partitions and hash are fixed when the cluster is formed. */
+export interface ClusterSettings {
+  /** A power of two. */
+  readonly partitions: number
+  /** The replication factor. Partitions have fewer replicas while there are too few nodes. */
+  readonly replicas: number
+  /** The replicas of a node are replaced after it has been unreachable for this long. */
+  readonly replaceAfterMs: number
+  /** How many groups may change their members at the same time. */
+  readonly movesMax: number
+  /** Limits each node's snapshot traffic, so that moves leave bandwidth for requests. */
+  readonly moveBytesPerSecond: number
+  /** Names the key hash and its seed; see base/protocol/partitioning.ts. */
+  readonly hash: 'xxh64-0'
+}
+
+/** The settings that an operator can change in a running cluster. */
+export type SettingName = 'replicas' | 'replaceAfterMs' | 'movesMax' | 'moveBytesPerSecond'
+
+export interface Placement {
+  readonly group: GroupId
+  /**
+   * The target members, the preferred leader first. In the bootstrap map they are also the initial
+   * members. Later, the actual members are in the group's Raft configuration.
+   */
+  readonly members: readonly Member[]
+}
+
+/** The state of the system group. Every node and client caches a copy. */
+export interface ClusterMap {
+  readonly clusterId: ClusterId
+  /** Grows with every change of the map. */
+  readonly epoch: number
+  /** The protocol version in use. Nodes must not write formats of any later version. */
+  readonly clusterVersion: number
+  readonly settings: ClusterSettings
+  /** Sorted by id. */
+  readonly nodes: readonly NodeRecord[]
+  /** One per group, the system group's first. */
+  readonly placements: readonly Placement[]
+  /** Replicas up to this id were created at bootstrap; all others joined later. */
+  readonly firstReplicas: ReplicaId
+  readonly nextReplica: ReplicaId
+  /** The encoded users and roles (access/policy.ts). It is secret, so clients do not get it. */
+  readonly policy?: Uint8Array | undefined
+}
+
+/** A group whose members are being changed to match the map. */
+export interface GroupMove {
+  readonly group: GroupId
+  readonly members: readonly Member[]
+  /** Snapshot bytes sent so far in transfers that are still in progress. */
+  readonly sentBytes: number
+}
+
+/** The cluster map and the cluster's status as one node sees it. The status may be outdated. */
+export interface ClusterView {
+  readonly map: ClusterMap
+  /** Indexed by group. An empty id means that no leader is known. */
+  readonly leaders: readonly NodeId[]
+  /** Nodes that the reporting node reaches neither directly nor through another, or that stop. */
+  readonly unreachable: readonly NodeId[]
+  /** Nodes that last reported the disk level `low` or `full`. */
+  readonly low: readonly NodeId[]
+  readonly full: readonly NodeId[]
+  /** The moves in progress, as last reported by the leaders of the groups. */
+  readonly moving: readonly GroupMove[]
+  /** The number of moves that have not started, as reported by the system group's leader. */
+  readonly waiting: number
+  /**
+   * The protocol version of each node that the reporting node is linked to. Absent if the reporting
+   * node runs version 1.
+   */
+  readonly versions?: ReadonlyMap<NodeId, number> | undefined
+  /** The latest report of each reachable node. Absent if the reporting node is below version 3. */
+  readonly reports?: ReadonlyMap<NodeId, HealthReport> | undefined
+  /**
+   * Set if the receiver lacks permission to see the status. The view then has only routing data.
+   */
+  readonly refusal?: Failure | undefined
+}
+
+export const NODES_MAX = 10_000
+export const GROUPS_MAX = 100_001
+export const MEMBERS_MAX = 32
+export const ADDRESSES_MAX = 32
+export const ID_BYTES_MAX = 128
+export const ADDRESS_BYTES_MAX = 512
+const NAME_BYTES_MAX = 256
+const PARTITIONS_MAX = GROUPS_MAX - 1
+
+const NODE_VERSION = 1
+const MAP_VERSION = 2
+/** The format of a map that ends with the users and roles. It needs cluster version 2. */
+const POLICY_MAP_VERSION = 3
+const REFUSAL_CODES = [undefined, 'unauthenticated', 'forbidden'] as const
+const VIEW_VERSION = 4
+const HASH = { 'xxh64-0': 1 } as const
+/** The longest zone name that leaves room for a machine id, which is encoded in the same field. */
+export const MACHINE_ZONE_BYTES_MAX = 200
+
+const STATE = { joining: 1, up: 2, draining: 3, down: 4, removed: 5, removing: 6 } as const
+const STATES = new Map<number, NodeState>(
+  (Object.keys(STATE) as NodeState[]).map((state) => [STATE[state], state])
+)
+
+export function isNodeRecord({ id, storeId, addresses, http, zone }: NodeRecord): boolean {
+  const within = (text: string, max: number, min = 0): boolean => {
+    const { length } = utf8(text)
+    return length >= min && length <= max
+  }
+  return (
+    within(id, ID_BYTES_MAX, 1) &&
+    within(storeId, ID_BYTES_MAX, 1) &&
+    addresses.length <= ADDRESSES_MAX &&
+    addresses.every((address) => within(address, ADDRESS_BYTES_MAX, 1)) &&
+    within(http, ADDRESS_BYTES_MAX) &&
+    within(zone, NAME_BYTES_MAX)
+  )
+}
+
+/**
+ * Layout: version u8 · id, storeId · state u8 · http, zone · count, addresses (texts with length).
+ * The machine follows a NUL in the zone text, so that clients of version 1 can read the record.
+ */
+export function encodeNodeRecord(node: NodeRecord): Uint8Array {
+  const writer = new ByteWriter(256)
+  writeNode(writer, node)
+  return writer.finish()
+}
+
+export function decodeNodeRecord(bytes: Uint8Array): NodeRecord {
+  const reader = new ByteReader(bytes)
+  const node = readNode(reader)
+  reader.end()
+  return node
+}
+
+/**
+ * Layout: version u8 · clusterId · epoch, clusterVersion · settings (partitions, replicas,
+ * replaceAfterMs, movesMax, moveBytesPerSecond, hash u8) · firstReplicas, nextReplica · count,
+ * nodes · count, unlisted node ids · count, placements.
+ * A placement is group · count, members. A member is replica · 2 * node index + (1 if voter). Node
+ * indexes count the nodes, then the unlisted ids; they keep 4,096 placements at 40 KiB.
+ */
+export function encodeClusterMap(map: ClusterMap): Uint8Array {
+  const writer = new ByteWriter(1024)
+  writeMap(writer, map)
+  return writer.finish()
+}
+
+export function decodeClusterMap(bytes: Uint8Array): ClusterMap {
+  const reader = new ByteReader(bytes)
+  const { map } = readMap(reader)
+  reader.end()
+  return map
+}
+
+/**
+ * Layout: version u8 · map · count, leaders (node index + 1, or 0) · three counted lists of node
+ * indexes (unreachable, low, full) · count, moves (placement, sentBytes) · waiting.
+ * `reader` is the receiver's protocol version. From version 2 on, the version of each node follows
+ * (0 if unknown), then optionally a refusal (code u8, message). From version 3 on, the code 0 and
+ * each node's report (empty if unknown) take its place. The receiver ignores any further bytes.
+ */
+export function encodeClusterView(view: ClusterView, reader = 1): Uint8Array {
+  const writer = new ByteWriter(1024)
+  writer.u8(VIEW_VERSION)
+  const nodeIndexes = writeMap(writer, view.map)
+  assert(view.leaders.length <= GROUPS_MAX, `the view lists more than ${GROUPS_MAX} leaders`)
+  writer.varint(view.leaders.length)
+  for (const leader of view.leaders) {
+    // A leader that is not in the map has no known address, so it is sent as unknown.
+    const index = leader === '' ? undefined : nodeIndexes.get(leader)
+    writer.varint(index === undefined ? 0 : index + 1)
+  }
+  for (const nodes of [view.unreachable, view.low, view.full]) {
+    const known = nodes.flatMap((node) => nodeIndexes.get(node) ?? [])
+    assert(
+      known.length <= NODES_MAX,
+      `the view lists ${known.length} nodes; the maximum is ${NODES_MAX}`
+    )
+    writer.varint(known.length)
+    for (const index of known) writer.varint(index)
+  }
+  // Omit moves to nodes that this map does not list. The group leader that reported such a move may
+  // have a newer map.
+  const moving = view.moving.filter(({ members }) =>
+    members.every(({ node }) => nodeIndexes.has(node))
+  )
+  writer.varint(moving.length)
+  for (const move of moving) {
+    writePlacement(writer, move, nodeIndexes)
+    writer.varint(move.sentBytes)
+  }
+  writer.varint(view.waiting)
+  if (reader >= 2) {
+    for (const { id } of view.map.nodes) writer.varint(view.versions?.get(id) ?? 0)
+    const { refusal, reports } = view
+    if (refusal !== undefined)
+      writer.u8(refusal.code === 'unauthenticated' ? 1 : 2).text(refusal.message)
+    else if (reader >= 3 && reports !== undefined) writeReports(writer.u8(0), view.map, reports)
+  }
+  return writer.finish()
+}
+
+export function decodeClusterView(bytes: Uint8Array): ClusterView {
+  const reader = new ByteReader(bytes)
+  if (reader.u8() !== VIEW_VERSION) throw new Malformed('unknown cluster view version')
+  const { map, names } = readMap(reader)
+  const count = reader.count(GROUPS_MAX)
+  const leaders: NodeId[] = []
+  for (let i = 0; i < count; i++) {
+    const index = reader.varint()
+    leaders.push(index === 0 ? '' : nameAt(names, index - 1))
+  }
+  const nodes = (): NodeId[] => {
+    const found: NodeId[] = []
+    const count = reader.count(NODES_MAX)
+    for (let i = 0; i < count; i++) found.push(nameAt(names, reader.varint()))
+    return found
+  }
+  const levels = { unreachable: nodes(), low: nodes(), full: nodes() }
+  const moving: GroupMove[] = []
+  for (let left = reader.count(GROUPS_MAX); left > 0; left--) {
+    moving.push({ ...readPlacement(reader, names), sentBytes: reader.varint() })
+  }
+  const view = { map, leaders, ...levels, moving, waiting: reader.varint() }
+  if (reader.remaining === 0) return view
+  const versions = readVersions(reader, map)
+  if (reader.remaining === 0) return { ...view, versions }
+  const tag = reader.u8()
+  if (tag === 0) return { ...view, versions, reports: readReports(reader, map) }
+  const code = REFUSAL_CODES[tag]
+  return { ...view, versions, ...(code && { refusal: failure(code, reader.text()) }) }
+}
+
+function writeReports(
+  writer: ByteWriter,
+  map: ClusterMap,
+  reports: ReadonlyMap<NodeId, HealthReport>
+): void {
+  for (const { id } of map.nodes) {
+    const report = reports.get(id)
+    writer.bytes(report === undefined ? new Uint8Array(0) : encodeHealthReport(report))
+  }
+}
+
+function readReports(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, HealthReport> {
+  const reports = new Map<NodeId, HealthReport>()
+  for (const { id } of map.nodes) {
+    const bytes = reader.bytes()
+    if (bytes.length > 0) reports.set(id, decodeHealthReport(bytes))
+  }
+  return reports
+}
+
+function readVersions(reader: ByteReader, map: ClusterMap): ReadonlyMap<NodeId, number> {
+  const versions = map.nodes.map(({ id }) => [id, reader.varint()] as const)
+  return new Map(versions.filter(([, version]) => version > 0))
+}
+
+function writeNode(writer: ByteWriter, node: NodeRecord): void {
+  assert(
+    node.addresses.length <= ADDRESSES_MAX,
+    `the node has too many addresses; the maximum is ${ADDRESSES_MAX}`
+  )
+  writer.u8(NODE_VERSION)
+  writeText(writer, node.id, ID_BYTES_MAX)
+  writeText(writer, node.storeId, ID_BYTES_MAX)
+  writer.u8(STATE[node.state])
+  writeText(writer, node.http, ADDRESS_BYTES_MAX)
+  const machine = node.machine === undefined ? '' : `\0${node.machine}`
+  writeText(writer, node.zone + machine, NAME_BYTES_MAX)
+  writer.varint(node.addresses.length)
+  for (const address of node.addresses) writeText(writer, address, ADDRESS_BYTES_MAX)
+}
+
+function readNode(reader: ByteReader): NodeRecord {
+  if (reader.u8() !== NODE_VERSION) throw new Malformed('unknown node record version')
+  const id = readName(reader)
+  const storeId = readName(reader)
+  const state = STATES.get(reader.u8())
+  if (state === undefined) throw new Malformed('unknown node state')
+  const http = reader.text(ADDRESS_BYTES_MAX)
+  const [zone = '', ...rest] = reader.text(NAME_BYTES_MAX).split('\0')
+  const machine = rest.length === 0 ? {} : { machine: rest.join('\0') }
+  const count = reader.count(ADDRESSES_MAX)
+  const addresses: string[] = []
+  for (let i = 0; i < count; i++) addresses.push(reader.text(ADDRESS_BYTES_MAX))
+  return { id, storeId, addresses, http, zone, ...machine, state }
+}
+
+/** Returns the index of each node id in the encoded map. */
+function writeMap(writer: ByteWriter, map: ClusterMap): ReadonlyMap<NodeId, number> {
+  const { nodes, placements, settings } = map
+  assert(
+    nodes.length <= NODES_MAX && placements.length <= GROUPS_MAX,
+    'the cluster map has too many nodes or groups'
+  )
+  writer.u8(map.policy === undefined ? MAP_VERSION : POLICY_MAP_VERSION)
+  writer.text(map.clusterId).varint(map.epoch).varint(map.clusterVersion)
+  writer.varint(settings.partitions).varint(settings.replicas)
+  writer.varint(settings.replaceAfterMs).varint(settings.movesMax)
+  writer.varint(settings.moveBytesPerSecond).u8(HASH[settings.hash])
+  writer.varint(map.firstReplicas).varint(map.nextReplica).varint(nodes.length)
+  const nodeIndexes = new Map<NodeId, number>()
+  for (const node of nodes) {
+    nodeIndexes.set(node.id, nodeIndexes.size)
+    writeNode(writer, node)
+  }
+  assert(nodeIndexes.size === nodes.length, 'the cluster map lists a node twice')
+  const unlisted = indexUnlistedNodes(nodeIndexes, placements)
+  writer.varint(unlisted.length)
+  for (const name of unlisted) writer.text(name)
+  writer.varint(placements.length)
+  for (const placement of placements) writePlacement(writer, placement, nodeIndexes)
+  if (map.policy !== undefined) writer.bytes(map.policy)
+  return nodeIndexes
+}
+
+function writePlacement(
+  writer: ByteWriter,
+  { group, members }: Placement,
+  nodeIndexes: ReadonlyMap<NodeId, number>
+): void {
+  assert(members.length <= MEMBERS_MAX, `group ${group} has more than ${MEMBERS_MAX} members`)
+  writer.varint(group).varint(members.length)
+  for (const { replica, node, voter } of members) {
+    writer.varint(replica).varint((nodeIndexes.get(node) ?? 0) * 2 + (voter ? 1 : 0))
+  }
+}
+
+function indexUnlistedNodes(
+  nodeIndexes: Map<NodeId, number>,
+  placements: readonly Placement[]
+): readonly NodeId[] {
+  const unlisted: NodeId[] = []
+  for (const { members } of placements) {
+    for (const { node } of members) {
+      if (nodeIndexes.has(node)) continue
+      nodeIndexes.set(node, nodeIndexes.size)
+      unlisted.push(node)
+    }
+  }
+  return unlisted
+}
+
+function readMap(reader: ByteReader): { map: ClusterMap; names: readonly NodeId[] } {
+  const version = reader.u8()
+  if (version !== MAP_VERSION && version !== POLICY_MAP_VERSION)
+    throw new Malformed('unknown cluster map version')
+  const clusterId = asHexId(readName(reader))
+  const epoch = reader.varint()
+  const clusterVersion = reader.varint()
+  const settings = readSettings(reader)
+  const firstReplicas = reader.varint()
+  const nextReplica = reader.varint()
+  const nodes = readNodes(reader)
+  const names = nodes.map((node) => node.id)
+  const unlisted = reader.count(NODES_MAX)
+  for (let i = 0; i < unlisted; i++) names.push(readName(reader))
+  const groups = reader.count(GROUPS_MAX)
+  const placements: Placement[] = []
+  let previous = -1
+  for (let i = 0; i < groups; i++) {
+    const placement = readPlacement(reader, names)
+    if (placement.group <= previous)
+      throw new Malformed('the cluster map has its groups out of order')
+    previous = placement.group
+    placements.push(placement)
+  }
+  return {
+    map: {
+      clusterId,
+      epoch,
+      clusterVersion,
+      settings,
+      nodes,
+      placements,
+      firstReplicas,
+      nextReplica,
+      ...(version === MAP_VERSION ? {} : { policy: new Uint8Array(reader.bytes()) })
+    },
+    names
+  }
+}
+
+function readSettings(reader: ByteReader): ClusterSettings {
+  const partitions = reader.varint()
+  const replicas = reader.varint()
+  if (partitions < 1 || partitions > PARTITIONS_MAX || (partitions & (partitions - 1)) !== 0) {
+    throw new Malformed(`the number of partitions must be a power of two, got ${partitions}`)
+  }
+  if (replicas < 1 || replicas > MEMBERS_MAX)
+    throw new Malformed(`invalid number of replicas: ${replicas}`)
+  const replaceAfterMs = reader.varint()
+  const movesMax = reader.varint()
+  const moveBytesPerSecond = reader.varint()
+  if (reader.u8() !== HASH['xxh64-0']) throw new Malformed('the cluster uses an unknown key hash')
+  const moves = { replaceAfterMs, movesMax, moveBytesPerSecond }
+  return { partitions, replicas, ...moves, hash: 'xxh64-0' }
+}
+
+function readNodes(reader: ByteReader): readonly NodeRecord[] {
+  const count = reader.count(NODES_MAX)
+  const nodes: NodeRecord[] = []
+  let previous = ''
+  for (let i = 0; i < count; i++) {
+    const node = readNode(reader)
+    if (node.id <= previous) throw new Malformed('the cluster map has its nodes out of order')
+    previous = node.id
+    nodes.push(node)
+  }
+  return nodes
+}
+
+function readPlacement(reader: ByteReader, names: readonly NodeId[]): Placement {
+  const group = reader.varint()
+  if (group >= GROUPS_MAX) throw new Malformed(`group id ${group} is too large`)
+  const count = reader.count(MEMBERS_MAX)
+  const members: Member[] = []
+  for (let i = 0; i < count; i++) {
+    const replica = reader.varint()
+    const index = reader.varint()
+    if (replica === 0) throw new Malformed('a placement contains the invalid replica 0')
+    members.push({ replica, node: nameAt(names, Math.floor(index / 2)), voter: index % 2 === 1 })
+  }
+  checkMembers(members)
+  return { group, members }
+}
+
+/** Throws Malformed unless `members` form a valid Raft configuration. */
+export function checkMembers(members: readonly Member[]): void {
+  if (new Set(members.map((member) => member.replica)).size !== members.length) {
+    throw new Malformed('a placement lists a replica twice')
+  }
+  if (!members.some((member) => member.voter)) throw new Malformed('a placement has no voter')
+}
+
+/** Writes `text` and asserts the decoder's size limit, so that the map can be read back. */
+function writeText(writer: ByteWriter, text: string, bytesMax: number): void {
+  const bytes = utf8(text)
+  assert(bytes.length <= bytesMax, `a field has ${bytes.length} bytes; the maximum is ${bytesMax}`)
+  writer.bytes(bytes)
+}
+
+function readName(reader: ByteReader): string {
+  const name = reader.text(ID_BYTES_MAX)
+  if (name === '') throw new Malformed('an id in the cluster map is empty')
+  return name
+}
+
+function nameAt(names: readonly NodeId[], index: number): NodeId {
+  const name = names[index]
+  if (name === undefined) throw new Malformed(`the cluster map has no node at index ${index}`)
+  return name
+}

@@ -1,0 +1,152 @@
+import type { X509Certificate } from 'node:crypto'
+import type { Socket } from 'node:net'
+import type { Server, TlsOptions } from 'node:tls'
+import { isDeepStrictEqual } from 'node:util'
+import type { Logger } from '../../platform/logger.ts'
+import {
+  checkPem,
+  InvalidCertificate,
+  type Pem,
+  readPem,
+  type TlsFiles
+} from './certificate-files.ts'
+
+/** The files are polled, because file watchers miss the replacement of a symbolic link. */
+const POLL_MS = 1_000
+const HANDSHAKE_TIMEOUT_MS = 10_000
+const MS_PER_DAY = 86_400_000
+/** The first byte of every TLS connection (RFC 8446, 5.1). */
+const HANDSHAKE_RECORD = 22
+
+/**
+ * The certificate of all TLS listeners of a node. When its files change, new connections get the
+ * new certificate, and open connections are not affected.
+ */
+export class Certificates {
+  readonly #files: TlsFiles
+  readonly #logger: Logger
+  readonly #servers = new Set<Server>()
+  #pem: Pem
+  #certificate: X509Certificate
+  #timer: NodeJS.Timeout | undefined
+  #lastProblem: string | undefined
+  #loggedProblem: string | undefined
+
+  /** Rejects with InvalidCertificate if the files cannot be read or used for TLS. */
+  static async open(files: TlsFiles, logger: Logger): Promise<Certificates> {
+    return new Certificates(files, await readPem(files), logger)
+  }
+
+  private constructor(files: TlsFiles, pem: Pem, logger: Logger) {
+    this.#files = files
+    this.#logger = logger
+    this.#pem = pem
+    this.#certificate = checkPem(pem, files)
+    // An expired certificate does not prevent the start: other nodes need this node's replicas.
+    const reason = this.#validityProblem(this.#certificate)
+    if (reason !== undefined) logger.log('error', 'TLS certificate is not valid', { reason })
+  }
+
+  /** The options with which to create a server for `attach`. */
+  get serverOptions(): TlsOptions {
+    return {
+      ...this.#pem,
+      minVersion: 'TLSv1.2',
+      requestCert: this.#pem.ca !== undefined,
+      handshakeTimeout: HANDSHAKE_TIMEOUT_MS
+    }
+  }
+
+  get daysLeft(): number {
+    return (Date.parse(this.#certificate.validTo) - Date.now()) / MS_PER_DAY
+  }
+
+  /** Whether the files are unusable, so that the node serves an earlier certificate. */
+  get hasReloadFailed(): boolean {
+    return this.#loggedProblem !== undefined
+  }
+
+  /**
+   * Keeps the certificate of a newly created `server` current while it listens. A client that does
+   * not use TLS receives `plaintextReply`.
+   */
+  attach<S extends Server>(server: S, plaintextReply: string): S {
+    answerPlaintext(server, plaintextReply)
+    server.once('listening', () => {
+      server.setSecureContext(this.serverOptions)
+      this.#servers.add(server)
+      if (this.#timer === undefined) this.#poll()
+    })
+    server.once('close', () => this.#servers.delete(server))
+    return server
+  }
+
+  async reload(): Promise<void> {
+    try {
+      const pem = await readPem(this.#files)
+      if (!isDeepStrictEqual(pem, this.#pem)) this.#replace(pem)
+      this.#lastProblem = undefined
+      this.#loggedProblem = undefined
+    } catch (error) {
+      if (!(error instanceof InvalidCertificate)) throw error
+      this.#onProblem(error.message)
+    }
+  }
+
+  #poll(): void {
+    this.#timer = setTimeout(() => {
+      if (this.#servers.size === 0) this.#timer = undefined
+      else void this.reload().then(() => this.#poll())
+    }, POLL_MS).unref()
+  }
+
+  #replace(pem: Pem): void {
+    const certificate = checkPem(pem, this.#files)
+    const problem = this.#validityProblem(certificate)
+    if (problem !== undefined) throw new InvalidCertificate(problem)
+    this.#pem = pem
+    this.#certificate = certificate
+    for (const server of this.#servers) server.setSecureContext(this.serverOptions)
+    this.#logger.log('info', 'TLS certificate reloaded', { validTo: certificate.validTo })
+  }
+
+  /**
+   * Logs a problem only if two polls in a row find it, because one poll may see the files half
+   * replaced.
+   */
+  #onProblem(reason: string): void {
+    if (reason === this.#lastProblem && reason !== this.#loggedProblem) {
+      const advice = 'the previous certificate stays in use until the files are corrected'
+      this.#logger.log('error', 'cannot reload the TLS certificate', { reason, advice })
+      this.#loggedProblem = reason
+    }
+    this.#lastProblem = reason
+  }
+
+  #validityProblem({ validFrom, validTo }: X509Certificate): string | undefined {
+    const now = Date.now()
+    if (now >= Date.parse(validFrom) && now <= Date.parse(validTo)) return undefined
+    return `tls-cert: ${this.#files.cert} is valid only from ${validFrom} to ${validTo}`
+  }
+}
+
+/** Sends `reply` to clients that do not use TLS, as shown by the first byte of their connection. */
+function answerPlaintext(server: Server, reply: string): void {
+  const listeners = server.listeners('connection')
+  server.removeAllListeners('connection')
+  server.on('connection', (socket: Socket) => {
+    const timer = setTimeout(() => socket.destroy(), HANDSHAKE_TIMEOUT_MS)
+    socket.on('error', () => socket.destroy())
+    socket.once('close', () => clearTimeout(timer))
+    socket.once('readable', () => {
+      const chunk: Buffer | null = socket.read()
+      if (chunk?.[0] !== HANDSHAKE_RECORD) {
+        socket.end(chunk === null ? '' : reply).resume()
+        return
+      }
+      clearTimeout(timer)
+      socket.unshift(chunk)
+      for (const listener of listeners) listener.call(server, socket)
+    })
+  })
+}

@@ -1,0 +1,74 @@
+import { assert } from '../../base/platform/assert.ts'
+import { type ClientReport, decodeClientReport } from '../../base/protocol/access/client-report.ts'
+import { decodePolicy, encodePolicy, policyOf } from '../../base/protocol/access/policy.ts'
+import { encodePolicyChange, type PolicyChange } from '../../base/protocol/access/policy-change.ts'
+import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster-map.ts'
+import { errorOf, type Failure } from '../../base/protocol/errors.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { parseRejection } from '../operations/cluster-admin.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
+import type { CallOperation, CallOutcome } from '../routing/types.ts'
+
+// These calls need the admin permission. They reject with KeyMeshError.
+
+type Router = Pick<RequestRouter, 'call'>
+
+export function policyCall(change: PolicyChange): CallOperation {
+  const encoded = { type: 'policy', change: encodePolicyChange(change) } as const
+  return {
+    kind: 'mutate',
+    group: SYSTEM_GROUP,
+    operation: { type: 'change-cluster', change: encoded }
+  }
+}
+
+export async function changePolicy(
+  router: Router,
+  change: PolicyChange,
+  timeoutMs: number
+): Promise<void> {
+  const outcome = await call(router, policyCall(change), timeoutMs)
+  if (!outcome.ok) throw errorOf(outcome.failure)
+  if (outcome.kind === 'mutate' && outcome.result.type === 'refused') {
+    throw errorOf(parseRejection(outcome.result.reason))
+  }
+}
+
+/** Reads the latest cluster map, including its policy. */
+export async function fetchFullMap(router: Router, timeoutMs: number): Promise<ClusterMap> {
+  const outcome = await call(router, { kind: 'policy' }, timeoutMs)
+  if (!outcome.ok) throw errorOf(outcome.failure)
+  assert(outcome.kind === 'policy', `unexpected outcome of a policy request: ${outcome.kind}`)
+  return decodeClusterMap(outcome.body)
+}
+
+/** Asks `node` for a report on its clients. If the request fails, resolves with the failure. */
+export async function fetchClientReport(
+  router: Router,
+  node: NodeId,
+  timeoutMs: number
+): Promise<ClientReport | Failure> {
+  const outcome = await call(router, { kind: 'clients', node }, timeoutMs)
+  if (!outcome.ok) return outcome.failure
+  assert(outcome.kind === 'clients', `unexpected outcome of a clients request: ${outcome.kind}`)
+  return decodeClientReport(outcome.body)
+}
+
+/** Returns the users, roles and identity keys for a backup. */
+export async function exportUsers(router: Router, timeoutMs: number): Promise<Uint8Array> {
+  const policy = policyOf(await fetchFullMap(router, timeoutMs))
+  return encodePolicy({ ...policy, isEnabled: false, listeners: [] })
+}
+
+/** Adds exported users and roles atomically, and replaces those of the same name. */
+export async function importUsers(
+  router: Router,
+  exported: Uint8Array,
+  timeoutMs: number
+): Promise<void> {
+  await changePolicy(router, { type: 'user import', policy: decodePolicy(exported) }, timeoutMs)
+}
+
+function call(router: Router, operation: CallOperation, timeoutMs: number): Promise<CallOutcome> {
+  return new Promise((resolve) => void router.call(operation, { timeoutMs }, resolve))
+}

@@ -1,0 +1,131 @@
+import type { Cancel, Timers } from '../../base/platform/clock.ts'
+import { IDENTITY_KEYS_MAX } from '../../base/protocol/access/policy.ts'
+import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
+import type {
+  DialFailure,
+  Link,
+  PeerId,
+  TransportHandlers
+} from '../../base/transport/transport.ts'
+import type { RouterTransport } from '../routing/types.ts'
+import { formatToken, membershipOf, type Token } from './token.ts'
+
+/*
+ * A link to a client address begins with three frames:
+ *
+ * 1. The node sends its id signed by each identity key of the cluster. Noise has already proved
+ *    that the node owns this id, so a copied signature is useless to anyone else.
+ * 2. The client sends its token, but only if the public key in the token verifies a signature.
+ * 3. The node sends LOGIN_ACCEPTED or LOGIN_REFUSED.
+ */
+export const LOGIN_ACCEPTED = Uint8Array.of(1)
+export const LOGIN_REFUSED = Uint8Array.of(0)
+/** Allows for the slowest link on which a node completes the handshake. */
+export const LOGIN_TIMEOUT_MS = 15_000
+const SIGNATURE_BYTES = 64
+
+/**
+ * Client addresses use this public value as their cluster key, so that a peer that dials the wrong
+ * kind of address fails in the Noise handshake.
+ */
+export const CLIENT_ADDRESS_KEY = utf8('keymesh client address version 1')
+
+/** Checks an Ed25519 signature. */
+type Verify = (publicKey: Uint8Array, message: Uint8Array, signature: Uint8Array) => boolean
+
+interface Login {
+  readonly link: Link
+  readonly stopTimer: Cancel
+  state: 'verifying' | 'sent' | 'failed'
+}
+
+/** The transport of a client with a token. It reports a link only after the login has succeeded. */
+export class TokenTransport implements RouterTransport {
+  readonly #inner: RouterTransport
+  readonly #token: Token
+  readonly #timers: Timers
+  readonly #verify: Verify
+  readonly #logins = new Map<PeerId, Login>()
+  #handlers: TransportHandlers | undefined
+
+  constructor(inner: RouterTransport, token: Token, timers: Timers, verify: Verify) {
+    this.#inner = inner
+    this.#token = token
+    this.#timers = timers
+    this.#verify = verify
+  }
+
+  start(handlers: TransportHandlers): void {
+    this.#handlers = handlers
+    this.#inner.start({
+      hello: () => handlers.hello(),
+      up: (link) => {
+        const stopTimer = this.#timers.after(LOGIN_TIMEOUT_MS, () => this.#fail(login, 'timed-out'))
+        const login: Login = { link, stopTimer, state: 'verifying' }
+        this.#logins.set(link.peer, login)
+      },
+      frame: (peer, frame, channel) => {
+        const login = this.#logins.get(peer)
+        if (login === undefined) handlers.frame(peer, frame, channel)
+        else if (login.state === 'verifying') this.#onSignatures(login, frame)
+        else if (login.state === 'sent') this.#onVerdict(login, frame)
+      },
+      down: (peer, reason) => {
+        const login = this.#logins.get(peer)
+        this.#logins.delete(peer)
+        if (login === undefined) handlers.down(peer, reason)
+        else this.#fail(login, 'unreachable')
+      },
+      answered: (address, peer) => handlers.answered?.(address, peer),
+      dialFailed: (address, failure) =>
+        handlers.dialFailed(address, failure === 'wrong-key' ? 'not-client-address' : failure)
+    })
+  }
+
+  dial(address: string): void {
+    this.#inner.dial(address)
+  }
+
+  send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
+    return !this.#logins.has(peer) && this.#inner.send(peer, parts)
+  }
+
+  close(peer: PeerId, reason: string): void {
+    this.#inner.close(peer, reason)
+  }
+
+  stop(done: () => void): void {
+    for (const { stopTimer } of this.#logins.values()) stopTimer()
+    this.#inner.stop(done)
+  }
+
+  #onSignatures(login: Login, signatures: Uint8Array): void {
+    const { peer } = login.link
+    const end = Math.min(signatures.length, IDENTITY_KEYS_MAX * SIGNATURE_BYTES)
+    for (let at = 0; at + SIGNATURE_BYTES <= end; at += SIGNATURE_BYTES) {
+      const signature = signatures.subarray(at, at + SIGNATURE_BYTES)
+      if (!this.#verify(this.#token.identity, membershipOf(peer), signature)) continue
+      login.state = 'sent'
+      this.#inner.send(peer, [utf8(formatToken(this.#token))])
+      return
+    }
+    this.#fail(login, 'wrong-identity')
+  }
+
+  #onVerdict(login: Login, verdict: Uint8Array): void {
+    if (equalBytes(verdict, LOGIN_REFUSED)) this.#fail(login, 'wrong-token')
+    if (!equalBytes(verdict, LOGIN_ACCEPTED)) return
+    login.stopTimer()
+    this.#logins.delete(login.link.peer)
+    this.#handlers?.up(login.link)
+  }
+
+  #fail(login: Login, failure: DialFailure): void {
+    if (login.state === 'failed') return
+    const { peer, address } = login.link
+    login.state = 'failed'
+    login.stopTimer()
+    this.#inner.close(peer, failure)
+    if (address !== undefined) this.#handlers?.dialFailed(address, failure)
+  }
+}

@@ -1,0 +1,45 @@
+import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import { Semaphore } from '../routing/semaphore.ts'
+import { ContendedKeys, KeyQueues } from './key-queues.ts'
+import { LockManager } from './lock-manager.ts'
+import type { BaseContext } from './queued-call.ts'
+
+/**
+ * Limits the concurrent calls of all transactions. Limiting transactions instead would not work: a
+ * transaction can make a thousand calls, and a nested one could wait for its parent's slot.
+ */
+const CALLS_IN_FLIGHT_MAX = 512
+const CALLS_WAITING_MAX = 65_536
+
+/** A router, and the state that all transactions and locks of one client share. */
+export interface CallContext extends BaseContext {
+  readonly view: ClusterView | undefined
+  /** Replaces `limiter` for transactions that hold locks, because the others may wait for them. */
+  readonly holderLimiter: Semaphore
+  readonly keyQueues: KeyQueues
+  readonly contendedKeys: ContendedKeys
+  readonly locks: LockManager
+}
+
+export function createCallContext(
+  router: Omit<BaseContext, 'limiter'> & { readonly view?: ClusterView | undefined },
+  callsInFlightMax = CALLS_IN_FLIGHT_MAX
+): CallContext {
+  const base: BaseContext = {
+    call: (operation, options, done) => router.call(operation, options, done),
+    clock: router.clock,
+    timers: router.timers,
+    random: router.random,
+    limiter: new Semaphore(callsInFlightMax, CALLS_WAITING_MAX)
+  }
+  return {
+    ...base,
+    holderLimiter: new Semaphore(callsInFlightMax, CALLS_WAITING_MAX),
+    keyQueues: new KeyQueues(),
+    contendedKeys: new ContendedKeys(),
+    locks: new LockManager(base),
+    get view() {
+      return router.view
+    }
+  }
+}

@@ -1,0 +1,181 @@
+import type { Cancel } from '../../base/platform/clock.ts'
+import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
+import type { KeySpan } from '../../base/protocol/scan.ts'
+import type { CallOutcome, ObservedGroup } from '../routing/types.ts'
+import { type ScanBatch, type ScanContext, ScanStream, type StreamOptions } from './scan.ts'
+
+const DELETES_IN_FLIGHT_MAX = 64
+/** Used when an overloaded node gives no retry time. */
+const OVERLOADED_RETRY_MS = 100
+
+const RETRY_ADVICE = 'Repeat the call to delete the remaining keys.'
+
+/** `deleted` counts confirmed deletes; after a failure, more keys may be gone. */
+export type DeleteRangeOutcome = {
+  readonly deleted: number
+  readonly groups: readonly ObservedGroup[]
+} & ({ readonly ok: true } | { readonly ok: false; readonly failure: Failure })
+
+/**
+ * Scans the span and deletes its keys one by one, not atomically. Keys that are written during the
+ * call may remain. `timeoutMs` covers the whole operation.
+ */
+export function deleteRange(
+  context: ScanContext,
+  { groups, span }: { readonly groups: readonly GroupId[]; readonly span: KeySpan },
+  options: StreamOptions,
+  done: (outcome: DeleteRangeOutcome) => void
+): Cancel {
+  const deadline = context.clock.monotonic() + options.timeoutMs
+  const order = { reverse: false, keysOnly: true, limit: undefined } as const
+  const query = { groups, span, ...order, consistency: 'strong' } as const
+  const deletion = new Deletion(context, { ...options, deadline }, done)
+  deletion.run(new ScanStream(context, query, { ...options, deadline }))
+  return () => deletion.fail(failure('timeout', 'the call was cancelled'))
+}
+
+class Deletion {
+  readonly #context: ScanContext
+  readonly #options: StreamOptions & { readonly deadline: number }
+  readonly #done: (outcome: DeleteRangeOutcome) => void
+  readonly #applied = new Map<GroupId, number>()
+  readonly #cancels = new Set<Cancel>()
+  #keys: Uint8Array[] = []
+  #stream: ScanStream | undefined
+  #inFlight = 0
+  #deleted = 0
+  #isInDoubt = false
+  #isScanning = false
+  #isScanDone = false
+  #isDone = false
+
+  constructor(
+    context: ScanContext,
+    options: StreamOptions & { readonly deadline: number },
+    done: (outcome: DeleteRangeOutcome) => void
+  ) {
+    this.#context = context
+    this.#options = options
+    this.#done = done
+  }
+
+  run(stream: ScanStream): void {
+    this.#stream = stream
+    this.#advance()
+  }
+
+  /** Cancels the deletes in flight; they may still be applied. */
+  fail(failed: Failure): void {
+    if (this.#isDone) return
+    this.#isDone = true
+    this.#stream?.stop()
+    for (const cancel of [...this.#cancels]) cancel()
+    const isUnchanged = this.#deleted === 0 && !this.#isInDoubt && failed.outcome === 'not_applied'
+    this.#end(isUnchanged ? nothingDeleted(failed) : this.#partialFailure(failed))
+  }
+
+  #partialFailure({ message }: Failure): Failure {
+    const progress = `at least ${this.#deleted} keys were deleted before a failure: ${message}`
+    return failure('unknown_outcome', `${progress} ${RETRY_ADVICE}`, 'unknown')
+  }
+
+  #end(failed: Failure | undefined): void {
+    // Report each scanned group's applied index, so that later session reads see nothing older.
+    for (const [group, applied] of this.#stream?.observed ?? [])
+      this.#observeApplied(group, applied)
+    const groups = [...this.#applied].map(([group, applied]) => ({ group, applied }))
+    const deleted = this.#deleted
+    if (failed === undefined) this.#done({ ok: true, deleted, groups })
+    else this.#done({ ok: false, failure: failed, deleted, groups })
+  }
+
+  #advance(): void {
+    while (!this.#isDone && this.#inFlight < DELETES_IN_FLIGHT_MAX && this.#keys.length > 0) {
+      this.#delete(this.#keys.pop() as Uint8Array)
+    }
+    if (this.#isDone || this.#isScanning || this.#keys.length > 0) return
+    if (!this.#isScanDone) this.#readMore()
+    else if (this.#inFlight === 0) {
+      this.#isDone = true
+      this.#end(undefined)
+    }
+  }
+
+  #readMore(): void {
+    this.#isScanning = true
+    this.#stream?.next((batch: ScanBatch) => {
+      this.#isScanning = false
+      if (this.#isDone) return
+      if (!batch.ok) {
+        this.fail(batch.failure)
+        return
+      }
+      this.#isScanDone = batch.entries.length === 0
+      // Reversed, because keys are popped from the end.
+      this.#keys = batch.entries.map(({ key }) => key.slice()).reverse()
+      this.#advance()
+    })
+  }
+
+  #delete(key: Uint8Array): void {
+    const timeoutMs = this.#options.deadline - this.#context.clock.monotonic()
+    if (timeoutMs <= 0) {
+      this.fail(
+        failure('timeout', `the timeout of ${Math.round(this.#options.timeoutMs)} ms has passed.`)
+      )
+      return
+    }
+    const mutation = { kind: 'mutate', operation: { type: 'delete', key } } as const
+    this.#inFlight++
+    let hasCompleted = false
+    let cancel: Cancel = () => {}
+    cancel = this.#context.call(mutation, { ...this.#options, timeoutMs }, (outcome) => {
+      hasCompleted = true
+      this.#inFlight--
+      this.#cancels.delete(cancel)
+      this.#onOutcome(key, outcome)
+    })
+    if (!hasCompleted) this.#cancels.add(cancel)
+  }
+
+  #onOutcome(key: Uint8Array, outcome: CallOutcome): void {
+    if (!outcome.ok) {
+      this.#isInDoubt ||= outcome.failure.outcome === 'unknown'
+      const { retryAfterMs = OVERLOADED_RETRY_MS, code } = outcome.failure
+      const isOverloaded = code === 'overloaded' && !this.#isDone
+      if (isOverloaded && this.#context.clock.monotonic() + retryAfterMs < this.#options.deadline) {
+        this.#retryAfter(key, retryAfterMs)
+      } else this.fail(outcome.failure)
+      return
+    }
+    if (outcome.kind === 'mutate') {
+      const { group, applied, result } = outcome
+      this.#observeApplied(group, applied)
+      if (result.type === 'deleted') this.#deleted++
+    }
+    this.#advance()
+  }
+
+  #observeApplied(group: GroupId, applied: number): void {
+    this.#applied.set(group, Math.max(applied, this.#applied.get(group) ?? 0))
+  }
+
+  #retryAfter(key: Uint8Array, waitMs: number): void {
+    this.#inFlight++
+    const cancel = this.#context.timers.after(waitMs, () => {
+      this.#cancels.delete(cancel)
+      this.#inFlight--
+      if (!this.#isDone) this.#delete(key)
+    })
+    this.#cancels.add(cancel)
+  }
+}
+
+function nothingDeleted(failed: Failure): Failure {
+  if (failed.code !== 'timeout') return failed
+  return failure(
+    'unavailable',
+    `nothing was deleted: ${failed.message} ${CODES.unavailable.advice}`
+  )
+}

@@ -1,0 +1,106 @@
+import type { RedisKey } from './key-layout.ts'
+import type { Argv, Blocked, ByteString, Reply } from './reply.ts'
+
+/** Revision 0 means that the key is absent. */
+export interface WatchedKey extends RedisKey {
+  readonly revision: number
+  /** The log index at which the key had this revision. */
+  readonly applied: number
+}
+
+/** The unit of atomic evaluation: one command, or the commands of one `MULTI`. */
+export interface Call {
+  readonly database: number
+  readonly commands: readonly Argv[]
+  /** The user whose permissions apply. Empty if the caller may use all keys. */
+  readonly principal: string
+  /** The keys under WATCH. Defined, though possibly empty, exactly if the call is a MULTI. */
+  readonly watched: readonly WatchedKey[] | undefined
+  /**
+   * Set if the call resumes a blocking command. The call's only command is then `resumes.retry`.
+   */
+  readonly resumes: Blocked | undefined
+  /** Data from other partitions that earlier attempts asked for, indexed by `inputName`. */
+  readonly inputs: ReadonlyMap<string, Reply> | undefined
+}
+
+/**
+ * Data that a call needs from outside its partition. The node that the client is connected to
+ * supplies it.
+ */
+export type Input =
+  /** The script or function library `name`. If `value` is given, the node stores it first. */
+  | { readonly type: 'catalog'; readonly name: string; readonly value: ByteString | undefined }
+  /** The keys of a database that match a glob pattern. */
+  | { readonly type: 'keys'; readonly database: number; readonly pattern: ByteString }
+
+export interface Message {
+  readonly channel: ByteString
+  readonly payload: ByteString
+  readonly isSharded: boolean
+  /**
+   * In a transaction, the index in the reply array at which to put the number of subscribers that
+   * received the message.
+   */
+  readonly replyIndex?: number | undefined
+}
+
+export interface Completed {
+  readonly type: 'completed'
+  readonly reply: Reply
+  /** The Pub/Sub messages to publish once the call has taken effect. */
+  readonly messages: readonly Message[]
+  readonly hasChangedCatalog: boolean
+}
+
+export interface Waiting {
+  readonly type: 'waiting'
+  readonly blocked: Blocked
+  /** The revisions of `blocked.keys`. */
+  readonly revisions: readonly number[]
+  /** The group time and the applied index of the evaluation. */
+  readonly time: number
+  readonly applied: number
+}
+
+/** Why a call could not be evaluated. It has had no effect. */
+export type Obstacle =
+  | Input
+  /**
+   * The call must be evaluated on the node that the client is connected to, usually because the
+   * call spans partitions.
+   */
+  | { readonly type: 'elsewhere' }
+  /**
+   * The key is held by a transaction, or the key has expired and that expiry is not committed yet.
+   */
+  | { readonly type: 'held'; readonly storedKey: ByteString }
+  /**
+   * The call cannot run until the database has a placement, which determines the partitions of its
+   * keys.
+   */
+  | { readonly type: 'unplaced'; readonly database: number }
+
+export type Outcome = Completed | Waiting | Obstacle
+
+export const NO_MESSAGES: readonly Message[] = []
+export const ELSEWHERE: Obstacle = { type: 'elsewhere' }
+
+export function newCall(database: number, commands: readonly Argv[], principal: string): Call {
+  return {
+    database,
+    commands,
+    principal,
+    watched: undefined,
+    resumes: undefined,
+    inputs: undefined
+  }
+}
+
+export function completed(reply: Reply): Completed {
+  return { type: 'completed', reply, messages: NO_MESSAGES, hasChangedCatalog: false }
+}
+
+export function inputName(input: Input): string {
+  return input.type === 'catalog' ? `catalog ${input.name}` : `${input.database} ${input.pattern}`
+}

@@ -1,0 +1,210 @@
+import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
+import { sliceToByteString } from './byte-string.ts'
+import { type ByteString, isArrayReply, NULL_ARRAY, type Reply, type TaggedReply } from './reply.ts'
+
+const TAG = { string: 0, number: 1, bigint: 2, null: 3, array: 4, count: 5 } as const
+/** A tagged reply is encoded as FIRST_KIND plus its index here, so never reorder these. */
+const KINDS: readonly TaggedReply['kind'][] = [
+  'status',
+  'error',
+  'null-array',
+  'double',
+  'set',
+  'push',
+  'map',
+  'pairs',
+  'paired-map',
+  'boolean',
+  'big-number',
+  'verbatim'
+]
+const FIRST_KIND = 8
+const DEPTH_MAX = 1_100
+/** The maximum encoded size of a value, not counting the characters of a string. */
+const VALUE_BYTES_MAX = 24
+
+/**
+ * Encodes numbers, byte strings and replies. The characters of all strings follow the other fields,
+ * because converting them to bytes together is much faster than converting each string.
+ *
+ * Layout: length of the fields u32 · fields · characters.
+ */
+export class Encoder {
+  readonly fields = new ByteWriter()
+  #characters = ''
+
+  number(value: number): this {
+    this.fields.varint(value)
+    return this
+  }
+
+  boolean(value: boolean): this {
+    this.fields.u8(value ? 1 : 0)
+    return this
+  }
+
+  string(value: ByteString): this {
+    this.#characters += value
+    return this.number(value.length)
+  }
+
+  strings(values: readonly ByteString[]): this {
+    this.number(values.length)
+    for (const value of values) this.string(value)
+    return this
+  }
+
+  list<T>(items: readonly T[], write: (encoder: Encoder, item: T) => void): this {
+    this.number(items.length)
+    for (const item of items) write(this, item)
+    return this
+  }
+
+  optional<T>(value: T | undefined, write: (encoder: Encoder, value: T) => void): this {
+    this.boolean(value !== undefined)
+    if (value !== undefined) write(this, value)
+    return this
+  }
+
+  reply(reply: Reply): this {
+    if (typeof reply === 'string') this.number(TAG.string).string(reply)
+    else if (reply === null) this.number(TAG.null)
+    else if (typeof reply === 'number') this.#integer(reply)
+    else if (typeof reply === 'bigint') this.number(TAG.bigint).string(`${reply}`)
+    else if (isArrayReply(reply)) this.number(TAG.array).list(reply, writeReply)
+    else this.#tagged(reply)
+    return this
+  }
+
+  #integer(value: number): void {
+    if (value >= 0 && Number.isSafeInteger(value)) this.number(TAG.count).number(value)
+    else this.number(TAG.number).fields.f64(value)
+  }
+
+  #tagged(reply: TaggedReply): void {
+    this.number(FIRST_KIND + KINDS.indexOf(reply.kind))
+    if (reply.kind === 'verbatim') this.string(reply.format)
+    if ('text' in reply) this.string(reply.text)
+    else if ('items' in reply) this.list(reply.items, writeReply)
+    else if ('value' in reply) this.fields.f64(Number(reply.value))
+  }
+
+  finish(): Uint8Array {
+    const fields = this.fields.finish()
+    const bytes = Buffer.allocUnsafe(4 + fields.length + this.#characters.length)
+    bytes.writeUInt32BE(fields.length)
+    bytes.set(fields, 4)
+    bytes.write(this.#characters, 4 + fields.length, 'latin1')
+    return bytes
+  }
+}
+
+/** Reads what Encoder wrote. Every method throws Malformed on invalid input. */
+export class Decoder {
+  readonly fields: ByteReader
+  readonly #bytes: Uint8Array
+  #characterAt: number
+  #depth = 0
+
+  constructor(bytes: Uint8Array) {
+    const reader = new ByteReader(bytes)
+    this.fields = new ByteReader(reader.raw(reader.u32()))
+    this.#characterAt = reader.offset
+    this.#bytes = bytes
+  }
+
+  number(max = Number.MAX_SAFE_INTEGER): number {
+    return this.fields.count(max)
+  }
+
+  boolean(): boolean {
+    return this.fields.boolean()
+  }
+
+  choice<T>(values: readonly T[]): T {
+    return values[this.number(values.length - 1)] as T
+  }
+
+  string(): ByteString {
+    const start = this.#characterAt
+    this.#characterAt += this.number(this.#bytes.length - start)
+    return sliceToByteString(this.#bytes, start, this.#characterAt)
+  }
+
+  strings(): ByteString[] {
+    return this.list(readString)
+  }
+
+  list<T>(read: (decoder: Decoder) => T): T[] {
+    const count = this.number(this.fields.remaining)
+    // Most lists are this short, and the first `push` to an array allocates room for 17 items.
+    if (count === 1) return [read(this)]
+    if (count === 2) return [read(this), read(this)]
+    const items: T[] = []
+    for (let left = count; left > 0; left--) items.push(read(this))
+    return items
+  }
+
+  optional<T>(read: (decoder: Decoder) => T): T | undefined {
+    return this.boolean() ? read(this) : undefined
+  }
+
+  reply(): Reply {
+    const tag = this.number()
+    if (tag === TAG.string) return this.string()
+    if (tag === TAG.null) return null
+    if (tag === TAG.count) return this.number()
+    if (tag === TAG.number) return this.fields.f64()
+    if (tag === TAG.array) return this.#replies()
+    if (tag !== TAG.bigint) return this.#tagged(KINDS[tag - FIRST_KIND])
+    const digits = this.string()
+    if (!/^-?\d{1,20}$/.test(digits)) throw new Malformed('a reply has an invalid integer')
+    return BigInt(digits)
+  }
+
+  #tagged(kind: TaggedReply['kind'] | undefined): Reply {
+    switch (kind) {
+      case undefined:
+        throw new Malformed('unknown kind of reply')
+      case 'status':
+      case 'error':
+      case 'big-number':
+        return { kind, text: this.string() }
+      case 'verbatim':
+        return { kind, format: this.string(), text: this.string() }
+      case 'null-array':
+        return NULL_ARRAY
+      case 'double':
+        return { kind, value: this.fields.f64() }
+      case 'boolean':
+        return { kind, value: this.fields.f64() !== 0 }
+      default:
+        return { kind, items: this.#replies() }
+    }
+  }
+
+  #replies(): Reply[] {
+    if (++this.#depth > DEPTH_MAX) throw new Malformed('a reply is nested too deeply')
+    const items = this.list(readReply)
+    this.#depth--
+    return items
+  }
+}
+
+export const writeNumber = (encoder: Encoder, value: number): Encoder => encoder.number(value)
+export const readNumber = (decoder: Decoder): number => decoder.number()
+export const writeString = (encoder: Encoder, value: string): Encoder => encoder.string(value)
+export const readString = (decoder: Decoder): ByteString => decoder.string()
+export const writeReply = (encoder: Encoder, reply: Reply): Encoder => encoder.reply(reply)
+export const readReply = (decoder: Decoder): Reply => decoder.reply()
+
+/** An upper bound of the encoded size. */
+export function replyBytes(reply: Reply): number {
+  if (typeof reply === 'string') return reply.length + 5
+  if (reply === null || typeof reply !== 'object') return VALUE_BYTES_MAX
+  if ('text' in reply) return reply.text.length + VALUE_BYTES_MAX
+  let bytes = 9
+  if (isArrayReply(reply)) for (const item of reply) bytes += replyBytes(item)
+  else if ('items' in reply) bytes += replyBytes(reply.items)
+  return bytes
+}

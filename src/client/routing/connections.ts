@@ -1,0 +1,281 @@
+import { probe } from '../../base/platform/code-probe.ts'
+import type { Random } from '../../base/platform/random.ts'
+import type { NodeId } from '../../base/protocol/ids.ts'
+import type { DialFailure } from '../../base/transport/transport.ts'
+import { Relays } from './forwarding.ts'
+import { backOff } from './retry.ts'
+import type { LocalNode } from './types.ts'
+
+/**
+ * After a dial has had no result for this time, other addresses are tried. It may still succeed.
+ */
+const DIAL_TIMEOUT_MS = 10_000
+const SEED_DIALS_MAX = 3
+/** After this time, a pending dial no longer counts towards SEED_DIALS_MAX. */
+const SEED_WAIT_MS = 500
+/** A link that closes within this time is flapping. */
+const FLAP_MS = 1_000
+
+const LISTED_ADDRESSES_MAX = 3
+
+interface Dial {
+  /** Undefined for a seed, whose node id is unknown until the link is up. */
+  readonly node: NodeId | undefined
+  failures: number
+  /** When the dial in progress times out. After a failed dial, when the next one may start. */
+  until: number
+  dialling: boolean
+  /** Why the last dial failed, for error messages. */
+  reason: string
+  failure: DialError['failure'] | undefined
+}
+
+export interface DialError {
+  readonly address: string
+  readonly failure: DialFailure | 'wrong-cluster'
+  readonly reason: string
+}
+
+/** Dial failures that no retry can fix. */
+export type Rejection = keyof typeof REJECTIONS
+
+export const REJECTIONS = {
+  'wrong-key': 'the nodes use a different cluster key',
+  'wrong-cluster': 'the nodes belong to another cluster',
+  'wrong-token': 'the nodes refuse the token',
+  'wrong-identity': 'the token is for another cluster',
+  'not-client-address': 'a client with a token must dial the client address of a node'
+} as const
+
+const isRejection = (failure: string | undefined): failure is Rejection =>
+  failure !== undefined && failure in REJECTIONS
+
+interface LinkHistory {
+  readonly upAt: number
+  /** The number of consecutive short-lived links. */
+  flaps: number
+  /** The node is not dialled before this time. */
+  until: number
+}
+
+/** `relayed`: reachable through another node. `lost`: unreachable and not being dialled. */
+export type Reachability = 'linked' | 'relayed' | 'dialling' | 'lost'
+
+export class Connections {
+  readonly #links = new Set<NodeId>()
+  readonly #histories = new Map<NodeId, LinkHistory>()
+  readonly #dials = new Map<string, Dial>()
+  readonly relays: Relays
+  /** Whether a dial has failed for one of the REJECTIONS since a link last came up. */
+  #isRejected = false
+  /**
+   * When a link was last lost or, if none was, when the first dial began. `rejection` measures its
+   * grace period from this time.
+   */
+  #linkedAt = Number.POSITIVE_INFINITY
+  readonly #seeds: readonly string[]
+  readonly #random: Random
+  /** Undefined inside a node, which manages the links itself. */
+  readonly #dial: ((address: string) => void) | undefined
+  /** A client tries one relay after another, but a node knows which links the others have. */
+  readonly #relaySource: Pick<Relays, 'relayFor'>
+
+  constructor(
+    seeds: readonly string[],
+    random: Random,
+    dialOrNode: ((address: string) => void) | Pick<LocalNode, 'relayFor'>
+  ) {
+    this.#seeds = seeds
+    this.#random = random
+    this.relays = new Relays(random)
+    const isClient = typeof dialOrNode === 'function'
+    this.#dial = isClient ? dialOrNode : undefined
+    this.#relaySource = isClient ? this.relays : dialOrNode
+  }
+
+  get links(): readonly NodeId[] {
+    return [...this.#links]
+  }
+
+  isLinked(node: NodeId): boolean {
+    return this.#links.has(node)
+  }
+
+  linkTo(node: NodeId, now: number): NodeId {
+    return this.#links.has(node) ? node : (this.#relaySource.relayFor(node, now) ?? node)
+  }
+
+  reachable(nodes: readonly NodeId[], now: number): readonly NodeId[] {
+    const linked = nodes.filter((node) => this.#links.has(node))
+    if (linked.length > 0) return linked
+    return nodes.filter((node) => this.#relaySource.relayFor(node, now) !== undefined)
+  }
+
+  onLinkUp(node: NodeId, canRelay: boolean, now: number): void {
+    this.#links.add(node)
+    this.#isRejected = false
+    this.relays.onLinkUp(node, canRelay)
+    this.#histories.set(node, { upAt: now, flaps: this.#histories.get(node)?.flaps ?? 0, until: 0 })
+    for (const [address, dial] of this.#dials) {
+      if (dial.node === node) this.#dials.delete(address)
+    }
+  }
+
+  /** If the link keeps flapping, delays the next dial with back-off. */
+  onLinkDown(node: NodeId, now: number): void {
+    this.#links.delete(node)
+    this.#linkedAt = now
+    this.relays.onLinkDown(node)
+    const history = this.#histories.get(node)
+    if (history !== undefined) {
+      history.flaps = now - history.upAt < FLAP_MS ? history.flaps + 1 : 0
+      history.until = history.flaps < 2 ? now : now + backOff(history.flaps, this.#random)
+    }
+    // Fail pending dials to this node: the transport ignored them while the link was up. Fail seed
+    // dials too, because any seed address may belong to this node.
+    for (const dial of this.#dials.values()) {
+      if (!dial.dialling || (dial.node !== node && dial.node !== undefined)) continue
+      this.#fail(dial, now, 'link lost')
+    }
+  }
+
+  /** The dialled addresses and their errors, as a suffix for error messages. */
+  get dialErrors(): string {
+    const dials = [...this.#dials].slice(0, LISTED_ADDRESSES_MAX)
+    return dials
+      .map(
+        ([address, { dialling, reason }]) => `; ${address}: ${dialling ? 'no answer yet' : reason}`
+      )
+      .join('')
+  }
+
+  unreachableAddresses(downNodes: readonly NodeId[]): readonly string[] {
+    const addresses: string[] = []
+    if (this.#links.size === 0) return addresses
+    for (const [address, { node, failures, reason }] of this.#dials) {
+      const isUnreachable = node !== undefined && !this.#links.has(node) && failures > 0
+      if (isUnreachable && !downNodes.includes(node))
+        addresses.push(`${address}: ${reason === '' ? 'no answer yet' : reason}`)
+    }
+    return addresses
+  }
+
+  onDialFailed({ address, reason, failure }: DialError, now: number): void {
+    const dial = this.#dials.get(address)
+    if (dial === undefined) return
+    this.#fail(dial, now, reason)
+    dial.failure = failure
+    this.#isRejected ||= isRejection(failure)
+    // If a different node now has this address, dial it again without the expected peer id.
+    const [bare = address] = address.split('/p2p/')
+    if (failure === 'wrong-peer' && dial.node !== undefined && this.#canDial(bare, now)) {
+      this.#start([bare], undefined, now)
+    }
+  }
+
+  get haveAllSeedsFailed(): boolean {
+    if (this.#links.size > 0) return false
+    return this.#seeds.every((seed) => this.#dials.get(seed)?.failure !== undefined)
+  }
+
+  /** A cheap precheck: if this is false, `rejection()` returns undefined. */
+  get isRejected(): boolean {
+    return this.#isRejected && this.#links.size === 0
+  }
+
+  /**
+   * If every node that responded has rejected this client, returns the reason. If some addresses
+   * are unreachable, returns undefined until the client has had no link for `graceMs`.
+   */
+  rejection(now: number, graceMs: number): Rejection | undefined {
+    if (!this.#isRejected || this.#links.size > 0) return undefined
+    if (this.#seeds.some((seed) => !this.#dials.has(seed))) return undefined
+    let rejection: Rejection | undefined
+    let isUndecided = false
+    for (const { dialling, until, failure } of this.#dials.values()) {
+      if (dialling && now < until - DIAL_TIMEOUT_MS + SEED_WAIT_MS) return undefined
+      if (!dialling && isRejection(failure)) rejection ??= failure
+      else if (failure !== 'wrong-peer') isUndecided = true
+    }
+    return isUndecided && now < this.#linkedAt + graceMs ? undefined : rejection
+  }
+
+  /** Dials `node` if necessary, one address at a time. Uses a relay until there is a link. */
+  connect(node: NodeId, addresses: readonly string[], now: number): Reachability {
+    if (this.#links.has(node)) return 'linked'
+    const isRelayed = this.#relaySource.relayFor(node, now) !== undefined
+    if (isRelayed && !this.relays.isRedialDue(node, now)) return 'relayed'
+    const direct = this.#connectDirectly(node, addresses, now)
+    return isRelayed ? 'relayed' : direct
+  }
+
+  #connectDirectly(node: NodeId, addresses: readonly string[], now: number): Reachability {
+    if (this.#dial === undefined || now < (this.#histories.get(node)?.until ?? 0)) return 'lost'
+    const fullAddresses = addresses.map((address) =>
+      address.includes('/p2p/') ? address : `${address}/p2p/${node}`
+    )
+    if (fullAddresses.some((address) => this.#isDialling(address, now))) return 'dialling'
+    const free = fullAddresses.filter((address) => this.#canDial(address, now))
+    if (this.#start(free.slice(0, 1), node, now)) return 'dialling'
+    // If no node is connected, dial the seeds: all addresses in the map may be out of date.
+    if (this.#links.size === 0) {
+      probe('routing: the client falls back to its seeds')
+      this.dialSeeds(now)
+    }
+    return 'lost'
+  }
+
+  /** Dials a few seeds, starting at a random one to spread clients over the nodes. */
+  dialSeeds(now: number): void {
+    const free = this.#seeds.filter((seed) => this.#canDial(seed, now))
+    const dialling = this.#seeds.filter((seed) => {
+      return (
+        this.#isDialling(seed, now) &&
+        now < (this.#dials.get(seed)?.until ?? 0) - DIAL_TIMEOUT_MS + SEED_WAIT_MS
+      )
+    }).length
+    if (free.length === 0 || dialling >= SEED_DIALS_MAX) return
+    const first = this.#random.below(free.length)
+    const rotated = [...free.slice(first), ...free.slice(0, first)]
+    this.#start(rotated.slice(0, SEED_DIALS_MAX - dialling), undefined, now)
+  }
+
+  #start(addresses: readonly string[], node: NodeId | undefined, now: number): boolean {
+    for (const address of addresses) {
+      const failures = this.#dials.get(address)?.failures ?? 0
+      const until = now + DIAL_TIMEOUT_MS
+      this.#dials.set(address, {
+        node,
+        failures,
+        until,
+        dialling: true,
+        reason: '',
+        failure: undefined
+      })
+      this.#linkedAt = Math.min(this.#linkedAt, now)
+      if (node !== undefined) this.relays.onDial(node, now)
+      this.#dial?.(address)
+    }
+    return addresses.length > 0
+  }
+
+  #isDialling(address: string, now: number): boolean {
+    const dial = this.#dials.get(address)
+    if (dial === undefined || !dial.dialling) return false
+    if (now >= dial.until) this.#fail(dial, now)
+    return dial.dialling
+  }
+
+  #canDial(address: string, now: number): boolean {
+    const dial = this.#dials.get(address)
+    return dial === undefined || (!dial.dialling && now >= dial.until)
+  }
+
+  #fail(dial: Dial, now: number, reason = 'no answer'): void {
+    dial.dialling = false
+    dial.reason = reason
+    if (dial.node !== undefined) this.relays.onDialFailed(dial.node)
+    dial.until = now + backOff(dial.failures + 2, this.#random)
+    dial.failures++
+  }
+}

@@ -1,0 +1,381 @@
+import { assert } from '../../base/platform/assert.ts'
+import { probe } from '../../base/platform/code-probe.ts'
+import { TransientMap } from '../../base/platform/transient-map.ts'
+import { encodeCommand } from '../../base/protocol/command.ts'
+import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
+import { type NodeId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { TIMEOUT_MS_MAX } from '../../base/protocol/limits.ts'
+import type { Request } from '../../base/protocol/request.ts'
+import {
+  type Call,
+  cancelFailure,
+  consistencyOf,
+  type GroupRoute,
+  loadClassOf,
+  mayApply,
+  minAppliedOf,
+  NO_NODES,
+  needsLeader,
+  rejectionFailure,
+  type SentRequest,
+  throttledReply,
+  unknownOutcome
+} from './call.ts'
+import type { Fetcher, RouterDeps } from './map-refresh.ts'
+import type { ReplicaSelector } from './replica-selection.ts'
+import { transactionOf } from './reply.ts'
+import { backOff } from './retry.ts'
+import { Session } from './session.ts'
+import type { CallOperation, CallOutcome } from './types.ts'
+
+/** `Call.hedgeMs` doubles with each hedge, up to this limit. */
+const HEDGE_MS_MAX = 4_000
+/**
+ * The minimum time between abandoning sessions. Each abandoned session uses space: its groups keep
+ * its last results for at least a million log entries and ten minutes.
+ */
+const RETIRE_EVERY_MS = 60_000
+
+/** A queued call is sent only if this fraction of its timeout remains to wait for the reply. */
+const REMAINING_SHARE_MIN = 1 / 4
+const QUEUED_TOO_LONG = failure(
+  'overloaded',
+  `the call waited too long behind other calls of this client. ${CODES.overloaded.advice}`
+)
+
+/** Assigns sequence numbers to calls, sends their requests and completes them. */
+export class Dispatcher {
+  readonly calls = new TransientMap<Call, true>()
+  readonly #deps: RouterDeps
+  readonly #fetcher: Fetcher
+  readonly #selector: ReplicaSelector
+  readonly #unrouted = new Set<Call>()
+  #session: Session
+  /** The earliest time at which another session may be abandoned; see `#releaseTicket`. */
+  #retireFrom = Number.NEGATIVE_INFINITY
+
+  constructor(deps: RouterDeps, fetcher: Fetcher, selector: ReplicaSelector) {
+    this.#deps = deps
+    this.#fetcher = fetcher
+    this.#selector = selector
+    this.#session = new Session(deps.random)
+  }
+
+  get session(): SessionId {
+    return this.#session.id
+  }
+
+  submit(call: Call, now: number): void {
+    this.calls.set(call, true)
+    if (call.queues) call.limiterSlot = this.#deps.limiter.acquire(() => this.#onDequeued(call))
+    if (call.limiterSlot?.state !== 'queued') this.#route(call, now)
+    else {
+      probe('routing: a call waits for a slot')
+      this.#deps.timerQueue.set(call, call.deadline)
+    }
+  }
+
+  #route(call: Call, now: number): void {
+    const { map } = this.#deps.leaders
+    if (map === undefined) {
+      this.#unrouted.add(call)
+      this.#fetcher.refreshMap(now)
+      this.#deps.timerQueue.set(call, call.deadline)
+      return
+    }
+    call.route = this.#deps.leaders.routeOf(call, map)
+    this.send(call, call.route, now)
+  }
+
+  /** Sends the call now, or as soon as the route allows. */
+  send(call: Call, route: GroupRoute, now: number): void {
+    const leader = this.#readyLeader(call, route, now)
+    if (leader !== undefined) {
+      this.#sendCopy(call, leader, now)
+      return
+    }
+    call.state = 'waiting'
+    call.hedgeAt = now + call.hedgeMs
+    route.waiting.add(call)
+    this.schedule(call)
+    this.#trySend(call, route, now)
+  }
+
+  /** The fast path: returns the leader if it is known and linked, and nothing delays the call. */
+  #readyLeader(call: Call, route: GroupRoute, now: number): NodeId | undefined {
+    const { leader, knownApplied, notBefore } = route
+    if (leader === undefined || !needsLeader(call) || call.copies.length > 0) return undefined
+    const { connections, throttle } = this.#deps
+    const canEncode = call.plan === undefined && knownApplied !== undefined
+    const isReady = (canEncode || call.body !== undefined) && now >= notBefore
+    return isReady && connections.isLinked(leader) && !throttle.isActive(now) ? leader : undefined
+  }
+
+  #sendCopy(call: Call, node: NodeId, now: number): SentRequest {
+    const { requests, connections, leaders, links } = this.#deps
+    const route = call.route as GroupRoute
+    const { operation } = call
+    const consistency = consistencyOf(operation)
+    call.body ??= this.#encode(call, route)
+    const copy = requests.add(call, node, connections.linkTo(node, now), now)
+    call.copies.push(copy)
+    route.waiting.delete(call)
+    call.state = 'sent'
+    call.hedgeAt = now + call.hedgeMs
+    this.schedule(call)
+    links.send(copy, {
+      id: copy.id,
+      kind: requestKindOf(operation),
+      clusterId: leaders.map?.clusterId ?? '',
+      group: route.group,
+      epoch: leaders.epoch,
+      timeoutMs: Math.min(TIMEOUT_MS_MAX, Math.max(1, Math.ceil(call.deadline - now))),
+      consistency,
+      minApplied: consistency === 'session' ? minAppliedOf(operation, route).applied : 0,
+      principal: call.principal,
+      trace: call.trace,
+      body: call.body
+    })
+    return copy
+  }
+
+  #encode(call: Call, route: GroupRoute): Uint8Array {
+    const { operation, plan } = call
+    const ticket = this.#session.begin(plan?.map(({ group }) => group) ?? [route.group])
+    call.ticket = ticket
+    const knownAppliedOf = ({ group, knownApplied = 0 }: GroupRoute): number =>
+      ticket.session.knownApplied(ticket, group, knownApplied)
+    const { seq, ackedUpTo } = ticket
+    const session = ticket.session.id
+    if (operation.kind === 'mutate' || operation.kind === 'lock') {
+      const knownApplied = knownAppliedOf(route)
+      return encodeCommand({
+        session,
+        seq,
+        ackedUpTo,
+        knownApplied,
+        operation: operation.operation
+      })
+    }
+    assert(
+      operation.kind === 'transact' && plan !== undefined,
+      `expected a write or a planned transaction, got a ${operation.kind} call`
+    )
+    const parts = plan.map(({ group, checks, writes }) => {
+      const knownApplied = knownAppliedOf(this.#deps.leaders.of(group))
+      return { group, knownApplied, checks, writes, priority: operation.priority }
+    })
+    const { inOrder, idempotent } = operation
+    const knownApplied = parts[0]?.knownApplied ?? 0
+    const idempotency = idempotent === undefined ? {} : { idempotent }
+    const transact = { type: 'transact', inOrder, parts, ...idempotency } as const
+    return encodeCommand({ session, seq, ackedUpTo, knownApplied, operation: transact })
+  }
+
+  #onDequeued(call: Call): void {
+    const now = this.#deps.clock.monotonic()
+    const isLate = call.deadline - now < call.timeoutMs * REMAINING_SHARE_MIN
+    if (isLate) this.fail(call, QUEUED_TOO_LONG, now)
+    else this.#route(call, now)
+  }
+
+  resume(call: Call, now: number): void {
+    if (call.route === undefined) this.#route(call, now)
+    else if (call.state === 'backoff') this.send(call, call.route, now)
+    else this.#hedge(call, call.route, now)
+  }
+
+  /** Sends the call to another node too, without cancelling the requests in flight. */
+  #hedge(call: Call, route: GroupRoute, now: number): void {
+    const { leaders, connections, latencies } = this.#deps
+    call.hedgeMs = Math.min(HEDGE_MS_MAX, call.hedgeMs * 2)
+    call.hedgeAt = now + call.hedgeMs
+    this.schedule(call)
+    this.#fetcher.refreshMap(now)
+    call.rejectedBy = NO_NODES
+    if (call.state === 'sent') {
+      if (needsLeader(call)) route.isSuspect = true
+      else
+        for (const copy of call.copies) latencies.recordSilence(copy.node, now - copy.sentAt, now)
+      const node = this.#selector.selectHedge(call, route, now)
+      if (node !== undefined) {
+        probe('routing: a request is hedged to another node')
+        this.#sendCopy(call, node, now)
+      }
+    } else if (route.leader !== undefined && !connections.isLinked(route.leader)) {
+      leaders.invalidate(route, route.leader)
+    }
+    if (route.probe?.owner === call) route.probe = undefined
+    this.sendWaiting(route, now)
+  }
+
+  retryLater(call: Call, now: number, waitMs = 0): void {
+    call.state = 'backoff'
+    call.route?.waiting.delete(call)
+    call.resumeAt = now + Math.max(waitMs, backOff(call.attempt++, this.#deps.random))
+    this.schedule(call)
+  }
+
+  schedule(call: Call): void {
+    const at = call.state === 'backoff' ? call.resumeAt : call.hedgeAt
+    this.#deps.timerQueue.set(call, Math.min(call.deadline, at))
+  }
+
+  sendAllWaiting(now: number): void {
+    for (const route of this.#deps.leaders.all()) this.sendWaiting(route, now)
+  }
+
+  sendWaiting(route: GroupRoute, now: number): void {
+    for (const call of route.waiting) this.#trySend(call, route, now)
+    if (route.knownApplied === undefined) return
+    for (const call of route.unencoded) {
+      route.unencoded.delete(call)
+      if (call.state === 'waiting') this.#trySend(call, call.route as GroupRoute, now)
+    }
+  }
+
+  /**
+   * Whether `knownApplied` is set for every group that the mutation involves. Starts fetching it
+   * where it is missing.
+   */
+  #ensureKnownApplied(call: Call, route: GroupRoute, now: number): boolean {
+    if (call.plan === undefined) {
+      if (route.knownApplied === undefined) this.#fetcher.fetchApplied(route, now)
+      return route.knownApplied !== undefined
+    }
+    let missing = 0
+    for (const { group } of call.plan) {
+      const part = this.#deps.leaders.of(group)
+      if (part.knownApplied !== undefined) continue
+      missing++
+      part.unencoded.add(call)
+      this.#fetcher.fetchApplied(part, now)
+    }
+    return missing === 0
+  }
+
+  #trySend(call: Call, route: GroupRoute, now: number): void {
+    if (call.body === undefined && !this.#ensureKnownApplied(call, route, now)) return
+    const target = this.#selector.select(call, route, now)
+    if (target === undefined) return
+    if (target === 'lost') {
+      // Do not fail the call yet if a node has rejected the cluster key or id. The router will
+      // report that more specific error.
+      if (this.#deps.connections.isRejected) return
+      this.fail(call, failure('unavailable', 'the requested node is not reachable'), now)
+      return
+    }
+    const waitMs = this.#shedMs(call, target.node, now)
+    if (waitMs === 0) {
+      const copy = this.#sendCopy(call, target.node, now)
+      if (target.isProbe) route.probe = copy
+      return
+    }
+    call.rejection = throttledReply(waitMs)
+    if (call.queues) this.retryLater(call, now, waitMs)
+    else this.fail(call, rejectionFailure(call, call.rejection), now)
+  }
+
+  /**
+   * Returns how long the throttle delays `call`. Calls that may already have been applied, and
+   * calls to the system group, are never delayed.
+   */
+  #shedMs(call: Call, node: NodeId, now: number): number {
+    if (call.admitted || call.inDoubt || call.copies.length > 0) return 0
+    if (call.route?.group === SYSTEM_GROUP) return 0
+    return this.#deps.throttle.waitMs(node, loadClassOf(call.operation), now)
+  }
+
+  onMap(now: number): void {
+    for (const call of this.#unrouted) {
+      this.#unrouted.delete(call)
+      this.#route(call, now)
+    }
+    this.sendAllWaiting(now)
+  }
+
+  dropCopy(call: Call, route: GroupRoute, copy: SentRequest): void {
+    call.copies = call.copies.filter((other) => other !== copy)
+    if (route.probe === copy) route.probe = undefined
+  }
+
+  /**
+   * Handles `session_expired`. Retries the mutation in a new session, but only if it was certainly
+   * not applied. Its old sequence number is never sent again.
+   */
+  renumber(call: Call, now: number): void {
+    // The session expired because the applied index sent with the command was too old. The other
+    // groups' indexes probably are too, so forget them all.
+    for (const route of this.#deps.leaders.all()) route.knownApplied = undefined
+    if (call.copies.length > 0) {
+      this.schedule(call)
+      return
+    }
+    if (mayApply(call)) {
+      this.fail(call, unknownOutcome('the client session expired before a reply arrived'), now)
+      return
+    }
+    const { ticket } = call
+    ticket?.session.end(ticket)
+    if (ticket?.session === this.#session) this.#session = new Session(this.#deps.random)
+    call.ticket = undefined
+    call.body = undefined
+    this.retryLater(call, now)
+  }
+
+  cancel(call: Call, now: number): void {
+    probe('routing: a call is cancelled')
+    for (const copy of call.copies) this.#deps.links.cancel(copy)
+    this.fail(call, cancelFailure(call), now)
+  }
+
+  fail(call: Call, failed: Failure, now: number): void {
+    const id = failed.outcome === 'unknown' ? transactionOf(call) : undefined
+    this.complete(call, { ok: false, failure: failed, ...(id === undefined ? {} : { id }) }, now)
+  }
+
+  /** Every call ends here, exactly once. */
+  complete(call: Call, outcome: CallOutcome, now: number): void {
+    if (!this.calls.delete(call)) return
+    const { timerQueue, requests, limiter, defer } = this.#deps
+    const { route, limiterSlot, done } = call
+    if (limiterSlot !== undefined) limiter.release(limiterSlot)
+    this.#unrouted.delete(call)
+    for (const { group } of call.plan ?? []) this.#deps.leaders.of(group).unencoded.delete(call)
+    timerQueue.remove(call)
+    for (const copy of call.copies) requests.forget(copy)
+    this.#releaseTicket(call, outcome, now)
+    defer(() => done(outcome))
+    if (route === undefined) return
+    route.waiting.delete(call)
+    if (route.probe?.owner !== call) return
+    route.probe = undefined
+    this.sendWaiting(route, now)
+  }
+
+  /**
+   * Releases the call's sequence number, so that groups may discard its result. After a transaction
+   * with an unknown outcome, switches to a new session instead, at most once per RETIRE_EVERY_MS.
+   * The outcome can then be queried until the old session expires.
+   */
+  #releaseTicket({ operation, ticket }: Call, outcome: CallOutcome, now: number): void {
+    if (ticket === undefined) return
+    const { session } = ticket
+    const isUnknown = !outcome.ok && outcome.failure.outcome === 'unknown'
+    if (isUnknown && operation.kind === 'transact') {
+      if (session !== this.#session) return
+      if (now >= this.#retireFrom) {
+        this.#retireFrom = now + RETIRE_EVERY_MS
+        this.#session = new Session(this.#deps.random)
+        return
+      }
+    }
+    session.end(ticket)
+  }
+}
+
+function requestKindOf({ kind }: CallOperation): Request['kind'] {
+  if (kind === 'transact' || kind === 'forward' || kind === 'lock') return 'mutate'
+  if (kind === 'view') return 'map'
+  return kind === 'lock-view' ? 'lock' : kind
+}

@@ -1,0 +1,223 @@
+import { unreachable } from '../../base/platform/assert.ts'
+import type { Random } from '../../base/platform/random.ts'
+import type { ClusterMap, ClusterView } from '../../base/protocol/cluster-map.ts'
+import {
+  type GroupId,
+  groupOfPartition,
+  type NodeId,
+  SYSTEM_GROUP
+} from '../../base/protocol/ids.ts'
+import { partitionOf } from '../../base/protocol/partitioning.ts'
+import type { Reply } from '../../base/protocol/request.ts'
+import { type Call, type GroupRoute, keyOf } from './call.ts'
+import { backOff } from './retry.ts'
+import { planOf } from './transaction-plan.ts'
+
+const IMMEDIATE_REDIRECTS = 2
+
+export class LeaderCache {
+  readonly #random: Random
+  readonly #routes = new Map<GroupId, GroupRoute>()
+  readonly #members = new Map<GroupId, readonly NodeId[]>()
+  readonly #addresses = new Map<NodeId, readonly string[]>()
+  #view: ClusterView | undefined
+
+  constructor(random: Random) {
+    this.#random = random
+  }
+
+  get view(): ClusterView | undefined {
+    return this.#view
+  }
+
+  get map(): ClusterMap | undefined {
+    return this.#view?.map
+  }
+
+  get epoch(): number {
+    return this.#view?.map.epoch ?? 0
+  }
+
+  /**
+   * Stores the view, or returns false if its map is older or from another cluster. A view from the
+   * local node replaces all cached leaders; other views replace only missing or suspect leaders.
+   */
+  adopt(view: ClusterView, isLocal: boolean): boolean {
+    const current = this.#view?.map
+    if (current !== undefined && current.clusterId !== view.map.clusterId) return false
+    if (current !== undefined && current.epoch > view.map.epoch) return false
+    this.#view = view
+    if (current === undefined || current.epoch < view.map.epoch) this.#index(view.map)
+    for (const { group } of view.map.placements) {
+      const leader = view.leaders[group] ?? ''
+      if (leader === '') continue
+      const route = this.of(group)
+      if (route.leader === undefined || route.isSuspect || isLocal) this.setLeader(route, leader)
+    }
+    return true
+  }
+
+  of(group: GroupId): GroupRoute {
+    const cached = this.#routes.get(group)
+    if (cached !== undefined) return cached
+    const route = newRoute(group)
+    this.#routes.set(group, route)
+    return route
+  }
+
+  all(): IterableIterator<GroupRoute> {
+    return this.#routes.values()
+  }
+
+  routeOf(call: Call, map: ClusterMap): GroupRoute {
+    const { operation } = call
+    const { partitions } = map.settings
+    switch (operation.kind) {
+      case 'get':
+        return this.#ofKey(operation.key, partitions)
+      case 'mutate': {
+        if (operation.group !== undefined) return this.of(operation.group)
+        const key = keyOf(operation.operation)
+        return key === undefined ? this.of(SYSTEM_GROUP) : this.#ofKey(key, partitions)
+      }
+      case 'transact':
+        call.plan ??= planOf(operation, partitions, operation.idempotent?.idempotency.key)
+        return this.of(call.plan[0]?.group ?? SYSTEM_GROUP)
+      case 'forward':
+      case 'scan':
+      case 'backup':
+      case 'evaluate':
+      case 'await-keys':
+      case 'watch':
+      case 'lock-set':
+      case 'position':
+        return this.of(operation.group)
+      case 'prospect':
+      case 'policy':
+      case 'clients':
+      case 'view':
+      case 'inspect':
+        return this.of(SYSTEM_GROUP)
+      case 'outcome':
+        return this.of(operation.of.anchor)
+      case 'lock': {
+        const key = keyOf(operation.operation)
+        return key === undefined ? this.of(SYSTEM_GROUP) : this.#ofKey(key, partitions)
+      }
+      case 'lock-view':
+      case 'await-grant':
+        return this.#ofKey(operation.key, partitions)
+      default:
+        return unreachable(operation)
+    }
+  }
+
+  #ofKey(key: Uint8Array, partitions: number): GroupRoute {
+    return this.of(groupOfPartition(partitionOf(key, partitions)))
+  }
+
+  /** Records an applied index from a reply, as the minimum for later session reads. */
+  observeApplied(group: GroupId, applied: number, node: NodeId | undefined): void {
+    if (applied === 0) return
+    const route = this.of(group)
+    route.knownApplied = Math.max(route.knownApplied ?? 0, applied)
+    if (applied <= route.minApplied) return
+    route.minApplied = applied
+    route.minAppliedNode = node
+  }
+
+  leaderFor(key: Uint8Array): NodeId | undefined {
+    const { map } = this
+    if (map === undefined) return undefined
+    const group = groupOfPartition(partitionOf(key, map.settings.partitions))
+    return this.#routes.get(group)?.leader
+  }
+
+  members(route: GroupRoute): readonly NodeId[] {
+    return this.#members.get(route.group) ?? []
+  }
+
+  addresses(node: NodeId): readonly string[] {
+    return this.#addresses.get(node) ?? []
+  }
+
+  nodes(): IterableIterator<NodeId> {
+    return this.#addresses.keys()
+  }
+
+  setLeader(route: GroupRoute, node: NodeId): void {
+    if (route.leader !== node) route.isSuspect = false
+    route.leader = node
+  }
+
+  /** Records that `node` itself has confirmed that it is the leader. */
+  confirmLeader(route: GroupRoute, node: NodeId): void {
+    route.leader = node
+    route.isSuspect = false
+    route.redirects = 0
+    route.notBefore = 0
+  }
+
+  /**
+   * Follows the leader hint in a rejection. Ignores the hint if the cached leader has changed
+   * meanwhile, so that a burst of rejections counts as one redirect.
+   */
+  onNotLeader(route: GroupRoute, reply: Reply, node: NodeId, now: number): void {
+    const hint = reply.leader === node ? '' : reply.leader
+    const stale = route.leader !== undefined && route.leader !== node
+    if (stale && (!route.isSuspect || hint === route.leader)) return
+    route.leader = hint === '' ? undefined : hint
+    route.isSuspect = false
+    if (hint === '') route.cursor++
+    route.redirects++
+    const excess = route.redirects - IMMEDIATE_REDIRECTS - 1
+    if (excess >= 0) route.notBefore = now + backOff(excess, this.#random)
+  }
+
+  /**
+   * Forgets the cached leader if it is `node`. The search for the leader then tries the next
+   * member.
+   */
+  invalidate(route: GroupRoute, node: NodeId): void {
+    if (route.leader === node) route.leader = undefined
+    route.cursor++
+  }
+
+  #index(map: ClusterMap): void {
+    this.#members.clear()
+    this.#addresses.clear()
+    for (const { group, members } of map.placements) {
+      const voters = members.filter((member) => member.voter)
+      this.#members.set(
+        group,
+        (voters.length > 0 ? voters : members).map((member) => member.node)
+      )
+    }
+    for (const node of map.nodes) {
+      if (node.state !== 'removed') this.#addresses.set(node.id, node.addresses)
+    }
+  }
+}
+
+function newRoute(group: GroupId): GroupRoute {
+  return {
+    type: 'route',
+    at: 0,
+    slot: -1,
+    group,
+    leader: undefined,
+    isSuspect: false,
+    probe: undefined,
+    redirects: 0,
+    notBefore: 0,
+    cursor: 0,
+    knownApplied: undefined,
+    appliedFetch: undefined,
+    minApplied: 0,
+    observedExpiry: undefined,
+    minAppliedNode: undefined,
+    dialledAt: Number.NEGATIVE_INFINITY,
+    waiting: new Set(),
+    unencoded: new Set()
+  }
+}

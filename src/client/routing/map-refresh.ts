@@ -1,0 +1,251 @@
+import type { Clock } from '../../base/platform/clock.ts'
+import type { Random } from '../../base/platform/random.ts'
+import { Malformed } from '../../base/protocol/bytes.ts'
+import { type ClusterView, decodeClusterView } from '../../base/protocol/cluster-map.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import type { Reply } from '../../base/protocol/request.ts'
+import type { Call, Fetch, GroupRoute, SentRequest } from './call.ts'
+import type { Connections } from './connections.ts'
+import type { InFlightRequests } from './in-flight.ts'
+import type { LatencyTracker } from './latency.ts'
+import type { LeaderCache } from './leader-cache.ts'
+import type { NodeLinks } from './node-links.ts'
+import { backOff } from './retry.ts'
+import type { Semaphore } from './semaphore.ts'
+import type { Throttle } from './throttle.ts'
+import type { TimerQueue } from './timer-queue.ts'
+
+/** After this time without a reply, plus the round trip, the next node is queried too. */
+const FETCH_TIMEOUT_MS = 1_000
+/** Beyond this many unanswered requests of a fetch, the oldest is abandoned. */
+const REQUESTS_MAX = 32
+const FETCH_INTERVAL_MS = 100
+const MAP_AGE_MS_MAX = 30_000
+const DIALS_MAX = 3
+const EMPTY = new Uint8Array(0)
+
+export interface RouterDeps {
+  readonly clock: Clock
+  readonly random: Random
+  readonly links: NodeLinks
+  readonly limiter: Semaphore
+  readonly requests: InFlightRequests
+  readonly connections: Connections
+  readonly leaders: LeaderCache
+  readonly latencies: LatencyTracker
+  readonly throttle: Throttle
+  readonly timerQueue: TimerQueue<Call | GroupRoute | Fetch>
+  /** Runs `task` at the end of the current event, when the router's state is consistent. */
+  readonly defer: (task: () => void) => void
+}
+
+/** Fetches the cluster map and applied indexes, trying one node at a time. */
+export class Fetcher {
+  readonly #deps: RouterDeps
+  readonly #mapFetch = newFetch(undefined)
+  readonly #active = new Set<Fetch>()
+  #fetchedAt = Number.NEGATIVE_INFINITY
+  /** The highest map epoch in any reply. Requests based on an older map may be rejected. */
+  #newestEpoch = 0
+  /** The node that reported `#newestEpoch`. The next map request goes to this node. */
+  #newestNode: NodeId | undefined
+  /** A node has replied without a usable map. */
+  hasMapFetchFailed = false
+  /** The nodes queried for the map, least recent first. */
+  readonly #queried = new Set<NodeId>()
+
+  constructor(deps: RouterDeps) {
+    this.#deps = deps
+  }
+
+  refreshMap(now: number): void {
+    if (this.#active.has(this.#mapFetch)) return
+    this.#active.add(this.#mapFetch)
+    const at = this.#fetchedAt + FETCH_INTERVAL_MS
+    if (at > now) this.#deps.timerQueue.set(this.#mapFetch, at)
+    else this.run(this.#mapFetch, now)
+  }
+
+  onEpoch(epoch: number, node: NodeId, now: number): void {
+    if (epoch <= this.#deps.leaders.epoch) return
+    if (epoch > this.#newestEpoch) {
+      this.#newestEpoch = epoch
+      this.#newestNode = node
+    }
+    this.refreshMap(now)
+  }
+
+  /** Ends the map fetch, unless a node has reported an even newer epoch. */
+  onMap(now: number): void {
+    this.#fetchedAt = now
+    if (this.#deps.leaders.epoch >= this.#newestEpoch) this.#finish(this.#mapFetch)
+  }
+
+  refreshMapIfOld(now: number): void {
+    if (now - this.#fetchedAt > MAP_AGE_MS_MAX) this.refreshMap(now)
+  }
+
+  fetchApplied(route: GroupRoute, now: number): void {
+    if (route.appliedFetch !== undefined) return
+    const fetch = newFetch(route)
+    route.appliedFetch = fetch
+    this.#active.add(fetch)
+    this.run(fetch, now)
+  }
+
+  /** Queries the next node. Earlier requests stay in flight, because the link may just be slow. */
+  run(fetch: Fetch, now: number): void {
+    if (fetch.isWaiting) fetch.attempt++
+    this.#abandon(fetch, REQUESTS_MAX - 1)
+    const node =
+      fetch.route === undefined ? this.#pickMapSource(now) : this.#pickReplica(fetch.route, now)
+    const { timerQueue, random, links } = this.#deps
+    fetch.isWaiting = node !== undefined
+    if (node !== undefined) {
+      fetch.requests = [...fetch.requests, this.#send(fetch, node, now)]
+      timerQueue.set(fetch, now + FETCH_TIMEOUT_MS + links.roundTripMs)
+    } else {
+      timerQueue.set(fetch, now + backOff(fetch.attempt++, random))
+    }
+  }
+
+  onLinkUp(now: number): void {
+    for (const fetch of this.#active) if (!fetch.isWaiting) this.run(fetch, now)
+  }
+
+  /** Returns true if the fetch succeeded. */
+  onReply(fetch: Fetch, reply: Reply, now: number): boolean {
+    fetch.isWaiting = false
+    try {
+      if (reply.outcome === 'ok' && this.#apply(fetch, reply, now)) return true
+    } catch (error) {
+      if (!(error instanceof Malformed)) throw error
+      // A malformed reply counts as a failed attempt.
+    }
+    this.hasMapFetchFailed ||= fetch === this.#mapFetch
+    this.retryLater(fetch, now)
+    return false
+  }
+
+  retryLater(fetch: Fetch, now: number): void {
+    fetch.isWaiting = false
+    this.#deps.timerQueue.set(fetch, now + backOff(fetch.attempt++, this.#deps.random))
+  }
+
+  #apply(fetch: Fetch, reply: Reply, now: number): boolean {
+    const { route } = fetch
+    if (route === undefined) {
+      return this.#applyView(decodeClusterView(reply.body), now)
+    }
+    route.knownApplied = Math.max(route.knownApplied ?? 0, reply.applied)
+    this.#finish(fetch)
+    route.appliedFetch = undefined
+    return true
+  }
+
+  /**
+   * Rejects a map that is older than the newest known epoch, because its sender may be cut off from
+   * the cluster. After one attempt per linked node, an older map is accepted anyway.
+   */
+  #applyView(view: ClusterView, now: number): boolean {
+    const { connections, leaders } = this.#deps
+    const { epoch } = view.map
+    if (epoch < this.#newestEpoch && this.#mapFetch.attempt < connections.links.length) return false
+    if (!leaders.adopt(view, false)) return false
+    this.#newestEpoch = Math.min(this.#newestEpoch, leaders.epoch)
+    this.onMap(now)
+    return true
+  }
+
+  #finish(fetch: Fetch): void {
+    this.#active.delete(fetch)
+    this.#deps.timerQueue.remove(fetch)
+    this.#abandon(fetch, 0)
+    fetch.isWaiting = false
+    fetch.attempt = 0
+  }
+
+  /** Abandons all but the latest `keptCount` requests. */
+  #abandon(fetch: Fetch, keptCount: number): void {
+    const count = Math.max(0, fetch.requests.length - keptCount)
+    for (const request of fetch.requests.slice(0, count)) this.#deps.requests.forget(request)
+    fetch.requests = fetch.requests.slice(count)
+  }
+
+  /** Rotates over the linked nodes, and dials more nodes after repeated failures. */
+  #pickMapSource(now: number): NodeId | undefined {
+    const { connections, leaders } = this.#deps
+    const { links } = connections
+    if (links.length === 0 || this.#mapFetch.attempt > 1) {
+      connections.dialSeeds(now)
+      let dials = 0
+      for (const node of leaders.nodes()) {
+        if (dials >= DIALS_MAX) break
+        if (connections.connect(node, leaders.addresses(node), now) === 'dialling') dials++
+      }
+    }
+    const node = this.#nextLink(links)
+    if (node === undefined) return undefined
+    if (node === this.#newestNode) this.#newestNode = undefined
+    this.#queried.delete(node)
+    this.#queried.add(node)
+    return node
+  }
+
+  #nextLink(links: readonly NodeId[]): NodeId | undefined {
+    const newestNode = this.#newestNode
+    if (newestNode !== undefined && links.includes(newestNode)) return newestNode
+    const untried = links.find((node) => !this.#queried.has(node))
+    if (untried !== undefined) return untried
+    for (const node of this.#queried) if (links.includes(node)) return node
+    return undefined
+  }
+
+  /**
+   * Picks the node to query for the applied index. Tries the leader first, because the index of a
+   * lagging replica could be too old to open a session.
+   */
+  #pickReplica(route: GroupRoute, now: number): NodeId | undefined {
+    const { connections, leaders } = this.#deps
+    const members = leaders.members(route)
+    const { leader } = route
+    const candidates =
+      leader === undefined ? members : [leader, ...members.filter((node) => node !== leader)]
+    const linked = connections.reachable(candidates, now)
+    if (linked.length < candidates.length) {
+      for (const node of candidates) {
+        if (
+          !connections.isLinked(node) &&
+          connections.connect(node, leaders.addresses(node), now) === 'dialling'
+        )
+          break
+      }
+    }
+    const attempt = route.appliedFetch?.attempt ?? 0
+    return linked[attempt % Math.max(1, linked.length)]
+  }
+
+  #send(fetch: Fetch, node: NodeId, now: number): SentRequest {
+    const { requests, connections, leaders } = this.#deps
+    const { route } = fetch
+    const sent = requests.add(fetch, node, connections.linkTo(node, now), now)
+    this.#deps.links.send(sent, {
+      id: sent.id,
+      kind: route === undefined ? 'map' : 'basis',
+      clusterId: leaders.map?.clusterId ?? '',
+      group: route?.group ?? SYSTEM_GROUP,
+      epoch: leaders.epoch,
+      timeoutMs: FETCH_TIMEOUT_MS,
+      consistency: 'strong',
+      minApplied: 0,
+      principal: '',
+      trace: '',
+      body: EMPTY
+    })
+    return sent
+  }
+}
+
+function newFetch(route: GroupRoute | undefined): Fetch {
+  return { type: 'fetch', at: 0, slot: -1, route, requests: [], isWaiting: false, attempt: 0 }
+}

@@ -1,0 +1,251 @@
+import type { Cancel, Clock, Timers } from '../../base/platform/clock.ts'
+import { Malformed } from '../../base/protocol/bytes.ts'
+import {
+  isOlderVersion,
+  RELAYS_SINCE,
+  requestSince,
+  SCANS_SINCE
+} from '../../base/protocol/formats.ts'
+import { decodeFrame, FRAME } from '../../base/protocol/frame.ts'
+import {
+  CLIENT_HELLO,
+  decodeHello,
+  encodeHello,
+  type Hello,
+  isPeerCompatible,
+  PROTOCOL_VERSION
+} from '../../base/protocol/handshake.ts'
+import type { ClusterId, NodeId } from '../../base/protocol/ids.ts'
+import {
+  decodeReply,
+  encodeCancel,
+  encodeRelay,
+  encodeRequest,
+  type Reply,
+  type Request
+} from '../../base/protocol/request.ts'
+import { DIAL_FAILURES } from '../../base/transport/errors.ts'
+import type { Link } from '../../base/transport/transport.ts'
+import { localRejection, type SentRequest } from './call.ts'
+import type { DialError } from './connections.ts'
+import { LinkSpeeds } from './link-speeds.ts'
+import { ScanBatches } from './scan-batches.ts'
+import type { LocalNode, RouterOptions, RouterTransport } from './types.ts'
+
+/**
+ * How many times a silent link is rechecked, RECHECK_MS apart, before it is closed. If this process
+ * was merely busy, it sends its requests and reads the replies between the checks.
+ */
+const RECHECKS = 4
+const RECHECK_MS = 100
+
+export interface LinkHandlers {
+  /** Empty until the cluster map is known. */
+  clusterId(): ClusterId
+  clusterVersion(): number
+  newRequestId(): number
+  /** Runs `event` at the end of this turn, unless the router has stopped by then. */
+  soon(event: () => void): void
+  onUp(node: NodeId, canRelay: boolean): void
+  onDown(node: NodeId): void
+  onDialFailed(error: DialError): void
+  onReply(link: NodeId, reply: Reply): void
+  /** Called if `send` cannot send a request. `rejection` is absent if the send queue is full. */
+  onUnsent(sent: SentRequest, rejection?: Reply): void
+  /** Called from inside `send` for each request that goes through a relay. */
+  onRelayed(): void
+}
+
+/** The wire side of the router: checks handshakes, encodes requests and decodes replies. */
+export class NodeLinks {
+  readonly #transport: RouterTransport
+  readonly #local: LocalNode | undefined
+  readonly #handlers: LinkHandlers
+  readonly #version: number
+  readonly #versions = new Map<NodeId, number>()
+  /**
+   * For each node, when this client began waiting for a reply. Any frame from the node clears the
+   * entry.
+   */
+  readonly #silentSince = new Map<NodeId, number>()
+  readonly #speeds = new LinkSpeeds()
+  readonly #clock: Clock
+  readonly #timers: Timers
+  readonly #batches: ScanBatches
+  #stopRecheck: Cancel | undefined
+
+  constructor({ transport, clock, timers, local, version }: RouterOptions, handlers: LinkHandlers) {
+    this.#version = version ?? PROTOCOL_VERSION
+    this.#transport = transport
+    this.#clock = clock
+    this.#timers = timers
+    this.#local = local
+    this.#handlers = handlers
+    this.#batches = new ScanBatches({
+      ...handlers,
+      send: (request, pages) => this.#send(pages[0] as SentRequest, request, pages),
+      cancel: (link, id) => {
+        if (link === local?.self) local.cancel(id)
+        else transport.send(link, encodeCancel(id))
+      }
+    })
+  }
+
+  start(): void {
+    const hello = { ...CLIENT_HELLO, version: this.#version }
+    this.#transport.start({
+      hello: () => encodeHello({ ...hello, clusterId: this.#handlers.clusterId() }),
+      up: (link) => this.#onUp(link),
+      frame: (node, frame) => this.#onFrame(node, frame),
+      down: (node) => {
+        this.#silentSince.delete(node)
+        this.#speeds.onLinkDown(node)
+        this.#batches.onLinkDown(node)
+        if (this.#versions.delete(node)) this.#handlers.onDown(node)
+      },
+      answered: (address) => this.#speeds.onDialEnded(address),
+      dialFailed: (address, failure) => {
+        this.#speeds.onDialEnded(address)
+        this.#handlers.onDialFailed({ address, failure, reason: DIAL_FAILURES[failure] })
+      }
+    })
+  }
+
+  dial(address: string): void {
+    this.#speeds.onDial(address, this.#clock.monotonic())
+    this.#transport.dial(address)
+  }
+
+  get roundTripMs(): number {
+    return this.#speeds.roundTripMs
+  }
+
+  send(sent: SentRequest, request: Request): void {
+    const mayBatch = request.kind === 'scan' && this.#handlers.clusterVersion() >= SCANS_SINCE
+    if (!mayBatch || !this.#batches.add(sent, request)) this.#send(sent, request)
+  }
+
+  /**
+   * Returns whether the request was sent. If `request` is a batch, `pages` lists the requests in
+   * it.
+   */
+  #send(sent: SentRequest, request: Request, pages?: readonly SentRequest[]): boolean {
+    const rejection = this.#checkVersion(sent.link, request)
+    if (rejection === undefined && this.#write(sent, request)) return true
+    for (const each of pages ?? [sent])
+      this.#handlers.onUnsent(each, rejection && { ...rejection, id: each.id })
+    return false
+  }
+
+  #write({ node, link, sentAt }: SentRequest, request: Request): boolean {
+    if (link === this.#local?.self) {
+      this.#local.request(request, (reply) => this.#batches.onReply(link, reply))
+      return true
+    }
+    const isDirect = node === link
+    if (!isDirect) this.#handlers.onRelayed()
+    const frame = isDirect
+      ? encodeRequest(request)
+      : encodeRelay(node, request, this.#local !== undefined)
+    if (!this.#transport.send(link, frame)) return false
+    // Do not start the dead-link timer for lock waits and relayed requests, which can stay
+    // unanswered on a healthy link.
+    const expectsReply = isDirect && request.kind !== 'await-grant'
+    if (expectsReply && !this.#silentSince.has(link)) this.#silentSince.set(link, sentAt)
+    return true
+  }
+
+  cancel(sent: SentRequest): void {
+    this.#batches.cancel(sent)
+  }
+
+  closeSilent(now: number): void {
+    if (this.#stopRecheck === undefined) this.#recheck(now, RECHECKS)
+  }
+
+  stop(done: () => void): void {
+    this.#stopRecheck?.()
+    this.#transport.stop(done)
+  }
+
+  #recheck(checkedAt: number, remaining: number): void {
+    this.#stopRecheck = undefined
+    for (const [node, since] of this.#silentSince) {
+      if (checkedAt - since <= this.#speeds.silenceMsMax(node, checkedAt)) continue
+      if (remaining === 0) {
+        this.#speeds.onSilent(node, checkedAt)
+        this.#transport.close(node, 'silent')
+      } else {
+        const recheck = (): void => this.#recheck(checkedAt, remaining - 1)
+        this.#stopRecheck ??= this.#timers.after(RECHECK_MS, recheck)
+      }
+    }
+  }
+
+  /** Rejects a request that the node is too old to decode; sending it would close the link. */
+  #checkVersion(node: NodeId, request: Request): Reply | undefined {
+    const version = this.#versions.get(node) ?? PROTOCOL_VERSION
+    const required = isOlderVersion(version) ? requestSince(request) : 1
+    if (required <= version) return undefined
+    const message =
+      `node ${node} runs version ${version}, but this request needs version ${required}; ` +
+      'update all nodes, then run "keymesh cluster upgrade"'
+    return localRejection('too_few_nodes', message, 0)
+  }
+
+  #onUp({ role, peer, address, hello: bytes }: Link): void {
+    if (role !== 'node') return
+    const hello = this.#checkHello(bytes)
+    if (typeof hello !== 'string') {
+      if (address !== undefined && this.#local === undefined)
+        this.#speeds.onLinkUp(peer, address, this.#clock.monotonic())
+      this.#versions.set(peer, hello.version)
+      this.#handlers.onUp(peer, hello.version >= RELAYS_SINCE)
+      return
+    }
+    this.#transport.close(peer, hello)
+    if (address === undefined) return
+    this.#speeds.onDialEnded(address)
+    const isForeign = hello === 'wrong_cluster'
+    const failure = isForeign ? 'wrong-cluster' : 'incompatible'
+    const reason = isForeign ? 'a node of another cluster' : hello
+    this.#handlers.onDialFailed({ address, failure, reason })
+  }
+
+  /** Returns the hello, or the reason for closing the link. */
+  #checkHello(bytes: Uint8Array): Hello | string {
+    try {
+      const hello = decodeHello(bytes)
+      if (!isPeerCompatible(hello.version, this.#version)) {
+        const versions = `version ${hello.version}; this client runs version ${this.#version}`
+        return `protocol version: the node runs ${versions}`
+      }
+      const own = this.#handlers.clusterId()
+      const isForeign = own !== '' && hello.clusterId !== '' && hello.clusterId !== own
+      return isForeign ? 'wrong_cluster' : hello
+    } catch (error) {
+      if (error instanceof Malformed) return `malformed hello: ${error.message}`
+      throw error
+    }
+  }
+
+  #onFrame(node: NodeId, bytes: Uint8Array): void {
+    if (!this.#versions.has(node)) return
+    this.#silentSince.delete(node)
+    let reply: Reply
+    try {
+      const { kind, head, body } = decodeFrame(bytes)
+      // Later versions may push other kinds of frames to clients.
+      if (kind !== FRAME.reply) return
+      reply = decodeReply(head, body)
+    } catch (error) {
+      if (!(error instanceof Malformed)) throw error
+      this.#transport.close(node, `malformed frame: ${error.message}`)
+      return
+    }
+    this.#batches.onReply(node, reply)
+    // The node has joined another cluster since the handshake. Close the link; the next handshake
+    // reports the mismatch.
+    if (reply.code === 'wrong_cluster') this.#transport.close(node, reply.code)
+  }
+}

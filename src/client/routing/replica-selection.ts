@@ -1,0 +1,195 @@
+import type { NodeId } from '../../base/protocol/ids.ts'
+import {
+  type Call,
+  consistencyOf,
+  type GroupRoute,
+  isLongPoll,
+  type LoadClass,
+  loadClassOf,
+  needsLeader
+} from './call.ts'
+import type { Reachability } from './connections.ts'
+import type { RouterDeps } from './map-refresh.ts'
+
+/** The retry delay when no member of a group is linked or being dialled. */
+const UNREACHABLE_MS = 100
+/** How often follower reads dial the unlinked members of a group. */
+const DIAL_INTERVAL_MS = 1_000
+
+export interface Target {
+  readonly node: NodeId
+  /**
+   * Whether the node is only a guess at the leader. The group's other calls then wait for its
+   * reply.
+   */
+  readonly isProbe: boolean
+}
+
+export class ReplicaSelector {
+  readonly #deps: RouterDeps
+  readonly #self: NodeId | undefined
+
+  constructor(deps: RouterDeps, self: NodeId | undefined) {
+    this.#deps = deps
+    this.#self = self
+  }
+
+  /**
+   * Chooses the node for a call. Returns undefined if the call must wait for a link, a reply or the
+   * route's timer. Returns `lost` if the call names a node that is unreachable.
+   */
+  select(call: Call, route: GroupRoute, now: number): Target | 'lost' | undefined {
+    if ('node' in call.operation) return this.#selectNamed(call.operation.node, route, now)
+    if (needsLeader(call)) return this.#selectLeader(call, route, now)
+    const node = this.#selectReplica(call, route, now)
+    return node === undefined ? undefined : { node, isProbe: false }
+  }
+
+  #selectNamed(node: NodeId, route: GroupRoute, now: number): Target | 'lost' | undefined {
+    const reachability = this.#connect(node, now)
+    if (reachability === 'lost') return 'lost'
+    if (reachability !== 'dialling') return { node, isProbe: false }
+    this.#awaitRelay(node, route, now)
+    return undefined
+  }
+
+  /** Returns a reachable replica to which the call has no request in flight. */
+  selectHedge(call: Call, route: GroupRoute, now: number): NodeId | undefined {
+    if (!needsLeader(call)) return this.#selectReplica(call, route, now)
+    return this.#reachableWithoutCopy(call, this.#rotatedMembers(route), now)[0]
+  }
+
+  hasReplica(call: Call, route: GroupRoute, now: number): boolean {
+    return this.#candidates(call, route, now).length > 0
+  }
+
+  #selectLeader(call: Call, route: GroupRoute, now: number): Target | undefined {
+    if (now < route.notBefore) {
+      this.#deps.timerQueue.set(route, route.notBefore)
+      return undefined
+    }
+    const { leader } = route
+    if (leader !== undefined) {
+      if (holdsCopy(call, leader)) return undefined
+      const reachability = this.#connect(leader, now)
+      if (reachability === 'linked' || reachability === 'relayed')
+        return { node: leader, isProbe: false }
+      if (reachability === 'dialling') {
+        this.#awaitRelay(leader, route, now)
+        return undefined
+      }
+      this.#deps.leaders.invalidate(route, leader)
+    }
+    // Only one request at a time looks for the leader, while the others wait for its reply. So it
+    // must not be a long poll.
+    if (route.probe !== undefined || isLongPoll(call)) return undefined
+    const node = this.#selectProbe(call, route, now)
+    return node === undefined ? undefined : { node, isProbe: true }
+  }
+
+  /**
+   * Chooses the next group member to try, preferring a direct link to a relay. Dials the unlinked
+   * members that it skips.
+   */
+  #selectProbe(call: Call, route: GroupRoute, now: number): NodeId | undefined {
+    let dialling = false
+    let relayed: NodeId | undefined
+    for (const node of this.#rotatedMembers(route)) {
+      const reachability = this.#connect(node, now)
+      if (reachability === 'linked' && !holdsCopy(call, node)) return node
+      if (reachability === 'relayed' && !holdsCopy(call, node)) relayed ??= node
+      if (reachability !== 'dialling') continue
+      dialling = true
+      this.#awaitRelay(node, route, now)
+    }
+    if (relayed !== undefined) return relayed
+    if (!dialling) {
+      route.notBefore = now + UNREACHABLE_MS
+      this.#deps.timerQueue.set(route, route.notBefore)
+    }
+    return undefined
+  }
+
+  /**
+   * Prefers the local node, then the nearest one. After a rejection, a `session` read goes to the
+   * leader, which is the most up-to-date replica.
+   */
+  #selectReplica(call: Call, route: GroupRoute, now: number): NodeId | undefined {
+    const { latencies, requests } = this.#deps
+    const candidates = this.#withoutOverloaded(
+      this.#candidates(call, route, now),
+      loadClassOf(call.operation),
+      now
+    )
+    const { leader, minAppliedNode } = route
+    if (this.#self !== undefined && candidates.includes(this.#self)) return this.#self
+    this.#connectAll(route, now)
+    if (candidates.length === 0) {
+      this.#selectProbe(call, route, now)
+      return undefined
+    }
+    const isSession = consistencyOf(call.operation) === 'session'
+    const isBehind = isSession && call.rejectedBy.length > 0
+    if (isBehind && leader !== undefined && candidates.includes(leader)) return leader
+    const preferred = isSession ? minAppliedNode : undefined
+    return latencies.pick(candidates, now, {
+      randomOffset: call.randomOffset,
+      preferred,
+      inFlightTo: (node) => requests.countFor(node)
+    })
+  }
+
+  #candidates(call: Call, route: GroupRoute, now: number): readonly NodeId[] {
+    const members = this.#deps.leaders.members(route)
+    const { rejectedBy } = call
+    const untried =
+      rejectedBy.length === 0 ? members : members.filter((it) => !rejectedBy.includes(it))
+    return this.#reachableWithoutCopy(call, untried, now)
+  }
+
+  /** Filters out overloaded nodes, unless that would leave none. */
+  #withoutOverloaded(nodes: readonly NodeId[], load: LoadClass, now: number): readonly NodeId[] {
+    const { throttle } = this.#deps
+    const accepting = nodes.filter((node) => !throttle.isShedding(node, load, now))
+    return accepting.length > 0 ? accepting : nodes
+  }
+
+  /** Dials all members of the group, so that their latencies can be compared. */
+  #connectAll(route: GroupRoute, now: number): void {
+    if (now - route.dialledAt < DIAL_INTERVAL_MS) return
+    route.dialledAt = now
+    for (const node of this.#deps.leaders.members(route)) this.#connect(node, now)
+  }
+
+  #rotatedMembers(route: GroupRoute): readonly NodeId[] {
+    const members = this.#deps.leaders.members(route)
+    if (members.length === 0) return members
+    const first = route.cursor % members.length
+    return [...members.slice(first), ...members.slice(0, first)]
+  }
+
+  #reachableWithoutCopy(call: Call, nodes: readonly NodeId[], now: number): readonly NodeId[] {
+    const { connections } = this.#deps
+    const free = call.copies.length === 0 ? nodes : nodes.filter((node) => !holdsCopy(call, node))
+    return connections.reachable(free, now)
+  }
+
+  /**
+   * Schedules a retry of the waiting calls for the time when a relay to `node` may be used, so that
+   * they need not wait for a slow dial.
+   */
+  #awaitRelay(node: NodeId, route: GroupRoute, now: number): void {
+    const { timerQueue, connections } = this.#deps
+    const at = connections.relays.availableAt(node, now)
+    if (at !== undefined && (route.slot < 0 || at < route.at)) timerQueue.set(route, at)
+  }
+
+  #connect(node: NodeId, now: number): Reachability {
+    const { connections, leaders } = this.#deps
+    return connections.connect(node, leaders.addresses(node), now)
+  }
+}
+
+function holdsCopy(call: Call, node: NodeId): boolean {
+  return call.copies.some((copy) => copy.node === node)
+}

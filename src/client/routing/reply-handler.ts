@@ -1,0 +1,286 @@
+import { probe } from '../../base/platform/code-probe.ts'
+import { Malformed } from '../../base/protocol/bytes.ts'
+import { failure, isDenial } from '../../base/protocol/errors.ts'
+import type { NodeId } from '../../base/protocol/ids.ts'
+import { mergeExpiries } from '../../base/protocol/read.ts'
+import type { Reply } from '../../base/protocol/request.ts'
+import {
+  type Call,
+  consistencyOf,
+  type Fetch,
+  type GroupRoute,
+  isMutation,
+  loadClassOf,
+  localRejection,
+  mayApply,
+  NO_NODES,
+  needsLeader,
+  rejectionFailure,
+  type SentRequest
+} from './call.ts'
+import type { Dispatcher } from './dispatch.ts'
+import type { Fetcher, RouterDeps } from './map-refresh.ts'
+import type { ReplicaSelector } from './replica-selection.ts'
+import { decodeOutcome } from './reply.ts'
+import { retryActionOf } from './retry.ts'
+import type { CallOutcome } from './types.ts'
+
+/** The retry delay is short, because queues drain quickly. */
+const QUEUE_FULL = localRejection('overloaded', 'the send queue to the node is full', 20)
+
+type TransactOutcome = CallOutcome & { readonly ok: true; readonly kind: 'transact' }
+
+interface ReplyContext {
+  readonly call: Call
+  readonly route: GroupRoute
+  readonly node: NodeId
+  readonly reply: Reply
+}
+
+export class ReplyHandler {
+  readonly #deps: RouterDeps
+  readonly #fetcher: Fetcher
+  readonly #selector: ReplicaSelector
+  readonly #dispatcher: Dispatcher
+
+  constructor(
+    deps: RouterDeps,
+    fetcher: Fetcher,
+    selector: ReplicaSelector,
+    dispatcher: Dispatcher
+  ) {
+    this.#deps = deps
+    this.#fetcher = fetcher
+    this.#selector = selector
+    this.#dispatcher = dispatcher
+  }
+
+  onReply(link: NodeId, reply: Reply, now: number): void {
+    const sent = this.#deps.requests.take(link, reply.id)
+    if (sent === undefined) return
+    const { node } = sent
+    if (node !== link) this.#onRelayReply(node, reply, now)
+    const isMap = sent.owner.type === 'fetch' && sent.owner.route === undefined
+    if (reply.code !== 'wrong_cluster' && !isMap) this.#fetcher.onEpoch(reply.epoch, node, now)
+    if (sent.owner.type === 'fetch') {
+      this.#onFetchReply(sent.owner, reply, now)
+      return
+    }
+    const call = sent.owner
+    const route = call.route as GroupRoute
+    this.#dispatcher.dropCopy(call, route, sent)
+    if (consistencyOf(call.operation) !== 'strong' && reply.outcome === 'ok') {
+      this.#deps.latencies.record(node, now - sent.sentAt, now)
+    }
+    const context = { call, route, node, reply }
+    if (reply.outcome === 'ok') this.#onAccepted(context, now)
+    else if (reply.outcome === 'unknown') this.#onUnknown(context, now)
+    else this.#onRejected(context, now)
+    this.#dispatcher.sendWaiting(route, now)
+  }
+
+  /** A relay replies `closed` if it has no link to `node`. */
+  #onRelayReply(node: NodeId, { code }: Reply, now: number): void {
+    const { relays } = this.#deps.connections
+    if (code === 'closed') relays.onMiss(node, now)
+    else relays.onReply(node, now)
+  }
+
+  /** The request was never sent, so it is retried without throttling the node. */
+  onQueueFull({ link, id }: SentRequest, now: number): void {
+    const sent = this.#deps.requests.take(link, id)
+    if (sent === undefined) return
+    if (sent.owner.type === 'fetch') {
+      this.#fetcher.retryLater(sent.owner, now)
+      return
+    }
+    const call = sent.owner
+    const route = call.route as GroupRoute
+    this.#dispatcher.dropCopy(call, route, sent)
+    call.rejection = QUEUE_FULL
+    this.#dispatcher.retryLater(call, now, QUEUE_FULL.waitMs)
+    this.#dispatcher.sendWaiting(route, now)
+  }
+
+  #onFetchReply(fetch: Fetch, reply: Reply, now: number): void {
+    if (!this.#fetcher.onReply(fetch, reply, now)) return
+    if (fetch.route === undefined) this.#dispatcher.onMap(now)
+    else this.#dispatcher.sendWaiting(fetch.route, now)
+  }
+
+  #onAccepted(context: ReplyContext, now: number): void {
+    const { call, route, node, reply } = context
+    let outcome: CallOutcome
+    try {
+      outcome = decodeOutcome(call, route, reply, this.#deps.leaders.map?.settings.partitions ?? 1)
+    } catch (error) {
+      if (!(error instanceof Malformed)) throw error
+      const malformed = { ...reply, message: `malformed reply: ${error.message}` }
+      this.#onUnknown({ ...context, reply: malformed }, now)
+      return
+    }
+    this.#deps.leaders.observeApplied(route.group, reply.applied, node)
+    if (outcome.ok && 'observedExpiry' in outcome && outcome.observedExpiry !== undefined) {
+      route.observedExpiry = mergeExpiries(route.observedExpiry, outcome.observedExpiry)
+    }
+    if (outcome.ok && outcome.kind === 'transact') this.#onDecision(call, outcome)
+    if (outcome.ok && outcome.kind === 'watch') {
+      // Later session reads must reflect the changes that a watch has delivered.
+      for (const { group, applied } of outcome.pages)
+        this.#deps.leaders.observeApplied(group, applied, node)
+    }
+    if (call.operation.kind !== 'watch' && call.operation.kind !== 'inspect') {
+      this.#deps.throttle.onAccepted(node, loadClassOf(call.operation))
+    }
+    if (needsLeader(call)) this.#deps.leaders.confirmLeader(route, node)
+    this.#dispatcher.complete(call, outcome, now)
+  }
+
+  #onDecision({ route, plan = [] }: Call, { decision, groups }: TransactOutcome): void {
+    const { leaders } = this.#deps
+    for (const { group, applied } of groups) {
+      if (group !== route?.group) leaders.observeApplied(group, applied, undefined)
+    }
+    if (decision.type !== 'aborted' || decision.why !== 'ended') return
+    // A participant may have refused the transaction because the `knownApplied` sent to it was too
+    // old to open a session. Clear it for all but the coordinating group, so that it is fetched
+    // again.
+    for (const { group } of plan)
+      if (group !== route?.group) leaders.of(group).knownApplied = undefined
+  }
+
+  /** Retries the call. If it was already applied, the group returns the stored result. */
+  #onUnknown(context: ReplyContext, now: number): void {
+    const { call, route, node, reply } = context
+    probe('routing: a node reports an unknown outcome')
+    if (isMutation(call)) call.inDoubt = true
+    call.rejection = reply
+    if (route.leader === node) this.#deps.leaders.invalidate(route, node)
+    this.#dispatcher.retryLater(call, now)
+  }
+
+  onLinkDown(node: NodeId, now: number): void {
+    const { requests, connections, leaders } = this.#deps
+    connections.onLinkDown(node, now)
+    for (const route of leaders.all()) if (route.leader === node) leaders.invalidate(route, node)
+    for (const sent of requests.takeAll(node)) {
+      if (sent.owner.type === 'fetch') this.#fetcher.retryLater(sent.owner, now)
+      else this.#onCopyLost(sent.owner, sent, now)
+    }
+    this.#dispatcher.sendAllWaiting(now)
+  }
+
+  #onCopyLost(call: Call, copy: SentRequest, now: number): void {
+    const route = call.route as GroupRoute
+    this.#dispatcher.dropCopy(call, route, copy)
+    probe('routing: a link closes with requests in flight')
+    if (isMutation(call)) call.inDoubt = true
+    if (call.state === 'sent' && call.copies.length === 0) this.#dispatcher.send(call, route, now)
+  }
+
+  /** Handles a rejection, which guarantees that this particular request was not applied. */
+  #onRejected(context: ReplyContext, now: number): void {
+    const { call, reply } = context
+    call.rejection = reply
+    if (call.operation.kind === 'watch' && reply.code !== 'wrong_epoch') {
+      // Fail the call instead of retrying it, because the watcher chooses another replica itself.
+      const { code, message } = reply
+      const isFinal = code === 'invalid_argument' || isDenial(reply)
+      const failed = isFinal ? rejectionFailure(call, reply) : undefined
+      this.#dispatcher.fail(call, failed ?? failure('unavailable', `${code}: ${message}`), now)
+      return
+    }
+    switch (call.operation.kind === 'inspect' ? 'stop' : retryActionOf(reply.code)) {
+      case 'redirect':
+        this.#redirect(context, now)
+        return
+      case 'refresh':
+        probe('routing: the cluster map is out of date')
+        this.#fetcher.refreshMap(now)
+        this.#dispatcher.retryLater(call, now)
+        return
+      case 'later':
+        this.#dispatcher.retryLater(call, now)
+        return
+      case 'shed':
+        this.#onOverloaded(context, now)
+        return
+      case 'fail':
+        // If another request of this call is in flight or may have been applied, retry to learn the
+        // result.
+        if (mayApply(call) || call.copies.length > 0)
+          this.#dispatcher.retryLater(call, now, reply.waitMs)
+        else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
+        return
+      case 'renumber':
+        // A forwarded command belongs to another client's session, so it cannot be retried in a new
+        // one.
+        if (call.operation.kind === 'forward') {
+          this.#stop(call, reply, now)
+          return
+        }
+        probe('routing: a command is renumbered')
+        this.#dispatcher.renumber(call, now)
+        return
+      default:
+        this.#stop(call, reply, now)
+    }
+  }
+
+  /** Fails the call, unless it is a mutation that has another request in flight. */
+  #stop(call: Call, reply: Reply, now: number): void {
+    if (isMutation(call) && call.copies.length > 0) {
+      probe('routing: one copy is rejected while another is in flight')
+      this.#dispatcher.schedule(call)
+    } else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
+  }
+
+  #redirect(context: ReplyContext, now: number): void {
+    const { call, route, node, reply } = context
+    const { leaders } = this.#deps
+    if (needsLeader(call)) leaders.onNotLeader(route, reply, node, now)
+    else if (route.leader === undefined && reply.leader !== '')
+      leaders.setLeader(route, reply.leader)
+    if (route.leader === undefined) this.#fetcher.refreshMap(now)
+    if (!needsLeader(call)) {
+      call.rejectedBy = [...call.rejectedBy, node]
+      if (call.copies.length === 0 && !this.#selector.hasReplica(call, route, now)) {
+        probe('routing: no replica has caught up with the session')
+        call.rejectedBy = NO_NODES
+        this.#dispatcher.retryLater(call, now)
+        return
+      }
+    }
+    call.attempt++
+    this.#dispatcher.send(call, route, now)
+  }
+
+  /**
+   * Retries the call if its `queues` option is set, if it may already have been applied, or if
+   * another replica can serve it. Otherwise fails the call, because a retry would add load.
+   */
+  #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
+    // Throttle the node only if it is overloaded as a whole. A reply with an applied index means
+    // that just one group is overloaded.
+    const load = loadClassOf(call.operation)
+    if (reply.applied === 0) this.#deps.throttle.onRejected(node, load, reply.waitMs, now)
+    if (mayApply(call) || call.copies.length > 0) {
+      this.#dispatcher.retryLater(call, now, reply.waitMs)
+      return
+    }
+    if (!needsLeader(call)) {
+      call.rejectedBy = [...call.rejectedBy, node]
+      if (this.#selector.hasReplica(call, route, now)) {
+        this.#dispatcher.send(call, route, now)
+        return
+      }
+    }
+    // If the leader is still unknown, ask another member next. This reply does not say who leads.
+    if (route.leader === undefined) this.#deps.leaders.invalidate(route, node)
+    if (call.queues) {
+      call.rejectedBy = NO_NODES
+      probe('routing: a call is retried after overloaded')
+      this.#dispatcher.retryLater(call, now, reply.waitMs)
+    } else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
+  }
+}

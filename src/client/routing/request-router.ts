@@ -1,0 +1,393 @@
+import type { Cancel, Clock, Timers } from '../../base/platform/clock.ts'
+import type { Random } from '../../base/platform/random.ts'
+import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
+import type { GroupId, NodeId, SessionId } from '../../base/protocol/ids.ts'
+import {
+  type Call,
+  deadlineFailure,
+  loadClassOf,
+  mayApply,
+  newCall,
+  unknownOutcome
+} from './call.ts'
+import { Connections, REJECTIONS } from './connections.ts'
+import { Dispatcher } from './dispatch.ts'
+import { InFlightRequests } from './in-flight.ts'
+import { LatencyTracker } from './latency.ts'
+import { LeaderCache } from './leader-cache.ts'
+import { Fetcher, type RouterDeps } from './map-refresh.ts'
+import { type LinkHandlers, NodeLinks } from './node-links.ts'
+import { ReplicaSelector } from './replica-selection.ts'
+import { ReplyHandler } from './reply-handler.ts'
+import { Semaphore } from './semaphore.ts'
+import { Throttle } from './throttle.ts'
+import { TimerQueue } from './timer-queue.ts'
+import type { CallOperation, CallOutcome, RequestOptions, RouterOptions } from './types.ts'
+
+/** The default limit of concurrent calls. More would only queue on the nodes. */
+const CONCURRENCY_MAX = 1_024
+const IN_FLIGHT_MAX = 100_000
+const OVERLOADED_RETRY_MS = 100
+/**
+ * How long to wait for other nodes before failing, after one node turns out to have a different
+ * cluster key or cluster id.
+ */
+const RESTART_GRACE_MS = 3_000
+/** The same wait as RESTART_GRACE_MS, for a client that has not received a cluster map yet. */
+const CONNECT_GRACE_MS = 700
+const CLOSE_GRACE_MS = 5_000
+/**
+ * How long to let pending dials finish before reporting unreachable addresses to `onOutOfReach`.
+ */
+const OUT_OF_REACH_MS = 3_500
+
+interface Startup {
+  readonly onReady: () => void
+  readonly onFailure: (failed: Failure) => void
+  readonly waits: boolean
+}
+
+/**
+ * Sends each call to the leader or a replica of its group, and retries until the deadline. The
+ * client library, the local client of a node and the simulator all use this class. Every retry of a
+ * mutation is identical, so the group applies it at most once. A failure is `not_applied` only if
+ * every attempt was rejected. Each event (call, reply, link change, timer) updates the state before
+ * it runs the `done` callbacks, so a callback may start or cancel calls, close the router, or
+ * throw.
+ */
+export class RequestRouter {
+  readonly clock: Clock
+  readonly timers: Timers
+  /** A random source for callers, independent of the one that the router uses. */
+  readonly random: Random
+  readonly #options: RouterOptions
+  readonly #deps: RouterDeps
+  readonly #fetcher: Fetcher
+  readonly #dispatcher: Dispatcher
+  readonly #replies: ReplyHandler
+  readonly #onClosed: (() => void)[] = []
+  #deferred: (() => void)[] = []
+  #isRunningDeferred = false
+  #timerAt = Number.POSITIVE_INFINITY
+  #stopTimer: Cancel = () => {}
+  #stopReport: Cancel | undefined
+  #startup: Startup | undefined
+  #phase: 'open' | 'draining' | 'stopping' | 'closed' = 'open'
+
+  constructor(options: RouterOptions) {
+    const { clock, random, seeds, local } = options
+    this.#options = options
+    this.clock = clock
+    this.timers = options.timers
+    const links = new NodeLinks(options, this.#linkHandlers())
+    this.#deps = {
+      clock,
+      random,
+      links,
+      requests: new InFlightRequests(),
+      connections: new Connections(seeds, random, local ?? ((address) => links.dial(address))),
+      leaders: new LeaderCache(random),
+      latencies: new LatencyTracker(),
+      limiter: new Semaphore(options.concurrencyMax ?? CONCURRENCY_MAX),
+      throttle: new Throttle(random),
+      timerQueue: new TimerQueue(),
+      defer: (task) => this.#deferred.push(task)
+    }
+    const selector = new ReplicaSelector(this.#deps, local?.self)
+    this.#fetcher = new Fetcher(this.#deps)
+    this.#dispatcher = new Dispatcher(this.#deps, this.#fetcher, selector)
+    this.#replies = new ReplyHandler(this.#deps, this.#fetcher, selector, this.#dispatcher)
+    this.random = random.fork('calls')
+  }
+
+  /**
+   * Connects, and calls `onReady` when the cluster map is known. Calls `onFailure` if the cluster
+   * rejects this client, or if `waits` is false and no cluster is reachable. Call only once.
+   */
+  start(
+    onReady: () => void,
+    onFailure: (failed: Failure) => void = () => {},
+    { waits }: { readonly waits: boolean } = { waits: true }
+  ): void {
+    this.#startup = { onReady, onFailure, waits }
+    this.#deps.links.start()
+    this.#handle((now) => this.#fetcher.refreshMap(now))
+  }
+
+  /** `done` is called exactly once: possibly synchronously, and also after cancellation. */
+  call(
+    operation: CallOperation,
+    options: RequestOptions,
+    done: (outcome: CallOutcome) => void
+  ): Cancel {
+    if (this.#phase !== 'open') {
+      done({ ok: false, failure: failure('closed', 'this client was closed; open another one') })
+      return () => {}
+    }
+    const now = this.clock.monotonic()
+    const overload = this.#checkLimits(options)
+    if (overload !== undefined) {
+      this.#deferred.push(() => done({ ok: false, failure: overload }))
+      this.#endEvent(now)
+      return () => {}
+    }
+    const call = newCall(operation, this.#withRoundTrip(operation, options), done, {
+      now,
+      random: this.#deps.random
+    })
+    // An `inspect` call names its node, and needs no map.
+    if (operation.kind !== 'inspect') this.#fetcher.refreshMapIfOld(now)
+    this.#dispatcher.submit(call, now)
+    this.#endEvent(now)
+    return () => this.#cancel(call)
+  }
+
+  /** Rejects new calls, cancels those still running after `graceMs`, and stops the transport. */
+  close(done: () => void, graceMs = CLOSE_GRACE_MS): void {
+    if (this.#phase === 'closed') {
+      done()
+      return
+    }
+    this.#onClosed.push(done)
+    if (this.#phase !== 'open') return
+    this.#phase = 'draining'
+    this.#startup = undefined
+    const stopGrace = this.timers.after(graceMs, () => {
+      for (const call of this.#dispatcher.calls.keys()) this.#cancel(call)
+    })
+    this.#onClosed.push(stopGrace)
+    this.#stopIfDrained()
+  }
+
+  /** Called by the local node whenever its view of the cluster changes. */
+  updateView(view: ClusterView): void {
+    this.#handle((now) => {
+      if (!this.#deps.leaders.adopt(view, true)) return
+      this.#fetcher.onMap(now)
+      this.#dispatcher.onMap(now)
+    })
+  }
+
+  /** Called by the local node when `node` reports that it leads `group`. */
+  setLeader(group: GroupId, node: NodeId): void {
+    this.#handle((now) => {
+      const route = this.#deps.leaders.of(group)
+      this.#deps.leaders.confirmLeader(route, node)
+      this.#dispatcher.sendWaiting(route, now)
+    })
+  }
+
+  /** Undefined until the first map arrives. */
+  get view(): ClusterView | undefined {
+    return this.#deps.leaders.view
+  }
+
+  /** An upper bound of the round trip to the nearest linked node. */
+  get roundTripMs(): number {
+    return this.#deps.links.roundTripMs
+  }
+
+  get inFlight(): number {
+    return this.#dispatcher.calls.size
+  }
+
+  /** The session of new mutations. */
+  get session(): SessionId {
+    return this.#dispatcher.session
+  }
+
+  /** Reserves an id for a request that other code sends on the same links. */
+  newRequestId(): number {
+    return this.#deps.requests.newId()
+  }
+
+  get isShedding(): boolean {
+    return this.#deps.throttle.isActive(this.clock.monotonic())
+  }
+
+  /**
+   * Returns the throttle's delay for a request on `key`, before the request is built. If the delay
+   * is 0, start the call with `admitted` to skip a second check.
+   */
+  shedMs(kind: CallOperation['kind'], key: Uint8Array): number {
+    const leader = this.#deps.leaders.leaderFor(key)
+    if (leader === undefined) return 0
+    return this.#deps.throttle.waitMs(leader, loadClassOf({ kind }), this.clock.monotonic())
+  }
+
+  /** Describes why the client is not ready, for error messages. Empty if it is ready. */
+  get connectionProblem(): string {
+    const { connections, leaders } = this.#deps
+    if (connections.links.length === 0) return `not connected${connections.dialErrors}`
+    return leaders.map === undefined ? 'no cluster map yet' : ''
+  }
+
+  /** Set once every responding node has rejected this client's cluster key or cluster id. */
+  get rejection(): Failure | undefined {
+    const { connections, leaders } = this.#deps
+    const graceMs = leaders.map === undefined ? CONNECT_GRACE_MS : RESTART_GRACE_MS
+    const rejection = connections.rejection(this.clock.monotonic(), graceMs)
+    if (rejection === undefined) return undefined
+    const reason = `${REJECTIONS[rejection]}${connections.dialErrors}`
+    if (rejection === 'wrong-cluster')
+      return failure('wrong_cluster', `${reason}. ${CODES.wrong_cluster.advice}`)
+    const advice = rejection === 'wrong-key' ? `. ${CODES.unauthenticated.advice}` : ''
+    return failure('unauthenticated', reason + advice)
+  }
+
+  /** The timeout of a watch's poll is not the caller's, and assumes a fast link. */
+  #withRoundTrip({ kind }: CallOperation, options: RequestOptions): RequestOptions {
+    if (kind !== 'watch') return options
+    return { ...options, timeoutMs: options.timeoutMs + this.roundTripMs }
+  }
+
+  #checkLimits({ queues = false }: RequestOptions): Failure | undefined {
+    const { inFlightMax = IN_FLIGHT_MAX, unqueuedMax = Number.POSITIVE_INFINITY } = this.#options
+    const { holders, waiting } = this.#deps.limiter
+    const isFull = !queues && this.inFlight - holders - waiting >= unqueuedMax
+    if (!isFull && this.inFlight < inFlightMax) return undefined
+    const limit = isFull ? unqueuedMax : inFlightMax
+    const message = `the limit of ${limit} calls in flight is reached; retry later`
+    return { ...failure('overloaded', message), retryAfterMs: OVERLOADED_RETRY_MS }
+  }
+
+  #cancel(call: Call): void {
+    if (!this.#dispatcher.calls.has(call)) return
+    const now = this.clock.monotonic()
+    this.#dispatcher.cancel(call, now)
+    // Start queued calls from the timer, not now: the caller may be about to cancel them too.
+    this.#armTimer(this.#deps.limiter.waiting > 0 ? now : this.#deps.timerQueue.next, now)
+    this.#runDeferred()
+  }
+
+  #linkHandlers(): LinkHandlers {
+    return {
+      clusterId: () => this.view?.map.clusterId ?? '',
+      clusterVersion: () => this.view?.map.clusterVersion ?? 1,
+      newRequestId: () => this.newRequestId(),
+      soon: (event) => this.timers.soon(() => this.#handle(event)),
+      onReply: (link, reply) => this.#handle((now) => this.#replies.onReply(link, reply, now)),
+      onUp: (node, canRelay) =>
+        this.#handle((now) => {
+          this.#deps.connections.onLinkUp(node, canRelay, now)
+          this.#fetcher.onLinkUp(now)
+          this.#dispatcher.sendAllWaiting(now)
+        }),
+      onDown: (node) => this.#handle((now) => this.#replies.onLinkDown(node, now)),
+      onDialFailed: (error) =>
+        this.#handle((now) => {
+          this.#deps.connections.onDialFailed(error, now)
+          this.#dispatcher.sendAllWaiting(now)
+        }),
+      onUnsent: (sent, rejection) =>
+        this.#deferred.push(() =>
+          this.#handle((now) => {
+            if (rejection === undefined) this.#replies.onQueueFull(sent, now)
+            else this.#replies.onReply(sent.link, rejection, now)
+          })
+        ),
+      onRelayed: () => {
+        this.#stopReport ??= this.timers.after(OUT_OF_REACH_MS, () => this.#reportOutOfReach())
+      }
+    }
+  }
+
+  #onTimer(now: number): void {
+    const { timerQueue } = this.#deps
+    this.#timerAt = Number.POSITIVE_INFINITY
+    for (let due = timerQueue.take(now); due !== undefined; due = timerQueue.take(now)) {
+      if (due.type === 'fetch') this.#fetcher.run(due, now)
+      else if (due.type === 'route') this.#dispatcher.sendWaiting(due, now)
+      else if (now < due.deadline) this.#dispatcher.resume(due, now)
+      else this.#dispatcher.fail(due, deadlineFailure(due, this.connectionProblem), now)
+    }
+  }
+
+  #handle(event: (now: number) => void): void {
+    if (this.#phase === 'stopping' || this.#phase === 'closed') return
+    const now = this.clock.monotonic()
+    event(now)
+    this.#endEvent(now)
+  }
+
+  #endEvent(now: number): void {
+    const { limiter, connections, timerQueue } = this.#deps
+    limiter.grantQueued()
+    const rejection = connections.isRejected ? this.rejection : undefined
+    if (rejection !== undefined) {
+      for (const call of this.#dispatcher.calls.keys()) {
+        const failed = mayApply(call) ? unknownOutcome(rejection.message) : rejection
+        this.#dispatcher.fail(call, failed, now)
+      }
+    }
+    this.#armTimer(timerQueue.next, now)
+    this.#runDeferred()
+  }
+
+  #armTimer(at: number, now: number): void {
+    if (at >= this.#timerAt) return
+    this.#timerAt = at
+    this.#stopTimer()
+    this.#stopTimer = this.timers.after(Math.max(0, at - now), () => {
+      this.#deps.links.closeSilent(this.clock.monotonic())
+      this.#handle((time) => this.#onTimer(time))
+    })
+  }
+
+  /** Runs the deferred callbacks one at a time, including those that a callback adds. */
+  #runDeferred(): void {
+    if (this.#isRunningDeferred) return
+    this.#isRunningDeferred = true
+    let count = 0
+    try {
+      while (count < this.#deferred.length) this.#deferred[count++]?.()
+    } catch (error) {
+      // A callback threw. Schedule another run, so that the remaining callbacks and a pending
+      // `close` still complete.
+      this.timers.soon(() => this.#runDeferred())
+      throw error
+    } finally {
+      if (count > 0) this.#deferred = this.#deferred.slice(count)
+      this.#isRunningDeferred = false
+    }
+    if (this.#startup !== undefined) this.#checkStartup(this.#startup)
+    this.#stopIfDrained()
+  }
+
+  #checkStartup({ onReady, onFailure, waits }: Startup): void {
+    if (this.view !== undefined) {
+      this.#startup = undefined
+      onReady()
+      return
+    }
+    const failed = this.rejection ?? (waits ? undefined : this.#noClusterFailure())
+    if (failed === undefined) return
+    this.#startup = undefined
+    onFailure(failed)
+  }
+
+  #noClusterFailure(): Failure | undefined {
+    const { haveAllSeedsFailed, dialErrors } = this.#deps.connections
+    if (haveAllSeedsFailed) return failure('unavailable', `no node can be reached${dialErrors}`)
+    if (!this.#fetcher.hasMapFetchFailed) return undefined
+    return failure('unavailable', 'the node is running, but belongs to no cluster yet')
+  }
+
+  #reportOutOfReach(): void {
+    const addresses = this.#deps.connections.unreachableAddresses(this.view?.unreachable ?? [])
+    if (addresses.length > 0) this.#options.onOutOfReach?.(addresses)
+    else this.#stopReport = undefined
+  }
+
+  #stopIfDrained(): void {
+    if (this.#phase !== 'draining' || this.inFlight > 0 || this.#deferred.length > 0) return
+    this.#phase = 'stopping'
+    this.#stopTimer()
+    this.#stopReport?.()
+    this.#deps.links.stop(() => {
+      this.#phase = 'closed'
+      for (const done of this.#onClosed.splice(0)) done()
+    })
+  }
+}

@@ -1,0 +1,68 @@
+import { assert } from '../../base/platform/assert.ts'
+
+export interface Slot {
+  readonly onGranted: () => void
+  state: 'queued' | 'granted' | 'released'
+}
+
+export class Semaphore {
+  readonly capacity: number
+  readonly #waitingMax: number
+  readonly #queue = new Set<Slot>()
+  #holders = 0
+  #isGranting = false
+
+  constructor(capacity: number, waitingMax = Number.POSITIVE_INFINITY) {
+    this.capacity = capacity
+    this.#waitingMax = waitingMax
+  }
+
+  get holders(): number {
+    return this.#holders
+  }
+
+  get waiting(): number {
+    return this.#queue.size
+  }
+
+  /** Returns undefined if the queue is full. `onGranted` is called only for a queued slot. */
+  acquire(onGranted: () => void): Slot | undefined {
+    if (this.#holders < this.capacity && this.#queue.size === 0) {
+      this.#holders++
+      return { onGranted, state: 'granted' }
+    }
+    if (this.#queue.size >= this.#waitingMax) return undefined
+    const slot: Slot = { onGranted, state: 'queued' }
+    this.#queue.add(slot)
+    return slot
+  }
+
+  /**
+   * Frees the slot but starts no queued call. Call `grantQueued` once their callbacks can safely
+   * run.
+   */
+  release(slot: Slot): void {
+    assert(slot.state !== 'released', 'the slot was already released')
+    if (slot.state === 'granted') this.#holders--
+    else this.#queue.delete(slot)
+    slot.state = 'released'
+  }
+
+  /** Grants free slots to queued calls. Does not recurse if a callback releases its slot. */
+  grantQueued(): void {
+    // Avoid iterating needlessly: a Set is slow to iterate after many deletions.
+    if (this.#isGranting || this.#holders >= this.capacity || this.#queue.size === 0) return
+    this.#isGranting = true
+    try {
+      for (const slot of this.#queue) {
+        this.#queue.delete(slot)
+        this.#holders++
+        slot.state = 'granted'
+        slot.onGranted()
+        if (this.#holders >= this.capacity) return
+      }
+    } finally {
+      this.#isGranting = false
+    }
+  }
+}

@@ -1,0 +1,313 @@
+import type { Clock, Timers } from '../../base/platform/clock.ts'
+import type { Random } from '../../base/platform/random.ts'
+import type { BackupQuery, BackupReply } from '../../base/protocol/backup/query.ts'
+import type { PlacementStatus } from '../../base/protocol/cluster-operation.ts'
+import type { Operation } from '../../base/protocol/command.ts'
+import type { Failure } from '../../base/protocol/errors.ts'
+import type { IdempotentTransaction } from '../../base/protocol/idempotency.ts'
+import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import type {
+  Granted,
+  LockEntryId,
+  LockName,
+  LockOperation,
+  LockResult,
+  LockView,
+  Lost
+} from '../../base/protocol/lock.ts'
+import type { LockSetRequest, LockSetStatus, Priority } from '../../base/protocol/lock-set.ts'
+import type { ObservedExpiry, ReadRecord } from '../../base/protocol/read.ts'
+import type { Consistency, Reply, Request } from '../../base/protocol/request.ts'
+import type {
+  AbortReason,
+  KeyResult,
+  NotRunResult,
+  Result,
+  StoredTransactionResult
+} from '../../base/protocol/result.ts'
+import type { ScanPage, ScanRequest } from '../../base/protocol/scan.ts'
+import type { TransactionRef, WorkCheck } from '../../base/protocol/transaction.ts'
+import type { WatchPage } from '../../base/protocol/watch.ts'
+import type { Transport } from '../../base/transport/transport.ts'
+
+/** The state of one group that a session has seen. Its reads must not return older data. */
+export interface MinApplied {
+  readonly applied: number
+  /** The expiries that `eventual` reads have inferred from a replica's clock. */
+  readonly observedExpiry?: ObservedExpiry | undefined
+}
+
+/** Keys and values must not be modified until the call completes. */
+export type CallOperation =
+  | {
+      readonly kind: 'get'
+      readonly key: Uint8Array
+      readonly consistency: Consistency
+      /** The minimum state that a `session` read must see. Default: what this router has seen. */
+      readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
+    }
+  | {
+      readonly kind: 'scan'
+      readonly group: GroupId
+      readonly scan: ScanRequest
+      /**
+       * Pages with the same `batch` share one request per node. Their consistency and request
+       * options must be equal.
+       */
+      readonly batch?: object | undefined
+      readonly consistency: Consistency
+      readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
+    }
+  | {
+      readonly kind: 'mutate'
+      readonly operation: Operation
+      /** Defaults to the group of the key, or to the system group if there is no key. */
+      readonly group?: GroupId
+    }
+  /** One attempt to commit a transaction. */
+  | {
+      readonly kind: 'transact'
+      readonly checks: readonly WorkCheck[]
+      readonly writes: readonly DataOperation[]
+      /** Prepares the groups sequentially instead of in parallel. */
+      readonly inOrder: boolean
+      readonly priority?: Priority | undefined
+      readonly idempotent?: IdempotentTransaction
+    }
+  /** A two-phase commit command, already encoded under the client's session. */
+  | { readonly kind: 'forward'; readonly group: GroupId; readonly command: Uint8Array }
+  | { readonly kind: 'outcome'; readonly of: TransactionRef }
+  /** All lock entries of the operation must belong to one group. */
+  | { readonly kind: 'lock'; readonly operation: LockOperation }
+  | ({ readonly kind: 'lock-view' } & LockName)
+  /** Long-polls until the waiter gets the lock or loses its place in the lock's queue. */
+  | ({ readonly kind: 'await-grant' } & LockEntryId)
+  /** Sent only to `node`; the caller handles failover. `group` is any group in the query. */
+  | {
+      readonly kind: 'watch'
+      readonly node: NodeId
+      readonly group: GroupId
+      readonly query: Uint8Array
+    }
+  | { readonly kind: 'lock-set'; readonly group: GroupId; readonly request: LockSetRequest }
+  | { readonly kind: 'position'; readonly group: GroupId }
+  | { readonly kind: 'backup'; readonly group: GroupId; readonly query: BackupQuery }
+  /** A Redis query for the group's leader. The router does not interpret it or its answer. */
+  | { readonly kind: 'evaluate' | 'await-keys'; readonly group: GroupId; readonly body: Uint8Array }
+  /** Queries the placement status. `prospect` is the name of this request in the protocol. */
+  | { readonly kind: 'prospect' }
+  | { readonly kind: 'policy' }
+  /** Sent only to `node`. */
+  | { readonly kind: 'clients' | 'view'; readonly node: NodeId }
+  | { readonly kind: 'inspect'; readonly node: NodeId; readonly body: Uint8Array }
+
+/**
+ * The result of a call. A caller can use `group`, `applied` and `observedExpiry` to track its own
+ * `MinApplied` for session reads.
+ */
+export type CallOutcome =
+  | {
+      readonly ok: true
+      readonly kind: 'get'
+      /** Undefined if the key does not exist. */
+      readonly record: ReadRecord | undefined
+      readonly group: GroupId
+      readonly applied: number
+      /** Set if an `eventual` read treated the key as expired by the replica's clock. */
+      readonly observedExpiry?: ObservedExpiry | undefined
+      /** The staleness bound of an `eventual` read; otherwise 0. */
+      readonly stalenessMs: number
+      readonly absentSince?: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'scan'
+      readonly page: ScanPage
+      readonly group: GroupId
+      readonly applied: number
+      /** Set if the page omits keys that have expired by the replica's clock. */
+      readonly observedExpiry?: ObservedExpiry | undefined
+      readonly stalenessMs: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'mutate'
+      readonly result: KeyResult
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'transact'
+      readonly id: TransactionRef
+      readonly decision: Decision
+      readonly groups: readonly ObservedGroup[]
+    }
+  /** The request was not run: its idempotency key has a stored result or was rejected. */
+  | {
+      readonly ok: true
+      readonly kind: 'stored'
+      readonly result: StoredTransactionResult | NotRunResult
+      readonly group: GroupId
+      readonly applied: number
+      /**
+       * The cluster's partition count. Results are stored per group, and this is needed to match
+       * them to the writes.
+       */
+      readonly partitions: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'forward' | 'outcome'
+      readonly result: Result
+      readonly group: GroupId
+      readonly applied: number
+    }
+  /** Answers `evaluate` and `await-keys` calls, and the mutation `evaluate`. */
+  | {
+      readonly ok: true
+      readonly kind: 'evaluate'
+      readonly body: Uint8Array
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'policy' | 'clients' | 'view' | 'inspect'
+      readonly body: Uint8Array
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'backup'
+      readonly reply: BackupReply
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | { readonly ok: true; readonly kind: 'watch'; readonly pages: readonly WatchPage[] }
+  | {
+      readonly ok: true
+      readonly kind: 'prospect'
+      readonly placement: PlacementStatus
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'position'
+      readonly position: number
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'lock'
+      readonly result: LockResult
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'lock-set'
+      /** Only for `acquire`. */
+      readonly status: LockSetStatus | undefined
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'lock-view'
+      readonly view: LockView
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: true
+      readonly kind: 'await-grant'
+      readonly result: Granted | Lost
+      readonly group: GroupId
+      readonly applied: number
+    }
+  | {
+      readonly ok: false
+      readonly failure: Failure
+      /** Identifies a transaction whose outcome is unknown. */
+      readonly id?: TransactionRef
+    }
+
+/** An aborted attempt has changed nothing and never will. */
+export type Decision =
+  | {
+      readonly type: 'committed'
+      /** One result per write, in order. */
+      readonly results: readonly KeyResult[]
+    }
+  | { readonly type: 'aborted'; readonly why: AbortReason }
+
+/** An applied index seen in a reply. Later session reads of the group must not be older. */
+export interface ObservedGroup {
+  readonly group: GroupId
+  readonly applied: number
+}
+
+export type RouterTransport = Pick<Transport, 'start' | 'dial' | 'send' | 'close' | 'stop'>
+
+/** The node in which a router runs. Requests to it are passed as objects, not as frames. */
+export interface LocalNode {
+  readonly self: NodeId
+  /** Must not call `onReply` synchronously, or modify the body of the reply afterwards. */
+  request(request: Request, onReply: (reply: Reply) => void): void
+  cancel(id: number): void
+  /** A linked node that has a link to `node`, if there is one. */
+  relayFor(node: NodeId): NodeId | undefined
+}
+
+export interface RouterOptions {
+  /** The router starts and stops the transport. */
+  readonly transport: RouterTransport
+  readonly clock: Clock
+  readonly timers: Timers
+  /** Generates session ids, which must be unique: use a secure source outside simulations. */
+  readonly random: Random
+  /** The addresses used to find the cluster. Empty inside a node. */
+  readonly seeds: readonly string[]
+  /** A router inside a node uses the node's links and never dials. */
+  readonly local?: LocalNode
+  /** The protocol version to announce. Default: the latest; simulations choose older ones. */
+  readonly version?: number | undefined
+  /** The limit of unfinished calls; further calls fail with `overloaded`. Default 100,000. */
+  readonly inFlightMax?: number
+  /** The concurrency limit for calls that set `queues`; further ones wait. Default 1,024. */
+  readonly concurrencyMax?: number
+  /**
+   * The maximum number of unfinished calls that do not set the `queues` option. Further ones fail
+   * with `overloaded`. Unlimited by default.
+   */
+  readonly unqueuedMax?: number
+  /** Called at most once, if requests are relayed because these addresses cannot be dialled. */
+  readonly onOutOfReach?: (addresses: readonly string[]) => void
+}
+
+/**
+ * Whether an operation may hold `bytes` of results in all. `expectedBytes` estimates the size of
+ * its complete result.
+ */
+export type MayHold = (bytes: number, expectedBytes?: number) => boolean
+
+export interface RequestOptions {
+  readonly timeoutMs: number
+  readonly trace?: string
+  /** The user for whom a node makes the call; see `Request.principal`. */
+  readonly principal?: string
+  /** Bypasses the throttle, for example because the caller has checked `shedMs` already. */
+  readonly admitted?: boolean
+  /**
+   * Makes the call wait for a concurrency slot and retry after `overloaded`. Do not set it for the
+   * requests of a transaction or lock: the calls that hold all slots may be waiting for them.
+   */
+  readonly queues?: boolean
+  /** Reads of several keys consult this as values arrive, and fail if it returns false. */
+  readonly mayHold?: MayHold
+}

@@ -1,0 +1,275 @@
+import type { Clock, Timers } from '../../base/platform/clock.ts'
+import { TransientMap } from '../../base/platform/transient-map.ts'
+import { isExpired, type Policy } from '../../base/protocol/access/policy.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { type Failure, failure } from '../../base/protocol/errors.ts'
+import type { KeySpan } from '../../base/protocol/scan.ts'
+import { isSameHash, sha256 } from '../../client/auth/cryptography.ts'
+import { type Account, Accounts } from './accounts.ts'
+import type { AuditEvent, AuditLog, Origin } from './audit-log.ts'
+import { Caller, type CallerContext, type Credentials, checkNeeds } from './caller.ts'
+import { LOGIN_WAIT_MS_MAX, LoginThrottle, setNewest } from './login-throttle.ts'
+import { type Action, ADMIN_PERMISSIONS, type Need, type Permissions } from './permissions.ts'
+
+export type LoginResult =
+  | { readonly ok: true; readonly caller: Caller }
+  | { readonly ok: false; readonly failure: Failure }
+
+interface AccessControlDeps {
+  readonly clock: Clock
+  readonly timers: Timers
+  /** The cluster time, which decides when tokens expire. */
+  readonly time: () => number
+  /** The token that gives admin rights on this node's HTTP API. */
+  readonly adminToken?: string | undefined
+  readonly audit?: AuditLog | undefined
+}
+
+type LoginOrigin = Origin & { readonly requestId?: string }
+
+const ANONYMOUS = '(anonymous)'
+const LOGIN: Action = { call: 'login', category: 'other', needs: [] }
+const HTTP_TOKEN: Credentials = {
+  user: '(http-token)',
+  principal: '',
+  resolve: () => ADMIN_PERMISSIONS
+}
+const INVALID = failure(
+  'unauthenticated',
+  'the token is not valid; it may have been replaced by a new one, or its user may have been ' +
+    'removed'
+)
+const EXPIRED = failure(
+  'unauthenticated',
+  'the token has expired; an admin can renew it with "keymesh user token NAME"'
+)
+const KEY_WITHOUT_USER = failure(
+  'unauthenticated',
+  'the access key belongs to no current user; create a new key with "keymesh s3 add-key ' +
+    '--user NAME"'
+)
+const THROTTLED: Failure = {
+  ...failure(
+    'overloaded',
+    'too many logins from this address have failed; check the token and retry later'
+  ),
+  retryAfterMs: LOGIN_WAIT_MS_MAX
+}
+const TOKEN_ADVICE: Readonly<Partial<Record<Origin['via'], string>>> = {
+  client:
+    '; set KEYMESH_TOKEN or the token option, and connect to the client address of a node ' +
+    '(port 7201 by default). Clients cannot log in with the cluster key',
+  http: '; send "Authorization: Bearer TOKEN"'
+}
+
+export const tokenRequired = (via: Origin['via']): Failure =>
+  failure('unauthenticated', `this cluster requires a token${TOKEN_ADVICE[via] ?? ''}`)
+
+/** Authenticates the callers of one node, and keeps their permissions up to date. */
+export class AccessControl {
+  /**
+   * False if there is nothing to check or audit. It is true until the node has a cluster map,
+   * because a call that waits for the map must be stopped if that map requires tokens.
+   */
+  isActive = true
+  readonly logins = { ok: 0, failed: 0 }
+  readonly #deps: AccessControlDeps
+  readonly #context: CallerContext
+  readonly #adminHash: Uint8Array | undefined
+  readonly #throttle = new LoginThrottle()
+  /**
+   * The addresses that have logged in with the HTTP token. Failed logins by other callers never
+   * delay these addresses.
+   */
+  readonly #adminAddresses = new Map<string, true>()
+  readonly #tokenless = new Map<string, Origin & { readonly at: number }>()
+  #map: ClusterMap | undefined
+  #nextExpiry = Number.POSITIVE_INFINITY
+
+  constructor(deps: AccessControlDeps) {
+    const { clock, audit, adminToken } = deps
+    this.#deps = deps
+    this.#adminHash = adminToken === undefined ? undefined : sha256(adminToken)
+    this.#context = {
+      clock,
+      audit,
+      accounts: new Accounts(),
+      generation: 0,
+      rechecks: new TransientMap(),
+      refusals: { unauthenticated: 0, forbidden: 0 }
+    }
+    this.#recordOwn('start', { call: 'start', category: 'other', needs: [] })
+  }
+
+  get policy(): Policy {
+    return this.#context.accounts.policy
+  }
+
+  /** The epoch of the cluster map that `policy` comes from. */
+  get epoch(): number {
+    return this.#map?.epoch ?? 0
+  }
+
+  get isEnabled(): boolean {
+    return this.policy.isEnabled
+  }
+
+  get audit(): AuditLog | undefined {
+    return this.#deps.audit
+  }
+
+  /** The number of refused requests for each error code. */
+  get refusals(): Readonly<Record<string, number>> {
+    return this.#context.refusals
+  }
+
+  /** The origins passed to `onTokenlessUse`, each with the monotonic time of its last use. */
+  get tokenless(): Iterable<Origin & { readonly at: number }> {
+    return this.#tokenless.values()
+  }
+
+  /** Must be called before anything is served under `map`. */
+  onMap(map: ClusterMap): void {
+    const before = this.#map
+    this.#map = map
+    this.isActive = map.policy !== undefined || this.audit !== undefined
+    if (before !== undefined && this.audit !== undefined) this.#recordNodeChanges(before, map)
+    if (map.policy === undefined) return
+    this.#context.accounts = new Accounts(map)
+    this.#recheck()
+  }
+
+  tick(): void {
+    this.audit?.tick()
+    const mayExpire = Number.isFinite(this.#nextExpiry)
+    if (mayExpire && this.#deps.time() >= this.#nextExpiry) this.#recheck()
+  }
+
+  /** A caller without a token. It may do everything until authentication is enabled. */
+  anonymous(origin: Origin): Caller {
+    const resolve = () => (this.isEnabled ? tokenRequired(origin.via) : ADMIN_PERMISSIONS)
+    return new Caller(this.#context, { user: ANONYMOUS, principal: '', resolve }, origin)
+  }
+
+  /** Remembers a caller without a token for `keymesh auth status`. */
+  onTokenlessUse(origin: Origin): void {
+    const at = this.#deps.clock.monotonic()
+    setNewest(this.#tokenless, `${origin.via} ${origin.address}`, { ...origin, at })
+  }
+
+  /**
+   * Accepts the token of a user or the node's HTTP token. A user's token is answered synchronously
+   * even after failures from the same address: it cannot be guessed, and one misconfigured program
+   * must not lock out the others behind the same proxy.
+   */
+  login(token: string, origin: LoginOrigin, done: (result: LoginResult) => void): void {
+    const { address } = origin
+    const account = this.#context.accounts.withToken(token)
+    if (account !== undefined && !isExpired(account.token, this.#deps.time())) {
+      done(this.#accept(this.#credentialsOf(account), origin))
+      return
+    }
+    const adminHash = origin.via === 'client' ? undefined : this.#adminHash
+    const isAdmin = adminHash !== undefined && isSameHash(sha256(token), adminHash)
+    const now = this.#deps.clock.monotonic()
+    const waitMs =
+      isAdmin && this.#adminAddresses.has(address) ? 0 : this.#throttle.waitMs(address, now)
+    if (waitMs > LOGIN_WAIT_MS_MAX) {
+      done(this.#reject(account, THROTTLED, origin))
+      return
+    }
+    if (isAdmin) setNewest(this.#adminAddresses, address, true)
+    else this.#throttle.onFailure(address, now)
+    const result = isAdmin
+      ? this.#accept(HTTP_TOKEN, origin)
+      : this.#reject(account, account === undefined ? INVALID : EXPIRED, origin)
+    if (waitMs === 0) done(result)
+    else this.#deps.timers.after(waitMs, () => done(result))
+  }
+
+  /** Logs in the owner of a verified S3 access key. `user` is undefined if the key has no owner. */
+  loginAs(user: string | undefined, origin: LoginOrigin): LoginResult {
+    const resolve = (): Permissions | Failure => {
+      if (user === undefined) return this.isEnabled ? KEY_WITHOUT_USER : ADMIN_PERMISSIONS
+      const account = this.#context.accounts.named(user)
+      if (account === undefined) return KEY_WITHOUT_USER
+      return isExpired(account.token, this.#deps.time()) ? EXPIRED : account.permissions
+    }
+    const refusal = checkNeeds('', resolve(), [])
+    if (refusal !== undefined) return this.#reject(undefined, refusal, origin)
+    return this.#accept({ user: user ?? ANONYMOUS, principal: user ?? '', resolve }, origin)
+  }
+
+  /** Counts and audits a wrong S3 signature. Returns how many ms to delay the refusal. */
+  onFailedLogin(origin: LoginOrigin): number {
+    const now = this.#deps.clock.monotonic()
+    const waitMs = this.#throttle.waitMs(origin.address, now)
+    if (waitMs <= LOGIN_WAIT_MS_MAX) this.#throttle.onFailure(origin.address, now)
+    this.#reject(undefined, INVALID, origin)
+    return Math.min(waitMs, LOGIN_WAIT_MS_MAX)
+  }
+
+  /** Checks a user whom another node has authenticated. An empty `principal` may do everything. */
+  checkPrincipal(principal: string, needs: readonly Need[]): Failure | undefined {
+    if (principal === '') return undefined
+    const account = this.#context.accounts.named(principal)
+    return checkNeeds(principal, account?.permissions ?? INVALID, needs)
+  }
+
+  /** The parts of `span` that `principal` may read, in order. */
+  readableParts(principal: string, span: KeySpan): readonly KeySpan[] {
+    if (principal === '') return [span]
+    return this.#context.accounts.named(principal)?.permissions.readableParts(span) ?? []
+  }
+
+  #credentialsOf({ name, token }: Account): Credentials {
+    const resolve = (): Permissions | Failure => {
+      const account = this.#context.accounts.withHash(token.hash)
+      if (account?.name !== name) return INVALID
+      return isExpired(account.token, this.#deps.time()) ? EXPIRED : account.permissions
+    }
+    return { user: name, principal: name, resolve }
+  }
+
+  #accept(credentials: Credentials, origin: LoginOrigin): LoginResult {
+    const { address, via } = origin
+    this.logins.ok++
+    this.#recordLogin(credentials.user, 'ok', origin)
+    return { ok: true, caller: new Caller(this.#context, credentials, { address, via }) }
+  }
+
+  #reject(account: Account | undefined, failed: Failure, origin: LoginOrigin): LoginResult {
+    this.logins.failed++
+    this.#recordLogin(account?.name ?? ANONYMOUS, failed.code, origin)
+    return { ok: false, failure: failed }
+  }
+
+  #recordLogin(user: string, outcome: string, origin: LoginOrigin): void {
+    this.audit?.record({ event: 'login', user, action: LOGIN, outcome, requestId: '', ...origin })
+  }
+
+  #recheck(): void {
+    this.#context.generation++
+    this.#nextExpiry = this.#context.accounts.nextExpiry(this.#deps.time())
+    for (const recheck of this.#context.rechecks.values()) recheck()
+  }
+
+  /**
+   * Audits node joins and state changes by comparing the maps, because they can happen without a
+   * user's request.
+   */
+  #recordNodeChanges(before: ClusterMap, after: ClusterMap): void {
+    const states = new Map(before.nodes.map(({ id, state }) => [id, state]))
+    for (const { id: node, state, addresses } of after.nodes) {
+      if (states.get(node) === state) continue
+      const call = states.has(node) ? 'node state' : 'node join'
+      const details = { node, state, addresses }
+      this.#recordOwn('change', { call, category: 'change', needs: [], details })
+    }
+  }
+
+  #recordOwn(event: AuditEvent['event'], action: Action): void {
+    const origin = { user: '(node)', address: '', via: 'node' } as const
+    this.audit?.record({ event, ...origin, action, outcome: 'ok', requestId: '' })
+  }
+}

@@ -1,0 +1,40 @@
+import { unreachable } from '../../base/platform/assert.ts'
+import type { BackupOperation } from '../../base/protocol/backup/operation.ts'
+import type { BackupQuery } from '../../base/protocol/backup/query.ts'
+import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import type { Action, Need } from './permissions.ts'
+
+const ADMIN: Need = { permission: 'admin' }
+
+/**
+ * A backup needs `read` on its prefix; partitions return no keys outside that prefix. A restore
+ * needs `admin`, because it raises the revisions of all keys.
+ */
+export function backupAction(request: BackupOperation | BackupQuery): Action {
+  switch (request.type) {
+    case 'backup':
+    case 'cut':
+    case 'rows': {
+      const needs = [{ permission: 'read', span: spanOfPrefix(request.prefix) }] as const
+      // Audit only the `cut` queries, which a backup sends at its start, and not every page of
+      // rows.
+      return { call: 'backup', category: request.type === 'cut' ? 'read' : 'other', needs }
+    }
+    case 'sources':
+      return { call: 'watch', category: 'other', needs: [] }
+    case 'begin-restore':
+      return {
+        call: 'restore',
+        category: 'change',
+        needs: [ADMIN, { permission: 'write', span: spanOfPrefix(request.prefix) }]
+      }
+    case 'restore': {
+      const writes = request.records.map(({ key }): Need => ({ permission: 'write', key }))
+      return { call: 'restore', category: 'write', needs: [ADMIN, ...writes] }
+    }
+    case 'purge-backup':
+      return { call: 'internal', category: 'other', needs: [{ permission: 'node' }] }
+    default:
+      return unreachable(request)
+  }
+}

@@ -1,0 +1,181 @@
+import type { Cancel, Clock } from '../../base/platform/clock.ts'
+import type { TransientMap } from '../../base/platform/transient-map.ts'
+import type { Role } from '../../base/protocol/access/policy.ts'
+import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { hex } from '../../base/protocol/ids.ts'
+import { derive } from '../../client/auth/cryptography.ts'
+import type { Accounts } from './accounts.ts'
+import type { AuditEvent, AuditLog, Origin } from './audit-log.ts'
+import { type Action, describeNeed, type Need, Permissions } from './permissions.ts'
+
+/** The state that all callers of a node share. */
+export interface CallerContext {
+  readonly clock: Clock
+  readonly audit: AuditLog | undefined
+  accounts: Accounts
+  /** Grows when the policy changes or a token expires. */
+  generation: number
+  /** These functions run each time `generation` has grown. */
+  readonly rechecks: TransientMap<unknown, () => void>
+  readonly refusals: Record<string, number>
+}
+
+export interface Credentials {
+  readonly user: string
+  readonly principal: string
+  /** Returns the permissions under the current policy, or why the caller is not authenticated. */
+  readonly resolve: () => Permissions | Failure
+}
+
+const NOT_AUDITED = failure(
+  'unavailable',
+  'this node refuses requests because it cannot write its audit log; use another node'
+)
+/**
+ * Identical range requests within this time share one audit line, because a scan, backup or restore
+ * sends one to each partition.
+ */
+const SAME_RANGE_MS = 1_000
+
+/**
+ * Returns the refusal, or undefined if `permissions` meet all `needs`. All protocols use this
+ * check.
+ */
+export function checkNeeds(
+  user: string,
+  permissions: Permissions | Failure,
+  needs: readonly Need[]
+): Failure | undefined {
+  if (!(permissions instanceof Permissions)) return permissions
+  for (const need of needs) {
+    if (permissions.allows(need)) continue
+    if (need.permission === 'node') return failure('forbidden', 'only nodes may send this command')
+    return failure('forbidden', `user ${user} lacks ${describeNeed(need)}`)
+  }
+  return undefined
+}
+
+/** The identity of one connection. Its permissions follow the policy as that changes. */
+export class Caller {
+  /** The name in the audit log. It is in parentheses if the caller is not a user. */
+  readonly user: string
+  /** The name to send in `Request.principal`; empty if the caller has no user's token. */
+  readonly principal: string
+  readonly origin: Origin
+  readonly #context: CallerContext
+  readonly #resolve: Credentials['resolve']
+  #permissions: Permissions | Failure
+  #generation: number
+  #lastRange = { id: '', at: 0 }
+
+  constructor(context: CallerContext, { user, principal, resolve }: Credentials, origin: Origin) {
+    this.user = user
+    this.principal = principal
+    this.origin = origin
+    this.#context = context
+    this.#resolve = resolve
+    this.#permissions = resolve()
+    this.#generation = context.generation
+  }
+
+  get roles(): readonly Role[] {
+    const { users, roles } = this.#context.accounts.policy
+    const user = users.find(({ name }) => name === this.principal)
+    return roles.filter(({ name }) => user?.roles.includes(name))
+  }
+
+  /**
+   * Returns a refusal unless the caller meets all `needs`. Unlike `authorize`, writes no audit
+   * line.
+   */
+  check(needs: readonly Need[]): Failure | undefined {
+    if (this.#generation !== this.#context.generation) {
+      this.#generation = this.#context.generation
+      this.#permissions = this.#resolve()
+    }
+    return checkNeeds(this.user, this.#permissions, needs)
+  }
+
+  /**
+   * Audits and returns the refusal if a permission is missing, and also refuses while a required
+   * audit log is failing. If the result is undefined, run the action and then call `record`.
+   */
+  authorize(action: Action, requestId = ''): Failure | undefined {
+    const refusal = this.check(action.needs)
+    if (refusal !== undefined) {
+      this.recordRefusal(action, refusal, requestId)
+      return refusal
+    }
+    const isBlocked = this.#context.audit?.refusesRequests === true && action.category !== 'other'
+    return isBlocked ? NOT_AUDITED : undefined
+  }
+
+  /** Adds the keys of Redis commands if the node has an audit log. Throws Malformed. */
+  withKeys(action: Action): Action {
+    const { redisBody, category } = action
+    const needs = redisBody && this.#context.audit?.redisNeeds?.(redisBody, category === 'write')
+    return needs === undefined ? action : { ...action, needs }
+  }
+
+  isAudited(action: Action): boolean {
+    return this.#context.audit?.includes(action) === true
+  }
+
+  /** `outcome` is `ok` or an error code. */
+  record(action: Action, outcome: string, requestId = ''): void {
+    if (this.isAudited(action)) this.#audit({ event: action.category, action, outcome, requestId })
+  }
+
+  recordRefusal(action: Action, { code }: Failure, requestId: string): void {
+    const { refusals } = this.#context
+    refusals[code] = (refusals[code] ?? 0) + 1
+    this.#audit({ event: 'refusal', action, outcome: code, requestId })
+  }
+
+  /** Calls `onRefusal` once if the caller loses the right to an action that is in progress. */
+  onRevoked(action: Action, onRefusal: (refusal: Failure) => void, requestId = ''): Cancel {
+    const { rechecks } = this.#context
+    const recheck = (): void => {
+      const refusal = this.check(action.needs)
+      // Skip the refusal if this recheck is no longer registered: an earlier recheck may have ended
+      // the action.
+      if (refusal === undefined || !rechecks.delete(recheck)) return
+      this.recordRefusal(action, refusal, requestId)
+      onRefusal(refusal)
+    }
+    rechecks.set(recheck, recheck)
+    return () => void rechecks.delete(recheck)
+  }
+
+  /**
+   * Maps a name that the user chose, such as a session id, to 32 bytes that no other user can
+   * produce. All nodes compute the same bytes. Returns undefined if the caller is not a user.
+   */
+  scoped(...name: readonly (string | number)[]): Uint8Array | undefined {
+    const [key] = this.#context.accounts.policy.identityKeys
+    if (key === undefined || this.principal === '') return undefined
+    return derive(key, this.principal, ...name)
+  }
+
+  #audit(event: Omit<AuditEvent, 'user' | keyof Origin>): void {
+    const { audit } = this.#context
+    if (audit === undefined || this.#repeatsRange(event)) return
+    audit.record({ ...event, ...this.origin, user: this.user })
+  }
+
+  #repeatsRange({ action, outcome, requestId }: Omit<AuditEvent, 'user' | keyof Origin>): boolean {
+    const { category, needs } = action
+    if (category === 'write' || needs.some((need) => 'key' in need)) return false
+    const spans = needs.flatMap((need) => ('span' in need ? need.span : []))
+    if (spans.length === 0) return false
+    const bounds = spans.flatMap(({ start, end }) => [hex(start), end && hex(end)])
+    // Ignore the request id of a libp2p client, because each request of its scan has a new one.
+    // Over HTTP they share one id.
+    const request = this.origin.via === 'client' ? '' : requestId
+    const id = [action.call, outcome, request, bounds].join()
+    const at = this.#context.clock.monotonic()
+    if (id === this.#lastRange.id && at < this.#lastRange.at + SAME_RANGE_MS) return true
+    this.#lastRange = { id, at }
+    return false
+  }
+}

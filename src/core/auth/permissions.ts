@@ -1,0 +1,133 @@
+import type { KeyPermission, Role } from '../../base/protocol/access/policy.ts'
+import { compareBytes, equalBytes, utf8Text } from '../../base/protocol/bytes.ts'
+import { hex } from '../../base/protocol/ids.ts'
+import { type KeySpan, keyAfter, spanOfPrefix } from '../../base/protocol/scan.ts'
+
+/**
+ * A permission that a call requires. Only nodes have the permission `node`; even an admin lacks it.
+ */
+export type Need =
+  | { readonly permission: KeyPermission | 'read or write'; readonly key: Uint8Array }
+  | { readonly permission: KeyPermission; readonly span: KeySpan }
+  | { readonly permission: 'monitor' | 'admin' | 'node' }
+
+/** A call as the permission check and the audit log see it, whichever interface it came from. */
+export interface Action {
+  readonly call: string
+  /**
+   * A `change` of users, roles or the cluster is always audited, a `read` or `write` only if the
+   * node is configured so, and `other` calls only when they are refused.
+   */
+  readonly category: 'read' | 'write' | 'change' | 'other'
+  /** If this is empty, every authenticated caller may make the call. */
+  readonly needs: readonly Need[]
+  /** What a `change` does, for the audit log. It must contain no secret. */
+  readonly details?: Readonly<Record<string, unknown>>
+  /** The encoded Redis commands of the call. `Caller.withKeys` finds their keys. */
+  readonly redisBody?: Uint8Array
+}
+
+export type SpanTarget = { readonly key: Uint8Array } | { readonly prefix: Uint8Array } | KeySpan
+
+const QUOTED_LENGTH_MAX = 200
+
+/** The union of the permissions of some roles. A check is a binary search over the prefixes. */
+export class Permissions {
+  readonly #isAdmin: boolean
+  readonly #isMonitor: boolean
+  readonly #spans: Readonly<Record<KeyPermission, readonly KeySpan[]>>
+
+  constructor(roles: readonly Omit<Role, 'name'>[]) {
+    const spans = (permission: KeyPermission) => unionOf(roles.flatMap((role) => role[permission]))
+    this.#isAdmin = roles.some(({ admin }) => admin)
+    this.#isMonitor = roles.some(({ monitor }) => monitor)
+    this.#spans = { read: spans('read'), write: spans('write'), lock: spans('lock') }
+  }
+
+  allows(need: Need): boolean {
+    if (this.#isAdmin) return need.permission !== 'node'
+    if ('key' in need) {
+      const { permission, key } = need
+      if (permission !== 'read or write') return spanAt(this.#spans[permission], key) !== undefined
+      return (spanAt(this.#spans.read, key) ?? spanAt(this.#spans.write, key)) !== undefined
+    }
+    if ('span' in need) return covers(this.#spans[need.permission], need.span)
+    return need.permission === 'monitor' && this.#isMonitor
+  }
+
+  /** The parts of `span` that may be read, in order. */
+  readableParts(span: KeySpan): readonly KeySpan[] {
+    if (this.#isAdmin) return [span]
+    return this.#spans.read.flatMap((own) => {
+      const start = compareBytes(own.start, span.start) > 0 ? own.start : span.start
+      const end = endsWithin(own.end, span) ? own.end : span.end
+      return end === undefined || compareBytes(start, end) < 0 ? { start, end } : []
+    })
+  }
+}
+
+export const ADMIN_PERMISSIONS = new Permissions([
+  { read: [], write: [], lock: [], monitor: true, admin: true }
+])
+
+/** Returns sorted spans that neither overlap nor touch. */
+function unionOf(prefixes: readonly Uint8Array[]): readonly KeySpan[] {
+  const spans: KeySpan[] = []
+  for (const next of prefixes.toSorted(compareBytes).map(spanOfPrefix)) {
+    const last = spans.at(-1)
+    if (last === undefined || !endsWithin(next.start, last)) spans.push(next)
+    else if (!endsWithin(next.end, last)) spans[spans.length - 1] = { ...last, end: next.end }
+  }
+  return spans
+}
+
+function endsWithin(end: Uint8Array | undefined, span: KeySpan): boolean {
+  return span.end === undefined || (end !== undefined && compareBytes(end, span.end) <= 0)
+}
+
+function covers(spans: readonly KeySpan[], { start, end }: KeySpan): boolean {
+  const span = spanAt(spans, start)
+  return span !== undefined && endsWithin(end, span)
+}
+
+function spanAt(spans: readonly KeySpan[], key: Uint8Array): KeySpan | undefined {
+  let low = 0
+  let high = spans.length
+  while (low < high) {
+    const middle = (low + high) >>> 1
+    if (compareBytes((spans[middle] as KeySpan).start, key) <= 0) low = middle + 1
+    else high = middle
+  }
+  if (low === 0) return undefined
+  const span = spans[low - 1] as KeySpan
+  return span.end === undefined || compareBytes(key, span.end) < 0 ? span : undefined
+}
+
+/** Recognizes a span that consists of one key, or of the keys with one prefix. */
+export function targetOf({ start, end }: KeySpan): SpanTarget {
+  const prefixEnd = spanOfPrefix(new Uint8Array(start)).end
+  if (end === undefined) return prefixEnd === undefined ? { prefix: start } : { start, end }
+  if (equalBytes(end, keyAfter(start))) return { key: start }
+  return prefixEnd !== undefined && equalBytes(end, prefixEnd) ? { prefix: start } : { start, end }
+}
+
+/** Describes `need` for a refusal. Uses only what the caller sent, so it reveals no stored data. */
+export function describeNeed(need: Need): string {
+  const permission = `the ${need.permission} permission`
+  const target = 'span' in need ? targetOf(need.span) : need
+  if ('key' in target) return `${permission} on a prefix of the key ${quote(target.key)}`
+  if ('prefix' in target) {
+    const all = target.prefix.length === 0 ? ' (all keys)' : ''
+    return `${permission} on the prefix ${quote(target.prefix)}${all}`
+  }
+  if (!('start' in target)) return permission
+  const end = target.end === undefined ? 'the end' : quote(target.end)
+  return `${permission} on the whole range from ${quote(target.start)} to ${end}`
+}
+
+function quote(key: Uint8Array): string {
+  const text = utf8Text(key)
+  const quoted = text === undefined ? `0x${hex(key)}` : JSON.stringify(text)
+  if (quoted.length <= QUOTED_LENGTH_MAX) return quoted
+  return `${quoted.slice(0, QUOTED_LENGTH_MAX).toWellFormed()}…`
+}

@@ -1,0 +1,331 @@
+import { unreachable } from '../../base/platform/assert.ts'
+import { decodePolicyChange, type PolicyChange } from '../../base/protocol/access/policy-change.ts'
+import { decodeBackupQuery } from '../../base/protocol/backup/query.ts'
+import { ByteReader, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { type ClusterChange, isOperatorChange } from '../../base/protocol/cluster-operation.ts'
+import { decodeCommand, type Operation } from '../../base/protocol/command.ts'
+import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import { type LockName, readLockName } from '../../base/protocol/lock.ts'
+import { decodeLockSetRequest, type LockSetRequest } from '../../base/protocol/lock-set.ts'
+import type { Request } from '../../base/protocol/request.ts'
+import { decodeScan, type KeySpan } from '../../base/protocol/scan.ts'
+import { decodePageRequests } from '../../base/protocol/scan-batch.ts'
+import type { WorkCheck } from '../../base/protocol/transaction.ts'
+import { decodeWatchQuery } from '../../base/protocol/watch.ts'
+import type { FencedChange } from '../../client/operations/fenced-write.ts'
+import type {
+  TransactionRequest,
+  TransactionStep
+} from '../../client/operations/transaction-steps.ts'
+import type { CallOperation } from '../../client/routing/types.ts'
+import { backupAction } from './backup-rules.ts'
+import type { Action, Need } from './permissions.ts'
+
+// The permissions that each call needs. Every switch is exhaustive, so a new kind of request,
+// command or check does not compile until it has a rule here.
+
+/** Every user may read this key, because routing a Redis command requires these settings. */
+const REDIS_SETTINGS_KEY = utf8('{redis:catalog}settings')
+const ADMIN: readonly Need[] = [{ permission: 'admin' }]
+const NODES_ONLY: Action = { call: 'internal', category: 'other', needs: [{ permission: 'node' }] }
+
+/** The rule for a request of a libp2p client. Throws Malformed. */
+export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>): Action {
+  switch (kind) {
+    case 'get':
+      return getAction(body)
+    case 'mutate':
+      return actionOfCommand(decodeCommand(body).operation)
+    case 'scan':
+      return rangeAction(kind, decodeScan(body))
+    case 'scans':
+      return batchAction(body)
+    case 'watch':
+      return pollAction(body)
+    case 'backup':
+      return backupAction(decodeBackupQuery(body))
+    case 'evaluate':
+      return redisAction('read', body)
+    case 'lock-set':
+      return lockSetAction(decodeLockSetRequest(body))
+    case 'lock':
+      return lockAction('lock-view', 'read', [readLockName(new ByteReader(body))])
+    case 'await-grant':
+      return lockAction(kind, 'other', [readLockName(new ByteReader(body))])
+    default:
+      return KEYLESS_ACTIONS[kind]
+  }
+}
+
+/**
+ * The rule for a call that the node makes on behalf of a caller. Idempotency keys need no
+ * permission here, because the node has made them private with `Caller.scoped`.
+ */
+export function actionOfCall(call: CallOperation): Action {
+  switch (call.kind) {
+    case 'get':
+      return getAction(call.key)
+    case 'mutate':
+    case 'lock': {
+      const { operation } = call
+      if (operation.type === 'claim') return { call: 'claim', category: 'other', needs: [] }
+      return actionOfCommand(operation.type === 'once' ? operation.operation : operation)
+    }
+    case 'transact':
+      return workAction(call.checks, call.writes)
+    case 'scan':
+      return rangeAction(call.kind, call.scan)
+    case 'watch':
+      return pollAction(call.query)
+    case 'backup':
+      return backupAction(call.query)
+    case 'evaluate':
+      return redisAction('read', call.body)
+    case 'lock-set':
+      return lockSetAction(call.request)
+    case 'lock-view':
+      return lockAction(call.kind, 'read', [call])
+    case 'await-grant':
+      return lockAction(call.kind, 'other', [call])
+    case 'view':
+    case 'forward':
+      return NODES_ONLY
+    default:
+      return KEYLESS_ACTIONS[call.kind]
+  }
+}
+
+const KEYLESS_ACTIONS = {
+  map: { call: 'map', category: 'other', needs: [] },
+  basis: { call: 'basis', category: 'other', needs: [] },
+  position: { call: 'position', category: 'other', needs: [] },
+  // Needs no permission: transaction ids are private, so users can ask only about their own.
+  outcome: { call: 'outcome', category: 'other', needs: [] },
+  prospect: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
+  policy: { call: 'read users', category: 'read', needs: ADMIN },
+  'await-keys': NODES_ONLY,
+  inspect: NODES_ONLY,
+  clients: { call: 'auth status', category: 'other', needs: ADMIN }
+} as const satisfies Record<string, Action>
+
+/**
+ * Requires the permissions for both branches, so that a refusal cannot depend on the stored data.
+ */
+export function transactionAction(request: TransactionRequest): Action {
+  return workAction(request.if, [...request.steps, ...request.otherwise])
+}
+
+export function fencedAction({ fence, operation }: FencedChange): Action {
+  // Require the read permission too, because a write that the fence rejects reveals the key's
+  // revision.
+  const read = { type: 'get', key: operation.key } as const
+  return { ...workAction([fence], [operation, read]), call: operation.type }
+}
+
+export function deleteRangeAction(span: KeySpan): Action {
+  const needs = (['write', 'read'] as const).map((permission) => ({ permission, span }))
+  return { call: 'delete', category: 'write', needs }
+}
+
+export function rangeAction(call: string, span: KeySpan): Action {
+  return { call, category: 'read', needs: [{ permission: 'read', span }] }
+}
+
+/**
+ * A `guard` is a transaction's pessimistic lock on a key. It needs the `read` permission if it is
+ * shared, and `write` otherwise. All other locks need `lock`.
+ */
+export function acquireAction({
+  key,
+  guard,
+  shared
+}: LockName & { readonly shared: boolean }): Action {
+  if (!guard) return lockAction('acquire', 'write', [{ key, guard }])
+  const permission = shared ? 'read' : 'write'
+  return { call: 'transaction', category: 'other', needs: [{ permission, key }] }
+}
+
+/** Renewing and releasing need no permission: only the transaction knows its random id. */
+function lockSetAction(request: LockSetRequest): Action {
+  const { shared = [], exclusive = [], spans = [] } = request.type === 'acquire' ? request : {}
+  const needs = [
+    ...shared.map((key): Need => ({ permission: 'read', key })),
+    ...exclusive.map((key): Need => ({ permission: 'write', key })),
+    ...spans.map((span): Need => ({ permission: 'read', span }))
+  ]
+  return { call: 'transaction', category: 'other', needs }
+}
+
+function actionOfCommand(operation: Operation): Action {
+  switch (operation.type) {
+    case 'put':
+    case 'delete':
+    case 'increment':
+    case 'touch':
+      return { call: operation.type, category: 'write', needs: stepNeeds(operation) }
+    case 'transact': {
+      const { parts, idempotent } = operation
+      if (idempotent !== undefined) return NODES_ONLY
+      return workAction(
+        parts.flatMap(({ checks }) => checks),
+        parts.flatMap(({ writes }) => writes)
+      )
+    }
+    case 'acquire':
+      return acquireAction(operation)
+    case 'renew':
+      return lockAction(operation.type, 'other', operation.entries)
+    case 'release':
+    case 'leave':
+      return lockAction(operation.type, operation.guard ? 'other' : 'write', [operation])
+    case 'evaluate':
+      return redisAction('write', operation.program)
+    case 'change-cluster':
+      return changeAction(operation.change)
+    // `claim` and `once` are restricted: a client that chose the idempotency key could read another
+    // user's stored response.
+    case 'claim':
+    case 'once':
+    case 'tick':
+    case 'register-node':
+    case 'create':
+    case 'prepare':
+    case 'decide':
+    case 'decline':
+    case 'commit':
+    case 'abort':
+    case 'resolve':
+    case 'forget':
+    case 'expire':
+    case 'checkpoint-locks':
+    case 'sweep':
+    case 'store-batch':
+    case 'sweep-pages':
+      return NODES_ONLY
+    default:
+      return backupAction(operation)
+  }
+}
+
+function batchAction(batch: Uint8Array): Action {
+  const bodies = decodePageRequests(batch).map(({ body }) => body)
+  const needs = bodies
+    .filter((body, i) => i === 0 || !equalBytes(body, bodies[i - 1] as Uint8Array))
+    .map((body): Need => ({ permission: 'read', span: decodeScan(body) }))
+  return { call: 'scan', category: 'read', needs }
+}
+
+/**
+ * A watch poll without positions returns no changes, so it needs no permission. It only tests
+ * whether the node responds.
+ */
+function pollAction(query: Uint8Array): Action {
+  const { span, positions } = decodeWatchQuery(query)
+  return positions.length === 0
+    ? { call: 'watch', category: 'other', needs: [] }
+    : rangeAction('watch', span)
+}
+
+/**
+ * `needs` is empty because the leader checks each key as the command runs, with `checkPrincipal`.
+ */
+function redisAction(category: 'read' | 'write', redisBody: Uint8Array): Action {
+  return { call: `redis ${category}`, category, needs: [], redisBody }
+}
+
+function getAction(key: Uint8Array): Action {
+  if (equalBytes(key, REDIS_SETTINGS_KEY)) return { call: 'get', category: 'other', needs: [] }
+  return { call: 'get', category: 'read', needs: [{ permission: 'read', key }] }
+}
+
+function lockAction(
+  call: string,
+  category: Action['category'],
+  locks: readonly LockName[]
+): Action {
+  return { call, category, needs: locks.map(lockNeed) }
+}
+
+function lockNeed({ key, guard }: LockName): Need {
+  return { permission: guard ? 'read or write' : 'lock', key }
+}
+
+function workAction(
+  checks: readonly WorkCheck[],
+  steps: readonly (DataOperation | TransactionStep)[]
+): Action {
+  const needs = checks.map(checkNeed)
+  for (const step of steps) needs.push(...stepNeeds(step))
+  const category = steps.some(({ type }) => type !== 'get') ? 'write' : 'read'
+  return { call: 'transaction', category: needs.length === 0 ? 'other' : category, needs }
+}
+
+function checkNeed(check: WorkCheck): Need {
+  switch (check.type) {
+    case 'range':
+      return { permission: 'read', span: check }
+    case 'revision':
+    case 'exists':
+    case 'value':
+      return { permission: 'read', key: check.key }
+    case 'lock':
+      return lockNeed(check)
+    default:
+      return unreachable(check)
+  }
+}
+
+/** A write also needs `read` if its result reveals the value or the revision that the key had. */
+function stepNeeds(step: DataOperation | TransactionStep): readonly Need[] {
+  const read = { permission: 'read', key: step.key } as const
+  const write = { permission: 'write', key: step.key } as const
+  // Require an admin for `paged`, which could take over the pages of another key's Redis
+  // collection.
+  if ('paged' in step && step.paged !== undefined) return [write, ...ADMIN]
+  switch (step.type) {
+    case 'get':
+      return [read]
+    case 'increment':
+      return [write, read]
+    case 'put':
+    case 'delete':
+    case 'touch':
+      return 'ifRevision' in step && step.ifRevision !== undefined ? [write, read] : [write]
+    default:
+      return unreachable(step)
+  }
+}
+
+function changeAction(change: ClusterChange): Action {
+  if (!isOperatorChange(change)) return NODES_ONLY
+  if (change.type !== 'policy') {
+    const { type, ...details } = change
+    return { call: `cluster ${type}`, category: 'change', needs: ADMIN, details }
+  }
+  const decoded = decodePolicyChange(change.change)
+  if (decoded.type === 'listen') return NODES_ONLY
+  return { call: decoded.type, category: 'change', needs: ADMIN, details: detailsOf(decoded) }
+}
+
+/** Names each field explicitly, so that no hash or key can reach the audit log. */
+function detailsOf(change: PolicyChange): Readonly<Record<string, unknown>> {
+  switch (change.type) {
+    case 'role add':
+    case 'role set':
+      return { ...change.role }
+    case 'user add':
+      return { name: change.user.name, roles: change.user.roles }
+    case 'user set':
+      return { name: change.name, roles: change.roles }
+    case 'user token':
+    case 'user remove':
+    case 'role remove':
+      return { name: change.name }
+    case 'user import': {
+      const { users, roles } = change.policy
+      return { users: users.map(({ name }) => name), roles: roles.map(({ name }) => name) }
+    }
+    default:
+      return {}
+  }
+}

@@ -1,0 +1,87 @@
+import type { ClusterView, Placement } from '../../base/protocol/cluster-map.ts'
+import type { VotingNodes } from '../../base/protocol/health/report.ts'
+import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import { majority } from '../raft/quorum.ts'
+
+/** Answers from a view which replicas can contribute to a majority of their group. */
+export class Majorities {
+  readonly #view: ClusterView
+  readonly #unreachable: ReadonlySet<NodeId>
+  readonly #moves: ReadonlyMap<GroupId, Placement>
+  readonly #lagging = new Map<NodeId, ReadonlySet<GroupId>>()
+
+  constructor(view: ClusterView) {
+    this.#view = view
+    this.#unreachable = new Set(view.unreachable)
+    this.#moves = new Map(view.moving.map((move) => [move.group, move]))
+    for (const [node, { lagging }] of view.reports ?? []) this.#lagging.set(node, new Set(lagging))
+  }
+
+  isReachable(node: NodeId): boolean {
+    return !this.#unreachable.has(node)
+  }
+
+  isStalled(node: NodeId): boolean {
+    return this.#view.reports?.get(node)?.isStalled === true
+  }
+
+  isLagging(node: NodeId, group: GroupId): boolean {
+    return this.#lagging.get(node)?.has(group) === true
+  }
+
+  /** False if either node reports that their link does not work. */
+  areLinked(a: NodeId, b: NodeId): boolean {
+    const { reports } = this.#view
+    return !reports?.get(a)?.unlinked.includes(b) && !reports?.get(b)?.unlinked.includes(a)
+  }
+
+  /** The group needs a majority of each of these sets. */
+  votersOf(placement: Placement): VotingNodes {
+    const { group } = placement
+    const { reports, leaders } = this.#view
+    const reported = reports?.get(leaders[group] ?? '')?.voters.get(group)
+    return reported ?? [votersIn(this.#moves.get(group) ?? placement)]
+  }
+
+  /** Whether enough voters are reachable and can write, so that the group can have a leader. */
+  hasMajority(placement: Placement): boolean {
+    const works = (node: NodeId): boolean => this.isReachable(node) && !this.isStalled(node)
+    return isMajorityOfAll(this.votersOf(placement), works)
+  }
+
+  /**
+   * The groups with a voter on the nodes `stopped` that could not commit without these nodes. A
+   * moving group may reach its placement at any moment, so it needs a majority there too.
+   */
+  groupsThatNeed(stopped: ReadonlySet<NodeId>): readonly GroupId[] {
+    return this.#view.map.placements.flatMap((placement) => {
+      const current = this.votersOf(placement)
+      const target = votersIn(placement)
+      if (![...current.flat(), ...target].some((node) => stopped.has(node))) return []
+      const remains = (node: NodeId): boolean => !stopped.has(node) && this.#canWrite(node)
+      const isReady = (node: NodeId): boolean =>
+        remains(node) && !this.isLagging(node, placement.group)
+      // A new replica votes only once it has caught up, so it may still lag now.
+      const survives = this.#canCommit(current, isReady) && this.#canCommit([target], remains)
+      return survives ? [] : [placement.group]
+    })
+  }
+
+  #canWrite(node: NodeId): boolean {
+    return this.isReachable(node) && !this.isStalled(node) && !this.#view.full.includes(node)
+  }
+
+  /** Whether some voter that `counts` has links to a majority of such voters. */
+  #canCommit(sets: VotingNodes, counts: (node: NodeId) => boolean): boolean {
+    const leaders = sets.flat().filter(counts)
+    return leaders.some((leader) =>
+      isMajorityOfAll(sets, (node) => counts(node) && this.areLinked(leader, node))
+    )
+  }
+}
+
+const votersIn = ({ members }: Placement): readonly NodeId[] =>
+  members.filter(({ voter }) => voter).map(({ node }) => node)
+
+const isMajorityOfAll = (sets: VotingNodes, counts: (node: NodeId) => boolean): boolean =>
+  sets.every((voters) => voters.filter(counts).length >= majority(voters.length))

@@ -1,0 +1,233 @@
+import { probe } from '../../base/platform/code-probe.ts'
+import type { ClusterMap, Member, Placement } from '../../base/protocol/cluster-map.ts'
+import { JOINT_CONSENSUS_SINCE, REPAIR_IN_PLACE_SINCE } from '../../base/protocol/formats.ts'
+import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
+import { encodeConfiguration } from '../raft/codec.ts'
+import { voterSetsOf, votersOf } from '../raft/configuration.ts'
+import { isQuorum } from '../raft/quorum.ts'
+import type { Configuration, Index, Term } from '../raft/types.ts'
+import type { Replica } from '../replication/replica.ts'
+import type { ReplicaHost } from '../replication/replica-host.ts'
+import { changeTo, type GroupStatus, isAmong, type MembershipStep } from './group-status.ts'
+import { nextJointStep, stepOutOfJoint } from './joint-steps.ts'
+import { nextSingleVoterStep } from './single-voter-steps.ts'
+
+const NO_DATA = new Uint8Array(0)
+
+type NodeTest = (node: NodeId) => boolean
+
+interface ChangerDeps {
+  readonly host: ReplicaHost
+  readonly isDamaged: (node: NodeId, group: GroupId) => boolean
+  readonly isRelayed: NodeTest
+}
+
+/** An empty entry that the replicas on which the next step relies must store first. */
+interface Barrier {
+  /** The term and the placement for which it was appended. */
+  readonly purpose: string
+  readonly index: Index
+}
+
+export interface LogPosition {
+  readonly term: Term
+  readonly index: Index
+}
+
+/** The latest configuration in a replica's own log, which need not be committed. */
+export interface KnownConfiguration extends LogPosition {
+  readonly configuration: Configuration
+}
+
+/**
+ * Changes the members of the groups that this node leads, one step at a time, until they match the
+ * cluster map. Each step is a Raft configuration change, so an outdated map is still safe.
+ */
+export class MembershipChanger {
+  readonly #host: ReplicaHost
+  readonly #isDamaged: ChangerDeps['isDamaged']
+  readonly #isRelayed: NodeTest
+  /** The placement that each configuration is known to match, so that a tick need not compare. */
+  readonly #reached = new WeakMap<Configuration, Placement>()
+  readonly #barriers = new WeakMap<Replica, Barrier>()
+
+  constructor({ host, isDamaged, isRelayed }: ChangerDeps) {
+    this.#isRelayed = isRelayed
+    this.#host = host
+    this.#isDamaged = isDamaged
+  }
+
+  /**
+   * Takes the next step for each group whose members are still changing, and returns its replica.
+   */
+  tick(map: ClusterMap): readonly Replica[] {
+    const { moving } = this
+    for (const replica of moving) {
+      const { raft } = replica
+      const isCommitted = raft.configurationIndex <= raft.commit
+      if (isCommitted && raft.committedInTerm && !raft.transferring) this.#step(replica, map)
+    }
+    return moving
+  }
+
+  get moving(): readonly Replica[] {
+    const moving: Replica[] = []
+    for (const replica of this.#host.replicas()) {
+      if (replica.isLeader && this.#isMoving(replica)) moving.push(replica)
+      else this.#barriers.delete(replica)
+    }
+    return moving
+  }
+
+  #isMoving({ group, raft, clusterVersion, locations: { placement } }: Replica): boolean {
+    if (raft.configurationIndex > raft.commit) return true
+    const { configuration } = raft
+    if (this.#reached.get(configuration) === placement) return false
+    // If the members match even with every node damaged, they have exactly the placement's ids.
+    // Later damage then cannot change the result.
+    if (!isSettled(configuration, placement.members, () => true)) {
+      const isDamaged = (node: NodeId): boolean => this.#isDamaged(node, group)
+      return !isSettled(configuration, placement.members, mustReplace(isDamaged, clusterVersion))
+    }
+    this.#reached.set(configuration, placement)
+    return false
+  }
+
+  #step(replica: Replica, map: ClusterMap): void {
+    const { raft, locations } = replica
+    const step = nextStep(this.#statusOf(replica, map), locations.placement.members, map)
+    if (step === undefined || !this.#isConfirmed(replica, step)) return
+    this.#barriers.delete(replica)
+    if (step.type === 'transfer') {
+      probe('placement: a leader transfers leadership before its removal')
+      replica.transfer(step.to)
+      return
+    }
+    raft.propose(encodeConfiguration(step.configuration), 'configuration')
+    this.#host.markDirty(replica)
+  }
+
+  /**
+   * Whether the replicas on which `step` relies have stored an entry since it became due. A replica
+   * counts as active for a while after it has died, and for ever if only its disk hangs. A change
+   * to voters without a working majority could never be undone.
+   */
+  #isConfirmed(replica: Replica, step: MembershipStep): boolean {
+    const { id, raft, locations } = replica
+    if (step.type === 'change' && changesOnlyLearners(raft.configuration, step.configuration))
+      return true
+    const purpose = JSON.stringify([raft.currentTerm, locations.placement.members])
+    const barrier = this.#barriers.get(replica)
+    if (barrier?.purpose !== purpose) {
+      const proposed = raft.propose(NO_DATA, 'empty')
+      if (proposed.accepted) this.#barriers.set(replica, { purpose, index: proposed.index })
+      this.#host.markDirty(replica)
+      return false
+    }
+    const needed = step.type === 'transfer' ? [[step.to]] : voterSetsOf(step.configuration)
+    return isQuorum(
+      needed,
+      (one) => one === id || (raft.progress(one)?.match ?? 0) >= barrier.index
+    )
+  }
+
+  #statusOf({ group, id, raft }: Replica, { nodes }: ClusterMap): GroupStatus {
+    const recordOf = (node: NodeId) => nodes.find((record) => record.id === node)
+    const machineOf = (node: NodeId): NodeId => recordOf(node)?.machine ?? node
+    return {
+      self: id,
+      configuration: raft.configuration,
+      configurationIndex: raft.configurationIndex,
+      commit: raft.commit,
+      lastIndex: raft.status.lastIndex,
+      progress: (replica) => raft.progress(replica),
+      isDamaged: (node) => this.#isDamaged(node, group),
+      isRelayed: this.#isRelayed,
+      machineOf,
+      zoneOf: (node) => recordOf(node)?.zone || machineOf(node)
+    }
+  }
+}
+
+function changesOnlyLearners(before: Configuration, after: Configuration): boolean {
+  if (before.joint !== undefined || after.joint !== undefined) return false
+  return votersOf(before.members).length === votersOf(after.members).length
+}
+
+/**
+ * The next step towards the members in `placement`, or undefined if the group is done or must wait.
+ * New replicas join as learners, and become voters once they have caught up.
+ */
+export function nextStep(
+  status: GroupStatus,
+  placement: readonly Member[],
+  { clusterVersion, nextReplica }: Pick<ClusterMap, 'clusterVersion' | 'nextReplica'>
+): MembershipStep | undefined {
+  const { configuration, isDamaged } = status
+  const { members, joint } = configuration
+  if (joint !== undefined) return stepOutOfJoint(status, joint)
+  // An earlier leader had a newer map. Following this one would undo its move.
+  if (members.some(({ replica }) => replica >= nextReplica)) return undefined
+  const desired = desiredMembers(placement, configuration, mustReplace(isDamaged, clusterVersion))
+  const missing = desired.filter((one) => !isAmong(members, one))
+  const surplusLearners = members.filter((member) => !member.voter && !isAmong(desired, member))
+  if (missing.length > 0 || surplusLearners.length > 0) {
+    const learners = missing.map((member) => ({ ...member, voter: false }))
+    return changeTo(
+      [...members.filter((member) => !surplusLearners.includes(member)), ...learners],
+      desired
+    )
+  }
+  if (clusterVersion < JOINT_CONSENSUS_SINCE) return nextSingleVoterStep(status, desired)
+  return nextJointStep(status, desired)
+}
+
+/** Whether the replica on a node must make way for a new one there. */
+export const mustReplace = (isDamaged: NodeTest, clusterVersion: number): NodeTest =>
+  clusterVersion < REPAIR_IN_PLACE_SINCE ? isDamaged : () => false
+
+/** Whether the group has exactly its desired members, all of them voters. */
+export function isSettled(
+  configuration: Configuration,
+  placement: readonly Member[],
+  isReplaced: NodeTest
+): boolean {
+  const { members, joint } = configuration
+  if (joint !== undefined || members.length !== placement.length) return false
+  const desired = desiredMembers(placement, configuration, isReplaced)
+  return members.every((member) => member.voter && isAmong(desired, member))
+}
+
+/**
+ * Returns the members in `placement`, but keeps a node's existing voter, unless it `isReplaced`,
+ * even if `placement` gives the node a new replica id (after the node was removed and added back).
+ * Replacing that voter would leave the group a replica short during the copy.
+ */
+function desiredMembers(
+  placement: readonly Member[],
+  { members }: Configuration,
+  isReplaced: NodeTest
+): readonly Member[] {
+  return placement.map((one) => {
+    const existing = members.find(({ node, voter }) => voter && node === one.node)
+    return existing === undefined || isReplaced(one.node) ? one : existing
+  })
+}
+
+/**
+ * Whether replica `self` may be deleted, given that the configuration committed at `excludedAt`
+ * does not contain it. The replica must stay if a later configuration added it. A voter would have
+ * that configuration in its own log (see `hasCaughtUp`), so checking `known` is enough. Terms are
+ * compared first, because an entry with an earlier term but a higher index was never committed.
+ */
+export function mayRemoveReplica(
+  self: ReplicaId,
+  known: KnownConfiguration,
+  excludedAt: LogPosition
+): boolean {
+  if (!known.configuration.members.some(({ replica }) => replica === self)) return true
+  return (
+    known.term < excludedAt.term ||
+    (known.term === excludedAt.term && known.index <= excludedAt.index)
+  )
+}

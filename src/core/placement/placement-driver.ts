@@ -1,0 +1,226 @@
+import { probe } from '../../base/platform/code-probe.ts'
+import type { ClusterMap, Member } from '../../base/protocol/cluster-map.ts'
+import type { PlacementChange, PlacementTarget } from '../../base/protocol/cluster-operation.ts'
+import { REPAIR_IN_PLACE_SINCE } from '../../base/protocol/formats.ts'
+import {
+  type GroupId,
+  groupOfPartition,
+  type NodeId,
+  type ReplicaId,
+  SYSTEM_GROUP
+} from '../../base/protocol/ids.ts'
+import { candidateNodes } from '../state/cluster.ts'
+import type { PlannedNode } from './balancing.ts'
+import { machinesOf, plan, planSystem } from './planner.ts'
+
+/** The system leader's view of the cluster. These are hints; safety does not depend on them. */
+export interface ClusterHealth {
+  readonly map: ClusterMap
+  /** Monotonic time in ms. */
+  readonly now: number
+  /** Whether the node is reachable, directly or through another node, and its disk responds. */
+  readonly isWorking: (node: NodeId) => boolean
+  /** Whether the group has the members in `map`; undefined if it has no known leader. */
+  readonly isSettled: (group: GroupId) => boolean | undefined
+  /** Whether the group's leader has reported a move, and not just an outdated map. */
+  readonly isMoving: (group: GroupId) => boolean
+  readonly isDamaged: (node: NodeId, group: GroupId) => boolean
+  readonly hasDiskSpace: (node: NodeId) => boolean
+}
+
+/**
+ * If two calls of `observeNodes` are further apart than this, the downtime of every node is counted
+ * from zero again.
+ */
+const OBSERVATION_GAP_MS_MAX = 2_000
+/**
+ * An unreachable node is marked as down after this time, instead of `replaceAfterMs`, if another
+ * node now uses its addresses (typically after a lost disk). A wrong guess only causes needless
+ * moves, because a node that returns is marked as up again.
+ */
+const TAKEN_OVER_MS = 5_000
+/** A node that reports damage for this long may mean the replica that replaced the damaged one. */
+const RENEW_AGAIN_MS = 60_000
+
+type Target = ReadonlyMap<GroupId, readonly NodeId[]>
+
+/**
+ * Runs on the leader of the system group. Detects dead nodes, plans the placement and starts a few
+ * moves at a time. The state machine validates each proposed change again.
+ */
+export class PlacementDriver {
+  readonly #unreachableSince = new Map<NodeId, number>()
+  #observedAt = 0
+  #target: { readonly cacheKey: string; readonly groups: Target } | undefined
+  /** The nodes that the latest move of each group added. */
+  readonly #addedNodes = new Map<GroupId, readonly NodeId[]>()
+  /** By group and node: the replica id that the map had when its damage was first seen. */
+  #damaged = new Map<string, { readonly replica: ReplicaId; readonly seenAt: number }>()
+
+  /** Called on loss of leadership, because the observations will be outdated by the next term. */
+  reset(): void {
+    this.#unreachableSince.clear()
+    this.#addedNodes.clear()
+    this.#damaged.clear()
+    this.#target = undefined
+  }
+
+  /** Returns the next change to propose, if any. Call at least once a second. */
+  decide(health: ClusterHealth): PlacementChange | undefined {
+    return (
+      this.#markDown(health) ??
+      finishRemoval(health) ??
+      this.#replaceDamaged(health) ??
+      this.#startMoves(health)
+    )
+  }
+
+  /** Records since when each node has not been working. Call a few times a second. */
+  observeNodes({ map, now, isWorking }: Pick<ClusterHealth, 'map' | 'now' | 'isWorking'>): void {
+    if (now - this.#observedAt > OBSERVATION_GAP_MS_MAX) this.#unreachableSince.clear()
+    this.#observedAt = now
+    for (const { id } of map.nodes) {
+      if (isWorking(id)) this.#unreachableSince.delete(id)
+      else if (!this.#unreachableSince.has(id)) this.#unreachableSince.set(id, now)
+    }
+  }
+
+  /**
+   * Proposes to mark a dead node as down, if enough nodes and machines remain to take its replicas.
+   */
+  #markDown({ map, now, isWorking }: ClusterHealth): PlacementChange | undefined {
+    const { replaceAfterMs, replicas } = map.settings
+    const candidates = candidateNodes(map.nodes)
+    if (candidates.length <= replicas) return undefined
+    const machines = machinesOf(candidates)
+    const dead = candidates.find(({ id, machine = id, addresses }) => {
+      // Keep a machine's last node if there is no spare machine. Replacing the node would put two
+      // replicas on one machine, which could then acknowledge a write alone.
+      if (machines.size === replicas && machines.get(machine)?.length === 1) return false
+      const unreachableMs = now - (this.#unreachableSince.get(id) ?? now)
+      if (unreachableMs >= replaceAfterMs) return true
+      if (unreachableMs < TAKEN_OVER_MS || addresses.length === 0) return false
+      return candidates.some(
+        (other) =>
+          isWorking(other.id) && addresses.every((address) => other.addresses.includes(address))
+      )
+    })
+    if (dead === undefined) return undefined
+    probe('placement: a node is marked as down')
+    return { type: 'mark-down', epoch: map.epoch, node: dead.id }
+  }
+
+  /**
+   * Proposes to replace a damaged replica, if its group has a leader to copy from and the cluster's
+   * version cannot repair it in place. A node reports the damage until the old replica is gone, so
+   * a group that is still moving gets one new id.
+   */
+  #replaceDamaged({ map, now, isSettled, isDamaged }: ClusterHealth): PlacementChange | undefined {
+    if (map.clusterVersion >= REPAIR_IN_PLACE_SINCE) return undefined
+    const before = this.#damaged
+    this.#damaged = new Map()
+    let change: PlacementChange | undefined
+    for (const { group, members } of map.placements) {
+      for (const { node, replica } of members.filter((one) => isDamaged(one.node, group))) {
+        const known = before.get(`${group} ${node}`)
+        const seen = known && now - known.seenAt < RENEW_AGAIN_MS ? known : { replica, seenAt: now }
+        this.#damaged.set(`${group} ${node}`, seen)
+        const settled = isSettled(group)
+        if (settled === undefined || (!settled && seen.replica !== replica)) continue
+        change ??= { type: 'renew', epoch: map.epoch, node, group }
+      }
+    }
+    if (change !== undefined) probe('placement: a damaged replica is replaced')
+    return change
+  }
+
+  pendingMoves(map: ClusterMap): readonly PlacementTarget[] {
+    const target = this.#targetOf(map)
+    return map.placements.flatMap(({ group, members }) => {
+      const nodes = target.get(group)
+      return nodes === undefined || hasSameNodes(members, nodes) ? [] : [{ group, nodes }]
+    })
+  }
+
+  #startMoves(health: ClusterHealth): PlacementChange | undefined {
+    const { map, isSettled, isMoving, hasDiskSpace, isWorking } = health
+    const target = this.#targetOf(map)
+    const moves: PlacementTarget[] = []
+    const candidates = new Set(candidateNodes(map.nodes).map(({ id }) => id))
+    let freeSlots = map.settings.movesMax
+    for (const { group, members } of map.placements) {
+      // A move that waits for an unreachable node or for disk space is not counted in `movesMax`.
+      const haveDiskSpace = this.#addedNodes.get(group)?.every(hasDiskSpace) ?? true
+      const canProgress = haveDiskSpace && members.every(({ node }) => isWorking(node))
+      if (isSettled(group) === false && canProgress) freeSlots--
+    }
+    for (const { group, members } of map.placements) {
+      const nodes = target.get(group)
+      const settled = isSettled(group)
+      // Do not move a group without a known leader: it may be new and still need its initial
+      // members to form.
+      if (nodes === undefined || settled === undefined) continue
+      // A running move may gain nodes. It may need them to finish, if its own have no link.
+      const isExtension =
+        isMoving(group) &&
+        nodes.length > members.length &&
+        members.every(({ node }) => nodes.includes(node) && isWorking(node))
+      // Otherwise let the group finish its current move first, unless one of its members is on a
+      // node that is no longer allowed to hold replicas.
+      const mustFinish = !settled && members.every(({ node }) => candidates.has(node))
+      if (!isExtension && (freeSlots <= 0 || mustFinish)) continue
+      if (hasSameNodes(members, nodes)) continue
+      const isNew = (id: NodeId): boolean => !members.some(({ node }) => node === id)
+      // A move to a node that is unreachable or low on disk space would stall.
+      if (!nodes.every((id) => !isNew(id) || (hasDiskSpace(id) && isWorking(id)))) continue
+      moves.push({ group, nodes })
+      this.#addedNodes.set(group, nodes.filter(isNew))
+      if (!isExtension) freeSlots--
+    }
+    return moves.length === 0 ? undefined : { type: 'place', epoch: map.epoch, targets: moves }
+  }
+
+  /** The planned nodes of each group. The plan stays fixed until nodes or settings change. */
+  #targetOf(map: ClusterMap): Target {
+    const candidates = candidateNodes(map.nodes)
+    const cacheKey = JSON.stringify([
+      map.settings.replicas,
+      candidates.map(({ id, zone, machine }) => [id, zone, machine])
+    ])
+    if (this.#target?.cacheKey === cacheKey) return this.#target.groups
+    const groups = candidates.length === 0 ? new Map() : targetOf(map, candidates)
+    this.#target = { cacheKey, groups }
+    return groups
+  }
+}
+
+/** Whether the nodes match, in the same order: the first node is the preferred leader. */
+function hasSameNodes(members: readonly Member[], nodes: readonly NodeId[]): boolean {
+  return nodes.length === members.length && nodes.every((id, i) => id === members[i]?.node)
+}
+
+export function targetOf(map: ClusterMap, candidates: readonly PlannedNode[]): Target {
+  const { settings, placements } = map
+  const now = new Map(placements.map(({ group, members }) => [group, members.map((m) => m.node)]))
+  const current = Array.from({ length: settings.partitions }, (_, partition) => {
+    return now.get(groupOfPartition(partition)) ?? []
+  })
+  const { desired } = plan({ nodes: candidates, settings, current })
+  const target = new Map(desired.map((nodes, partition) => [groupOfPartition(partition), nodes]))
+  target.set(SYSTEM_GROUP, planSystem(candidates, settings.replicas, now.get(SYSTEM_GROUP) ?? []))
+  return target
+}
+
+/**
+ * Proposes to mark a `removing` node as removed, after which it gets no messages. Waits until every
+ * group has a leader and has finished moving, since it may otherwise still have the node as a
+ * voter.
+ */
+function finishRemoval({ map, isSettled }: ClusterHealth): PlacementChange | undefined {
+  const { epoch, nodes, placements } = map
+  const removing = nodes.filter(({ state }) => state === 'removing')
+  if (removing.length === 0 || !placements.every(({ group }) => isSettled(group))) return undefined
+  const needed = new Set(placements.flatMap(({ members }) => members.map(({ node }) => node)))
+  const unused = removing.find(({ id }) => !needed.has(id))
+  return unused === undefined ? undefined : { type: 'mark-removed', epoch, node: unused.id }
+}

@@ -1,0 +1,77 @@
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { OperatorChange, PlacementStatus } from '../../base/protocol/cluster-operation.ts'
+import type { Failure } from '../../base/protocol/errors.ts'
+import {
+  type GroupId,
+  type NodeId,
+  partitionOfGroup,
+  SYSTEM_GROUP
+} from '../../base/protocol/ids.ts'
+import { parseRejection } from '../../client/operations/cluster-admin.ts'
+import { applyClusterChange, candidateNodes } from '../state/cluster.ts'
+import { targetOf } from './placement-driver.ts'
+
+interface PlannedMove {
+  /** Null for the system group. */
+  readonly partition: number | null
+  readonly from: readonly NodeId[]
+  readonly to: readonly NodeId[]
+}
+
+export interface ClusterPlan {
+  /** The partitions whose replica set changes. Leadership transfers are not listed. */
+  readonly moves: readonly PlannedMove[]
+  /** The number of partition replicas on each node, before and after the moves. */
+  readonly nodes: readonly { readonly id: NodeId; readonly now: number; readonly later: number }[]
+}
+
+type NodesByGroup = ReadonlyMap<GroupId, readonly NodeId[]>
+
+/**
+ * Computes the replica moves that `changes` would cause. If `changes` is empty, returns the moves
+ * that are running or waiting. Returns a Failure if the cluster would reject a change.
+ */
+export function computePlan(
+  { view, waiting }: PlacementStatus,
+  changes: readonly OperatorChange[]
+): ClusterPlan | Failure {
+  const { placements } = view.map
+  const placed = placements.map(({ group, members }) => [group, members.map(nodeOf)] as const)
+  const moving = view.moving.map(({ group, members }) => [group, members.map(nodeOf)] as const)
+  const now = new Map([...placed, ...moving])
+  if (changes.length === 0) {
+    const planned = waiting.map(({ group, nodes }) => [group, nodes] as const)
+    return diffPlacements(view.map, now, new Map([...placed, ...planned]))
+  }
+  let { map } = view
+  for (const change of changes) {
+    const changed = applyClusterChange(map, change)
+    if (typeof changed === 'string') return parseRejection(changed)
+    map = changed
+  }
+  return diffPlacements(map, now, targetOf(map, candidateNodes(map.nodes)))
+}
+
+function diffPlacements(map: ClusterMap, now: NodesByGroup, target: NodesByGroup): ClusterPlan {
+  const moves: PlannedMove[] = []
+  for (const [group, from] of now) {
+    const to = target.get(group) ?? from
+    if (to.length === from.length && to.every((id) => from.includes(id))) continue
+    moves.push({ partition: group === SYSTEM_GROUP ? null : partitionOfGroup(group), from, to })
+  }
+  const nodes = map.nodes
+    .filter(({ state }) => state !== 'removed')
+    .map(({ id }) => ({ id, now: countReplicas(now, id), later: countReplicas(target, id) }))
+  return { moves, nodes }
+}
+
+function countReplicas(nodesByGroup: NodesByGroup, id: NodeId): number {
+  let count = 0
+  for (const [group, nodes] of nodesByGroup)
+    if (group !== SYSTEM_GROUP && nodes.includes(id)) count++
+  return count
+}
+
+function nodeOf({ node }: { readonly node: NodeId }): NodeId {
+  return node
+}

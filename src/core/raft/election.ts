@@ -1,0 +1,117 @@
+import { probe } from '../../base/platform/code-probe.ts'
+import type { ReplicaId } from '../../base/protocol/ids.ts'
+import { becomeFollower, type Core, changeRole, mayCampaign, send } from './core.ts'
+import { becomeLeader } from './leader.ts'
+import { voteOutcome } from './quorum.ts'
+import type { HardState, Message } from './types.ts'
+
+type VoteRequest = Extract<Message, { type: 'vote' | 'pre-vote' }>
+type VoteReply = Extract<Message, { type: 'vote-reply' | 'pre-vote-reply' }>
+
+export function tickElection(core: Core): void {
+  core.electionElapsed++
+  if (!core.isPassive && core.electionElapsed >= core.electionTimeout) campaign(core)
+}
+
+/**
+ * Starts a pre-vote (Ongaro's thesis 9.6), so that a replica that cannot win does not raise the
+ * term. Keeps the term and vote, but forgets the leader and earlier vote replies (raft-rs#83).
+ */
+export function campaign(core: Core): void {
+  if (core.role === 'leader' || !mayCampaign(core)) return
+  if (core.fastCampaignsLeft > 0) core.fastCampaignsLeft--
+  changeRole(core, 'pre-candidate', core.term)
+  core.votes.set(core.self, true)
+  requestVotes(core, 'pre-vote', false)
+  tallyVotes(core)
+}
+
+/**
+ * Becomes a candidate. `transfer` is true for a leadership transfer: voters may then vote even if
+ * they have recently heard from a leader.
+ */
+export function startElection(core: Core, transfer: boolean): void {
+  if (!mayCampaign(core)) return
+  changeRole(core, 'candidate', core.term + 1)
+  core.vote = core.self
+  // The candidate's own vote counts only once it is durable; see `countOwnVote`.
+  requestVotes(core, 'vote', transfer)
+}
+
+/** Counts the candidate's own vote once a crash can no longer undo it (nebula#3415). */
+export function countOwnVote(core: Core, hardState: HardState): void {
+  if (core.role !== 'candidate') return
+  if (hardState.term !== core.term || hardState.vote !== core.self) {
+    probe('raft: own vote becomes durable after the campaign has ended')
+    return
+  }
+  core.votes.set(core.self, true)
+  tallyVotes(core)
+}
+
+/**
+ * Grants or rejects a vote or pre-vote. Learners vote too, because they may have been promoted
+ * without knowing it yet. A grant echoes the requested term. A rejection carries the local term, so
+ * that a stale pre-candidate catches up.
+ */
+export function handleVoteRequest(core: Core, request: VoteRequest): void {
+  const preVote = request.type === 'pre-vote'
+  const canVote =
+    core.vote === request.from ||
+    (core.vote === 0 && core.leader === 0) ||
+    (preVote && request.term > core.term)
+  const granted = canVote && core.log.isUpToDate(request.lastIndex, request.lastTerm)
+  send(core, {
+    type: preVote ? 'pre-vote-reply' : 'vote-reply',
+    from: core.self,
+    to: request.from,
+    term: granted ? request.term : core.term,
+    rejected: !granted
+  })
+  if (canVote && !granted) probe('raft: rejects a candidate with an outdated log')
+  if (granted && !preVote) {
+    core.electionElapsed = 0
+    core.vote = request.from
+  }
+}
+
+/** Ignores replies that do not belong to the current campaign. */
+export function handleVoteReply(core: Core, reply: VoteReply): void {
+  if (reply.type === 'vote-reply') {
+    if (core.role !== 'candidate' || reply.term !== core.term) {
+      probe('raft: receives a vote after the campaign has ended')
+      return
+    }
+  } else {
+    const expectedTerm = reply.rejected ? core.term : core.term + 1
+    if (core.role !== 'pre-candidate' || reply.term !== expectedTerm) return
+  }
+  if (!core.votes.has(reply.from)) core.votes.set(reply.from, !reply.rejected)
+  tallyVotes(core)
+}
+
+function requestVotes(core: Core, type: 'vote' | 'pre-vote', transfer: boolean): void {
+  const term = type === 'vote' ? core.term : core.term + 1
+  for (const to of core.log.configurations.voters) {
+    if (to !== core.self) requestVote(core, { type, to, term, transfer })
+  }
+}
+
+function requestVote(
+  core: Core,
+  request: Pick<VoteRequest, 'type' | 'term' | 'transfer'> & { readonly to: ReplicaId }
+): void {
+  const { log } = core
+  send(core, { ...request, from: core.self, lastIndex: log.last, lastTerm: log.lastTerm })
+}
+
+function tallyVotes(core: Core): void {
+  const outcome = voteOutcome(core.log.configurations.voterSets, core.votes)
+  if (outcome === 'lost') {
+    probe('raft: loses an election')
+    becomeFollower(core, core.term, 0)
+  } else if (outcome === 'won') {
+    if (core.role === 'pre-candidate') startElection(core, false)
+    else becomeLeader(core)
+  }
+}

@@ -1,0 +1,262 @@
+import { assert } from '../../base/platform/assert.ts'
+import { probe } from '../../base/platform/code-probe.ts'
+import type { ReplicaId } from '../../base/protocol/ids.ts'
+import { encodeConfiguration } from './codec.ts'
+import { leaveJoint } from './configuration.ts'
+import {
+  becomeFollower,
+  type Core,
+  changeRole,
+  type LeaderState,
+  mayChangeConfiguration,
+  send
+} from './core.ts'
+import { entryBytes } from './log.ts'
+import {
+  advanceMatch,
+  becomeProbe,
+  becomeReplicate,
+  decreaseNext,
+  newProgress
+} from './progress.ts'
+import { isQuorum, majorityIndex } from './quorum.ts'
+import type { EntryKind, Index, Message } from './types.ts'
+
+type AppendReply = Extract<Message, { type: 'append-reply' }>
+
+const NO_DATA = new Uint8Array(0)
+
+/** Appends an empty entry so that entries of earlier terms can commit (paper 5.4.2 and 8). */
+export function becomeLeader(core: Core): void {
+  changeRole(core, 'leader', core.term)
+  core.leader = core.self
+  core.leaderState = {
+    progress: new Map(),
+    firstIndex: core.log.last + 1,
+    heartbeatElapsed: 0,
+    uncommittedBytes: 0,
+    transferTo: 0,
+    transferElapsed: 0,
+    busy: false,
+    wasBusy: false,
+    commitAnnounced: false,
+    matches: []
+  }
+  syncProgress(core, core.leaderState, { next: core.log.last + 1, recentActive: false })
+  appendEntry(core, 'empty', NO_DATA)
+}
+
+/** Appends an entry in the leader's term. It is sent with the next Ready. */
+export function appendEntry(core: Core, kind: EntryKind, data: Uint8Array): Index {
+  const leaderState = leaderStateOf(core)
+  const entry = { index: core.log.last + 1, term: core.term, kind, data }
+  core.log.append(entry)
+  leaderState.uncommittedBytes += entryBytes(entry)
+  leaderState.busy = true
+  if (kind === 'configuration')
+    syncProgress(core, leaderState, { next: entry.index, recentActive: true })
+  return entry.index
+}
+
+/**
+ * Makes the progress map match the active configuration. A member added during the term starts as
+ * `recentActive`, because the next quorum check could come before its first reply.
+ */
+function syncProgress(
+  core: Core,
+  leaderState: LeaderState,
+  joining: { readonly next: Index; readonly recentActive: boolean }
+): void {
+  const { members } = core.log.configurations.active
+  for (const { replica } of members) {
+    if (replica === core.self || leaderState.progress.has(replica)) continue
+    leaderState.progress.set(replica, newProgress(joining.next, joining.recentActive))
+  }
+  for (const replica of leaderState.progress.keys()) {
+    if (!members.some((member) => member.replica === replica)) leaderState.progress.delete(replica)
+  }
+}
+
+export function tickLeader(core: Core, sendsHeartbeats: boolean): void {
+  const leaderState = leaderStateOf(core)
+  leaderState.commitAnnounced = false
+  leaderState.wasBusy = leaderState.busy
+  leaderState.busy = false
+  tickTransfer(core, leaderState)
+  maybeLeaveJoint(core, leaderState)
+  core.electionElapsed++
+  // Move the quorum check to a tick with heartbeats. It marks all followers as inactive, and
+  // nothing is transferred to them until they have replied again.
+  if (sendsHeartbeats) core.electionElapsed -= core.electionElapsed % core.options.heartbeatTicks
+  if (core.electionElapsed >= core.options.electionTicks) {
+    core.electionElapsed = 0
+    if (!checkQuorum(core, leaderState)) {
+      probe('raft: a leader fails the quorum check')
+      becomeFollower(core, core.term, 0)
+      return
+    }
+  }
+  leaderState.heartbeatElapsed++
+  const due = sendsHeartbeats || leaderState.heartbeatElapsed >= core.options.heartbeatTicks
+  if (due) leaderState.heartbeatElapsed = 0
+  for (const [to, progress] of leaderState.progress) {
+    const commit = Math.min(core.log.commit, progress.match)
+    // Send an early heartbeat only if the follower lacks the latest commit index.
+    if (!due && progress.sentCommit >= commit) continue
+    progress.sentCommit = Math.max(progress.sentCommit, commit)
+    send(core, { type: 'heartbeat', from: core.self, to, term: core.term, commit })
+  }
+}
+
+/** Whether a quorum has replied since the last check (Ongaro's thesis 6.2). */
+function checkQuorum(core: Core, leaderState: LeaderState): boolean {
+  const alive = isQuorum(
+    core.log.configurations.voterSets,
+    (replica) => replica === core.self || leaderState.progress.get(replica)?.recentActive === true
+  )
+  for (const progress of leaderState.progress.values()) progress.recentActive = false
+  return alive
+}
+
+export function handleAppendReply(core: Core, reply: AppendReply): void {
+  const leaderState = leaderStateOf(core)
+  const progress = leaderState.progress.get(reply.from)
+  if (progress === undefined) return
+  progress.recentActive = true
+  if (reply.rejected) {
+    probe('raft: a leader receives an append rejection')
+    const hint = core.log.lastWithTermAtMost(reply.hintIndex, reply.hintTerm)
+    decreaseNext(progress, reply.index, hint)
+    return
+  }
+  if (reply.index > core.log.last) {
+    probe('raft: a follower acknowledges an index past the end of the log')
+    return
+  }
+  const advanced = advanceMatch(progress, reply.index)
+  if (progress.state === 'replicate') progress.inflight.freeTo(reply.index)
+  else if (progress.state === 'probe') {
+    if (advanced || progress.match === reply.index) becomeReplicate(progress)
+  } else if (progress.match + 1 >= core.log.firstIndex) becomeReplicate(progress)
+  if (!advanced) return
+  maybeSendTimeoutNow(core, leaderState, reply.from)
+  if (reply.index > core.log.commit) advanceCommit(core)
+}
+
+export function handleHeartbeatReply(core: Core, from: ReplicaId): void {
+  const leaderState = leaderStateOf(core)
+  const progress = leaderState.progress.get(from)
+  if (progress === undefined) return
+  progress.recentActive = true
+  progress.paused = false
+  // Send another append, since earlier ones may have been lost. If they were, the follower rejects
+  // this one and the leader resends them.
+  if (progress.match < core.log.last || progress.state === 'probe') progress.forceAppend = true
+  maybeSendTimeoutNow(core, leaderState, from)
+}
+
+/**
+ * Commits the highest index that is durable on a quorum. Only entries of the current term are
+ * committed by counting; earlier ones are committed with them (paper 5.4.2).
+ */
+export function advanceCommit(core: Core): void {
+  const leaderState = leaderStateOf(core)
+  const { log } = core
+  let index = log.last
+  for (const voters of log.configurations.voterSets) {
+    index = Math.min(index, majorityMatch(core, leaderState, voters))
+  }
+  if (index <= log.commit) return
+  if (log.term(index) !== core.term) {
+    probe('raft: a majority has only entries of earlier terms')
+    return
+  }
+  leaderState.uncommittedBytes -= log.tailBytes(
+    Math.max(log.commit, leaderState.firstIndex - 1),
+    index
+  )
+  log.commitTo(index)
+  announceCommit(leaderState)
+  maybeLeaveJoint(core, leaderState)
+}
+
+function majorityMatch(core: Core, leaderState: LeaderState, voters: readonly ReplicaId[]): Index {
+  const { matches, progress } = leaderState
+  if (matches.length !== voters.length) matches.length = voters.length
+  let count = 0
+  for (const voter of voters) {
+    const match = voter === core.self ? core.log.persisted : progress.get(voter)?.match
+    matches[count++] = match ?? 0
+  }
+  return majorityIndex(matches)
+}
+
+/**
+ * Leaves a committed joint configuration, whichever leader entered it. A leader that is not among
+ * the incoming voters cannot, so its driver must transfer the leadership to one that is.
+ */
+function maybeLeaveJoint(core: Core, leaderState: LeaderState): void {
+  const { active } = core.log.configurations
+  if (active.joint === undefined || !active.joint.incoming.includes(core.self)) return
+  if (core.isPassive || leaderState.transferTo !== 0 || !mayChangeConfiguration(core)) return
+  probe('raft: leaves a joint configuration')
+  appendEntry(core, 'configuration', encodeConfiguration(leaveJoint(active, 'incoming')))
+}
+
+/**
+ * Sends the new commit index in an empty append, at most once per tick. A busy group sends it with
+ * the next regular append or heartbeat instead, and so needs an eighth fewer messages.
+ */
+function announceCommit(leaderState: LeaderState): void {
+  if (leaderState.commitAnnounced || leaderState.wasBusy) return
+  leaderState.commitAnnounced = true
+  for (const progress of leaderState.progress.values()) {
+    if (progress.state === 'replicate') progress.forceAppend = true
+  }
+}
+
+/** Transfers leadership to `to` as soon as its log has caught up. */
+export function transferLeadership(core: Core, to: ReplicaId): void {
+  const leaderState = leaderStateOf(core)
+  if (to === core.self || leaderState.transferTo === to) return
+  if (!core.log.configurations.isVoter(to) || !leaderState.progress.has(to)) return
+  leaderState.transferTo = to
+  leaderState.transferElapsed = 0
+  maybeSendTimeoutNow(core, leaderState, to)
+}
+
+function tickTransfer(core: Core, leaderState: LeaderState): void {
+  if (leaderState.transferTo === 0) return
+  leaderState.transferElapsed++
+  // Abort the transfer after an election timeout, so that proposals are accepted again.
+  if (leaderState.transferElapsed < core.options.electionTicks) return
+  probe('raft: a leadership transfer times out')
+  leaderState.transferTo = 0
+}
+
+function maybeSendTimeoutNow(core: Core, leaderState: LeaderState, from: ReplicaId): void {
+  if (leaderState.transferTo !== from) return
+  if (leaderState.progress.get(from)?.match !== core.log.last) return
+  send(core, { type: 'timeout-now', from: core.self, to: from, term: core.term })
+}
+
+/**
+ * Called when a snapshot transfer has ended. Replication pauses until the follower replies, so a
+ * failed transfer is retried at most once per heartbeat.
+ */
+export function handleSnapshotSent(core: Core, to: ReplicaId, ok: boolean, index: Index): void {
+  const progress = core.leaderState?.progress.get(to)
+  if (progress?.state !== 'snapshot') {
+    probe('raft: a snapshot transfer ends after it is no longer needed')
+    return
+  }
+  becomeProbe(progress)
+  if (!ok) probe('raft: a snapshot transfer fails')
+  if (ok) progress.next = Math.max(progress.next, Math.min(index, core.log.last) + 1)
+  progress.paused = true
+}
+
+function leaderStateOf(core: Core): LeaderState {
+  assert(core.leaderState !== undefined, 'the replica is not the leader')
+  return core.leaderState
+}

@@ -1,0 +1,76 @@
+import type { Operation } from '../../../base/protocol/command.ts'
+import type { ReplyContent, Responder } from '../commands.ts'
+
+/** The longest pause. It is below the default timeout of a call. */
+const BUDGET_MS_MAX = 3_000
+/**
+ * The pause budget grows by this many ms for each ms without a pause. The budget keeps backups from
+ * starving writes.
+ */
+const BUDGET_RATE = 0.2
+
+/**
+ * Defers a leader's commands between the `begin` and the `confirm` of a backup. Safety does not
+ * depend on the pause: if it ends early, `confirm` fails and the backup begins again.
+ */
+export class WritePause {
+  readonly #now: () => number
+  readonly #mutate: (bytes: Uint8Array, responder: Responder) => void
+  /** The time by which each backup's pause must end, keyed by backup id. */
+  readonly #deadlines = new Map<string, number>()
+  /** Admission control limits the length of this queue. */
+  readonly #deferred: { readonly bytes: Uint8Array; readonly responder: Responder }[] = []
+  #budgetMs = BUDGET_MS_MAX
+  #budgetAt: number
+
+  constructor(now: () => number, mutate: (bytes: Uint8Array, responder: Responder) => void) {
+    this.#now = now
+    this.#mutate = mutate
+    this.#budgetAt = now()
+  }
+
+  /** Returns true if the command will be passed to `mutate` after the pause. */
+  defer({ type }: Operation, bytes: Uint8Array, responder: Responder): boolean {
+    if (this.#deadlines.size === 0 || type === 'backup') return false
+    this.#deferred.push({ bytes, responder })
+    return true
+  }
+
+  /** Call after `operation` has taken its place in a proposal. */
+  onProposed(operation: Operation): void {
+    if (operation.type !== 'backup' || operation.step === 'renew') return
+    const now = this.#updateBudget()
+    if (operation.step !== 'begin') this.#deadlines.delete(operation.id)
+    else this.#deadlines.set(operation.id, now + Math.min(operation.pauseMs, this.#budgetMs))
+    this.#resumeIfDue(now)
+  }
+
+  tick(): void {
+    if (this.#deadlines.size > 0) this.#resumeIfDue(this.#updateBudget())
+  }
+
+  rejectAll(reply: ReplyContent): void {
+    this.#updateBudget()
+    this.#deadlines.clear()
+    for (const { responder } of this.#deferred.splice(0)) responder.respond(reply)
+  }
+
+  #resumeIfDue(now: number): void {
+    for (const [id, deadline] of this.#deadlines) if (deadline <= now) this.#deadlines.delete(id)
+    if (this.#deadlines.size > 0) return
+    for (const { bytes, responder } of this.#deferred.splice(0)) {
+      if (!responder.isExpired(now)) this.#mutate(bytes, responder)
+    }
+  }
+
+  /** Spends or refills the pause budget for the time that has passed. Returns the current time. */
+  #updateBudget(): number {
+    const now = this.#now()
+    const change = (now - this.#budgetAt) * (this.#deadlines.size > 0 ? -1 : BUDGET_RATE)
+    // Limit how far the budget can go negative. Otherwise a process that was suspended during a
+    // pause would refuse new pauses for a long time.
+    this.#budgetMs = Math.max(-BUDGET_MS_MAX, Math.min(BUDGET_MS_MAX, this.#budgetMs + change))
+    this.#budgetAt = now
+    return now
+  }
+}

@@ -1,0 +1,190 @@
+import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
+import {
+  type Command,
+  encodeCommand,
+  isDecisionType,
+  type Operation
+} from '../../base/protocol/command.ts'
+import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
+import type { NodeId } from '../../base/protocol/ids.ts'
+import type { LockName } from '../../base/protocol/lock.ts'
+import type { Reply } from '../../base/protocol/request.ts'
+import { type Result, writeResult } from '../../base/protocol/result.ts'
+import { decodeScan, type ScanRequest } from '../../base/protocol/scan.ts'
+import {
+  needsTwoPhases,
+  readTransactionId,
+  type TransactionId,
+  type TransactionOperation
+} from '../../base/protocol/transaction.ts'
+import type { FinalResult, StateMachine } from '../state/state-machine.ts'
+import { type Blocker, isLockCheck } from '../state/transactions.ts'
+
+const NO_SESSION = { session: '0'.repeat(32), seq: 0, ackedUpTo: 0, knownApplied: 0 } as const
+const NO_BODY = new Uint8Array(0)
+const REJECTION_MESSAGES = {
+  session_expired: 'the partition no longer knows this session; the client must start a new one',
+  stale_request: 'the client has already acknowledged this request, so its result is gone',
+  overloaded: 'the partition has reached its limit of sessions or stored results'
+} as const
+
+/** A reply before the request handler adds the request id and the map epoch. */
+export type ReplyContent = Omit<Reply, 'id' | 'epoch'>
+
+export interface Responder {
+  /** Only the first reply is sent, and none after the caller has cancelled. */
+  respond(reply: ReplyContent): void
+  /**
+   * Whether the request is answered, cancelled or past its deadline. Past the deadline, this call
+   * also tells the caller that the request had no effect, so do not use it once the request is
+   * proposed.
+   */
+  isExpired(now: number): boolean
+}
+
+export type Transact = Command & {
+  readonly operation: Extract<TransactionOperation, { readonly type: 'transact' }>
+}
+
+export function ok(applied: number, body: Uint8Array = NO_BODY): ReplyContent {
+  return { outcome: 'ok', code: '', message: '', applied, leader: '', waitMs: 0, body }
+}
+
+/** The reply for an attempt that had no effect and never will. */
+export function rejected(
+  code: Code | RoutingCode,
+  message: string,
+  details: { readonly leader?: NodeId; readonly waitMs?: number; readonly applied?: number } = {}
+): ReplyContent {
+  const { leader = '', waitMs = 0, applied = 0 } = details
+  return { outcome: 'rejected', code, message, applied, leader, waitMs, body: NO_BODY }
+}
+
+/** The reply for an attempt that is in a log and may still be applied. */
+export function unknown(message: string): ReplyContent {
+  const code = 'unknown_outcome'
+  return { outcome: 'unknown', code, message, applied: 0, leader: '', waitMs: 0, body: NO_BODY }
+}
+
+export function decodeOrReject<T>(
+  bytes: Uint8Array,
+  decode: (bytes: Uint8Array) => T,
+  responder: Responder
+): T | undefined {
+  try {
+    return decode(bytes)
+  } catch (error) {
+    if (!(error instanceof Malformed)) throw error
+    responder.respond(rejected('invalid_argument', error.message))
+    return undefined
+  }
+}
+
+/** Like `read(new ByteReader(bytes))`, but throws Malformed if bytes are left over. */
+export function readWhole<T>(bytes: Uint8Array, read: (reader: ByteReader) => T): T {
+  const reader = new ByteReader(bytes)
+  const value = read(reader)
+  reader.end()
+  return value
+}
+
+/** Encodes a command that the leader issues itself. It has no session, so it must be idempotent. */
+export function leaderCommand(operation: Operation): Uint8Array {
+  return encodeCommand({ ...NO_SESSION, operation })
+}
+
+export function commandReply(applied: number, final: FinalResult): ReplyContent {
+  if (final.type !== 'rejected') return resultReply(applied, final.result)
+  const details = { applied: final.applied, waitMs: 100 }
+  return rejected(final.code, REJECTION_MESSAGES[final.code], details)
+}
+
+export function resultReply(applied: number, result: Result): ReplyContent {
+  const writer = new ByteWriter(32)
+  writeResult(writer, result)
+  return ok(applied, writer.finish())
+}
+
+export function readScan(bytes: Uint8Array, responder: Responder): ScanRequest | undefined {
+  return decodeOrReject(bytes, decodeScan, responder)
+}
+
+/** Returns undefined if the request is malformed. */
+export function readOutcomeRequest(bytes: Uint8Array): TransactionId | undefined {
+  try {
+    return readWhole(bytes, readTransactionId)
+  } catch (error) {
+    if (!(error instanceof Malformed)) throw error
+    return undefined
+  }
+}
+
+export function isTwoPhase(command: Command): command is Transact {
+  return command.operation.type === 'transact' && needsTwoPhases(command.operation.parts)
+}
+
+/**
+ * The stored result of a retried command, if any. Returns undefined for a transaction decision,
+ * which is idempotent and runs again.
+ */
+export function lookupResult(
+  state: StateMachine,
+  { session, seq, operation }: Command
+): FinalResult | undefined {
+  return isDecisionType(operation.type) ? undefined : state.lookup(session, seq)
+}
+
+/** The keys whose pessimistic locks `command` releases when it is applied. */
+export function keysUnlockedBy(
+  { transactions }: StateMachine,
+  command: Command
+): readonly Uint8Array[] {
+  const { operation } = command
+  switch (operation.type) {
+    case 'release':
+      return pessimisticKeys([operation])
+    case 'expire':
+      return pessimisticKeys(operation.entries)
+    case 'transact':
+      return pessimisticKeys(operation.parts.flatMap(({ checks }) => checks.filter(isLockCheck)))
+    case 'decide':
+      return pessimisticKeys(operation.work.checks.filter(isLockCheck))
+    case 'commit':
+    case 'resolve': {
+      const { holds = [] } = transactions.part(command) ?? {}
+      return pessimisticKeys(holds.filter((hold) => hold.type === 'lock'))
+    }
+    default:
+      return []
+  }
+}
+
+function pessimisticKeys(locks: readonly LockName[]): readonly Uint8Array[] {
+  return locks.filter(({ guard }) => guard).map(({ key }) => key)
+}
+
+/**
+ * The transaction or pessimistic lock that `operation` must wait for. Parts of a multi-group
+ * transaction never wait, to avoid deadlocks: the state machine rejects them instead.
+ */
+export function blockerOf(state: StateMachine, operation: Operation): Blocker | undefined {
+  const { transactions } = state
+  if (!transactions.holdsAny) return undefined
+  switch (operation.type) {
+    case 'put':
+    case 'delete':
+    case 'increment':
+    case 'touch':
+      return transactions.blockerOf(operation.key)
+    case 'once':
+      return transactions.blockerOf(operation.operation.key)
+    case 'release':
+      return transactions.blockerOfLock(operation)
+    case 'transact': {
+      const [part, ...others] = operation.parts
+      return part === undefined || others.length > 0 ? undefined : transactions.blockerOfWork(part)
+    }
+    default:
+      return undefined
+  }
+}

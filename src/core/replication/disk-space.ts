@@ -1,0 +1,91 @@
+import { isDecisionType, type Operation } from '../../base/protocol/command.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import type { DiskLevel } from '../../base/protocol/limits.ts'
+import { voterSetsOf } from '../raft/configuration.ts'
+import { isQuorum } from '../raft/quorum.ts'
+import type { Message } from '../raft/types.ts'
+import { type ReplyContent, rejected } from './commands.ts'
+import type { ReplicaView } from './replica-view.ts'
+
+export interface DiskSpace {
+  readonly level: DiskLevel
+  /** Whether any node's level is not `ok`. */
+  readonly isLow: boolean
+  levelOf(node: NodeId): DiskLevel
+  /** The reserved bytes that the node can still use when its disk is full. */
+  readonly spareBytes: number
+  fits(bytes: number): boolean
+  /** Whether so much unflushed state is in memory that this node's followers must drop appends. */
+  readonly isBacklogged: boolean
+}
+
+/**
+ * Entries up to this size are accepted even when the disk is `full`. This covers time updates and a
+ * new leader's empty entry.
+ */
+const SMALL_ENTRY_BYTES_MAX = 16
+
+/**
+ * Rejects a write unless the leader and a majority of the voters have disk space. If only the
+ * leader lacks space, the reply is `not_leader`. A delete releases space, so it is accepted until
+ * the disk is full. Cluster changes, transaction decisions and lock releases are always accepted.
+ */
+export function diskSpaceRejection(
+  replica: ReplicaView,
+  type: Operation['type'],
+  diskSpace: DiskSpace
+): ReplyContent | undefined {
+  if (replica.group === SYSTEM_GROUP || isDecisionType(type)) return undefined
+  if (type === 'release' || type === 'leave' || type === 'expire') return undefined
+  const hasSpace = (node: NodeId): boolean => {
+    const level = diskSpace.levelOf(node)
+    return level === 'ok' || (level === 'low' && (type === 'delete' || type === 'sweep'))
+  }
+  const { configuration } = replica.raft
+  const voters = configuration.members.filter(({ voter }) => voter)
+  const withSpace = voters.filter(({ node }) => hasSpace(node)).map((member) => member.replica)
+  const isMajority = isQuorum(voterSetsOf(configuration), (voter) => withSpace.includes(voter))
+  const ownNode = replica.nodeOf(replica.id)
+  if (isMajority && ownNode !== undefined && hasSpace(ownNode)) return undefined
+  if (isMajority) return rejected('not_leader', 'the disk of this node is almost full')
+  const lacking = voters.length - withSpace.length
+  const disks = `${lacking} of the ${voters.length} disks of this partition`
+  const advice =
+    type === 'delete'
+      ? 'are full: free disk space'
+      : 'are almost full: free disk space or delete keys'
+  return rejected('unavailable', `${disks} ${advice}, then retry`)
+}
+
+/**
+ * Whether a follower must drop an append because its disk is full or its store is backlogged. If
+ * the leader's disk is full too, the follower catches up using its disk reserve, so that it can
+ * become leader. This takes limited space, because a leader with a full disk accepts no writes.
+ */
+export function mustDropAppend(
+  replica: ReplicaView,
+  message: Message,
+  diskSpace: DiskSpace
+): boolean {
+  const isLow = diskSpace.level === 'full' || diskSpace.isBacklogged
+  if (!isLow || message.type !== 'append' || replica.group === SYSTEM_GROUP) return false
+  const sizes = message.entries.map(({ data }) => data.length)
+  if (sizes.every((size) => size <= SMALL_ENTRY_BYTES_MAX)) return false
+  if (diskSpace.level !== 'full') return true
+  const leader = replica.nodeOf(message.from)
+  if (leader === undefined || diskSpace.levelOf(leader) !== 'full') return true
+  return sizes.reduce((sum, size) => sum + size, 0) > diskSpace.spareBytes
+}
+
+/**
+ * The operation type that `diskSpaceRejection` should treat `operation` as, judged by its effect on
+ * disk space.
+ */
+export function effectOnSpace(operation: Operation): Operation['type'] {
+  if (operation.type === 'sweep-pages') return 'sweep'
+  // A backup needs little space, and only briefly. Treat it as a `sweep`, which is allowed when
+  // disk space is low.
+  if (operation.type === 'backup' || operation.type === 'purge-backup') return 'sweep'
+  if (operation.type !== 'store-batch') return operation.type
+  return operation.writes.every(({ type }) => type === 'delete') ? 'delete' : 'put'
+}

@@ -1,0 +1,140 @@
+import { probe } from '../../base/platform/code-probe.ts'
+import { encodeRead } from '../../base/protocol/read.ts'
+import { encodePosition } from '../../base/protocol/watch.ts'
+import type { Index } from '../raft/types.ts'
+import type { KeyRecord } from '../state/keys.ts'
+import { ok, type ReplyContent, type Responder } from './commands.ts'
+import type { IntentWaits } from './intent-waits.ts'
+import { Proposal } from './proposals.ts'
+import type { ReadIndex, ReadReplica } from './read-index.ts'
+
+interface LeaderReplica extends ReadReplica {
+  readonly intentWaits: IntentWaits
+}
+
+/**
+ * The values of `applied` and `absentSince` when `key` was read. They are saved because the state
+ * may advance while the read waits for a transaction's status.
+ */
+interface ReadSource {
+  readonly key: Uint8Array
+  readonly applied: Index
+  readonly absentSince: Index
+}
+
+export class LeaderReads {
+  readonly #replica: LeaderReplica
+  readonly #readIndex: ReadIndex
+  readonly #markDirty: () => void
+  #expired: { readonly key: Uint8Array; readonly responder: Responder }[] = []
+
+  constructor(replica: LeaderReplica, readIndex: ReadIndex, markDirty: () => void) {
+    this.#replica = replica
+    this.#readIndex = readIndex
+    this.#markDirty = markDirty
+  }
+
+  get(key: Uint8Array, responder: Responder): void {
+    this.confirm(responder, () => this.serve(key, responder))
+  }
+
+  /**
+   * Replies with a position from which to start a watch. Every write acknowledged so far lies
+   * before it.
+   */
+  position(responder: Responder): void {
+    const respond = (): void => {
+      const { applied, counter } = this.#replica.state
+      responder.respond(ok(applied.index, encodePosition(counter)))
+    }
+    this.confirm(responder, () =>
+      this.#replica.intentWaits.afterCommitted(responder, respond, () => this.position(responder))
+    )
+  }
+
+  /** Calls `run` once ReadIndex shows that the state is current, or replies `not_leader`. */
+  confirm(responder: Responder, run: () => void): void {
+    this.#readIndex.request(this.#replica, {
+      run,
+      fail: () => responder.respond(this.#replica.notLeader()),
+      isExpired: (now) => responder.isExpired(now)
+    })
+  }
+
+  /** Reads `key` from the local state without confirming leadership. */
+  serve(key: Uint8Array, responder: Responder): void {
+    const { state, intentWaits } = this.#replica
+    const old = state.read(key)
+    const intent = state.transactions.intentOn(key)
+    const mayBeAbsent = old === undefined || intent !== undefined
+    const absentSince = mayBeAbsent ? state.absentSince(key) : 0
+    const source = { key, applied: state.applied.index, absentSince }
+    if (intent === undefined) {
+      this.#respond(old, source, responder)
+      return
+    }
+    intentWaits.read({ intent, old }, responder, {
+      answer: (record) => this.#respond(record, source, responder),
+      retry: () => this.get(key, responder)
+    })
+  }
+
+  /**
+   * Returns an empty proposal that commits the current time, if reads in this turn found expired
+   * keys. The reads wait for it; otherwise a later leader with a slower clock could return a key
+   * that was already reported as expired.
+   */
+  takeTimeProposal(): Proposal | undefined {
+    if (this.#expired.length === 0) return undefined
+    const reads = this.#expired
+    this.#expired = []
+    const respond = (reply: ReplyContent): void => {
+      for (const { key, responder } of reads) {
+        if (reply.outcome === 'ok') this.#serveExpired(key, responder)
+        else responder.respond(reply.outcome === 'unknown' ? this.#replica.notLeader() : reply)
+      }
+    }
+    return Proposal.empty({ respond, isExpired: () => false })
+  }
+
+  #respond(record: KeyRecord | undefined, source: ReadSource, responder: Responder): void {
+    const { state, clock } = this.#replica
+    const now = record?.expiresAt === undefined ? state.time : clock.now()
+    if (record?.expiresAt === undefined || now < record.expiresAt) {
+      responder.respond(ok(source.applied, encodeRead(record, now, source.absentSince)))
+      return
+    }
+    this.#expire(source.key, responder)
+  }
+
+  /**
+   * Defers a read of an expired key until the current time is committed. If a transaction holds the
+   * key, the key cannot expire yet, so the read waits for the transaction instead.
+   */
+  #expire(key: Uint8Array, responder: Responder): void {
+    // This replica may have lost leadership while it queried a transaction's status. Reply now,
+    // because a read queued on a follower would never finish.
+    if (!this.#replica.isLeader) {
+      responder.respond(this.#replica.notLeader())
+      return
+    }
+    const holder = this.#replica.state.transactions.holderOf(key)
+    if (holder === undefined) {
+      this.#expired.push({ key, responder })
+      this.#markDirty()
+      return
+    }
+    probe('replication: a transaction holds an expired key')
+    this.#replica.intentWaits.wait(holder, responder, () => this.get(key, responder))
+  }
+
+  #serveExpired(key: Uint8Array, responder: Responder): void {
+    const { state } = this.#replica
+    if (state.transactions.holderOf(key) !== undefined) {
+      this.#expire(key, responder)
+      return
+    }
+    const body = encodeRead(state.read(key), state.time, state.absentSince(key))
+    responder.respond(ok(state.applied.index, body))
+  }
+}

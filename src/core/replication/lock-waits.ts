@@ -1,0 +1,303 @@
+import { probe } from '../../base/platform/code-probe.ts'
+import type { Command } from '../../base/protocol/command.ts'
+import { LOCK_CHECKPOINTS_SINCE } from '../../base/protocol/formats.ts'
+import { groupName } from '../../base/protocol/ids.ts'
+import {
+  encodeLockView,
+  type LockName,
+  type LockResult,
+  readLockEntryId,
+  readLockName
+} from '../../base/protocol/lock.ts'
+import type { LockEntry, LockListener } from '../state/locks.ts'
+import { keyText } from '../state/row-keys.ts'
+import type { StateMachine } from '../state/state-machine.ts'
+import {
+  decodeOrReject,
+  keysUnlockedBy,
+  leaderCommand,
+  ok,
+  type ReplyContent,
+  type Responder,
+  readWhole,
+  rejected,
+  resultReply
+} from './commands.ts'
+import { type Blockage, blockageOf } from './intent-waits.ts'
+import { LockTimers } from './lock-timers.ts'
+import type { HostCounts } from './ports.ts'
+import type { ReplicaView } from './replica-view.ts'
+
+/** The maximum number of requests per group that wait for locks. */
+const WAITING_MAX = 10_000
+const RETRY_LATER = { waitMs: 100 } as const
+const LOST: LockResult = { type: 'lost' }
+/** Expiry commands need no reply: the timers fire again if a command is lost. */
+const NO_RESPONDER: Responder = { respond: () => {}, isExpired: () => false }
+const NO_WRITES: readonly PendingCommand[] = []
+
+interface PendingCommand {
+  readonly bytes: Uint8Array
+  readonly responder: Responder
+}
+
+interface BlockedWrites {
+  readonly key: Uint8Array
+  readonly since: number
+  waiting: PendingCommand[]
+}
+
+type LockReplica = Pick<
+  ReplicaView,
+  'group' | 'state' | 'clock' | 'isLeader' | 'notLeader' | 'mutate'
+> & { readonly clusterVersion: number }
+
+type LockCounts = Pick<HostCounts, 'lockGrants' | 'lockExpirations'>
+
+/**
+ * The leader's side of a group's locks: expires queue entries that are not renewed, and holds
+ * requests that wait for a grant or for the release of a pessimistic lock.
+ */
+export class LockWaits implements LockListener {
+  readonly #replica: LockReplica
+  readonly #counts: LockCounts
+  readonly #now: () => number
+  readonly #timers = new LockTimers()
+  readonly #grantWaiters = new Map<LockEntry, Responder[]>()
+  readonly #blockedWrites = new Map<string, BlockedWrites>()
+  #count = 0
+  #isLeader = false
+  #isCheckpointInFlight = false
+  /** Lock entries granted or removed since the last `onApplied`, whose waiters need a reply. */
+  #changedEntries: LockEntry[] = []
+  readonly #removedEntries = new WeakSet<LockEntry>()
+
+  constructor(replica: LockReplica, now: () => number, counts: LockCounts) {
+    this.#replica = replica
+    this.#now = now
+    this.#counts = counts
+  }
+
+  get count(): number {
+    return this.#count
+  }
+
+  remainingMs(entry: LockEntry): number {
+    return this.#timers.remainingMs(entry, this.#now())
+  }
+
+  /** The writes that wait for the pessimistic lock on `key`. */
+  blockedOn(key: Uint8Array): Blockage {
+    return blockageOf(this.#blockedWrites.get(keyText(key)), this.#now())
+  }
+
+  onTtlStart(lock: LockName, entry: LockEntry): void {
+    if (!this.#isLeader) return
+    this.#timers.start(lock, entry, this.#now())
+  }
+
+  onTtlResume(lock: LockName, entry: LockEntry): void {
+    if (this.#isLeader) this.#timers.resume(lock, entry, this.#now())
+  }
+
+  /**
+   * A waiter's lease counts from its last renewal, so a dead waiter holds the lock only for the
+   * rest of its TTL. One that is evidently alive gets a full TTL, because an HTTP caller cannot
+   * know when its node last renewed for it.
+   */
+  onGrant(lock: LockName, entry: LockEntry): void {
+    if (!this.#isLeader) return
+    this.#counts.lockGrants++
+    const now = this.#now()
+    const isPolling = this.#grantWaiters.has(entry)
+    const isAlive = isPolling && !this.#timers.isOverdue(entry, now)
+    if (isAlive || !this.#timers.has(entry)) this.#timers.start(lock, entry, now)
+    if (isPolling) this.#changedEntries.push(entry)
+  }
+
+  onEnd(entry: LockEntry, reason: 'released' | 'expired'): void {
+    if (!this.#isLeader) return
+    if (reason === 'expired') this.#counts.lockExpirations++
+    this.#timers.stop(entry)
+    if (!this.#grantWaiters.has(entry)) return
+    this.#removedEntries.add(entry)
+    this.#changedEntries.push(entry)
+  }
+
+  /** Called when the state is opened or replaced by a snapshot. */
+  attach({ locks }: Pick<StateMachine, 'locks'>): void {
+    this.#timers.reset(this.#now())
+    locks.listen(this)
+  }
+
+  onLeadershipChanged(): void {
+    this.#isLeader = this.#replica.isLeader
+    const now = this.#now()
+    this.#timers.reset(now)
+    this.#rejectAll(this.#replica.notLeader())
+    if (!this.#isLeader) return
+    for (const [lock, entry] of this.#replica.state.locks.entries()) {
+      this.#timers.resume(lock, entry, now)
+    }
+  }
+
+  /**
+   * Drops expired requests. Proposes to expire the lock holders and waiters that were not renewed
+   * in time.
+   */
+  tick(): void {
+    const now = this.#now()
+    if (this.#count > 0) this.#dropExpired(now)
+    if (!this.#isLeader) return
+    const entries = this.#timers.takeDue(now)
+    if (entries.length > 0) {
+      const operation = { type: 'expire', entries } as const
+      this.#replica.mutate(leaderCommand(operation), NO_RESPONDER)
+    }
+    if (this.#replica.clusterVersion >= LOCK_CHECKPOINTS_SINCE) this.#proposeCheckpoints(now)
+  }
+
+  /**
+   * Only one command is in flight at a time. A leader that cannot commit it cannot commit renewals
+   * either, and must not use up the TTLs.
+   */
+  #proposeCheckpoints(now: number): void {
+    if (this.#isCheckpointInFlight) return
+    const entries = this.#timers.takeCheckpoints(now)
+    if (entries.length === 0) return
+    this.#isCheckpointInFlight = true
+    const respond = (): void => {
+      this.#isCheckpointInFlight = false
+    }
+    const command = leaderCommand({ type: 'checkpoint-locks', entries })
+    this.#replica.mutate(command, { respond, isExpired: () => false })
+  }
+
+  waitForUnlock(key: Uint8Array, write: PendingCommand): void {
+    if (this.#rejectIfCannotWait(write.responder)) return
+    const name = keyText(key)
+    const blocked = this.#blockedWrites.get(name)
+    if (blocked === undefined)
+      this.#blockedWrites.set(name, { key: key.slice(), since: this.#now(), waiting: [write] })
+    else blocked.waiting.push(write)
+    this.#count++
+  }
+
+  /**
+   * Removes and returns the writes that wait for a pessimistic lock which `command` releases. The
+   * caller proposes them right after `command`, so that later lock holders cannot starve them.
+   */
+  takeUnblocked(command: Command): readonly PendingCommand[] {
+    if (this.#blockedWrites.size === 0) return NO_WRITES
+    const ended = keysUnlockedBy(this.#replica.state, command)
+    const writes = ended.flatMap((key) => this.#take(keyText(key)))
+    if (writes.length > 0)
+      probe('replication: writes run between two holders of a pessimistic lock')
+    return writes
+  }
+
+  /**
+   * Retries the writes whose keys are no longer locked. Then replies to the waiters that got their
+   * lock or were removed from its queue.
+   */
+  onApplied(): void {
+    for (const [name, { key }] of this.#blockedWrites) {
+      if (this.#replica.state.locks.pessimisticLockOn(key) !== undefined) continue
+      probe('replication: a write resumes after a pessimistic lock')
+      for (const { bytes, responder } of this.#take(name)) this.#replica.mutate(bytes, responder)
+    }
+    if (this.#changedEntries.length === 0) return
+    const changedEntries = this.#changedEntries
+    this.#changedEntries = []
+    for (const entry of changedEntries) {
+      const responders = this.#grantWaiters.get(entry)
+      if (responders === undefined) continue
+      probe('replication: a request waits for a lock grant')
+      this.#grantWaiters.delete(entry)
+      this.#count -= responders.length
+      for (const responder of responders) responder.respond(this.#grantReply(entry))
+    }
+  }
+
+  /** Serves a `lock` request. Leadership must have been confirmed. */
+  view(body: Uint8Array, responder: Responder): void {
+    const name = decodeOrReject(body, (bytes) => readWhole(bytes, readLockName), responder)
+    if (name === undefined) return
+    const { locks, applied } = this.#replica.state
+    const now = this.#now()
+    const time = this.#replica.clock.peek()
+    const view = locks.view(name, time, (entry) => this.#timers.remainingMs(entry, now))
+    responder.respond(ok(applied.index, encodeLockView(view)))
+  }
+
+  /** Serves an `await-grant` request. Leadership must have been confirmed. */
+  awaitGrant(body: Uint8Array, responder: Responder): void {
+    const request = decodeOrReject(body, (bytes) => readWhole(bytes, readLockEntryId), responder)
+    if (request === undefined) return
+    const entry = this.#replica.state.locks.entry(request, request.number)
+    if (entry === undefined || entry.token > 0) {
+      responder.respond(this.#grantReply(entry))
+      return
+    }
+    if (this.#rejectIfCannotWait(responder)) return
+    const responders = this.#grantWaiters.get(entry)
+    if (responders === undefined) this.#grantWaiters.set(entry, [responder])
+    else responders.push(responder)
+    this.#count++
+  }
+
+  #rejectIfCannotWait(responder: Responder): boolean {
+    // Leadership may have changed while the request waited for something else.
+    if (!this.#isLeader) {
+      probe('replication: a lock wait reaches a former leader')
+      responder.respond(this.#replica.notLeader())
+      return true
+    }
+    if (this.#count < WAITING_MAX) return false
+    const message =
+      `${groupName(this.#replica.group)} has reached its limit of ${WAITING_MAX} requests ` +
+      'that wait for locks'
+    responder.respond(rejected('overloaded', message, RETRY_LATER))
+    return true
+  }
+
+  #take(name: string): readonly PendingCommand[] {
+    const { waiting } = this.#blockedWrites.get(name) ?? { waiting: NO_WRITES }
+    this.#blockedWrites.delete(name)
+    this.#count -= waiting.length
+    return waiting
+  }
+
+  #grantReply(entry: LockEntry | undefined): ReplyContent {
+    const { index } = this.#replica.state.applied
+    if (entry === undefined || this.#removedEntries.has(entry)) return resultReply(index, LOST)
+    return resultReply(index, { type: 'granted', token: entry.token, ttlMs: entry.ttlMs })
+  }
+
+  #dropExpired(now: number): void {
+    for (const [entry, responders] of this.#grantWaiters) {
+      const remaining = responders.filter((responder) => !responder.isExpired(now))
+      this.#count -= responders.length - remaining.length
+      if (remaining.length === 0) this.#grantWaiters.delete(entry)
+      else if (remaining.length < responders.length) this.#grantWaiters.set(entry, remaining)
+    }
+    for (const [name, blocked] of this.#blockedWrites) {
+      const before = blocked.waiting.length
+      blocked.waiting = blocked.waiting.filter(({ responder }) => !responder.isExpired(now))
+      this.#count -= before - blocked.waiting.length
+      if (blocked.waiting.length === 0) this.#blockedWrites.delete(name)
+    }
+  }
+
+  #rejectAll(reply: ReplyContent): void {
+    const writes = [...this.#blockedWrites.values()].map(({ waiting }) =>
+      waiting.map(({ responder }) => responder)
+    )
+    const all = [...this.#grantWaiters.values(), ...writes]
+    this.#grantWaiters.clear()
+    this.#blockedWrites.clear()
+    this.#changedEntries = []
+    this.#count = 0
+    for (const responders of all) for (const responder of responders) responder.respond(reply)
+  }
+}

@@ -1,0 +1,149 @@
+import { ByteReader, ByteWriter } from '../../../base/protocol/bytes.ts'
+import { operationTypeOf } from '../../../base/protocol/command.ts'
+import { CODES, type Failure } from '../../../base/protocol/errors.ts'
+import { readSession } from '../../../base/protocol/ids.ts'
+import type { Request } from '../../../base/protocol/request.ts'
+import { readResult } from '../../../base/protocol/result.ts'
+import type { PeerId } from '../../../base/transport/transport.ts'
+import type { AccessControl } from '../../auth/access-control.ts'
+import { outcomeOfResult } from '../../auth/audit-log.ts'
+import type { Caller } from '../../auth/caller.ts'
+import type { Action } from '../../auth/permissions.ts'
+import { actionOfRequest } from '../../auth/rules.ts'
+import { type ReplyContent, rejected } from '../../replication/commands.ts'
+import { requestIdOf } from './token-listener.ts'
+
+const CONNECT: Action = { call: 'connect', category: 'other', needs: [] }
+const SESSION_BYTES = 16
+/** Where the session id begins in the requests that have one. */
+const SESSION_OFFSETS: Partial<Record<Request['kind'], number>> = { mutate: 1, outcome: 0 }
+
+/** Cancels a request that may be in progress, and sends `refusal` as its reply. */
+export type Refuse = (request: Request, refusal: ReplyContent) => void
+
+interface ClientGuardDeps {
+  readonly peer: PeerId
+  readonly caller: Caller
+  readonly access: AccessControl
+  readonly refuse: Refuse
+}
+
+/** Checks and audits the requests on the link of one libp2p client. */
+export class ClientGuard {
+  readonly #deps: ClientGuardDeps
+  /**
+   * The function to call when an audited request or long poll ends, by request id. It receives the
+   * reply, if there is one.
+   */
+  readonly #open = new Map<number, (answer?: ReplyContent) => void>()
+  #session: { readonly id: string; readonly scoped: Uint8Array | undefined } | undefined
+  /** Whether the client has read or written keys. Operator commands do not. */
+  hasUsedKeys = false
+
+  constructor(deps: ClientGuardDeps) {
+    this.#deps = deps
+  }
+
+  get caller(): Caller {
+    return this.#deps.caller
+  }
+
+  /** Returns the request to run, or undefined if it was refused. Throws Malformed. */
+  admit(request: Request): Request | undefined {
+    const { peer, caller, access, refuse } = this.#deps
+    const { principal } = caller
+    const { kind } = request
+    const isLongPoll = kind === 'watch' || kind === 'await-grant'
+    if (!access.isActive) {
+      // Track long polls anyway, because authentication may be enabled while they are open.
+      if (isLongPoll) this.#track(request, { call: kind, category: 'other', needs: [] }, '')
+      return request.principal === '' ? request : { ...request, principal: '' }
+    }
+    // This check only puts a refusal in the audit log. A client that lacks a token gives up after
+    // its first map request, so there is no later chance.
+    if (kind === 'map' && request.epoch === 0)
+      caller.authorize(CONNECT, requestIdOf(peer, request.id))
+    // Always allow requests for the map and the applied index (`basis`), because the client would
+    // silently retry a refusal. Its actual call is refused instead, which the user sees.
+    if (kind === 'map' || kind === 'basis') return { ...request, principal }
+    const action = caller.withKeys(actionOfRequest(request))
+    if (request.epoch > access.epoch && caller.check(action.needs) !== undefined) {
+      // The client has seen a newer cluster map, which may grant the permission.
+      refuse(
+        request,
+        rejected('wrong_epoch', 'this node has not received the latest users and roles yet')
+      )
+      return undefined
+    }
+    const requestId =
+      access.audit === undefined ? '' : request.trace || requestIdOf(peer, request.id)
+    const refusal = caller.authorize(action, requestId)
+    this.hasUsedKeys ||=
+      action.redisBody !== undefined || action.needs.some((need) => 'key' in need || 'span' in need)
+    if (refusal !== undefined) {
+      refuse(request, rejected(refusal.code, refusal.message))
+      return undefined
+    }
+    const admitted = { ...request, principal, body: this.#withScopedSession(request) }
+    if (isLongPoll || caller.isAudited(action)) this.#track(admitted, action, requestId)
+    return admitted
+  }
+
+  /** `answer` is undefined if the client has cancelled the request. */
+  onFinished(id: number, answer?: ReplyContent): void {
+    const finish = this.#open.get(id)
+    if (finish === undefined) return
+    this.#open.delete(id)
+    finish(answer)
+  }
+
+  close(): void {
+    for (const id of this.#open.keys()) this.onFinished(id)
+  }
+
+  #track(request: Request, action: Action, requestId: string): void {
+    const { caller, refuse } = this.#deps
+    const { id, kind } = request
+    const onRevoked = ({ code, message }: Failure): void => {
+      this.#open.delete(id)
+      refuse(request, rejected(code, message))
+    }
+    // Cancel the request if its permission is revoked. Writes are exempt, because they may already
+    // be in the log.
+    const stop = kind === 'mutate' ? undefined : caller.onRevoked(action, onRevoked, requestId)
+    this.#open.set(id, (answer) => {
+      stop?.()
+      const outcome = outcomeOf(request, answer)
+      if (outcome !== undefined) caller.record(action, outcome, requestId)
+    })
+  }
+
+  /**
+   * Replaces the session id by one that is private to the user. Otherwise another user could copy
+   * it from a transaction id, and read or discard the session's results.
+   */
+  #withScopedSession({ kind, body }: Request): Uint8Array {
+    const offset = SESSION_OFFSETS[kind]
+    if (offset === undefined) return body
+    const id = readSession(new ByteReader(body.subarray(offset)))
+    if (id !== this.#session?.id) {
+      this.#session = { id, scoped: this.caller.scoped('session', id)?.subarray(0, SESSION_BYTES) }
+    }
+    if (this.#session.scoped === undefined) return body
+    const copy = new ByteWriter(body.length).raw(body).finish()
+    copy.set(this.#session.scoped, offset)
+    return copy
+  }
+}
+
+/**
+ * The outcome for the audit log. Undefined for a reply that only makes the client send the request
+ * again.
+ */
+function outcomeOf({ kind, body }: Request, answer: ReplyContent | undefined): string | undefined {
+  if (answer === undefined) return kind === 'mutate' ? 'unknown_outcome' : 'cancelled'
+  if (answer.outcome === 'unknown') return 'unknown_outcome'
+  if (answer.outcome === 'rejected') return answer.code in CODES ? answer.code : undefined
+  const hasResult = kind === 'mutate' && operationTypeOf(body) !== 'evaluate'
+  return hasResult ? outcomeOfResult(readResult(new ByteReader(answer.body))) : 'ok'
+}

@@ -1,0 +1,87 @@
+import type { Clock } from '../../../base/platform/clock.ts'
+import { CLOCK_QUERIES_SINCE } from '../../../base/protocol/formats.ts'
+import { FRAME, type Frame } from '../../../base/protocol/frame.ts'
+import {
+  decodeClockQuery,
+  decodeClockReply,
+  encodeClockQuery,
+  encodeClockReply,
+  type Status
+} from '../../../base/protocol/node-messages.ts'
+import type { PeerId, Transport } from '../../../base/transport/transport.ts'
+import type { ClusterClock } from './cluster-clock.ts'
+import type { Membership } from './membership.ts'
+import type { Versions } from './versions.ts'
+
+/** A node that does not know the time queries each peer at most this often. */
+const RETRY_MS = 100
+
+interface ClockQueriesDeps {
+  readonly clientLinks: Pick<Transport, 'send'>
+  readonly host: { readonly clock: Clock }
+  readonly membership: Pick<Membership, 'map'>
+  readonly time: ClusterClock
+  readonly versions: Versions
+}
+
+/** Reads the clocks of the peers for ClusterClock, and answers their queries. */
+export class ClockQueries {
+  readonly #node: ClockQueriesDeps
+  readonly #retriedAt = new Map<PeerId, number>()
+
+  constructor(node: ClockQueriesDeps) {
+    this.#node = node
+  }
+
+  query(peer: PeerId): void {
+    const { clientLinks, host } = this.#node
+    if (!this.#canQuery(peer)) return
+    clientLinks.send(peer, encodeClockQuery(Math.floor(host.clock.monotonic())))
+  }
+
+  /**
+   * Call it for each frame from a node. A peer that can vote for this node can also give it the
+   * time, so this node must not lead without it.
+   */
+  onActivity(peer: PeerId): void {
+    const { time, host } = this.#node
+    if (time.isKnown) return
+    time.expectReading(peer)
+    const now = host.clock.monotonic()
+    if (now < (this.#retriedAt.get(peer) ?? Number.NEGATIVE_INFINITY) + RETRY_MS) return
+    this.#retriedAt.set(peer, now)
+    this.query(peer)
+  }
+
+  /** Call it after a map from `peer`, which may have just formed the cluster and set its time. */
+  onMap(peer: PeerId): void {
+    if (!this.#node.time.isKnown) this.query(peer)
+  }
+
+  onLinkDown(peer: PeerId): void {
+    this.#retriedAt.delete(peer)
+  }
+
+  onFrame(peer: PeerId, kind: number, head: Frame['head']): void {
+    const { clientLinks, time } = this.#node
+    if (kind === FRAME.clockReply) time.onReply(peer, decodeClockReply(head))
+    else {
+      const reply = { queriedAt: decodeClockQuery(head), time: time.now(), isKnown: time.isKnown }
+      clientLinks.send(peer, encodeClockReply(reply))
+    }
+  }
+
+  onStatus(peer: PeerId, status: Status): void {
+    const { time } = this.#node
+    time.onWallClock(peer, status.wall)
+    if (!this.#canQuery(peer))
+      time.onReport(peer, status.time ?? { time: status.wall, isKnown: false })
+  }
+
+  /** Without a cluster, the versions of the two nodes decide. */
+  #canQuery(peer: PeerId): boolean {
+    const { versions, membership } = this.#node
+    const { clusterVersion = versions.own } = membership.map ?? {}
+    return Math.min(clusterVersion, versions.own, versions.of(peer) ?? 1) >= CLOCK_QUERIES_SINCE
+  }
+}

@@ -1,0 +1,210 @@
+import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import { type NodeId, type ReplicaId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { FailureDetector } from '../health/failure-detector.ts'
+import type { PeerLinks } from './peer-links.ts'
+
+/** A preferred leader must be linked for this long before leadership returns to it. */
+const STABLE_LINK_MS = 3_000
+/**
+ * The wait before leadership is returned to a preferred leader that gave it up. That node may be
+ * stopping, and a transfer to a node that exits blocks the group for an election timeout.
+ */
+const RETURN_DELAY_MS = 4_000
+/** The limit on transfers started per tick, since each transfer briefly delays requests. */
+const TRANSFERS_MAX = 8
+
+const HANDOVER_MS_MAX = 2_000
+const HANDOVER_POLL_MS = 50
+
+interface BalancerDeps {
+  readonly detector: FailureDetector
+  readonly host: ReplicaHost
+  readonly peerLinks: PeerLinks
+}
+
+/**
+ * Transfers leadership to each group's preferred replica, which spreads leaders evenly. Raft
+ * messages are not relayed, so a replica with links to more of its group takes precedence.
+ */
+export class LeaderBalancer {
+  readonly #detector: FailureDetector
+  readonly #host: ReplicaHost
+  readonly #peerLinks: PeerLinks
+  readonly #clock: Clock
+  readonly #linkedSince = new Map<string, number>()
+  /** When each replica was last seen to follow its preferred leader. */
+  readonly #followedAt = new WeakMap<Replica, number>()
+  /** Since when each leader has lacked a link to a reachable member of its group. */
+  readonly #unlinkedSince = new WeakMap<Replica, number>()
+
+  constructor({ detector, host, peerLinks }: BalancerDeps, clock: Clock) {
+    this.#detector = detector
+    this.#host = host
+    this.#peerLinks = peerLinks
+    this.#clock = clock
+  }
+
+  /** Call it about once a second. */
+  tick(): void {
+    const now = this.#clock.monotonic()
+    const linked = new Set<string>()
+    for (const { peer } of this.#peerLinks.links()) linked.add(peer)
+    for (const peer of this.#linkedSince.keys())
+      if (!linked.has(peer)) this.#linkedSince.delete(peer)
+    for (const peer of linked) if (!this.#linkedSince.has(peer)) this.#linkedSince.set(peer, now)
+    let remaining = TRANSFERS_MAX
+    const { relayedNodes } = this.#detector
+    for (const replica of this.#host.replicas()) {
+      const isMisplaced = this.#lacksLinks(replica, relayedNodes, now)
+      if (followsPreferred(replica)) this.#followedAt.set(replica, now)
+      else if (remaining === 0) continue
+      else if (isMisplaced && this.#transferToBetterLinked(replica)) remaining--
+      else if (this.#transferToPreferred(replica, now)) remaining--
+    }
+  }
+
+  /** Whether `replica` has led for a while without a link to a node that it needs. */
+  #lacksLinks(replica: Replica, relayedNodes: readonly NodeId[], now: number): boolean {
+    const isUnlinked =
+      relayedNodes.length > 0 &&
+      replica.isLeader &&
+      this.#neededNodes(replica).some((node) => relayedNodes.includes(node))
+    const since = this.#unlinkedSince.get(replica) ?? now
+    if (isUnlinked) this.#unlinkedSince.set(replica, since)
+    else this.#unlinkedSince.delete(replica)
+    return isUnlinked && now - since >= STABLE_LINK_MS
+  }
+
+  /** The system group's leader should reach all nodes, because it checks them for an upgrade. */
+  #neededNodes({ group, raft }: Replica): readonly NodeId[] {
+    const members = raft.configuration.members.map(({ node }) => node)
+    if (group !== SYSTEM_GROUP) return members
+    const linked = Array.from(this.#peerLinks.links(), ({ peer }) => peer)
+    return [...new Set([...members, ...linked, ...this.#detector.relayedNodes])]
+  }
+
+  /** How many more of the needed nodes `candidate` has a link to than the leader `replica` has. */
+  #linksGained(replica: Replica, candidate: NodeId): number {
+    const detector = this.#detector
+    let gained = 0
+    for (const node of this.#neededNodes(replica)) {
+      if (!detector.isReachable(node)) continue
+      gained += Number(detector.areLinked(candidate, node)) - Number(detector.hasLink(node))
+    }
+    return gained
+  }
+
+  #transferToBetterLinked(replica: Replica): boolean {
+    const better = replica.raft.configuration.members.find(
+      ({ replica: id, node, voter }) =>
+        voter &&
+        this.#peerLinks.mayLead(node, replica.group) &&
+        this.#linksGained(replica, node) > 0 &&
+        canTakeOver(replica, id)
+    )
+    if (better === undefined) return false
+    probe('server: transfers leadership to a replica with more links')
+    replica.transfer(better.replica)
+    return true
+  }
+
+  #transferToPreferred(replica: Replica, now: number): boolean {
+    if (!replica.isLeader || replica.pinnedTerm === replica.raft.currentTerm) return false
+    const { raft, locations } = replica
+    const [first] = locations.placement.members
+    // Match by node id, because the map and the Raft configuration may have different replica ids
+    // for the same node.
+    const preferred = raft.configuration.members.find(({ node }) => node === first?.node)
+    if (preferred === undefined || preferred.replica === replica.id) return false
+    if (!this.#peerLinks.mayLead(preferred.node, replica.group)) return false
+    const since = this.#linkedSince.get(preferred.node)
+    if (since === undefined || now - since < STABLE_LINK_MS) return false
+    const followedAt = this.#followedAt.get(replica)
+    if (followedAt !== undefined && now - followedAt < RETURN_DELAY_MS) return false
+    if (!canTakeOver(replica, preferred.replica)) return false
+    if (this.#linksGained(replica, preferred.node) < 0) return false
+    probe('server: transfers leadership to the preferred replica')
+    replica.transfer(preferred.replica)
+    return true
+  }
+}
+
+function canTakeOver(leader: Replica, successor: ReplicaId): boolean {
+  const { status } = leader.raft
+  const progress = leader.raft.progress(successor)
+  if (status.transferring || !status.committedInTerm || progress === undefined) return false
+  return progress.recentActive && progress.match >= status.commit && !isSendingSnapshot(leader)
+}
+
+function followsPreferred({ isLeader, leaderNode, locations }: Replica): boolean {
+  return !isLeader && leaderNode === locations.placement.members[0]?.node
+}
+
+/**
+ * Whether the leader is sending a snapshot. After a leadership transfer, the new leader would have
+ * to send it again.
+ */
+function isSendingSnapshot({ raft }: Replica): boolean {
+  return raft.configuration.members.some(({ replica }) => {
+    const progress = raft.progress(replica)
+    return progress?.state === 'snapshot' && progress.recentActive
+  })
+}
+
+/** Moves all leaders off this node before it stops or while its disk space is low. */
+export class LeaderEvictor {
+  readonly #host: ReplicaHost
+  readonly #peerLinks: PeerLinks
+  readonly #clock: Clock
+  readonly #timers: Timers
+
+  constructor(
+    host: ReplicaHost,
+    peerLinks: PeerLinks,
+    { clock, timers }: { readonly clock: Clock; readonly timers: Timers }
+  ) {
+    this.#host = host
+    this.#peerLinks = peerLinks
+    this.#clock = clock
+    this.#timers = timers
+  }
+
+  /** Transfers leadership where possible. Calls `done` when finished, or after at most 2 s. */
+  run(done: () => void): void {
+    const deadline = this.#clock.monotonic() + HANDOVER_MS_MAX
+    const step = (): void => {
+      const isLate = this.#clock.monotonic() >= deadline
+      if (isLate) probe('server: stops before all leadership is transferred')
+      if (!this.transferAll() || isLate) done()
+      else this.#timers.after(HANDOVER_POLL_MS, step)
+    }
+    step()
+  }
+
+  /** Returns whether any transfer is in progress. */
+  transferAll(): boolean {
+    let isPending = false
+    for (const replica of this.#host.replicas()) {
+      isPending ||= replica.awaitsNewLeader
+      if (!replica.isLeader) continue
+      const transferee = this.#chooseTransferee(replica)
+      if (transferee === undefined) continue
+      isPending = true
+      if (!replica.raft.status.transferring) replica.transfer(transferee)
+    }
+    return isPending
+  }
+
+  #chooseTransferee(replica: Replica): ReplicaId | undefined {
+    let best: { readonly id: ReplicaId; readonly match: number } | undefined
+    for (const { replica: id, node, voter } of replica.raft.status.configuration.members) {
+      if (!voter || id === replica.id || !this.#peerLinks.mayLead(node, replica.group)) continue
+      const match = replica.raft.progress(id)?.match ?? 0
+      if (best === undefined || match > best.match) best = { id, match }
+    }
+    return best?.id
+  }
+}

@@ -1,0 +1,236 @@
+import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { ClusterMap, GroupMove, Member } from '../../../base/protocol/cluster-map.ts'
+import type { PlacementChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
+import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { STATUS_MOVES_MAX } from '../../../base/protocol/node-messages.ts'
+import type { RequestRouter } from '../../../client/routing/request-router.ts'
+import { MembershipChanger } from '../../placement/membership-change.ts'
+import { PlacementDriver } from '../../placement/placement-driver.ts'
+import type { Configuration, Term } from '../../raft/types.ts'
+import type { ReplicaHost } from '../../replication/replica-host.ts'
+
+const DECIDE_MS = 1_000
+/**
+ * While moves are pending, the minimum time between placement changes. Each change makes all nodes
+ * save the map and all clients fetch it.
+ */
+const AFTER_CHANGE_MS = 250
+/**
+ * Moves advance up to this many times per tick, STEP_MS apart, because each move needs at least
+ * four steps.
+ */
+const STEPS_PER_TICK = 4
+const STEP_MS = 25
+/**
+ * Moves are polled at the fast rates (STEP_MS and AFTER_CHANGE_MS) only for this long after a
+ * change. A move that takes longer gains little from them.
+ */
+const SMALL_MOVE_MS_MAX = 5_000
+const TIMEOUT_MS = 5_000
+
+interface PlacementLoopDeps {
+  readonly self: NodeId
+  readonly host: ReplicaHost
+  readonly clock: Clock
+  readonly timers: Timers
+  readonly localClient: RequestRouter
+  readonly moveTracker: MoveTracker
+  readonly map: () => ClusterMap | undefined
+  readonly isWorking: (node: NodeId) => boolean
+  readonly isRelayed: (node: NodeId) => boolean
+  readonly isDamaged: (node: NodeId, group: GroupId) => boolean
+  readonly hasDiskSpace: (node: NodeId) => boolean
+  readonly sentBytes: (group: GroupId) => number
+  /** Sends this node's status to the leader of the system group now. */
+  readonly reportToDriver: () => void
+}
+
+/** The part of a node's status that describes the groups it leads. */
+interface LeaderReport {
+  readonly epoch: number
+  readonly led: readonly (readonly [GroupId, Term])[]
+  /** The groups whose Raft configuration differs from the cluster map of `epoch`. */
+  readonly moving: readonly GroupId[]
+  readonly moves: readonly GroupMove[]
+  readonly waiting: number
+}
+
+interface GroupReport {
+  readonly node: NodeId
+  readonly term: Term
+  readonly isMoving: boolean
+  readonly report: LeaderReport
+}
+
+/**
+ * Changes the membership of the groups that this node leads until it matches the cluster map. On
+ * the leader of the system group it also runs the placement driver, which changes the map.
+ */
+export class PlacementLoop {
+  readonly #deps: PlacementLoopDeps
+  readonly #membershipChanger: MembershipChanger
+  readonly #driver = new PlacementDriver()
+  #decideAt = 0
+  /** The number of groups waiting to move, as of the last decision. */
+  #waiting = 0
+  #isProposing = false
+  #proposedAt = Number.NEGATIVE_INFINITY
+  #reported = { summary: '', at: 0 }
+
+  constructor(deps: PlacementLoopDeps) {
+    this.#deps = deps
+    this.#membershipChanger = new MembershipChanger(deps)
+  }
+
+  get report(): LeaderReport {
+    const led: [GroupId, number][] = []
+    for (const { group, isLeader, raft } of this.#deps.host.replicas()) {
+      if (isLeader) led.push([group, raft.currentTerm])
+    }
+    const { moving } = this.#membershipChanger
+    return {
+      epoch: this.#deps.map()?.epoch ?? 0,
+      led,
+      moving: moving.map(({ group }) => group),
+      moves: moving.slice(0, STATUS_MOVES_MAX).map(({ group, raft }) => {
+        return {
+          group,
+          members: reportedMembers(raft.configuration),
+          sentBytes: this.#deps.sentBytes(group)
+        }
+      }),
+      waiting: this.#waiting
+    }
+  }
+
+  /** Call it on the system group's leader, with its current map. */
+  placementStatus(map: ClusterMap): Omit<PlacementStatus, 'view'> {
+    const { self, moveTracker } = this.#deps
+    moveTracker.onReport(self, this.report)
+    return {
+      waiting: this.#driver.pendingMoves(map),
+      isSettled: map.placements.every(({ group }) => moveTracker.isSettled(group, map.epoch))
+    }
+  }
+
+  tick(now: number): void {
+    const { self, host, moveTracker, isWorking, map: latest } = this.#deps
+    const map = latest()
+    if (map === undefined) return
+    this.#advanceMoves(STEPS_PER_TICK)
+    if (host.get(SYSTEM_GROUP)?.raft.committedInTerm !== true) {
+      this.#driver.reset()
+      this.#waiting = 0
+      return
+    }
+    this.#driver.observeNodes({ map, now, isWorking })
+    const sinceChangeMs = now - this.#proposedAt
+    const isMoving = this.#waiting > 0 && sinceChangeMs < SMALL_MOVE_MS_MAX
+    const isDue = now >= this.#decideAt || (isMoving && sinceChangeMs >= AFTER_CHANGE_MS)
+    if (!isDue || this.#isProposing) return
+    this.#decideAt = now + DECIDE_MS
+    moveTracker.onReport(self, this.report)
+    this.#decide(map, now)
+  }
+
+  /**
+   * Advances the running moves. Reports any progress immediately, because the placement driver
+   * waits for that report before it starts further moves.
+   */
+  #advanceMoves(steps: number): void {
+    const { host, clock, timers, reportToDriver } = this.#deps
+    const map = this.#deps.map()
+    if (host.isStopped || map === undefined) return
+    const moving = this.#membershipChanger.tick(map).map(({ group }) => group)
+    const summary = `${map.epoch} ${moving}`
+    if (summary !== this.#reported.summary) {
+      this.#reported = { summary, at: clock.monotonic() }
+      reportToDriver()
+    }
+    const isRecent = clock.monotonic() - this.#reported.at < SMALL_MOVE_MS_MAX
+    if (moving.length > 0 && isRecent && steps > 1) {
+      timers.after(STEP_MS, () => this.#advanceMoves(steps - 1))
+    }
+  }
+
+  #decide(map: ClusterMap, now: number): void {
+    const { host, moveTracker } = this.#deps
+    if (host.get(SYSTEM_GROUP)?.state.clusterMap()?.epoch !== map.epoch) return
+    const isSettled = (group: GroupId): boolean | undefined =>
+      moveTracker.isSettled(group, map.epoch)
+    this.#waiting = this.#driver.pendingMoves(map).length
+    const isMoving = (group: GroupId): boolean => moveTracker.isMoving(group)
+    const change = this.#driver.decide({ ...this.#deps, map, now, isSettled, isMoving })
+    if (change !== undefined) this.#propose(change)
+  }
+
+  /** Proposes `change` once. After a failure, the driver decides again from the unchanged map. */
+  #propose(change: PlacementChange): void {
+    this.#isProposing = true
+    this.#proposedAt = this.#deps.clock.monotonic()
+    const operation = { type: 'change-cluster', change } as const
+    const call = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
+    this.#deps.localClient.call(call, { timeoutMs: TIMEOUT_MS, trace: 'steward' }, (outcome) => {
+      this.#isProposing = false
+      if (!outcome.ok) probe('server: a placement change fails')
+    })
+  }
+}
+
+/**
+ * The members for status output. During joint consensus, only the outgoing voters count as voters,
+ * because the group needs their majority; the placement in the map names the others.
+ */
+function reportedMembers({ members, joint }: Configuration): readonly Member[] {
+  if (joint === undefined) return members
+  return members.map((member) => ({ ...member, voter: joint.outgoing.includes(member.replica) }))
+}
+
+/** Tracks moves in progress from the leaders' reports, which can be a second old. */
+export class MoveTracker {
+  readonly #groups = new Map<GroupId, GroupReport>()
+  /** The latest report of each node. Only its groups can have an entry of that node. */
+  readonly #reports = new Map<NodeId, LeaderReport>()
+
+  onReport(node: NodeId, report: LeaderReport): void {
+    this.forget(node)
+    this.#reports.set(node, report)
+    const isMoving = new Set(report.moving)
+    for (const [group, term] of report.led) {
+      if ((this.#groups.get(group)?.term ?? 0) > term) continue
+      this.#groups.set(group, { node, term, isMoving: isMoving.has(group), report })
+    }
+  }
+
+  forget(node: NodeId): void {
+    for (const [group] of this.#reports.get(node)?.led ?? []) {
+      if (this.#groups.get(group)?.node === node) this.#groups.delete(group)
+    }
+    this.#reports.delete(node)
+  }
+
+  /** Whether the members of `group` match the map of `epoch`; undefined if no leader is known. */
+  isSettled(group: GroupId, epoch: number): boolean | undefined {
+    const entry = this.#groups.get(group)
+    return entry && !entry.isMoving && entry.report.epoch >= epoch
+  }
+
+  isMoving(group: GroupId): boolean {
+    return this.#groups.get(group)?.isMoving === true
+  }
+
+  movesIn({ placements }: ClusterMap): readonly GroupMove[] {
+    return placements.flatMap(({ group, members }) => {
+      const entry = this.#groups.get(group)
+      if (entry?.isMoving !== true) return []
+      return (
+        entry.report.moves.find((move) => move.group === group) ?? { group, members, sentBytes: 0 }
+      )
+    })
+  }
+
+  get waiting(): number {
+    return this.#groups.get(SYSTEM_GROUP)?.report.waiting ?? 0
+  }
+}

@@ -1,0 +1,135 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { REPAIR_IN_PLACE_SINCE } from '../../../base/protocol/formats.ts'
+import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { Snapshots } from '../../replication/snapshots/snapshots.ts'
+import { StateDamaged } from '../../state/damage.ts'
+import type { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import type { NodeDeps } from '../ports.ts'
+import { UnusableData } from './identity.ts'
+
+/** A damaged replica campaigns only after this many election timeouts without a leader. */
+const TIMEOUTS_BEFORE_CAMPAIGN = 5
+/** How often a leader looks for damaged followers. Their nodes report once a second. */
+const REPAIR_CHECK_MS = 1_000
+
+export interface DamageDeps {
+  /** The groups whose replicas are recorded on disk as damaged. */
+  readonly markedGroups: () => readonly GroupId[]
+  readonly saveMarks: (groups: readonly GroupId[]) => void
+  /** Ends the replica's requests, and tells the other nodes. */
+  readonly onMarked: (group: GroupId) => void
+  /** Whether `node` is linked and has an intact replica of the group. */
+  readonly mayLead: (node: NodeId, group: GroupId) => boolean
+  readonly isDamaged: (peer: NodeId, group: GroupId) => boolean
+  readonly fatal: (fault: Error) => void
+}
+
+interface DamagedReplicasDeps extends DamageDeps, Pick<NodeDeps, 'timers' | 'logger' | 'limits'> {
+  readonly host: ReplicaHost
+  readonly cache: WriteBackCache
+  readonly snapshots: () => Snapshots
+}
+
+/**
+ * Takes replicas with a damaged state out of service, while the node serves its other groups. The
+ * node's status tells the leaders, which send a snapshot. In a cluster of an older version, the
+ * placement driver replaces each damaged replica with a new one on the same node instead.
+ */
+export class DamagedReplicas {
+  readonly #deps: DamagedReplicasDeps
+  #repairCheckAt = 0
+
+  constructor(deps: DamagedReplicasDeps) {
+    this.#deps = deps
+  }
+
+  isMarked(group: GroupId): boolean {
+    return this.#deps.markedGroups().includes(group)
+  }
+
+  /** Confines the damage of one group to its replica. Any other fault stops the node. */
+  onFault(fault: Error): void {
+    if (fault instanceof StateDamaged) this.mark(fault.group, fault.message)
+    else this.#deps.fatal(fault)
+  }
+
+  /**
+   * May be called in the middle of any read or entry. Stops the node if no other replica exists.
+   */
+  mark(group: GroupId, reason: string): void {
+    const { host, cache, logger, timers } = this.#deps
+    const replica = host.get(group)
+    if (replica === undefined || replica.damage !== undefined || host.isStopped) return
+    replica.markDamaged(reason)
+    cache.abandon(group)
+    if (isOnlyVoter(replica)) {
+      const advice =
+        'No other replica can repair it. If a restart fails too, restore a backup into a new ' +
+        'cluster; `keymesh recover --accept-data-loss` makes one that has the intact partitions ' +
+        'of this node'
+      this.#deps.fatal(new UnusableData(`${reason}. ${advice}`))
+      return
+    }
+    probe('server: takes a damaged replica out of service')
+    logger.log('error', 'replica damaged', { reason })
+    if (!this.isMarked(group)) this.#deps.saveMarks([...this.#deps.markedGroups(), group])
+    timers.soon(() => {
+      if (host.isStopped) return
+      this.#deps.onMarked(group)
+      replica.waits.failAll()
+    })
+  }
+
+  /** Call when the group's replica has been repaired, or removed from this node. */
+  unmark(group: GroupId): void {
+    // Saving blocks the event loop for two syncs.
+    if (!this.isMarked(group)) return
+    this.#deps.saveMarks(this.#deps.markedGroups().filter((other) => other !== group))
+  }
+
+  tick(now: number): void {
+    for (const group of this.#deps.markedGroups()) {
+      const replica = this.#deps.host.get(group)
+      if (replica?.damage !== undefined) this.#handOverLog(replica)
+    }
+    if (now < this.#repairCheckAt) return
+    this.#repairCheckAt = now + REPAIR_CHECK_MS
+    for (const replica of this.#deps.host.replicas()) {
+      if (replica.isLeader && replica.clusterVersion >= REPAIR_IN_PLACE_SINCE)
+        this.#repairFollowers(replica)
+    }
+  }
+
+  #repairFollowers(leader: Replica): void {
+    const snapshots = this.#deps.snapshots()
+    for (const { replica, node } of leader.raft.configuration.members) {
+      if (!this.#deps.isDamaged(node, leader.group)) continue
+      if (!snapshots.isRequested(leader, replica)) snapshots.request(leader, [replica])
+    }
+  }
+
+  /**
+   * If only damaged replicas have the latest entries, no intact one can win an election. A damaged
+   * one then leads just long enough to copy those entries and transfer its leadership.
+   */
+  #handOverLog(replica: Replica): void {
+    const { raft, group, id } = replica
+    const { mayLead, limits } = this.#deps
+    const successor = raft.configuration.members.find(
+      (member) => member.voter && member.replica !== id && mayLead(member.node, group)
+    )
+    if (raft.isLeader) {
+      if (successor === undefined) replica.stepDown()
+      else if (!raft.transferring) replica.transfer(successor.replica)
+    } else if (successor && raft.silentTicks >= TIMEOUTS_BEFORE_CAMPAIGN * limits.electionTicks) {
+      replica.campaign()
+    }
+  }
+}
+
+function isOnlyVoter({ id, raft }: Replica): boolean {
+  const voters = raft.configuration.members.filter(({ voter }) => voter)
+  return voters.length === 1 && voters[0]?.replica === id
+}

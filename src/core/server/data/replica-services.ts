@@ -1,0 +1,217 @@
+import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import {
+  type DigestClaim,
+  encodeStalenessQuery,
+  encodeStalenessReply
+} from '../../../base/protocol/node-messages.ts'
+import { BackupPurger } from '../../replication/backup/purger.ts'
+import { BackupReads } from '../../replication/backup/reads.ts'
+import { ConsistencyCheck } from '../../replication/consistency-check.ts'
+import type { DiskSpace } from '../../replication/disk-space.ts'
+import { Flusher } from '../../replication/flusher.ts'
+import { PageSweeper } from '../../replication/page-sweeper.ts'
+import {
+  type HostOptions,
+  ReplicaHost,
+  type TransactionDeps
+} from '../../replication/replica-host.ts'
+import { Scans } from '../../replication/scans.ts'
+import { Snapshots } from '../../replication/snapshots/snapshots.ts'
+import { StalenessRounds } from '../../replication/staleness.ts'
+import { TtlSweeper } from '../../replication/ttl-sweeper.ts'
+import { isIntactRow } from '../../state/keys.ts'
+import { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
+import { logTruncated } from '../../storage/errors.ts'
+import { type NodeLog, openLog } from '../../storage/log/log.ts'
+import type { ClusterClock } from '../cluster/cluster-clock.ts'
+import type { Versions } from '../cluster/versions.ts'
+import { MOVE_DEFAULTS } from '../limits.ts'
+import { MessageBatcher } from '../message-batching.ts'
+import type { NodeDeps } from '../ports.ts'
+import type { ClockRecord } from './clock-record.ts'
+import { type DamageDeps, DamagedReplicas } from './damaged-replicas.ts'
+import { type Identity, UnusableData } from './identity.ts'
+import { NodeRecords } from './node-record-source.ts'
+import { LOG_END_KEY, readRecord } from './node-records.ts'
+import { openState } from './open-replicas.ts'
+import { SavedHistories } from './saved-histories.ts'
+import { StateVerifier } from './state-verifier.ts'
+
+export interface ReplicaServices {
+  readonly log: NodeLog
+  readonly cache: WriteBackCache
+  readonly host: ReplicaHost
+  readonly flusher: Flusher
+  readonly snapshots: Snapshots
+  readonly scans: Scans
+  readonly backupReads: BackupReads
+  readonly verifier: StateVerifier
+  readonly damaged: DamagedReplicas
+  readonly consistencyCheck: ConsistencyCheck
+  readonly staleness: StalenessRounds
+  readonly histories: SavedHistories
+  readonly tick: (now: number) => void
+}
+
+interface ReplicaServicesDeps extends DamageDeps {
+  readonly bootNonce: number
+  readonly time: ClusterClock
+  readonly clockRecord: ClockRecord
+  readonly diskMonitor: DiskSpace & { unflushedBytes: number }
+  readonly transactions: TransactionDeps
+  readonly onLeadership: (group: GroupId) => void
+  readonly versions: Versions
+  readonly isLinked: (node: NodeId) => boolean
+  readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
+  readonly startQueued: () => boolean
+  readonly map: () => ClusterMap | undefined
+  readonly isClosed: () => boolean
+}
+
+function openCache(
+  { store, limits, random }: NodeDeps,
+  deps: ReplicaServicesDeps,
+  onFault: (fault: Error) => void
+): WriteBackCache {
+  return new WriteBackCache(store, {
+    onFault,
+    isIntact: isIntactRow,
+    keyFilterMisses: limits.keyFilterMisses,
+    hashSeed: random.fork('cache').below(2 ** 32),
+    version: deps.versions.own
+  })
+}
+
+/** Throws UnusableData, LogCorrupt, StoreNewer or DiskFault. */
+export function openReplicaServices(
+  options: NodeDeps,
+  identity: Identity,
+  deps: ReplicaServicesDeps
+): ReplicaServices {
+  const { transport, clock, limits } = options
+  const { fatal, isLinked, diskMonitor } = deps
+  const onFault = (fault: Error): void => damaged.onFault(fault)
+  const log = openVerifiedLog(options, identity)
+  const cache = openCache(options, deps, onFault)
+  const host = createHost(options, deps, {
+    log,
+    snapshotsNeeded: (replica, to) => snapshots.request(replica, to)
+  })
+  const damaged: DamagedReplicas = new DamagedReplicas({
+    ...options,
+    ...deps,
+    host,
+    cache,
+    snapshots: () => snapshots
+  })
+  const nodeRecords = new NodeRecords({ ...deps, clock, log })
+  const stateBytes = (): number => cache.compactions.storedBytes
+  const flushDeps = { clock, fatal, isLinked, nodeRecords, stateBytes }
+  const flusher = new Flusher(host, cache, { ...limits, ...flushDeps })
+  const snapshots: Snapshots = createSnapshots({ host, cache, flusher, damaged }, options, deps)
+  const staleness = createStalenessTracker(host, options, deps.bootNonce)
+  const sweepers = [TtlSweeper, PageSweeper, BackupPurger].map((Of) => new Of(host, cache, onFault))
+  const tick = (now: number): void => {
+    diskMonitor.unflushedBytes = flusher.unflushedBytes
+    cache.tick(now, diskMonitor.level)
+    snapshots.tick()
+    staleness.tick(now)
+    damaged.tick(now)
+    if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick()
+  }
+  const scans = new Scans(host, cache, onFault)
+  const backupReads = new BackupReads(host, cache, onFault)
+  const verifier = new StateVerifier({ ...options, ...deps, cache, onFault })
+  const consistencyCheck = new ConsistencyCheck(host, {
+    self: transport.self,
+    broadcast: deps.broadcastDigests,
+    onDamage: ({ group }, reason) => damaged.mark(group, reason)
+  })
+  const histories = new SavedHistories({ ...options, host, map: deps.map })
+  const checks = { verifier, consistencyCheck, damaged }
+  const readers = { scans, backupReads, staleness, histories }
+  return { log, cache, host, flusher, snapshots, ...readers, ...checks, tick }
+}
+
+function createHost(
+  { transport, clock, timers, limits, observer }: NodeDeps,
+  deps: ReplicaServicesDeps,
+  parts: Pick<HostOptions, 'log' | 'snapshotsNeeded'>
+): ReplicaHost {
+  return new ReplicaHost({
+    ...parts,
+    self: transport.self,
+    clock,
+    trusted: deps.time,
+    timers,
+    diskSpace: deps.diskMonitor,
+    outbox: new MessageBatcher(transport, deps.bootNonce),
+    fatal: deps.fatal,
+    observer,
+    admitQueued: deps.startQueued,
+    transactions: deps.transactions,
+    limits,
+    onElected: deps.onLeadership,
+    checkOperation: (operation) => deps.versions.rejectionReason(operation),
+    clusterVersion: () => deps.versions.cluster,
+    syncStallMs: limits.syncStallMs
+  })
+}
+
+/** Throws if the log has lost records that were once durable. */
+export function openVerifiedLog(
+  { disk, store, limits }: Pick<NodeDeps, 'disk' | 'store' | 'limits'>,
+  identity: Identity
+): NodeLog {
+  const log = openLog(disk, { segmentBytes: limits.segmentBytes })
+  if (identity.logBorn && log.groups().length === 0) {
+    throw new UnusableData(
+      'the log is missing from the data directory. Start with an empty data directory'
+    )
+  }
+  const [logEnd = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
+  if (log.durableSequence < logEnd) throw logTruncated(log.durableSequence, logEnd)
+  return log
+}
+
+function createSnapshots(
+  {
+    host,
+    cache,
+    flusher,
+    damaged
+  }: Pick<ReplicaServices, 'host' | 'cache' | 'flusher' | 'damaged'>,
+  { transport, clock, timers, limits, stateLimits }: NodeDeps,
+  { fatal, isLinked, map, isClosed }: ReplicaServicesDeps
+): Snapshots {
+  return new Snapshots(host, cache, flusher, {
+    clock,
+    timers,
+    bytesPerSecond: () => (map()?.settings ?? MOVE_DEFAULTS).moveBytesPerSecond,
+    send: (node, parts) => transport.send(node, parts, 'bulk'),
+    sendReply: (node, parts) => transport.send(node, parts),
+    isLinked,
+    openState: (group, opened) => openState({ cache, stateLimits, fatal, isClosed }, group, opened),
+    onReadFault: (fault) => damaged.onFault(fault),
+    fatal,
+    limits
+  })
+}
+
+function createStalenessTracker(
+  host: ReplicaHost,
+  { timers, transport }: NodeDeps,
+  bootNonce: number
+): StalenessRounds {
+  return new StalenessRounds({
+    host,
+    timers,
+    sendQuery: (node, round, groups) => {
+      transport.send(node, encodeStalenessQuery({ nonce: bootNonce, round, groups }))
+    },
+    sendReport: (node, nonce, progress) => {
+      transport.send(node, encodeStalenessReply({ nonce, ...progress }))
+    }
+  })
+}

@@ -1,0 +1,125 @@
+import type { Clock } from '../../../base/platform/clock.ts'
+import type { HealthMessage } from '../../../base/protocol/health/frames.ts'
+import { type HealthReport, NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
+
+/** Nodes send a status every second. One that is silent for this long counts as unreachable. */
+const SILENCE_MS = 2_500
+
+interface LinkedPeer {
+  receivedAt: number
+  /** Undefined until the first report of a peer that sends reports. */
+  message: HealthMessage | undefined
+}
+
+interface RelayedPeer {
+  readonly receivedAt: number
+  readonly report: HealthReport
+}
+
+/**
+ * Judges which nodes work. An open link proves little: the peer may be frozen, hear nothing or have
+ * a hung disk. A missing link proves little too, because the peer may work for all other nodes.
+ * The results are hints; safety does not depend on them.
+ */
+export class FailureDetector {
+  readonly #self: NodeId
+  readonly #clock: Clock
+  readonly #linked = new Map<NodeId, LinkedPeer>()
+  readonly #relayed = new Map<NodeId, RelayedPeer>()
+
+  constructor(self: NodeId, clock: Clock) {
+    this.#self = self
+    this.#clock = clock
+  }
+
+  onLinkUp(peer: NodeId, sendsReports: boolean): void {
+    const message = sendsReports ? undefined : { isReceiving: true, report: NO_PROBLEMS }
+    this.#linked.set(peer, { receivedAt: this.#clock.monotonic(), message })
+    this.#relayed.delete(peer)
+  }
+
+  onLinkDown(peer: NodeId): void {
+    this.#linked.delete(peer)
+  }
+
+  onFrame(peer: NodeId): void {
+    const linked = this.#linked.get(peer)
+    if (linked !== undefined) linked.receivedAt = this.#clock.monotonic()
+  }
+
+  /** After a pause of this process, the peers may have sent frames that it has not read yet. */
+  onResumed(): void {
+    for (const peer of this.#linked.keys()) this.onFrame(peer)
+  }
+
+  onMessage(peer: NodeId, message: HealthMessage): void {
+    const linked = this.#linked.get(peer)
+    if (linked !== undefined) linked.message = message
+  }
+
+  onRelayedReport(node: NodeId, report: HealthReport): void {
+    this.#relayed.set(node, { receivedAt: this.#clock.monotonic(), report })
+  }
+
+  /** Forgets the nodes whose reports no longer arrive through a relay, and returns them. */
+  expireRelayed(): readonly NodeId[] {
+    const expired: NodeId[] = []
+    for (const [node, { receivedAt }] of this.#relayed) {
+      if (this.#clock.monotonic() - receivedAt > SILENCE_MS) expired.push(node)
+    }
+    for (const node of expired) this.#relayed.delete(node)
+    return expired
+  }
+
+  /** The time since the last frame on the link to `peer`; Infinity without a link. */
+  silenceMs(peer: NodeId): number {
+    return (
+      this.#clock.monotonic() - (this.#linked.get(peer)?.receivedAt ?? Number.NEGATIVE_INFINITY)
+    )
+  }
+
+  receivesFrom(peer: NodeId): boolean {
+    return this.silenceMs(peer) <= SILENCE_MS
+  }
+
+  /** Whether the link to `node` works in both directions. True for this node itself. */
+  hasLink(node: NodeId): boolean {
+    if (node === this.#self) return true
+    return this.#linked.get(node)?.message?.isReceiving === true && this.receivesFrom(node)
+  }
+
+  /** Returns a peer that reports a working link to `node`, if there is one. */
+  relayFor(node: NodeId): NodeId | undefined {
+    for (const [peer, { message }] of this.#linked) {
+      const report = message?.report ?? NO_PROBLEMS
+      // A peer that sends no reports does not relay for other nodes either.
+      if (peer === node || report === NO_PROBLEMS || report.unlinked.includes(node)) continue
+      if (this.hasLink(peer) && !report.isStopping) return peer
+    }
+    return undefined
+  }
+
+  /** The latest report of another node; undefined if that node is unreachable. */
+  reportOf(node: NodeId): HealthReport | undefined {
+    if (this.hasLink(node)) return this.#linked.get(node)?.message?.report
+    const report = this.#relayed.get(node)?.report
+    return report !== undefined && this.relayFor(node) !== undefined ? report : undefined
+  }
+
+  /** Whether `node` is this node, or exchanges frames with it directly or through a relay. */
+  isReachable(node: NodeId): boolean {
+    return node === this.#self || this.reportOf(node) !== undefined
+  }
+
+  /** The nodes that are reachable only through a relay. */
+  get relayedNodes(): readonly NodeId[] {
+    return [...this.#relayed.keys()].filter((node) => this.isReachable(node))
+  }
+
+  /** Whether `node` has a working link to `other`, as far as this node knows. */
+  areLinked(node: NodeId, other: NodeId): boolean {
+    if (node === this.#self) return this.hasLink(other)
+    return this.reportOf(node)?.unlinked.includes(other) === false
+  }
+}

@@ -1,0 +1,31 @@
+import { gauge, type Metric } from '../../../base/platform/metrics.ts'
+import { clusterStatus } from '../../placement/cluster-status.ts'
+import type { MetricsSource } from '../replica-metrics.ts'
+
+const HEALTH_VALUES = { healthy: 0, degraded: 1, unavailable: 2 } as const
+
+export const HEALTH_METRICS: readonly Metric<MetricsSource>[] = [
+  gauge(
+    'keymesh_cluster_health',
+    'Health of the cluster as this node sees it: 0 healthy, 1 degraded, 2 unavailable.',
+    ({ server }) => {
+      const view = server.view()
+      return view && HEALTH_VALUES[clusterStatus(view).health]
+    }
+  ),
+  gauge(
+    'keymesh_groups_lagging',
+    'Replicas of this node that are missing, damaged or over 3 s behind their leader.',
+    ({ server }) => server.health.report.lagging.length
+  ),
+  gauge(
+    'keymesh_disk_stalled',
+    'Whether a sync has been pending for over 2 s or a flush for over 30 s (1), or not (0).',
+    ({ server }) => Number(server.health.isStalled)
+  ),
+  gauge(
+    'keymesh_nodes_relayed',
+    'Nodes that this node reaches only through another node.',
+    ({ server }) => server.detector.relayedNodes.length
+  )
+]

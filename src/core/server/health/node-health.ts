@@ -1,0 +1,280 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import type { ClusterMap, ClusterView } from '../../../base/protocol/cluster-map.ts'
+import { HEALTH_REPORTS_SINCE } from '../../../base/protocol/formats.ts'
+import { FRAME, type Frame } from '../../../base/protocol/frame.ts'
+import {
+  decodeEnvelope,
+  decodeHealth,
+  encodeEnvelope,
+  encodeHealth
+} from '../../../base/protocol/health/frames.ts'
+import {
+  encodeHealthReport,
+  type HealthReport,
+  type VotingNodes
+} from '../../../base/protocol/health/report.ts'
+import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import { decodeStatus } from '../../../base/protocol/node-messages.ts'
+import type { RequestRouter } from '../../../client/routing/request-router.ts'
+import { voterSetsOf } from '../../raft/configuration.ts'
+import type { Configuration } from '../../raft/types.ts'
+import type { Replica } from '../../replication/replica.ts'
+import type { LeaderTable } from '../cluster/leader-table.ts'
+import type { Membership } from '../cluster/membership.ts'
+import type { PeerLinks } from '../cluster/peer-links.ts'
+import type { MoveTracker, PlacementLoop } from '../cluster/placement-loop.ts'
+import type { Versions } from '../cluster/versions.ts'
+import type { DiskMonitor } from '../data/disk-monitor.ts'
+import type { ReplicaServices } from '../data/replica-services.ts'
+import type { Feature } from '../feature.ts'
+import type { NodeDeps } from '../ports.ts'
+import type { LinkOutput } from '../requests/link-output.ts'
+import type { FailureDetector } from './failure-detector.ts'
+
+/** An idle follower is stale by about a second. Beyond this time, a replica is not current. */
+const STALENESS_MS_MAX = 3_000
+/** Longer than the time after which leaders step down (`syncStallMs`). */
+const SYNC_MS_MAX = 2_000
+/** A flush may wait for compactions, which take long even on a good disk. */
+const FLUSH_MS_MAX = 30_000
+/**
+ * A link that is silent for this long is closed early if another node reaches the peer, so that its
+ * requests take a relay within their default timeout. If the peer itself had failed, the others
+ * would have reported that by now.
+ */
+const BYPASS_MS = 3_700
+
+type Parts = readonly Uint8Array[]
+
+interface Node {
+  readonly detector: FailureDetector
+  readonly diskMonitor: DiskMonitor
+  readonly features: readonly Feature[]
+  readonly leaders: LeaderTable
+  readonly linkOutput: Pick<LinkOutput, 'sendBulk'>
+  readonly localClient: RequestRouter
+  readonly membership: Membership
+  readonly moveTracker: MoveTracker
+  readonly peerLinks: PeerLinks
+  readonly placementLoop: PlacementLoop
+  readonly services: ReplicaServices
+  readonly stopping: boolean
+  readonly versions: Versions
+}
+
+const isReport = ({ kind }: Frame): boolean => kind === FRAME.health || kind === FRAME.status
+
+/** Reports this node's health to the others, and builds its view of the cluster from theirs. */
+export class NodeHealth {
+  readonly #node: Node
+  readonly #deps: NodeDeps
+  /** The problems in the last broadcast. */
+  #sent = { summary: '', isLagging: true }
+
+  constructor(node: Node, deps: NodeDeps) {
+    this.#node = node
+    this.#deps = deps
+  }
+
+  /** Whether the disk hangs. Even an idle node finds out, because it touches its log. */
+  get isStalled(): boolean {
+    const { services, membership } = this.#node
+    const syncMs = Math.max(services.host.syncAgeMs, membership.rollbackDetector.touchAgeMs)
+    return syncMs > SYNC_MS_MAX || services.flusher.flushAgeMs > FLUSH_MS_MAX
+  }
+
+  /** Whether `node` is reachable and its disk responds, so that it can hold replicas. */
+  isWorking(node: NodeId): boolean {
+    if (node === this.#deps.transport.self) return !this.isStalled
+    const report = this.#node.detector.reportOf(node)
+    return report !== undefined && !report.isStalled && !report.isStopping
+  }
+
+  get report(): HealthReport {
+    const { placementLoop, services, stopping: isStopping } = this.#node
+    const voters = new Map<GroupId, VotingNodes>()
+    for (const group of placementLoop.report.moving) {
+      const configuration = services.host.get(group)?.raft.configuration
+      if (configuration !== undefined) voters.set(group, votingNodesOf(configuration))
+    }
+    const lagging = this.#laggingGroups()
+    return {
+      isStalled: this.isStalled,
+      isStopping,
+      unlinked: this.#unlinkedNodes(),
+      lagging,
+      voters
+    }
+  }
+
+  viewOf(map: ClusterMap): ClusterView {
+    const { detector, leaders, services, diskMonitor, moveTracker, versions } = this.#node
+    const nodes = map.nodes.map(({ id }) => id)
+    moveTracker.onReport(this.#deps.transport.self, this.#node.placementLoop.report)
+    const reports = new Map<NodeId, HealthReport>()
+    for (const id of nodes) {
+      const report = id === this.#deps.transport.self ? this.report : detector.reportOf(id)
+      if (report !== undefined) reports.set(id, report)
+    }
+    const leaderOf = (group: GroupId) => leaders.leaderOf(group, services.host.get(group))
+    return {
+      map,
+      leaders: map.placements.map(({ group }) => leaderOf(group) ?? ''),
+      unreachable: nodes.filter((id) => reports.get(id)?.isStopping !== false),
+      low: nodes.filter((id) => diskMonitor.levelOf(id) === 'low'),
+      full: nodes.filter((id) => diskMonitor.levelOf(id) === 'full'),
+      moving: moveTracker.movesIn(map),
+      waiting: moveTracker.waiting,
+      versions: versions.ofNodes(nodes),
+      reports
+    }
+  }
+
+  /** Reacts to broken links, and sends a report at once if a problem has begun or ended. */
+  tick(): void {
+    const { detector, leaders, moveTracker, peerLinks } = this.#node
+    for (const { peer } of peerLinks.links()) {
+      if (detector.silenceMs(peer) > BYPASS_MS && detector.relayFor(peer) !== undefined)
+        this.#deps.transport.close(peer, 'silent')
+    }
+    for (const node of detector.expireRelayed()) {
+      leaders.forget(node)
+      moveTracker.forget(node)
+    }
+    // Only the broadcast of every second looks for replicas that have begun to lag.
+    const lagging = this.#sent.isLagging ? this.#laggingGroups() : []
+    if (this.#summaryOf(this.#unlinkedNodes(), lagging) !== this.#sent.summary) this.broadcast()
+  }
+
+  /** Call it about once a second. */
+  broadcast(): void {
+    const { report } = this
+    const { unlinked, lagging } = report
+    this.#sent = { summary: this.#summaryOf(unlinked, lagging), isLagging: lagging.length > 0 }
+    this.#sendReport(this.nodesInReach(), report)
+  }
+
+  onLinkUp(peer: NodeId): void {
+    this.#node.detector.onLinkUp(peer, this.#usesReports)
+    this.#sendReport([peer], this.report)
+  }
+
+  /** The linked nodes, and the members to which some linked node reports a link. */
+  nodesInReach(): readonly NodeId[] {
+    const { peerLinks, detector } = this.#node
+    const relayed = this.#unlinkedNodes().filter(
+      (node) => peerLinks.link(node) === undefined && detector.relayFor(node) !== undefined
+    )
+    return [...Array.from(peerLinks.links(), ({ peer }) => peer), ...relayed]
+  }
+
+  /** Sends a status, a health report or a feature's frame, through a relay if necessary. */
+  send(to: NodeId, frame: Parts, isBulk = false): boolean {
+    const { peerLinks, detector } = this.#node
+    if (peerLinks.link(to) !== undefined) return this.#write(to, frame, isBulk)
+    const relay = detector.relayFor(to)
+    if (relay === undefined) return false
+    const envelope = encodeEnvelope({ from: this.#deps.transport.self, to }, frame)
+    return envelope !== undefined && this.#write(relay, envelope, isBulk)
+  }
+
+  /** Handles a `health` or `envelope` frame. Throws Malformed. */
+  onFrame(peer: NodeId, frame: Frame, bytes: Uint8Array): void {
+    if (frame.kind === FRAME.health) {
+      this.#node.detector.onMessage(peer, decodeHealth(frame))
+      return
+    }
+    const { from, to, frame: inner } = decodeEnvelope(frame)
+    if (to === this.#deps.transport.self) this.#onRelayed(from, inner)
+    else if (from !== peer) throw new Malformed('a frame can be relayed only once')
+    else if (this.#node.peerLinks.link(to) !== undefined) this.#write(to, [bytes], !isReport(inner))
+  }
+
+  #onRelayed(from: NodeId, frame: Frame): void {
+    const { detector, peerLinks, features } = this.#node
+    probe('server: receives a frame through a relay')
+    if (!isReport(frame)) {
+      if (!features.some((feature) => feature.onFrame?.(from, frame)))
+        throw new Malformed(`frames of kind ${frame.kind} cannot be relayed`)
+    } else if (peerLinks.link(from) !== undefined) return
+    else if (frame.kind === FRAME.health) detector.onRelayedReport(from, decodeHealth(frame).report)
+    else if (detector.isReachable(from)) this.#onRelayedStatus(from, frame)
+  }
+
+  /** Uses the parts of a status that routing and placement need. */
+  #onRelayedStatus(from: NodeId, { head }: Frame): void {
+    const { moveTracker, peerLinks, diskMonitor, leaders, localClient } = this.#node
+    const status = decodeStatus(head)
+    moveTracker.onReport(from, status)
+    peerLinks.setDamagedGroups(from, status.ineligible)
+    diskMonitor.onPeerLevel(from, status.disk)
+    for (const group of leaders.update(from, status.led)) localClient.setLeader(group, from)
+  }
+
+  get #usesReports(): boolean {
+    return this.#node.versions.cluster >= HEALTH_REPORTS_SINCE
+  }
+
+  #sendReport(nodes: readonly NodeId[], report: HealthReport): void {
+    const { detector, versions } = this.#node
+    if (!this.#usesReports) return
+    const body = encodeHealthReport(report)
+    for (const node of nodes) {
+      // The link of a node that is too old for the cluster stays open until it has read the
+      // refusal.
+      if ((versions.of(node) ?? versions.own) < HEALTH_REPORTS_SINCE) continue
+      this.send(node, encodeHealth(detector.receivesFrom(node), body))
+    }
+  }
+
+  #write(peer: NodeId, frame: Parts, isBulk: boolean): boolean {
+    if (isBulk) return this.#node.linkOutput.sendBulk(peer, frame)
+    return this.#deps.transport.send(peer, frame)
+  }
+
+  #summaryOf(unlinked: readonly NodeId[], lagging: readonly GroupId[]): string {
+    const silent = unlinked.filter((node) => !this.#node.detector.receivesFrom(node))
+    const flags = [this.#usesReports, this.isStalled, this.#node.stopping]
+    return `${flags} ${unlinked} ${silent.length} ${lagging}`
+  }
+
+  #unlinkedNodes(): readonly NodeId[] {
+    const { membership, detector } = this.#node
+    const unlinked: NodeId[] = []
+    for (const { id, state } of membership.map?.nodes ?? []) {
+      if (state !== 'removed' && !detector.hasLink(id)) unlinked.push(id)
+    }
+    return unlinked
+  }
+
+  /** Also makes the lagging replicas query their leaders, so that they soon notice a recovery. */
+  #laggingGroups(): readonly GroupId[] {
+    const { clock, transport } = this.#deps
+    const now = clock.monotonic()
+    const lagging: GroupId[] = []
+    for (const { group, members } of this.#node.membership.map?.placements ?? []) {
+      const replica = this.#node.services.host.get(group)
+      if (replica === undefined) {
+        if (members.some(({ node }) => node === transport.self)) lagging.push(group)
+      } else if (!isCurrent(replica, now)) {
+        replica.staleness.needsRefresh = true
+        lagging.push(group)
+      }
+    }
+    return lagging
+  }
+}
+
+function isCurrent(replica: Replica, now: number): boolean {
+  const { isReadable, isLeader, raft, staleness, state } = replica
+  if (!isReadable) return false
+  if (isLeader && raft.committedInTerm) return true
+  return now - staleness.currentAt(state.applied.index) <= STALENESS_MS_MAX
+}
+
+function votingNodesOf(configuration: Configuration): VotingNodes {
+  return voterSetsOf(configuration).map((voters) =>
+    configuration.members.filter(({ replica }) => voters.includes(replica)).map(({ node }) => node)
+  )
+}

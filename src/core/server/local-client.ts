@@ -1,0 +1,174 @@
+import type { Clock, Timers } from '../../base/platform/clock.ts'
+import type { Random } from '../../base/platform/random.ts'
+import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import { encodeHello, type Hello } from '../../base/protocol/handshake.ts'
+import type { Reply, Request } from '../../base/protocol/request.ts'
+import type { Link, PeerId, Transport, TransportHandlers } from '../../base/transport/transport.ts'
+import { type CallContext, createCallContext } from '../../client/operations/call-context.ts'
+import { RequestRouter } from '../../client/routing/request-router.ts'
+import type { LocalNode, RouterTransport } from '../../client/routing/types.ts'
+
+/**
+ * Large requests are forwarded only while the link's send queue is at most this full, because they
+ * delay Raft messages. A ten times higher threshold causes elections.
+ */
+const FORWARD_FILL_MAX = 1 / 16
+const LARGE_BYTES = 16 * 1024
+/** The same for smaller requests. The rest of the queue is kept for frames that cannot wait. */
+const SMALL_FILL_MAX = 1 / 4
+/**
+ * The limit on calls in flight for the HTTP API and the node itself; further ones fail. Calls of
+ * `createNode().kv` do not count, because they wait in a queue as in any client.
+ */
+const CALLS_MAX = 10_000
+
+/** A large reply to these requests has a buffer of its own. */
+const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set(['get', 'scan', 'scans'])
+
+type LocalHandler = Pick<LocalNode, 'request' | 'cancel' | 'relayFor'>
+
+/** Whether a request can be queued for `peer` without delaying Raft messages. */
+export function mayForward(
+  transport: Pick<Transport, 'fill'>,
+  peer: PeerId,
+  parts: readonly Uint8Array[]
+): boolean {
+  let length = 0
+  for (const part of parts) length += part.length
+  return transport.fill(peer) <= (length < LARGE_BYTES ? SMALL_FILL_MAX : FORWARD_FILL_MAX)
+}
+
+/**
+ * The transport of the client that runs inside a node. Requests for this node are passed to its
+ * request handler as objects at the end of the event-loop turn, which avoids re-entrant calls.
+ * Requests for other nodes use the node's existing links.
+ */
+export class LocalTransport implements RouterTransport, LocalNode {
+  readonly self: PeerId
+  readonly #outer: Transport
+  readonly #timers: Timers
+  readonly #node: LocalHandler
+  #handlers: TransportHandlers | undefined
+  readonly #requests: (() => void)[] = []
+  readonly #replies: (() => void)[] = []
+  #isScheduled = false
+
+  constructor(outer: Transport, timers: Timers, node: LocalHandler) {
+    this.self = outer.self
+    this.#outer = outer
+    this.#timers = timers
+    this.#node = node
+  }
+
+  request(request: Request, onReply: (reply: Reply) => void): void {
+    // Copy the key of a get, because the caller may reuse its buffer after a timeout. The bodies of
+    // other requests are never modified and need no copy.
+    const own =
+      request.kind === 'get' ? { ...request, body: new Uint8Array(request.body) } : request
+    const respond = (reply: Reply): void => {
+      // Copy the body, so that the caller cannot modify the node's cache or shared buffers.
+      const isOwn = reply.body.length >= LARGE_BYTES && NEWLY_ENCODED.has(request.kind)
+      const copy = isOwn ? reply : { ...reply, body: new Uint8Array(reply.body) }
+      this.#defer(this.#replies, () => onReply(copy))
+    }
+    this.#defer(this.#requests, () => this.#node.request(own, respond))
+  }
+
+  cancel(id: number): void {
+    this.#defer(this.#requests, () => this.#node.cancel(id))
+  }
+
+  relayFor(node: PeerId): PeerId | undefined {
+    return this.#node.relayFor(node)
+  }
+
+  start(handlers: TransportHandlers): void {
+    this.#handlers = handlers
+  }
+
+  dial(): void {}
+
+  send(peer: PeerId, parts: readonly Uint8Array[]): boolean {
+    return mayForward(this.#outer, peer, parts) && this.#outer.send(peer, parts)
+  }
+
+  close(): void {}
+
+  stop(done: () => void): void {
+    this.#handlers = undefined
+    this.#timers.soon(done)
+  }
+
+  selfUp(hello: Hello): void {
+    const own = {
+      peer: this.self,
+      role: 'node',
+      hello: encodeHello(hello),
+      address: undefined
+    } as const
+    this.#handlers?.up(own)
+  }
+
+  up(link: Link): void {
+    this.#handlers?.up(link)
+  }
+
+  down(peer: PeerId, reason: string): void {
+    this.#handlers?.down(peer, reason)
+  }
+
+  frame(peer: PeerId, frame: Uint8Array): void {
+    this.#handlers?.frame(peer, frame, 'main')
+  }
+
+  #defer(queue: (() => void)[], task: () => void): void {
+    queue.push(task)
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    this.#timers.soon(() => {
+      this.#isScheduled = false
+      const replies = this.#replies.splice(0)
+      for (const run of this.#requests.splice(0)) run()
+      for (const run of replies) run()
+    })
+  }
+}
+
+/** Returns a `call` function whose callbacks are suppressed once the node is closed. */
+export function callsUntilClosed(
+  isClosed: () => boolean,
+  localClient: () => RequestRouter
+): RequestRouter['call'] {
+  return (operation, options, done) =>
+    localClient().call(operation, options, (outcome) => {
+      if (!isClosed()) done(outcome)
+    })
+}
+
+export function openLocalClient(
+  transport: LocalTransport,
+  platform: { readonly clock: Clock; readonly timers: Timers; readonly random: Random },
+  version: number
+): RequestRouter {
+  const random = platform.random.fork('gateway')
+  const options = { seeds: [], unqueuedMax: CALLS_MAX, transport, random, local: transport }
+  return new RequestRouter({ ...platform, ...options, version })
+}
+
+/** Creates a call context for the local client, with its own transaction queues and locks. */
+export function createLocalContext(server: {
+  readonly localClient: RequestRouter
+  readonly call: RequestRouter['call']
+  view(): ClusterView | undefined
+}): CallContext {
+  const { clock, timers, random } = server.localClient
+  return createCallContext({
+    call: server.call,
+    clock,
+    timers,
+    random,
+    get view() {
+      return server.view()
+    }
+  })
+}

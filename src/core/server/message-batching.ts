@@ -1,0 +1,110 @@
+import { encodeFrame, FRAME } from '../../base/protocol/frame.ts'
+import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import { type ConfirmGroup, encodeConfirm } from '../../base/protocol/node-messages.ts'
+import type { Transport } from '../../base/transport/transport.ts'
+import { encodeGroupMessages, type GroupMessage, headBytesMax } from '../raft/codec.ts'
+import type { Message } from '../raft/types.ts'
+import type { Outbox } from '../replication/replica-host.ts'
+
+interface Batch {
+  readonly messages: readonly GroupMessage[]
+  readonly bodyBytes: number
+}
+
+interface PeerBuffer {
+  messages: GroupMessage[]
+  bodyBytes: number
+  headBytes: number
+  /** Appends held back because the link is congested, oldest first. */
+  readonly deferred: Batch[]
+  deferredBytes: number
+}
+
+/** A frame is sent once it reaches this size. Its last message may take it beyond this size. */
+const BODY_FILL_BYTES = 2 * 1024 * 1024
+const HEAD_FILL_BYTES = 96 * 1024
+/** Appends are deferred while the link's queue is fuller than this. */
+const APPENDS_FILL_MAX = 1 / 8
+/** Further appends to a peer are dropped when this many bytes are already deferred. */
+const DEFERRED_BYTES_MAX = 32 * 1024 * 1024
+
+/**
+ * Combines the Raft messages of all groups into one frame per peer and event-loop turn. On a
+ * congested link, appends are deferred so that heartbeats and votes get through in time. Messages
+ * that cannot be sent are dropped; Raft retransmits them.
+ */
+export class MessageBatcher implements Outbox {
+  readonly #transport: Transport
+  readonly #nonce: number
+  readonly #buffers = new Map<NodeId, PeerBuffer>()
+
+  constructor(transport: Transport, nonce: number) {
+    this.#transport = transport
+    this.#nonce = nonce
+  }
+
+  raft(node: NodeId, group: GroupId, message: Message): void {
+    let buffer = this.#buffers.get(node)
+    if (buffer === undefined) {
+      buffer = { messages: [], bodyBytes: 0, headBytes: 0, deferred: [], deferredBytes: 0 }
+      this.#buffers.set(node, buffer)
+    }
+    buffer.messages.push({ group, message })
+    buffer.headBytes += headBytesMax(message)
+    if (message.type === 'append') {
+      for (const entry of message.entries) buffer.bodyBytes += entry.data.length
+    }
+    const { bodyBytes, headBytes } = buffer
+    if (bodyBytes >= BODY_FILL_BYTES || headBytes >= HEAD_FILL_BYTES) this.#send(node, buffer)
+  }
+
+  confirm(node: NodeId, round: number, groups: readonly ConfirmGroup[]): void {
+    this.#transport.send(node, encodeConfirm({ nonce: this.#nonce, round, groups }))
+  }
+
+  flush(): void {
+    for (const [node, buffer] of this.#buffers) {
+      if (buffer.deferred.length > 0) this.#sendDeferred(node, buffer)
+      if (buffer.messages.length > 0) this.#send(node, buffer)
+    }
+  }
+
+  #send(node: NodeId, buffer: PeerBuffer): void {
+    const { messages, bodyBytes } = buffer
+    buffer.messages = []
+    buffer.bodyBytes = 0
+    buffer.headBytes = 0
+    if (buffer.deferred.length === 0 && this.#hasCapacity(node)) {
+      this.#sendFrame(node, messages)
+      return
+    }
+    const urgent = messages.filter(({ message }) => message.type !== 'append')
+    if (urgent.length > 0) this.#sendFrame(node, urgent)
+    if (buffer.deferredBytes + bodyBytes > DEFERRED_BYTES_MAX) return
+    const appends = messages.filter(({ message }) => message.type === 'append')
+    if (appends.length === 0) return
+    buffer.deferred.push({ messages: appends, bodyBytes })
+    buffer.deferredBytes += bodyBytes
+  }
+
+  #sendDeferred(node: NodeId, buffer: PeerBuffer): void {
+    const { deferred } = buffer
+    let sent = 0
+    for (const { messages, bodyBytes } of deferred) {
+      if (!this.#hasCapacity(node)) break
+      this.#sendFrame(node, messages)
+      buffer.deferredBytes -= bodyBytes
+      sent++
+    }
+    deferred.splice(0, sent)
+  }
+
+  #hasCapacity(node: NodeId): boolean {
+    return this.#transport.fill(node) <= APPENDS_FILL_MAX
+  }
+
+  #sendFrame(node: NodeId, messages: readonly GroupMessage[]): void {
+    const { head, bodies } = encodeGroupMessages(messages)
+    this.#transport.send(node, encodeFrame([FRAME.raft, head], bodies))
+  }
+}

@@ -1,0 +1,64 @@
+import type { Clock, MachineBoot, Timers } from '../../base/platform/clock.ts'
+import type { Disk } from '../../base/platform/disk.ts'
+import type { Logger } from '../../base/platform/logger.ts'
+import type { Random } from '../../base/platform/random.ts'
+import type { StateStore } from '../../base/platform/state-store.ts'
+import type { Transport } from '../../base/transport/transport.ts'
+import type { AuditOutput, AuditSettings } from '../auth/audit-log.ts'
+import type { ReplicaObserver } from '../replication/ports.ts'
+import type { StateLimits } from '../state/state-machine.ts'
+import type { FormationOptions } from './cluster/membership.ts'
+import type { NodeLimits } from './limits.ts'
+
+export interface NodeDeps {
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly boot?: MachineBoot | undefined
+  readonly timers: Timers
+  readonly random: Random
+  readonly disk: Disk
+  readonly store: StateStore
+  readonly logger: Logger
+  readonly limits: NodeLimits
+  /** For tests only. The limits must be equal on all nodes and must never change. */
+  readonly stateLimits?: Partial<StateLimits> | undefined
+  readonly seeds: readonly string[]
+  readonly formation: FormationOptions
+  /** For tests only: limits the node to the formats of an older version. */
+  readonly version?: number | undefined
+  /** The advertised URL of the HTTP API; empty if there is none. */
+  readonly http: string
+  readonly zone: string
+  readonly machine?: string | undefined
+  readonly slowMs: number
+  readonly access?: AccessDeps | undefined
+  readonly observer?: ReplicaObserver | undefined
+  /**
+   * Called once if the node is removed, or if its cluster turns out to duplicate an older cluster.
+   * The callback must stop the node.
+   */
+  readonly onRemoved: (reason: Error) => void
+  /** Called once on a fatal error. The code is 1 if a restart may help, and 2 otherwise. */
+  readonly fatal: (fault: Error, exitCode: 1 | 2) => void
+}
+
+export interface AccessDeps {
+  readonly clientAddress: ClientAddress
+  /** The HTTP token, which has the admin permission. */
+  readonly adminToken?: string | undefined
+  readonly audit?: (AuditSettings & { readonly output: AuditOutput }) | undefined
+}
+
+/** Where the node accepts clients that have a token. */
+export interface ClientAddress {
+  /**
+   * The hash of the recovery secret that is derived from this node's private key; see
+   * `ClientListener.recoveryHash`.
+   */
+  readonly recoveryHash: Uint8Array
+  /**
+   * Starts listening. Calls `done` with a transport that has the node's peer id, or with the reason
+   * for a failure.
+   */
+  open(done: (opened: Transport | string) => void): void
+}

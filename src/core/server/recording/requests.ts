@@ -1,0 +1,54 @@
+import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type { SlowRequest } from '../../../base/protocol/inspection/api.ts'
+import { keyText } from '../../state/row-keys.ts'
+import { RecentItems } from './recent-items.ts'
+import { COUNTED_KINDS } from './traffic.ts'
+
+export const SLOW_REQUESTS_MAX = 100
+const KEY_BYTES_MAX = 128
+const COPIED_FIELDS = ['kind', 'code', 'tookMs', 'trace', 'turnMs', 'syncMs', 'roundMs', 'restMs']
+
+/**
+ * `key` is encoded with `keyText`. `time` is on the monotonic clock, and is converted when the node
+ * reports the record.
+ */
+export type SlowRecord = Omit<SlowRequest, 'node' | 'key'> & { readonly key?: string }
+
+/** The slow requests and partition load that the request log records for the inspection API. */
+export class RequestRecords {
+  readonly slow = new RecentItems<SlowRecord>(SLOW_REQUESTS_MAX)
+  /** Set only while the partition load is being polled. Otherwise requests are not counted. */
+  load: GroupLoad | undefined
+
+  /** `fields` are those of the request's log line. */
+  addSlow(
+    fields: Readonly<Record<string, unknown>>,
+    key: Uint8Array | undefined,
+    now: number
+  ): void {
+    const { group = SYSTEM_GROUP } = fields
+    this.slow.add({
+      ...(Object.fromEntries(COPIED_FIELDS.map((name) => [name, fields[name]])) as SlowRecord),
+      ...(group === SYSTEM_GROUP ? {} : { partition: partitionOfGroup(Number(group)) }),
+      ...(key === undefined ? {} : { key: keyText(key.subarray(0, KEY_BYTES_MAX)) }),
+      time: now
+    })
+  }
+}
+
+/** The successful requests of each group since the monotonic time `since`. */
+export class GroupLoad {
+  readonly counts = new Map<GroupId, number>()
+  readonly since: number
+
+  constructor(since: number) {
+    this.since = since
+  }
+
+  count(group: GroupId, kind: string, result: string): void {
+    // Do not count `scans`: such a request covers many groups, and `group` is only one of them.
+    if (result !== 'ok' || kind === 'scans' || !(COUNTED_KINDS.has(kind) || kind === 'prepare'))
+      return
+    this.counts.set(group, (this.counts.get(group) ?? 0) + 1)
+  }
+}

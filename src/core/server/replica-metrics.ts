@@ -1,0 +1,230 @@
+import {
+  counter,
+  gauge,
+  histogram,
+  labelled,
+  type Metric,
+  samplesOf,
+  timing
+} from '../../base/platform/metrics.ts'
+import type { NodeId } from '../../base/protocol/ids.ts'
+import type { PeerTraffic } from '../../base/transport/traffic.ts'
+import type { Replica } from '../replication/replica.ts'
+import type { ReplicaHost } from '../replication/replica-host.ts'
+import type { DiskCounts } from '../storage/disk-metrics.ts'
+import type { NodeServer } from './node.ts'
+
+/** The inputs of the node's metrics, collected once per scrape. */
+export interface MetricsSource {
+  readonly server: NodeServer
+  readonly traffic: readonly PeerTraffic[]
+  readonly disk: DiskCounts
+  readonly logLinesDropped: number
+  readonly certificates?:
+    | { readonly daysLeft: number; readonly hasReloadFailed: boolean }
+    | undefined
+}
+
+type ReadReplica = (replica: Replica) => number
+
+const commitLag: ReadReplica = ({ raft: { status } }) => status.lastIndex - status.commit
+const applyLag: ReadReplica = ({ raft, state }) => raft.status.commit - state.applied.index
+
+export const GROUP_METRICS: readonly Metric<MetricsSource>[] = [
+  replicaSum(
+    'keymesh_groups',
+    'Raft groups (partitions and the system group) with a replica on this node.',
+    () => 1
+  ),
+  replicaSum('keymesh_groups_led', 'Raft groups that this node leads.', ({ raft }) =>
+    Number(raft.status.role === 'leader')
+  ),
+  replicaSum(
+    'keymesh_groups_leaderless',
+    'Replicas on this node that have no known leader.',
+    ({ raft }) => Number(raft.status.leader === 0)
+  ),
+  replicaSum(
+    'keymesh_groups_damaged',
+    'Replicas on this node that are marked as damaged and no longer serve requests.',
+    ({ damage }) => Number(damage !== undefined)
+  ),
+  replicaSum('keymesh_keys', 'Keys in the replicas on this node.', ({ state }) => state.keyCount),
+  counter(
+    'keymesh_keys_expired_total',
+    'Keys that replicas on this node deleted because their TTL expired.',
+    ({ server }) => server.host.counts.keysExpired
+  ),
+  replicaSum(
+    'keymesh_sessions',
+    'Client sessions in the replicas on this node.',
+    ({ state }) => state.sessions.count
+  ),
+  replicaMax(
+    'keymesh_group_sessions_max',
+    'Highest number of client sessions in one replica on this node; the limit is 10,000.',
+    ({ state }) => state.sessions.count
+  ),
+  replicaMax(
+    'keymesh_group_sessions_kept_max',
+    'Highest number of client sessions in one replica, counting only replicas whose sessions ' +
+      'were all used in the last ten minutes and so cannot be evicted.',
+    ({ state, clock }) => state.sessions.activeCount(clock.peek())
+  ),
+  replicaSum(
+    'keymesh_idempotency_keys',
+    'Idempotency keys in the replicas on this node.',
+    ({ state }) => state.idempotencyKeyCount
+  ),
+  replicaMax(
+    'keymesh_group_idempotency_keys_max',
+    'Highest number of idempotency keys in one replica on this node; the limit is 50,000.',
+    ({ state }) => state.idempotencyKeyCount
+  ),
+  replicaMax(
+    'keymesh_raft_term_max',
+    'Highest Raft term of any replica on this node.',
+    ({ raft }) => raft.status.term
+  ),
+  counter(
+    'keymesh_raft_elections_total',
+    'Elections that replicas on this node started.',
+    ({ server }) => server.host.counts.elections
+  ),
+  labelled(
+    'counter',
+    {
+      name: 'keymesh_raft_leaderships_total',
+      help: 'Times a replica on this node won or lost leadership.',
+      labels: ['event']
+    },
+    ({ server }) =>
+      samplesOf({
+        won: server.host.counts.leadershipsWon,
+        lost: server.host.counts.leadershipsLost
+      })
+  ),
+  replicaSum(
+    'keymesh_raft_commit_lag_entries',
+    'Log entries on this node that are not known to be committed.',
+    commitLag
+  ),
+  replicaMax(
+    'keymesh_raft_commit_lag_max_entries',
+    'Highest number of uncommitted log entries in one replica on this node.',
+    commitLag
+  ),
+  replicaSum(
+    'keymesh_raft_apply_lag_entries',
+    'Log entries on this node that are committed but not applied.',
+    applyLag
+  ),
+  replicaMax(
+    'keymesh_raft_apply_lag_max_entries',
+    'Highest number of committed but unapplied log entries in one replica on this node.',
+    applyLag
+  ),
+  labelled(
+    'gauge',
+    {
+      name: 'keymesh_raft_follower_lag_max_entries',
+      help: 'Largest lag of a peer, in log entries, among the Raft groups that this node leads.',
+      labels: ['peer']
+    },
+    ({ server }) => samplesOf(Object.fromEntries(followerLags(server.host)))
+  ),
+  histogram(
+    'keymesh_raft_entry_commands',
+    'Commands per log entry proposed by this node.',
+    ({ server }) => server.host.counts.entryCommands
+  ),
+  counter(
+    'keymesh_raft_entries_applied_total',
+    'Log entries that replicas on this node applied.',
+    ({ server }) => server.host.counts.entriesApplied
+  ),
+  timing(
+    'keymesh_raft_persist_duration_seconds',
+    'Time from appending records to the Raft log until they are durable.',
+    ({ server }) => server.host.counts.persist
+  ),
+  counter(
+    'keymesh_read_rounds_total',
+    'Read-index rounds, in which this node confirms its leadership for strong reads.',
+    ({ server }) => server.host.readIndex.rounds
+  ),
+  counter(
+    'keymesh_read_rounds_retried_total',
+    'Read-index rounds that timed out and were retried.',
+    ({ server }) => server.host.readIndex.retried
+  ),
+  timing(
+    'keymesh_read_round_duration_seconds',
+    'Duration of each read-index round.',
+    ({ server }) => server.host.readIndex.latency
+  ),
+  labelled(
+    'counter',
+    {
+      name: 'keymesh_snapshots_total',
+      help: 'Raft snapshots that this node sent, failed to send, or received.',
+      labels: ['event']
+    },
+    ({ server }) => {
+      const { sent, failed, received } = server.services.snapshots.counts
+      return samplesOf({ sent, failed, received })
+    }
+  ),
+  labelled(
+    'counter',
+    {
+      name: 'keymesh_snapshot_bytes_total',
+      help: 'Bytes of Raft snapshots sent and received, including retransmissions.',
+      labels: ['direction']
+    },
+    ({ server }) => {
+      const { sentBytes, receivedBytes } = server.services.snapshots.counts
+      return samplesOf({ out: sentBytes, in: receivedBytes })
+    }
+  ),
+  labelled(
+    'gauge',
+    {
+      name: 'keymesh_snapshots_under_way',
+      help: 'Raft snapshot transfers in progress.',
+      labels: ['direction']
+    },
+    ({ server }) => {
+      const { sending, receiving } = server.services.snapshots.inProgress
+      return samplesOf({ out: sending, in: receiving })
+    }
+  )
+]
+
+/**
+ * A gauge that is summed over the replicas of the node; a series per replica would be too many.
+ * The sum shrinks when a replica moves away, so it cannot be a counter.
+ */
+export function replicaSum(name: string, help: string, read: ReadReplica): Metric<MetricsSource> {
+  return gauge(name, help, ({ server }) =>
+    Array.from(server.host.replicas(), read).reduce((sum, value) => sum + value, 0)
+  )
+}
+
+export function replicaMax(name: string, help: string, read: ReadReplica): Metric<MetricsSource> {
+  return gauge(name, help, ({ server }) => Math.max(0, ...Array.from(server.host.replicas(), read)))
+}
+
+function followerLags(host: ReplicaHost): Map<NodeId, number> {
+  const lags = new Map<NodeId, number>()
+  for (const { raft, id } of host.replicas()) {
+    const { role, lastIndex, configuration } = raft.status
+    if (role !== 'leader') continue
+    for (const { replica, node } of configuration.members) {
+      if (replica === id) continue
+      const lag = lastIndex - (raft.progress(replica)?.match ?? 0)
+      lags.set(node, Math.max(lag, lags.get(node) ?? 0))
+    }
+  }
+  return lags
+}

@@ -1,0 +1,109 @@
+import type { Request } from '../../../base/protocol/request.ts'
+import type { PeerId } from '../../../base/transport/transport.ts'
+import { type ReplyContent, type Responder, rejected } from '../../replication/commands.ts'
+
+/** Handling this many body bytes costs about as much as one small request. */
+const BYTES_PER_WEIGHT = 16 * 1024
+/** A request that has been queued for this share of its timeout is unlikely to finish in time. */
+const QUEUE_TIME_SHARE_MAX = 0.7
+
+export type Respond = (answer: ReplyContent) => void
+
+export interface RequestTracker {
+  /** Called once per request, before its reply is sent. */
+  onFinished(active: ActiveRequest, answer: ReplyContent): void
+}
+
+interface Arrival {
+  readonly from: PeerId
+  readonly request: Request
+  readonly respond: Respond
+  readonly now: number
+}
+
+/**
+ * A request from its admission until it is answered, expires or is cancelled. A write that was
+ * proposed cannot be withdrawn and stays in memory, so it counts as in flight until its entry is
+ * applied or lost.
+ */
+export class ActiveRequest implements Responder {
+  readonly from: PeerId
+  readonly id: number
+  readonly bytes: number
+  readonly weight: number
+  readonly request: Request
+  readonly receivedAt: number
+  /** False once the request no longer counts against the admission limits. */
+  isAdmitted = true
+  readonly #tracker: RequestTracker
+  readonly #isRead: boolean
+  readonly #deadline: number
+  /** Undefined once the request has finished. */
+  #respond: Respond | undefined
+  #isCancelled = false
+
+  constructor(tracker: RequestTracker, { from, request, respond, now }: Arrival) {
+    this.#tracker = tracker
+    this.from = from
+    this.id = request.id
+    this.request = request
+    this.receivedAt = now
+    this.#isRead = request.kind !== 'mutate'
+    this.bytes = request.body.length
+    this.weight = 1 + Math.floor(this.bytes / BYTES_PER_WEIGHT)
+    this.#deadline = now + request.timeoutMs
+    this.#respond = respond
+  }
+
+  get isCancelled(): boolean {
+    return this.#isCancelled
+  }
+
+  get isAnswered(): boolean {
+    return this.#respond === undefined
+  }
+
+  respond(answer: ReplyContent): void {
+    const respond = this.#respond
+    if (respond === undefined) return
+    this.#respond = undefined
+    this.#tracker.onFinished(this, answer)
+    if (!this.#isCancelled) respond(answer)
+  }
+
+  shedIfLate(now: number): void {
+    if (
+      this.isExpired(now) ||
+      now - this.receivedAt < QUEUE_TIME_SHARE_MAX * this.request.timeoutMs
+    )
+      return
+    this.respond(
+      rejected(
+        'overloaded',
+        `the request was queued for ${Math.round(now - this.receivedAt)} ms of its ` +
+          `${this.request.timeoutMs} ms timeout and was not run. Retry later or with a longer ` +
+          'timeout'
+      )
+    )
+  }
+
+  isExpired(now: number): boolean {
+    if (this.#respond === undefined) return true
+    if (!this.#isCancelled && now < this.#deadline) return false
+    this.respond(
+      rejected(
+        'timeout',
+        `the timeout of ${this.request.timeoutMs} ms passed before the request could run`
+      )
+    )
+    return true
+  }
+
+  /**
+   * Suppresses the reply. A read ends immediately; a write still runs if it was already proposed.
+   */
+  cancel(now: number): void {
+    this.#isCancelled = true
+    if (this.#isRead) this.isExpired(now)
+  }
+}

@@ -1,0 +1,263 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import {
+  isOlderVersion,
+  RELAYS_SINCE,
+  requestSince,
+  upgradeRequiredMessage
+} from '../../../base/protocol/formats.ts'
+import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import {
+  decodeReply,
+  encodeCancel,
+  encodeRelay,
+  encodeRequest,
+  type Reply,
+  type Request
+} from '../../../base/protocol/request.ts'
+import type { PeerId, Transport } from '../../../base/transport/transport.ts'
+import { type ReplyContent, rejected, unknown } from '../../replication/commands.ts'
+import { mayForward } from '../local-client.ts'
+import { AdmissionLimiter, BYTE_BOUNDS, REQUEST_BOUNDS } from './admission-control.ts'
+
+/** The limit on forwarded requests in flight, including long polls such as watches. */
+const PENDING_MAX = 20_000
+/** A reply counts as lost this long after the request's deadline. */
+const REPLY_GRACE_MS = 1_000
+const EXPIRY_CHECK_MS = 1_000
+const OVERLOAD_RETRY = { waitMs: 250 } as const
+const QUEUE_FULL_RETRY = { waitMs: 20 } as const
+
+/**
+ * If a redirected client asks this node again after at least this time, assume that the client
+ * cannot reach the leader.
+ */
+const RETRY_MS_MIN = 300
+const REDIRECT_TTL_MS = 10_000
+/** How long a client's requests are forwarded before it is redirected to the leader again. */
+const UNREACHABLE_TTL_MS = 60_000
+
+/** The sender id for client requests that node `peer` forwards. */
+export const clientsOf = (peer: NodeId): PeerId => `${peer}/clients`
+
+export const isForwarded = (sender: PeerId): boolean => sender.endsWith(clientsOf(''))
+
+interface ForwarderDeps {
+  readonly transport: Pick<Transport, 'send' | 'fill'>
+  now(): number
+  versionOf(node: NodeId): number | undefined
+  /** Ids must be unique among all requests that this node sends; see DuplicateFilter. */
+  newRequestId(): number
+}
+
+interface ForwardedRequest {
+  readonly from: PeerId
+  readonly node: NodeId
+  /** The next hop, if this node has no link to `node`. */
+  readonly relay?: NodeId | undefined
+  /** Whether a node made the request, and not a client. */
+  readonly isByNode?: boolean
+  readonly request: Request
+  /** Called once, unless the client cancels or disconnects. */
+  readonly respond: (answer: ReplyContent | Omit<Reply, 'id'>) => void
+}
+
+interface PendingRequest extends ForwardedRequest {
+  /** The next hop. */
+  readonly node: NodeId
+  readonly expiresAt: number
+  readonly isCounted: boolean
+}
+
+/** A `not_leader` reply that pointed a client to a leader. */
+interface Redirect {
+  readonly group: GroupId
+  readonly at: number
+  expiresAt: number
+  isUnreachable: boolean
+}
+
+/**
+ * Forwards requests to nodes that a client or another node cannot reach, and returns the replies.
+ * The sender still chooses the target and handles retries.
+ */
+export class Forwarder {
+  readonly #deps: ForwarderDeps
+  /** Keyed by the outgoing request id. */
+  readonly #pending = new Map<number, PendingRequest>()
+  /** For each client, maps its request ids to the outgoing ids. */
+  readonly #clients = new Map<PeerId, Map<number, number>>()
+  readonly #requests: AdmissionLimiter
+  readonly #bytes: AdmissionLimiter
+  sent = 0
+  #expiryCheckAt = 0
+  #isClosed = false
+
+  constructor(deps: ForwarderDeps) {
+    this.#deps = deps
+    this.#requests = new AdmissionLimiter(deps.now(), REQUEST_BOUNDS)
+    this.#bytes = new AdmissionLimiter(deps.now(), BYTE_BOUNDS)
+  }
+
+  get size(): number {
+    return this.#pending.size
+  }
+
+  /** Rejects further requests, so that clients switch to another node. */
+  close(): void {
+    this.#isClosed = true
+  }
+
+  send(forwarded: ForwardedRequest): void {
+    const { node: target, relay, isByNode, request, respond } = forwarded
+    const node = relay ?? target
+    const version = this.#isClosed ? undefined : this.#deps.versionOf(node)
+    if (version === undefined) {
+      probe('server: has no link to forward a request on')
+      respond(rejected('closed', `cannot forward the request: no link to node ${node}`))
+      return
+    }
+    const since = isOlderVersion(version) ? requestSince(request) : 1
+    if (since > version) {
+      respond(rejected('too_few_nodes', upgradeRequiredMessage(since, version)))
+      return
+    }
+    const isCounted = request.kind !== 'await-grant' && request.kind !== 'watch'
+    if (!this.#admit(request, isCounted)) {
+      const message = 'the node is overloaded: too many forwarded requests in progress. Retry later'
+      respond(rejected('overloaded', message, OVERLOAD_RETRY))
+      return
+    }
+    const id = this.#deps.newRequestId()
+    const outgoing = { ...request, id }
+    const parts =
+      version < RELAYS_SINCE ? encodeRequest(outgoing) : encodeRelay(target, outgoing, isByNode)
+    const expiresAt = this.#deps.now() + request.timeoutMs + REPLY_GRACE_MS
+    this.#pending.set(id, { ...forwarded, node, expiresAt, isCounted })
+    const ids = this.#clients.get(forwarded.from)
+    if (ids === undefined) this.#clients.set(forwarded.from, new Map([[request.id, id]]))
+    else ids.set(request.id, id)
+    const { transport } = this.#deps
+    if (mayForward(transport, node, parts) && transport.send(node, parts)) {
+      this.sent++
+      return
+    }
+    this.#complete(
+      id,
+      rejected('overloaded', `the send queue to node ${node} is full`, QUEUE_FULL_RETRY)
+    )
+  }
+
+  /** Returns false if the reply does not belong to a forwarded request. */
+  onReply(node: NodeId, head: readonly unknown[], body: Uint8Array): boolean {
+    if (this.#pending.size === 0) return false
+    const id = head[1] as number
+    const pending = this.#pending.get(id)
+    if (pending?.node !== node) return false
+    this.#complete(id, decodeReply(head, body))
+    return true
+  }
+
+  cancel(from: PeerId, id: number): void {
+    const outgoing = this.#clients.get(from)?.get(id)
+    if (outgoing !== undefined) this.#drop(outgoing)
+  }
+
+  onLinkDown(peer: PeerId): void {
+    for (const id of [...(this.#clients.get(peer)?.values() ?? [])]) this.#drop(id)
+    for (const [id, { node, request }] of this.#pending) {
+      if (node !== peer) continue
+      probe('server: a link closes with forwarded requests in flight')
+      const message = `the link to node ${node} closed before the forwarded request was answered`
+      this.#complete(id, request.kind === 'mutate' ? unknown(message) : rejected('closed', message))
+    }
+  }
+
+  /** Call it about ten times a second. */
+  tick(now: number): void {
+    this.#requests.tick(now)
+    this.#bytes.tick(now)
+    if (now < this.#expiryCheckAt) return
+    this.#expiryCheckAt = now + EXPIRY_CHECK_MS
+    for (const [id, { node, request, expiresAt }] of this.#pending) {
+      if (now < expiresAt) continue
+      const message = `node ${node} did not answer the forwarded request in time`
+      this.#complete(
+        id,
+        request.kind === 'mutate' ? unknown(message) : rejected('timeout', message)
+      )
+    }
+  }
+
+  #admit({ body }: Request, isCounted: boolean): boolean {
+    if (this.#pending.size >= PENDING_MAX) return false
+    if (!isCounted) return true
+    if (!this.#requests.admit(1)) return false
+    if (this.#bytes.admit(body.length)) return true
+    this.#requests.release(1, false)
+    return false
+  }
+
+  #drop(id: number): void {
+    const pending = this.#pending.get(id)
+    if (pending === undefined) return
+    this.#release(id, pending)
+    this.#deps.transport.send(pending.node, encodeCancel(id))
+  }
+
+  #complete(id: number, answer: ReplyContent | Reply): void {
+    const pending = this.#pending.get(id)
+    if (pending === undefined) return
+    this.#release(id, pending, answer.code === '')
+    pending.respond(answer)
+  }
+
+  #release(id: number, { from, isCounted, request }: PendingRequest, isCompleted = false): void {
+    this.#pending.delete(id)
+    const ids = this.#clients.get(from)
+    ids?.delete(request.id)
+    if (ids?.size === 0) this.#clients.delete(from)
+    if (!isCounted) return
+    this.#requests.release(1, isCompleted)
+    this.#bytes.release(request.body.length, isCompleted)
+  }
+}
+
+/**
+ * Detects clients that cannot reach the leader they were redirected to, so that this node can
+ * forward their requests. A version 1 client cannot ask for forwarding, and would keep retrying
+ * here.
+ */
+export class RedirectTracker {
+  readonly #clients = new Map<PeerId, Map<NodeId, Redirect>>()
+
+  onLinkDown(client: PeerId): void {
+    this.#clients.delete(client)
+  }
+
+  /**
+   * Records that `client` is redirected to `leader`. Returns true if repeated redirects suggest
+   * that the client cannot reach the leader; the request should then be forwarded.
+   */
+  isUnreachable(client: PeerId, leader: NodeId, group: GroupId, now: number): boolean {
+    let leaders = this.#clients.get(client)
+    if (leaders === undefined) {
+      leaders = new Map()
+      this.#clients.set(client, leaders)
+    }
+    const redirect = leaders.get(leader)
+    if (redirect === undefined || now >= redirect.expiresAt) {
+      leaders.set(leader, {
+        group,
+        at: now,
+        expiresAt: now + REDIRECT_TTL_MS,
+        isUnreachable: false
+      })
+      return false
+    }
+    if (redirect.isUnreachable) return true
+    if (redirect.group !== group || now < redirect.at + RETRY_MS_MIN) return false
+    redirect.isUnreachable = true
+    redirect.expiresAt = now + UNREACHABLE_TTL_MS
+    return true
+  }
+}

@@ -1,0 +1,66 @@
+import { assert } from '../../../base/platform/assert.ts'
+import {
+  type ClusterMap,
+  type ClusterView,
+  encodeClusterView
+} from '../../../base/protocol/cluster-map.ts'
+import { encodePlacementStatus } from '../../../base/protocol/cluster-operation.ts'
+import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type { PeerId } from '../../../base/transport/transport.ts'
+import type { ReplicaHost } from '../../replication/replica-host.ts'
+import { type ClientLinks, withoutPolicy } from '../access/client-links.ts'
+import type { PeerLinks } from '../cluster/peer-links.ts'
+import type { PlacementLoop } from '../cluster/placement-loop.ts'
+import type { Versions } from '../cluster/versions.ts'
+import type { NodeHealth } from '../health/node-health.ts'
+import { isForwarded } from './forwarding.ts'
+
+interface Node {
+  readonly clientLinks: ClientLinks
+  readonly health: NodeHealth
+  readonly host: ReplicaHost
+  readonly peerLinks: PeerLinks
+  readonly placementLoop: PlacementLoop
+  readonly versions: Versions
+  view(): ClusterView | undefined
+}
+
+export interface MapQueries {
+  /** Returns the ClusterView encoded for `from`, or undefined if there is no map yet. */
+  view(from: PeerId, principal: string): Uint8Array | undefined
+  /** Returns the system group's map and sends it to all nodes. This node must lead that group. */
+  latestMap(): ClusterMap
+  /** Returns the PlacementStatus encoded for `from`. This node must lead the system group. */
+  placementStatus(from: PeerId): Uint8Array
+}
+
+/** Answers the requests for the cluster map, with what their sender may see of it. */
+export function mapQueries(node: Node, publishMap: () => void): MapQueries {
+  const isClient = (from: PeerId): boolean => node.peerLinks.callerOf(from) === 'client'
+  const latestMap = (): ClusterMap => {
+    // Send the latest map to all nodes without waiting for the next tick, because the requester may
+    // rely on it at any node once it has this reply.
+    publishMap()
+    const map = node.host.get(SYSTEM_GROUP)?.state.clusterMap()
+    assert(map !== undefined, 'the system group has no cluster map')
+    return map
+  }
+  return {
+    latestMap,
+    view: (from, principal) => {
+      const view = node.view()
+      if (view === undefined) return undefined
+      const visible = isClient(from) ? node.clientLinks.routingView(view, principal) : view
+      // A client that has this request forwarded is new enough to ignore unknown fields.
+      const version = isForwarded(from) ? node.versions.own : node.versions.of(from)
+      return encodeClusterView(visible, version)
+    },
+    placementStatus: (from) => {
+      const map = latestMap()
+      const full = node.health.viewOf(map)
+      const view = isClient(from) ? withoutPolicy(full) : full
+      const status = node.placementLoop.placementStatus(map)
+      return encodePlacementStatus({ view, ...status }, node.versions.of(from))
+    }
+  }
+}

@@ -1,0 +1,233 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { OutputBudget } from '../../../base/platform/output-budget.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import { decodeNodeRecord } from '../../../base/protocol/cluster-map.ts'
+import { isOperatorChange } from '../../../base/protocol/cluster-operation.ts'
+import { decodeCommand, isNodeOnlyType, operationTypeOf } from '../../../base/protocol/command.ts'
+import {
+  downgradeBody,
+  isOlderVersion,
+  RELAYS_SINCE,
+  requestSince
+} from '../../../base/protocol/formats.ts'
+import type { Frame } from '../../../base/protocol/frame.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import {
+  decodeCancel,
+  decodeRelay,
+  decodeRequest,
+  encodeReply,
+  type Reply,
+  type Request
+} from '../../../base/protocol/request.ts'
+import type { Link, PeerId } from '../../../base/transport/transport.ts'
+import { type ReplyContent, rejected } from '../../replication/commands.ts'
+import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { ClientLinks } from '../access/client-links.ts'
+import type { Membership } from '../cluster/membership.ts'
+import type { PeerLinks } from '../cluster/peer-links.ts'
+import type { Versions } from '../cluster/versions.ts'
+import type { FailureDetector } from '../health/failure-detector.ts'
+import type { LocalTransport } from '../local-client.ts'
+import { DuplicateFilter } from './duplicate-filter.ts'
+import { clientsOf, type Forwarder, RedirectTracker } from './forwarding.ts'
+import { type Answer, type Exchange, LinkOutput } from './link-output.ts'
+import { NODES_ONLY, type RequestHandler } from './request-handler.ts'
+
+interface RequestFramesDeps {
+  readonly clientLinks: ClientLinks
+  readonly detector: FailureDetector
+  readonly forwarder: Forwarder
+  readonly host: ReplicaHost
+  readonly localTransport: LocalTransport
+  readonly membership: Membership
+  readonly output: OutputBudget
+  readonly peerLinks: PeerLinks
+  readonly requestHandler: RequestHandler
+  readonly versions: Versions
+}
+
+type Run = (request: Request, respond: (answer: Answer) => void) => void
+
+/** Decodes requests, checks that their sender may make them, and encodes the replies. */
+export class RequestFrames {
+  readonly output: LinkOutput
+  readonly #node: RequestFramesDeps
+  readonly #duplicates = new DuplicateFilter()
+  readonly #redirects = new RedirectTracker()
+
+  constructor(node: RequestFramesDeps) {
+    this.#node = node
+    this.output = new LinkOutput({
+      budget: node.output,
+      now: () => node.host.clock.monotonic(),
+      transport: node.clientLinks,
+      encode: ({ peer, request }, answer) => this.#encode(peer, request, answer)
+    })
+  }
+
+  onLinkUp(link: Link): void {
+    const { peer, role } = link
+    this.output.onLinkUp(link)
+    this.#duplicates.open(peer)
+    if (role !== 'client') return
+    this.#node.clientLinks.onLinkUp(peer, (request, refusal) => {
+      this.#cancel(peer, request.id)
+      this.#refuse(peer, request, refusal)
+    })
+  }
+
+  onLinkDown(peer: PeerId): void {
+    const { clientLinks, requestHandler, forwarder } = this.#node
+    this.#duplicates.close(peer)
+    this.output.onLinkDown(peer)
+    clientLinks.onLinkDown(peer)
+    requestHandler.onLinkDown(peer)
+    requestHandler.onLinkDown(clientsOf(peer))
+    forwarder.onLinkDown(peer)
+    this.#redirects.onLinkDown(peer)
+  }
+
+  onLocalRequest(request: Request, onReply: (reply: Reply) => void): void {
+    const { requestHandler, localTransport, versions } = this.#node
+    requestHandler.handle(localTransport.self, request, (answer) => {
+      onReply(this.#toReply(versions.own, request, answer))
+    })
+  }
+
+  onRequest(peer: PeerId, { head, body }: Frame): void {
+    const received = decodeRequest(head, body)
+    if (isOlderVersion(this.#node.versions.own)) this.requireVersion(requestSince(received))
+    const request = this.#admit(peer, received)
+    if (request === undefined) return
+    if (!this.#isAuthorized(peer, request)) {
+      this.#refuse(peer, request, rejected('forbidden', NODES_ONLY))
+      return
+    }
+    this.#serve(peer, request, (attempt, respond) =>
+      this.#node.requestHandler.handle(peer, attempt, (answer) => {
+        if (answer.code === 'not_leader' && this.#isLeaderUnreachable(peer, attempt, answer)) {
+          probe('server: an old client cannot reach the leader')
+          this.#node.forwarder.send({ from: peer, node: answer.leader, request: attempt, respond })
+        } else respond(answer)
+      })
+    )
+  }
+
+  /** Calls `run`, and calls it again if its reply has to wait for the output budget. */
+  #serve(peer: PeerId, request: Request, run: Run): void {
+    const respond = (answer: Answer): void => this.output.reply(exchange, answer)
+    const exchange: Exchange = {
+      peer,
+      request,
+      deadline: this.#node.host.clock.monotonic() + request.timeoutMs,
+      repeat: (timeoutMs) => run({ ...request, timeoutMs }, respond)
+    }
+    run(request, respond)
+  }
+
+  /** Returns undefined for a duplicate, and for a client's request that has been refused. */
+  #admit(peer: PeerId, request: Request): Request | undefined {
+    if (!this.#duplicates.admit(peer, request.id)) {
+      probe('server: drops a duplicate request')
+      return undefined
+    }
+    const { peerLinks, clientLinks } = this.#node
+    return peerLinks.link(peer) === undefined ? clientLinks.admit(peer, request) : request
+  }
+
+  /** Whether `peer` is a version 1 client that cannot reach the leader. */
+  #isLeaderUnreachable(peer: PeerId, { group }: Request, { leader }: ReplyContent): boolean {
+    const { peerLinks, host, versions } = this.#node
+    if ((versions.of(peer) ?? RELAYS_SINCE) >= RELAYS_SINCE) return false
+    if (peerLinks.link(peer) !== undefined || peerLinks.link(leader) === undefined) return false
+    return this.#redirects.isUnreachable(peer, leader, group, host.clock.monotonic())
+  }
+
+  /**
+   * Handles a request that a client wants forwarded, or one that another node has forwarded here.
+   * Only the client's own node may use a relay in turn, so there are at most three hops.
+   */
+  onRelay(peer: PeerId, { head, body }: Frame): void {
+    const { node, request: received } = decodeRelay(head, body)
+    const request = this.#admit(peer, received)
+    if (request === undefined) return
+    const isFromNode = this.#node.peerLinks.link(peer) !== undefined
+    const from = isFromNode ? clientsOf(peer) : peer
+    const { clientLinks, requestHandler, forwarder, peerLinks, detector } = this.#node
+    this.#serve(peer, request, (attempt, respond) => {
+      if (!this.#isAuthorized(from, request)) respond(rejected('forbidden', NODES_ONLY))
+      else if (node === clientLinks.self) requestHandler.handle(from, attempt, respond)
+      else if (request.kind === 'mutate' && isNodeOnlyType(operationTypeOf(request.body))) {
+        respond(rejected('invalid_argument', NODES_ONLY))
+      } else {
+        const needsRelay = !isFromNode && peerLinks.link(node) === undefined
+        const relay = needsRelay ? detector.relayFor(node) : undefined
+        forwarder.send({ from: peer, node, relay, request: attempt, respond })
+      }
+    })
+  }
+
+  /** Handles a request between two nodes that have no link. The node between them authorizes it. */
+  onNodeRelay(peer: NodeId, { head, body }: Frame): void {
+    const { node, request: received } = decodeRelay(head, body)
+    const request = this.#admit(peer, received)
+    if (request === undefined) return
+    const { clientLinks, requestHandler, forwarder } = this.#node
+    probe('server: relays a request between two nodes')
+    this.#serve(peer, request, (attempt, respond) => {
+      if (node === clientLinks.self) requestHandler.handle(peer, attempt, respond)
+      else if (!this.#isAuthorized(peer, request)) respond(rejected('forbidden', NODES_ONLY))
+      else forwarder.send({ from: peer, node, isByNode: true, request: attempt, respond })
+    })
+  }
+
+  /** Rejects newer formats when a test limits this node to an older version. */
+  requireVersion(since: number): void {
+    const { own } = this.#node.versions
+    if (since > own)
+      throw new Malformed(`the message needs version ${since}; this node runs version ${own}`)
+  }
+
+  onCancel(peer: PeerId, { head, body }: Frame): void {
+    const id = decodeCancel(head, body)
+    this.#node.clientLinks.onFinished(peer, id)
+    this.#cancel(peer, id)
+  }
+
+  #cancel(peer: PeerId, id: number): void {
+    const { requestHandler, forwarder } = this.#node
+    this.output.cancel(peer, id)
+    requestHandler.cancel(peer, id)
+    requestHandler.cancel(clientsOf(peer), id)
+    forwarder.cancel(peer, id)
+  }
+
+  /** In the system group, clients may make only operator changes, such as draining a node. */
+  #isAuthorized(peer: PeerId, { kind, group, body }: Request): boolean {
+    if (kind !== 'mutate' || group !== SYSTEM_GROUP) return true
+    const { operation } = decodeCommand(body)
+    if (operation.type === 'change-cluster' && isOperatorChange(operation.change)) return true
+    if (this.#node.peerLinks.link(peer) === undefined) return false
+    if (operation.type === 'change-cluster') return true
+    return operation.type === 'register-node' && decodeNodeRecord(operation.node).id === peer
+  }
+
+  #refuse(peer: PeerId, request: Request, refusal: ReplyContent): void {
+    this.#node.clientLinks.send(peer, this.#encode(peer, request, refusal))
+  }
+
+  #encode(peer: PeerId, request: Request, answer: Answer): readonly Uint8Array[] {
+    this.#node.clientLinks.onFinished(peer, request.id, answer)
+    const version = this.#node.versions.of(peer) ?? 1
+    return encodeReply(this.#toReply(version, request, answer), version)
+  }
+
+  /** A reply forwarded from another node keeps that node's map epoch. */
+  #toReply(version: number, { id, kind }: Request, answer: Answer): Reply {
+    const body = answer.outcome === 'ok' ? downgradeBody(version, kind, answer.body) : answer.body
+    const epoch = 'epoch' in answer ? answer.epoch : (this.#node.membership.map?.epoch ?? 0)
+    const { outcome, code, message, applied, leader, waitMs } = answer
+    return { id, outcome, code, message, applied, leader, epoch, waitMs, body }
+  }
+}

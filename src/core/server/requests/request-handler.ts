@@ -1,0 +1,561 @@
+import { unreachable } from '../../../base/platform/assert.ts'
+import type { Timers } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import { TransientMap } from '../../../base/platform/transient-map.ts'
+import { type ClusterMap, encodeClusterMap } from '../../../base/protocol/cluster-map.ts'
+import {
+  isDecisionType,
+  isNodeOnlyType,
+  operationTypeOf,
+  sessionOf
+} from '../../../base/protocol/command.ts'
+import {
+  isOlderVersion,
+  requestSince,
+  upgradeRequiredMessage
+} from '../../../base/protocol/formats.ts'
+import { type GroupId, groupName, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { KEY_BYTES_MAX, TIMEOUT_MS_MAX } from '../../../base/protocol/limits.ts'
+import { isLockMaintenanceType } from '../../../base/protocol/lock.ts'
+import type { Request, RequestKind } from '../../../base/protocol/request.ts'
+import { pageCountOf } from '../../../base/protocol/scan-batch.ts'
+import type { PeerId } from '../../../base/transport/transport.ts'
+import type { BackupReads } from '../../replication/backup/reads.ts'
+import {
+  ok,
+  type ReplyContent,
+  type Responder,
+  readOutcomeRequest,
+  readScan,
+  rejected,
+  resultReply,
+  unknown
+} from '../../replication/commands.ts'
+import type { Replica } from '../../replication/replica.ts'
+import type { ReplicaHost } from '../../replication/replica-host.ts'
+import type { Scans } from '../../replication/scans.ts'
+import { runUnlessDamaged } from '../../state/damage.ts'
+import type { Caller } from '../cluster/peer-links.ts'
+import { TransferWaits } from '../cluster/transfer-waits.ts'
+import type { Feature } from '../feature.ts'
+import { ActiveRequest, type RequestTracker, type Respond } from './active-request.ts'
+import {
+  AdmissionLimiter,
+  BYTE_BOUNDS,
+  PREPARE_EXTRA_BYTES,
+  REQUEST_BOUNDS,
+  RequestQueue,
+  SCAN_PAGE_BOUNDS
+} from './admission-control.ts'
+import type { MapQueries } from './map-queries.ts'
+import { ReadPacer } from './read-pacer.ts'
+import type { RequestLog } from './request-log.ts'
+
+/**
+ * If requests are waiting, a new request is rejected when the expected latency exceeds this
+ * fraction of its timeout.
+ */
+const LATENCY_SHARE_MAX = 0.6
+
+/**
+ * How long a rejected caller should wait under overload. This is less than the latency that
+ * admission control aims for, so retries arrive before the node runs out of work.
+ */
+const OVERLOAD_RETRY = { waitMs: 250 } as const
+const DEFERRED_READS_MAX = 20_000
+export const NODES_ONLY = 'only nodes may send this command'
+
+const EMPTY = new Uint8Array(0)
+/** The requests that no single replica serves. */
+const NODE_KINDS = ['map', 'clients', 'inspect', 'watch', 'scans'] as const
+type NodeKind = (typeof NODE_KINDS)[number]
+const isNodeKind = (kind: RequestKind): kind is NodeKind => NODE_KINDS.includes(kind as NodeKind)
+
+interface RequestHandlerDeps extends MapQueries {
+  readonly host: ReplicaHost
+  readonly timers: Timers
+  readonly scans: Scans
+  readonly backupReads: BackupReads
+  readonly features: readonly Feature[]
+  map(): ClusterMap | undefined
+  clientReport(from: PeerId): Uint8Array
+  leaderOf(group: number): NodeId | undefined
+  isStoreBehind(): boolean
+  callerOf(peer: PeerId): Caller
+  readonly requestLog: RequestLog
+}
+
+/** The entry point for all requests: validates and admits them, and passes them to a replica. */
+export class RequestHandler implements RequestTracker {
+  readonly #deps: RequestHandlerDeps
+  /** Requests that were not answered synchronously, by sender and request id. */
+  readonly #active = new Map<PeerId, TransientMap<number, ActiveRequest>>()
+  readonly #reads: AdmissionLimiter
+  readonly #scans: AdmissionLimiter
+  readonly #mutations: AdmissionLimiter
+  readonly #mutationBytes: AdmissionLimiter
+  readonly #queues = { get: this.#createQueue(), mutate: this.#createQueue() } as const
+  readonly #transferWaits = new TransferWaits<ActiveRequest>((active) => this.#resume(active))
+  readonly #pacer: ReadPacer
+  /** These commits bypass admission, because the writes that wait for them may use it up. */
+  readonly #ofLockHolders = new WeakSet<Request>()
+  #inFlight = 0
+  #inFlightBytes = 0
+  #closing = false
+
+  constructor(deps: RequestHandlerDeps) {
+    this.#deps = deps
+    this.#pacer = new ReadPacer(deps.host.clock, deps.timers)
+    this.#reads = new AdmissionLimiter(this.#now(), REQUEST_BOUNDS)
+    this.#scans = new AdmissionLimiter(this.#now(), SCAN_PAGE_BOUNDS)
+    this.#mutations = new AdmissionLimiter(this.#now(), REQUEST_BOUNDS)
+    this.#mutationBytes = new AdmissionLimiter(this.#now(), BYTE_BOUNDS)
+  }
+
+  get limits(): { readonly reads: number; readonly mutations: number } {
+    return { reads: this.#reads.limit, mutations: this.#mutations.limit }
+  }
+
+  get bytesLimit(): number {
+    return this.#mutationBytes.limit
+  }
+
+  get waiting(): number {
+    return this.#queues.get.waiting + this.#queues.mutate.waiting
+  }
+
+  /** Adapts the limits; `lagMs` is the event-loop lag. Call it about ten times a second. */
+  tick(now: number, lagMs: number): void {
+    this.#reads.tick(now)
+    this.#scans.tick(now)
+    this.#mutations.tick(now)
+    this.#mutationBytes.tick(now)
+    const { get, mutate } = this.#queues
+    for (const queue of [get, mutate]) for (const active of queue.queued()) active.shedIfLate(now)
+    get.tick(lagMs, this.#reads.limit)
+    mutate.tick(lagMs, this.#mutations.limit)
+  }
+
+  /** Returns whether any queued request was started. */
+  startQueued(): boolean {
+    const hasReleased = this.#transferWaits.release()
+    const hasStartedWrites = this.#queues.mutate.startQueued()
+    return this.#queues.get.startQueued() || hasStartedWrites || hasReleased
+  }
+
+  get inFlight(): number {
+    return this.#inFlight
+  }
+
+  get inFlightBytes(): number {
+    return this.#inFlightBytes
+  }
+
+  /** Rejects further requests, except those of the local client. */
+  close(): void {
+    this.#closing = true
+  }
+
+  /**
+   * Calls `respond` once, possibly synchronously, unless the request is cancelled first. Request
+   * ids must be unique per link.
+   */
+  handle(from: PeerId, request: Request, respond: Respond): void {
+    const rejection = this.#checkAndAdmit(from, request)
+    if (rejection !== undefined) {
+      this.#record(from, request, rejection.code, this.#now())
+      respond(rejection)
+      return
+    }
+    const active = new ActiveRequest(this, { from, request, respond, now: this.#now() })
+    this.#inFlight++
+    this.#inFlightBytes += active.bytes
+    const queue = this.#queueOf(request)
+    if (queue === undefined) this.#start(active)
+    else queue.submit(active)
+    if (active.isAnswered) return
+    const requests = this.#active.get(from)
+    if (requests === undefined)
+      this.#active.set(from, new TransientMap<number, ActiveRequest>().set(request.id, active))
+    else requests.set(request.id, active)
+  }
+
+  cancel(from: PeerId, id: number): void {
+    this.#active.get(from)?.get(id)?.cancel(this.#now())
+  }
+
+  onLinkDown(from: PeerId): void {
+    const requests = this.#active.get(from)
+    if (requests === undefined) return
+    this.#active.delete(from)
+    if (requests.size > 0) probe('server: a link closes with requests in flight')
+    for (const active of requests.values()) active.cancel(this.#now())
+  }
+
+  /** Sends the requests of a damaged replica elsewhere, wherever the damage interrupted them. */
+  endRequestsOf(group: GroupId): void {
+    const message = `this node's replica of ${groupName(group)} is damaged`
+    for (const active of [...this.#active.values()].flatMap((requests) => requests.values())) {
+      const { kind } = active.request
+      if (active.request.group !== group || isNodeKind(kind)) continue
+      active.respond(kind === 'mutate' ? unknown(message) : rejected('not_leader', message))
+    }
+  }
+
+  onFinished(active: ActiveRequest, { code, body }: ReplyContent): void {
+    const result = active.isCancelled ? 'given_up' : code === '' ? 'ok' : code
+    this.#record(active.from, active.request, result, active.receivedAt)
+    this.#inFlight--
+    this.#inFlightBytes -= active.bytes
+    const requests = this.#active.get(active.from)
+    // Check that the id still belongs to this request: a restarted sender may have reused the id
+    // for a new one.
+    const hadWaited = requests?.get(active.id) === active
+    if (hadWaited) requests?.delete(active.id)
+    if (active.request.kind === 'get') this.#pacer.onRead(active.request.body, body.length)
+    this.#releaseAdmission(active, hadWaited && code === '')
+  }
+
+  #releaseAdmission(active: ActiveRequest, isCompleted: boolean): void {
+    if (!active.isAdmitted) return
+    active.isAdmitted = false
+    const { kind } = active.request
+    if (kind === 'get' || kind === 'mutate') this.#queues[kind].release(active)
+    const limiter = this.#limiterOf(active.request)
+    limiter?.release(costOf(active.request), isCompleted)
+    if (limiter === this.#mutations) this.#mutationBytes.release(active.bytes, isCompleted)
+  }
+
+  #record(from: PeerId, request: Request, result: string, receivedAt: number): void {
+    this.#deps.requestLog.record({
+      caller: this.#deps.callerOf(from),
+      request,
+      result,
+      startedAt: receivedAt
+    })
+  }
+
+  #now(): number {
+    return this.#deps.host.clock.monotonic()
+  }
+
+  #checkAndAdmit(from: PeerId, request: Request): ReplyContent | undefined {
+    if (request.kind === 'map') return undefined
+    const rejection = validate(request, this.#deps)
+    if (rejection !== undefined) return rejection
+    // A stopping node still completes the calls that its local client has accepted.
+    if (this.#closing && this.#deps.callerOf(from) !== 'self') {
+      probe('server: receives a request while stopping')
+      const leader = this.#deps.leaderOf(request.group) ?? ''
+      return rejected('not_leader', 'this node is stopping', { leader })
+    }
+    if (this.#isInternal(request) && this.#deps.callerOf(from) === 'client') {
+      probe('server: a client sends an internal command')
+      return rejected('invalid_argument', NODES_ONLY)
+    }
+    const { lockSets } = (request.kind === 'mutate' && this.#deps.host.get(request.group)) || {}
+    if (lockSets?.isOfHolder(request.body)) this.#ofLockHolders.add(request)
+    const exceeded = this.#admit(request)
+    return exceeded === undefined ? undefined : overloaded(exceeded)
+  }
+
+  #isInternal({ kind, body }: Request): boolean {
+    return kind === 'mutate' ? isNodeOnlyType(operationTypeOf(body)) : kind === 'inspect'
+  }
+
+  #admit(request: Request): 'bytes' | 'requests' | undefined {
+    const limiter = this.#limiterOf(request)
+    if (limiter === undefined) return undefined
+    const isMutation = request.kind === 'mutate'
+    // Reject a request that would probably time out, because a timeout leaves its outcome unknown.
+    const queue = isMutation ? this.#queues.mutate : this.#queues.get
+    const isLate =
+      queue.waiting > 0 && limiter.expectedLatencyMs > LATENCY_SHARE_MAX * request.timeoutMs
+    if (isLate || !limiter.admit(costOf(request))) return 'requests'
+    if (!isMutation) return undefined
+    const isPrepare = operationTypeOf(request.body) === 'prepare'
+    const isAcceptable = isPrepare || !this.#deps.isStoreBehind()
+    const extra = isPrepare ? PREPARE_EXTRA_BYTES : 0
+    if (isAcceptable && this.#mutationBytes.admit(request.body.length, extra)) return undefined
+    limiter.release(1, false)
+    return 'bytes'
+  }
+
+  /** Returns the request's limiter, or undefined if it bypasses admission, as map queries do. */
+  #limiterOf(request: Request): AdmissionLimiter | undefined {
+    const { kind, group, body } = request
+    if (kind === 'get' || kind === 'evaluate') return this.#reads
+    if (kind === 'scan' || kind === 'scans') return this.#scans
+    if (kind !== 'mutate' || group === SYSTEM_GROUP) return undefined
+    // Transaction decisions and lock maintenance bypass the limit: they unblock other requests.
+    const type = operationTypeOf(body)
+    // Backup commands bypass the limit too. A starting backup pauses writes until its `confirm`
+    // command, so that command must not queue behind them.
+    if (type === 'backup' || this.#ofLockHolders.has(request)) return undefined
+    return isDecisionType(type) || isLockMaintenanceType(type) ? undefined : this.#mutations
+  }
+
+  #createQueue(): RequestQueue<ActiveRequest> {
+    return new RequestQueue((active) => this.#resume(active))
+  }
+
+  #resume(active: ActiveRequest): void {
+    if (!active.isExpired(this.#now())) this.#start(active)
+  }
+
+  #start(active: ActiveRequest): void {
+    runUnlessDamaged(() => this.#serve(active))
+  }
+
+  /** Only writes and strong reads on a leader are queued. */
+  #queueOf(request: Request): RequestQueue<ActiveRequest> | undefined {
+    const { kind, group, consistency } = request
+    if (this.#limiterOf(request) === undefined || !this.#deps.host.get(group)?.isLeader) {
+      return undefined
+    }
+    if (kind === 'mutate') return this.#queues.mutate
+    return kind === 'get' && consistency === 'strong' ? this.#queues.get : undefined
+  }
+
+  #serve(active: ActiveRequest): void {
+    const { kind, group } = active.request
+    if (isNodeKind(kind)) {
+      if (!this.#offerToFeatures(active, undefined)) this.#serveOnNode(kind, active)
+      return
+    }
+    const replica = this.#deps.host.get(group)
+    // A new replica cannot answer anything until it has received its first snapshot.
+    if (
+      replica === undefined ||
+      replica.state.applied.index === 0 ||
+      replica.damage !== undefined
+    ) {
+      const leader = this.#deps.leaderOf(group) ?? ''
+      active.respond(rejected('not_leader', `${groupName(group)} is not on this node`, { leader }))
+      return
+    }
+    if (this.#transferWaits.hold(replica, active)) return
+    if (kind === 'mutate' && this.#isSessionTableFull(replica, active))
+      active.respond(tooManySessions(replica))
+    else if (!this.#offerToFeatures(active, replica)) this.#serveOnReplica(kind, active, replica)
+  }
+
+  #offerToFeatures(active: ActiveRequest, replica: Replica | undefined): boolean {
+    for (const feature of this.#deps.features) if (feature.serve?.(active, replica)) return true
+    return false
+  }
+
+  #serveOnNode(kind: NodeKind, active: ActiveRequest): void {
+    const { from, request } = active
+    switch (kind) {
+      case 'map': {
+        const view = this.#deps.view(from, request.principal)
+        return active.respond(
+          view ? ok(0, view) : rejected('not_leader', 'this node has no cluster map yet')
+        )
+      }
+      case 'clients':
+        return active.respond(ok(0, this.#deps.clientReport(from)))
+      case 'scans':
+        return this.#deps.scans.answerBatch(request, active)
+      case 'watch':
+        return this.#deps.host.watches.handle(request.body, active)
+      case 'inspect':
+        return active.respond(missingFeature(kind))
+      default:
+        unreachable(kind)
+    }
+  }
+
+  #serveOnReplica(
+    kind: Exclude<RequestKind, NodeKind>,
+    active: ActiveRequest,
+    replica: Replica
+  ): void {
+    const { request } = active
+    const { body } = request
+    switch (kind) {
+      case 'mutate':
+        return replica.mutate(body, active)
+      case 'get':
+        return this.#get(replica, request, active)
+      case 'basis':
+        return active.respond(ok(replica.state.applied.index, EMPTY))
+      case 'outcome':
+        return this.#outcome(replica, body, active)
+      case 'scan':
+        return this.#scan(replica, request, active)
+      case 'backup':
+        return this.#deps.backupReads.handle(replica, body, active)
+      case 'lock-set':
+        return replica.lockSets.handle(body, active)
+      case 'position':
+        return replica.leaderReads.position(active)
+      case 'prospect':
+      case 'policy':
+        return this.#readSystemGroup(replica, active)
+      case 'lock':
+        return replica.leaderReads.confirm(active, () => replica.lockWaits.view(body, active))
+      case 'await-grant':
+        return replica.leaderReads.confirm(active, () => replica.lockWaits.awaitGrant(body, active))
+      case 'evaluate':
+      case 'await-keys':
+        return active.respond(missingFeature(kind))
+      default:
+        unreachable(kind)
+    }
+  }
+
+  /** Whether the request comes from a client that needs a new session and cannot get one. */
+  #isSessionTableFull(
+    { isLeader, state, clock }: Replica,
+    { from, request }: ActiveRequest
+  ): boolean {
+    if (!isLeader || !state.sessions.isNearlyFull) return false
+    if (this.#deps.callerOf(from) !== 'client') return false
+    const session = sessionOf(request.body)
+    return session !== undefined && !state.sessions.admitsClient(session, clock.peek())
+  }
+
+  #outcome(replica: Replica, body: Uint8Array, responder: Responder): void {
+    const id = readOutcomeRequest(body)
+    if (id === undefined) {
+      responder.respond(rejected('invalid_argument', 'the transaction id is malformed'))
+      return
+    }
+    replica.leaderReads.confirm(responder, () => {
+      const outcome = this.#deps.host.transactions.outcome(replica, id)
+      responder.respond(resultReply(replica.state.applied.index, outcome))
+    })
+  }
+
+  #scan(replica: Replica, envelope: Request, responder: Responder): void {
+    const request = readScan(envelope.body, responder)
+    if (request === undefined) return
+    const { consistency, minApplied: index } = envelope
+    this.#deps.scans.answer({ replica, request, consistency, index, responder })
+  }
+
+  #readSystemGroup(replica: Replica, responder: ActiveRequest): void {
+    if (replica.group !== SYSTEM_GROUP) {
+      responder.respond(
+        rejected('invalid_argument', 'only the system group has the placement status')
+      )
+      return
+    }
+    replica.leaderReads.confirm(responder, () => {
+      const body =
+        responder.request.kind === 'policy'
+          ? encodeClusterMap(this.#deps.latestMap())
+          : this.#deps.placementStatus(responder.from)
+      responder.respond(ok(replica.state.applied.index, body))
+    })
+  }
+
+  #get(replica: Replica, request: Request, responder: ActiveRequest): void {
+    const { body: key, consistency, minApplied } = request
+    const { followerReads } = this.#deps.host
+    if (key.length === 0 || key.length > KEY_BYTES_MAX) {
+      responder.respond(
+        rejected(
+          'invalid_argument',
+          `the key has ${key.length} bytes; it must have 1 to ${KEY_BYTES_MAX}`
+        )
+      )
+    } else if (consistency === 'eventual') {
+      this.#pace(responder, () => followerReads.readEventual(replica, key, responder))
+    } else if (consistency === 'session') {
+      const read = { key, index: minApplied }
+      this.#pace(responder, () => followerReads.readSession(replica, read, responder))
+    } else {
+      // A read that is deferred after its confirmation sees a newer state, which is safe.
+      const serve = (): void =>
+        replica.isReadable
+          ? replica.leaderReads.serve(key, responder)
+          : responder.respond(replica.notLeader())
+      replica.leaderReads.confirm(responder, () => this.#pace(responder, serve))
+    }
+  }
+
+  /**
+   * Runs a read now, or in a later turn if this one has read enough. A deferred read gives up its
+   * admission, so that a burst of large reads does not get small ones rejected.
+   */
+  #pace(active: ActiveRequest, read: () => void): void {
+    if (!this.#pacer.isSpent) read()
+    else if (this.#pacer.waiting >= DEFERRED_READS_MAX) active.respond(overloaded('requests'))
+    else {
+      this.#releaseAdmission(active, false)
+      const run = (): void => {
+        if (!this.#deps.host.isStopped && !active.isExpired(this.#now())) runUnlessDamaged(read)
+      }
+      this.#pacer.defer({ sender: active.from, key: active.request.body, run })
+    }
+  }
+}
+
+function missingFeature(kind: RequestKind): ReplyContent {
+  return rejected('invalid_argument', `this node has no feature that serves "${kind}" requests`)
+}
+
+function overloaded(exceeded: 'bytes' | 'requests'): ReplyContent {
+  return rejected(
+    'overloaded',
+    `the node is overloaded: too many ${exceeded} in progress. The request was not run; ` +
+      'retry later',
+    OVERLOAD_RETRY
+  )
+}
+
+/**
+ * The reply includes `applied`, which tells the client to back off from this partition and not from
+ * the whole node.
+ */
+function tooManySessions({ state }: Replica): ReplyContent {
+  const message =
+    'too many clients wrote to this partition within ten minutes (the limit is 10,000 ' +
+    'sessions). Reuse one connected client, or use the HTTP API'
+  return rejected('overloaded', message, { waitMs: 1_000, applied: state.applied.index })
+}
+
+/** Returns how many units of its admission limit a request uses. */
+function costOf({ kind, body }: Request): number {
+  return kind === 'scans' ? pageCountOf(body) : 1
+}
+
+function validate(request: Request, deps: RequestHandlerDeps): ReplyContent | undefined {
+  const map = deps.map()
+  if (map === undefined) return rejected('not_leader', 'this node belongs to no cluster yet')
+  if (request.clusterId !== map.clusterId) {
+    const message = `the request is for another cluster; this node is in cluster ${map.clusterId}`
+    return rejected('wrong_cluster', message)
+  }
+  // Reject an old epoch only if this node has no replica of the group: moves can change the map
+  // faster than a distant sender fetches it. The reply's epoch makes the sender fetch the new map.
+  if (
+    request.epoch < map.epoch &&
+    request.kind !== 'inspect' &&
+    deps.host.get(request.group) === undefined
+  ) {
+    probe('server: receives a request with an old epoch')
+    const message = `the request has map epoch ${request.epoch}; the current epoch is ${map.epoch}`
+    return rejected('wrong_epoch', message)
+  }
+  // The sender's newer map may contain a cluster upgrade that this node has not seen yet.
+  const isAhead = request.epoch > map.epoch && isOlderVersion(map.clusterVersion)
+  // Using version 1 skips the check for a write, because the replica checks the version when it
+  // decodes the command.
+  const since = request.kind === 'mutate' && !isAhead ? 1 : requestSince(request)
+  if (since > map.clusterVersion) {
+    if (isAhead) {
+      const message = `this node has not received the cluster map of epoch ${request.epoch} yet`
+      return rejected('wrong_epoch', message)
+    }
+    return rejected('too_few_nodes', upgradeRequiredMessage(since, map.clusterVersion))
+  }
+  if (request.timeoutMs > TIMEOUT_MS_MAX) {
+    const message = `the timeout is ${request.timeoutMs} ms; the maximum is ${TIMEOUT_MS_MAX}`
+    return rejected('invalid_argument', message)
+  }
+  return undefined
+}

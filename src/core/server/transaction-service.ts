@@ -1,0 +1,279 @@
+import type { Clock } from '../../base/platform/clock.ts'
+import { ByteReader, ByteWriter } from '../../base/protocol/bytes.ts'
+import { isDecisionType, operationTypeOf } from '../../base/protocol/command.ts'
+import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
+import { DECIDE_SINCE } from '../../base/protocol/formats.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
+import { type Result, readResult, writeResult } from '../../base/protocol/result.ts'
+import type {
+  AnchoredTransaction,
+  TransactionId,
+  TransactionRef
+} from '../../base/protocol/transaction.ts'
+import { verifyRanges } from '../../client/operations/range-verification.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
+import type { CallOutcome } from '../../client/routing/types.ts'
+import {
+  ok,
+  type ReplyContent,
+  type Responder,
+  rejected,
+  type Transact,
+  unknown
+} from '../replication/commands.ts'
+import type { TransactionStatus } from '../replication/intent-waits.ts'
+import type { Replica } from '../replication/replica.ts'
+import type { ReplicaHost, TransactionDeps } from '../replication/replica-host.ts'
+import {
+  type Anchor,
+  type CommandOutcome,
+  type CommandSender,
+  Coordinator,
+  type CoordinatorDeps,
+  decisionOf,
+  type OutcomeCallback
+} from '../two-phase-commit/coordinator.ts'
+import { Resolver } from '../two-phase-commit/resolver.ts'
+
+const STATUS_TIMEOUT_MS = 2_000
+/**
+ * The time limit for verifying the ranges that a transaction scanned. Writes to those ranges wait
+ * meanwhile.
+ */
+const VERIFY_TIMEOUT_MS = 2_000
+/**
+ * How often a participant checks that transactions it prepared a while ago still have a
+ * coordinator.
+ */
+const ORPHAN_CHECK_MS_MAX = 250
+/**
+ * The most transactions per partition that one orphan check queries. Without a limit, it would
+ * query all prepared transactions under overload, because all of them are old then.
+ */
+const ORPHAN_QUERIES_MAX = 16
+
+/** These timeouts affect only liveness; any values are safe. */
+export interface TransactionTimeouts {
+  /** A transaction that blocks a request for this long is forced to a decision. */
+  readonly waitedForMsMax: number
+  /** A transaction that stays prepared for this long is assumed to have lost its coordinator. */
+  readonly partAgeMsMax: number
+  /** The interval at which the records of finished transactions are deleted. */
+  readonly forgetMs: number
+  /** The longest timeout of a request to another group. */
+  readonly stepMsMax: number
+}
+
+export class TransactionService implements TransactionDeps {
+  readonly coordinator: Coordinator
+  readonly resolver: Resolver
+  readonly pushAfterMs: number
+  readonly #clock: Clock
+  readonly #partAgeMsMax: number
+  readonly #anchors = new WeakMap<Replica, ReplicaAnchor>()
+  #orphanCheckAt = 0
+
+  constructor(clock: Clock, timeouts: TransactionTimeouts, call: RequestRouter['call']) {
+    const sender = createCommandSender(call, timeouts.stepMsMax)
+    this.#clock = clock
+    this.pushAfterMs = timeouts.waitedForMsMax
+    this.#partAgeMsMax = timeouts.partAgeMsMax
+    const deps: CoordinatorDeps = {
+      ...sender,
+      unthrottled: createCommandSender(call, timeouts.stepMsMax, true),
+      verifyRanges: (checks, done) =>
+        verifyRanges({ call, clock, deadline: clock.monotonic() + VERIFY_TIMEOUT_MS }, checks, done)
+    }
+    this.coordinator = new Coordinator(deps, clock, timeouts.forgetMs)
+    this.resolver = new Resolver(sender, {
+      outcome: (of, done) => {
+        const timeoutMs = Math.min(STATUS_TIMEOUT_MS, timeouts.stepMsMax)
+        call({ kind: 'outcome', of }, { timeoutMs }, (outcome) => done(outcomeOfCall(outcome)))
+      }
+    })
+  }
+
+  coordinate(replica: Replica, command: Transact, responder: Responder): void {
+    const done = (outcome: CommandOutcome): void => responder.respond(replyFor(outcome))
+    this.coordinator.begin(this.#anchorOf(replica), command, done)
+  }
+
+  /**
+   * Returns a transaction's outcome. Also asks the coordinator, because a pending transaction has
+   * no record until its DECIDE command is applied.
+   */
+  outcome({ group, state }: Pick<Replica, 'group' | 'state'>, id: TransactionId): Result {
+    const outcome = state.transactions.outcome(id)
+    const knownApplied = this.coordinator.awaitingDecision(group, id)?.knownApplied
+    if (outcome.type !== 'gone' || knownApplied === undefined) return outcome
+    // Report `pending` only if no outcome can have been evicted. The coordinator may be running a
+    // delayed duplicate of a transaction that committed long ago.
+    const at = { knownApplied, index: state.applied.index }
+    return state.transactions.mayHaveForgotten(id, at) ? outcome : { type: 'pending' }
+  }
+
+  queryStatus(ref: TransactionRef, done: (status: TransactionStatus) => void): void {
+    this.resolver.queryOutcome(ref, (outcome) => done(statusOf(outcome)))
+  }
+
+  push(ref: AnchoredTransaction, group: GroupId): void {
+    this.resolver.push(ref, group)
+  }
+
+  onLeadershipChanged(replica: Replica): void {
+    this.coordinator.onLeadershipChanged(replica.group)
+  }
+
+  /** Resumes and resolves abandoned transactions. Call it at each tick. */
+  tick(host: ReplicaHost): void {
+    const anchors: Anchor[] = []
+    const now = this.#clock.monotonic()
+    const checksOrphans = now >= this.#orphanCheckAt
+    if (checksOrphans) this.#orphanCheckAt = now + Math.min(ORPHAN_CHECK_MS_MAX, this.#partAgeMsMax)
+    for (const replica of host.replicas()) {
+      const { transactions } = replica.state
+      const { records, parts } = transactions.counts
+      if (records + parts === 0) continue
+      // Until it commits in its own term, a leader may not have applied earlier decisions.
+      if (!replica.isLeader || !replica.raft.committedInTerm) continue
+      if (records > 0) anchors.push(this.#anchorOf(replica))
+      if (checksOrphans && parts > 0) this.#resolveOrphans(replica)
+    }
+    this.coordinator.tick(anchors)
+  }
+
+  #resolveOrphans(replica: Replica): void {
+    const { group, state, clock } = replica
+    const now = clock.peek()
+    let queriesLeft = replica.clusterVersion < DECIDE_SINCE ? 0 : ORPHAN_QUERIES_MAX
+    for (const { ref, time: since } of state.transactions.parts()) {
+      // Skip transactions that this group coordinates; the coordinator recovers those itself.
+      if (ref.anchor === group) continue
+      const ageMs = now - since
+      if (ageMs > this.#partAgeMsMax) this.resolver.push(ref, group)
+      else if (ageMs > ORPHAN_CHECK_MS_MAX && queriesLeft-- > 0)
+        this.resolver.pushIfOrphaned(ref, group)
+    }
+  }
+
+  #anchorOf(replica: Replica): Anchor {
+    let anchor = this.#anchors.get(replica)
+    if (anchor === undefined) {
+      anchor = new ReplicaAnchor(replica)
+      this.#anchors.set(replica, anchor)
+    }
+    return anchor
+  }
+}
+
+class ReplicaAnchor implements Anchor {
+  readonly replica: Replica
+
+  constructor(replica: Replica) {
+    this.replica = replica
+  }
+
+  get group(): GroupId {
+    return this.replica.group
+  }
+
+  get canDecide(): boolean {
+    return this.replica.clusterVersion >= DECIDE_SINCE
+  }
+
+  get term(): number {
+    const { isLeader, currentTerm } = this.replica.raft
+    return isLeader ? currentTerm : 0
+  }
+
+  record(id: Parameters<Anchor['record']>[0]): ReturnType<Anchor['record']> {
+    return this.replica.state.transactions.record(id)
+  }
+
+  records(): ReturnType<Anchor['records']> {
+    return this.replica.state.transactions.records()
+  }
+
+  propose(command: Uint8Array, done: OutcomeCallback): void {
+    let isAnswered = false
+    this.replica.mutate(command, {
+      respond: (answer) => {
+        if (isAnswered) return
+        isAnswered = true
+        done(outcomeOfReply(answer))
+      },
+      // Ignore the client's timeout: the participants need the decision even if the client has
+      // left.
+      isExpired: () => isAnswered
+    })
+  }
+}
+
+function createCommandSender(
+  call: RequestRouter['call'],
+  stepMsMax: number,
+  isUnthrottled = false
+): CommandSender {
+  return {
+    send: (group, command, requestedMs, done) => {
+      const timeoutMs = Math.min(requestedMs, stepMsMax)
+      // Commit, abort, resolve and forget commands bypass throttling, because they free resources.
+      const admitted = isUnthrottled || isDecisionType(operationTypeOf(command))
+      call({ kind: 'forward', group, command }, { timeoutMs, admitted }, (outcome) => {
+        done(outcomeOfCall(outcome))
+      })
+    }
+  }
+}
+
+function outcomeOfCall(outcome: CallOutcome): CommandOutcome {
+  if (outcome.ok) {
+    if (outcome.kind !== 'forward' && outcome.kind !== 'outcome') return { type: 'unknown' }
+    const { result, applied } = outcome
+    return { type: 'result', result, applied }
+  }
+  const { failure } = outcome
+  if (failure.outcome === 'unknown') return { type: 'unknown' }
+  const { code, message, retryAfterMs = 0 } = failure
+  return { type: 'refused', code, message, waitMs: retryAfterMs }
+}
+
+function outcomeOfReply({
+  outcome,
+  code,
+  message,
+  waitMs,
+  body,
+  applied
+}: ReplyContent): CommandOutcome {
+  if (outcome === 'unknown') return { type: 'unknown' }
+  if (outcome === 'rejected') return { type: 'refused', code, message, waitMs, applied }
+  return { type: 'result', result: readResult(new ByteReader(body)), applied }
+}
+
+function replyFor(outcome: CommandOutcome): ReplyContent {
+  switch (outcome.type) {
+    case 'result': {
+      const writer = new ByteWriter(64)
+      writeResult(writer, outcome.result)
+      return ok(outcome.applied, writer.finish())
+    }
+    case 'refused':
+      return rejected(outcome.code as Code | RoutingCode, outcome.message, {
+        waitMs: outcome.waitMs,
+        applied: outcome.applied ?? 0
+      })
+    default:
+      return unknown(
+        'the coordinator lost leadership before the outcome was confirmed; the transaction may ' +
+          'or may not be committed'
+      )
+  }
+}
+
+function statusOf(outcome: CommandOutcome): TransactionStatus {
+  if (outcome.type !== 'result') return 'unknown'
+  const { result } = outcome
+  if (result.type === 'pending') return 'pending'
+  return result.type === 'gone' ? 'unknown' : (decisionOf(result) ?? 'unknown')
+}

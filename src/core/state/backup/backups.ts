@@ -1,0 +1,197 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import {
+  BACKUP_LEASE_MS,
+  BACKUPS_MAX,
+  type BackupRef,
+  type BackupStep,
+  type PurgeBackup
+} from '../../../base/protocol/backup/operation.ts'
+import { encodeBackupReply } from '../../../base/protocol/backup/query.ts'
+import { equalBytes, startsWith, utf8 } from '../../../base/protocol/bytes.ts'
+import { hash64 } from '../../../base/protocol/partitioning.ts'
+import type { KeyResult } from '../../../base/protocol/result.ts'
+import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import type { TransactionId } from '../../../base/protocol/transaction.ts'
+import type { Intent } from '../intents.ts'
+import { type CommandPosition, encodeRecord, type Keys } from '../keys.ts'
+import { MultisetHash } from '../multiset-hash.ts'
+import { Pages } from '../pages.ts'
+import { HASH_BYTES } from '../record-hash.ts'
+import {
+  DATA_PREFIX,
+  dataKey,
+  keyText,
+  PAGE_PREFIX,
+  transactionName,
+  userKeyOf
+} from '../row-keys.ts'
+import type { Table } from '../rows.ts'
+import type { Transactions } from '../transactions.ts'
+import {
+  type BackupRows,
+  CUT_ROW,
+  decodeSavedRow,
+  encodeSavedRow,
+  type OpenBackup,
+  type SavedRow,
+  savedKey
+} from './rows.ts'
+
+interface Parts {
+  readonly keys: Keys
+  readonly transactions: Transactions
+}
+
+const DONE: KeyResult = { type: 'done' }
+const ABSENT: KeyResult = { type: 'absent' }
+const TOO_MANY: KeyResult = { type: 'refused', reason: 'overloaded: too many backups' }
+
+/**
+ * The open backups of one partition. Keys and pages are written through this table, which saves
+ * each row before its first change after a backup begins (copy-on-write). Saved rows are replicated
+ * state, so a backup survives restarts, elections and moves.
+ */
+export class Backups implements Table {
+  readonly #table: Table
+  readonly #rows: BackupRows
+  readonly #time: () => number
+
+  /**
+   * `time` returns the group time. It never decreases, so an expired backup lease stays expired.
+   */
+  constructor(table: Table, rows: BackupRows, time: () => number) {
+    this.#table = table
+    this.#rows = rows
+    this.#time = time
+  }
+
+  /** Includes the backups whose lease has ended and whose rows are not yet purged. */
+  get all(): readonly OpenBackup[] {
+    return this.#rows.registry.backups
+  }
+
+  get(rowKey: Uint8Array): Uint8Array | undefined {
+    return this.#table.get(rowKey)
+  }
+
+  set(rowKey: Uint8Array, value: Uint8Array | undefined): void {
+    for (const backup of this.all) {
+      if (this.#isLeased(backup) && covers(backup, rowKey)) this.#save(backup, rowKey, undefined)
+    }
+    this.#table.set(rowKey, value)
+  }
+
+  /** Returns undefined if the backup is unknown or its lease has ended. */
+  find({ id, prefix }: BackupRef): OpenBackup | undefined {
+    return this.all.find(
+      (backup) => backup.id === id && equalBytes(backup.prefix, prefix) && this.#isLeased(backup)
+    )
+  }
+
+  /** Returns the encoded `cut` reply, which describes the partition when the backup began. */
+  cutOf({ position }: OpenBackup): Uint8Array | undefined {
+    return this.#table.get(savedKey(position, CUT_ROW))?.subarray(HASH_BYTES)
+  }
+
+  rowAtCut({ position }: OpenBackup, rowKey: Uint8Array): SavedRow {
+    const saved = this.#table.get(savedKey(position, rowKey))
+    return saved ? decodeSavedRow(saved) : { stored: this.#table.get(rowKey), intent: undefined }
+  }
+
+  run(operation: BackupStep, parts: Parts, context: CommandPosition): KeyResult {
+    // Do not count this step as a change of the partition. It writes no data, so it must not make
+    // the `confirm` of a concurrent backup fail.
+    for (const backup of this.all) {
+      if (backup.unchangedUpTo === context.number - 1) backup.unchangedUpTo = context.number
+    }
+    const result = this.#runStep(operation, parts, context)
+    this.#rows.saveRegistry()
+    return result
+  }
+
+  purge({ position, rows, isLast }: PurgeBackup): void {
+    const backup = this.all.find((one) => one.position === position)
+    if (backup === undefined || this.#isLeased(backup)) return
+    for (const row of rows) this.#rows.delete(savedKey(position, row))
+    if (!isLast) return
+    this.#rows.registry.backups = this.all.filter((one) => one !== backup)
+    this.#rows.saveRegistry()
+  }
+
+  #runStep(operation: BackupStep, parts: Parts, context: CommandPosition): KeyResult {
+    const { step } = operation
+    const backup = this.find(operation)
+    if (backup === undefined) {
+      return step === 'begin' ? this.#begin(operation, parts, context) : ABSENT
+    }
+    const hasChanged = step === 'confirm' && backup.unchangedUpTo !== context.number
+    backup.expiresAt = hasChanged || step === 'release' ? 0 : context.time + BACKUP_LEASE_MS
+    return hasChanged ? ABSENT : DONE
+  }
+
+  #begin({ id, prefix }: BackupRef, parts: Parts, context: CommandPosition): KeyResult {
+    if (this.all.filter((one) => this.#isLeased(one)).length >= BACKUPS_MAX) return TOO_MANY
+    const { number: position, time } = context
+    const expiresAt = time + BACKUP_LEASE_MS
+    const backup = { id, prefix: prefix.slice(), position, unchangedUpTo: position, expiresAt }
+    this.#rows.registry.backups = [...this.all, backup]
+    let settledUpTo = position
+    for (const { key, intent } of parts.transactions.heldIn(spanOfPrefix(prefix))) {
+      if (intent === undefined) continue
+      probe('state: a backup begins while a key has an intent')
+      this.#saveIntent(backup, key, intent)
+      if (intent.next !== undefined) settledUpTo = Math.min(settledUpTo, intent.next.revision - 1)
+    }
+    // Sort the list, because the order of the transaction records differs between replicas.
+    const committed = [...parts.transactions.records()]
+      .filter(({ state }) => state === 'committed')
+      .map((record) => tagOf(record.id))
+      .sort((a, b) => (a < b ? -1 : 1))
+    const keys = prefix.length === 0 ? parts.keys.count : 0
+    const cut = encodeBackupReply({ type: 'cut', position, settledUpTo, time, keys, committed })
+    this.#rows.add(savedKey(position, CUT_ROW), cut)
+    return DONE
+  }
+
+  /**
+   * Saves two versions of each row that the intent affects: the current one, and the one that a
+   * commit would write.
+   */
+  #saveIntent(backup: OpenBackup, key: Uint8Array, { part, next }: Intent): void {
+    const written = new Map<string, readonly [Uint8Array, Uint8Array | undefined]>()
+    const draft: Table = {
+      get: (at) => (written.has(keyText(at)) ? written.get(keyText(at))?.[1] : this.get(at)),
+      set: (at, row) => written.set(keyText(at), [at, row])
+    }
+    const rowKey = dataKey(key)
+    draft.set(rowKey, next && encodeRecord(rowKey, next))
+    const pageSet = next?.attributes?.pageSet
+    if (pageSet) new Pages(draft, new MultisetHash()).change(pageSet, next.pages ?? [])
+    const transaction = tagOf(part.ref)
+    for (const [at, row] of written.values()) this.#save(backup, at, { transaction, next: row })
+  }
+
+  #save({ position }: OpenBackup, rowKey: Uint8Array, intent: SavedRow['intent']): void {
+    const at = savedKey(position, rowKey)
+    if (this.#table.get(at) !== undefined) return
+    this.#rows.add(at, encodeSavedRow({ stored: this.#table.get(rowKey), intent }))
+  }
+
+  #isLeased({ expiresAt }: OpenBackup): boolean {
+    return this.#time() < expiresAt
+  }
+}
+
+/**
+ * Whether the backup includes the row. Page rows are always included, because they do not record
+ * which key owned them when the backup was taken.
+ */
+function covers({ prefix }: OpenBackup, rowKey: Uint8Array): boolean {
+  if (rowKey[0] === PAGE_PREFIX[0]) return true
+  return rowKey[0] === DATA_PREFIX[0] && startsWith(userKeyOf(rowKey), prefix)
+}
+
+/** Identifies a transaction without revealing the session of its client. */
+function tagOf(id: TransactionId): string {
+  return hash64(utf8(transactionName(id))).toString(36)
+}

@@ -1,0 +1,170 @@
+import {
+  type BackupRef,
+  readBackupRef,
+  writeBackupRef
+} from '../../../base/protocol/backup/operation.ts'
+import {
+  decodeBackupReply,
+  type RowVersions,
+  readVersions,
+  writeVersions
+} from '../../../base/protocol/backup/query.ts'
+import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
+import type { PageSet } from '../../../base/protocol/evaluation/pages.ts'
+import { type ClusterId, readSession, writeSession } from '../../../base/protocol/ids.ts'
+import { stateSlab } from '../../../base/protocol/slab.ts'
+import { decodeRecord } from '../keys.ts'
+import type { MultisetHash } from '../multiset-hash.ts'
+import { checkPageRow } from '../pages.ts'
+import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from '../record-hash.ts'
+import { BACKUP_PREFIX, DATA_PREFIX } from '../row-keys.ts'
+import type { Table } from '../rows.ts'
+
+export interface OpenBackup extends BackupRef {
+  /** The group's revision counter when the backup began. Also part of the key of each saved row. */
+  readonly position: number
+  /** Between `position` and this counter value, the group applied only backup commands. */
+  unchangedUpTo: number
+  /** The end of the lease, in group time. */
+  expiresAt: number
+}
+
+export interface PastRestore {
+  readonly source: ClusterId
+  readonly prefix: Uint8Array
+  /** The group's revision counter when the restore began. */
+  readonly position: number
+}
+
+/** Pages that a restore has written ahead of the key that will own them. */
+export interface StagedPages {
+  readonly pageSet: PageSet
+  readonly key: Uint8Array
+  readonly expiresAt: number
+}
+
+export interface Registry {
+  backups: readonly OpenBackup[]
+  restores: readonly PastRestore[]
+  staged: readonly StagedPages[]
+}
+
+/** A row as it was when a backup began and, if it had an intent, as a commit would write it. */
+export type SavedRow = RowVersions<Uint8Array>
+
+/** Passed to `savedKey` for the row that describes the partition at the start of a backup. */
+export const CUT_ROW = new Uint8Array(0)
+const SAVED_HEAD_BYTES = 9
+const VERSION = 1
+
+/** The rows under BACKUP_PREFIX. Each begins with its hash, like the record of a key. */
+export class BackupRows {
+  /** Call `saveRegistry` after a change. */
+  readonly registry: Registry
+  readonly #table: Table
+  readonly #hash: MultisetHash
+
+  /** Loads the registry from `table`. Throws Malformed if it is invalid. */
+  constructor(table: Table, hash: MultisetHash) {
+    this.#table = table
+    this.#hash = hash
+    const row = table.get(BACKUP_PREFIX)
+    this.registry = row ? decodeRegistry(row) : { backups: [], restores: [], staged: [] }
+  }
+
+  saveRegistry(): void {
+    const { backups, restores, staged } = this.registry
+    this.delete(BACKUP_PREFIX)
+    if (backups.length + restores.length + staged.length === 0) return
+    this.add(BACKUP_PREFIX, encodeRegistry(this.registry))
+  }
+
+  /** Requires: the row does not exist. */
+  add(rowKey: Uint8Array, content: Uint8Array): void {
+    const row = stateSlab.allocate(HASH_BYTES + content.length)
+    row.set(content, HASH_BYTES)
+    this.#hash.add(recordHash(sealRecord(rowKey, row)))
+    this.#table.set(rowKey, row)
+  }
+
+  delete(rowKey: Uint8Array): void {
+    const row = this.#table.get(rowKey)
+    if (row === undefined) return
+    this.#hash.remove(recordHash(row))
+    this.#table.set(rowKey, undefined)
+  }
+}
+
+/** The key under which the backup at `position` saves the row `original`. */
+export function savedKey(position: number, original: Uint8Array): Uint8Array {
+  const writer = new ByteWriter(SAVED_HEAD_BYTES + original.length).raw(BACKUP_PREFIX)
+  writer.u32(Math.floor(position / 2 ** 32)).u32(position >>> 0)
+  return stateSlab.copy(writer.raw(original).finish())
+}
+
+export const originalKey = (saved: Uint8Array): Uint8Array => saved.subarray(SAVED_HEAD_BYTES)
+
+export function encodeSavedRow(row: SavedRow): Uint8Array {
+  const writer = new ByteWriter((row.stored?.length ?? 0) + (row.intent?.next?.length ?? 0) + 48)
+  writeVersions(writer, row, (_, version) => writer.bytes(version))
+  return writer.finish()
+}
+
+export function decodeSavedRow(row: Uint8Array): SavedRow {
+  return readVersions(new ByteReader(row.subarray(HASH_BYTES)), (reader) => reader.bytes())
+}
+
+/** Throws Malformed if the row does not match its hash or cannot be decoded. */
+export function checkBackupRow(rowKey: Uint8Array, row: Uint8Array): void {
+  if (!hasValidHash(rowKey, row)) throw new Malformed('a backup row does not match its hash')
+  const original = originalKey(rowKey)
+  if (rowKey.length === BACKUP_PREFIX.length) decodeRegistry(row)
+  else if (original.length === 0) decodeBackupReply(row.subarray(HASH_BYTES))
+  else {
+    const { stored, intent } = decodeSavedRow(row)
+    for (const version of [stored, intent?.next].filter((one) => one !== undefined)) {
+      if (original[0] === DATA_PREFIX[0]) decodeRecord(version)
+      else checkPageRow(original, version)
+    }
+  }
+}
+
+function encodeRegistry({ backups, restores, staged }: Registry): Uint8Array {
+  const writer = new ByteWriter().u8(VERSION).varint(backups.length)
+  for (const backup of backups) {
+    writeBackupRef(writer, backup)
+    writer.varint(backup.position).varint(backup.unchangedUpTo).varint(backup.expiresAt)
+  }
+  writer.varint(restores.length)
+  for (const { source, prefix, position } of restores) {
+    writeSession(writer, source)
+    writer.bytes(prefix).varint(position)
+  }
+  writer.varint(staged.length)
+  for (const { pageSet, key, expiresAt } of staged) {
+    writeSession(writer, pageSet)
+    writer.bytes(key).varint(expiresAt)
+  }
+  return writer.finish()
+}
+
+function decodeRegistry(row: Uint8Array): Registry {
+  const reader = new ByteReader(row.slice(HASH_BYTES))
+  if (reader.u8() !== VERSION) throw new Malformed('unknown version of the list of backups')
+  const readList = <T>(read: () => T): T[] =>
+    Array.from({ length: reader.count(reader.remaining) }, read)
+  const backups = readList(() => ({
+    ...readBackupRef(reader),
+    position: reader.varint(),
+    unchangedUpTo: reader.varint(),
+    expiresAt: reader.varint()
+  }))
+  const restores = readList(() => {
+    return { source: readSession(reader), prefix: reader.bytes(), position: reader.varint() }
+  })
+  const staged = readList(() => {
+    return { pageSet: readSession(reader), key: reader.bytes(), expiresAt: reader.varint() }
+  })
+  reader.end()
+  return { backups, restores, staged }
+}

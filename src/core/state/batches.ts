@@ -1,0 +1,63 @@
+import type { StoreBatch } from '../../base/protocol/evaluation/operations.ts'
+import type { Result } from '../../base/protocol/result.ts'
+import type { CommandContext, Keys } from './keys.ts'
+import { type Rejection, type Session, type Sessions, storedResult } from './sessions.ts'
+import type { Transactions } from './transactions.ts'
+
+interface BatchTables {
+  readonly keys: Keys
+  readonly sessions: Sessions
+  readonly transactions: Transactions
+}
+
+const OUTDATED: Result = { type: 'aborted', why: 'moved' }
+
+/**
+ * Applies the rows that a leader computed from Redis commands, and stores each command's answer in
+ * its session. Nothing is written if a key has changed since the evaluation, or if one of the
+ * commands has already run or is rejected by its session.
+ */
+export function storeBatch(
+  tables: BatchTables,
+  batch: StoreBatch,
+  context: CommandContext
+): Result | Rejection {
+  const { keys, sessions } = tables
+  const isSameState = context.index === batch.index + 1 && context.number === batch.counter + 1
+  if (!isSameState && !isCurrent(tables, batch, context.time)) return OUTDATED
+  const admitted: Session[] = []
+  for (const answer of batch.answers) {
+    const session = sessions.find(answer.session)
+    if (session !== undefined && storedResult(session, answer.seq) !== undefined) return OUTDATED
+    // Take a new counter value for each session, because sessions are ordered by the counter value
+    // of their last use.
+    const used = { index: context.index, time: context.time, number: context.nextNumber() }
+    const result = sessions.admit(session, answer, used)
+    if (typeof result === 'string') return result
+    admitted.push(result)
+  }
+  for (const write of batch.writes) {
+    // A delete of an absent key means that the batch both created and deleted the key. Record the
+    // creation, so that `WATCH` detects it.
+    if (keys.apply(write, context).type === 'absent')
+      keys.creations.record(write.key, context.index)
+  }
+  for (const [at, { seq, replies }] of batch.answers.entries()) {
+    const session = admitted[at] as Session
+    // Do not store a result that a later command in this batch has already acknowledged.
+    if (storedResult(session, seq) !== undefined) continue
+    sessions.storeResult(session, seq, { type: 'evaluated', replies: new Uint8Array(replies) })
+  }
+  return { type: 'written', revision: context.number }
+}
+
+function isCurrent({ transactions }: BatchTables, batch: StoreBatch, time: number): boolean {
+  const isAt = (key: Uint8Array, revision: number | undefined): boolean => {
+    if (transactions.holdsAny && transactions.blockerOf(key) !== undefined) return false
+    return (transactions.read(key, time)?.revision ?? 0) === revision
+  }
+  return (
+    batch.reads.every(({ key, revision }) => isAt(key, revision)) &&
+    batch.writes.every(({ key }, at) => isAt(key, batch.revisions[at]))
+  )
+}

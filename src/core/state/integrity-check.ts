@@ -1,0 +1,199 @@
+import { Malformed } from '../../base/protocol/bytes.ts'
+import { decodeClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { SessionId } from '../../base/protocol/ids.ts'
+import type { TransactionId } from '../../base/protocol/transaction.ts'
+import { checkBackupRow } from './backup/rows.ts'
+import { decodeBounds, decodeIdempotencyRecord, decodeSlot, NO_BOUNDS } from './idempotency-keys.ts'
+import { loadParts } from './intents.ts'
+import { checkExpiryRow, decodeRecord } from './keys.ts'
+import { decodeLock } from './locks.ts'
+import { decodeMeta, type Meta } from './meta.ts'
+import { hashItem, MultisetHash } from './multiset-hash.ts'
+import { checkPageRow } from './pages.ts'
+import { hasValidHash, recordHash } from './record-hash.ts'
+import {
+  BACKUP_PREFIX,
+  CLUSTER_MAP_KEY,
+  DATA_PREFIX,
+  EXPIRY_PREFIX,
+  IDEMPOTENCY_PREFIX,
+  IDEMPOTENCY_QUEUE_KEY,
+  idempotencyRowKey,
+  LOCK_PREFIX,
+  META_KEY,
+  PAGE_PREFIX,
+  queueSlotNumber,
+  SESSION_PREFIX,
+  TRANSACTION_PREFIX,
+  UNREFERENCED_PREFIX
+} from './row-keys.ts'
+import type { Row } from './rows.ts'
+import { decodeSession } from './sessions.ts'
+import { decodeTransactionRecord, TransactionRecords } from './transaction-records.ts'
+
+const NO_BYTES = new Uint8Array(0)
+
+/**
+ * Verifies that a set of rows is exactly the state of one flush. Call `add` once for each row, in
+ * any order, then `finish`. Detects missing rows, flipped bits and unknown formats, so the state
+ * machine can open any state that passes.
+ */
+export class IntegrityCheck {
+  readonly #data = new MultisetHash()
+  readonly #sessions = new MultisetHash()
+  readonly #idempotencyKeys = new QueueCheck()
+  readonly #transactions: Row[] = []
+  readonly #sessionIds = new Set<SessionId>()
+  #keyCount = 0
+  #sessionCount = 0
+  #meta: Meta | undefined
+  #hasClusterMap = false
+
+  /**
+   * Whether a row held the cluster map. For the system group, the caller must check that one did.
+   */
+  get hasClusterMap(): boolean {
+    return this.#hasClusterMap
+  }
+
+  /** Throws Malformed if the row is invalid. Does not retain its arguments. */
+  add(key: Uint8Array, value: Uint8Array): void {
+    switch (key[0]) {
+      case DATA_PREFIX[0]:
+        if (!hasValidHash(key, value)) throw new Malformed('a key record does not match its hash')
+        decodeRecord(value)
+        this.#data.add(recordHash(value))
+        this.#keyCount++
+        return
+      case PAGE_PREFIX[0]:
+      case UNREFERENCED_PREFIX[0]:
+        checkPageRow(key, value)
+        this.#data.add(recordHash(value))
+        return
+      case BACKUP_PREFIX[0]:
+        checkBackupRow(key, value)
+        this.#data.add(recordHash(value))
+        return
+      default:
+        this.#addUnsealed(key, value)
+    }
+  }
+
+  /** Adds the next page of a state, and returns the damage found. An empty page ends the state. */
+  addPage(rows: readonly Row[]): Malformed | undefined {
+    try {
+      for (const [key, value] of rows) this.add(key, value)
+      if (rows.length === 0) this.finish()
+      return undefined
+    } catch (error) {
+      if (error instanceof Malformed) return error
+      throw error
+    }
+  }
+
+  /** Adds a row that does not contain its own hash. */
+  #addUnsealed(key: Uint8Array, value: Uint8Array): void {
+    switch (key[0]) {
+      case SESSION_PREFIX[0]:
+        this.#sessionIds.add(decodeSession(key, value).id)
+        this.#sessions.add(hashItem(key, value, 0))
+        this.#sessionCount++
+        return
+      case CLUSTER_MAP_KEY[0]:
+        if (key.length > 1) throw new Malformed('unknown row type')
+        decodeClusterMap(value)
+        this.#hasClusterMap = true
+        this.#data.add(hashItem(key, value, 0))
+        return
+      case IDEMPOTENCY_PREFIX[0]:
+      case IDEMPOTENCY_QUEUE_KEY[0]:
+        this.#idempotencyKeys.add(key, value)
+        this.#data.add(hashItem(key, value, 0))
+        return
+      case TRANSACTION_PREFIX[0]:
+        this.#transactions.push([key.slice(), value.slice()])
+        this.#data.add(hashItem(key, value, 0))
+        return
+      case LOCK_PREFIX[0]:
+        decodeLock(key, value)
+        this.#data.add(hashItem(key, value, 0))
+        return
+      case EXPIRY_PREFIX[0]:
+        checkExpiryRow(key, value)
+        this.#data.add(hashItem(key, value, 0))
+        return
+      case META_KEY[0]:
+        if (key.length > 1) throw new Malformed('unknown row type')
+        this.#meta = decodeMeta(value)
+        return
+      default:
+        throw new Malformed(`unknown row type ${key[0]}`)
+    }
+  }
+
+  /** Throws Malformed unless the rows are complete and consistent. */
+  finish(): Meta {
+    const meta = this.#meta
+    if (meta === undefined) throw new Malformed('the meta record is missing')
+    if (meta.keys !== this.#keyCount || meta.sessions !== this.#sessionCount) {
+      throw new Malformed(
+        `found ${this.#keyCount} keys and ${this.#sessionCount} sessions; expected ` +
+          `${meta.keys} and ${meta.sessions}`
+      )
+    }
+    if (!meta.dataHash.equals(this.#data) || !meta.sessionHash.equals(this.#sessions)) {
+      throw new Malformed('the rows do not match the hash of the last flush')
+    }
+    this.#idempotencyKeys.finish()
+    this.#checkTransactions()
+    return meta
+  }
+
+  #checkTransactions(): void {
+    const { records, others } = TransactionRecords.split(this.#transactions)
+    const ids: TransactionId[] = loadParts(others).map(({ ref }) => ref)
+    for (const [key, value] of records) ids.push(decodeTransactionRecord(key, value).id)
+    for (const { session } of ids) {
+      if (!this.#sessionIds.has(session)) throw new Malformed('a transaction has no session')
+    }
+  }
+}
+
+/**
+ * Checks the eviction queue of IdempotencyKeys: each key must appear exactly once, and the slot
+ * numbers must have no gaps.
+ */
+export class QueueCheck {
+  #bounds = NO_BOUNDS
+  #slots = 0
+  #lowest = Number.POSITIVE_INFINITY
+  #highest = Number.NEGATIVE_INFINITY
+  /**
+   * Each queue slot adds its key to this hash, and each record removes its key. The hash ends at
+   * zero if slots and records have the same keys.
+   */
+  readonly #keys = new MultisetHash()
+
+  /** Each row must be added only once. Throws Malformed. */
+  add(key: Uint8Array, value: Uint8Array): void {
+    if (key[0] === IDEMPOTENCY_PREFIX[0]) {
+      decodeIdempotencyRecord(value)
+      this.#keys.remove(hashItem(key, NO_BYTES, 0))
+    } else if (key.length === 1) this.#bounds = decodeBounds(value)
+    else {
+      const number = queueSlotNumber(key)
+      this.#keys.add(hashItem(idempotencyRowKey(decodeSlot(value).key), NO_BYTES, 0))
+      this.#slots++
+      this.#lowest = Math.min(this.#lowest, number)
+      this.#highest = Math.max(this.#highest, number)
+    }
+  }
+
+  finish(): void {
+    const { first, next } = this.#bounds
+    const isInBounds = this.#slots === 0 || (this.#lowest === first && this.#highest === next - 1)
+    if (this.#slots !== next - first || !isInBounds || !this.#keys.equals(new MultisetHash())) {
+      throw new Malformed('the eviction queue does not match the stored idempotency keys')
+    }
+  }
+}

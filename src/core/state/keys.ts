@@ -1,0 +1,476 @@
+import { unreachable } from '../../base/platform/assert.ts'
+import {
+  type Attributes,
+  COUNTER,
+  encodeAttributes,
+  integerIn,
+  readAttributes
+} from '../../base/protocol/attributes.ts'
+import { ByteReader, Malformed } from '../../base/protocol/bytes.ts'
+import type { PageChange, PagedFields } from '../../base/protocol/evaluation/pages.ts'
+import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import type { KeyResult } from '../../base/protocol/result.ts'
+import { stateSlab, transientSlab } from '../../base/protocol/slab.ts'
+import { KeyCreations } from './key-creations.ts'
+import { hashItem, type MultisetHash } from './multiset-hash.ts'
+import { Pages } from './pages.ts'
+import { HASH_BYTES, hasValidHash, recordHash, sealRecord } from './record-hash.ts'
+import {
+  BACKUP_PREFIX,
+  DATA_PREFIX,
+  dataKey,
+  dataLookup,
+  expiryKey,
+  PAGE_PREFIX,
+  readExpiryKey
+} from './row-keys.ts'
+import type { Table } from './rows.ts'
+
+export interface KeyRecord {
+  /** A view into the stored record; must not be modified. */
+  readonly value: Uint8Array
+  /** The revision of the last write, taken from the group's counter. */
+  readonly revision: number
+  /** The revision at which the key was created. */
+  readonly created: number
+  /** The group time (Unix ms) from which the key counts as absent. */
+  readonly expiresAt?: number
+  readonly attributes?: Attributes
+  /**
+   * The page changes to store together with this record. Absent in a record read from the table.
+   */
+  readonly pages?: readonly PageChange[]
+}
+
+export interface CommandPosition {
+  readonly index: number
+  readonly time: number
+  readonly number: number
+}
+
+export interface CommandContext extends CommandPosition {
+  readonly flagsCounters: boolean
+  /** Increments the group's revision counter and returns the new value. */
+  nextNumber(): number
+}
+
+/** A write's result and new record. `next` is undefined for a delete and 'same' for a no-op. */
+interface WriteEffect {
+  readonly result: KeyResult
+  readonly next: KeyRecord | undefined | 'same'
+}
+
+const RECORD_VERSION = 1
+const HAS_EXPIRY = 0x80
+const HAS_ATTRIBUTES = 0x40
+const FLAGS = HAS_EXPIRY | HAS_ATTRIBUTES
+const NO_BYTES = new Uint8Array(0)
+const ABSENT: KeyResult = { type: 'absent' }
+const NOT_A_NUMBER: KeyResult = { type: 'not-a-number' }
+interface StoredKey {
+  readonly rowKey: Uint8Array
+  readonly stored: Uint8Array | undefined
+  /** The decoded form of `stored`. */
+  readonly record: KeyRecord | undefined
+  /** The record is still stored, but its TTL has run out. */
+  readonly isExpired: boolean
+  /** The revision reported for a delete. Defaults to the command's counter value. */
+  readonly deleteRevision?: number
+}
+
+interface Content {
+  readonly value: Uint8Array
+  readonly attributes?: Attributes | undefined
+}
+
+/** A change of one key. Listeners may keep its arrays, which are never modified. */
+export interface KeyChange {
+  /**
+   * The group's counter at the command that made the change; equal on all replicas. Watches resume
+   * from positions, not revisions: a transaction gets its revisions when it is prepared, so
+   * revisions are not in apply order.
+   */
+  readonly position: number
+  readonly rowKey: Uint8Array
+  /** The encoded new record, or undefined if the key was deleted or has expired. */
+  readonly record: Uint8Array | undefined
+  /** Increases with every change of the key. */
+  readonly revision: number
+  readonly expired: boolean
+}
+
+/** Called for each change in apply order. The changes of one command are consecutive. */
+export type ChangeListener = (change: KeyChange) => void
+
+export class Keys {
+  /** The number of stored keys, including expired keys that have not been swept yet. */
+  count: number
+  listener: ChangeListener | undefined
+  readonly expiries: ExpiryIndex
+  readonly pages: Pages
+  readonly creations: KeyCreations
+  readonly #table: Table
+  readonly #hash: MultisetHash
+
+  constructor(
+    table: Table,
+    hash: MultisetHash,
+    saved: { readonly count: number; readonly appliedIndex: number }
+  ) {
+    this.#table = table
+    this.#hash = hash
+    this.expiries = new ExpiryIndex(table, hash)
+    this.pages = new Pages(table, hash)
+    this.count = saved.count
+    this.creations = new KeyCreations(saved.appliedIndex)
+  }
+
+  /** Returns undefined if the key is absent or has expired at `time`. */
+  read(key: Uint8Array, time: number): KeyRecord | undefined {
+    const stored = this.#table.get(dataLookup(key))
+    return stored === undefined ? undefined : unlessExpired(decodeRecord(stored), time)
+  }
+
+  apply(operation: DataOperation, context: CommandContext): KeyResult {
+    const rowKey = dataKey(operation.key)
+    const stored = this.#table.get(rowKey)
+    const record = stored && decodeRecord(stored)
+    const current = record && unlessExpired(record, context.time)
+    if (operation.ifRevision !== undefined) {
+      const revision = current?.revision ?? 0
+      if (operation.ifRevision !== revision) return { type: 'conflict', revision }
+    }
+    const isExpired = stored !== undefined && current === undefined
+    const { result, next } = evaluateWrite(
+      operation,
+      current,
+      isExpired ? contextAfterExpiry(operation, context) : context
+    )
+    if (next !== 'same')
+      this.#replace(operation.key, { rowKey, stored, record, isExpired }, next, context)
+    return result
+  }
+
+  /** Whether `key` is still stored although it has expired at `time`. */
+  isExpired(key: Uint8Array, time: number): boolean {
+    const stored = this.#table.get(dataLookup(key))
+    return hasExpired(stored, time)
+  }
+
+  expire(key: Uint8Array, context: CommandPosition): void {
+    const rowKey = dataKey(key)
+    const stored = this.#table.get(rowKey)
+    if (stored === undefined) return
+    const record = decodeRecord(stored)
+    const current = unlessExpired(record, context.time)
+    if (current !== undefined) {
+      // The key has not expired yet by the group's clock, so schedule another sweep.
+      this.expiries.schedule(current.expiresAt ?? Number.POSITIVE_INFINITY)
+      return
+    }
+    this.expiries.expiredCount++
+    this.#replace(key, { rowKey, stored, record, isExpired: true }, undefined, context)
+  }
+
+  /**
+   * Applies a write of a committed transaction. If `next` is undefined, the key is deleted. The old
+   * record counts as expired only if it had expired by `prepared.time`.
+   */
+  applyIntent(
+    key: Uint8Array,
+    next: KeyRecord | undefined,
+    prepared: { readonly time: number; readonly revision: number },
+    context: CommandPosition
+  ): void {
+    const rowKey = dataKey(key)
+    const stored = this.#table.get(rowKey)
+    const record = stored && decodeRecord(stored)
+    const isExpired = hasExpired(stored, prepared.time)
+    this.#replace(
+      key,
+      { rowKey, stored, record, isExpired, deleteRevision: prepared.revision },
+      next,
+      context
+    )
+  }
+
+  /** Stores `next`, or deletes the key if it is undefined. All key changes go through here. */
+  #replace(
+    key: Uint8Array,
+    previous: StoredKey,
+    next: KeyRecord | undefined,
+    context: CommandPosition
+  ): void {
+    const { rowKey, stored, isExpired, deleteRevision: revision = context.number } = previous
+    const { listener } = this
+    const position = context.number
+    if (isExpired && listener !== undefined) {
+      // The expiry gets the revision just below the new write; see `contextAfterExpiry`.
+      const expiryRevision = next === undefined ? context.number : next.revision - 1
+      listener({ position, rowKey, record: undefined, revision: expiryRevision, expired: true })
+    }
+    const pageSet = next?.attributes?.pageSet
+    const storedPageSet = previous.record?.attributes?.pageSet
+    if (pageSet !== storedPageSet) this.pages.reassign(key, storedPageSet, pageSet)
+    if (pageSet && next?.pages !== undefined) this.pages.change(pageSet, next.pages)
+    this.expiries.update(key, previous.record?.expiresAt, next?.expiresAt)
+    if (next === undefined) {
+      if (stored === undefined) return
+      this.#remove(rowKey, stored)
+      if (!isExpired) listener?.({ position, rowKey, record: undefined, revision, expired: false })
+      return
+    }
+    if (next.created === next.revision) this.creations.record(key, context.index)
+    const record = this.#write(rowKey, stored, next)
+    listener?.({ position, rowKey, record, revision: next.revision, expired: false })
+  }
+
+  #write(rowKey: Uint8Array, stored: Uint8Array | undefined, record: KeyRecord): Uint8Array {
+    if (stored === undefined) this.count++
+    else this.#hash.remove(recordHash(stored))
+    const bytes = encodeRecord(rowKey, record)
+    this.#hash.add(recordHash(bytes))
+    this.#table.set(rowKey, bytes)
+    return bytes
+  }
+
+  #remove(rowKey: Uint8Array, stored: Uint8Array): void {
+    this.count--
+    this.#hash.remove(recordHash(stored))
+    this.#table.set(rowKey, undefined)
+  }
+}
+
+/**
+ * Layout: item hash 2 × u32 · version and flags u8 · revision, created varints · optional expiresAt
+ * varint · optional attributes · value to the end. The hash covers `rowKey` and the rest of the
+ * record. It detects corruption, and saves rehashing the old value on an overwrite.
+ */
+export function encodeRecord(rowKey: Uint8Array, record: KeyRecord): Uint8Array {
+  const { value, revision, created, expiresAt, attributes } = record
+  const extra = attributes === undefined ? NO_BYTES : encodeAttributes(attributes)
+  const expiryLength = expiresAt === undefined ? 0 : varintLength(expiresAt)
+  const headLength = HASH_BYTES + 1 + varintLength(revision) + varintLength(created) + expiryLength
+  const bytes = stateSlab.allocate(headLength + extra.length + value.length)
+  bytes[HASH_BYTES] =
+    RECORD_VERSION |
+    (expiresAt === undefined ? 0 : HAS_EXPIRY) |
+    (attributes === undefined ? 0 : HAS_ATTRIBUTES)
+  let offset = putVarint(bytes, HASH_BYTES + 1, revision)
+  offset = putVarint(bytes, offset, created)
+  if (expiresAt !== undefined) offset = putVarint(bytes, offset, expiresAt)
+  if (attributes !== undefined) bytes.set(extra, offset)
+  bytes.set(value, offset + extra.length)
+  return sealRecord(rowKey, bytes)
+}
+
+/** Throws Malformed. The value is a view into `bytes`. */
+export function decodeRecord(bytes: Uint8Array): KeyRecord {
+  const reader = new ByteReader(bytes)
+  reader.skip(HASH_BYTES)
+  const version = reader.u8()
+  if ((version & ~FLAGS) !== RECORD_VERSION) throw new Malformed('unknown record version')
+  const revision = reader.varint()
+  const created = reader.varint()
+  if ((version & FLAGS) === 0) {
+    return { value: reader.raw(reader.remaining), revision, created }
+  }
+  const expiresAt = version & HAS_EXPIRY ? reader.varint() : undefined
+  const attributes = version & HAS_ATTRIBUTES ? readAttributes(reader) : undefined
+  const value = reader.raw(reader.remaining)
+  if (attributes === undefined) return { value, revision, created, expiresAt: expiresAt as number }
+  if (expiresAt === undefined) return { value, revision, created, attributes }
+  return { value, revision, created, expiresAt, attributes }
+}
+
+export function withoutValue(stored: Uint8Array): Uint8Array {
+  return transientSlab.copy(stored.subarray(0, stored.length - decodeRecord(stored).value.length))
+}
+
+function hasExpired(stored: Uint8Array | undefined, time: number): boolean {
+  return time >= (expiryIn(stored) ?? Number.POSITIVE_INFINITY)
+}
+
+function expiryIn(stored: Uint8Array | undefined): number | undefined {
+  if (stored === undefined || ((stored[HASH_BYTES] as number) & HAS_EXPIRY) === 0) return undefined
+  return decodeRecord(stored).expiresAt
+}
+
+/** Checks the hash of a key record, page or backup row. Other rows always pass. */
+export function isIntactRow(subKey: Uint8Array, record: Uint8Array): boolean {
+  const hasHash =
+    subKey[0] === DATA_PREFIX[0] || subKey[0] === PAGE_PREFIX[0] || subKey[0] === BACKUP_PREFIX[0]
+  return !hasHash || hasValidHash(subKey, record)
+}
+
+/** Encodes like `ByteWriter.varint`, directly into `bytes`. Returns the next offset. */
+function putVarint(bytes: Uint8Array, offset: number, value: number): number {
+  let position = offset
+  let rest = value
+  while (rest >= 0x80) {
+    bytes[position++] = (rest % 128) | 0x80
+    rest = Math.floor(rest / 128)
+  }
+  bytes[position++] = rest
+  return position
+}
+
+function varintLength(value: number): number {
+  let length = 1
+  for (let rest = value; rest >= 0x80; rest = Math.floor(rest / 128)) length++
+  return length
+}
+
+/** Computes the effect of `operation` on `current`, ignoring `ifRevision`. */
+export function evaluateWrite(
+  operation: DataOperation,
+  current: KeyRecord | undefined,
+  { number, time, flagsCounters }: CommandContext
+): WriteEffect {
+  switch (operation.type) {
+    case 'put':
+    case 'touch': {
+      if (operation.type === 'touch' && current === undefined) {
+        return { result: ABSENT, next: 'same' }
+      }
+      const left = operation.type === 'put' ? contentOf(operation) : (current as KeyRecord)
+      const paged = operation.type === 'put' ? operation.paged : undefined
+      const next =
+        paged === undefined
+          ? successor(current, left, number, expiry(operation.ttlMs, time))
+          : pagedSuccessor(current, left.value, number, paged)
+      return { result: { type: 'written', revision: number }, next }
+    }
+    case 'delete':
+      // Return `next: undefined` even for an absent key, to remove any expired record still stored.
+      if (current === undefined) return { result: ABSENT, next: undefined }
+      return { result: { type: 'deleted', revision: number }, next: undefined }
+    case 'increment': {
+      const value = sum(current, operation.by)
+      if (value === undefined) return { result: NOT_A_NUMBER, next: 'same' }
+      const isCounter = flagsCounters || current?.attributes !== undefined
+      const counted = { value: encodeInteger(value), attributes: isCounter ? COUNTER : undefined }
+      const next = successor(current, counted, number, current?.expiresAt)
+      const left = next.expiresAt === undefined ? {} : { expiresInMs: next.expiresAt - time }
+      return { result: { type: 'counted', value, revision: number, ...left }, next }
+    }
+    default:
+      return unreachable(operation)
+  }
+}
+
+/**
+ * Gives a write over an expired key the next revision from the group's counter. The expiry and the
+ * write are two changes, and the write must have the higher revision.
+ */
+function contextAfterExpiry({ type }: DataOperation, context: CommandContext): CommandContext {
+  return type === 'put' || type === 'increment'
+    ? { ...context, number: context.nextNumber() }
+    : context
+}
+
+function expiry(ttlMs: number | undefined, time: number): number | undefined {
+  return ttlMs === undefined ? undefined : Math.min(time + ttlMs, Number.MAX_SAFE_INTEGER)
+}
+
+export function unlessExpired(record: KeyRecord, time: number): KeyRecord | undefined {
+  return record.expiresAt !== undefined && time >= record.expiresAt ? undefined : record
+}
+
+function contentOf(put: DataOperation & { readonly type: 'put' }): Content {
+  const { value, contentEncoding } = put
+  return contentEncoding === undefined ? put : { value, attributes: { contentEncoding } }
+}
+
+function pagedSuccessor(
+  current: KeyRecord | undefined,
+  value: Uint8Array,
+  revision: number,
+  { expiresAt, pageSet, pages }: PagedFields
+): KeyRecord {
+  const attributes = pageSet === undefined ? undefined : { pageSet }
+  const next = successor(current, { value, attributes }, revision, expiresAt)
+  return pages.length === 0 ? next : { ...next, pages }
+}
+
+function successor(
+  current: KeyRecord | undefined,
+  { value, attributes }: Content,
+  revision: number,
+  expiresAt: number | undefined
+): KeyRecord {
+  const created = current?.created ?? revision
+  if (attributes !== undefined && expiresAt === undefined)
+    return { value, revision, created, attributes }
+  const next =
+    expiresAt === undefined ? { value, revision, created } : { value, revision, created, expiresAt }
+  return attributes === undefined ? next : { ...next, attributes }
+}
+
+/** Returns undefined if the current value or the sum is not a safe integer. */
+function sum(current: KeyRecord | undefined, by: number): number | undefined {
+  const before = current === undefined ? 0 : integerIn(current)
+  if (before === undefined) return undefined
+  const after = before + by
+  return Number.isSafeInteger(after) ? after : undefined
+}
+
+function encodeInteger(value: number): Uint8Array {
+  const text = String(value)
+  const bytes = new Uint8Array(text.length)
+  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i)
+  return bytes
+}
+
+export function changedKey({ rowKey }: KeyChange): Uint8Array {
+  return rowKey.subarray(1)
+}
+
+export function changedRecord({ record }: KeyChange): KeyRecord | undefined {
+  return record === undefined ? undefined : decodeRecord(record)
+}
+
+/**
+ * Indexes keys by expiry time. Each key with a TTL has an empty row in the table, so the index
+ * takes no memory and survives restarts and snapshots.
+ */
+export class ExpiryIndex {
+  /** When the sweeper must run next (Unix ms): a lower bound of all expiry times. */
+  soonest = 0
+  /** The number of keys swept since the state was opened. */
+  expiredCount = 0
+  readonly #table: Table
+  readonly #hash: MultisetHash
+
+  constructor(table: Table, hash: MultisetHash) {
+    this.#table = table
+    this.#hash = hash
+  }
+
+  /** Moves `key` from expiry time `before` to `after`. Undefined means no TTL. */
+  update(key: Uint8Array, before: number | undefined, after: number | undefined): void {
+    if (before === after) return
+    if (before !== undefined) this.#remove(expiryKey(before, key))
+    if (after === undefined) return
+    const rowKey = expiryKey(after, key)
+    this.#hash.add(hashItem(rowKey, NO_BYTES, 0))
+    this.#table.set(rowKey, NO_BYTES)
+    this.schedule(after)
+  }
+
+  schedule(time: number): void {
+    if (time < this.soonest) this.soonest = time
+  }
+
+  /** Deletes an expiry row. The row is missing if the key was written before this index existed. */
+  #remove(rowKey: Uint8Array): void {
+    if (this.#table.get(rowKey) === undefined) return
+    this.#hash.remove(hashItem(rowKey, NO_BYTES, 0))
+    this.#table.set(rowKey, undefined)
+  }
+}
+
+export function checkExpiryRow(key: Uint8Array, value: Uint8Array): void {
+  readExpiryKey(key)
+  if (value.length > 0) throw new Malformed('an expiry row must have an empty value')
+}

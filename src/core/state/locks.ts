@@ -1,0 +1,495 @@
+import { assert } from '../../base/platform/assert.ts'
+import { probe } from '../../base/platform/code-probe.ts'
+import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
+import { LOCK_OWNER_BYTES_MAX } from '../../base/protocol/limits.ts'
+import type {
+  Granted,
+  LockCheckpoint,
+  LockExpiry,
+  LockHolder,
+  LockName,
+  LockOperation,
+  LockResult,
+  LockView,
+  Renewal,
+  RenewalStatus
+} from '../../base/protocol/lock.ts'
+import { stateSlab } from '../../base/protocol/slab.ts'
+import type { CommandPosition } from './keys.ts'
+import type { MultisetHash } from './multiset-hash.ts'
+import { lockKey, lockNameOf, lockText } from './row-keys.ts'
+import { HashedRows, type Row, type Table } from './rows.ts'
+
+type Acquire = Extract<LockOperation, { readonly type: 'acquire' }>
+
+/** All replicas must use the same limits; see StateLimits. */
+export interface LockLimits {
+  /** The maximum number of holders and waiters of one lock. */
+  readonly entriesPerLockMax: number
+  /** The maximum number of holders and waiters of all locks in the group. */
+  readonly lockEntriesMax: number
+  /** How many free locks are retained, so that their last token can still be read. */
+  readonly freeLocksMax: number
+}
+
+export const LOCK_LIMITS: LockLimits = {
+  entriesPerLockMax: 1_024,
+  lockEntriesMax: 20_000,
+  freeLocksMax: 1_000
+}
+
+export interface LockedKey {
+  readonly lockedKey: Uint8Array
+}
+
+/** Lets the leader run TTL timers and answer waiting requests. */
+export interface LockListener {
+  /** Called when a waiter is queued, or a holder or waiter renews. */
+  onTtlStart(lock: LockName, entry: LockEntry): void
+  /** Called after a checkpoint. `listen` also calls it for all existing holders and waiters. */
+  onTtlResume(lock: LockName, entry: LockEntry): void
+  onGrant(lock: LockName, entry: LockEntry): void
+  onEnd(entry: LockEntry, why: 'released' | 'expired'): void
+}
+
+const LOST = { type: 'lost' } as const
+const QUEUE_FULL: LockResult = { type: 'full' }
+const RELEASED: LockResult = { type: 'released' }
+
+/** A holder or waiter of a lock. A waiter keeps the same object when it becomes a holder. */
+export interface LockEntry {
+  /** Identifies the waiter: the group's counter value at its `acquire` command. */
+  readonly ticket: number
+  /** The fencing token, or 0 while waiting. */
+  token: number
+  readonly shared: boolean
+  readonly owner: string
+  ttlMs: number
+  renewals: number
+  /** How much of the TTL was left at the last checkpoint; undefined if renewed since. */
+  remainingMs?: number | undefined
+  /** When the lock was granted or, for a waiter, requested (group time). */
+  since: number
+}
+
+export interface LockRecord extends LockName {
+  /** The lock's Map key, from `lockText`. */
+  readonly name: string
+  /** The token of the latest grant, or 0 before the first. */
+  token: number
+  /** The counter value at which the lock became free, or 0 while it is held. */
+  freed: number
+  /** In grant order. */
+  readonly holders: LockEntry[]
+  /** First come, first served. */
+  readonly queue: LockEntry[]
+}
+
+const VERSION = 1
+const SHARED = 1
+const HAS_CHECKPOINT = 2
+/** A record with more holders and waiters than this is corrupt. */
+const STORED_ENTRIES_MAX = 100_000
+
+/**
+ * The holders and waiters of all locks in one group. They are identified by values of the group's
+ * counter, not by sessions, so a token works through any client or node. No clock is read here: the
+ * leader measures TTLs and proposes `expire`. Invariant: a lock has at most one exclusive holder,
+ * or any number of shared ones. It has waiters only while it is held, and the first waiter
+ * conflicts with the holders.
+ */
+export class Locks {
+  readonly #limits: LockLimits
+  readonly #nextNumber: () => number
+  readonly #locks = new Map<string, LockRecord>()
+  /** Free locks, in the order in which they were freed. */
+  readonly #free = new Map<string, LockRecord>()
+  readonly #rows = new HashedRows<LockRecord>(lockRow)
+  #listener: LockListener | undefined
+  /** The number of held pessimistic locks. While it is 0, writes skip the lock lookup. */
+  #pessimisticLocks = 0
+  /**
+   * The value of the group's counter before the log entry now being applied. Higher tokens were
+   * granted by this entry.
+   */
+  #lastToken = Number.POSITIVE_INFINITY
+  #holders = 0
+  #waiters = 0
+
+  /** `nextNumber` takes a value from the group's counter. Throws Malformed on invalid rows. */
+  constructor(limits: LockLimits, rows: readonly Row[], nextNumber: () => number) {
+    this.#limits = limits
+    this.#nextNumber = nextNumber
+    const locks = rows.map(([key, value]) => decodeLock(key, value))
+    for (const [i, { name }] of locks.entries()) this.#rows.markStored(name, rows[i] as Row)
+    for (const lock of locks.sort((a, b) => a.freed - b.freed)) {
+      this.#locks.set(lock.name, lock)
+      if (lock.freed > 0) this.#free.set(lock.name, lock)
+      if (lock.guard && lock.freed === 0) this.#pessimisticLocks++
+      this.#holders += lock.holders.length
+      this.#waiters += lock.queue.length
+    }
+  }
+
+  get counts(): { readonly holders: number; readonly waiters: number } {
+    return { holders: this.#holders, waiters: this.#waiters }
+  }
+
+  listen(listener: LockListener): void {
+    this.#listener = listener
+    for (const [lock, entry] of this.entries()) listener.onTtlResume(lock, entry)
+  }
+
+  /** Returns all locks, including the free ones that are kept for their last token. */
+  all(): Iterable<LockRecord> {
+    return this.#locks.values()
+  }
+
+  *entries(): Iterable<readonly [LockRecord, LockEntry]> {
+    for (const lock of this.#locks.values()) {
+      for (const entry of lock.holders) yield [lock, entry]
+      for (const entry of lock.queue) yield [lock, entry]
+    }
+  }
+
+  isHeld(lock: LockName, token: number): boolean {
+    return this.#find(lock)?.holders.some((entry) => entry.token === token) ?? false
+  }
+
+  get hasPessimisticLocks(): boolean {
+    return this.#pessimisticLocks > 0
+  }
+
+  /**
+   * Applies one log entry by calling `run`. `counter` is the group's counter before the entry. A
+   * pessimistic lock granted in this entry blocks writes only from the next entry on. This lets
+   * waiting writes run when the lock passes from one holder to the next.
+   */
+  duringEntry<T>(counter: number, run: () => T): T {
+    this.#lastToken = counter
+    const result = run()
+    this.#lastToken = Number.POSITIVE_INFINITY
+    return result
+  }
+
+  pessimisticLockOn(key: Uint8Array): LockedKey | undefined {
+    if (this.#pessimisticLocks === 0) return undefined
+    const lock = this.#find({ guard: true, key })
+    const isLocked = lock?.holders.some(({ token }) => token <= this.#lastToken) ?? false
+    return isLocked && lock !== undefined ? { lockedKey: lock.key } : undefined
+  }
+
+  /** Finds a holder or waiter by its fencing token or its queue ticket. */
+  entry(lock: LockName, number: number): LockEntry | undefined {
+    const found = this.#find(lock)
+    if (found === undefined) return undefined
+    return holderOf(found, number) ?? found.queue.find(({ ticket }) => ticket === number)
+  }
+
+  /** Describes the lock for a client. `remainingMs` must return the remaining TTL of an entry. */
+  view(lock: LockName, time: number, remainingMs: (entry: LockEntry) => number): LockView {
+    const found = this.#find(lock)
+    if (found === undefined) return { token: 0, waiters: 0, holders: 0 }
+    const { token, holders, queue } = found
+    const counts = { token, waiters: queue.length, holders: holders.length }
+    const [first] = holders
+    if (first === undefined) return counts
+    const { shared } = first
+    const held = { ...firstHolder(found, time), token: first.token, shared }
+    return { ...counts, held: { ...held, expiresInMs: remainingMs(first) } }
+  }
+
+  acquire(request: Acquire, { number, time }: CommandPosition): LockResult {
+    const { shared } = request
+    const found = this.#find(request)
+    const isFree = found === undefined || canAcquireNow(found, shared)
+    if (found !== undefined && !isFree && !request.wait) {
+      return { type: 'locked', holder: firstHolder(found, time) }
+    }
+    if (this.#isFull(found)) return QUEUE_FULL
+    const lock = found ?? this.#create(request)
+    const { owner, ttlMs } = request
+    const entry = { ticket: number, token: 0, shared, owner, ttlMs, renewals: 0, since: time }
+    if (isFree) return this.#grant(lock, entry, time)
+    lock.queue.push(entry)
+    this.#waiters++
+    this.#restartTtl(lock, entry)
+    const ahead = lock.queue.length - 1
+    return { type: 'waiting', ticket: number, ahead, holder: firstHolder(lock, time) }
+  }
+
+  renew(entries: readonly Renewal[]): LockResult {
+    return { type: 'renewed', statuses: entries.map((entry) => this.#renew(entry)) }
+  }
+
+  /** The caller must ensure that no prepared transaction relies on the lock. */
+  release(name: LockName, token: number, { time }: CommandPosition): LockResult {
+    const lock = this.#find(name)
+    const entry = lock?.holders.find((one) => one.token === token)
+    if (lock === undefined || entry === undefined) return LOST
+    this.#end(lock, entry, time, 'released')
+    return RELEASED
+  }
+
+  /**
+   * Releases the exclusive pessimistic lock of a transaction that has just committed. Shared locks
+   * are released explicitly by each holder.
+   */
+  releaseAfterCommit(name: LockName, { time }: CommandPosition): void {
+    const lock = this.#find(name)
+    const [entry] = lock?.holders ?? []
+    if (lock !== undefined && entry?.shared === false) this.#end(lock, entry, time, 'released')
+  }
+
+  leave(name: LockName, ticket: number, { time }: CommandPosition): LockResult {
+    const lock = this.#find(name)
+    if (lock === undefined) return LOST
+    const granted = holderOf(lock, ticket)
+    if (granted !== undefined) {
+      probe('state: a lock is granted before its waiter leaves')
+      return grantOf(granted)
+    }
+    const entry = lock.queue.find((one) => one.ticket === ticket)
+    if (entry === undefined) return LOST
+    const holder = firstHolder(lock, time)
+    this.#end(lock, entry, time, 'released')
+    return { type: 'left', holder }
+  }
+
+  /**
+   * Removes a holder or waiter, unless it has renewed since the leader proposed the expiry. The
+   * caller must ensure that no prepared transaction relies on the lock.
+   */
+  expire(expiry: LockExpiry, { time }: CommandPosition): void {
+    const lock = this.#find(expiry)
+    const { number, renewals } = expiry
+    const entry = lock && numberedEntry(lock, number)
+    if (lock === undefined || entry === undefined) return
+    if (entry.renewals !== renewals) {
+      probe('state: a lock is renewed before it expires')
+      return
+    }
+    if (entry.token > 0) probe('state: a lock expires')
+    else probe('state: a waiter expires')
+    this.#end(lock, entry, time, 'expired')
+  }
+
+  /** Stores the remaining TTL of a holder or waiter, unless it has renewed in the meantime. */
+  checkpoint(checkpoint: LockCheckpoint): void {
+    const lock = this.#find(checkpoint)
+    const entry = lock && numberedEntry(lock, checkpoint.number)
+    if (lock === undefined || entry?.renewals !== checkpoint.renewals) return
+    probe('state: the remaining TTL of a lock is stored')
+    entry.remainingMs = checkpoint.remainingMs
+    this.#rows.markChanged(lock.name, lock)
+    this.#listener?.onTtlResume(lock, entry)
+  }
+
+  /** Drops all locks and their queues, which invalidates all tokens. */
+  clear(): void {
+    for (const name of this.#locks.keys()) this.#rows.markChanged(name, undefined)
+    this.#locks.clear()
+    this.#free.clear()
+    this.#pessimisticLocks = 0
+    this.#holders = 0
+    this.#waiters = 0
+  }
+
+  flush(table: Table): void {
+    this.#rows.flush(table)
+  }
+
+  hash(): MultisetHash {
+    return this.#rows.hash()
+  }
+
+  #find(lock: LockName): LockRecord | undefined {
+    return this.#locks.size === 0 ? undefined : this.#locks.get(lockText(lock))
+  }
+
+  #create({ guard, key }: LockName): LockRecord {
+    // A lock can last for long, so it must not keep a block of a slab alive.
+    const own = { guard, key: new Uint8Array(key) }
+    const name = lockText(own)
+    const lock = { ...own, name, token: 0, freed: 0, holders: [], queue: [] }
+    this.#locks.set(name, lock)
+    return lock
+  }
+
+  #isFull(lock: LockRecord | undefined): boolean {
+    const { entriesPerLockMax, lockEntriesMax } = this.#limits
+    if (this.#holders + this.#waiters >= lockEntriesMax) return true
+    return lock !== undefined && lock.holders.length + lock.queue.length >= entriesPerLockMax
+  }
+
+  #renew({ number, ttlMs, ...name }: Renewal): RenewalStatus {
+    const lock = this.#find(name)
+    if (lock === undefined) return LOST
+    const holder = holderOf(lock, number)
+    const ahead = holder === undefined ? lock.queue.findIndex((one) => one.ticket === number) : 0
+    const entry = holder ?? lock.queue[ahead]
+    if (entry === undefined) return LOST
+    entry.renewals++
+    if (entry.remainingMs !== undefined) entry.remainingMs = undefined
+    if (ttlMs !== undefined) entry.ttlMs = ttlMs
+    this.#restartTtl(lock, entry)
+    if (holder === undefined) return { type: 'queued', ahead }
+    return holder.token === number ? { type: 'held' } : grantOf(holder)
+  }
+
+  #grant(lock: LockRecord, entry: LockEntry, time: number): Granted {
+    const token = this.#nextNumber()
+    assert(token > lock.token, `token ${token} is not above the previous token ${lock.token}`)
+    if (lock.freed > 0) this.#free.delete(lock.name)
+    if (lock.guard && lock.holders.length === 0) this.#pessimisticLocks++
+    lock.freed = 0
+    lock.token = token
+    entry.token = token
+    entry.since = time
+    lock.holders.push(entry)
+    this.#holders++
+    this.#rows.markChanged(lock.name, lock)
+    this.#listener?.onGrant(lock, entry)
+    return grantOf(entry)
+  }
+
+  #end(lock: LockRecord, entry: LockEntry, time: number, why: 'released' | 'expired'): void {
+    if (entry.token > 0) {
+      lock.holders.splice(lock.holders.indexOf(entry), 1)
+      this.#holders--
+      if (lock.guard && lock.holders.length === 0) this.#pessimisticLocks--
+    } else {
+      lock.queue.splice(lock.queue.indexOf(entry), 1)
+      this.#waiters--
+    }
+    this.#rows.markChanged(lock.name, lock)
+    this.#listener?.onEnd(entry, why)
+    for (;;) {
+      const [next] = lock.queue
+      if (next === undefined || !isGrantable(lock, next.shared)) break
+      lock.queue.shift()
+      this.#waiters--
+      this.#grant(lock, next, time)
+    }
+    if (lock.holders.length === 0) this.#markFree(lock)
+  }
+
+  #markFree(lock: LockRecord): void {
+    lock.freed = this.#nextNumber()
+    this.#free.set(lock.name, lock)
+    if (this.#free.size <= this.#limits.freeLocksMax) return
+    const [oldest] = this.#free.values()
+    assert(oldest !== undefined, 'the list of free locks is empty')
+    this.#free.delete(oldest.name)
+    this.#locks.delete(oldest.name)
+    this.#rows.markChanged(oldest.name, undefined)
+  }
+
+  #restartTtl(lock: LockRecord, entry: LockEntry): void {
+    this.#rows.markChanged(lock.name, lock)
+    this.#listener?.onTtlStart(lock, entry)
+  }
+}
+
+function isGrantable({ holders }: LockRecord, shared: boolean): boolean {
+  const [first] = holders
+  return first === undefined || (shared && first.shared)
+}
+
+/** Whether a new request gets the lock immediately. It must not overtake waiters. */
+function canAcquireNow(lock: LockRecord, shared: boolean): boolean {
+  return lock.queue.length === 0 && isGrantable(lock, shared)
+}
+
+/** Finds a holder by its fencing token, or by the ticket that it got when it requested the lock. */
+function holderOf({ holders }: LockRecord, number: number): LockEntry | undefined {
+  return holders.find(({ token, ticket }) => token === number || ticket === number)
+}
+
+/** Finds a holder by its fencing token, or a waiter by its ticket. */
+function numberedEntry({ holders, queue }: LockRecord, number: number): LockEntry | undefined {
+  return (
+    holders.find(({ token }) => token === number) ?? queue.find(({ ticket }) => ticket === number)
+  )
+}
+
+const grantOf = ({ token, ttlMs }: LockEntry): Granted => ({ type: 'granted', token, ttlMs })
+
+/** Requires: the lock is held. */
+function firstHolder({ holders }: LockRecord, time: number): LockHolder {
+  const { owner, since } = holders[0] as LockEntry
+  return { owner, heldMs: Math.max(0, time - since) }
+}
+
+/**
+ * Layout: version u8 · token, freed, holder count, waiter count varints · entries.
+ * Entry: flags u8 · ticket, token, ttlMs, renewals, since varints · owner with its length ·
+ * [remainingMs varint].
+ */
+function lockRow(lock: LockRecord): Row {
+  const { token, freed, holders, queue } = lock
+  const writer = new ByteWriter(32 + (holders.length + queue.length) * 48)
+  writer.u8(VERSION).varint(token).varint(freed).varint(holders.length).varint(queue.length)
+  for (const entry of holders) writeEntry(writer, entry)
+  for (const entry of queue) writeEntry(writer, entry)
+  return [lockKey(lock), stateSlab.copy(writer.finish())]
+}
+
+export function decodeLock(key: Uint8Array, value: Uint8Array): LockRecord {
+  const name = lockNameOf(key)
+  const reader = new ByteReader(value)
+  if (reader.u8() !== VERSION) throw new Malformed('unknown version of a lock')
+  const [token, freed] = [reader.varint(), reader.varint()]
+  const [held, waiting] = [reader.varint(), reader.varint()]
+  if (held + waiting > STORED_ENTRIES_MAX) throw new Malformed('the lock has too many entries')
+  const entries = Array.from({ length: held + waiting }, () => readEntry(reader))
+  reader.end()
+  const holders = entries.slice(0, held)
+  const queue = entries.slice(held)
+  const lock = { ...name, name: lockText(name), token, freed, holders, queue }
+  checkLock(lock)
+  return lock
+}
+
+/** Throws Malformed if the lock's fields contradict each other. */
+function checkLock({ token, freed, holders, queue }: LockRecord): void {
+  if (holders.length === 0 ? freed === 0 || queue.length > 0 : freed !== 0) {
+    throw new Malformed('the "freed" field of a lock contradicts its holders or waiters')
+  }
+  if (holders.length > 1 && !holders.every(({ shared }) => shared)) {
+    throw new Malformed('an exclusive lock has several holders')
+  }
+  if (!holders.every((entry) => entry.token > 0 && entry.token <= token)) {
+    throw new Malformed('a lock holder has a token that was never granted')
+  }
+  if (!queue.every((entry) => entry.token === 0)) throw new Malformed('a lock waiter has a token')
+  const tickets = queue.map(({ ticket }) => ticket)
+  if (tickets.some((ticket, i) => i > 0 && ticket <= (tickets[i - 1] as number))) {
+    throw new Malformed('the queue of a lock is not ordered by ticket')
+  }
+}
+
+function writeEntry(writer: ByteWriter, entry: LockEntry): void {
+  const { ticket, token, ttlMs, renewals, since, owner, remainingMs } = entry
+  writer
+    .u8((entry.shared ? SHARED : 0) | (remainingMs === undefined ? 0 : HAS_CHECKPOINT))
+    .varint(ticket)
+    .varint(token)
+    .varint(ttlMs)
+  writer.varint(renewals).varint(since).text(owner)
+  if (remainingMs !== undefined) writer.varint(remainingMs)
+}
+
+function readEntry(reader: ByteReader): LockEntry {
+  const flags = reader.flags(SHARED | HAS_CHECKPOINT)
+  const entry = {
+    shared: (flags & SHARED) !== 0,
+    ticket: reader.varint(),
+    token: reader.varint(),
+    ttlMs: reader.varint(),
+    renewals: reader.varint(),
+    since: reader.varint(),
+    owner: reader.text(LOCK_OWNER_BYTES_MAX)
+  }
+  return flags & HAS_CHECKPOINT ? { ...entry, remainingMs: reader.varint() } : entry
+}

@@ -1,0 +1,78 @@
+import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
+import { decodeCommand } from '../../base/protocol/command.ts'
+import { ATTRIBUTES_SINCE, commandSince, isOlderVersion } from '../../base/protocol/formats.ts'
+import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
+import { COMMAND_BYTES_MAX, FRAME_BODY_BYTES_MAX } from '../../base/protocol/limits.ts'
+
+/** The data of a command entry: one batch of proposals. */
+export interface EntryBody {
+  /**
+   * Whether an increment marks the key's value as a counter in its attributes. True from cluster
+   * version 2 on.
+   */
+  readonly flagsCounters: boolean
+  /** The group time at which the leader proposed the entry, in Unix ms. */
+  readonly time: number
+  /** Encoded commands, in the order they apply; views into the entry. */
+  readonly commands: Uint8Array[]
+}
+
+const PLAIN = 1
+const FLAGS_COUNTERS = 2
+
+/**
+ * Layout: version (u8), time (varint), count (varint), then each command after its length. The
+ * version byte is derived from `clusterVersion`, so that every replica applies the entry by the
+ * same rules.
+ */
+export function encodeBody(
+  time: number,
+  commands: readonly Uint8Array[],
+  clusterVersion = 1
+): Uint8Array {
+  let size = 1 + 8 + 8
+  for (const command of commands) size += command.length + 4
+  const writer = new ByteWriter(size)
+  writer.u8(clusterVersion < ATTRIBUTES_SINCE ? PLAIN : FLAGS_COUNTERS)
+  writer.varint(time).varint(commands.length)
+  for (const command of commands) writer.bytes(command)
+  // Copy out of the writer's shared buffer: an entry can stay in memory for hours, and would keep
+  // that whole buffer alive.
+  return writer.finish().slice()
+}
+
+/** Throws Malformed. The commands are views into `bytes`. */
+export function decodeBody(bytes: Uint8Array): EntryBody {
+  if (bytes.length > FRAME_BODY_BYTES_MAX)
+    throw new Malformed(`the log entry is too large: ${bytes.length} bytes`)
+  const reader = new ByteReader(bytes)
+  const version = reader.u8()
+  if (version !== PLAIN && version !== FLAGS_COUNTERS)
+    throw new Malformed(`unknown entry version ${version}`)
+  const time = reader.varint()
+  const count = reader.varint()
+  if (count > reader.remaining) throw new Malformed(`the entry is too short for ${count} commands`)
+  const commands: Uint8Array[] = []
+  for (let i = 0; i < count; i++) commands.push(reader.bytes(COMMAND_BYTES_MAX))
+  reader.end()
+  return { flagsCounters: version === FLAGS_COUNTERS, time, commands }
+}
+
+/** A lower bound of the cluster version at which the entry was proposed. */
+export const clusterVersionIn = (bytes: Uint8Array): number =>
+  bytes[0] === FLAGS_COUNTERS ? ATTRIBUTES_SINCE : 1
+
+/**
+ * Checks an entry before it is appended. Throws Malformed if a node with protocol `version` could
+ * not apply it.
+ */
+export function checkEntry(bytes: Uint8Array, version = PROTOCOL_VERSION): void {
+  const { flagsCounters, commands } = decodeBody(bytes)
+  if (flagsCounters && version < ATTRIBUTES_SINCE)
+    throw new Malformed(`version ${version} does not support the format of the entry`)
+  for (const command of commands) {
+    const { operation } = decodeCommand(command)
+    if (isOlderVersion(version) && commandSince(operation) > version)
+      throw new Malformed(`version ${version} does not support this ${operation.type} command`)
+  }
+}

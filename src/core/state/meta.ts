@@ -1,0 +1,123 @@
+import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
+import { LOG_NUMBER_MAX } from '../../base/protocol/limits.ts'
+import { stateSlab } from '../../base/protocol/slab.ts'
+import type { Index, Term } from '../raft/types.ts'
+import { hashItem, MultisetHash, readMultisetHash } from './multiset-hash.ts'
+import { META_KEY } from './row-keys.ts'
+import { addRows, type Row } from './rows.ts'
+import { loadSessions, type Session } from './sessions.ts'
+
+/** The summary of a replica's state, written with every flush. */
+export interface Meta {
+  /** The last applied entry. */
+  readonly index: Index
+  readonly term: Term
+  /** The last value taken from the group's counter. */
+  readonly counter: number
+  /** The highest time of any applied entry, in Unix ms. */
+  readonly time: number
+  /** The current Raft configuration (opaque here) and its log index. */
+  readonly configurationIndex: Index
+  readonly configuration: Uint8Array
+  /** The number of stored keys, including expired keys that have not been swept yet. */
+  readonly keys: number
+  readonly sessions: number
+  /** See Sessions.minKnownApplied. */
+  readonly minKnownApplied: Index
+  readonly dataHash: MultisetHash
+  readonly sessionHash: MultisetHash
+}
+
+/** The rows that are loaded into memory when a replica opens its state. */
+export interface StoredRows {
+  readonly sessions: readonly Row[]
+  readonly transactions: readonly Row[]
+  readonly locks: readonly Row[]
+}
+
+export const NO_ROWS: StoredRows = { sessions: [], transactions: [], locks: [] }
+
+/** The state loaded from a table. User keys are not loaded. */
+export interface SavedState {
+  /** Undefined before the first flush. */
+  readonly meta: Meta | undefined
+  /** The hash of all rows except sessions, transactions and locks. It is updated in place. */
+  readonly dataHash: MultisetHash
+  readonly sessions: readonly Session[]
+  readonly transactions: readonly Row[]
+  readonly locks: readonly Row[]
+}
+
+const META_VERSION = 2
+
+/**
+ * Layout: version u8 · index, term, counter, time, configurationIndex varints · configuration with
+ * its length · keys, sessions, minKnownApplied varints · data and session hashes 4 × u32 · hash of
+ * the preceding bytes 2 × u32.
+ */
+export function encodeMeta(meta: Meta): Uint8Array {
+  const writer = new ByteWriter(96 + meta.configuration.length)
+  writer.u8(META_VERSION).varint(meta.index).varint(meta.term).varint(meta.counter)
+  writer.varint(meta.time).varint(meta.configurationIndex).bytes(meta.configuration)
+  writer.varint(meta.keys).varint(meta.sessions).varint(meta.minKnownApplied)
+  meta.dataHash.write(writer)
+  meta.sessionHash.write(writer)
+  const [a, b] = hashItem(META_KEY, writer.written, 0)
+  writer.u32(a >>> 0).u32(b >>> 0)
+  return stateSlab.copy(writer.finish())
+}
+
+export function decodeMeta(bytes: Uint8Array): Meta {
+  const reader = new ByteReader(bytes)
+  if (reader.u8() !== META_VERSION) throw new Malformed('unknown meta version')
+  const meta = {
+    index: reader.varint(),
+    term: reader.varint(),
+    counter: reader.varint(),
+    time: reader.varint(),
+    configurationIndex: reader.varint(),
+    configuration: reader.bytes().slice(),
+    keys: reader.varint(),
+    sessions: reader.varint(),
+    minKnownApplied: reader.varint(),
+    dataHash: readMultisetHash(reader),
+    sessionHash: readMultisetHash(reader)
+  }
+  const [a, b] = hashItem(META_KEY, bytes.subarray(0, reader.offset), 0)
+  const isIntact = reader.u32() === a >>> 0 && reader.u32() === b >>> 0
+  reader.end()
+  if (!isIntact) throw new Malformed('the meta record does not match its hash')
+  if (Math.max(meta.index, meta.term, meta.counter) > LOG_NUMBER_MAX) {
+    throw new Malformed('the index, term or counter of the meta record is too large')
+  }
+  if (meta.minKnownApplied > meta.index)
+    throw new Malformed('minKnownApplied in the meta record is above the applied index')
+  return meta
+}
+
+/**
+ * `meta` is the row under META_KEY; the other rows may be in any order. Throws Malformed if the
+ * rows are inconsistent. The replica must then be rebuilt from another replica.
+ */
+export function loadSavedState(
+  meta: Uint8Array | undefined,
+  { sessions, transactions, locks }: StoredRows
+): SavedState {
+  if (meta === undefined) {
+    const count = sessions.length + transactions.length + locks.length
+    if (count > 0) throw new Malformed(`the state has ${count} rows but no meta record`)
+    return { meta: undefined, dataHash: new MultisetHash(), sessions: [], transactions, locks }
+  }
+  const decoded = decodeMeta(meta)
+  const rows = new MultisetHash()
+  addRows(rows, transactions)
+  addRows(rows, locks)
+  const dataHash = decoded.dataHash.minus(rows)
+  const saved = { meta: decoded, dataHash, sessions: loadSessions(sessions), transactions, locks }
+  const hash = new MultisetHash()
+  for (const { recordHash } of saved.sessions) if (recordHash !== undefined) hash.add(recordHash)
+  if (saved.sessions.length !== saved.meta.sessions || !hash.equals(saved.meta.sessionHash)) {
+    throw new Malformed('the sessions do not match the hash of the last flush')
+  }
+  return saved
+}

@@ -1,0 +1,123 @@
+import { unreachable } from '../../base/platform/assert.ts'
+import { probe } from '../../base/platform/code-probe.ts'
+import type { BackupOperation } from '../../base/protocol/backup/operation.ts'
+import type { Operation } from '../../base/protocol/command.ts'
+import type { LockOperation } from '../../base/protocol/lock.ts'
+import type { Result } from '../../base/protocol/result.ts'
+import type { Backups } from './backup/backups.ts'
+import type { Restores } from './backup/restores.ts'
+import type { CommandContext, CommandPosition, Keys } from './keys.ts'
+import type { Locks } from './locks.ts'
+import type { Blocked, Transactions } from './transactions.ts'
+
+// The commands for expiry, locks and backups, each of which involves several parts of the state.
+
+/** Proposed by the leader itself. These operations are idempotent and need no session. */
+export type ExpiryOperation = Extract<
+  Operation,
+  { readonly type: 'expire' | 'checkpoint-locks' | 'sweep' | 'purge-backup' }
+>
+
+export interface Parts {
+  readonly backups: Backups
+  readonly restores: Restores
+  readonly keys: Keys
+  readonly locks: Locks
+  readonly transactions: Transactions
+}
+
+type ClientLockOperation = Exclude<LockOperation, ExpiryOperation>
+
+const DONE: Result = { type: 'done' }
+
+export function isExpiry(operation: Operation): operation is ExpiryOperation {
+  const { type } = operation
+  return (
+    type === 'expire' || type === 'checkpoint-locks' || type === 'sweep' || type === 'purge-backup'
+  )
+}
+
+export function runExpiry(
+  parts: Parts,
+  operation: ExpiryOperation,
+  context: CommandPosition
+): Result {
+  if (operation.type === 'expire') return expireLocks(parts, operation, context)
+  if (operation.type === 'sweep') sweepKeys(parts, operation.keys, context)
+  else if (operation.type === 'checkpoint-locks') {
+    for (const entry of operation.entries) parts.locks.checkpoint(entry)
+  } else {
+    parts.backups.purge(operation)
+    parts.restores.dropAbandonedPages(context.time)
+  }
+  return DONE
+}
+
+/** Deletes the keys that have expired. Keys held by a transaction are left for a later sweep. */
+function sweepKeys(
+  { keys, transactions }: Parts,
+  swept: readonly Uint8Array[],
+  context: CommandPosition
+): void {
+  for (const key of swept) {
+    if (transactions.holderOf(key) === undefined) keys.expire(key, context)
+    else {
+      probe('state: a key cannot expire while a transaction holds it')
+      keys.expiries.schedule(context.time)
+    }
+  }
+}
+
+export function runBackup(
+  parts: Parts,
+  operation: Exclude<BackupOperation, ExpiryOperation>,
+  context: CommandContext
+): Result | Blocked {
+  switch (operation.type) {
+    case 'backup':
+      return parts.backups.run(operation, parts, context)
+    case 'begin-restore':
+      return parts.restores.begin(operation, context)
+    case 'restore':
+      return parts.restores.write(operation, context)
+    default:
+      return unreachable(operation)
+  }
+}
+
+/** A release is blocked while a prepared transaction needs the lock. */
+export function runLock(
+  { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
+  operation: ClientLockOperation,
+  context: CommandPosition
+): Result | Blocked {
+  switch (operation.type) {
+    case 'acquire':
+      return locks.acquire(operation, context)
+    case 'renew':
+      return locks.renew(operation.entries)
+    case 'release': {
+      const by = transactions.blockerOfLock(operation)
+      return by === undefined ? locks.release(operation, operation.token, context) : { by }
+    }
+    case 'leave':
+      return locks.leave(operation, operation.ticket, context)
+    default:
+      return unreachable(operation)
+  }
+}
+
+/**
+ * Removes expired holders and waiters. Locks that a prepared transaction needs are left for later.
+ */
+function expireLocks(
+  { locks, transactions }: { readonly locks: Locks; readonly transactions: Transactions },
+  operation: Extract<LockOperation, { readonly type: 'expire' }>,
+  context: CommandPosition
+): Result {
+  for (const entry of operation.entries) {
+    if (transactions.blockerOfLock(entry) === undefined) locks.expire(entry, context)
+    else probe('state: a lock cannot expire while a transaction relies on it')
+  }
+  return DONE
+}

@@ -1,0 +1,198 @@
+import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
+import { readSession, writeSession } from '../../base/protocol/ids.ts'
+import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
+import type { LockName } from '../../base/protocol/lock.ts'
+import type { KeySpan } from '../../base/protocol/scan.ts'
+import { stateSlab, transientSlab } from '../../base/protocol/slab.ts'
+import type { TransactionId } from '../../base/protocol/transaction.ts'
+
+/**
+ * The row keys of a state machine's table:
+ *
+ *   'm'                    the meta record (meta.ts)
+ *   'c'                    the cluster map, only in the system group (cluster.ts)
+ *   's' + 16 bytes         a session (sessions.ts)
+ *   'k' + key              a user key (keys.ts)
+ *   'e' + u64 + key        the expiry time of a user key (keys.ts)
+ *   'i' + key              an idempotency key (idempotency-keys.ts)
+ *   'q'                    the bounds of the eviction queue of idempotency keys
+ *   'q' + u64              a slot of that queue
+ *   't' 'r' + id           a transaction record (transaction-records.ts)
+ *   't' 'p' + id           a prepared part (intents.ts)
+ *   't' 'w' + id + u32     a hold of a prepared part
+ *   'p' + page set         the key that owns a set of pages (pages.ts)
+ *   'p' + page set + u64   a page
+ *   'u' + page set         marks a page set as unreferenced
+ *   'b'                    the open backups and past restores (backup/rows.ts)
+ *   'b' + u64              the cut of a backup
+ *   'b' + u64 + row key    a row as it was at that cut
+ *   'l' + guard u8 + key   a lock (locks.ts)
+ *
+ * A transaction id is its session (16 bytes) and its seq (u64). The functions below that build a
+ * row key return a new array, which the table may keep.
+ */
+export const META_KEY: Uint8Array = Uint8Array.of(0x6d)
+export const CLUSTER_MAP_KEY: Uint8Array = Uint8Array.of(0x63)
+export const SESSION_PREFIX: Uint8Array = Uint8Array.of(0x73)
+export const DATA_PREFIX: Uint8Array = Uint8Array.of(0x6b)
+
+/** The exclusive upper bound of DATA_PREFIX. */
+const DATA_END: Uint8Array = Uint8Array.of(0x6c)
+
+export const IDEMPOTENCY_PREFIX: Uint8Array = Uint8Array.of(0x69)
+/** The row key of the eviction queue's bounds, and the key prefix of its slots. */
+export const IDEMPOTENCY_QUEUE_KEY: Uint8Array = Uint8Array.of(0x71)
+
+export const TRANSACTION_PREFIX: Uint8Array = Uint8Array.of(0x74)
+export const TRANSACTION_ROW = { record: 0x72, part: 0x70, key: 0x77 } as const
+const TRANSACTION_NAME_BYTES = 24
+
+export const LOCK_PREFIX: Uint8Array = Uint8Array.of(0x6c)
+
+export const BACKUP_PREFIX: Uint8Array = Uint8Array.of(0x62)
+
+export const PAGE_PREFIX: Uint8Array = Uint8Array.of(0x70)
+export const UNREFERENCED_PREFIX: Uint8Array = Uint8Array.of(0x75)
+
+export const EXPIRY_PREFIX: Uint8Array = Uint8Array.of(0x65)
+/** All expiry rows, ordered by expiry time. */
+export const EXPIRY_SPAN = { gte: EXPIRY_PREFIX, lt: Uint8Array.of(0x66) } as const
+const EXPIRY_HEAD_BYTES = 9
+
+export function expiryKey(expiresAt: number, key: Uint8Array): Uint8Array {
+  const writer = new ByteWriter(EXPIRY_HEAD_BYTES + key.length).raw(EXPIRY_PREFIX)
+  writer.u32(Math.floor(expiresAt / 2 ** 32)).u32(expiresAt >>> 0)
+  return stateSlab.copy(writer.raw(key).finish())
+}
+
+/** The returned key is a view into `row`. Throws Malformed. */
+export function readExpiryKey(row: Uint8Array): {
+  readonly expiresAt: number
+  readonly key: Uint8Array
+} {
+  const reader = new ByteReader(row)
+  reader.u8()
+  const expiresAt = reader.u32() * 2 ** 32 + reader.u32()
+  const key = reader.raw(reader.remaining)
+  if (!Number.isSafeInteger(expiresAt) || key.length === 0 || key.length > KEY_BYTES_MAX) {
+    throw new Malformed('an expiry row has an invalid time or key')
+  }
+  return { expiresAt, key }
+}
+
+export function lockKey({ guard, key }: LockName): Uint8Array {
+  const rowKey = stateSlab.allocate(key.length + 2)
+  rowKey[0] = LOCK_PREFIX[0] as number
+  rowKey[1] = guard ? 1 : 0
+  rowKey.set(key, 2)
+  return rowKey
+}
+
+/** The inverse of `lockKey`. Throws Malformed. */
+export function lockNameOf(key: Uint8Array): LockName {
+  const [prefix, guard] = key
+  const isKey = prefix === LOCK_PREFIX[0] && (guard === 0 || guard === 1)
+  if (!isKey || key.length < 3 || key.length > KEY_BYTES_MAX + 2) {
+    throw new Malformed('invalid row key of a lock')
+  }
+  return { guard: guard === 1, key: key.subarray(2) }
+}
+
+/** Converts bytes to a string with one character per byte, for use as a Map key. */
+export function keyText(key: Uint8Array): string {
+  // `apply` accepts any array-like, and KEY_BYTES_MAX is well below the argument limit.
+  return String.fromCharCode.apply(null, key as unknown as number[])
+}
+
+/** A Map key for a lock. Its prefix is above 0xff, so it never collides with a `keyText`. */
+export function lockText({ guard, key }: LockName): string {
+  return (guard ? '\u0101' : '\u0100') + keyText(key)
+}
+
+/**
+ * The last result of `transactionName`. A command looks up its transaction in several maps, and
+ * reusing the string saves V8 from hashing it again.
+ */
+let lastNamed = { session: '', seq: 0, name: '-0' }
+
+export function transactionName({ session, seq }: TransactionId): string {
+  if (seq !== lastNamed.seq || session !== lastNamed.session) {
+    lastNamed = { session, seq, name: `${session}-${seq}` }
+  }
+  return lastNamed.name
+}
+
+export function transactionKey(
+  kind: (typeof TRANSACTION_ROW)[keyof typeof TRANSACTION_ROW],
+  { session, seq }: TransactionId,
+  index?: number
+): Uint8Array {
+  const writer = new ByteWriter(2 + TRANSACTION_NAME_BYTES + 4)
+  writer.raw(TRANSACTION_PREFIX).u8(kind)
+  writeSession(writer, session)
+  writer.u32(Math.floor(seq / 2 ** 32)).u32(seq >>> 0)
+  if (index !== undefined) writer.u32(index)
+  return stateSlab.copy(writer.finish())
+}
+
+export function readTransactionKey(key: Uint8Array): TransactionId & {
+  readonly kind: number
+  /** The index of an intent or lock within its transaction; 0 for other kinds of rows. */
+  readonly index: number
+} {
+  const reader = new ByteReader(key)
+  reader.u8()
+  const kind = reader.u8()
+  const session = readSession(reader)
+  const seq = reader.u32() * 2 ** 32 + reader.u32()
+  const index = kind === TRANSACTION_ROW.key ? reader.u32() : 0
+  reader.end()
+  const kinds: readonly number[] = Object.values(TRANSACTION_ROW)
+  if (!kinds.includes(kind)) throw new Malformed(`unknown transaction row type ${kind}`)
+  return { kind, session, seq, index }
+}
+
+/** The inverse of `dataKey`; returns a view. */
+export function userKeyOf(rowKey: Uint8Array): Uint8Array {
+  return rowKey.subarray(DATA_PREFIX.length)
+}
+
+export function dataSpan({ start, end }: KeySpan): readonly [gte: Uint8Array, lt: Uint8Array] {
+  return [dataLookup(start), end === undefined ? DATA_END : dataLookup(end)]
+}
+
+export function dataKey(key: Uint8Array): Uint8Array {
+  return withPrefix(DATA_PREFIX, key)
+}
+
+/** Like `dataKey`, for a lookup that does not retain the key. */
+export function dataLookup(key: Uint8Array): Uint8Array {
+  return withPrefix(DATA_PREFIX, key, transientSlab)
+}
+
+export function idempotencyRowKey(key: Uint8Array): Uint8Array {
+  return withPrefix(IDEMPOTENCY_PREFIX, key)
+}
+
+export function queueSlotKey(number: number): Uint8Array {
+  const high = Math.floor(number / 2 ** 32)
+  const writer = new ByteWriter(9).raw(IDEMPOTENCY_QUEUE_KEY)
+  writer.u32(high).u32(number >>> 0)
+  return stateSlab.copy(writer.finish())
+}
+
+/** The inverse of `queueSlotKey`. Throws Malformed. */
+export function queueSlotNumber(key: Uint8Array): number {
+  const reader = new ByteReader(key)
+  reader.u8()
+  const number = reader.u32() * 2 ** 32 + reader.u32()
+  reader.end()
+  return number
+}
+
+function withPrefix(prefix: Uint8Array, key: Uint8Array, slab = stateSlab): Uint8Array {
+  const rowKey = slab.allocate(key.length + 1)
+  rowKey[0] = prefix[0] as number
+  rowKey.set(key, 1)
+  return rowKey
+}

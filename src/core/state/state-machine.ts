@@ -1,0 +1,537 @@
+import { assert, panic, unreachable } from '../../base/platform/assert.ts'
+import { probe } from '../../base/platform/code-probe.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import {
+  type Command,
+  type DecisionType,
+  decodeCommand,
+  isDecisionType,
+  type Operation
+} from '../../base/protocol/command.ts'
+import {
+  type EvaluationOperation,
+  isEvaluationType
+} from '../../base/protocol/evaluation/operations.ts'
+import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import type { KeyResult, Result } from '../../base/protocol/result.ts'
+import { needsTwoPhases, type TransactionOperation } from '../../base/protocol/transaction.ts'
+import type { Index, Term } from '../raft/types.ts'
+import { Backups } from './backup/backups.ts'
+import { Restores } from './backup/restores.ts'
+import { BackupRows } from './backup/rows.ts'
+import { storeBatch } from './batches.ts'
+import { ClusterMapState } from './cluster.ts'
+import { IDEMPOTENCY_LIMITS, IdempotencyKeys, type IdempotencyLimits } from './idempotency-keys.ts'
+import {
+  type ChangeListener,
+  type CommandContext,
+  type ExpiryIndex,
+  type KeyRecord,
+  Keys
+} from './keys.ts'
+import { LOCK_LIMITS, type LockLimits, Locks } from './locks.ts'
+import { decodeBody } from './log-entry.ts'
+import { encodeMeta, type SavedState } from './meta.ts'
+import type { MultisetHash } from './multiset-hash.ts'
+import type { Pages } from './pages.ts'
+import {
+  type ExpiryOperation,
+  isExpiry,
+  type Parts,
+  runBackup,
+  runExpiry,
+  runLock
+} from './partition-commands.ts'
+import { META_KEY } from './row-keys.ts'
+import type { Table } from './rows.ts'
+import {
+  type Rejection,
+  SESSION_LIMITS,
+  type Session,
+  type SessionLimits,
+  Sessions,
+  storedResult
+} from './sessions.ts'
+import { type Blocked, type Blocker, Transactions } from './transactions.ts'
+
+/** With `rejected` and `blocked`, the command did not run and no result is stored. */
+export type ApplyResult =
+  | { readonly type: 'result'; readonly result: Result }
+  | { readonly type: 'rejected'; readonly code: Rejection; readonly applied: Index }
+  /** A transaction or pessimistic lock blocks the command. Retry when the blocker has ended. */
+  | { readonly type: 'blocked'; readonly by: Blocker }
+
+export interface StateMachineOptions {
+  readonly group: GroupId
+  readonly table: Table
+  /** Overrides STATE_LIMITS, for tests. */
+  readonly limits?: Partial<StateLimits> | undefined
+}
+
+export type FinalResult = Exclude<ApplyResult, { readonly type: 'blocked' }>
+
+type DecisionOperation = Extract<TransactionOperation, { readonly type: DecisionType }>
+
+/** Operations that the session table deduplicates. */
+type SessionOperation = Exclude<
+  Operation,
+  DecisionOperation | ExpiryOperation | EvaluationOperation
+>
+
+interface AppliedEntry {
+  readonly index: Index
+  readonly term: Term
+}
+
+/** The starting point of a new group that takes over an existing state. */
+interface GroupStart {
+  readonly applied: AppliedEntry
+  readonly counter: number
+  /** An encoded Raft configuration. */
+  readonly configuration: Uint8Array
+  /** Only for the system group. */
+  readonly map?: ClusterMap
+}
+
+/** Builds a refusal. Sessions store its text, which must therefore be equal in all versions. */
+const wrongGroup = (why: string): Result => ({ type: 'refused', reason: `wrong_group: ${why}` })
+const NOT_A_PARTITION = wrongGroup('the system group holds no keys')
+const NOT_SYSTEM = wrongGroup('only the system group knows the nodes')
+const NOT_SINGLE_GROUP = wrongGroup('a transaction of other groups, or of several')
+const NOT_EVALUATED: Result = { type: 'refused', reason: 'only a leader evaluates commands' }
+const DONE: Result = { type: 'done' }
+/**
+ * The placeholder that a session stores when the real result is stored under an idempotency key. It
+ * looks like an abort, so the client retries with a new `seq` and then gets the real result.
+ */
+const ANSWERED_BY_IDEMPOTENCY_KEY: Result = { type: 'aborted', why: 'ended' }
+const NO_BYTES = new Uint8Array(0)
+
+/** These limits affect the results of commands, so all replicas and versions must agree on them. */
+export type StateLimits = SessionLimits & IdempotencyLimits & LockLimits
+
+const STATE_LIMITS: StateLimits = {
+  ...SESSION_LIMITS,
+  ...IDEMPOTENCY_LIMITS,
+  ...LOCK_LIMITS
+}
+
+function isDecision(operation: Operation): operation is DecisionOperation {
+  return isDecisionType(operation.type)
+}
+
+/**
+ * The replicated state machine of one group. It is deterministic: replicas that applied the same
+ * entries have the same state, regardless of flushes, restarts and snapshots.
+ *
+ * Every command, even a rejected one, takes the next value of the group's counter, which becomes
+ * the revision of the keys it writes. Each lock grant takes another value as its token.
+ */
+export class StateMachine {
+  readonly #system: boolean
+  readonly #table: Table
+  readonly #hash: MultisetHash
+  readonly #keys: Keys
+  readonly #sessions: Sessions
+  readonly #idempotencyKeys: IdempotencyKeys
+  readonly #cluster: ClusterMapState | undefined
+  readonly #group: GroupId
+  readonly transactions: Transactions
+  readonly locks: Locks
+  readonly backups: Backups
+  readonly restores: Restores
+  #applied: AppliedEntry
+  #counter: number
+  #time: number
+  #configuration: Uint8Array
+  #configurationIndex: Index
+  #flushed = true
+  #flagsCounters = false
+  readonly #nextNumber = (): number => ++this.#counter
+
+  /** Throws Malformed when the table's cluster map cannot be read. */
+  constructor(options: StateMachineOptions, saved: SavedState) {
+    const { meta } = saved
+    this.#group = options.group
+    this.#system = options.group === SYSTEM_GROUP
+    this.#table = options.table
+    this.#hash = saved.dataHash
+    const backupRows = new BackupRows(options.table, this.#hash)
+    this.backups = new Backups(options.table, backupRows, () => this.#time)
+    this.#keys = new Keys(this.backups, this.#hash, {
+      count: meta?.keys ?? 0,
+      appliedIndex: meta?.index ?? 0
+    })
+    const limits = { ...STATE_LIMITS, ...options.limits }
+    this.#sessions = new Sessions(limits, saved.sessions, meta?.minKnownApplied ?? 0)
+    this.#idempotencyKeys = new IdempotencyKeys(options.table, this.#hash, limits)
+    this.#cluster = this.#system ? new ClusterMapState(options.table, this.#hash) : undefined
+    this.locks = new Locks(limits, saved.locks, this.#nextNumber)
+    const tables = {
+      keys: this.#keys,
+      sessions: this.#sessions,
+      idempotencyKeys: this.#idempotencyKeys
+    }
+    const deps = { ...tables, locks: this.locks }
+    this.transactions = new Transactions(options.group, saved.transactions, deps)
+    this.restores = new Restores(backupRows, {
+      ...deps,
+      transactions: this.transactions,
+      raiseCounter: (counter) => {
+        this.#counter = Math.max(this.#counter, counter)
+        return this.#counter
+      }
+    })
+    this.#applied = { index: meta?.index ?? 0, term: meta?.term ?? 0 }
+    this.#counter = meta?.counter ?? 0
+    this.#time = meta?.time ?? 0
+    this.#configuration = meta?.configuration ?? NO_BYTES
+    this.#configurationIndex = meta?.configurationIndex ?? 0
+  }
+
+  get applied(): AppliedEntry {
+    return this.#applied
+  }
+
+  set listener(listener: ChangeListener | undefined) {
+    this.#keys.listener = listener
+  }
+
+  /** The latest value of the group's revision counter. No watch position is higher. */
+  get counter(): number {
+    return this.#counter
+  }
+
+  /** The group time: the highest time of any applied entry. */
+  get time(): number {
+    return this.#time
+  }
+
+  /** The encoded Raft configuration at `applied`; empty until one is set. */
+  get configuration(): Uint8Array {
+    return this.#configuration
+  }
+
+  get configurationIndex(): Index {
+    return this.#configurationIndex
+  }
+
+  /** Includes expired keys that have not been swept yet. */
+  get keyCount(): number {
+    return this.#keys.count
+  }
+
+  get expiries(): ExpiryIndex {
+    return this.#keys.expiries
+  }
+
+  get pages(): Pages {
+    return this.#keys.pages
+  }
+
+  get sessions(): Pick<Sessions, 'isNearlyFull' | 'count' | 'admitsClient' | 'activeCount'> {
+    return this.#sessions
+  }
+
+  get idempotencyKeyCount(): number {
+    return this.#idempotencyKeys.count
+  }
+
+  /** Initializes an empty state at the bootstrap snapshot of its group. */
+  begin(applied: AppliedEntry, configuration: Uint8Array): void {
+    assert(this.#applied.index === 0 && this.#counter === 0, 'the state is already initialized')
+    this.#applied = applied
+    this.setConfiguration(configuration, applied.index)
+  }
+
+  /**
+   * Turns this state into the initial state of a new group. Keys and idempotency keys are kept;
+   * locks, sessions and transaction records are dropped. All transactions must be resolved, and
+   * `applied` and `counter` must exceed every value that the old group may have used.
+   */
+  restart({ applied, counter, configuration, map }: GroupStart): void {
+    assert(
+      applied.index > this.#applied.index && counter >= this.#counter,
+      'a restart must raise the applied index and must not lower the counter'
+    )
+    this.transactions.clear()
+    this.locks.clear()
+    this.#sessions.clear(applied.index)
+    if (map !== undefined) this.#cluster?.put(map)
+    this.#applied = applied
+    this.#counter = counter
+    this.setConfiguration(configuration, applied.index)
+  }
+
+  /** Applies the configuration entry at `index`; call `skip` afterwards. `bytes` is not copied. */
+  setConfiguration(bytes: Uint8Array, index: Index): void {
+    this.#configuration = bytes
+    this.#configurationIndex = index
+    this.#flushed = false
+  }
+
+  /** Advances past an empty entry or a configuration entry. */
+  skip(index: Index, term: Term): void {
+    this.#advance(index, term)
+  }
+
+  /**
+   * Applies a command entry and returns one result per command. Throws Malformed if this version
+   * cannot decode the entry; the replica must then stop, or it would diverge. Leaders therefore
+   * validate commands before proposing them.
+   */
+  apply(index: Index, term: Term, body: Uint8Array): readonly ApplyResult[] {
+    const { time, commands, flagsCounters } = decodeBody(body)
+    this.#flagsCounters = flagsCounters
+    const decoded = commands.map(decodeCommand)
+    this.#advance(index, term)
+    if (time > this.#time) this.#time = time
+    this.#sessions.evict(index, this.#time)
+    this.#idempotencyKeys.evict(this.#time)
+    return this.locks.duringEntry(this.#counter, () => decoded.map((command) => this.#run(command)))
+  }
+
+  /** The stored result of a command, if any. Check this before proposing the command. */
+  lookup(id: SessionId, seq: number): FinalResult | undefined {
+    return this.#storedResult(this.#sessions.find(id), seq)
+  }
+
+  /** Reads `key` at the group time. A key held by a prepared transaction does not expire. */
+  read(key: Uint8Array): KeyRecord | undefined {
+    return this.transactions.read(key, this.#time)
+  }
+
+  absentSince(key: Uint8Array): Index {
+    return this.#keys.creations.boundOf(key)
+  }
+
+  /** Tracks `key` individually, so that creating other keys does not raise `absentSince(key)`. */
+  trackAbsence(key: Uint8Array): void {
+    this.#keys.creations.track(key)
+  }
+
+  /** Defined only in the system group. Returns the same object until the map changes. */
+  clusterMap(): ClusterMap | undefined {
+    return this.#cluster?.map
+  }
+
+  /** Sets the bootstrap map, which must be equal on all members, before any entry is applied. */
+  seedClusterMap(map: ClusterMap): void {
+    assert(
+      this.#cluster !== undefined,
+      'a partition was asked for the cluster map, which only the system group has'
+    )
+    assert(
+      this.#cluster.map === undefined && this.#counter === 0,
+      'the bootstrap map can be set only on an empty state'
+    )
+    this.#cluster.put(map)
+    this.#flushed = false
+  }
+
+  /** Writes all in-memory state to the table, which then holds the complete state at `applied`. */
+  prepareFlush(): void {
+    if (this.#flushed) return
+    this.#sessions.flush(this.#table)
+    this.transactions.flush(this.#table)
+    this.locks.flush(this.#table)
+    const meta = encodeMeta({
+      index: this.#applied.index,
+      term: this.#applied.term,
+      counter: this.#counter,
+      time: this.#time,
+      configurationIndex: this.#configurationIndex,
+      configuration: this.#configuration,
+      keys: this.#keys.count,
+      sessions: this.#sessions.count,
+      minKnownApplied: this.#sessions.minKnownApplied,
+      dataHash: this.#hash.plus(this.transactions.hash()).plus(this.locks.hash()),
+      sessionHash: this.#sessions.hash()
+    })
+    this.#table.set(META_KEY, meta)
+    this.#flushed = true
+  }
+
+  /** A fingerprint for comparing replicas at the same applied index. */
+  digest(): string {
+    const sessions = `${this.#sessions.hash()}-${this.#sessions.minKnownApplied}`
+    const data = this.#hash.plus(this.locks.hash())
+    return `${data}-${sessions}-${this.#counter}-${this.#keys.count}`
+  }
+
+  get #parts(): Parts {
+    const { backups, restores, locks, transactions } = this
+    return { backups, restores, keys: this.#keys, locks, transactions }
+  }
+
+  #advance(index: Index, term: Term): void {
+    if (index !== this.#applied.index + 1)
+      panic(`entry ${index} cannot follow ${this.#applied.index}`)
+    if (term < this.#applied.term) panic(`term ${term} cannot follow term ${this.#applied.term}`)
+    this.#applied = { index, term }
+    this.#flushed = false
+  }
+
+  #run(command: Command): ApplyResult {
+    const { index } = this.#applied
+    const context = {
+      index,
+      time: this.#time,
+      number: ++this.#counter,
+      flagsCounters: this.#flagsCounters,
+      nextNumber: this.#nextNumber
+    }
+    const { operation } = command
+    if (isDecision(operation)) {
+      return { type: 'result', result: this.#decide(command, operation, context) }
+    }
+    if (isExpiry(operation)) {
+      return { type: 'result', result: runExpiry(this.#parts, operation, context) }
+    }
+    if (isEvaluation(operation)) return this.#runEvaluation(operation, context)
+    const session = this.#sessions.find(command.session)
+    const before = this.#storedResult(session, command.seq)
+    if (before !== undefined) {
+      probe('state: the log contains a duplicate command')
+      if (session !== undefined && before.type === 'result') this.#sessions.touch(session, context)
+      return before
+    }
+    const admitted = this.#sessions.admit(session, command, context)
+    if (typeof admitted === 'string') return this.#rejected(admitted)
+    const result = this.#execute(command, operation, context)
+    if ('by' in result) return { type: 'blocked', by: result.by }
+    // Store only final results. A retry of an undecided transaction is recognized by its prepared
+    // state instead.
+    if (result.type !== 'prepared' && result.type !== 'pending') {
+      this.#sessions.storeResult(
+        admitted,
+        command.seq,
+        result.type === 'known' ? ANSWERED_BY_IDEMPOTENCY_KEY : result
+      )
+    }
+    return { type: 'result', result }
+  }
+
+  #runEvaluation(operation: EvaluationOperation, context: CommandContext): FinalResult {
+    if (this.#system) return { type: 'result', result: NOT_A_PARTITION }
+    if (operation.type === 'evaluate') return { type: 'result', result: NOT_EVALUATED }
+    if (operation.type === 'sweep-pages') {
+      this.pages.sweep(operation)
+      return { type: 'result', result: DONE }
+    }
+    const tables = { keys: this.#keys, sessions: this.#sessions, transactions: this.transactions }
+    const result = storeBatch(tables, operation, context)
+    return typeof result === 'string' ? this.#rejected(result) : { type: 'result', result }
+  }
+
+  #storedResult(session: Session | undefined, seq: number): FinalResult | undefined {
+    const before = session === undefined ? undefined : storedResult(session, seq)
+    if (before === undefined) return undefined
+    return before === 'stale_request' ? this.#rejected(before) : { type: 'result', result: before }
+  }
+
+  /**
+   * Applies a command that ends a transaction. Such commands skip deduplication, because they are
+   * idempotent and any node may send them.
+   */
+  #decide(id: Command, operation: DecisionOperation, context: CommandContext): Result {
+    if (this.#system) return NOT_A_PARTITION
+    switch (operation.type) {
+      case 'commit':
+        return this.transactions.commit(id, operation, context)
+      case 'abort':
+        return this.transactions.abort(id, operation, context)
+      case 'resolve':
+        return this.transactions.resolve(id, operation.committed, context)
+      case 'forget':
+        return this.transactions.forget(operation.transactions)
+      default:
+        return unreachable(operation)
+    }
+  }
+
+  #execute(
+    command: Command,
+    operation: SessionOperation,
+    context: CommandContext
+  ): Result | Blocked {
+    switch (operation.type) {
+      case 'put':
+      case 'delete':
+      case 'increment':
+      case 'touch':
+        return this.#writeUnlessBlocked(operation.key, () => this.#keys.apply(operation, context))
+      case 'claim':
+        if (this.#system) return NOT_A_PARTITION
+        return this.#idempotencyKeys.claim(operation.idempotency, context.time)
+      case 'once': {
+        const run = (): KeyResult => this.#keys.apply(operation.operation, context)
+        const apply = () => this.#idempotencyKeys.runOnce(operation.idempotency, context.time, run)
+        return this.#writeUnlessBlocked(operation.operation.key, apply)
+      }
+      case 'tick':
+        return DONE
+      case 'register-node':
+      case 'change-cluster':
+        return this.#cluster?.run(operation) ?? NOT_SYSTEM
+      case 'transact':
+      case 'create':
+      case 'prepare':
+      case 'decide':
+      case 'decline':
+        return this.#runTransaction(command, operation, context)
+      case 'acquire':
+      case 'renew':
+      case 'release':
+      case 'leave':
+        return this.#system ? NOT_A_PARTITION : runLock(this, operation, context)
+      default:
+        return this.#system ? NOT_A_PARTITION : runBackup(this.#parts, operation, context)
+    }
+  }
+
+  #runTransaction(
+    { session, seq, knownApplied }: Command,
+    operation: Exclude<TransactionOperation, DecisionOperation>,
+    context: CommandContext
+  ): Result | Blocked {
+    if (this.#system) return operation.type === 'transact' ? NOT_SINGLE_GROUP : NOT_A_PARTITION
+    const { transactions } = this
+    const { term } = this.#applied
+    const id = { session, seq }
+    switch (operation.type) {
+      case 'transact': {
+        const { parts, idempotent } = operation
+        const work = parts[0]
+        if (work?.group !== this.#group || needsTwoPhases(parts)) return NOT_SINGLE_GROUP
+        return transactions.transact(id, idempotent ? { work, idempotent } : { work }, context)
+      }
+      case 'create':
+        return transactions.create(id, operation, { term, knownApplied, context })
+      case 'prepare': {
+        const { anchor, anchorKnownApplied: knownApplied, work } = operation
+        return transactions.prepare({ session, seq, anchor, knownApplied }, work, context)
+      }
+      case 'decide':
+        return transactions.decide(id, operation, term, context)
+      case 'decline':
+        return transactions.decline(id, operation.why)
+      default:
+        return unreachable(operation)
+    }
+  }
+
+  #writeUnlessBlocked(key: Uint8Array, run: () => Result): Result | Blocked {
+    if (this.#system) return NOT_A_PARTITION
+    const by = this.transactions.holdsAny ? this.transactions.blockerOf(key) : undefined
+    return by === undefined ? run() : { by }
+  }
+
+  #rejected(code: Rejection): FinalResult {
+    return { type: 'rejected', code, applied: this.#applied.index }
+  }
+}
+
+function isEvaluation(operation: Operation): operation is EvaluationOperation {
+  return isEvaluationType(operation.type)
+}

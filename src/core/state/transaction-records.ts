@@ -1,0 +1,209 @@
+import { probe } from '../../base/platform/code-probe.ts'
+import { TransientMap } from '../../base/platform/transient-map.ts'
+import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
+import { DIGEST_BYTES, type IdempotentTransaction } from '../../base/protocol/idempotency.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
+import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_GROUPS_MAX } from '../../base/protocol/limits.ts'
+import type { KeyResult, StoredTransactionResult, Vote } from '../../base/protocol/result.ts'
+import { stateSlab } from '../../base/protocol/slab.ts'
+import type { TransactionId } from '../../base/protocol/transaction.ts'
+import type { IdempotencyId, IdempotencyKeys } from './idempotency-keys.ts'
+import type { MultisetHash } from './multiset-hash.ts'
+import {
+  keyText,
+  readTransactionKey,
+  TRANSACTION_ROW,
+  transactionKey,
+  transactionName
+} from './row-keys.ts'
+import { addRows, DirtyRows, type Row, type Table } from './rows.ts'
+
+const STATES = ['pending', 'committed', 'aborted'] as const
+
+/**
+ * The commit point of a multi-group transaction, stored at its anchor. The state changes only once,
+ * from pending to committed or aborted. A committed record is deleted only after every participant
+ * has resolved its part, so a part without a record can be aborted (presumed abort).
+ */
+export interface TransactionRecord {
+  readonly id: TransactionId
+  /** The record's Map key, from `transactionName`. */
+  readonly name: string
+  /** The term in which the record was created. Only the leader of that term may commit. */
+  readonly term: number
+  /** The participants other than the anchor, ascending. */
+  readonly others: readonly GroupId[]
+  /** The group time at creation. */
+  readonly time: number
+  readonly state: (typeof STATES)[number]
+  readonly idempotent?: IdempotencyId
+}
+
+const VERSION = 1
+const IDEMPOTENT_VERSION = 2
+
+export class TransactionRecords {
+  readonly #records = new TransientMap<string, TransactionRecord>()
+  readonly #rows = new DirtyRows<TransactionRecord>((record) => [rowOf(record)])
+
+  constructor(rows: readonly Row[]) {
+    for (const [key, value] of rows) {
+      const record = decodeTransactionRecord(key, value)
+      this.#records.set(record.name, record)
+      this.#rows.markStored(record.name, record)
+    }
+  }
+
+  /** Separates the rows of records from those of prepared parts. Throws Malformed. */
+  static split(rows: readonly Row[]): { records: readonly Row[]; others: readonly Row[] } {
+    const isRecord = ([key]: Row): boolean =>
+      readTransactionKey(key).kind === TRANSACTION_ROW.record
+    return { records: rows.filter(isRecord), others: rows.filter((row) => !isRecord(row)) }
+  }
+
+  get count(): number {
+    return this.#records.size
+  }
+
+  all(): Iterable<TransactionRecord> {
+    return this.#records.values()
+  }
+
+  get(id: TransactionId): TransactionRecord | undefined {
+    return this.#records.size === 0 ? undefined : this.#records.get(transactionName(id))
+  }
+
+  set(record: TransactionRecord): void {
+    this.#records.set(record.name, record)
+    this.#rows.markChanged(record.name, record)
+  }
+
+  remove({ name }: TransactionRecord): void {
+    this.#records.delete(name)
+    this.#rows.markChanged(name, undefined)
+  }
+
+  flush(table: Table): void {
+    this.#rows.flush(table)
+  }
+
+  addTo(hash: MultisetHash): void {
+    for (const record of this.#records.values()) addRows(hash, [rowOf(record)])
+  }
+}
+
+/**
+ * Tracks the pending transactions that have an idempotency key, at their anchor. The result is
+ * stored in IdempotencyKeys by the same log entry that commits.
+ *
+ * Invariant: each key has at most one pending record.
+ */
+export class IdempotentTransactions {
+  readonly #idempotencyKeys: IdempotencyKeys
+  /**
+   * The pending transaction of each idempotency key, indexed by `keyText`. Rebuilt from the
+   * transaction records at startup.
+   */
+  readonly #pending = new Map<string, TransactionId>()
+
+  constructor(idempotencyKeys: IdempotencyKeys, records: Iterable<TransactionRecord>) {
+    this.#idempotencyKeys = idempotencyKeys
+    for (const { id, state, idempotent } of records) {
+      if (state === 'pending' && idempotent !== undefined)
+        this.#pending.set(keyText(idempotent.key), id)
+    }
+  }
+
+  /**
+   * Returns undefined if the transaction may run. Otherwise returns either the result for the
+   * client, or the id of an earlier attempt that is still pending.
+   */
+  claim(
+    idempotent: IdempotentTransaction,
+    time: number
+  ): KeyResult | StoredTransactionResult | TransactionId | undefined {
+    const claimResult = this.#idempotencyKeys.claimForTransaction(idempotent, time)
+    if (claimResult !== undefined) return claimResult
+    const other = this.#pending.get(keyText(idempotent.idempotency.key))
+    if (other !== undefined) probe('state: a transaction is retried while it is pending')
+    return other
+  }
+
+  /** Marks the transaction as pending. Requires a successful `claim` in the same log entry. */
+  begin(id: TransactionId, idempotent: IdempotentTransaction): IdempotencyId {
+    const { key, digest } = idempotent.idempotency
+    this.#pending.set(keyText(key), id)
+    this.#idempotencyKeys.begin(idempotent)
+    return { key: key.slice(), digest: digest.slice() }
+  }
+
+  commit({ id, idempotent }: TransactionRecord, votes: readonly Vote[]): void {
+    if (idempotent === undefined) return
+    this.#pending.delete(keyText(idempotent.key))
+    this.#idempotencyKeys.commit(idempotent, { ...id, votes })
+  }
+
+  abort({ idempotent }: TransactionRecord): void {
+    if (idempotent === undefined) return
+    this.#pending.delete(keyText(idempotent.key))
+    this.#idempotencyKeys.abort(idempotent)
+  }
+
+  /** Stores a one-phase commit's result. Requires a successful `claim` in the same log entry. */
+  commitOnePhase(
+    id: TransactionId,
+    idempotent: IdempotentTransaction,
+    votes: readonly Vote[]
+  ): void {
+    this.#idempotencyKeys.begin(idempotent)
+    this.#idempotencyKeys.commit(idempotent.idempotency, { ...id, votes })
+  }
+}
+
+function rowOf(record: TransactionRecord): Row {
+  return [transactionKey(TRANSACTION_ROW.record, record.id), encodeTransactionRecord(record)]
+}
+
+/**
+ * Layout: version u8 · term, time varints · state u8 · count, groups varints. With an idempotency
+ * key, the key with its length and the digest follow.
+ */
+function encodeTransactionRecord(record: TransactionRecord): Uint8Array {
+  const { term, time, state, others, idempotent } = record
+  const writer = new ByteWriter(32 + others.length * 4 + (idempotent === undefined ? 0 : 168))
+  writer
+    .u8(idempotent === undefined ? VERSION : IDEMPOTENT_VERSION)
+    .varint(term)
+    .varint(time)
+  writer.u8(STATES.indexOf(state)).varint(others.length)
+  for (const group of others) writer.varint(group)
+  if (idempotent !== undefined) writer.bytes(idempotent.key).raw(idempotent.digest)
+  return stateSlab.copy(writer.finish())
+}
+
+export function decodeTransactionRecord(key: Uint8Array, value: Uint8Array): TransactionRecord {
+  const { session, seq } = readTransactionKey(key)
+  const reader = new ByteReader(value)
+  const version = reader.u8()
+  if (version !== VERSION && version !== IDEMPOTENT_VERSION) {
+    throw new Malformed('unknown version of a transaction record')
+  }
+  const term = reader.varint()
+  const time = reader.varint()
+  const state = STATES[reader.u8()]
+  const count = reader.varint()
+  if (state === undefined || count > TRANSACTION_GROUPS_MAX) {
+    throw new Malformed('the transaction record has an invalid state or too many participants')
+  }
+  const others: GroupId[] = []
+  for (let i = 0; i < count; i++) others.push(reader.varint())
+  const idempotent = version === IDEMPOTENT_VERSION ? { idempotent: readIdempotencyId(reader) } : {}
+  reader.end()
+  const id = { session, seq }
+  return { id, name: transactionName(id), term, time, state, others, ...idempotent }
+}
+
+function readIdempotencyId(reader: ByteReader): IdempotencyId {
+  const key = reader.bytes(IDEMPOTENCY_KEY_BYTES_MAX).slice()
+  return { key, digest: reader.raw(DIGEST_BYTES).slice() }
+}

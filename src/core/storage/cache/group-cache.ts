@@ -1,0 +1,241 @@
+import { assert, panic } from '../../../base/platform/assert.ts'
+import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
+import { compareBytes } from '../../../base/protocol/bytes.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { StateDamaged } from '../../state/damage.ts'
+import type { Table } from '../../state/rows.ts'
+import type { LargeRowSizes } from '../compaction/stale-data.ts'
+import {
+  decodePointer,
+  encodePointer,
+  type Generation,
+  pointerKey,
+  staleMarkerKey,
+  stateKey,
+  statePrefix
+} from '../store-keys.ts'
+import { KeyFilter, type KeyFilterBudget } from './key-filter.ts'
+import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
+import { isCacheable, type RecordCache, RecordMap, type Slot, slotBytes } from './record-cache.ts'
+
+/** A key without its group prefix, and its new value, which is undefined for a delete. */
+export type Change = readonly [key: Uint8Array, value: Uint8Array | undefined]
+
+const NONE: readonly Slot[] = []
+
+export interface GroupCacheDeps {
+  readonly store: StateStore
+  readonly cache: RecordCache
+  readonly keyOrderBudget: KeyOrderBudget
+  readonly keyFilterBudget: KeyFilterBudget
+  readonly largeRowSizes: LargeRowSizes
+  readonly isIntact: (key: Uint8Array, record: Uint8Array) => boolean
+  readonly onDirty: () => void
+  readonly onDamage: (damage: StateDamaged) => void
+}
+
+/** One group's unflushed changes and cached records, layered over its records in the store. */
+export class GroupCache implements Table {
+  readonly group: GroupId
+  readonly keyOrder: KeyOrderCache
+  readonly #store: StateStore
+  readonly #records: RecordMap
+  readonly #storedKeys: KeyFilter
+  readonly #largeRowSizes: LargeRowSizes
+  readonly #isIntact: GroupCacheDeps['isIntact']
+  readonly #onDirty: () => void
+  readonly #onDamage: GroupCacheDeps['onDamage']
+  #generation: Generation
+  #prefix: Uint8Array
+  #highestGeneration: Generation
+  /** False if the store has no state for the group: it was never flushed, or was dropped. */
+  #live: boolean
+  /** The changes for the next flush, whose number is `#flushNumber`. */
+  #dirty: Slot[] = []
+  #dirtyBytes = 0
+  #flushNumber = 1
+  /** The changes of the flush in progress. */
+  #flushing: readonly Slot[] | undefined
+  /**
+   * The last key that a lookup did not find in the store. Must be reset whenever the store changes.
+   */
+  #missingKey: Uint8Array | undefined
+  #touched = false
+  /** Whether the group's stored state is being replaced or dropped. */
+  #switching = false
+  /** Whether the changes must never be flushed. Ends when the state is replaced or dropped. */
+  #isAbandoned = false
+  receiving = false
+
+  constructor(group: GroupId, deps: GroupCacheDeps) {
+    const { store } = deps
+    this.group = group
+    this.keyOrder = new KeyOrderCache(deps.keyOrderBudget)
+    this.#store = store
+    this.#records = new RecordMap(deps.cache)
+    this.#storedKeys = new KeyFilter(deps.keyFilterBudget)
+    this.#largeRowSizes = deps.largeRowSizes
+    this.#isIntact = deps.isIntact
+    this.#onDirty = deps.onDirty
+    this.#onDamage = deps.onDamage
+    const stored = store.get(pointerKey(group))
+    const pointer = stored === undefined ? undefined : decodePointer(stored)
+    this.#generation = pointer?.generation ?? 0
+    this.#live = pointer?.live ?? false
+    this.#highestGeneration = this.#generation
+    this.#prefix = statePrefix(group, this.#generation)
+  }
+
+  get generation(): Generation {
+    return this.#generation
+  }
+
+  get prefix(): Uint8Array {
+    return this.#prefix
+  }
+
+  get dirtyBytes(): number {
+    return this.#dirtyBytes
+  }
+
+  get dirty(): boolean {
+    return !this.#switching && !this.#isAbandoned && (this.#touched || this.#dirty.length > 0)
+  }
+
+  get(key: Uint8Array): Uint8Array | undefined {
+    const slot = this.#records.find(key)
+    if (slot !== undefined) return slot.value
+    if (!this.#storedKeys.mayContain(this.#records.lastHash)) return undefined
+    const stored = this.#store.get(stateKey(this.#prefix, key))
+    if (stored === undefined) {
+      this.#missingKey = key
+      this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)
+    } else if (!this.#isIntact(key, stored)) throw this.reportDamage()
+    else if (isCacheable(stored)) this.#records.addClean(key, stored)
+    else this.#largeRowSizes.set(this.#records.lastHash, stored.length)
+    return stored
+  }
+
+  set(key: Uint8Array, value: Uint8Array | undefined): void {
+    if (this.#switching) panic(`group ${this.group} was changed while its state is being replaced`)
+    if (this.#dirty.length === 0) this.#onDirty()
+    this.keyOrder.onChange(key, value)
+    const slot = this.#records.find(key)
+    const before = slot?.value?.length
+    const added = this.#records.set(key, value, this.#flushNumber)
+    if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - (before ?? 0)
+    else {
+      if (key === this.#missingKey || !this.#storedKeys.mayContain(added.hash))
+        added.mayBeStored = false
+      const isUncached = slot === undefined && added.mayBeStored
+      added.replacedBytes = isUncached ? this.#largeRowSizes.get(added.hash) : before
+      this.#dirty.push(added)
+      this.#dirtyBytes += slotBytes(added)
+    }
+  }
+
+  /** A copy of the unflushed changes whose keys are in [gte, lt), in no particular order. */
+  changesIn(gte: Uint8Array, lt: Uint8Array): readonly Change[] {
+    const found: Change[] = []
+    const collect = (slots: readonly Slot[], isOlder: boolean): void => {
+      for (const { key, value, flush } of slots) {
+        // Skip a key that changed again after the running flush began. It is collected from
+        // `#dirty` instead.
+        if (isOlder && flush === this.#flushNumber) continue
+        if (compareBytes(key, gte) >= 0 && compareBytes(key, lt) < 0) found.push([key, value])
+      }
+    }
+    collect(this.#flushing ?? NONE, true)
+    collect(this.#dirty, false)
+    return found
+  }
+
+  touch(): void {
+    this.#touched = true
+    this.#onDirty()
+  }
+
+  /** Starts a flush by appending the changes to `batch`. */
+  freeze(batch: StateWrite[]): void {
+    assert(this.#flushing === undefined, 'a flush is already in progress')
+    const slots = this.#dirty
+    this.#flushing = slots
+    this.#dirty = []
+    this.#dirtyBytes = 0
+    this.#flushNumber++
+    this.#missingKey = undefined
+    this.#touched = false
+    if (!this.#live) {
+      this.#live = true
+      batch.push(this.pointerWrite({ generation: this.#generation, live: true }))
+    }
+    for (const slot of slots) {
+      const { key, value } = slot
+      // A key that was created and deleted between two flushes, as in a queue, needs no tombstone.
+      slot.mayBeStored ||= value !== undefined
+      if (value !== undefined) this.#storedKeys.add(slot.hash)
+      if (value !== undefined && !isCacheable(value))
+        this.#largeRowSizes.set(slot.hash, value.length)
+      // Every deleted row is stale data, even if its size is unknown.
+      const replacedBytes = slot.replacedBytes ?? (value === undefined ? 0 : undefined)
+      if (slot.mayBeStored) batch.push({ key: stateKey(this.#prefix, key), value, replacedBytes })
+    }
+  }
+
+  onFlushed(): void {
+    if (this.#flushing !== undefined) this.#records.onFlushed(this.#flushing, this.#flushNumber - 1)
+    this.#flushing = undefined
+  }
+
+  isIntact(key: Uint8Array, record: Uint8Array): boolean {
+    return this.#isIntact(key, record)
+  }
+
+  /** Reports a row that failed its check, and returns the fault for the reader. */
+  reportDamage(): StateDamaged {
+    const damage = new StateDamaged(this.group, 'a row does not match its hash')
+    this.#onDamage(damage)
+    return damage
+  }
+
+  abandon(): void {
+    this.#isAbandoned = true
+  }
+
+  /** Returns a generation that no record in the store uses. */
+  nextGeneration(): Generation {
+    let generation = this.#highestGeneration + 1
+    while (this.#store.get(staleMarkerKey(this.group, generation)) !== undefined) generation++
+    this.#highestGeneration = generation
+    return generation
+  }
+
+  /**
+   * Starts to replace or drop the group's state. Until `finishSwitch`, writes are forbidden and the
+   * group is not flushed.
+   */
+  beginSwitch(): void {
+    assert(!this.#switching, `the state of group ${this.group} is already being replaced`)
+    this.#switching = true
+  }
+
+  finishSwitch(generation: Generation, live: boolean): void {
+    this.#generation = generation
+    this.#prefix = statePrefix(this.group, generation)
+    this.#live = live
+    this.#dirty = []
+    this.#dirtyBytes = 0
+    this.#flushing = undefined
+    this.#records.clear()
+    this.#missingKey = undefined
+    this.#storedKeys.clear()
+    this.keyOrder.clear()
+    this.#touched = false
+    this.#switching = false
+    this.#isAbandoned = false
+  }
+
+  pointerWrite(pointer: { generation: Generation; live: boolean }): StateWrite {
+    return { key: pointerKey(this.group), value: encodePointer(pointer) }
+  }
+}

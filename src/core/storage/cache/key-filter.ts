@@ -1,0 +1,154 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { DiskFault } from '../../../base/platform/disk.ts'
+import {
+  isLastPage,
+  type KeyRange,
+  readLatestPage,
+  type StateStore
+} from '../../../base/platform/state-store.ts'
+import { prefixRange, rangeAfter, subKeyOf } from '../store-keys.ts'
+import { hashKey, type Keyed } from './key-table.ts'
+
+/** Scanning this many rows costs about as much as one lookup of an absent key. */
+const ROWS_PER_MISS = 2
+/** A row counts as one more row for each this many bytes. */
+const BYTES_PER_ROW = 1024
+const PAGE_ROWS = 1024
+
+export interface KeyFilterOptions {
+  readonly store: StateStore
+  readonly hashSeed: number
+  /** The number of lookups of absent keys after which a group gets a filter. */
+  readonly missesMin: number
+  /** The memory for the filters of all groups. */
+  readonly bytesMax: number
+  readonly onFault: (fault: DiskFault) => void
+}
+
+/** What the filters of one node share. */
+export class KeyFilterBudget {
+  readonly options: KeyFilterOptions
+  freeBytes: number
+  /** Only one filter is built at a time. */
+  isScanning = false
+
+  constructor(options: KeyFilterOptions) {
+    this.options = options
+    this.freeBytes = options.bytesMax
+  }
+}
+
+interface Build {
+  readonly hashes: number[]
+  rowsLeft: number
+}
+
+/**
+ * A Bloom filter of the keys that one group has in the store. Creating a key begins with a lookup
+ * that finds nothing, which takes 4 µs or more in LevelDB, on every replica.
+ *
+ * The filter is built by a scan, once the group has wasted more time on such lookups than the scan
+ * takes. Deleted keys stay in the filter, so the lookups become frequent again, and it is rebuilt.
+ */
+export class KeyFilter {
+  readonly #budget: KeyFilterBudget
+  /** Each key sets four bits of one word, so that a test reads a single cache line. */
+  #words: Int32Array | undefined
+  #build: Build | undefined
+  #misses = 0
+  #missesMax: number
+
+  constructor(budget: KeyFilterBudget) {
+    this.#budget = budget
+    this.#missesMax = budget.options.missesMin
+  }
+
+  /** False only if the key is not in the store, and no flush has begun to write it. */
+  mayContain(hash: number): boolean {
+    const words = this.#words
+    if (words === undefined) return true
+    const bits = bitsOf(hash)
+    return ((words[hash & (words.length - 1)] as number) & bits) === bits
+  }
+
+  /** Must be called for each key before a flush writes it. */
+  add(hash: number): void {
+    if (this.#words !== undefined) setBits(this.#words, hash)
+    this.#build?.hashes.push(hash)
+  }
+
+  /**
+   * Counts a lookup that found nothing under `prefix`. `flushing` are the keys of the flush in
+   * progress, which a scan may not see.
+   */
+  onMiss(prefix: Uint8Array, flushing: readonly Keyed[]): void {
+    const budget = this.#budget
+    if (++this.#misses < this.#missesMax || budget.isScanning) return
+    const rowsLeft = Math.min(ROWS_PER_MISS * this.#misses, budget.freeBytes / 4)
+    this.#misses = 0
+    this.#build = { hashes: flushing.map(({ hash }) => hash), rowsLeft }
+    this.#scan(prefixRange(prefix), this.#build)
+  }
+
+  /** Must be called when the group's state is replaced. */
+  clear(): void {
+    this.#build = undefined
+    this.#setWords(undefined)
+  }
+
+  /** The pages need not show one moment, because `add` reports the keys written meanwhile. */
+  #scan(range: KeyRange, build: Build): void {
+    const budget = this.#budget
+    const { store, hashSeed, onFault } = budget.options
+    budget.isScanning = true
+    const read = (rest: KeyRange): void =>
+      readLatestPage(store, rest, PAGE_ROWS, (fault, rows) => {
+        for (const [key, value] of rows) {
+          build.hashes.push(hashKey(subKeyOf(key), hashSeed))
+          build.rowsLeft -= 1 + value.length / BYTES_PER_ROW
+        }
+        const last = isLastPage(rows, PAGE_ROWS) ? undefined : rows.at(-1)
+        const isWanted = fault === undefined && this.#build === build
+        if (isWanted && last && build.rowsLeft > 0) return read(rangeAfter(rest, last[0]))
+        budget.isScanning = false
+        this.#build = undefined
+        if (fault !== undefined) onFault(fault)
+        else if (isWanted) this.#finish(last === undefined ? build.hashes : undefined)
+      })
+    read(range)
+  }
+
+  /** `hashes` is undefined if the scan was given up because the group is too large. */
+  #finish(hashes: readonly number[] | undefined): void {
+    this.#setWords(undefined)
+    let length = 1
+    while (length < Math.max(hashes?.length ?? 0, this.#missesMax)) length *= 2
+    if (hashes === undefined || 4 * length > this.#budget.freeBytes) {
+      this.#missesMax *= 4
+      return
+    }
+    probe('storage: a key filter is built')
+    const words = new Int32Array(length)
+    for (const hash of hashes) setBits(words, hash)
+    this.#setWords(words)
+    this.#missesMax = Math.max(this.#budget.options.missesMin, hashes.length)
+  }
+
+  #setWords(words: Int32Array | undefined): void {
+    this.#budget.freeBytes += (this.#words?.byteLength ?? 0) - (words?.byteLength ?? 0)
+    this.#words = words
+  }
+}
+
+function setBits(words: Int32Array, hash: number): void {
+  const at = hash & (words.length - 1)
+  words[at] = (words[at] as number) | bitsOf(hash)
+}
+
+/** A shift uses only the lowest five bits of its count. */
+function bitsOf(hash: number): number {
+  const mixed = Math.imul(hash, 0x9e37_79b1)
+  return (
+    (1 << (mixed >>> 27)) | (1 << (mixed >>> 22)) | (1 << (mixed >>> 17)) | (1 << (mixed >>> 12))
+  )
+}

@@ -1,0 +1,137 @@
+import type { KeyRange } from '../../../base/platform/state-store.ts'
+import { isCacheable, keyText } from './record-cache.ts'
+
+/** All keys k of a group with gte <= k < lt, in ascending order and as `keyText`. */
+interface Run {
+  readonly gte: string
+  readonly lt: string
+  readonly keys: string[]
+}
+
+/** A range that is being read from the store. */
+interface Fill extends Omit<Run, 'keys'> {
+  isOutdated: boolean
+}
+
+/** The approximate memory of a key or bound, without its characters. */
+const KEY_BYTES = 40
+/** The most keys in one cached range. This bounds the time to merge ranges or to insert a key. */
+const RUN_KEYS_MAX = 8_192
+
+/** The memory limit shared by all key order caches of a node. Exceeding it clears all of them. */
+export class KeyOrderBudget {
+  readonly #bytesMax: number
+  readonly #users = new Set<KeyOrderCache>()
+  #bytes = 0
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax
+  }
+
+  charge(user: KeyOrderCache, texts: readonly string[]): void {
+    this.#users.add(user)
+    for (const text of texts) this.#bytes += KEY_BYTES + text.length
+    if (this.#bytes <= this.#bytesMax) return
+    for (const each of this.#users) each.clear()
+    this.#users.clear()
+    this.#bytes = 0
+  }
+}
+
+/**
+ * Caches the keys of the ranges that short scans have read in one group. This avoids LevelDB
+ * iterators: each costs about 100 µs, and a scan without a hash tag needs one per partition.
+ */
+export class KeyOrderCache {
+  readonly #budget: KeyOrderBudget
+  /** In ascending order. Runs neither overlap nor touch. */
+  #runs: Run[] = []
+  readonly #fills = new Set<Fill>()
+
+  constructor(budget: KeyOrderBudget) {
+    this.#budget = budget
+  }
+
+  /** The first `limit` keys of the range in its direction, or undefined if they are not known. */
+  find(range: KeyRange, limit: number): readonly string[] | undefined {
+    const [gte, lt] = [keyText(range.gte), keyText(range.lt)]
+    const origin = range.reverse ? lt : gte
+    const run = this.#runs[firstIndex(this.#runs, (it) => it.lt >= origin)]
+    if (run === undefined || run.gte > origin) return undefined
+    const from = firstIndex(run.keys, (key) => key >= gte)
+    const to = firstIndex(run.keys, (key) => key >= lt)
+    if (to - from < limit && (run.gte > gte || run.lt < lt)) return undefined
+    if (range.reverse) return run.keys.slice(Math.max(from, to - limit), to).reverse()
+    return run.keys.slice(from, Math.min(to, from + limit))
+  }
+
+  /**
+   * Call before reading `range`, and always call the returned function afterwards. To cache the
+   * page, pass that function the page's keys and the bound of the next page.
+   */
+  beginFill(range: KeyRange): (keys?: readonly Uint8Array[], next?: Uint8Array) => void {
+    const fill = { gte: keyText(range.gte), lt: keyText(range.lt), isOutdated: false }
+    this.#fills.add(fill)
+    return (found, next) => {
+      this.#fills.delete(fill)
+      if (found === undefined || fill.isOutdated || fill.gte >= fill.lt) return
+      const keys = found.map(keyText)
+      const bound = next && keyText(next)
+      if (range.reverse) this.#add({ gte: bound ?? fill.gte, lt: fill.lt, keys: keys.reverse() })
+      else this.#add({ gte: fill.gte, lt: bound ?? fill.lt, keys })
+    }
+  }
+
+  /** Call for every change of the group's rows. */
+  onChange(rowKey: Uint8Array, value: Uint8Array | undefined): void {
+    if (this.#runs.length === 0 && this.#fills.size === 0) return
+    const key = keyText(rowKey)
+    for (const fill of this.#fills) fill.isOutdated ||= fill.gte <= key && key < fill.lt
+    const index = firstIndex(this.#runs, ({ lt }) => lt > key)
+    const run = this.#runs[index]
+    if (run === undefined || run.gte > key) return
+    const at = firstIndex(run.keys, (other) => other >= key)
+    const isKnown = run.keys[at] === key
+    if (value === undefined) run.keys.splice(at, isKnown ? 1 : 0)
+    else if (!isCacheable(value) || run.keys.length >= RUN_KEYS_MAX) this.#runs.splice(index, 1)
+    else if (!isKnown) {
+      run.keys.splice(at, 0, key)
+      this.#budget.charge(this, [key])
+    }
+  }
+
+  clear(): void {
+    this.#runs = []
+    for (const fill of this.#fills) fill.isOutdated = true
+  }
+
+  #add(run: Run): void {
+    const from = firstIndex(this.#runs, ({ lt }) => lt >= run.gte)
+    const to = firstIndex(this.#runs, ({ gte }) => gte > run.lt)
+    const touched = this.#runs.slice(from, to)
+    const [first = run, last = run] = [touched[0], touched.at(-1)]
+    const before = first.keys.slice(
+      0,
+      firstIndex(first.keys, (key) => key >= run.gte)
+    )
+    const after = last.keys.slice(firstIndex(last.keys, (key) => key >= run.lt))
+    const merged = {
+      gte: (first.gte < run.gte ? first : run).gte,
+      lt: (last.lt > run.lt ? last : run).lt,
+      keys: before.concat(run.keys, after)
+    }
+    this.#runs.splice(from, to - from, merged.keys.length > RUN_KEYS_MAX ? run : merged)
+    this.#budget.charge(this, [run.gte, run.lt, ...run.keys])
+  }
+}
+
+/** A binary search. `isPast` must be false for the first items and true for the rest. */
+function firstIndex<T>(items: readonly T[], isPast: (item: T) => boolean): number {
+  let [low, high] = [0, items.length]
+  while (low < high) {
+    const middle = (low + high) >>> 1
+    if (isPast(items[middle] as T)) high = middle
+    else low = middle + 1
+  }
+  return low
+}

@@ -1,0 +1,245 @@
+import type { DiskFault } from '../../../base/platform/disk.ts'
+import {
+  CONSECUTIVE_PAGES_MAX,
+  isLastPage,
+  type KeyRange,
+  PAGE_BYTES,
+  type StateStore
+} from '../../../base/platform/state-store.ts'
+import { compareBytes } from '../../../base/protocol/bytes.ts'
+import { keyAfter } from '../../../base/protocol/scan.ts'
+import { transientSlab } from '../../../base/protocol/slab.ts'
+import { PREFIX_BYTES, rangeAfter, stateKey, subKeyOf } from '../store-keys.ts'
+import type { Change, GroupCache } from './group-cache.ts'
+import { isCacheable, keyText } from './record-cache.ts'
+
+/** One page of a key range, read at a single moment and sorted in the range's direction. */
+export interface RangePage {
+  readonly entries: readonly (readonly [key: Uint8Array, value: Uint8Array])[]
+  /**
+   * The bound of the next page: its inclusive start, or its exclusive end in a reverse read.
+   * Undefined if this is the last page.
+   */
+  readonly next: Uint8Array | undefined
+}
+
+export type RangeCallback = (fault: DiskFault | undefined, page: RangePage) => void
+
+const EMPTY_PAGE: RangePage = { entries: [], next: undefined }
+
+export interface RangeOptions {
+  /** The keys do not include the group prefix. */
+  readonly range: KeyRange
+  readonly limit: number
+  /** Remembers the keys of the page for `readCachedRange`, unless it has large values. */
+  readonly cachesKeys?: boolean
+  /** Ends the read early, soon after the sizes of the entries add up to more than `max`. */
+  readonly size?: {
+    readonly max: number
+    readonly of: (key: Uint8Array, value: Uint8Array) => number
+  }
+  /** Copies the needed part of a stored value, so that the rest can be freed. */
+  readonly project?: (value: Uint8Array) => Uint8Array
+}
+
+/**
+ * The maximum bytes taken from the store by a read with `project`. Other reads stop at PAGE_BYTES.
+ */
+const PROJECTED_BYTES_MAX = 16 * PAGE_BYTES
+/**
+ * The number of rows in the first read from the store. Their size is used to estimate how many more
+ * rows fit into the page.
+ */
+const FIRST_ROWS = 128
+/** The most rows that a range read fetches and verifies in one turn of the event loop. */
+const ROWS_PER_STEP_MAX = 1_024
+
+/**
+ * Reads the first page of `range` as it is at this call, including unflushed changes. Takes at most
+ * `limit` entries from the store.
+ */
+export function readRange(
+  store: StateStore,
+  group: GroupCache,
+  options: RangeOptions,
+  done: RangeCallback
+): void {
+  const { range, project } = options
+  const { gte, lt, reverse = false } = range
+  const order = reverse ? descending : ascending
+  const changes = [...group.changesIn(gte, lt)].sort(([a], [b]) => order(a, b))
+  const budget = new ReadBudget(options, changes)
+  const endFill = options.cachesKeys && !range.skip ? group.keyOrder.beginFill(range) : undefined
+  const stored = storedRange(group, range, changes)
+  const view = store.view(stored)
+  const entries: (readonly [Uint8Array, Uint8Array])[] = []
+  const fail = (fault: DiskFault | undefined): void => {
+    view.release()
+    endFill?.()
+    done(fault, EMPTY_PAGE)
+  }
+  const end = (last: Uint8Array | undefined): void => {
+    view.release()
+    const page = merge(entries, changes, { last, order, reverse })
+    endFill?.(budget.hasLargeValues ? undefined : page.entries.map(([key]) => key), page.next)
+    done(undefined, page)
+  }
+  const read = (rest: KeyRange, pageCount: number): void => {
+    const pageLimit = budget.nextRows
+    view.page(rest, pageLimit, (fault, found) => {
+      const isIntact = found.every(([key, value]) => group.isIntact(subKeyOf(key), value))
+      if (fault !== undefined || !isIntact) {
+        fail(fault ?? group.reportDamage())
+        return
+      }
+      for (const [key, value] of found) {
+        // Copy the key, because the store's separate buffer for each key is expensive to keep.
+        const subKey = transientSlab.copy(subKeyOf(key))
+        entries.push([subKey, project?.(value) ?? value])
+        budget.count(subKey, value)
+      }
+      const last = isLastPage(found, pageLimit) ? undefined : found.at(-1)?.[0]
+      if (last === undefined) end(undefined)
+      else if (budget.nextRows === 0 || pageCount === CONSECUTIVE_PAGES_MAX) end(subKeyOf(last))
+      else read(rangeAfter(rest, last), pageCount + 1)
+    })
+  }
+  read(stored, 1)
+}
+
+/** Reads all stored rows of `range`. They must be few, or must not change meanwhile. */
+export function readAll(
+  store: StateStore,
+  range: KeyRange,
+  done: (fault: DiskFault | undefined, entries: RangePage['entries']) => void
+): void {
+  const view = store.view(range)
+  const all: RangePage['entries'][number][] = []
+  const read = (rest: KeyRange): void => {
+    view.page(rest, ROWS_PER_STEP_MAX, (fault, entries) => {
+      for (const entry of entries) all.push(entry)
+      const last = entries.at(-1)
+      if (fault === undefined && last !== undefined) {
+        read(rangeAfter(rest, last[0]))
+        return
+      }
+      view.release()
+      done(fault, all)
+    })
+  }
+  read(range)
+}
+
+/** Adds the group's prefix to the keys of `range`. */
+function storedRange(group: GroupCache, range: KeyRange, changes: readonly Change[]): KeyRange {
+  const { gte, lt, reverse = false, skip, isRechecked } = range
+  const { prefix } = group
+  const stored = {
+    gte: stateKey(prefix, gte).slice(),
+    lt: stateKey(prefix, lt).slice(),
+    reverse,
+    isRechecked
+  }
+  if (skip === undefined) return stored
+  const changed = new Set(changes.map(([key]) => keyText(key)))
+  return {
+    ...stored,
+    skip: (key, value) => {
+      const subKey = subKeyOf(key)
+      // Do not skip ahead from a stored row that is outdated or damaged. That row is not returned,
+      // so the caller may still need the rows after it.
+      if (changed.has(keyText(subKey)) || !group.isIntact(subKey, value)) return undefined
+      const next = skip(subKey, value)
+      return next && stateKey(prefix, next)
+    }
+  }
+}
+
+/** Reads a page without an iterator, or returns undefined if its keys are not cached. */
+export function readCachedRange(
+  group: GroupCache,
+  { range, limit }: RangeOptions
+): RangePage | undefined {
+  const entries = group.keyOrder.find(range, limit)?.map((text) => {
+    const key = transientSlab.allocate(text.length)
+    for (let i = 0; i < text.length; i++) key[i] = text.charCodeAt(i)
+    const value = group.get(key)
+    if (value === undefined) throw group.reportDamage()
+    return [key, value] as const
+  })
+  const last = entries?.[limit - 1]?.[0]
+  return entries && { entries, next: last === undefined || range.reverse ? last : keyAfter(last) }
+}
+
+/** Tracks how much one range read has taken from the store. */
+class ReadBudget {
+  readonly #options: RangeOptions
+  /**
+   * The keys with unflushed changes. Their stored rows are outdated, and do not count towards the
+   * page size.
+   */
+  readonly #changed: ReadonlySet<string>
+  #rows = 0
+  #bytes = 0
+  #size = 0
+  hasLargeValues: boolean
+
+  constructor(options: RangeOptions, changes: readonly Change[]) {
+    this.#options = options
+    this.hasLargeValues = changes.some(([, value]) => value !== undefined && !isCacheable(value))
+    this.#changed = new Set(options.size && changes.map(([key]) => keyText(key)))
+  }
+
+  count(subKey: Uint8Array, value: Uint8Array): void {
+    this.#rows++
+    this.hasLargeValues ||= !isCacheable(value)
+    this.#bytes += PREFIX_BYTES + subKey.length + value.length
+    if (this.#changed.size > 0 && this.#changed.has(keyText(subKey))) return
+    this.#size += this.#options.size?.of(subKey, value) ?? 0
+  }
+
+  /** How many rows to read next; 0 if the page is full. */
+  get nextRows(): number {
+    const { limit, size, project } = this.#options
+    if (this.#bytes >= (project === undefined ? PAGE_BYTES : PROJECTED_BYTES_MAX)) return 0
+    const rows = Math.min(limit - this.#rows, ROWS_PER_STEP_MAX)
+    if (size === undefined) return rows
+    if (this.#size === 0) return Math.min(rows, FIRST_ROWS)
+    const fitting = Math.floor(((size.max - this.#size) * this.#rows) / this.#size)
+    return Math.max(0, Math.min(rows, fitting + 1))
+  }
+}
+
+const ascending = (a: Uint8Array, b: Uint8Array): number => compareBytes(a, b)
+const descending = (a: Uint8Array, b: Uint8Array): number => compareBytes(b, a)
+
+/** Merges unflushed changes into the stored entries, up to the key `last` if it is given. */
+function merge(
+  entries: RangePage['entries'],
+  changes: readonly Change[],
+  options: {
+    readonly last: Uint8Array | undefined
+    readonly order: (a: Uint8Array, b: Uint8Array) => number
+    readonly reverse: boolean
+  }
+): RangePage {
+  const { last, order, reverse } = options
+  const all: (readonly [Uint8Array, Uint8Array])[] = []
+  let at = 0
+  for (const [key, value] of changes) {
+    if (last !== undefined && order(key, last) > 0) break
+    for (; at < entries.length; at++) {
+      const entry = entries[at] as (typeof entries)[number]
+      const comparison = order(entry[0], key)
+      if (comparison > 0) break
+      if (comparison < 0) all.push(entry)
+    }
+    if (value !== undefined) all.push([key, value])
+  }
+  for (; at < entries.length; at++) all.push(entries[at] as (typeof entries)[number])
+  if (last === undefined) return { entries: all, next: undefined }
+  if (reverse) return { entries: all, next: last }
+  const next = new Uint8Array(last.length + 1)
+  next.set(last)
+  return { entries: all, next }
+}

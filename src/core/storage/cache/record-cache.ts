@@ -1,0 +1,207 @@
+import { stateSlab } from '../../../base/protocol/slab.ts'
+import { hashKey, KeyTable } from './key-table.ts'
+
+export interface Slot {
+  key: Uint8Array
+  readonly hash: number
+  /** Undefined if the key was deleted. */
+  value: Uint8Array | undefined
+  /** The number of the flush that writes `value`, or 0 if it was read from the store. */
+  flush: number
+  /**
+   * False only if the key is known to be absent from the store, and no flush has begun to write a
+   * value for it.
+   */
+  mayBeStored: boolean
+  /** The size of the stored value that the next flush replaces. Undefined if none is known. */
+  replacedBytes: number | undefined
+  /** Whether the slot has been used since the last `rotate`. */
+  isRecent: boolean
+}
+
+/** The approximate memory of a slot without its key and value. A flush copies the key. */
+const SLOT_BYTES = 96
+/** Larger records are not cached, because they would evict many others. */
+const RECORD_BYTES_MAX = 4 * 1024
+/** The least that the slab allocates between two rotations of all groups. */
+const ROTATION_BYTES_MIN = 1024 * 1024
+
+export const isCacheable = (record: Uint8Array): boolean => record.length <= RECORD_BYTES_MAX
+
+/** Converts a key to a Map key with one character per byte (0.1 µs for 28 bytes). */
+export function keyText(key: Uint8Array): string {
+  return Buffer.prototype.latin1Slice.call(key, 0, key.length)
+}
+
+export function slotBytes({ key, value }: Slot): number {
+  return SLOT_BYTES + 2 * key.length + (value?.length ?? 0)
+}
+
+/**
+ * One group's records in memory. Dirty records always stay. Clean records are evicted by an
+ * approximate LRU: `rotate` drops those that have not been used since the previous call.
+ */
+export class RecordMap {
+  readonly #cache: RecordCache
+  #slots = new KeyTable<Slot>()
+  #cleanBytes = 0
+  /** The number of the last durable flush. A slot is clean if its `flush` is at most this. */
+  #durable = 0
+  /** Memoizes the last lookup, since most keys are read and then set with the same array. */
+  #lastKey: Uint8Array | undefined
+  #lastHash = 0
+  #lastSlot: Slot | undefined
+
+  constructor(cache: RecordCache) {
+    this.#cache = cache
+    cache.register(this)
+  }
+
+  /** The hash of the key that was last passed to `find`. */
+  get lastHash(): number {
+    return this.#lastHash
+  }
+
+  find(key: Uint8Array): Slot | undefined {
+    if (key === this.#lastKey) return this.#lastSlot
+    const hash = hashKey(key, this.#cache.hashSeed)
+    const slot = this.#slots.get(key, hash)
+    if (slot?.isRecent === false) this.#promote(slot)
+    this.#lastKey = key
+    this.#lastHash = hash
+    this.#lastSlot = slot
+    return slot
+  }
+
+  /** Caches a stored record that `isCacheable`. Must directly follow the `find` that missed it. */
+  addClean(key: Uint8Array, value: Uint8Array): void {
+    // Copy both: LevelDB's buffers are off-heap, and the key may be a view into a frame.
+    this.#addBytes(slotBytes(this.#add(stateSlab.copy(key), stateSlab.copy(value), 0)))
+    this.#cache.trim()
+  }
+
+  /**
+   * Stores a change, without copying, for the flush with the number `flush`. If this is the key's
+   * first change for that flush, returns its slot, which the caller adds to its dirty list.
+   */
+  set(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot | undefined {
+    const slot = this.find(key)
+    if (slot === undefined) return this.#add(key, value, flush)
+    if (slot.flush <= this.#durable) this.#addBytes(-slotBytes(slot))
+    slot.value = value
+    if (slot.flush === flush) return undefined
+    slot.flush = flush
+    return slot
+  }
+
+  onFlushed(slots: readonly Slot[], flush: number): void {
+    this.#durable = flush
+    let bytes = 0
+    for (const slot of slots) {
+      if (slot.flush > flush) continue
+      if (slot.value === undefined || !isCacheable(slot.value)) this.#evict(slot)
+      else bytes += slotBytes(slot)
+    }
+    this.#addBytes(bytes)
+    this.#cache.trim()
+  }
+
+  /** Evicts the clean records that have not been used since the previous call. */
+  rotate(): void {
+    let bytes = 0
+    this.#slots.retain((slot) => {
+      const isKept = slot.isRecent || slot.flush > this.#durable
+      if (isKept) slot.isRecent = false
+      else bytes += slotBytes(slot)
+      return isKept
+    })
+    this.#lastKey = undefined
+    this.#addBytes(-bytes)
+  }
+
+  clear(): void {
+    this.#slots = new KeyTable()
+    this.#lastKey = undefined
+    this.#addBytes(-this.#cleanBytes)
+  }
+
+  #add(key: Uint8Array, value: Uint8Array | undefined, flush: number): Slot {
+    const slot = {
+      key,
+      hash: this.#lastHash,
+      value,
+      flush,
+      mayBeStored: true,
+      replacedBytes: undefined,
+      isRecent: true
+    }
+    this.#slots.add(slot)
+    this.#lastSlot = slot
+    return slot
+  }
+
+  #promote(slot: Slot): void {
+    slot.isRecent = true
+    // Copy the record, so that it does not keep an otherwise unused block of the slab alive.
+    slot.key = stateSlab.copy(slot.key)
+    if (slot.value !== undefined && isCacheable(slot.value)) slot.value = stateSlab.copy(slot.value)
+  }
+
+  #evict(slot: Slot): void {
+    this.#slots.delete(slot)
+    this.#lastKey = undefined
+  }
+
+  #addBytes(bytes: number): void {
+    this.#cleanBytes += bytes
+    this.#cache.addBytes(bytes)
+  }
+}
+
+/**
+ * Limits the memory of a node's clean records, evicting from one group after another. A cache hit
+ * costs 0.3 µs, compared with 4 to 6 µs for a LevelDB read.
+ */
+export class RecordCache {
+  readonly hashSeed: number
+  readonly #bytesMax: number
+  readonly #maps: RecordMap[] = []
+  #bytes = 0
+  #next = 0
+  /** `stateSlab.allocatedBytes` when all groups were last rotated. */
+  #rotatedAt = stateSlab.allocatedBytes
+
+  constructor(bytesMax: number, hashSeed = 0) {
+    this.hashSeed = hashSeed
+    this.#bytesMax = bytesMax
+  }
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  // Only RecordMap calls the following methods.
+
+  register(map: RecordMap): void {
+    this.#maps.push(map)
+  }
+
+  addBytes(bytes: number): void {
+    this.#bytes += bytes
+  }
+
+  trim(): void {
+    // A record keeps its whole block of the slab alive, even if all other writes in that block have
+    // been overwritten. After two rotations, each record has been evicted or copied to a new block.
+    const { allocatedBytes } = stateSlab
+    if (allocatedBytes - this.#rotatedAt > Math.max(2 * this.#bytesMax, ROTATION_BYTES_MIN)) {
+      this.#rotatedAt = allocatedBytes
+      for (const map of this.#maps) map.rotate()
+    }
+    // Rotate each map at most twice, which is enough to evict all its flushed records.
+    for (let steps = 2 * this.#maps.length; this.#bytes > this.#bytesMax && steps > 0; steps--) {
+      this.#maps[this.#next]?.rotate()
+      this.#next = (this.#next + 1) % this.#maps.length
+    }
+  }
+}

@@ -1,0 +1,141 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { type DiskFault, diskDamage } from '../../../base/platform/disk.ts'
+import {
+  type KeyRange,
+  readLatestPage,
+  type StateStore,
+  type StateWrite
+} from '../../../base/platform/state-store.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { groupName } from '../../../base/protocol/ids.ts'
+import { REPLACE_NODE } from '../errors.ts'
+import {
+  decodePointer,
+  type Generation,
+  pointerKey,
+  prefixRange,
+  rangeAfter,
+  readStaleMarkerKey,
+  STALE_MARKERS,
+  staleMarkerKey,
+  statePrefix
+} from '../store-keys.ts'
+import { readAll } from './range-read.ts'
+import type { WriteQueue } from './write-queue.ts'
+
+/** Delete batches are small, so that they do not delay a flush for long. */
+const BATCH_KEYS = 512
+
+/**
+ * Deletes stale generations (replaced, dropped or unfinished copies of a group's state) in the
+ * background. The key that marks a generation as stale is deleted last, so work resumes after a
+ * crash.
+ */
+export class StaleDataCleaner {
+  readonly #store: StateStore
+  readonly #queue: WriteQueue
+  readonly #onFault: (fault: DiskFault) => void
+  readonly #waiting: (readonly [GroupId, Generation])[] = []
+  #busy = false
+  #stopped = false
+  #paused = false
+  #resume: (() => void) | undefined
+
+  constructor(store: StateStore, queue: WriteQueue, onFault: (fault: DiskFault) => void) {
+    this.#store = store
+    this.#queue = queue
+    this.#onFault = onFault
+  }
+
+  /**
+   * Resumes deleting the generations that an earlier run marked as stale. Call before any new
+   * marker is written.
+   */
+  start(): void {
+    readAll(this.#store, STALE_MARKERS, (fault, entries) => {
+      if (entries.length > 0) probe('storage: stale data is found at startup')
+      for (const [key] of entries) this.#waiting.push(readStaleMarkerKey(key))
+      if (fault === undefined) this.#next()
+      else this.#onFault(fault)
+    })
+  }
+
+  /**
+   * Queues an old copy of a group's state for deletion. All writes to the copy, and the record that
+   * marks it as stale, must already be durable.
+   */
+  add(group: GroupId, generation: Generation): void {
+    this.#waiting.push([group, generation])
+    this.#next()
+  }
+
+  /** Pauses or resumes the deletion. A batch in progress still completes. */
+  pause(paused: boolean): void {
+    this.#paused = paused
+    if (paused) return
+    const resume = this.#resume
+    this.#resume = undefined
+    resume?.()
+  }
+
+  stop(): void {
+    this.#stopped = true
+  }
+
+  #next(): void {
+    if (this.#busy || this.#stopped) return
+    const next = this.#waiting.shift()
+    if (next === undefined) return
+    this.#busy = true
+    const [group, generation] = next
+    if (this.#isInUse(group, generation)) {
+      const problem = `the current state of ${groupName(group)} is marked for deletion`
+      this.#onFault(diskDamage(`${problem}: the store is damaged. ${REPLACE_NODE}`))
+      return
+    }
+    this.#delete(prefixRange(statePrefix(group, generation)), () => {
+      this.#write([{ key: staleMarkerKey(group, generation), value: undefined }], () => {
+        this.#busy = false
+        this.#next()
+      })
+    })
+  }
+
+  /**
+   * Whether `generation` holds the group's current state. If so, it must not be deleted, even if it
+   * is wrongly marked as stale.
+   */
+  #isInUse(group: GroupId, generation: Generation): boolean {
+    const stored = this.#store.get(pointerKey(group))
+    return (stored === undefined ? 0 : decodePointer(stored).generation) === generation
+  }
+
+  #delete(range: KeyRange, done: () => void): void {
+    if (this.#stopped) return
+    readLatestPage(this.#store, range, BATCH_KEYS, (fault, entries) => {
+      const last = entries.at(-1)
+      if (fault !== undefined) this.#onFault(fault)
+      else if (this.#stopped) return
+      else if (last === undefined) done()
+      else {
+        const batch = entries.map(([key, { length }]) => ({
+          key,
+          value: undefined,
+          replacedBytes: length
+        }))
+        this.#write(batch, () => this.#delete(rangeAfter(range, last[0]), done))
+      }
+    })
+  }
+
+  #write(batch: readonly StateWrite[], done: () => void): void {
+    if (this.#paused) {
+      this.#resume = () => this.#write(batch, done)
+      return
+    }
+    this.#queue.write(batch, (fault) => {
+      if (fault === undefined) done()
+      else this.#onFault(fault)
+    })
+  }
+}

@@ -1,0 +1,386 @@
+import { assert } from '../../../base/platform/assert.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { DiskFault } from '../../../base/platform/disk.ts'
+import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
+import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { DiskLevel } from '../../../base/protocol/limits.ts'
+import type { Table } from '../../state/rows.ts'
+import { CompactionScheduler } from '../compaction/scheduler.ts'
+import { LargeRowSizes } from '../compaction/stale-data.ts'
+import { StoreNewer } from '../errors.ts'
+import {
+  decodePointer,
+  groupOfPointerKey,
+  POINTERS,
+  prefixRange,
+  rangeAfter,
+  staleMarkerKey,
+  stateKey,
+  statePrefix,
+  subKeyOf,
+  VERSION_KEY
+} from '../store-keys.ts'
+import { GroupCache, type GroupCacheDeps } from './group-cache.ts'
+import { KeyFilterBudget } from './key-filter.ts'
+import { KeyOrderBudget } from './key-order-cache.ts'
+import {
+  type RangeCallback,
+  type RangeOptions,
+  type RangePage,
+  readAll,
+  readCachedRange,
+  readRange
+} from './range-read.ts'
+import { RecordCache } from './record-cache.ts'
+import { StaleDataCleaner } from './store-cleanup.ts'
+import { WriteQueue } from './write-queue.ts'
+
+export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
+type Done = (fault: DiskFault | undefined) => void
+
+export interface WriteBackCacheOptions {
+  /**
+   * Called when a background read or write fails; the node must then stop. Also called with
+   * StateDamaged for a record that is not intact, before its read fails with the same fault.
+   */
+  readonly onFault: (fault: DiskFault) => void
+  /** The memory for caching records that are already in the store. Default 16 MiB. */
+  readonly cacheBytes?: number
+  /** Seeds the hash of keys in memory. It must be unpredictable if users choose the keys. */
+  readonly hashSeed?: number
+  /** The number of lookups of absent keys after which a group gets a KeyFilter. Default: never. */
+  readonly keyFilterMisses?: number
+  /** Verifies each record read from the store. Default: no check. */
+  readonly isIntact?: GroupCacheDeps['isIntact']
+  /** The newest readable format version. Default PROTOCOL_VERSION. */
+  readonly version?: number
+}
+
+/** A group's access to the cache. It stays valid when a snapshot replaces the state. */
+export interface GroupTable extends Table {
+  /** Includes the group in the next flush even without writes, to persist its applied index. */
+  touch(): void
+}
+
+/** A group's durable state at one moment. Later flushes are not visible. */
+export interface GroupView {
+  /**
+   * Reads up to `limit` entries (about 1 MiB) after the key `after`, which must not decrease from
+   * call to call. An empty page is the end. May fail with ViewExpired.
+   */
+  page(
+    after: Uint8Array | undefined,
+    limit: number,
+    done: (fault: DiskFault | undefined, entries: readonly StateEntry[]) => void
+  ): void
+  /** Must be called. Idempotent. */
+  release(): void
+}
+
+/** Writes a snapshot next to the state that it will replace. */
+export interface SnapshotWriter {
+  /** Calls may overlap. The entries are durable when `done` is called. */
+  put(entries: readonly StateEntry[], done: Done): void
+  /**
+   * Atomically replaces the group's state with the written entries and `extra`. The group's table
+   * must not be changed until `done` is called.
+   */
+  finish(extra: readonly StateEntry[], done: Done): void
+  /** Discards the snapshot. The entries written so far are deleted in the background. */
+  abort(): void
+}
+
+const KEY_ORDER_BYTES = 4 * 1024 * 1024
+const KEY_FILTER_BYTES = 8 * 1024 * 1024
+const CACHE_BYTES = 16 * 1024 * 1024
+
+/**
+ * Holds the unflushed changes of all groups in front of one LevelDB. A flush writes them, with
+ * their applied indexes, as a single atomic batch: all groups share one sync, and a crash cannot
+ * separate a state from its applied index.
+ */
+export class WriteBackCache {
+  readonly compactions: CompactionScheduler
+  readonly #store: StateStore
+  readonly #queue: WriteQueue
+  readonly #cleaner: StaleDataCleaner
+  readonly #recordCache: RecordCache
+  readonly #keyOrderBudget = new KeyOrderBudget(KEY_ORDER_BYTES)
+  readonly #largeRowSizes = new LargeRowSizes()
+  readonly #keyFilterBudget: KeyFilterBudget
+  readonly #onFault: (fault: DiskFault) => void
+  readonly #isIntact: GroupCacheDeps['isIntact']
+  readonly #groups = new Map<GroupId, GroupCache>()
+  readonly #dirty = new Set<GroupId>()
+  #flushing = false
+  #version: number
+  #versionWritten: number
+
+  /** Starts deleting stale data. Throws StoreNewer if the store's format is too new. */
+  constructor(store: StateStore, options: WriteBackCacheOptions) {
+    this.#store = store
+    this.#onFault = options.onFault
+    const { onFault, hashSeed = 0, keyFilterMisses: missesMin = Infinity } = options
+    this.#recordCache = new RecordCache(options.cacheBytes ?? CACHE_BYTES, hashSeed)
+    const bytesMax = KEY_FILTER_BYTES
+    this.#keyFilterBudget = new KeyFilterBudget({ store, hashSeed, missesMin, bytesMax, onFault })
+    this.#isIntact = options.isIntact ?? (() => true)
+    const { version: supported = PROTOCOL_VERSION } = options
+    const version = store.get(VERSION_KEY)?.[0] ?? 0
+    if (version > supported) {
+      throw new StoreNewer(
+        `the state has format version ${version}, written by a newer version of KeyMesh; ` +
+          `this one knows ${supported}. Start the version that wrote it, or a newer one.`
+      )
+    }
+    this.#versionWritten = version
+    this.#version = Math.max(1, version)
+    this.compactions = new CompactionScheduler(store, options.onFault)
+    this.#queue = new WriteQueue(store, (batch) => this.compactions.stale.onWritten(batch))
+    this.#cleaner = new StaleDataCleaner(store, this.#queue, options.onFault)
+    this.#cleaner.start()
+  }
+
+  /** Records the cluster version, so that older builds refuse to open the store. */
+  setVersion(version: number): void {
+    if (version <= this.#version) return
+    this.#version = version
+    this.#write([], (fault) => {
+      if (fault !== undefined) this.#onFault(fault)
+    })
+  }
+
+  /** The approximate memory used by the changes since the last flush. */
+  get dirtyBytes(): number {
+    let bytes = 0
+    for (const group of this.#dirty) bytes += this.#group(group).dirtyBytes
+    return bytes
+  }
+
+  get dirtyGroups(): readonly GroupId[] {
+    return [...this.#dirty].filter((group) => this.#group(group).dirty)
+  }
+
+  get isReceivingSnapshot(): boolean {
+    return [...this.#groups.values()].some((group) => group.receiving)
+  }
+
+  table(group: GroupId): GroupTable {
+    return this.#group(group)
+  }
+
+  storedGroups(done: (fault: DiskFault | undefined, groups: readonly GroupId[]) => void): void {
+    readAll(this.#store, POINTERS, (fault, entries) => {
+      const live = entries.filter(([, value]) => decodePointer(value).live)
+      done(
+        fault,
+        live.map(([key]) => groupOfPointerKey(key))
+      )
+    })
+  }
+
+  /** The durable entries of `group` whose sub-key begins with `prefix`, in byte order. */
+  scan(
+    group: GroupId,
+    prefix: Uint8Array,
+    done: (fault: DiskFault | undefined, entries: readonly StateEntry[]) => void
+  ): void {
+    const range = prefixRange(stateKey(this.#group(group).prefix, prefix))
+    readAll(this.#store, range, (fault, entries) => done(fault, entries.map(withSubKey)))
+  }
+
+  /**
+   * Writes all changes and `nodeRecords` as one synced batch. First calls `prepare` for each dirty
+   * group; any writes that `prepare` makes join the batch. Flushes must not overlap. If there is
+   * nothing to write, `done` is called synchronously.
+   */
+  flush(
+    prepare: (group: GroupId) => void,
+    done: Done,
+    nodeRecords: readonly StateWrite[] = []
+  ): void {
+    assert(!this.#flushing, 'a flush is already in progress')
+    const frozen: GroupCache[] = []
+    for (const group of this.dirtyGroups) {
+      prepare(group)
+      frozen.push(this.#group(group))
+    }
+    this.#dirty.clear()
+    const batch: StateWrite[] = [...nodeRecords]
+    for (const group of frozen) group.freeze(batch)
+    if (batch.length === 0) {
+      for (const group of frozen) group.onFlushed()
+      done(undefined)
+      return
+    }
+    this.#flushing = true
+    this.#write(batch, (fault) => {
+      this.#flushing = false
+      if (fault === undefined) for (const group of frozen) group.onFlushed()
+      done(fault)
+    })
+  }
+
+  /** During a flush, the view shows the state either before or after it, never a mixture. */
+  snapshot(group: GroupId): GroupView {
+    const { prefix } = this.#group(group)
+    const range = prefixRange(prefix)
+    const view = this.#store.view(range)
+    return {
+      page: (after, limit, done) => {
+        const rest = after === undefined ? range : rangeAfter(range, stateKey(prefix, after))
+        view.page(rest, limit, (fault, entries) => done(fault, entries.map(withSubKey)))
+      },
+      release: () => view.release()
+    }
+  }
+
+  /** Reads a range as of this call, including unflushed changes. */
+  readRange(group: GroupId, options: RangeOptions, done: RangeCallback): void {
+    readRange(this.#store, this.#group(group), options, done)
+  }
+
+  /**
+   * A synchronous `readRange`. Returns undefined unless earlier reads with `cachesKeys` have cached
+   * the page's keys. Throws DiskFault.
+   */
+  readCachedRange(group: GroupId, options: RangeOptions): RangePage | undefined {
+    return readCachedRange(this.#group(group), options)
+  }
+
+  /** Estimates the disk space of a range of the group's rows. */
+  estimateBytes(
+    group: GroupId,
+    { gte, lt }: RangeOptions['range'],
+    done: (bytes: number) => void
+  ): void {
+    const { prefix } = this.#group(group)
+    const stored = { gte: stateKey(prefix, gte), lt: stateKey(prefix, lt) }
+    this.#store.estimateBytes(stored, (fault, bytes) =>
+      fault ? this.#onFault(fault) : done(bytes)
+    )
+  }
+
+  /** A group can receive only one snapshot at a time. */
+  receive(group: GroupId): SnapshotWriter {
+    const target = this.#group(group)
+    assert(!target.receiving, `group ${group} is already receiving a snapshot`)
+    target.receiving = true
+    const generation = target.nextGeneration()
+    const prefix = statePrefix(group, generation)
+    const marker = { key: staleMarkerKey(group, generation), value: Uint8Array.of() }
+    const writes = (entries: readonly StateEntry[]): StateWrite[] =>
+      entries.map(([key, value]) => ({ key: stateKey(prefix, key), value }))
+    let ended = false
+    return {
+      put: (entries, done) => {
+        assert(!ended, 'the snapshot writer is closed')
+        this.#write([marker, ...writes(entries)], done)
+      },
+      finish: (extra, done) => {
+        assert(!ended, 'the snapshot writer is closed')
+        ended = true
+        this.#switch(target, { generation, live: true }, writes(extra), (fault) => {
+          target.receiving = false
+          done(fault)
+        })
+      },
+      abort: () => {
+        if (ended) return
+        ended = true
+        target.receiving = false
+        probe('storage: a partial snapshot is discarded')
+        // Start the cleanup after this write. Writes run in order, so all of the snapshot's puts
+        // have finished by then.
+        this.#write([marker], (fault) => {
+          if (fault === undefined) this.#cleaner.add(group, generation)
+          else this.#onFault(fault)
+        })
+      }
+    }
+  }
+
+  /** Flushes no more changes of `group` until its state is replaced or dropped. */
+  abandon(group: GroupId): void {
+    this.#group(group).abandon()
+    this.#dirty.delete(group)
+  }
+
+  /** Durably empties `group`. Its records are deleted in the background. */
+  drop(group: GroupId, done: Done): void {
+    const from = this.#group(group)
+    assert(!from.receiving, `cannot drop group ${group} while it receives a snapshot`)
+    this.#switch(from, { generation: from.nextGeneration(), live: false }, [], done)
+  }
+
+  /**
+   * Drives the background work; call a few times a second with the monotonic time. Cleanup pauses
+   * on a full disk, because deletes use space before they free any.
+   */
+  tick(now: number, level: DiskLevel): void {
+    this.#cleaner.pause(level === 'full')
+    this.compactions.tick(now, level)
+  }
+
+  close(done: () => void): void {
+    this.#cleaner.stop()
+    this.#queue.drain(() => this.#store.close(done))
+  }
+
+  #group(group: GroupId): GroupCache {
+    let found = this.#groups.get(group)
+    if (found === undefined) {
+      const onDirty = (): void => void this.#dirty.add(group)
+      const deps = {
+        store: this.#store,
+        cache: this.#recordCache,
+        keyOrderBudget: this.#keyOrderBudget,
+        keyFilterBudget: this.#keyFilterBudget,
+        largeRowSizes: this.#largeRowSizes,
+        isIntact: this.#isIntact,
+        onDamage: this.#onFault,
+        onDirty
+      }
+      found = new GroupCache(group, deps)
+      this.#groups.set(group, found)
+    }
+    return found
+  }
+
+  /**
+   * Atomically makes `to` the group's current copy of its state, and marks the old copy as stale.
+   */
+  #switch(
+    group: GroupCache,
+    to: { generation: number; live: boolean },
+    writes: StateWrite[],
+    done: Done
+  ): void {
+    const before = group.generation
+    group.beginSwitch()
+    this.#dirty.delete(group.group)
+    writes.push(
+      group.pointerWrite(to),
+      { key: staleMarkerKey(group.group, to.generation), value: undefined },
+      { key: staleMarkerKey(group.group, before), value: Uint8Array.of() }
+    )
+    this.#write(writes, (fault) => {
+      if (fault === undefined) {
+        group.finishSwitch(to.generation, to.live)
+        this.#cleaner.add(group.group, before)
+      }
+      done(fault)
+    })
+  }
+
+  #write(batch: StateWrite[], done: Done): void {
+    if (this.#versionWritten < this.#version) {
+      this.#versionWritten = this.#version
+      batch.push({ key: VERSION_KEY, value: Uint8Array.of(this.#version) })
+    }
+    this.#queue.write(batch, done)
+  }
+}
+
+const withSubKey = ([key, value]: StateEntry): StateEntry => [subKeyOf(key), value]

@@ -1,0 +1,63 @@
+import type { DiskFault } from '../../../base/platform/disk.ts'
+import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
+
+type Done = (fault: DiskFault | undefined) => void
+
+/** Writes one batch at a time. After a fault, all queued and later writes fail with it. */
+export class WriteQueue {
+  readonly #store: StateStore
+  readonly #onWritten: (batch: readonly StateWrite[]) => void
+  readonly #waiting: (readonly [readonly StateWrite[], Done])[] = []
+  #busy = false
+  #fault: DiskFault | undefined
+  #onIdle: (() => void) | undefined
+
+  /** `onWritten` is called for each batch once it is durable. */
+  constructor(store: StateStore, onWritten: (batch: readonly StateWrite[]) => void) {
+    this.#store = store
+    this.#onWritten = onWritten
+  }
+
+  write(batch: readonly StateWrite[], done: Done): void {
+    if (this.#fault !== undefined) {
+      done(this.#fault)
+      return
+    }
+    this.#waiting.push([batch, done])
+    this.#next()
+  }
+
+  drain(onIdle: () => void): void {
+    if (!this.#busy) onIdle()
+    else this.#onIdle = onIdle
+  }
+
+  #next(): void {
+    if (this.#busy) return
+    const first = this.#waiting.shift()
+    if (first === undefined) {
+      const onIdle = this.#onIdle
+      this.#onIdle = undefined
+      onIdle?.()
+      return
+    }
+    const [batch, done] = first
+    this.#busy = true
+    this.#store.write(batch, (fault) => {
+      this.#busy = false
+      if (fault !== undefined) this.#fault = fault
+      else this.#onWritten(batch)
+      // Start the next write before `done`, which may stop the node.
+      const hasMore = fault === undefined && this.#waiting.length > 0
+      if (hasMore) this.#next()
+      done(fault)
+      if (fault !== undefined) this.#failRest(fault)
+      else if (!hasMore) this.#next()
+    })
+  }
+
+  #failRest(fault: DiskFault): void {
+    for (const [, done] of this.#waiting.splice(0)) done(fault)
+    this.#next()
+  }
+}

@@ -1,0 +1,128 @@
+import type { DiskFault } from '../../../base/platform/disk.ts'
+import type { StateStore } from '../../../base/platform/state-store.ts'
+import { ByteReader, compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { StateDamaged } from '../../state/damage.ts'
+import {
+  decodePointer,
+  groupOfStateKey,
+  groupRange,
+  PREFIX_BYTES,
+  pointerKey,
+  statePrefix
+} from '../store-keys.ts'
+import { fixed32At } from '../workarounds/little-endian.ts'
+import { BlockReader } from '../workarounds/table-reader.ts'
+import {
+  type ConfineDamage,
+  KEY_SUFFIX_BYTES,
+  uncompressed,
+  withoutSuffix
+} from './file-formats.ts'
+import { fileName } from './file-names.ts'
+
+/**
+ * Attributes a block with a wrong checksum to the groups whose keys it holds, so that only their
+ * replicas need to be rebuilt. That is safe if LevelDB can still read the block and its keys are in
+ * order. Otherwise a compaction would fail, or would misplace the keys of other groups.
+ */
+export class BlockDamage {
+  #store: Pick<StateStore, 'get'> | undefined
+  /** The blocks that were attributed, each of which is reported only once. */
+  readonly #known = new Set<string>()
+  readonly #unreported: StateDamaged[] = []
+  #onDamage: ((damage: StateDamaged) => void) | undefined
+  /** The prefixes of the states that were reported during the latest `during`. */
+  #latest: { readonly prefix: Uint8Array; readonly damage: StateDamaged }[] = []
+
+  constructor(store: Pick<StateStore, 'get'>) {
+    this.#store = store
+  }
+
+  /** Confines no further damage, because nobody would record it. */
+  stop(): void {
+    this.#store = undefined
+  }
+
+  /** Reports the damage found so far, and all later damage at once. */
+  reportTo(onDamage: (damage: StateDamaged) => void): void {
+    this.#onDamage = onDamage
+    for (const damage of this.#unreported.splice(0)) onDamage(damage)
+  }
+
+  /** Returns the fault of `verify`, or any damage that it reported for the state that has `key`. */
+  during(key: Uint8Array, verify: () => DiskFault | undefined): DiskFault | undefined {
+    this.#latest = []
+    const own = key.subarray(0, PREFIX_BYTES)
+    return verify() ?? this.#latest.find(({ prefix }) => equalBytes(prefix, own))?.damage
+  }
+
+  readonly confine: ConfineDamage = (table, { offset, bytes, after, upTo }) => {
+    const name = `${fileName(table.number, 'ldb')} at offset ${offset}`
+    if (this.#known.has(name)) return true
+    const first = after ?? table.span.start
+    const largest = withoutSuffix(table.largest)
+    const last = compareBytes(upTo, largest) < 0 ? upTo : largest
+    const [firstGroup, lastGroup] = [groupAt(first), groupAt(last)]
+    const store = this.#store
+    if (store === undefined || firstGroup === undefined || lastGroup === undefined) return false
+    if (!isInOrder(bytes, first, last)) return false
+    this.#known.add(name)
+    for (let group = firstGroup; group <= lastGroup; group++) {
+      const pointer = store.get(pointerKey(group))
+      // Earlier generations are being deleted. A later one is a snapshot that is still arriving.
+      const prefix = statePrefix(group, pointer ? decodePointer(pointer).generation : 0)
+      if (compareBytes(last, prefix) < 0 || compareBytes(first, groupRange(group).lt) >= 0) continue
+      this.#report(prefix, new StateDamaged(group, `${name} does not match its checksum`))
+    }
+    return true
+  }
+
+  #report(prefix: Uint8Array, damage: StateDamaged): void {
+    if (this.#onDamage === undefined) this.#unreported.push(damage)
+    else {
+      this.#latest.push({ prefix, damage })
+      this.#onDamage(damage)
+    }
+  }
+}
+
+/** Also accepts the shortened keys of a table's index. Undefined for a key outside all groups. */
+function groupAt(key: Uint8Array): GroupId | undefined {
+  const padded = new Uint8Array(PREFIX_BYTES)
+  padded.set(key.subarray(0, PREFIX_BYTES))
+  return groupOfStateKey(padded)
+}
+
+/** Whether the block is well-formed, with ascending keys from `first` to `last`. */
+function isInOrder(block: Uint8Array, first: Uint8Array, last: Uint8Array): boolean {
+  try {
+    const contents = uncompressed(block)
+    const count = contents.length < 4 ? 0 : fixed32At(contents, contents.length - 4)
+    if (count === 0 || 4 * (count + 1) > contents.length) return false
+    const restartAt = (i: number): number =>
+      i < count ? fixed32At(contents, contents.length - 4 * (count - i + 1)) : -1
+    const reader = new BlockReader().reset(contents)
+    let previous = first
+    let restarts = 0
+    for (let offset = 0, keyBytes = 0; offset < contents.length - 4 * (count + 1); ) {
+      // An entry begins with the number of bytes that it shares with the previous key.
+      const sharedBytes = new ByteReader(contents.subarray(offset)).varint()
+      const isRestart = offset === restartAt(restarts)
+      if (isRestart) restarts++
+      if (sharedBytes > (isRestart ? 0 : keyBytes)) return false
+      reader.next()
+      const { key, value } = reader
+      // The suffix begins with the type of the write: 0 for a delete, 1 for a put.
+      if (key.length < KEY_SUFFIX_BYTES || (key.at(-KEY_SUFFIX_BYTES) as number) > 1) return false
+      if (compareBytes(previous, withoutSuffix(key)) > 0) return false
+      previous = withoutSuffix(key).slice()
+      keyBytes = key.length
+      offset = value.byteOffset + value.length - contents.byteOffset
+    }
+    return restartAt(0) === 0 && restarts === count && compareBytes(previous, last) <= 0
+  } catch (error) {
+    if (error instanceof Malformed) return false
+    throw error
+  }
+}

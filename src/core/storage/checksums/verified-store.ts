@@ -1,0 +1,276 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import type { Cancel, Timers } from '../../../base/platform/clock.ts'
+import type { DiskFault } from '../../../base/platform/disk.ts'
+import {
+  isLastPage,
+  type RowCheck,
+  type StateStore,
+  type StateView,
+  type StoreVerification
+} from '../../../base/platform/state-store.ts'
+import { realTimers } from '../../../base/platform/system.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import { openSafeLevel, type SafeLevelOptions } from '../workarounds/safe-level.ts'
+import { BlockDamage } from './block-damage.ts'
+import { CompactionVerifier, verifyLeftovers } from './compaction-verifier.ts'
+import { ignoringFileErrors, isFileError } from './file-errors.ts'
+import { Manifest } from './file-formats.ts'
+import { currentManifest, LINK_PREFIX } from './file-names.ts'
+import { readMarker, removeMarker, writeMarker } from './marker.ts'
+import { removeLinks, TableLinks } from './table-links.ts'
+import { TableVerifier, verifyAllTables } from './table-verifier.ts'
+
+/**
+ * A store below this size is verified row by row at every start, which takes less than a second.
+ */
+const INHERIT_BYTES_MIN = 4 * 1024 * 1024
+/** The pause between tables that are verified in the background. Verifying one takes about 3 ms. */
+const PAUSE_MS = 10
+/**
+ * If a compacted table could not be verified, all rows are checked after this delay. The delay lets
+ * one check cover further such tables.
+ */
+const ROW_CHECK_DELAY_MS = 60_000
+
+interface VerifiedLevelOptions extends SafeLevelOptions {
+  /** Overrides INHERIT_BYTES_MIN, for tests. */
+  readonly inheritBytesMin?: number
+  /** Deleted tables are kept for verification only while twice this much disk space is free. */
+  readonly diskLowBytes?: number
+  readonly timers?: Timers
+}
+
+/**
+ * Like `openSafeLevel`, but remembers whether an earlier process verified all rows. If so, the
+ * caller can skip that work, and the store verifies the checksums that LevelDB writes but ignores.
+ */
+export async function openVerifiedLevel(
+  directory: string,
+  options: VerifiedLevelOptions = {}
+): Promise<StateStore & { readonly verification: StoreVerification }> {
+  const { inheritBytesMin = INHERIT_BYTES_MIN, diskLowBytes = 0, timers = realTimers } = options
+  // Give this process's file links a unique prefix. Existing links must stay for now, because they
+  // may belong to another process that holds the store's lock.
+  const prefix = `${LINK_PREFIX}${crypto.randomUUID().slice(0, 8)}-`
+  const links = new TableLinks({ directory, prefix, freeBytesMin: 2 * diskLowBytes }, timers)
+  let bytes = storedBytes(directory, inheritBytesMin)
+  // Only a large store gets a thread that watches for new table files; a small one rarely compacts.
+  const isLarge = (): boolean => bytes >= inheritBytesMin
+  const watching = isLarge() ? links.watch() : undefined
+  const release = async (): Promise<void> => {
+    await links.stopWatching()
+    removeLinks(directory, (name) => name.startsWith(prefix))
+  }
+  let tables: TableVerifier | undefined
+  let store: StateStore
+  try {
+    if (isLarge()) tables = inheritVerification(directory, prefix, links)
+    await watching
+    store = await openSafeLevel(directory, options)
+  } catch (error) {
+    await release()
+    throw error
+  }
+  removeLinks(directory, (name) => !name.startsWith(prefix))
+  const blocks = new BlockDamage(store)
+  const verification = new Verification(directory, { tables, links, blocks }, timers)
+  const write: StateStore['write'] = (batch, done) => {
+    if (!isLarge()) for (const { key, value } of batch) bytes += key.length + (value?.length ?? 0)
+    if (isLarge()) void links.watch()
+    links.onChange?.()
+    store.write(batch, done)
+  }
+  const close = (done: () => void): void => {
+    verification.stop()
+    store.close(() => {
+      verification.onClosed()
+      void release().then(done)
+    })
+  }
+  return { ...verifyingReads(store, verification), verification, write, close }
+}
+
+/**
+ * Returns a table verifier if the previous process's verification can be reused. Otherwise returns
+ * undefined, and the rows must be verified to detect data loss.
+ */
+function inheritVerification(
+  directory: string,
+  linkPrefix: string,
+  links: TableLinks
+): TableVerifier | undefined {
+  try {
+    const name = currentManifest(directory)
+    const marker = readMarker(directory)
+    if (marker?.manifest !== name) return undefined
+    const manifest = new Manifest()
+    const { compacted } = manifest.append(fs.readFileSync(path.join(directory, name)))
+    if (marker.verifiedCount > compacted.length) return undefined
+    if (!verifyLeftovers(directory, compacted.slice(marker.verifiedCount))) return undefined
+    for (const table of manifest.tables.keys()) links.add(table)
+    return new TableVerifier(directory, linkPrefix, manifest, links)
+  } catch (error) {
+    if (!(error instanceof Malformed || isFileError(error))) throw error
+    removeLinks(directory, (name) => name.startsWith(linkPrefix))
+    return undefined
+  }
+}
+
+/** Returns the total size of the store's files. Stops counting at `bytesMax`. */
+function storedBytes(directory: string, bytesMax: number): number {
+  let bytes = 0
+  ignoringFileErrors(() => {
+    for (const name of fs.readdirSync(directory)) {
+      if (!name.startsWith(LINK_PREFIX)) bytes += fs.statSync(path.join(directory, name)).size
+      if (bytes >= bytesMax) return
+    }
+  })
+  return bytes
+}
+
+function verifyingReads(store: StateStore, verification: Verification): StateStore {
+  const get = (key: Uint8Array): Uint8Array | undefined => {
+    const value = store.get(key)
+    const fault = verification.hasUnverifiedTables ? verification.verifyRange(key, key) : undefined
+    if (fault !== undefined) throw fault
+    return value
+  }
+  const verifying = (view: StateView): StateView => ({
+    // Ignore `skip`: with it, one page could span many LevelDB tables, which would all have to be
+    // verified at once.
+    page: (range, limit, done) =>
+      view.page({ ...range, skip: undefined }, limit, (failed, entries) => {
+        const reached = isLastPage(entries, limit) ? undefined : entries.at(-1)?.[0]
+        const [first = range.gte, last = range.lt] = range.reverse
+          ? [reached, undefined]
+          : [undefined, reached]
+        const fault = failed ?? verification.verifyRange(first, last, range.isRechecked)
+        done(fault, fault === undefined ? entries : [])
+      }),
+    release: () => view.release()
+  })
+  const view: StateStore['view'] = (range) =>
+    verification.hasUnverifiedTables || range?.isRechecked
+      ? verifying(store.view(range))
+      : store.view(range)
+  return { ...store, get, view }
+}
+
+interface VerificationParts {
+  readonly tables: TableVerifier | undefined
+  readonly links: TableLinks
+  readonly blocks: BlockDamage
+}
+
+class Verification implements StoreVerification {
+  readonly isInherited: boolean
+  readonly #directory: string
+  readonly #tables: TableVerifier | undefined
+  readonly #blocks: BlockDamage
+  readonly #timers: Timers
+  readonly #compactions: CompactionVerifier
+  /**
+   * Ends the check of all rows at startup. Undefined if `isInherited`, because that check is
+   * skipped.
+   */
+  readonly #endFirstRowCheck: (() => void) | undefined
+  /** The callbacks passed to `confirm`. Cleared by `revoke`. */
+  #confirmed: { onFault(fault: DiskFault): void; verifyRows: RowCheck | undefined } | undefined
+  #isStopped = false
+  #cancelTableCheck: Cancel | undefined
+  /** Set from the scheduling of a row check until its end, so that only one runs at a time. */
+  #cancelRowCheck: Cancel | undefined
+
+  constructor(directory: string, { tables, links, blocks }: VerificationParts, timers: Timers) {
+    this.#blocks = blocks
+    if (tables !== undefined) tables.confine = blocks.confine
+    this.#timers = timers
+    this.isInherited = tables !== undefined
+    this.#directory = directory
+    this.#tables = tables
+    this.#compactions = new CompactionVerifier(
+      directory,
+      links,
+      () => this.#onProgress(),
+      blocks.confine
+    )
+    this.#compactions.drain()
+    if (!this.isInherited) this.#endFirstRowCheck = this.#compactions.beginRowCheck()
+    links.onChange = () => this.#compactions.poll()
+  }
+
+  get hasUnverifiedTables(): boolean {
+    return this.#tables?.isDone === false
+  }
+
+  /** Call after reading the keys from `first` to `last`, and before using the result. */
+  verifyRange(first: Uint8Array, last: Uint8Array, isRechecked = false): DiskFault | undefined {
+    return this.#blocks.during(first, () => {
+      const fault = this.#tables?.verifyRange(first, last)
+      return fault ?? (isRechecked ? this.#compactions.verifyRange(first, last) : undefined)
+    })
+  }
+
+  confirm(onFault: (fault: DiskFault) => void, verifyRows?: RowCheck): void {
+    const tables = this.#tables
+    const proceed = (fault?: DiskFault): void => {
+      if (this.#isStopped) return
+      if (fault !== undefined) this.#fail(fault)
+      else if (tables?.isDone === false) {
+        this.#cancelTableCheck = this.#timers.after(PAUSE_MS, () => tables.verifyNext(proceed))
+      }
+    }
+    this.#endFirstRowCheck?.()
+    this.#confirmed = { onFault, verifyRows }
+    this.#blocks.reportTo(onFault)
+    this.#onProgress()
+    proceed()
+  }
+
+  verifyFiles(): DiskFault | undefined {
+    return verifyAllTables(this.#directory, this.#blocks.confine)
+  }
+
+  revoke(): void {
+    this.#confirmed = undefined
+    removeMarker(this.#directory)
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#blocks.stop()
+    this.#cancelTableCheck?.()
+    this.#cancelRowCheck?.()
+  }
+
+  onClosed(): void {
+    this.#compactions.drain()
+    this.#confirmed = undefined
+  }
+
+  #onProgress(): void {
+    if (this.#confirmed === undefined) return
+    const { fault, marker, hasMissedTables } = this.#compactions
+    if (fault !== undefined) this.#fail(fault)
+    else if (marker !== undefined) writeMarker(this.#directory, marker)
+    if (hasMissedTables && !this.#isStopped) {
+      this.#cancelRowCheck ??= this.#timers.after(ROW_CHECK_DELAY_MS, () => this.#verifyRows())
+    }
+  }
+
+  #verifyRows(): void {
+    const endRowCheck = this.#compactions.beginRowCheck()
+    this.#confirmed?.verifyRows?.((isVerified) => {
+      this.#cancelRowCheck = undefined
+      if (isVerified) endRowCheck()
+      this.#onProgress()
+    })
+  }
+
+  #fail(fault: DiskFault): void {
+    const confirmed = this.#confirmed
+    this.revoke()
+    if (!this.#isStopped) confirmed?.onFault(fault)
+  }
+}

@@ -1,0 +1,176 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { DiskFault } from '../../../base/platform/disk.ts'
+import type { KeyRange, StateStore } from '../../../base/platform/state-store.ts'
+import { compareBytes } from '../../../base/protocol/bytes.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { DiskLevel } from '../../../base/protocol/limits.ts'
+import { ALL_STATES, groupRange } from '../store-keys.ts'
+import { type EstimateBytes, findSliceEnd } from './slices.ts'
+import { StaleData, type StaleRange } from './stale-data.ts'
+
+type Store = Pick<StateStore, 'estimateBytes' | 'compact'>
+
+const MIB = 1024 * 1024
+
+interface Policy {
+  readonly checkMs: number
+  /** A pass begins when the stale data exceeds `bytesMin` plus this fraction of the live data. */
+  readonly ratio: number
+  readonly bytesMin: number
+  /** The pause after each slice, relative to the time that its compaction took. */
+  readonly pauseFactor: number
+}
+
+const POLICIES = {
+  quiet: { checkMs: 5_000, ratio: 0.2, bytesMin: 8 * MIB, pauseFactor: 1 },
+  busy: { checkMs: 5_000, ratio: 0.2, bytesMin: 64 * MIB, pauseFactor: 4 },
+  low: { checkMs: 1_000, ratio: 0, bytesMin: MIB / 16, pauseFactor: 0 }
+} satisfies Record<string, Policy>
+
+/** A node that changes more than this many bytes per ms, or 1 MB per second, counts as busy. */
+const BUSY_BYTES_PER_MS = 1_000
+/** A slice that takes longer has mostly waited for LevelDB's own compactions. */
+const SLICE_MS_MAX = 2_000
+/** Two ranges are compacted as one if less than a table lies between them. */
+const GAP_BYTES_MAX = 2 * MIB
+
+/**
+ * Returns the disk space of deleted and replaced rows. LevelDB drops such a row only when it
+ * rewrites the row's file, which may never happen. Once enough stale data has accumulated, a pass
+ * compacts its ranges in slices, with pauses in between.
+ */
+export class CompactionScheduler {
+  readonly stale = new StaleData()
+  /** The size of all rows on disk at the latest check, or Infinity before the first. */
+  storedBytes = Number.POSITIVE_INFINITY
+  readonly #store: Store
+  readonly #onFault: (fault: DiskFault) => void
+  /** The live bytes of groups that were counted but not yet compared with their size on disk. */
+  readonly #measured = new Map<GroupId, number>()
+  /** The ranges that the current pass has yet to compact. */
+  readonly #pass: KeyRange[] = []
+  /**
+   * What this process has not compacted yet. A low disk works through it between passes, because
+   * compression can hide the stale data of earlier processes from `onMeasured`.
+   */
+  readonly #unvisited: KeyRange[] = [ALL_STATES]
+  #policy: Policy = POLICIES.quiet
+  #isWorking = false
+  #now = 0
+  #resumeAt = 0
+  #lastCheck = { at: Number.NEGATIVE_INFINITY, changedBytes: 0 }
+
+  constructor(store: Store, onFault: (fault: DiskFault) => void) {
+    this.#store = store
+    this.#onFault = onFault
+  }
+
+  /** Reveals the stale data that earlier processes left in `group`. */
+  onMeasured(group: GroupId, liveBytes: number): void {
+    this.#measured.set(group, liveBytes)
+  }
+
+  /** Call a few times a second. A `full` disk has no space to rewrite files. */
+  tick(now: number, level: DiskLevel): void {
+    this.#now = now
+    if (this.#isWorking || level === 'full') return
+    const { at, changedBytes } = this.#lastCheck
+    if (now - at >= (level === 'low' ? POLICIES.low : POLICIES.quiet).checkMs) {
+      const isBusy = this.stale.changedBytes - changedBytes > (now - at) * BUSY_BYTES_PER_MS
+      this.#policy = POLICIES[level === 'low' ? 'low' : isBusy ? 'busy' : 'quiet']
+      this.#lastCheck = { at: now, changedBytes: this.stale.changedBytes }
+      this.#work((done) => this.#check(done))
+      return
+    }
+    const ranges = this.#pass.length === 0 && level === 'low' ? this.#unvisited : this.#pass
+    if (ranges.length > 0 && now >= this.#resumeAt) {
+      this.#work((done) => this.#compactSlice(ranges, done))
+    }
+  }
+
+  #work(run: (done: () => void) => void): void {
+    this.#isWorking = true
+    run(() => {
+      this.#isWorking = false
+    })
+  }
+
+  readonly #estimate: EstimateBytes = (range, done) => {
+    this.#store.estimateBytes(range, (fault, bytes) => (fault ? this.#onFault(fault) : done(bytes)))
+  }
+
+  #check(done: () => void): void {
+    const { stale } = this
+    const policy = this.#policy
+    this.#estimate(ALL_STATES, (storedBytes) => {
+      this.storedBytes = storedBytes
+      if (this.#pass.length > 0 || storedBytes <= policy.bytesMin) return done()
+      this.#addMeasured(() => {
+        // On a busy node, LevelDB's own compactions keep up with rows that are only overwritten.
+        const bytes = policy === POLICIES.busy ? stale.shrunkBytes : stale.bytes
+        const liveBytes = Math.max(0, storedBytes - bytes)
+        if (bytes > policy.bytesMin + policy.ratio * liveBytes) this.#plan(stale.take(), 0, done)
+        else done()
+      })
+    })
+  }
+
+  #addMeasured(done: () => void): void {
+    const [next] = this.#measured
+    if (next === undefined) {
+      done()
+      return
+    }
+    const [group, liveBytes] = next
+    this.#measured.delete(group)
+    const range = groupRange(group)
+    this.#estimate(range, (storedBytes) => {
+      if (storedBytes > liveBytes) this.stale.add({ ...range, bytes: storedBytes - liveBytes })
+      this.#addMeasured(done)
+    })
+  }
+
+  /** Adds the ranges from `index` on to the pass, except those with little stale data. */
+  #plan(ranges: readonly StaleRange[], index: number, done: () => void): void {
+    const range = ranges[index]
+    if (range === undefined) {
+      done()
+      return
+    }
+    const next = (): void => this.#plan(ranges, index + 1, done)
+    this.#estimate(range, (storedBytes) => {
+      if (range.bytes >= (this.#policy.ratio / 2) * storedBytes) return this.#addToPass(range, next)
+      this.stale.putBack(range)
+      next()
+    })
+  }
+
+  #addToPass(range: KeyRange, done: () => void): void {
+    const pass = this.#pass
+    const previous = pass.at(-1)
+    const add = (isNear: boolean): void => {
+      if (previous === undefined || !isNear) pass.push(range)
+      else if (compareBytes(range.lt, previous.lt) > 0) {
+        pass[pass.length - 1] = { gte: previous.gte, lt: range.lt }
+      }
+      done()
+    }
+    if (previous === undefined || compareBytes(range.gte, previous.lt) <= 0) add(true)
+    else this.#estimate({ gte: previous.lt, lt: range.gte }, (gap) => add(gap <= GAP_BYTES_MAX))
+  }
+
+  #compactSlice(ranges: KeyRange[], done: () => void): void {
+    const range = ranges.shift() as KeyRange
+    findSliceEnd(this.#estimate, range, (end) => {
+      if (compareBytes(end, range.lt) < 0) ranges.unshift({ gte: end, lt: range.lt })
+      const startedAt = this.#now
+      probe('storage: a range with stale data is compacted')
+      this.#store.compact(range.gte, end, (fault) => {
+        if (fault !== undefined) return this.#onFault(fault)
+        const tookMs = Math.min(this.#now - startedAt, SLICE_MS_MAX)
+        this.#resumeAt = this.#now + tookMs * this.#policy.pauseFactor
+        done()
+      })
+    })
+  }
+}

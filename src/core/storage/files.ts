@@ -1,0 +1,211 @@
+import { spawnSync } from 'node:child_process'
+import fs from 'node:fs'
+import path from 'node:path'
+import { assert } from '../../base/platform/assert.ts'
+import { type AppendFile, type Disk, DiskFault, type DiskSpace } from '../../base/platform/disk.ts'
+import { errorMessage } from '../../base/platform/errors.ts'
+import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
+
+const NAME = /^[a-z0-9.-]+$/
+/** The suffix of the temporary file of `replace`. NAME excludes it, so `list` hides the file. */
+const TEMPORARY_SUFFIX = '~'
+/** How many files are kept open for reading. The log reads the same few segments repeatedly. */
+const READERS_MAX = 8
+const UNKNOWN: DiskSpace = {
+  freeBytes: Number.POSITIVE_INFINITY,
+  totalBytes: Number.POSITIVE_INFINITY
+}
+/** The timeout for the `stat` command, in case the file system hangs. */
+const STAT_MS_MAX = 5_000
+
+/** Opens a directory of the real file system as a Disk, creating it if necessary. */
+export function openFiles(directory: string): Disk {
+  attempt(`create ${directory}`, () => fs.mkdirSync(directory, { recursive: true }))
+  const at = (name: string): string => {
+    assert(NAME.test(name), `not a file name: ${name}`)
+    return path.join(directory, name)
+  }
+  const readers = new Readers()
+  const list = (): string[] => {
+    const names = attempt(`list ${directory}`, () => fs.readdirSync(directory))
+    return names.filter((name) => NAME.test(name) && isFile(path.join(directory, name))).sort()
+  }
+  return {
+    list,
+    size: (name) =>
+      attempt(`stat ${name}`, () => fs.statSync(at(name), { throwIfNoEntry: false })?.size ?? -1),
+    read: (name, offset, length) =>
+      attempt(`read ${name}`, () => readFully(readers.open(at(name)), offset, length)),
+    open: (name) => openAppend(at(name)),
+    truncate: (name, size) => {
+      attempt(`truncate ${name}`, () => {
+        fs.truncateSync(at(name), size)
+        syncFile(at(name))
+      })
+    },
+    settle: (name, from) => {
+      attempt(`rewrite and sync ${name}`, () => {
+        rewrite(at(name), from)
+        syncDirectoryNow(directory)
+      })
+    },
+    remove: (name) => {
+      readers.close(at(name))
+      attempt(`remove ${name}`, () => fs.unlinkSync(at(name)))
+    },
+    replace: (name, bytes) => {
+      const file = at(name)
+      readers.close(file)
+      attempt(`replace ${name}`, () => {
+        fs.writeFileSync(file + TEMPORARY_SUFFIX, bytes, { flush: true })
+        fs.renameSync(file + TEMPORARY_SUFFIX, file)
+        syncDirectoryNow(directory)
+      })
+    },
+    space: () => spaceUnder(directory),
+    syncDirectory: (done) => {
+      syncDirectory(directory, (error) => done(error && toDiskFault(`sync ${directory}`, error)))
+    }
+  }
+}
+
+function attempt<T>(action: string, run: () => T): T {
+  try {
+    return run()
+  } catch (cause) {
+    throw toDiskFault(action, cause)
+  }
+}
+
+function toDiskFault(action: string, cause: unknown): DiskFault {
+  const reason = errorMessage(cause)
+  return new DiskFault(`cannot ${action}: ${reason}`, { cause })
+}
+
+function isFile(file: string): boolean {
+  return fs.statSync(file, { throwIfNoEntry: false })?.isFile() === true
+}
+
+export function syncFile(file: string): void {
+  const fd = fs.openSync(file, 'r+')
+  try {
+    fs.fsyncSync(fd)
+  } finally {
+    fs.closeSync(fd)
+  }
+}
+
+function readFully(fd: number, offset: number, length: number): Uint8Array {
+  const left = Math.max(0, fs.fstatSync(fd).size - offset)
+  const bytes = new Uint8Array(Math.min(length, left))
+  let read = 0
+  while (read < bytes.length) {
+    const count = fs.readSync(fd, bytes, read, bytes.length - read, offset + read)
+    if (count === 0) return bytes.subarray(0, read)
+    read += count
+  }
+  return bytes
+}
+
+/**
+ * Rewrites the file from offset `from` with the same bytes, and syncs it. An interrupted rewrite is
+ * harmless, because the content does not change.
+ */
+function rewrite(file: string, from: number): void {
+  const fd = fs.openSync(file, 'r+')
+  try {
+    const bytes = readFully(fd, from, Number.POSITIVE_INFINITY)
+    let written = 0
+    while (written < bytes.length) {
+      written += fs.writeSync(fd, bytes, written, bytes.length - written, from + written)
+    }
+    fs.fsyncSync(fd)
+  } finally {
+    fs.closeSync(fd)
+  }
+}
+
+function openAppend(file: string): AppendFile {
+  const fd = attempt(`open ${file}`, () => fs.openSync(file, 'a'))
+  let syncing = false
+  return {
+    append: (bytes) =>
+      attempt(`append to ${file}`, () => {
+        let written = 0
+        try {
+          while (written < bytes.length) {
+            written += fs.writeSync(fd, bytes, written, bytes.length - written)
+          }
+        } catch (error) {
+          // Undo a partial write, which a full disk can cause.
+          if (written > 0) fs.ftruncateSync(fd, fs.fstatSync(fd).size - written)
+          throw error
+        }
+      }),
+    sync: (done) => {
+      assert(!syncing, `${file} is already being synced`)
+      syncing = true
+      fs.fdatasync(fd, (error) => {
+        syncing = false
+        done(error === null ? undefined : toDiskFault(`sync ${file}`, error))
+      })
+    },
+    close: () => {
+      assert(!syncing, `${file} was closed during a sync`)
+      attempt(`close ${file}`, () => fs.closeSync(fd))
+    }
+  }
+}
+
+class Readers {
+  readonly #fds = new Map<string, number>()
+
+  open(file: string): number {
+    const known = this.#fds.get(file)
+    if (known !== undefined) return known
+    const fd = fs.openSync(file, 'r')
+    if (this.#fds.size >= READERS_MAX) this.close(this.#fds.keys().next().value as string)
+    this.#fds.set(file, fd)
+    return fd
+  }
+
+  close(file: string): void {
+    const fd = this.#fds.get(file)
+    if (fd === undefined) return
+    this.#fds.delete(file)
+    fs.closeSync(fd)
+  }
+}
+
+/** The space available to this process; infinite if no size is reported. Throws DiskFault. */
+export function spaceUnder(directory: string): DiskSpace {
+  try {
+    const { bsize, bavail, blocks } = fs.statfsSync(directory)
+    if (blocks === 0) return UNKNOWN
+    const blockBytes = blockBytesOf(directory, bsize)
+    return { freeBytes: bavail * blockBytes, totalBytes: blocks * blockBytes }
+  } catch (cause) {
+    throw toDiskFault(`determine the free space of ${directory}`, cause)
+  }
+}
+/** Block sizes by directory. A changed `bsize` indicates a different file system. */
+const known = new Map<string, { readonly bsize: number; readonly blockBytes: number }>()
+
+/**
+ * The unit of the block counts from statfs. On Linux this is `f_frsize`, which Node.js omits;
+ * `bsize` is only the preferred transfer size, 256 times larger on Docker Desktop shares.
+ */
+function blockBytesOf(directory: string, bsize: number): number {
+  if (process.platform !== 'linux') return bsize
+  const cached = known.get(directory)
+  if (cached?.bsize === bsize) return cached.blockBytes
+  // These flags work with GNU and BusyBox `stat`. If the command fails, `bsize` is used.
+  const { status, stdout } = spawnSync('stat', ['-f', '-c', '%S', '--', directory], {
+    encoding: 'utf8',
+    timeout: STAT_MS_MAX
+  })
+  const fragment = status === 0 ? Number(stdout) : 0
+  const blockBytes = Number.isSafeInteger(fragment) && fragment > 0 ? fragment : bsize
+  known.set(directory, { bsize, blockBytes })
+  return blockBytes
+}

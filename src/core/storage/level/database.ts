@@ -1,0 +1,169 @@
+import { setImmediate as nextTurn, setTimeout as wait } from 'node:timers/promises'
+import { ClassicLevel } from 'classic-level'
+import { assert } from '../../../base/platform/assert.ts'
+import { type KeyRange, PAGE_BYTES, type StateWrite } from '../../../base/platform/state-store.ts'
+import { toDiskFault } from './faults.ts'
+import { type Entry, readPage, toUint8Array } from './pages.ts'
+
+type Level = ClassicLevel<Uint8Array, Uint8Array>
+export type ReadPage = (range: KeyRange, limit: number) => Promise<Entry[]>
+
+/** Adding a write to a batch takes about 1 µs; large batches yield to the event loop. */
+const WRITES_PER_TURN = 500
+/** LevelDB shrinks level 1 by itself, down to 10 MiB. */
+const FIRST_LEVEL_MIB_MAX = 32
+const BACKLOG_POLL_MS = 100
+
+interface DatabaseOptions {
+  readonly writeBufferBytes: number
+  /** Whether a write waits for the disk. */
+  readonly sync: boolean
+  /** Fail if the database exists, after taking its lock and before reading any file. */
+  readonly errorIfExists?: boolean
+}
+
+/** Lets a caller of `write` act between the last read and the batch. */
+interface WriteHooks {
+  /** Called when new reads begin to wait for the batch. */
+  onWaiting(): void
+  /**
+   * Called when the running reads have ended. The batch waits for the result, which must await
+   * every page that it requests.
+   */
+  beforeBatch(readPage: ReadPage): Promise<void>
+}
+
+/**
+ * The only code that opens LevelDB. It enforces one rule: no snapshot or iterator is open while a
+ * batch is written.
+ *
+ * classic-level contains LevelDB 1.20. If a snapshot is older than the latest write, a compaction
+ * keeps several versions of a key and may split them over two files of a level. A later compaction
+ * can move the newer file down alone, so that an old or deleted value returns (google/leveldb#320).
+ * classic-level takes a snapshot for every iterator, and for `get`, `getMany`, `has` and `clear`;
+ * only `getSync` takes none.
+ *
+ * Reads and writes take turns, so neither starves: a write waits for the running reads, and reads
+ * that arrive meanwhile run before the next write.
+ */
+export class Database {
+  readonly #level: Level
+  readonly #sync: boolean
+  #readCount = 0
+  /** The reads that wait for the current write. Undefined if there is no write. */
+  #waitingReads: (() => void)[] | undefined
+  #onReadsEnded: (() => void) | undefined
+
+  private constructor(level: Level, sync: boolean) {
+    this.#level = level
+    this.#sync = sync
+  }
+
+  static async open(directory: string, options: DatabaseOptions): Promise<Database> {
+    const level: Level = new ClassicLevel<Uint8Array, Uint8Array>(directory, {
+      keyEncoding: 'view',
+      valueEncoding: 'view',
+      errorIfExists: options.errorIfExists ?? false,
+      writeBufferSize: options.writeBufferBytes
+    })
+    await level.open()
+    return new Database(level, options.sync)
+  }
+
+  /** Throws DiskFault. */
+  get(key: Uint8Array): Uint8Array | undefined {
+    try {
+      const value = this.#level.getSync(key)
+      return value === undefined ? undefined : toUint8Array(value)
+    } catch (cause) {
+      throw toDiskFault('read the state store', cause)
+    }
+  }
+
+  /** Runs `work` between two batches. It must await every page that it requests. */
+  async read<T>(work: (readPage: ReadPage) => Promise<T>): Promise<T> {
+    const waiting = this.#waitingReads
+    if (waiting === undefined) this.#readCount++
+    else await new Promise<void>((resolve) => waiting.push(resolve))
+    try {
+      return await work(this.#readPage)
+    } finally {
+      if (--this.#readCount === 0) this.#onReadsEnded?.()
+    }
+  }
+
+  /** Writes one batch atomically. Calls must not overlap. */
+  async write(batch: readonly StateWrite[], hooks?: WriteHooks): Promise<void> {
+    const commit = await this.#prepare(batch)
+    assert(this.#waitingReads === undefined, 'a write is already in progress')
+    const waiting: (() => void)[] = []
+    this.#waitingReads = waiting
+    try {
+      hooks?.onWaiting()
+      if (this.#readCount > 0) await this.#readsEnded()
+      await hooks?.beforeBatch(this.#readPage)
+      await commit()
+    } finally {
+      this.#waitingReads = undefined
+      this.#readCount += waiting.length
+      for (const start of waiting) start()
+    }
+  }
+
+  /**
+   * Waits until LevelDB has caught up with its own compactions. Every compaction of a range merges
+   * the latest writes with all of level 1, which a bulk load can grow to hundreds of megabytes.
+   */
+  async compact(first: Uint8Array, last: Uint8Array): Promise<void> {
+    while (this.#firstLevelMib() > FIRST_LEVEL_MIB_MAX) await wait(BACKLOG_POLL_MS)
+    await this.#level.compactRange(first, last)
+  }
+
+  /** The statistics have a row for each level in use: its number, its files and its size. */
+  #firstLevelMib(): number {
+    return Number(/^ *1 +\d+ +(\d+) /m.exec(this.#level.getProperty('leveldb.stats'))?.[1] ?? 0)
+  }
+
+  estimateBytes({ gte, lt }: KeyRange): Promise<number> {
+    return this.#level.approximateSize(gte, lt)
+  }
+
+  close(): Promise<void> {
+    return this.#level.close()
+  }
+
+  readonly #readPage: ReadPage = async ({ gte, lt, reverse = false, skip }, limit) => {
+    const iterator = this.#level.iterator({ gte, lt, reverse, highWaterMarkBytes: PAGE_BYTES })
+    return await readPage(iterator, limit, skip)
+  }
+
+  async #readsEnded(): Promise<void> {
+    await new Promise<void>((resolve) => {
+      this.#onReadsEnded = resolve
+    })
+    this.#onReadsEnded = undefined
+  }
+
+  /**
+   * Returns the function that writes `batch`. A long batch is built as a chained batch, which takes
+   * less main-thread time per write. A short one is passed as an array, because its values may be
+   * large and only a garbage collection frees a chained batch.
+   */
+  async #prepare(batch: readonly StateWrite[]): Promise<() => Promise<void>> {
+    const options = { sync: this.#sync }
+    if (batch.length <= WRITES_PER_TURN) {
+      const operations = batch.map(({ key, value }) =>
+        value === undefined ? { type: 'del' as const, key } : { type: 'put' as const, key, value }
+      )
+      return () => this.#level.batch(operations, options)
+    }
+    const chain = this.#level.batch()
+    for (let i = 0; i < batch.length; i++) {
+      if (i > 0 && i % WRITES_PER_TURN === 0) await nextTurn()
+      const { key, value } = batch[i] as StateWrite
+      if (value === undefined) chain.del(key)
+      else chain.put(key, value)
+    }
+    return () => chain.write(options)
+  }
+}

@@ -1,0 +1,92 @@
+import type { Iterator } from 'classic-level'
+import { type KeyRange, PAGE_BYTES } from '../../../base/platform/state-store.ts'
+import { compareBytes } from '../../../base/protocol/bytes.ts'
+
+type LevelIterator = Iterator<unknown, Uint8Array, Uint8Array>
+export type Entry = readonly [key: Uint8Array, value: Uint8Array]
+
+/** The rows that a page of up to 1,024 fetches in one turn of the event loop. */
+const ROWS_PER_TURN = 128
+const TURNS_PER_PAGE_MAX = 8
+/** How many rows to read after a seek. If the second one is skipped, the iterator seeks again. */
+const PROBE_ROWS = 2
+const READ_AHEAD_ROWS = 16
+/**
+ * After reading a page above this size, the iterator rereads one row to shrink its native copy of
+ * the last read. Even a closed iterator keeps that copy until a full garbage collection, and native
+ * memory does not trigger one.
+ */
+const RETAINED_BYTES_MAX = 16 * 1024
+
+/** Views a Buffer as a plain Uint8Array, so that `slice` copies. `Buffer.slice` does not. */
+export function toUint8Array(bytes: Uint8Array): Uint8Array {
+  return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
+}
+
+/** Reads a page as `StateView.page` defines it, and closes the iterator. */
+export async function readPage(
+  iterator: LevelIterator,
+  limit: number,
+  skip: KeyRange['skip']
+): Promise<Entry[]> {
+  try {
+    const entries: Entry[] = []
+    const bytes = await (skip === undefined
+      ? readRows(iterator, limit, entries)
+      : readSkipping(iterator, limit, entries, skip))
+    const last = entries.at(-1)
+    if (last !== undefined && bytes > RETAINED_BYTES_MAX) {
+      iterator.seek(last[0])
+      await iterator.nextv(1)
+    }
+    return entries
+  } finally {
+    await iterator.close()
+  }
+}
+
+/** Reads up to `limit` rows into `entries`, and resolves to their size in bytes. */
+async function readRows(iterator: LevelIterator, limit: number, entries: Entry[]): Promise<number> {
+  const rowsPerTurn = Math.max(ROWS_PER_TURN, Math.ceil(limit / TURNS_PER_PAGE_MAX))
+  let bytes = 0
+  while (entries.length < limit && bytes < PAGE_BYTES) {
+    const rows = await iterator.nextv(Math.min(rowsPerTurn, limit - entries.length))
+    if (rows.length === 0) break
+    for (const [key, value] of rows) {
+      if (bytes >= PAGE_BYTES) break
+      entries.push([toUint8Array(key), toUint8Array(value)])
+      bytes += key.length + value.length
+    }
+  }
+  return bytes
+}
+
+/**
+ * Like `readRows`, but omits the rows that `skip` excludes. Seeks ahead only if the last row of a
+ * read was skipped.
+ */
+async function readSkipping(
+  iterator: LevelIterator,
+  limit: number,
+  entries: Entry[],
+  skip: NonNullable<KeyRange['skip']>
+): Promise<number> {
+  let bytes = 0
+  let next: Uint8Array | undefined
+  for (let count = PROBE_ROWS; entries.length < limit && bytes < PAGE_BYTES; ) {
+    const rows = await iterator.nextv(Math.min(count, limit - entries.length))
+    if (rows.length === 0) break
+    let isSkipping = false
+    for (const [key, value] of rows) {
+      isSkipping = next !== undefined && compareBytes(key, next) < 0
+      if (isSkipping) continue
+      const entry = [toUint8Array(key), toUint8Array(value)] as const
+      entries.push(entry)
+      bytes += key.length + value.length
+      next = skip(...entry)
+    }
+    count = isSkipping ? PROBE_ROWS : READ_AHEAD_ROWS
+    if (isSkipping && next !== undefined) iterator.seek(next)
+  }
+  return bytes
+}

@@ -1,0 +1,490 @@
+import { assert, panic } from '../../../base/platform/assert.ts'
+import { type AppendFile, type Disk, DiskFault } from '../../../base/platform/disk.ts'
+import type { GroupId, ReplicaId } from '../../../base/protocol/ids.ts'
+import { encodeSnapshotMetadata } from '../../raft/codec.ts'
+import type { Entry, HardState, Index, RaftStart, SnapshotMetadata } from '../../raft/types.ts'
+import { GroupIndex, type IndexRange, type RecordPosition, type RecordRun } from './log-index.ts'
+import {
+  type EntryCursor,
+  encodeCheckpoint,
+  encodeCreate,
+  encodeHardState,
+  encodeTombstone,
+  RecordBuffer,
+  RecordKind,
+  writeEntry
+} from './log-records.ts'
+import { cursorOf, type RecoveredLog, recover, segmentName } from './log-recovery.ts'
+import type { Segment, Segments } from './log-segments.ts'
+
+const SEGMENT_BYTES = 64 * 1024 * 1024
+/**
+ * A record takes no more entries once it has this size, because reading one entry reads them all.
+ */
+const RECORD_DATA_BYTES = 64 * 1024
+
+export interface RecoveredGroup {
+  readonly group: GroupId
+  /** 0 when only a tombstone is left. */
+  readonly replica: ReplicaId
+  /** No replica of this group with a smaller id may ever run here again. */
+  readonly minReplica: ReplicaId
+  readonly start: Omit<RaftStart, 'applied'>
+}
+
+/** The Raft log of all groups of a node. Changes become durable only through `commit`. */
+export interface NodeLog {
+  /** The last durable record's sequence number. Never decreases; sent to peers on connecting. */
+  readonly durableSequence: number
+  readonly bytes: number
+  /** The bytes written since the log was opened. */
+  readonly bytesWritten: number
+  readonly segmentCount: number
+  readonly newestSegmentBytes: number
+  groups(): readonly RecoveredGroup[]
+  /** Starts a group's log at an initial configuration or a received snapshot. */
+  create(group: GroupId, replica: ReplicaId, snapshot: SnapshotMetadata, hardState: HardState): void
+  /** Appends consecutive entries, replacing any existing entries from the first index on. */
+  append(group: GroupId, entries: readonly Entry[]): void
+  setHardState(group: GroupId, hardState: HardState): void
+  /** Discards all entries of the group and continues after `snapshot`. */
+  reset(group: GroupId, snapshot: SnapshotMetadata): void
+  /** Drops the entries up to `snapshot.index`. The state at that index must be durable. */
+  compact(group: GroupId, snapshot: SnapshotMetadata): void
+  /**
+   * Returns, for each group, the highest entry index in the old segments. A segment is old if the
+   * segments after it total at least `bytes`. The newest segment is never old.
+   */
+  oldEntries(bytes: number): ReadonlyMap<GroupId, Index>
+  /**
+   * Copies about `bytesMax` of live entries from the oldest segment in use to the end of the log,
+   * so that the segment can be deleted. Only old segments qualify (see `oldEntries`), and only if
+   * at most half of their bytes are live. Returns the size of the records that were replaced.
+   */
+  moveOldest(bytes: number, bytesMax: number): number
+  /** Begins a new segment, so that the newest one can become old. Does nothing amid a batch. */
+  rotate(): void
+  /** Appends a record that changes nothing, so that the next commit raises `durableSequence`. */
+  touch(): void
+  /** Removes the group permanently. Replica ids below `minReplica` may not return. */
+  tombstone(group: GroupId, minReplica: ReplicaId): void
+  /** Calls `done` when all earlier changes are durable. After a fault, every commit fails. */
+  commit(done: (fault: DiskFault | undefined) => void): void
+  /**
+   * Returns the entries [from, to) that fit into `bytesMax`, but at least one, even if not yet
+   * durable.
+   */
+  entries(group: GroupId, from: Index, to: Index, bytesMax: number): readonly Entry[]
+  close(done: () => void): void
+}
+
+interface LogOptions {
+  /** A new segment starts once the current one reaches this size. Default 64 MiB. */
+  readonly segmentBytes?: number
+}
+
+type Done = (fault: DiskFault | undefined) => void
+
+/**
+ * Opens and recovers the log in `disk`, which may hold other files too. Throws LogCorrupt if the
+ * log is damaged or has a newer format, and DiskFault for I/O errors.
+ */
+export function openLog(disk: Disk, options: LogOptions = {}): NodeLog {
+  return new SegmentedLog(disk, recover(disk), options.segmentBytes ?? SEGMENT_BYTES)
+}
+
+/**
+ * All groups share one log, so one sync serves them all (docs/storage-format.md). LevelDB is not
+ * used, because it drops damaged records without an error, which could undo a vote. A batch is
+ * written only after the previous one is durable, so recovery can tell a torn write from damage.
+ */
+class SegmentedLog implements NodeLog {
+  readonly #disk: Disk
+  readonly #segmentBytes: number
+  readonly #groups: Map<GroupId, GroupIndex>
+  /** The records in `#buffer` will be written to the newest of these segments. */
+  readonly #segments: Segments
+  readonly #buffer: RecordBuffer
+  /**
+   * The segment that `#file` writes to. When a new segment is started, this remains the previous
+   * one until the next batch is written.
+   */
+  #openSegment: Segment | undefined
+  #file: AppendFile | undefined
+  #durable: number
+  #written = 0
+  /** The callbacks of the batch that is being synced, if there is one. */
+  #inFlight: Done[] | undefined
+  /** The callbacks of the buffered batch. */
+  #waiting: Done[] = []
+  #removing = false
+  #fault: DiskFault | undefined
+  #closed = false
+  #onClosed: (() => void) | undefined
+
+  constructor(disk: Disk, { groups, segments, sequence, crc }: RecoveredLog, segmentBytes: number) {
+    this.#disk = disk
+    this.#segmentBytes = segmentBytes
+    this.#groups = groups
+    this.#segments = segments
+    this.#buffer = new RecordBuffer(sequence, crc)
+    this.#durable = sequence
+  }
+
+  get durableSequence(): number {
+    return this.#durable
+  }
+
+  get bytes(): number {
+    return this.#segments.bytes
+  }
+
+  get bytesWritten(): number {
+    return this.#written
+  }
+
+  get segmentCount(): number {
+    return this.#segments.all.length
+  }
+
+  get newestSegmentBytes(): number {
+    return this.#segments.newest?.bytes ?? 0
+  }
+
+  groups(): readonly RecoveredGroup[] {
+    return [...this.#groups.values()].map((index) => ({
+      group: index.group,
+      replica: index.replica,
+      minReplica: index.minReplica,
+      start: {
+        hardState: index.hardState,
+        snapshot: index.snapshot,
+        termRuns: index.termRuns(),
+        lastIndex: index.last,
+        configurations: [...index.configurations],
+        stable: {
+          entries: (from, to, bytesMax) => this.entries(index.group, from, to, bytesMax)
+        }
+      }
+    }))
+  }
+
+  create(
+    group: GroupId,
+    replica: ReplicaId,
+    snapshot: SnapshotMetadata,
+    hardState: HardState
+  ): void {
+    const creation = { replica, snapshot, hardState }
+    this.#write(RecordKind.create, group, encodeCreate(creation))
+    this.#index(group).create(creation)
+  }
+
+  append(group: GroupId, entries: readonly Entry[]): void {
+    const index = this.#live(group)
+    for (let next = 0; next < entries.length; ) next = this.#appendRecord(index, entries, next)
+  }
+
+  setHardState(group: GroupId, hardState: HardState): void {
+    const index = this.#live(group)
+    this.#write(RecordKind.hardState, group, encodeHardState(hardState))
+    index.hardState = hardState
+  }
+
+  reset(group: GroupId, snapshot: SnapshotMetadata): void {
+    const index = this.#live(group)
+    this.#write(RecordKind.reset, group, encodeSnapshotMetadata(snapshot))
+    index.reset(snapshot)
+  }
+
+  compact(group: GroupId, snapshot: SnapshotMetadata): void {
+    const index = this.#live(group)
+    if (snapshot.index <= index.snapshot.index) return
+    this.#write(RecordKind.compact, group, encodeSnapshotMetadata(snapshot))
+    index.compact(snapshot)
+  }
+
+  oldEntries(bytes: number): ReadonlyMap<GroupId, Index> {
+    const first = this.#segments.firstOfNewest(bytes)
+    const old = new Map<GroupId, Index>()
+    if (this.#segments.oldestNeeded >= first) return old
+    for (const index of this.#groups.values()) {
+      const last = index.lastBefore(first)
+      if (last !== undefined) old.set(index.group, last)
+    }
+    return old
+  }
+
+  moveOldest(bytes: number, bytesMax: number): number {
+    const oldest = this.#segments.segmentToEmpty(this.#segments.firstOfNewest(bytes))
+    if (oldest === undefined) return 0
+    let moved = 0
+    for (const index of this.#groups.values()) {
+      let range = index.firstRangeIn(oldest)
+      while (range !== undefined && moved < bytesMax) {
+        moved += this.#moveSome(index, range)
+        range = index.firstRangeIn(oldest)
+      }
+    }
+    return moved
+  }
+
+  rotate(): void {
+    assert(!this.#closed, 'the log is closed')
+    if (this.#buffer.length === 0) this.#rotateAt(1)
+  }
+
+  touch(): void {
+    for (const { alive, group, hardState } of this.#groups.values()) {
+      if (!alive) continue
+      this.setHardState(group, hardState)
+      return
+    }
+    const summaries = [...this.#groups.values()].map((index) => index.summary())
+    this.#write(RecordKind.checkpoint, 0, encodeCheckpoint(summaries))
+  }
+
+  tombstone(group: GroupId, minReplica: ReplicaId): void {
+    this.#write(RecordKind.tombstone, group, encodeTombstone(minReplica))
+    this.#index(group).tombstone(minReplica)
+  }
+
+  commit(done: Done): void {
+    if (this.#fault !== undefined) done(this.#fault)
+    else if (this.#buffer.length > 0) {
+      this.#waiting.push(done)
+      if (this.#inFlight === undefined) this.#writeBatch()
+    } else if (this.#inFlight !== undefined) this.#inFlight.push(done)
+    else done(undefined)
+  }
+
+  entries(group: GroupId, from: Index, to: Index, bytesMax: number): readonly Entry[] {
+    const index = this.#live(group)
+    assert(
+      from > index.snapshot.index && to <= index.last + 1,
+      `entries ${from}..${to} are not in the log`
+    )
+    const out: Entry[] = []
+    let bytes = 0
+    for (let at = from; at < to; ) {
+      const run = index.locate(at)
+      const cursor = this.#read(run)
+      const end = Math.min(to, run.end)
+      for (let entry = cursor.next(); entry !== undefined && at < end; entry = cursor.next()) {
+        if (entry.index < at) continue
+        bytes += entry.data.length
+        if (bytes > bytesMax && out.length > 0) return out
+        out.push(entry)
+        at++
+      }
+      assert(at === end, `entry ${at} is missing from the log record that should hold it`)
+    }
+    return out
+  }
+
+  close(done: () => void): void {
+    assert(!this.#closed, 'the log is already closed')
+    this.#closed = true
+    this.#onClosed = done
+    if (this.#inFlight === undefined && !this.#removing) this.#closeFile()
+  }
+
+  #index(group: GroupId): GroupIndex {
+    let index = this.#groups.get(group)
+    if (index === undefined) {
+      index = new GroupIndex(group, this.#segments)
+      this.#groups.set(group, index)
+    }
+    return index
+  }
+
+  #live(group: GroupId): GroupIndex {
+    const index = this.#groups.get(group)
+    if (!index?.alive) panic(`the log has no replica of group ${group}`)
+    return index
+  }
+
+  /**
+   * Encodes one record, starting at `entries[next]`. Returns the position of the first entry left
+   * over.
+   */
+  #appendRecord(index: GroupIndex, entries: readonly Entry[], next: number): number {
+    let count = 0
+    for (let bytes = 0; next + count < entries.length && bytes < RECORD_DATA_BYTES; count++) {
+      bytes += (entries[next + count] as Entry).data.length
+    }
+    const batch = count === entries.length ? entries : entries.slice(next, next + count)
+    const first = (batch[0] as Entry).index
+    index.addRecord(
+      first,
+      first + count,
+      this.#writeEntries(RecordKind.entries, index.group, batch)
+    )
+    for (const entry of batch) index.add(entry)
+    return next + count
+  }
+
+  /**
+   * Copies one record's worth of entries to the end of the log. Returns the size of the records
+   * that held them before.
+   */
+  #moveSome(index: GroupIndex, { from, to }: IndexRange): number {
+    const batch = this.entries(index.group, from, to, RECORD_DATA_BYTES)
+    const end = from + batch.length
+    let bytes = 0
+    for (const run of index.runsOf(from, end)) bytes += run.length
+    index.move(from, end, this.#writeEntries(RecordKind.moved, index.group, batch))
+    return bytes
+  }
+
+  /** `entries` must not be empty. */
+  #writeEntries(kind: RecordKind, group: GroupId, entries: readonly Entry[]): RecordPosition {
+    const buffer = this.#buffer
+    const at = this.#begin(kind, group)
+    buffer.u64((entries[0] as Entry).index)
+    buffer.u32(entries.length)
+    for (const entry of entries) writeEntry(buffer, entry)
+    const { number, bytes } = this.#target()
+    return { segment: number, offset: bytes + at, length: buffer.end() }
+  }
+
+  #write(kind: RecordKind, group: GroupId, payload: Uint8Array): void {
+    this.#begin(kind, group)
+    this.#buffer.raw(payload)
+    this.#buffer.end()
+  }
+
+  /** Starts a record and returns its offset in the buffer. */
+  #begin(kind: RecordKind, group: GroupId): number {
+    assert(!this.#closed, 'the log is closed')
+    if (this.#buffer.length === 0) this.#rotateAt(this.#segmentBytes)
+    const at = this.#buffer.length
+    this.#buffer.begin(kind, group)
+    return at
+  }
+
+  #rotateAt(segmentBytes: number): void {
+    const last = this.#segments.newest
+    const full = last === undefined || last.bytes >= segmentBytes
+    if (full) this.#segments.begin()
+    // Only an empty segment needs a checkpoint. It is either new, or was left empty by a crash.
+    if (!full && last.bytes > 0) return
+    const summaries = [...this.#groups.values()].map((index) => index.summary())
+    this.#buffer.begin(RecordKind.checkpoint, 0)
+    this.#buffer.raw(encodeCheckpoint(summaries))
+    this.#buffer.end()
+  }
+
+  #target(): Segment {
+    return this.#segments.newest as Segment
+  }
+
+  #writeBatch(): void {
+    const inFlight = this.#waiting
+    this.#waiting = []
+    this.#inFlight = inFlight
+    const target = this.#target()
+    const opened = this.#openSegment !== target
+    const batch = this.#buffer.view()
+    let file: AppendFile
+    try {
+      if (opened) this.#file?.close()
+      file =
+        opened || this.#file === undefined
+          ? this.#disk.open(segmentName(target.number))
+          : this.#file
+      this.#openSegment = target
+      this.#file = file
+      file.append(batch)
+    } catch (error) {
+      if (!(error instanceof DiskFault)) throw error
+      this.#fail(error)
+      return
+    }
+    target.bytes += batch.length
+    this.#written += batch.length
+    this.#buffer.clear()
+    const last = this.#buffer.sequence
+    // Read `oldestNeeded` before the sync. A later batch may free more segments, which must not be
+    // deleted until that batch is durable.
+    const { oldestNeeded } = this.#segments
+    const onSynced: Done = (fault) => {
+      if (fault !== undefined) this.#fail(fault)
+      else this.#onSynced(last, oldestNeeded)
+    }
+    // For a newly opened file, also sync the directory, because the file's name may not be durable
+    // yet.
+    file.sync((fault) => {
+      if (fault === undefined && opened) this.#disk.syncDirectory(onSynced)
+      else onSynced(fault)
+    })
+  }
+
+  #onSynced(last: number, oldestNeeded: number): void {
+    const inFlight = this.#inFlight ?? []
+    this.#inFlight = undefined
+    this.#durable = last
+    // Start the next write first, so that the disk works while the callbacks run.
+    if (this.#waiting.length > 0) this.#writeBatch()
+    // Pass on any fault from the write just started, so that the callbacks start no new work on a
+    // stopped node.
+    for (const done of inFlight) done(this.#fault)
+    this.#removeBelow(oldestNeeded)
+    if (this.#inFlight === undefined && !this.#removing && this.#onClosed !== undefined)
+      this.#closeFile()
+  }
+
+  /** Deletes segments oldest first and syncs after each, so that a crash never leaves a gap. */
+  #removeBelow(oldestNeeded: number): void {
+    const [oldest] = this.#segments.all
+    if (this.#removing || this.#fault !== undefined) return
+    if (oldest === undefined || oldest.number >= oldestNeeded) return
+    this.#removing = true
+    try {
+      this.#disk.remove(segmentName(oldest.number))
+    } catch (error) {
+      if (!(error instanceof DiskFault)) throw error
+      this.#fail(error)
+      return
+    }
+    this.#segments.shift()
+    this.#disk.syncDirectory((fault) => {
+      this.#removing = false
+      if (fault !== undefined) this.#fail(fault)
+      else this.#removeBelow(oldestNeeded)
+      if (!this.#removing && this.#inFlight === undefined && this.#onClosed !== undefined) {
+        this.#closeFile()
+      }
+    })
+  }
+
+  #read(run: RecordRun): EntryCursor {
+    const target = this.#target()
+    const pending = run.segment === target.number && run.offset >= target.bytes
+    const at = run.offset - target.bytes
+    const bytes = pending
+      ? this.#buffer.view().slice(at, at + run.length)
+      : this.#disk.read(segmentName(run.segment), run.offset, run.length)
+    return cursorOf(bytes, run)
+  }
+
+  /** Fails all pending and later commits: after an I/O error, the disk contents are unknown. */
+  #fail(fault: DiskFault): void {
+    if (this.#fault !== undefined) return
+    this.#fault = fault
+    const waiting = [...(this.#inFlight ?? []), ...this.#waiting]
+    this.#inFlight = undefined
+    this.#waiting = []
+    this.#removing = false
+    for (const done of waiting) done(fault)
+    if (this.#onClosed !== undefined) this.#closeFile()
+  }
+
+  #closeFile(): void {
+    const done = this.#onClosed
+    this.#onClosed = undefined
+    this.#file?.close()
+    this.#file = undefined
+    done?.()
+  }
+}

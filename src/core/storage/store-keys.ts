@@ -1,0 +1,94 @@
+import type { KeyRange } from '../../base/platform/state-store.ts'
+import { ByteReader, ByteWriter } from '../../base/protocol/bytes.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
+import { keyAfter } from '../../base/protocol/scan.ts'
+import { transientSlab } from '../../base/protocol/slab.ts'
+
+/*
+ * Keys of the state store. Integers are big-endian, so that they sort numerically.
+ *
+ *   00 'v'                       the cluster version, which determines the formats in use
+ *   00 'p' group                 pointer: generation u32, then 01 if live or 00 if dropped
+ *   00 'g' group generation      marks a generation as stale: unfinished, replaced or dropped
+ *   01 group generation sub-key  a record of the group's state machine
+ */
+export type Generation = number
+
+export const VERSION_KEY: Uint8Array = Uint8Array.of(0x00, 0x76)
+const POINTER = 0x70
+const STALE = 0x67
+export const PREFIX_BYTES = 9
+
+export interface Pointer {
+  readonly generation: Generation
+  readonly live: boolean
+}
+
+export const pointerKey = (group: GroupId): Uint8Array =>
+  new ByteWriter(6).u8(0).u8(POINTER).u32(group).finish()
+
+export const staleMarkerKey = (group: GroupId, generation: Generation): Uint8Array =>
+  new ByteWriter(10).u8(0).u8(STALE).u32(group).u32(generation).finish()
+
+export const POINTERS: KeyRange = prefixRange(Uint8Array.of(0x00, POINTER))
+export const STALE_MARKERS: KeyRange = prefixRange(Uint8Array.of(0x00, STALE))
+
+export const groupOfPointerKey = (key: Uint8Array): GroupId => new ByteReader(key.subarray(2)).u32()
+
+export function readStaleMarkerKey(key: Uint8Array): readonly [GroupId, Generation] {
+  const input = new ByteReader(key.subarray(2))
+  return [input.u32(), input.u32()]
+}
+
+export const encodePointer = ({ generation, live }: Pointer): Uint8Array =>
+  new ByteWriter(5)
+    .u32(generation)
+    .u8(live ? 1 : 0)
+    .finish()
+
+export function decodePointer(bytes: Uint8Array): Pointer {
+  const input = new ByteReader(bytes)
+  return { generation: input.u32(), live: input.u8() === 1 }
+}
+
+export const statePrefix = (group: GroupId, generation: Generation): Uint8Array =>
+  new ByteWriter(PREFIX_BYTES).u8(1).u32(group).u32(generation).finish()
+
+export function groupOfStateKey(key: Uint8Array): GroupId | undefined {
+  if (key[0] !== 1 || key.length < PREFIX_BYTES) return undefined
+  const [, a = 0, b = 0, c = 0, d = 0] = key
+  return ((a << 24) | (b << 16) | (c << 8) | d) >>> 0
+}
+
+export const ALL_STATES: KeyRange = prefixRange(Uint8Array.of(1))
+
+/** The keys of all generations of `group`. */
+export const groupRange = (group: GroupId): KeyRange => ({
+  gte: statePrefix(group, 0),
+  lt: statePrefix(group + 1, 0)
+})
+
+export function stateKey(prefix: Uint8Array, subKey: Uint8Array): Uint8Array {
+  const key = transientSlab.allocate(PREFIX_BYTES + subKey.length)
+  key.set(prefix)
+  key.set(subKey, PREFIX_BYTES)
+  return key
+}
+
+export const subKeyOf = (key: Uint8Array): Uint8Array => key.subarray(PREFIX_BYTES)
+
+/** All keys that start with `prefix`, which must contain a byte below 0xff. */
+export function prefixRange(prefix: Uint8Array): KeyRange {
+  let last = prefix.length - 1
+  while (prefix[last] === 0xff) last--
+  const lt = prefix.slice(0, last + 1)
+  lt[last] = (lt[last] as number) + 1
+  return { gte: prefix, lt }
+}
+
+/** The rest of a range after `key`, in the direction of the range. */
+export function rangeAfter(range: KeyRange, key: Uint8Array): KeyRange {
+  const { gte, lt, reverse = false, isRechecked } = range
+  const rest = reverse ? { gte, lt: key, reverse } : { gte: keyAfter(key), lt }
+  return isRechecked ? { ...rest, isRechecked } : rest
+}

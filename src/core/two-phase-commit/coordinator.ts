@@ -1,0 +1,549 @@
+import type { Clock } from '../../base/platform/clock.ts'
+import { probe } from '../../base/platform/code-probe.ts'
+import { Histogram } from '../../base/platform/metrics.ts'
+import { TransientMap } from '../../base/platform/transient-map.ts'
+import { type Command, encodeCommand } from '../../base/protocol/command.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
+import { FORGET_BATCH_MAX } from '../../base/protocol/limits.ts'
+import type { RangeCheck } from '../../base/protocol/range-check.ts'
+import {
+  ABORT_REASONS,
+  type AbortReason,
+  type Result,
+  type Vote
+} from '../../base/protocol/result.ts'
+import {
+  isRangeCheck,
+  type Part,
+  type TransactionId,
+  type TransactionOperation,
+  type Work
+} from '../../base/protocol/transaction.ts'
+import { transactionName } from '../state/row-keys.ts'
+import type { TransactionRecord } from '../state/transaction-records.ts'
+
+/** A transaction aborts if a participant does not vote within this time. */
+const PREPARE_MS = 4_000
+const RESOLVE_MS = 4_000
+/** While this many transactions are active, the coordinator takes over no orphaned ones. */
+const RUNNING_MAX = 4_096
+/**
+ * Once an anchor has this many records of resolved transactions, it deletes them with a FORGET in
+ * the same log entry as its next DECIDE.
+ */
+const FORGET_BATCH_MIN = 8
+const WRONG_ANCHOR: CommandOutcome = {
+  type: 'refused',
+  code: 'invalid_argument',
+  message: 'a transaction must be sent to the partition of its first part',
+  waitMs: 0
+}
+
+export interface Transact extends Command {
+  readonly operation: Extract<TransactionOperation, { readonly type: 'transact' }>
+}
+
+interface ActiveTransaction {
+  readonly name: string
+  readonly id: TransactionId
+  readonly anchor: Anchor
+  readonly term: number
+  /** Copied from the client's command, or 0 if the transaction was taken over by `#adopt`. */
+  readonly knownApplied: number
+  readonly others: readonly Part[]
+  /** Whether the anchor's part runs last, in DECIDE, instead of first, in CREATE. */
+  readonly isAnchorLast: boolean
+  readonly votes: (Vote | undefined)[]
+  readonly callbacks: OutcomeCallback[]
+  phaseStartedAt: number
+  /** How many of `others` were sent their PREPARE. */
+  sent: number
+  created: boolean
+  phase: 'preparing' | 'deciding' | 'resolving'
+  unresolved: number
+}
+
+export type CommandOutcome =
+  | { readonly type: 'result'; readonly result: Result; readonly applied: number }
+  /** The command had no effect and never will. `waitMs` is the retry delay after overload. */
+  | {
+      readonly type: 'refused'
+      readonly code: string
+      readonly message: string
+      readonly waitMs: number
+      /**
+       * The group's applied index. If set, `overloaded` makes the client throttle only this group,
+       * not the whole node.
+       */
+      readonly applied?: number
+    }
+  | { readonly type: 'unknown' }
+
+/** Called exactly once. */
+export type OutcomeCallback = (outcome: CommandOutcome) => void
+
+/** The local leader of the group that holds a transaction's record. */
+export interface Anchor {
+  readonly group: GroupId
+  /** The current term if the replica leads, otherwise 0. */
+  readonly term: number
+  /** Whether the cluster version allows DECIDE and DECLINE. */
+  readonly canDecide: boolean
+  record(id: TransactionRecord['id']): TransactionRecord | undefined
+  records(): Iterable<TransactionRecord>
+  propose(command: Uint8Array, onOutcome: OutcomeCallback): void
+}
+
+/** Sends a command to a group's leader, with retries, keeping the command's `session` and `seq`. */
+export interface CommandSender {
+  send(group: GroupId, command: Uint8Array, timeoutMs: number, onOutcome: OutcomeCallback): void
+}
+
+export interface CoordinatorDeps extends CommandSender {
+  /** For the holders of locks. The load that throttles others may be waiting for their commit. */
+  readonly unthrottled?: CommandSender
+  /** Scans the ranges. Calls `done` with a reason unless all of them satisfy their checks. */
+  verifyRanges(checks: readonly RangeCheck[], done: (why?: AbortReason) => void): void
+}
+
+/**
+ * Runs two-phase commit for the transactions whose anchors this node leads (docs/transactions.md).
+ * Only the anchor's log decides; the state in this class may be lost at any moment. The protocol is
+ * model-checked in test/model/commit.ts, so change the model first.
+ */
+export class Coordinator {
+  readonly counts = new TransactionCounts()
+  readonly #sender: CoordinatorDeps
+  readonly #clock: Clock
+  readonly #running = new TransientMap<string, ActiveTransaction>()
+  /** Resolved transactions whose records can be deleted, by anchor. */
+  readonly #forgettable = new Map<GroupId, Map<string, TransactionId>>()
+  readonly #forgetMs: number
+  /** The anchors that have a FORGET in flight. */
+  readonly #forgetting = new Set<GroupId>()
+  #forgetAt = 0
+
+  /** `forgetMs` is the interval at which resolved records are deleted. */
+  constructor(sender: CoordinatorDeps, clock: Clock, forgetMs: number) {
+    this.#sender = sender
+    this.#clock = clock
+    this.#forgetMs = forgetMs
+  }
+
+  get running(): number {
+    return this.#running.size
+  }
+
+  /** Starts a multi-group transaction. `anchor` must be leader and have no stored result for it. */
+  begin(anchor: Anchor, command: Transact, onOutcome: OutcomeCallback): void {
+    const name = transactionName(command)
+    const known = this.#running.get(name)
+    if (known !== undefined) {
+      probe('two-phase-commit: a retry arrives while the transaction is active')
+      // Reply `unknown` if the transaction is already decided: `begin` is called only if the anchor
+      // has no stored result to return.
+      if (known.phase === 'resolving') onOutcome({ type: 'unknown' })
+      else known.callbacks.push(onOutcome)
+      return
+    }
+    const { session, seq, operation } = command
+    const [own, ...others] = operation.parts
+    if (own?.group !== anchor.group) {
+      onOutcome(WRONG_ANCHOR)
+      return
+    }
+    const hasRanges = operation.parts.some(({ checks }) => checks.some(isRangeCheck))
+    const running: ActiveTransaction = {
+      name,
+      id: { session, seq },
+      anchor,
+      term: anchor.term,
+      knownApplied: command.knownApplied,
+      others,
+      isAnchorLast:
+        anchor.canDecide && !operation.inOrder && operation.idempotent === undefined && !hasRanges,
+      votes: others.map(() => undefined),
+      callbacks: [onOutcome],
+      phaseStartedAt: this.#clock.monotonic(),
+      sent: 0,
+      created: false,
+      phase: 'preparing',
+      unresolved: others.length
+    }
+    this.#running.set(name, running)
+    this.counts.started++
+    if (!running.isAnchorLast) this.#create(running, command, own)
+    // Send no PREPARE here if the parts are prepared in order, or if CREATE was already rejected.
+    if (operation.inOrder || !this.#isCurrent(running, 'preparing')) return
+    while (running.sent < others.length) this.#prepareNext(running, command)
+  }
+
+  /** The transaction, if this node coordinates it in `group` and has no decision yet. */
+  awaitingDecision(group: GroupId, id: TransactionId): Pick<Command, 'knownApplied'> | undefined {
+    const running = this.#running.get(transactionName(id))
+    const isUndecided = running?.anchor.canDecide && running.phase !== 'resolving'
+    return isUndecided && running.anchor.group === group ? running : undefined
+  }
+
+  /** Abandons the transactions anchored in `group`. The group's next leader finishes them. */
+  onLeadershipChanged(group: GroupId): void {
+    this.#forgettable.delete(group)
+    for (const running of this.#running.values()) {
+      if (running.anchor.group !== group) continue
+      probe('two-phase-commit: a coordinator loses leadership')
+      this.#running.delete(running.name)
+      notify(running, { type: 'unknown' })
+    }
+  }
+
+  /** Takes over orphaned transactions and deletes resolved records. Call a few times a second. */
+  tick(anchors: Iterable<Anchor>): void {
+    const now = this.#clock.monotonic()
+    const isForgetDue = now >= this.#forgetAt
+    if (isForgetDue) this.#forgetAt = now + this.#forgetMs
+    for (const anchor of anchors) {
+      for (const record of anchor.records()) this.#adopt(anchor, record, now)
+      if (isForgetDue) this.#forget(anchor)
+    }
+  }
+
+  #create(running: ActiveTransaction, command: Transact, own: Part): void {
+    const { anchor, others } = running
+    const { operation } = command
+    const groups = others.map(({ group }) => group)
+    const work = workOf(own)
+    const idempotency =
+      operation.idempotent === undefined ? {} : { idempotent: operation.idempotent }
+    const create = { type: 'create', others: groups, work, ...idempotency } as const
+    const bytes = encodeCommand({ ...command, operation: create })
+    anchor.propose(bytes, (outcome) => this.#onCreated(running, command, outcome))
+  }
+
+  #prepareNext(running: ActiveTransaction, command: Transact): void {
+    const index = running.sent++
+    const part = running.others[index] as Part
+    const { group, knownApplied } = part
+    const anchor = running.anchor.group
+    const work = workOf(part)
+    const operation = {
+      type: 'prepare',
+      anchor,
+      anchorKnownApplied: command.knownApplied,
+      work
+    } as const
+    const bytes = encodeCommand({ ...command, knownApplied, operation })
+    const sender = (part.priority && this.#sender.unthrottled) ?? this.#sender
+    sender.send(group, bytes, PREPARE_MS, (outcome) => {
+      if (!this.#isCurrent(running, 'preparing')) return
+      const vote =
+        outcome.type === 'result' && outcome.result.type === 'prepared' && outcome.result.vote
+      if (vote) {
+        running.votes[index] = vote
+        this.#advance(running, command)
+      } else if (running.isAnchorLast) {
+        this.#decide(running, command, { type: 'decline', why: abortReasonOf(outcome) })
+      } else this.#abort(running, abortReasonOf(outcome))
+    })
+  }
+
+  #onCreated(running: ActiveTransaction, command: Transact, outcome: CommandOutcome): void {
+    if (!this.#isCurrent(running, 'preparing')) return
+    if (outcome.type === 'result' && outcome.result.type === 'prepared') {
+      running.created = true
+      this.#advance(running, command)
+    } else if (outcome.type === 'result' && decisionOf(outcome.result) !== undefined) {
+      this.#onDecided(running, outcome)
+    } else if (outcome.type === 'result') {
+      // Abort, because the transaction's record was created in an earlier term. Only the
+      // coordinator of that term was allowed to commit it.
+      this.#abort(running, 'ended')
+    } else if (outcome.type === 'refused' && running.sent === 0) this.#drop(running, outcome)
+    // Send ABORT, whose result shows the real outcome. Although this CREATE failed, an earlier
+    // attempt may have committed the transaction.
+    else this.#abort(running, outcome.type === 'refused' ? abortReasonOf(outcome) : 'ended')
+  }
+
+  #advance(running: ActiveTransaction, command: Transact): void {
+    if (!running.created && !running.isAnchorLast) return
+    const { sent, others } = running
+    if (sent < others.length) {
+      if (!running.votes.every((vote, i) => i >= sent || vote !== undefined)) return
+      // Prepare the parts in order, in batches that double in size. If they were sent one by one,
+      // the first part could block its keys for so long that its group would abort the transaction.
+      const next = Math.min(others.length, Math.max(1, 2 * sent))
+      while (running.sent < next && this.#isCurrent(running, 'preparing')) {
+        this.#prepareNext(running, command)
+      }
+      return
+    }
+    const votes = running.votes.filter((vote) => vote !== undefined)
+    if (votes.length < running.others.length) return
+    running.phase = 'deciding'
+    this.counts.preparedMs.observe(this.#endPhase(running))
+    if (running.isAnchorLast) {
+      this.#decide(running, command, {
+        type: 'decide',
+        votes,
+        work: command.operation.parts[0] as Part
+      })
+      return
+    }
+    const ranges = command.operation.parts.flatMap(({ checks }) => checks.filter(isRangeCheck))
+    if (ranges.length === 0) this.#commit(running, votes)
+    else {
+      // Every range is locked now, so what a scan finds stays true until the decision.
+      this.#sender.verifyRanges(ranges, (why) => {
+        if (!this.#isCurrent(running, 'deciding')) return
+        if (why === undefined) this.#commit(running, votes)
+        else this.#abort(running, why)
+      })
+    }
+  }
+
+  #commit(running: ActiveTransaction, votes: readonly Vote[]): void {
+    const commit = decisionCommand(running.id, { type: 'commit', term: running.term, votes })
+    running.anchor.propose(commit, (outcome) => this.#onDecided(running, outcome))
+  }
+
+  /**
+   * Has the anchor decide without preparing its own part, which saves a log entry and its intents
+   * (last-agent optimization). The alternative, replying once all parts are prepared, would save a
+   * round trip. But a new leader would then need every participant to learn the outcome, so one
+   * lost participant could block the others' keys.
+   */
+  #decide(running: ActiveTransaction, command: Transact, operation: TransactionOperation): void {
+    const { anchor } = running
+    running.phase = 'deciding'
+    anchor.propose(encodeCommand({ ...command, operation }), (outcome) => {
+      if (!this.#isCurrent(running, 'deciding')) return
+      const isDecided = outcome.type === 'result' && decisionOf(outcome.result) !== undefined
+      // Without a decision, send ABORT to get one: even after a refusal, another copy of the
+      // request may have committed.
+      if (isDecided) this.#onDecided(running, outcome)
+      else this.#abort(running, abortReasonOf(outcome))
+    })
+    if ((this.#forgettable.get(anchor.group)?.size ?? 0) >= FORGET_BATCH_MIN) this.#forget(anchor)
+  }
+
+  #abort(running: ActiveTransaction, why: AbortReason): void {
+    running.phase = 'deciding'
+    const abort = decisionCommand(running.id, {
+      type: 'abort',
+      why,
+      knownApplied: running.knownApplied
+    })
+    running.anchor.propose(abort, (outcome) => {
+      // The result of ABORT does not contain the reason, so add it for the client.
+      const isAborted = outcome.type === 'result' && decisionOf(outcome.result) === 'aborted'
+      const reason: Result = { type: 'aborted', why }
+      this.#onDecided(
+        running,
+        isAborted && outcome.result.type === 'ended' ? { ...outcome, result: reason } : outcome
+      )
+    })
+  }
+
+  /** Replies to the client and starts the second phase, if `outcome` contains a decision. */
+  #onDecided(running: ActiveTransaction, outcome: CommandOutcome): void {
+    if (!this.#isCurrent(running, 'preparing', 'deciding')) return
+    const decision = outcome.type === 'result' ? decisionOf(outcome.result) : undefined
+    if (decision === undefined) {
+      this.#drop(running, outcome.type === 'result' ? { type: 'unknown' } : outcome)
+      return
+    }
+    running.phase = 'resolving'
+    const decideMs = this.#endPhase(running)
+    if (decision === 'committed') this.counts.decidedMs.observe(decideMs)
+    this.counts.recordDecision(decision, outcome)
+    // Send RESOLVE before replying, so that it is ahead of the client's next request for the same
+    // keys.
+    for (const { group } of running.others) this.#resolve(running, group, decision)
+    if (running.others.length === 0) this.#onResolved(running)
+    notify(running, clientOutcome(outcome))
+  }
+
+  /**
+   * Stops coordinating without a decision. A later tick takes over any record that is left, and the
+   * participants resolve any remaining intents themselves.
+   */
+  #drop(running: ActiveTransaction, outcome: CommandOutcome): void {
+    this.#running.delete(running.name)
+    // Report a rejection only if no group can have prepared the transaction. Otherwise the outcome
+    // is unknown.
+    const isDefinite = outcome.type === 'refused' && running.sent === 0 && !running.created
+    notify(running, isDefinite ? outcome : { type: 'unknown' })
+  }
+
+  #resolve(running: ActiveTransaction, group: GroupId, decision: 'committed' | 'aborted'): void {
+    const committed = decision === 'committed'
+    const bytes = decisionCommand(running.id, { type: 'resolve', committed })
+    this.#sender.send(group, bytes, RESOLVE_MS, (outcome) => {
+      if (!this.#isCurrent(running, 'resolving')) return
+      if (outcome.type !== 'result' && committed) {
+        // Give up for now. The next tick finds the transaction's record and sends RESOLVE again.
+        this.#running.delete(running.name)
+        return
+      }
+      // Count an abort as delivered even if sending failed: a missing transaction record means
+      // aborted (presumed abort). Otherwise one unavailable group would make records pile up at all
+      // anchors.
+      running.unresolved--
+      if (running.unresolved > 0) return
+      this.#onResolved(running)
+    })
+  }
+
+  #onResolved(running: ActiveTransaction): void {
+    this.counts.resolvedMs.observe(this.#endPhase(running))
+    this.#running.delete(running.name)
+    // Send no FORGET for a transaction without a record: recovery from a single disk would take a
+    // FORGET after its DECIDE as proof that it committed.
+    if (running.anchor.record(running.id) === undefined) return
+    const ids = this.#forgettable.get(running.anchor.group) ?? new Map()
+    ids.set(running.name, running.id)
+    this.#forgettable.set(running.anchor.group, ids)
+  }
+
+  /** Finishes a transaction that has a record but no active coordinator. */
+  #adopt(anchor: Anchor, record: TransactionRecord, now: number): void {
+    const { id, name, state } = record
+    if (this.#running.has(name) || this.#forgettable.get(anchor.group)?.has(name)) return
+    if (this.#running.size >= RUNNING_MAX) return
+    probe('two-phase-commit: an orphaned record is adopted')
+    this.counts.recovered++
+    const others = record.others.map((group) => ({
+      group,
+      knownApplied: 0,
+      checks: [],
+      writes: []
+    }))
+    const running: ActiveTransaction = {
+      name,
+      id,
+      anchor,
+      term: record.term,
+      knownApplied: 0,
+      others,
+      isAnchorLast: false,
+      votes: [],
+      callbacks: [],
+      phaseStartedAt: now,
+      sent: others.length,
+      created: true,
+      phase: 'preparing',
+      unresolved: others.length
+    }
+    this.#running.set(name, running)
+    if (state === 'pending') this.#abort(running, 'ended')
+    else {
+      running.phase = 'resolving'
+      for (const { group } of others) this.#resolve(running, group, state)
+      if (others.length === 0) this.#onResolved(running)
+    }
+  }
+
+  #forget(anchor: Anchor): void {
+    if (this.#forgetting.has(anchor.group)) return
+    const ids = this.#forgettable.get(anchor.group)
+    const transactions = [...(ids?.values() ?? [])].slice(0, FORGET_BATCH_MAX)
+    const [first] = transactions
+    if (ids === undefined || first === undefined) return
+    const command = decisionCommand(first, { type: 'forget', transactions })
+    this.#forgetting.add(anchor.group)
+    // If FORGET is lost, a later tick finds the records and resolves them again.
+    anchor.propose(command, () => {
+      this.#forgetting.delete(anchor.group)
+      for (const id of transactions) ids.delete(transactionName(id))
+      if (ids.size >= FORGET_BATCH_MAX) this.#forget(anchor)
+    })
+  }
+
+  /** Returns the duration of the phase in ms and starts timing the next one. */
+  #endPhase(running: ActiveTransaction): number {
+    const { phaseStartedAt } = running
+    running.phaseStartedAt = this.#clock.monotonic()
+    return running.phaseStartedAt - phaseStartedAt
+  }
+
+  #isCurrent(
+    running: ActiveTransaction,
+    ...phases: readonly ActiveTransaction['phase'][]
+  ): boolean {
+    return this.#running.get(running.name) === running && phases.includes(running.phase)
+  }
+}
+
+function workOf({ checks, writes, priority }: Part): Work {
+  return { checks, writes, priority }
+}
+
+function abortReasonOf(outcome: CommandOutcome): AbortReason {
+  if (outcome.type === 'result')
+    return outcome.result.type === 'aborted' ? outcome.result.why : 'ended'
+  return outcome.type === 'refused' && outcome.code === 'overloaded' ? 'overloaded' : 'ended'
+}
+
+function clientOutcome(outcome: CommandOutcome): CommandOutcome {
+  // `gone` means that this is a late retry, and the anchor has forgotten the original outcome.
+  if (outcome.type === 'result' && outcome.result.type === 'gone') return { type: 'unknown' }
+  if (outcome.type !== 'result' || outcome.result.type !== 'ended') return outcome
+  if (!outcome.result.committed) return { ...outcome, result: { type: 'aborted', why: 'ended' } }
+  // The transaction committed, but its results were dropped when the client acknowledged them.
+  return { type: 'unknown' }
+}
+
+function notify(running: ActiveTransaction, outcome: CommandOutcome): void {
+  for (const onOutcome of running.callbacks.splice(0)) onOutcome(outcome)
+}
+
+/** Encodes an idempotent command that any node may send. */
+export function decisionCommand(
+  { session, seq }: TransactionId,
+  operation: Extract<TransactionOperation, { type: 'commit' | 'abort' | 'resolve' | 'forget' }>
+): Uint8Array {
+  return encodeCommand({ session, seq, ackedUpTo: 0, knownApplied: 0, operation })
+}
+
+/**
+ * The decision implied by an anchor's result, if any. `gone` counts as aborted: the client has
+ * already acknowledged the outcome, so any remaining part is a late duplicate. `known` and
+ * `not-run` count as aborted because the idempotency key prevented this attempt from running.
+ */
+export function decisionOf(result: Result): 'committed' | 'aborted' | undefined {
+  switch (result.type) {
+    case 'transacted':
+      return 'committed'
+    case 'ended':
+      return result.committed ? 'committed' : 'aborted'
+    case 'aborted':
+    case 'gone':
+    case 'known':
+    case 'not-run':
+      return 'aborted'
+    default:
+      return undefined
+  }
+}
+
+/** Counters since the node started. */
+export class TransactionCounts {
+  started = 0
+  committed = 0
+  readonly aborted = new Map<string, number>(ABORT_REASONS.map((reason) => [reason, 0]))
+  recovered = 0
+  /** From the start to the last vote. */
+  readonly preparedMs = new Histogram()
+  /** From the last vote to the commit. */
+  readonly decidedMs = new Histogram()
+  /** From the decision to the last participant's reply. */
+  readonly resolvedMs = new Histogram()
+
+  recordDecision(decision: 'committed' | 'aborted', outcome: CommandOutcome): void {
+    if (decision === 'committed') this.committed++
+    else {
+      const known = outcome.type === 'result' && outcome.result.type === 'aborted'
+      const why = known ? outcome.result.why : 'ended'
+      this.aborted.set(why, (this.aborted.get(why) ?? 0) + 1)
+    }
+  }
+}

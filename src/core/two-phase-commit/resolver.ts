@@ -1,0 +1,102 @@
+import { probe } from '../../base/platform/code-probe.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
+import type { AnchoredTransaction, TransactionRef } from '../../base/protocol/transaction.ts'
+import { transactionName } from '../state/row-keys.ts'
+import {
+  type CommandSender,
+  decisionCommand,
+  decisionOf,
+  type OutcomeCallback
+} from './coordinator.ts'
+
+export interface OutcomeSource {
+  outcome(ref: TransactionRef, onOutcome: OutcomeCallback): void
+}
+
+const PUSH_MS = 4_000
+
+/**
+ * A status query in flight. The callers in `current` get its result. The callers in `next` arrived
+ * after it was sent, and wait for the next query.
+ */
+interface Query {
+  readonly current: OutcomeCallback[]
+  readonly next: OutcomeCallback[]
+}
+
+/**
+ * Determines transaction outcomes for participants. A caller never joins a query that is already in
+ * flight, because a read must reflect every commit acknowledged before it started.
+ */
+export class Resolver {
+  pushed = 0
+  readonly #sender: CommandSender
+  readonly #source: OutcomeSource
+  readonly #pushing = new Set<string>()
+  readonly #queries = new Map<string, Query>()
+
+  constructor(sender: CommandSender, source: OutcomeSource) {
+    this.#sender = sender
+    this.#source = source
+  }
+
+  queryOutcome(ref: TransactionRef, onOutcome: OutcomeCallback): void {
+    const name = transactionName(ref)
+    const query = this.#queries.get(name)
+    if (query === undefined) this.#startQuery(ref, [onOutcome])
+    else query.next.push(onOutcome)
+  }
+
+  /**
+   * Aborts the transaction if it is undecided, and resolves its part in `group`. Failures are not
+   * reported: the caller tries again as long as the part exists.
+   */
+  push(ref: AnchoredTransaction, group: GroupId): void {
+    const name = `${transactionName(ref)}@${group}`
+    if (this.#pushing.has(name)) return
+    this.#pushing.add(name)
+    this.pushed++
+    const done = (): void => {
+      this.#pushing.delete(name)
+    }
+    const abort = decisionCommand(ref, {
+      type: 'abort',
+      why: 'ended',
+      knownApplied: ref.knownApplied
+    })
+    this.#sender.send(ref.anchor, abort, PUSH_MS, (outcome) => {
+      const decision = outcome.type === 'result' ? decisionOf(outcome.result) : undefined
+      if (decision === undefined || ref.anchor === group) {
+        done()
+        return
+      }
+      probe('two-phase-commit: a participant resolves its own part')
+      const committed = decision === 'committed'
+      const resolve = decisionCommand(ref, { type: 'resolve', committed })
+      this.#sender.send(group, resolve, PUSH_MS, done)
+    })
+  }
+
+  /**
+   * Ends the transaction with `push`, unless its anchor reports it as pending. Participants must do
+   * this, because a coordinator that fails before DECIDE leaves no record for the anchor's next
+   * leader.
+   */
+  pushIfOrphaned(ref: AnchoredTransaction, group: GroupId): void {
+    if (this.#queries.has(transactionName(ref))) return
+    this.queryOutcome(ref, (outcome) => {
+      if (outcome.type === 'result' && outcome.result.type !== 'pending') this.push(ref, group)
+    })
+  }
+
+  #startQuery(ref: TransactionRef, callbacks: OutcomeCallback[]): void {
+    const name = transactionName(ref)
+    const query: Query = { current: callbacks, next: [] }
+    this.#queries.set(name, query)
+    this.#source.outcome(ref, (outcome) => {
+      this.#queries.delete(name)
+      if (query.next.length > 0) this.#startQuery(ref, query.next)
+      for (const onOutcome of query.current) onOutcome(outcome)
+    })
+  }
+}

@@ -1,0 +1,122 @@
+import type { Cancel } from '../../base/platform/clock.ts'
+import { OutputBudget } from '../../base/platform/output-budget.ts'
+import type { ClusterMap, ClusterView } from '../../base/protocol/cluster-map.ts'
+import { failure } from '../../base/protocol/errors.ts'
+import type { ClusterId, NodeId } from '../../base/protocol/ids.ts'
+import type { FencedChange, FencedOutcome } from '../../client/operations/fenced-write.ts'
+import type { LockOutcome, LockSpec } from '../../client/operations/lock-renewal.ts'
+import type {
+  TransactionOutcome,
+  TransactionRequest
+} from '../../client/operations/transaction-steps.ts'
+import type { OpenWatch, WatchSpec } from '../../client/operations/watcher.ts'
+import type { CallOperation, CallOutcome, RequestOptions } from '../../client/routing/types.ts'
+import type { AccessControl } from '../../core/auth/access-control.ts'
+import type { Caller } from '../../core/auth/caller.ts'
+import type { ClusterDeps } from '../inspection/ports.ts'
+
+/** The timeout covers the whole operation, including its retries. */
+export type OperationOptions = Pick<RequestOptions, 'timeoutMs' | 'trace' | 'mayHold'>
+
+export interface Backend {
+  /** Undefined while the node is starting. */
+  readonly access?: AccessControl | undefined
+  readonly nodeId?: NodeId | undefined
+  readonly output: OutputBudget
+  /** The caller whose permissions this backend enforces. Absent if it enforces none. */
+  readonly caller?: Caller
+  /**
+   * Calls through `inspection` skip the permission checks, so the code that uses it must check
+   * `caller`.
+   */
+  readonly inspection?: ClusterDeps | undefined
+  call(
+    operation: CallOperation,
+    options: RequestOptions,
+    done: (outcome: CallOutcome) => void
+  ): Cancel
+  transact(
+    request: TransactionRequest,
+    options: OperationOptions,
+    done: (outcome: TransactionOutcome) => void
+  ): Cancel
+  lock(spec: LockSpec, options: OperationOptions, done: (outcome: LockOutcome) => void): Cancel
+  writeFenced(
+    change: FencedChange,
+    options: OperationOptions,
+    done: (outcome: FencedOutcome) => void
+  ): Cancel
+  /** Creates a watch without starting it. Returns undefined while the node is starting. */
+  watch(
+    request: Omit<WatchSpec, 'preferredNode'>,
+    onUpdate: () => void,
+    trace?: string
+  ): OpenWatch | undefined
+  /** Fails pending lock waits, so that they do not delay the shutdown. */
+  onStopping(): void
+  /** Whether this node is throttling its requests to at least one overloaded node. */
+  isShedding(): boolean
+  /**
+   * Returns how many ms a request for `key` must back off because its leader is overloaded. If the
+   * result is 0, send the request with the `admitted` option, which skips a second such check.
+   */
+  shedMs(kind: 'get' | 'mutate', key: Uint8Array): number
+  /** Returns undefined until the node has a cluster map. */
+  view(): ClusterView | undefined
+  /** Cheaper than `view().map`. */
+  map(): ClusterMap | undefined
+  /** Adopts `map` if it is newer than the node's own. */
+  updateMap(map: ClusterMap): void
+  /** Empty until the node has a cluster map. */
+  clusterId(): ClusterId
+  /** The cluster time in ms since the Unix epoch. */
+  time(): number
+  notReadyReasons(): readonly string[]
+  /** The node's metrics in the Prometheus text format. */
+  metrics(): string
+  /** With `--processes`: the metrics of all processes that share the HTTP address. */
+  readonly machineMetrics?: (() => Promise<string>) | undefined
+}
+
+export const NO_MAP = failure(
+  'unavailable',
+  'this node has not joined a cluster yet; retry later or use another node'
+)
+
+const STARTING = failure(
+  'unavailable',
+  'this node is still starting; retry shortly or use another node'
+)
+
+/** The backend in use while the node starts. It fails every operation with `unavailable`. */
+export const STARTING_BACKEND: Backend = {
+  // Nothing ever waits for an unlimited budget, so it needs no real clock.
+  output: new OutputBudget(Number.POSITIVE_INFINITY, { monotonic: () => 0 }, { soon: () => {} }),
+  call: (_operation, _options, done) => {
+    done({ ok: false, failure: STARTING })
+    return () => {}
+  },
+  transact: (_request, _options, done) => {
+    done({ ok: false, failure: STARTING, id: undefined })
+    return () => {}
+  },
+  lock: (_spec, _options, done) => {
+    done({ ok: false, failure: STARTING })
+    return () => {}
+  },
+  writeFenced: (_change, _options, done) => {
+    done({ ok: false, failure: STARTING })
+    return () => {}
+  },
+  watch: () => undefined,
+  onStopping: () => {},
+  isShedding: () => false,
+  shedMs: () => 0,
+  view: () => undefined,
+  map: () => undefined,
+  updateMap: () => {},
+  clusterId: () => '',
+  time: () => 0,
+  notReadyReasons: () => ['this node is starting'],
+  metrics: () => ''
+}

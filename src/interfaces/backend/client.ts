@@ -1,0 +1,23 @@
+import { realClock, realTimers, systemRandom } from '../../base/platform/system.ts'
+import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
+import type { KeyMesh } from '../../client/api.ts'
+import { openKeyMesh } from '../../client/keymesh.ts'
+import { createCallContext } from '../../client/operations/call-context.ts'
+import type { Backend } from './backend.ts'
+
+const random = systemRandom()
+
+/** A client whose every call goes through `backend`, which checks permissions and audits. */
+export function clientOf(backend: Backend, trace = ''): KeyMesh {
+  const context = createCallContext({
+    call: (operation, options, done) => backend.call(operation, { ...options, trace }, done),
+    clock: realClock,
+    timers: realTimers,
+    random,
+    get view() {
+      return backend.view()
+    }
+  })
+  const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
+  return openKeyMesh({ context, close: (done) => done() }, defaults)
+}

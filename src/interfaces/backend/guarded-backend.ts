@@ -1,0 +1,192 @@
+import type { Cancel } from '../../base/platform/clock.ts'
+import type { Failure } from '../../base/protocol/errors.ts'
+import { hex } from '../../base/protocol/ids.ts'
+import type { TransactionRef } from '../../base/protocol/transaction.ts'
+import type { FencedOutcome } from '../../client/operations/fenced-write.ts'
+import type { LockOutcome } from '../../client/operations/lock-renewal.ts'
+import type { TransactionOutcome } from '../../client/operations/transaction-steps.ts'
+import type { OpenWatch } from '../../client/operations/watcher.ts'
+import type { CallOperation, CallOutcome } from '../../client/routing/types.ts'
+import { outcomeOfResult } from '../../core/auth/audit-log.ts'
+import type { Caller } from '../../core/auth/caller.ts'
+import type { Action } from '../../core/auth/permissions.ts'
+import {
+  acquireAction,
+  actionOfCall,
+  fencedAction,
+  rangeAction,
+  transactionAction
+} from '../../core/auth/rules.ts'
+import type { Backend, OperationOptions } from './backend.ts'
+
+type Outcome = CallOutcome | TransactionOutcome | LockOutcome | FencedOutcome
+
+interface Refusal {
+  readonly ok: false
+  readonly failure: Failure
+}
+
+/**
+ * Returns a backend that does only what `caller` may do. Every member is listed, so that a new
+ * method of Backend does not compile until it is checked or passed on here.
+ */
+export function guardBackend(backend: Backend, caller: Caller): Required<Backend> {
+  const run = runnerFor(caller)
+  return {
+    caller,
+    inspection: backend.inspection,
+    call: (call, options, done) => {
+      if (releasesIdempotencyLock(call)) return backend.call(call, options, done)
+      const own = call.kind === 'outcome' ? { ...call, of: toggleMask(caller, call.of) } : call
+      return run<CallOutcome>(
+        caller.withKeys(actionOfCall(call)),
+        options,
+        (finish) => backend.call(own, { ...options, principal: caller.principal }, finish),
+        done
+      )
+    },
+    transact: (request, options, done) =>
+      run<TransactionOutcome>(
+        transactionAction(request),
+        options,
+        (finish) => backend.transact(request, options, finish),
+        (outcome) => {
+          const id = 'id' in outcome ? outcome.id : undefined
+          done({ ...outcome, id: id && toggleMask(caller, id) })
+        }
+      ),
+    lock: (spec, options, done) => {
+      const start = (finish: typeof done) => backend.lock(spec, options, finish)
+      return spec.guard ? start(done) : run(acquireAction(spec), options, start, done)
+    },
+    writeFenced: (change, options, done) =>
+      run<FencedOutcome>(
+        fencedAction(change),
+        options,
+        (finish) => backend.writeFenced(change, options, finish),
+        done
+      ),
+    watch: (spec, onUpdate, trace = '') => {
+      const watch = backend.watch(spec, onUpdate)
+      const action = rangeAction('watch', spec.span)
+      return watch && guardWatch(watch, caller, { action, trace }, onUpdate)
+    },
+    ...uncheckedMethodsOf(backend)
+  }
+}
+
+/**
+ * The methods that need no permission check here, because they access no keys. HttpAccess checks
+ * the endpoints that expose their results.
+ */
+function uncheckedMethodsOf(backend: Backend) {
+  return {
+    access: backend.access,
+    nodeId: backend.nodeId,
+    output: backend.output,
+    onStopping: () => backend.onStopping(),
+    isShedding: () => backend.isShedding(),
+    shedMs: (kind, key) => backend.shedMs(kind, key),
+    view: () => backend.view(),
+    map: () => backend.map(),
+    updateMap: (map) => backend.updateMap(map),
+    clusterId: () => backend.clusterId(),
+    time: () => backend.time(),
+    notReadyReasons: () => backend.notReadyReasons(),
+    metrics: () => backend.metrics(),
+    machineMetrics: backend.machineMetrics
+  } satisfies Partial<Backend>
+}
+
+/**
+ * Returns a function that authorizes, runs and audits an operation. The operation is cancelled if
+ * the caller loses the permission.
+ */
+function runnerFor(caller: Caller) {
+  return <O extends Outcome>(
+    action: Action,
+    { trace }: OperationOptions,
+    start: (finish: (outcome: O) => void) => Cancel,
+    done: (outcome: O | Refusal) => void
+  ): Cancel => {
+    let refusal = caller.authorize(action, trace)
+    if (refusal !== undefined) {
+      done({ ok: false, failure: refusal })
+      return () => {}
+    }
+    const onRevoked = (revoked: Failure): void => {
+      refusal = revoked
+      cancel()
+    }
+    const stopChecking = caller.onRevoked(action, onRevoked, trace)
+    const cancel = start((outcome) => {
+      stopChecking()
+      // Report the revoked permission only if the call was not applied, because a refusal tells the
+      // caller that nothing was written.
+      if (refusal !== undefined && !outcome.ok && outcome.failure.outcome === 'not_applied') {
+        done({ ok: false, failure: refusal })
+        return
+      }
+      if (caller.isAudited(action)) caller.record(action, auditOutcomeOf(outcome), trace)
+      done(outcome)
+    })
+    return cancel
+  }
+}
+
+function auditOutcomeOf(outcome: Outcome): string {
+  if (!outcome.ok) return outcome.failure.code
+  if ('committed' in outcome && !outcome.committed) return 'conflict'
+  return 'result' in outcome ? outcomeOfResult(outcome.result) : 'ok'
+}
+
+function guardWatch(
+  watch: OpenWatch,
+  caller: Caller,
+  { action, trace }: { readonly action: Action; readonly trace: string },
+  onUpdate: () => void
+): OpenWatch {
+  let refusal: Failure | undefined
+  let stopChecking: Cancel = () => {}
+  const onRevoked = (revoked: Failure): void => {
+    refusal = revoked
+    watch.close()
+    onUpdate()
+  }
+  return {
+    start: () => {
+      refusal = caller.authorize(action, trace)
+      if (refusal !== undefined) return
+      caller.record(action, 'ok', trace)
+      stopChecking = caller.onRevoked(action, onRevoked, trace)
+      watch.start()
+    },
+    take: () => (refusal === undefined ? watch.take() : undefined),
+    get failure() {
+      return refusal ?? watch.failure
+    },
+    close: () => {
+      stopChecking()
+      watch.close()
+    }
+  }
+}
+
+/**
+ * Whether `call` releases a pessimistic (`guard`) lock. That needs no permission, because HTTP
+ * routes take such locks only on the caller's own idempotency key.
+ */
+function releasesIdempotencyLock(call: CallOperation): boolean {
+  return call.kind === 'lock' && call.operation.type === 'release' && call.operation.guard
+}
+
+/**
+ * Converts between a transaction's real id and the id that the user sees. All HTTP callers of a
+ * node share one session, so a real id would let a user guess the ids of other users.
+ */
+function toggleMask(caller: Caller, id: TransactionRef): TransactionRef {
+  const mask = caller.scoped('transaction', id.seq, id.anchor)
+  if (mask === undefined) return id
+  const session = Buffer.from(id.session, 'hex').map((byte, i) => byte ^ (mask[i] as number))
+  return { ...id, session: hex(session) }
+}

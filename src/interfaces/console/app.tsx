@@ -1,0 +1,139 @@
+import type { FunctionComponent } from 'preact'
+import { useEffect, useLayoutEffect, useMemo, useState } from 'preact/hooks'
+import type { Identity } from '../../base/protocol/inspection/api.ts'
+import { ClusterView } from './cluster/cluster-view.tsx'
+import { downNodes, nodeNames } from './cluster/nodes.ts'
+import { Notice } from './components/layout.tsx'
+import {
+  type Connection,
+  type ConnectionState,
+  nodeUrls,
+  type Subscription
+} from './connection/connection.ts'
+import { SessionContext, useSession } from './connection/session.ts'
+import { KeysView, keysSubscription } from './keys/keys-view.tsx'
+import { drafts } from './keys/records.ts'
+import { LocksView, locksSubscription } from './locks/locks-view.tsx'
+import { Navigation, TITLES } from './navigation.tsx'
+import { Overview } from './overview/overview.tsx'
+import { savePreference } from './preferences.ts'
+import { QueryView } from './query/query-view.tsx'
+import { type Parameters, useRoute, type ViewName } from './route.ts'
+import { SignIn } from './sign-in.tsx'
+import { clock, sentence } from './text/format.ts'
+
+const CONSOLE_LINKS_MAX = 5
+
+type View = readonly [
+  FunctionComponent<{ parameters: Parameters }>,
+  (parameters: Parameters, identity?: Identity) => Subscription
+]
+
+const VIEWS: Readonly<Record<ViewName, View>> = {
+  overview: [Overview, () => ({ topics: ['stats', 'load', 'history', 'events'] })],
+  keys: [KeysView, keysSubscription],
+  locks: [LocksView, locksSubscription],
+  cluster: [ClusterView, () => ({ topics: ['stats', 'plan', 'slow', 'events'] })],
+  query: [QueryView, () => ({ topics: [] })]
+}
+
+export function App({ connection }: { connection: Connection }) {
+  const { view, parameters } = useRoute(connection.state.live.whoami)
+  const [Content, subscriptionOf] = VIEWS[view]
+  const state = useConnection(connection, subscriptionOf(parameters, connection.state.live.whoami))
+  const { whoami: identity, cluster } = state.live
+  const nameOf = useMemo(() => nodeNames(cluster, identity), [cluster, identity])
+  const session = identity && { ...state, identity, nameOf, reloadLocks: connection.reloadLocks }
+  const down = cluster === undefined ? 0 : downNodes(cluster).length
+  useEffect(() => {
+    document.title = `${down > 0 ? `${down} down · ` : ''}${TITLES[view]} · KeyMesh`
+  }, [view, down])
+  useLayoutEffect(() => void scrollTo(0, 0), [view])
+  const setToken = (token: string): void => {
+    if (token === '') drafts.clear()
+    savePreference('token', token)
+    connection.setToken(token)
+  }
+  return (
+    <SessionContext.Provider value={session}>
+      <Navigation view={view} session={session} onSignOut={() => setToken('')} />
+      <main tabIndex={-1} class={state.status === 'lost' ? 'is-offline' : ''}>
+        {session && <ConnectionNotice onDismiss={() => connection.dismissLostNode()} />}
+        {session ? (
+          <Content parameters={parameters} />
+        ) : (
+          <SignIn state={state} onToken={setToken} />
+        )}
+      </main>
+    </SessionContext.Provider>
+  )
+}
+
+function useConnection(connection: Connection, subscription: Subscription): ConnectionState {
+  const [state, setState] = useState(connection.state)
+  // The stream is also reopened when the user gains the permission for more topics.
+  const lacksMonitor = state.live.whoami?.monitor === false
+  useLayoutEffect(() => {
+    connection.onChange = () => setState(connection.state)
+    // Hidden tabs close their streams, because a browser opens only six connections to one host.
+    const update = (): void =>
+      document.hidden ? connection.pause() : connection.subscribe(subscription)
+    update()
+    document.addEventListener('visibilitychange', update)
+    return () => document.removeEventListener('visibilitychange', update)
+  }, [JSON.stringify(subscription), lacksMonitor])
+  return state
+}
+
+function ConnectionNotice({ onDismiss }: { onDismiss: () => void }) {
+  const { status, problem, lostNode, identity, now, nameOf } = useSession()
+  if (status === 'lost') {
+    return (
+      <Notice tone="warn">
+        <b>No connection to {nameOf(identity.node)}.</b> Trying all nodes in turn. This page shows
+        the state at {clock(now)}.
+        <small class="below" aria-live="off">
+          {sentence(problem)}
+        </small>
+        <OtherConsoles />
+      </Notice>
+    )
+  }
+  if (lostNode === undefined) return null
+  return (
+    <Notice
+      tone="busy"
+      action={
+        <button type="button" onClick={onDismiss}>
+          Dismiss
+        </button>
+      }
+    >
+      <b>{nameOf(lostNode)} stopped responding.</b> This page continues through{' '}
+      {nameOf(identity.node)}.
+    </Notice>
+  )
+}
+
+/**
+ * A page cannot continue through a node whose certificate the browser does not trust, or after its
+ * own node was removed. The user can still open the console there.
+ */
+function OtherConsoles() {
+  const { identity, api } = useSession()
+  const urls = nodeUrls(identity)
+    .filter((url) => url !== api.url)
+    .slice(0, CONSOLE_LINKS_MAX)
+  if (urls.length === 0) return null
+  return (
+    <span class="below">
+      Or open the console of another node:{' '}
+      {urls.map((url, i) => (
+        <>
+          {i > 0 && ', '}
+          <a href={`${url}/ui/${location.hash}`}>{new URL(url).host}</a>
+        </>
+      ))}
+    </span>
+  )
+}

@@ -1,0 +1,139 @@
+import { useState } from 'preact/hooks'
+import type { ClusterStatus, NodeStatus } from '../../../base/protocol/inspection/api.ts'
+import { Button } from '../components/controls.tsx'
+import { Icon } from '../components/icon.tsx'
+import { Meter, type Parent, Scroll, Section } from '../components/layout.tsx'
+import { Table } from '../components/table.tsx'
+import { UserText } from '../components/user-text.tsx'
+import { useSession } from '../connection/session.ts'
+import { count, duration, percent, plural } from '../text/format.ts'
+import { AddNodeDialog } from './add-node.tsx'
+import { LeaderDialog } from './leader-dialog.tsx'
+import { type NodeAction, NodeDialog, RestartDialog } from './node-dialogs.tsx'
+import { shortId, sortedMembers, stateOf } from './nodes.ts'
+
+type OpenDialog =
+  | { action: 'add' | 'leader'; node?: undefined }
+  | { action: NodeAction | 'Restart'; node: NodeStatus }
+
+const COLUMNS = {
+  Node: '',
+  State: '',
+  Zone: '',
+  Leads: 'number',
+  Replicas: 'number',
+  Disk: '',
+  Version: '',
+  Uptime: '',
+  Actions: 'number'
+}
+
+const isLeaving = ({ state }: NodeStatus): boolean => state === 'draining' || state === 'removing'
+
+export function NodeTable({ cluster }: { cluster: ClusterStatus }) {
+  const { identity, nameOf } = useSession()
+  const [dialog, open] = useState<OpenDialog>()
+  const onClose = (): void => open(undefined)
+  const nodes = sortedMembers(cluster, nameOf)
+  const { replicas } = cluster.settings
+  const hasSpare = nodes.filter((node) => !isLeaving(node)).length > replicas
+  const note = `To keep ${plural(replicas, 'replica')}, add a node before you drain or remove one.`
+  const buttons = identity.admin && (
+    <>
+      {nodes.length > 1 && (
+        <Button onClick={() => open({ action: 'leader' })}>Change a leader…</Button>
+      )}
+      <Button kind="main" onClick={() => open({ action: 'add' })}>
+        Add a node…
+      </Button>
+    </>
+  )
+  const actions = (node: NodeStatus) =>
+    actionsFor(node, hasSpare).map((action) => (
+      <Button
+        kind="quiet"
+        label={`${action} ${nameOf(node.id)}`}
+        onClick={() => open({ action, node })}
+      >
+        {action}…
+      </Button>
+    ))
+  return (
+    <Section title="Nodes" note={identity.admin && !hasSpare && note} action={buttons}>
+      <Scroll label="Table of nodes">
+        <Table class="list nodes" columns={COLUMNS}>
+          {nodes.map((node) => (
+            <Row key={node.id} node={node}>
+              {identity.admin && actions(node)}
+            </Row>
+          ))}
+        </Table>
+      </Scroll>
+      {dialog && <ChosenDialog dialog={dialog} cluster={cluster} onClose={onClose} />}
+    </Section>
+  )
+}
+
+function ChosenDialog({
+  dialog,
+  cluster,
+  onClose
+}: {
+  dialog: OpenDialog
+  cluster: ClusterStatus
+  onClose: () => void
+}) {
+  if (dialog.action === 'add') return <AddNodeDialog cluster={cluster} onClose={onClose} />
+  if (dialog.node === undefined)
+    return <LeaderDialog cluster={cluster} partition={0} onClose={onClose} />
+  if (dialog.action === 'Restart') return <RestartDialog node={dialog.node} onClose={onClose} />
+  return <NodeDialog action={dialog.action} node={dialog.node} onClose={onClose} />
+}
+
+function actionsFor(node: NodeStatus, hasSpare: boolean): (NodeAction | 'Restart')[] {
+  const actions = [
+    ['Restart', !node.reachable],
+    ['Drain', hasSpare && node.reachable && node.state === 'up'],
+    ['Undrain', isLeaving(node)],
+    ['Remove', node.state === 'draining' || (hasSpare && node.state !== 'removing')]
+  ] as const
+  return actions.flatMap(([action, isPossible]) => (isPossible ? action : []))
+}
+
+function Row({ node, children }: Parent & { node: NodeStatus }) {
+  const { live, now, nameOf } = useSession()
+  const { tone, label } = stateOf(node)
+  const stats = live.stats?.nodes.find(({ id }) => id === node.id)
+  const downSince = node.reachable ? undefined : live.stats?.downSince[node.id]
+  return (
+    <tr>
+      <th scope="row" title={node.addresses.join('\n')}>
+        <Icon name={tone} /> {nameOf(node.id)} <small>{shortId(node.id)}</small>
+      </th>
+      <td class={`is-${tone}`}>
+        {label} {downSince && `for ${duration(now - downSince)}`}
+      </td>
+      <td data-name="Zone">
+        <UserText text={node.zone || '–'} />
+      </td>
+      <td class="number" data-name="Leads">
+        {count(node.leads)}
+      </td>
+      <td class="number" data-name="Replicas">
+        {count(node.replicas)}
+      </td>
+      <td data-name="Disk">
+        {typeof stats?.diskUsed === 'number' ? (
+          <>
+            <Meter share={stats.diskUsed} /> {percent(stats.diskUsed)}
+          </>
+        ) : (
+          '–'
+        )}
+      </td>
+      <td data-name="Version">{stats?.release ?? '–'}</td>
+      <td data-name="Uptime">{stats ? duration(now - stats.startedAt, 1) : '–'}</td>
+      <td class="number acts">{children}</td>
+    </tr>
+  )
+}

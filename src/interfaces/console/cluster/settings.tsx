@@ -1,0 +1,114 @@
+import { useState } from 'preact/hooks'
+import { formatDuration, formatSize, parseSize } from '../../../base/platform/units.ts'
+import type { ClusterStatus } from '../../../base/protocol/inspection/api.ts'
+import { Button, Field } from '../components/controls.tsx'
+import { type Closable, Dialog } from '../components/dialog.tsx'
+import { Notice, Problem, Section } from '../components/layout.tsx'
+import { useSession } from '../connection/session.ts'
+import { parseTime } from '../keys/records.ts'
+import { membersOf } from './nodes.ts'
+import { isPlanned, Plan, usePlan } from './plan.tsx'
+
+const COUNT = {
+  format: String,
+  parse: (text: string) => (/^\s*\d+\s*$/.test(text) ? Number(text) : undefined),
+  expected: 'a whole number'
+}
+const TIME = { format: formatDuration, parse: parseTime, expected: 'a duration such as 5m' }
+const SIZE = {
+  format: formatSize,
+  parse: (text: string) => parseSize(text.replace(/\/s\s*$/, '').replace('bytes', 'B')),
+  expected: 'a size such as 32MiB'
+}
+
+const SETTINGS = [
+  { name: 'replicas', label: 'Replicas', note: '3 survive one failure, 5 survive two', ...COUNT },
+  {
+    name: 'replaceAfterMs',
+    label: 'Replace a node after',
+    note: 'Keep it longer than a reboot',
+    ...TIME
+  },
+  { name: 'movesMax', label: 'Concurrent moves', note: 'Partitions that move at once', ...COUNT },
+  { name: 'moveBytesPerSecond', label: 'Move rate', note: 'Per second, for each node', ...SIZE }
+] as const
+
+type Setting = (typeof SETTINGS)[number]
+
+export function Settings({ cluster }: { cluster: ClusterStatus }) {
+  const { admin } = useSession().identity
+  const [edited, edit] = useState<Setting>()
+  return (
+    <Section title="Settings">
+      <table class="list">
+        <tbody>
+          {SETTINGS.map((setting) => (
+            <tr>
+              <th scope="row">
+                {setting.label}
+                <small class="below">{setting.note}</small>
+              </th>
+              <td class="number">
+                <b>{setting.format(cluster.settings[setting.name])}</b>
+              </td>
+              <td class="number acts">
+                {admin && (
+                  <Button
+                    kind="quiet"
+                    label={`Change: ${setting.label}`}
+                    onClick={() => edit(setting)}
+                  >
+                    Change…
+                  </Button>
+                )}
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {edited && (
+        <SettingDialog setting={edited} cluster={cluster} onClose={() => edit(undefined)} />
+      )}
+    </Section>
+  )
+}
+
+function SettingDialog({
+  setting,
+  cluster,
+  onClose
+}: Closable & { setting: Setting; cluster: ClusterStatus }) {
+  const { api } = useSession()
+  const { name, label, note, format, parse, expected } = setting
+  const [text, setText] = useState(format(cluster.settings[name]))
+  const value = parse(text)
+  const replicas = name === 'replicas' ? value : undefined
+  const plan = usePlan(replicas === undefined ? undefined : { replicas })
+  const save = () =>
+    api.call('/v1/cluster', { method: 'PATCH', body: JSON.stringify({ [name]: value }) })
+  return (
+    <Dialog
+      title="Change a setting"
+      confirm={`Set to ${value === undefined ? '…' : format(value)}`}
+      isBlocked={value === undefined || !isPlanned(plan)}
+      onConfirm={save}
+      onClose={onClose}
+    >
+      <Field label={label} note={note} value={text} onValue={setText} />
+      {value === undefined && <Problem message={`the value must be ${expected}`} />}
+      {replicas !== undefined && (
+        <>
+          {replicas < 3 && (
+            <Notice tone="warn">
+              With fewer than 3 replicas, one failed node makes data unavailable.
+            </Notice>
+          )}
+          {replicas > membersOf(cluster).length && (
+            <Notice tone="warn">Until you add nodes, there is only one replica per node.</Notice>
+          )}
+          <Plan plan={plan} />
+        </>
+      )}
+    </Dialog>
+  )
+}

@@ -1,0 +1,224 @@
+import { useRef, useState } from 'preact/hooks'
+import {
+  FIRST_ROWS_MS,
+  type KeyCount,
+  type KeyListing
+} from '../../../base/protocol/inspection/api.ts'
+import { Command, Field, Form, PageButtons } from '../components/controls.tsx'
+import { Icon } from '../components/icon.tsx'
+import { Empty, type Parent, Problem } from '../components/layout.tsx'
+import { LinkTable } from '../components/table.tsx'
+import { ShortKey } from '../components/user-text.tsx'
+import type { Api } from '../connection/api.ts'
+import { prefixesOf, useLoad, useSession } from '../connection/session.ts'
+import { linkTo, type Parameters } from '../route.ts'
+import {
+  type ByteString,
+  escapeBytes,
+  fromBase64url,
+  toBase64url,
+  unescapeBytes
+} from '../text/bytes.ts'
+import { count, duration, plural, size } from '../text/format.ts'
+import { BASE64URL } from './records.ts'
+
+const COLUMNS = { Key: '', Size: 'number', Revision: 'number is-extra', TTL: 'number is-extra' }
+const QUALIFIERS = { exact: '', estimate: 'about ', 'at-least': 'at least ' } as const
+
+const describe = ({ keys, accuracy }: KeyCount): string =>
+  QUALIFIERS[accuracy] + plural(keys, 'key')
+
+async function readPage(
+  api: Api,
+  { prefix = '', start, cursor }: Parameters,
+  signal: AbortSignal,
+  show: (partial: KeyListing) => void
+) {
+  const encode = (text: string): string => toBase64url(unescapeBytes(text))
+  const query = {
+    ...BASE64URL,
+    delimiter: ':/',
+    prefix: encode(prefix),
+    start: start && encode(start),
+    cursor
+  }
+  const early = { ...query, partialAfter: FIRST_ROWS_MS }
+  const page = await api.json<KeyListing>('/v1/kv', { query: early, signal })
+  if (page.missingPartitions === undefined) return page
+  show(page)
+  return await api.json<KeyListing>('/v1/kv', { query, signal })
+}
+
+export function KeyList({ parameters, version }: { parameters: Parameters; version: number }) {
+  const { prefix, start, cursor } = parameters
+  const { changes } = useSession()
+  // Only an empty list follows the live changes, because rows would move under the pointer.
+  const wasEmpty = useRef(false)
+  const change = wasEmpty.current ? changes[0] : undefined
+  const {
+    value: page,
+    error,
+    isLoading
+  } = useLoad<KeyListing>(
+    (api, signal, show) => readPage(api, parameters, signal, show),
+    [prefix, start, cursor, version, change]
+  )
+  const missing = page?.missingPartitions
+  if (!missing) wasEmpty.current = page?.total.keys === 0
+  if (page === undefined) return <div>{error ? <Problem message={error} /> : <Reading />}</div>
+  const isEmpty = page.folders.length + page.entries.length === 0
+  if (isEmpty && !(missing ?? page.cursor ?? cursor ?? start)) return <NoKeys prefix={prefix} />
+  return (
+    <section aria-label="Keys" aria-busy={isLoading || Boolean(missing)}>
+      <LinkTable columns={COLUMNS}>
+        {page.folders.map((folder) => (
+          <FolderRow
+            key={folder.prefix}
+            prefix={fromBase64url(folder.prefix)}
+            paused={parameters.paused}
+          >
+            {!missing && describe(folder)}
+          </FolderRow>
+        ))}
+        {page.entries.map((entry) => (
+          <KeyRow key={entry.key} entry={entry} parameters={parameters} />
+        ))}
+      </LinkTable>
+      <Pager key={prefix} page={page} parameters={parameters} isLoading={isLoading} />
+    </section>
+  )
+}
+
+const Reading = () => <p class="aside">Reading the keys…</p>
+
+function NoKeys({ prefix }: { prefix: string | undefined }) {
+  if (prefix) {
+    // People type patterns as in Redis, and paste keys with spaces around them.
+    const plain = prefix.replace(/\*.*/, '').trim()
+    return (
+      <Empty title="No key starts with this prefix">
+        {plain !== prefix && (
+          <p>
+            Spaces and <code>*</code> count as part of the key. Try{' '}
+            <a href={linkTo('keys', { prefix: plain })}>
+              {plain ? <ShortKey bytes={unescapeBytes(plain)} /> : 'all keys'}
+            </a>
+          </p>
+        )}
+      </Empty>
+    )
+  }
+  return (
+    <Empty title="No keys yet">
+      <p>Write one with “New key”, or from a terminal:</p>
+      <Command text="npx keymesh put greeting hello" />
+    </Empty>
+  )
+}
+
+/** Replaces the list where the user may not read the whole prefix. */
+export function ReadablePrefixes() {
+  const prefixes = prefixesOf(useSession().identity, 'read')
+  if (prefixes.length === 0) return <Empty title="Your roles do not let you read any key" />
+  return (
+    <LinkTable columns={COLUMNS}>
+      {prefixes.map((prefix) => (
+        <FolderRow prefix={prefix} />
+      ))}
+    </LinkTable>
+  )
+}
+
+function FolderRow({
+  prefix,
+  paused,
+  children
+}: Parent & { prefix: ByteString; paused?: string | undefined }) {
+  return (
+    <tr>
+      <th scope="row">
+        <a href={linkTo('keys', { prefix: escapeBytes(prefix), paused })}>
+          <Icon name="folder" />
+          <ShortKey bytes={prefix} />
+        </a>
+      </th>
+      <td class="number">
+        <span class="folder-size">{children}</span>
+      </td>
+      <td class="is-extra" colSpan={2} />
+    </tr>
+  )
+}
+
+function KeyRow({
+  entry,
+  parameters
+}: {
+  entry: KeyListing['entries'][number]
+  parameters: Parameters
+}) {
+  const bytes = fromBase64url(entry.key)
+  const key = escapeBytes(bytes)
+  return (
+    <tr>
+      <th scope="row">
+        <a
+          href={linkTo('keys', { ...parameters, create: '', key })}
+          aria-current={key === parameters.key}
+        >
+          <ShortKey bytes={bytes} />
+        </a>
+      </th>
+      <td class="number">{size(entry.size)}</td>
+      <td class="number is-extra">{count(entry.revision)}</td>
+      <td class="number is-extra">
+        {entry.expiresIn !== undefined && duration(entry.expiresIn, 1)}
+      </td>
+    </tr>
+  )
+}
+
+function Pager({
+  page,
+  parameters,
+  isLoading
+}: {
+  page: KeyListing
+  parameters: Parameters
+  isLoading: boolean
+}) {
+  const { prefix = '', cursor, start } = parameters
+  const [target, setTarget] = useState('')
+  // Cursors lead only forward, so the way back is remembered.
+  const origins = useRef(new Map<string | undefined, Parameters>()).current
+  const previous = origins.get(cursor)
+  const isFirst = !(cursor ?? start)
+  const open = (position: Parameters): void => {
+    location.assign(linkTo('keys', { ...parameters, start: '', cursor: '', ...position }))
+    scrollTo(0, 0)
+  }
+  const next = (): void => {
+    origins.set(page.cursor, { start, cursor })
+    open({ start, cursor: page.cursor })
+  }
+  return (
+    <Form
+      class="pager"
+      onSubmit={() => open({ start: target.startsWith(prefix) ? target : prefix + target })}
+    >
+      <span>
+        {page.missingPartitions
+          ? `Reading ${plural(page.missingPartitions, 'more partition')}…`
+          : describe(page.total)}
+      </span>
+      {(page.cursor ?? cursor ?? start) && (
+        <Field label="Go to" placeholder={prefix} value={target} onValue={setTarget} />
+      )}
+      <PageButtons
+        previousLabel={isFirst || previous ? 'Previous' : 'First'}
+        onPrevious={isFirst ? undefined : () => open(previous ?? {})}
+        onNext={page.cursor ? () => isLoading || next() : undefined}
+      />
+    </Form>
+  )
+}

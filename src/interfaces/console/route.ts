@@ -1,0 +1,44 @@
+import { useLayoutEffect, useState } from 'preact/hooks'
+import type { Identity } from '../../base/protocol/inspection/api.ts'
+import { type Query, queryString } from './connection/api.ts'
+
+// The view and its parameters are in the fragment of the URL, as in `#keys?prefix=user:`. Links can
+// be shared, and the browser does not send a fragment to the server.
+
+const VIEW_NAMES = ['overview', 'keys', 'locks', 'cluster', 'query'] as const
+
+export type ViewName = (typeof VIEW_NAMES)[number]
+export type Parameters = Readonly<Record<string, string | undefined>>
+
+interface Route {
+  readonly view: ViewName
+  readonly parameters: Parameters
+}
+
+export function linkTo(view: ViewName, query: Query = {}): string {
+  const given = Object.entries(query).filter(([, value]) => value !== '')
+  return `#${view}${queryString(Object.fromEntries(given))}`
+}
+
+/** The views that have something to show to this user. The first is the start page. */
+export function viewsFor({ monitor, read, write, lock }: Identity): ViewName[] {
+  const isOffered = {
+    overview: monitor,
+    keys: read.length + write.length > 0,
+    locks: monitor || lock.length > 0,
+    cluster: monitor,
+    query: true
+  }
+  return VIEW_NAMES.filter((view) => isOffered[view])
+}
+
+export function useRoute(identity: Identity | undefined): Route {
+  const [hash, setHash] = useState(location.hash)
+  useLayoutEffect(() => addEventListener('hashchange', () => setHash(location.hash)), [])
+  const [, name, query] = /^#\/?(\w*)\??(.*)/.exec(hash) ?? []
+  return {
+    view:
+      VIEW_NAMES.find((view) => view === name) ?? (identity && viewsFor(identity)[0]) ?? 'overview',
+    parameters: Object.fromEntries(new URLSearchParams(query))
+  }
+}

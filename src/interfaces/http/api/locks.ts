@@ -1,0 +1,126 @@
+import {
+  LOCK_OWNER_BYTES_MAX,
+  LOCK_TTL_MS_MAX,
+  LOCK_TTL_MS_MIN,
+  LOCK_WAIT_MS_MAX
+} from '../../../base/protocol/limits.ts'
+import { json, strictObject } from './schemas.ts'
+import type { BodyShape, ResponseShape } from './types.ts'
+
+export const token = {
+  type: 'integer',
+  minimum: 1,
+  maximum: Number.MAX_SAFE_INTEGER,
+  title: `a lock token from 1 to ${Number.MAX_SAFE_INTEGER}`,
+  description: 'The fencing token. It increases with every grant of the same lock.'
+} as const
+
+export const fenceKey = {
+  type: 'string',
+  pattern: '^.+$',
+  title: 'the percent-encoded key of a lock',
+  description:
+    'The key of a lock. The write applies only if that lock is held with the token in ' +
+    '`keymesh-fence-token`.'
+} as const
+
+export const fenceToken = {
+  ...token,
+  description: 'The token of the lock that `keymesh-fence-key` names.'
+} as const
+
+const ttl = {
+  type: 'integer',
+  minimum: LOCK_TTL_MS_MIN,
+  maximum: LOCK_TTL_MS_MAX,
+  title: `a whole number of milliseconds from ${LOCK_TTL_MS_MIN} to ${LOCK_TTL_MS_MAX}`,
+  description: 'The lock expires this many ms after the request was sent, unless it is renewed.'
+} as const
+
+export const LOCK_BODY = {
+  type: 'json',
+  required: false,
+  schema: {
+    type: 'object',
+    additionalProperties: false,
+    properties: {
+      ttl: { ...ttl, default: 10_000 },
+      wait: {
+        type: 'integer',
+        minimum: 0,
+        maximum: LOCK_WAIT_MS_MAX,
+        default: 5_000,
+        title: `a whole number of milliseconds from 0 to ${LOCK_WAIT_MS_MAX}`,
+        description:
+          'How long to wait for the lock, in ms, in addition to `timeout`. A client that ' +
+          'disconnects leaves the queue.'
+      },
+      owner: {
+        type: 'string',
+        default: '',
+        title: `text of at most ${LOCK_OWNER_BYTES_MAX} bytes`,
+        description: 'A label for the holder, shown to other clients.'
+      },
+      shared: {
+        type: 'boolean',
+        default: false,
+        title: 'true or false',
+        description: 'Hold the lock together with other shared holders.'
+      }
+    }
+  }
+} as const satisfies BodyShape
+
+export const RENEW_BODY = {
+  type: 'json',
+  required: true,
+  schema: strictObject(['token'], {
+    token,
+    ttl: { ...ttl, description: 'The new TTL in ms. By default the lock keeps its TTL.' }
+  })
+} as const satisfies BodyShape
+
+const HEADERS = ['keymesh-session'] as const
+
+export const ACQUIRE_RESPONSE = {
+  description:
+    'The lock was acquired. It is held for `ttl` ms, counted from when the request was sent.',
+  content: json(strictObject(['token', 'ttl'], { token, ttl })),
+  headers: HEADERS
+} as const satisfies ResponseShape
+
+export const RENEW_RESPONSE = {
+  description: 'The lock is still held, and its TTL has restarted.',
+  content: json(strictObject(['token'], { token, ttl })),
+  headers: HEADERS
+} as const satisfies ResponseShape
+
+export const RELEASE_RESPONSE = {
+  description: 'The lock was released and passes to the next waiter, if there is one.',
+  content: json(strictObject(['released'], { released: { const: true } })),
+  headers: HEADERS
+} as const satisfies ResponseShape
+
+const count = { type: 'integer', minimum: 0 } as const
+
+export const LOCK_STATE_RESPONSE = {
+  description: 'The state of the lock. For a shared lock, the oldest holder is shown.',
+  content: json({
+    oneOf: [
+      strictObject(['held', 'token', 'owner', 'expiresIn', 'waiters', 'shared', 'holders'], {
+        held: { const: true },
+        token,
+        owner: { type: 'string' },
+        expiresIn: { ...count, description: 'The remaining TTL in ms.' },
+        waiters: count,
+        shared: { type: 'boolean' },
+        holders: { type: 'integer', minimum: 1 }
+      }),
+      strictObject(['held', 'token'], {
+        held: { const: false },
+        token: { ...count, description: 'The token of the last grant, or 0 if none is stored.' }
+      })
+    ]
+  }),
+  headers: HEADERS
+} as const satisfies ResponseShape

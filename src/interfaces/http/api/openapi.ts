@@ -1,0 +1,206 @@
+import { CODES, type Code } from '../../../base/protocol/errors.ts'
+import { TRACE_HEADER } from '../tracing.ts'
+import { PATH_PARAMETER } from './files.ts'
+import { PARTITION_PARAMETER } from './inspection.ts'
+import { DATABASE_PARAMETER } from './redis.ts'
+import { PROBLEM, RESPONSE_HEADERS } from './schemas.ts'
+import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
+
+const JSON_TYPE = 'application/json'
+
+const COMMON_ERRORS = ['invalid_argument', 'too_large', 'overloaded', 'internal'] as const
+const AUTH_ERRORS = ['unauthenticated', 'forbidden'] as const
+
+const KEY_PARAMETER = {
+  name: 'key',
+  in: 'path',
+  required: true,
+  description:
+    'The key, 1 to 4,096 bytes. Percent-encode it as encodeURIComponent does; otherwise URL ' +
+    'parsers resolve `..` segments and change the key. A `/` needs no encoding. The keys `.` ' +
+    'and `..`, and keys that are not UTF-8, require `encoding=base64url`.',
+  schema: { type: 'string', minLength: 1 }
+} as const
+
+const ID_PARAMETER = {
+  name: 'id',
+  description: 'The id of the transaction or node.',
+  in: 'path',
+  required: true,
+  schema: { type: 'string', minLength: 1 }
+}
+
+/**
+ * The trace headers are added only to the OpenAPI document. Headers in an `Endpoint` are validated,
+ * and an invalid trace header must not fail the request.
+ */
+const TRACE_PARAMETERS = [
+  {
+    name: 'traceparent',
+    in: 'header',
+    description: 'W3C Trace Context. Its trace id identifies the request in the logs of all nodes.',
+    schema: { type: 'string' }
+  },
+  {
+    name: 'x-request-id',
+    in: 'header',
+    description:
+      'The trace id if `traceparent` is absent: 1 to 64 characters of `A-Za-z0-9._:=+/-`.',
+    schema: { type: 'string' }
+  }
+] as const
+
+const ERROR_HEADERS: Partial<Record<Code, readonly string[]>> = {
+  overloaded: ['Retry-After'],
+  unauthenticated: ['WWW-Authenticate'],
+  not_found: ['keymesh-staleness-ms'],
+  conflict: ['ETag', 'keymesh-revision']
+}
+
+export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): object {
+  const paths: Record<string, Record<string, object>> = {}
+  for (const [name, endpoint] of Object.entries(endpoints)) {
+    const pathItem = paths[endpoint.path] ?? {}
+    paths[endpoint.path] = pathItem
+    pathItem[endpoint.method.toLowerCase()] = operation(name, endpoint)
+    if (endpoint.head) pathItem.head = headOperation(operation(`${name}Head`, endpoint))
+  }
+  return {
+    openapi: '3.1.1',
+    jsonSchemaDialect: 'https://json-schema.org/draft/2020-12/schema',
+    info: {
+      title: 'KeyMesh',
+      version: 'v1',
+      summary: 'A distributed key-value store.',
+      description:
+        'Any node serves any request. Unknown query parameters are rejected, except by the ' +
+        'health probes and /metrics, which ignore the query.'
+    },
+    servers: [{ url: '/' }],
+    // In OpenAPI, `{}` makes authentication optional: a node may run without a token.
+    security: [{ token: [] }, {}],
+    paths,
+    components: {
+      securitySchemes: { token: { type: 'http', scheme: 'bearer' } },
+      schemas: { Problem: PROBLEM },
+      headers: RESPONSE_HEADERS
+    }
+  }
+}
+
+export function errorCodesOf({ anonymous, errors }: Endpoint): readonly Code[] {
+  return [...COMMON_ERRORS, ...(anonymous ? [] : AUTH_ERRORS), ...errors]
+}
+
+function operation(operationId: string, endpoint: Endpoint): object {
+  const { summary, description, path, query, headers, body, responses, anonymous } = endpoint
+  const parameters = [
+    ...(path.includes('{database}') ? [DATABASE_PARAMETER] : []),
+    ...(path.includes('{key}') ? [KEY_PARAMETER] : []),
+    ...(path.includes('{path}') ? [PATH_PARAMETER] : []),
+    ...(path.includes('{id}') ? [ID_PARAMETER] : []),
+    ...(path.includes('{partition}') ? [PARTITION_PARAMETER] : []),
+    ...parametersIn('query', query),
+    ...parametersIn('header', headers),
+    ...TRACE_PARAMETERS
+  ]
+  return {
+    operationId,
+    summary,
+    ...(description === undefined ? {} : { description }),
+    ...(anonymous ? { security: [] } : {}),
+    parameters,
+    ...(body === undefined ? {} : { requestBody: requestBody(body) }),
+    responses: {
+      ...describeResponses(responses),
+      ...describeErrors(errorCodesOf(endpoint), endpoint)
+    }
+  }
+}
+
+function parametersIn(location: 'query' | 'header', parameters: Parameters): object[] {
+  return Object.entries(parameters).map(([name, { description, ...schema }]) => ({
+    name,
+    in: location,
+    ...(description === undefined ? {} : { description }),
+    schema
+  }))
+}
+
+function requestBody(body: BodyShape): object {
+  if (body.type === 'bytes') {
+    const { description } = body
+    return { description, required: false, content: { 'application/octet-stream': {} } }
+  }
+  return { required: body.required, content: { [JSON_TYPE]: { schema: body.schema } } }
+}
+
+function describeResponses(responses: Endpoint['responses']): Record<string, object> {
+  return Object.fromEntries(
+    Object.entries(responses).map(([status, shape]) => [status, describeResponse(shape)])
+  )
+}
+
+function describeResponse({ description, content, headers, ownHeaders }: ResponseShape): object {
+  return {
+    description,
+    headers: { ...headerReferences([...(headers ?? []), TRACE_HEADER]), ...ownHeaders },
+    ...(content === undefined ? {} : { content: { [content[0]]: { schema: content[1] } } })
+  }
+}
+
+function headerReferences(names: readonly string[]): object {
+  return Object.fromEntries(names.map((name) => [name, { $ref: `#/components/headers/${name}` }]))
+}
+
+/** Describes one error response per HTTP status, except for statuses already in `responses`. */
+function describeErrors(
+  codes: readonly Code[],
+  { responses, headers }: Endpoint
+): Record<string, object> {
+  // Error responses also carry the headers that travel in both directions, such as
+  // `keymesh-session`.
+  const echoedHeaders = Object.keys(headers).filter((name) => name in RESPONSE_HEADERS)
+  const byStatus = Map.groupBy(new Set(codes), (code) => CODES[code].status)
+  const entries = [...byStatus]
+    .filter(([status]) => !(status in responses))
+    .map(
+      ([status, statusCodes]) =>
+        [String(status), describeError(statusCodes, echoedHeaders)] as const
+    )
+  return Object.fromEntries(entries)
+}
+
+function describeError(codes: readonly Code[], echoedHeaders: readonly string[]): object {
+  const headers = [
+    ...codes.flatMap((code) => ERROR_HEADERS[code] ?? []),
+    ...echoedHeaders,
+    TRACE_HEADER
+  ]
+  const code = { enum: codes }
+  return {
+    description: codes.map((name) => `\`${name}\`: ${CODES[name].advice}`).join(' '),
+    headers: headerReferences(headers),
+    content: {
+      [JSON_TYPE]: {
+        schema: {
+          allOf: [
+            { $ref: '#/components/schemas/Problem' },
+            { properties: { error: { properties: { code } } } }
+          ]
+        }
+      }
+    }
+  }
+}
+
+function headOperation(getOperation: object): object {
+  const { responses } = getOperation as {
+    readonly responses: Record<string, object>
+  }
+  const bare = Object.entries(responses).map(([status, response]) => {
+    const { content: _, ...rest } = response as { readonly content?: object }
+    return [status, rest]
+  })
+  return { ...getOperation, responses: Object.fromEntries(bare) }
+}

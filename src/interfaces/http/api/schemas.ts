@@ -1,0 +1,274 @@
+import { CONTENT_ENCODING_PATTERN } from '../../../base/protocol/attributes.ts'
+import {
+  CONTENT_ENCODING_LENGTH_MAX,
+  TIMEOUT_MS_DEFAULT,
+  TIMEOUT_MS_MAX,
+  TTL_MS_MAX,
+  VALUE_BYTES_MAX
+} from '../../../base/protocol/limits.ts'
+import { TOKEN_PATTERN } from '../session-token.ts'
+import type { Endpoint, Parameters, ResponseShape } from './types.ts'
+
+export const revision = {
+  type: 'integer',
+  minimum: 1,
+  maximum: Number.MAX_SAFE_INTEGER,
+  description: 'The revision of the key; it increases with every write.'
+} as const
+
+const ms = { type: 'integer', minimum: 1 } as const
+
+export const ttl = {
+  ...ms,
+  maximum: TTL_MS_MAX,
+  title: `a whole number of milliseconds from 1 to ${TTL_MS_MAX}`,
+  description: 'The time to live in ms. By default the key does not expire.'
+} as const
+
+export const timeout = {
+  ...ms,
+  maximum: TIMEOUT_MS_MAX,
+  title: `a whole number of milliseconds from 1 to ${TIMEOUT_MS_MAX}`,
+  default: TIMEOUT_MS_DEFAULT,
+  description: 'The timeout in ms, counted from the arrival of the request headers.'
+} as const
+
+const encoding = {
+  type: 'string',
+  enum: ['base64url'],
+  description: 'Keys are given in base64url without padding. By default they are UTF-8 text.'
+} as const
+
+const tag = '"(0|[1-9][0-9]{0,15})"'
+
+export const ifMatch = {
+  type: 'string',
+  pattern: `^${tag}$`,
+  title: 'one ETag returned by this API, with its double quotes (such as "17")',
+  description: 'Write only if the key is at this revision; `"0"` means that the key must not exist.'
+} as const
+
+export const writeIfNoneMatch = {
+  type: 'string',
+  pattern: '^\\*$',
+  title: '"*" in a write request',
+  description: 'With `*`, write only if the key does not exist.'
+} as const
+
+export const contentEncoding = {
+  type: 'string',
+  pattern: `^$|${CONTENT_ENCODING_PATTERN}`,
+  title: `a list of content codings of at most ${CONTENT_ENCODING_LENGTH_MAX} characters`,
+  description:
+    'The encoding of the body. The body is stored unchanged, and GET returns this header.'
+} as const
+
+export const idempotencyKey = {
+  type: 'string',
+  pattern: '^.{1,128}$',
+  title: '1 to 128 bytes of text',
+  description:
+    'For ten minutes, a retry with the same key returns the first response and is not applied ' +
+    'again.'
+} as const
+
+export const readIfNoneMatch = {
+  type: 'string',
+  title: 'a list of ETags',
+  description: 'Respond with 304 if the ETag of the key is in this list.'
+} as const
+
+export const consistency = {
+  type: 'string',
+  enum: ['strong', 'session', 'eventual'],
+  default: 'strong',
+  title: 'strong, session or eventual',
+  description:
+    '`strong` reflects every acknowledged write. `session` reflects everything the client ' +
+    'has seen, and any replica may serve it. `eventual` returns the state of the nearest ' +
+    'replica without waiting.'
+} as const
+
+const session = {
+  type: 'string',
+  pattern: TOKEN_PATTERN,
+  title: 'a session token returned by this API',
+  description:
+    'The latest `keymesh-session` token that the client received from any node. With ' +
+    '`consistency=session`, a read returns nothing older than the client has seen.'
+} as const
+
+const byteCount = {
+  type: 'integer',
+  minimum: 0,
+  maximum: VALUE_BYTES_MAX,
+  title: `a whole number of bytes from 0 to ${VALUE_BYTES_MAX}`
+} as const
+
+export const PART_QUERY = {
+  offset: { ...byteCount, description: 'Skip this many bytes of the value.' },
+  length: { ...byteCount, description: 'Return at most this many bytes of the value.' }
+} as const satisfies Parameters
+
+export const KEY_QUERY = { timeout, encoding } as const satisfies Parameters
+
+export const SESSION_HEADERS = { 'keymesh-session': session } as const satisfies Parameters
+
+export const RESPONSE_HEADERS = {
+  ETag: {
+    description: 'The revision of the key, in double quotes.',
+    schema: { type: 'string', pattern: '^"[1-9][0-9]*"$' }
+  },
+  'keymesh-revision': { description: 'The revision of the key.', schema: revision },
+  'keymesh-expires-in': {
+    description: 'The remaining TTL in ms, if the key has one.',
+    schema: { type: 'integer', minimum: 0 }
+  },
+  'keymesh-size': {
+    description: 'With `offset` or `length`, the size of the whole value in bytes.',
+    schema: { type: 'integer', minimum: 0 }
+  },
+  'keymesh-value-type': {
+    description:
+      '`counter` if an increment wrote the value. `redis` if the value is only the head of a ' +
+      'Redis collection or long string, which `GET /v1/redis/{database}/{key}` reads.',
+    schema: { enum: ['counter', 'redis'] }
+  },
+  'keymesh-redis-type': {
+    description: 'The type of the Redis key.',
+    schema: { enum: ['string', 'hash', 'list', 'set', 'zset', 'stream'] }
+  },
+  'keymesh-session': {
+    description:
+      'An opaque token that records what the client has read and written. Send it with the ' +
+      'next request.',
+    schema: { type: 'string', pattern: TOKEN_PATTERN }
+  },
+  'keymesh-staleness-ms': {
+    description: 'With `consistency=eventual`, an upper bound on the age of the data, in ms.',
+    schema: { type: 'integer', minimum: 0 }
+  },
+  'Content-Encoding': {
+    description: 'The Content-Encoding that the value was written with, if any.',
+    schema: { type: 'string' }
+  },
+  'keymesh-trace': {
+    description: 'The trace id of the request in the logs, if it has one.',
+    schema: { type: 'string', minLength: 1, maxLength: 64 }
+  },
+  'Retry-After': {
+    description: 'Seconds to wait before the next attempt.',
+    schema: { type: 'integer', minimum: 1 }
+  },
+  'WWW-Authenticate': {
+    description: 'The required authentication scheme.',
+    schema: { type: 'string' }
+  }
+} as const
+
+const KEY_RESPONSE_HEADERS = [
+  'ETag',
+  'keymesh-revision',
+  'keymesh-expires-in',
+  'keymesh-session'
+] as const
+
+export const PROBLEM = strictObject(['error'], {
+  error: strictObject(['code', 'message', 'outcome', 'retryable'], {
+    code: { type: 'string', description: 'A stable error code; see docs/errors.md.' },
+    message: { type: 'string', description: 'An explanation for people. The text may change.' },
+    outcome: {
+      enum: ['not_applied', 'unknown'],
+      description:
+        '`not_applied` guarantees that the request changed nothing and never will. ' +
+        '`unknown` means that it may have been applied.'
+    },
+    retryable: {
+      type: 'boolean',
+      description: 'Whether a retry may succeed without applying the request twice.'
+    },
+    owner: {
+      type: 'string',
+      description: 'For the error `locked`: the `owner` label of the client that holds the lock.'
+    },
+    since: {
+      type: 'integer',
+      description: 'For the error `locked`: when the lock was granted, in ms since the Unix epoch.'
+    },
+    id: {
+      type: 'string',
+      description: 'The id of a transaction with an unknown outcome, for `GET /v1/txn/{id}`.'
+    }
+  })
+})
+
+export const GET_RESPONSE = {
+  description: 'The value.',
+  content: ['application/octet-stream', {}],
+  headers: [
+    ...KEY_RESPONSE_HEADERS,
+    'keymesh-size',
+    'keymesh-value-type',
+    'keymesh-staleness-ms',
+    'Content-Encoding'
+  ]
+} as const satisfies ResponseShape
+
+export const WRITE_RESPONSE = {
+  description: 'The write is durable on a majority of the replicas.',
+  content: json(strictObject(['revision'], { revision })),
+  headers: KEY_RESPONSE_HEADERS
+} as const satisfies ResponseShape
+
+export const INCREMENT_RESPONSE = {
+  description: 'The new value, which is durable on a majority of the replicas.',
+  content: json(strictObject(['value', 'revision'], { value: { type: 'integer' }, revision })),
+  headers: KEY_RESPONSE_HEADERS
+} as const satisfies ResponseShape
+
+export const DELETE_RESPONSE = {
+  description: 'Whether the key existed and, if so, the revision of the deletion.',
+  content: json({
+    oneOf: [
+      strictObject(['existed', 'revision'], { existed: { const: true }, revision }),
+      strictObject(['existed'], { existed: { const: false } })
+    ]
+  }),
+  headers: ['ETag', 'keymesh-revision', 'keymesh-session']
+} as const satisfies ResponseShape
+
+export const LIVENESS_RESPONSES = {
+  200: {
+    description: 'The process is alive.',
+    content: json({ type: 'object', required: ['live'], properties: { live: { const: true } } })
+  }
+} as const satisfies Endpoint['responses']
+
+export const READINESS_RESPONSES = {
+  200: {
+    description: 'The node is ready.',
+    content: json({ type: 'object', required: ['ready'], properties: { ready: { const: true } } })
+  },
+  503: {
+    description: 'The node is not ready; the body lists the reasons.',
+    content: json({
+      type: 'object',
+      required: ['ready', 'reasons'],
+      properties: {
+        ready: { const: false },
+        reasons: { type: 'array', minItems: 1, items: { type: 'string' } }
+      }
+    })
+  }
+} as const satisfies Endpoint['responses']
+
+export function strictObject<const R extends readonly string[], const P extends object>(
+  required: R,
+  properties: P
+) {
+  return { type: 'object', required, additionalProperties: false, properties } as const
+}
+
+export function json(schema: object) {
+  return ['application/json', schema] as const
+}

@@ -1,0 +1,308 @@
+import type { ServerResponse } from 'node:http'
+import { type IntervalHistogram, monitorEventLoopDelay } from 'node:perf_hooks'
+import type { FastifyInstance, FastifyReply } from 'fastify'
+import { collectDefaultMetrics, Registry } from 'prom-client'
+import type { Logger } from '../../base/platform/logger.ts'
+import {
+  counter,
+  gauge,
+  type Histogram,
+  labelled,
+  type Metric,
+  OperationMetrics
+} from '../../base/platform/metrics.ts'
+import { realClock } from '../../base/platform/system.ts'
+import { CODES, type Code } from '../../base/protocol/errors.ts'
+import type { Backend } from '../backend/backend.ts'
+import { errorCodesOf } from './api/openapi.ts'
+import { API, type EndpointName } from './api/table.ts'
+import type { Endpoint } from './api/types.ts'
+import { internalPath } from './request.ts'
+import { beginTrace } from './tracing.ts'
+
+/** The status that nginx logs when the client disconnects before the response is sent. */
+const CLIENT_CLOSED_STATUS = '499'
+
+const DATA_ENDPOINTS = (Object.keys(API) as EndpointName[]).filter((name) =>
+  /^\/v1\/(kv|txn|locks\/)/.test(API[name].path)
+)
+
+const errorCodes = new WeakMap<ServerResponse, string>()
+
+const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
+
+const RESOLUTION_MS = 10
+/** The longest interval that Node.js accepts; it effectively disables sampling. */
+const NEVER_MS = 2 ** 31 - 1
+const NS_PER_SECOND = 1e9
+
+interface EventLoopDelays {
+  readonly min: number
+  readonly max: number
+  readonly mean: number
+  readonly stddev: number
+  readonly p50: number
+  readonly p90: number
+  readonly p99: number
+}
+
+interface SentResponse {
+  readonly status: number
+  readonly code: string | undefined
+}
+
+interface DelaySource {
+  readonly delays: EventLoopDelays | undefined
+}
+
+export function recordErrorCode(response: ServerResponse, code: string): void {
+  errorCodes.set(response, code)
+}
+
+export class HttpMetrics {
+  /** Request counts by `internalPath` and by outcome, such as `200` or `404 not_found`. */
+  readonly requests = new OperationMetrics()
+  inFlight = 0
+  direct = 0
+  readonly #verbose: boolean
+
+  constructor(logger: Logger) {
+    this.#verbose = logger.isEnabled?.('debug') ?? false
+    // Start every series at 0; otherwise `rate()` misses its first increase.
+    for (const name of Object.keys(API) as EndpointName[]) {
+      this.requests.register(internalPath(name), outcomesOf(API[name]))
+    }
+    this.requests.register('/', [errorOutcome('unknown_route')])
+  }
+
+  /** Must be called before other hooks are added, so that their time is measured. */
+  attach(app: FastifyInstance): void {
+    app.addHook('onRequest', (request, reply, next) => {
+      const startedAt = realClock.monotonic()
+      this.inFlight++
+      reply.raw.on('close', () => this.#onClose(request.url, reply.raw, startedAt))
+      beginTrace(request, reply, this.#verbose)
+      next()
+    })
+  }
+
+  /**
+   * Yields the error codes of the endpoints for keys, transactions and locks, with their counts.
+   */
+  *errors(): Iterable<readonly [code: string, count: number]> {
+    for (const name of DATA_ENDPOINTS) {
+      for (const [outcome, count] of this.requests.kinds.get(internalPath(name))?.outcomes ?? []) {
+        const code = count > 0 ? outcome.split(' ')[1] : undefined
+        if (code !== undefined) yield [code, count]
+      }
+    }
+  }
+
+  /** Counts a request that was rejected before it reached Fastify. */
+  recordRejection(path: string, code: Code): void {
+    this.requests.record(path, errorOutcome(code), 0)
+  }
+
+  /**
+   * Counts a finished request that bypassed Fastify. `sent` is undefined if the client has
+   * disconnected.
+   */
+  recordDirect(path: string, sent: SentResponse | undefined, startedAt: number): void {
+    this.direct++
+    const status = sent === undefined ? CLIENT_CLOSED_STATUS : String(sent.status)
+    this.#record(path, status, sent?.code, startedAt)
+  }
+
+  #onClose(path: string, response: ServerResponse, startedAt: number): void {
+    const status = response.writableFinished ? String(response.statusCode) : CLIENT_CLOSED_STATUS
+    this.#record(path, status, errorCodes.get(response), startedAt)
+  }
+
+  #record(path: string, status: string, code: string | undefined, startedAt: number): void {
+    this.inFlight--
+    const outcome = code === undefined ? status : `${status} ${code}`
+    this.requests.record(path, outcome, realClock.monotonic() - startedAt)
+  }
+}
+
+const errorOutcome = (code: Code): string => `${CODES[code].status} ${code}`
+
+function outcomesOf(endpoint: Endpoint): readonly string[] {
+  return [...Object.keys(endpoint.responses), ...errorCodesOf(endpoint).map(errorOutcome)]
+}
+
+export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
+  labelled(
+    'counter',
+    {
+      name: 'keymesh_http_requests_total',
+      help: 'HTTP requests by endpoint, status and error code.',
+      labels: ['call', 'status', 'code']
+    },
+    ({ requests }) =>
+      [...requests.kinds].flatMap(([path, { outcomes }]) =>
+        [...outcomes].map(([outcome, value]) => {
+          const [status = '', code = ''] = outcome.split(' ')
+          return { labels: [endpointLabel(path), status, code], value }
+        })
+      )
+  ),
+  labelled(
+    'timing',
+    {
+      name: 'keymesh_http_request_duration_seconds',
+      help: 'Time from receiving the request headers to sending the response.',
+      labels: ['call']
+    },
+    ({ requests }) =>
+      [...requests.kinds].map(([path, { latency }]) => ({
+        labels: [endpointLabel(path)],
+        value: latency
+      }))
+  ),
+  counter(
+    'keymesh_http_direct_requests_total',
+    'HTTP requests that took the direct path, which costs less CPU.',
+    (metrics) => metrics.direct
+  ),
+  gauge('keymesh_http_requests_inside', 'HTTP requests in progress.', (metrics) => metrics.inFlight)
+]
+
+/** The inverse of `internalPath`. */
+const endpointLabel = (path: string): string => (path === '/' ? 'unknown' : path.slice(1))
+
+export async function sendMetrics(
+  reply: FastifyReply,
+  metrics: HttpMetrics,
+  backend: Backend
+): Promise<void> {
+  const text = await (backend.machineMetrics?.() ?? ownMetrics(metrics, backend))
+  await reply.type(METRICS_TYPE).send(text)
+}
+
+export async function ownMetrics(metrics: HttpMetrics, backend: Backend): Promise<string> {
+  const processText = await processMetrics()
+  return backend.metrics() + metricsText(HTTP_METRICS, metrics) + processText
+}
+
+export function metricsText<S>(metrics: readonly Metric<S>[], source: S): string {
+  let text = ''
+  for (const metric of metrics) {
+    const { name, help, type, labels, divisor } = metric
+    text += `# HELP ${name} ${escapeHelp(help)}\n# TYPE ${name} ${type}\n`
+    for (const sample of metric.read(source)) {
+      const pairs = labels.map((label, i) => `${label}="${escapeLabel(sample.labels[i] ?? '')}"`)
+      text +=
+        typeof sample.value === 'number'
+          ? sampleLine(name, pairs, sample.value)
+          : histogramLines(name, pairs, sample.value, divisor)
+    }
+  }
+  return text
+}
+
+function histogramLines(
+  name: string,
+  pairs: readonly string[],
+  { bounds, counts, sum }: Histogram,
+  divisor: number
+): string {
+  let text = ''
+  let cumulative = 0
+  for (const [i, count] of counts.entries()) {
+    cumulative += count
+    const bound = bounds[i]
+    const le = bound === undefined ? '+Inf' : String(bound / divisor)
+    text += sampleLine(`${name}_bucket`, [...pairs, `le="${le}"`], cumulative)
+  }
+  return (
+    text +
+    sampleLine(`${name}_sum`, pairs, sum / divisor) +
+    sampleLine(`${name}_count`, pairs, cumulative)
+  )
+}
+
+function sampleLine(name: string, pairs: readonly string[], value: number): string {
+  return `${name}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${formatNumber(value)}\n`
+}
+
+function formatNumber(value: number): string {
+  if (Number.isFinite(value)) return String(value)
+  return Number.isNaN(value) ? 'NaN' : value > 0 ? '+Inf' : '-Inf'
+}
+
+function escapeLabel(text: string): string {
+  return text.replace(/\\/g, '\\\\').replace(/"/g, '\\"').replace(/\n/g, '\\n')
+}
+
+function escapeHelp(text: string): string {
+  return text.replace(/\\/g, '\\\\').replace(/\n/g, '\\n')
+}
+
+/** Uses the metric names of prom-client. */
+export const EVENT_LOOP_METRICS: readonly Metric<DelaySource>[] = [
+  delayGauge('min', 'The minimum recorded event loop delay.'),
+  delayGauge('max', 'The maximum recorded event loop delay.'),
+  delayGauge('mean', 'The mean of the recorded event loop delays.'),
+  delayGauge('stddev', 'The standard deviation of the recorded event loop delays.'),
+  delayGauge('p50', 'The 50th percentile of the recorded event loop delays.'),
+  delayGauge('p90', 'The 90th percentile of the recorded event loop delays.'),
+  delayGauge('p99', 'The 99th percentile of the recorded event loop delays.')
+]
+
+function delayGauge(name: keyof EventLoopDelays, help: string): Metric<DelaySource> {
+  return gauge(`nodejs_eventloop_lag_${name}_seconds`, help, ({ delays }) => delays?.[name])
+}
+
+/**
+ * Reads and resets `histogram`. Returns `previous` if there are no new samples, because an empty
+ * histogram reports meaningless values.
+ */
+export function takeDelays(
+  histogram: IntervalHistogram,
+  previous: EventLoopDelays | undefined
+): EventLoopDelays | undefined {
+  if (histogram.count === 0) return previous
+  const { min, max, mean, stddev } = histogram
+  const delays = {
+    min: min / NS_PER_SECOND,
+    max: max / NS_PER_SECOND,
+    mean: mean / NS_PER_SECOND,
+    stddev: stddev / NS_PER_SECOND,
+    p50: histogram.percentile(50) / NS_PER_SECOND,
+    p90: histogram.percentile(90) / NS_PER_SECOND,
+    p99: histogram.percentile(99) / NS_PER_SECOND
+  }
+  histogram.reset()
+  return delays
+}
+
+/**
+ * CPU, memory, event-loop and GC metrics, shared by all nodes in the process. Collection starts at
+ * the first scrape, because it costs a timer and a performance observer.
+ */
+class ProcessMetrics {
+  readonly #registry = new Registry()
+  readonly #histogram = monitorEventLoopDelay({ resolution: RESOLUTION_MS })
+  #delays: EventLoopDelays | undefined
+
+  constructor() {
+    // Replace the event-loop gauges of prom-client, which mishandle an empty histogram.
+    collectDefaultMetrics({ register: this.#registry, eventLoopMonitoringPrecision: NEVER_MS })
+    for (const { name } of EVENT_LOOP_METRICS) this.#registry.removeSingleMetric(name)
+    this.#histogram.enable()
+  }
+
+  async text(): Promise<string> {
+    this.#delays = takeDelays(this.#histogram, this.#delays)
+    const eventLoopText = metricsText(EVENT_LOOP_METRICS, { delays: this.#delays })
+    return eventLoopText + (await this.#registry.metrics())
+  }
+}
+
+let collector: ProcessMetrics | undefined
+
+export async function processMetrics(): Promise<string> {
+  collector ??= new ProcessMetrics()
+  return await collector.text()
+}

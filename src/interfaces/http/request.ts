@@ -1,0 +1,260 @@
+import type { IncomingMessage } from 'node:http'
+import type { FastifyRequest } from 'fastify'
+import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
+import { SESSION_HEADERS } from './api/schemas.ts'
+import { API, type EndpointName } from './api/table.ts'
+import type { Endpoint, IntegerSchema, ParameterSchema, Parameters, ValuesOf } from './api/types.ts'
+import { BadRequest, quote, quoteValue, truncate } from './bad-request.ts'
+import { decodeUrlKey } from './url-keys.ts'
+import { createRouter, type Target } from './url-router.ts'
+
+const TARGET = Symbol('target')
+
+type RoutedRequest = IncomingMessage & { [TARGET]?: Target<EndpointName> }
+
+const route = createRouter<EndpointName>(API)
+
+/** A single-key request that only the partition's leader can serve. */
+interface LeaderRequest {
+  readonly endpoint: EndpointName
+  readonly kind: 'get' | 'mutate'
+  readonly key: Uint8Array
+}
+
+const KINDS: Partial<Record<EndpointName, LeaderRequest['kind']>> = {
+  get: 'get',
+  put: 'mutate',
+  delete: 'mutate',
+  increment: 'mutate',
+  touch: 'mutate'
+}
+
+interface ParsedRequest<C extends Endpoint> {
+  readonly query: ValuesOf<C['query']>
+  readonly headers: ValuesOf<C['headers']>
+  readonly timeoutMs: number
+}
+
+interface ParsedKeyRequest<C extends Endpoint> extends ParsedRequest<C> {
+  readonly key: Uint8Array
+}
+
+/**
+ * Headers that are accepted even by endpoints that do not use them, so that a client can send its
+ * session token with every request.
+ */
+const IGNORABLE_HEADERS: readonly string[] = Object.keys(SESSION_HEADERS)
+
+const IDEMPOTENCY_HEADER = 'idempotency-key'
+
+/** These headers change what a request does, so an endpoint rejects any that it cannot honour. */
+const SEMANTIC_HEADERS: readonly string[] = [
+  ...new Set([
+    ...Object.values<Endpoint>(API).flatMap(({ headers }) => Object.keys(headers)),
+    'if-match',
+    'if-none-match',
+    IDEMPOTENCY_HEADER
+  ])
+].filter((name) => !IGNORABLE_HEADERS.includes(name))
+
+/**
+ * Writes with these headers are rejected. Ignoring Content-Range would store a fragment as the
+ * whole value (RFC 9110, 14.5). If-Unmodified-Since needs a modification time, which keys lack.
+ */
+const UNSUPPORTED_WRITE_HEADERS: readonly string[] = ['content-range', 'if-unmodified-since']
+
+interface EncodingParameter {
+  readonly encoding: { readonly type: 'string'; readonly enum: readonly ['base64url'] }
+}
+
+/** Parses the value of a query parameter or header. Throws BadRequest if it is invalid. */
+type ParameterReader = (name: string, text: string) => unknown
+
+type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
+
+const NONE: Readonly<Record<string, never>> = Object.freeze({})
+
+/**
+ * Routes `request` and returns the path under which Fastify knows its endpoint. Fastify must not
+ * see the real path: it would reject keys that are long or not UTF-8.
+ */
+export function internalUrl(request: RoutedRequest): string {
+  const target = route(request.method ?? '', request.url ?? '')
+  if (target === undefined) return '/'
+  request[TARGET] = target
+  return internalPath(target.endpoint)
+}
+
+export function internalPath(endpoint: EndpointName): string {
+  return `/${endpoint}`
+}
+
+export function endpointOf(request: FastifyRequest): EndpointName | undefined {
+  return (request.raw as RoutedRequest)[TARGET]?.endpoint
+}
+
+/** Returns the `{key}` or `{id}` of the path, still percent-encoded. */
+export function pathParameterOf(request: FastifyRequest): string {
+  return (request.raw as RoutedRequest)[TARGET]?.key ?? ''
+}
+
+/**
+ * Parses only what load shedding needs. Returns undefined unless this is a single-key request for
+ * the leader, with neither `consistency` nor `encoding` in its URL.
+ */
+export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undefined {
+  const { method = '', url = '' } = request
+  if (url.includes('consistency=') || url.includes('encoding=')) return undefined
+  const target = route(method, url)
+  const kind = target && KINDS[target.endpoint]
+  if (target === undefined || kind === undefined) return undefined
+  try {
+    return { endpoint: target.endpoint, kind, key: decodeUrlKey(target.key, undefined) }
+  } catch (error) {
+    if (!(error instanceof BadRequest)) throw error
+    return undefined
+  }
+}
+
+/** Returns a parser for the query and headers of `endpoint`. The parser throws BadRequest. */
+export function requestReader<C extends Endpoint>(
+  endpoint: C
+): (request: Pick<FastifyRequest, 'headers' | 'originalUrl'>) => ParsedRequest<C> {
+  const readQuery = queryReader<C['query']>(endpoint.query)
+  // Reads are idempotent anyway, so they ignore an Idempotency-Key.
+  const semanticHeaders =
+    endpoint.method === 'GET'
+      ? SEMANTIC_HEADERS.filter((name) => name !== IDEMPOTENCY_HEADER)
+      : [...SEMANTIC_HEADERS, ...UNSUPPORTED_WRITE_HEADERS]
+  const readHeaders = headerReader<C['headers']>(endpoint.headers, semanticHeaders)
+  return (request) => {
+    const headers = readHeaders(request.headers)
+    const query = readQuery(request.originalUrl)
+    const { timeout }: { readonly timeout?: number } = query
+    return { query, headers, timeoutMs: timeout ?? TIMEOUT_MS_DEFAULT }
+  }
+}
+
+/** Like `requestReader`, but also decodes the key in the path. */
+export function keyRequestReader<
+  C extends Endpoint & { readonly query: Parameters & EncodingParameter }
+>(endpoint: C): (request: FastifyRequest) => ParsedKeyRequest<C> {
+  const read = requestReader(endpoint)
+  return (request) => {
+    const { query, headers, timeoutMs } = read(request)
+    const { encoding }: { readonly encoding?: 'base64url' } = query
+    const key = decodeUrlKey(pathParameterOf(request), encoding)
+    return { query, headers, timeoutMs, key }
+  }
+}
+
+/** The returned parser throws BadRequest for unknown, repeated and invalid parameters. */
+export function queryReader<P extends Parameters>(parameters: P): (url: string) => ValuesOf<P> {
+  const readers = new Map(
+    Object.entries(parameters).map(([name, schema]) => [name, parameterReader(schema)])
+  )
+  const supported = [...readers.keys()].join(', ') || 'none'
+  return (url) => {
+    const queryStart = url.indexOf('?')
+    if (queryStart < 0) return NONE as ValuesOf<P>
+    const query = url.slice(queryStart + 1)
+    checkPercentEncoding(query)
+    const values: Record<string, unknown> = {}
+    for (const [name, text] of new URLSearchParams(query)) {
+      const read = readers.get(name)
+      if (read === undefined) {
+        throw new BadRequest(
+          `unknown query parameter ${quote(name)}; this endpoint accepts: ${supported}`
+        )
+      }
+      if (Object.hasOwn(values, name)) throw new BadRequest(`${name} is given twice; send it once`)
+      values[name] = read(name, text)
+    }
+    return values as ValuesOf<P>
+  }
+}
+
+/** Rejects invalid escapes such as `%zz` or `%ff`, which `URLSearchParams` silently accepts. */
+function checkPercentEncoding(query: string): void {
+  if (!query.includes('%')) return
+  try {
+    decodeURIComponent(query)
+  } catch (error) {
+    if (!(error instanceof URIError)) throw error
+    const what = `the query ${quoteValue(query)} is not percent-encoded UTF-8`
+    throw new BadRequest(`${what}; send binary keys with encoding=base64url`)
+  }
+}
+
+/**
+ * The returned parser throws BadRequest for invalid values, and for any of `semanticHeaders` that
+ * is not in `parameters`.
+ */
+export function headerReader<P extends Parameters>(
+  parameters: P,
+  semanticHeaders: readonly string[]
+): (headers: Headers) => ValuesOf<P> {
+  const readers = Object.entries(parameters).map(
+    ([name, schema]) => [name, parameterReader(schema), headerDisplayName(name)] as const
+  )
+  const unsupported = semanticHeaders.filter((name) => !Object.hasOwn(parameters, name))
+  return (headers) => {
+    for (const name of unsupported) {
+      if (headers[name] === undefined) continue
+      throw new BadRequest(
+        `this endpoint does not support the header ${headerDisplayName(name)} (sent as ` +
+          `${quoteValue(String(headers[name]))}); remove it`
+      )
+    }
+    let values: Record<string, unknown> | undefined
+    for (const [name, read, displayName] of readers) {
+      const text = headers[name]
+      if (text === undefined) continue
+      values ??= {}
+      values[name] = read(displayName, String(text))
+    }
+    return (values ?? NONE) as ValuesOf<P>
+  }
+}
+
+function parameterReader(schema: ParameterSchema): ParameterReader {
+  if (schema.type === 'integer') return integerReader(schema)
+  if (schema.type === 'boolean') {
+    return (name, text) => {
+      if (text === 'true' || text === 'false') return text === 'true'
+      throw invalidValue(name, 'true or false', text)
+    }
+  }
+  if ('enum' in schema) {
+    return (name, text) => {
+      if (schema.enum.includes(text)) return text
+      throw invalidValue(name, schema.title ?? schema.enum.join(' or '), text)
+    }
+  }
+  const pattern = new RegExp(schema.pattern ?? '', 'u')
+  return (name, text) => {
+    if (pattern.test(text)) return text
+    throw invalidValue(name, schema.title, text)
+  }
+}
+
+function integerReader({ minimum, maximum, title }: IntegerSchema): ParameterReader {
+  return (name, text) => {
+    const value = /^-?\d+$/.test(text) ? Number(text) : Number.NaN
+    if (value >= minimum && value <= maximum) return value
+    const problem = Number.isNaN(value)
+      ? `${quoteValue(text)} is not a whole number`
+      : `${truncate(text)} is too ${value < minimum ? 'small' : 'large'}`
+    throw new BadRequest(`${name} must be ${title}; ${problem}`)
+  }
+}
+
+function invalidValue(name: string, expected: string, text: string): BadRequest {
+  const quoted = quoteValue(text)
+  const size = truncate(text) === text ? '' : ` (${text.length} characters)`
+  return new BadRequest(`${name} must be ${expected}, not ${quoted}${size}`)
+}
+
+function headerDisplayName(name: string): string {
+  return name.startsWith('keymesh-') ? name : name.replace(/(^|-)[a-z]/g, (a) => a.toUpperCase())
+}

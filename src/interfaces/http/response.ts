@@ -1,0 +1,170 @@
+import type { FastifyReply } from 'fastify'
+import type { Cancel } from '../../base/platform/clock.ts'
+import { isError } from '../../base/platform/errors.ts'
+import type { Logger } from '../../base/platform/logger.ts'
+import { CODES, type Failure, failure, isRetryable } from '../../base/protocol/errors.ts'
+import { formatTransactionId, type TransactionRef } from '../../base/protocol/transaction.ts'
+import type { Backend } from '../backend/backend.ts'
+import { BadRequest } from './bad-request.ts'
+import { recordErrorCode } from './metrics.ts'
+import {
+  decodeToken,
+  encodeToken,
+  isToken,
+  type SessionState,
+  stateAfter,
+  type TokenCluster
+} from './session-token.ts'
+
+export interface HttpSession {
+  readonly state: SessionState
+  readonly cluster: TokenCluster
+}
+
+export interface ResponseParts {
+  readonly status: number
+  /** The error code, for metrics. */
+  readonly code: string | undefined
+  readonly headers: Record<string, string>
+  /** A Buffer is sent as it is, and any other object as JSON. */
+  readonly body: object | undefined
+}
+
+interface ErrorResponse {
+  readonly status: number
+  readonly headers: Readonly<Record<string, string>>
+  readonly body: {
+    readonly error: {
+      readonly code: string
+      readonly message: string
+      readonly outcome: string
+      readonly retryable: boolean
+      readonly id?: string
+      readonly owner?: string
+      readonly since?: number
+    }
+  }
+}
+
+const RETRY_AFTER_MS_DEFAULT = 1_000
+
+export function sendError(
+  reply: FastifyReply,
+  failed: Failure,
+  transaction?: TransactionRef
+): void {
+  send(reply, failureResponse(failed, transaction))
+}
+
+export function send(reply: FastifyReply, { status, code, headers, body }: ResponseParts): void {
+  if (code !== undefined) recordErrorCode(reply.raw, code)
+  reply.code(status).headers(headers).send(body)
+}
+
+export function failureResponse(failed: Failure, transaction?: TransactionRef): ResponseParts {
+  const { status, headers, body } = errorResponseOf(failed, transaction)
+  return { status, code: failed.code, headers, body }
+}
+
+/** Logs an exception of a route, and returns a failure that refers the client to the log. */
+export function internalFailure(
+  logger: Logger,
+  method: string,
+  trace: string,
+  error: unknown
+): Failure {
+  const stack = isError(error) ? error.stack : String(error)
+  logger.log('error', 'request failed', { method, trace, stack })
+  const message = `internal error; the node's log has the details under trace id ${trace}`
+  return failure('internal', message, 'unknown')
+}
+
+export function catchBadRequest(reply: FastifyReply, run: () => void): void {
+  try {
+    run()
+  } catch (error) {
+    if (!(error instanceof BadRequest)) throw error
+    sendBadRequest(reply, error)
+  }
+}
+
+export function sendBadRequest(reply: FastifyReply, error: BadRequest): void {
+  if (!error.isBadSessionToken) echoSessionToken(reply)
+  sendError(reply, failure(error.code, error.message))
+}
+
+/** Copies the request's session token to the response, so that the session survives an error. */
+export function echoSessionToken(reply: FastifyReply): void {
+  const token = reply.request.headers['keymesh-session']?.toString()
+  if (token !== undefined && isToken(token)) reply.header('keymesh-session', token)
+}
+
+/** Throws BadRequest if the token is invalid. */
+export function readSession(reply: FastifyReply, backend: Backend): HttpSession {
+  const token = reply.request.headers['keymesh-session']?.toString()
+  const cluster = clusterOf(backend)
+  const state = decodeToken(token, cluster.id)
+  echoSessionToken(reply)
+  return { state, cluster }
+}
+
+export function clusterOf(backend: Backend): TokenCluster {
+  return { id: backend.clusterId(), map: () => backend.map() }
+}
+
+/** Adds the applied indexes in `groups` to the session, and sets the new token on the response. */
+export function advanceSession(
+  reply: FastifyReply,
+  { state, cluster }: HttpSession,
+  groups: Parameters<typeof stateAfter>[1] = [],
+  isEventual = false
+): void {
+  const token = encodeToken(stateAfter(state, groups, isEventual), cluster)
+  if (token !== undefined) reply.header('keymesh-session', token)
+}
+
+/** If the client disconnects, cancels the work and does not call `done`. */
+export function runCancellable<O>(
+  reply: FastifyReply,
+  start: (finish: (outcome: O) => void) => Cancel,
+  done: (outcome: O) => void
+): void {
+  let isDone = false
+  const cancel = start((outcome) => {
+    isDone = true
+    if (reply.raw.destroyed) reply.hijack()
+    else done(outcome)
+  })
+  if (isDone) return
+  reply.raw.on('close', () => {
+    if (!isDone) cancel()
+  })
+}
+
+/** If `transaction` is given, the body has its id, so that the client can look up the outcome. */
+export function errorResponseOf(failed: Failure, transaction?: TransactionRef): ErrorResponse {
+  const { code, message, outcome, revision } = failed
+  const headers: Record<string, string> = {}
+  if (code === 'overloaded') {
+    // Retry-After is in whole seconds, and 0 would cause immediate retries.
+    const seconds = Math.ceil((failed.retryAfterMs ?? RETRY_AFTER_MS_DEFAULT) / 1_000)
+    headers['retry-after'] = String(Math.max(1, seconds))
+  }
+  if (code === 'unauthenticated') headers['www-authenticate'] = 'Bearer'
+  if (revision !== undefined && revision > 0) Object.assign(headers, revisionHeaders(revision))
+  const id = transaction === undefined ? {} : { id: formatTransactionId(transaction) }
+  const error = { code, message, outcome, retryable: isRetryable(failed), ...failed.holder, ...id }
+  return { status: CODES[code].status, headers, body: { error } }
+}
+
+/** `no-cache` lets a cache store the response but makes it revalidate before each use. */
+export function revisionHeaders(revision: number): Record<string, string> {
+  const etag = `"${revision}"`
+  return { etag, 'keymesh-revision': String(revision), 'cache-control': 'no-cache' }
+}
+
+export function conflict(revision: number): Failure {
+  const current = revision === 0 ? 'the key does not exist' : `the key is at revision ${revision}`
+  const message = `not written: the condition failed because ${current}. Read the key and retry`
+  return { code: 'conflict', message, outcome: 'not_applied', revision }
+}

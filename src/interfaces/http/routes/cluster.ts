@@ -1,0 +1,137 @@
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import { realClock } from '../../../base/platform/system.ts'
+import { utf8 } from '../../../base/protocol/bytes.ts'
+import type { ClusterView } from '../../../base/protocol/cluster-map.ts'
+import type { OperatorChange } from '../../../base/protocol/cluster-operation.ts'
+import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
+import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
+import { changeCluster } from '../../../client/operations/cluster-admin.ts'
+import { clusterStatus, settingsStatus } from '../../../core/placement/cluster-status.ts'
+import { NO_MAP } from '../../backend/backend.ts'
+import type { BackendOf } from '../access/http-access.ts'
+import { API } from '../api/table.ts'
+import type { RequestBodies } from '../body.ts'
+import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
+import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
+import { pathParameterOf, requestReader } from '../request.ts'
+import { runCancellable, sendError } from '../response.ts'
+import { type Change, type ChangeOutcome, runChange } from '../stored-responses.ts'
+import { traceOf } from '../tracing.ts'
+
+const READERS = {
+  cluster: requestReader(API.cluster),
+  setCluster: requestReader(API.setCluster),
+  upgrade: requestReader(API.upgradeCluster),
+  drain: requestReader(API.drain),
+  undrain: requestReader(API.undrain),
+  remove: requestReader(API.removeNode)
+} as const
+
+const readSettings = jsonReader(API.setCluster.body.schema)
+
+const NODE_ENDPOINTS = { drain: 'drain', undrain: 'undrain', remove: 'removeNode' } as const
+
+const NO_KEY = new Uint8Array(0)
+
+const settingsBody = (view: ClusterView): object => {
+  return { epoch: view.map.epoch, settings: settingsStatus(view) }
+}
+
+interface ChangeRequest {
+  readonly change: OperatorChange
+  readonly timeoutMs: number
+  readonly idempotency: IdempotentRequest | undefined
+}
+
+export class ClusterRoutes {
+  readonly #backend: BackendOf
+  readonly #bodies: RequestBodies
+
+  constructor(backend: BackendOf, bodies: RequestBodies) {
+    this.#backend = backend
+    this.#bodies = bodies
+  }
+
+  seeds(request: FastifyRequest, reply: FastifyReply): void {
+    const backend = this.#backend(request)
+    const { nodeId, access } = backend
+    const record = backend.map()?.nodes.find(({ id }) => id === nodeId)
+    const listener = access?.policy.listeners.find(({ node }) => node === nodeId)
+    const withId = (addresses: readonly string[] = []): string[] =>
+      addresses.map((address) => `${address}/p2p/${nodeId}`)
+    if (record === undefined) sendError(reply, NO_MAP)
+    else reply.send({ seeds: withId(record.addresses), tokenSeeds: withId(listener?.addresses) })
+  }
+
+  state(request: FastifyRequest, reply: FastifyReply): void {
+    READERS.cluster(request)
+    const view = this.#backend(request).view()
+    if (view !== undefined) reply.send(clusterStatus(view))
+    else sendError(reply, NO_MAP)
+  }
+
+  set(request: FastifyRequest, reply: FastifyReply): void {
+    const { headers, timeoutMs } = READERS.setCluster(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
+    this.#bodies.read(
+      request,
+      reply,
+      { bytesMax: JSON_BYTES_MAX, timeoutMs },
+      (body, remainingMs) => {
+        const settings = readSettings(body)
+        const idempotency = idempotentRequestOf(idempotencyKey, 'setCluster', NO_KEY, settings)
+        const change = { type: 'set', settings } as const
+        this.#applyChange(reply, { change, timeoutMs: remainingMs, idempotency }, settingsBody)
+      }
+    )
+  }
+
+  /** Upgrades the cluster to the highest version that this node supports. */
+  upgrade(request: FastifyRequest, reply: FastifyReply): void {
+    const { headers, timeoutMs } = READERS.upgrade(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
+    const change = { type: 'upgrade', version: PROTOCOL_VERSION } as const
+    const idempotency = idempotentRequestOf(idempotencyKey, 'upgradeCluster', NO_KEY, change)
+    this.#applyChange(reply, { change, timeoutMs, idempotency }, settingsBody)
+  }
+
+  change(type: 'drain' | 'undrain' | 'remove', request: FastifyRequest, reply: FastifyReply): void {
+    const { headers, timeoutMs } = READERS[type](request)
+    const node = pathParameterOf(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
+    const idempotency = idempotentRequestOf(idempotencyKey, NODE_ENDPOINTS[type], utf8(node), {})
+    this.#applyChange(reply, { change: { type, node }, timeoutMs, idempotency }, (view) => {
+      return clusterStatus(view).nodes.find(({ id }) => id === node) ?? {}
+    })
+  }
+
+  /** `bodyOf` receives the cluster view after the change. */
+  #applyChange(
+    reply: FastifyReply,
+    { change, timeoutMs, idempotency }: ChangeRequest,
+    bodyOf: (view: ClusterView) => object
+  ): void {
+    const backend = this.#backend(reply.request)
+    const context = { call: backend.call.bind(backend), clock: realClock }
+    const options = { timeoutMs, trace: traceOf(reply.request) }
+    const run: Change['run'] = (finish) =>
+      changeCluster(context, change, options, (outcome) => {
+        if (!outcome.ok) {
+          finish(outcome)
+          return
+        }
+        const { view } = outcome.placement
+        // Adopt the new map before responding, so that the client's next request sees its change.
+        backend.updateMap(view.map)
+        finish({ ok: true, body: bodyOf(view), groups: [] })
+      })
+    runCancellable<ChangeOutcome>(
+      reply,
+      (finish) => runChange({ backend, clock: realClock }, { idempotency, run }, options, finish),
+      (outcome) => {
+        if (outcome.ok) reply.send(outcome.body)
+        else sendError(reply, outcome.failure)
+      }
+    )
+  }
+}

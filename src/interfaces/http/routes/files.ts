@@ -1,0 +1,157 @@
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import { errorMessage } from '../../../base/platform/errors.ts'
+import type { Logger } from '../../../base/platform/logger.ts'
+import { type Code, errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
+import {
+  checkAttributes,
+  checkFolder,
+  checkNewPath,
+  checkPath
+} from '../../../layers/files/arguments.ts'
+import { deleteFile, writeFile } from '../../../layers/files/changes.ts'
+import { UnsatisfiableRangeError } from '../../../layers/files/download.ts'
+import { PREFIX_DEFAULT } from '../../../layers/files/layout.ts'
+import { infoOf, listFolder, takePage } from '../../../layers/files/listing.ts'
+import type { Store } from '../../../layers/files/store.ts'
+import { clientOf } from '../../backend/client.ts'
+import type { BackendOf } from '../access/http-access.ts'
+import { LIST_LIMIT } from '../api/files.ts'
+import { API } from '../api/table.ts'
+import { BadRequest, quote, quoteValue } from '../bad-request.ts'
+import { writeConditionOf } from '../files/conditions.ts'
+import { verifyDigests } from '../files/digests.ts'
+import { Stores } from '../files/stores.ts'
+import { discardBody, pickHeaders, Transfers } from '../files/transfers.ts'
+import { pathParameterOf, requestReader } from '../request.ts'
+import { echoSessionToken, failureResponse, send } from '../response.ts'
+import { traceOf } from '../tracing.ts'
+
+const readGet = requestReader(API.getFile)
+const readPut = requestReader(API.putFile)
+const readDelete = requestReader(API.deleteFile)
+
+/** `curl --data-binary` sends this type for any content. */
+const CURL_TYPE = 'application/x-www-form-urlencoded'
+
+export class FileRoutes {
+  readonly #backend: BackendOf
+  readonly #logger: Logger
+  readonly #stores = new Stores()
+  readonly #transfers = new Transfers('http')
+
+  constructor(backend: BackendOf, logger: Logger) {
+    this.#backend = backend
+    this.#logger = logger
+  }
+
+  async handle(request: FastifyRequest, reply: FastifyReply): Promise<void> {
+    echoSessionToken(reply)
+    try {
+      if (request.method === 'PUT') await this.#put(request, reply)
+      else if (request.method === 'DELETE') await this.#delete(request, reply)
+      else await this.#get(request, reply)
+    } catch (error) {
+      this.#fail(reply, error)
+    }
+    if (!reply.sent) await reply
+  }
+
+  async #get(request: FastifyRequest, reply: FastifyReply): Promise<void> {
+    const { query } = readGet(request)
+    const name = pathOf(request)
+    const store = await this.#open(reply, query)
+    if (name === '' || name.endsWith('/')) {
+      const after = query.after ? checkPath(query.after) : ''
+      const entries = listFolder(store, checkFolder(name), { ...query, after })
+      const { items, hasMore } = await takePage(entries, query.limit ?? LIST_LIMIT.default)
+      reply.send({ entries: items, next: hasMore ? items.at(-1)?.path : undefined })
+      return
+    }
+    const path = checkPath(name)
+    const record = await store.file(path)
+    if (record === undefined) {
+      const message = `the file ${quote(path)} does not exist; to list a folder, append a slash`
+      throw errorOf(failure('not_found', message))
+    }
+    const common = reply.getHeaders() as Record<string, string>
+    const headers = { ...common, 'cache-control': record.headers?.['cache-control'] ?? 'no-cache' }
+    const budget = this.#backend(request).output
+    await this.#transfers.send(reply.raw, { store, path, record, headers, budget })
+  }
+
+  async #put(request: FastifyRequest, reply: FastifyReply): Promise<void> {
+    const { query } = readPut(withoutDateCondition(request))
+    const { headers, raw } = request
+    const path = checkNewPath(pathOf(request))
+    const type = headers['content-type'] === CURL_TYPE ? undefined : headers['content-type']
+    if (type?.startsWith('multipart/form-data')) {
+      throw new BadRequest('the body is a form; send the file itself, as "curl -T FILE" does')
+    }
+    const attributes = {
+      ...checkAttributes(path, { type }),
+      headers: pickHeaders(headers, ['content-encoding', 'content-disposition', 'content-language'])
+    }
+    const file = { path, attributes, condition: writeConditionOf(headers) }
+    const store = await this.#open(reply, query)
+    const source = verifyDigests(this.#transfers.receive(raw), headers)
+    const record = await writeFile(store, { ...file, source })
+    reply.header('etag', `"${record.etag}"`).send(infoOf(path, record))
+  }
+
+  async #delete(request: FastifyRequest, reply: FastifyReply): Promise<void> {
+    const { query } = readDelete(withoutDateCondition(request))
+    const path = checkPath(pathOf(request))
+    const target = { path, condition: writeConditionOf(request.headers) }
+    const existed = await deleteFile(await this.#open(reply, query), target)
+    // Reject a trailing slash only if no file was found, because S3 clients can create such files.
+    if (!existed && path.endsWith('/')) {
+      throw new BadRequest(`the path ${quote(path)} is a folder; delete each of its files`)
+    }
+    reply.send({ existed })
+  }
+
+  #open(
+    { request, raw: response }: FastifyReply,
+    { prefix = PREFIX_DEFAULT, timeout }: { readonly prefix?: string; readonly timeout?: number }
+  ): Promise<Store> {
+    const kv = clientOf(this.#backend(request), traceOf(request))
+    return this.#stores.open(kv, { prefix, timeout, response })
+  }
+
+  #fail(reply: FastifyReply, error: unknown): void {
+    const { raw, request } = reply
+    const isConnected = !request.raw.socket.destroyed
+    if (raw.headersSent || !isConnected) {
+      // Log only the code of a KeyMeshError, because its message may contain the path, which is
+      // user data.
+      const reason = error instanceof KeyMeshError ? error.code : errorMessage(error)
+      if (isConnected)
+        this.#logger.log('warn', 'download failed', { reason, trace: traceOf(request) })
+      reply.hijack().raw.destroy()
+      return
+    }
+    discardBody(raw)
+    if (!(error instanceof KeyMeshError)) throw error
+    const response = failureResponse(failure(error.code as Code, error.message, error.outcome))
+    send(reply, error instanceof UnsatisfiableRangeError ? { ...response, status: 416 } : response)
+  }
+}
+
+/**
+ * Hides If-Unmodified-Since from `requestReader`, which rejects it in all writes because keys have
+ * no modification time. Files do have one.
+ */
+function withoutDateCondition({ headers, originalUrl }: FastifyRequest) {
+  return { originalUrl, headers: { ...headers, 'if-unmodified-since': undefined } }
+}
+
+function pathOf(request: FastifyRequest): string {
+  const text = pathParameterOf(request)
+  try {
+    return decodeURIComponent(text)
+  } catch (error) {
+    if (!(error instanceof URIError)) throw error
+    const problem = `the path ${quoteValue(text)} is not percent-encoded UTF-8`
+    throw new BadRequest(`${problem}; write a literal % as %25`)
+  }
+}

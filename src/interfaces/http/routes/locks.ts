@@ -1,0 +1,281 @@
+import type { ServerResponse } from 'node:http'
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { realClock } from '../../../base/platform/system.ts'
+import { utf8 } from '../../../base/protocol/bytes.ts'
+import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
+import { LOCK_OWNER_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import type { LockResult, LockView, Renewal } from '../../../base/protocol/lock.ts'
+import { LOCK_TTL_MS_DEFAULT, LOCK_WAIT_MS_DEFAULT } from '../../../client/locks.ts'
+import { releaseGrant } from '../../../client/operations/lock-acquire.ts'
+import type { Grant, LockOutcome, LockSpec } from '../../../client/operations/lock-renewal.ts'
+import type { CallOutcome, RequestOptions } from '../../../client/routing/types.ts'
+import type { Backend } from '../../backend/backend.ts'
+import type { BackendOf } from '../access/http-access.ts'
+import { API } from '../api/table.ts'
+import { BadRequest, quoteValue } from '../bad-request.ts'
+import type { RequestBodies } from '../body.ts'
+import { afterProbe, probeOnHalfClose, sendInterim } from '../half-close.ts'
+import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
+import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
+import { keyRequestReader } from '../request.ts'
+import { readSession, runCancellable, sendError } from '../response.ts'
+import { sessionHeaders } from '../session-token.ts'
+import {
+  type Change,
+  type ChangeDeps,
+  type ChangeOutcome,
+  runChange,
+  type StoredResponse,
+  serveChange
+} from '../stored-responses.ts'
+import { traceOf } from '../tracing.ts'
+
+const READERS = {
+  lock: keyRequestReader(API.lock),
+  keepLock: keyRequestReader(API.keepLock),
+  unlock: keyRequestReader(API.unlock),
+  lockState: keyRequestReader(API.lockState)
+} as const
+
+const readLock = jsonReader(API.lock.body.schema)
+const readRenewal = jsonReader(API.keepLock.body.schema)
+
+type OnDone = (outcome: ChangeOutcome) => void
+
+const LOST = failure('lock_lost', CODES.lock_lost.advice)
+const UNEXPECTED_RESULT = failure(
+  'internal',
+  'the partition returned an unexpected result for a lock request',
+  'unknown'
+)
+
+type LockReply = { readonly body: object } | Failure
+
+export class LockRoutes {
+  readonly #backend: BackendOf
+  readonly #bodies: RequestBodies
+
+  constructor(backend: BackendOf, bodies: RequestBodies) {
+    this.#backend = backend
+    this.#bodies = bodies
+  }
+
+  lock(request: FastifyRequest, reply: FastifyReply): void {
+    const { key, headers, timeoutMs } = READERS.lock(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
+    const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
+    this.#bodies.read(request, reply, limits, (body, remainingMs) => {
+      const json = readLock(body)
+      const { ttl = LOCK_TTL_MS_DEFAULT, wait = LOCK_WAIT_MS_DEFAULT, shared = false } = json
+      const owner = ownerOf(json.owner)
+      const spec = { key, guard: false, shared, ttlMs: ttl, waitMs: wait, owner }
+      const backend = this.#backend(request)
+      const options = { timeoutMs: remainingMs, trace: traceOf(request) }
+      const idempotency = idempotentRequestOf(idempotencyKey, 'lock', key, { ttl, shared, owner })
+      const run: Change['run'] = (finish) =>
+        idempotency === undefined
+          ? acquireWhileConnected(reply, backend, { spec, options }, finish)
+          : acquireIdempotent({ backend, clock: realClock }, { idempotency, spec }, options, finish)
+      serveChange(reply, backend, { idempotency: undefined, run }, options)
+    })
+  }
+
+  renew(request: FastifyRequest, reply: FastifyReply): void {
+    const { key, headers, timeoutMs } = READERS.keepLock(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
+    const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
+    this.#bodies.read(request, reply, limits, (body, remainingMs) => {
+      const { token, ttl } = readRenewal(body)
+      const renewal = {
+        key,
+        guard: false,
+        number: token,
+        ...(ttl === undefined ? {} : { ttlMs: ttl })
+      }
+      const backend = this.#backend(request)
+      const options = { timeoutMs: remainingMs, trace: traceOf(request) }
+      const idempotency = idempotentRequestOf(idempotencyKey, 'keepLock', key, { token, ttl })
+      const run: Change['run'] = (finish) => renewLock(backend, renewal, options, finish)
+      serveChange(reply, backend, { idempotency, run }, options)
+    })
+  }
+
+  unlock(request: FastifyRequest, reply: FastifyReply): void {
+    const { key, query, headers, timeoutMs } = READERS.unlock(request)
+    const { token } = query
+    if (token === undefined)
+      throw new BadRequest('token is missing; add ?token= with the token of the lock')
+    const backend = this.#backend(request)
+    const options = { timeoutMs, trace: traceOf(request) }
+    const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
+    const idempotency = idempotentRequestOf(idempotencyKey, 'unlock', key, { token })
+    const run: Change['run'] = (finish) => releaseLock(backend, { key, token }, options, finish)
+    serveChange(reply, backend, { idempotency, run }, options)
+  }
+
+  state(request: FastifyRequest, reply: FastifyReply): void {
+    const { key, timeoutMs } = READERS.lockState(request)
+    const backend = this.#backend(request)
+    const session = readSession(reply, backend)
+    const operation = { kind: 'lock-view', key, guard: false } as const
+    const options = { timeoutMs, trace: traceOf(request) }
+    runCancellable<CallOutcome>(
+      reply,
+      (finish) => backend.call(operation, options, finish),
+      (outcome) => {
+        reply.headers(sessionHeaders(operation, outcome, session))
+        if (!outcome.ok) sendError(reply, outcome.failure)
+        else if (outcome.kind === 'lock-view') reply.send(jsonView(outcome.view))
+        else sendError(reply, UNEXPECTED_RESULT)
+      }
+    )
+  }
+}
+
+/**
+ * Acquires a lock. If the client disconnects before the response, cancels the wait, or releases the
+ * lock if it was already granted.
+ */
+function acquireWhileConnected(
+  { raw }: FastifyReply,
+  backend: Backend,
+  { spec, options }: { readonly spec: LockSpec; readonly options: RequestOptions },
+  finish: Parameters<Change['run']>[0]
+): Cancel {
+  probeOnHalfClose(raw, () => {
+    // Send a 1xx response to test whether the client is still connected. HTTP/1.0 has no 1xx
+    // responses, so treat such a client as disconnected.
+    if (raw.req.httpVersion === '1.0') raw.destroy()
+    else sendInterim(raw)
+  })
+  return backend.lock(spec, options, (outcome) => {
+    if (!outcome.ok) {
+      finish(outcome)
+      return
+    }
+    const respond = (): void => {
+      finish(grantResponse(outcome))
+      onUndelivered(raw, () => releaseGrant(backend, outcome.grant, options))
+    }
+    afterPoll(() => afterProbe(raw, respond))
+  })
+}
+
+/**
+ * Runs `callback` after the event loop has polled for I/O, and so has noticed closed connections. A
+ * single `setImmediate` could fire before that poll.
+ */
+function afterPoll(callback: () => void): void {
+  setImmediate(() => setImmediate(callback))
+}
+
+/** Runs `callback` if the client disconnects before the whole response is sent. */
+function onUndelivered(response: ServerResponse, callback: () => void): void {
+  if (response.destroyed) callback()
+  else {
+    response.on('close', () => {
+      if (!response.writableFinished) callback()
+    })
+  }
+}
+
+function ownerOf(owner = ''): string {
+  if (owner.isWellFormed() && utf8(owner).length <= LOCK_OWNER_BYTES_MAX) return owner
+  throw new BadRequest(
+    `owner must be valid Unicode text of at most ${LOCK_OWNER_BYTES_MAX} bytes; ` +
+      `${quoteValue(owner)} has ${utf8(owner).length} bytes`
+  )
+}
+
+function jsonView({ token, waiters, holders, held }: LockView): object {
+  if (held === undefined) return { held: false, token }
+  const { owner, expiresInMs: expiresIn, shared } = held
+  return { held: true, token: held.token, owner, expiresIn, waiters, shared, holders }
+}
+
+function grantResponse({ grant, groups }: LockOutcome & { readonly ok: true }): StoredResponse {
+  return { ok: true, body: { token: grant.token, ttl: grant.ttlMs }, groups }
+}
+
+/**
+ * Acquires a lock under an idempotency key. The grant survives a disconnect, because the client
+ * will retry. A retry renews the lock before it returns the stored response, so that an expired
+ * lock is never reported as held.
+ */
+function acquireIdempotent(
+  deps: ChangeDeps & { readonly backend: Backend },
+  { idempotency, spec }: { readonly idempotency: IdempotentRequest; readonly spec: LockSpec },
+  options: RequestOptions,
+  done: OnDone
+): Cancel {
+  const { backend } = deps
+  let ownGrant: Grant | undefined
+  const run = (finish: OnDone): Cancel =>
+    backend.lock(spec, options, (outcome) => {
+      if (outcome.ok) ownGrant = outcome.grant
+      finish(outcome.ok ? grantResponse(outcome) : outcome)
+    })
+  return runChange(deps, { idempotency, run }, options, (outcome) => {
+    const token = outcome.ok && 'token' in outcome.body ? Number(outcome.body.token) : undefined
+    const isOwn = token === ownGrant?.token
+    const isDefinite = outcome.ok || outcome.failure.outcome === 'not_applied'
+    if (ownGrant !== undefined && !isOwn && isDefinite) releaseGrant(backend, ownGrant, options)
+    if (token === undefined || isOwn) {
+      done(outcome)
+      return
+    }
+    const { key, guard, ttlMs } = spec
+    renewLock(backend, { key, guard, number: token, ttlMs }, options, (renewal) => {
+      done(renewal.ok ? outcome : renewal)
+    })
+  })
+}
+
+function renewLock(
+  backend: Backend,
+  renewal: Renewal,
+  options: RequestOptions,
+  finish: OnDone
+): Cancel {
+  const { number: token, ttlMs } = renewal
+  const body = ttlMs === undefined ? { token } : { token, ttl: ttlMs }
+  const operation = { type: 'renew', entries: [renewal] } as const
+  return backend.call({ kind: 'lock', operation }, options, (outcome) => {
+    respond(outcome, finish, (result) => {
+      if (result.type !== 'renewed') return UNEXPECTED_RESULT
+      return result.statuses[0]?.type === 'held' ? { body } : LOST
+    })
+  })
+}
+
+function releaseLock(
+  backend: Backend,
+  lock: { readonly key: Uint8Array; readonly token: number },
+  options: RequestOptions,
+  finish: OnDone
+): Cancel {
+  const operation = { type: 'release', guard: false, ...lock } as const
+  return backend.call({ kind: 'lock', operation }, options, (outcome) => {
+    respond(outcome, finish, ({ type }) => {
+      if (type === 'released') return { body: { released: true } }
+      return type === 'lost' ? LOST : UNEXPECTED_RESULT
+    })
+  })
+}
+
+function respond(
+  outcome: CallOutcome,
+  finish: OnDone,
+  toReply: (result: LockResult) => LockReply
+): void {
+  if (!outcome.ok || outcome.kind !== 'lock') {
+    finish(outcome.ok ? { ok: false, failure: UNEXPECTED_RESULT } : outcome)
+    return
+  }
+  const groups = [outcome]
+  const reply = toReply(outcome.result)
+  if ('body' in reply) finish({ ok: true, groups, ...reply })
+  else finish({ ok: false, groups, failure: reply })
+}

@@ -1,0 +1,271 @@
+import { Buffer } from 'node:buffer'
+import type { Readable } from 'node:stream'
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { realClock, realTimers } from '../../../base/platform/system.ts'
+import { failure } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
+import { isKnownExpired } from '../../../base/protocol/read.ts'
+import { type KeySpan, keyAfter, type ScanEntry } from '../../../base/protocol/scan.ts'
+import { groupsOf, type KeyRange } from '../../../client/arguments.ts'
+import { deleteRange } from '../../../client/operations/delete-range.ts'
+import { PAGES_IN_FLIGHT_MAX, type ScanContext } from '../../../client/operations/scan.ts'
+import { type MergedPage, scanPage } from '../../../client/operations/scan-page.ts'
+import type { CallOutcome, MayHold } from '../../../client/routing/types.ts'
+import { deleteRangeAction } from '../../../core/auth/rules.ts'
+import { type Backend, NO_MAP } from '../../backend/backend.ts'
+import { loginOf } from '../access/credentials.ts'
+import type { BackendOf } from '../access/http-access.ts'
+import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
+import { API } from '../api/table.ts'
+import { BadRequest } from '../bad-request.ts'
+import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
+import { jsonBytes } from '../json-bytes.ts'
+import { BudgetedRead } from '../output/budgeted-read.ts'
+import { jsonSizeOf, jsonStream } from '../output/json-stream.ts'
+import { ResponseOutput, targetOf } from '../output/response-output.ts'
+import { encodeCursor, rangeOf, remainingSpan } from '../ranges.ts'
+import { requestReader } from '../request.ts'
+import { advanceSession, readSession, runCancellable, sendError } from '../response.ts'
+import { scanInSession } from '../session-token.ts'
+import { type Change, serveChange } from '../stored-responses.ts'
+import { traceOf } from '../tracing.ts'
+import type { Encoding } from '../url-keys.ts'
+import { ScanSlots } from './scan-slots.ts'
+
+/** The maximum size of a page as JSON. The first entry is included even if it is larger. */
+const PAGE_BYTES_MAX = 4 * 1024 * 1024
+/** The part of PAGE_BYTES_MAX that is reserved for the enclosing JSON object and the cursor. */
+const ENVELOPE_BYTES = 8 * 1024
+
+/** A page with a larger value is serialized as the client reads it. */
+const STREAMED_VALUE_BYTES_MIN = 64 * 1024
+
+const READERS = {
+  scan: requestReader(API.scan),
+  deleteRange: requestReader(API.deleteRange)
+} as const
+const BUSY = failure(
+  'overloaded',
+  'the scan timed out waiting for other large scans on this node; retry later or with a ' +
+    'longer timeout'
+)
+
+const NOT_HELD = { ok: false, failure: failure('too_large', 'the page does not fit now') } as const
+
+/** How much each scanned group adds to the default timeout. An idle node needs under 1 ms. */
+const TIMEOUT_MS_PER_GROUP = 5
+
+function defaultTimeoutMs(groups: number): number {
+  return Math.max(TIMEOUT_MS_DEFAULT, groups * TIMEOUT_MS_PER_GROUP)
+}
+
+type Page = Extract<MergedPage, { readonly ok: true }>
+
+interface PageFormat {
+  readonly reverse: boolean
+  readonly keysOnly: boolean
+  readonly encoding: Encoding
+}
+
+export class ScanRoutes {
+  readonly #backend: BackendOf
+  readonly #list: (reply: FastifyReply) => void
+  readonly #slots = new ScanSlots(realClock, realTimers)
+
+  /** `list` serves the scans that have a delimiter. */
+  constructor(backend: BackendOf, list: (reply: FastifyReply) => void) {
+    this.#list = list
+    this.#backend = backend
+  }
+
+  read(request: FastifyRequest, reply: FastifyReply): void {
+    const { query } = READERS.scan(request)
+    if (query.delimiter !== undefined) {
+      this.#list(reply)
+      return
+    }
+    if (query.partialAfter !== undefined) throw new BadRequest('partialAfter needs a delimiter')
+    const { encoding, cursor = '', keysOnly = false, reverse = false } = query
+    const { consistency = 'strong', limit = PAGE_ENTRIES_DEFAULT } = query
+    const range = rangeOf(query, encoding)
+    const span = cursor === '' ? range.span : remainingSpan(range.span, cursor, reverse)
+    const backend = this.#backend(request)
+    const session = readSession(reply, backend)
+    const groups = groupsIn(backend, { ...range, span })
+    if (groups === undefined) {
+      sendError(reply, NO_MAP)
+      return
+    }
+    const isSession = consistency === 'session'
+    const { readOptions, observedExpiry } = isSession
+      ? scanInSession(session.state, groups)
+      : { readOptions: { consistency }, observedExpiry: undefined }
+    const scan = { groups, span, reverse, keysOnly, limit, ...readOptions }
+    const { timeout = defaultTimeoutMs(groups.length) } = query
+    runCancellable<MergedPage>(
+      reply,
+      (finish) => this.#scanWithinBudget(reply, scan, timeout, finish),
+      (page) => {
+        if (!page.ok) {
+          sendError(reply, page.failure)
+          return
+        }
+        const isEventual = consistency === 'eventual'
+        advanceSession(reply, session, page.groups, isEventual)
+        if (isEventual) {
+          reply.header('keymesh-staleness-ms', String(page.stalenessMs))
+        }
+        const entries = page.entries.filter(
+          (entry) => observedExpiry === undefined || !isKnownExpired(entry, observedExpiry)
+        )
+        const output = ResponseOutput.of(targetOf(backend.output, reply.raw))
+        const body = encodePage({ ...page, entries }, { reverse, keysOnly, encoding }, output)
+        reply.type('application/json; charset=utf-8').send(body)
+      }
+    )
+  }
+
+  delete(request: FastifyRequest, reply: FastifyReply): void {
+    const { query, headers, timeoutMs } = READERS.deleteRange(request)
+    const { prefix = '', encoding } = query
+    // Reject an empty prefix. Otherwise an unset variable in a user's script would delete all keys.
+    if (prefix === '')
+      throw new BadRequest('prefix is missing or empty; give the prefix of the keys to delete')
+    const backend = this.#backend(request)
+    const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
+    const { span, ...range } = rangeOf({ prefix }, encoding)
+    const groups = groupsIn(backend, { ...range, span })
+    if (groups === undefined) {
+      sendError(reply, NO_MAP)
+      return
+    }
+    const options = { timeoutMs, trace: traceOf(request) }
+    // Authorize the whole range first, so that no refusal comes after some keys were deleted.
+    const refusal = loginOf(request.raw)?.caller.authorize(deleteRangeAction(span), options.trace)
+    if (refusal !== undefined) {
+      sendError(reply, refusal)
+      return
+    }
+    const idempotency = idempotentRequestOf(idempotencyKey, 'deleteRange', span.start, {})
+    const run: Change['run'] = (finish) =>
+      deleteRange(contextOf(backend), { groups, span }, options, (outcome) => {
+        const { deleted } = outcome
+        finish(outcome.ok ? { ...outcome, body: { deleted } } : outcome)
+      })
+    serveChange(reply, backend, { idempotency, run }, options)
+  }
+
+  #scanWithinBudget(
+    { request, raw }: FastifyReply,
+    scan: Parameters<typeof scanPage>[1],
+    timeoutMs: number,
+    finish: (page: MergedPage) => void
+  ): Cancel {
+    const backend = this.#backend(request)
+    const trace = traceOf(request)
+    return new BudgetedRead<MergedPage>(targetOf(backend.output, raw), {
+      timeoutMs,
+      start: (remainingMs, mayHold, end) => {
+        const context = countingContext(backend, scan.groups.length, mayHold)
+        return this.#scan(context, scan, { timeoutMs: remainingMs, trace }, end)
+      },
+      done: finish,
+      fail: (failed) => finish({ ok: false, failure: failed })
+    }).start()
+  }
+
+  #scan(
+    context: ScanContext,
+    scan: Parameters<typeof scanPage>[1],
+    options: Parameters<typeof scanPage>[2],
+    finish: (page: MergedPage) => void
+  ): Cancel {
+    if (scan.groups.length <= PAGES_IN_FLIGHT_MAX) return scanPage(context, scan, options, finish)
+    return this.#slots.acquire(
+      options.timeoutMs,
+      (timeoutMs, done) =>
+        scanPage(context, scan, { ...options, timeoutMs }, (page) => {
+          done()
+          finish(page)
+        }),
+      () => finish({ ok: false, failure: BUSY })
+    )
+  }
+}
+
+function contextOf(backend: Backend) {
+  return { call: backend.call.bind(backend), clock: realClock, timers: realTimers }
+}
+
+/** Reports the size of the latest pages of all groups, and fails a page that may not be held. */
+function countingContext(backend: Backend, groups: number, mayHold: MayHold): ScanContext {
+  const pageBytes = new Map<GroupId, number>()
+  let bytes = 0
+  const isHeld = (outcome: CallOutcome): boolean => {
+    if (!outcome.ok || outcome.kind !== 'scan') return true
+    let size = 0
+    for (const { key, value } of outcome.page.entries) size += key.length + value.length
+    bytes += size - (pageBytes.get(outcome.group) ?? 0)
+    pageBytes.set(outcome.group, size)
+    return mayHold(bytes, (bytes / pageBytes.size) * groups)
+  }
+  return {
+    ...contextOf(backend),
+    call: (operation, options, done) =>
+      backend.call(operation, options, (outcome) => done(isHeld(outcome) ? outcome : NOT_HELD))
+  }
+}
+
+function groupsIn(backend: Backend, range: KeyRange): readonly GroupId[] | undefined {
+  const partitions = backend.map()?.settings.partitions
+  return partitions === undefined ? undefined : groupsOf(range, partitions)
+}
+
+/** Also sets the reservation of `output` to what the result holds. */
+function encodePage(page: Page, format: PageFormat, output: ResponseOutput): Buffer | Readable {
+  const isStreamed = page.entries.some(({ value }) => value.length > STREAMED_VALUE_BYTES_MIN)
+  const entries: unknown[] = []
+  let bytes = ENVELOPE_BYTES
+  let remaining: KeySpan | undefined = page.rest
+  // A value is a view of the reply that it came in, and keeps all of that in memory.
+  const replies = new Set<ArrayBufferLike>()
+  for (const entry of page.entries) {
+    const json = jsonEntry(entry, format, isStreamed ? (value) => value : jsonBytes)
+    const text = isStreamed ? undefined : JSON.stringify(json)
+    bytes += (text === undefined ? jsonSizeOf(json) : Buffer.byteLength(text)) + 1
+    if (bytes > PAGE_BYTES_MAX && entries.length > 0) {
+      const { key } = entry
+      // The next page begins at `key`. A forward cursor uses `start`, and a reverse cursor `end`.
+      remaining = { start: key, end: keyAfter(key) }
+      break
+    }
+    entries.push(text ?? json)
+    if (isStreamed) replies.add(entry.value.buffer)
+  }
+  const cursor = remaining === undefined ? undefined : encodeCursor(remaining, format.reverse)
+  if (isStreamed) {
+    output.resize([...replies].reduce((sum, { byteLength }) => sum + byteLength, 0))
+    return jsonStream(cursor === undefined ? { entries } : { entries, cursor })
+  }
+  const cursorField = cursor === undefined ? '' : `,"cursor":"${cursor}"`
+  const body = Buffer.from(`{"entries":[${entries.join(',')}]${cursorField}}`)
+  output.resize(body.length)
+  return body
+}
+
+function jsonEntry(
+  entry: ScanEntry,
+  { keysOnly, encoding }: PageFormat,
+  encode: (value: Uint8Array) => unknown
+): object {
+  const { key, value, revision, expiresInMs } = entry
+  const name = encoding === undefined ? jsonBytes(key) : Buffer.from(key).toString('base64url')
+  return {
+    key: name,
+    ...(keysOnly ? {} : { value: encode(value) }),
+    revision,
+    ...(expiresInMs === undefined ? {} : { expiresIn: expiresInMs })
+  }
+}

@@ -1,0 +1,399 @@
+import { createServer, type RequestListener, type Server } from 'node:http'
+import { createServer as createHttpsServer } from 'node:https'
+import type { Socket } from 'node:net'
+import process from 'node:process'
+import Fastify, {
+  type FastifyError,
+  type FastifyInstance,
+  type FastifyReply,
+  type FastifyRequest
+} from 'fastify'
+import type { Logger } from '../../base/platform/logger.ts'
+import { failure } from '../../base/protocol/errors.ts'
+import type { Certificates } from '../../base/transport/tls/certificates.ts'
+import { type Backend, STARTING_BACKEND } from '../backend/backend.ts'
+import { type BackendOf, HttpAccess } from './access/http-access.ts'
+import type { FILE_ENDPOINTS } from './api/files.ts'
+import type { InspectionEndpoint } from './api/inspection.ts'
+import { openApiDocument } from './api/openapi.ts'
+import { API, type EndpointName } from './api/table.ts'
+import type { Endpoint } from './api/types.ts'
+import { BadRequest, quoteValue } from './bad-request.ts'
+import { RequestBodies } from './body.ts'
+import { Connections, closeGracefully, finalResponse } from './connections.ts'
+import { serveDirectly } from './direct/connection.ts'
+import { DirectRoutes } from './direct/routes.ts'
+import { uploading } from './files/uploading.ts'
+import { InspectionLoader } from './inspection/loader.ts'
+import { LoadShedder } from './load-shedding.ts'
+import { HttpMetrics, ownMetrics, sendMetrics } from './metrics.ts'
+import { countUnsent } from './output/response-output.ts'
+import { RequestPipeline } from './pipeline.ts'
+import { endpointOf, internalPath, internalUrl, requestReader } from './request.ts'
+import { checkFraming, parserFailure } from './request-checks.ts'
+import { clusterOf, internalFailure, sendBadRequest, sendError } from './response.ts'
+import { ClusterRoutes } from './routes/cluster.ts'
+import type { FileRoutes } from './routes/files.ts'
+import { KeyRoutes } from './routes/keys.ts'
+import { LockRoutes } from './routes/locks.ts'
+import { getRedisValue } from './routes/redis.ts'
+import { ScanRoutes } from './routes/scans.ts'
+import { TransactionRoutes } from './routes/transactions.ts'
+import { WatchRoutes } from './routes/watch.ts'
+import { shortenToken, TOKEN_LENGTH_MAX } from './session-token.ts'
+import { ensureTrace } from './tracing.ts'
+import { CONSOLE_ROUTE, isConsoleRequest, serveConsole } from './ui/console-files.ts'
+import { allowConsoleOrigins, ConsoleOrigins } from './ui/console-origins.ts'
+
+interface HttpOptions {
+  /** With `--processes`, all processes listen on the same socket unless `exclusive` is set. */
+  readonly address: { readonly host: string; readonly port: number; readonly exclusive?: boolean }
+  readonly token: string | undefined
+  readonly certificates?: Certificates | undefined
+  /** Whether to serve the console. */
+  readonly ui?: boolean
+  readonly logger: Logger
+}
+
+export interface HttpServer {
+  readonly url: URL
+  /** Until this is called, requests fail with `unavailable`. */
+  serve(backend: Backend): void
+  readonly metrics: () => Promise<string>
+  /** Stops listening and gives requests in progress up to `graceMs` to finish. */
+  stop(graceMs: number): Promise<void>
+}
+
+/** Fits two percent-encoded 4 KiB keys, one in the path and one in a header, plus other headers. */
+const HEADER_BYTES_MAX = 40 * 1024
+const HEADERS_TIMEOUT_MS = 10_000
+/** Allows for a 1 MiB body on a slow network. */
+const REQUEST_TIMEOUT_MS = 60_000
+/**
+ * The idle timeout of a connection. It exceeds that of load balancers (Google 600 s, AWS and nginx
+ * 60 s): if the server closed first, a request could race with the close and be lost.
+ */
+const KEEP_ALIVE_MS = 620_000
+const TIMEOUT_CHECK_MS = 2_000
+
+type Handler = (request: FastifyRequest, reply: FastifyReply) => void | Promise<void>
+
+type FileEndpoint = keyof typeof FILE_ENDPOINTS
+
+type Handlers = Readonly<Record<EndpointName, Handler>>
+
+const CONNECTIONS_MAX = 10_000
+/** File descriptors reserved for LevelDB, the log, and links to nodes and clients. */
+const RESERVED_FILES = 3_500
+const FILE_SHARE_MIN = 1 / 4
+
+/** Rejects if it cannot listen on `address`. */
+export async function startHttpServer(options: HttpOptions): Promise<HttpServer> {
+  const { address, token, certificates, logger } = options
+  let backend = STARTING_BACKEND
+  const pipeline = new RequestPipeline({
+    onWritten: (response) => countUnsent(backend.output, response, 'http')
+  })
+  const metrics = new HttpMetrics(logger)
+  const origins = options.ui ? new ConsoleOrigins(() => backend, token !== undefined) : undefined
+  const access = new HttpAccess(() => backend, address.host, token, origins)
+  const backendOf: BackendOf = (request) => access.backendOf(request)
+  const onRejected = (endpoint: EndpointName): void =>
+    metrics.recordRejection(internalPath(endpoint), 'overloaded')
+  const shedder = new LoadShedder({ backend: () => backend, access, onRejected })
+  const app = createApp(pipeline, shedder, options)
+  const connections = new Connections(app.server, pipeline)
+  metrics.attach(app)
+  addPipelining(app, pipeline)
+  rejectTunnels(app, pipeline)
+  shortenSessionTokens(app, () => backend)
+  addRequestChecks(app, access, origins)
+  if (origins !== undefined) serveConsole(app, origins, address.host)
+  const watches = new WatchRoutes(backendOf)
+  const bodies = new RequestBodies()
+  const inspection = new InspectionLoader({ backend: backendOf, bodies, logger })
+  addRoutes(app, { ...createKeyHandlers(backendOf, bodies, inspection), ...inspection.handlers })
+  addRoutes(app, createHandlers(backendOf, metrics, watches, bodies))
+  addRoutes(app, createFileHandlers(backendOf, logger))
+  addErrorHandlers(app, logger)
+  const routes = new DirectRoutes(
+    (socket, headers, url) => access.known(socket, headers, url),
+    logger
+  )
+  serveDirectly({ server: app.server, routes, pipeline, connections, bodies, metrics })
+  const authority = await listen(app, address)
+  return {
+    url: new URL(`${certificates === undefined ? 'http' : 'https'}://${authority}`),
+    serve: (nodeBackend) => {
+      backend = nodeBackend
+      if (backend.inspection) backend.inspection.traffic.httpErrors = () => metrics.errors()
+    },
+    metrics: () => ownMetrics(metrics, backend),
+    stop: async (graceMs) => {
+      watches.end()
+      inspection.end()
+      backend.onStopping()
+      await connections.end(graceMs)
+      await app.close()
+    }
+  }
+}
+
+/** Starts listening, and resolves to `host:port` for use in a URL. */
+async function listen(app: FastifyInstance, address: HttpOptions['address']): Promise<string> {
+  app.server.maxConnections = connectionLimit(openFilesMax())
+  // Disable the limit on the number of headers. Some Node.js versions silently drop the excess
+  // headers, which could include a condition such as If-Match.
+  app.server.maxHeadersCount = 0
+  await app.listen({ ...address })
+  const bound = app.server.address()
+  const port = typeof bound === 'object' && bound !== null ? bound.port : address.port
+  return `${address.host.includes(':') ? `[${address.host}]` : address.host}:${port}`
+}
+
+function createApp(
+  pipeline: RequestPipeline,
+  shedder: LoadShedder,
+  { certificates, ui, logger }: HttpOptions
+): FastifyInstance {
+  return Fastify({
+    serverFactory: (handler) =>
+      openServer(certificates, (request, response) => {
+        if (shedder.tryReject(request, response)) pipeline.markAnswered(request, response)
+        else handler(request, response)
+      }),
+    rewriteUrl: (request) =>
+      ui && isConsoleRequest(request) ? CONSOLE_ROUTE : internalUrl(request),
+    // Requests are validated by our own schemas, so keep Fastify from loading its compilers.
+    schemaController: {
+      compilersFactory: { buildValidator: noCompiler, buildSerializer: noCompiler }
+    },
+    forceCloseConnections: 'idle',
+    // Keep serving requests while closing. Fastify would otherwise send a 503 that is not in our
+    // error format.
+    return503OnClosing: false,
+    clientErrorHandler: (error, socket) => {
+      if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && mayBeLate(socket, pipeline)) return
+      logger.log('debug', 'cannot parse HTTP request', { reason: error.code ?? error.message })
+      if (error.code === 'ECONNRESET') socket.destroy()
+      // No request has arrived, so close silently. The client would mistake an error for the
+      // response to its first request.
+      else if (socket.bytesRead === 0) closeGracefully(socket)
+      else
+        pipeline.end(socket, (needsResponse) =>
+          closeGracefully(
+            socket,
+            needsResponse ? parserFailure(error, HEADER_BYTES_MAX) : undefined
+          )
+        )
+    }
+  })
+}
+
+/** Whether a request may be late: it uploads a file, or the node has stopped reading it. */
+function mayBeLate(socket: Socket, pipeline: RequestPipeline): boolean {
+  return uploading.has(socket) || pipeline.isBacklogged(socket)
+}
+
+export function openServer(
+  certificates: Certificates | undefined,
+  listener: RequestListener
+): Server {
+  const options = {
+    maxHeaderSize: HEADER_BYTES_MAX,
+    headersTimeout: HEADERS_TIMEOUT_MS,
+    requestTimeout: REQUEST_TIMEOUT_MS,
+    keepAliveTimeout: KEEP_ALIVE_MS,
+    connectionsCheckingInterval: TIMEOUT_CHECK_MS,
+    // `checkFraming` checks the Host header and responds in our error format.
+    requireHostHeader: false
+  }
+  if (certificates === undefined) return createServer(options, listener)
+  return certificates.attach(
+    createHttpsServer({ ...options, ...certificates.serverOptions, allowHalfOpen: true }, listener),
+    finalResponse(failure('invalid_argument', 'this address requires TLS; use https://'))
+  )
+}
+
+function noCompiler(): never {
+  throw new Error('routes must not have a Fastify schema')
+}
+
+function addPipelining(app: FastifyInstance, pipeline: RequestPipeline): void {
+  app.addHook('onRequest', (request, reply, next) => {
+    // Prevents heuristic caching (RFC 9111, 4.2.2).
+    reply.header('cache-control', 'no-store')
+    pipeline.enqueue(request.raw, reply.raw, next)
+  })
+}
+
+/** Shortens long session tokens on arrival: echoing them could exceed a proxy's header limit. */
+function shortenSessionTokens(app: FastifyInstance, backend: () => Backend): void {
+  app.addHook('onRequest', ({ raw: { headers } }, _reply, next) => {
+    const token = headers['keymesh-session']?.toString() ?? ''
+    if (token.length > TOKEN_LENGTH_MAX) {
+      headers['keymesh-session'] = shortenToken(token, clusterOf(backend()))
+    }
+    next()
+  })
+}
+
+/** Answers CONNECT with an error. By default, Node.js closes the connection without a response. */
+function rejectTunnels(app: FastifyInstance, pipeline: RequestPipeline): void {
+  app.server.on('connect', (_request, socket: Socket) => {
+    // Handle errors here, because Node.js has removed its own listeners from this socket.
+    socket.on('error', () => socket.destroy())
+    pipeline.end(socket, () => {
+      closeGracefully(
+        socket,
+        failure('unknown_route', 'CONNECT is not supported; this node is not a proxy')
+      )
+    })
+  })
+}
+
+function addRequestChecks(
+  app: FastifyInstance,
+  access: HttpAccess,
+  origins?: ConsoleOrigins
+): void {
+  if (origins !== undefined) allowConsoleOrigins(app, origins)
+  app.addHook('onRequest', (request, reply, next) => {
+    const name = endpointOf(request)
+    const endpoint: Endpoint | undefined = name && API[name]
+    const failed = checkFraming(request.raw)
+    if (failed !== undefined) sendError(reply, failed)
+    else if (endpoint?.anonymous || request.url === CONSOLE_ROUTE) next()
+    else access.admit(request, reply, next)
+  })
+  // Pass unknown Expect values on to `checkFraming`, which responds in our error format.
+  app.server.on('checkExpectation', (request, response) => {
+    app.server.emit('request', request, response)
+  })
+  // Keep Fastify from parsing bodies: routes read raw bytes, whatever the Content-Type.
+  for (const method of ['PUT', 'POST', 'DELETE', 'PATCH', 'QUERY']) {
+    app.addHttpMethod(method, { hasBody: false, overrideExisting: true })
+  }
+}
+
+function addRoutes<N extends EndpointName>(
+  app: FastifyInstance,
+  handlers: Pick<Handlers, N>
+): void {
+  for (const name of Object.keys(handlers) as N[]) {
+    const { method, head }: Endpoint = API[name]
+    const url = internalPath(name)
+    app.route({ method, url, exposeHeadRoute: head === true, handler: handlers[name] })
+  }
+}
+
+function createKeyHandlers(
+  backend: BackendOf,
+  bodies: RequestBodies,
+  inspection: InspectionLoader
+) {
+  const keys = new KeyRoutes(backend, bodies)
+  const scans = new ScanRoutes(backend, (reply) => inspection.handle('scan', reply))
+  return {
+    get: (request, reply) => keys.get(request, reply),
+    put: (request, reply) => keys.put(request, reply),
+    delete: (request, reply) => keys.delete(request, reply),
+    increment: (request, reply) => keys.increment(request, reply),
+    touch: (request, reply) => keys.touch(request, reply),
+    scan: (request, reply) => scans.read(request, reply),
+    deleteRange: (request, reply) => scans.delete(request, reply)
+  } satisfies Partial<Handlers>
+}
+
+function createHandlers(
+  backend: BackendOf,
+  metrics: HttpMetrics,
+  watches: WatchRoutes,
+  bodies: RequestBodies
+): Omit<Handlers, FileEndpoint | InspectionEndpoint | keyof ReturnType<typeof createKeyHandlers>> {
+  const locks = new LockRoutes(backend, bodies)
+  const transactions = new TransactionRoutes(backend, bodies)
+  const cluster = new ClusterRoutes(backend, bodies)
+  const readOpenApiRequest = requestReader(API.openapi)
+  const document = Buffer.from(JSON.stringify(openApiDocument(API)))
+  const live: Handler = (_request, reply) => void reply.send({ live: true })
+  return {
+    watch: (request, reply) => watches.watch(request, reply),
+    txn: (request, reply) => transactions.run(request, reply),
+    txnState: (request, reply) => transactions.state(request, reply),
+    lock: (request, reply) => locks.lock(request, reply),
+    keepLock: (request, reply) => locks.renew(request, reply),
+    unlock: (request, reply) => locks.unlock(request, reply),
+    lockState: (request, reply) => locks.state(request, reply),
+    redisValue: (request, reply) => getRedisValue(backend(request), request, reply),
+    cluster: (request, reply) => cluster.state(request, reply),
+    seeds: (request, reply) => cluster.seeds(request, reply),
+    setCluster: (request, reply) => cluster.set(request, reply),
+    upgradeCluster: (request, reply) => cluster.upgrade(request, reply),
+    drain: (request, reply) => cluster.change('drain', request, reply),
+    undrain: (request, reply) => cluster.change('undrain', request, reply),
+    removeNode: (request, reply) => cluster.change('remove', request, reply),
+    openapi: (request, reply) => {
+      readOpenApiRequest(request)
+      reply.type('application/json; charset=utf-8').send(document)
+    },
+    metrics: (request, reply) => sendMetrics(reply, metrics, backend(request)),
+    livez: live,
+    healthz: live,
+    readyz: (request, reply) => {
+      const reasons = backend(request).notReadyReasons()
+      if (reasons.length === 0) reply.send({ ready: true })
+      else reply.code(503).send({ ready: false, reasons })
+    }
+  }
+}
+
+/** Creates handlers that import the file modules on the first file request. */
+function createFileHandlers(backend: BackendOf, logger: Logger): Pick<Handlers, FileEndpoint> {
+  let routes: Promise<FileRoutes> | undefined
+  const handle: Handler = async (request, reply) => {
+    routes ??= import('./routes/files.ts').then(({ FileRoutes }) => new FileRoutes(backend, logger))
+    await (await routes).handle(request, reply)
+  }
+  return { getFile: handle, putFile: handle, deleteFile: handle }
+}
+
+function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
+  app.setNotFoundHandler((request, reply) => {
+    const message =
+      `no endpoint matches ${request.method} ${quoteValue(request.originalUrl)}; see ` +
+      '/openapi.json'
+    sendError(reply, failure('unknown_route', message))
+  })
+  app.setErrorHandler((error: FastifyError, request: FastifyRequest, reply: FastifyReply) => {
+    if (error instanceof BadRequest) {
+      sendBadRequest(reply, error)
+    } else if (error.statusCode !== undefined && error.statusCode < 500) {
+      sendError(reply, failure('invalid_argument', error.message))
+    } else {
+      const trace = ensureTrace(request, reply)
+      sendError(reply, internalFailure(logger, request.method, trace, error))
+    }
+  })
+}
+
+/**
+ * Returns the maximum number of HTTP connections. It leaves some file descriptors free, because the
+ * node's storage fails if they run out.
+ */
+export function connectionLimit(filesMax: number): number {
+  const remaining = Math.max(filesMax - RESERVED_FILES, Math.floor(filesMax * FILE_SHARE_MIN))
+  return Math.min(CONNECTIONS_MAX, remaining)
+}
+
+/** Returns the soft limit on open files, or Infinity if it is unlimited or unknown. */
+export function openFilesMax(): number {
+  // `excludeNetwork` avoids a reverse DNS lookup for every socket. The Node.js types do not declare
+  // it.
+  const report = Object.assign(process.report, { excludeNetwork: true })
+  const { userLimits } = report.getReport() as {
+    readonly userLimits?: { readonly open_files?: { readonly soft?: unknown } }
+  }
+  const soft = userLimits?.open_files?.soft
+  return typeof soft === 'number' ? soft : Number.POSITIVE_INFINITY
+}

@@ -1,0 +1,135 @@
+import type { Result } from '../../base/protocol/result.ts'
+import { type Check, formatTransactionId } from '../../base/protocol/transaction.ts'
+import type {
+  GetResult,
+  StepResult,
+  TransactionOutcome,
+  TransactionRequest,
+  TransactionStep
+} from '../../client/operations/transaction-steps.ts'
+import { TRANSACTION_BODY } from './api/transactions.ts'
+import { BadRequest } from './bad-request.ts'
+import { jsonReader } from './json-body.ts'
+import { bytesOf, checkSize, type JsonBytes, jsonBytes } from './json-bytes.ts'
+import { type Encoding, readBase64url } from './url-keys.ts'
+
+// The JSON form of transactions, shared by the HTTP API and the command line.
+
+/** Fits the largest transaction (8 MiB) even if JSON escapes triple its size. */
+export const TRANSACTION_BODY_BYTES_MAX = 25 * 1024 * 1024
+
+export type TransactionState = 'pending' | 'committed' | 'aborted' | 'unknown'
+
+type JsonCondition = NonNullable<JsonTransaction['if']>[number]
+type JsonStep = NonNullable<JsonTransaction['ops']>[number]
+type JsonTransaction = ReturnType<typeof readJson>
+
+const readJson = jsonReader(TRANSACTION_BODY.schema)
+
+/** With `encoding`, all string keys are base64url. Throws BadRequest. */
+export function readTransaction(body: Uint8Array, encoding: Encoding): TransactionRequest {
+  const json = readJson(body)
+  const stepsOf = (list: 'ops' | 'else'): TransactionStep[] =>
+    (json[list] ?? []).map((step, i) => stepOf(step, `${list}.${i}`, encoding))
+  const request = {
+    if: (json.if ?? []).map((condition, i) => checkOf(condition, `if.${i}`, encoding)),
+    steps: stepsOf('ops'),
+    otherwise: stepsOf('else')
+  }
+  checkTransaction(request)
+  return request
+}
+
+/** Throws BadRequest for an empty transaction. Its total size is checked when it runs. */
+export function checkTransaction({ if: checks, steps }: TransactionRequest): void {
+  if (checks.length > 0 || steps.length > 0) return
+  throw new BadRequest('the transaction is empty; add an operation or a condition')
+}
+
+function checkOf(json: JsonCondition, location: string, encoding: Encoding): Check {
+  if (json.token !== undefined) {
+    const key = asKey(json.lock, `${location}.lock`, encoding)
+    return { type: 'lock', key, guard: false, token: json.token }
+  }
+  const key = asKey(json.key, `${location}.key`, encoding)
+  if (json.revision !== undefined) return { type: 'revision', key, revision: json.revision }
+  if (json.exists !== undefined) return { type: 'exists', key, exists: json.exists }
+  return { type: 'value', key, value: asValue(json.value, `${location}.value`) }
+}
+
+function stepOf(json: JsonStep, location: string, encoding: Encoding): TransactionStep {
+  const { put, delete: deleteKey, get, increment, ttl, by = 1 } = json
+  if (put !== undefined) {
+    const key = asKey(put, `${location}.put`, encoding)
+    const value = asValue(json.value, `${location}.value`)
+    return { type: 'put', key, value, ...(ttl === undefined ? {} : { ttlMs: ttl }) }
+  }
+  if (deleteKey !== undefined)
+    return { type: 'delete', key: asKey(deleteKey, `${location}.delete`, encoding) }
+  if (get !== undefined) return { type: 'get', key: asKey(get, `${location}.get`, encoding) }
+  const key = asKey(increment, `${location}.increment`, encoding)
+  return { type: 'increment', key, by }
+}
+
+function asKey(json: JsonBytes | undefined, location: string, encoding: Encoding): Uint8Array {
+  const isBase64url = encoding !== undefined && typeof json === 'string'
+  const key = isBase64url ? readBase64url(json, location) : bytesOf(json, location)
+  return checkSize(key, 'key', location)
+}
+
+function asValue(json: JsonBytes | undefined, location: string): Uint8Array {
+  return checkSize(bytesOf(json, location), 'value', location)
+}
+
+type ValueEncoder = (value: Uint8Array) => unknown
+
+export function jsonOutcome(
+  outcome: TransactionOutcome & { ok: true },
+  encode: ValueEncoder = jsonBytes
+): object | undefined {
+  const { id, committed, failed } = outcome
+  const results = outcome.results.map((result) => jsonResult(result, encode))
+  if (results.includes(undefined)) return undefined
+  const idText = id === undefined ? null : formatTransactionId(id)
+  return { id: idText, committed, ...(committed ? {} : { failed }), results }
+}
+
+export function stateOf(result: Result): TransactionState | undefined {
+  switch (result.type) {
+    case 'pending':
+      return 'pending'
+    case 'ended':
+      return result.committed ? 'committed' : 'aborted'
+    case 'gone':
+      return 'unknown'
+    default:
+      return undefined
+  }
+}
+
+function jsonResult(result: StepResult, encode: ValueEncoder): object | null | undefined {
+  switch (result.type) {
+    case 'written':
+      return { revision: result.revision }
+    case 'deleted':
+      return { existed: true, revision: result.revision }
+    case 'absent':
+      return { existed: false }
+    case 'counted':
+      return { value: result.value, revision: result.revision, ...expiry(result.expiresInMs) }
+    case 'got':
+      return jsonRecord(result, encode)
+    default:
+      return undefined
+  }
+}
+
+function jsonRecord({ record }: GetResult, encode: ValueEncoder): object | null {
+  if (record === undefined) return null
+  const { value, revision, expiresInMs } = record
+  return { value: encode(value), revision, ...expiry(expiresInMs) }
+}
+
+function expiry(expiresInMs: number | undefined): { readonly expiresIn?: number } {
+  return expiresInMs === undefined ? {} : { expiresIn: expiresInMs }
+}

@@ -1,0 +1,67 @@
+import type { FastifyInstance } from 'fastify'
+import type { Backend } from '../../backend/backend.ts'
+import { RESPONSE_HEADERS } from '../api/schemas.ts'
+import { isLoopback } from '../request-checks.ts'
+
+const PREFLIGHT_SECONDS = 600
+const EXPOSED_HEADERS = Object.keys(RESPONSE_HEADERS).join(', ')
+
+/**
+ * The origins from which the nodes of this cluster serve the console. If the node that served a
+ * page dies, the page switches to another node, so its requests become cross-origin.
+ */
+export class ConsoleOrigins {
+  readonly #backend: () => Backend
+  readonly #hasHttpToken: boolean
+
+  constructor(backend: () => Backend, hasHttpToken: boolean) {
+    this.#backend = backend
+    this.#hasHttpToken = hasHttpToken
+  }
+
+  get requiresToken(): boolean {
+    return this.#hasHttpToken || this.#backend().access?.isEnabled === true
+  }
+
+  members(): URL[] {
+    const nodes = this.#backend().map()?.nodes ?? []
+    return nodes.flatMap(({ state, http }) => (state === 'removed' ? [] : (URL.parse(http) ?? [])))
+  }
+
+  hasHost(name: string): boolean {
+    return this.members().some(({ hostname }) => hostname === name)
+  }
+
+  /**
+   * Whether `origin` is a node of this cluster. If a token is required, any host name matches,
+   * since nodes may have aliases. That is safe: browsers never add a bearer token on their own.
+   */
+  includes(origin: string): boolean {
+    const page = URL.parse(origin)
+    if (page === null) return false
+    return this.members().some(({ protocol, hostname, port }) => {
+      if (protocol !== page.protocol || port !== page.port) return false
+      const isAlias = page.hostname === 'localhost' && isLoopback(hostname)
+      return hostname === page.hostname || isAlias || this.requiresToken
+    })
+  }
+}
+
+/** Answers CORS preflights of the console, and lets it read the responses. */
+export function allowConsoleOrigins(app: FastifyInstance, origins: ConsoleOrigins): void {
+  app.addHook('onRequest', ({ method, headers }, reply, next) => {
+    const { origin, 'access-control-request-method': requestedMethod } = headers
+    if (origin === undefined || !origins.includes(origin)) return next()
+    // Set the headers on the raw response, because event streams bypass Fastify.
+    reply.raw.setHeader('access-control-allow-origin', origin)
+    reply.raw.setHeader('access-control-expose-headers', EXPOSED_HEADERS)
+    reply.raw.setHeader('vary', 'origin')
+    if (method !== 'OPTIONS' || requestedMethod === undefined) return next()
+    reply.headers({
+      'access-control-allow-methods': requestedMethod,
+      'access-control-allow-headers': headers['access-control-request-headers'] ?? '',
+      'access-control-max-age': PREFLIGHT_SECONDS
+    })
+    reply.code(204).send()
+  })
+}

@@ -1,0 +1,136 @@
+import type { ClusterView } from '../../../base/protocol/cluster-map.ts'
+import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
+import { errorOf, failure, invalid } from '../../../base/protocol/errors.ts'
+import { groupOfPartition, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type { LeaderChange, MovePlan } from '../../../base/protocol/inspection/api.ts'
+import {
+  fetchPlacementStatus,
+  type PlacementStatusOutcome
+} from '../../../client/operations/cluster-admin.ts'
+import { toPromise } from '../../../client/promises.ts'
+import { computePlan } from '../../../core/placement/preview.ts'
+import { readSizes } from './figures.ts'
+import type { Survey } from './survey.ts'
+
+/** The estimated fixed cost of a replica move: the time for its Raft configuration changes. */
+const MOVE_MS = 500
+/**
+ * A no-op change that makes `computePlan` compute a new plan. With no changes, `computePlan` would
+ * only list the running and waiting moves.
+ */
+const NO_CHANGE: OperatorChange = { type: 'set', settings: {} }
+
+export interface PlanRequest {
+  readonly changes: readonly OperatorChange[]
+  /** The zone of each node to add. */
+  readonly added: readonly string[]
+}
+
+const groupOf = (partition: number | null) =>
+  partition === null ? SYSTEM_GROUP : groupOfPartition(partition)
+
+export async function readPlan(survey: Survey, { changes, added }: PlanRequest): Promise<MovePlan> {
+  const { placement } = await toPromise<PlacementStatusOutcome>(undefined, (done) =>
+    fetchPlacementStatus(survey.deps, { timeoutMs: survey.remainingMs }, done)
+  )
+  const planned = computePlan(
+    prepare(placement, added),
+    added.length > 0 ? [NO_CHANGE, ...changes] : changes
+  )
+  if ('code' in planned) throw errorOf(planned)
+  const groups = planned.moves.map(({ partition }) => groupOf(partition))
+  const sizes = await readSizes(
+    survey,
+    groups.filter((group) => group !== SYSTEM_GROUP)
+  )
+  const sent = new Map(placement.view.moving.map(({ group, sentBytes }) => [group, sentBytes]))
+  const copiesOf = ({ partition, from, to }: (typeof planned.moves)[number]): number =>
+    partition === null ? 0 : to.filter((node) => !from.includes(node)).length
+  const moves = planned.moves.map((move) => {
+    const group = groupOf(move.partition)
+    const sentBytes = sent.get(group) ?? 0
+    const bytes = Math.max(sentBytes, copiesOf(move) * (sizes.bytes[move.partition ?? 0] ?? 0))
+    return { ...move, bytes, sentBytes, running: sent.has(group) }
+  })
+  return {
+    moves,
+    nodes: planned.nodes,
+    copies: moves.reduce((sum, move) => sum + copiesOf(move), 0),
+    bytes: remainingBytes(moves),
+    estimatedMs: estimateMs(moves, placement.view)
+  }
+}
+
+/**
+ * Returns `placement` with one hypothetical node per element of `zones`. Removes the learners from
+ * moving groups, because they do not have the data yet.
+ */
+function prepare(placement: PlacementStatus, zones: readonly string[]): PlacementStatus {
+  const { view } = placement
+  const added = zones.map((zone, i) => {
+    return { id: `new-${i + 1}`, storeId: '', addresses: [], http: '', zone, state: 'up' } as const
+  })
+  const map = { ...view.map, nodes: [...view.map.nodes, ...added] }
+  const moving = view.moving.map((move) => ({
+    ...move,
+    members: move.members.filter(({ voter }) => voter)
+  }))
+  return { ...placement, view: { ...view, map, moving } }
+}
+
+const remainingBytes = (moves: MovePlan['moves']): number =>
+  moves.reduce((sum, { bytes, sentBytes }) => sum + bytes - sentBytes, 0)
+
+/**
+ * Estimates how long the moves will take. Each node has one rate limit for the snapshots of all
+ * groups that it leads, and at most `movesMax` moves run at once.
+ */
+function estimateMs(moves: MovePlan['moves'], { map, leaders }: ClusterView): number {
+  const { movesMax, moveBytesPerSecond } = map.settings
+  const bySender = Map.groupBy(moves, ({ partition }) => leaders[groupOf(partition)])
+  const bytes = Math.max(
+    remainingBytes(moves) / movesMax,
+    ...Array.from(bySender.values(), remainingBytes)
+  )
+  return (
+    Math.ceil((1_000 * bytes) / moveBytesPerSecond) + Math.ceil(moves.length / movesMax) * MOVE_MS
+  )
+}
+
+/** Resolves once `node` leads the partition. It stays the leader until the next election. */
+export async function transferLeader(
+  survey: Survey,
+  partition: number,
+  node: NodeId
+): Promise<LeaderChange> {
+  checkTransfer(survey, partition, node)
+  const query = { group: groupOfPartition(partition), node }
+  const message =
+    `node ${node} has not taken over partition ${partition} in time; ` +
+    'it may be lagging or low on disk space, or the partition may have no majority'
+  for (;;) {
+    // Notify the target node before asking the current leader to transfer. Otherwise the target
+    // would pass the leadership on to the partition's preferred leader.
+    const report = await survey.node(node, 'lead', query)
+    if (report?.isLeader) return { partition, leader: node }
+    if (report !== undefined) await survey.node(survey.deps.leaderOf(query.group), 'lead', query)
+    await survey.pauseOrFail(failure('unknown_outcome', message, 'unknown'))
+  }
+}
+
+function checkTransfer({ map, deps }: Survey, partition: number, node: NodeId): void {
+  const nodes = map.placements[groupOfPartition(partition)]?.members.map((member) => member.node)
+  if (nodes === undefined)
+    throw invalid(
+      `there is no partition ${partition}; the highest partition number is ` +
+        `${map.settings.partitions - 1}`
+    )
+  if (!map.nodes.some(({ id }) => id === node))
+    throw errorOf(failure('unknown_node', `there is no node ${JSON.stringify(node)}`))
+  if (!nodes.includes(node)) {
+    throw invalid(
+      `node ${node} has no replica of partition ${partition}; choose one of ${nodes.join(', ')}`
+    )
+  }
+  if (!deps.isLinked(node)) throw errorOf(failure('unavailable', `node ${node} is unreachable`))
+}

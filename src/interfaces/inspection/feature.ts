@@ -1,0 +1,73 @@
+import { ok, type Responder } from '../../core/replication/commands.ts'
+import type { Feature } from '../../core/server/feature.ts'
+import type { NodeServer } from '../../core/server/node.ts'
+import { EventLog } from '../../core/server/recording/events.ts'
+import { TrafficHistory } from '../../core/server/recording/traffic.ts'
+import type { ActiveRequest } from '../../core/server/requests/active-request.ts'
+import type { Reporter } from './node/reporter.ts'
+import type { ReporterDeps } from './ports.ts'
+
+const SAMPLE_MS = 1_000
+
+/** Records the node's traffic and events. The code that reports them is loaded on first use. */
+export class InspectionFeature implements Feature {
+  readonly deps: ReporterDeps
+  readonly #node: NodeServer
+  #reporter: Reporter | undefined
+  #sampleAt = 0
+
+  constructor(node: NodeServer, databaseSizes: ReporterDeps['databaseSizes']) {
+    const { peerLinks, requestLog, services } = node
+    const { transport, clock, timers, store } = node.deps
+    this.#node = node
+    this.deps = {
+      self: transport.self,
+      clock,
+      timers,
+      host: services.host,
+      cache: services.cache,
+      events: new EventLog(),
+      traffic: new TrafficHistory(),
+      requests: requestLog.records,
+      startedAt: clock.monotonic(),
+      call: (operation, options, done) => node.localClient.call(operation, options, done),
+      time: () => node.time.now(),
+      map: () => node.membership.map,
+      view: () => node.view(),
+      leaderOf: (group) => node.leaders.leaderOf(group, services.host.get(group)) ?? '',
+      isLinked: (peer) => node.detector.isReachable(peer),
+      mayLead: (peer, group) => peerLinks.mayLead(peer, group),
+      diskSpace: () => store.space(),
+      databaseSizes
+    }
+  }
+
+  tick(now: number): void {
+    if (now < this.#sampleAt) return
+    this.#sampleAt = now + SAMPLE_MS
+    const { traffic, events, isLinked } = this.deps
+    const time = this.deps.time()
+    const view = this.deps.view()
+    traffic.sample(this.#node.requestLog.stats, now, time)
+    if (view !== undefined) events.observe(view, isLinked, time)
+    this.#reporter?.tick(now)
+  }
+
+  async load(): Promise<void> {
+    const { Reporter } = await import('./node/reporter.ts')
+    this.#reporter ??= new Reporter(this.deps)
+  }
+
+  serve(active: ActiveRequest): boolean {
+    if (active.request.kind !== 'inspect') return false
+    this.#report(active.request.body, active)
+    return true
+  }
+
+  #report(body: Uint8Array, responder: Responder): void {
+    if (this.deps.host.isStopped) return
+    if (body.length === 0) responder.respond(ok(0, body))
+    else if (this.#reporter !== undefined) this.#reporter.serve(body, responder)
+    else void this.load().then(() => this.deps.timers.soon(() => this.#report(body, responder)))
+  }
+}

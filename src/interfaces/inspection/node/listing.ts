@@ -1,0 +1,201 @@
+import { partitionOfGroup } from '../../../base/protocol/ids.ts'
+import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
+import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import type { Replica } from '../../../core/replication/replica.ts'
+import { decodeRecord, withoutValue } from '../../../core/state/keys.ts'
+import { dataSpan, keyText, userKeyOf } from '../../../core/state/row-keys.ts'
+import type { RangePage } from '../../../core/storage/cache/range-read.ts'
+import { byKey, FirstItems } from '../ordering.ts'
+import {
+  type CountTask,
+  compareKeys,
+  type EntryRow,
+  type FolderRow,
+  type KeyText,
+  keyBytes,
+  type ListFilter,
+  type Reports
+} from '../queries.ts'
+import type { CachedListing, FoundKey, Progress } from './listing-cache.ts'
+import { runTasks, type StoreReader } from './store-reader.ts'
+
+const FIRST_ROWS = 16
+const ROWS_MAX = 256
+/** The smallest sample to extrapolate from. The store reports sizes with a granularity of 4 KiB. */
+const SAMPLE_BYTES_MIN = 16 * 1024
+
+interface Cursor {
+  readonly replica: Replica
+  readonly progress: Progress
+  readonly rows: number
+}
+
+const rowsBelow = (prefix: KeyText) => dataSpan(spanOfPrefix(keyBytes(prefix)))
+const isLive = (stored: Uint8Array, now: number): boolean =>
+  now < (decodeRecord(stored).expiresAt ?? Number.POSITIVE_INFINITY)
+
+/**
+ * Lists one page of keys and folders from several replicas. A folder of any size costs one seek per
+ * partition. Once the page is full, further reads stop at the page's last key.
+ */
+export class Listing {
+  readonly #reader: StoreReader
+  readonly #filter: ListFilter
+  readonly #rows: FirstItems<EntryRow | FolderRow>
+  readonly #cache: CachedListing
+  readonly #cursors: Cursor[] = []
+  readonly #unfinished = new Set<Replica>()
+  readonly #folderEnds = new Map<KeyText, Uint8Array>()
+  /** The range of row keys to read, as text. */
+  readonly #gte: string
+  #lt: string
+
+  constructor(reader: StoreReader, cache: CachedListing, filter: ListFilter) {
+    const { start, end, limit } = filter
+    const [gte, lt] = dataSpan({
+      start: keyBytes(start),
+      end: end === '' ? undefined : keyBytes(end)
+    })
+    this.#reader = reader
+    this.#cache = cache
+    this.#filter = filter
+    this.#rows = new FirstItems<EntryRow | FolderRow>(limit, byKey)
+    this.#gte = keyText(gte)
+    this.#lt = keyText(lt)
+  }
+
+  run(replicas: readonly Replica[], done: (report: Reports['list']) => void): void {
+    const keys = replicas.reduce((sum, { state }) => sum + state.keyCount, 0)
+    for (const replica of replicas.filter(({ state }) => state.keyCount > 0)) {
+      const unread = { position: replica.state.counter, found: [], next: this.#gte }
+      const progress = this.#cache.get(replica) ?? unread
+      this.#add(replica, progress.found)
+      this.#cursors.push({ replica, progress, rows: FIRST_ROWS })
+    }
+    this.#narrow()
+    runTasks(
+      this.#cursors,
+      (cursor, finish) => this.#advance(cursor, finish),
+      () => done({ rows: this.#rows.items, keys, unfinished: this.#unfinished.size })
+    )
+  }
+
+  #advance({ replica, progress, rows }: Cursor, finish: () => void): void {
+    const lt = this.#lt
+    const isFinished = progress.next >= lt
+    if (
+      isFinished ||
+      this.#reader.elapsedMs >= (this.#filter.partialAfterMs ?? Number.POSITIVE_INFINITY)
+    ) {
+      if (!isFinished) this.#unfinished.add(replica)
+      finish()
+      return
+    }
+    const now = replica.clock.peek()
+    const skip = (rowKey: Uint8Array, stored: Uint8Array): Uint8Array | undefined => {
+      const folder = this.#folderOf(keyText(userKeyOf(rowKey)))
+      return folder !== undefined && isLive(stored, now) ? this.#endOf(folder) : undefined
+    }
+    const range = { gte: keyBytes(progress.next), lt: keyBytes(lt), skip }
+    this.#reader.read(replica, { range, limit: rows }, (page) => {
+      const found = this.#keysOf(page, now)
+      const folder = found.at(-1)?.folder
+      const reached = page.next === undefined ? lt : keyText(page.next)
+      const afterFolder = folder === undefined ? reached : keyText(this.#endOf(folder))
+      const next = compareKeys(afterFolder, reached) > 0 ? afterFolder : reached
+      const advanced = { position: progress.position, found: [...progress.found, ...found], next }
+      this.#cache.set(replica, advanced)
+      this.#add(replica, found)
+      this.#narrow()
+      this.#cursors.push({ replica, progress: advanced, rows: Math.min(2 * rows, ROWS_MAX) })
+      finish()
+    })
+  }
+
+  /** Leaves out expired keys, and all but the first key of each folder. */
+  #keysOf({ entries }: RangePage, now: number): readonly FoundKey[] {
+    const found: FoundKey[] = []
+    for (const [rowKey, stored] of entries) {
+      const key = keyText(userKeyOf(rowKey))
+      const folder = this.#folderOf(key)
+      if (folder !== undefined && folder === found.at(-1)?.folder) continue
+      const { value, revision, expiresAt } = decodeRecord(stored)
+      if (expiresAt === undefined || now < expiresAt)
+        found.push({ key, folder, size: value.length, revision, expiresAt })
+    }
+    return found
+  }
+
+  #add({ group, clock }: Replica, found: readonly FoundKey[]): void {
+    for (const { key, folder, size, revision, expiresAt } of found) {
+      if (folder === undefined) {
+        const expiry =
+          expiresAt === undefined
+            ? {}
+            : { expiresIn: Math.max(0, Math.ceil(expiresAt - clock.peek())) }
+        this.#rows.add({ key, size, revision, ...expiry, partition: partitionOfGroup(group) })
+      } else {
+        const known = this.#rows.add({ key: folder, groups: [group] }) as FolderRow | undefined
+        known?.groups.push(group)
+      }
+    }
+  }
+
+  /**
+   * Once the page is full, makes later reads stop before its last row. That row only marks the
+   * start of the next page, so its list of groups may be incomplete.
+   */
+  #narrow(): void {
+    const { bound } = this.#rows
+    if (bound !== undefined) this.#lt = keyText(rowsBelow(bound.key)[0])
+  }
+
+  #endOf(folder: KeyText): Uint8Array {
+    const end = this.#folderEnds.get(folder) ?? rowsBelow(folder)[1]
+    this.#folderEnds.set(folder, end)
+    return end
+  }
+
+  #folderOf(key: KeyText): KeyText | undefined {
+    const { prefix, delimiters } = this.#filter
+    let end = Number.POSITIVE_INFINITY
+    for (const delimiter of delimiters) {
+      const at = key.indexOf(delimiter, prefix.length)
+      if (at >= 0) end = Math.min(end, at + delimiter.length)
+    }
+    return end <= key.length ? key.slice(0, end) : undefined
+  }
+}
+
+/**
+ * Counts the keys under `prefix`. If there are more than `rowsMax`, estimates the total from the
+ * disk space that the counted keys take.
+ */
+export function countKeys(
+  reader: StoreReader,
+  replica: Replica,
+  { prefix, rowsMax }: CountTask,
+  done: (count: KeyCount) => void
+): void {
+  const [gte, lt] = rowsBelow(prefix)
+  const options = { range: { gte, lt }, limit: rowsMax, project: withoutValue }
+  reader.read(replica, options, ({ entries, next }) => {
+    const now = replica.clock.peek()
+    const keys = entries.filter(([, stored]) => isLive(stored, now)).length
+    if (next === undefined) {
+      done({ keys, accuracy: 'exact' })
+      return
+    }
+    reader.estimateBytes(replica, { gte, lt: next }, (countedBytes) => {
+      reader.estimateBytes(replica, { gte, lt }, (bytes) => {
+        // Do not cap the estimate at the partition's key count, which the caller must not learn.
+        const estimate = (keys * bytes) / countedBytes
+        done(
+          countedBytes < SAMPLE_BYTES_MIN
+            ? { keys, accuracy: 'at-least' }
+            : { keys: estimate, accuracy: 'estimate' }
+        )
+      })
+    })
+  })
+}

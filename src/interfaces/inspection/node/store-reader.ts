@@ -1,0 +1,77 @@
+import type { KeyRange } from '../../../base/platform/state-store.ts'
+import { type GroupId, groupName } from '../../../base/protocol/ids.ts'
+import { type ReplyContent, type Responder, rejected } from '../../../core/replication/commands.ts'
+import type { Replica } from '../../../core/replication/replica.ts'
+import { StateDamaged } from '../../../core/state/damage.ts'
+import type { RangeOptions, RangePage } from '../../../core/storage/cache/range-read.ts'
+import type { ReporterDeps } from '../ports.ts'
+
+/** Reads share the thread pool with the syncs of the log, so only a few run at a time. */
+const READS_MAX = 3
+
+export const notReadable = (group: GroupId): ReplyContent =>
+  rejected('unavailable', `this node has no readable replica of ${groupName(group)}`)
+
+/**
+ * Reads the store for one request, and starts no more reads once the request has expired. If a
+ * replica stops being readable, responds to the request with an error.
+ */
+export class StoreReader {
+  readonly #deps: ReporterDeps
+  readonly #responder: Responder
+  readonly #startedAt: number
+
+  constructor(deps: ReporterDeps, responder: Responder) {
+    this.#deps = deps
+    this.#responder = responder
+    this.#startedAt = deps.clock.monotonic()
+  }
+
+  get elapsedMs(): number {
+    return this.#deps.clock.monotonic() - this.#startedAt
+  }
+
+  read(replica: Replica, options: RangeOptions, done: (page: RangePage) => void): void {
+    if (!this.#mayContinue(replica)) return
+    this.#deps.cache.readRange(replica.group, options, (fault, page) => {
+      // The node's FaultGuard catches this and stops the node.
+      if (fault !== undefined && !(fault instanceof StateDamaged)) throw fault
+      if (this.#mayContinue(replica)) done(page)
+    })
+  }
+
+  estimateBytes(replica: Replica, range: KeyRange, done: (bytes: number) => void): void {
+    if (this.#mayContinue(replica)) this.#deps.cache.estimateBytes(replica.group, range, done)
+  }
+
+  #mayContinue({ group, isReadable }: Replica): boolean {
+    const { host, clock } = this.#deps
+    if (host.isStopped || this.#responder.isExpired(clock.monotonic())) return false
+    if (!isReadable) this.#responder.respond(notReadable(group))
+    return isReadable
+  }
+}
+
+/** Runs all tasks, a few at a time. `run` may append to `tasks`, and may finish synchronously. */
+export function runTasks<T>(
+  tasks: readonly T[],
+  run: (task: T, finish: () => void) => void,
+  done: () => void,
+  runningMax = READS_MAX
+): void {
+  let started = 0
+  let finished = 0
+  let isStarting = false
+  const finish = (): void => {
+    finished++
+    if (!isStarting) startMore()
+  }
+  const startMore = (): void => {
+    isStarting = true
+    while (started < tasks.length && started - finished < runningMax)
+      run(tasks[started++] as T, finish)
+    isStarting = false
+    if (finished === tasks.length) done()
+  }
+  startMore()
+}

@@ -1,0 +1,102 @@
+import { partitionOfGroup } from '../../../base/protocol/ids.ts'
+import { formatTransactionId } from '../../../base/protocol/transaction.ts'
+import type { Replica } from '../../../core/replication/replica.ts'
+import { keyText } from '../../../core/state/row-keys.ts'
+import type { Reports, TransactionRow } from '../queries.ts'
+
+export const LISTED_KEYS_MAX = 16
+const DECISIONS_MAX = 2_000
+
+/** Reports the `limit` oldest open transactions, with one row per transaction and partition. */
+export function reportTransactions(
+  replicas: readonly Replica[],
+  limit: number
+): Reports['transactions'] {
+  const rows = replicas.flatMap((replica) => [
+    ...preparedParts(replica),
+    ...lockSets(replica),
+    ...pessimisticLocks(replica)
+  ])
+  const byId = Map.groupBy(
+    rows.sort((a, b) => a.since - b.since),
+    ({ id }) => id
+  )
+  const decisions = replicas
+    .flatMap(({ group, state }) =>
+      Array.from(state.transactions.records(), (record) => ({ group, record }))
+    )
+    .sort((a, b) => a.record.time - b.record.time)
+    .slice(0, DECISIONS_MAX)
+    .map(
+      ({ group, record }) =>
+        [formatTransactionId({ ...record.id, anchor: group }), record.state] as const
+    )
+  return { parts: [...byId.values()].slice(0, limit).flat(), decisions }
+}
+
+function* preparedParts({ group, state, intentWaits }: Replica): Iterable<TransactionRow> {
+  for (const { ref, time, holds: keys, ranges = [] } of state.transactions.parts()) {
+    // A scanned range is listed under its first key.
+    const holds = [...keys, ...ranges.map(({ start }) => ({ type: 'read', key: start }) as const)]
+    yield {
+      id: formatTransactionId(ref),
+      state: 'pending',
+      since: time,
+      partitions: [partitionOfGroup(group)],
+      keys: holds
+        .slice(0, LISTED_KEYS_MAX)
+        .map(({ key, type }) => ({ key: keyText(key), access: type })),
+      keyCount: holds.length,
+      ...intentWaits.blockedBy(ref)
+    }
+  }
+}
+
+function* lockSets({ group, lockSets: sets }: Replica): Iterable<TransactionRow> {
+  for (const set of sets.all) {
+    if (set.state === 'queued') continue
+    const { read, written, spans } = set.footprint
+    const keys = [
+      ...Array.from(written, (key) => ({ key, access: 'write' }) as const),
+      ...[...read, ...spans.map(([start]) => start)].map(
+        (key) => ({ key, access: 'read' }) as const
+      )
+    ]
+    // The id of a priority is not shown, because it is enough to release the locks.
+    yield {
+      id: `lock-${partitionOfGroup(group)}-${set.priority.time}-${set.request.number}`,
+      state: 'locking',
+      since: set.priority.time,
+      partitions: [partitionOfGroup(group)],
+      keys: keys.slice(0, LISTED_KEYS_MAX),
+      keyCount: keys.length,
+      ...sets.blockedBy(set)
+    }
+  }
+}
+
+/**
+ * Lists each holder of a pessimistic lock in the log as a separate row. Locks cannot be grouped by
+ * transaction, because a transaction has no id until it commits.
+ */
+function* pessimisticLocks({ group, state, clock, lockWaits }: Replica): Iterable<TransactionRow> {
+  if (!state.locks.hasPessimisticLocks) return
+  const now = clock.peek()
+  const partition = partitionOfGroup(group)
+  for (const { guard, key, holders, queue } of state.locks.all()) {
+    if (!guard) continue
+    for (const { token, since, shared } of holders) {
+      const writes = lockWaits.blockedOn(key)
+      yield {
+        id: `lock-${partition}-${token}`,
+        state: 'locking',
+        since,
+        partitions: [partition],
+        keys: [{ key: keyText(key), access: shared ? 'read' : 'write' }],
+        keyCount: 1,
+        blocked: queue.length + writes.blocked,
+        blockedMs: Math.max(writes.blockedMs, now - (queue[0]?.since ?? now))
+      }
+    }
+  }
+}

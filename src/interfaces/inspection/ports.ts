@@ -1,0 +1,43 @@
+import type { Clock, Timers } from '../../base/platform/clock.ts'
+import type { DiskSpace } from '../../base/platform/disk.ts'
+import type { ClusterMap, ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
+import type { DatabaseSize } from '../../client/redis/messages.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
+import type { ReplicaHost } from '../../core/replication/replica-host.ts'
+import type { EventLog } from '../../core/server/recording/events.ts'
+import type { RequestRecords } from '../../core/server/recording/requests.ts'
+import type { TrafficHistory } from '../../core/server/recording/traffic.ts'
+import type { WriteBackCache } from '../../core/storage/cache/write-back-cache.ts'
+
+/** What a node needs to query all nodes of its cluster. */
+export interface ClusterDeps {
+  readonly self: NodeId
+  readonly clock: Clock
+  readonly timers: Timers
+  readonly call: RequestRouter['call']
+  readonly events: EventLog
+  readonly traffic: TrafficHistory
+  /** The cluster time. */
+  time(): number
+  map(): ClusterMap | undefined
+  /** Takes time for each partition. `map` and `leaderOf` do not. */
+  view(): ClusterView | undefined
+  /** Empty if no leader is known. */
+  leaderOf(group: GroupId): NodeId
+  /** Whether this node reaches `node`, directly or through a relay, or is `node` itself. */
+  isLinked(node: NodeId): boolean
+}
+
+/** What a node needs to answer queries about itself. */
+export interface ReporterDeps extends ClusterDeps {
+  readonly host: ReplicaHost
+  readonly cache: Pick<WriteBackCache, 'readRange' | 'estimateBytes'>
+  readonly requests: RequestRecords
+  /** When the node started, on the monotonic clock. */
+  readonly startedAt: number
+  diskSpace(): DiskSpace
+  mayLead(node: NodeId, group: GroupId): boolean
+  /** The sizes of the single-partition Redis databases whose partition this node leads. */
+  databaseSizes(): Iterable<readonly [database: number, size: DatabaseSize]>
+}

@@ -1,0 +1,186 @@
+import { unreachable } from '../../../../base/platform/assert.ts'
+import type { ByteString } from '../../../../client/redis/reply.ts'
+import { parseDouble } from '../numbers.ts'
+import { readRange } from '../string-access.ts'
+import { Dictionary } from '../values/dictionary.ts'
+import { PagedString } from '../values/paged-string.ts'
+import { PagedValue, type PageRows } from '../values/paged-value.ts'
+import { SortedSet } from '../values/sorted-set.ts'
+import { Stream } from '../values/stream.ts'
+import { Tree } from '../values/tree.ts'
+import {
+  check,
+  checksum,
+  encodeDouble,
+  encodeList,
+  encodeString,
+  littleEndian,
+  RdbReader
+} from './encoding.ts'
+import { decodeListpack } from './listpack.ts'
+import { encodeStream, readStream, type StreamVersion } from './stream-payload.ts'
+
+// A payload of DUMP is a type byte, the value, the RDB version in two bytes, and a checksum.
+
+const TYPES = {
+  string: 0,
+  list: 1,
+  set: 2,
+  hash: 4,
+  zset: 5,
+  integerSet: 11,
+  stream1: 15,
+  hashListpack: 16,
+  zsetListpack: 17,
+  quicklist: 18,
+  stream2: 19,
+  setListpack: 20,
+  stream: 21
+} as const
+
+/**
+ * A payload declares the oldest RDB version that supports its type, because Redis rejects versions
+ * newer than its own.
+ */
+const VERSION = 8
+const STREAM_VERSION = 11
+const VERSION_BYTES = 2
+const CHECKSUM_BYTES = 8
+const PLAIN_QUICKLIST_NODE = 1n
+
+type Value = ByteString | PagedValue
+
+const DECODERS: Readonly<Record<number, (reader: RdbReader) => Value>> = {
+  [TYPES.string]: (reader) => reader.string(),
+  [TYPES.list]: (reader) => toList(reader.list(() => reader.string())),
+  [TYPES.quicklist]: (reader) => toList(reader.list(() => readQuicklistNode(reader)).flat()),
+  [TYPES.set]: (reader) => toSet(reader.list(() => reader.string())),
+  [TYPES.setListpack]: (reader) => toSet(decodeListpack(reader.string())),
+  [TYPES.integerSet]: (reader) => toSet(readIntegerSet(new RdbReader(reader.string()))),
+  [TYPES.hash]: (reader) => toHash(reader.list(() => [reader.string(), reader.string()])),
+  [TYPES.hashListpack]: (reader) => toHash(readPairs(reader)),
+  [TYPES.zset]: (reader) => toSortedSet(reader.list(() => [reader.string(), reader.double()])),
+  [TYPES.zsetListpack]: (reader) =>
+    toSortedSet(readPairs(reader).map(([member, score]) => [member, parseDouble(score) ?? NaN])),
+  [TYPES.stream1]: (reader) => toStream(reader, 1),
+  [TYPES.stream2]: (reader) => toStream(reader, 2),
+  [TYPES.stream]: (reader) => toStream(reader, 3)
+}
+
+/** The rows of a value that is only in memory and is never flushed. */
+const NO_ROWS: PageRows = {
+  readPage: () => undefined,
+  writePage: () => {},
+  deletePage: () => {},
+  markDirty: () => {},
+  charge: () => {}
+}
+
+export function encodePayload(value: Value): ByteString {
+  const type = typeof value === 'string' ? 'string' : value.type
+  const version = littleEndian(type === 'stream' ? STREAM_VERSION : VERSION, VERSION_BYTES)
+  const content = String.fromCharCode(TYPES[type]) + encodeValue(value) + version
+  return content + checksum(content)
+}
+
+export function hasValidChecksum(payload: ByteString): boolean {
+  const content = payload.slice(0, -CHECKSUM_BYTES)
+  return content.length >= VERSION_BYTES && payload.endsWith(checksum(content))
+}
+
+/** Decodes a DUMP payload into a value in memory, without storing it. Throws `Malformed`. */
+export function decodePayload(payload: ByteString): Value {
+  const reader = new RdbReader(payload.slice(0, -VERSION_BYTES - CHECKSUM_BYTES))
+  const type = reader.byte()
+  const decode = DECODERS[type]
+  check(decode, `RDB type ${type} is not supported; copy the key with "keymesh import --from"`)
+  return decode(reader)
+}
+
+function encodeValue(value: Value): ByteString {
+  if (typeof value === 'string') return encodeString(value)
+  switch (value.type) {
+    case 'string':
+      return encodeString(readRange(new PagedString(value)))
+    case 'list':
+      return encodeList(new Tree<[ByteString]>(value, 0, 0).slice(), ([text]) => encodeString(text))
+    case 'set':
+      return encodeList([...new Dictionary(value).names()], encodeString)
+    case 'hash':
+      return encodeList(
+        new Dictionary(value).entries(),
+        ([, field, text]) => encodeString(field) + encodeString(text)
+      )
+    case 'zset':
+      return encodeList(
+        new SortedSet(value).ordered.slice(),
+        ([score, member]) => encodeString(member) + encodeDouble(score)
+      )
+    case 'stream':
+      return encodeStream(new Stream(value))
+    default:
+      return unreachable(value.type)
+  }
+}
+
+function readQuicklistNode(reader: RdbReader): ByteString[] {
+  const isPlain = reader.length() === PLAIN_QUICKLIST_NODE
+  return isPlain ? [reader.string()] : decodeListpack(reader.string())
+}
+
+function readIntegerSet(reader: RdbReader): ByteString[] {
+  const [width, length] = [Number(reader.littleEndian(4)), Number(reader.littleEndian(4))]
+  check([2, 4, 8].includes(width) && width * length === reader.remaining, 'the set is damaged')
+  return Array.from({ length }, () => String(reader.littleEndian(width)))
+}
+
+function readPairs(reader: RdbReader): [ByteString, ByteString][] {
+  const elements = decodeListpack(reader.string())
+  check(elements.length % 2 === 0, 'a listpack of pairs has an odd length')
+  return Array.from(
+    { length: elements.length / 2 },
+    (_, i) => elements.slice(2 * i, 2 * i + 2) as [ByteString, ByteString]
+  )
+}
+
+function emptyValueFor(type: PagedValue['type'], elements: readonly unknown[]): PagedValue {
+  check(elements.length > 0, `the ${type} is empty`)
+  return new PagedValue(type, NO_ROWS)
+}
+
+function toList(elements: readonly ByteString[]): Value {
+  const value = emptyValueFor('list', elements)
+  const list = new Tree(value, 0, 0)
+  for (const [position, element] of elements.entries()) list.insertAt(position, [element])
+  return value
+}
+
+function toSet(members: readonly ByteString[]): Value {
+  const value = emptyValueFor('set', members)
+  const set = new Dictionary(value)
+  for (const member of members) set.add(member)
+  return value
+}
+
+function toHash(fields: readonly (readonly [ByteString, ByteString])[]): Value {
+  const value = emptyValueFor('hash', fields)
+  const hash = new Dictionary(value)
+  for (const field of fields) hash.set(...field)
+  return value
+}
+
+function toSortedSet(members: readonly (readonly [ByteString, number])[]): Value {
+  const value = emptyValueFor('zset', members)
+  const set = new SortedSet(value)
+  for (const [member, score] of members) {
+    check(!Number.isNaN(score), 'a score is not a number')
+    set.set(member, score, set.score(member))
+  }
+  return value
+}
+
+function toStream(reader: RdbReader, version: StreamVersion): Value {
+  const value = new PagedValue('stream', NO_ROWS)
+  readStream(reader, new Stream(value), version)
+  return value
+}

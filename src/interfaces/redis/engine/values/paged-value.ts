@@ -1,0 +1,216 @@
+import { Malformed } from '../../../../base/protocol/bytes.ts'
+import { VALUE_BYTES_MAX } from '../../../../base/protocol/limits.ts'
+import { toByteString } from '../../../../client/redis/byte-string.ts'
+import { type Field, leafOf, type Page, PageReader, PageWriter } from './page.ts'
+
+/** A value's type is stored as its index in this list, so never reorder it. */
+export const VALUE_TYPES = ['string', 'list', 'set', 'zset', 'hash', 'stream'] as const
+
+export type ValueType = (typeof VALUE_TYPES)[number]
+
+/** The page number that stands for the key's main row. Real pages are numbered from 1. */
+export const HEAD = 0
+
+const PAGE_ACCESS_UNITS = 32
+const ROW_READ_UNITS = 4096
+
+/** The stored pages of one key. */
+export interface PageRows {
+  readPage(page: number): Uint8Array | undefined
+  writePage(page: number, bytes: Uint8Array): void
+  deletePage(page: number): void
+  /** Reports that the value has changes to flush. */
+  markDirty(): void
+  /** See `Keyspace.charge`. */
+  charge(units: number): void
+}
+
+/** The consecutive rows that hold a page which is too large for one row. */
+type Overflow = readonly [first: number, count: number]
+
+/**
+ * A value stored in a main row (the head) and further rows (pages). The head holds the type, a few
+ * attributes and the roots of the value's trees, so a small value is a single row. Pages are
+ * decoded when they are first used, and changed ones are encoded by `flush`.
+ */
+export class PagedValue {
+  readonly type: ValueType
+  readonly #rows: PageRows
+  #nextPage = 1
+  #attributes: Field[] = []
+  readonly #roots: Page[] = []
+  // These three are created on demand, because most values fit into their head.
+  #pages: Map<number, Page> | undefined
+  #dirty: Set<number> | undefined
+  #overflows: Map<number, Overflow> | undefined
+  /** Pages from this number on have never been flushed. */
+  #firstUnstoredPage = 1
+
+  constructor(type: ValueType, rows: PageRows) {
+    this.type = type
+    this.#rows = rows
+  }
+
+  static typeOf(head: Uint8Array): ValueType {
+    const type = VALUE_TYPES[head[0] ?? -1]
+    if (type === undefined) throw new Malformed(`the value has the unknown type ${head[0]}`)
+    return type
+  }
+
+  static decode(head: Uint8Array, rows: PageRows): PagedValue {
+    const value = new PagedValue(PagedValue.typeOf(head), rows)
+    const reader = new PageReader(toByteString(head))
+    reader.varint()
+    value.#nextPage = reader.varint()
+    value.#firstUnstoredPage = value.#nextPage
+    const body = value.#readBody(HEAD, reader)
+    value.#attributes = body.tuple()
+    while (!body.isAtEnd) value.#roots.push(body.page())
+    return value
+  }
+
+  attribute(index: number): Field | undefined {
+    return this.#attributes[index]
+  }
+
+  /** Requires: all attributes with a lower index are set. */
+  setAttribute(index: number, field: Field): void {
+    this.#attributes[index] = field
+    this.markDirty(HEAD)
+  }
+
+  get treeCount(): number {
+    return this.#roots.length
+  }
+
+  charge(units: number): void {
+    this.#rows.charge(units)
+  }
+
+  root(tree: number): Page {
+    this.charge(PAGE_ACCESS_UNITS)
+    while (this.#roots.length <= tree) this.#roots.push(leafOf([]))
+    return this.#roots[tree] as Page
+  }
+
+  setRoot(tree: number, root: Page): void {
+    this.root(tree)
+    this.#roots[tree] = root
+    this.markDirty(HEAD)
+  }
+
+  page(number: number): Page {
+    this.charge(PAGE_ACCESS_UNITS)
+    this.#pages ??= new Map()
+    let page = this.#pages.get(number)
+    if (page === undefined) {
+      page = this.#readBody(number, new PageReader(this.#readRow(number))).page()
+      this.#pages.set(number, page)
+    }
+    return page
+  }
+
+  /** Returns the number of the new page. */
+  add(page: Page): number {
+    const number = this.#nextPage++
+    this.#pages ??= new Map()
+    this.#pages.set(number, page)
+    this.markDirty(number)
+    return number
+  }
+
+  /** Requires: the page has been read, so that its overflow rows are known. */
+  free(number: number): void {
+    this.#pages?.delete(number)
+    if (number < this.#firstUnstoredPage) this.markDirty(number)
+    else this.#dirty?.delete(number)
+  }
+
+  markDirty(number: number): void {
+    if (number !== HEAD) this.#dirty = (this.#dirty ?? new Set<number>()).add(number)
+    this.#rows.markDirty()
+  }
+
+  /** Returns a copy whose pages will be stored in `rows`. */
+  copyTo(rows: PageRows): PagedValue {
+    const copy = new PagedValue(this.type, rows)
+    const copyPage = (page: Page): Page => {
+      this.charge(ROW_READ_UNITS + (page.kind === 'leaf' ? page.bytes : 0))
+      if (page.kind === 'leaf') return { ...page, items: [...page.items] }
+      const children = page.children.map((child) => ({
+        ...child,
+        page: copy.add(copyPage(this.page(child.page)))
+      }))
+      return { kind: 'branch', children }
+    }
+    copy.#attributes = [...this.#attributes]
+    copy.#roots.push(...this.#roots.map(copyPage))
+    return copy
+  }
+
+  /** Writes the changed pages to their rows, and returns the encoded head. */
+  flush(): Uint8Array {
+    for (const number of this.#dirty ?? []) {
+      this.#deleteOverflow(number)
+      const page = this.#pages?.get(number)
+      if (page === undefined) this.#rows.deletePage(number)
+      else
+        this.#rows.writePage(
+          number,
+          this.#encode(number, (body) => body.page(page))
+        )
+    }
+    this.#dirty = undefined
+    this.#deleteOverflow(HEAD)
+    const head = this.#encode(HEAD, (body) => {
+      body.tuple(this.#attributes)
+      for (const root of this.#roots) body.page(root)
+      return body
+    })
+    this.#firstUnstoredPage = this.#nextPage
+    return head
+  }
+
+  #encode(number: number, writeBody: (writer: PageWriter) => PageWriter): Uint8Array {
+    const row = writeBody(this.#startRow(number).varint(0)).finish()
+    if (row.length <= VALUE_BYTES_MAX) return row
+    const body = writeBody(new PageWriter()).finish()
+    const first = this.#nextPage
+    for (let at = 0; at < body.length; at += VALUE_BYTES_MAX) {
+      this.#rows.writePage(this.#nextPage++, body.subarray(at, at + VALUE_BYTES_MAX))
+    }
+    const count = this.#nextPage - first
+    this.#overflows = (this.#overflows ?? new Map()).set(number, [first, count])
+    return this.#startRow(number).varint(count).varint(first).finish()
+  }
+
+  #startRow(number: number): PageWriter {
+    const writer = new PageWriter()
+    if (number !== HEAD) return writer
+    return writer.varint(VALUE_TYPES.indexOf(this.type)).varint(this.#nextPage)
+  }
+
+  #readBody(number: number, row: PageReader): PageReader {
+    const count = row.varint()
+    if (count === 0) return row
+    const first = row.varint()
+    let body = ''
+    for (let i = 0; i < count; i++) body += this.#readRow(first + i)
+    this.#overflows = (this.#overflows ?? new Map()).set(number, [first, count])
+    return new PageReader(body)
+  }
+
+  #readRow(number: number): string {
+    const row = this.#rows.readPage(number)
+    if (row === undefined) throw new Malformed(`page ${number} of the value is missing`)
+    this.charge(ROW_READ_UNITS + row.length)
+    return toByteString(row)
+  }
+
+  #deleteOverflow(number: number): void {
+    if (this.#overflows === undefined) return
+    const [first, count] = this.#overflows.get(number) ?? [0, 0]
+    for (let i = 0; i < count; i++) this.#rows.deletePage(first + i)
+    this.#overflows.delete(number)
+  }
+}

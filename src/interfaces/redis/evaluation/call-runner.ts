@@ -1,0 +1,318 @@
+import type { Clock } from '../../../base/platform/clock.ts'
+import type { Logger } from '../../../base/platform/logger.ts'
+import type { Random } from '../../../base/platform/random.ts'
+import {
+  type Call,
+  type Completed,
+  completed,
+  type Input,
+  inputName,
+  type Message,
+  type Outcome,
+  type Waiting
+} from '../../../client/redis/call.ts'
+import { replyBytes } from '../../../client/redis/codec.ts'
+import {
+  CATALOG_DATABASE,
+  channelName,
+  homePrefix,
+  type KeyLayout,
+  type RedisKey,
+  spreadPrefix
+} from '../../../client/redis/key-layout.ts'
+import {
+  type Argv,
+  type Blocked,
+  type ByteString,
+  errorReply,
+  isArrayReply,
+  NULL_ARRAY,
+  type Reply,
+  ReplyError
+} from '../../../client/redis/reply.ts'
+import { failArity } from '../engine/arguments.ts'
+import { type CommandSpec, commandKeys, hasValidArity, isBlocked } from '../engine/command.ts'
+import { resumeBlocked, runCommand } from '../engine/command-table.ts'
+import { matchesGlob } from '../engine/glob.ts'
+import type { Keyspace } from '../engine/keyspace.ts'
+import { type Budget, execution } from '../lua/execution.ts'
+import type { CatalogCache } from './catalog-cache.ts'
+import type { CommandTable, DatabaseContext } from './commands.ts'
+import { type Catalog, Interruption } from './context.ts'
+import type { Draft, RowSource } from './draft.ts'
+import { eventMessages } from './keyspace-events.ts'
+import type { TimeSlices } from './time-slices.ts'
+
+const TRANSACTION_REPLY_BYTES_MAX = 256 * 1024 * 1024
+const REPLY_TOO_LARGE = `ERR the replies have more than ${TRANSACTION_REPLY_BYTES_MAX} bytes`
+/** About a second of work, or reading three million small elements. See `Keyspace.charge`. */
+const WORK_UNITS_MAX = 512 * 1024 * 1024
+const LISTED_KEY_UNITS = 128
+const TOO_MUCH_WORK =
+  'ERR the command processes too much data at once; split it into smaller commands. Nothing ' +
+  'was changed'
+
+export type Permission = 'read' | 'write'
+
+/** What all evaluations on one node share. */
+export interface EvaluationDeps {
+  readonly clock: Clock
+  readonly random: Random
+  readonly logger: Logger
+  readonly commands: CommandTable
+  readonly catalog: CatalogCache
+  readonly slices: TimeSlices
+  /** Returns the text of the error reply if `principal` lacks the permission. */
+  denial(principal: string, permission: Permission, storedKey: ByteString): ByteString | undefined
+}
+
+/** What the calls of one evaluation share. */
+export interface SharedState {
+  readonly deps: EvaluationDeps
+  readonly source: RowSource
+  readonly layout: KeyLayout
+  readonly draft: Draft
+  readonly keyspace: Keyspace
+  readonly isReadOnly: boolean
+  /** On the monotonic clock. */
+  readonly startedAt: number
+  random(): number
+  /** Whether an earlier call of this evaluation has changed the key. */
+  hasChanged(key: RedisKey): boolean
+}
+
+/** One attempt to run one call. It checks each key that is used, and collects the side effects. */
+export class CallRunner implements DatabaseContext, Catalog {
+  database: number
+  budget?: Budget
+  readonly changed: RedisKey[] = []
+  readonly #shared: SharedState
+  readonly #call: Call
+  readonly #events: string
+  readonly #messages: Message[] = []
+  #startedAt: number | undefined
+  #workUnits = 0
+  #hasChangedCatalog = false
+  /** The position of the running command in a transaction, if that command is a `PUBLISH`. */
+  #publishIndex: number | undefined
+
+  constructor(shared: SharedState, call: Call, events: string) {
+    this.database = call.database
+    this.#shared = shared
+    this.#call = call
+    this.#events = events
+  }
+
+  get nowMs(): number {
+    return this.#shared.source.time
+  }
+
+  get catalog(): Catalog {
+    return this
+  }
+
+  /** Throws an Interruption whose reason is an Outcome if the call cannot finish. */
+  finish(): Completed | Waiting {
+    const result = this.#runCall()
+    if (isBlocked(result)) return this.#waiting(result)
+    const hasChangedCatalog = this.#hasChangedCatalog
+    return { type: 'completed', reply: result, messages: this.#messages, hasChangedCatalog }
+  }
+
+  #runCall(): Reply | Blocked {
+    const shared = this.#shared
+    const { commands, watched, resumes } = this.#call
+    if (resumes !== undefined) return resumeBlocked(this.#keyspace(), resumes)
+    if (watched === undefined) return this.#dispatch(commands[0] ?? [])
+    for (const key of watched) {
+      this.onRead(key.database, key.key)
+      if (shared.draft.isOutdated(key) || shared.hasChanged(key)) return NULL_ARRAY
+    }
+    let bytes = 0
+    return commands.map((argv, index) => {
+      this.#publishIndex = this.commandOf(argv[0] ?? '')?.group === 'pubsub' ? index : undefined
+      const reply = this.run(argv)
+      bytes += replyBytes(reply)
+      return bytes > TRANSACTION_REPLY_BYTES_MAX ? this.abort(REPLY_TOO_LARGE) : reply
+    })
+  }
+
+  #waiting(blocked: Blocked): Waiting {
+    const { draft, source } = this.#shared
+    this.#requirePlacement(this.database)
+    const revisions = blocked.keys.map((key) => draft.committedRevision(this.database, key))
+    return { type: 'waiting', blocked, revisions, time: source.time, applied: source.applied }
+  }
+
+  run(argv: Argv): Reply {
+    const result = this.#dispatch(argv)
+    return isBlocked(result) ? result.immediateReply : result
+  }
+
+  #dispatch(argv: Argv): Reply | Blocked {
+    const { commands, clock } = this.#shared.deps
+    const command = commands.find(argv[0])
+    if (command === undefined) return errorReply(`ERR unknown command '${argv[0]?.slice(0, 128)}'`)
+    if (command.spec.group === 'stream' && !command.isReadOnly && this.#call.principal !== '') {
+      // Check the write permission here, because changing a consumer group does not always call
+      // `onChange`, which normally checks it.
+      for (const key of commandKeys(command.spec, argv))
+        this.#authorize('write', this.database, key)
+    }
+    if (command.type === 'data') return runCommand(this.#keyspace(), command.spec, argv)
+    this.#startedAt ??= clock.monotonic()
+    try {
+      const { spec } = command
+      return hasValidArity(spec, argv) ? spec.run(this, argv) : failArity(spec.name)
+    } catch (error) {
+      if (!(error instanceof ReplyError)) throw error
+      return errorReply(error.message)
+    }
+  }
+
+  #keyspace(): Keyspace {
+    const { keyspace } = this.#shared
+    keyspace.select(this.database)
+    return keyspace
+  }
+
+  #runIn(database: number, argv: Argv): Reply {
+    const selected = this.database
+    this.database = database
+    const reply = this.run(argv)
+    this.database = selected
+    return reply
+  }
+
+  onRead(database: number, key: ByteString): void {
+    // Another database can be read only once it is assigned to partitions. The call's own database
+    // may be unassigned, because the sender has then confirmed that it has no assignment yet.
+    if (database !== this.#call.database) this.#requirePlacement(database)
+    if (database !== CATALOG_DATABASE) this.#authorize('read', database, key)
+  }
+
+  onChange(database: number, key: ByteString): void {
+    if (this.#shared.isReadOnly) this.abort('ERR a read-only command cannot change keys')
+    this.#authorize('write', database, key)
+    this.#requirePlacement(database)
+    this.#hasChangedCatalog ||= database === CATALOG_DATABASE
+    this.changed.push({ database, key })
+  }
+
+  onEvent(database: number, eventClass: string, event: string, key: ByteString): void {
+    if (this.#events === '' || database === CATALOG_DATABASE) return
+    this.#messages.push(...eventMessages(this.#events, eventClass, event, { database, key }))
+  }
+
+  onWork(units: number): void {
+    this.#workUnits += units
+    if (this.#workUnits > WORK_UNITS_MAX) this.abort(TOO_MUCH_WORK)
+    // If a script called this command, also enforce that script's limits.
+    execution.check()
+  }
+
+  #authorize(permission: Permission, database: number, key: ByteString): void {
+    const { principal } = this.#call
+    if (principal === '') return
+    const { deps, layout } = this.#shared
+    const denial = deps.denial(principal, permission, layout.storedKey(database, key))
+    if (denial !== undefined) this.abort(denial)
+  }
+
+  #requirePlacement(database: number): void {
+    if (this.#shared.layout.isUnset(database)) interrupt({ type: 'unplaced', database })
+  }
+
+  elapsedMs(): number {
+    const now = this.#shared.deps.clock.monotonic()
+    return now - (this.#startedAt ?? now)
+  }
+
+  random(): number {
+    return this.#shared.random()
+  }
+
+  commandOf(name: ByteString): CommandSpec | undefined {
+    return this.#shared.deps.commands.find(name)?.spec
+  }
+
+  abort(errorText: ByteString): never {
+    return interrupt(completed(errorReply(errorText)))
+  }
+
+  publish(channel: ByteString, payload: ByteString, isSharded: boolean): void {
+    const denial = this.#shared.deps.denial(this.#call.principal, 'write', channelName(channel))
+    if (denial !== undefined) this.abort(denial)
+    this.#messages.push({ channel, payload, isSharded, replyIndex: this.#publishIndex })
+  }
+
+  listKeys(database: number, pattern: ByteString): readonly ByteString[] {
+    const input: Input = { type: 'keys', database, pattern }
+    const listed = this.#call.inputs?.get(inputName(input)) ?? null
+    if (!isArrayReply(listed)) return interrupt(input)
+    this.#shared.keyspace.charge((listed.length + this.changed.length) * LISTED_KEY_UNITS)
+    const keys = new Set(listed.filter((key) => typeof key === 'string'))
+    for (const { database: changedIn, key } of this.changed) {
+      if (changedIn !== database || !matchesGlob(pattern, key)) continue
+      if (this.#runIn(database, ['exists', key]) === 1) keys.add(key)
+      else keys.delete(key)
+    }
+    return [...keys]
+  }
+
+  clearDatabase(database: number): void {
+    const denial = flushDenial(this.#shared.deps, this.#call.principal, database)
+    if (denial !== undefined) this.abort(denial)
+    const messages = this.#messages.length
+    for (const key of this.listKeys(database, '*')) this.#runIn(database, ['del', key])
+    // Drop the events of these deletes, because Redis sends none for FLUSHDB or FLUSHALL.
+    this.#messages.length = messages
+  }
+
+  cached(name: string): ByteString | undefined {
+    return this.#catalogEntry({ type: 'catalog', name, value: undefined })
+  }
+
+  ensure(name: string, value: ByteString): void {
+    const input = { type: 'catalog', name, value } as const
+    if (this.#catalogEntry(input) === undefined) interrupt(input)
+  }
+
+  #catalogEntry(input: Input & { readonly type: 'catalog' }): ByteString | undefined {
+    const { name } = input
+    const { deps, startedAt } = this.#shared
+    if (this.#hasChangedCatalog) return this.read(name)
+    const supplied = this.#call.inputs?.get(inputName(input))
+    if (supplied === undefined) return deps.catalog.get(name, startedAt) ?? interrupt(input)
+    if (typeof supplied !== 'string') return undefined
+    deps.catalog.set(name, supplied)
+    return supplied
+  }
+
+  read(name: string): ByteString | undefined {
+    const value = this.#runIn(CATALOG_DATABASE, ['get', name])
+    return typeof value === 'string' ? value : undefined
+  }
+
+  write(name: string, value: ByteString | undefined): void {
+    this.#runIn(CATALOG_DATABASE, value === undefined ? ['del', name] : ['set', name, value])
+  }
+}
+
+export function interrupt(outcome: Outcome): never {
+  throw new Interruption(outcome)
+}
+
+/**
+ * Returns an error text unless `principal` may write all keys of the database, as FLUSHDB requires.
+ */
+export function flushDenial(
+  deps: Pick<EvaluationDeps, 'denial'>,
+  principal: string,
+  database: number
+): ByteString | undefined {
+  return (
+    deps.denial(principal, 'write', homePrefix(database)) ??
+    deps.denial(principal, 'write', spreadPrefix(database))
+  )
+}

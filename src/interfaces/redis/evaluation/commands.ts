@@ -1,0 +1,181 @@
+import { DATABASES } from '../../../client/redis/key-layout.ts'
+import {
+  type Argv,
+  type Blocked,
+  type ByteString,
+  isTagged,
+  OK,
+  type Reply,
+  statusReply
+} from '../../../client/redis/reply.ts'
+import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../engine/arguments.ts'
+import type { CommandSpec, DataCommand } from '../engine/command.ts'
+import { DATA_COMMANDS } from '../engine/command-table.ts'
+import type { CallContext, ContextCommand } from './context.ts'
+
+/** Extends the context that scripts use with the methods that this file's commands need. */
+export interface DatabaseContext extends CallContext {
+  random(): number
+  /**
+   * Lists the keys that matched `pattern` shortly before the call, adjusted for the call's own
+   * writes.
+   */
+  listKeys(database: number, pattern: ByteString): readonly ByteString[]
+  clearDatabase(database: number): void
+  publish(channel: ByteString, payload: ByteString, isSharded: boolean): void
+}
+
+type Run = (context: DatabaseContext, argv: Argv) => Reply | Blocked
+
+export type Command = { readonly isReadOnly: boolean } & (
+  | { readonly type: 'data'; readonly spec: DataCommand }
+  | { readonly type: 'context'; readonly spec: CommandSpec & { readonly run: Run } }
+)
+
+export interface ScanOptions {
+  readonly cursor: string
+  readonly pattern: ByteString
+  readonly count: number
+  readonly type: string | undefined
+}
+
+const READ = ['readonly']
+const WRITE = ['write']
+const PUBLISH = ['pubsub', 'may_replicate', 'fast']
+
+/**
+ * These implementations are used inside `MULTI` and scripts. Elsewhere, executor/node-commands.ts
+ * runs the commands that cover a whole database or publish a message.
+ */
+const DATABASE_COMMANDS: readonly (readonly [
+  name: string,
+  group: string,
+  arity: number,
+  flags: readonly string[],
+  run: Run
+])[] = [
+  ['keys', 'generic', 2, READ, (context, argv) => keysOf(context, argv[1])],
+  ['scan', 'generic', -2, READ, scan],
+  ['randomkey', 'generic', 1, READ, randomKey],
+  ['dbsize', 'server', 1, READ, (context) => keysOf(context).length],
+  ['flushdb', 'server', -1, WRITE, flush],
+  ['flushall', 'server', -1, WRITE, flush],
+  ['time', 'server', 1, ['fast'], time],
+  ['publish', 'pubsub', 3, PUBLISH, (context, argv) => publish(context, argv, false)],
+  ['spublish', 'pubsub', 3, PUBLISH, (context, argv) => publish(context, argv, true)],
+  ['select', 'connection', 2, ['fast'], select],
+  ['ping', 'connection', -1, ['fast'], ping],
+  ['echo', 'connection', 2, ['fast'], (_, argv) => argv[1] ?? null]
+]
+
+/** All commands that can be part of a call. */
+export class CommandTable {
+  readonly specs = new Map<string, CommandSpec>()
+  /**
+   * Each command is stored under its lower-case and its upper-case name, so that most lookups need
+   * no case conversion.
+   */
+  readonly #commands = new Map<string, Command>()
+  /** Memoizes the last lookup, since each command is looked up several times in a row. */
+  #lastName = ''
+  #last: Command | undefined
+
+  constructor(scriptCommands: readonly ContextCommand[]) {
+    for (const spec of DATA_COMMANDS.values()) {
+      this.#add({ type: 'data', spec, isReadOnly: spec.flags.includes('readonly') })
+    }
+    for (const spec of scriptCommands) {
+      this.#add({ type: 'context', spec, isReadOnly: spec.flags.includes('readonly') })
+    }
+    for (const [name, group, arity, flags, run] of DATABASE_COMMANDS) {
+      const spec = { name, group, arity, flags, keys: [0, 0, 0], run } as const
+      this.#add({ type: 'context', spec, isReadOnly: flags !== WRITE })
+    }
+  }
+
+  find(name: ByteString = ''): Command | undefined {
+    if (name !== this.#lastName) {
+      this.#lastName = name
+      this.#last = this.#commands.get(name) ?? this.#commands.get(name.toLowerCase())
+    }
+    return this.#last
+  }
+
+  #add(command: Command): void {
+    const { name } = command.spec
+    this.specs.set(name, command.spec)
+    this.#commands.set(name, command).set(name.toUpperCase(), command)
+  }
+}
+
+export function parseScan(argv: Argv): ScanOptions {
+  const reader = new ArgumentReader(argv, 1)
+  const cursor = reader.next()
+  if (!/^\d{1,20}$/.test(cursor)) fail('ERR invalid cursor')
+  let pattern = '*'
+  let count = 10
+  let type: string | undefined
+  while (reader.remaining > 0) {
+    if (reader.accept('match')) pattern = reader.next()
+    else if (reader.accept('count')) count = integer(reader.next())
+    else if (reader.accept('type')) type = reader.next().toLowerCase()
+    else fail(SYNTAX_ERROR)
+  }
+  return count < 1 ? fail(SYNTAX_ERROR) : { cursor, pattern, count, type }
+}
+
+/** Returns the databases that `FLUSHDB` or `FLUSHALL` empties. */
+export function parseFlush(argv: Argv, selected: number): readonly number[] {
+  const reader = new ArgumentReader(argv, 0)
+  const isAll = reader.next().toLowerCase() === 'flushall'
+  reader.acceptAny(['sync', 'async'])
+  reader.end()
+  return isAll ? Array.from({ length: DATABASES }, (_, index) => index) : [selected]
+}
+
+export function isStatus(reply: Reply, text: string): boolean {
+  return isTagged(reply) && reply.kind === 'status' && reply.text === text
+}
+
+function keysOf(context: DatabaseContext, pattern = '*'): readonly ByteString[] {
+  return context.listKeys(context.database, pattern)
+}
+
+function scan(context: DatabaseContext, argv: Argv): Reply {
+  const { pattern, type } = parseScan(argv)
+  const keys = keysOf(context, pattern)
+  if (type === undefined) return ['0', keys]
+  return ['0', keys.filter((key) => isStatus(context.run(['type', key]), type))]
+}
+
+function randomKey(context: DatabaseContext): Reply {
+  const keys = keysOf(context)
+  return keys[Math.floor(context.random() * keys.length)] ?? null
+}
+
+function flush(context: DatabaseContext, argv: Argv): Reply {
+  for (const database of parseFlush(argv, context.database)) context.clearDatabase(database)
+  return OK
+}
+
+function time({ nowMs }: DatabaseContext): Reply {
+  return [`${Math.floor(nowMs / 1_000)}`, `${(nowMs % 1_000) * 1_000}`]
+}
+
+/** Replies 0, because the message is sent after the commit and its receivers are not known yet. */
+function publish(context: DatabaseContext, argv: Argv, isSharded: boolean): Reply {
+  const [, channel = '', payload = ''] = argv
+  context.publish(channel, payload, isSharded)
+  return 0
+}
+
+function select(context: DatabaseContext, [, index = '']: Argv): Reply {
+  const database = integer(index)
+  if (database < 0 || database >= DATABASES) fail('ERR DB index is out of range')
+  context.database = database
+  return OK
+}
+
+function ping(_: DatabaseContext, argv: Argv): Reply {
+  return argv.length > 2 ? failArity('ping') : (argv[1] ?? statusReply('PONG'))
+}

@@ -1,0 +1,195 @@
+import { DiskFault } from '../../../base/platform/disk.ts'
+import { errorMessage } from '../../../base/platform/errors.ts'
+import { type Random, seededRandom } from '../../../base/platform/random.ts'
+import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
+import type { KeyLayout, RedisKey } from '../../../client/redis/key-layout.ts'
+import { type ByteString, errorReply, type Reply } from '../../../client/redis/reply.ts'
+import { Keyspace } from '../engine/keyspace.ts'
+import { CallRunner, type EvaluationDeps, type SharedState } from './call-runner.ts'
+import { Interruption } from './context.ts'
+import { type Changes, Draft, type RowSource } from './draft.ts'
+
+/** The most that one evaluation may write, including the replies that are stored with it. */
+export const CHANGE_BYTES_MAX = 8 * 1024 * 1024
+
+/** The result of one call. Its outcome is final only when the evaluation has finished. */
+export interface Step {
+  readonly call: Call
+  readonly events: string
+  outcome: Outcome
+  changed: readonly RedisKey[]
+  /**
+   * Chosen when the call first needs a random number. If the call runs again, it gets the same
+   * random numbers.
+   */
+  seed: number | undefined
+}
+
+interface EvaluationOptions {
+  readonly source: RowSource
+  readonly layout: KeyLayout
+  readonly isReadOnly: boolean
+  /** Makes the random numbers of all calls repeatable. */
+  readonly seed?: number
+}
+
+const NO_KEYS: readonly RedisKey[] = []
+const INTERNAL_ERROR = completed(
+  errorReply('ERR the command failed unexpectedly and changed nothing; see the log of the nodes')
+)
+
+/**
+ * Runs calls one after another on a draft. An evaluation has no effect until its changes are
+ * committed, so it can be discarded and repeated.
+ *
+ * Commands change decoded pages in place, which is fast but cannot be undone. So after an
+ * interrupted call, the draft returns to its savepoint, the calls since then run again, and a new
+ * savepoint is set. No call runs more than twice.
+ */
+export class Evaluation implements SharedState {
+  readonly deps: EvaluationDeps
+  readonly source: RowSource
+  readonly layout: KeyLayout
+  readonly isReadOnly: boolean
+  readonly startedAt: number
+  readonly draft: Draft
+  keyspace: Keyspace
+  readonly #seed: number | undefined
+  /**
+   * The steps that ran without interruption. The first `#savedSteps` of them ran before the
+   * savepoint.
+   */
+  readonly #steps: Step[] = []
+  #savedSteps = 0
+  /** For each database, the keys changed by the first `#indexedSteps` steps. Built on demand. */
+  #changedKeys: Set<ByteString>[] = []
+  #indexedSteps = 0
+  #running: { step: Step; runner: CallRunner; random?: Random } | undefined
+  #isValid = true
+
+  constructor(deps: EvaluationDeps, { source, layout, isReadOnly, seed }: EvaluationOptions) {
+    this.deps = deps
+    this.source = source
+    this.layout = layout
+    this.isReadOnly = isReadOnly
+    this.#seed = seed
+    this.startedAt = deps.clock.monotonic()
+    this.draft = new Draft(source, layout, deps.random)
+    this.keyspace = this.#openKeyspace()
+  }
+
+  /** `events` holds the flags of `notify-keyspace-events`. */
+  run(call: Call, events: string): Step {
+    const step = { call, events, outcome: INTERNAL_ERROR, changed: NO_KEYS, seed: this.#seed }
+    if (!this.#attempt(step)) this.#undoInterrupted()
+    return step
+  }
+
+  /**
+   * Returns the changes, or undefined if the evaluation must be repeated. An evaluation of several
+   * calls must then be repeated with fewer calls.
+   */
+  finish(): Changes | undefined {
+    this.#flush()
+    return this.#isValid ? this.draft.changes() : undefined
+  }
+
+  random(): number {
+    const running = this.#running
+    if (running === undefined) return this.deps.random.below(2 ** 32) / 2 ** 32
+    running.step.seed ??= this.deps.random.below(2 ** 32)
+    running.random ??= seededRandom(`${running.step.seed}`)
+    return running.random.below(2 ** 32) / 2 ** 32
+  }
+
+  hasChanged({ database, key }: RedisKey): boolean {
+    for (const step of this.#steps.slice(this.#indexedSteps)) {
+      for (const changed of step.changed) {
+        const keys = this.#changedKeys[changed.database] ?? new Set()
+        this.#changedKeys[changed.database] = keys.add(changed.key)
+      }
+    }
+    this.#indexedSteps = this.#steps.length
+    return this.#changedKeys[database]?.has(key) ?? false
+  }
+
+  /** Returns false if the call was interrupted. */
+  #attempt(step: Step): boolean {
+    const runner = new CallRunner(this, step.call, step.events)
+    this.#running = { step, runner }
+    try {
+      step.outcome = runner.finish()
+      step.changed = runner.changed
+      this.#steps.push(step)
+      return true
+    } catch (error) {
+      step.outcome = this.#outcomeOf(error)
+      return false
+    } finally {
+      this.#running = undefined
+    }
+  }
+
+  /**
+   * Converts an exception to an outcome. A bug in a command gives an error reply, which is safe
+   * because its writes are discarded. Exiting would let retries crash one leader after another.
+   */
+  #outcomeOf(error: unknown): Outcome {
+    if (error instanceof Interruption) return error.reason as Outcome
+    if (error instanceof DiskFault) throw error
+    const command = this.deps.commands.find(this.#running?.step.call.commands[0]?.[0])?.spec.name
+    this.deps.logger.log('error', 'redis command failed', { command, reason: errorMessage(error) })
+    return INTERNAL_ERROR
+  }
+
+  #undoInterrupted(): void {
+    this.draft.rollBack()
+    this.keyspace = this.#openKeyspace()
+    if (this.isReadOnly) return
+    this.#changedKeys = []
+    this.#indexedSteps = 0
+    for (const step of this.#steps.splice(this.#savedSteps)) {
+      const { type } = step.outcome
+      // Run the step again, and invalidate the evaluation if the type of its outcome changes, for
+      // example because a script now reaches its time limit.
+      this.#isValid &&= this.#attempt(step) && step.outcome.type === type
+    }
+    this.#flush()
+    this.draft.setSavepoint()
+    this.#savedSteps = this.#steps.length
+  }
+
+  #flush(): void {
+    try {
+      if (this.#isValid) this.keyspace.flush()
+    } catch (error) {
+      this.#outcomeOf(error)
+      this.#isValid = false
+    }
+  }
+
+  #openKeyspace(): Keyspace {
+    const rows = {
+      nowMs: this.source.time,
+      random: () => this.random(),
+      database: (index: number) => this.draft.database(index)
+    }
+    return new Keyspace(rows, {
+      onRead: (database, key) => this.#running?.runner.onRead(database, key),
+      onChange: (database, key) => this.#running?.runner.onChange(database, key),
+      onWork: (units) => this.#running?.runner.onWork(units),
+      onEvent: (database, eventClass, event, key) => {
+        this.#running?.runner.onEvent(database, eventClass, event, key)
+      }
+    })
+  }
+}
+
+/** The reply to a call that cannot be committed even on its own. `bytes` is its size, if known. */
+export function uncommittableReply(bytes: number | undefined): Reply {
+  if (bytes === undefined) return INTERNAL_ERROR.reply
+  return errorReply(
+    `ERR the command's changes and reply together have ${bytes} bytes; the maximum is ` +
+      `${CHANGE_BYTES_MAX}. Nothing was changed`
+  )
+}

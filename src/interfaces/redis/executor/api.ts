@@ -1,0 +1,82 @@
+import type { Reservation } from '../../../base/platform/output-budget.ts'
+import type { Argv, ByteString, Reply } from '../../../client/redis/reply.ts'
+import type { CommandSpec } from '../engine/command.ts'
+
+export type OnReply = (reply: Reply) => void
+
+export interface HeldReplies {
+  readonly bytes: number
+  /** What to reserve for the next attempt if they are refused. Default: `bytes`. */
+  readonly expectedBytes?: number
+  /** Only replies that can be produced again are ever refused. */
+  readonly isRepeatable: boolean
+  /** Whether they include the next reply to deliver. */
+  readonly isFirst: boolean
+}
+
+/** Lets a connection slow its session down to the speed at which the client reads. */
+export interface ReplyFlow {
+  /** No command is sent to a leader while this is true. */
+  readonly isPaused: boolean
+  /** Counts replies until they are delivered, or refuses them and pauses until they fit. */
+  reserve(replies: HeldReplies): Reservation | undefined
+}
+
+/**
+ * The commands of one connection. They take effect and are answered in the order of the calls, so a
+ * pipeline may be submitted without waiting. Failures are error replies. No callback is called
+ * synchronously.
+ */
+export interface RedisSession {
+  /** The user whose permissions apply to later calls. The empty string allows all keys. */
+  principal: string
+  /** Whether a blocking command is waiting. */
+  readonly isBlocked: boolean
+  /** Called when a blocking command starts to wait. */
+  onBlocked: (() => void) | undefined
+  flow: ReplyFlow | undefined
+  /** Continues if `flow` had paused the session. */
+  resume(): void
+  run(database: number, argv: Argv, done: OnReply): void
+  /**
+   * Runs the commands atomically, and forgets the watched keys. The reply is an array of their
+   * replies, the null array if a watched key has changed, or an error.
+   */
+  exec(database: number, commands: readonly Argv[], done: OnReply): void
+  watch(database: number, keys: readonly ByteString[], done: OnReply): void
+  unwatch(): void
+  /** Ends a blocking command with `reply`, or as if it had timed out. False if none is waiting. */
+  unblock(reply?: Reply): boolean
+  /** Drops the commands that have not started. No callback is called afterwards. */
+  close(): void
+}
+
+/** The callbacks through which a node's Redis server receives cluster-wide messages and queries. */
+export interface NodeListener {
+  /** Delivers a message to this node's subscribers, and returns their number. */
+  onMessage(channel: ByteString, message: ByteString, isSharded: boolean): number
+  /** Answers `queryNodes`. */
+  onQuery(query: Argv): Reply
+}
+
+/** Runs Redis commands in the cluster. Each node has one. */
+export interface RedisExecutor {
+  /** The commands that `run` and `exec` accept, by their names in lower case. */
+  readonly commands: ReadonlyMap<string, CommandSpec>
+  openSession(): RedisSession
+  /**
+   * Returns the key under which a Redis key is stored, using the database placements that this node
+   * currently knows.
+   */
+  storedKey(database: number, key: ByteString): Uint8Array
+  listen(listener: NodeListener): void
+  /** Collects the answers of all reachable nodes that have a listener, including this one. */
+  queryNodes(query: Argv, done: (replies: readonly Reply[]) => void): void
+  /** Reports whether this node can make a strong read. */
+  checkQuorum(done: (hasQuorum: boolean) => void): void
+  /** The cluster's `notify-keyspace-events`, or an error. */
+  keyspaceEvents(done: OnReply): void
+  setKeyspaceEvents(flags: ByteString, done: OnReply): void
+  /** Deletes the stored scripts and function libraries whose catalog names start with `prefix`. */
+  clearCatalog(prefix: string, done: OnReply): void
+}

@@ -1,0 +1,23 @@
+import type { CallContext } from '../../../client/operations/call-context.ts'
+import type { Argv } from '../../../client/redis/reply.ts'
+import type { AccessControl } from '../../../core/auth/access-control.ts'
+import type { EvaluationDeps } from '../evaluation/call-runner.ts'
+import type { OnReply } from './api.ts'
+import type { Broadcast } from './broadcast.ts'
+import type { PartitionClient } from './partition-client.ts'
+import type { ScanCursors } from './scan-cursors.ts'
+import type { SessionPool } from './session-pool.ts'
+import type { SettingsCache } from './settings-cache.ts'
+
+/** What the connections of one node share. */
+export interface ExecutorDeps extends EvaluationDeps {
+  readonly access: Pick<AccessControl, 'readableParts'>
+  readonly context: CallContext
+  readonly client: PartitionClient
+  readonly settings: SettingsCache
+  readonly broadcast: Broadcast
+  readonly cursors: ScanCursors
+  readonly waitSessions: SessionPool
+  /** Runs a command for the node itself: with all permissions, and without announcing anything. */
+  runInternal(database: number, argv: Argv, done: OnReply): void
+}

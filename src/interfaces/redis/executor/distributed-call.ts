@@ -1,0 +1,190 @@
+import { assert } from '../../../base/platform/assert.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
+import { KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
+import type { AbortReason } from '../../../base/protocol/result.ts'
+import type { Check, Work } from '../../../base/protocol/transaction.ts'
+import type { KeyModes } from '../../../client/operations/key-queues.ts'
+import { type OnReady, RetryLoop } from '../../../client/operations/retry-loop.ts'
+import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
+import { homePrefix } from '../../../client/redis/key-layout.ts'
+import { outcomeBytes } from '../../../client/redis/messages.ts'
+import {
+  type ByteString,
+  errorReply,
+  isArrayReply,
+  type Reply
+} from '../../../client/redis/reply.ts'
+import { planOf } from '../../../client/routing/transaction-plan.ts'
+import type { MayHold } from '../../../client/routing/types.ts'
+import { commandKeys } from '../engine/command.ts'
+import type { Changes } from '../evaluation/draft.ts'
+import { CHANGE_BYTES_MAX, Evaluation, uncommittableReply } from '../evaluation/evaluation.ts'
+import type { ExecutorDeps } from './deps.ts'
+import { failureReply, UNQUEUED_OPTIONS } from './partition-client.ts'
+import { RemoteRows } from './remote-rows.ts'
+
+/**
+ * A read-only call gets this many attempts without a log entry. After that, it commits as a
+ * transaction, like a write.
+ */
+const UNLOGGED_ATTEMPTS_MAX = 2
+/** The keys that a call lists by pattern are prefetched if there are at most this many. */
+const LISTED_PREFETCH_MAX = 4_096
+
+/**
+ * Runs a call whose keys are in several partitions. This node fetches the rows, evaluates the call,
+ * and commits the changes as a transaction that checks every key's revision. After a conflict it
+ * starts again, and eventually locks the keys, as any transaction does.
+ */
+export class DistributedCall {
+  readonly #deps: ExecutorDeps
+  readonly #call: Call
+  readonly #mayHold: MayHold
+  readonly #done: (outcome: Outcome) => void
+  readonly #loop: RetryLoop
+  readonly #seed: number
+  #rows: RemoteRows
+  #attempts = 0
+
+  /** If `mayHold` refuses the rows, the call fails before it commits anything. */
+  constructor(deps: ExecutorDeps, call: Call, mayHold: MayHold, done: (outcome: Outcome) => void) {
+    this.#mayHold = mayHold
+    this.#deps = deps
+    this.#call = call
+    this.#done = done
+    this.#loop = new RetryLoop(deps.context, UNQUEUED_OPTIONS)
+    this.#seed = deps.random.below(2 ** 32)
+    this.#rows = new RemoteRows(deps, mayHold)
+  }
+
+  start(): void {
+    const keys = this.#expectedKeys()
+    const attempt = this.#unlessFailed(() => this.#attempt(keys))
+    if (this.#isReadOnly) attempt(undefined)
+    else this.#loop.acquireKeys(this.#modesOf(keys), attempt)
+  }
+
+  get #isReadOnly(): boolean {
+    return this.#call.commands.every(([name]) => this.#deps.commands.find(name)?.isReadOnly)
+  }
+
+  /**
+   * The keys to fetch before evaluating the call. Never empty, because the evaluation gets the
+   * current time from the reply to a fetch.
+   */
+  #expectedKeys(): readonly ByteString[] {
+    const { database, commands, watched = [], inputs } = this.#call
+    const { layout } = this.#deps.settings
+    const declared = commands.flatMap((argv) => {
+      const command = this.#deps.commands.find(argv[0])
+      return command === undefined ? [] : commandKeys(command.spec, argv)
+    })
+    const listed = [...(inputs?.values() ?? [])]
+      .filter(isArrayReply)
+      .flatMap((keys) => keys.map(String))
+    const named = listed.length <= LISTED_PREFETCH_MAX ? [...declared, ...listed] : declared
+    const keys = [...named.map((key) => ({ database, key })), ...watched]
+      .map((key) => layout.storedKey(key.database, key.key))
+      .filter(({ length }) => length <= KEY_BYTES_MAX)
+    return keys.length === 0 ? [homePrefix(database)] : [...new Set(keys)]
+  }
+
+  #modesOf(storedKeys: readonly ByteString[]): KeyModes {
+    const mode = this.#isReadOnly ? 'shared' : 'exclusive'
+    return new Map(storedKeys.map((key) => [key, mode]))
+  }
+
+  #attempt(storedKeys: readonly ByteString[]): void {
+    this.#attempts++
+    this.#rows = new RemoteRows(this.#deps, this.#mayHold)
+    this.#rows.fetch(storedKeys, this.#onFetched)
+  }
+
+  readonly #onFetched = this.#unlessFailed(() => {
+    if (this.#rows.isOutdated || this.#loop.remainingMs <= 0) this.#retry('moved')
+    else
+      this.#deps.slices.run(
+        () => this.#evaluate(),
+        () => this.#rows.isLarge
+      )
+  })
+
+  #evaluate(): void {
+    const rows = this.#rows
+    const { layout, settings } = this.#deps.settings
+    const options = { source: rows, layout, isReadOnly: false, seed: this.#seed }
+    const evaluation = new Evaluation(this.#deps, options)
+    const { outcome } = evaluation.run(this.#call, settings.events)
+    const changes = evaluation.finish()
+    if (rows.fetchMissing(this.#onFetched)) return
+    if (outcome.type !== 'completed' && outcome.type !== 'waiting') this.#finish(outcome)
+    else if (changes === undefined) this.#finish(completed(uncommittableReply(undefined)))
+    else this.#commit(changes, outcome)
+  }
+
+  #commit({ reads, writes, written, bytes }: Changes, outcome: Outcome): void {
+    const checks = [...reads, ...written].map(
+      ({ key, revision }): Check => ({ type: 'revision', key, revision })
+    )
+    const messageBytes =
+      outcome.type === 'completed' ? outcomeBytes({ ...outcome, reply: null }) : 0
+    const refusal = this.#refusal({ checks, writes }, bytes + messageBytes)
+    const needsLocks =
+      this.#attempts > UNLOGGED_ATTEMPTS_MAX && checks.length > 0 && refusal === undefined
+    if (writes.length === 0 && !needsLocks && messageBytes <= CHANGE_BYTES_MAX)
+      this.#confirm(outcome)
+    else if (refusal !== undefined) this.#finish(completed(refusal))
+    else {
+      this.#loop.transact({ checks, writes }, (result) => {
+        if (!result.ok) return this.#fail(result.failure)
+        assert(result.kind === 'transact', `expected a transaction result, got ${result.kind}`)
+        if (result.decision.type === 'committed') this.#finish(outcome)
+        else this.#retry(result.decision.why)
+      })
+    }
+  }
+
+  #confirm(outcome: Outcome): void {
+    const rows = this.#rows
+    rows.confirm(
+      this.#unlessFailed(() => (rows.isOutdated ? this.#retry('moved') : this.#finish(outcome)))
+    )
+  }
+
+  /** The error reply if the work exceeds the limits of a transaction. */
+  #refusal(work: Work, bytes: number): Reply | undefined {
+    if (bytes > CHANGE_BYTES_MAX) return uncommittableReply(bytes)
+    if (work.checks.length <= TRANSACTION_OPERATIONS_MAX) return undefined
+    const parts = planOf(work, this.#deps.settings.layout.partitions)
+    const keys = Math.max(...parts.map(({ checks }) => checks.length))
+    if (keys <= TRANSACTION_OPERATIONS_MAX) return undefined
+    return errorReply(
+      `ERR the command spans several partitions and uses ${keys} keys in one of them; the ` +
+        `maximum is ${TRANSACTION_OPERATIONS_MAX}. Nothing was changed`
+    )
+  }
+
+  #retry(why: AbortReason): void {
+    probe('redis: a call over several partitions is repeated')
+    const { storedKeys } = this.#rows
+    this.#loop.retry(
+      why,
+      this.#modesOf(storedKeys),
+      this.#unlessFailed(() => this.#attempt(storedKeys))
+    )
+  }
+
+  #unlessFailed(proceed: () => void): OnReady {
+    return (failed) => (failed === undefined ? proceed() : this.#fail(failed))
+  }
+
+  #fail(failed: Failure): void {
+    this.#finish(completed(failureReply(failed)))
+  }
+
+  #finish(outcome: Outcome): void {
+    this.#loop.end()
+    this.#done(outcome)
+  }
+}

@@ -1,0 +1,160 @@
+import type { Call } from '../../../client/redis/call.ts'
+import { replyBytes } from '../../../client/redis/codec.ts'
+import {
+  type Argv,
+  type ByteString,
+  errorReply,
+  isTagged,
+  OK,
+  type Reply
+} from '../../../client/redis/reply.ts'
+import { flushDenial } from '../evaluation/call-runner.ts'
+import { isStatus, parseFlush, parseScan } from '../evaluation/commands.ts'
+import type { OnReply } from './api.ts'
+import type { ExecutorDeps } from './deps.ts'
+import { KeyScan, type KeySelection, type OnEnded } from './key-scan.ts'
+import { failureReply, forAll } from './partition-client.ts'
+import { SCAN_START, segmentOf } from './scan-cursors.ts'
+
+/**
+ * Runs a command on the node that received it. May throw a ReplyError, but only before starting any
+ * work.
+ */
+export type NodeCommand = (deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply) => void
+
+const LISTED_BYTES_MAX = 256 * 1024 * 1024
+const TOO_MANY_KEYS = errorReply(
+  `ERR the matching keys have more than ${LISTED_BYTES_MAX} bytes; use SCAN`
+)
+const SCAN_COUNT_MAX = 16_384
+const SAMPLE_KEYS = 128
+
+/**
+ * The commands that cover a whole database. The node that receives one runs it by scanning the
+ * keys.
+ */
+export const NODE_COMMANDS: ReadonlyMap<string, NodeCommand> = new Map<string, NodeCommand>([
+  ['keys', (deps, call, [, pattern = ''], done) => listKeys(deps, { ...call, pattern }, done)],
+  ['scan', scan],
+  ['dbsize', countKeys],
+  ['randomkey', randomKey],
+  ['flushdb', flush],
+  ['flushall', flush]
+])
+
+export const isErrorReply = (reply: Reply): boolean => isTagged(reply) && reply.kind === 'error'
+
+export function listKeys(deps: ExecutorDeps, selection: KeySelection, done: OnReply): void {
+  const all: ByteString[] = []
+  let bytes = 0
+  const onKeys = (keys: readonly ByteString[], proceed: OnEnded): void => {
+    all.push(...keys)
+    bytes += replyBytes(keys)
+    proceed(bytes > LISTED_BYTES_MAX ? TOO_MANY_KEYS : undefined)
+  }
+  new KeyScan(deps, selection).forEach(onKeys, (error) => done(error ?? all))
+}
+
+/** Deletes the keys page by page. Keys that are written meanwhile may remain. */
+export function deleteKeys(
+  deps: ExecutorDeps,
+  database: number,
+  pattern: ByteString,
+  done: OnEnded
+): void {
+  const onKeys = (keys: readonly ByteString[], proceed: OnEnded): void => {
+    deps.runInternal(database, ['del', ...keys], (reply) =>
+      proceed(isErrorReply(reply) ? reply : undefined)
+    )
+  }
+  new KeyScan(deps, { database, pattern, principal: '' }).forEach(onKeys, (error) => {
+    if (error === undefined || !isTagged(error) || error.kind !== 'error') return done(error)
+    done(
+      errorReply(`ERR the command failed, but may have deleted some of the keys (${error.text})`)
+    )
+  })
+}
+
+function countKeys(deps: ExecutorDeps, call: Call, _: Argv, done: OnReply): void {
+  let count = 0
+  const onKeys = (keys: readonly ByteString[], proceed: OnEnded): void => {
+    count += keys.length
+    proceed()
+  }
+  new KeyScan(deps, { ...call, pattern: '*' }).forEach(onKeys, (error) => done(error ?? count))
+}
+
+function flush(deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply): void {
+  const databases = [...parseFlush(argv, call.database)]
+  const [denial] = databases.flatMap((index) => flushDenial(deps, call.principal, index) ?? [])
+  const flushNext: OnEnded = (error) => {
+    const database = databases.pop()
+    if (error !== undefined || database === undefined) done(error ?? OK)
+    else deleteKeys(deps, database, '*', flushNext)
+  }
+  if (denial !== undefined) done(errorReply(denial))
+  else deps.settings.refresh((failed) => flushNext(failed && failureReply(failed)))
+}
+
+function scan(deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply): void {
+  const { cursor, pattern, count, type } = parseScan(argv)
+  const resume = (from: ByteString): void => {
+    const position = { segment: segmentOf(cursor), from }
+    new KeyScan(deps, { ...call, pattern }).step(
+      position,
+      Math.min(count, SCAN_COUNT_MAX),
+      (page) => {
+        if (!page.ok) return done(failureReply(page.failure))
+        const { keys, next } = page.value
+        const nextCursor = next === undefined ? '0' : deps.cursors.issue(next)
+        if (type === undefined) return done([nextCursor, keys])
+        typesOf(deps, call.database, keys, (types) => {
+          const matching = keys.filter((_, at) => isStatus(types[at] ?? null, type))
+          done(types.find(isErrorReply) ?? [nextCursor, matching])
+        })
+      }
+    )
+  }
+  const from = deps.cursors.keyOf(cursor)
+  if (from !== undefined) resume(from)
+  else {
+    deps.broadcast.announce({ type: 'cursor', argv: [cursor] }, ([key]) => {
+      resume(typeof key === 'string' ? key : '')
+    })
+  }
+}
+
+function typesOf(
+  deps: ExecutorDeps,
+  database: number,
+  keys: readonly ByteString[],
+  done: (types: readonly Reply[]) => void
+): void {
+  const types: Reply[] = []
+  const readType = ([at, key]: [number, ByteString], onEnded: () => void): void => {
+    deps.runInternal(database, ['type', key], (type) => {
+      types[at] = type
+      onEnded()
+    })
+  }
+  forAll(keys.entries(), readType, () => done(types))
+}
+
+/** Picks from a sample of consecutive keys. Successive calls move through the whole database. */
+function randomKey(deps: ExecutorDeps, call: Call, _: Argv, done: OnReply): void {
+  const { samplePositions } = deps.cursors
+  const keyScan = new KeyScan(deps, { ...call, pattern: '*' })
+  let hasSeenStart = false
+  const sample = (position = SCAN_START): void => {
+    hasSeenStart ||= position === SCAN_START
+    keyScan.step(position, SAMPLE_KEYS, (page) => {
+      if (!page.ok) return done(failureReply(page.failure))
+      const { keys, next } = page.value
+      samplePositions.set(call.database, next ?? SCAN_START)
+      if (keys.length > 0) done(keys[deps.random.below(keys.length)] ?? null)
+      else if (next === undefined && hasSeenStart) done(null)
+      else sample(next)
+    })
+  }
+  sample(samplePositions.get(call.database))
+}

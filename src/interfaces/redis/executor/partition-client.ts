@@ -1,0 +1,206 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { LARGE_BYTES_MIN, LargeKeys } from '../../../base/platform/large-keys.ts'
+import { utf8 } from '../../../base/protocol/bytes.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { CallContext } from '../../../client/operations/call-context.ts'
+import { toByteString } from '../../../client/redis/byte-string.ts'
+import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
+import {
+  decodeOutcomes,
+  encodeQuery,
+  type Outcomes,
+  outcomeBytes,
+  POLL_MS,
+  type Query
+} from '../../../client/redis/messages.ts'
+import { decodeAnswer, type Fallible, programOperation } from '../../../client/redis/remote-call.ts'
+import { errorReply, type Reply } from '../../../client/redis/reply.ts'
+import type { Settings } from '../../../client/redis/settings.ts'
+import type { CallOutcome, RequestOptions } from '../../../client/routing/types.ts'
+import type { ReplicaView } from '../../../core/replication/replica-view.ts'
+import { decodeFetchedRows, type FetchedRows } from '../evaluation/fetched-rows.ts'
+
+/** Most Redis clients never repeat a command, so the timeout allows for several elections. */
+export const CALL_OPTIONS: RequestOptions = { timeoutMs: 10_000, queues: true }
+/** Skips the router's queue. For requests that other calls may be waiting for. */
+export const UNQUEUED_OPTIONS: RequestOptions = { timeoutMs: CALL_OPTIONS.timeoutMs }
+const POLL_OPTIONS: RequestOptions = { timeoutMs: POLL_MS + 1_000, admitted: true }
+/** Another `Run` is added to a request only if the request stays below this size. */
+export const REQUEST_BYTES_TARGET = 512 * 1024
+const TEMPORARY_CODES = new Set(['unavailable', 'timeout', 'overloaded', 'contention', 'closed'])
+
+/** Consecutive calls of one connection for one partition. */
+export interface Run {
+  readonly group: GroupId
+  readonly calls: readonly Call[]
+  readonly isReadOnly: boolean
+  readonly bytes: number
+  /**
+   * Receives the outcomes in the order of `calls`. If there are fewer outcomes than calls, the
+   * remaining calls were not evaluated.
+   */
+  onOutcomes(outcomes: readonly Outcome[]): void
+}
+
+interface LocalReplicas {
+  get(group: GroupId): ReplicaView | undefined
+}
+
+interface OpenRequest {
+  readonly group: GroupId
+  readonly isReadOnly: boolean
+  readonly runs: Run[]
+  bytes: number
+}
+
+/**
+ * Sends calls to the partition leaders. Calls submitted in the same turn are batched into requests,
+ * across all connections.
+ */
+export class PartitionClient {
+  readonly #context: CallContext
+  readonly #replicas: LocalReplicas
+  readonly #settings: () => Settings
+  /** The requests not yet sent, by the result of `#slotOf`. */
+  #open = new Map<number, OpenRequest>()
+  readonly #largeKeys: LargeKeys
+
+  constructor(context: CallContext, replicas: LocalReplicas, settings: () => Settings) {
+    this.#context = context
+    this.#replicas = replicas
+    this.#settings = settings
+    this.#largeKeys = new LargeKeys(context.clock)
+  }
+
+  submit(run: Run): void {
+    if (this.#open.size === 0) this.#context.timers.soon(() => this.sendAll())
+    const { group, isReadOnly, bytes } = run
+    const slot = this.#slotOf(run)
+    const request = this.#open.get(slot)
+    if (request !== undefined && request.bytes + bytes <= REQUEST_BYTES_TARGET) {
+      request.runs.push(run)
+      request.bytes += bytes
+      return
+    }
+    this.#open.set(slot, { group, isReadOnly, runs: [run], bytes })
+    if (request !== undefined) this.#context.timers.soon(() => this.#send(request))
+  }
+
+  fetch(
+    group: GroupId,
+    query: Omit<Query & { type: 'fetch' }, 'type'>,
+    done: (rows: Fallible<FetchedRows>) => void
+  ): void {
+    const body = encodeQuery({ type: 'fetch', ...query })
+    this.#context.call({ kind: 'evaluate', group, body }, CALL_OPTIONS, (outcome) => {
+      done(decodeAnswer(outcome, decodeFetchedRows))
+    })
+  }
+
+  poll(group: GroupId, query: Query, done: (outcome: CallOutcome) => void): Cancel {
+    return this.#context.call(
+      { kind: 'await-keys', group, body: encodeQuery(query) },
+      POLL_OPTIONS,
+      done
+    )
+  }
+
+  /** Whether one of the calls names a key that had a large reply recently. */
+  hasLargeKey(calls: readonly Call[]): boolean {
+    const keys = this.#largeKeys
+    return !keys.isEmpty && calls.some((call) => keys.has(firstKeyOf(call)))
+  }
+
+  sendAll(): void {
+    const open = this.#open
+    this.#open = new Map()
+    for (const request of open.values()) this.#send(request)
+  }
+
+  /**
+   * A leader answers about 1 MiB of each request. So reads of large keys share no request with
+   * other reads, which would have to wait for all of them.
+   */
+  #slotOf({ group, isReadOnly, calls }: Run): number {
+    if (!isReadOnly) return group
+    return -2 * group - Number(this.hasLargeKey(calls))
+  }
+
+  #noteLargeKeys(runs: readonly Run[], answers: Outcomes, replyBytes: number): void {
+    for (const [i, outcomes] of answers.entries()) {
+      if (replyBytes < LARGE_BYTES_MIN && outcomes.at(-1)?.type !== 'elsewhere') continue
+      for (const [at, outcome] of outcomes.entries()) {
+        // A leader answers `elsewhere` if the reply is too large to send.
+        if (outcome.type === 'elsewhere' || outcomeBytes(outcome) >= LARGE_BYTES_MIN)
+          this.#largeKeys.add(firstKeyOf(runs[i]?.calls[at]))
+      }
+    }
+  }
+
+  #send({ group, isReadOnly, runs }: OpenRequest): void {
+    const program = { settings: this.#settings(), runs: runs.map(({ calls }) => calls) }
+    const local = this.#replicas.get(group)
+    const confirmation = local && { replica: local.id, term: local.raft.currentTerm }
+    const operation = programOperation(group, program, isReadOnly, confirmation)
+    this.#context.call(operation, CALL_OPTIONS, (outcome) => {
+      const answer = decodeAnswer(outcome, decodeOutcomes)
+      if (!answer.ok) {
+        const failed = completed(failureReply(answer.failure))
+        for (const run of runs) run.onOutcomes(run.calls.map(() => failed))
+        return
+      }
+      if ('body' in outcome) this.#noteLargeKeys(runs, answer.value, outcome.body.length)
+      // First notify the runs that the leader did not get to. They are then resubmitted ahead of
+      // the others, so none starves.
+      for (const [at, run] of runs.entries()) if (!answer.value[at]?.length) run.onOutcomes([])
+      for (const [at, outcomes] of answer.value.entries()) {
+        if (outcomes.length > 0) runs[at]?.onOutcomes(outcomes)
+      }
+    })
+  }
+}
+
+const firstKeyOf = (call: Call | undefined): string => call?.commands[0]?.[1] ?? ''
+
+/**
+ * Converts a failure to a Redis error. Uses `TRYAGAIN` only if the command had no effect, because
+ * Redis Cluster clients then repeat it.
+ */
+export function failureReply({ code, message, outcome }: Failure): Reply {
+  const isTemporary = outcome === 'not_applied' && TEMPORARY_CODES.has(code)
+  return errorReply(toByteString(utf8(`${isTemporary ? 'TRYAGAIN' : 'ERR'} ${code}: ${message}`)))
+}
+
+/**
+ * Starts a task for each item. Calls `done` when all have ended, with the first failure if there
+ * was one.
+ */
+export function forAll<T>(
+  items: Iterable<T>,
+  start: (item: T, done: (failed?: Failure) => void) => void,
+  done: (failed: Failure | undefined) => void
+): void {
+  let pending = 1
+  let firstFailure: Failure | undefined
+  const onEnded = (failed?: Failure): void => {
+    firstFailure ??= failed
+    if (--pending === 0) done(firstFailure)
+  }
+  for (const item of items) {
+    pending++
+    start(item, onEnded)
+  }
+  onEnded()
+}
+
+export function groupBy<T>(items: Iterable<T>, groupOf: (item: T) => GroupId): Map<GroupId, T[]> {
+  const groups = new Map<GroupId, T[]>()
+  for (const item of items) {
+    const group = groupOf(item)
+    const members = groups.get(group)
+    if (members === undefined) groups.set(group, [item])
+    else members.push(item)
+  }
+  return groups
+}

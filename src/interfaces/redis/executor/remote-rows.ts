@@ -1,0 +1,191 @@
+import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { toBytes } from '../../../client/redis/byte-string.ts'
+import { ELSEWHERE } from '../../../client/redis/call.ts'
+import type { FetchMode } from '../../../client/redis/messages.ts'
+import type { ByteString } from '../../../client/redis/reply.ts'
+import type { MayHold } from '../../../client/routing/types.ts'
+import { interrupt } from '../evaluation/call-runner.ts'
+import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
+import type { FetchedKey, FetchedRows } from '../evaluation/fetched-rows.ts'
+import type { ExecutorDeps } from './deps.ts'
+import { forAll, groupBy } from './partition-client.ts'
+
+type Done = (failed: Failure | undefined) => void
+
+interface RemoteKey extends CommittedKey {
+  /** The log index at which the key was read. */
+  readonly applied: number
+  readonly absentSince: number
+}
+
+export interface KeyFetch {
+  readonly storedKeys: Iterable<ByteString>
+  readonly mode: FetchMode
+  onKey(storedKey: ByteString, fetched: FetchedKey, rows: FetchedRows): void
+}
+
+const KEYS_PER_FETCH_MAX = 1_024
+const MISSING_KEYS_MAX = 4_096
+const PAGES_PER_FETCH_MAX = 4_096
+const ABSENT = { revision: 0, head: undefined, pageSet: '', applied: 0, absentSince: 0 }
+const LARGE_BYTES = 1024 * 1024
+const BYTES_MAX = 256 * 1024 * 1024
+const TOO_LARGE = failure(
+  'invalid_argument',
+  `the command reads more than ${BYTES_MAX} bytes; read the keys in parts`
+)
+
+/** Reads keys from the leaders of their partitions, in parallel. */
+export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch, done: Done): void {
+  const fetchFrom = (group: GroupId, keys: readonly ByteString[], onEnded: Done): void => {
+    const storedKeys = keys.slice(0, KEYS_PER_FETCH_MAX)
+    client.fetch(group, { storedKeys, pages: [], mode: request.mode }, (answer) => {
+      if (!answer.ok) return onEnded(answer.failure)
+      const rows = answer.value
+      for (const [at, fetched] of rows.keys.entries()) request.onKey(keys[at] ?? '', fetched, rows)
+      if (rows.keys.length >= keys.length) onEnded(undefined)
+      else fetchFrom(group, keys.slice(rows.keys.length), onEnded)
+    })
+  }
+  const groups = groupBy(request.storedKeys, (key) => settings.layout.groupOfStored(key))
+  forAll(groups, ([group, keys], onEnded) => fetchFrom(group, keys, onEnded), done)
+}
+
+/**
+ * Supplies an evaluation with rows fetched from the leaders of any partitions. An evaluation that
+ * needs an unfetched row must be discarded, and repeated after `fetchMissing`. The rows are from
+ * different moments, so the result counts only if their revisions are confirmed afterwards.
+ */
+export class RemoteRows implements RowSource {
+  /** The earliest time of any fetch. No fetched key had expired by then. */
+  time = Number.POSITIVE_INFINITY
+  readonly applied = 0
+  /** Set when a key is found to have changed since it was fetched. */
+  isOutdated = false
+  readonly #deps: ExecutorDeps
+  readonly #mayHold: MayHold
+  readonly #keys = new Map<ByteString, RemoteKey>()
+  readonly #missingKeys: ByteString[] = []
+  #missingPage: { readonly owner: CommittedKey; readonly page: number } | undefined
+  /**
+   * An evaluation is interrupted once it has asked for this many unfetched keys. The limit then
+   * doubles, up to MISSING_KEYS_MAX.
+   */
+  #missingKeysMax = 1
+  /**
+   * Grows whenever a page is missing, so that a call that reads a whole collection is evaluated
+   * only a few times.
+   */
+  #pagesPerFetch = 4
+  #bytes = 0
+
+  /** A fetch fails once `mayHold` has refused the size of all rows. */
+  constructor(deps: ExecutorDeps, mayHold: MayHold) {
+    this.#deps = deps
+    this.#mayHold = mayHold
+  }
+
+  get isLarge(): boolean {
+    return this.#bytes >= LARGE_BYTES
+  }
+
+  get storedKeys(): readonly ByteString[] {
+    return [...this.#keys.keys()]
+  }
+
+  /**
+   * Reports an unfetched key as absent, so that the evaluation continues and reveals which other
+   * keys it needs. Otherwise `SORT BY` or a looping script would restart for each key.
+   */
+  load(storedKey: ByteString): RemoteKey {
+    const fetched = this.#keys.get(storedKey)
+    if (fetched !== undefined) return fetched
+    if (this.#missingKeys.push(storedKey) < this.#missingKeysMax)
+      return { ...ABSENT, storedKey, key: toBytes(storedKey), pages: undefined }
+    this.#missingKeysMax = Math.min(MISSING_KEYS_MAX, 2 * this.#missingKeysMax)
+    return interrupt(ELSEWHERE)
+  }
+
+  loadPage(owner: CommittedKey, page: number): never {
+    this.#missingPage = { owner, page }
+    return interrupt(ELSEWHERE)
+  }
+
+  absentSince({ storedKey }: CommittedKey): number {
+    return this.load(storedKey).absentSince
+  }
+
+  /**
+   * Fetches rows that the last evaluation was missing. Returns false, without calling `done`, if
+   * none were missing.
+   */
+  fetchMissing(done: Done): boolean {
+    const keys = this.#missingKeys.splice(0)
+    const missing = this.#missingPage
+    this.#missingPage = undefined
+    if (keys.length > 0) this.fetch(keys, done)
+    else if (missing !== undefined) this.#fetchPages(missing.owner, missing.page, done)
+    else return false
+    return true
+  }
+
+  fetch(storedKeys: Iterable<ByteString>, done: Done): void {
+    const onKey: KeyFetch['onKey'] = (storedKey, fetched, rows) => {
+      const { time, applied } = rows
+      this.time = Math.min(this.time, time)
+      this.#bytes += fetched.head?.bytes.length ?? 0
+      if (this.#sizeFailure !== undefined) return
+      const key = toBytes(storedKey)
+      this.#keys.set(storedKey, { ...fetched, storedKey, key, pages: undefined, applied })
+    }
+    fetchKeys(this.#deps, { storedKeys, mode: 'heads', onKey }, (failed) => {
+      done(failed ?? this.#sizeFailure)
+    })
+  }
+
+  /**
+   * Reads all revisions again, and sets `isOutdated` if any has changed. If none has, the fetched
+   * rows form a snapshot as of the start of this call.
+   */
+  confirm(done: Done): void {
+    const onKey: KeyFetch['onKey'] = (storedKey, { revision, absentSince }) => {
+      const first = this.#keys.get(storedKey)
+      if (first?.revision !== revision || absentSince > first.applied) this.isOutdated = true
+    }
+    const storedKeys = this.#keys.size > 1 ? this.storedKeys : []
+    fetchKeys(this.#deps, { storedKeys, mode: 'revisions', onKey }, done)
+  }
+
+  #fetchPages(owner: CommittedKey, missing: number, done: Done): void {
+    const pages = [missing]
+    for (let distance = 1; distance <= this.#pagesPerFetch / 2; distance++) {
+      for (const page of [missing + distance, missing - distance]) {
+        if (page >= 0 && !owner.pages?.has(page)) pages.push(page)
+      }
+    }
+    this.#pagesPerFetch = Math.min(PAGES_PER_FETCH_MAX, 2 * this.#pagesPerFetch)
+    this.#fetchListedPages(owner, pages, done)
+  }
+
+  #fetchListedPages(owner: CommittedKey, pages: readonly number[], done: Done): void {
+    const { client, settings } = this.#deps
+    const query = { storedKeys: [owner.storedKey], pages, mode: 'revisions' } as const
+    client.fetch(settings.layout.groupOfStored(owner.storedKey), query, (answer) => {
+      if (!answer.ok) return done(answer.failure)
+      const rows = answer.value
+      this.isOutdated ||= rows.keys[0]?.revision !== owner.revision
+      for (const [at, bytes] of rows.pages.entries()) {
+        owner.pages?.set(pages[at] as number, bytes)
+        this.#bytes += bytes?.length ?? 0
+      }
+      const rest = pages.slice(rows.pages.length)
+      if (rest.length === 0 || this.isOutdated || this.#sizeFailure) done(this.#sizeFailure)
+      else this.#fetchListedPages(owner, rest, done)
+    })
+  }
+
+  get #sizeFailure(): Failure | undefined {
+    return this.#bytes > BYTES_MAX || !this.#mayHold(this.#bytes) ? TOO_LARGE : undefined
+  }
+}

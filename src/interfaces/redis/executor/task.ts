@@ -1,0 +1,278 @@
+import { unreachable } from '../../../base/platform/assert.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { Reservation } from '../../../base/platform/output-budget.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import {
+  type Call,
+  type Completed,
+  type Input,
+  inputName,
+  type Outcome,
+  type Waiting
+} from '../../../client/redis/call.ts'
+import { CATALOG_DATABASE } from '../../../client/redis/key-layout.ts'
+import { callBytes } from '../../../client/redis/messages.ts'
+import { type ByteString, isArrayReply, type Reply } from '../../../client/redis/reply.ts'
+import { withPlacement } from '../../../client/redis/settings.ts'
+import { type BackOffPolicy, backOff } from '../../../client/routing/retry.ts'
+import { commandKeys } from '../engine/command.ts'
+import type { OnReply } from './api.ts'
+import { publishAndCount } from './broadcast.ts'
+import type { ExecutorDeps } from './deps.ts'
+import { isErrorReply, listKeys } from './node-commands.ts'
+import { failureReply } from './partition-client.ts'
+import { fetchKeys } from './remote-rows.ts'
+import { awaitChange, LeaderWait, type OnWaitEnded, type Wait } from './waits.ts'
+
+/**
+ * A blocking command restarts its wait after this time, so that the stored results of its session
+ * can be discarded.
+ */
+const WAIT_MS_MAX = 10_000
+const HELD_BACK_OFF: BackOffPolicy = { firstMs: 1, maxMs: 64, jitter: 'full' }
+/**
+ * After this many retries on keys that transactions hold, the call runs as a transaction itself, so
+ * that it can queue for the keys.
+ */
+const HELD_RETRIES_MAX = 16
+
+export interface TaskOwner {
+  readonly deps: ExecutorDeps
+  /** If true, published messages and catalog changes are not broadcast. */
+  readonly isQuiet: boolean
+  readonly onBlocked: (() => void) | undefined
+  /** Called when an attempt has ended. The task then has its reply, or needs another attempt. */
+  onAttemptEnded(task: Task): void
+}
+
+interface Blocking {
+  /** When the call first blocked, on the Raft group's clock. */
+  readonly since: number
+  /** When the call times out, on the monotonic clock. */
+  deadline: number
+  timeoutReply: Reply
+  wait: Wait | undefined
+}
+
+/**
+ * One call of a connection, retried until it has a reply. Before each retry, the task deals with
+ * what stopped the call: for example, it fetches a missing script or waits for a locked key.
+ */
+export class Task {
+  call: Call
+  /** An upper bound of the encoded size of `call`. */
+  bytes: number
+  readonly done: OnReply
+  reply: Reply | undefined
+  /** Counts the replies up to this one against the output budget, until it is delivered. */
+  reservation: Reservation | undefined
+  /** Whether the call has waited for the output budget. Its rows are then never refused again. */
+  wasRefused = false
+  isReadOnly = true
+  /** Whether the settings were read after the call arrived. */
+  hasFreshSettings = false
+  /** If set, this node runs the function instead of evaluating the call. */
+  action: ((done: OnReply) => void) | undefined
+  /** Set by the pipeline if the call may run beside calls for other groups. */
+  concurrent: { readonly group: GroupId; isSent: boolean } | undefined
+  readonly #owner: TaskOwner
+  #isDistributed = false
+  #heldRetries = 0
+  #blocking: Blocking | undefined
+  #isAbandoned = false
+
+  constructor(owner: TaskOwner, call: Call, done: OnReply) {
+    this.#owner = owner
+    this.call = call
+    this.bytes = callBytes(call)
+    this.done = done
+    for (const argv of call.commands) {
+      if (owner.deps.commands.find(argv[0])?.isReadOnly === false) this.isReadOnly = false
+    }
+  }
+
+  get isBlocked(): boolean {
+    return this.#blocking !== undefined && this.reply === undefined
+  }
+
+  /**
+   * The Raft group that holds all of the call's keys. Undefined if the call spans several groups;
+   * this node then evaluates it.
+   */
+  group(): GroupId | undefined {
+    if (this.#isDistributed) return undefined
+    const { database, commands, watched } = this.call
+    const { deps } = this.#owner
+    const { layout } = deps.settings
+    const first = watched?.[0]
+    let group = first && layout.groupOf(first.database, first.key)
+    for (const argv of commands) {
+      const spec = deps.commands.find(argv[0])?.spec
+      for (const key of spec === undefined ? [] : commandKeys(spec, argv)) {
+        // Libraries pass the empty string for a key that a script will not use.
+        if (key === '' && spec?.group === 'scripting') continue
+        const groupOfKey = layout.groupOf(database, key)
+        group ??= groupOfKey
+        if (groupOfKey !== group) return undefined
+      }
+    }
+    return group ?? layout.homeGroup(database)
+  }
+
+  /** Ends the attempt, with the final reply if there is one. */
+  settle(reply?: Reply): void {
+    this.reply = reply
+    this.#owner.onAttemptEnded(this)
+  }
+
+  unblock(reply?: Reply): void {
+    const blocking = this.#blocking
+    if (blocking === undefined) return
+    blocking.deadline = Number.NEGATIVE_INFINITY
+    if (reply !== undefined) blocking.timeoutReply = reply
+    blocking.wait?.end()
+  }
+
+  /**
+   * Called when the connection closes. Ends any blocking wait and prevents new ones, because nobody
+   * would receive a popped element.
+   */
+  abandon(): void {
+    this.#isAbandoned = true
+    this.reservation?.release()
+    this.unblock()
+  }
+
+  /** `outcome` is undefined if the call was not evaluated. */
+  onOutcome(outcome: Outcome | undefined): void {
+    switch (outcome?.type) {
+      case undefined:
+        this.settle()
+        return
+      case 'completed':
+        this.#complete(outcome)
+        return
+      case 'waiting':
+        this.#wait(outcome)
+        return
+      case 'elsewhere':
+        this.#isDistributed = true
+        this.settle()
+        return
+      case 'held':
+        this.#awaitRelease(outcome.storedKey)
+        return
+      case 'unplaced':
+        this.#owner.deps.settings.update(
+          (settings) => withPlacement(settings, outcome.database, 'single'),
+          (failed) => this.#retryUnless(failed)
+        )
+        return
+      case 'catalog':
+      case 'keys':
+        this.#supply(outcome)
+        return
+      default:
+        unreachable(outcome)
+    }
+  }
+
+  #amend(fields: Partial<Call>): void {
+    this.call = { ...this.call, ...fields }
+    this.bytes = callBytes(this.call)
+  }
+
+  #retryUnless(failed: Failure | undefined): void {
+    this.settle(failed && failureReply(failed))
+  }
+
+  #complete(outcome: Completed): void {
+    const { reply, messages, hasChangedCatalog } = outcome
+    const { deps, isQuiet } = this.#owner
+    if (isQuiet || (messages.length === 0 && !hasChangedCatalog)) this.settle(reply)
+    else if (hasChangedCatalog) {
+      const rest = { ...outcome, hasChangedCatalog: false }
+      deps.broadcast.announce({ type: 'catalog-changed' }, () => this.#complete(rest))
+    } else if (isArrayReply(reply) && messages.some(({ replyIndex }) => replyIndex !== undefined)) {
+      publishAndCount(deps.broadcast, messages, (receivers) => {
+        const counts = new Map(messages.map(({ replyIndex }, at) => [replyIndex, receivers[at]]))
+        this.settle(reply.map((item, index) => counts.get(index) ?? item))
+      })
+    } else {
+      deps.broadcast.announce({ type: 'publish', messages })
+      this.settle(reply)
+    }
+  }
+
+  #wait(waiting: Waiting): void {
+    const { deps } = this.#owner
+    const { blocked, time, applied } = waiting
+    const now = deps.clock.monotonic()
+    const deadline = now + (blocked.timeoutMs || Number.POSITIVE_INFINITY)
+    this.#blocking ??= {
+      since: time,
+      deadline,
+      timeoutReply: blocked.timeoutReply,
+      wait: undefined
+    }
+    const blocking = this.#blocking
+    if (now >= blocking.deadline || this.#isAbandoned) {
+      this.settle(blocking.timeoutReply)
+      return
+    }
+    this.#amend({ commands: [blocked.retry], resumes: blocked })
+    this.#heldRetries = 0
+    const waitMs = Math.min(WAIT_MS_MAX, Math.ceil(blocking.deadline - now))
+    const stopTimer = deps.context.timers.after(waitMs, () => blocking.wait?.end())
+    const onEnded: OnWaitEnded = (outcome) => {
+      stopTimer()
+      blocking.wait = undefined
+      if (outcome !== undefined || deps.clock.monotonic() < blocking.deadline)
+        this.onOutcome(outcome)
+      else this.settle(blocking.timeoutReply)
+    }
+    const group = this.isReadOnly || applied === 0 ? undefined : this.group()
+    blocking.wait =
+      group === undefined
+        ? awaitChange(deps, this.call.database, waiting, onEnded)
+        : new LeaderWait(deps, { group, call: this.call, since: blocking.since, applied }, onEnded)
+    this.#owner.onBlocked?.()
+  }
+
+  /**
+   * Retries the call once no transaction has a pending write to the key. Fetching the key waits for
+   * that. A fetch does not wait for locks, so repeated attempts also back off.
+   */
+  #awaitRelease(storedKey: ByteString): void {
+    probe('redis: a call waits for a held key')
+    const { deps } = this.#owner
+    const retries = this.#heldRetries++
+    if (retries >= HELD_RETRIES_MAX) this.#isDistributed = true
+    const request = { storedKeys: [storedKey], mode: 'revisions', onKey: () => {} } as const
+    const fetch = (): void => fetchKeys(deps, request, (failed) => this.#retryUnless(failed))
+    if (retries === 0) fetch()
+    else deps.context.timers.after(backOff(retries, deps.random, HELD_BACK_OFF), fetch)
+  }
+
+  #supply(input: Input): void {
+    const { deps } = this.#owner
+    const onValue: OnReply = (value) => {
+      if (isErrorReply(value)) return this.settle(value)
+      this.#amend({ inputs: new Map(this.call.inputs).set(inputName(input), value) })
+      this.settle()
+    }
+    if (input.type === 'keys') {
+      deps.settings.refresh((failed) => {
+        if (failed !== undefined) this.#retryUnless(failed)
+        else listKeys(deps, { ...input, principal: this.call.principal }, onValue)
+      })
+      return
+    }
+    const { name, value } = input
+    const argv = value === undefined ? ['get', name] : ['set', name, value, 'nx']
+    deps.runInternal(CATALOG_DATABASE, argv, (reply) =>
+      onValue(isErrorReply(reply) ? reply : (value ?? reply))
+    )
+  }
+}

@@ -1,0 +1,120 @@
+import type { Cancel } from '../../../base/platform/clock.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { type Call, completed, type Outcome, type Waiting } from '../../../client/redis/call.ts'
+import { decodeOutcomes, encodeQuery, type Query } from '../../../client/redis/messages.ts'
+import { decodeAnswer } from '../../../client/redis/remote-call.ts'
+import { unknownOutcome } from '../../../client/routing/call.ts'
+import type { CallOutcome } from '../../../client/routing/types.ts'
+import type { ExecutorDeps } from './deps.ts'
+import { CALL_OPTIONS, failureReply, groupBy } from './partition-client.ts'
+import type { Lease } from './session-pool.ts'
+
+const RETRY_MS = 100
+
+/** Gets the outcome of the call if it ran, and otherwise undefined. */
+export type OnWaitEnded = (outcome: Outcome | undefined) => void
+
+export interface Wait {
+  /** Requests an early end of the wait. The blocked call may still run before the wait ends. */
+  end(): void
+}
+
+interface BlockedCall {
+  readonly group: GroupId
+  readonly call: Call
+  /** When the call first blocked, on the Raft group's clock. */
+  readonly since: number
+  readonly applied: number
+}
+
+/**
+ * A blocking write, such as `BLPOP`, that long-polls the leader of its partition. The polls and the
+ * request that ends the wait share one command id, so only one of them takes effect. An element is
+ * therefore neither lost to a timeout nor popped twice after a change of leader.
+ */
+export class LeaderWait implements Wait {
+  readonly #deps: ExecutorDeps
+  readonly #blocked: BlockedCall
+  readonly #lease: Lease
+  readonly #done: OnWaitEnded
+  #isPolling = true
+  #cancelPoll: Cancel = () => {}
+
+  constructor(deps: ExecutorDeps, blocked: BlockedCall, done: OnWaitEnded) {
+    this.#deps = deps
+    this.#blocked = blocked
+    this.#lease = deps.waitSessions.lease(blocked.group, blocked.applied)
+    this.#done = done
+    this.#poll()
+  }
+
+  end(): void {
+    if (!this.#isPolling) return
+    this.#isPolling = false
+    this.#cancelPoll()
+    const { group } = this.#blocked
+    const body = encodeQuery(this.#query([]))
+    this.#deps.context.call({ kind: 'evaluate', group, body }, CALL_OPTIONS, (outcome) =>
+      this.#finish(outcome)
+    )
+  }
+
+  #poll(): void {
+    if (!this.#isPolling) return
+    const { group, call } = this.#blocked
+    this.#cancelPoll = this.#deps.client.poll(group, this.#query([[call]]), (outcome) => {
+      if (!this.#isPolling) return
+      if (!outcome.ok) this.#deps.context.timers.after(RETRY_MS, () => this.#poll())
+      else if (outcome.kind === 'evaluate' && outcome.body.length === 0) this.#poll()
+      else this.#finish(outcome)
+    })
+  }
+
+  #query(runs: readonly (readonly Call[])[]): Query {
+    const program = { settings: this.#deps.settings.settings, runs }
+    return { type: 'wait', id: this.#lease.id, since: this.#blocked.since, program }
+  }
+
+  #finish(outcome: CallOutcome): void {
+    this.#isPolling = false
+    this.#lease.release()
+    const answer = decodeAnswer(outcome, decodeOutcomes)
+    if (answer.ok) this.#done(answer.value[0]?.[0])
+    else {
+      const reason = `the result of the blocking command did not arrive (${answer.failure.code})`
+      this.#done(completed(failureReply(unknownOutcome(reason))))
+    }
+  }
+}
+
+/**
+ * Waits until one of the keys may have changed, but does not run the command. Used for blocking
+ * commands that are read-only or span several partitions.
+ */
+export function awaitChange(
+  deps: ExecutorDeps,
+  database: number,
+  { blocked, revisions }: Waiting,
+  done: OnWaitEnded
+): Wait {
+  const { layout } = deps.settings
+  const keys = blocked.keys.map((key, at) => {
+    return { storedKey: layout.storedKey(database, key), revision: revisions[at] ?? 0 }
+  })
+  const cancels: Cancel[] = []
+  let hasEnded = false
+  const end = (): void => {
+    if (hasEnded) return
+    hasEnded = true
+    for (const cancel of cancels) cancel()
+    done(undefined)
+  }
+  const onAnswer = ({ ok }: CallOutcome): void => {
+    if (ok) end()
+    else if (!hasEnded) cancels.push(deps.context.timers.after(RETRY_MS, end))
+  }
+  for (const [group, some] of groupBy(keys, ({ storedKey }) => layout.groupOfStored(storedKey))) {
+    cancels.push(deps.client.poll(group, { type: 'await-change', keys: some }, onAnswer))
+  }
+  return { end }
+}

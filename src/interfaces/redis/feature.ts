@@ -1,0 +1,129 @@
+import { labelled, type Metric } from '../../base/platform/metrics.ts'
+import { Malformed } from '../../base/protocol/bytes.ts'
+import { operationTypeOf } from '../../base/protocol/command.ts'
+import { PAGES_SINCE } from '../../base/protocol/formats.ts'
+import { FRAME, type Frame } from '../../base/protocol/frame.ts'
+import type { NodeId } from '../../base/protocol/ids.ts'
+import type { DatabaseSize } from '../../client/redis/messages.ts'
+import type { Replica } from '../../core/replication/replica.ts'
+import type { Feature } from '../../core/server/feature.ts'
+import { createLocalContext } from '../../core/server/local-client.ts'
+import type { NodeServer } from '../../core/server/node.ts'
+import type { ActiveRequest } from '../../core/server/requests/active-request.ts'
+import type { RedisDeps, RedisService } from './service.ts'
+
+/** Is called at most once, when the node first needs the code for Redis commands. */
+export type LoadRedis = (onLoaded: (create: (deps: RedisDeps) => RedisService) => void) => void
+
+type Use = (service: RedisService) => void
+
+/** Runs Redis commands at the leaders of their partitions. Loads their code on first use. */
+export class RedisFeature implements Feature {
+  readonly #node: NodeServer
+  readonly #load: LoadRedis
+  readonly #waiting: Use[] = []
+  #service: RedisService | undefined
+
+  constructor(node: NodeServer, load: LoadRedis) {
+    this.#node = node
+    this.#load = load
+  }
+
+  /** The sizes of the single-partition databases whose partition this node leads. */
+  get databaseSizes(): Iterable<readonly [database: number, size: DatabaseSize]> {
+    return this.#service?.databaseSizes.sizes ?? []
+  }
+
+  use(run: Use): void {
+    if (this.#service !== undefined) run(this.#service)
+    else if (this.#waiting.push(run) === 1) this.#createService()
+  }
+
+  /** Serves Redis requests, and postpones other writes to keys that a command is evaluating. */
+  serve(active: ActiveRequest, replica: Replica | undefined): boolean {
+    if (replica === undefined) return false
+    const { kind, body } = active.request
+    if (kind === 'mutate' && operationTypeOf(body) !== 'evaluate') {
+      return this.#service?.leader.postpones(replica, body, active) ?? false
+    }
+    if (kind !== 'mutate' && kind !== 'evaluate' && kind !== 'await-keys') return false
+    const isFromNode = this.#node.peerLinks.callerOf(active.from) !== 'client'
+    this.use(({ leader }) => leader.serve(replica, active.request, active, isFromNode))
+    return true
+  }
+
+  onFrame(peer: NodeId, { kind, body }: Frame): boolean {
+    if (kind !== FRAME.redis) return false
+    this.use(({ broadcast }) => {
+      try {
+        broadcast.onFrame(peer, body)
+      } catch (error) {
+        if (!(error instanceof Malformed)) throw error
+        this.#node.deps.transport.close(peer, `malformed frame: ${error.message}`)
+      }
+    })
+    return true
+  }
+
+  tick(now: number): void {
+    if (this.#node.membership.map !== undefined && !this.#node.stopping) this.#service?.tick(now)
+  }
+
+  #createService(): void {
+    this.#load((create) => {
+      this.#node.deps.timers.soon(() => {
+        const service = create(this.#serviceDeps())
+        this.#service = service
+        for (const run of this.#waiting.splice(0)) run(service)
+      })
+    })
+  }
+
+  #serviceDeps(): RedisDeps {
+    const { health, host, membership, versions } = this.#node
+    const { timers, random, logger, limits } = this.#node.deps
+    // Send on the bulk channel, so that large Redis messages do not delay Raft's.
+    const send = (node: NodeId, frame: readonly Uint8Array[]): boolean =>
+      versions.cluster >= PAGES_SINCE && health.send(node, frame, true)
+    return {
+      context: createLocalContext(this.#node),
+      host,
+      logger,
+      timers,
+      random: random.fork('redis'),
+      partitions: () => membership.map?.settings.partitions ?? 1,
+      databaseBytesMax: limits.redisDatabaseBytesMax,
+      estimateBytes: (group, range, done) => {
+        if (!host.isStopped) this.#node.services.cache.estimateBytes(group, range, done)
+      },
+      access: this.#node.access,
+      send,
+      sendToAll: (frame) => health.nodesInReach().filter((peer) => send(peer, frame))
+    }
+  }
+}
+
+export const REDIS_DATABASE_METRICS: readonly Metric<RedisFeature>[] = (
+  [
+    [
+      'bytes',
+      'bytes',
+      'Estimated disk space of each single-partition Redis database that this node leads.'
+    ],
+    [
+      'oversized',
+      'isOversized',
+      'Whether a single-partition Redis database has outgrown its partition (1) or not (0).'
+    ]
+  ] as const
+).map(([suffix, field, help]) =>
+  labelled(
+    'gauge',
+    { name: `keymesh_redis_database_${suffix}`, help, labels: ['database'] },
+    ({ databaseSizes }) =>
+      Array.from(databaseSizes, ([database, size]) => ({
+        labels: [`${database}`],
+        value: Number(size[field])
+      }))
+  )
+)

@@ -1,0 +1,64 @@
+import type { Call } from '../../../client/redis/call.ts'
+import {
+  callBytes,
+  type Outcomes,
+  outcomeBytes,
+  type Program
+} from '../../../client/redis/messages.ts'
+import type { Evaluation, Step } from '../evaluation/evaluation.ts'
+
+export const BATCH_CALLS_MAX = 4_096
+/** A batch takes no further call once its calls and replies have this size. */
+const BYTES_TARGET = 1024 * 1024
+/** A batch takes no further call after this time, so that the node can do its other work. */
+const DURATION_MS_TARGET = 25
+
+/** An evaluation that is limited in its number of calls, its size and its duration. */
+export class Batch {
+  readonly evaluation: Evaluation
+  calls = 0
+  replyBytes = 0
+  isFull = false
+  readonly #callsMax: number
+  #callBytes = 0
+
+  constructor(evaluation: Evaluation, callsMax: number) {
+    this.evaluation = evaluation
+    this.#callsMax = callsMax
+  }
+
+  /** Runs as much of the program as fits, and calls `onCompleted` after each completed call. */
+  run({ settings, runs }: Program, onCompleted?: (step: Step) => void): Step[][] {
+    return runs.map((calls) => {
+      const steps: Step[] = []
+      for (const call of calls) {
+        if (this.isFull) break
+        const step = this.#runCall(call, settings.events)
+        steps.push(step)
+        if (step.outcome.type !== 'completed') break
+        onCompleted?.(step)
+        // Stop after a change to the stored scripts or functions. The connection's next call must
+        // wait until the cached copies are dropped.
+        if (step.outcome.hasChangedCatalog) break
+      }
+      return steps
+    })
+  }
+
+  #runCall(call: Call, events: string): Step {
+    const { deps, startedAt } = this.evaluation
+    const step = this.evaluation.run(call, events)
+    this.calls++
+    this.#callBytes += callBytes(call)
+    this.replyBytes += outcomeBytes(step.outcome)
+    this.isFull =
+      this.calls >= this.#callsMax ||
+      this.#callBytes + this.replyBytes >= BYTES_TARGET ||
+      deps.clock.monotonic() - startedAt >= DURATION_MS_TARGET
+    return step
+  }
+}
+
+export function outcomesOf(runs: readonly (readonly Step[])[]): Outcomes {
+  return runs.map((steps) => steps.map(({ outcome }) => outcome))
+}

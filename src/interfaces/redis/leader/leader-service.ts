@@ -1,0 +1,217 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import { LargeKeys } from '../../../base/platform/large-keys.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import { decodeCommand } from '../../../base/protocol/command.ts'
+import { groupName, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type { Request } from '../../../base/protocol/request.ts'
+import { toByteString } from '../../../client/redis/byte-string.ts'
+import { type Call, newCall } from '../../../client/redis/call.ts'
+import { CATALOG_DATABASE, KeyLayout, NO_PLACEMENTS } from '../../../client/redis/key-layout.ts'
+import {
+  type CommandId,
+  decodeProgram,
+  decodeQuery,
+  encodeSize,
+  type Program,
+  type Query,
+  type ReadQuery
+} from '../../../client/redis/messages.ts'
+import type { AccessControl } from '../../../core/auth/access-control.ts'
+import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/commands.ts'
+import { isConfirmedBy } from '../../../core/replication/read-index.ts'
+import type { Replica } from '../../../core/replication/replica.ts'
+import { changedKey, type KeyChange } from '../../../core/state/keys.ts'
+import { Evaluation } from '../evaluation/evaluation.ts'
+import { SLICE_MS } from '../evaluation/time-slices.ts'
+import { ChangePolls } from './change-polls.ts'
+import type { DatabaseSizes } from './database-sizes.ts'
+import { LocalRows } from './local-rows.ts'
+import { ReadQueue } from './read-queue.ts'
+import { evaluateReads, fetchRows } from './reads.ts'
+import { WriteQueue, type WriteQueueDeps } from './write-queue.ts'
+
+/** The maximum number of blocked commands per partition. */
+const BLOCKED_MAX = 50_000
+
+const NODES_ONLY = 'only nodes may send this Redis request'
+
+type RedisRequest = Pick<Request, 'kind' | 'body' | 'principal'>
+
+interface Write {
+  readonly type: 'write'
+  readonly id: CommandId
+  readonly program: Program
+}
+
+interface LeaderDeps extends WriteQueueDeps {
+  readonly access: Pick<AccessControl, 'checkPrincipal'>
+  readonly databaseSizes: DatabaseSizes
+  partitions(): number
+}
+
+interface Partition {
+  readonly reads: ReadQueue
+  readonly writes: WriteQueue
+  readonly polls: ChangePolls
+}
+
+/** Serves the Redis requests for the partitions that this node leads. */
+export class LeaderService {
+  readonly #deps: LeaderDeps
+  readonly #partitions = new Map<Replica, Partition>()
+  /** The first keys of the reads that took long. */
+  readonly #largeKeys: LargeKeys
+  /** The layout that the latest read used. It is reused because it caches each database's group. */
+  #readLayout: KeyLayout | undefined
+
+  constructor(deps: LeaderDeps) {
+    this.#deps = deps
+    this.#largeKeys = new LargeKeys(deps.clock)
+  }
+
+  serve(replica: Replica, request: RedisRequest, responder: Responder, isFromNode: boolean): void {
+    if (!replica.mayServe) {
+      responder.respond(replica.notLeader())
+      return
+    }
+    const decode = (body: Uint8Array): Query | Write => {
+      const query = request.kind === 'mutate' ? decodeWrite(body) : decodeQuery(body)
+      if (replica.group === SYSTEM_GROUP) throw new Malformed('the system group holds no keys')
+      if ((isFromNode && request.principal === '') || query.type === 'size') return query
+      if (query.type !== 'read' && query.type !== 'write') throw new Malformed(NODES_ONLY)
+      const program = this.#restrict(query.program, request)
+      return query.type === 'read' ? { type: 'read', program } : { ...query, program }
+    }
+    const query = decodeOrReject(request.body, decode, responder)
+    const refusal =
+      query?.type === 'size' &&
+      this.#deps.access.checkPrincipal(request.principal, [{ permission: 'monitor' }])
+    if (refusal) responder.respond(rejected(refusal.code, refusal.message))
+    else if (query?.type === 'write') {
+      const { id, program } = query
+      this.#partition(replica).writes.submit({ id, program, responder, waits: false, since: 0 })
+    } else if (query !== undefined) this.#serveQuery(replica, query, responder)
+  }
+
+  postpones(replica: Replica, command: Uint8Array, responder: Responder): boolean {
+    return this.#partitions.get(replica)?.writes.postpones(command, responder) ?? false
+  }
+
+  onChange(replica: Replica, change: KeyChange): void {
+    const partition = this.#partitions.get(replica)
+    if (partition === undefined || blockedIn(partition) === 0) return
+    const storedKey = toByteString(changedKey(change))
+    partition.writes.onChange(storedKey)
+    partition.polls.onChange(storedKey)
+  }
+
+  tick(now: number): void {
+    for (const [replica, { reads, writes, polls }] of this.#partitions) {
+      reads.tick(now)
+      writes.tick(now)
+      polls.tick(now)
+      // Damage may have interrupted a batch, after which the queue never becomes idle.
+      const isDone = replica.damage !== undefined || (!replica.mayServe && writes.isIdle)
+      if (isDone) this.#partitions.delete(replica)
+    }
+  }
+
+  #serveQuery(replica: Replica, query: Query, responder: Responder): void {
+    if (query.type === 'read') this.#read(replica, query, responder)
+    else if (query.type === 'fetch') fetchRows(replica, query, responder)
+    else if (query.type === 'size') {
+      this.#deps.databaseSizes.measure(query.database, replica.group, (size) =>
+        responder.respond(ok(0, encodeSize(size)))
+      )
+    } else {
+      const partition = this.#partition(replica)
+      const endsWait = query.type === 'wait' && query.program.runs.length === 0
+      if (blockedIn(partition) >= BLOCKED_MAX && !endsWait) {
+        const message =
+          `${groupName(replica.group)} has reached its limit of ` +
+          `${BLOCKED_MAX} blocked commands`
+        responder.respond(rejected('unavailable', message))
+      } else if (query.type === 'wait') {
+        partition.writes.submit({ ...query, responder: withoutRenumbering(responder), waits: true })
+      } else partition.polls.add(query.keys, responder, this.#deps.clock.monotonic())
+    }
+  }
+
+  #read(replica: Replica, { program, confirmation }: ReadQuery, responder: Responder): void {
+    const deps = this.#deps
+    const { placements } = program.settings
+    if (this.#readLayout?.placements !== placements) {
+      this.#readLayout = new KeyLayout(placements, deps.partitions())
+    }
+    const layout = this.#readLayout
+    const firstKey = program.runs[0]?.[0]?.commands[0]?.[1] ?? ''
+    const evaluate = (): void => {
+      if (deps.host.isStopped || responder.isExpired(deps.clock.monotonic())) return
+      if (!replica.isReadable) {
+        responder.respond(replica.notLeader())
+        return
+      }
+      const source = new LocalRows(replica, true)
+      const evaluation = new Evaluation(deps, { source, layout, isReadOnly: true })
+      responder.respond(evaluateReads(evaluation, program))
+      if (deps.clock.monotonic() - evaluation.startedAt >= SLICE_MS) this.#largeKeys.add(firstKey)
+    }
+    const run = (): void =>
+      deps.slices.run(evaluate, () => !this.#largeKeys.isEmpty && this.#largeKeys.has(firstKey))
+    if (confirmation !== undefined && isConfirmedBy(replica, confirmation)) {
+      probe('redis: the sender of a read confirms the leader')
+      run()
+    } else this.#partition(replica).reads.add({ responder, run })
+  }
+
+  /** A client may run only data commands, and only with its own permissions. */
+  #restrict({ settings, runs }: Program, { kind, principal }: RedisRequest): Program {
+    const restrictCall = ({ database, commands }: Call): Call => {
+      for (const [name] of commands) {
+        const command = this.#deps.commands.find(name)
+        const isAllowed = command?.type === 'data' && (command.isReadOnly || kind === 'mutate')
+        if (!isAllowed || database === CATALOG_DATABASE) throw new Malformed(NODES_ONLY)
+      }
+      return { ...newCall(database, commands, principal), watched: [] }
+    }
+    return { settings, runs: runs.map((calls) => calls.map(restrictCall)) }
+  }
+
+  #partition(replica: Replica): Partition {
+    let partition = this.#partitions.get(replica)
+    if (partition === undefined) {
+      const layout = new KeyLayout(NO_PLACEMENTS, this.#deps.partitions())
+      const writes = new WriteQueue(replica, this.#deps, layout)
+      partition = {
+        reads: new ReadQueue(replica.leaderReads, this.#deps.timers),
+        writes,
+        polls: new ChangePolls(replica)
+      }
+      this.#partitions.set(replica, partition)
+    }
+    return partition
+  }
+}
+
+const blockedIn = ({ writes, polls }: Partition): number => writes.blockedCount + polls.size
+
+function decodeWrite(bytes: Uint8Array): Write {
+  const command = decodeCommand(bytes)
+  if (command.operation.type !== 'evaluate') throw new Malformed('expected an evaluate command')
+  return { type: 'write', id: command, program: decodeProgram(command.operation.program) }
+}
+
+/**
+ * Reports `session_expired` as `unavailable`, so that the sender's router does not renumber the
+ * command. A blocking command uses its own session, not the router's.
+ */
+function withoutRenumbering(responder: Responder): Responder {
+  return {
+    respond: (reply) => {
+      responder.respond(
+        reply.code === 'session_expired' ? { ...reply, code: 'unavailable' } : reply
+      )
+    },
+    isExpired: (now) => responder.isExpired(now)
+  }
+}

@@ -1,0 +1,87 @@
+import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import { isTagged, type Reply } from '../../../client/redis/reply.ts'
+import type { Action, Need } from '../../../core/auth/permissions.ts'
+import { fail } from '../engine/arguments.ts'
+import { commandKeys } from '../engine/command.ts'
+import type { Client, Request } from './client.ts'
+
+// The permissions on keys are checked where a command is evaluated, because a script may use any
+// key. This file checks everything else, and writes the audit log.
+
+const ADMIN_SUBCOMMANDS: ReadonlyMap<string, readonly string[]> = new Map([
+  ['client', ['kill', 'unblock']],
+  ['config', ['set', 'resetstat']],
+  ['function', ['delete', 'flush', 'load', 'restore']],
+  ['script', ['flush']]
+])
+const ERROR_CODES: Readonly<Record<string, string>> = {
+  unauthenticated: 'NOAUTH',
+  forbidden: 'NOPERM'
+}
+const NO_TOKEN = failure('unauthenticated', 'Authentication required.')
+
+export function refusalText(
+  { code, message }: Failure,
+  errorCode = ERROR_CODES[code] ?? 'ERR'
+): string {
+  return `${errorCode} ${Buffer.from(message).toString('latin1')}`
+}
+
+/** Throws a ReplyError if the client may not do this. */
+export function authorize(client: Client, action: Action): void {
+  const refusal = client.caller.authorize(action, client.requestId())
+  if (refusal !== undefined) fail(refusalText(refusal))
+}
+
+export function authorizeRequest(client: Client, request: Request): void {
+  const { needsLogin, server, caller } = client
+  if (!(needsLogin || server.access.isActive) || request.command.flags.includes('no_auth')) return
+  if (needsLogin) {
+    caller.recordRefusal(actionOf(request), NO_TOKEN, client.requestId())
+    fail(refusalText(NO_TOKEN))
+  }
+  if (!client.isLoggedIn) server.access.onTokenlessUse(caller.origin)
+  authorize(client, actionOf(request))
+}
+
+export function mayMonitor({ caller }: Client): boolean {
+  return caller.check([{ permission: 'monitor' }]) === undefined
+}
+
+/** `reply` is undefined if the connection ended before the outcome was known. */
+export function audit(client: Client, request: Request, reply: Reply | undefined): void {
+  const { caller, server } = client
+  if (!server.access.isActive) return
+  const error =
+    reply !== undefined && isTagged(reply) && reply.kind === 'error' ? reply.text : undefined
+  const isRefused =
+    error?.startsWith('NOPERM ') === true && request.command.runLocally === undefined
+  const action = actionOf(request)
+  if (!isRefused && !caller.isAudited(action)) return
+  const permission = action.category === 'read' ? 'read' : 'write'
+  const needs = commandKeys(request.command, request.argv).map(
+    (key): Need => ({ permission, key: server.executor.storedKey(request.database, key) })
+  )
+  const id = client.requestId(request.number)
+  if (isRefused) caller.recordRefusal({ ...action, needs }, failure('forbidden', ''), id)
+  else if (reply === undefined) caller.record({ ...action, needs }, 'unknown_outcome', id)
+  else caller.record({ ...action, needs }, error === undefined ? 'ok' : 'error', id)
+}
+
+export function actionOf({ command, argv }: Request): Action {
+  const { name, flags, runLocally } = command
+  const subcommand = ADMIN_SUBCOMMANDS.get(name)?.find((word) => word === argv[1]?.toLowerCase())
+  if (subcommand !== undefined) {
+    return {
+      call: `${name} ${subcommand}`.toUpperCase(),
+      category: 'change',
+      needs: [{ permission: 'admin' }]
+    }
+  }
+  const access = flags.includes('readonly') ? 'read' : 'write'
+  return {
+    call: name.toUpperCase(),
+    category: runLocally === undefined ? access : 'other',
+    needs: []
+  }
+}

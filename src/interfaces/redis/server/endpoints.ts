@@ -1,0 +1,19 @@
+import { isArrayReply, type Reply } from '../../../client/redis/reply.ts'
+import type { RedisExecutor } from '../executor/api.ts'
+
+const NAME_BYTES_MAX = 256
+
+export type Endpoint = readonly [host: string, port: number, runId: string, startedAt: number]
+
+/**
+ * Returns the reachable nodes that serve the Redis protocol, beginning with the longest-running.
+ * Each of them learns `masterName`, the name under which a Sentinel client knows the cluster.
+ */
+export async function findEndpoints(executor: RedisExecutor, masterName = ''): Promise<Endpoint[]> {
+  const answers = await new Promise<readonly Reply[]>((resolve) =>
+    executor.queryNodes(['endpoint', masterName.slice(0, NAME_BYTES_MAX)], resolve)
+  )
+  return (answers.filter(isArrayReply).flat() as Endpoint[]).sort(
+    ([, , idA, startA], [, , idB, startB]) => startA - startB || (idA < idB ? -1 : 1)
+  )
+}

@@ -1,0 +1,85 @@
+import {
+  counter,
+  gauge,
+  labelled,
+  type Metric,
+  OperationMetrics
+} from '../../../base/platform/metrics.ts'
+
+import { isTagged, type Reply } from '../../../client/redis/reply.ts'
+
+/**
+ * The most distinct error codes that are counted. A limit is needed because scripts can invent
+ * codes.
+ */
+const ERROR_CODES_MAX = 128
+
+export class ServerStats {
+  /** By command name, with the outcomes `ok` and `error`. */
+  readonly commands = new OperationMetrics()
+  /** The number of connections that the server has closed, by reason. */
+  readonly disconnects = {
+    connection_limit: 0,
+    protocol_error: 0,
+    http_request: 0,
+    slow_reader: 0,
+    revoked: 0,
+    killed: 0
+  }
+  openConnections = 0
+  acceptedConnections = 0
+  /** The number of error replies by their code, for `INFO`. */
+  readonly errors = new Map<string, number>()
+
+  record(command: string, reply: Reply, ms: number): void {
+    const isError = isTagged(reply) && reply.kind === 'error'
+    this.commands.record(command, isError ? 'error' : 'ok', ms)
+    if (!isError) return
+    const code = /^[A-Z_]{1,32}\b/.exec(reply.text)?.[0] ?? 'ERR'
+    const count = this.errors.get(code) ?? 0
+    if (count > 0 || this.errors.size < ERROR_CODES_MAX) this.errors.set(code, count + 1)
+  }
+}
+
+export type DisconnectReason = keyof ServerStats['disconnects']
+
+export const REDIS_SERVER_METRICS: readonly Metric<ServerStats>[] = [
+  gauge('keymesh_redis_connections', 'Open Redis connections.', (stats) => stats.openConnections),
+  counter(
+    'keymesh_redis_connections_accepted_total',
+    'Accepted Redis connections.',
+    (stats) => stats.acceptedConnections
+  ),
+  labelled(
+    'counter',
+    {
+      name: 'keymesh_redis_disconnects_total',
+      help: 'Redis connections that this node closed, by reason.',
+      labels: ['reason']
+    },
+    ({ disconnects }) =>
+      Object.entries(disconnects).map(([reason, value]) => ({ labels: [reason], value }))
+  ),
+  labelled(
+    'counter',
+    {
+      name: 'keymesh_redis_commands_total',
+      help: 'Redis commands by name and outcome (ok or error).',
+      labels: ['command', 'outcome']
+    },
+    ({ commands }) =>
+      [...commands.kinds].flatMap(([name, { outcomes }]) =>
+        [...outcomes].map(([outcome, value]) => ({ labels: [name, outcome], value }))
+      )
+  ),
+  labelled(
+    'timing',
+    {
+      name: 'keymesh_redis_command_duration_seconds',
+      help: 'Time from starting a Redis command to its reply.',
+      labels: ['command']
+    },
+    ({ commands }) =>
+      [...commands.kinds].map(([name, { latency }]) => ({ labels: [name], value: latency }))
+  )
+]

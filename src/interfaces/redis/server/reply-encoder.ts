@@ -1,0 +1,68 @@
+import { unreachable } from '../../../base/platform/assert.ts'
+import { pairsOf } from '../../../client/redis/pairs.ts'
+import {
+  type ByteString,
+  isArrayReply,
+  type Reply,
+  type TaggedReply
+} from '../../../client/redis/reply.ts'
+import { formatDouble } from '../engine/numbers.ts'
+
+export function encodeReply(reply: Reply, isResp3: boolean): ByteString {
+  if (typeof reply === 'string') return bulk(reply)
+  if (typeof reply !== 'object') return `:${reply}\r\n`
+  if (reply === null) return isResp3 ? '_\r\n' : '$-1\r\n'
+  return isArrayReply(reply) ? aggregate('*', reply, isResp3) : encodeTagged(reply, isResp3)
+}
+
+function encodeTagged(reply: TaggedReply, isResp3: boolean): ByteString {
+  switch (reply.kind) {
+    case 'status':
+      return reply.text === 'OK' ? '+OK\r\n' : `+${oneLine(reply.text)}\r\n`
+    case 'error':
+      return `-${oneLine(reply.text)}\r\n`
+    case 'null-array':
+      return isResp3 ? '_\r\n' : '*-1\r\n'
+    case 'double':
+      return isResp3 ? `,${formatDouble(reply.value)}\r\n` : bulk(formatDouble(reply.value))
+    case 'boolean':
+      return isResp3 ? `#${reply.value ? 't' : 'f'}\r\n` : `:${Number(reply.value)}\r\n`
+    case 'big-number':
+      return isResp3 ? `(${oneLine(reply.text)}\r\n` : bulk(oneLine(reply.text))
+    case 'verbatim':
+      return isResp3 ? bulk(`${reply.format}:${reply.text}`, '=') : bulk(reply.text)
+    case 'set':
+      return aggregate(isResp3 ? '~' : '*', reply.items, isResp3)
+    case 'push':
+      return aggregate(isResp3 ? '>' : '*', reply.items, isResp3)
+    case 'map':
+      return aggregate(isResp3 ? '%' : '*', reply.items, isResp3)
+    case 'pairs':
+      return aggregate('*', isResp3 ? pairsOf(reply.items) : reply.items, isResp3)
+    case 'paired-map':
+      return isResp3
+        ? aggregate('%', reply.items, true)
+        : aggregate('*', pairsOf(reply.items), false)
+    default:
+      return unreachable(reply)
+  }
+}
+
+function bulk(text: ByteString, type = '$'): ByteString {
+  return `${type}${text.length}\r\n${text}\r\n`
+}
+
+function aggregate(type: string, items: readonly Reply[], isResp3: boolean): ByteString {
+  let text = `${type}${type === '%' ? items.length / 2 : items.length}\r\n`
+  for (const item of items) text += encodeReply(item, isResp3)
+  return text
+}
+
+/**
+ * Replaces line breaks, so that quoted user input cannot start another reply. Text with characters
+ * above 255 is first encoded as UTF-8, because their low byte could also be a line break.
+ */
+function oneLine(text: string): ByteString {
+  const bytes = /[\u0100-\uffff]/.test(text) ? Buffer.from(text).toString('latin1') : text
+  return bytes.replace(/[\r\n]/g, ' ')
+}

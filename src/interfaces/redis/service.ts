@@ -1,0 +1,223 @@
+import type { Timers } from '../../base/platform/clock.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
+import type { Failure } from '../../base/protocol/errors.ts'
+import type { CallContext } from '../../client/operations/call-context.ts'
+import { toByteString, toBytes } from '../../client/redis/byte-string.ts'
+import type { Message } from '../../client/redis/call.ts'
+import { CATALOG_DATABASE, redisKeyOf } from '../../client/redis/key-layout.ts'
+import { type Argv, type ByteString, errorReply, OK, type Reply } from '../../client/redis/reply.ts'
+import type { AccessControl } from '../../core/auth/access-control.ts'
+import type { Replica } from '../../core/replication/replica.ts'
+import { changedKey, type KeyChange } from '../../core/state/keys.ts'
+import type { CommandSpec } from './engine/command.ts'
+import type { EvaluationDeps } from './evaluation/call-runner.ts'
+import { CatalogCache } from './evaluation/catalog-cache.ts'
+import { CommandTable } from './evaluation/commands.ts'
+import type { ContextCommand } from './evaluation/context.ts'
+import { eventMessages, formatEventFlags, parseEventFlags } from './evaluation/keyspace-events.ts'
+import { TimeSlices } from './evaluation/time-slices.ts'
+import type { NodeListener, OnReply, RedisExecutor, RedisSession } from './executor/api.ts'
+import { type Announcement, Broadcast, type BroadcastDeps } from './executor/broadcast.ts'
+import type { ExecutorDeps } from './executor/deps.ts'
+import { deleteKeys } from './executor/node-commands.ts'
+import { failureReply, PartitionClient } from './executor/partition-client.ts'
+import { Pipeline } from './executor/pipeline.ts'
+import { ScanCursors } from './executor/scan-cursors.ts'
+import { SessionPool } from './executor/session-pool.ts'
+import { SettingsCache } from './executor/settings-cache.ts'
+import { DatabaseSizes, type SizeDeps } from './leader/database-sizes.ts'
+import { LeaderService } from './leader/leader-service.ts'
+
+/** What a node provides to its Redis service. */
+export interface RedisDeps extends BroadcastDeps, SizeDeps {
+  readonly context: CallContext
+  /** These timers stop with the node, unlike those of `context`. */
+  readonly timers: Timers
+  readonly access: AccessControl
+  partitions(): number
+}
+
+/**
+ * The interval at which a node reads the settings, in case it missed a change.
+ */
+const REFRESH_MS = 5_000
+const EXPIRED_MESSAGES_PER_FRAME = 512
+const INVALID_EVENT_FLAGS = errorReply(
+  "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event " +
+    "class character. Use 'Ag$lshzxeKEtmdn'."
+)
+
+/** Everything that a node does for Redis commands, apart from speaking the protocol. */
+export class RedisService implements RedisExecutor {
+  readonly leader: LeaderService
+  readonly broadcast: Broadcast
+  readonly databaseSizes: DatabaseSizes
+  readonly #deps: ExecutorDeps
+  #listener: NodeListener | undefined
+  readonly #scheduled: Pipeline[] = []
+  readonly #expiredMessages: Message[] = []
+  #refreshAt = 0
+
+  constructor(node: RedisDeps, scriptCommands: readonly ContextCommand[]) {
+    const { access, context, host, timers, random, partitions } = node
+    const shared = evaluationDeps(node, scriptCommands)
+    const settings = new SettingsCache(context, partitions)
+    const databaseSizes = new DatabaseSizes(node)
+    this.databaseSizes = databaseSizes
+    this.leader = new LeaderService({
+      ...shared,
+      host,
+      timers,
+      partitions,
+      access,
+      databaseSizes
+    })
+    this.broadcast = new Broadcast(node, (announcement, answer) =>
+      this.#onAnnouncement(announcement, answer)
+    )
+    this.#deps = {
+      ...shared,
+      access,
+      context,
+      settings,
+      broadcast: this.broadcast,
+      client: new PartitionClient(context, host, () => settings.settings),
+      cursors: new ScanCursors(random),
+      waitSessions: new SessionPool(random),
+      runInternal: (database, argv, done) => {
+        new Pipeline(this.#deps, this.#schedule, true).run(database, argv, done)
+      }
+    }
+    node.host.watches.onChange = (replica, change) => this.#onChange(replica, change)
+  }
+
+  get commands(): ReadonlyMap<string, CommandSpec> {
+    return this.#deps.commands.specs
+  }
+
+  openSession(): RedisSession {
+    return new Pipeline(this.#deps, this.#schedule, false)
+  }
+
+  storedKey(database: number, key: ByteString): Uint8Array {
+    return toBytes(this.#deps.settings.layout.storedKey(database, key))
+  }
+
+  listen(listener: NodeListener): void {
+    this.#listener = listener
+  }
+
+  queryNodes(argv: Argv, done: (replies: readonly Reply[]) => void): void {
+    this.#deps.context.timers.soon(() => this.broadcast.announce({ type: 'query', argv }, done))
+  }
+
+  checkQuorum(done: (hasQuorum: boolean) => void): void {
+    this.#deps.settings.refresh((failed) => done(failed === undefined))
+  }
+
+  keyspaceEvents(done: OnReply): void {
+    const cache = this.#deps.settings
+    cache.refresh((failed) =>
+      done(failed ? failureReply(failed) : formatEventFlags(cache.settings.events))
+    )
+  }
+
+  setKeyspaceEvents(flags: ByteString, done: OnReply): void {
+    const events = parseEventFlags(flags)
+    const onStored = (failed: Failure | undefined): void => {
+      if (failed !== undefined) done(failureReply(failed))
+      else this.broadcast.announce({ type: 'settings-changed' }, () => done(OK))
+    }
+    if (events === undefined) this.#deps.context.timers.soon(() => done(INVALID_EVENT_FLAGS))
+    else this.#deps.settings.update((settings) => ({ ...settings, events }), onStored)
+  }
+
+  clearCatalog(prefix: string, done: OnReply): void {
+    this.#deps.settings.refresh((failed) => {
+      if (failed !== undefined) return done(failureReply(failed))
+      deleteKeys(this.#deps, CATALOG_DATABASE, `${prefix}*`, (error) => {
+        this.broadcast.announce({ type: 'catalog-changed' }, () => done(error ?? OK))
+      })
+    })
+  }
+
+  tick(now: number): void {
+    this.leader.tick(now)
+    if (now < this.#refreshAt) return
+    this.#refreshAt = Number.POSITIVE_INFINITY
+    const cache = this.#deps.settings
+    cache.refresh(() => {
+      this.#refreshAt = now + REFRESH_MS
+      this.databaseSizes.update(cache.layout, now)
+      if (this.#listener === undefined) return
+      // If expiry events are on, make all nodes read the settings. A restarted leader reports no
+      // expired keys until it has read them.
+      if (cache.settings.events.includes('x')) this.broadcast.announce({ type: 'settings-changed' })
+    })
+  }
+
+  /** One callback starts all pipelines that received commands in this turn. */
+  readonly #schedule = (pipeline: Pipeline): void => {
+    if (this.#scheduled.push(pipeline) > 1) return
+    this.#deps.context.timers.soon(() => {
+      for (const scheduled of this.#scheduled.splice(0)) scheduled.advance()
+      this.#deps.client.sendAll()
+    })
+  }
+
+  #onAnnouncement(announcement: Announcement, answer: (reply: Reply | undefined) => void): void {
+    const listener = this.#listener
+    if (announcement.type === 'publish') {
+      const deliver = ({ channel, payload, isSharded }: Message): number =>
+        listener?.onMessage(channel, payload, isSharded) ?? 0
+      answer(announcement.messages.map(deliver))
+    } else if (announcement.type === 'query') answer(listener?.onQuery(announcement.argv))
+    else if (announcement.type === 'cursor')
+      answer(this.#deps.cursors.keyOf(`${announcement.argv[0]}`))
+    else if (announcement.type === 'settings-changed') this.#deps.settings.refresh(() => answer(OK))
+    else {
+      this.#deps.catalog.clear()
+      answer(OK)
+    }
+  }
+
+  #onChange(replica: Replica, change: KeyChange): void {
+    this.leader.onChange(replica, change)
+    const { events } = this.#deps.settings.settings
+    if (!change.expired || !events.includes('x')) return
+    const key = redisKeyOf(toByteString(changedKey(change)))
+    if (key === undefined) return
+    if (this.#expiredMessages.length === 0)
+      this.#deps.context.timers.soon(() => this.#publishExpired())
+    this.#expiredMessages.push(...eventMessages(events, 'x', 'expired', key))
+  }
+
+  #publishExpired(): void {
+    while (this.#expiredMessages.length > 0) {
+      const messages = this.#expiredMessages.splice(0, EXPIRED_MESSAGES_PER_FRAME)
+      this.broadcast.announce({ type: 'publish', messages })
+    }
+  }
+}
+
+function evaluationDeps(
+  node: RedisDeps,
+  scriptCommands: readonly ContextCommand[]
+): EvaluationDeps {
+  const { clock } = node.context
+  return {
+    clock,
+    random: node.random,
+    logger: node.logger,
+    commands: new CommandTable(scriptCommands),
+    slices: new TimeSlices(clock, node.timers),
+    catalog: new CatalogCache(clock),
+    denial: (principal, permission, storedKey) => {
+      if (principal === '') return undefined
+      const failed = node.access.checkPrincipal(principal, [
+        { permission, key: toBytes(storedKey) }
+      ])
+      return failed && toByteString(utf8(`NOPERM ${failed.message}`))
+    }
+  }
+}

@@ -1,0 +1,110 @@
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { Logger } from '../../base/platform/logger.ts'
+import { errorOf } from '../../base/protocol/errors.ts'
+import type { Backend } from '../backend/backend.ts'
+import { clientOf } from '../backend/client.ts'
+import { guardBackend } from '../backend/guarded-backend.ts'
+import { Stores } from '../http/files/stores.ts'
+import { discardBody, Transfers } from '../http/files/transfers.ts'
+import { checkFraming } from '../http/request-checks.ts'
+import { internalFailure } from '../http/response.ts'
+import { newTraceId, parseTraceId } from '../http/tracing.ts'
+import type { MasterKeys } from './access-keys.ts'
+import { Authenticator } from './authenticator.ts'
+import { S3Error, toS3Error } from './errors.ts'
+import type { Result } from './operations/context.ts'
+import { Payload } from './payload.ts'
+import { parseRequest } from './request.ts'
+import { operationOf } from './routes.ts'
+import { formatXml, XML_DECLARATION } from './xml.ts'
+
+export class S3Handler {
+  readonly #backend: Backend
+  readonly #logger: Logger
+  readonly #authenticator: Authenticator
+  readonly #stores = new Stores()
+  readonly #transfers = new Transfers('s3')
+
+  constructor(backend: Backend, masterKeys: MasterKeys, logger: Logger) {
+    this.#backend = backend
+    this.#logger = logger
+    this.#authenticator = new Authenticator(backend, masterKeys)
+  }
+
+  /** Never rejects. */
+  async handle(raw: IncomingMessage, response: ServerResponse): Promise<void> {
+    const trace = parseTraceId(raw.headers) || newTraceId()
+    response.setHeader('x-amz-request-id', trace)
+    // Allow all origins, so that any web page can use a presigned URL. This is safe because a
+    // browser never signs a request by itself.
+    response.setHeader('access-control-allow-origin', '*')
+    response.setHeader('access-control-expose-headers', '*')
+    try {
+      const result = await this.#run(raw, response, trace)
+      if (result !== undefined) send(response, result)
+    } catch (error) {
+      this.#fail(response, error, trace)
+    }
+  }
+
+  async #run(raw: IncomingMessage, response: ServerResponse, trace: string) {
+    const misframed = checkFraming(raw)
+    if (misframed !== undefined) throw errorOf(misframed)
+    if (raw.method === 'OPTIONS') return PREFLIGHT
+    const request = parseRequest(raw)
+    const { caller, prefix, signatures } = await this.#authenticator.authenticate(request, trace)
+    const operation = operationOf(request)
+    const kv = clientOf(guardBackend(this.#backend, caller), trace)
+    const store = await this.#stores.open(kv, { prefix, response })
+    const transfers = this.#transfers
+    const payload = new Payload(request, signatures, this.#receive(raw, response))
+    const budget = this.#backend.output
+    return await operation({ ...request, store, payload, response, transfers, budget })
+  }
+
+  /**
+   * Yields the request body. Sends 100 Continue only when the operation starts reading; otherwise
+   * clients such as boto3 would upload a whole large body before noticing a refusal.
+   */
+  async *#receive(raw: IncomingMessage, response: ServerResponse): AsyncGenerator<Uint8Array> {
+    if (raw.headers.expect !== undefined && raw.httpVersion === '1.1') response.writeContinue()
+    yield* this.#transfers.receive(raw)
+  }
+
+  #fail(response: ServerResponse, error: unknown, trace: string): void {
+    const { method = '', socket } = response.req
+    const { status, code, message } =
+      toS3Error(error) ??
+      new S3Error('InternalError', internalFailure(this.#logger, method, trace, error).message)
+    if (socket.destroyed) return
+    if (response.headersSent && method === 'GET') {
+      this.#logger.log('warn', 'download failed', { reason: code, trace })
+      response.destroy()
+      return
+    }
+    send(response, { status, xml: { Error: { Code: code, Message: message, RequestId: trace } } })
+  }
+}
+
+const PREFLIGHT: Result = {
+  status: 204,
+  headers: {
+    'access-control-allow-methods': 'GET, HEAD, PUT, POST, DELETE',
+    'access-control-allow-headers': '*, authorization',
+    'access-control-max-age': '86400'
+  }
+}
+
+function send(response: ServerResponse, { status = 200, headers = {}, xml }: Result): void {
+  // A slow copy operation sends the headers and the XML declaration early. Only the rest remains to
+  // be sent.
+  if (response.headersSent) {
+    response.end(xml && formatXml(xml))
+    return
+  }
+  discardBody(response)
+  response.statusCode = status
+  response.setHeaders(new Map(Object.entries(headers)))
+  if (xml !== undefined) response.setHeader('content-type', 'application/xml')
+  response.end(xml && XML_DECLARATION + formatXml(xml))
+}

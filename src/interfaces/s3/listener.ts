@@ -1,0 +1,63 @@
+import { once } from 'node:events'
+import type { AddressInfo } from 'node:net'
+import type { Logger } from '../../base/platform/logger.ts'
+import type { Certificates } from '../../base/transport/tls/certificates.ts'
+import { STARTING_BACKEND } from '../backend/backend.ts'
+import { Connections } from '../http/connections.ts'
+import { countUnsent } from '../http/output/response-output.ts'
+import { RequestPipeline } from '../http/pipeline.ts'
+import { connectionLimit, type HttpServer, openFilesMax, openServer } from '../http/server.ts'
+import type { MasterKeys } from './access-keys.ts'
+import { S3Handler } from './handler.ts'
+
+export interface S3Options {
+  readonly host: string
+  readonly port: number
+  readonly masterKeys: MasterKeys
+  readonly certificates: Certificates | undefined
+  readonly logger: Logger
+}
+
+export type S3Server = Pick<HttpServer, 'url' | 'serve' | 'stop'>
+
+/**
+ * S3's connection limit, as a fraction of the HTTP API's. It leaves enough file descriptors for the
+ * store.
+ */
+const CONNECTION_SHARE = 1 / 4
+
+/** Rejects if it cannot listen. */
+export async function startS3Server(options: S3Options): Promise<S3Server> {
+  const { host, port, masterKeys, certificates, logger } = options
+  let handler = new S3Handler(STARTING_BACKEND, masterKeys, logger)
+  let { output } = STARTING_BACKEND
+  // Listings are large and cannot wait for the output budget, so they run one at a time.
+  const pipeline = new RequestPipeline({
+    readsMax: 1,
+    onWritten: (response) => countUnsent(output, response, 's3')
+  })
+  const server = openServer(certificates, (request, response) => {
+    pipeline.enqueue(request, response, () => void handler.handle(request, response))
+  })
+  // Keep Node.js from sending 100 Continue before the request has been checked.
+  server.on('checkContinue', (request, response) => server.emit('request', request, response))
+  // No limit on the total time of an upload. `Transfers` ends one that stalls.
+  server.requestTimeout = 0
+  server.maxHeadersCount = 0
+  server.maxConnections = Math.ceil(connectionLimit(openFilesMax()) * CONNECTION_SHARE)
+  const connections = new Connections(server, pipeline)
+  await once(server.listen({ host, port }), 'listening')
+  const bound = (server.address() as AddressInfo).port
+  const scheme = certificates === undefined ? 'http' : 'https'
+  return {
+    url: new URL(`${scheme}://${host.includes(':') ? `[${host}]` : host}:${bound}`),
+    serve: (backend) => {
+      output = backend.output
+      handler = new S3Handler(backend, masterKeys, logger)
+    },
+    stop: async (graceMs) => {
+      await connections.end(graceMs)
+      server.close()
+    }
+  }
+}

@@ -1,0 +1,52 @@
+import { utf8Text } from '../../../base/protocol/bytes.ts'
+import { checkAttributes } from '../../../layers/files/arguments.ts'
+import type { Attributes, FileRecord } from '../../../layers/files/layout.ts'
+import { pickHeaders, STORED_HEADERS } from '../../http/files/transfers.ts'
+import { OBJECT_CHECKSUMS } from '../checksums.ts'
+import { S3Error } from '../errors.ts'
+import { type S3Request, toHeaderValue } from '../request.ts'
+import { checksumTypeOf, TYPE_HEADER } from './object-checksums.ts'
+
+const METADATA = 'x-amz-meta-'
+
+export function attributesOf({ key, headers }: S3Request): Attributes {
+  const fields = Object.entries(headers)
+    .filter(([name]) => name.startsWith(METADATA))
+    .map(([name, value]) => [
+      name.slice(METADATA.length),
+      utf8Text(Buffer.from(String(value), 'latin1')) ?? value
+    ])
+  // Do not store the `aws-chunked` encoding: it describes the request, not the object.
+  const codings = headers['content-encoding']?.split(',').filter((c) => c.trim() !== 'aws-chunked')
+  const metadata = Object.fromEntries(fields)
+  return {
+    ...checkAttributes(key, { type: headers['content-type'], metadata }),
+    headers: pickHeaders({ ...headers, 'content-encoding': codings?.join().trim() }, STORED_HEADERS)
+  }
+}
+
+/**
+ * Returns an object's response headers: its metadata, its checksums if requested, and any overrides
+ * from `response-*` query parameters.
+ */
+export function objectHeadersOf({ query, headers }: S3Request, record: FileRecord) {
+  const wantsChecksums =
+    headers['x-amz-checksum-mode'] === 'ENABLED' && !headers.range && !query.has('partNumber')
+  const result = pickHeaders(record.checksums ?? {}, wantsChecksums ? OBJECT_CHECKSUMS : [])
+  const checksumType = checksumTypeOf(result)
+  if (checksumType !== undefined) result[TYPE_HEADER] = checksumType
+  for (const [name, value] of Object.entries(record.metadata ?? {})) {
+    // As in S3, text that is not printable ASCII is sent as an encoded word (RFC 2047).
+    const encoded = `=?UTF-8?B?${Buffer.from(value).toString('base64')}?=`
+    result[METADATA + name] = /^[\x20-\x7e]*$/.test(value) ? value : encoded
+  }
+  for (const name of ['content-type', ...STORED_HEADERS]) {
+    const value = query.get(`response-${name}`)
+    if (value === null) continue
+    if (/\p{Cc}/u.test(value)) {
+      throw new S3Error('InvalidArgument', `response-${name} contains a control character`)
+    }
+    result[name] = toHeaderValue(value)
+  }
+  return result
+}

@@ -1,0 +1,198 @@
+import { compareBytes, utf8 } from '../../../base/protocol/bytes.ts'
+import type { PartRecord } from '../../../layers/files/layout.ts'
+import { takePage } from '../../../layers/files/listing.ts'
+import { scanMarks } from '../../../layers/files/marks.ts'
+import {
+  MultipartUpload,
+  PARTS_MAX,
+  type PartSelector,
+  UnknownUploadError
+} from '../../../layers/files/multipart.ts'
+import { writeConditionOf } from '../../http/files/conditions.ts'
+import { OBJECT_CHECKSUMS } from '../checksums.ts'
+import { notImplemented, S3Error } from '../errors.ts'
+import { integerOf, pathOf } from '../request.ts'
+import { childrenOf, isoTime, readXml, textOf } from '../xml.ts'
+import { attributesOf } from './attributes.ts'
+import { checkBucket } from './buckets.ts'
+import { type Context, OWNER, PAGE_ENTRIES_MAX, type Result } from './context.ts'
+import { keyEncoder } from './list-objects.ts'
+import {
+  ALGORITHM_HEADER,
+  algorithmOf,
+  checksumElements,
+  checksumTypeOf,
+  elementOf,
+  TYPE_HEADER,
+  uploadChecksumOf,
+  verifyObject
+} from './object-checksums.ts'
+
+const OWNERSHIP = { Initiator: OWNER, Owner: OWNER, StorageClass: 'STANDARD' }
+
+/** A part as a CompleteMultipartUpload request describes it. */
+interface ListedPart {
+  readonly number: number
+  readonly etag: string | undefined
+  readonly checksumOf: (header: string) => string | undefined
+}
+
+export function uploadOf(context: Context): MultipartUpload {
+  const id = context.query.get('uploadId') ?? ''
+  if (!/^[0-9a-f]{32}$/.test(id)) throw new UnknownUploadError()
+  return new MultipartUpload(context.store, pathOf(context), id)
+}
+
+export function partNumberOf(context: Context): number {
+  const number = integerOf(context, 'partNumber', 0)
+  if (number >= 1 && number <= PARTS_MAX) return number
+  throw new S3Error('InvalidArgument', `partNumber must be from 1 to ${PARTS_MAX}, not ${number}`)
+}
+
+export async function createUpload(context: Context): Promise<Result> {
+  const { store, bucket, key } = context
+  await checkBucket(store, bucket)
+  const checksum = uploadChecksumOf(context)
+  const { id } = await MultipartUpload.create(
+    store,
+    pathOf(context),
+    attributesOf(context),
+    checksum
+  )
+  return {
+    headers: checksum
+      ? { [ALGORITHM_HEADER]: algorithmOf(checksum.header), [TYPE_HEADER]: checksum.type }
+      : {},
+    xml: { InitiateMultipartUploadResult: { Bucket: bucket, Key: key, UploadId: id } }
+  }
+}
+
+export async function uploadPart(context: Context): Promise<Result> {
+  const { payload } = context
+  const { etag } = await uploadOf(context).writePart(partNumberOf(context), ({ checksum }) => ({
+    source: payload.read(checksum?.header),
+    checksums: () => payload.checksums
+  }))
+  return { headers: { etag: `"${etag}"`, ...payload.checksums } }
+}
+
+export async function completeUpload(context: Context): Promise<Result> {
+  const { bucket, key, headers, payload, raw, urlPath } = context
+  const root = await readXml(payload.readSigned(), 'CompleteMultipartUpload')
+  const listed = childrenOf(root, 'Part').map((part) => ({
+    number: Number(textOf(part, 'PartNumber')),
+    etag: textOf(part, 'ETag')?.trim().replaceAll('"', ''),
+    checksumOf: (header: string) => textOf(part, elementOf(header))?.trim()
+  }))
+  if (listed.length === 0)
+    throw new S3Error('MalformedXML', 'the request must list at least one Part')
+  if (listed.some(({ number }, i) => number <= (listed[i - 1]?.number ?? -1))) {
+    throw new S3Error('InvalidPartOrder', 'the part numbers must be in ascending order')
+  }
+  const select: PartSelector = (stored, { checksum }) => {
+    const parts = listed.map((part) => checkPart(part, stored.get(part.number)))
+    return { parts, checksums: verifyObject(context, parts, checksum) }
+  }
+  const { etag, checksums } = await uploadOf(context).complete(select, writeConditionOf(headers))
+  const Location = `${'encrypted' in raw.socket ? 'https' : 'http'}://${headers.host}${urlPath}`
+  const result = {
+    Location,
+    Bucket: bucket,
+    Key: key,
+    ETag: `"${etag}"`,
+    ...checksumElements(checksums),
+    ChecksumType: checksumTypeOf(checksums)
+  }
+  return { xml: { CompleteMultipartUploadResult: result } }
+}
+
+function checkPart({ number, etag, checksumOf }: ListedPart, stored: PartRecord | undefined) {
+  if (stored === undefined || stored.etag !== etag) {
+    throw new S3Error('InvalidPart', `part ${number} is missing or its ETag does not match`)
+  }
+  const wrong = OBJECT_CHECKSUMS.find(
+    (header) => checksumOf(header) && checksumOf(header) !== stored.checksums?.[header]
+  )
+  if (wrong === undefined) return stored
+  throw new S3Error(
+    'InvalidPart',
+    `part ${number} was not uploaded with this ${algorithmOf(wrong)}`
+  )
+}
+
+export async function abortUpload(context: Context): Promise<Result> {
+  await uploadOf(context).abort()
+  return { status: 204 }
+}
+
+export async function listParts(context: Context): Promise<Result> {
+  const upload = uploadOf(context)
+  const after = Math.min(integerOf(context, 'part-number-marker', 0), PARTS_MAX)
+  const limit = pageSizeOf(context, 'max-parts')
+  const { checksum } = await upload.checkOpen()
+  const { items, hasMore } = await takePage(upload.parts(after), limit)
+  const ListPartsResult = {
+    Bucket: context.bucket,
+    Key: context.key,
+    UploadId: upload.id,
+    ...OWNERSHIP,
+    ChecksumAlgorithm: checksum && algorithmOf(checksum.header),
+    ChecksumType: checksum?.type,
+    PartNumberMarker: after,
+    NextPartNumberMarker: hasMore ? items.at(-1)?.number : undefined,
+    MaxParts: limit,
+    IsTruncated: hasMore,
+    Part: items.map(({ number, etag, size, modified, checksums }) => ({
+      PartNumber: number,
+      ETag: `"${etag}"`,
+      Size: size,
+      LastModified: isoTime(modified),
+      ...checksumElements(checksums)
+    }))
+  }
+  return { xml: { ListPartsResult } }
+}
+
+export async function listUploads(context: Context): Promise<Result> {
+  const { store, bucket, query } = context
+  if (query.get('delimiter')) throw notImplemented('a delimiter in the list of uploads')
+  await checkBucket(store, bucket)
+  const limit = pageSizeOf(context, 'max-uploads')
+  const uploads = await findUploads(context)
+  const encode = keyEncoder(context)
+  const last = uploads.length > limit ? uploads[limit - 1] : undefined
+  const ListMultipartUploadsResult = {
+    Bucket: bucket,
+    Prefix: encode(query.get('prefix') ?? ''),
+    EncodingType: query.get('encoding-type') ?? undefined,
+    MaxUploads: limit,
+    IsTruncated: last !== undefined,
+    NextKeyMarker: last && encode(last.key),
+    NextUploadIdMarker: last?.id,
+    Upload: uploads.slice(0, limit).map(({ key, id, started }) => ({
+      Key: encode(key),
+      UploadId: id,
+      Initiated: isoTime(started),
+      ...OWNERSHIP
+    }))
+  }
+  return { xml: { ListMultipartUploadsResult } }
+}
+
+/** Returns the open uploads after the markers, ordered by key and then by id. */
+async function findUploads({ store, bucket, query }: Context) {
+  const prefix = pathOf({ bucket, key: query.get('prefix') ?? '' })
+  const [afterKey, afterId] = [query.get('key-marker') ?? '', query.get('upload-id-marker')]
+  const compare = (a: string, b: string): number => compareBytes(utf8(a), utf8(b))
+  const uploads: { key: string; id: string; started: number }[] = []
+  for await (const { id, mark } of scanMarks(store)) {
+    if (!mark.isOpen || !mark.multipart?.path.startsWith(prefix)) continue
+    const key = mark.multipart.path.slice(bucket.length + 1)
+    const isAfter = key === afterKey && afterId ? id > afterId : compare(key, afterKey) > 0
+    if (isAfter) uploads.push({ key, id, started: mark.multipart.started })
+  }
+  return uploads.sort((a, b) => compare(a.key, b.key))
+}
+
+const pageSizeOf = (context: Context, name: string): number =>
+  Math.min(integerOf(context, name, 0) || PAGE_ENTRIES_MAX, PAGE_ENTRIES_MAX)

@@ -1,0 +1,354 @@
+import { Readable } from 'node:stream'
+import { invalid } from '../../base/protocol/errors.ts'
+import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
+import type { KeyMesh } from '../../client/api.ts'
+import { checkInteger, checkNames } from '../../client/arguments.ts'
+import { Announcements } from './announcements.ts'
+import type {
+  Client,
+  ClientSubscription,
+  Packet,
+  Persistence,
+  PersistenceOptions,
+  Recipient,
+  Subscription
+} from './api.ts'
+import {
+  abandon,
+  type Broker,
+  type Connection,
+  connectionOf,
+  mayPublishWill,
+  maySubscribe,
+  skipDelivery
+} from './broker.ts'
+import { Deliveries } from './deliveries.ts'
+import { ClusterEmitter } from './emitter.ts'
+import { IncomingPackets } from './incoming.ts'
+import { checkSize, clientKeys, ID_BYTES_MAX, STARTS } from './layout.ts'
+import { Publications } from './publications.ts'
+import type { PublishOrder } from './publish-order.ts'
+import { enqueue, queueEntriesOf } from './queue.ts'
+import { findRetained, sendRetained, storeRetained } from './retained.ts'
+import { SessionWriter } from './session-writer.ts'
+import { Store } from './store.ts'
+import { Subscriptions } from './subscriptions.ts'
+import { isValidFilter } from './topics.ts'
+import { abandonedWills, checkWill, deleteWill, disownWills, getWill, putWill } from './wills.ts'
+
+/**
+ * Each start of a broker gets its own range of packet numbers. PACKETS_PER_START * STARTS_MAX is
+ * 2^53, so all numbers are safe integers.
+ */
+const PACKETS_PER_START = 2 ** 38
+const STARTS_MAX = 2 ** 15
+
+/** Maps the calls of aedes to the modules that store each kind of state. */
+export class ClusterPersistence implements Persistence {
+  readonly #store: Store
+  readonly #queueTtl: number | undefined
+  readonly #subscriptions: Subscriptions
+  readonly #writer: SessionWriter
+  readonly #incoming: IncomingPackets
+  readonly #deliveries = new WeakMap<Client, Deliveries>()
+  readonly #adding = new Map<readonly Subscription[], { client: Client; added: Promise<void> }>()
+  #broker: Broker | undefined
+  #emitter: ClusterEmitter | undefined
+  #announcements: Announcements | undefined
+  #order: PublishOrder | undefined
+  #publications: Publications | undefined
+
+  constructor(kv: KeyMesh, options: PersistenceOptions) {
+    checkNames(options, ['prefix', 'timeout', 'queueTtl'])
+    this.#queueTtl = checkInteger(options.queueTtl, 'queueTtl', 1, TTL_MS_MAX)
+    this.#store = new Store(kv, options)
+    this.#subscriptions = new Subscriptions(this.#store)
+    this.#writer = new SessionWriter(this.#store)
+    this.#incoming = new IncomingPackets(this.#store, this.#writer)
+  }
+
+  get broker(): Broker {
+    if (this.#broker !== undefined) return this.#broker
+    throw invalid(
+      'the persistence is not set up; pass it to Aedes.createBroker of aedes 1 or newer'
+    )
+  }
+
+  /**
+   * Throws, because only aedes before version 1 assigns this property. Those versions would wait
+   * forever for callbacks that this class never calls.
+   */
+  set broker(_: Broker) {
+    throw invalid('keymesh/aedes needs aedes 1 or newer')
+  }
+
+  async setup(broker: Broker): Promise<void> {
+    if (this.#broker)
+      throw invalid(
+        'the persistence is already used by another broker; create one persistence per broker'
+      )
+    this.#broker = broker
+    checkSize('broker id', broker.id, ID_BYTES_MAX)
+    const { runtime } = this.#store.kv
+    this.#publications = new Publications(broker, runtime, (one) => this.#incoming.finish(one))
+    if (broker.mq instanceof ClusterEmitter) await this.#attach(broker.mq)
+    else await this.#store.claim()
+    if (broker.opts?.id !== undefined) {
+      // Use a new range of packet numbers at each start. With a fixed id, the broker would
+      // otherwise reuse the numbers of packets that are still queued.
+      const { kv, options } = this.#store
+      const [starts] = await kv.batch([{ increment: STARTS + broker.id }], options)
+      broker.counter = (starts.value % STARTS_MAX) * PACKETS_PER_START
+      await disownWills(this.#store, broker.id)
+    }
+    await this.#subscriptions.open()
+  }
+
+  storeRetained(packet: Packet): Promise<void> {
+    return this.#inOrder(packet, () => storeRetained(this.#store, packet))
+  }
+
+  createRetainedStream(filter: string): Readable {
+    return Readable.from(findRetained(this.#store, [filter]))
+  }
+
+  createRetainedStreamCombi(filters: readonly string[]): Readable {
+    // Forward errors to the broker, because aedes does not listen for them on this stream.
+    const stream = Readable.from(findRetained(this.#store, filters)).on('error', (error) => {
+      if (!this.broker.closed) this.broker.emit?.('error', error)
+    })
+    const emitter = this.#emitter
+    if (emitter === undefined) return stream
+    // Replace `pipe`, which aedes uses to feed a subscriber. The standard `pipe` buffers messages,
+    // and they could become outdated in the buffer.
+    stream.pipe = (sink) => {
+      sendRetained(this.#store, emitter, filters, sink).then(
+        () => sink.end(),
+        (error) => stream.destroy(error)
+      )
+      return sink
+    }
+    return stream
+  }
+
+  /**
+   * aedes calls this once per filter of a SUBSCRIBE packet, each time with the whole list. Those
+   * calls share one write.
+   */
+  addSubscriptions(client: Client, subscriptions: readonly Subscription[]): Promise<void> {
+    const running = this.#adding.get(subscriptions)
+    if (running?.client === client) return running.added
+    const added = this.#addGranted(client, subscriptions).finally(() =>
+      this.#adding.delete(subscriptions)
+    )
+    this.#adding.set(subscriptions, { client, added })
+    return added
+  }
+
+  removeSubscriptions(client: Client, filters: readonly string[]): Promise<void> {
+    return this.#subscriptions.remove(client.id, filters)
+  }
+
+  subscriptionsByClient(client: Client): Promise<Subscription[]> {
+    return this.#subscriptions.ofClient(client.id)
+  }
+
+  subscriptionsByTopic(topic: string): Promise<ClientSubscription[]> {
+    return this.#inOrder(undefined, () => this.#subscriptions.match(topic))
+  }
+
+  /** Also deletes the queue, which aedes would do one packet at a time. */
+  async cleanSubscriptions(client: Client): Promise<void> {
+    await this.#subscriptions.removeAll(client.id)
+    await this.#store.deletePrefix(clientKeys(client.id).outgoing)
+  }
+
+  async countOffline(): Promise<{ subsCount: number; clientsCount: number }> {
+    const all = await this.#subscriptions.all()
+    return {
+      subsCount: all.filter(({ qos }) => qos > 0).length,
+      clientsCount: new Set(all.map(({ clientId }) => clientId)).size
+    }
+  }
+
+  getClientList(filter: string): Readable {
+    return Readable.from(this.#subscribersOf(filter))
+  }
+
+  outgoingEnqueue(recipient: Recipient, packet: Packet): Promise<void> {
+    return this.outgoingEnqueueCombi([recipient], packet)
+  }
+
+  outgoingEnqueueCombi(recipients: readonly Recipient[], packet: Packet): Promise<void> {
+    return this.#inOrder(packet, () => this.#enqueue(recipients, packet))
+  }
+
+  async outgoingUpdate(client: Client, packet: Packet): Promise<void> {
+    if (packet.cmd === 'pubrel')
+      return await this.#deliveriesOf(client).release(packet.messageId ?? 0)
+    // Before CONNACK, nothing may be sent. The packet will be read from the queue afterwards.
+    const isEarly = connectionOf(client) !== undefined && !this.#deliveries.has(client)
+    if (isEarly || !(await this.#deliveriesOf(client).begin(packet))) await skipDelivery(packet)
+  }
+
+  async outgoingClearMessageId(client: Client, { messageId }: Packet): Promise<Packet | undefined> {
+    // Without a `messageId`, aedes has skipped this delivery, for example as a duplicate from
+    // overlapping subscriptions. Keep the packet queued for the delivery that was sent.
+    if (messageId === undefined || connectionOf(client)?.clean) return undefined
+    return await this.#deliveriesOf(client).acknowledge(messageId)
+  }
+
+  outgoingStream(client: Client): Readable {
+    const connection = connectionOf(client)
+    const isEmpty = connection?.clean || connection?.closed
+    return Readable.from(isEmpty ? [] : this.#deliveriesOf(client).replay())
+  }
+
+  incomingStorePacket(client: Client, packet: Packet): Promise<void> {
+    return this.#incoming.add(client, packet)
+  }
+
+  incomingGetPacket(client: Client, packet: Packet): Promise<Packet> {
+    return this.#incoming.get(client, packet)
+  }
+
+  incomingDelPacket(client: Client, packet: Packet): Promise<void> {
+    return this.#incoming.delete(client, packet)
+  }
+
+  async cleanIncoming(client: Client): Promise<void> {
+    // aedes also calls this for a connection that failed to authenticate, which must not clear the
+    // real client's packets.
+    if (connectionOf(client)?._authorized !== false) await this.#incoming.clear(client)
+  }
+
+  async putWill(client: Client, packet: Packet): Promise<void> {
+    const origin = { clientId: client.id, brokerId: this.broker.id }
+    this.#publications?.addWill(packet)
+    await putWill(this.#store, Object.assign(packet, origin))
+    if (!connectionOf(client)?.closed) return
+    // The connection closed during the write, and aedes has published its will. Delete the will and
+    // never resolve, or aedes would register the closed connection.
+    await this.delWill({ id: client.id, brokerId: this.broker.id })
+    await abandon()
+  }
+
+  getWill(client: Client): Promise<Packet | undefined> {
+    return getWill(this.#store, client.id)
+  }
+
+  async delWill(client: Client & { readonly brokerId?: string }): Promise<Packet | undefined> {
+    const connection = connectionOf(client)
+    if (connection !== undefined) return await this.#onConnect(connection)
+    const current = this.broker.clients?.[client.id]
+    // Keep the stored will if it belongs to a new connection of the client to this broker.
+    if (client.brokerId === this.broker.id && current?.will && !current.closed) return undefined
+    return await deleteWill(this.#store, client.id, client.brokerId)
+  }
+
+  streamWill(liveBrokers: Readonly<Record<string, unknown>> = {}): Readable {
+    return Readable.from(this.#dueWills(liveBrokers))
+  }
+
+  destroy(): Promise<void> {
+    this.#subscriptions.close()
+    return Promise.resolve()
+  }
+
+  async #attach(emitter: ClusterEmitter): Promise<void> {
+    const [own, other] = [this.#store.prefix, emitter.prefix].map((one) => JSON.stringify(one))
+    if (own !== other) {
+      throw invalid(
+        `the persistence has the prefix ${own}, but the emitter has ${other}; give both the ` +
+          'same prefix'
+      )
+    }
+    this.#emitter = emitter
+    this.#announcements = new Announcements(this.broker, this.#store.kv.runtime)
+    this.#order = emitter.attach(this.broker, this.#announcements, {
+      onStored: (message, error) => this.#publications?.of(message)?.onStored?.(error),
+      // Close the subscriptions together with the emitter, because aedes never closes its
+      // persistence.
+      onClosed: () => this.#subscriptions.close()
+    })
+    await emitter.ready
+  }
+
+  async #enqueue(recipients: readonly Recipient[], packet: Packet): Promise<void> {
+    const entries = queueEntriesOf(recipients, packet, this.#queueTtl)
+    const publication = this.#publications?.of(packet)
+    if (publication === undefined || !this.#incoming.needsReceipt(publication)) {
+      return await enqueue(this.#store, entries)
+    }
+    // Once the receipt is written, the client cannot make up for a refusal by sending again.
+    this.#emitter?.admit(packet)
+    await this.#incoming.commit(publication, packet, entries)
+  }
+
+  /**
+   * aedes calls this through `delWill`, after authentication and before CONNACK. It never rejects,
+   * because aedes would not handle that. If the connection has closed, it never resolves either:
+   * aedes would register the closed connection in place of the client's next one.
+   */
+  async #onConnect(connection: Connection): Promise<undefined> {
+    this.#emitter?.subscribers.add(connection, Object.keys(connection.subscriptions))
+    // Remove the will for now: it must not be published if the connection is refused
+    // [MQTT-3.1.2-8].
+    const { will } = connection
+    connection.will = null
+    try {
+      if (will) checkWill(will, this.broker.maxTopicLevels)
+      if (!connection.closed && !connection.clean) await this.#writer.takeOver(connection)
+      if (!connection.closed) await deleteWill(this.#store, connection.id, undefined)
+    } catch (error) {
+      connection.emit('error', error)
+    }
+    if (this.broker.closed) connection.close()
+    if (connection.closed) await abandon()
+    connection.will = will
+  }
+
+  /**
+   * Stores only the valid, authorized filters. aedes passes all filters of a SUBSCRIBE packet as
+   * soon as it has granted one. A refused filter would fill the client's queue, and an invalid one
+   * would make the client's later connections fail.
+   */
+  async #addGranted(client: Client, wanted: readonly Subscription[]): Promise<void> {
+    const { broker } = this
+    const isGranted = (one: Subscription) =>
+      isValidFilter(one.topic, broker.maxTopicLevels) && maySubscribe(broker, client, one)
+    const grants = wanted.length === 1 ? [true] : await Promise.all(wanted.map(isGranted))
+    const granted = wanted.filter((_, i) => grants[i])
+    await this.#subscriptions.add(client.id, granted)
+  }
+
+  /**
+   * Yields the wills that dead brokers left behind, but deletes those that `authorizePublish`
+   * refuses. aedes would keep such a will and emit `error`, crashing every broker after each
+   * restart.
+   */
+  async *#dueWills(liveBrokers: object): AsyncIterable<Packet> {
+    for await (const will of abandonedWills(this.#store, liveBrokers)) {
+      if (this.broker.closed || this.#announcements?.areHeartbeatsCurrent === false) return
+      if (await mayPublishWill(this.broker, will)) yield will
+      else await deleteWill(this.#store, will.clientId, will.brokerId)
+    }
+  }
+
+  #inOrder<T>(packet: Packet | undefined, step: () => Promise<T>): Promise<T> {
+    return this.#order?.during(packet, step) ?? step()
+  }
+
+  #deliveriesOf(client: Client): Deliveries {
+    const deliveries =
+      this.#deliveries.get(client) ?? new Deliveries(this.#store, this.#writer, client)
+    this.#deliveries.set(client, deliveries)
+    return deliveries
+  }
+
+  async *#subscribersOf(filter: string): AsyncIterable<string> {
+    for (const { topic, clientId } of await this.#subscriptions.all()) {
+      if (topic === filter) yield clientId
+    }
+  }
+}

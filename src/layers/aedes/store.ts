@@ -1,0 +1,137 @@
+import { invalid } from '../../base/protocol/errors.ts'
+import { TIMEOUT_MS_MAX, TRANSACTION_OPERATIONS_MAX } from '../../base/protocol/limits.ts'
+import type { Check, Entry, KeyEntry, KeyMesh, Op } from '../../client/api.ts'
+import { checkInteger } from '../../client/arguments.ts'
+import { checkPrefix, claimPrefix } from '../../client/claim-prefix.ts'
+import { bytes } from '../../client/codecs.ts'
+import type { StoreOptions } from './api.ts'
+import { checkSize, LAYOUT, PREFIX_BYTES_MAX } from './layout.ts'
+
+/** A write has at most two conditions, so those of this many fit in a transaction. */
+const BATCH_WRITES_MAX = 256
+const BATCH_BYTES = 256 * 1024
+
+interface Write {
+  readonly ops: readonly Op<Uint8Array>[]
+  readonly checks: readonly Check<Uint8Array>[]
+  readonly resolve: (failed: Check<Uint8Array> | undefined) => void
+  readonly reject: (error: unknown) => void
+}
+
+/**
+ * Reads and writes the keys under `prefix`. The default timeout is the longest possible, because
+ * aedes ignores some persistence errors and treats others as fatal.
+ */
+export class Store {
+  readonly kv: KeyMesh<Uint8Array>
+  readonly prefix: string
+  readonly options: { readonly timeout: number }
+  readonly #root: KeyMesh
+  readonly #queues = new Map<string, Write[]>()
+
+  constructor(kv: KeyMesh, { prefix = 'mqtt/', timeout }: StoreOptions) {
+    if (typeof kv?.namespace !== 'function') {
+      throw invalid('the first argument must be a KeyMesh client, such as `await connect()`')
+    }
+    checkPrefix(prefix)
+    this.prefix = checkSize('prefix', prefix, PREFIX_BYTES_MAX)
+    this.#root = kv
+    this.kv = kv.namespace(prefix, { codec: bytes })
+    this.options = {
+      timeout: checkInteger(timeout, 'timeout', 1, TIMEOUT_MS_MAX) ?? TIMEOUT_MS_MAX
+    }
+  }
+
+  claim(): Promise<void> {
+    return claimPrefix(this.#root, this.prefix, LAYOUT, this.options)
+  }
+
+  uniqueId(): string {
+    return Buffer.from(this.kv.runtime.randomBytes(12)).toString('hex')
+  }
+
+  get(key: string): Promise<Entry<Uint8Array> | undefined> {
+    return this.kv.getEntry(key, { ...this.options, retryOverloaded: true, consistency: 'strong' })
+  }
+
+  scan(prefix: string): AsyncIterable<Entry<Uint8Array>> {
+    return this.kv.scan({ ...this.options, consistency: 'strong', prefix })
+  }
+
+  async keys(prefix: string): Promise<Pick<KeyEntry, 'key' | 'revision'>[]> {
+    const keys: Pick<KeyEntry, 'key' | 'revision'>[] = []
+    const scan = this.kv.scan({ ...this.options, consistency: 'strong', prefix, keysOnly: true })
+    for await (const { key, revision } of scan) keys.push({ key, revision })
+    return keys
+  }
+
+  /** Uses `prefix` as the name of the write queue. */
+  async deletePrefix(prefix: string): Promise<void> {
+    const keys = await this.keys(prefix)
+    await Promise.all(keys.map(({ key }) => this.write(prefix, [{ delete: key }])))
+  }
+
+  /**
+   * Applies `ops` if all `checks` hold. Otherwise resolves with the first failed check. Unlike
+   * concurrent client calls, the writes of one queue are applied and resolved in order. Queued
+   * writes share a transaction, which runs all checks before any operation.
+   */
+  write(
+    queueName: string,
+    ops: Write['ops'],
+    checks: Write['checks'] = []
+  ): Promise<Check<Uint8Array> | undefined> {
+    return new Promise((resolve, reject) => {
+      const write = { ops, checks, resolve, reject }
+      const queue = this.#queues.get(queueName)
+      if (queue === undefined) void this.#drain(queueName, [write])
+      else queue.push(write)
+    })
+  }
+
+  async #drain(name: string, queue: Write[]): Promise<void> {
+    this.#queues.set(name, queue)
+    // Let the writes that are about to be made join the first batch.
+    await Promise.resolve()
+    while (queue.length > 0) {
+      for (const batch of batchesOf(queue.splice(0))) {
+        await this.#commit(batch).catch((error) => {
+          for (const write of batch) write.reject(error)
+        })
+      }
+    }
+    this.#queues.delete(name)
+  }
+
+  async #commit(batch: readonly Write[]): Promise<void> {
+    const failed = new Set<Check<Uint8Array> | undefined>()
+    const failedCheck = ({ checks }: Write) => checks.find((check) => failed.has(check))
+    for (let left = batch; left.length > 0; left = left.filter((write) => !failedCheck(write))) {
+      const checks = [...new Set(left.flatMap((write) => write.checks))]
+      const ops = left.flatMap((write) => write.ops)
+      const result = await this.kv.txn({ if: checks, ops }, this.options)
+      if (result.committed) break
+      for (const index of result.failed) failed.add(checks[index])
+    }
+    for (const write of batch) write.resolve(failedCheck(write))
+  }
+}
+
+function* batchesOf(writes: readonly Write[]): Iterable<Write[]> {
+  let batch: Write[] = []
+  let size = 0
+  let operations = 0
+  for (const write of writes) {
+    operations += write.ops.length
+    const isFull = batch.length === BATCH_WRITES_MAX || size >= BATCH_BYTES
+    if (isFull || operations > TRANSACTION_OPERATIONS_MAX) {
+      yield batch
+      batch = []
+      size = 0
+      operations = write.ops.length
+    }
+    batch.push(write)
+    for (const op of write.ops) if ('put' in op) size += op.value.length
+  }
+  yield batch
+}

@@ -1,0 +1,152 @@
+import { QlobberDedup } from 'qlobber'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import type { Op } from '../../client/api.ts'
+import type { ClientSubscription, Subscription } from './api.ts'
+import { bookmarkOf, Feed, type KeyChange } from './feed.ts'
+import { checkSize, clientTag, decode, encode, SUBSCRIPTIONS, TOPIC_BYTES_MAX } from './layout.ts'
+import type { Store } from './store.ts'
+import { checkTopic, isHiddenFrom, MQTT_SYNTAX } from './topics.ts'
+
+const ROWS = `${SUBSCRIPTIONS}/`
+const BOOKMARK = bookmarkOf(SUBSCRIPTIONS)
+
+/**
+ * The subscriptions of persistent sessions. Each broker matches topics against a copy in memory.
+ * Every change also writes the BOOKMARK key, so reading it shows whether the copy is current.
+ */
+export class Subscriptions {
+  readonly #store: Store
+  readonly #feed: Feed
+  readonly #byKey = new Map<string, ClientSubscription>()
+  /**
+   * Holds only the subscriptions with QoS 1 or 2, because no messages are queued for the others.
+   */
+  readonly #matcher = new QlobberDedup<ClientSubscription>(MQTT_SYNTAX)
+  /** `#byKey` and `#matcher` include all changes up to this revision. */
+  #revision = 0
+  #onChange: (() => void) | undefined
+  #error: unknown
+  #lastSync: Promise<void> = Promise.resolve()
+  #nextSync: Promise<void> | undefined
+
+  constructor(store: Store) {
+    this.#store = store
+    this.#feed = new Feed(store, SUBSCRIPTIONS, {
+      load: (revision) => this.#load(revision),
+      apply: (change) => this.#apply(change),
+      fail: (error) => this.#fail(error)
+    })
+  }
+
+  open(): Promise<void> {
+    return this.#feed.start()
+  }
+
+  close(): void {
+    this.#feed.close()
+    this.#fail(errorOf(failure('closed', 'the persistence is closed')))
+  }
+
+  async add(clientId: string, subscriptions: readonly Subscription[]): Promise<void> {
+    const ops = subscriptions.map((subscription) => ({
+      put: keyOf(clientId, subscription.topic),
+      value: encode({ ...subscription, clientId })
+    }))
+    await this.#write(ops)
+  }
+
+  async remove(clientId: string, filters: readonly string[]): Promise<void> {
+    await this.#write(filters.map((filter) => ({ delete: keyOf(clientId, filter) })))
+  }
+
+  async removeAll(clientId: string): Promise<void> {
+    const keys = await this.#store.keys(keyOf(clientId, ''))
+    await this.#write(keys.map(({ key }) => ({ delete: key })))
+  }
+
+  async ofClient(clientId: string): Promise<Subscription[]> {
+    const subscriptions: Subscription[] = []
+    for await (const { value } of this.#store.scan(keyOf(clientId, ''))) {
+      const { clientId: _, ...subscription } = decode<ClientSubscription>(value)
+      subscriptions.push(subscription)
+    }
+    return subscriptions
+  }
+
+  /** Includes every subscription that any broker acknowledged before the call. */
+  async match(topic: string): Promise<ClientSubscription[]> {
+    await this.#sync()
+    return [...this.#matcher.match(topic)].filter((one) => !isHiddenFrom(one.topic, topic))
+  }
+
+  async all(): Promise<ClientSubscription[]> {
+    await this.#sync()
+    return [...this.#byKey.values()]
+  }
+
+  async #write(ops: readonly Op<Uint8Array>[]): Promise<void> {
+    await Promise.all(ops.map((op) => this.#store.write(SUBSCRIPTIONS, [op, BOOKMARK])))
+  }
+
+  /**
+   * Brings the local copy up to date. Calls share the next read until it starts, and resolve in
+   * call order.
+   */
+  #sync(): Promise<void> {
+    if (this.#nextSync === undefined) {
+      const start = (): Promise<void> => {
+        this.#nextSync = undefined
+        return this.#catchUp()
+      }
+      this.#nextSync = this.#lastSync.then(start, start)
+      this.#lastSync = this.#nextSync
+    }
+    return this.#nextSync
+  }
+
+  async #catchUp(): Promise<void> {
+    const latest = (await this.#store.get(BOOKMARK.put))?.revision ?? 0
+    while (this.#revision < latest) {
+      if (this.#error !== undefined) throw this.#error
+      await new Promise<void>((resolve) => {
+        this.#onChange = resolve
+      })
+    }
+  }
+
+  async #load(revision: number): Promise<void> {
+    const rows = new Map<string, ClientSubscription>()
+    for await (const { key, value } of this.#store.scan(ROWS)) rows.set(key, decode(value))
+    this.#byKey.clear()
+    this.#matcher.clear()
+    for (const [key, subscription] of rows) this.#insert(key, subscription)
+    this.#advance(revision)
+  }
+
+  #apply(change: KeyChange): void {
+    if (change.key === BOOKMARK.put) return this.#advance(change.revision)
+    const previous = this.#byKey.get(change.key)
+    if (previous !== undefined) this.#matcher.remove(previous.topic, previous)
+    if (change.type === 'put') this.#insert(change.key, decode(change.value))
+    else this.#byKey.delete(change.key)
+  }
+
+  #insert(key: string, subscription: ClientSubscription): void {
+    this.#byKey.set(key, subscription)
+    if (subscription.qos > 0) this.#matcher.add(subscription.topic, subscription)
+  }
+
+  #advance(revision: number): void {
+    this.#revision = revision
+    this.#onChange?.()
+  }
+
+  #fail(error: unknown): void {
+    this.#error = error
+    this.#onChange?.()
+  }
+}
+
+function keyOf(clientId: string, filter: string): string {
+  return ROWS + clientTag(clientId) + checkSize('topic filter', checkTopic(filter), TOPIC_BYTES_MAX)
+}

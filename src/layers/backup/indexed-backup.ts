@@ -1,0 +1,139 @@
+import type { BackupRecord } from '../../base/protocol/backup/records.ts'
+import { compareBytes, equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
+import { isWithin } from '../../base/protocol/watch.ts'
+import { MARKER } from '../../client/claim-prefix.ts'
+import {
+  BackupReader,
+  type BlockPosition,
+  type ByteSource,
+  mergeChain,
+  readBlockAt
+} from './file-reader.ts'
+import { type Batches, itemsOf, mapBatches } from './merge.ts'
+
+export type Put = Extract<BackupRecord, { readonly type: 'put' }>
+
+interface Block {
+  readonly source: ByteSource
+  readonly position: BlockPosition
+  readonly firstKey: Uint8Array
+  readonly lastKey: Uint8Array
+}
+
+const CACHED_BLOCKS_MAX = 32
+const MARKER_BYTES = utf8(MARKER)
+
+/**
+ * Reads any key or range of a chain of backups. It keeps the first and last key of each block in
+ * memory. Methods reject with InvalidBackup.
+ */
+export class IndexedBackup {
+  /** The users in each file of the chain. */
+  readonly users: (Uint8Array | undefined)[] = []
+  readonly #files: Block[][] = []
+  readonly #markedPrefixes = new Set<string>()
+  readonly #cache = new Map<Block, Promise<BackupRecord[]>>()
+
+  /** Reads and checks all files of the chain, which begins with the oldest. */
+  static async open(
+    chain: readonly ByteSource[],
+    onProgress?: (bytes: number) => void
+  ): Promise<IndexedBackup> {
+    const backup = new IndexedBackup()
+    for (const source of chain) await backup.#add(source, onProgress)
+    return backup
+  }
+
+  /** Returns the marker of each store, such as a file store, by the store's prefix. */
+  async markers(): Promise<Map<string, string>> {
+    const markers = new Map<string, string>()
+    for (const prefix of this.#markedPrefixes) {
+      const record = await this.get(utf8(prefix + MARKER))
+      if (record !== undefined) markers.set(prefix, utf8Text(record.value) ?? '')
+    }
+    return markers
+  }
+
+  scan(span: KeySpan): Batches<BackupRecord> {
+    return mergeChain(this.#files.map((blocks) => recordsIn(blocks, span)))
+  }
+
+  /** Yields the keys that begin with `prefix`, without the pages of Redis collections. */
+  puts(prefix: Uint8Array): AsyncGenerator<Put> {
+    const records = this.scan(spanOfPrefix(prefix))
+    return itemsOf(mapBatches(records, (batch) => batch.filter((one) => one.type === 'put')))
+  }
+
+  /** Does not find a Redis collection. */
+  async get(key: Uint8Array): Promise<Put | undefined> {
+    for (const blocks of this.#files.toReversed()) {
+      const block = blocks[firstFrom(blocks, key, ({ lastKey }) => lastKey)]
+      if (block === undefined || compareBytes(block.firstKey, key) > 0) continue
+      const records = await this.#cached(block)
+      const record = records[firstFrom(records, key, (one) => one.key)]
+      if (record === undefined || !equalBytes(record.key, key)) continue
+      return record.type === 'put' ? record : undefined
+    }
+    return undefined
+  }
+
+  async #add(source: ByteSource, onProgress?: (bytes: number) => void): Promise<void> {
+    const reader = await BackupReader.open(source)
+    const blocks: Block[] = []
+    let { position } = reader
+    for await (const records of reader.records()) {
+      const [firstKey, lastKey] = [records[0]?.key.slice(), records.at(-1)?.key.slice()]
+      if (firstKey && lastKey) blocks.push({ source, position, firstKey, lastKey })
+      for (const { key } of records) this.#noteMarker(key)
+      onProgress?.(reader.bytesRead - position.offset)
+      position = reader.position
+    }
+    this.#files.push(blocks)
+    this.users.push(reader.users)
+  }
+
+  #noteMarker(key: Uint8Array): void {
+    const prefix = prefixOfMarker(key)
+    if (prefix !== undefined) this.#markedPrefixes.add(prefix)
+  }
+
+  #cached(block: Block): Promise<BackupRecord[]> {
+    const records = this.#cache.get(block) ?? readBlockAt(block.source, block.position)
+    this.#cache.delete(block)
+    this.#cache.set(block, records)
+    const [oldest] = this.#cache.keys()
+    if (oldest !== undefined && this.#cache.size > CACHED_BLOCKS_MAX) this.#cache.delete(oldest)
+    return records
+  }
+}
+
+/** Returns the prefix of a store if `key` has the form of its marker. */
+export function prefixOfMarker(key: Uint8Array): string | undefined {
+  const at = key.length - MARKER_BYTES.length
+  if (key[at] !== MARKER_BYTES[0] || !equalBytes(key.subarray(at), MARKER_BYTES)) return undefined
+  return utf8Text(key.subarray(0, at))
+}
+
+async function* recordsIn(blocks: readonly Block[], span: KeySpan): Batches<BackupRecord> {
+  for (let i = firstFrom(blocks, span.start, ({ lastKey }) => lastKey); i < blocks.length; i++) {
+    const { source, position, firstKey } = blocks[i] as Block
+    if (span.end !== undefined && compareBytes(firstKey, span.end) >= 0) return
+    yield (await readBlockAt(source, position)).filter(({ key }) => isWithin(key, span))
+  }
+}
+
+/** Returns the index of the first item whose key is at least `key`. */
+function firstFrom<T>(
+  items: readonly T[],
+  key: Uint8Array,
+  keyOf: (item: T) => Uint8Array
+): number {
+  let [low, high] = [0, items.length]
+  while (low < high) {
+    const middle = (low + high) >>> 1
+    if (compareBytes(keyOf(items[middle] as T), key) < 0) low = middle + 1
+    else high = middle
+  }
+  return low
+}

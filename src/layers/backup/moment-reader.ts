@@ -1,0 +1,170 @@
+import { assert } from '../../base/platform/assert.ts'
+import type { Cancel } from '../../base/platform/clock.ts'
+import { probe } from '../../base/platform/code-probe.ts'
+import type { Cut, CutRow, RowsQuery } from '../../base/protocol/backup/query.ts'
+import { definedFields } from '../../base/protocol/backup/records.ts'
+import { compareBytes } from '../../base/protocol/bytes.ts'
+import { type GroupId, groupOfPartition, partitionOfGroup } from '../../base/protocol/ids.ts'
+import { partitionOf } from '../../base/protocol/partitioning.ts'
+import {
+  type KeySpan,
+  keyAfter,
+  type ScanEntry,
+  type ScanPage,
+  type ScanRequest
+} from '../../base/protocol/scan.ts'
+import { type ScanContext, ScanStream } from '../../client/operations/scan.ts'
+import { Semaphore, type Slot } from '../../client/routing/semaphore.ts'
+import type { CallOutcome } from '../../client/routing/types.ts'
+import type { BackupContext, Moment } from './cut.ts'
+
+export interface MomentEntry extends ScanEntry {
+  /** The earlier backup has this version of the key, so the value is left out. */
+  readonly isKnown?: true
+}
+
+interface ReadOptions {
+  readonly timeoutMs: number
+  /** `Cut.settledUpTo` of each partition in an earlier backup; empty for a full backup. */
+  readonly knownUpTo: readonly number[]
+}
+
+interface Range {
+  readonly groups: readonly GroupId[]
+  readonly span: KeySpan
+  readonly limit: number | undefined
+}
+
+/** Few and small reads keep the nodes responsive to other requests. */
+const READS_IN_FLIGHT_MAX = 4
+const ENTRIES_MAX = 512
+const EVERYTHING = { start: new Uint8Array(0), end: undefined } as const
+
+/**
+ * Reads the data as of a backup's point in time, in key order. It supplies the pages that a
+ * ScanStream requests.
+ */
+export class MomentReader {
+  readonly #context: BackupContext
+  readonly #moment: Moment
+  readonly #options: ReadOptions
+  readonly #committed: ReadonlySet<string>
+  readonly #limiter = new Semaphore(READS_IN_FLIGHT_MAX)
+
+  constructor(context: BackupContext, moment: Moment, options: ReadOptions) {
+    this.#context = context
+    this.#moment = moment
+    this.#options = options
+    this.#committed = new Set(moment.cuts.flatMap(({ committed }) => committed))
+  }
+
+  /** The entries of the stream are MomentEntry objects. */
+  keys(span: KeySpan = EVERYTHING): ScanStream {
+    const groups = this.#moment.cuts.map((_, partition) => groupOfPartition(partition))
+    return this.#stream({ groups, span, limit: undefined }, undefined)
+  }
+
+  /** Streams the entry of one key, if it exists. */
+  key(key: Uint8Array): ScanStream {
+    const span = { start: key, end: keyAfter(key) }
+    return this.#stream({ groups: [this.#groupOf(key)], span, limit: 1 }, undefined)
+  }
+
+  /**
+   * Streams the pages of the Redis collection at `key`. Each entry's key is the page number, as a
+   * u64.
+   */
+  pages(key: Uint8Array, pageSet: string): ScanStream {
+    const range = { groups: [this.#groupOf(key)], span: EVERYTHING, limit: undefined }
+    return this.#stream(range, { key, pageSet })
+  }
+
+  #groupOf(key: Uint8Array): GroupId {
+    return groupOfPartition(partitionOf(key, this.#moment.cuts.length))
+  }
+
+  #stream(range: Range, owner: RowsQuery['owner']): ScanStream {
+    const { clock, timers } = this.#context
+    /**
+     * How many rows to request from each group. It follows the size of the last reply, because a
+     * node reads that many rows from disk even if fewer fit into the reply.
+     */
+    const entriesMax = new Map<GroupId, number>()
+    const call: ScanContext['call'] = (operation, _, done) => {
+      assert(operation.kind === 'scan', `expected a scan call, got ${operation.kind}`)
+      const { group, scan } = operation
+      const query = this.#queryOf(group, scan, owner, entriesMax.get(group) ?? scan.entriesMax)
+      return this.#read(group, query, (outcome) => {
+        if (outcome.ok && outcome.kind === 'backup' && outcome.reply.type === 'rows') {
+          const { rows, next } = outcome.reply
+          const isFull = rows.length >= query.entriesMax
+          entriesMax.set(group, Math.ceil((rows.length + 1) * (isFull ? 2 : 1.125)))
+          const page = pageBefore(scan.end, this.#entriesOf(group, query, rows), next)
+          done({ ok: true, kind: 'scan', page, group, applied: outcome.applied, stalenessMs: 0 })
+        } else done(outcome)
+      })
+    }
+    const query = { ...range, reverse: false, keysOnly: false, consistency: 'strong' } as const
+    return new ScanStream({ call, clock, timers }, query, this.#options)
+  }
+
+  #queryOf(
+    group: GroupId,
+    { start, bytesMax }: ScanRequest,
+    owner: RowsQuery['owner'],
+    entries: number
+  ): RowsQuery {
+    const { id, prefix } = this.#moment
+    const knownUpTo = this.#options.knownUpTo[partitionOfGroup(group)] ?? 0
+    const entriesMax = Math.min(ENTRIES_MAX, entries)
+    return { type: 'rows', id, prefix, owner, start, knownUpTo, entriesMax, bytesMax }
+  }
+
+  /** The timeout excludes the time spent waiting for the concurrency limiter. */
+  #read(group: GroupId, query: RowsQuery, done: (outcome: CallOutcome) => void): Cancel {
+    const options = { timeoutMs: this.#options.timeoutMs, queues: true }
+    let cancel: Cancel = () => this.#limiter.release(slot)
+    const send = (): void => {
+      cancel = () => {}
+      cancel = this.#context.call({ kind: 'backup', group, query }, options, (outcome) => {
+        this.#limiter.release(slot)
+        done(outcome)
+        this.#limiter.grantQueued()
+      })
+    }
+    const slot = this.#limiter.acquire(send) as Slot
+    if (slot.state === 'granted') send()
+    return () => cancel()
+  }
+
+  #entriesOf(group: GroupId, query: RowsQuery, rows: readonly CutRow[]): readonly MomentEntry[] {
+    const { time } = this.#moment.cuts[partitionOfGroup(group)] as Cut
+    const entries: MomentEntry[] = []
+    for (const { key, stored, intent } of rows) {
+      const isCommitted = intent !== undefined && this.#committed.has(intent.transaction)
+      if (isCommitted) probe('backup: a committed intent is part of a backup')
+      const version = isCommitted ? intent.next : stored
+      if (version === undefined) continue
+      const { revision, content } = version
+      if (content.expiresAt !== undefined && content.expiresAt <= time) continue
+      if (query.owner === undefined && revision <= query.knownUpTo) {
+        entries.push({ key, revision, value: content.value, isKnown: true })
+      } else entries.push({ key, revision, ...definedFields(content) })
+    }
+    return entries
+  }
+}
+
+/** Cuts a page off at `end`, because a query for rows has no upper bound. */
+function pageBefore(
+  end: Uint8Array | undefined,
+  entries: readonly MomentEntry[],
+  next: Uint8Array | undefined
+): ScanPage {
+  if (end === undefined) return { entries, next }
+  const isBefore = (key: Uint8Array): boolean => compareBytes(key, end) < 0
+  return {
+    entries: entries.filter(({ key }) => isBefore(key)),
+    next: next !== undefined && isBefore(next) ? next : undefined
+  }
+}

@@ -1,0 +1,100 @@
+import { equalBytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import { toByteString } from '../../client/redis/byte-string.ts'
+import {
+  homePrefix,
+  KeyLayout,
+  NO_PLACEMENTS,
+  PLACEMENT,
+  redisKeyOf,
+  spreadPrefix
+} from '../../client/redis/key-layout.ts'
+import {
+  parseSettings,
+  SETTINGS_KEY,
+  type Settings,
+  type SettingsOutcome,
+  updateSettings
+} from '../../client/redis/settings.ts'
+import type { BackupContext } from './cut.ts'
+
+const [HOME_START, SPREAD_START] = [utf8('{redis:'), utf8('redis:')]
+const UNSPREAD = new KeyLayout(NO_PLACEMENTS, 1)
+
+/**
+ * A restore does not overwrite or delete the Redis settings key. RedisPlacements merges it instead.
+ */
+export const isRedisSettings = (key: Uint8Array): boolean => equalBytes(key, SETTINGS_KEY)
+
+/**
+ * Sets the placement (one partition, or spread over all) of each Redis database that a restore or
+ * import writes to. An existing placement is never changed, because Redis commands would no longer
+ * find the existing keys.
+ */
+export class RedisPlacements {
+  /**
+   * For each database that has keys, the placements that those keys need. A key with a hash tag
+   * works with either placement.
+   */
+  readonly #needed = new Map<number, Set<string>>()
+  #saved: Settings | undefined
+
+  /** Call with each key that will be written. */
+  add({ key, value }: { readonly key: Uint8Array; readonly value: Uint8Array }): void {
+    const isAtHome = startsWith(key, HOME_START)
+    if (!isAtHome && !startsWith(key, SPREAD_START)) return
+    if (isRedisSettings(key)) this.#saved = parseSettings(toByteString(value))
+    const storedKey = toByteString(key)
+    const found = redisKeyOf(storedKey)
+    if (found === undefined) return
+    const needed = this.#needed.get(found.database) ?? new Set()
+    this.#needed.set(found.database, needed)
+    if (isAtHome) needed.add(PLACEMENT.single)
+    else if (UNSPREAD.storedKey(found.database, found.key) !== storedKey)
+      needed.add(PLACEMENT.spread)
+  }
+
+  /**
+   * Stores the placements. If the input has Redis settings, a conflict rejects with KeyMeshError.
+   * Otherwise conflicts are returned as warnings, since the keys may only look like Redis keys.
+   */
+  async apply(context: Pick<BackupContext, 'call'>, timeoutMs: number): Promise<readonly string[]> {
+    if (this.#saved === undefined && this.#needed.size === 0) return []
+    const outcome = await new Promise<SettingsOutcome>((resolve) =>
+      updateSettings(context, { timeoutMs }, (settings) => this.#merged(settings), resolve)
+    )
+    if (!outcome.ok) throw errorOf(outcome.failure)
+    const conflicts = this.#conflicts(outcome.settings)
+    if (this.#saved === undefined || conflicts.length === 0) return conflicts
+    throw errorOf(failure('conflict', `${conflicts[0]}. Nothing was changed`))
+  }
+
+  #merged(current: Settings): Settings {
+    if (this.#saved !== undefined && this.#conflicts(current).length > 0) return current
+    const placements = [...current.placements].map((placement, database) =>
+      placement === PLACEMENT.unset ? this.#wanted(database) : placement
+    )
+    return { ...current, ...this.#saved, placements: placements.join('') }
+  }
+
+  #wanted(database: number): string {
+    if (this.#saved !== undefined) return this.#saved.placements.charAt(database)
+    const needed = this.#needed.get(database)
+    if (needed === undefined) return PLACEMENT.unset
+    return needed.has(PLACEMENT.spread) && needed.size === 1 ? PLACEMENT.spread : PLACEMENT.single
+  }
+
+  #conflicts({ placements }: Settings): readonly string[] {
+    return [...this.#needed].flatMap(([database, needed]) => {
+      const [actual, wanted] = [placements[database], this.#wanted(database)]
+      if (actual === PLACEMENT.unset || actual === wanted || !needed.has(wanted)) return []
+      const [state, prefixOf] =
+        actual === PLACEMENT.spread ? ['spread', homePrefix] : ['not spread', spreadPrefix]
+      return (
+        `Redis database ${database} is ${state} in this cluster, so Redis clients cannot see ` +
+        `the keys below "${prefixOf(database)}"; restore them into a new cluster, or into an ` +
+        'unused database with --prefix and --to-prefix'
+      )
+    })
+  }
+}

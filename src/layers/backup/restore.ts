@@ -1,0 +1,201 @@
+import {
+  BACKUP_BATCH_MAX,
+  BACKUP_LEASE_MS,
+  type BackupOperation,
+  RESTORED_COUNTER_MAX
+} from '../../base/protocol/backup/operation.ts'
+import { type BackupRecord, recordSize } from '../../base/protocol/backup/records.ts'
+import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
+import {
+  type ClusterId,
+  type GroupId,
+  groupName,
+  groupOfPartition,
+  hex
+} from '../../base/protocol/ids.ts'
+import { NUMBERS_PER_CLUSTER } from '../../base/protocol/limits.ts'
+import { partitionOf } from '../../base/protocol/partitioning.ts'
+import type { KeyResult } from '../../base/protocol/result.ts'
+import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { transientSlab } from '../../base/protocol/slab.ts'
+import { ScanStream } from '../../client/operations/scan.ts'
+import { toPromise, unexpectedReply } from '../../client/promises.ts'
+import type { CallOutcome } from '../../client/routing/types.ts'
+import type { BackupContext } from './cut.ts'
+import type { BackupHeader } from './file-format.ts'
+import { type Batches, mapBatches, mergeByKey } from './merge.ts'
+import { isRedisSettings } from './redis-placements.ts'
+import { batchesOf, deletionsOf } from './scan-batches.ts'
+
+export interface RestoreTarget {
+  readonly cluster: ClusterId
+  readonly partitions: number
+  /** All restored keys begin with this prefix. */
+  readonly prefix: Uint8Array
+  /** The timeout of each request. */
+  readonly timeoutMs: number
+  readonly signal?: AbortSignal
+}
+
+/** Records are collected up to this size, so that each partition receives many per command. */
+const BUFFER_BYTES = 4 * 1024 * 1024
+const COMMAND_BYTES = 256 * 1024
+const COMMANDS_IN_FLIGHT_MAX = 8
+/** An upper bound on how much a partition's revision counter can grow in one millisecond. */
+const NUMBERS_PER_MS = 1_024
+/** The start of the year 2026. */
+const CLOCK_ORIGIN_MS = 1_767_225_600_000
+
+/**
+ * Returns the minimum revision counter after a restore. When restoring into a different cluster,
+ * this exceeds every revision of the source cluster, even those issued after the backup. It grows
+ * with time, so it also exceeds the revisions of clusters restored earlier. Throws KeyMeshError.
+ */
+export function restoredCounter(
+  backup: Pick<BackupHeader, 'cluster' | 'time' | 'counter'>,
+  cluster: ClusterId,
+  now: number
+): number {
+  // When restoring into the same cluster, do not jump past `backup.counter`. The cluster has
+  // already reached it, and a jump at every restore would exhaust the counter's range.
+  const isOwn = backup.cluster === cluster
+  const jumps = isOwn ? 1 : Math.floor(backup.counter / NUMBERS_PER_CLUSTER) + 2
+  const elapsedMs = Math.max(0, now - backup.time)
+  const counter = Math.max(
+    jumps * NUMBERS_PER_CLUSTER + elapsedMs * NUMBERS_PER_MS,
+    (now - CLOCK_ORIGIN_MS) * NUMBERS_PER_MS
+  )
+  if (counter <= RESTORED_COUNTER_MAX) return counter
+  throw invalid(
+    `after the restore, revisions would start at ${counter}; the maximum is ` +
+      `${RESTORED_COUNTER_MAX}. Check the clock of this machine`
+  )
+}
+
+/** Writes backup records into a cluster. Methods reject with KeyMeshError or `signal.reason`. */
+export class Restorer {
+  readonly #context: BackupContext
+  readonly #target: RestoreTarget
+  readonly #groups: readonly GroupId[]
+  /** The groups whose last written record is a page of a Redis collection. */
+  readonly #afterPage = new Set<GroupId>()
+  /** The new id under which the pages of the current Redis collection are stored. */
+  #pageSet: string | undefined
+
+  constructor(context: BackupContext, target: RestoreTarget) {
+    this.#context = context
+    this.#target = target
+    this.#groups = Array.from({ length: target.partitions }, (_, i) => groupOfPartition(i))
+  }
+
+  /**
+   * Adds a deletion for each key in the cluster that starts with the prefix and is not in
+   * `records`.
+   */
+  withDeletions(records: Batches<BackupRecord>): Batches<BackupRecord> {
+    const { prefix, timeoutMs, signal } = this.#target
+    const order = { reverse: false, keysOnly: true, limit: undefined }
+    const span = spanOfPrefix(prefix)
+    const query = { groups: this.#groups, span, ...order, consistency: 'strong' } as const
+    const keys = batchesOf(new ScanStream(this.#context, query, { timeoutMs }), signal)
+    const others = mapBatches(keys, (batch) => batch.filter(({ key }) => !isRedisSettings(key)))
+    return mergeByKey(records, deletionsOf(others))
+  }
+
+  /** Raises the revision counters of all partitions. Must precede `write`. */
+  async begin(backup: BackupHeader): Promise<void> {
+    const { cluster, prefix } = this.#target
+    const counter = restoredCounter(backup, cluster, this.#context.clock.wall())
+    const operation = { type: 'begin-restore', source: backup.cluster, prefix, counter } as const
+    await forEachConcurrently(this.#groups, async (group) => {
+      const result = await this.#mutate(group, operation)
+      if (result.type !== 'done') throw unexpectedReply(result.type)
+    })
+  }
+
+  async write(records: Batches<BackupRecord>): Promise<void> {
+    const { partitions, signal } = this.#target
+    const buffers = this.#groups.map((group) => ({ group, records: [] as BackupRecord[] }))
+    const flush = (): Promise<void> =>
+      forEachConcurrently(buffers, (buffer) => this.#drain(buffer.group, buffer.records))
+    let bytes = 0
+    for await (const batch of records) {
+      signal?.throwIfAborted()
+      for (const record of batch) {
+        if (isRedisSettings(record.key)) continue
+        buffers[partitionOf(record.key, partitions)]?.records.push(this.#prepare(record))
+        bytes += recordSize(record)
+      }
+      if (bytes < BUFFER_BYTES) continue
+      await flush()
+      bytes = 0
+    }
+    await flush()
+  }
+
+  /**
+   * Copies the record, because a view would keep its whole file block in memory. A Redis collection
+   * gets a new `pageSet` id, because the cluster may still use the id in the backup.
+   */
+  #prepare(record: BackupRecord): BackupRecord {
+    const key = transientSlab.copy(record.key)
+    if (record.type === 'delete') return { type: 'delete', key }
+    const copy = { ...record, key, value: transientSlab.copy(record.value) }
+    if (copy.type === 'put' && !copy.attributes?.pageSet) return copy
+    const pageSet = this.#pageSet ?? hex(this.#context.random.bytes(16))
+    this.#pageSet = copy.type === 'page' ? pageSet : undefined
+    return copy.type === 'page' ? { ...copy, pageSet } : { ...copy, attributes: { pageSet } }
+  }
+
+  /** Sends one command at a time, so that a key is written only after all of its pages. */
+  async #drain(group: GroupId, buffer: BackupRecord[]): Promise<void> {
+    while (buffer.length > 0) {
+      const records = buffer.slice(0, commandLength(buffer))
+      const followsPage = this.#afterPage.delete(group)
+      const result = await this.#mutate(group, { type: 'restore', followsPage, records })
+      if (result.type === 'absent') {
+        const message =
+          `${groupName(group)} has dropped a partly restored collection, because the restore ` +
+          `stalled for ${BACKUP_LEASE_MS / 60_000} minutes`
+        throw errorOf(failure('unavailable', message))
+      }
+      if (result.type !== 'counted') throw unexpectedReply(result.type)
+      if (buffer.splice(0, result.value).at(-1)?.type === 'page') this.#afterPage.add(group)
+    }
+  }
+
+  async #mutate(group: GroupId, operation: BackupOperation): Promise<KeyResult> {
+    const { timeoutMs, signal } = this.#target
+    const outcome = await toPromise<CallOutcome>(signal, (done) =>
+      this.#context.call({ kind: 'mutate', group, operation }, { timeoutMs, queues: true }, done)
+    )
+    if (outcome.kind !== 'mutate') throw unexpectedReply(outcome.kind)
+    return outcome.result
+  }
+}
+
+/** Returns how many records, from the start of `records`, fit into one command. */
+function commandLength(records: readonly BackupRecord[]): number {
+  let [count, bytes] = [0, 0]
+  for (const record of records) {
+    bytes += recordSize(record)
+    if (++count === BACKUP_BATCH_MAX || bytes >= COMMAND_BYTES) break
+  }
+  return count
+}
+
+/** After a failure, no further item is started. */
+async function forEachConcurrently<T>(
+  items: readonly T[],
+  run: (item: T) => Promise<void>
+): Promise<void> {
+  const queue = items.toReversed()
+  const work = async (): Promise<void> => {
+    for (let item = queue.pop(); item !== undefined; item = queue.pop()) await run(item)
+  }
+  try {
+    await Promise.all(Array.from({ length: COMMANDS_IN_FLIGHT_MAX }, work))
+  } finally {
+    queue.length = 0
+  }
+}

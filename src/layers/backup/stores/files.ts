@@ -1,0 +1,242 @@
+import { equalBytes, utf8 } from '../../../base/protocol/bytes.ts'
+import { invalid } from '../../../base/protocol/errors.ts'
+import type { Tx } from '../../../client/api.ts'
+import { bytes } from '../../../client/codecs.ts'
+import { PATH_BYTES_MAX } from '../../files/arguments.ts'
+import { isReadable, MissingChunkError } from '../../files/check.ts'
+import { dataOf, isIntact } from '../../files/chunks.ts'
+import { readChunk } from '../../files/download.ts'
+import {
+  type Content,
+  type Extent,
+  FILES,
+  type FileRecord,
+  fileKey,
+  idOfKey,
+  leaseKey,
+  MARKS,
+  type Mark,
+  markKey,
+  type PartRecord,
+  parseRecord,
+  partKey,
+  partPrefix
+} from '../../files/layout.ts'
+import { markOps, readLiveMark, releaseExtents, scanMarks } from '../../files/marks.ts'
+import { MultipartUpload, UnknownUploadError } from '../../files/multipart.ts'
+import { isRunning } from '../../files/references.ts'
+import { Store, StoreState } from '../../files/store.ts'
+import { uploadCopy } from '../../files/upload.ts'
+import { mapConcurrently } from '../../files/window.ts'
+import { batched, itemsOf, mergeByKey } from '../merge.ts'
+import type { Counts, StoreJob, StoreRestore } from './store-restore.ts'
+
+/** A file of the backup, of the cluster, or of both. */
+interface Item {
+  /** The key of the record after the selected prefix. */
+  readonly key: Uint8Array
+  readonly saved?: Uint8Array
+}
+
+const FILES_IN_FLIGHT_MAX = 16
+const BATCH_FILES = 64
+
+/**
+ * Restores each file as a new upload, with new extents. No mark can name those, so they are safe
+ * from every collector, and a copy shares nothing with its original. The marks of the backup are
+ * ignored, and so are its chunks that belong to no file or part.
+ */
+export class FilesRestore implements StoreRestore {
+  readonly #job: StoreJob
+  readonly #store: Store
+  readonly #from: string
+  readonly #to: string
+
+  constructor(job: StoreJob) {
+    this.#job = job
+    this.#store = this.#storeAt(job.target)
+    this.#from = job.from || FILES
+    this.#to = job.to || FILES
+  }
+
+  async check(counts: Counts): Promise<void> {
+    for await (const item of this.#items()) {
+      counts[item.saved === undefined ? 'deleted' : 'files']++
+      const path = this.#pathOf(item)
+      const size = utf8(path).length
+      if (item.saved === undefined || (size > 0 && size <= PATH_BYTES_MAX)) continue
+      const rule = `a path must have 1 to ${PATH_BYTES_MAX} bytes`
+      throw invalid(`a file would get the path ${JSON.stringify(path.slice(0, 80))}; ${rule}`)
+    }
+    for await (const _ of this.#otherUploads()) counts.deleted++
+  }
+
+  async run(counts: Counts): Promise<void> {
+    const restore = async (item: Item): Promise<void> => {
+      if (item.saved === undefined) {
+        await this.#delete(this.#pathOf(item))
+        counts.deleted++
+      } else if (await this.#restoreFile(this.#pathOf(item), item.saved)) counts.files++
+    }
+    for await (const _ of mapConcurrently(this.#items(), FILES_IN_FLIGHT_MAX, restore));
+    if (this.#job.from !== '') return
+    for await (const upload of this.#otherUploads()) {
+      await upload.abort().catch(ignoreEndedUpload)
+      counts.deleted++
+    }
+    for await (const { key, value } of this.#job.backup.puts(utf8(this.#job.source + MARKS))) {
+      const id = idOfKey(new TextDecoder().decode(key))
+      if (equalBytes(key, this.#savedKey(markKey(id)))) await this.#restoreUpload(id, value)
+    }
+  }
+
+  #items(): AsyncGenerator<Item> {
+    const share = () => 1 / BATCH_FILES
+    return itemsOf(mergeByKey(batched(this.#saved(), share), batched(this.#deletable(), share)))
+  }
+
+  async *#saved(): AsyncGenerator<Item> {
+    const prefix = this.#savedKey(this.#from)
+    for await (const { key, value } of this.#job.backup.puts(prefix)) {
+      if (this.#job.isExact && key.length > prefix.length) return
+      yield { key: key.subarray(prefix.length), saved: value }
+    }
+  }
+
+  async *#deletable(): AsyncGenerator<Item> {
+    if (!this.#job.deletesOthers || this.#job.isExact) return
+    const { chunks, strong } = this.#store
+    const keys = chunks.namespace(this.#to).scan({ keysOnly: true, ...strong })
+    for await (const { keyBytes } of keys) yield { key: keyBytes }
+  }
+
+  #pathOf({ key }: Item): string {
+    return this.#to.slice(FILES.length) + new TextDecoder('utf-8', { ignoreBOM: true }).decode(key)
+  }
+
+  async #restoreFile(path: string, value: Uint8Array): Promise<boolean> {
+    const record = parseRecord(value)
+    const name = `the file ${JSON.stringify(path)}`
+    if (typeof record?.etag !== 'string') {
+      this.#job.onSkipped(`${name} was not restored: keymesh/files did not write its record`)
+      return false
+    }
+    if (await this.#isInPlace(path, record)) return true
+    return await this.#copy(name, record, (tx, extents) =>
+      this.#replace(tx, path, { ...record, extents })
+    )
+  }
+
+  /** Whether the cluster has this version of the file, readable and not marked for deletion. */
+  async #isInPlace(path: string, saved: FileRecord): Promise<boolean> {
+    const { chunks, records, strong } = this.#store
+    const current = parseRecord(await chunks.get(fileKey(path), strong))
+    if (current === undefined || withoutIds(current) !== withoutIds(saved)) return false
+    for (const [id] of current.extents) if (await records.has(markKey(id), strong)) return false
+    const { uploadId } = current
+    const upload = uploadId && (await records.get<Mark>(markKey(uploadId), strong))
+    if (upload && upload.multipart?.usedParts.length === 0) return false
+    return await isReadable(this.#store, current.extents)
+  }
+
+  #delete(path: string): Promise<void> {
+    const { records, call } = this.#store
+    return records.transaction((tx) => this.#replace(tx, path, undefined), call)
+  }
+
+  /** Unlike a write of a file, this also replaces an invalid record. */
+  async #replace(tx: Tx, path: string, record: FileRecord | undefined): Promise<void> {
+    const key = fileKey(path)
+    const previous = parseRecord(await tx.namespace('', { codec: bytes }).get(key))
+    if (record === undefined) tx.delete(key)
+    else tx.put(key, record)
+    releaseExtents(this.#store, tx, previous?.extents)
+  }
+
+  /** Resolves with false, and commits nothing, if a chunk cannot be found. */
+  async #copy(
+    name: string,
+    { extents }: Content,
+    commit: (tx: Tx, copies: readonly Extent[]) => Promise<void>
+  ): Promise<boolean> {
+    try {
+      await uploadCopy(this.#store, extents, (key) => this.#readChunk(key), commit)
+      return true
+    } catch (error) {
+      if (!(error instanceof MissingChunkError)) throw error
+      this.#job.onSkipped(`${name} was not restored: ${error.message}`)
+      return false
+    }
+  }
+
+  /**
+   * Falls back to the cluster, because a backup of a key prefix may have records without chunks.
+   */
+  async #readChunk(key: string): Promise<Uint8Array> {
+    const saved = await this.#job.backup.get(this.#savedKey(key))
+    if (saved !== undefined && isIntact(key, saved.value)) return dataOf(saved.value)
+    const data = await readChunk(this.#storeAt(this.#job.source), key)
+    if (data === undefined) throw new MissingChunkError(this.#job.source + key)
+    return data
+  }
+
+  /** Yields the running multipart uploads that `deletesOthers` aborts. */
+  async *#otherUploads(): AsyncGenerator<MultipartUpload> {
+    if (!this.#job.deletesOthers || this.#job.from !== '') return
+    for await (const { id, mark, isLeased } of scanMarks(this.#store)) {
+      if (!mark.isOpen || !isLeased || mark.multipart === undefined) continue
+      const saved = await this.#job.backup.get(this.#savedKey(markKey(id)))
+      if (saved === undefined) yield new MultipartUpload(this.#store, mark.multipart.path, id)
+    }
+  }
+
+  /**
+   * Adds what the cluster lacks of a multipart upload that was running. An upload that the cluster
+   * knows to have ended stays ended, and a part that it has is not replaced.
+   */
+  async #restoreUpload(id: string, value: Uint8Array): Promise<void> {
+    const { records, chunks, call, strong } = this.#store
+    const mark = parseRecord<Mark>(value)
+    if (!mark?.isOpen || mark.multipart === undefined) return
+    const lease = await this.#job.backup.get(this.#savedKey(leaseKey(id)))
+    const ttl = Math.floor((lease?.expiresAt ?? 0) - records.runtime.now())
+    const file = parseRecord(await chunks.get(fileKey(mark.multipart.path), strong))
+    if (ttl <= 0 || file?.uploadId === id) return
+    await records.txn(
+      { if: [{ key: markKey(id), exists: false }], ops: markOps(id, mark, ttl) },
+      call
+    )
+    if (!(await isRunning(this.#store, id))) return
+    const name = `the unfinished upload of ${JSON.stringify(mark.multipart.path)}`
+    for await (const saved of this.#job.backup.puts(this.#savedKey(partPrefix(id)))) {
+      const part = parseRecord<PartRecord>(saved.value)
+      if (part !== undefined) await this.#restorePart(id, part, `part ${part.number} of ${name}`)
+    }
+  }
+
+  async #restorePart(id: string, part: PartRecord, name: string): Promise<void> {
+    const key = partKey(id, part.number)
+    if (await this.#store.records.has(key, this.#store.strong)) return
+    await this.#copy(name, part, async (tx, extents) => {
+      const [mark, current] = await Promise.all([readLiveMark(tx, id), tx.getEntry(key)])
+      // The client has ended the upload or sent this part meanwhile.
+      if (mark === undefined || current !== undefined) throw new UnknownUploadError()
+      tx.put(key, { ...part, extents })
+    }).catch(ignoreEndedUpload)
+  }
+
+  #savedKey(key: string): Uint8Array {
+    return utf8(this.#job.source + key)
+  }
+
+  #storeAt(prefix: string): Store {
+    return new Store(this.#job.kv.namespace<unknown>(''), new StoreState(prefix), this.#job.call)
+  }
+}
+
+const withoutIds = (record: FileRecord): string =>
+  JSON.stringify({ ...record, extents: record.extents.map(([, size]) => size) })
+
+function ignoreEndedUpload(error: unknown): void {
+  if (!(error instanceof UnknownUploadError)) throw error
+}

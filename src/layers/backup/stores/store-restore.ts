@@ -1,0 +1,50 @@
+import { errorOf, failure, type KeyMeshError } from '../../../base/protocol/errors.ts'
+import type { CallOptions, KeyMesh } from '../../../client/api.ts'
+import type { IndexedBackup } from '../indexed-backup.ts'
+
+// A store is the prefix of a layer: files, tables or MQTT. Its invariants span several keys, so its
+// keys are never copied as they are. Each layer has a StoreRestore, which writes as its clients do.
+
+/** What to restore of one store. */
+export interface StoreSelection {
+  /** The prefix of the store in the backup. */
+  readonly source: string
+  /** The prefix of the store in the cluster. */
+  readonly target: string
+  /** Selects the keys that begin with this, after `source`. Empty for the whole store. */
+  readonly from: string
+  /** Replaces `from`. */
+  readonly to: string
+  /** Selects only the key `from`. */
+  readonly isExact: boolean
+}
+
+export interface StoreContext {
+  readonly kv: KeyMesh<Uint8Array>
+  readonly call: CallOptions
+  readonly backup: IndexedBackup
+  readonly deletesOthers: boolean
+  /** Reports something that cannot be restored. The restore continues with the rest. */
+  readonly onSkipped: (message: string) => void
+}
+
+export interface StoreJob extends StoreSelection, StoreContext {}
+
+export interface Counts {
+  files: number
+  rows: number
+  /** The files, uploads, rows, tables and keys that `deletesOthers` removes. */
+  deleted: number
+}
+
+export interface StoreRestore {
+  /**
+   * Writes nothing. Adds what `run` would do to `counts`, or rejects with the reason against it.
+   */
+  check(counts: Counts): Promise<void>
+  /** Can be interrupted and repeated. */
+  run(counts: Counts): Promise<void>
+}
+
+export const refusal = (message: string): KeyMeshError =>
+  errorOf(failure('conflict', `${message}. Nothing was changed`))

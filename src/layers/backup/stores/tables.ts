@@ -1,0 +1,151 @@
+import { concatBytes, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
+import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import {
+  DESCRIPTOR_CODEC,
+  type Descriptor,
+  descriptorKey,
+  isDescriptor,
+  type Store
+} from '../../tables/catalogue.ts'
+import { batched, itemsOf } from '../merge.ts'
+import { type Counts, refusal, type StoreJob, type StoreRestore } from './store-restore.ts'
+import { hasSameShape, TableRestore } from './table.ts'
+
+/** Returns the first key at or after `start` that begins with `section`. */
+type FirstKey = (section: string, start: Uint8Array) => Promise<Uint8Array | undefined>
+
+const DELETES_AT_ONCE = 256
+
+/** Decides what happens to each selected table of a store. */
+export class TablesRestore implements StoreRestore {
+  readonly #job: StoreJob
+  readonly #store: Store
+  readonly #steps: StoreRestore[] = []
+
+  constructor(job: StoreJob) {
+    this.#job = job
+    this.#store = job.kv.namespace(job.target)
+  }
+
+  async check(counts: Counts): Promise<void> {
+    for (const [source, name] of await this.#selectedTables()) {
+      this.#steps.push(...(await this.#stepsOf(source, name)))
+    }
+    for (const step of this.#steps) await step.check(counts)
+  }
+
+  async run(counts: Counts): Promise<void> {
+    for (const step of this.#steps) await step.run(counts)
+  }
+
+  /** Returns the name of each table in the backup, and its name in the cluster. */
+  async #selectedTables(): Promise<(readonly [string, string])[]> {
+    const { from, to, deletesOthers } = this.#job
+    const [source, name] = [from, to].map((prefix) => /^r\/([^/]+)\//.exec(prefix)?.[1])
+    if (source !== undefined && name !== undefined) return [[source, name]]
+    const saved = await tableNames((section, start) => this.#firstSaved(section, start))
+    const stored = deletesOthers
+      ? await tableNames((section, start) => this.#firstStored(section, start))
+      : []
+    const names = [...new Set([...saved, ...stored])]
+    return names.filter((one) => `r/${one}`.startsWith(from)).map((one) => [one, one])
+  }
+
+  async #stepsOf(source: string, name: string): Promise<StoreRestore[]> {
+    const job = this.#job
+    const current = await this.#storedDescriptor(name)
+    const hasRows = (await this.#firstSaved(`r/${source}/`, utf8(`r/${source}/`))) !== undefined
+    const entry = await job.backup.get(utf8(job.source + descriptorKey(source)))
+    const own = descriptorOf(entry?.value)
+    // A backup of a key prefix may have rows without their descriptor.
+    const saved = own ?? (hasRows ? await this.#descriptorForRows(source, name) : undefined)
+    const restore = (plan: { saved?: Descriptor | undefined; current?: Descriptor | undefined }) =>
+      new TableRestore(job, { source, name, saved: plan.saved, current: plan.current })
+    if (saved === undefined && (hasRows || entry !== undefined)) {
+      const reason = entry
+        ? 'its catalogue entry is invalid'
+        : 'neither the backup nor the cluster has its catalogue entry'
+      return [step(() => job.onSkipped(`the table ${source} was not restored: ${reason}`))]
+    }
+    const emptying = current && job.deletesOthers ? [restore({ current })] : []
+    if (saved === undefined) {
+      return job.deletesOthers && job.from === '' ? [...emptying, this.#drop(name)] : emptying
+    }
+    if (current !== undefined && hasSameShape(saved, current)) return [restore({ saved, current })]
+    const isWhole = `r/${name}/`.startsWith(job.to)
+    if (job.deletesOthers && isWhole) return [...emptying, this.#drop(name), restore({ saved })]
+    if (current === undefined) return [restore({ saved })]
+    throw refusal(
+      `the table ${name} has another key or other shards than in the backup. Restore a copy with ` +
+        `--table ${source} --to NAME, or stop its programs and replace it with --delete-others`
+    )
+  }
+
+  /** Returns the table's descriptor in the cluster without its indexes, which are not saved. */
+  async #descriptorForRows(source: string, name: string): Promise<Descriptor | undefined> {
+    const { kv, call } = this.#job
+    const stored = descriptorOf(await kv.get(this.#job.source + descriptorKey(source), call))
+    const found = stored ?? (source === name ? await this.#storedDescriptor(name) : undefined)
+    return found && { ...found, indexes: [] }
+  }
+
+  async #storedDescriptor(name: string): Promise<Descriptor | undefined> {
+    return descriptorOf(await this.#store.get(descriptorKey(name), this.#job.call))
+  }
+
+  /** Deletes all keys of a table. Without its descriptor and versions, nobody can write to it. */
+  #drop(name: string): StoreRestore {
+    const { call } = this.#job
+    const count = async (counts: Counts): Promise<void> => {
+      if (await this.#store.has(descriptorKey(name), call)) counts.deleted++
+    }
+    const run = async (counts: Counts): Promise<void> => {
+      await count(counts)
+      await this.#store.delete(descriptorKey(name), call)
+      for (const section of ['v', 'r', 'i']) {
+        const keys = this.#store.scan({ prefix: `${section}/${name}/`, keysOnly: true, ...call })
+        for await (const batch of batched(keys, () => 1 / DELETES_AT_ONCE)) {
+          await Promise.all(batch.map(({ keyBytes }) => this.#store.delete(keyBytes, call)))
+        }
+      }
+    }
+    return { check: count, run }
+  }
+
+  async #firstSaved(section: string, start: Uint8Array): Promise<Uint8Array | undefined> {
+    const prefix = utf8(this.#job.source)
+    const { end } = spanOfPrefix(concatBytes([prefix, utf8(section)]))
+    const records = this.#job.backup.scan({ start: concatBytes([prefix, start]), end })
+    for await (const { key } of itemsOf(records)) return key.subarray(prefix.length)
+    return undefined
+  }
+
+  async #firstStored(prefix: string, start: Uint8Array): Promise<Uint8Array | undefined> {
+    const keys = this.#store.scan({ prefix, start, limit: 1, keysOnly: true, ...this.#job.call })
+    for await (const { keyBytes } of keys) return keyBytes
+    return undefined
+  }
+}
+
+const step = (run: () => void): StoreRestore => ({
+  check: () => Promise.resolve(),
+  run: () => Promise.resolve(run())
+})
+
+const descriptorOf = (value: Uint8Array | undefined): Descriptor | undefined =>
+  value !== undefined && isDescriptor(value) ? DESCRIPTOR_CODEC.decode(value) : undefined
+
+/** Lists the tables that have a descriptor or rows, with one read for each. */
+async function tableNames(firstKey: FirstKey): Promise<string[]> {
+  const names: string[] = []
+  for (const section of ['c/', 'r/']) {
+    for (let key = await firstKey(section, utf8(section)); key !== undefined; ) {
+      const slash = key.indexOf(0x2f, section.length)
+      names.push(utf8Text(key.subarray(section.length, slash < 0 ? undefined : slash)) ?? '')
+      // The byte after the slash is `0`, which sorts after all rows of the table.
+      const next = slash < 0 ? [key, Uint8Array.of(0)] : [key.subarray(0, slash), utf8('0')]
+      key = await firstKey(section, concatBytes(next))
+    }
+  }
+  return names
+}

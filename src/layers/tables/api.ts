@@ -1,0 +1,203 @@
+import type { CallOptions, ReadOptions, Tx } from '../../client/api.ts'
+
+/** A validator that implements Standard Schema, such as those of Zod, Valibot and ArkType. */
+export interface Schema<Input = unknown, Output = object> {
+  readonly '~standard': {
+    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>
+    readonly types?: { readonly input: Input; readonly output: Output } | undefined
+  }
+}
+
+export type Validation<Output> =
+  | { readonly value: Output; readonly issues?: undefined }
+  | { readonly issues: readonly Issue[] }
+
+/** One reason why a validator rejected a row. */
+export interface Issue {
+  readonly message: string
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
+}
+
+export type Column<Row> = keyof Row & string
+/** One column, or several in order of significance. */
+export type Columns<Name extends string> = Name | readonly Name[]
+
+export type IndexOptions<Name extends string> =
+  | Columns<Name>
+  | { readonly on: Columns<Name>; readonly unique?: boolean }
+
+/** The argument of `defineTable`. */
+export interface TableOptions<Input, Row, Key extends string, Indexes> {
+  /** Validates each row before it is written. Its output is what the table stores. */
+  readonly schema: Schema<Input, Row>
+  /** The primary key. It cannot be changed once the table exists. */
+  readonly key: Columns<Key>
+  /** The key columns that select a row's shard. Default: the whole key. Cannot be changed. */
+  readonly shardBy?: Columns<NoInfer<Key>>
+  /** A power of two up to 256. Default: 8. Cannot be changed. */
+  readonly shards?: number
+  readonly indexes?: Indexes
+  /**
+   * Converts a row that older code stored. It runs on every read row, so it must accept current
+   * rows too.
+   */
+  readonly upgrade?: (stored: NoInfer<Row> & Readonly<Record<string, unknown>>) => NoInfer<Row>
+}
+
+/** The types of a table's rows and keys. */
+export interface TableTypes {
+  readonly input: unknown
+  readonly row: unknown
+  readonly key: unknown
+  /** The columns of any one unique index. */
+  readonly unique: unknown
+}
+
+/** The result of `defineTable`, for `openTables`. */
+export interface TableDefinition<T extends TableTypes = TableTypes> {
+  readonly key: readonly string[]
+  /** Exists only for the compiler. */
+  readonly types?: T
+}
+
+/** The type of a table's rows, as in `RowOf<typeof orders>`. */
+export type RowOf<D extends TableDefinition> = NonNullable<D['types']>['row']
+
+export type UniqueValues<Row, Indexes> = {
+  [N in keyof Indexes]: Indexes[N] extends { readonly on: infer On; readonly unique: true }
+    ? { [C in (On extends readonly unknown[] ? On[number] : On) & keyof Row]: NonNullable<Row[C]> }
+    : never
+}[keyof Indexes]
+
+/** Matches the values that are within all bounds and have the same type as the bounds. */
+export interface Bounds<V> {
+  readonly gt?: V
+  readonly gte?: V
+  readonly lt?: V
+  readonly lte?: V
+  readonly startsWith?: V extends string ? string : never
+}
+
+/** Conditions that must all hold. `null` matches a column that is null or missing. */
+export type Where<Row> = {
+  readonly [C in keyof Row]?:
+    | Exclude<Row[C], undefined>
+    | (undefined extends Row[C] ? null : never)
+    | Bounds<NonNullable<Row[C]>>
+}
+
+export interface Query<Row> {
+  readonly where?: Where<Row> | undefined
+  /** Default: the order of the index that serves the query. */
+  readonly orderBy?: Columns<Column<Row>> | undefined
+  /** Returns the rows in descending order. */
+  readonly reverse?: boolean | undefined
+  /** Maximum number of rows. Default: no limit. */
+  readonly limit?: number | undefined
+  /** The `next` value of the previous page of the same query. The query continues from there. */
+  readonly after?: string | undefined
+  /** Filters and sorts in this process if no index fits, which may read the whole table. */
+  readonly allowScan?: boolean | undefined
+}
+
+export interface Page<Row> {
+  readonly rows: Row[]
+  /** Present if more rows match. Pass it as `after` to get them. */
+  readonly next?: string
+}
+
+/** New values for some columns, or a synchronous function that returns the whole new row. */
+export type Update<Row> = Partial<Row> | ((row: Row) => Row)
+
+/** The columns that find a row, and any others that it must have as well. */
+export type Lookup<Key, Row> = Key | (Key & Partial<Row>)
+
+/** A table within a transaction. Reads see the transaction's earlier writes. */
+export interface TableTx<T extends TableTypes> {
+  get(key: Lookup<T['key'] | T['unique'], T['row']>): Promise<T['row'] | undefined>
+  /**
+   * Reads the matching rows. The transaction runs again if the result changes before the commit.
+   */
+  find(query?: Query<T['row']>): Promise<Page<T['row']>>
+  insert(row: T['input']): Promise<T['row']>
+  upsert(row: T['input']): Promise<T['row']>
+  update(key: Lookup<T['key'], T['row']>, change: Update<T['row']>): Promise<T['row']>
+  delete(key: Lookup<T['key'], T['row']>): Promise<boolean>
+}
+
+/** An open table. Each write changes the row and its index entries atomically. */
+export interface Table<T extends TableTypes> {
+  /**
+   * Reads a row by its primary key or by a unique index. A read by index is always `strong`. Finds
+   * nothing if `key` has a further column in which the row differs.
+   */
+  get(
+    key: Lookup<T['key'] | T['unique'], T['row']>,
+    options?: ReadOptions
+  ): Promise<T['row'] | undefined>
+  /**
+   * Reads the matching rows. If no index fits, rejects with a message that names the one to add.
+   * @example
+   * const { rows, next } = await db.orders.find({ where: { id: { gt: 5 } }, limit: 20 })
+   */
+  find(query?: Query<T['row']>, options?: CallOptions): Promise<Page<T['row']>>
+  /** Like `find`, but yields the rows one by one instead of collecting them. */
+  scan(query?: Query<T['row']>, options?: CallOptions): AsyncIterableIterator<T['row']>
+  /** Yields all matching rows, and again whenever they have changed, until the loop is left. */
+  live(query?: Query<T['row']>, options?: CallOptions): AsyncIterableIterator<T['row'][]>
+  /** Adds a row. Rejects with `DuplicateError` if its key or a unique value exists. */
+  insert(row: T['input'], options?: CallOptions): Promise<T['row']>
+  /** Adds a row, or replaces the one with the same key. */
+  upsert(row: T['input'], options?: CallOptions): Promise<T['row']>
+  /**
+   * Changes a row, or rejects with `not_found`. If `change` is a function, it is called again after
+   * a conflict. Further columns of `key` are conditions, as for `delete`.
+   */
+  update(
+    key: Lookup<T['key'], T['row']>,
+    change: Update<T['row']>,
+    options?: CallOptions
+  ): Promise<T['row']>
+  /**
+   * Deletes a row, and resolves with whether it existed. Rejects with `ColumnMismatchError` if
+   * `key` has a further column in which the row differs.
+   */
+  delete(key: Lookup<T['key'], T['row']>, options?: CallOptions): Promise<boolean>
+  /** Builds the defined indexes that are not ready. `openTables` does this by default. */
+  migrate(options?: CallOptions): Promise<void>
+  /** Removes an index and its entries, and resolves with whether it existed. */
+  dropIndex(name: string, options?: CallOptions): Promise<boolean>
+  /**
+   * Applies the definition's `upgrade` to all rows and stores those that change. Resolves with
+   * their number.
+   */
+  rewrite(options?: CallOptions): Promise<number>
+}
+
+export type Definitions = Readonly<Record<string, TableDefinition>>
+
+export type TablesTx<D extends Definitions> = {
+  readonly [N in keyof D]: TableTx<NonNullable<D[N]['types']>>
+}
+
+/** The result of `openTables`. It is usable until its client is closed. */
+export type Tables<D extends Definitions, V = unknown> = {
+  readonly [N in keyof D]: Table<NonNullable<D[N]['types']>>
+} & {
+  /**
+   * Runs `run` as a serializable transaction, like `kv.transaction`. `run` may be called several
+   * times. Its second argument reads and writes ordinary keys in the same transaction.
+   */
+  transaction<R>(
+    run: (tx: TablesTx<D>, keys: Tx<V>) => Promise<R>,
+    options?: CallOptions
+  ): Promise<R>
+}
+
+/** Options of `openTables`. `timeout` applies to each request. */
+export interface OpenOptions extends CallOptions {
+  /** All keys of the tables begin with this prefix. Default: `tables/`. */
+  prefix?: string
+  /** Whether to create missing tables and indexes. If false, nothing is written. Default: true. */
+  migrate?: boolean
+}

@@ -1,0 +1,208 @@
+import { compareBytes, concatBytes, equalBytes } from '../../base/protocol/bytes.ts'
+import { invalid } from '../../base/protocol/errors.ts'
+import type { Entry } from '../../client/api.ts'
+import { nameOfKey } from '../../client/operations/transaction-steps.ts'
+import type { Index } from './catalogue.ts'
+import { tupleOfKey } from './layout.ts'
+import { choosePlan, noPlanError, type Plan } from './planner.ts'
+import {
+  type CheckedQuery,
+  contains,
+  formatCursor,
+  type Span,
+  satisfies,
+  spanAfter
+} from './query.ts'
+import { inBatches, type Reader } from './reader.ts'
+import { cellsOf, describeColumns, type Row } from './row.ts'
+import type { RowSchema } from './row-schema.ts'
+import type { StoredTable } from './stored-table.ts'
+import { encodeTuple, ORDERED_TYPES, splitTuple } from './tuple.ts'
+
+/** A table and the means to read it. */
+export interface Source {
+  readonly table: StoredTable
+  readonly schema: RowSchema
+  readonly reader: Reader
+}
+
+export type StoredRow = Pick<Entry<Uint8Array>, 'keyBytes' | 'value' | 'revision'>
+
+/** A row that satisfies a query. */
+export interface Match {
+  readonly row: Row
+  /** The row's store key as a string, for use as a Map key. */
+  readonly name: string
+  readonly revision: number
+  /** The row's encoded column values in the index that was read. */
+  readonly tuple: Uint8Array
+  /**
+   * The row's sort key in the result. It differs from `tuple` if the index is not in the query's
+   * order.
+   */
+  readonly position: Uint8Array
+}
+
+/** The maximum number of rows that are read at once. */
+export const READS_MAX = 128
+
+/** Runs one query with one plan. */
+export class Executor {
+  readonly #source: Source
+  readonly #query: CheckedQuery
+  readonly #plan: Plan
+  /** The shard of all matching rows, if the query determines it. */
+  readonly #shard: number | undefined
+
+  constructor(source: Source, query: CheckedQuery, plan: Plan) {
+    this.#source = source
+    this.#query = query
+    this.#plan = plan
+    this.#shard = source.table.layout.shardOf((column) => {
+      const condition = query.conditions.get(column)
+      return condition?.isEquality ? condition.start : undefined
+    })
+  }
+
+  /** Rejects if no index fits the query. */
+  static async prepare(source: Source, query: CheckedQuery): Promise<Executor> {
+    const { table, reader } = source
+    let plan = choosePlan(table.descriptor, query)
+    if (plan === undefined) {
+      // Another process may have built a suitable index.
+      await table.reload(reader)
+      plan = choosePlan(table.descriptor, query)
+    }
+    if (plan === undefined) throw noPlanError(table.name, table.descriptor, query)
+    return new Executor(source, query, plan)
+  }
+
+  /** Returns the first `count` matches. A row that moves within the index appears only once. */
+  async take(count: number): Promise<Match[]> {
+    const matches = new Map<string, Match>()
+    for await (const batch of this.batches(count)) {
+      for (const match of batch) if (!matches.has(match.name)) matches.set(match.name, match)
+      if (matches.size >= count) break
+    }
+    return [...matches.values()].slice(0, count)
+  }
+
+  /** Yields the matches in order. The caller must stop when it has `count` of them. */
+  async *batches(count: number): AsyncGenerator<Match[]> {
+    const { point, isOrdered, span } = this.#plan
+    const { after, reverse } = this.#query
+    if (point !== undefined) yield await this.#lookUp(point)
+    else if (!isOrdered) yield await this.#sort(count)
+    else yield* this.#scan(after ? spanAfter(span, after.position, reverse) : span, count)
+  }
+
+  /** Returns undefined if the row does not match the query. The query's limit is ignored. */
+  match(entry: StoredRow | undefined): Match | undefined {
+    if (entry === undefined) return undefined
+    const { stored, row } = this.#source.schema.decodeBoth(entry.value)
+    if (!satisfies(row, this.#query)) return undefined
+    const { index, columns, span, isOrdered } = this.#plan
+    const id = tupleOfKey(entry.keyBytes)
+    const tuple = index === undefined ? id : encodeTuple(cellsOf(stored, columns))
+    if (tuple === undefined || !contains(span, tuple)) return undefined
+    const position = isOrdered ? tuple : concatBytes([this.#sortKey(row), id])
+    const { after } = this.#query
+    if (after !== undefined && this.compare({ position }, after) <= 0) return undefined
+    return { row, name: nameOfKey(entry.keyBytes), revision: entry.revision, tuple, position }
+  }
+
+  readonly compare = (a: Pick<Match, 'position'>, b: Pick<Match, 'position'>): number =>
+    compareBytes(a.position, b.position) * (this.#query.reverse ? -1 : 1)
+
+  cursorAfter({ position }: Match): string {
+    return formatCursor({ indexId: this.#plan.index?.id ?? 0, position })
+  }
+
+  async #lookUp(point: Uint8Array): Promise<Match[]> {
+    const { table, reader } = this.#source
+    const { index } = this.#plan
+    if (index === undefined) return [await this.#read(point)].filter((one) => one !== undefined)
+    const key = table.layout.claimKey(index, point)
+    for (let claim = await reader.getEntry(key); ; ) {
+      const [match] = await Promise.all([
+        claim && this.#read(claim.value),
+        table.confirm(index, reader)
+      ])
+      if (match !== undefined) return [match]
+      if (claim === undefined) return []
+      // Look up the owner of the unique value again, and retry if it changed: a transaction may
+      // have moved the value to another row meanwhile.
+      const { revision } = claim
+      claim = await reader.getEntry(key)
+      if (claim?.revision === revision) return []
+    }
+  }
+
+  /** Requests only `count` keys at first, and the rest if the caller needs more. */
+  async *#scan(span: Span, count: number): AsyncGenerator<Match[]> {
+    const { table, reader } = this.#source
+    const { layout } = table
+    const { index } = this.#plan
+    const { reverse } = this.#query
+    if (compareBytes(span.start, span.end) >= 0) return
+    const prefixes = (this.#shard === undefined ? layout.shards : [this.#shard]).map((shard) =>
+      index === undefined ? layout.rowPrefix(shard) : layout.entryPrefix(index, shard)
+    )
+    const limit = Number.isSafeInteger(count) ? { limit: count } : {}
+    let remaining = count
+    let last: StoredRow | undefined
+    const entries = reader.scan({ prefixes, ...span, reverse, ...limit })
+    for await (const batch of inBatches(entries, READS_MAX)) {
+      remaining -= batch.length
+      last = batch.at(-1) ?? last
+      const matches = index ? await this.#follow(index, batch) : batch.map((row) => this.match(row))
+      yield matches.filter((match) => match !== undefined)
+    }
+    if (remaining > 0 || last === undefined) return
+    yield* this.#scan(spanAfter(span, tupleOfKey(last.keyBytes), reverse), Number.POSITIVE_INFINITY)
+  }
+
+  /**
+   * Reads the row that each index entry points to. The result is undefined for a row that is gone
+   * or no longer matches its entry.
+   */
+  async #follow(index: Index, entries: readonly StoredRow[]): Promise<(Match | undefined)[]> {
+    const { table, reader } = this.#source
+    const reads = entries.map(async ({ keyBytes }) => {
+      const tuple = tupleOfKey(keyBytes)
+      const match = await this.#read(concatBytes(splitTuple(tuple).slice(index.on.length)))
+      return match !== undefined && equalBytes(match.tuple, tuple) ? match : undefined
+    })
+    const [matches] = await Promise.all([
+      Promise.all(reads),
+      table.confirm(index, reader, this.#shard)
+    ])
+    return matches
+  }
+
+  async #read(id: Uint8Array): Promise<Match | undefined> {
+    const { table, reader } = this.#source
+    return this.match(await reader.getEntry(table.layout.addressOfId(id).key))
+  }
+
+  /**
+   * Returns the first `count` matches in order. Reads the whole span, but keeps only about twice
+   * `count` rows in memory.
+   */
+  async #sort(count: number): Promise<Match[]> {
+    let best: Match[] = []
+    for await (const batch of this.#scan(this.#plan.span, Number.POSITIVE_INFINITY)) {
+      if (best.push(...batch) > 2 * count) best = best.sort(this.compare).slice(0, count)
+    }
+    return best.sort(this.compare).slice(0, count)
+  }
+
+  #sortKey(row: Row): Uint8Array {
+    const { orderBy } = this.#query
+    const key = encodeTuple(cellsOf(row, orderBy))
+    if (key !== undefined) return key
+    throw invalid(
+      `cannot sort by ${describeColumns(row, orderBy)}: each value must be ${ORDERED_TYPES}`
+    )
+  }
+}

@@ -1,0 +1,123 @@
+import { concatBytes } from '../../base/protocol/bytes.ts'
+import { errorOf, failure, invalid, type KeyMeshError } from '../../base/protocol/errors.ts'
+import { type Descriptor, type Index, indexNamed } from './catalogue.ts'
+import { ALL_VALUES, type CheckedQuery, type Span } from './query.ts'
+import { describeNames } from './row.ts'
+
+/** One way to read the rows of a query. */
+export interface Plan {
+  /** Undefined for the primary key. */
+  readonly index: Index | undefined
+  /** The columns by which the index is sorted. They end with the primary key. */
+  readonly columns: readonly string[]
+  /** The part of the index that has to be read. */
+  readonly span: Span
+  /** The whole primary key or unique value, if the query names one. */
+  readonly point: Uint8Array | undefined
+  /** Whether the index has the order that the query needs. */
+  readonly isOrdered: boolean
+  /** Higher if more conditions narrow the span, and 0 if none does. */
+  readonly score: number
+}
+
+const POINT_SCORE = Number.MAX_SAFE_INTEGER
+
+/** Returns the best plan, or undefined if no index fits. */
+export function choosePlan(descriptor: Descriptor, query: CheckedQuery): Plan | undefined {
+  const { after, allowScan } = query
+  const plans = [undefined, ...descriptor.indexes.filter(({ state }) => state === 'ready')]
+    // All pages must come from the same index, even if a better one has been built meanwhile.
+    .filter((index) => after === undefined || after.indexId === (index?.id ?? 0))
+    .map((index) => planWith(index, descriptor, query))
+    .sort((a, b) => b.score - a.score || Number(b.isOrdered) - Number(a.isOrdered))
+  return plans.find((plan) => fits(plan, query)) ?? (allowScan ? plans[0] : undefined)
+}
+
+/** Explains why `choosePlan` found nothing. */
+export function noPlanError(
+  table: string,
+  descriptor: Descriptor,
+  query: CheckedQuery
+): KeyMeshError {
+  if (query.after !== undefined) {
+    return invalid('the cursor is from another query or a dropped index; start without "after"')
+  }
+  const building = descriptor.indexes.find(
+    (index) => index.state === 'building' && fits(planWith(index, descriptor, query), query)
+  )
+  if (building !== undefined) {
+    const problem = `the index ${building.name} of the table ${table} is still being built`
+    return errorOf(
+      failure('unavailable', `${problem}; retry later, or call migrate() to finish the index`)
+    )
+  }
+  const [range] = query.conditions.keys()
+  const [order] = query.orderBy
+  const hasEquality = [...query.conditions.values()].some(({ isEquality }) => isEquality)
+  if (!hasEquality && range !== undefined && order !== undefined && !query.conditions.has(order)) {
+    return invalid(
+      `no index can both filter by a range of ${range} and sort by ${order}; order by ` +
+        `${range} and use an index on ${describeNames([range])}, or pass allowScan: true`
+    )
+  }
+  return invalid(
+    `no index of the table ${table} fits this query; add ${suggestIndex(descriptor, query)} ` +
+      `to the table's indexes, or pass allowScan: true to read the whole table`
+  )
+}
+
+const fits = ({ isOrdered, score }: Plan, { conditions }: CheckedQuery): boolean =>
+  isOrdered && (score > 0 || conditions.size === 0)
+
+function planWith(index: Index | undefined, { key }: Descriptor, query: CheckedQuery): Plan {
+  const { conditions, orderBy } = query
+  const columns = [...(index?.on ?? []), ...key]
+  const equal: Uint8Array[] = []
+  let range: Span | undefined
+  for (const column of columns) {
+    const condition = conditions.get(column)
+    if (!condition?.isEquality) {
+      range = condition
+      break
+    }
+    equal.push(condition.start)
+  }
+  const { start, end } = range ?? ALL_VALUES
+  const point = pointOf(index, equal, (index?.on ?? key).length)
+  const fixed = new Set(columns.slice(0, equal.length))
+  const varying = [...new Set(columns)].filter((column) => !conditions.get(column)?.isEquality)
+  return {
+    index,
+    columns,
+    span: { start: concatBytes([...equal, start]), end: concatBytes([...equal, end]) },
+    point,
+    isOrdered: point !== undefined || orderBy.every((column, i) => column === varying[i]),
+    score: point === undefined ? 2 * fixed.size + Number(range !== undefined) : POINT_SCORE
+  }
+}
+
+function pointOf(
+  index: Index | undefined,
+  equal: readonly Uint8Array[],
+  length: number
+): Uint8Array | undefined {
+  if (index?.unique === false || equal.length < length) return undefined
+  const values = equal.slice(0, length)
+  // A value that includes null is not unique, so it identifies no single row. Null is the only
+  // value with a one-byte encoding.
+  return values.some((value) => value.length === 1) ? undefined : concatBytes(values)
+}
+
+/**
+ * Suggests an index: the columns with an equality, then the `orderBy` columns or one range column.
+ */
+function suggestIndex(descriptor: Descriptor, { conditions, orderBy }: CheckedQuery): string {
+  const names = [...conditions.keys()]
+  const equal = names.filter((column) => conditions.get(column)?.isEquality)
+  const ranges = names.filter((column) => !equal.includes(column))
+  const columns = [...equal, ...(orderBy.length > 0 ? orderBy : ranges.slice(0, 1))]
+  const words = columns.flatMap((column) => column.match(/[\p{L}\p{N}]+/gu) ?? [])
+  let name = `by${words.map((word) => word.charAt(0).toUpperCase() + word.slice(1)).join('')}`
+  while (indexNamed(descriptor, name) !== undefined) name += '2'
+  return `${name}: ${describeNames(columns)}`
+}

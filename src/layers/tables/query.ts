@@ -1,0 +1,148 @@
+import { compareBytes } from '../../base/protocol/bytes.ts'
+import { invalid } from '../../base/protocol/errors.ts'
+import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { checkFlag, checkInteger, checkNames } from '../../client/arguments.ts'
+import { checkColumns } from './definition.ts'
+import { cellOf, checkObject, describeCell, isObject, type Row } from './row.ts'
+import { encodeValue, ORDERED_TYPES } from './tuple.ts'
+
+/** A range of encoded values or tuples. `end` is exclusive. */
+export interface Span {
+  readonly start: Uint8Array
+  readonly end: Uint8Array
+}
+
+/** The values that a column may have. For an equality, `start` is the encoded value. */
+export interface Condition extends Span {
+  readonly isEquality: boolean
+}
+
+export interface Cursor {
+  /** The id of the index that served the previous page, or 0 for the primary key. */
+  readonly indexId: number
+  readonly position: Uint8Array
+}
+
+export interface CheckedQuery {
+  readonly conditions: ReadonlyMap<string, Condition>
+  /** Omits columns with an equality, because they do not affect the order. */
+  readonly orderBy: readonly string[]
+  readonly reverse: boolean
+  /** Infinity if the query has no limit. */
+  readonly limit: number
+  readonly after: Cursor | undefined
+  readonly allowScan: boolean
+}
+
+/** Contains every encoded value, because none begins with 0xff. */
+export const ALL_VALUES: Span = { start: new Uint8Array(0), end: Uint8Array.of(0xff) }
+
+const OPERATORS = 'gt, gte, lt, lte and startsWith'
+const CURSOR = /^(\d{1,9})-((?:[0-9a-f]{2}){1,16384})$/
+
+/** Throws invalid_argument if `input` is not a valid query. */
+export function checkQuery(input: unknown = {}): CheckedQuery {
+  const query = checkObject(input, 'a query')
+  checkNames(query, ['where', 'orderBy', 'reverse', 'limit', 'after', 'allowScan'])
+  const where = Object.entries(query.where === undefined ? {} : checkObject(query.where, 'where'))
+  const conditions = new Map(where.map(([column, value]) => [column, conditionOf(column, value)]))
+  const orderBy = query.orderBy === undefined ? [] : checkColumns(query.orderBy, 'orderBy')
+  return {
+    conditions,
+    orderBy: orderBy.filter((column) => !conditions.get(column)?.isEquality),
+    reverse: checkFlag(query.reverse, 'reverse') ?? false,
+    limit: checkInteger(query.limit, 'limit', 1) ?? Number.POSITIVE_INFINITY,
+    after: query.after === undefined ? undefined : parseCursor(query.after),
+    allowScan: checkFlag(query.allowScan, 'allowScan') ?? false
+  }
+}
+
+export function satisfies(row: Row, { conditions }: CheckedQuery): boolean {
+  for (const [column, condition] of conditions) {
+    const value = encodeValue(cellOf(row, column))
+    if (value === undefined || !contains(condition, value)) return false
+  }
+  return true
+}
+
+export const contains = ({ start, end }: Span, value: Uint8Array): boolean =>
+  compareBytes(value, start) >= 0 && compareBytes(value, end) < 0
+
+export function intersect(a: Span, b: Span): Span {
+  return {
+    start: compareBytes(a.start, b.start) > 0 ? a.start : b.start,
+    end: compareBytes(a.end, b.end) < 0 ? a.end : b.end
+  }
+}
+
+/** The part of `span` that a query reaches after `position`. */
+export function spanAfter(span: Span, position: Uint8Array, reverse: boolean): Span {
+  return intersect(span, reverse ? { ...span, end: position } : { ...span, start: endOf(position) })
+}
+
+export function formatCursor({ indexId, position }: Cursor): string {
+  return `${indexId}-${Array.from(position, (byte) => byte.toString(16).padStart(2, '0')).join('')}`
+}
+
+function parseCursor(text: unknown): Cursor {
+  const [, id, hex] = (typeof text === 'string' && CURSOR.exec(text)) || []
+  if (hex === undefined) {
+    throw invalid(`"after" must be the "next" cursor of an earlier page, not ${describeCell(text)}`)
+  }
+  const position = Uint8Array.from(hex.match(/../g) ?? [], (byte) => Number.parseInt(byte, 16))
+  return { indexId: Number(id), position }
+}
+
+/** The first byte string after all that begin with `prefix`. */
+const endOf = (prefix: Uint8Array): Uint8Array => spanOfPrefix(prefix).end ?? ALL_VALUES.end
+
+/** Whether `where` would read `value` as a range. */
+export function isBounds(value: unknown): boolean {
+  const names = isObject(value) ? Object.keys(value) : []
+  return names.length > 0 && names.every(isOperator)
+}
+
+const isOperator = (name: string): boolean =>
+  ['gt', 'gte', 'lt', 'lte', 'startsWith'].includes(name)
+
+function conditionOf(column: string, value: unknown): Condition {
+  const path = `where.${column}`
+  if (!isObject(value)) {
+    const start = encodeOperand(path, value)
+    return { start, end: endOf(start), isEquality: true }
+  }
+  const spans = Object.entries(value).map(([operator, bound]) => spanOf(path, operator, bound))
+  if (spans.length === 0) throw invalid(`${path} is empty; the operators are ${OPERATORS}`)
+  return { ...spans.reduce(intersect), isEquality: false }
+}
+
+/**
+ * Returns the values that satisfy one bound. The span covers only the bound's type, so that `lt: 5`
+ * does not match a missing value.
+ */
+function spanOf(path: string, operator: string, bound: unknown): Span {
+  if (!isOperator(operator)) {
+    throw invalid(`${path} has the unknown operator ${operator}; the operators are ${OPERATORS}`)
+  }
+  const value = encodeOperand(`${path}.${operator}`, bound)
+  const type = value.slice(0, 1)
+  if (operator === 'gt') return { start: endOf(value), end: endOf(type) }
+  if (operator === 'gte') return { start: value, end: endOf(type) }
+  if (operator === 'lt') return { start: type, end: value }
+  if (operator === 'lte') return { start: type, end: endOf(value) }
+  if (typeof bound !== 'string') {
+    throw invalid(`${path}.startsWith must be a string, not ${describeCell(bound)}`)
+  }
+  const unterminated = value.slice(0, -1)
+  return { start: unterminated, end: endOf(unterminated) }
+}
+
+function encodeOperand(path: string, value: unknown): Uint8Array {
+  // Reject undefined. Ignoring the condition would turn a caller's bug into a query for all rows.
+  if (value === undefined) {
+    throw invalid(`${path} is undefined; omit it, or use null to find rows without a value`)
+  }
+  const encoded = encodeValue(value)
+  if (encoded !== undefined) return encoded
+  throw invalid(`${path} must be ${ORDERED_TYPES}, not ${describeCell(value)}`)
+}

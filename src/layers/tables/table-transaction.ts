@@ -1,0 +1,187 @@
+import { equalBytes } from '../../base/protocol/bytes.ts'
+import { invalid } from '../../base/protocol/errors.ts'
+import type { Entry, Tx } from '../../client/api.ts'
+import type { Page, TableTx, TableTypes } from './api.ts'
+import type { Descriptor } from './catalogue.ts'
+import { ColumnMismatchError, DuplicateError, MissingRowError } from './errors.ts'
+import type { Source } from './executor.ts'
+import type { Address } from './layout.ts'
+import { checkQuery } from './query.ts'
+import { findRows, getRow } from './reads.ts'
+import { describeColumns, findMismatch, ROW_CODEC, type Row, shallowCopy } from './row.ts'
+import type { RowSchema } from './row-schema.ts'
+import type { StoredTable } from './stored-table.ts'
+import { writeRow } from './writes.ts'
+
+export interface OpenTable {
+  readonly table: StoredTable
+  readonly schema: RowSchema
+}
+
+type Stored = Entry<Uint8Array> | undefined
+
+/** One table in one attempt of a transaction. Calls take effect in the order they were made. */
+export class TableTransaction implements TableTx<TableTypes> {
+  readonly table: StoredTable
+  /** Fixed for the attempt, so that all of its writes maintain the same indexes. */
+  readonly descriptor: Descriptor
+  readonly writtenShards = new Set<number>()
+  readonly #tx: Tx<Uint8Array>
+  readonly #source: Source
+  readonly #pendingWrites = new Set<Promise<unknown>>()
+  #lastWrite: Promise<unknown> | undefined
+  #readsSinceWrite: Promise<unknown>[] = []
+
+  constructor({ table, schema }: OpenTable, tx: Tx<Uint8Array>) {
+    this.table = table
+    this.descriptor = table.descriptor
+    this.#tx = tx
+    this.#source = { table, schema, reader: tx }
+  }
+
+  get(key: unknown): Promise<Row | undefined> {
+    const ownKey = shallowCopy(key)
+    return this.#read(() => getRow(this.#source, ownKey))
+  }
+
+  async find(query?: unknown): Promise<Page<Row>> {
+    const checked = checkQuery(query)
+    return await this.#read(() => findRows(this.#source, checked))
+  }
+
+  insert(input: unknown): Promise<Row> {
+    return this.put(this.#source.schema.validate(input), { replaces: false })
+  }
+
+  upsert(input: unknown): Promise<Row> {
+    return this.put(this.#source.schema.validate(input), { replaces: true })
+  }
+
+  /** Writes a row that the schema has validated. */
+  put(row: Row | Promise<Row>, { replaces }: { readonly replaces: boolean }): Promise<Row> {
+    return this.#write(row, async (address, stored) => {
+      const after = await row
+      if (stored !== undefined && !replaces) {
+        const table = this.table.name
+        const message = `the table ${table} already has the row ${this.#describeKey(after)}`
+        throw new DuplicateError(message, { table, revision: stored.revision })
+      }
+      await this.#replace(address, stored, after)
+      return after
+    })
+  }
+
+  update(key: unknown, change: unknown): Promise<Row> {
+    const [ownKey, ownChange] = [key, change].map(shallowCopy)
+    return this.#write(ownKey, async (address, stored) => {
+      if (stored === undefined) {
+        throw new MissingRowError(this.table.name, this.#describeKey(ownKey as Row))
+      }
+      this.#checkOtherColumns(ownKey as Row, stored)
+      return await this.#update(address, stored, ownChange)
+    })
+  }
+
+  delete(key: unknown): Promise<boolean> {
+    const ownKey = shallowCopy(key)
+    return this.#write(ownKey, async (address, stored) => {
+      if (stored === undefined) return false
+      this.#checkOtherColumns(ownKey as Row, stored)
+      await this.#replace(address, stored, undefined)
+      return true
+    })
+  }
+
+  /** Rewrites the row if the table's `upgrade` function changes it. Resolves to true if so. */
+  upgrade(key: Row): Promise<boolean> {
+    return this.#write(key, async (address, stored) => {
+      if (stored === undefined || !this.#source.schema.needsUpgrade(stored.value)) return false
+      await this.#update(address, stored, {})
+      return true
+    })
+  }
+
+  /** Waits for writes that the callback did not await. */
+  async finish(): Promise<void> {
+    while (this.#pendingWrites.size > 0) await Promise.all(this.#pendingWrites)
+  }
+
+  /** The message omits the stored value, which the caller may not be meant to see. */
+  #checkOtherColumns(given: Row, { value, revision }: Entry<Uint8Array>): void {
+    const { key } = this.descriptor
+    if (Object.keys(given).every((name) => key.includes(name))) return
+    const column = findMismatch(this.#source.schema.decode(value), given, key)
+    if (column === undefined) return
+    const table = this.table.name
+    throw new ColumnMismatchError(
+      `the row ${this.#describeKey(given)} of the table ${table} does not have ` +
+        `${describeColumns(given, [column])}, and was left unchanged; each column beside the key ` +
+        'is a condition',
+      { table, column, revision }
+    )
+  }
+
+  async #update(address: Address, stored: Entry<Uint8Array>, change: unknown): Promise<Row> {
+    const row = await this.#source.schema.update(stored.value, change)
+    if (!equalBytes(this.table.layout.addressOf(row).id, address.id)) {
+      throw invalid(
+        `the key of a row cannot change to ${this.#describeKey(row)}; delete the row and insert ` +
+          'a new one in a transaction'
+      )
+    }
+    await this.#replace(address, stored, row)
+    return row
+  }
+
+  #replace(address: Address, stored: Stored, after: Row | undefined): Promise<void> {
+    const { table, descriptor, writtenShards } = this
+    const { shard } = address
+    if (!writtenShards.has(shard)) this.#tx.check(table.versionCheck(shard, descriptor))
+    writtenShards.add(shard)
+    const before = stored && ROW_CODEC.decode(stored.value)
+    return writeRow(this.#tx, { table, descriptor, address, before, after })
+  }
+
+  #read<R>(run: () => Promise<R>): Promise<R> {
+    const read = Promise.allSettled([this.#lastWrite]).then(run)
+    this.#readsSinceWrite.push(read)
+    return read
+  }
+
+  /**
+   * Runs writes one at a time, because each must see the rows and unique values that earlier writes
+   * stored.
+   */
+  #write<R>(key: unknown, run: (address: Address, stored: Stored) => Promise<R>): Promise<R> {
+    const fetched = this.#prefetch(key)
+    const earlier = [fetched, this.#lastWrite, ...this.#readsSinceWrite]
+    const write = Promise.allSettled(earlier).then(async () => {
+      try {
+        const address = await fetched
+        return await run(address, await this.#tx.getEntry(address.key))
+      } finally {
+        this.#pendingWrites.delete(write)
+      }
+    })
+    this.#pendingWrites.add(write)
+    this.#lastWrite = write
+    this.#readsSinceWrite = []
+    // Return a separate promise, so that a failure that the caller ignores is reported as
+    // unhandled.
+    return write.then()
+  }
+
+  /**
+   * Reads the row into the transaction's cache ahead of its write, so that concurrent writes share
+   * one round trip.
+   */
+  async #prefetch(key: unknown): Promise<Address> {
+    const address = this.table.layout.addressOf(await key)
+    await this.#tx.getEntry(address.key)
+    return address
+  }
+
+  #describeKey(row: Row): string {
+    return describeColumns(row, this.descriptor.key)
+  }
+}

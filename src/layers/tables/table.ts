@@ -1,0 +1,115 @@
+import type { CallOptions, ReadOptions } from '../../client/api.ts'
+import { checkOptions } from '../../client/arguments.ts'
+import type { Page, Table, TableTypes } from './api.ts'
+import { isMaintained } from './catalogue.ts'
+import type { Definition } from './definition.ts'
+import type { Source } from './executor.ts'
+import { LiveQuery } from './live-query.ts'
+import { dropIndex, migrate } from './migration.ts'
+import { checkQuery } from './query.ts'
+import { inBatches, readerOf } from './reader.ts'
+import { findRows, getRow, scanRows } from './reads.ts'
+import { ROW_CODEC, type Row, shallowCopy } from './row.ts'
+import { RowFeed } from './row-feed.ts'
+import type { OpenTable, TableTransaction } from './table-transaction.ts'
+import { transact } from './transaction.ts'
+import { writeBlindly } from './writes.ts'
+
+const REWRITES_AT_ONCE = 64
+
+/** The calls of a table outside a transaction. */
+export class TableClient implements Table<TableTypes> {
+  readonly #open: OpenTable
+  readonly #definition: Definition
+  readonly #feed: RowFeed
+
+  constructor(open: OpenTable, definition: Definition) {
+    this.#open = open
+    this.#definition = definition
+    this.#feed = new RowFeed(open.table)
+  }
+
+  async get(key: unknown, options: ReadOptions = {}): Promise<Row | undefined> {
+    checkOptions(options, ['signal', 'timeout', 'consistency'])
+    const { store } = this.#open.table
+    const source = { ...this.#open, reader: readerOf(store, options) }
+    return await getRow(source, key, { getEntry: (rowKey) => store.getEntry(rowKey, options) })
+  }
+
+  async find(query?: unknown, options?: CallOptions): Promise<Page<Row>> {
+    return await findRows(this.#source(options), checkQuery(query))
+  }
+
+  scan(query?: unknown, options?: CallOptions): AsyncIterableIterator<Row> {
+    return scanRows(this.#source(options), checkQuery(query))
+  }
+
+  live(query?: unknown, options?: CallOptions): AsyncIterableIterator<Row[]> {
+    return new LiveQuery(this.#open, this.#feed, checkQuery(query), checkCall(options))
+  }
+
+  insert(input: unknown, options?: CallOptions): Promise<Row> {
+    return this.#put(input, { replaces: false }, options)
+  }
+
+  upsert(input: unknown, options?: CallOptions): Promise<Row> {
+    return this.#put(input, { replaces: true }, options)
+  }
+
+  update(key: unknown, change: unknown, options?: CallOptions): Promise<Row> {
+    const [ownKey, ownChange] = [key, change].map(shallowCopy)
+    return this.#transact((tx) => tx.update(ownKey, ownChange), options)
+  }
+
+  delete(key: unknown, options?: CallOptions): Promise<boolean> {
+    const ownKey = shallowCopy(key)
+    return this.#transact((tx) => tx.delete(ownKey), options)
+  }
+
+  async migrate(options?: CallOptions): Promise<void> {
+    await migrate(this.#open.table, this.#definition, checkCall(options))
+  }
+
+  async dropIndex(name: string, options?: CallOptions): Promise<boolean> {
+    return await dropIndex(this.#open.table, name, checkCall(options))
+  }
+
+  async rewrite(options?: CallOptions): Promise<number> {
+    const { table, schema, reader } = this.#source(options)
+    const prefixes = table.layout.rowPrefixes
+    let count = 0
+    for await (const batch of inBatches(reader.scan({ prefixes }), REWRITES_AT_ONCE)) {
+      const upgrades = batch
+        .filter(({ value }) => schema.needsUpgrade(value))
+        .map(({ value }) => this.#transact((tx) => tx.upgrade(ROW_CODEC.decode(value)), options))
+      count += (await Promise.all(upgrades)).filter(Boolean).length
+    }
+    return count
+  }
+
+  async #put(
+    input: unknown,
+    mode: { readonly replaces: boolean },
+    options: CallOptions = {}
+  ): Promise<Row> {
+    const { table, schema } = this.#open
+    const row = await schema.validate(input)
+    const needsOldRow = mode.replaces && table.descriptor.indexes.some(isMaintained)
+    if (!needsOldRow && (await writeBlindly(table, row, mode, options))) return row
+    return await this.#transact((tx) => tx.put(row, mode), options)
+  }
+
+  #transact<R>(run: (tx: TableTransaction) => Promise<R>, options: CallOptions = {}): Promise<R> {
+    const scope = { kv: this.#open.table.store, prefix: '', tables: [this.#open] }
+    return transact(scope, ([view]) => run(view as TableTransaction), options)
+  }
+
+  #source(options: CallOptions | undefined): Source {
+    return { ...this.#open, reader: readerOf(this.#open.table.store, checkCall(options)) }
+  }
+}
+
+function checkCall(options: CallOptions = {}): CallOptions {
+  checkOptions(options, ['signal', 'timeout'])
+  return options
+}

@@ -1,0 +1,118 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import { DiskFault } from '../base/platform/disk.ts'
+import { errorMessage } from '../base/platform/errors.ts'
+import type { Logger } from '../base/platform/logger.ts'
+import { UnusableData } from '../core/server/data/identity.ts'
+import { syncDirectoryNow, syncParentNow } from '../core/storage/directory-sync.ts'
+import { StoreLocked } from '../core/storage/errors.ts'
+import { cleanPath } from './setting-text.ts'
+
+const FORMAT_FILE = 'format'
+const FORMAT = 1
+/** `keymesh recover` builds the new cluster in this subdirectory before moving it into place. */
+export const RECOVERED_DIRECTORY = 'recovered'
+
+export function cleanDataPath(data: string, logger: Logger): string {
+  return cleanPath('data', data, fs.existsSync, (reason) => {
+    logger.log('warn', 'data directory has an unusual name', { reason })
+  })
+}
+
+/** The global key of the set of directories in use, shared by all copies of this module. */
+const CLAIMED = Symbol.for('keymesh.claimedDataDirectories')
+
+/**
+ * Throws UnusableData if `directory` has a newer format or has lost its identity. Starting as a new
+ * node would hide the data loss.
+ */
+export function checkDataDirectory(directory: string): void {
+  const file = path.join(directory, FORMAT_FILE)
+  if (!fs.existsSync(file)) return
+  const format = Number(read(file))
+  if (format > FORMAT) {
+    throw new UnusableData(
+      `${directory} was written by a newer version of KeyMesh (format ${format}; this version ` +
+        `reads ${FORMAT}). Update KeyMesh`
+    )
+  }
+  if (!fs.existsSync(path.join(directory, 'log', 'identity.json'))) {
+    if (fs.existsSync(path.join(directory, RECOVERED_DIRECTORY))) {
+      throw new UnusableData(
+        `a recovery of ${directory} was interrupted: run keymesh recover on it again`
+      )
+    }
+    throw new UnusableData(
+      `${directory} has lost its log and identity: restore them, or start with an empty directory`
+    )
+  }
+}
+
+/** Durably marks `directory` as initialized. The identity must already be durable. */
+export function markDataDirectory(directory: string): void {
+  const file = path.join(directory, FORMAT_FILE)
+  if (fs.existsSync(file)) return
+  fs.writeFileSync(file, `${FORMAT}\n`, { flush: true })
+  syncDirectoryNow(directory)
+  // The program that created the directory may not have synced its parent.
+  syncParentNow(directory)
+}
+
+/**
+ * Adds a .gitignore to an empty data directory, so that the node's private key is not committed by
+ * accident.
+ */
+export function hideFromGit(directory: string): void {
+  if (fs.readdirSync(directory).length > 0) return
+  fs.writeFileSync(path.join(directory, '.gitignore'), '*\n')
+}
+
+/**
+ * Reserves `directory` until the returned function is called, or throws StoreLocked. File locks
+ * exclude only other processes, not other nodes in this process.
+ */
+export function claimDataDirectory(directory: string): () => void {
+  const shared = globalThis as { [CLAIMED]?: Set<string> }
+  shared[CLAIMED] ??= new Set()
+  const claimed = shared[CLAIMED]
+  const location = fs.realpathSync(directory)
+  if (claimed.has(location)) {
+    throw new StoreLocked(`${directory} is in use by another node of this process`)
+  }
+  claimed.add(location)
+  return () => claimed.delete(location)
+}
+
+function read(file: string): string {
+  try {
+    return fs.readFileSync(file, 'utf8')
+  } catch (cause) {
+    const reason = errorMessage(cause)
+    throw new DiskFault(`cannot read ${file}: ${reason}`, { cause })
+  }
+}
+
+/**
+ * Durably creates `directory` and its missing ancestors. The recursive `mkdirSync` is avoided
+ * because it loops forever on paths such as those under /proc.
+ */
+export function makeDirectory(directory: string): void {
+  const missing: string[] = []
+  let at = path.resolve(directory)
+  // Stop at the root, which may be a Windows drive that does not exist.
+  for (; !fs.existsSync(at) && at !== path.dirname(at); at = path.dirname(at)) missing.push(at)
+  for (const ancestor of missing.reverse()) {
+    try {
+      fs.mkdirSync(ancestor)
+    } catch (error) {
+      // Another process may have just created the directory.
+      if (!isDirectory(ancestor)) throw error
+    }
+    syncParentNow(ancestor)
+  }
+  if (!isDirectory(directory)) throw new Error('the path is not a directory')
+}
+
+function isDirectory(location: string): boolean {
+  return fs.statSync(location, { throwIfNoEntry: false })?.isDirectory() === true
+}

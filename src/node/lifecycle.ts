@@ -1,0 +1,145 @@
+import type { Cancel, Clock, Timers } from '../base/platform/clock.ts'
+import type { Logger } from '../base/platform/logger.ts'
+import type { StateStore } from '../base/platform/state-store.ts'
+import type { Transport } from '../base/transport/transport.ts'
+import type { NodeServer } from '../core/server/node.ts'
+import { HEALTH_CHECK_MS, HealthLog } from './health-log.ts'
+
+/** How long a stopping node waits for HTTP requests and Redis commands in progress. */
+const GRACE_MS = 3_000
+const READY_POLL_MS = 20
+
+export interface NodeResources {
+  readonly store: StateStore
+  readonly transport: Transport
+  readonly http: { stop(graceMs: number): Promise<void> } | undefined
+  readonly redis?: NodeResources['http']
+  readonly s3?: NodeResources['http']
+}
+
+interface LifecycleOptions {
+  readonly resources: NodeResources
+  readonly clock: Clock
+  readonly timers: Timers
+  readonly logger: Logger
+  readonly onFatal: (fault: Error, exitCode: 1 | 2) => void
+}
+
+/** Reports when a node is ready, and releases its resources when it stops or fails. */
+export class Lifecycle {
+  readonly ready: Promise<void>
+  readonly #options: LifecycleOptions
+  readonly #settleReady: { resolve(): void; reject(reason: Error): void }
+  readonly #faultReported = Promise.withResolvers<void>()
+  #server: NodeServer | undefined
+  #healthLog: HealthLog | undefined
+  #cancelHealthCheck: Cancel = () => {}
+  #cancelMaintenance: Cancel = () => {}
+  #hasFailed = false
+  #released: Promise<void> | undefined
+  #stopped: Promise<void> | undefined
+
+  constructor(options: LifecycleOptions) {
+    this.#options = options
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    this.ready = promise
+    this.#settleReady = { resolve, reject }
+    // Avoid an unhandled rejection: `onFatal` reports the fault as well.
+    this.ready.catch(() => undefined)
+    this.#pollReady()
+  }
+
+  attach(server: NodeServer): void {
+    this.#server = server
+    const { logger, clock, timers } = this.#options
+    const healthLog = new HealthLog(server, logger, clock)
+    this.#healthLog = healthLog
+    const checkHealth = (): void => {
+      healthLog.tick()
+      this.#cancelHealthCheck = timers.after(HEALTH_CHECK_MS, checkHealth)
+    }
+    checkHealth()
+  }
+
+  /** Calls `cancel` as soon as the node begins to stop, or fails. */
+  onStopping(cancel: Cancel): void {
+    this.#cancelMaintenance = cancel
+  }
+
+  /** If the node fails before or during the stop, this resolves after `onFatal` was called. */
+  stop(): Promise<void> {
+    this.#stopped ??= this.#stop()
+    return this.#stopped
+  }
+
+  fail(fault: Error, exitCode: 1 | 2): void {
+    const { logger, onFatal } = this.#options
+    logger.log('fatal', 'node terminated', { reason: fault.message })
+    this.#hasFailed = true
+    this.#settleReady.reject(fault)
+    const report = (): void => {
+      onFatal(fault, exitCode)
+      this.#faultReported.resolve()
+    }
+    this.abort().then(report, (error: unknown) => {
+      logger.log('error', 'could not release all resources', { reason: String(error) })
+      report()
+    })
+  }
+
+  /** Stops gracefully, then reports `reason` through `onFatal`. */
+  stopAfterRemoval(reason: Error): void {
+    const { logger, onFatal } = this.#options
+    this.#settleReady.reject(reason)
+    void this.stop().then(() => {
+      if (this.#hasFailed) return
+      logger.log('fatal', 'node terminated', { reason: reason.message })
+      onFatal(reason, 2)
+    })
+  }
+
+  /** Releases all resources without transferring leadership; to peers this looks like a crash. */
+  abort(): Promise<void> {
+    this.#released ??= this.#release()
+    return this.#released
+  }
+
+  async #release(): Promise<void> {
+    this.#cancelHealthCheck()
+    const { transport, store } = this.#options.resources
+    await this.#stopListeners(0)
+    await stopTransport(transport)
+    await closeStore(store)
+  }
+
+  async #stop(): Promise<void> {
+    this.#settleReady.reject(new Error('the node was stopped'))
+    if (!this.#hasFailed) await this.#stopListeners(GRACE_MS)
+    if (!this.#hasFailed) await Promise.race([this.#stopServer(), this.#faultReported.promise])
+    if (this.#hasFailed) await this.#faultReported.promise
+    this.#cancelHealthCheck()
+  }
+
+  async #stopListeners(graceMs: number): Promise<void> {
+    const { http, redis, s3 } = this.#options.resources
+    this.#cancelMaintenance()
+    await Promise.all([http, redis, s3].map((listener) => listener?.stop(graceMs)))
+  }
+
+  #stopServer(): Promise<void> {
+    return new Promise((resolve) => this.#server?.stop(resolve))
+  }
+
+  #pollReady(): void {
+    if (this.#hasFailed || this.#stopped !== undefined || this.#released !== undefined) return
+    if (this.#server?.notReadyReasons.length === 0) {
+      this.#healthLog?.checkGroups()
+      this.#settleReady.resolve()
+    } else this.#options.timers.after(READY_POLL_MS, () => this.#pollReady())
+  }
+}
+
+export const stopTransport = (transport: Transport): Promise<void> =>
+  new Promise((resolve) => transport.stop(resolve))
+export const closeStore = (store: StateStore): Promise<void> =>
+  new Promise((resolve) => store.close(resolve))

@@ -1,0 +1,43 @@
+import { errorMessage } from '../base/platform/errors.ts'
+import { nonBlockingWriter, RotatedFile } from '../base/platform/log-output.ts'
+import { openLibp2p } from '../base/transport/libp2p.ts'
+import { recoverySecretOf, sha256 } from '../client/auth/cryptography.ts'
+import { CLIENT_ADDRESS_KEY } from '../client/auth/token-transport.ts'
+import type { AuditOutput } from '../core/auth/audit-log.ts'
+import type { AccessDeps, ClientAddress } from '../core/server/ports.ts'
+import { type CheckedOptions, InvalidOptions } from './options.ts'
+
+/** Rejects with InvalidOptions if the audit log cannot be opened. */
+export async function openAccess(
+  options: CheckedOptions,
+  privateKey: Uint8Array
+): Promise<AccessDeps> {
+  const { clientListen: listen, clientAnnounce: announce, audit } = options
+  const clientAddress: ClientAddress = {
+    recoveryHash: sha256(recoverySecretOf(privateKey)),
+    open: (done) => {
+      const host = { privateKey, listen, announce, clusterKey: CLIENT_ADDRESS_KEY }
+      openLibp2p({ ...host, role: 'node', acceptsNodes: false }).then(done, (error) =>
+        done(errorMessage(error))
+      )
+    }
+  }
+  return {
+    clientAddress,
+    adminToken: options.httpToken,
+    audit: audit && {
+      ...audit,
+      redisNeeds: (await import('../interfaces/redis/request-needs.ts')).redisNeeds,
+      output: openOutput(audit.target)
+    }
+  }
+}
+
+function openOutput(target: string): AuditOutput {
+  if (target === 'stderr') return { write: nonBlockingWriter(2), close: () => {} }
+  try {
+    return new RotatedFile(target)
+  } catch (cause) {
+    throw new InvalidOptions(`audit: cannot open ${target}: ${errorMessage(cause)}`, { cause })
+  }
+}

@@ -1,0 +1,474 @@
+import type { Logger } from '../base/platform/logger.ts'
+import { REPLICAS_MAX, TIMEOUT_MS_MAX } from '../base/protocol/limits.ts'
+import { type ClusterKeys, multiaddrOf, parseClusterKeys } from '../base/transport/transport.ts'
+import type { AuditSettings } from '../core/auth/audit-log.ts'
+import type { FormationOptions } from '../core/server/cluster/membership.ts'
+import { NODE_DEFAULTS } from '../core/server/limits.ts'
+
+/** The valid option names, including `codec`, which `createNode` accepts in the same object. */
+const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
+  data: true,
+  listen: true,
+  announce: true,
+  seeds: true,
+  bootstrap: true,
+  expect: true,
+  partitions: true,
+  replicas: true,
+  http: true,
+  httpToken: true,
+  ui: true,
+  redis: true,
+  s3: true,
+  s3MasterKey: true,
+  tlsCert: true,
+  tlsKey: true,
+  tlsClientCa: true,
+  zone: true,
+  clusterKey: true,
+  insecure: true,
+  clientListen: true,
+  clientAnnounce: true,
+  audit: true,
+  auditReads: true,
+  auditWrites: true,
+  auditHashKeys: true,
+  auditRequired: true,
+  slowMs: true,
+  logger: true,
+  onFatal: true,
+  codec: true
+}
+
+const ADDRESS =
+  /^\/(ip4|ip6|dns|dns4|dns6)\/([^/]+)\/tcp\/(\d{1,5})(\/p2p\/[1-9A-HJ-NP-Za-km-z]+)?$/
+const IP4 = /^(25[0-5]|2[0-4]\d|1?\d?\d)(\.(25[0-5]|2[0-4]\d|1?\d?\d)){3}$/
+const HOST_NAME = /^[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_-]+)*$/
+const PORT_MAX = 65_535
+const CLIENT_PORT_OFFSET = 100
+const PARTITIONS_MAX = 4_096
+const EXPECT_MAX = 1_000
+const ZONE_BYTES_MAX = 256
+
+/** Options for starting a node; see docs/operations.md. Only `data` is required. */
+export interface NodeOptions {
+  /** The directory for the node's data and private key. It is created if it does not exist. */
+  readonly data: string
+  /** TCP addresses for libp2p; port 0 picks a free port. Default `/ip4/127.0.0.1/tcp/7101`. */
+  readonly listen?: string | readonly string[]
+  /** Addresses to advertise instead of the `listen` addresses. */
+  readonly announce?: string | readonly string[]
+  /** Addresses of nodes through which to find the cluster; the `/p2p/ID` suffix is optional. */
+  readonly seeds?: string | readonly string[]
+  /**
+   * Forms a new cluster. Either set `true` on exactly one node, or set `'auto'` on all nodes and
+   * list every initial node in `seeds`; the cluster then forms once all of them run and none has
+   * data. The option is ignored once the node belongs to a cluster.
+   */
+  readonly bootstrap?: boolean | 'auto'
+  /** With `bootstrap`: how many nodes to wait for, this one included. Default 1. */
+  readonly expect?: number
+  /**
+   * The number of partitions, fixed when the cluster is formed. A power of two up to 4,096; default
+   * 64.
+   */
+  readonly partitions?: number
+  /** Copies of each partition. Default 3. */
+  readonly replicas?: number
+  /**
+   * `HOST:PORT` of the HTTP API, or `off`. Port 0 picks a free port, and the host defaults to
+   * 127.0.0.1. Default `127.0.0.1:8101`.
+   */
+  readonly http?: string | number
+  /** The bearer token that HTTP callers must send. Required unless `http` is a loopback address. */
+  readonly httpToken?: string
+  /** Whether the HTTP address serves the console at `/ui/`. Default true. */
+  readonly ui?: boolean
+  /**
+   * `HOST:PORT` for the Redis protocol, in the same forms as `http`. Default `off`. Clients send
+   * `httpToken` or the token of a user as their password.
+   */
+  readonly redis?: string | number
+  /** `HOST:PORT` for S3 clients, in the same forms as `http`. Default `off`. */
+  readonly s3?: string | number
+  /** Decrypts the S3 access keys. Required with `s3`, and has the same forms as `clusterKey`. */
+  readonly s3MasterKey?: string | Uint8Array
+  /**
+   * The path of a PEM file with the certificate chain. With it, all listeners except libp2p require
+   * TLS. The node reloads the three TLS files when they change.
+   */
+  readonly tlsCert?: string
+  /** The path of a PEM file with the private key of `tlsCert`. */
+  readonly tlsKey?: string
+  /** The path of a PEM file with CA certificates. TLS clients need a certificate signed by one. */
+  readonly tlsClientCa?: string
+  /** The node's failure domain. The replicas of a partition are spread over zones. */
+  readonly zone?: string
+  /**
+   * The secret shared by nodes and libp2p clients: 32 bytes or 64 hex digits. Required unless all
+   * `listen` addresses are loopback addresses. While the key is being changed, pass both keys as
+   * `'NEW,OLD'`.
+   */
+  readonly clusterKey?: string | Uint8Array
+  /** Allows non-loopback addresses without a key or token. Anyone can then read and write. */
+  readonly insecure?: boolean
+  /**
+   * TCP addresses for clients with a token. They are opened once the cluster has a user. Default:
+   * the `listen` addresses, with ports that are 100 higher.
+   */
+  readonly clientListen?: string | readonly string[]
+  /** Addresses to advertise instead of `clientListen`. By default they derive from `announce`. */
+  readonly clientAnnounce?: string | readonly string[]
+  /**
+   * The path of the audit log, or `stderr`. The log records logins, refusals and changes to the
+   * cluster.
+   */
+  readonly audit?: string
+  /** Adds each read to the audit log. */
+  readonly auditReads?: boolean
+  /** Adds each write to the audit log. */
+  readonly auditWrites?: boolean
+  /** Writes the SHA-256 of each key to the audit log instead of the key. */
+  readonly auditHashKeys?: boolean
+  /** Refuses requests while the audit log cannot be written. */
+  readonly auditRequired?: boolean
+  /** Requests that take at least this long are logged; 0 disables that. Default 1,000. */
+  readonly slowMs?: number
+  readonly logger?: Logger
+  /** Called after a fatal error closed the node. A restart may help only if `exitCode` is 1. */
+  readonly onFatal?: (fault: Error, exitCode: 1 | 2) => void
+}
+
+export interface HttpAddress {
+  readonly host: string
+  readonly port: number
+}
+
+type MasterKeys = readonly [Uint8Array, ...Uint8Array[]]
+
+export interface CheckedOptions extends ClusterKeys {
+  readonly data: string
+  readonly listen: readonly string[]
+  readonly announce: readonly string[]
+  readonly seeds: readonly string[]
+  readonly formation: FormationOptions
+  readonly http: HttpAddress | undefined
+  readonly httpToken: string | undefined
+  readonly ui: boolean
+  readonly redis: HttpAddress | undefined
+  readonly s3: (HttpAddress & { readonly masterKeys: MasterKeys }) | undefined
+  readonly zone: string
+  readonly slowMs: number
+  readonly clientListen: readonly string[]
+  readonly clientAnnounce: readonly string[]
+  readonly audit: (AuditSettings & { readonly target: string }) | undefined
+  readonly tls:
+    | { readonly cert: string; readonly key: string; readonly clientCa: string | undefined }
+    | undefined
+}
+
+export class InvalidOptions extends Error {
+  override readonly name = 'InvalidOptions'
+}
+
+/** Validates the options and fills in the defaults. Throws InvalidOptions. */
+export function checkOptions(options: NodeOptions): CheckedOptions {
+  checkNames(options)
+  if (typeof options.data !== 'string' || options.data === '')
+    refuse('data: must be the path of a directory')
+  const keys = checkClusterKeys(options.clusterKey)
+  const httpToken = checkToken(options.httpToken)
+  const listen = checkAddresses('listen', options.listen ?? NODE_DEFAULTS.listen, 0)
+  const http = checkHostPort('http', options.http ?? NODE_DEFAULTS.http)
+  if (listen.length === 0) refuse('listen: give at least one address')
+  const announce = checkAddresses('announce', options.announce ?? [], 1)
+  const seeds = checkAddresses('seed', options.seeds ?? [], 1)
+  if (options.insecure !== true) {
+    const exposed = listen.find((address) => !isLoopback(hostOf(address)))
+    if (exposed !== undefined && keys.clusterKey === undefined) {
+      refuse(
+        `listen: ${exposed} is reachable from other machines: set a cluster key, or pass ` +
+          '--insecure'
+      )
+    }
+    if (http !== undefined && !isLoopback(http.host) && httpToken === undefined) {
+      refuse(
+        `http: ${http.host} is reachable from other machines: set an HTTP token, or pass ` +
+          '--insecure'
+      )
+    }
+  }
+  return {
+    data: options.data,
+    listen,
+    announce,
+    seeds,
+    formation: checkFormation(options, hasEphemeralAddress({ listen, announce, seeds })),
+    http,
+    httpToken,
+    ui: options.ui ?? true,
+    redis: checkRedis(options),
+    s3: checkS3(options),
+    zone: checkZone(options.zone ?? ''),
+    slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
+    tls: checkTls(options),
+    audit: checkAudit(options),
+    ...checkClientAddresses(options, listen, announce),
+    ...keys
+  }
+}
+
+/** Catches mistakes of untyped callers: a misspelled name, or the truthy string `'false'`. */
+function checkNames(options: NodeOptions): void {
+  for (const name of Object.keys(options)) {
+    if (!Object.hasOwn(OPTION_NAMES, name)) {
+      refuse(`${name}: no such option; the options are: ${Object.keys(OPTION_NAMES).join(', ')}`)
+    }
+  }
+  const { bootstrap, insecure }: { bootstrap?: unknown; insecure?: unknown } = options
+  if (!isOptionalBoolean(options.ui)) refuse('ui: must be true or false')
+  if (!isOptionalBoolean(insecure)) refuse('insecure: must be true or false')
+  if (!isOptionalBoolean(bootstrap) && bootstrap !== 'auto')
+    refuse("bootstrap: must be true, false or 'auto'")
+}
+
+const isOptionalBoolean = (value: unknown): boolean =>
+  value === undefined || typeof value === 'boolean'
+
+function checkFormation(options: NodeOptions, isEphemeral: boolean): FormationOptions {
+  const bootstrap = options.bootstrap ?? false
+  const expect = checkCount('expect', options.expect ?? NODE_DEFAULTS.expect, EXPECT_MAX)
+  const replicas = checkCount('replicas', options.replicas ?? NODE_DEFAULTS.replicas, REPLICAS_MAX)
+  const partitions = checkCount(
+    'partitions',
+    options.partitions ?? NODE_DEFAULTS.partitions,
+    PARTITIONS_MAX
+  )
+  if ((partitions & (partitions - 1)) !== 0) {
+    refuse(`partitions: must be a power of two, not ${partitions}`)
+  }
+  if (expect > 1 && bootstrap !== true) {
+    const detail =
+      bootstrap === 'auto' ? ', not with --bootstrap auto (auto always waits for all seeds)' : ''
+    refuse(`expect: can be used only with --bootstrap${detail}`)
+  }
+  if (bootstrap === 'auto' && (options.seeds ?? []).length === 0) {
+    refuse(
+      'bootstrap: auto requires seeds; list the addresses of all initial nodes, including ' +
+        'this one'
+    )
+  }
+  return {
+    bootstrap,
+    expect,
+    partitions,
+    replicas,
+    ...(isEphemeral ? { listenMs: 0 } : {})
+  }
+}
+
+/**
+ * Whether the node listens only on port 0 and has no seeds or announced addresses. No existing
+ * cluster can know such a node, so it need not wait to be dialled before it forms a cluster.
+ */
+function hasEphemeralAddress({
+  listen,
+  announce,
+  seeds
+}: Pick<CheckedOptions, 'listen' | 'announce' | 'seeds'>): boolean {
+  const usesFreePorts = listen.length > 0 && listen.every((address) => address.endsWith('/tcp/0'))
+  return usesFreePorts && announce.length === 0 && seeds.length === 0
+}
+
+const describeNumber = (value: unknown): string =>
+  typeof value === 'string' ? `the string ${JSON.stringify(value)}` : String(value)
+
+function checkSlowMs(ms: number): number {
+  if (Number.isSafeInteger(ms) && ms >= 0 && ms <= TIMEOUT_MS_MAX) return ms
+  refuse(`slow-ms: must be a whole number up to ${TIMEOUT_MS_MAX}, not ${describeNumber(ms)}`)
+}
+
+function checkCount(name: string, value: number, max: number): number {
+  if (!Number.isSafeInteger(value) || value < 1 || value > max) {
+    refuse(`${name}: must be a whole number from 1 to ${max}, not ${describeNumber(value)}`)
+  }
+  return value
+}
+
+/** Accepts one address or a list, as multiaddrs or `HOST:PORT`, and returns multiaddrs. */
+function checkAddresses(name: string, value: unknown, portMin: 0 | 1): readonly string[] {
+  const list: readonly unknown[] = Array.isArray(value) ? value : [value]
+  return list.map((address) => {
+    if (typeof address !== 'string') refuse(invalidAddressMessage(name, String(address)))
+    const multiaddr = multiaddrOf(address)
+    checkAddress(name, multiaddr, portMin)
+    return multiaddr
+  })
+}
+
+function checkAddress(name: string, address: string, portMin: 0 | 1): void {
+  const [, protocol = '', host = '', port = ''] = ADDRESS.exec(address) ?? []
+  const isValidHost = protocol === 'ip4' ? IP4.test(host) : protocol === 'ip6' ? isIp6(host) : true
+  const isValidName = !protocol.startsWith('dns') || HOST_NAME.test(host)
+  const isValidPort = Number(port) <= PORT_MAX && Number(port) >= portMin
+  if (protocol === '' || !isValidHost || !isValidName || !isValidPort)
+    refuse(invalidAddressMessage(name, address))
+}
+
+export function invalidAddressMessage(name: string, address: string): string {
+  const rule = 'must be HOST:PORT or a multiaddr like /ip4/127.0.0.1/tcp/7101'
+  return `${name}: ${rule}, not ${JSON.stringify(address)}`
+}
+
+function checkRedis({ redis = 'off', httpToken, insecure }: NodeOptions): HttpAddress | undefined {
+  const address = checkHostPort('redis', redis)
+  if (address === undefined || isLoopback(address.host) || httpToken !== undefined || insecure)
+    return address
+  const advice = 'set an HTTP token (Redis clients send it as their password), or pass --insecure'
+  refuse(`redis: ${address.host} is reachable from other machines: ${advice}`)
+}
+
+function checkS3({ s3 = 'off', s3MasterKey }: NodeOptions): CheckedOptions['s3'] {
+  const address = checkHostPort('s3', s3)
+  return address && { ...address, masterKeys: checkS3MasterKey(s3MasterKey) }
+}
+
+export function checkS3MasterKey(key: NodeOptions['s3MasterKey']): MasterKeys {
+  const { clusterKey: current, oldClusterKey: old } = parseClusterKeys(key) ?? {}
+  if (current !== undefined) return old === undefined ? [current] : [current, old]
+  refuse(
+    's3: needs a master key (64 hex digits) to encrypt the access keys; run `openssl rand ' +
+      '-hex 32 > s3.key` once per cluster, and pass --s3-master-key-file s3.key'
+  )
+}
+
+function checkHostPort(name: string, value: string | number): HttpAddress | undefined {
+  if (value === 'off') return undefined
+  const text = /^\d+$/.test(String(value)) ? `127.0.0.1:${value}` : String(value)
+  const at = text.lastIndexOf(':')
+  const port = text.slice(at + 1)
+  const host = text.slice(0, Math.max(at, 0)).replace(/^\[(.*)\]$/, '$1')
+  const bracketed = text.startsWith('[')
+  const isValidHost = bracketed ? isIp6(host) : IP4.test(host) || HOST_NAME.test(host)
+  if (!isValidHost || !/^\d{1,5}$/.test(port) || Number(port) > PORT_MAX) {
+    refuse(`${name}: must be HOST:PORT or off, not ${JSON.stringify(text)}`)
+  }
+  return { host, port: Number(port) }
+}
+
+/** Eight groups of hex digits, one run of which may be `::`; a zone (`%eth0`) may follow. */
+function isIp6(host: string): boolean {
+  const parts = host.replace(/%.+$/, '').split('::')
+  if (parts.length > 2) return false
+  const groups = parts.flatMap((part) => (part === '' ? [] : part.split(':')))
+  const complete = parts.length === 2 ? groups.length < 8 : groups.length === 8
+  return complete && groups.every((group) => /^[0-9A-Fa-f]{1,4}$/.test(group))
+}
+
+function hostOf(address: string): string {
+  return ADDRESS.exec(address)?.[2] ?? ''
+}
+
+export function isLoopback(host: string): boolean {
+  if (IP4.test(host)) return host.startsWith('127.')
+  return host === 'localhost' || /^(0{0,4}:){2,7}0{0,3}1$/.test(host)
+}
+
+function checkClientAddresses(
+  options: NodeOptions,
+  listen: readonly string[],
+  announce: readonly string[]
+): Pick<CheckedOptions, 'clientListen' | 'clientAnnounce'> {
+  const given = checkAddresses('client-listen', options.clientListen ?? [], 0)
+  const taken = given.find((address) => portOf(address) !== 0 && listen.includes(address))
+  if (taken !== undefined)
+    refuse(`client-listen: ${taken} is already used by --listen; choose another port`)
+  const clientListen = given.length > 0 ? given : listen.map((address) => clientAddressOf(address))
+  const port = portOf(clientListen[0] ?? '')
+  // Derive the client addresses from the announced ones. Omit those with port 0, whose real port is
+  // not known yet.
+  const derived = announce
+    .map((address) => clientAddressOf(address, given.length > 0 ? port : undefined))
+    .filter((address) => port !== 0 && portOf(address) !== 0)
+  return {
+    clientListen,
+    clientAnnounce: checkAddresses('client-announce', options.clientAnnounce ?? derived, 1)
+  }
+}
+
+/**
+ * Returns `address` with its port set to `port`. The default is the old port plus
+ * CLIENT_PORT_OFFSET. If the old port is 0 or the sum is too large, the default is 0 (any free
+ * port).
+ */
+function clientAddressOf(address: string, port?: number): string {
+  const raised = portOf(address) + CLIENT_PORT_OFFSET
+  const usable = raised > CLIENT_PORT_OFFSET && raised <= PORT_MAX ? raised : 0
+  return address.replace(/\/tcp\/\d+/, `/tcp/${port ?? usable}`)
+}
+
+const portOf = (address: string): number => Number(ADDRESS.exec(address)?.[3])
+
+function checkAudit(options: NodeOptions): CheckedOptions['audit'] {
+  const { audit: target } = options
+  const isSet = (name: string, value: unknown): boolean => {
+    if (!isOptionalBoolean(value)) refuse(`${name}: must be true or false`)
+    if (value === true && target === undefined)
+      refuse(`${name}: needs --audit FILE or --audit stderr`)
+    return value === true
+  }
+  const settings = {
+    reads: isSet('audit-reads', options.auditReads),
+    writes: isSet('audit-writes', options.auditWrites),
+    hashesKeys: isSet('audit-hash-keys', options.auditHashKeys),
+    isRequired: isSet('audit-required', options.auditRequired)
+  }
+  if (target === undefined) return undefined
+  if (typeof target !== 'string' || target === '') refuse('audit: must be a path or stderr')
+  return { target, ...settings }
+}
+
+function checkZone(zone: string): string {
+  const zoneBytes = new TextEncoder().encode(zone).length
+  if (zoneBytes > ZONE_BYTES_MAX) {
+    refuse(`zone: the name has ${zoneBytes} bytes; the maximum is ${ZONE_BYTES_MAX}`)
+  }
+  if (/\p{Cc}/u.test(zone)) refuse('zone: must be one line of text')
+  return zone
+}
+
+function checkTls({
+  tlsCert: cert,
+  tlsKey: key,
+  tlsClientCa: clientCa
+}: NodeOptions): CheckedOptions['tls'] {
+  const given = [cert, key, clientCa].filter((file) => file !== undefined)
+  if (given.length === 0) return undefined
+  if (cert === undefined || key === undefined) refuse('TLS needs both --tls-cert and --tls-key')
+  if (given.some((file) => typeof file !== 'string' || file.includes('-----BEGIN'))) {
+    refuse('the TLS options must be the paths of PEM files, not their contents')
+  }
+  return { cert, key, clientCa }
+}
+
+function checkClusterKeys(key: NodeOptions['clusterKey']): ClusterKeys {
+  const advice = 'generate one with `openssl rand -hex 32`'
+  return parseClusterKeys(key) ?? refuse(`cluster key: must be 64 hex digits; ${advice}`)
+}
+
+function checkToken(token: string | undefined): string | undefined {
+  if (token === undefined) return undefined
+  if (!/^[\x21-\x7e]{1,1024}$/.test(token)) {
+    refuse('http token: must be 1 to 1,024 printable ASCII characters without a space')
+  }
+  return token
+}
+
+function refuse(message: string): never {
+  throw new InvalidOptions(message)
+}
+
+/** A resource such as an address or port is unavailable; the same start may succeed later. */
+export class TemporaryFailure extends Error {
+  override readonly name = 'TemporaryFailure'
+}

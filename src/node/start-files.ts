@@ -1,0 +1,46 @@
+import type { Cancel } from '../base/platform/clock.ts'
+import { errorMessage } from '../base/platform/errors.ts'
+import type { Logger } from '../base/platform/logger.ts'
+import { utf8 } from '../base/protocol/bytes.ts'
+import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
+import type { Backend } from '../interfaces/backend/backend.ts'
+import type { startS3Server } from '../interfaces/s3/listener.ts'
+import { CLAIM_KEY, PREFIX_DEFAULT } from '../layers/files/layout.ts'
+
+const COLLECT_INTERVAL_MS = 300_000
+const READ_MARKER = {
+  kind: 'get',
+  key: utf8(PREFIX_DEFAULT + CLAIM_KEY),
+  consistency: 'strong'
+} as const
+
+export const openS3: typeof startS3Server = async (options) =>
+  (await import('../interfaces/s3/listener.ts')).startS3Server(options)
+
+/**
+ * Periodically deletes the unused chunks of the default file store, even if nobody writes to that
+ * store any more.
+ */
+export function scheduleFileCollection(
+  backend: Backend,
+  logger: Logger,
+  intervalMs = COLLECT_INTERVAL_MS
+): Cancel {
+  const repeat = (): void => void timer.refresh()
+  const onFailure = (error: unknown): void =>
+    logger.log('warn', 'cannot collect unused chunks', { reason: errorMessage(error) })
+  const timer = setTimeout(() => {
+    backend.call(READ_MARKER, { timeoutMs: TIMEOUT_MS_DEFAULT }, (outcome) => {
+      const hasFiles = outcome.ok && outcome.kind === 'get' && outcome.record !== undefined
+      if (hasFiles) void collect(backend).catch(onFailure).then(repeat)
+      else repeat()
+    })
+  }, intervalMs).unref()
+  return () => clearTimeout(timer)
+}
+
+async function collect(backend: Backend): Promise<void> {
+  const { openFiles } = await import('../layers/files/files.ts')
+  const { clientOf } = await import('../interfaces/backend/client.ts')
+  await (await openFiles(clientOf(backend))).collect()
+}

@@ -1,0 +1,76 @@
+import type { Cancel } from '../../base/platform/clock.ts'
+import { RequestRouter } from '../../client/routing/request-router.ts'
+import type { CallOperation, CallOutcome, RouterOptions } from '../../client/routing/types.ts'
+import type { SimulatedNetwork } from './network.ts'
+import type { Process, Simulator } from './simulator.ts'
+
+type ClientOptions = Pick<RouterOptions, 'seeds' | 'version'>
+
+/** A simulated client process that runs the real RequestRouter. */
+export class SimulatedClient {
+  readonly name: string
+  readonly #sim: Simulator
+  readonly #network: SimulatedNetwork
+  readonly #options: ClientOptions
+  #process: Process
+  #router: RequestRouter
+  #starts = 0
+  #killCallbacks = new Set<() => void>()
+
+  constructor(sim: Simulator, network: SimulatedNetwork, name: string, options: ClientOptions) {
+    this.name = name
+    this.#sim = sim
+    this.#network = network
+    this.#options = options
+    this.#process = sim.spawn(name)
+    this.#router = this.#start()
+  }
+
+  get process(): Process {
+    return this.#process
+  }
+
+  get inFlight(): number {
+    return this.#router.inFlight
+  }
+
+  get router(): RequestRouter {
+    return this.#router
+  }
+
+  /**
+   * Calls `onKilled` instead of `done` if the process dies before the reply. The returned function
+   * cancels the call.
+   */
+  call(
+    operation: CallOperation,
+    timeoutMs: number,
+    done: (outcome: CallOutcome) => void,
+    onKilled: () => void = () => {}
+  ): Cancel {
+    this.#killCallbacks.add(onKilled)
+    return this.#router.call(operation, { timeoutMs }, (outcome) => {
+      this.#killCallbacks.delete(onKilled)
+      done(outcome)
+    })
+  }
+
+  /** Kills the process and starts a new one with the same peer id. */
+  restart(): void {
+    this.#process.end()
+    this.#network.onKilled(this.#process)
+    this.#process = this.#sim.spawn(`${this.name}.${++this.#starts}`)
+    this.#router = this.#start()
+    const onKilled = this.#killCallbacks
+    this.#killCallbacks = new Set()
+    for (const each of onKilled) each()
+  }
+
+  #start(): RequestRouter {
+    const { clock, timers, random } = this.#process
+    const transport = this.#network.endpoint(this.#process, this.name, 'client', '')
+    const router = new RequestRouter({ transport, clock, timers, random, ...this.#options })
+    router.start(() => {})
+    return router
+  }
+}

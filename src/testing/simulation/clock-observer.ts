@@ -1,0 +1,49 @@
+import { decodeFrame, FRAME } from '../../base/protocol/frame.ts'
+import { decodeClockReply } from '../../base/protocol/node-messages.ts'
+import type { NodeServer } from '../../core/server/node.ts'
+import { type Simulator, UNIX_START } from './simulator.ts'
+
+/** Records how a node learned the cluster time, each time that it started without it. */
+export class ClockObserver {
+  /** The longest round trip in which the node got the time from another that knew it. */
+  roundTripMs = 0
+  /** The distance from true time of each cluster time that the node took without such a reply. */
+  readonly unmeasuredErrorsMs: number[] = []
+  readonly #sim: Simulator
+  /** The server, while it has no time to go by. */
+  #server: NodeServer | undefined
+
+  constructor(sim: Simulator) {
+    this.#sim = sim
+  }
+
+  onStart(server: NodeServer): void {
+    // `time` is undefined in a release that has no cluster clock.
+    this.#server = server.time?.isKnown === false ? server : undefined
+  }
+
+  /** Call it before the node receives the frame. */
+  onFrame(bytes: Uint8Array): void {
+    this.#check()
+    if (this.#server === undefined) return
+    const { kind, head } = decodeFrame(bytes)
+    const reply = kind === FRAME.clockReply ? decodeClockReply(head) : undefined
+    if (reply?.isKnown !== true) return
+    const roundTripMs = this.#server.host.clock.monotonic() - reply.queriedAt
+    this.roundTripMs = Math.max(this.roundTripMs, roundTripMs)
+    this.#server = undefined
+  }
+
+  onKill(): void {
+    this.#check()
+    this.#server = undefined
+  }
+
+  #check(): void {
+    if (this.#server === undefined) return
+    const { time, host } = this.#server
+    if (!time.isKnown && ![...host.replicas()].some(({ mayServe }) => mayServe)) return
+    this.unmeasuredErrorsMs.push(time.now() - UNIX_START - this.#sim.now)
+    this.#server = undefined
+  }
+}

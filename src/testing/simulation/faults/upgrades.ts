@@ -1,0 +1,88 @@
+import type { Random } from '../../../base/platform/random.ts'
+import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
+import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type { SimulatedCluster } from '../cluster.ts'
+import { newestMap } from '../invariants/placement.ts'
+import type { Process } from '../simulator.ts'
+import { between, type DurationRange, pick } from './fault.ts'
+
+const PAUSE_MS: DurationRange = [100, 4_000]
+const TIMEOUT_MS = 3_000
+/** One run in this many starts with the previous protocol version. */
+const ONE_IN = 4
+
+/**
+ * Simulates rolling upgrades and rollbacks, starting from the previous version. When all nodes are
+ * updated, a client may request the new cluster version. From then on no node is rolled back,
+ * unless that request is rejected.
+ */
+export class Upgrades {
+  readonly isMixed: boolean
+  /** Number of attempted node updates and cluster upgrades. */
+  count = 0
+  readonly #cluster: SimulatedCluster
+  readonly #random: Random
+  readonly #process: Process
+  #stopped: boolean
+
+  constructor(cluster: SimulatedCluster) {
+    this.#cluster = cluster
+    this.#random = cluster.sim.random.fork('upgrades')
+    this.#process = cluster.sim.spawn('upgrades')
+    this.isMixed = this.#random.below(ONE_IN) === 0
+    this.#stopped = !this.isMixed
+    if (!this.isMixed) return
+    for (const node of cluster.nodes) node.version = PROTOCOL_VERSION - 1
+  }
+
+  start(): void {
+    if (this.#stopped) return
+    this.#cluster.sim.schedule(
+      this.#process,
+      between(this.#random, PAUSE_MS),
+      'next update',
+      () => {
+        if (this.#stopped) return
+        this.count++
+        if (this.#random.below(4) === 0) this.#upgrade()
+        else this.#replace()
+        this.start()
+      }
+    )
+  }
+
+  stop(): void {
+    this.#stopped = true
+  }
+
+  /** Restarts a random node, usually with the new version and otherwise with the old version. */
+  #replace(): void {
+    // Wait until the cluster has formed; otherwise updated nodes would form it at the new version.
+    if (newestMap(this.#cluster) === undefined) return
+    const node = pick(this.#random, this.#cluster.nodes)
+    node.version = this.#random.below(4) === 0 ? PROTOCOL_VERSION - 1 : PROTOCOL_VERSION
+    if (node.server === undefined || node.server.versions.own === node.version) return
+    node.kill(false)
+    node.boot()
+  }
+
+  #upgrade(): void {
+    const { clients, nodes, sim } = this.#cluster
+    // Wait until all nodes have the new version, so that none restarts with an older one after the
+    // upgrade.
+    if (!nodes.every(({ version }) => version === PROTOCOL_VERSION)) return
+    const operation = {
+      type: 'change-cluster',
+      change: { type: 'upgrade', version: PROTOCOL_VERSION }
+    } as const
+    this.#stopped = true
+    sim.trace('upgrade')
+    const call = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
+    pick(this.#random, clients).call(call, TIMEOUT_MS, (outcome) => {
+      const isRefused = !outcome.ok && outcome.failure.outcome === 'not_applied'
+      if (!isRefused) return
+      this.#stopped = false
+      this.start()
+    })
+  }
+}

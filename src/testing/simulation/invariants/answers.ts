@@ -1,0 +1,94 @@
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { Consistency } from '../../../base/protocol/request.ts'
+import type { Index } from '../../../core/raft/types.ts'
+import { Violation } from '../violation.ts'
+import type { CommitInvariants } from './commits.ts'
+
+interface ReturnedAnswer {
+  readonly session: string
+  readonly kind: 'get' | 'mutate'
+  /** Always `strong` for a mutation. */
+  readonly consistency: Consistency
+  readonly group: GroupId
+  /** Applied index of the replica that answered. */
+  readonly applied: Index
+  readonly called: number
+}
+
+/** The highest applied index returned to callers, per group and over time. */
+class AppliedHistory {
+  readonly #byGroup = new Map<GroupId, [at: number, index: Index][]>()
+
+  raise(group: GroupId, at: number, index: Index): void {
+    const history = this.#byGroup.get(group)
+    const last = history?.at(-1)
+    if (history === undefined) this.#byGroup.set(group, [[at, index]])
+    else if (last !== undefined && index > last[1]) history.push([at, index])
+  }
+
+  before(group: GroupId, at: number): Index {
+    const history = this.#byGroup.get(group) ?? []
+    for (let i = history.length - 1; i >= 0; i--) {
+      const [raised, index] = history[i] as [number, Index]
+      if (raised < at) return index
+    }
+    return 0
+  }
+}
+
+/**
+ * Checks that answers reflect committed state and are monotonic. A strong answer is at least as new
+ * as every answer returned before its call. A session answer is at least as new as the earlier
+ * answers of its session.
+ */
+export class AnswerInvariants {
+  readonly #commits: CommitInvariants
+  readonly #global = new AppliedHistory()
+  readonly #sessions = new Map<string, AppliedHistory>()
+
+  constructor(commits: CommitInvariants) {
+    this.#commits = commits
+  }
+
+  /** Must be called before the client that received the answer sends its next request. */
+  onAnswer(
+    { session, kind, consistency, group, applied, called }: ReturnedAnswer,
+    now: number
+  ): void {
+    const prefix = `${session} observed index ${applied} of group ${group}`
+    const committed = this.#commits.of(group).terms.last
+    if (applied > committed) {
+      throw new Violation(
+        `${prefix} (${kind}, ${consistency}), but the commit index is only ${committed}`
+      )
+    }
+    const own = this.#historyOf(session)
+    if (consistency !== 'eventual') {
+      const minApplied = own.before(group, called)
+      if (applied < minApplied)
+        throw new Violation(
+          `${prefix} (${consistency}) although its session had already observed index ` +
+            `${minApplied}`
+        )
+    }
+    if (consistency === 'strong') {
+      const minApplied = this.#global.before(group, called)
+      if (applied < minApplied) {
+        throw new Violation(
+          `${prefix} (${kind}, strong) although a caller had already observed index ${minApplied}`
+        )
+      }
+    }
+    own.raise(group, now, applied)
+    this.#global.raise(group, now, applied)
+  }
+
+  #historyOf(session: string): AppliedHistory {
+    let history = this.#sessions.get(session)
+    if (history === undefined) {
+      history = new AppliedHistory()
+      this.#sessions.set(session, history)
+    }
+    return history
+  }
+}

@@ -1,0 +1,203 @@
+import type { GroupId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
+import type {
+  Configuration,
+  Entry,
+  Index,
+  Message,
+  Ready,
+  SnapshotMetadata,
+  Term
+} from '../../../core/raft/types.ts'
+import { decodeMeta } from '../../../core/state/meta.ts'
+import { META_KEY } from '../../../core/state/row-keys.ts'
+import {
+  decodePointer,
+  pointerKey,
+  stateKey,
+  statePrefix
+} from '../../../core/storage/store-keys.ts'
+import type { SimulatedDisk } from '../disk.ts'
+import { type DurableGroup, DurableLog } from '../durable-log.ts'
+import type { SimulatedStore } from '../state-store.ts'
+import { Violation } from '../violation.ts'
+import { halvesOf } from './majorities.ts'
+
+type Reply = Extract<Message, { type: 'append-reply' }>
+
+export interface NodeStorage {
+  readonly name: NodeId
+  readonly disk: SimulatedDisk
+  readonly store: SimulatedStore
+}
+
+interface CommittedEntry {
+  readonly group: GroupId
+  readonly index: Index
+  readonly term: Term
+  /** The entry must be durable on a majority of at least one of these configurations. */
+  readonly configurations: readonly Configuration[]
+}
+
+/**
+ * Checks that votes and acknowledged entries are synced before the message is sent, that committed
+ * entries are synced on a majority, and that compacted entries are in the store. Also checks that a
+ * replica votes only once per term, even across restarts.
+ */
+export class DurabilityInvariants {
+  readonly #logs = new Map<NodeId, DurableLog>()
+  readonly #votes = new Map<string, ReplicaId>()
+  /** The term of the last entry that each append reply acknowledges. */
+  readonly #acknowledgedTerms = new WeakMap<Message, Term>()
+  /** Nodes with a damaged or replaced disk, which are exempt from the checks. */
+  readonly #lost = new Set<NodeId>()
+
+  /** Call after a restart or a disk replacement, so that the log is read again. */
+  onOpened({ name, disk, store }: NodeStorage): void {
+    const onCompact = (group: GroupId, snapshot: SnapshotMetadata): void => {
+      if (!this.#lost.has(name)) checkCompaction(name, store, group, snapshot)
+    }
+    this.#logs.set(name, new DurableLog(disk, onCompact))
+  }
+
+  markDiskLost(name: NodeId): void {
+    this.#lost.add(name)
+  }
+
+  isLost(name: NodeId): boolean {
+    return this.#lost.has(name)
+  }
+
+  /**
+   * Records the term of the entry that each successful append reply acknowledges. `termAt` reads
+   * the replica's own log.
+   */
+  onReady({ messages, messagesAfterPersist }: Ready, termAt: (index: Index) => Term): void {
+    for (const list of [messages, messagesAfterPersist]) {
+      for (const message of list) {
+        if (message.type !== 'append-reply' || message.rejected) continue
+        this.#acknowledgedTerms.set(message, termAt(message.index))
+      }
+    }
+  }
+
+  /** Checks that an applied entry is durable, so that a flush cannot get ahead of the log. */
+  checkApply(name: NodeId, group: GroupId, { index, term }: Entry): void {
+    if (this.#lost.has(name)) return
+    const durable = this.#logs.get(name)?.group(group)
+    if (hasEntry(durable, index, term)) return
+    throw new Violation(
+      `group ${group}: ${name} applies entry ${index} of term ${term}, but its disk has ` +
+        `entries up to ${durable?.log.last} and term ${durable?.log.at(index)} at that index`
+    )
+  }
+
+  onSend(name: NodeId, group: GroupId, message: Message): void {
+    if (this.#lost.has(name)) return
+    switch (message.type) {
+      case 'vote':
+        this.#checkVote(name, group, { ...message, to: message.from })
+        return
+      case 'vote-reply':
+        if (!message.rejected) this.#checkVote(name, group, message)
+        return
+      case 'append-reply': {
+        const term = this.#acknowledgedTerms.get(message)
+        if (term !== undefined) this.#checkAcknowledgement(name, group, message, term)
+        return
+      }
+      default:
+    }
+  }
+
+  /**
+   * Whether the entry is durable on `node`, in the log or a snapshot. A node that lost its disk is
+   * exempt, and counts as having every entry.
+   */
+  has(node: NodeId, group: GroupId, { index, term }: Pick<Entry, 'index' | 'term'>): boolean {
+    return this.#lost.has(node) || hasEntry(this.#logs.get(node)?.group(group), index, term)
+  }
+
+  checkDurable({ group, index, term, configurations }: CommittedEntry): void {
+    const shortfalls = configurations.map((configuration) => {
+      for (const voters of halvesOf(configuration)) {
+        const without = voters.filter(({ node }) => !this.has(node, group, { index, term }))
+        const have = voters.length - without.length
+        if (2 * have > voters.length) continue
+        const names = without.map(({ node }) => node).join(', ')
+        return `only ${have} of ${voters.length} voters have it on disk (missing on ${names})`
+      }
+      return undefined
+    })
+    if (shortfalls.includes(undefined)) return
+    const entry = `the committed entry ${index} of term ${term}`
+    throw new Violation(
+      `group ${group}: ${entry} is not durable on a majority: ${shortfalls.join('; ')}`
+    )
+  }
+
+  #checkVote(
+    name: NodeId,
+    group: GroupId,
+    { from, to, term }: Pick<Message, 'from' | 'to' | 'term'>
+  ): void {
+    const key = `${group}/${from}/${term}`
+    const before = this.#votes.get(key)
+    if (before !== undefined && before !== to) {
+      throw new Violation(
+        `group ${group}: replica ${from} votes twice in term ${term}: for ${before} and for ` +
+          `${to}`
+      )
+    }
+    this.#votes.set(key, to)
+    const durable = this.#logs.get(name)?.group(group)?.hardState
+    if (durable !== undefined) {
+      if (durable.term > term || (durable.term === term && durable.vote === to)) return
+    }
+    throw new Violation(
+      `group ${group}: replica ${from} votes for ${to} in term ${term}, but its disk has ` +
+        `term ${durable?.term} and vote ${durable?.vote}`
+    )
+  }
+
+  #checkAcknowledgement(name: NodeId, group: GroupId, message: Reply, term: Term): void {
+    const { index } = message
+    const durable = this.#logs.get(name)?.group(group)
+    if (hasEntry(durable, index, term)) return
+    // Accept the reply if the node has reached a later term, whose leader may have overwritten the
+    // entry. A majority without the entry then elected that leader, so the reply cannot commit it.
+    if (durable !== undefined && durable.hardState.term > message.term) return
+    throw new Violation(
+      `group ${group}: ${name} acknowledges entry ${index} of term ${term}, but its disk has ` +
+        `entries up to ${durable?.log.last} and term ${durable?.log.at(index)} at that index`
+    )
+  }
+}
+
+function hasEntry(durable: DurableGroup | undefined, index: Index, term: Term): boolean {
+  if (durable === undefined) return false
+  const { log } = durable
+  return index < log.base || log.at(index) === term
+}
+
+/** Checks that the log is not compacted beyond the index that was flushed to the store. */
+function checkCompaction(
+  name: NodeId,
+  store: SimulatedStore,
+  group: GroupId,
+  snapshot: SnapshotMetadata
+): void {
+  const stored = storedIndex(store, group)
+  if (stored >= snapshot.index) return
+  throw new Violation(
+    `group ${group}: ${name} compacted its log to ${snapshot.index}, but its store is ` +
+      `flushed only up to index ${stored}`
+  )
+}
+
+function storedIndex(store: SimulatedStore, group: GroupId): Index {
+  const pointer = store.get(pointerKey(group))
+  if (pointer === undefined) return 0
+  const { generation, live } = decodePointer(pointer)
+  const meta = store.get(stateKey(statePrefix(group, generation), META_KEY))
+  return live && meta !== undefined ? decodeMeta(meta).index : 0
+}

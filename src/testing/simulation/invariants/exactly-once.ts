@@ -1,0 +1,177 @@
+import { utf8Text } from '../../../base/protocol/bytes.ts'
+import { type Command, decodeCommand } from '../../../base/protocol/command.ts'
+import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import type { Entry, Index } from '../../../core/raft/types.ts'
+import type { ReplicaView } from '../../../core/replication/replica-view.ts'
+import { decodeBody } from '../../../core/state/log-entry.ts'
+import type { ApplyResult } from '../../../core/state/state-machine.ts'
+import { Violation } from '../violation.ts'
+
+interface SessionModel {
+  ackedUpTo: number
+  readonly seen: Set<number>
+}
+
+/** A key that only unconditional increments have changed. */
+interface Counter {
+  readonly key: Uint8Array
+  /** The running total at each log index, in ascending order. */
+  readonly totals: (readonly [index: Index, total: number])[]
+  readonly increments: number[]
+}
+
+interface GroupEffects {
+  applied: Index
+  readonly sessions: Map<SessionId, SessionModel>
+  /** The counters by key. A key maps to undefined once another kind of operation has changed it. */
+  readonly counters: Map<string, Counter | undefined>
+}
+
+/**
+ * Checks that a command takes effect once, however often it appears in the log: on every replica, a
+ * key that is only incremented holds the sum of the distinct commands.
+ *
+ * A sequence number takes effect on its first appearance, unless the session has already
+ * acknowledged it or the command is rejected.
+ */
+export class ExactlyOnceInvariants {
+  readonly #groups = new Map<GroupId, GroupEffects>()
+  /** The keys in the entries that each replica has executed since its last `onApplied`. */
+  readonly #touched = new WeakMap<ReplicaView, Set<string>>()
+
+  onExecuted(replica: ReplicaView, entry: Entry, answers: readonly ApplyResult[]): void {
+    if (replica.group === SYSTEM_GROUP || entry.kind !== 'command') return
+    const touched = this.#touched.get(replica) ?? new Set()
+    this.#touched.set(replica, touched)
+    this.#run(this.#of(replica.group), entry, { answers, touched })
+  }
+
+  /** Checks the counters that the applied entries touched, unless a test corrupted the replica. */
+  onApplied(replica: ReplicaView, isIntact: boolean): void {
+    const touched = this.#touched.get(replica)
+    this.#touched.delete(replica)
+    if (!isIntact || touched === undefined) return
+    const effects = this.#of(replica.group)
+    for (const key of touched) {
+      const counter = effects.counters.get(key)
+      if (counter !== undefined) check(replica, counter)
+    }
+  }
+
+  /** Returns the increments of `key` in order, or undefined if other operations changed it too. */
+  increments(key: string): readonly number[] | undefined {
+    for (const { counters } of this.#groups.values()) {
+      if (counters.has(key)) return counters.get(key)?.increments
+    }
+    return []
+  }
+
+  #of(group: GroupId): GroupEffects {
+    let found = this.#groups.get(group)
+    if (found === undefined) {
+      found = { applied: 0, sessions: new Map(), counters: new Map() }
+      this.#groups.set(group, found)
+    }
+    return found
+  }
+
+  /**
+   * Applies the entry to the model, unless the model already includes it. Always adds the entry's
+   * keys to `touched`.
+   */
+  #run(
+    effects: GroupEffects,
+    { index, data }: Entry,
+    {
+      answers,
+      touched
+    }: { readonly answers: readonly ApplyResult[]; readonly touched: Set<string> }
+  ): void {
+    const isNew = index > effects.applied
+    effects.applied = Math.max(effects.applied, index)
+    for (const [i, bytes] of decodeBody(data).commands.entries()) {
+      const command = decodeCommand(bytes)
+      const isFirst = isNew && takesEffect(effects.sessions, command, answers[i])
+      for (const { key } of batchWritesOf(command)) effects.counters.set(textOf(key), undefined)
+      const operation = changeOf(command)
+      if (operation === undefined) continue
+      const key = textOf(operation.key)
+      if (isFirst) count(effects.counters, key, command, index)
+      touched.add(key)
+    }
+  }
+}
+
+function takesEffect(
+  sessions: Map<SessionId, SessionModel>,
+  { session, seq, ackedUpTo }: Command,
+  answer: ApplyResult | undefined
+): boolean {
+  let known = sessions.get(session)
+  if (known === undefined) {
+    known = { ackedUpTo: 0, seen: new Set() }
+    sessions.set(session, known)
+  }
+  if (seq <= known.ackedUpTo || known.seen.has(seq)) return false
+  // Do not mark a blocked or shed command as seen: it may be retried with the same sequence number.
+  const isRejected = answer?.type === 'rejected'
+  if (answer?.type === 'blocked' || (isRejected && answer.code === 'overloaded')) return false
+  known.seen.add(seq)
+  if (isRejected) return false
+  known.ackedUpTo = Math.max(known.ackedUpTo, ackedUpTo)
+  return true
+}
+
+function count(
+  counters: Map<string, Counter | undefined>,
+  key: string,
+  { operation }: Command,
+  index: Index
+): void {
+  const isPlainIncrement = operation.type === 'increment' && operation.ifRevision === undefined
+  if (!isPlainIncrement) {
+    counters.set(key, undefined)
+    return
+  }
+  if (!counters.has(key))
+    counters.set(key, { key: operation.key.slice(), totals: [], increments: [] })
+  const counter = counters.get(key)
+  if (counter === undefined) return
+  counter.increments.push(operation.by)
+  counter.totals.push([index, (counter.totals.at(-1)?.[1] ?? 0) + operation.by])
+}
+
+function batchWritesOf({ operation }: Command): readonly DataOperation[] {
+  return operation.type === 'store-batch' ? operation.writes : []
+}
+
+function changeOf({ operation }: Command): DataOperation | undefined {
+  switch (operation.type) {
+    case 'put':
+    case 'delete':
+    case 'increment':
+    case 'touch':
+      return operation
+    case 'once':
+      return operation.operation
+    default:
+      return undefined
+  }
+}
+
+function check({ group, id, state }: ReplicaView, { key, totals }: Counter): void {
+  const { index } = state.applied
+  let at = totals.length - 1
+  while (at >= 0 && (totals[at]?.[0] ?? 0) > index) at--
+  const expected = totals[at]?.[1] ?? 0
+  const record = state.read(key)
+  const actual = record === undefined ? 0 : Number(utf8Text(record.value))
+  if (actual === expected) return
+  throw new Violation(
+    `group ${group}: replica ${id} has ${textOf(key)} = ${actual} at index ${index}, but the ` +
+      `increments add up to ${expected}`
+  )
+}
+
+const textOf = (key: Uint8Array): string => Buffer.prototype.latin1Slice.call(key, 0, key.length)

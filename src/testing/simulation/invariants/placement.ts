@@ -1,0 +1,120 @@
+import type { ClusterMap, NodeRecord, Placement } from '../../../base/protocol/cluster-map.ts'
+import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { targetOf } from '../../../core/placement/placement-driver.ts'
+import { machinesOf } from '../../../core/placement/planner.ts'
+import { candidateNodes } from '../../../core/state/cluster.ts'
+import type { SimulatedCluster } from '../cluster.ts'
+import type { SimulatedNode } from '../node.ts'
+
+/** Maximum replica count of a node relative to the average; see core/placement/balancing.ts. */
+const IMBALANCE_MAX = 1.1
+
+/**
+ * Describes why placement has not converged, or returns undefined. After convergence the replicas
+ * match the map, the map matches the plan, the load is balanced, and all removals are complete.
+ */
+export function placementProblem(cluster: SimulatedCluster): string | undefined {
+  const map = newestMap(cluster)
+  if (map === undefined) return 'no node has a cluster map'
+  const running = runningMembers(cluster)
+  const runningIds = new Set(running.map(({ name }) => name))
+  const candidates = candidateNodes(map.nodes)
+  const missing = candidates.find(({ id }) => !runningIds.has(id))
+  const replaceable = candidates.find((node) => !runningIds.has(node.id) && hasSpare(map, node))
+  if (replaceable !== undefined && cluster.isElastic)
+    return `${replaceable.id} is missing and has not been replaced`
+  // A node may stay in state `removing` while the node that should get its replicas is missing.
+  const stuck = map.nodes.find(
+    ({ id, state }) =>
+      runningIds.has(id) && (state === 'down' || (state === 'removing' && missing === undefined))
+  )
+  if (stuck !== undefined) return `${stuck.id} is still ${stuck.state}`
+  for (const placement of map.placements) {
+    const problem = misplaced(running, placement, runningIds)
+    if (problem !== undefined) return `group ${placement.group}: ${problem}`
+  }
+  return missing === undefined ? (unplanned(map) ?? overloaded(running, map)) : undefined
+}
+
+/** Whether other nodes can take the replicas of `node` without sharing more machines. */
+function hasSpare({ nodes, settings }: ClusterMap, node: NodeRecord): boolean {
+  const candidates = candidateNodes(nodes)
+  const others = candidates.filter((other) => other !== node)
+  if (others.length < settings.replicas) return false
+  return (
+    machinesOf(candidates).size !== settings.replicas ||
+    machinesOf(others).size === settings.replicas
+  )
+}
+
+/**
+ * Returns the running members, including those whose disk has damage that they have not noticed.
+ */
+function runningMembers({ nodes }: SimulatedCluster): readonly SimulatedNode[] {
+  return nodes.filter(({ absence, server }) => absence === undefined && server?.membership.isMember)
+}
+
+function misplaced(
+  running: readonly SimulatedNode[],
+  { group, members }: Placement,
+  runningIds: ReadonlySet<NodeId>
+): string | undefined {
+  const target = members.map(({ node }) => node).sort()
+  if (!target.every((node) => runningIds.has(node))) return undefined
+  const holders: NodeId[] = []
+  for (const { name, server } of running) {
+    const replica = server?.host.get(group)
+    if (replica === undefined) continue
+    holders.push(name)
+    const { raft } = replica
+    const named = raft.configuration.members.map(({ node, voter }) => (voter ? node : `(${node})`))
+    const all = named.sort().join(' ')
+    if (all !== target.join(' ')) {
+      return `${name} has the members ${all}; expected ${target.join(' ')}`
+    }
+  }
+  const held = holders.sort().join(' ')
+  return held === target.join(' ') ? undefined : `hosted on ${held}, not on ${target.join(' ')}`
+}
+
+function unplanned(map: ClusterMap): string | undefined {
+  const target = targetOf(map, candidateNodes(map.nodes))
+  for (const { group, members } of map.placements) {
+    const placed = members.map(({ node }) => node).join(' ')
+    const planned = target.get(group)?.join(' ')
+    if (placed !== planned)
+      return `group ${group} is placed on ${placed}, but the planner chose ${planned}`
+  }
+  return undefined
+}
+
+/**
+ * Describes a node with too many partitions, if any. The system group does not count. Zones and
+ * machines make the shares uneven; the planner's own tests check those.
+ */
+function overloaded(
+  running: readonly SimulatedNode[],
+  { settings, nodes }: ClusterMap
+): string | undefined {
+  if (nodes.some(({ zone, machine }) => zone !== '' || machine !== undefined)) return undefined
+  const candidates = candidateNodes(nodes).length
+  const replicas = settings.partitions * Math.min(settings.replicas, candidates)
+  const most = Math.ceil((replicas / candidates) * IMBALANCE_MAX - 1e-9)
+  for (const { name, server } of running) {
+    const held: GroupId[] = []
+    for (const { group } of server?.host.replicas() ?? []) {
+      if (group !== SYSTEM_GROUP) held.push(group)
+    }
+    if (held.length > most) return `${name} holds ${held.length} partitions, more than ${most}`
+  }
+  return undefined
+}
+
+export function newestMap({ intactNodes }: SimulatedCluster): ClusterMap | undefined {
+  let newest: ClusterMap | undefined
+  for (const { server } of intactNodes) {
+    const map = server?.membership.map
+    if (map !== undefined && map.epoch > (newest?.epoch ?? 0)) newest = map
+  }
+  return newest
+}

@@ -1,0 +1,519 @@
+import { type Command, decodeCommand, sessionOf } from '../../../base/protocol/command.ts'
+import type { StoreBatch } from '../../../base/protocol/evaluation/operations.ts'
+import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import type { KeyResult, Result, Vote } from '../../../base/protocol/result.ts'
+import type {
+  Check,
+  TransactionId,
+  TransactionOperation,
+  Work
+} from '../../../base/protocol/transaction.ts'
+import type { Entry, Index } from '../../../core/raft/types.ts'
+import type { IntentResolver, TransactionStatus } from '../../../core/replication/intent-waits.ts'
+import { decodeBody } from '../../../core/state/log-entry.ts'
+import { transactionName } from '../../../core/state/row-keys.ts'
+import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
+import { Violation } from '../violation.ts'
+import { type KeyChange, KeyHistories } from './key-histories.ts'
+
+type Decision = 'committed' | 'aborted'
+
+interface TransactionState {
+  readonly name: string
+  decision: Decision | undefined
+  /**
+   * Whether the anchor group has reported the transaction as `gone`. If so, it must not accept a
+   * CREATE for the transaction.
+   */
+  isGone: boolean
+  anchor: GroupId | undefined
+  others: readonly GroupId[]
+}
+
+interface ReplicaState {
+  readonly group: GroupId
+  readonly state: Pick<StateMachine, 'counter' | 'lookup'>
+}
+
+/** A command as executed by the first replica that applied it. */
+interface ExecutedCommand {
+  readonly replica: ReplicaState
+  readonly parts: Parts
+  readonly command: Command
+  readonly result: Result
+  /** The revision counter before the entry. New changes have higher revisions. */
+  readonly before: number
+  /**
+   * Whether other sessions have later commands in the entry. Those may evict this command's
+   * session.
+   */
+  readonly isFollowed: boolean
+}
+
+type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperation, { type: Type }>
+
+/** The part of a condition that can be evaluated from revisions alone. */
+interface KeyCheck {
+  readonly key: string
+  /** Whether the condition holds if the key has `revision`, where 0 means absent. */
+  holds(revision: number): boolean
+}
+
+/** The conditions and writes of one transaction in one group. */
+interface Part {
+  readonly checks: readonly KeyCheck[]
+  readonly changes: readonly KeyChange[]
+  /** All keys that the part writes, even if the write changes nothing. */
+  readonly written: ReadonlySet<string>
+}
+
+/**
+ * Checks two-phase commit (docs/transactions.md) on the first replica that executes each command:
+ * - The anchor decides once, and the outcome is stored.
+ * - A finished or rejected transaction is not prepared again.
+ * - COMMIT requires all parts, RESOLVE matches the decision, and FORGET comes last.
+ * - Keys with intents do not change, and all conditions hold at commit.
+ */
+export class TransactionInvariants {
+  readonly keys = new KeyHistories()
+  readonly #groups = new Map<GroupId, Parts>()
+  readonly #transactions = new Map<string, TransactionState>()
+  /**
+   * Turns the checks off once a corrupted replica is the first to execute an entry, because that
+   * replica's results may be wrong.
+   */
+  #isDisabled = false
+
+  /** Checks an entry's commands. `isIntact` is false if the replica was corrupted on purpose. */
+  onExecuted(
+    replica: ReplicaState,
+    { index, kind, data }: Entry,
+    { answers, isIntact }: { readonly answers: readonly ApplyResult[]; readonly isIntact: boolean }
+  ): void {
+    const { group, state } = replica
+    const parts = this.#partsOf(group)
+    if (group === SYSTEM_GROUP || index <= parts.checkedIndex) return
+    parts.checkedIndex = index
+    if (!isIntact) this.#isDisabled = true
+    const before = parts.counter
+    parts.counter = state.counter
+    if (this.#isDisabled || kind !== 'command') return
+    const { commands } = decodeBody(data)
+    answers.forEach((answer, i) => {
+      if (answer.type !== 'result') return
+      const command = decodeCommand(commands[i] as Uint8Array)
+      const isFollowed = commands.slice(i + 1).some((next) => sessionOf(next) !== command.session)
+      this.#checkStep({ replica, parts, command, result: answer.result, before, isFollowed })
+    })
+  }
+
+  /** Returns the logical time to pass to `checkRead`. */
+  beginRead(): number {
+    return this.keys.now()
+  }
+
+  checkRead(reads: Parameters<KeyHistories['checkRead']>[0], startedAt: number): void {
+    if (!this.#isDisabled) this.keys.checkRead(reads, startedAt)
+  }
+
+  onOutcome(id: TransactionId, decision: Decision): void {
+    const txn = this.#of(id)
+    if (this.#isDisabled || txn.decision === decision) return
+    if (decision === 'aborted' && txn.decision === undefined) txn.decision = 'aborted'
+    else fail(txn, `was reported to its caller as ${decision}, but is ${statusOf(txn)}`)
+  }
+
+  /** Checks that a status query returns a status that held during the query. */
+  wrapResolver(resolver: IntentResolver): IntentResolver {
+    return {
+      pushAfterMs: resolver.pushAfterMs,
+      push: (ref, group) => resolver.push(ref, group),
+      queryStatus: (ref, done) => {
+        const txn = this.#of(ref)
+        const before = txn.decision
+        resolver.queryStatus(ref, (status) => {
+          if (!this.#isDisabled) checkStatus(txn, status, before)
+          done(status)
+        })
+      }
+    }
+  }
+
+  #checkStep(step: ExecutedCommand): void {
+    const { operation } = step.command
+    switch (operation.type) {
+      case 'put':
+      case 'delete':
+      case 'increment':
+      case 'touch':
+        this.#onWrite(step, operation)
+        return
+      case 'once':
+        this.#onWrite(step, operation.operation)
+        return
+      case 'store-batch':
+        this.#onBatch(step, operation)
+        return
+      case 'transact':
+        this.#onTransact(step, operation)
+        return
+      case 'create':
+        this.#onCreate(step, operation)
+        return
+      case 'prepare':
+        if (step.result.type === 'prepared') this.#onPrepare(step, operation.work, step.result.vote)
+        else if (step.result.type === 'aborted') step.parts.end(transactionName(step.command))
+        return
+      case 'commit':
+        this.#onCommit(step)
+        return
+      case 'decide':
+        this.#onDecide(step, operation)
+        return
+      case 'decline':
+        this.#onAnchorResult(this.#of(step.command), step.result)
+        return
+      case 'abort':
+        this.#onAbort(step)
+        return
+      case 'resolve':
+        this.#onResolve(step, operation)
+        return
+      case 'forget':
+        for (const id of operation.transactions) this.#onForget(id)
+        return
+      default:
+        return
+    }
+  }
+
+  /** Records a single-key write, unless the command is a duplicate. */
+  #onWrite({ parts, command, result, before }: ExecutedCommand, operation: DataOperation): void {
+    const change = changeOf(operation, result as KeyResult)
+    if (change === undefined || change.revision <= before) return
+    if (this.keys.isKnown(change)) return
+    const part: Part = { checks: [], changes: [change], written: new Set([change.key]) }
+    this.#checkFree(parts, transactionName(command), part)
+    this.keys.record(part.changes)
+  }
+
+  /** A batch of Redis commands must satisfy the rules of a transaction in one group. */
+  #onBatch({ parts, command, result }: ExecutedCommand, batch: StoreBatch): void {
+    if (result.type !== 'written') return
+    const { reads, writes, revisions } = batch
+    const overwritten = writes.map(({ key }, at) => ({ key, revision: revisions[at] ?? 0 }))
+    const checks = [...reads, ...overwritten].map((read): Check => ({ type: 'revision', ...read }))
+    const deleted = { type: 'deleted', revision: result.revision } as const
+    const results = writes.map(({ type }) => (type === 'delete' ? deleted : result))
+    const part = partOf({ checks, writes }, results)
+    this.#checkFree(parts, 'a batch', part)
+    this.#applyParts(this.#of(command), [part])
+  }
+
+  #onTransact(
+    { parts, command, result, before }: ExecutedCommand,
+    operation: Of<'transact'>
+  ): void {
+    const txn = this.#of(command)
+    const [work] = operation.parts
+    if (result.type !== 'transacted' || work === undefined) {
+      this.#onAnchorResult(txn, result)
+      return
+    }
+    const part = partOf(work, result.votes[0]?.results ?? [])
+    const isCopy = part.changes.some(({ revision }) => revision <= before)
+    if (isCopy || txn.decision === 'committed') return
+    if (txn.decision === 'aborted') fail(txn, 'was committed after it was aborted')
+    txn.decision = 'committed'
+    this.#checkFree(parts, txn.name, part)
+    this.#applyParts(txn, [part])
+  }
+
+  #onCreate(step: ExecutedCommand, { others, work }: Of<'create'>): void {
+    const txn = this.#of(step.command)
+    if (step.result.type !== 'prepared') {
+      this.#onAnchorResult(txn, step.result)
+      return
+    }
+    if (txn.decision !== undefined) fail(txn, `was created after it was ${txn.decision}`)
+    if (txn.isGone) fail(txn, 'was created after its anchor reported it as gone')
+    txn.anchor = step.replica.group
+    txn.others = others
+    this.#onPrepare(step, work, step.result.vote)
+  }
+
+  #onPrepare({ parts, command }: ExecutedCommand, work: Work, vote: Vote): void {
+    const name = transactionName(command)
+    if (parts.isFinished(name)) {
+      fail(this.#of(command), `was prepared in group ${parts.group} after it finished there`)
+    }
+    if (parts.get(name) !== undefined) return
+    const part = partOf(work, vote.results)
+    this.#checkFree(parts, name, part)
+    parts.open(name, part)
+  }
+
+  #onCommit(step: ExecutedCommand): void {
+    const { parts, command, result } = step
+    const txn = this.#of(command)
+    if (result.type !== 'transacted' || txn.decision !== undefined) {
+      this.#onAnchorResult(txn, result)
+      return
+    }
+    const groups = [parts, ...txn.others.map((group) => this.#partsOf(group))]
+    const all = groups.map((each) => {
+      const part = each.get(txn.name)
+      return part ?? fail(txn, `is committed without its part in group ${each.group}`)
+    })
+    txn.decision = 'committed'
+    parts.end(txn.name)
+    this.#applyParts(txn, all)
+    checkOutcomeStored(step, txn)
+  }
+
+  /** DECIDE must satisfy the rules of both CREATE and COMMIT. */
+  #onDecide(step: ExecutedCommand, { work, votes }: Of<'decide'>): void {
+    const { command, result } = step
+    const vote = result.type === 'transacted' ? result.votes[0] : undefined
+    if (vote !== undefined && this.#of(command).decision === undefined) {
+      const others = votes.map(({ group }) => group)
+      for (const [group, parts] of this.#groups) {
+        const isOmitted = !others.includes(group) && parts.get(transactionName(command))
+        if (isOmitted) fail(this.#of(command), `is decided without the vote of group ${group}`)
+      }
+      this.#onCreate(
+        { ...step, result: { type: 'prepared', vote } },
+        { type: 'create', others, work }
+      )
+    }
+    this.#onCommit(step)
+  }
+
+  #onAbort(step: ExecutedCommand): void {
+    const { parts, command, result } = step
+    const txn = this.#of(command)
+    this.#onAnchorResult(txn, result)
+    if (result.type === 'gone') txn.isGone = true
+    else if (decisionIn(result) !== undefined && !parts.isFinished(txn.name)) {
+      parts.end(txn.name)
+      checkOutcomeStored(step, txn)
+    }
+  }
+
+  #onResolve(step: ExecutedCommand, { committed }: Of<'resolve'>): void {
+    const { replica, parts, command } = step
+    const txn = this.#of(command)
+    const isDecided = committed ? txn.decision === 'committed' : txn.decision === 'aborted'
+    // Allow a late duplicate of an abort, even after the anchor group has forgotten the
+    // transaction.
+    const isLate = !committed && txn.isGone && parts.get(txn.name) === undefined
+    const isUnknown = !committed && txn.isGone && txn.decision === undefined
+    if (!(isDecided || isLate || isUnknown)) {
+      const word = committed ? 'committed' : 'aborted'
+      fail(txn, `is resolved in group ${parts.group} as ${word}, but is ${statusOf(txn)}`)
+    }
+    if (parts.get(txn.name) !== undefined) {
+      parts.end(txn.name)
+      checkOutcomeStored(step, txn)
+    } else if (isOutcomeStored(replica, command)) parts.end(txn.name)
+  }
+
+  #onForget(id: TransactionId): void {
+    const txn = this.#of(id)
+    // An aborted transaction may be forgotten at any time (presumed abort).
+    if (txn.decision !== 'committed') return
+    for (const group of txn.others) {
+      if (this.#partsOf(group).get(txn.name) === undefined) continue
+      fail(txn, `was forgotten before it was resolved in group ${group}`)
+    }
+  }
+
+  #onAnchorResult(txn: TransactionState, result: Result): void {
+    const decision = decisionIn(result)
+    if (decision === undefined) return
+    txn.decision ??= decision === 'aborted' ? 'aborted' : undefined
+    if (txn.decision !== decision) {
+      fail(txn, `was reported by its anchor as ${decision}, but is ${statusOf(txn)}`)
+    }
+  }
+
+  #applyParts(txn: TransactionState, parts: readonly Part[]): void {
+    for (const { key, holds } of parts.flatMap(({ checks }) => checks)) {
+      const revision = this.keys.revisionOf(key)
+      if (revision === undefined || holds(revision)) continue
+      fail(txn, `was committed although a condition fails: ${key} has revision ${revision}`)
+    }
+    this.keys.record(parts.flatMap(({ changes }) => changes))
+  }
+
+  #checkFree(parts: Parts, name: string, part: Part): void {
+    const conflict = parts.conflictOf(name, part)
+    if (conflict === undefined) return
+    const keys = [...part.written, ...part.checks.map(({ key }) => key)].join(', ')
+    throw new Violation(
+      `group ${parts.group}: ${name} accesses ${keys} in conflict with transaction ${conflict}`
+    )
+  }
+
+  #partsOf(group: GroupId): Parts {
+    let parts = this.#groups.get(group)
+    if (parts === undefined) {
+      parts = new Parts(group)
+      this.#groups.set(group, parts)
+    }
+    return parts
+  }
+
+  #of(id: TransactionId): TransactionState {
+    const name = transactionName(id)
+    let txn = this.#transactions.get(name)
+    if (txn === undefined) {
+      txn = { name, decision: undefined, isGone: false, anchor: undefined, others: [] }
+      this.#transactions.set(name, txn)
+    }
+    return txn
+  }
+}
+
+function checkStatus(
+  txn: TransactionState,
+  status: TransactionStatus,
+  before: Decision | undefined
+): void {
+  const isTrue = status === 'pending' ? before === undefined : status === txn.decision
+  if (status === 'unknown' || isTrue) return
+  fail(txn, `was reported to a read as ${status}, but is ${statusOf(txn)}`)
+}
+
+/**
+ * Checks that the session stores the transaction's outcome, so that retries can find it. The check
+ * runs only at the deciding entry, because later entries may evict the session.
+ */
+function checkOutcomeStored(
+  { replica, command, isFollowed }: ExecutedCommand,
+  txn: TransactionState
+): void {
+  if (isFollowed || isOutcomeStored(replica, command)) return
+  fail(txn, `is ${statusOf(txn)}, but group ${replica.group} did not store the outcome`)
+}
+
+const isOutcomeStored = ({ state }: ReplicaState, { session, seq }: TransactionId): boolean =>
+  state.lookup(session, seq) !== undefined
+
+function decisionIn(result: Result): Decision | undefined {
+  switch (result.type) {
+    case 'transacted':
+      return 'committed'
+    case 'aborted':
+    // `known` means that the idempotency key was already used, so this transaction did not run.
+    case 'known':
+    case 'not-run':
+      return 'aborted'
+    case 'ended':
+      return result.committed ? 'committed' : 'aborted'
+    default:
+      return undefined
+  }
+}
+
+const statusOf = ({ decision, isGone }: TransactionState): string =>
+  decision ?? (isGone ? 'gone' : 'undecided')
+
+function fail({ name }: TransactionState, what: string): never {
+  throw new Violation(`transaction ${name} ${what}`)
+}
+
+class Parts {
+  checkedIndex: Index = 0
+  /** The revision counter at `checkedIndex`. */
+  counter = 0
+  readonly group: GroupId
+  readonly #open = new Map<string, Part>()
+  /** Transactions that this group has rejected or resolved. */
+  readonly #finished = new Set<string>()
+
+  constructor(group: GroupId) {
+    this.group = group
+  }
+
+  isFinished(name: string): boolean {
+    return this.#finished.has(name)
+  }
+
+  get(name: string): Part | undefined {
+    return this.#open.get(name)
+  }
+
+  open(name: string, part: Part): void {
+    this.#open.set(name, part)
+  }
+
+  end(name: string): void {
+    this.#open.delete(name)
+    this.#finished.add(name)
+  }
+
+  /**
+   * Returns the name of another prepared transaction that has a read-write or write-write conflict
+   * with this part.
+   */
+  conflictOf(name: string, { checks, written }: Part): string | undefined {
+    for (const [other, held] of this.#open) {
+      if (other === name) continue
+      for (const { key } of checks) if (held.written.has(key)) return other
+      for (const key of written) if (isHeld(held, key)) return other
+    }
+    return undefined
+  }
+}
+
+const isHeld = ({ checks, written }: Part, key: string): boolean =>
+  written.has(key) || checks.some((check) => check.key === key)
+
+export const keyNameOf = (key: Uint8Array): string =>
+  Buffer.prototype.latin1Slice.call(key, 0, key.length)
+
+function partOf({ checks, writes }: Work, results: readonly KeyResult[]): Part {
+  const changes = new Map<string, KeyChange>()
+  writes.forEach((operation, i) => {
+    const result = results[i]
+    const change = result === undefined ? undefined : changeOf(operation, result)
+    if (change !== undefined) changes.set(change.key, change)
+  })
+  return {
+    // Omit lock conditions, which are verified in locks.ts, and ranges, which have no key.
+    checks: checks.filter((check) => check.type !== 'lock' && check.type !== 'range').map(checkOf),
+    changes: [...changes.values()],
+    written: new Set(writes.map(({ key }) => keyNameOf(key)))
+  }
+}
+
+function changeOf(operation: DataOperation, result: KeyResult): KeyChange | undefined {
+  const key = keyNameOf(operation.key)
+  switch (result.type) {
+    case 'written':
+    case 'counted': {
+      const { revision } = result
+      const expires = operation.type === 'put' && operation.paged?.expiresAt !== undefined
+      const hasTtl = expires || ('ttlMs' in operation && operation.ttlMs !== undefined)
+      return { key, revision, exists: true, hasTtl }
+    }
+    case 'deleted':
+      return { key, revision: result.revision, exists: false, hasTtl: false }
+    default:
+      return undefined
+  }
+}
+
+function checkOf(check: Check): KeyCheck {
+  const key = keyNameOf(check.key)
+  switch (check.type) {
+    case 'revision':
+      return { key, holds: (revision) => revision === check.revision }
+    case 'exists':
+      return { key, holds: (revision) => revision > 0 === check.exists }
+    default:
+      return { key, holds: (revision) => revision > 0 }
+  }
+}

@@ -1,0 +1,66 @@
+import { type Operation, operationTypeOf } from '../../base/protocol/command.ts'
+import type { Ready } from '../../core/raft/types.ts'
+import type { ReplicaEvent } from '../../core/replication/ports.ts'
+import type { ReplicaView } from '../../core/replication/replica-view.ts'
+import { decodeBody } from '../../core/state/log-entry.ts'
+import type { SimulatedNode } from './node.ts'
+
+export type ProtocolStep =
+  /** A leader appends a command of this kind. */
+  | Operation['type']
+  /** A replica persists entries and a new hard state in one batch. */
+  | 'term'
+  /** A leader appends a configuration. */
+  | 'members'
+  /** A replica learns that a configuration is committed. */
+  | 'members-committed'
+  /** An empty replica is opened and waits for a snapshot. */
+  | 'blank'
+  | ReplicaEvent
+
+/** Reports the protocol steps of replicas, so that faults can be injected between two steps. */
+export class ProtocolSteps {
+  readonly #subscribers = new Set<{
+    readonly step: ProtocolStep
+    readonly inject: (at: SimulatedNode) => void
+  }>()
+
+  /** Calls `inject` whenever a replica is about to take `step`. Returns a function to cancel. */
+  subscribe(step: ProtocolStep, inject: (at: SimulatedNode) => void): () => void {
+    const one = { step, inject }
+    this.#subscribers.add(one)
+    return () => {
+      this.#subscribers.delete(one)
+    }
+  }
+
+  onOpened(node: SimulatedNode, { state }: ReplicaView): void {
+    if (state.applied.index === 0) this.#notify(node, new Set(['blank']))
+  }
+
+  onEvent(node: SimulatedNode, event: ReplicaEvent): void {
+    this.#notify(node, new Set([event]))
+  }
+
+  onReady(node: SimulatedNode, { raft }: Pick<ReplicaView, 'raft'>, ready: Ready): void {
+    if (this.#subscribers.size === 0) return
+    const steps = raft.isLeader ? appended(ready) : new Set<ProtocolStep | undefined>()
+    if (ready.entries.length > 0 && ready.hardState !== undefined) steps.add('term')
+    if (ready.committed.some(({ kind }) => kind === 'configuration')) steps.add('members-committed')
+    this.#notify(node, steps)
+  }
+
+  #notify(node: SimulatedNode, steps: ReadonlySet<ProtocolStep | undefined>): void {
+    for (const { step, inject } of [...this.#subscribers]) if (steps.has(step)) inject(node)
+  }
+}
+
+function appended({ entries }: Ready): Set<ProtocolStep | undefined> {
+  const steps = new Set<ProtocolStep | undefined>()
+  for (const { kind, data } of entries) {
+    if (kind === 'configuration') steps.add('members')
+    if (kind !== 'command') continue
+    for (const command of decodeBody(data).commands) steps.add(operationTypeOf(command))
+  }
+  return steps
+}

@@ -1,0 +1,381 @@
+import { assert } from '../../base/platform/assert.ts'
+import { DiskFault, type DiskSpace, diskDamage } from '../../base/platform/disk.ts'
+import type { Random } from '../../base/platform/random.ts'
+import {
+  type KeyRange,
+  PAGE_BYTES,
+  type StateStore,
+  type StateView,
+  type StateWrite
+} from '../../base/platform/state-store.ts'
+import { batchBytes, survivingBatches, type WalDamage, walBytes } from './leveldb-wal.ts'
+import type { Process, Simulator } from './simulator.ts'
+
+interface SimulatedStoreOptions {
+  /** Minimum and maximum duration of a write or a page read. Default: 0.1 and 2. */
+  readonly delayMs?: readonly [number, number]
+  /** Size at which the write-ahead log is rotated. Default: 4 KiB. */
+  readonly walBytesMax?: number
+  /** Block size of the write-ahead log. Default: 1 KiB. */
+  readonly blockBytes?: number
+}
+
+type Done = (fault: DiskFault | undefined) => void
+type Entry = readonly [key: Uint8Array, value: Uint8Array]
+
+/** The store's data. Views share this object, so the first write after a `view` call copies it. */
+interface Content {
+  readonly values: Map<string, Uint8Array>
+  order: string[] | undefined
+}
+
+/** A batch in a write-ahead log, with the values that it replaced. */
+interface WalBatch {
+  readonly writes: readonly StateWrite[]
+  readonly before: readonly (Uint8Array | undefined)[]
+  readonly bytes: number
+}
+
+/** A bit flip in a value or a key, an unreadable block, or a store that does not open. */
+const TABLE_DAMAGE = ['value', 'key', 'unreadable', 'unopenable'] as const
+type TableDamage = (typeof TABLE_DAMAGE)[number]
+
+export type StoreImage = ReadonlyMap<string, Uint8Array>
+
+/** The time needed to convert a full write-ahead log into a table file. */
+const TABLE_MS = 20
+
+const UNLIMITED: DiskSpace = {
+  freeBytes: Number.POSITIVE_INFINITY,
+  totalBytes: Number.POSITIVE_INFINITY
+}
+
+/**
+ * The state store of a simulated node. The store survives restarts: `attach` binds it to a process
+ * and `crash` unbinds it. Writes are atomic, and completed writes survive a power loss.
+ *
+ * Damaged files behave as in LevelDB 1.20: batches silently vanish from a write-ahead log, and
+ * table records change or become unreadable. The contract tests compare this with classic-level.
+ */
+export class SimulatedStore implements StateStore {
+  /** Added to every asynchronous operation. */
+  delayMs = 0
+  /** Capacity. A write fails unless the whole batch fits beside the existing data. */
+  bytesMax = Number.POSITIVE_INFINITY
+  readonly #sim: Simulator
+  readonly #random: Random
+  readonly #delayMs: readonly [number, number]
+  #process: Process | undefined
+  #isClosed = false
+  #content: Content = { values: new Map(), order: [] }
+  #shared = false
+  #writing: readonly StateWrite[] | undefined
+  /**
+   * The write-ahead logs, which hold the batches not yet in a table file. A second log exists while
+   * a table file is being written.
+   */
+  #wals: WalBatch[][] = [[]]
+  readonly #walBytesMax: number
+  readonly #blockBytes: number
+  #unreadable = new Set<string>()
+  #unopenable: string | undefined
+  #failWrites = 0
+  #failed: Process | undefined
+
+  constructor(sim: Simulator, name: string, options: SimulatedStoreOptions = {}) {
+    this.#sim = sim
+    this.#random = sim.random.fork(`store ${name}`)
+    this.#delayMs = options.delayMs ?? [0.1, 2]
+    this.#walBytesMax = options.walBytesMax ?? 4_096
+    this.#blockBytes = options.blockBytes ?? 1_024
+  }
+
+  /**
+   * Opens the store and moves its write-ahead logs into table files. Throws a DiskFault if the
+   * store is too damaged to open.
+   */
+  attach(process: Process): void {
+    if (this.#unopenable !== undefined) throw diskDamage(this.#unopenable)
+    this.#process = process
+    this.#isClosed = false
+    this.#wals = [[]]
+  }
+
+  /** Makes the next write fail. The batch may still appear after a crash. */
+  failNextWrite(): void {
+    this.#failWrites++
+  }
+
+  clearFailures(): void {
+    this.#failWrites = 0
+  }
+
+  /** The last process that saw a write fail. That process must exit. */
+  get failedProcess(): Process | undefined {
+    return this.#failed
+  }
+
+  /** Returns the entries in `range` synchronously, for use by checks. */
+  all(range: KeyRange): readonly Entry[] {
+    return page(this.#content, range, Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY)
+  }
+
+  crash(random: Random): void {
+    this.#process = undefined
+    if (this.#writing !== undefined && random.below(2) === 0) {
+      this.#wals.at(-1)?.push(this.#applyBatch(this.#writing))
+    }
+    this.#writing = undefined
+  }
+
+  /** The sizes of the write-ahead logs in bytes, oldest first. */
+  get logSizes(): readonly number[] {
+    return this.#wals.map((log) => walBytes(sizesOf(log), this.#blockBytes))
+  }
+
+  /**
+   * Drops the batches that `damage` would destroy in one write-ahead log. No process may be
+   * attached.
+   */
+  damageLog(log: number, damage: WalDamage): void {
+    assert(this.#process === undefined, 'cannot damage the write-ahead log of an open store')
+    const logs = this.#wals
+    const kept = logs.map((batches, i) => {
+      if (i !== log) return batches
+      const found = survivingBatches(sizesOf(batches), damage, this.#blockBytes)
+      return found.map((at) => batches[at] as WalBatch)
+    })
+    for (const { writes, before } of logs.flat().reverse()) {
+      this.#apply(writes.map(({ key }, i) => ({ key, value: before[i] })).reverse())
+    }
+    this.#wals = kept.map((batches) => batches.map(({ writes }) => this.#applyBatch(writes)))
+  }
+
+  /** Damages a random table record that matches `filter`. Returns false if there is none. */
+  damageTable(
+    random: Random,
+    kinds: readonly TableDamage[] = TABLE_DAMAGE,
+    filter: (key: Uint8Array) => boolean = () => true
+  ): boolean {
+    const logged = new Set(this.#wals.flat().flatMap(({ writes }) => writes.map(keyTextOf)))
+    const inTables = [...this.#content.values.keys()].filter((text) => !logged.has(text))
+    const texts = inTables.filter((text) => filter(bytesOf(text)))
+    const text = texts[random.below(Math.max(1, texts.length))]
+    if (text === undefined) return false
+    const key = bytesOf(text)
+    const value = (this.#content.values.get(text) as Uint8Array).slice()
+    switch (kinds[random.below(kinds.length)]) {
+      case 'unopenable':
+        this.#unopenable = 'the state store cannot be opened: simulated damage'
+        break
+      case 'unreadable':
+        this.#unreadable.add(text)
+        break
+      case 'value':
+        if (value.length > 0) flip(value, random)
+        this.#apply([{ key, value }])
+        break
+      case 'key': {
+        this.#apply([{ key, value: undefined }])
+        const other = key.slice()
+        flip(other, random)
+        this.#apply([{ key: other, value }])
+      }
+    }
+    return true
+  }
+
+  image(): StoreImage {
+    return new Map(this.#content.values)
+  }
+
+  /** Replaces all data with `image`. No process may be attached. */
+  restore(image: StoreImage): void {
+    assert(this.#process === undefined, 'cannot restore an image into an open store')
+    this.#content = { values: new Map(image), order: undefined }
+    this.#shared = false
+    this.#wals = [[]]
+    this.#unreadable = new Set()
+    this.#unopenable = undefined
+  }
+
+  get(key: Uint8Array): Uint8Array | undefined {
+    const text = textOf(key)
+    if (this.#unreadable.size > 0 && this.#unreadable.has(text)) throw unreadable()
+    return this.#content.values.get(text)?.slice()
+  }
+
+  view(): StateView {
+    const content = this.#content
+    this.#shared = true
+    let released = false
+    return {
+      page: (range, limit, done) => {
+        assert(!released, 'the view was already released')
+        this.#later(this.#delay() + this.delayMs, 'read state', () => {
+          const entries = page(content, range, limit)
+          const bad = this.#unreadable.size > 0 && entries.some(([key]) => this.#isBad(key))
+          if (this.#isClosed) return
+          if (bad) done(unreadable(), [])
+          else done(undefined, entries)
+        })
+      },
+      release: () => {
+        released = true
+      }
+    }
+  }
+
+  write(batch: readonly StateWrite[], done: Done): void {
+    assert(this.#writing === undefined, 'a write is already in progress')
+    const copy = batch.map(({ key, value }) => ({
+      key: new Uint8Array(key),
+      value: value === undefined ? undefined : new Uint8Array(value)
+    }))
+    this.#writing = copy
+    this.#later(this.#delay() + this.delayMs, 'write state', () => {
+      const isFull = this.space().freeBytes < batchBytes(copy)
+      if (this.#failWrites > 0 || isFull) {
+        this.#failWrites = Math.max(0, this.#failWrites - 1)
+        this.#failed = this.#process
+        if (!this.#isClosed) done(new DiskFault('cannot write to the state store: simulated fault'))
+        return
+      }
+      this.#writing = undefined
+      this.#log(copy)
+      if (!this.#isClosed) done(undefined)
+    })
+  }
+
+  /** Simulates only the delay, because deleted keys use no space in this store. */
+  compact(_first: Uint8Array, _last: Uint8Array, done: Done): void {
+    this.#later(this.#delay() + this.delayMs, 'compact state', () => {
+      if (!this.#isClosed) done(undefined)
+    })
+  }
+
+  estimateBytes(
+    range: KeyRange,
+    done: (fault: DiskFault | undefined, bytes: number) => void
+  ): void {
+    const [gte, lt] = [textOf(range.gte), textOf(range.lt)]
+    let bytes = 0
+    for (const [key, value] of this.#content.values) {
+      if (key >= gte && key < lt) bytes += key.length + value.length
+    }
+    this.#later(this.#delay(), 'estimate state', () => {
+      if (!this.#isClosed) done(undefined, bytes)
+    })
+  }
+
+  space(): DiskSpace {
+    if (this.bytesMax === Number.POSITIVE_INFINITY) return UNLIMITED
+    let bytes = 0
+    for (const [key, value] of this.#content.values) bytes += key.length + value.length
+    return { freeBytes: Math.max(0, this.bytesMax - bytes), totalBytes: this.bytesMax }
+  }
+
+  /** Like LevelDB, waits for pending operations. */
+  close(done: () => void): void {
+    const delayMs = this.#delayMs[1] + this.delayMs
+    this.#later(delayMs, 'close state', done)
+    this.#isClosed = true
+  }
+
+  #log(batch: readonly StateWrite[]): void {
+    const [log, next] = this.#wals
+    const full = walBytes(sizesOf(log ?? []), this.#blockBytes) >= this.#walBytesMax
+    if (full && next === undefined) {
+      this.#wals.push([])
+      this.#later(TABLE_MS, 'write table', () => this.#wals.shift())
+    }
+    this.#wals.at(-1)?.push(this.#applyBatch(batch))
+  }
+
+  #applyBatch(writes: readonly StateWrite[]): WalBatch {
+    const before: (Uint8Array | undefined)[] = []
+    for (const write of writes) {
+      before.push(this.#content.values.get(keyTextOf(write)))
+      this.#apply([write])
+    }
+    return { writes, before, bytes: batchBytes(writes) }
+  }
+
+  #isBad(key: Uint8Array): boolean {
+    return this.#unreadable.has(textOf(key))
+  }
+
+  #delay(): number {
+    const [least, most] = this.#delayMs
+    return least + ((most - least) * this.#random.below(1024)) / 1024
+  }
+
+  #later(delayMs: number, label: string, run: () => void): void {
+    assert(this.#process !== undefined, 'the store is attached to no process')
+    assert(!this.#isClosed, 'the store is closed')
+    this.#sim.schedule(this.#process, delayMs, label, run)
+  }
+
+  #apply(batch: readonly StateWrite[]): void {
+    if (this.#shared) this.#content = { ...this.#content, values: new Map(this.#content.values) }
+    this.#shared = false
+    const { values } = this.#content
+    for (const { key, value } of batch) {
+      const text = textOf(key)
+      if (value === undefined ? values.has(text) : !values.has(text))
+        this.#content.order = undefined
+      if (value === undefined) values.delete(text)
+      else values.set(text, value)
+    }
+  }
+}
+
+function page(
+  content: Content,
+  { gte, lt, reverse = false }: KeyRange,
+  limit: number,
+  bytesMax = PAGE_BYTES
+): readonly Entry[] {
+  // Each code unit is one byte, so `sort` gives byte order.
+  content.order ??= [...content.values.keys()].sort()
+  const entries: Entry[] = []
+  const first = lowerBound(content.order, textOf(gte))
+  const end = lowerBound(content.order, textOf(lt))
+  let bytes = 0
+  for (let n = 0; n < end - first; n++) {
+    const text = content.order[reverse ? end - 1 - n : first + n] as string
+    if (entries.length === limit || bytes >= bytesMax) break
+    const value = content.values.get(text) as Uint8Array
+    entries.push([bytesOf(text), value.slice()])
+    bytes += text.length + value.length
+  }
+  return entries
+}
+
+function lowerBound(order: readonly string[], text: string): number {
+  let low = 0
+  let high = order.length
+  while (low < high) {
+    const middle = (low + high) >> 1
+    if ((order[middle] as string) < text) low = middle + 1
+    else high = middle
+  }
+  return low
+}
+
+const unreadable = (): DiskFault => diskDamage('cannot read the state store: simulated fault')
+const sizesOf = (log: readonly WalBatch[]): number[] => log.map(({ bytes }) => bytes)
+const keyTextOf = ({ key }: StateWrite): string => textOf(key)
+
+function flip(bytes: Uint8Array, random: Random): void {
+  const bit = random.below(bytes.length * 8)
+  bytes[bit >> 3] = (bytes[bit >> 3] as number) ^ (1 << (bit & 7))
+}
+
+const textOf = (key: Uint8Array): string => Buffer.prototype.latin1Slice.call(key, 0, key.length)
+
+function bytesOf(text: string): Uint8Array {
+  const bytes = new Uint8Array(text.length)
+  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i)
+  return bytes
+}

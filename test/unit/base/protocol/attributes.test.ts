@@ -1,0 +1,100 @@
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { type Attributes, COUNTER } from '../../../../src/base/protocol/attributes.ts'
+import { Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
+import {
+  decodeCommand,
+  encodeCommand,
+  operationTypeOf
+} from '../../../../src/base/protocol/command.ts'
+import { commandSince, downgradeBody } from '../../../../src/base/protocol/formats.ts'
+import { decodeRead, encodeRead, type ReadRecord } from '../../../../src/base/protocol/read.ts'
+import { decodeScanPage, encodeScanPage } from '../../../../src/base/protocol/scan.ts'
+import { decodeWatchResponse, encodeWatchResponse } from '../../../../src/base/protocol/watch.ts'
+
+const attributes: fc.Arbitrary<Attributes> = fc.constantFrom(
+  COUNTER,
+  { contentEncoding: 'gzip' },
+  { contentEncoding: 'deflate, br' }
+)
+const revision = fc.integer({ min: 1, max: 2 ** 50 })
+const value = fc.uint8Array({ maxLength: 20 })
+const expiry = fc.constantFrom({}, { expiresInMs: 5, expiresAt: 1_005 })
+const anyRecord: fc.Arbitrary<ReadRecord> = fc
+  .record({ value, revision, attributes: fc.option(attributes, { nil: undefined }), expiry })
+  .map(({ expiry: ends, attributes: recordAttributes, ...record }) => {
+    return recordAttributes === undefined
+      ? { ...record, ...ends }
+      : { ...record, ...ends, attributes: recordAttributes }
+  })
+
+function withoutAttributes<T extends { readonly attributes?: Attributes }>(record: T): object {
+  const { attributes: _, ...rest } = record
+  return rest
+}
+
+test('reads, scans and watches carry attributes, except for version 1', () => {
+  fc.assert(
+    fc.property(fc.array(anyRecord, { minLength: 1, maxLength: 5 }), (records) => {
+      const [record] = records as [(typeof records)[number]]
+      const read = encodeRead(record, 1_000)
+      expect(decodeRead(read)).toEqual({ record })
+      expect(decodeRead(downgradeBody(1, 'get', read))).toEqual({
+        record: withoutAttributes(record)
+      })
+
+      const entries = records.map((one, i) => ({ key: Uint8Array.of(i + 1), ...one }))
+      const page = encodeScanPage({ entries, next: undefined })
+      expect(decodeScanPage(page).entries).toEqual(entries)
+      expect(decodeScanPage(downgradeBody(1, 'scan', page)).entries).toEqual(
+        entries.map(withoutAttributes)
+      )
+
+      const changes = entries.map(({ expiresAt: _, expiresInMs: __, ...one }, i) => {
+        return { position: i + 1, ordinal: 0, expired: false, ...one }
+      })
+      const header = { group: 1, verdict: 'ok', upTo: 9, applied: 9 } as const
+      const answer = encodeWatchResponse([{ ...header, changes }])
+      expect(decodeWatchResponse(answer)).toEqual([{ ...header, changes }])
+      const older = decodeWatchResponse(downgradeBody(1, 'watch', answer))
+      expect(older).toEqual([{ ...header, changes: changes.map(withoutAttributes) }])
+
+      for (const [kind, body] of [
+        ['get', read],
+        ['scan', page],
+        ['watch', answer]
+      ] as const) {
+        expect(downgradeBody(2, kind, body)).toBe(body)
+        if (records.every((one) => !('attributes' in one)))
+          expect(downgradeBody(1, kind, body)).toBe(body)
+      }
+    })
+  )
+})
+
+test('a put with a content encoding needs version 2, also when nested', () => {
+  const put = { type: 'put', key: utf8('a'), value: utf8('b'), ttlMs: 5 } as const
+  const encoded = { ...put, contentEncoding: 'gzip' }
+  const idempotency = { key: utf8('k'), digest: new Uint8Array(32), notAfter: 1 }
+  const part = { checks: [], writes: [encoded], group: 1, knownApplied: 0 }
+  const transact = { type: 'transact', inOrder: false, parts: [part] } as const
+  expect(commandSince(put)).toBe(1)
+  for (const operation of [
+    encoded,
+    { type: 'once', idempotency, operation: encoded } as const,
+    transact
+  ]) {
+    expect(commandSince(operation)).toBe(2)
+    const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 0, operation }
+    expect(decodeCommand(encodeCommand(command))).toEqual(command)
+    expect(operationTypeOf(encodeCommand(command))).toBe(operation.type)
+  }
+})
+
+test('a content encoding must be a valid header value', () => {
+  for (const contentEncoding of ['', 'a b', 'gzip\r\nset-cookie: a', 'é', 'x'.repeat(129), ',']) {
+    const operation = { type: 'put', key: utf8('a'), value: utf8('b'), contentEncoding } as const
+    const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 0, operation }
+    expect(() => decodeCommand(encodeCommand(command)), contentEncoding).toThrow(Malformed)
+  }
+})

@@ -1,0 +1,36 @@
+import { expect, test } from 'vitest'
+import { encodeCommand, type Operation } from '../../../../src/base/protocol/command.ts'
+import { commandSince, frameSince, requestSince } from '../../../../src/base/protocol/formats.ts'
+import { FRAME } from '../../../../src/base/protocol/frame.ts'
+
+const UPGRADE = { type: 'change-cluster', change: { type: 'upgrade', version: 2 } } as const
+const key = Uint8Array.of(1)
+const work = { checks: [], writes: [{ type: 'delete', key }] } as const
+
+test('commands of version 1 need version 1, whatever they contain', () => {
+  const operations: readonly Operation[] = [
+    { type: 'delete', key },
+    { type: 'transact', inOrder: false, parts: [{ ...work, group: 1, knownApplied: 0 }] },
+    { type: 'prepare', anchor: 1, anchorKnownApplied: 0, work },
+    { type: 'change-cluster', change: { type: 'drain', node: 'a' } }
+  ]
+  expect(operations.map(commandSince)).toEqual([1, 1, 1, 1])
+  expect(commandSince(UPGRADE)).toBe(2)
+})
+
+test('a request needs the version of its command, if it has one', () => {
+  const command = {
+    session: 'ab'.repeat(16),
+    seq: 1,
+    ackedUpTo: 0,
+    knownApplied: 0,
+    operation: UPGRADE
+  }
+  expect(requestSince({ kind: 'mutate', body: encodeCommand(command) })).toBe(2)
+  expect(requestSince({ kind: 'mutate', body: new Uint8Array(0) })).toBe(1)
+  expect(requestSince({ kind: 'get', body: encodeCommand(command) })).toBe(1)
+})
+
+test('frameSince returns 0 for an unknown kind', () => {
+  expect([FRAME.raft, FRAME.removalReply, 200].map(frameSince)).toEqual([1, 1, 0])
+})

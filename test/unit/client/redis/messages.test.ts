@@ -1,0 +1,76 @@
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { concatBytes, Malformed } from '../../../../src/base/protocol/bytes.ts'
+import { pageDifference, splicedParts } from '../../../../src/base/protocol/evaluation/pages.ts'
+import { completed, newCall } from '../../../../src/client/redis/call.ts'
+import {
+  decodeOutcomes,
+  decodeQuery,
+  encodeOutcomes,
+  encodeQuery,
+  outcomeBytes
+} from '../../../../src/client/redis/messages.ts'
+import type { Reply } from '../../../../src/client/redis/reply.ts'
+import { DEFAULT_SETTINGS } from '../../../../src/client/redis/settings.ts'
+
+const text = fc.uint8Array().map((bytes) => String.fromCharCode(...bytes))
+const { reply } = fc.letrec<{ reply: Reply }>((tie) => ({
+  reply: fc.oneof(
+    { maxDepth: 3 },
+    text,
+    fc.constantFrom<Reply>(null, { kind: 'null-array' }, { kind: 'boolean', value: true }),
+    fc.maxSafeInteger(),
+    fc.bigInt(-(2n ** 63n), 2n ** 63n),
+    fc.array(tie('reply')),
+    fc.record({ kind: fc.constantFrom('status', 'error', 'big-number'), text }),
+    fc.record({ kind: fc.constant('verbatim'), format: fc.constant('txt'), text }),
+    fc.record({ kind: fc.constant('double'), value: fc.double() }),
+    fc.record({ kind: fc.constantFrom('set', 'map', 'pairs'), items: fc.array(tie('reply')) })
+  )
+}))
+
+test('a reply survives encoding, and its size is not underestimated', () => {
+  const emptyBytes = encodeOutcomes([[]]).length
+  fc.assert(
+    fc.property(reply.map(completed), (outcome) => {
+      const bytes = encodeOutcomes([[outcome]])
+      expect(decodeOutcomes(bytes)).toEqual([[outcome]])
+      expect(bytes.length - emptyBytes).toBeLessThanOrEqual(outcomeBytes(outcome))
+    })
+  )
+})
+
+test('a damaged query is decoded or reported as malformed', () => {
+  const call = {
+    ...newCall(3, [['get', 'k\xff']], 'Zoë'),
+    watched: [{ database: 1, key: 'w', revision: 7, applied: 9 }],
+    inputs: new Map<string, Reply>([['name', [1n, 'x']]])
+  }
+  const program = { settings: DEFAULT_SETTINGS, runs: [[call]] }
+  const query = { type: 'read', program, confirmation: { replica: 2, term: 5 } } as const
+  const bytes = encodeQuery(query)
+  expect(decodeQuery(bytes)).toEqual(query)
+  for (const at of bytes.keys()) {
+    expect(() => decodeQuery(bytes.subarray(0, at))).toThrow(Malformed)
+    for (const value of [0, 1, 2, 4, 0x7f, 0xff]) {
+      try {
+        decodeQuery(Uint8Array.from(bytes).fill(value, at, at + 1))
+      } catch (error) {
+        expect(error).toBeInstanceOf(Malformed)
+      }
+    }
+  }
+})
+
+test('a page is restored from its difference, which omits what both pages share', () => {
+  const part = fc.uint8Array({ max: 1, maxLength: 40, size: 'max' })
+  fc.assert(
+    fc.property(fc.tuple(part, part, part, part), ([start, removed, added, end]) => {
+      const stored = concatBytes([start, removed, end])
+      const next = concatBytes([start, added, end])
+      const { bytes = new Uint8Array(), kept } = pageDifference(1, stored, next)
+      expect(kept ? concatBytes(splicedParts(stored, bytes, kept)) : bytes).toEqual(next)
+      expect(bytes.length).toBeLessThanOrEqual(added.length + 16)
+    })
+  )
+})

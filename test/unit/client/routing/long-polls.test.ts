@@ -1,0 +1,59 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../../src/base/protocol/bytes.ts'
+import type { NodeId } from '../../../../src/base/protocol/ids.ts'
+import { OneNode } from '../one-node.ts'
+import type { ModelCluster } from './model-cluster.ts'
+import { groupOf, others, warmCluster } from './warm.ts'
+
+const KEY = utf8('key')
+const GRANT = { kind: 'await-grant', key: KEY, guard: false, number: 7 } as const
+
+function pollTargets(cluster: ModelCluster): readonly NodeId[] {
+  return cluster.sent
+    .filter(({ request }) => request.kind === 'await-grant')
+    .map(({ node }) => node)
+}
+
+test('a long poll is not hedged', () => {
+  const cluster = warmCluster()
+  const { leader } = groupOf(cluster)
+  cluster.frozen.add(leader)
+  cluster.call(2, GRANT, { timeoutMs: 60_000 })
+  cluster.run(30_000)
+  expect(pollTargets(cluster)).toEqual([leader])
+  cluster.cancel(2)
+  expect(cluster.cancelled).toHaveLength(1)
+  expect(cluster.outcome(2)).toMatchObject({ failure: { code: 'timeout' } })
+})
+
+test('after a lost link, a long poll waits for another call to find the leader', () => {
+  const cluster = warmCluster()
+  const group = groupOf(cluster)
+  const old = group.leader
+  cluster.frozen.add(old)
+  cluster.call(2, GRANT, { timeoutMs: 60_000 })
+  cluster.run(100)
+  const next = others(old)[0] as NodeId
+  group.leader = next
+  cluster.kill(old)
+  cluster.frozen.add(next)
+  cluster.run(3_000)
+  // As the probe, the long poll would block all other calls to the group.
+  expect(pollTargets(cluster)).toEqual([old])
+  cluster.frozen.delete(next)
+  cluster.put(3, 'key')
+  cluster.run(1_000)
+  expect(cluster.outcome(3)).toMatchObject({ ok: true })
+  expect(pollTargets(cluster).slice(0, 2)).toEqual([old, next])
+})
+
+test('a pending long poll does not close the link', () => {
+  const node = new OneNode()
+  node.driver.start(() => {})
+  node.run(50)
+  node.silent = true
+  node.driver.call(GRANT, { timeoutMs: 60_000 }, () => {})
+  node.run(20_000)
+  expect(node.requests.filter(({ kind }) => kind === 'await-grant')).toHaveLength(1)
+  expect(node.closed).toEqual([])
+})

@@ -1,0 +1,46 @@
+import { expect, test } from 'vitest'
+import type { ClusterView, NodeRecord } from '../../../../src/base/protocol/cluster-map.ts'
+import { clusterStatus } from '../../../../src/core/placement/cluster-status.ts'
+import { NOTHING_KNOWN, SETTINGS } from '../state/cluster-maps.ts'
+
+const NODES = ['a', 'b', 'c']
+
+function record(id: string): NodeRecord {
+  const addresses = ['/ip4/127.0.0.1/tcp/1']
+  return { id, storeId: `${id}-store`, addresses, http: '', zone: '', state: 'up' }
+}
+
+function view(): ClusterView {
+  const members = NODES.map((node, i) => ({ replica: i + 1, node, voter: true }))
+  const map = {
+    clusterId: 'cluster',
+    epoch: 1,
+    clusterVersion: 1,
+    settings: SETTINGS,
+    nodes: NODES.map(record),
+    placements: [0, 1, 2].map((group) => ({ group, members })),
+    firstReplicas: 0,
+    nextReplica: 4
+  }
+  return {
+    map,
+    leaders: ['a', 'b', 'c'],
+    ...NOTHING_KNOWN
+  }
+}
+
+test('an unreachable node is down and the partitions it led are unavailable', () => {
+  const status = clusterStatus({ ...view(), unreachable: ['c'] })
+  expect(status.nodes.map(({ state }) => state)).toEqual(['up', 'up', 'down'])
+  expect(status.system).toMatchObject({ leader: 'a', state: 'serving' })
+  expect(status.partitions).toMatchObject([
+    { leader: 'b', state: 'serving' },
+    { leader: null, state: 'unavailable' }
+  ])
+})
+
+test('without reachability data, the states come from the map', () => {
+  const { nodes, partitions } = clusterStatus(view())
+  expect(nodes.map(({ state }) => state)).toEqual(['up', 'up', 'up'])
+  expect(partitions.map(({ state }) => state)).toEqual(['serving', 'serving'])
+})

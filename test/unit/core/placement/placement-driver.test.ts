@@ -1,0 +1,86 @@
+import { expect, test } from 'vitest'
+import { PlacementDriver } from '../../../../src/core/placement/placement-driver.ts'
+import { clusterMap, nodeRecord, SETTINGS } from '../state/cluster-maps.ts'
+
+test('no move to an unreachable node starts', () => {
+  const nodes = ['a', 'b', 'c', 'd'].map((id) => nodeRecord(id))
+  const all = ['a', 'b', 'c']
+  const map = clusterMap(nodes, [all, all, all, all, all, all, all, all, all])
+  const decided = (silent: string): string => {
+    const change = new PlacementDriver().decide({
+      map,
+      now: 0,
+      isWorking: (node) => node !== silent,
+      isSettled: () => true,
+      isMoving: () => false,
+      isDamaged: () => false,
+      hasDiskSpace: () => true
+    })
+    return JSON.stringify(change ?? {})
+  }
+  expect(decided('')).toContain('"d"')
+  expect(decided('d')).not.toContain('"d"')
+})
+
+test('movesMax holds even if an existing member is low on disk space', () => {
+  const nodes = ['a', 'b', 'c', 'd'].map((id) => nodeRecord(id))
+  const all = ['a', 'b', 'c']
+  const first = Array.from({ length: 33 }, () => all)
+  const driver = new PlacementDriver()
+  const begun = new Set<number>()
+  const decide = (placements: readonly (readonly string[])[], low: string): number => {
+    const change = driver.decide({
+      map: clusterMap(nodes, placements, { settings: { ...SETTINGS, partitions: 32 } }),
+      now: 0,
+      isWorking: () => true,
+      isSettled: (group) => !begun.has(group),
+      isMoving: () => false,
+      isDamaged: () => false,
+      hasDiskSpace: (node) => node !== low
+    })
+    if (change?.type !== 'place') return 0
+    for (const { group, nodes: desired } of change.targets) {
+      begun.add(group)
+      placed[group] = desired
+    }
+    return change.targets.length
+  }
+  const placed: (readonly string[])[] = [...first]
+  expect(decide(placed, 'b')).toBe(SETTINGS.movesMax)
+  expect(decide(placed, 'b')).toBe(0)
+})
+
+test('a running move gains new nodes, although no further move may start', () => {
+  const nodes = ['a', 'b', 'c'].map((id) => nodeRecord(id))
+  const settings = { ...SETTINGS, partitions: 2, movesMax: 1 }
+  const change = new PlacementDriver().decide({
+    map: clusterMap(nodes, [['a'], ['a', 'b'], ['a']], { settings }),
+    now: 0,
+    isWorking: () => true,
+    isSettled: () => false,
+    isMoving: (group) => group === 1,
+    isDamaged: () => false,
+    hasDiskSpace: () => true
+  })
+  expect(change).toMatchObject({ targets: [{ group: 1, nodes: expect.arrayContaining(['c']) }] })
+})
+
+test.each([
+  ['a', 'mark-down'],
+  ['c', undefined]
+])('the replicas of %s are replaced only if they stay on separate machines', (dead, type) => {
+  const all = ['a', 'b', 'c']
+  const nodes = [...all.map((id) => nodeRecord(id)), nodeRecord('A', { machine: 'a' })]
+  const map = clusterMap(nodes, [all, all])
+  const isWorking = (node: string): boolean => node !== dead
+  const driver = new PlacementDriver()
+  driver.observeNodes({ map, now: 0, isWorking })
+  const health = {
+    isSettled: () => undefined,
+    isMoving: () => false,
+    isDamaged: () => false,
+    hasDiskSpace: () => true
+  }
+  const now = map.settings.replaceAfterMs
+  expect(driver.decide({ ...health, map, now, isWorking })?.type).toBe(type)
+})

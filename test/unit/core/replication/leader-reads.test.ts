@@ -1,0 +1,42 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../../src/base/protocol/bytes.ts'
+import { type ReplyContent, rejected } from '../../../../src/core/replication/commands.ts'
+import type { IntentWaits } from '../../../../src/core/replication/intent-waits.ts'
+import { LeaderReads } from '../../../../src/core/replication/leader-reads.ts'
+import type { ReadIndex } from '../../../../src/core/replication/read-index.ts'
+import type { Replica } from '../../../../src/core/replication/replica.ts'
+
+// A read that found an intent gets a reply even if leadership is lost during the status query.
+
+type Answer = Parameters<IntentWaits['read']>[2]['answer']
+
+test('a former leader rejects the read of an expired key', () => {
+  const replies: ReplyContent[] = []
+  const dirty: unknown[] = []
+  let deliver: Answer = () => {}
+  const replica = {
+    isLeader: true,
+    notLeader: () => rejected('not_leader', 'not the leader'),
+    clock: { now: () => 1_000 },
+    state: {
+      time: 1_000,
+      applied: { index: 7, term: 1 },
+      read: () => undefined,
+      absentSince: () => 0,
+      transactions: { intentOn: () => ({}), holderOf: () => undefined }
+    },
+    intentWaits: {
+      read: (_conflict: unknown, _responder: unknown, { answer }: { answer: Answer }) => {
+        deliver = answer
+      }
+    }
+  }
+  const reads = new LeaderReads(replica as unknown as Replica, {} as ReadIndex, () =>
+    dirty.push(replica)
+  )
+  reads.serve(utf8('k'), { respond: (one) => void replies.push(one), isExpired: () => false })
+  replica.isLeader = false
+  deliver({ value: utf8('v'), created: 3, revision: 3, expiresAt: 900 })
+  expect(replies).toMatchObject([{ code: 'not_leader' }])
+  expect(dirty).toEqual([])
+})

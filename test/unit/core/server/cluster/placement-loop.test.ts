@@ -1,0 +1,17 @@
+import { expect, test } from 'vitest'
+import { MoveTracker } from '../../../../../src/core/server/cluster/placement-loop.ts'
+
+const reportOf = (...led: (readonly [group: number, term: number])[]) => {
+  return { epoch: 1, led, moving: [], moves: [], waiting: 0 }
+}
+
+test('a report replaces only the groups that its node still led', () => {
+  const tracker = new MoveTracker()
+  const known = () => [1, 2, 3, 4].filter((group) => tracker.isSettled(group, 1))
+  tracker.onReport('a', reportOf([1, 1], [2, 1], [3, 1]))
+  tracker.onReport('b', reportOf([2, 2]))
+  tracker.onReport('a', reportOf([3, 1], [4, 1]))
+  expect(known()).toEqual([2, 3, 4])
+  tracker.forget('a')
+  expect(known()).toEqual([2])
+})

@@ -1,0 +1,64 @@
+import { expect, test } from 'vitest'
+import { encodeCommand } from '../../../../src/base/protocol/command.ts'
+import { failure } from '../../../../src/base/protocol/errors.ts'
+import type { Result } from '../../../../src/base/protocol/result.ts'
+import type { CallOutcome } from '../../../../src/client/routing/types.ts'
+import type { TransactionStatus } from '../../../../src/core/replication/intent-waits.ts'
+import { NODE_LIMITS } from '../../../../src/core/server/limits.ts'
+import { TransactionService } from '../../../../src/core/server/transaction-service.ts'
+import { Harness, transfer } from '../two-phase-commit/harness.ts'
+
+// Goal: a transaction's status is `unknown` unless its anchor gives a definite answer.
+
+const clock = { monotonic: () => 0, wall: () => 0 }
+const REF = { session: 'a'.repeat(32), seq: 1, anchor: 2, knownApplied: 0 }
+
+function statusFor(outcome: CallOutcome): TransactionStatus | undefined {
+  let status: TransactionStatus | undefined
+  const node = new TransactionService(clock, NODE_LIMITS, (operation, _, done) => {
+    expect(operation).toMatchObject({ kind: 'outcome', of: REF })
+    done(outcome)
+    return () => {}
+  })
+  node.queryStatus(REF, (result) => {
+    status = result
+  })
+  return status
+}
+
+test.each<[Result, TransactionStatus]>([
+  [{ type: 'pending' }, 'pending'],
+  [{ type: 'ended', committed: true }, 'committed'],
+  [{ type: 'ended', committed: false }, 'aborted'],
+  [{ type: 'aborted', why: 'moved' }, 'aborted'],
+  [{ type: 'gone' }, 'unknown'],
+  [{ type: 'refused', reason: 'no' }, 'unknown']
+])('%o means %s', (result, status) => {
+  expect(statusFor({ ok: true, kind: 'outcome', group: 2, applied: 9, result })).toBe(status)
+})
+
+test('a failed status query means unknown', () => {
+  const timeout = failure('timeout', 'late')
+  expect(statusFor({ ok: false, failure: timeout })).toBe('unknown')
+  expect(statusFor({ ok: false, failure: failure('unknown_outcome', 'lost', 'unknown') })).toBe(
+    'unknown'
+  )
+})
+
+test('a late copy of a forgotten transaction is not reported as pending', () => {
+  const harness = new Harness()
+  harness.canDecide = true
+  const node = new TransactionService(clock, NODE_LIMITS, () => () => {})
+  const anchor = { group: 1, state: harness.group(1) }
+  const command = transfer(1, [1, 2])
+  expect(node.outcome(anchor, command)).toEqual({ type: 'gone' })
+  node.coordinator.begin(harness.anchor(1), command, () => {})
+  expect(node.outcome(anchor, command)).toEqual({ type: 'pending' })
+  // Another coordinator commits the transaction, and the client acknowledges the result.
+  harness.begin(command)
+  harness.deliverAll()
+  harness.tick(1_000)
+  harness.deliverAll()
+  harness.apply(1, encodeCommand(transfer(2, [1])))
+  expect(node.outcome(anchor, command)).toEqual({ type: 'gone' })
+})

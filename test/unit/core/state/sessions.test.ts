@@ -1,0 +1,316 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../../src/base/protocol/bytes.ts'
+import { encodeCommand } from '../../../../src/base/protocol/command.ts'
+import { encodeBody } from '../../../../src/core/state/log-entry.ts'
+import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
+import type { SessionLimits } from '../../../../src/core/state/sessions.ts'
+import { type ApplyResult, StateMachine } from '../../../../src/core/state/state-machine.ts'
+import { MapTable } from './fixture.ts'
+
+const LIMITS: SessionLimits = {
+  sessionsMax: 2,
+  sessionResultsMax: 3,
+  sessionKeysMax: 1_000,
+  resultsMax: 5,
+  indexWindow: 10,
+  unusedMsMin: 100
+}
+
+const id = (name: string): string => name.repeat(32)
+const [A, B, C] = [id('a'), id('b'), id('c')] as const
+
+class Group {
+  readonly table = new MapTable()
+  machine: StateMachine
+  time = 1_000
+
+  constructor(limits = LIMITS) {
+    const options = { group: 1, table: this.table, limits }
+    this.machine = new StateMachine(options, loadSavedState(undefined, NO_ROWS))
+  }
+
+  /** Applies an entry with one increment command. */
+  send(
+    session: string,
+    seq: number,
+    more: { acked?: number; knownApplied?: number } = {}
+  ): ApplyResult {
+    const { acked = 0, knownApplied = this.machine.applied.index } = more
+    const operation = { type: 'increment', key: utf8('n'), by: 1 } as const
+    const command = encodeCommand({ session, seq, ackedUpTo: acked, knownApplied, operation })
+    const index = this.machine.applied.index + 1
+    return this.machine.apply(index, 1, encodeBody(this.time, [command]))[0] as ApplyResult
+  }
+
+  skip(entries: number): void {
+    for (let i = 0; i < entries; i++) this.machine.skip(this.machine.applied.index + 1, 1)
+  }
+
+  restart(backwards = false): void {
+    this.machine.prepareFlush()
+    const options = { group: 1, table: this.table, limits: LIMITS }
+    this.machine = new StateMachine(options, this.table.saved(backwards))
+  }
+
+  get value(): string {
+    return new TextDecoder().decode(this.machine.read(utf8('n'))?.value)
+  }
+}
+
+const counted = (value: number, revision: number) => ({
+  type: 'result',
+  result: { type: 'counted', value, revision }
+})
+const rejected = (code: string, applied: number) => ({ type: 'rejected', code, applied })
+
+test('a duplicate gets the first result, also after a restart', () => {
+  const fixture = new Group()
+  expect(fixture.machine.lookup(A, 1)).toBeUndefined()
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
+  expect(fixture.send(A, 2, { knownApplied: 0 })).toEqual(counted(2, 2))
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
+  fixture.restart()
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(counted(1, 1))
+  expect(fixture.machine.lookup(A, 2)).toEqual(counted(2, 2))
+  expect(fixture.value).toBe('2')
+  expect(fixture.machine.counter).toBe(4)
+})
+
+test('commands of one session may come in any order', () => {
+  const fixture = new Group()
+  expect(fixture.send(A, 3)).toEqual(counted(1, 1))
+  expect(fixture.send(A, 1)).toEqual(counted(2, 2))
+  expect(fixture.send(A, 2)).toEqual(counted(3, 3))
+})
+
+test('an acknowledged command is rejected as stale', () => {
+  const fixture = new Group()
+  fixture.send(A, 1)
+  fixture.send(A, 2)
+  fixture.send(A, 4, { acked: 2 })
+  expect(fixture.send(A, 1)).toEqual(rejected('stale_request', 4))
+  expect(fixture.machine.lookup(A, 2)).toEqual(rejected('stale_request', 4))
+  expect(fixture.machine.lookup(A, 3)).toBeUndefined()
+  expect(fixture.send(B, 5, { acked: 5 })).toEqual(rejected('stale_request', 5))
+  expect(fixture.value).toBe('3')
+})
+
+test('an acknowledgement far ahead frees all earlier results', () => {
+  const fixture = new Group()
+  fixture.send(A, 1)
+  fixture.send(A, 2)
+  fixture.send(A, 2 ** 50 + 1, { acked: 2 ** 50 })
+  expect(fixture.send(A, 2 ** 50 + 2, { acked: 2 ** 50 })).toEqual(counted(4, 4))
+  expect(fixture.send(A, 2 ** 50 + 3, { acked: 2 ** 50 })).toEqual(counted(5, 5))
+  expect(fixture.send(A, 2 ** 50 + 4, { acked: 2 ** 50 })).toEqual(rejected('overloaded', 6))
+})
+
+test('a session opens only if knownApplied is within the window', () => {
+  const fixture = new Group()
+  fixture.skip(10)
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 11))
+  expect(fixture.send(A, 1, { knownApplied: 2 })).toEqual(counted(1, 2))
+  expect(fixture.send(B, 1, { knownApplied: 14 })).toEqual(rejected('session_expired', 13))
+  expect(fixture.machine.sessions.count).toBe(1)
+})
+
+test('an open session accepts a knownApplied outside the window', () => {
+  const fixture = new Group()
+  fixture.send(A, 1, { knownApplied: 0 })
+  fixture.skip(100)
+  expect(fixture.send(A, 2, { knownApplied: 1 })).toEqual(counted(2, 2))
+})
+
+test('a session expires after enough idle entries and idle time', () => {
+  const fixture = new Group({ ...LIMITS, sessionsMax: 3 })
+  fixture.send(A, 1)
+  fixture.send(B, 1)
+  fixture.skip(8)
+  fixture.time += 101
+  expect(fixture.send(C, 1)).toEqual(counted(3, 3))
+  expect(fixture.machine.lookup(A, 1)).toEqual(counted(1, 1))
+  expect(fixture.send(C, 2)).toEqual(counted(4, 4))
+  expect(fixture.machine.lookup(A, 1)).toBeUndefined()
+  expect(fixture.machine.lookup(B, 1)).toEqual(counted(2, 2))
+  fixture.skip(20)
+  fixture.time += 100
+  expect(fixture.send(A, 2)).toEqual(counted(5, 5))
+  expect(fixture.machine.lookup(B, 1)).toBeUndefined()
+  expect(fixture.machine.lookup(C, 1)).toEqual(counted(3, 3))
+})
+
+test('the eviction order survives a restart, in any row order', () => {
+  for (const backwards of [false, true]) {
+    const fixture = new Group()
+    fixture.send(A, 1)
+    fixture.skip(2)
+    fixture.send(B, 1)
+    fixture.restart(backwards)
+    fixture.skip(7)
+    fixture.time += 101
+    expect(fixture.send(C, 1)).toEqual(counted(3, 3))
+    expect(fixture.machine.lookup(A, 1)).toBeUndefined()
+    expect(fixture.machine.lookup(B, 1)).toEqual(counted(2, 2))
+  }
+})
+
+test('idle time alone or idle entries alone do not expire a session', () => {
+  const fixture = new Group({ ...LIMITS, sessionsMax: 3 })
+  fixture.send(A, 1)
+  fixture.time += 1_000_000
+  fixture.send(B, 1)
+  expect(fixture.machine.lookup(A, 1)).toEqual(counted(1, 1))
+  const slow = new Group()
+  slow.send(A, 1)
+  slow.send(B, 1)
+  slow.skip(1_000)
+  expect(slow.send(C, 1)).toEqual(rejected('overloaded', 1_003))
+})
+
+test('a full table evicts an idle session regardless of the index window', () => {
+  const fixture = new Group()
+  fixture.send(A, 1)
+  fixture.send(B, 1)
+  fixture.time += 100
+  expect(fixture.send(C, 1)).toEqual(rejected('overloaded', 3))
+  expect(fixture.machine.sessions.activeCount(fixture.machine.time)).toBe(2)
+  fixture.time += 1
+  expect(fixture.send(C, 1)).toEqual(counted(3, 4))
+  expect(fixture.machine.sessions.activeCount(fixture.machine.time)).toBe(0)
+  expect(fixture.machine.lookup(A, 1)).toBeUndefined()
+  expect(fixture.machine.lookup(B, 1)).toEqual(counted(2, 2))
+  expect(fixture.machine.sessions.count).toBe(2)
+})
+
+test('a duplicate never runs after its session was evicted for space', () => {
+  const fixture = new Group()
+  fixture.send(A, 1, { knownApplied: 0 })
+  fixture.send(B, 1)
+  fixture.time += 101
+  expect(fixture.send(C, 1)).toEqual(counted(3, 3))
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 4))
+  fixture.time += 101
+  expect(fixture.send(A, 2)).toEqual(counted(4, 5))
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 6))
+  fixture.restart()
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 7))
+  // The minimum still applies when the table is no longer full.
+  fixture.skip(3)
+  fixture.time += 101
+  expect(fixture.send(B, 9, { acked: 8 })).toEqual(counted(5, 8))
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 12))
+  expect(fixture.value).toBe('5')
+})
+
+test('a reopened session rejects duplicates from before its eviction', () => {
+  const fixture = new Group()
+  fixture.send(A, 1, { knownApplied: 0 })
+  fixture.skip(20)
+  fixture.time += 200
+  expect(fixture.send(A, 2)).toEqual(counted(2, 2))
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 23))
+  fixture.restart()
+  expect(fixture.send(A, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 24))
+  expect(fixture.value).toBe('2')
+})
+
+test('a duplicate refreshes its session, but a rejected command does not', () => {
+  const fixture = new Group()
+  fixture.send(A, 1)
+  fixture.send(B, 1)
+  fixture.send(B, 2, { acked: 1 })
+  fixture.skip(8)
+  fixture.time += 60
+  fixture.send(A, 1)
+  fixture.send(B, 1)
+  fixture.skip(8)
+  fixture.time += 60
+  fixture.send(C, 1)
+  expect(fixture.machine.lookup(A, 1)).toEqual(counted(1, 1))
+  expect(fixture.machine.lookup(B, 2)).toBeUndefined()
+})
+
+test('unacknowledged results are limited per session and in total', () => {
+  const fixture = new Group()
+  for (let seq = 1; seq <= 3; seq++) fixture.send(A, seq)
+  expect(fixture.send(A, 4)).toEqual(rejected('overloaded', 4))
+  for (let seq = 1; seq <= 2; seq++) fixture.send(B, seq)
+  expect(fixture.send(B, 3)).toEqual(rejected('overloaded', 7))
+  fixture.restart()
+  expect(fixture.send(B, 3)).toEqual(rejected('overloaded', 8))
+  expect(fixture.send(A, 4, { acked: 1 })).toEqual(counted(6, 9))
+  expect(fixture.value).toBe('6')
+})
+
+test('idle sessions are evicted when the result limit is reached', () => {
+  for (const [name, gone] of [
+    [B, A],
+    [C, B]
+  ] as const) {
+    const fixture = new Group({ ...LIMITS, sessionsMax: 5 })
+    fixture.send(B, 1)
+    for (const old of [A, id('d')]) for (let seq = 1; seq <= 2; seq++) fixture.send(old, seq)
+    expect(fixture.send(name, 2)).toEqual(rejected('overloaded', 6))
+    fixture.time += 101
+    expect(fixture.send(name, 2)).toEqual(counted(6, 7))
+    // A delayed duplicate cannot reopen the evicted session.
+    expect(fixture.send(gone, 1, { knownApplied: 0 })).toEqual(rejected('session_expired', 8))
+  }
+})
+
+test('the number of keys in the results of a session is limited', () => {
+  const group = new Group({ ...LIMITS, sessionResultsMax: 10_000, resultsMax: 10_000 })
+  const writes = Array.from({ length: 400 }, (_, i) => {
+    return { type: 'put', key: utf8(`k${i}`), value: utf8('v') } as const
+  })
+  const transact = (seq: number, acked = 0): ApplyResult['type'] => {
+    const part = { group: 1, knownApplied: 0, checks: [], writes }
+    const operation = { type: 'transact', inOrder: false, parts: [part] } as const
+    const command = encodeCommand({ session: A, seq, ackedUpTo: acked, knownApplied: 0, operation })
+    const index = group.machine.applied.index + 1
+    return group.machine.apply(index, 1, encodeBody(1_000, [command]))[0]?.type ?? 'rejected'
+  }
+  const answers = [1, 2, 3, 4].map((seq) => transact(seq))
+  expect(answers).toEqual(['result', 'result', 'result', 'rejected'])
+  group.restart()
+  expect([transact(4), transact(4, 1), transact(5, 3)]).toEqual(['rejected', 'result', 'result'])
+})
+
+test('evicting a session deletes its row', () => {
+  const fixture = new Group()
+  fixture.send(A, 1)
+  fixture.machine.prepareFlush()
+  const kept = fixture.table.records.size
+  fixture.skip(20)
+  fixture.time += 200
+  fixture.send(B, 1)
+  fixture.machine.prepareFlush()
+  expect(fixture.table.records.size).toBe(kept)
+  fixture.skip(20)
+  fixture.time += 200
+  fixture.send(A, 2)
+  fixture.restart()
+  expect(fixture.machine.lookup(A, 1)).toBeUndefined()
+  expect(fixture.machine.lookup(A, 2)).toEqual(counted(3, 3))
+  expect(fixture.machine.sessions.count).toBe(1)
+})
+
+test('the last tenth of the session slots is reserved for nodes', () => {
+  const fixture = new Group({ ...LIMITS, sessionsMax: 20, resultsMax: 100, indexWindow: 1_000 })
+  const name = (i: number): string => i.toString(16).padStart(32, '0')
+  const isOpenTo = (i: number): boolean =>
+    fixture.machine.sessions.admitsClient(name(i), fixture.machine.time)
+  for (let i = 1; i <= 20; i++) {
+    expect(isOpenTo(i)).toBe(i <= 18)
+    fixture.send(name(i), 1)
+    fixture.time += 1
+  }
+  expect(isOpenTo(1)).toBe(true)
+  // Idle sessions count as free slots: the first two for nodes, further ones for clients.
+  fixture.time += 82
+  fixture.send(name(20), 2)
+  expect(isOpenTo(21)).toBe(false)
+  fixture.time += 1
+  fixture.send(name(20), 3)
+  expect(isOpenTo(21)).toBe(true)
+})

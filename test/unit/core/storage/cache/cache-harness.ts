@@ -1,0 +1,103 @@
+import type { DiskFault } from '../../../../../src/base/platform/disk.ts'
+import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
+import {
+  type StateEntry,
+  WriteBackCache,
+  type WriteBackCacheOptions
+} from '../../../../../src/core/storage/cache/write-back-cache.ts'
+import { type Process, Simulator } from '../../../../../src/testing/simulation/simulator.ts'
+import { SimulatedStore } from '../../../../../src/testing/simulation/state-store.ts'
+
+/** A write-back cache on a simulated store that can lose power. */
+export class CacheHarness {
+  readonly sim: Simulator
+  readonly store: SimulatedStore
+  readonly faults: DiskFault[] = []
+  cache: WriteBackCache
+  readonly #options: Partial<WriteBackCacheOptions>
+  #process: Process
+  #restarts = 0
+
+  constructor(seed: string, options: Partial<WriteBackCacheOptions> = {}) {
+    this.#options = options
+    this.sim = new Simulator(seed)
+    this.store = new SimulatedStore(this.sim, 'store')
+    this.#process = this.sim.spawn('process 0')
+    this.store.attach(this.#process)
+    this.cache = this.#open()
+  }
+
+  crash(): void {
+    this.#process.end()
+    this.store.crash(this.sim.random.fork(`crash ${this.#restarts}`))
+    this.#process = this.sim.spawn(`process ${++this.#restarts}`)
+    this.store.attach(this.#process)
+    this.cache = this.#open()
+  }
+
+  run(ms: number): void {
+    this.sim.runUntil(this.sim.now + ms)
+  }
+
+  /** Runs the simulator until `start` calls back, and returns the callback's argument. */
+  wait<T>(start: (done: (result: T) => void) => void): T {
+    let result: [T] | undefined
+    start((value) => {
+      result = [value]
+    })
+    this.sim.runWhile(this.sim.now + 10_000, () => result !== undefined)
+    if (result === undefined) throw new Error('the callback was not called')
+    return result[0]
+  }
+
+  flush(prepare: (group: number) => void = () => {}): DiskFault | undefined {
+    return this.wait((done) => this.cache.flush(prepare, done))
+  }
+
+  set(group: number, key: string, value: string | undefined): void {
+    this.cache.table(group).set(utf8(key), value === undefined ? undefined : utf8(value))
+  }
+
+  get(group: number, key: string): string | undefined {
+    const value = this.cache.table(group).get(utf8(key))
+    return value === undefined ? undefined : utf8Text(value)
+  }
+
+  /** The durable content of `group`, as text. */
+  scan(group: number, prefix = ''): Record<string, string> {
+    return this.wait((done) =>
+      this.cache.scan(group, utf8(prefix), (fault, entries) => {
+        if (fault !== undefined) throw fault
+        done(asText(entries))
+      })
+    )
+  }
+
+  /** Every key of the store, in hex. */
+  keys(): string[] {
+    const view = this.store.view()
+    const range = { gte: Uint8Array.of(), lt: Uint8Array.of(0xff) }
+    return this.wait((done) =>
+      view.page(range, 100_000, (_, entries) => done(entries.map(([key]) => hex(key))))
+    )
+  }
+
+  #open(): WriteBackCache {
+    return new WriteBackCache(this.store, {
+      ...this.#options,
+      onFault: (fault) => this.faults.push(fault)
+    })
+  }
+}
+
+export function asText(entries: readonly StateEntry[]): Record<string, string> {
+  return Object.fromEntries(
+    entries.map(([key, value]) => [utf8Text(key) ?? '', utf8Text(value) ?? ''])
+  )
+}
+
+export const asEntries = (content: Record<string, string>): StateEntry[] =>
+  Object.entries(content).map(([key, value]) => [utf8(key), utf8(value)])
+
+const hex = (bytes: Uint8Array): string =>
+  [...bytes].map((byte) => byte.toString(16).padStart(2, '0')).join('')

@@ -1,0 +1,177 @@
+import fs from 'node:fs'
+import os from 'node:os'
+import path from 'node:path'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { DiskFault } from '../../../../../src/base/platform/disk.ts'
+import { seededRandom } from '../../../../../src/base/platform/random.ts'
+import {
+  readLatestPage,
+  type StateStore,
+  type StateWrite
+} from '../../../../../src/base/platform/state-store.ts'
+import { compareBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { StateDamaged } from '../../../../../src/core/state/damage.ts'
+import { openVerifiedLevel } from '../../../../../src/core/storage/checksums/verified-store.ts'
+import {
+  ALL_STATES,
+  encodePointer,
+  pointerKey,
+  prefixRange,
+  stateKey,
+  statePrefix
+} from '../../../../../src/core/storage/store-keys.ts'
+import { closeStore } from '../../../../../src/node/lifecycle.ts'
+import { scaled } from '../../../../scale.ts'
+
+// The store has one table with the rows of three groups, about ten to a block.
+
+const GROUPS = [1, 2, 3]
+const NAMES = Array.from({ length: 60 }, (_, i) => `row${100 + i}`)
+const EVERYTHING = { gte: Uint8Array.of(), lt: Uint8Array.of(0xff) }
+const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-blocks-'))
+const original = path.join(root, 'original')
+const keyOf = (group: number, name: string): Uint8Array =>
+  stateKey(statePrefix(group, 0), utf8(name)).slice()
+const valueAt = (group: number, name: string): Uint8Array =>
+  seededRandom(`${group} ${name}`).bytes(400)
+const open = (directory: string) => openVerifiedLevel(directory, { inheritBytesMin: 0 })
+const write = (store: StateStore, batch: readonly StateWrite[]): Promise<unknown> =>
+  new Promise((done) => store.write(batch, done))
+const compact = (store: StateStore): Promise<unknown> =>
+  new Promise((done) => store.compact(ALL_STATES.gte, ALL_STATES.lt, done))
+const describe = (fault: DiskFault): number | string =>
+  fault instanceof StateDamaged ? fault.group : 'store'
+
+function fail(fault: DiskFault): never {
+  throw fault
+}
+
+beforeAll(async () => {
+  const rows = GROUPS.flatMap((group) =>
+    NAMES.map((name) => ({ key: keyOf(group, name), value: valueAt(group, name) }))
+  )
+  for (const batch of [rows, [{ key: keyOf(2, 'later'), value: utf8('') }]]) {
+    const store = await openVerifiedLevel(original)
+    store.verification.confirm(fail)
+    await write(store, batch)
+    await closeStore(store)
+  }
+})
+afterAll(() => fs.rmSync(root, { recursive: true }))
+
+/** Opens a copy of the store whose table was passed through `change`. */
+function openDamaged(change: (table: Buffer) => void, isVerified = true) {
+  const directory = fs.mkdtempSync(path.join(root, 'copy-'))
+  fs.cpSync(original, directory, { recursive: true })
+  const [name = ''] = fs.readdirSync(directory).filter((one) => one.endsWith('.ldb'))
+  const table = fs.readFileSync(path.join(directory, name))
+  change(table)
+  fs.writeFileSync(path.join(directory, name), table)
+  if (!isVerified) fs.rmSync(path.join(directory, 'VERIFIED'))
+  return open(directory)
+}
+
+function flipValue(table: Buffer): void {
+  const at = table.indexOf(valueAt(2, 'row130'))
+  table[at] = (table[at] as number) ^ 1
+}
+
+test('a read reports a damaged value for its group, and other groups stay readable', async () => {
+  const store = await openDamaged(flipValue)
+  const faults: DiskFault[] = []
+  store.verification.confirm((fault) => faults.push(fault))
+  expect(() => store.get(keyOf(2, 'row130'))).toThrow(StateDamaged)
+  expect(await compact(store)).toBeUndefined()
+  expect(store.get(keyOf(1, 'row159'))).toEqual(valueAt(1, 'row159'))
+  expect(faults.map(describe)).toEqual([2])
+  expect(faults[0]?.message).toMatch(/partition 1 is damaged \(\d+\.ldb at offset \d+ does not/)
+  await closeStore(store)
+})
+
+test('damage that is found before the store is confirmed is reported then', async () => {
+  const store = await openDamaged(flipValue)
+  store.get(keyOf(2, 'row130'))
+  const faults: DiskFault[] = []
+  store.verification.confirm((fault) => faults.push(fault))
+  expect(faults.map(describe)).toEqual([2])
+  await closeStore(store)
+})
+
+test('damage in a state that was replaced is not reported', async () => {
+  const store = await openDamaged(flipValue)
+  await write(store, [{ key: pointerKey(2), value: encodePointer({ generation: 1, live: true }) }])
+  store.verification.confirm(fail)
+  expect(store.get(keyOf(2, 'row130'))).toHaveLength(400)
+  await closeStore(store)
+})
+
+test('a page for a backup shows a row that was lost after the store was verified', async () => {
+  // The byte after a key says whether the row is a put or a delete.
+  const store = await openDamaged(
+    (table) => table.writeUint8(0, table.indexOf(valueAt(2, 'row130')) - 8),
+    false
+  )
+  const faults: DiskFault[] = []
+  store.verification.confirm((fault) => faults.push(fault))
+  const range = prefixRange(statePrefix(2, 0))
+  const read = (isRechecked: boolean): Promise<DiskFault | number> =>
+    new Promise((done) =>
+      readLatestPage(store, { ...range, isRechecked }, 1_000, (fault, rows) =>
+        done(fault ?? rows.length)
+      )
+    )
+  // The group has one row besides NAMES.
+  expect(await read(false)).toBe(NAMES.length)
+  expect(await read(true)).toBeInstanceOf(StateDamaged)
+  expect(faults.map(describe)).toEqual([2])
+  await closeStore(store)
+})
+
+test('the files of an unverified store show whether its damage is confined', async () => {
+  const confined = await openDamaged(flipValue, false)
+  expect(confined.verification.verifyFiles()).toBeUndefined()
+  const unordered = await openDamaged(
+    (table) => table.write('9', table.indexOf('row116') + 3),
+    false
+  )
+  expect(unordered.verification.verifyFiles()?.message).toMatch(/ldb is damaged.*empty data/)
+  await Promise.all([confined, unordered].map(closeStore))
+})
+
+test('a flipped bit harms only the reported groups, or is reported for the store', async () => {
+  const outcomes = new Set<number | string>()
+  const step = scaled(11, 1)
+  // These bytes hold the lengths, the key and its suffix of the first row of group 2.
+  for (let bit = 0; bit < 8 * 24; bit += step) {
+    const store = await openDamaged((table) => {
+      const at = table.indexOf(valueAt(2, 'row100')) - 24 + (bit >> 3)
+      table[at] = (table[at] as number) ^ (1 << (bit % 8))
+    })
+    const found: (number | string)[] = []
+    await new Promise<void>((done) =>
+      store.verification.confirm((fault) => {
+        found.push(describe(fault))
+        done()
+      })
+    )
+    for (const outcome of found) outcomes.add(outcome)
+    if (!found.includes('store')) await expectIntact(store, found)
+    await closeStore(store)
+  }
+  expect(outcomes).toEqual(new Set([1, 2, 'store']))
+}, 120_000)
+
+async function expectIntact(store: StateStore, damaged: readonly unknown[]): Promise<void> {
+  // LevelDB aborts the process if it compacts keys that are out of order.
+  const keys = await new Promise<Uint8Array[]>((done) =>
+    readLatestPage(store, EVERYTHING, 1_000, (_, rows) => done(rows.map(([key]) => key)))
+  )
+  expect(keys).toEqual(keys.toSorted(compareBytes))
+  expect(await compact(store)).toBeUndefined()
+  for (const group of GROUPS.filter((one) => !damaged.includes(one))) {
+    const values = NAMES.map((name) => Buffer.from(store.get(keyOf(group, name)) ?? []))
+    expect(
+      Buffer.concat(values).equals(Buffer.concat(NAMES.map((name) => valueAt(group, name))))
+    ).toBe(true)
+  }
+}

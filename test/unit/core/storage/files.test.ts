@@ -1,0 +1,70 @@
+import fs from 'node:fs'
+import os from 'node:os'
+import path from 'node:path'
+import { afterAll, expect, test } from 'vitest'
+import { type DiskFault, DiskFault as Fault } from '../../../../src/base/platform/disk.ts'
+import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
+import { WriteBackCache } from '../../../../src/core/storage/cache/write-back-cache.ts'
+import { openFiles } from '../../../../src/core/storage/files.ts'
+import { openLevel } from '../../../../src/core/storage/leveldb.ts'
+
+const root = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-files-'))
+afterAll(() => fs.rmSync(root, { recursive: true }))
+
+type Result = DiskFault | undefined
+
+test('list hides temporary files and directories', () => {
+  const directory = path.join(root, 'unfinished')
+  const disk = openFiles(directory)
+  disk.replace('identity', utf8('whole'))
+  fs.writeFileSync(path.join(directory, 'identity~'), 'half')
+  fs.mkdirSync(path.join(directory, 'folder'))
+  expect(disk.list()).toEqual(['identity'])
+  disk.replace('identity', utf8('again'))
+  expect(utf8Text(disk.read('identity', 0, 100))).toBe('again')
+})
+
+test('a fault names the action and keeps its cause', () => {
+  const disk = openFiles(path.join(root, 'refusal'))
+  const refused = (): Uint8Array => disk.read('none', 0, 1)
+  expect(refused).toThrow(Fault)
+  expect(refused).toThrow(/^cannot read none: ENOENT/)
+  try {
+    refused()
+  } catch (error) {
+    expect((error as Error).cause).toMatchObject({ code: 'ENOENT' })
+  }
+})
+
+test('a name outside the directory fails an assertion', () => {
+  const disk = openFiles(path.join(root, 'names'))
+  expect(() => disk.open('../escape')).toThrow('not a file name')
+})
+
+test('flushes and snapshots on a real LevelDB survive a restart', async () => {
+  const directory = path.join(root, 'state')
+  const faults: DiskFault[] = []
+  const open = async () =>
+    new WriteBackCache(await openLevel(directory), { onFault: (fault) => faults.push(fault) })
+  const cache = await open()
+  for (const group of [1, 2]) cache.table(group).set(utf8('a'), utf8(`old ${group}`))
+  expect(await new Promise<Result>((done) => cache.flush(() => {}, done))).toBeUndefined()
+  const receiver = cache.receive(1)
+  await new Promise<Result>((done) => receiver.put([[utf8('b'), utf8('new')]], done))
+  const view = cache.snapshot(1)
+  await new Promise<Result>((done) => receiver.finish([[utf8('c'), utf8('new')]], done))
+  const page = await new Promise((done) => view.page(undefined, 10, (_, entries) => done(entries)))
+  expect(page).toEqual([[utf8('a'), utf8('old 1')]])
+  view.release()
+  await new Promise<void>((done) => cache.close(done))
+  const again = await open()
+  const scan = (group: number) =>
+    new Promise((done) => again.scan(group, new Uint8Array(0), (_, entries) => done(entries)))
+  expect(await scan(1)).toEqual([
+    [utf8('b'), utf8('new')],
+    [utf8('c'), utf8('new')]
+  ])
+  expect(again.table(2).get(utf8('a'))).toEqual(utf8('old 2'))
+  await new Promise<void>((done) => again.close(done))
+  expect(faults).toEqual([])
+})

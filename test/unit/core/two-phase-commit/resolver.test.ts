@@ -1,0 +1,115 @@
+import { expect, test } from 'vitest'
+import type { AnchoredTransaction } from '../../../../src/base/protocol/transaction.ts'
+import type { CommandOutcome } from '../../../../src/core/two-phase-commit/coordinator.ts'
+import { Harness, SESSION, transfer } from './harness.ts'
+
+// A query returns an outcome read after the call, and only the anchor's decision resolves a part.
+
+const REF: AnchoredTransaction = { session: SESSION, seq: 1, anchor: 1, knownApplied: 0 }
+const pending: CommandOutcome = { type: 'result', result: { type: 'pending' }, applied: 1 }
+const committed: CommandOutcome = {
+  type: 'result',
+  result: { type: 'ended', committed: true },
+  applied: 2
+}
+
+test('callers share the next query and never join one in flight', () => {
+  const harness = new Harness()
+  const outcomes: string[] = []
+  const record = (name: string) => (one: CommandOutcome) => {
+    outcomes.push(`${name} ${one.type === 'result' ? one.result.type : one.type}`)
+  }
+  harness.resolver.queryOutcome(REF, record('a'))
+  harness.resolver.queryOutcome(REF, record('b'))
+  harness.resolver.queryOutcome(REF, record('c'))
+  harness.resolver.queryOutcome({ ...REF, seq: 2 }, record('other'))
+  expect(harness.queries.map(({ ref }) => ref.seq)).toEqual([1, 2])
+  harness.queries[0]?.onOutcome(pending)
+  expect(outcomes).toEqual(['a pending'])
+  harness.resolver.queryOutcome(REF, record('d'))
+  expect(harness.queries.map(({ ref }) => ref.seq)).toEqual([1, 2, 1])
+  harness.queries[2]?.onOutcome(committed)
+  expect(outcomes).toEqual(['a pending', 'b ended', 'c ended'])
+  harness.queries[3]?.onOutcome({ type: 'unknown' })
+  harness.queries[1]?.onOutcome(committed)
+  expect(outcomes.slice(3)).toEqual(['d unknown', 'other ended'])
+  expect(harness.queries.length).toBe(4)
+})
+
+test('a call from a callback starts a new query', () => {
+  const harness = new Harness()
+  const outcomes: CommandOutcome[] = []
+  harness.resolver.queryOutcome(REF, (one) => {
+    outcomes.push(one)
+    harness.resolver.queryOutcome(REF, (two) => outcomes.push(two))
+  })
+  harness.queries[0]?.onOutcome(pending)
+  expect(outcomes).toEqual([pending])
+  harness.queries[1]?.onOutcome(committed)
+  expect(outcomes).toEqual([pending, committed])
+})
+
+/** Leaves parts in groups 2 and 3 without a coordinator, with or without a record. */
+function orphaned(isCreated: boolean): Harness {
+  const harness = new Harness()
+  harness.begin(transfer(1, [1, 2, 3]))
+  for (const group of [2, 3]) harness.take('prepare', group).loseReply()
+  const create = harness.take('create')
+  if (isCreated) create.loseReply()
+  harness.sent = []
+  harness.changeLeader()
+  return harness
+}
+
+test.each([true, false])(
+  'an orphaned part is aborted at its anchor first (record: %s)',
+  (isCreated) => {
+    const harness = orphaned(isCreated)
+    harness.resolver.push(REF, 2)
+    harness.resolver.push(REF, 2)
+    expect(harness.inFlight).toEqual(['abort@1'])
+    expect(harness.group(2).transactions.counts.parts).toBe(1)
+    harness.deliverAll()
+    expect(harness.group(2).transactions.counts.parts).toBe(0)
+    expect(harness.value(2)).toBeUndefined()
+    // The stored abort rejects a late retry.
+    const late = harness.begin(transfer(1, [1, 2, 3]))
+    expect(late).toMatchObject([{ result: { type: 'aborted', why: 'ended' } }])
+    expect(harness.resolver.pushed).toBe(1)
+  }
+)
+
+test('a failed push leaves the part, and the next push tries again', () => {
+  for (const how of ['lose', 'refuse'] as const) {
+    const harness = orphaned(true)
+    harness.resolver.push(REF, 2)
+    harness.take('abort')[how]()
+    expect(harness.inFlight).toEqual([])
+    expect(harness.group(2).transactions.counts.parts).toBe(1)
+    harness.resolver.push(REF, 2)
+    harness.take('abort').deliver()
+    harness.take('resolve')[how]()
+    expect(harness.group(2).transactions.counts.parts).toBe(1)
+    harness.resolver.push(REF, 2)
+    harness.deliverAll()
+    expect(harness.group(2).transactions.counts.parts).toBe(0)
+  }
+})
+
+test('pushing a committed transaction commits the part', () => {
+  const harness = new Harness()
+  harness.begin(transfer(1, [1, 2]))
+  for (const type of ['create', 'prepare', 'commit'] as const) harness.take(type).deliver()
+  harness.sent = []
+  harness.resolver.push(REF, 2)
+  harness.deliverAll()
+  expect(harness.value(2)).toBe('1')
+})
+
+test("an anchor's own part is resolved by its record alone", () => {
+  const harness = orphaned(true)
+  harness.resolver.push(REF, 1)
+  expect(harness.inFlight).toEqual(['abort@1'])
+  harness.deliverAll()
+  expect(harness.group(1).transactions.counts).toEqual({ parts: 0, records: 1 })
+})

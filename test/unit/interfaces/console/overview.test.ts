@@ -1,0 +1,49 @@
+import { expect, test } from 'vitest'
+import type { ClusterStatus, NodeStatus } from '../../../../src/base/protocol/inspection/api.ts'
+import { nodeNames } from '../../../../src/interfaces/console/cluster/nodes.ts'
+import { healthOf } from '../../../../src/interfaces/console/overview/health.ts'
+import { cellOf, columnsOf } from '../../../../src/interfaces/console/overview/map-layout.ts'
+import { sampleCluster } from './sample-cluster.ts'
+
+test.each([
+  [1, [], 'All data is available.', /takes 3 replicas to survive/],
+  [4, [], 'All data is available.', /any one node can fail/],
+  [6, [], 'All data is available.', /any one zone can fail/],
+  [3, ['n1'], 'All data is available, but node-1 is down.', /stop reads and writes\.$/],
+  [4, ['n1'], 'All data is available, but node-1 is down.', /^48 of 64 .* take over after 5/],
+  [4, ['n0', 'n1'], 'Not all data is available: node-0 and node-1 are down.', /32 of 64/],
+  [4, ['n0', 'n1', 'n2'], 'No data is available: 3 nodes are down.', /64 of 64/]
+])('the health of %i nodes without %j', (size, down, headline, consequence) => {
+  const cluster = sampleCluster(size, 64, down)
+  expect(healthOf(cluster, nodeNames(cluster))).toMatchObject({
+    headline,
+    consequence: expect.stringMatching(consequence)
+  })
+})
+
+test('a cluster whose nodes all run shows its other problems', () => {
+  const cluster = { ...sampleCluster(3, 4), health: 'degraded' } as const
+  const headline = (changes: Partial<ClusterStatus>): string =>
+    healthOf({ ...cluster, ...changes }, nodeNames(cluster)).headline.replace(/.*, but /, '')
+  const nodes = (...changes: readonly Partial<NodeStatus>[]) => ({
+    nodes: cluster.nodes.map((node, i) => ({ ...node, ...changes[i] }))
+  })
+  expect(headline(nodes({ stalled: true }))).toBe('the disk hangs on node-0.')
+  expect(headline(nodes({ unlinked: ['n1'] }, { unlinked: ['n0'] }))).toBe(
+    'a link is broken between node-0 and node-1.'
+  )
+  expect(headline({ system: { ...cluster.system, lagging: ['n2'] } })).toBe(
+    'replicas lag on node-2.'
+  )
+  expect(headline({})).toBe('replicas are missing.')
+})
+
+test('a failure moves no column, and a cell for several replicas shows the worst', () => {
+  const [healthy, failed] = [sampleCluster(12, 1024), sampleCluster(12, 1024, ['n0'])]
+  const columns = columnsOf(failed.partitions, failed.nodes)
+  const numbers = (all: typeof columns) => all.flat().map(({ partition }) => partition)
+  expect(columns).toHaveLength(64)
+  expect(numbers(columns)).toEqual(numbers(columnsOf(healthy.partitions, healthy.nodes)))
+  const cells = [0, 1, 2, 3].map((first) => cellOf(columns[0] ?? [], failed.nodes.slice(first)))
+  expect(cells).toEqual(['missing', 'leads', 'follows', undefined])
+})

@@ -1,0 +1,153 @@
+import { expect, test } from 'vitest'
+import type { Message } from '../../../../../src/core/raft/types.ts'
+import { type NodeLog, openLog } from '../../../../../src/core/storage/log/log.ts'
+import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
+import { DurabilityInvariants } from '../../../../../src/testing/simulation/invariants/durability.ts'
+import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
+import { SimulatedStore } from '../../../../../src/testing/simulation/state-store.ts'
+
+// Goal: the invariant treats exactly the synced data as durable. Method: use the real log on a
+// simulated disk, and send messages before and after its syncs.
+
+const configuration = {
+  members: [
+    { replica: 1, node: 'a', voter: true },
+    { replica: 2, node: 'b', voter: true },
+    { replica: 3, node: 'c', voter: true }
+  ]
+}
+const entry = (index: number, term = 1) =>
+  ({ index, term, kind: 'command', data: new Uint8Array(100) }) as const
+
+interface Fixture {
+  readonly sim: Simulator
+  readonly log: NodeLog
+  readonly invariants: DurabilityInvariants
+  readonly disk: SimulatedDisk
+  sync(): void
+}
+
+function setUp(segmentBytes = 64 * 1024): Fixture {
+  const sim = new Simulator('durability')
+  const disk = new SimulatedDisk(sim, 'a')
+  const store = new SimulatedStore(sim, 'a')
+  const process = sim.spawn('life')
+  disk.attach(process)
+  store.attach(process)
+  const log = openLog(disk, { segmentBytes })
+  const invariants = new DurabilityInvariants()
+  invariants.onOpened({ name: 'a', disk, store })
+  const sync = (): void => {
+    log.commit(() => {})
+    sim.runUntil(sim.now + 100)
+  }
+  log.create(1, 1, { index: 1, term: 1, configuration }, { term: 1, vote: 0 })
+  sync()
+  return { sim, log, invariants, disk, sync }
+}
+
+const vote = (to: number, term: number): Message => ({
+  type: 'vote-reply',
+  from: 1,
+  to,
+  term,
+  rejected: false
+})
+
+function acknowledged({ invariants }: Fixture, index: number, term = 1): () => void {
+  const hints = { hintIndex: 0, hintTerm: 0 }
+  const reply = { type: 'append-reply', from: 1, to: 2, term, rejected: false, index } as const
+  const message: Message = { ...reply, ...hints }
+  const none = { reset: undefined, hardState: undefined, entries: [], committed: [] }
+  const ready = { ...none, snapshotsNeeded: [], messages: [], messagesAfterPersist: [message] }
+  invariants.onReady(ready, () => term)
+  return () => invariants.onSend('a', 1, message)
+}
+
+test('a vote must be synced and unique in its term', () => {
+  const { log, invariants, sync } = setUp()
+  log.setHardState(1, { term: 5, vote: 2 })
+  log.commit(() => {})
+  expect(() => invariants.onSend('a', 1, vote(2, 5))).toThrow(/its disk has term 1/)
+  sync()
+  invariants.onSend('a', 1, vote(2, 5))
+  log.setHardState(1, { term: 5, vote: 3 })
+  sync()
+  expect(() => invariants.onSend('a', 1, vote(3, 5))).toThrow(
+    /votes twice in term 5: for 2 and for 3/
+  )
+  log.setHardState(1, { term: 6, vote: 1 })
+  sync()
+  const request = { type: 'vote', from: 1, to: 3, term: 6, lastIndex: 1, lastTerm: 1 } as const
+  invariants.onSend('a', 1, { ...request, transfer: false })
+  expect(() => invariants.onSend('a', 1, vote(3, 6))).toThrow(
+    /votes twice in term 6: for 1 and for 3/
+  )
+})
+
+test('acknowledged entries must be synced', () => {
+  const fixture = setUp()
+  fixture.log.append(1, [entry(2), entry(3)])
+  fixture.log.commit(() => {})
+  expect(acknowledged(fixture, 3)).toThrow(/acknowledges entry 3 of term 1, .* entries up to 1/)
+  fixture.sync()
+  acknowledged(fixture, 3)()
+  expect(acknowledged(fixture, 3, 2)).toThrow(/acknowledges entry 3 of term 2/)
+  expect(acknowledged(fixture, 4)).toThrow(/entries up to 3/)
+})
+
+test('overwritten entries are not durable', () => {
+  const fixture = setUp()
+  fixture.log.append(1, [entry(2), entry(3), entry(4)])
+  fixture.log.append(1, [entry(3, 2)])
+  fixture.sync()
+  acknowledged(fixture, 3, 2)()
+  expect(acknowledged(fixture, 4)).toThrow(/entries up to 3/)
+})
+
+test('the bytes of a failed sync are not durable after a later sync', () => {
+  const fixture = setUp()
+  fixture.log.append(1, [entry(2)])
+  fixture.disk.failNextSync()
+  fixture.sync()
+  const { disk, sim } = fixture
+  const file = disk.open(disk.list()[0] ?? '')
+  file.sync(() => {})
+  sim.runUntil(sim.now + 100)
+  expect(acknowledged(fixture, 2)).toThrow(/entries up to 1/)
+})
+
+test('follows the log across segments', () => {
+  const fixture = setUp(300)
+  const { log, invariants, sync } = fixture
+  for (let i = 2; i < 20; i++) {
+    log.append(1, [entry(i)])
+    sync()
+    if (i % 5 === 0) acknowledged(fixture, i)()
+  }
+  const committed = {
+    group: 1,
+    term: 1,
+    configurations: [{ members: configuration.members.slice(0, 1) }]
+  }
+  invariants.checkDurable({ ...committed, index: 19 })
+  expect(() => invariants.checkDurable({ ...committed, index: 20 })).toThrow(/0 of 1/)
+})
+
+test('detects a compaction before the state is in the store', () => {
+  const fixture = setUp()
+  fixture.log.append(1, [entry(2), entry(3)])
+  fixture.log.compact(1, { index: 2, term: 1, configuration })
+  fixture.sync()
+  expect(acknowledged(fixture, 3)).toThrow(
+    /a compacted its log to 2, but its store is flushed only up to index 0/
+  )
+})
+
+test('detects a committed entry on a minority', () => {
+  const { invariants } = setUp()
+  const committed = { group: 1, index: 1, term: 1, configurations: [configuration] }
+  expect(() => invariants.checkDurable(committed)).toThrow(
+    /only 1 of 3 voters have it on disk \(missing on b, c\)/
+  )
+})
