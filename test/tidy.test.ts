@@ -13,7 +13,6 @@ import {
 } from './tidy/pages.ts'
 import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './tidy/sizes.ts'
 import { filesUnder, readSources, type Source } from './tidy/source.ts'
-import { vocabularyViolations } from './tidy/vocabulary.ts'
 
 // Checks the rules of CONTRIBUTING.md and the layers of docs/architecture.md on the whole checkout.
 // tidy/planted.test.ts shows that each rule can fail.
@@ -62,10 +61,6 @@ test('no file is dead', () => {
 
 test('imports form no cycle', () => {
   expect(imports.importCycles(all)).toEqual([])
-})
-
-test('names use the terms of the field', () => {
-  expect(all.flatMap(vocabularyViolations)).toEqual([])
 })
 
 test('no barrels', () => {

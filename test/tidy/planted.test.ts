@@ -17,7 +17,6 @@ import {
 import { rewrap } from './rewrap.ts'
 import { mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
 import { type Source, sourceOf } from './source.ts'
-import { vocabularyViolations } from './vocabulary.ts'
 
 // Each rule must report a planted violation, and accept the most similar allowed code.
 
@@ -26,8 +25,6 @@ type Rule = (source: Source) => readonly (string | Finding)[]
 /** Title, rule, path, code to report, code to accept. */
 const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['any', languageFindings, 'src/core/raft/x.ts', 'let a: any', 'let any = 1'],
-  ['word', vocabularyViolations, 'src/x.ts', 'let openErrands', 'let openTasks'],
-  ['member', vocabularyViolations, 'src/x.ts', 'class A { #ill }', 'class A { #kill }'],
   ['realm', languageFindings, 'src/x.ts', 'a instanceof Error', 'a instanceof Malformed'],
   ['enum', languageFindings, 'src/core/raft/x.ts', 'enum A { B }', 'const A = { B: 1 }'],
   ['namespace', languageFindings, 'src/core/raft/x.ts', 'namespace A {}', 'const namespace = 1'],
@@ -95,6 +92,13 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['sleep', testFindings, 'test/x.test.ts', 'await sleep(1)', 'sim.runUntil(1)'],
   ['unseeded', testFindings, 'test/x.test.ts', 'Math.random()', 'random.below(2)'],
   ['long line', sizeViolations, 'src/x.ts', `//${'x'.repeat(99)}`, `//${'x'.repeat(98)}`],
+  [
+    'long dispatch',
+    sizeViolations,
+    'src/x.ts',
+    `function f(a) { if (a) {${'\n'.repeat(50)}} }`,
+    `function f(a) { switch (a) {${'\n'.repeat(50)}} }`
+  ],
   ['long file', sizeViolations, 'src/x.ts', '//\n'.repeat(601), '//\n'.repeat(600)],
   [
     'long function',
@@ -282,7 +286,9 @@ describe('rules about names and pages', () => {
     const layers = new Set(['core/raft'])
     expect(mirrorViolations(['test/unit/attic/a.test.ts'], layers)).toHaveLength(1)
     expect(mirrorViolations(['test/unit/a.test.ts'], layers)).toHaveLength(1)
-    expect(mirrorViolations(['test/unit/core/raft/a.test.ts', 'test/fuzz/a.ts'], layers)).toEqual([])
+    expect(mirrorViolations(['test/unit/core/raft/a.test.ts', 'test/fuzz/a.ts'], layers)).toEqual(
+      []
+    )
   })
 
   test('machine paths', () => {

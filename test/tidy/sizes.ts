@@ -30,7 +30,7 @@ function functionViolations(source: Source, node: Syntax, parent: Syntax): strin
   const found: string[] = []
   const location = `${source.path}:${lineOf(node)}`
   const lines = (node.loc?.end.line ?? 0) - lineOf(node) + 1
-  if (lines > FUNCTION_LINES_MAX && !isTestSuite(node, parent)) {
+  if (lines > FUNCTION_LINES_MAX && !isTestSuite(node, parent) && !isList(node)) {
     found.push(`${location} has ${lines} lines; the maximum is ${FUNCTION_LINES_MAX}`)
   }
   const parameters = (node.params as readonly unknown[]).length
@@ -38,6 +38,16 @@ function functionViolations(source: Source, node: Syntax, parent: Syntax): strin
     found.push(`${location} has ${parameters} parameters; the maximum is ${PARAMETERS_MAX}`)
   }
   return found
+}
+
+/**
+ * A constructor that connects components, and a function that ends in a switch, grow with the
+ * number of their items. Splitting them would make them harder to read.
+ */
+function isList(node: Syntax): boolean {
+  const statements = ((node.body as Syntax | undefined)?.body ?? []) as readonly Syntax[]
+  const isDispatch = statements.length <= 4 && statements.at(-1)?.type === 'SwitchStatement'
+  return isDispatch || node.kind === 'constructor'
 }
 
 /** Functions that only list tests have no length limit. */
