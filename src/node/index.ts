@@ -5,8 +5,9 @@ import type { Codec, KeyMesh } from '../client/api.ts'
 import { jsonOrText } from '../client/codecs.ts'
 import { openKeyMesh } from '../client/keymesh.ts'
 import { createLocalContext } from '../core/server/local-client.ts'
+import { STOPPING } from '../interfaces/backend/node-backend.ts'
 import type { NodeOptions } from './options.ts'
-import { STOPPING, startNode } from './start-node.ts'
+import { startNode } from './start-node.ts'
 
 export type { NodeOptions }
 
@@ -35,7 +36,7 @@ export interface Node<V = unknown> extends AsyncDisposable {
 export async function createNode<V = unknown>(
   options: NodeOptions & { readonly codec?: Codec<V> }
 ): Promise<Node<V>> {
-  const { server, http, redis, s3, p2p, ready, stop } = await startNode(options)
+  const { server, urls, p2p, ready, stop } = await startNode(options)
   // Give `kv` its own locks and transaction queues, so that closing `kv` does not affect the HTTP
   // API.
   const context = createLocalContext(server)
@@ -46,5 +47,5 @@ export async function createNode<V = unknown>(
   const close = (done: () => void): void => void stopNode().then(done)
   const defaults = { timeoutMs: TIMEOUT_MS_DEFAULT, consistency: 'strong' } as const
   const kv = openKeyMesh({ context, close }, defaults, options.codec ?? jsonOrText<V>())
-  return { kv, http, redis, s3, p2p, ready, stop: stopNode, [Symbol.asyncDispose]: stopNode }
+  return { kv, ...urls, p2p, ready, stop: stopNode, [Symbol.asyncDispose]: stopNode }
 }

@@ -5,16 +5,14 @@ import type { Transport } from '../base/transport/transport.ts'
 import type { NodeServer } from '../core/server/node.ts'
 import { HEALTH_CHECK_MS, HealthLog } from './health-log.ts'
 
-/** How long a stopping node waits for HTTP requests and Redis commands in progress. */
+/** How long a stopping node waits for the requests in progress at its listeners. */
 const GRACE_MS = 3_000
 const READY_POLL_MS = 20
 
 export interface NodeResources {
   readonly store: StateStore
   readonly transport: Transport
-  readonly http: { stop(graceMs: number): Promise<void> } | undefined
-  readonly redis?: NodeResources['http']
-  readonly s3?: NodeResources['http']
+  readonly listeners: ReadonlyMap<string, { stop(graceMs: number): Promise<void> }>
 }
 
 interface LifecycleOptions {
@@ -121,9 +119,9 @@ export class Lifecycle {
   }
 
   async #stopListeners(graceMs: number): Promise<void> {
-    const { http, redis, s3 } = this.#options.resources
+    const { listeners } = this.#options.resources
     this.#cancelMaintenance()
-    await Promise.all([http, redis, s3].map((listener) => listener?.stop(graceMs)))
+    await Promise.all(Array.from(listeners.values(), (listener) => listener.stop(graceMs)))
   }
 
   #stopServer(): Promise<void> {

@@ -1,50 +1,44 @@
-import fs from 'node:fs'
-import path from 'node:path'
-import { DiskFault, isOutOfSpace, isTemporaryFault } from '../base/platform/disk.ts'
-import { errorCode, errorMessage } from '../base/platform/errors.ts'
+import { errorCode } from '../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../base/platform/logger.ts'
 import { memoryLimit } from '../base/platform/memory-limit.ts'
-import type { StateStore } from '../base/platform/state-store.ts'
+import { measureProcess } from '../base/platform/process-usage.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../base/platform/system.ts'
 import type { ClusterSettings } from '../base/protocol/cluster-map.ts'
-import { type Failure, failure } from '../base/protocol/errors.ts'
 import { loadHash } from '../base/protocol/partitioning.ts'
 import { ListenError, listenFailureOf } from '../base/transport/errors.ts'
 import { type Libp2pTransport, openLibp2p } from '../base/transport/libp2p.ts'
-import { generateIdentity, isDialable, peerIdOf } from '../base/transport/libp2p-host.ts'
+import { isDialable } from '../base/transport/libp2p-host.ts'
 import { InvalidCertificate } from '../base/transport/tls/certificate-files.ts'
 import { Certificates } from '../base/transport/tls/certificates.ts'
-import { writeFenced } from '../client/operations/fenced-write.ts'
-import { runTransaction } from '../client/operations/transaction.ts'
-import { Watcher } from '../client/operations/watcher.ts'
-import { UnusableData } from '../core/server/data/identity.ts'
 import { limitsForDisk, limitsForMemory, type NodeLimits } from '../core/server/limits.ts'
-import { createLocalContext } from '../core/server/local-client.ts'
 import { NODE_METRICS } from '../core/server/metrics.ts'
-import { NodeServer, readinessProblems } from '../core/server/node.ts'
-import { openVerifiedLevel } from '../core/storage/checksums/verified-store.ts'
-import { syncDirectoryNow } from '../core/storage/directory-sync.ts'
+import { NodeServer } from '../core/server/node.ts'
 import { DiskCounts, meteredDisk } from '../core/storage/disk-metrics.ts'
-import { releaseAll, releaseToStart } from '../core/storage/disk-reserve.ts'
 import { openFiles, spaceUnder } from '../core/storage/files.ts'
 import type { Backend } from '../interfaces/backend/backend.ts'
+import { createBackend } from '../interfaces/backend/node-backend.ts'
 import { metricsText } from '../interfaces/http/metrics.ts'
-import { isLoopback } from '../interfaces/http/request-checks.ts'
-import { type HttpServer, startHttpServer } from '../interfaces/http/server.ts'
-import { REDIS_DATABASE_METRICS } from '../interfaces/redis/feature.ts'
-import type { RedisListener } from '../interfaces/redis/server/listener.ts'
-import type { S3Server } from '../interfaces/s3/listener.ts'
-import {
-  checkDataDirectory,
-  claimDataDirectory,
-  cleanDataPath,
-  hideFromGit,
-  makeDirectory,
-  markDataDirectory
-} from './data-directory.ts'
+import { type LoadRedis, REDIS_DATABASE_METRICS } from '../interfaces/redis/feature.ts'
+import { checkDataDirectory, cleanDataPath, markDataDirectory } from './data-directory.ts'
 import { addFeatures, type Features } from './features.ts'
+import { scheduleFileCollection } from './file-collection.ts'
 import { closeStore, Lifecycle, type NodeResources, stopTransport } from './lifecycle.ts'
+import {
+  announcedUrl,
+  LISTENER_NAMES,
+  type ListenerName,
+  mapListeners,
+  type PerListener
+} from './listener-urls.ts'
+import { LISTENERS, type Listener, type ListenerDeps, type OpenListener } from './listeners.ts'
 import { openAccess } from './open-access.ts'
+import {
+  createDataDirectory,
+  loadNodeKey,
+  logDirectory,
+  openStore,
+  withDiskFault
+} from './open-storage.ts'
 import {
   type CheckedOptions,
   checkOptions,
@@ -53,28 +47,14 @@ import {
   type NodeOptions,
   TemporaryFailure
 } from './options.ts'
-import { openS3, scheduleFileCollection } from './start-files.ts'
-import { loadRedis, openRedisListener, serveRedis } from './start-redis.ts'
-
-const KEY_FILE = 'node.key'
-
-/** The error that lock holders and waiters receive when this node stops. */
-export const STOPPING: Failure = failure(
-  'unavailable',
-  'this node is stopping; retry on another node'
-)
-
-const WILDCARD_HOSTS: ReadonlySet<string> = new Set(['0.0.0.0', '[::]'])
 
 export interface RunningNode {
   readonly server: NodeServer
-  readonly http: URL | undefined
-  readonly redis: URL | undefined
-  readonly s3: URL | undefined
+  readonly urls: PerListener<URL>
   readonly p2p: string
   readonly ready: Promise<void>
   /** The Prometheus text of this process; undefined if the HTTP API is off. */
-  readonly metrics: HttpServer['metrics'] | undefined
+  readonly metrics: Listener['scrape']
   stop(): Promise<void>
 }
 
@@ -87,9 +67,7 @@ interface InternalOptions extends Pick<Backend, 'machineMetrics'> {
 interface OpenedNode extends NodeResources {
   readonly privateKey: Uint8Array
   readonly transport: Libp2pTransport
-  readonly http: HttpServer | undefined
-  readonly redis: RedisListener | undefined
-  readonly s3: S3Server | undefined
+  readonly listeners: ReadonlyMap<ListenerName, Listener>
   readonly certificates: Certificates | undefined
 }
 
@@ -106,12 +84,11 @@ export async function startNode(
   internal: InternalOptions = {}
 ): Promise<RunningNode> {
   const { listenMs, machine, machineMetrics } = internal
-  const logger = options.logger ?? silentLogger
+  const { logger = silentLogger, onFatal = () => {} } = options
   const checked = await prepareStart(options, logger)
   const limits = limitsForDisk(spaceUnder(checked.data).totalBytes, limitsForMemory(memoryLimit()))
   const resources = await openResources(checked, limits, logger)
-  const { transport, http } = resources
-  const onFatal = options.onFatal ?? (() => {})
+  const { transport, listeners } = resources
   const platform = { clock: realClock, timers: realTimers, logger }
   const lifecycle = new Lifecycle({ ...platform, resources, onFatal })
   const disk = new DiskCounts()
@@ -128,7 +105,7 @@ export async function startNode(
       limits,
       seeds: checked.seeds,
       formation: listenMs === undefined ? checked.formation : { ...checked.formation, listenMs },
-      http: http === undefined ? '' : announcedHttp(http.url, transport.addresses()),
+      http: announcedUrl(listeners.get('http')?.url, transport.addresses()),
       zone: checked.zone,
       machine,
       slowMs: checked.slowMs,
@@ -145,55 +122,52 @@ export async function startNode(
   }
   lifecycle.attach(server)
   logOpened(server, options, logger)
-  serveListeners(server, resources, { checked, features, disk, logger, machineMetrics, lifecycle })
+  const metrics = (): string => renderMetrics({ server, features, disk, logger }, resources)
+  const inspection = features.inspection.deps
+  const backend = { ...createBackend(server), inspection, metrics, machineMetrics }
+  for (const listener of listeners.values()) listener.serve(backend, features)
+  lifecycle.onStopping(scheduleFileCollection(backend, logger))
   return handleOf(server, resources, lifecycle)
 }
 
-interface ServeDeps extends Pick<Backend, 'machineMetrics'> {
-  readonly checked: CheckedOptions
+interface MetricsSources {
+  readonly server: NodeServer
   readonly features: Features
-  readonly lifecycle: Lifecycle
   readonly disk: DiskCounts
   readonly logger: Logger
 }
 
-function serveListeners(server: NodeServer, resources: OpenedNode, deps: ServeDeps): void {
-  const { checked, features, disk, logger, machineMetrics } = deps
-  const { transport, http, redis } = resources
-  const metrics = (): string =>
-    renderMetrics(server, resources, disk, logger) +
-    metricsText(REDIS_DATABASE_METRICS, features.redis)
-  const backend = {
-    ...createHttpBackend(server, metrics, machineMetrics),
-    inspection: features.inspection.deps
-  }
-  http?.serve(backend)
-  resources.s3?.serve(backend)
-  deps.lifecycle.onStopping(scheduleFileCollection(backend, logger))
-  if (redis !== undefined) {
-    const announced = announcedHttp(redis.url, transport.addresses())
-    const hasToken = checked.httpToken !== undefined
-    serveRedis(redis, server, { feature: features.redis, announced, hasToken, logger })
-  }
+function renderMetrics(
+  { server, features, disk, logger }: MetricsSources,
+  { transport, certificates, listeners }: OpenedNode
+): string {
+  const source = { server, disk, certificates, logLinesDropped: logger.linesDropped ?? 0 }
+  return [
+    metricsText(NODE_METRICS, { ...source, traffic: transport.traffic() }),
+    metricsText(REDIS_DATABASE_METRICS, features.redis),
+    ...Array.from(listeners.values(), (listener) => listener.metrics?.() ?? '')
+  ].join('')
 }
 
 function handleOf(
   server: NodeServer,
-  { transport, http, redis, s3 }: OpenedNode,
+  { transport, listeners }: OpenedNode,
   lifecycle: Lifecycle
 ): RunningNode {
-  const p2p = transport.addresses()[0] ?? `/p2p/${transport.self}`
-  const { ready } = lifecycle
   return {
     server,
-    http: http?.url,
-    redis: redis?.url,
-    s3: s3?.url,
-    p2p,
-    ready,
-    metrics: http?.metrics,
+    urls: mapListeners(Object.fromEntries(listeners), ({ url }: Listener) => url),
+    p2p: transport.addresses()[0] ?? `/p2p/${transport.self}`,
+    ready: lifecycle.ready,
+    metrics: listeners.get('http')?.scrape,
     stop: () => lifecycle.stop()
   }
+}
+
+const loadRedis: LoadRedis = async (onLoaded) => {
+  const { RedisService } = await import('../interfaces/redis/service.ts')
+  const { scriptCommands } = await import('../interfaces/redis/scripting/commands.ts')
+  onLoaded((deps) => new RedisService(deps, scriptCommands(measureProcess)))
 }
 
 /** Validates the options and creates the data directory. */
@@ -242,55 +216,6 @@ function checkDialable(name: string, address: string): void {
   if (!isDialable(address)) throw new InvalidOptions(invalidAddressMessage(name, address))
 }
 
-export function createHttpBackend(
-  server: NodeServer,
-  metrics: () => string,
-  machineMetrics?: Backend['machineMetrics']
-): Backend {
-  const context = createLocalContext(server)
-  const { locks } = context
-  return {
-    access: server.access,
-    nodeId: server.membership.identity.nodeId,
-    output: server.output,
-    call: server.call,
-    transact: (request, call, done) => runTransaction(context, request, call, done),
-    lock: (request, call, done) => locks.acquire(request, call, done),
-    watch: (request, onChanges) => {
-      return new Watcher(
-        context,
-        { ...request, preferredNode: server.localTransport.self },
-        onChanges
-      )
-    },
-    writeFenced: (change, call, done) => writeFenced(context, change, call, done),
-    onStopping: () => locks.end(STOPPING, () => {}),
-    isShedding: () => server.localClient.isShedding,
-    shedMs: (kind, key) => server.requestLog.shedMs(server.localClient, kind, key),
-    view: () => server.view(),
-    map: () => server.membership.map,
-    updateMap: (map) => server.maps.learn(map),
-    clusterId: () => server.membership.map?.clusterId ?? '',
-    time: () => server.time.now(),
-    notReadyReasons: () => readinessProblems(server),
-    metrics,
-    machineMetrics
-  }
-}
-
-function renderMetrics(
-  server: NodeServer,
-  { transport, certificates, redis }: OpenedNode,
-  disk: DiskCounts,
-  { linesDropped: logLinesDropped = 0 }: Logger
-): string {
-  const traffic = transport.traffic()
-  const text = metricsText(NODE_METRICS, { server, traffic, disk, logLinesDropped, certificates })
-  return redis === undefined ? text : text + metricsText(redis.metrics, redis.stats)
-}
-
-const logDirectory = (data: string): string => path.join(data, 'log')
-
 /** Opens the store, the transport and the listeners. If one fails, closes the others. */
 async function openResources(
   checked: CheckedOptions,
@@ -300,10 +225,9 @@ async function openResources(
   const certificates = await openCertificates(checked, logger)
   const store = await openStore(checked.data, { ...limits, logger })
   let transport: Libp2pTransport | undefined
-  let redis: RedisListener | undefined
-  let s3: S3Server | undefined
+  const listeners = new Map<ListenerName, Listener>()
   try {
-    const privateKey = await loadNodeKey(path.join(checked.data, KEY_FILE))
+    const privateKey = await loadNodeKey(checked.data)
     const { listen, announce, clusterKey, oldClusterKey } = checked
     transport = await awaitListening(
       listen.join(', '),
@@ -312,28 +236,32 @@ async function openResources(
     for (const { address, message } of transport.listenFailures) {
       logger.log('warn', 'cannot listen on an address', { address, reason: message })
     }
-    if (checked.redis !== undefined) {
-      const opening = openRedisListener({ address: checked.redis, certificates, logger })
-      redis = await awaitListening(`${checked.redis.host}:${checked.redis.port}`, opening)
+    const addresses = transport.addresses.bind(transport)
+    for (const name of LISTENER_NAMES) {
+      const listener = await openListener(name, {
+        options: checked,
+        certificates,
+        logger,
+        addresses
+      })
+      if (listener !== undefined) listeners.set(name, listener)
     }
-    if (checked.s3 !== undefined) {
-      const opening = openS3({ ...checked.s3, certificates, logger })
-      s3 = await awaitListening(`${checked.s3.host}:${checked.s3.port}`, opening)
-    }
-    const { http: address, httpToken: token, ui } = checked
-    if (address === undefined)
-      return { store, privateKey, transport, http: undefined, redis, s3, certificates }
-    const http = await awaitListening(
-      `${address.host}:${address.port}`,
-      startHttpServer({ address, token, certificates, ui, logger })
-    )
-    return { store, privateKey, transport, http, redis, s3, certificates }
+    return { store, privateKey, transport, listeners, certificates }
   } catch (error) {
-    await Promise.all([redis?.stop(0), s3?.stop(0)])
+    await Promise.all(Array.from(listeners.values(), (listener) => listener.stop(0)))
     if (transport !== undefined) await stopTransport(transport)
     await closeStore(store)
     throw error
   }
+}
+
+function openListener<N extends ListenerName>(
+  name: N,
+  deps: ListenerDeps
+): Promise<Listener> | undefined {
+  const address = deps.options[name]
+  const open: OpenListener<N> = LISTENERS[name]
+  return address && awaitListening(`${address.host}:${address.port}`, open(address, deps))
 }
 
 async function openCertificates(
@@ -346,53 +274,6 @@ async function openCertificates(
     if (!(cause instanceof InvalidCertificate)) throw cause
     const ErrorClass = errorCode(cause.cause) === 'ENOENT' ? TemporaryFailure : InvalidOptions
     throw new ErrorClass(cause.message, { cause })
-  }
-}
-
-type StoreOptions = NodeLimits & { readonly logger: Logger }
-
-async function openStore(data: string, limits: StoreOptions): Promise<StateStore> {
-  const release = claimDataDirectory(data)
-  try {
-    const store = await openWithReserve(data, limits)
-    const close = (done: () => void): void => {
-      store.close(() => {
-        release()
-        done()
-      })
-    }
-    return { ...store, close }
-  } catch (error) {
-    release()
-    throw error
-  }
-}
-
-/**
- * Opens LevelDB. If the disk is full, frees all of the node's reserved disk space and retries once.
- */
-async function openWithReserve(data: string, limits: StoreOptions): Promise<StateStore> {
-  const files = openFiles(logDirectory(data))
-  releaseToStart(files, limits.diskReserveBytes)
-  const directory = path.join(data, 'state')
-  try {
-    return await openVerifiedLevel(directory, limits)
-  } catch (error) {
-    if (!isOutOfSpace(error) || !releaseAll(files)) throw error
-    return openVerifiedLevel(directory, limits)
-  }
-}
-
-function createDataDirectory(directory: string): void {
-  try {
-    makeDirectory(directory)
-    hideFromGit(directory)
-  } catch (cause) {
-    const reason = errorMessage(cause)
-    const message = `data: cannot create ${directory}: ${reason}`
-    const fault = new DiskFault(message, { cause })
-    if (isTemporaryFault(fault) || isOutOfSpace(fault)) throw fault
-    throw new InvalidOptions(message, { cause })
   }
 }
 
@@ -410,54 +291,4 @@ async function awaitListening<T>(address: string, opening: Promise<T>): Promise<
     const ErrorClass = isForbidden ? InvalidOptions : TemporaryFailure
     throw new ErrorClass(error.message, { cause: error })
   }
-}
-
-/** Generates the private key on the first start and makes it durable before it is used. */
-async function loadNodeKey(file: string): Promise<Uint8Array> {
-  if (!fs.existsSync(file)) {
-    const fresh = await generateIdentity()
-    withDiskFault(`write ${file}`, () => {
-      fs.writeFileSync(`${file}~`, fresh, { mode: 0o600, flush: true })
-      fs.renameSync(`${file}~`, file)
-      syncDirectoryNow(path.dirname(file))
-    })
-  }
-  const key = withDiskFault(`read ${file}`, () => fs.readFileSync(file))
-  try {
-    peerIdOf(key)
-  } catch (cause) {
-    throw new UnusableData(`${file} is damaged: restore it, or start with an empty directory`, {
-      cause
-    })
-  }
-  return key
-}
-
-function withDiskFault<T>(action: string, run: () => T): T {
-  try {
-    return run()
-  } catch (cause) {
-    const reason = errorMessage(cause)
-    throw new DiskFault(`cannot ${action}: ${reason}`, { cause })
-  }
-}
-
-/**
- * Returns the URL to announce for a listener. A wildcard host is replaced by a host from the
- * multiaddrs in `addresses`; the result is empty if they contain no usable host.
- */
-export function announcedHttp(url: URL, addresses: readonly string[]): string {
-  if (!WILDCARD_HOSTS.has(url.hostname))
-    return url.protocol.startsWith('http') ? url.origin : url.href
-  const hosts = addresses.flatMap((address) => hostIn(address) ?? [])
-  const host = hosts.find((candidate) => !isLoopback(candidate)) ?? hosts[0]
-  if (host === undefined) return ''
-  return `${url.protocol}//${host}:${url.port || (url.protocol === 'https:' ? 443 : 80)}`
-}
-
-function hostIn(address: string): string | undefined {
-  const [, kind, host] = /^\/(ip4|ip6|dns|dns4|dns6)\/([^/]+)/.exec(address) ?? []
-  if (host === undefined) return undefined
-  const urlHost = kind === 'ip6' ? `[${host}]` : host
-  return WILDCARD_HOSTS.has(urlHost) ? undefined : urlHost
 }

@@ -132,8 +132,8 @@ class DevCluster {
     const [subject, pronoun] =
       count === 1 ? ['One node is running', 'it'] : [`${count} nodes are running`, 'them']
     const usage = usageExamples({
-      http: first.http?.origin,
-      redis: first.redis?.href,
+      http: first.urls.http?.origin,
+      redis: first.urls.redis?.href,
       seeds: seedsOf(this.#nodes)
     })
     const nodeRows = count === 1 ? '' : `\n${this.#rows(first)}`
@@ -198,5 +198,5 @@ const redisOf = ({ redis }: DevNode): string | null => (redis === 'off' ? null :
 function httpOf({ number, http }: DevNode, first: RunningNode): string | null {
   if (http === 'off') return null
   // Use the address that node 1 actually bound, because its configured port may be 0.
-  return number === 1 ? (first.http?.origin ?? null) : `http://${http}`
+  return number === 1 ? (first.urls.http?.origin ?? null) : `http://${http}`
 }

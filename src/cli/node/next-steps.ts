@@ -6,7 +6,7 @@ import type { RunningNode } from '../../node/start-node.ts'
 const SEEDS_SHOWN = 3
 
 /** A node, or a supervisor of several nodes. A supervisor lacks `RunningNode.server`. */
-export type StartedNode = Pick<RunningNode, 'http' | 'p2p' | 'ready' | 'stop'> &
+export type StartedNode = Pick<RunningNode, 'urls' | 'p2p' | 'ready' | 'stop'> &
   Partial<RunningNode>
 
 interface ClusterAddresses {
@@ -41,7 +41,7 @@ From a program, such as hello.mjs:
 `
 }
 
-export function consoleHint({ http }: StartedNode): string {
+export function consoleHint({ urls: { http } }: StartedNode): string {
   // Browsers refuse to open a wildcard address.
   const origin = http?.origin.replace(/\/\/(0\.0\.0\.0|\[::\])/, '//localhost')
   return origin === undefined ? '' : `\nConsole: ${origin}/ui/\n`
@@ -59,7 +59,7 @@ This node belongs to no cluster. Stop it (Ctrl-C), and restart it with one of th
 }
 
 /** Terminal hint that follows the `ready:` line. */
-export function readyHint({ http, p2p }: StartedNode, options: NodeOptions): string {
+export function readyHint({ urls: { http }, p2p }: StartedNode, options: NodeOptions): string {
   const seed = withoutPeerId(p2p)
   if (options.clusterKey === undefined && options.httpToken === undefined) {
     return usageExamples({ http: http?.origin, seeds: [seed] })

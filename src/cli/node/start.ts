@@ -7,6 +7,7 @@ import type { Logger, LogLevel } from '../../base/platform/logger.ts'
 import { memoryLimit } from '../../base/platform/memory-limit.ts'
 import { isPermanentFault } from '../../core/server/fault-guard.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
+import { mapListeners, urlText } from '../../node/listener-urls.ts'
 import { InvalidOptions, type NodeOptions, TemporaryFailure } from '../../node/options.ts'
 import { nodeIgnoresHangUp } from '../hang-up.ts'
 import { sinkFor } from '../log-sink.ts'
@@ -70,12 +71,8 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     letHeapDouble(memoryLimit())
     keepHeapSmall(memoryLimit())
     disablePretenuring()
-    logger.log('info', 'listening', {
-      p2p: node.p2p,
-      http: node.http?.origin ?? 'off',
-      redis: node.redis?.href,
-      s3: node.s3?.origin
-    })
+    const urls = mapListeners(node.urls, urlText)
+    logger.log('info', 'listening', { p2p: node.p2p, ...urls, http: urls.http ?? 'off' })
     if (isatty(1)) sinkFor(1).write(joinHint(node, options))
     if (startOptions.warmsUp) void warmUpNode(node, logger, stopping.signal)
     const onReady = startOptions.printReady ?? printReady
@@ -103,7 +100,7 @@ async function warmUpNode({ server, ready }: StartedNode, logger: Logger, signal
 
 /** Scripts parse the `ready:` line, so hints are printed only on a terminal. */
 function printReady(node: StartedNode, options: NodeOptions): void {
-  sinkFor(1).write(`ready: http=${node.http?.origin ?? 'off'} p2p=${node.p2p}\n`)
+  sinkFor(1).write(`ready: http=${node.urls.http?.origin ?? 'off'} p2p=${node.p2p}\n`)
   options.logger?.log('info', 'ready')
   if (isatty(2) && options.ui !== false) sinkFor(2).write(consoleHint(node))
   if (isatty(1)) sinkFor(1).write(readyHint(node, options))

@@ -6,10 +6,10 @@ import { openLibp2p } from '../../base/transport/libp2p.ts'
 import { NODE_LIMITS } from '../../core/server/limits.ts'
 import { NodeServer } from '../../core/server/node.ts'
 import { DiskCounts, meteredDisk } from '../../core/storage/disk-metrics.ts'
+import { createBackend } from '../../interfaces/backend/node-backend.ts'
 import { startHttpServer } from '../../interfaces/http/server.ts'
 import { addFeatures } from '../../node/features.ts'
 import { stopTransport } from '../../node/lifecycle.ts'
-import { createHttpBackend } from '../../node/start-node.ts'
 import { memoryDisk, memoryStore } from './memory-storage.ts'
 
 /**
@@ -61,7 +61,7 @@ export class ScratchCluster {
     const address = { host: HOST, port: 0, exclusive: true }
     const http = await startHttpServer({ address, token: this.token, logger: silentLogger })
     this.#closers.push(() => http.stop(0))
-    http.serve(createHttpBackend(server, () => ''))
+    http.serve(createBackend(server))
     return http.url
   }
 

@@ -6,10 +6,11 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { silentLogger } from '../../../src/base/platform/logger.ts'
 import { clientOf } from '../../../src/interfaces/backend/client.ts'
+import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import type { FileRecord } from '../../../src/layers/files/layout.ts'
-import { scheduleFileCollection } from '../../../src/node/start-files.ts'
-import { createHttpBackend, startNode } from '../../../src/node/start-node.ts'
+import { scheduleFileCollection } from '../../../src/node/file-collection.ts'
+import { startNode } from '../../../src/node/start-node.ts'
 import { contentOf, toArray } from '../../simulation/files/workload.ts'
 import { S3Node } from './s3-node.ts'
 
@@ -141,7 +142,7 @@ test('a node collects the default store although nobody writes', async () => {
   const { server, ready, stop } = await startNode({ ...options, data: node.path('embedded') })
   onTestFinished(stop)
   await ready
-  const backend = createHttpBackend(server, () => '')
+  const backend = createBackend(server)
   onTestFinished(scheduleFileCollection(backend, silentLogger, 100))
   const kv = clientOf(backend)
   await (await openFiles(kv)).write('a', new Blob([body]))

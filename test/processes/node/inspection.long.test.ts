@@ -41,7 +41,7 @@ const headersOf = (user: string) =>
 
 function send(line: string, json?: unknown, user = '') {
   const patient = `${line}${line.includes('?') ? '&' : '?'}timeout=${timeout}`
-  return sendRequest(node.http as URL, patient, {
+  return sendRequest(node.urls.http as URL, patient, {
     headers: headersOf(user),
     body: JSON.stringify(json) ?? ''
   })
@@ -94,7 +94,7 @@ function expectedNames(keys: readonly string[], prefix: string): string[] {
 
 /** `until` returns the text since its last call, up to `wanted` or the end of the stream. */
 async function follow(query: string, user = '') {
-  const { body } = await fetch(new URL(`/v1/live?${query}`, node.http), {
+  const { body } = await fetch(new URL(`/v1/live?${query}`, node.urls.http), {
     headers: headersOf(user)
   })
   const reader = (body as ReadableStream).pipeThrough(new TextDecoderStream()).getReader()

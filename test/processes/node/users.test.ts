@@ -59,7 +59,7 @@ function send(user: string, line: string, body?: unknown, headers = {}): Promise
   const [method = '', path = ''] = line.split(' ')
   const authorization = user === '' ? {} : { authorization: `Bearer ${token(user)}` }
   const json = body === undefined ? null : JSON.stringify(body)
-  return fetch(new URL(path, node.http), {
+  return fetch(new URL(path, node.urls.http), {
     method,
     body: json,
     headers: { ...authorization, ...headers }
@@ -116,7 +116,7 @@ test('only the probes and the seeds work without a token', async () => {
     const { status } = await call('', `${method} ${path.replace(/\{\w+\}/, 'x')}`)
     expect(status, path).toBe(/^\/(livez|healthz|readyz|v1\/seeds)$/.test(path) ? 200 : 401)
   }
-  await waitForLeaders(`${node.http?.origin}`, 0)
+  await waitForLeaders(`${node.urls.http?.origin}`, 0)
   await expect(connect({ seeds: node.p2p, timeout })).rejects.toThrow(/requires a token/)
   await expect(connect({ seeds: node.p2p, token: token('ada'), timeout })).rejects.toThrow(
     /client address/
@@ -239,7 +239,7 @@ test('the audit file survives rotation and contains no secret', async ({ onTestF
   })
   onTestFinished(() => audited.stop())
   await enable(audited)
-  const put = `PUT ${audited.http?.origin}/v1/kv/ada/k`
+  const put = `PUT ${audited.urls.http?.origin}/v1/kv/ada/k`
   await call('nobody', put, 'classified')
   await call('', put, 'classified', { authorization: 'Bearer hunter2' })
   renameSync(audit, `${audit}.1`)

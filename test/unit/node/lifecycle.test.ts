@@ -52,7 +52,7 @@ class SingleNode {
     const onFatal = (fault: Error, exitCode: number): void =>
       this.#record(`fatal, ${exitCode}: ${fault.message}`)
     const platform = { clock, timers, logger: silentLogger }
-    const resources = { store, transport, http: undefined }
+    const resources = { store, transport, listeners: new Map() }
     this.lifecycle = new Lifecycle({ ...platform, resources, onFatal })
     this.server = new NodeServer({
       transport,

@@ -1,5 +1,6 @@
 import type { LogLevel } from '../../../base/platform/logger.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import type { PerListener } from '../../../node/listener-urls.ts'
 import type { NodeOptions } from '../../../node/options.ts'
 
 export interface WorkerSettings {
@@ -21,9 +22,7 @@ export interface Listening {
   readonly type: 'listening'
   readonly node: NodeId
   readonly p2p: string
-  readonly http: string | undefined
-  readonly redis: string | undefined
-  readonly s3: string | undefined
+  readonly urls: Partial<PerListener<string>>
 }
 
 /**

@@ -5,6 +5,7 @@ import { fileURLToPath } from 'node:url'
 import { type Logger, silentLogger } from '../../../base/platform/logger.ts'
 import { removeTemporary } from '../../../base/platform/temporary-files.ts'
 import { MACHINES_SINCE } from '../../../base/protocol/formats.ts'
+import { mapListeners } from '../../../node/listener-urls.ts'
 import type { NodeOptions } from '../../../node/options.ts'
 import type { StartedNode } from '../next-steps.ts'
 import { optionsOf, processNumbers, WORKER_VARIABLE } from './layout.ts'
@@ -84,9 +85,9 @@ export class Supervisor {
     })
     stopping.addEventListener('abort', () => this.#stop())
     this.#startWaiting(({ number }) => number === 1)
-    const { p2p, http, redis, s3 } = await this.#listening.promise
-    const urls = { http: urlOf(http), redis: urlOf(redis), s3: urlOf(s3) }
-    return { p2p, ...urls, ready: this.#ready.promise, stop: () => this.#stopped.promise }
+    const { p2p, urls: texts } = await this.#listening.promise
+    const urls = mapListeners(texts, (text) => new URL(text))
+    return { p2p, urls, ready: this.#ready.promise, stop: () => this.#stopped.promise }
   }
 
   #stop(): void {
@@ -222,9 +223,6 @@ export class Supervisor {
     for (const slot of requesters) send(slot, { type: 'metrics', text })
   }
 }
-
-const urlOf = (href: string | undefined): URL | undefined =>
-  href === undefined ? undefined : new URL(href)
 
 function send({ worker }: Slot, message: ToWorker): void {
   worker?.send(message)

@@ -11,6 +11,7 @@ import { machinesOf } from '../../../core/placement/planner.ts'
 import { isRemovedError } from '../../../core/server/cluster/map-manager.ts'
 import type { NodeServer } from '../../../core/server/node.ts'
 import { candidateNodes } from '../../../core/state/cluster.ts'
+import { mapListeners } from '../../../node/listener-urls.ts'
 import type { NodeOptions } from '../../../node/options.ts'
 import { type RunningNode, startNode } from '../../../node/start-node.ts'
 import { start } from '../start.ts'
@@ -57,14 +58,7 @@ class NodeWorker {
     })
     process.on('message', (message: ToWorker) => this.#onMessage(node, message))
     const { nodeId } = node.server.membership.identity
-    send({
-      type: 'listening',
-      node: nodeId,
-      p2p: node.p2p,
-      http: node.http?.href,
-      redis: node.redis?.href,
-      s3: node.s3?.href
-    })
+    send({ type: 'listening', node: nodeId, p2p: node.p2p, urls: mapListeners(node.urls, String) })
     return node
   }
 

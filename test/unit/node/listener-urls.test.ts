@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { announcedHttp } from '../../../src/node/start-node.ts'
+import { announcedUrl } from '../../../src/node/listener-urls.ts'
 
 const LAN = '/ip4/10.0.0.7/tcp/7101/p2p/12D3'
 
@@ -14,5 +14,5 @@ test.each([
   ['http://0.0.0.0:8101', ['/ip4/0.0.0.0/tcp/7101'], ''],
   ['http://0.0.0.0:8101', [], '']
 ])('%s with addresses %j is advertised as %j', (url, addresses, expected) => {
-  expect(announcedHttp(new URL(url), addresses)).toBe(expected)
+  expect(announcedUrl(new URL(url), addresses)).toBe(expected)
 })

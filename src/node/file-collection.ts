@@ -4,7 +4,6 @@ import type { Logger } from '../base/platform/logger.ts'
 import { utf8 } from '../base/protocol/bytes.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import type { Backend } from '../interfaces/backend/backend.ts'
-import type { startS3Server } from '../interfaces/s3/listener.ts'
 import { CLAIM_KEY, PREFIX_DEFAULT } from '../layers/files/layout.ts'
 
 const COLLECT_INTERVAL_MS = 300_000
@@ -13,9 +12,6 @@ const READ_MARKER = {
   key: utf8(PREFIX_DEFAULT + CLAIM_KEY),
   consistency: 'strong'
 } as const
-
-export const openS3: typeof startS3Server = async (options) =>
-  (await import('../interfaces/s3/listener.ts')).startS3Server(options)
 
 /**
  * Periodically deletes the unused chunks of the default file store, even if nobody writes to that

@@ -1,0 +1,50 @@
+import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { writeFenced } from '../../client/operations/fenced-write.ts'
+import { runTransaction } from '../../client/operations/transaction.ts'
+import { Watcher } from '../../client/operations/watcher.ts'
+import type { AccessControl } from '../../core/auth/access-control.ts'
+import { createLocalContext } from '../../core/server/local-client.ts'
+import { type NodeServer, readinessProblems } from '../../core/server/node.ts'
+import type { Backend } from './backend.ts'
+
+/** The error that lock holders and waiters receive when this node stops. */
+export const STOPPING: Failure = failure(
+  'unavailable',
+  'this node is stopping; retry on another node'
+)
+
+export interface NodeBackend extends Backend {
+  readonly access: AccessControl
+}
+
+/** The backend that calls `server`, without its metrics and inspection. */
+export function createBackend(server: NodeServer): NodeBackend {
+  const context = createLocalContext(server)
+  const { locks } = context
+  return {
+    access: server.access,
+    nodeId: server.membership.identity.nodeId,
+    output: server.output,
+    call: server.call,
+    transact: (request, call, done) => runTransaction(context, request, call, done),
+    lock: (request, call, done) => locks.acquire(request, call, done),
+    watch: (request, onChanges) => {
+      return new Watcher(
+        context,
+        { ...request, preferredNode: server.localTransport.self },
+        onChanges
+      )
+    },
+    writeFenced: (change, call, done) => writeFenced(context, change, call, done),
+    onStopping: () => locks.end(STOPPING, () => {}),
+    isShedding: () => server.localClient.isShedding,
+    shedMs: (kind, key) => server.requestLog.shedMs(server.localClient, kind, key),
+    view: () => server.view(),
+    map: () => server.membership.map,
+    updateMap: (map) => server.maps.learn(map),
+    clusterId: () => server.membership.map?.clusterId ?? '',
+    time: () => server.time.now(),
+    notReadyReasons: () => readinessProblems(server),
+    metrics: () => ''
+  }
+}

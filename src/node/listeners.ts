@@ -1,0 +1,81 @@
+import type { Logger } from '../base/platform/logger.ts'
+import { measureProcess } from '../base/platform/process-usage.ts'
+import { realClock, realTimers } from '../base/platform/system.ts'
+import type { Certificates } from '../base/transport/tls/certificates.ts'
+import type { NodeBackend } from '../interfaces/backend/node-backend.ts'
+import { metricsText } from '../interfaces/http/metrics.ts'
+import { startHttpServer } from '../interfaces/http/server.ts'
+import type { Features } from './features.ts'
+import { announcedUrl, type ListenerName } from './listener-urls.ts'
+import type { CheckedOptions } from './options.ts'
+
+/** A protocol that a node serves on a port of its own. */
+export interface Listener {
+  readonly url: URL
+  /** Until this is called, requests wait or fail as `unavailable`. */
+  serve(backend: NodeBackend, features: Features): void
+  /** The listener's own metrics, in the Prometheus text format. */
+  metrics?(): string
+  /** All metrics of the process, if this listener serves them. */
+  scrape?(): Promise<string>
+  /** Stops listening and gives requests in progress up to `graceMs` to finish. */
+  stop(graceMs: number): Promise<void>
+}
+
+export interface ListenerDeps {
+  readonly options: CheckedOptions
+  readonly certificates: Certificates | undefined
+  readonly logger: Logger
+  /** The multiaddrs of this node. */
+  addresses(): readonly string[]
+}
+
+export type OpenListener<N extends ListenerName> = (
+  address: NonNullable<CheckedOptions[N]>,
+  deps: ListenerDeps
+) => Promise<Listener>
+
+/**
+ * Each listener is opened if the option of its name has an address. Those that are off by default
+ * load their code only then.
+ */
+export const LISTENERS: { readonly [N in ListenerName]: OpenListener<N> } = {
+  http: async (address, { options: { httpToken: token, ui }, certificates, logger }) => {
+    const { metrics, ...server } = await startHttpServer({
+      address,
+      token,
+      ui,
+      certificates,
+      logger
+    })
+    return { ...server, scrape: metrics }
+  },
+
+  redis: async (address, { options, certificates, logger, addresses }) => {
+    const { RedisListener } = await import('../interfaces/redis/server/listener.ts')
+    const listener = await RedisListener.open({ address, certificates, logger })
+    const { url } = listener
+    const serve: Listener['serve'] = ({ access, output, map }, { redis }) =>
+      redis.use((executor) =>
+        listener.serve({
+          executor,
+          access,
+          output,
+          map,
+          logger,
+          clock: realClock,
+          timers: realTimers,
+          measure: measureProcess,
+          hasToken: options.httpToken !== undefined,
+          host: new URL(announcedUrl(url, addresses()) || url).hostname.replace(/^\[|\]$/g, '')
+        })
+      )
+    const metrics = (): string => metricsText(listener.metrics, listener.stats)
+    return { url, serve, metrics, stop: (graceMs) => listener.stop(graceMs) }
+  },
+
+  s3: async (address, { certificates, logger }) => {
+    const { startS3Server } = await import('../interfaces/s3/listener.ts')
+    return await startS3Server({ ...address, certificates, logger })
+  }
+}

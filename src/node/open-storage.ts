@@ -1,0 +1,97 @@
+import fs from 'node:fs'
+import path from 'node:path'
+import { DiskFault, isOutOfSpace, isTemporaryFault } from '../base/platform/disk.ts'
+import { errorMessage } from '../base/platform/errors.ts'
+import type { Logger } from '../base/platform/logger.ts'
+import type { StateStore } from '../base/platform/state-store.ts'
+import { generateIdentity, peerIdOf } from '../base/transport/libp2p-host.ts'
+import { UnusableData } from '../core/server/data/identity.ts'
+import type { NodeLimits } from '../core/server/limits.ts'
+import { openVerifiedLevel } from '../core/storage/checksums/verified-store.ts'
+import { syncDirectoryNow } from '../core/storage/directory-sync.ts'
+import { releaseAll, releaseToStart } from '../core/storage/disk-reserve.ts'
+import { openFiles } from '../core/storage/files.ts'
+import { claimDataDirectory, hideFromGit, makeDirectory } from './data-directory.ts'
+import { InvalidOptions } from './options.ts'
+
+const KEY_FILE = 'node.key'
+
+export const logDirectory = (data: string): string => path.join(data, 'log')
+
+type StoreOptions = NodeLimits & { readonly logger: Logger }
+
+export function createDataDirectory(directory: string): void {
+  try {
+    makeDirectory(directory)
+    hideFromGit(directory)
+  } catch (cause) {
+    const reason = errorMessage(cause)
+    const message = `data: cannot create ${directory}: ${reason}`
+    const fault = new DiskFault(message, { cause })
+    if (isTemporaryFault(fault) || isOutOfSpace(fault)) throw fault
+    throw new InvalidOptions(message, { cause })
+  }
+}
+
+export async function openStore(data: string, limits: StoreOptions): Promise<StateStore> {
+  const release = claimDataDirectory(data)
+  try {
+    const store = await openWithReserve(data, limits)
+    const close = (done: () => void): void => {
+      store.close(() => {
+        release()
+        done()
+      })
+    }
+    return { ...store, close }
+  } catch (error) {
+    release()
+    throw error
+  }
+}
+
+/**
+ * Opens LevelDB. If the disk is full, frees all of the node's reserved disk space and retries once.
+ */
+async function openWithReserve(data: string, limits: StoreOptions): Promise<StateStore> {
+  const files = openFiles(logDirectory(data))
+  releaseToStart(files, limits.diskReserveBytes)
+  const directory = path.join(data, 'state')
+  try {
+    return await openVerifiedLevel(directory, limits)
+  } catch (error) {
+    if (!isOutOfSpace(error) || !releaseAll(files)) throw error
+    return openVerifiedLevel(directory, limits)
+  }
+}
+
+/** Generates the private key on the first start and makes it durable before it is used. */
+export async function loadNodeKey(data: string): Promise<Uint8Array> {
+  const file = path.join(data, KEY_FILE)
+  if (!fs.existsSync(file)) {
+    const fresh = await generateIdentity()
+    withDiskFault(`write ${file}`, () => {
+      fs.writeFileSync(`${file}~`, fresh, { mode: 0o600, flush: true })
+      fs.renameSync(`${file}~`, file)
+      syncDirectoryNow(path.dirname(file))
+    })
+  }
+  const key = withDiskFault(`read ${file}`, () => fs.readFileSync(file))
+  try {
+    peerIdOf(key)
+  } catch (cause) {
+    throw new UnusableData(`${file} is damaged: restore it, or start with an empty directory`, {
+      cause
+    })
+  }
+  return key
+}
+
+export function withDiskFault<T>(action: string, run: () => T): T {
+  try {
+    return run()
+  } catch (cause) {
+    const reason = errorMessage(cause)
+    throw new DiskFault(`cannot ${action}: ${reason}`, { cause })
+  }
+}
