@@ -97,7 +97,7 @@ export interface Part extends Work {
 }
 
 /*
- * The commands of two-phase commit (docs/transactions.md). Their session and seq identify the
+ * The commands of two-phase commit (docs/internals.md). Their session and seq identify the
  * transaction. Any node may send `abort`, `resolve` and `forget`, any number of times.
  */
 export type TransactionOperation =

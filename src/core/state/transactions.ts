@@ -88,7 +88,7 @@ interface TentativeWrites {
 const NONE: readonly LockCheck[] = []
 
 /**
- * One group's side of two-phase commit, as anchor and as participant (docs/transactions.md). The
+ * One group's side of two-phase commit, as anchor and as participant (docs/internals.md). The
  * outcomes of finished transactions are stored in the session table.
  */
 export class Transactions {

@@ -107,7 +107,7 @@ export interface CoordinatorDeps extends CommandSender {
 }
 
 /**
- * Runs two-phase commit for the transactions whose anchors this node leads (docs/transactions.md).
+ * Runs two-phase commit for the transactions whose anchors this node leads (docs/internals.md).
  * Only the anchor's log decides; the state in this class may be lost at any moment. The protocol is
  * model-checked in test/model/commit.ts, so change the model first.
  */

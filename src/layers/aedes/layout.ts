@@ -5,7 +5,15 @@ import type { LayerLayout } from '../../client/claim-prefix.ts'
 import { msgpack } from '../../client/msgpack.ts'
 import type { Packet } from './api.ts'
 
-// The layout of the keys and values that `keymesh/aedes` stores. docs/mqtt.md has a table.
+// The keys that `keymesh/aedes` stores below its prefix:
+//
+//   m/{mqtt.messages}/EMITTER/N            a batch of messages, which expires after `retention`
+//   s/{mqtt.subscriptions}/{CLIENT}FILTER  a subscription
+//   c/{CLIENT}out/…                        the queue, the sent packets, the current connection
+//   c/{CLIENT}in/ID                        the receipt of a QoS 2 packet that is not released
+//   w/{CLIENT}, c/{CLIENT}will             a will, and its broker
+//   r/TOPIC                                a retained message
+//   b/BROKER                               how often a broker with a fixed `id` has started
 
 export const STARTS = 'b/'
 export const MESSAGES = 'm/{mqtt.messages}'

@@ -13,7 +13,7 @@ import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import type { Batches } from './merge.ts'
 import { SCOPE_KINDS, type Scope } from './scope.ts'
 
-// docs/backup.md specifies this format.
+// docs/storage-format.md specifies this format.
 
 export const MAGIC: Uint8Array = utf8('KeyMesh backup\n')
 /**

@@ -38,8 +38,17 @@ export const ID_BYTES_MAX = 1_024
 const INDEXED_BYTES_MAX = 2_048
 
 /**
- * Builds the keys of a table; docs/tables.md lists them. Column values always come after the `{hash
- * tag}`, so braces within them cannot select the partition.
+ * Builds the keys of a table. These are all keys below the prefix of a store:
+ *
+ *   .layer                        the name and format of the layer
+ *   c/TABLE                       the catalogue entry, as JSON
+ *   v/TABLE/{SHARD}               the catalogue version that writers of the shard must have
+ *   r/TABLE/{SHARD}KEY            a row
+ *   i/TABLE/ID/{SHARD}VALUES KEY  an index entry, without a value
+ *   i/TABLE/ID/u{SHARD}VALUES     the key of the row with this unique value
+ *   i/TABLE/ID/b{SHARD}           the checkpoint of the index's build
+ *
+ * Column values always come after the `{tag}`, so braces within them cannot select the partition.
  */
 export class Layout {
   readonly shards: readonly number[]
