@@ -6,6 +6,7 @@ import { COMMANDS } from '../../src/cli/commands.ts'
 import { CONFIG, kebab, type Setting, variableOf } from '../../src/cli/settings.ts'
 import { NODE_METRICS } from '../../src/core/server/metrics.ts'
 import { API } from '../../src/interfaces/http/api/table.ts'
+import type { Endpoint } from '../../src/interfaces/http/api/types.ts'
 import { HTTP_METRICS } from '../../src/interfaces/http/metrics.ts'
 import { CommandTable } from '../../src/interfaces/redis/evaluation/commands.ts'
 import { REDIS_DATABASE_METRICS } from '../../src/interfaces/redis/feature.ts'
@@ -13,35 +14,59 @@ import { scriptCommands } from '../../src/interfaces/redis/scripting/commands.ts
 import { REDIS_SERVER_METRICS } from '../../src/interfaces/redis/server/metrics.ts'
 import { allCommands } from '../../src/interfaces/redis/server/redis-server.ts'
 
-const SECTION = /(<!-- generated: (\S+) -->\n).*?(<!-- end generated -->)/gs
-const OPTION_COLUMNS = ['option', 'meaning', 'variable']
+/** An argument, an option or an HTTP call. */
+interface Item {
+  readonly term: string
+  readonly text: string
+  /** An option as the synopsis shows it. */
+  readonly flag?: string
+}
 
-/** Precedes the advice of each code. Empty where the advice already states the cause. */
-const CAUSES: Readonly<Record<Code, string>> = {
-  invalid_argument: 'An argument is invalid, such as an empty key or a negative TTL.',
-  unauthenticated: 'The token or cluster key is missing, wrong or expired.',
-  forbidden:
-    'The user lacks a [permission](security.md#permissions), ' +
-    'the request has a [foreign origin or host](http-api.md#authentication), or a client sent ' +
-    'a request that only nodes may send.',
-  not_found: '',
-  unknown_node: 'The node does not exist or was removed.',
+const SECTION = /(<!-- generated: (\S+) -->\n).*?(<!-- end generated -->)/gs
+const METRICS = [
+  ...HTTP_METRICS,
+  ...NODE_METRICS,
+  ...REDIS_DATABASE_METRICS,
+  ...REDIS_SERVER_METRICS
+]
+/** The help of arguments and options that the synopsis or the top of the page already explains. */
+const EXPLAINED = /^the name of the \w+$|^the key, | as unpadded base64url/
+
+/** The pages that describe these commands. The reference shows their summary and links there. */
+const PAGES: Readonly<Record<string, string>> = {
+  backup: 'backup.md#backing-up',
+  restore: 'backup.md#restoring',
+  export: 'backup.md#export-and-import',
+  import: 'backup.md#export-and-import',
+  table: 'tables.md#the-command-line-and-sql',
+  sql: 'tables.md#the-command-line-and-sql',
+  files: 'files.md',
+  s3: 'files.md#access-keys',
+  role: 'security.md#permissions',
+  user: 'security.md#users',
+  auth: 'security.md#users',
+  redis: 'redis.md',
+  cluster: 'operations.md#changing-a-cluster',
+  recover: 'operations.md#recovering-from-the-loss-of-a-majority'
+}
+
+/** Precedes the advice of a code, unless that already states the cause. */
+const CAUSES: Readonly<Partial<Record<Code, string>>> = {
+  invalid_argument: 'An argument is invalid.',
+  unauthenticated: 'A credential is missing, wrong or expired.',
+  forbidden: 'A [role](security.md#permissions) or [origin](security.md#browsers) was refused.',
+  unknown_node: 'The node does not exist.',
   unknown_route: 'The API has no such path and method.',
   not_a_number: 'An increment failed.',
   contention: 'A transaction [conflicted](transactions.md#contention) until its timeout.',
   locked: 'The lock was still held when the wait ended.',
   lock_lost: 'The lock has expired or was released.',
-  too_few_nodes: 'Too few nodes would remain, or the cluster or a node is too old.',
-  compacted: 'A [watch](guarantees.md#watches) is too far behind.',
+  too_few_nodes: 'Too few nodes would remain, or one is too old.',
   conflict: 'The key is not at the expected revision.',
-  fenced: 'A fenced write was rejected.',
-  too_large: '',
-  idempotency_reused: '',
   overloaded: 'The node is [overloaded](operations.md#overload), or a queue or table is full.',
   internal: 'KeyMesh has a bug.',
   unavailable:
-    'No node or leader is reachable, or too many [disks are full](operations.md#a-full-disk). ' +
-    'Nothing was written.',
+    'No node or leader is reachable, or too many [disks are full](operations.md#a-full-disk).',
   timeout: 'A read got no response in time.',
   unknown_outcome: 'A write was sent but not confirmed.',
   wrong_cluster: 'Client library only.',
@@ -50,16 +75,11 @@ const CAUSES: Readonly<Record<Code, string>> = {
 }
 
 export const GENERATORS: Readonly<Record<string, () => string>> = {
-  calls: () =>
-    formatTable(
-      ['call', 'purpose', 'query parameters'],
-      Object.values(API).map(({ method, path, summary, query }) => [
-        code(`${method} ${path}`),
-        summary,
-        Object.keys(query).map(code).join(', ')
-      ])
-    ),
-  commands: () => COMMANDS.map(formatCommand).join('\n\n'),
+  calls: () => formatList(Object.values(API).map(callItem)),
+  commands: () =>
+    [...Map.groupBy(COMMANDS, ({ name }) => name.replace(/ .*/, ''))]
+      .map(([family, commands]) => formatFamily(family, commands))
+      .join('\n\n'),
   errors: () =>
     formatTable(
       ['code', 'HTTP status', 'retryable', 'cause and action'],
@@ -67,18 +87,12 @@ export const GENERATORS: Readonly<Record<string, () => string>> = {
         code(name),
         String(status),
         retryable ? 'yes' : 'no',
-        `${CAUSES[name as Code]} ${advice.replaceAll('"', '`')}`.trim()
+        `${CAUSES[name as Code] ?? ''} ${advice.replaceAll('"', '`')}`.trim()
       ])
     ),
-  metrics: () =>
-    formatTable(
-      ['name', 'type', 'labels', 'meaning'],
-      [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_DATABASE_METRICS, ...REDIS_SERVER_METRICS].map(
-        ({ name, type, labels, help }) => [code(name), type, labels.join(', '), help]
-      )
-    ),
+  metrics: () => formatList(METRICS.map(metricItem)),
   'redis-commands': formatRedisCommands,
-  settings: () => formatTable(OPTION_COLUMNS, [CONFIG, ...CLIENT_SETTINGS].map(settingRow))
+  settings: () => formatList([CONFIG, ...CLIENT_SETTINGS].map(settingItem))
 }
 
 /** Returns the page with its generated sections rebuilt from the tables in src. */
@@ -90,21 +104,65 @@ export function regenerate(page: string): string {
   })
 }
 
-function formatCommand({ kind, name, args, description, options }: CliCommand): string {
+/** Omits the parameters that nearly all calls take, which the page explains once. */
+function callItem({ method, path, summary, query }: Endpoint): Item {
+  const names = Object.keys(query).filter((name) => name !== 'timeout' && name !== 'encoding')
+  const parameters = names.length > 0 ? ` (${names.map(code).join(', ')})` : ''
+  return { term: code(`${method} ${path}`), text: summary + parameters }
+}
+
+/** Omits "on this node", which the page says once for all metrics. */
+function metricItem({ name, type, labels, help }: (typeof METRICS)[number]): Item {
+  const series = code(labels.length > 0 ? `${name}{${labels.join(',')}}` : name)
+  const term = type === 'histogram' ? `${series} (histogram)` : series
+  return { term, text: help.replace(' on this node', '') }
+}
+
+/** Formats the commands that begin with `family`, and explains the options that they share once. */
+function formatFamily(family: string, commands: readonly CliCommand[]): string {
+  const page = PAGES[family]
+  const uses = Map.groupBy(commands.flatMap(itemsOf), (item) => formatList([item]))
+  const shared = [...uses.values()]
+    .flatMap((items) => items.slice(1, 2))
+    .filter(({ text }) => !EXPLAINED.test(text))
+  return [
+    `### keymesh ${family}`,
+    ...(page === undefined ? [] : [`See [${page.split('#')[0]}](${page}).`]),
+    ...commands.map((command) => formatCommand(command, page !== undefined, shared)),
+    ...(shared.length > 0 ? ['These commands share:', formatList(shared)] : [])
+  ].join('\n\n')
+}
+
+/** The items in `shared` appear only in the synopsis. */
+function formatCommand(command: CliCommand, isBrief: boolean, shared: readonly Item[]): string {
+  const { name, args, summary, description } = command
+  const items = itemsOf(command)
+  const own = items.filter(
+    (item) => !EXPLAINED.test(item.text) && !shared.some((other) => equal(item, other))
+  )
+  const flags = items.filter((item) => !own.includes(item)).flatMap(({ flag }) => flag ?? [])
+  const synopsis = [name, ...args.map(([argument]) => argument), ...flags.map((f) => `[${f}]`)]
+  // Indented lines of a description have two columns: syntax and meaning.
+  const text = isBrief
+    ? `${summary.replace(/^./, (first) => first.toUpperCase())}.`
+    : markFlags(description).replace(/^ {2}(.+?) {2,}/gm, '- `$1`: ')
+  const list = own.length > 0 ? [formatList(own)] : []
+  return [`**${code(synopsis.join(' '))}**: ${text}`, ...list].join('\n\n')
+}
+
+function itemsOf({ kind, args, options }: CliCommand): Item[] {
   const settings = options.settings.filter(
     (setting) => kind !== 'client' || !CLIENT_SETTINGS.includes(setting)
   )
-  const rows = [
-    ...args.map(([argument, help]) => [code(argument), markFlags(help)]),
-    ...options.flags.map(flagRow),
-    ...settings.map(settingRow)
+  return [
+    ...args.map(([argument, help]) => ({ term: code(argument), text: markFlags(help) })),
+    ...options.flags.map(flagItem),
+    ...settings.map(settingItem)
   ]
-  const columns = OPTION_COLUMNS.slice(0, settings.length > 0 ? 3 : 2)
-  if (args.length > 0) columns[0] = 'argument or option'
-  // Indented lines of a description have two columns: syntax and meaning.
-  const text = markFlags(description).replace(/^ {2}(.+?) {2,}/gm, '- `$1`: ')
-  const table = rows.length > 0 ? [formatTable(columns, rows)] : []
-  return [`### keymesh ${name}`, text, ...table].join('\n\n')
+}
+
+function equal(a: Item, b: Item): boolean {
+  return a.term === b.term && a.text === b.text
 }
 
 function formatRedisCommands(): string {
@@ -116,14 +174,20 @@ function formatRedisCommands(): string {
   return formatTable(['group', 'commands'], rows)
 }
 
-function flagRow({ name, kind, value = '', help, choices }: Setting): string[] {
-  const argument = kind === 'switch' && choices !== undefined ? `[${choices.join('|')}]` : value
-  const values = kind === 'choice' ? `; one of ${choices?.map(code).join(', ')}` : ''
-  return [code(`--${kebab(name)} ${argument}`.trim()), markFlags(help) + values]
+function flagItem({ name, kind, value = '', help, choices }: Setting): Item {
+  const optional = kind === 'switch' && choices !== undefined ? `[${choices.join('|')}]` : value
+  const argument = kind === 'choice' ? choices?.join('|') : optional
+  const flag = `--${kebab(name)} ${argument}`.trim()
+  return { flag, term: code(flag), text: markFlags(help) }
 }
 
-function settingRow(setting: Setting): string[] {
-  return [...flagRow(setting), code(variableOf(setting.name))]
+function settingItem(setting: Setting): Item {
+  const item = flagItem(setting)
+  return { ...item, term: `${item.term} (${code(variableOf(setting.name))})` }
+}
+
+function formatList(items: readonly Item[]): string {
+  return items.map(({ term, text }) => `- ${term}: ${text}`).join('\n')
 }
 
 function formatTable(columns: readonly string[], rows: readonly (readonly string[])[]): string {

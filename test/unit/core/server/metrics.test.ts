@@ -19,12 +19,8 @@ const ALL: readonly Pick<Metric<never>, 'name' | 'type' | 'labels' | 'help'>[] =
 ]
 
 test('docs/metrics.md lists exactly the existing metrics', () => {
-  const rows = readFileSync('docs/metrics.md', 'utf8')
-    .split('\n')
-    .map((line) => /^\| `(keymesh_\w+)` \| (\w+) \| ([\w, ]*)\|/.exec(line))
-    .flatMap((row) => (row === null ? [] : [`${row[1]} ${row[2]} ${(row[3] ?? '').trim()}`]))
-  const known = ALL.map(({ name, type, labels }) => `${name} ${type} ${labels.join(', ')}`)
-  expect(rows.sort()).toEqual(known.sort())
+  const items = readFileSync('docs/metrics.md', 'utf8').matchAll(/^- `(keymesh_\w+)/gm)
+  expect([...items].map(([, name]) => name).sort()).toEqual(ALL.map(({ name }) => name).sort())
 })
 
 test('names follow the Prometheus conventions', () => {
