@@ -68,7 +68,7 @@ import type { WatchItem } from './operations/watcher.ts'
 import { toPromise, unexpectedReply } from './promises.ts'
 import { RedisReader, type RedisReaderDeps } from './redis.ts'
 import type { RequestRouter } from './routing/request-router.ts'
-import type { CallOperation, CallOutcome } from './routing/types.ts'
+import type { CallKind, CallOf, CallOutcome, OnOutcome } from './routing/types.ts'
 import { runtimeOf } from './runtime.ts'
 import { checkScan, iterateScan, partitionCount, scanDecoder, scanTarget } from './scan.ts'
 import { type ParsedStep, parseChecks, parseSteps } from './transaction-arguments.ts'
@@ -358,7 +358,6 @@ class KeyMeshClient<V> implements KeyMesh<V> {
     const consistency = checked.consistency ?? this.#defaults.consistency
     const fullKey = this.#namespace.fullKey(key)
     const outcome = await this.#call({ kind: 'get', key: fullKey, consistency }, checked)
-    if (outcome.kind !== 'get') throw unexpectedReply(outcome.kind)
     return outcome.record
   }
 
@@ -383,7 +382,6 @@ class KeyMeshClient<V> implements KeyMesh<V> {
       return (await this.#track(signal, start)).result
     }
     const outcome = await this.#call({ kind: 'mutate', operation }, checked)
-    if (outcome.kind !== 'mutate') throw unexpectedReply(outcome.kind)
     return outcome.result
   }
 
@@ -412,12 +410,12 @@ class KeyMeshClient<V> implements KeyMesh<V> {
   #track: typeof toPromise = (signal, start) =>
     this.#shared.pending.track(() => toPromise(signal, start))
 
-  #call(
-    operation: CallOperation,
+  #call<Kind extends CallKind>(
+    operation: CallOf<Kind>,
     { signal, timeout, retryOverloaded = this.#defaults.retryOverloaded ?? true }: CheckedOptions
-  ): Promise<Extract<CallOutcome, { ok: true }>> {
+  ): Promise<Extract<CallOutcome<Kind>, { ok: true }>> {
     const timeoutMs = timeout ?? this.#defaults.timeoutMs
-    return toPromise(signal, (done: (outcome: CallOutcome) => void) =>
+    return toPromise(signal, (done: OnOutcome<Kind>) =>
       this.#context.call(operation, { timeoutMs, queues: retryOverloaded }, done)
     )
   }

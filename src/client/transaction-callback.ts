@@ -34,9 +34,8 @@ import {
   revisionChecks
 } from './operations/transaction-steps.ts'
 import { PendingWrites } from './pending-writes.ts'
-import { abortError, unexpectedReply } from './promises.ts'
+import { abortError } from './promises.ts'
 import { planOf } from './routing/transaction-plan.ts'
-import type { CallOutcome } from './routing/types.ts'
 import { partitionCount } from './scan.ts'
 import { Attempt, TxView } from './transaction-attempt.ts'
 
@@ -247,12 +246,11 @@ class CallbackRunner {
       checkRequestSize(request, rangeBytes) ?? this.#checkRangeCount({ checks, writes })
     if (excess !== undefined) return Promise.reject(errorOf(excess))
     return new Promise((resolve, reject) => {
-      this.#retryLoop.transact({ checks, writes }, (outcome: CallOutcome) => {
+      this.#retryLoop.transact({ checks, writes }, (outcome) => {
         if (!outcome.ok) {
           const { failure: failed } = outcome
           reject(this.#errorOf(writes.length === 0 ? asReadFailure(failed) : failed))
-        } else if (outcome.kind !== 'transact') reject(unexpectedReply(outcome.kind))
-        else if (outcome.decision.type === 'committed') resolve({ committed: true })
+        } else if (outcome.decision.type === 'committed') resolve({ committed: true })
         else resolve({ committed: false, why: outcome.decision.why })
       })
     })

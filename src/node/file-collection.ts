@@ -27,7 +27,7 @@ export function scheduleFileCollection(
     logger.log('warn', 'cannot collect unused chunks', { reason: errorMessage(error) })
   const timer = setTimeout(() => {
     backend.call(READ_MARKER, { timeoutMs: TIMEOUT_MS_DEFAULT }, (outcome) => {
-      const hasFiles = outcome.ok && outcome.kind === 'get' && outcome.record !== undefined
+      const hasFiles = outcome.ok && outcome.record !== undefined
       if (hasFiles) void collect(backend).catch(onFailure).then(repeat)
       else repeat()
     })

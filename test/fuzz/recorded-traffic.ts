@@ -117,7 +117,7 @@ function runWorkload(cluster: SmallCluster, client: SimulatedClient, count: numb
     }
     const idempotency = { key: utf8(`once ${i}`), digest: new Uint8Array(32), notAfter: WALL_MS }
     left++
-    client.call({ kind: 'mutate', operation: { type: 'claim', idempotency } }, 20_000, done)
+    client.call({ kind: 'claim', operation: { type: 'claim', idempotency } }, 20_000, done)
     for (const consistency of ['strong', 'session', 'eventual'] as const) {
       left++
       client.call({ kind: 'get', key, consistency }, 20_000, done)

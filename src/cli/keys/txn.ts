@@ -11,6 +11,7 @@ import type {
   TransactionOutcome,
   TransactionRequest
 } from '../../client/operations/transaction-steps.ts'
+import type { CallOutcome } from '../../client/routing/types.ts'
 import { BadRequest } from '../../interfaces/http/bad-request.ts'
 import {
   checkTransaction,
@@ -99,12 +100,12 @@ async function queryState(
     throw new InvalidOptions(`--id: ${JSON.stringify(text)} is not a transaction id`)
   const { timeoutMs } = connection
   const outcome = await withRouter(connection, signal, (router) =>
-    awaitOutcome<Parameters<Parameters<typeof router.call>[2]>[0]>(signal, (done) =>
+    awaitOutcome<CallOutcome<'outcome'>>(signal, (done) =>
       router.call({ kind: 'outcome', of }, { timeoutMs }, done)
     )
   )
   if (!outcome.ok) throw toError(outcome.failure, undefined, signal)
-  const state = outcome.kind === 'outcome' ? stateOf(outcome.result) : undefined
+  const state = stateOf(outcome.result)
   if (state === undefined)
     throw errorOf(failure('internal', 'the cluster returned an unexpected reply type'))
   return transactionStateResult(text, state)

@@ -76,13 +76,13 @@ async function mutate(operation: DataOperation, { context, timeoutMs }: Writer):
       return deadline - context.clock.monotonic()
     }
   }
-  const outcome = await toPromise<CallOutcome>(undefined, (done) => {
+  const outcome = await toPromise<CallOutcome<'mutate'>>(undefined, (done) => {
     const call = new QueuedCall(caller, { kind: 'mutate', operation }, done)
     call.start()
     return () => call.cancel()
   })
-  const result = outcome.kind === 'mutate' ? outcome.result : undefined
-  if (result !== undefined && 'revision' in result) return result.revision
-  const reason = result?.type === 'refused' ? result.reason : result?.type
+  const { result } = outcome
+  if ('revision' in result) return result.revision
+  const reason = result.type === 'refused' ? result.reason : result.type
   throw errorOf(failure('invalid_argument', `the cluster refused a write: ${reason}`))
 }

@@ -1,4 +1,3 @@
-import { assert } from '../../base/platform/assert.ts'
 import { type ClientReport, decodeClientReport } from '../../base/protocol/access/client-report.ts'
 import { decodePolicy, encodePolicy, policyOf } from '../../base/protocol/access/policy.ts'
 import { encodePolicyChange, type PolicyChange } from '../../base/protocol/access/policy-change.ts'
@@ -7,13 +6,13 @@ import { errorOf, type Failure } from '../../base/protocol/errors.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { parseRejection } from '../operations/cluster-admin.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
-import type { CallOperation, CallOutcome } from '../routing/types.ts'
+import type { CallKind, CallOf, CallOutcome } from '../routing/types.ts'
 
 // These calls need the admin permission. They reject with KeyMeshError.
 
 type Router = Pick<RequestRouter, 'call'>
 
-export function policyCall(change: PolicyChange): CallOperation {
+export function policyCall(change: PolicyChange): CallOf<'mutate'> {
   const encoded = { type: 'policy', change: encodePolicyChange(change) } as const
   return {
     kind: 'mutate',
@@ -29,7 +28,7 @@ export async function changePolicy(
 ): Promise<void> {
   const outcome = await call(router, policyCall(change), timeoutMs)
   if (!outcome.ok) throw errorOf(outcome.failure)
-  if (outcome.kind === 'mutate' && outcome.result.type === 'refused') {
+  if (outcome.result.type === 'refused') {
     throw errorOf(parseRejection(outcome.result.reason))
   }
 }
@@ -38,7 +37,6 @@ export async function changePolicy(
 export async function fetchFullMap(router: Router, timeoutMs: number): Promise<ClusterMap> {
   const outcome = await call(router, { kind: 'policy' }, timeoutMs)
   if (!outcome.ok) throw errorOf(outcome.failure)
-  assert(outcome.kind === 'policy', `unexpected outcome of a policy request: ${outcome.kind}`)
   return decodeClusterMap(outcome.body)
 }
 
@@ -50,7 +48,6 @@ export async function fetchClientReport(
 ): Promise<ClientReport | Failure> {
   const outcome = await call(router, { kind: 'clients', node }, timeoutMs)
   if (!outcome.ok) return outcome.failure
-  assert(outcome.kind === 'clients', `unexpected outcome of a clients request: ${outcome.kind}`)
   return decodeClientReport(outcome.body)
 }
 
@@ -69,6 +66,10 @@ export async function importUsers(
   await changePolicy(router, { type: 'user import', policy: decodePolicy(exported) }, timeoutMs)
 }
 
-function call(router: Router, operation: CallOperation, timeoutMs: number): Promise<CallOutcome> {
+function call<Kind extends CallKind>(
+  router: Router,
+  operation: CallOf<Kind>,
+  timeoutMs: number
+): Promise<CallOutcome<Kind>> {
   return new Promise((resolve) => void router.call(operation, { timeoutMs }, resolve))
 }

@@ -61,7 +61,7 @@ export function changeCluster(
   const sendChange = (): void => {
     cancel = context.call(mutation, remainingOptions(), (outcome) => {
       if (!outcome.ok) done({ ok: false, failure: markRepeatable(outcome.failure) })
-      else if (outcome.kind === 'mutate' && outcome.result.type === 'refused') {
+      else if (outcome.result.type === 'refused') {
         done({ ok: false, failure: parseRejection(outcome.result.reason) })
       } else fetchStatus()
     })
@@ -79,10 +79,7 @@ export function fetchPlacementStatus(
   options: RequestOptions,
   done: (outcome: PlacementStatusOutcome) => void
 ): Cancel {
-  return context.call({ kind: 'prospect' }, options, (outcome) => {
-    if (!outcome.ok) done(outcome)
-    else if (outcome.kind === 'prospect') done(outcome)
-  })
+  return context.call({ kind: 'prospect' }, options, done)
 }
 
 function markRepeatable(failed: Failure): Failure {

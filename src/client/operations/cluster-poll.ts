@@ -39,7 +39,7 @@ export function pollCluster(
   const queryNext = (): void => {
     const node = waiting.shift()
     if (node === undefined) return
-    const onOutcome = (outcome: CallOutcome): void => {
+    const onOutcome = (outcome: CallOutcome<'view'>): void => {
       const view = viewIn(outcome)
       if (view !== undefined) views.set(node, view)
       if (--remaining === 0) done(combine(views))
@@ -54,9 +54,9 @@ export function pollCluster(
   }
 }
 
-function viewIn(outcome: CallOutcome): ClusterView | undefined {
+function viewIn(outcome: CallOutcome<'view'>): ClusterView | undefined {
   try {
-    return outcome.ok && outcome.kind === 'view' ? decodeClusterView(outcome.body) : undefined
+    return outcome.ok ? decodeClusterView(outcome.body) : undefined
   } catch (error) {
     if (error instanceof Malformed) return undefined
     throw error

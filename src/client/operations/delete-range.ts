@@ -3,7 +3,8 @@ import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
 import type { CallOutcome, ObservedGroup } from '../routing/types.ts'
-import { type ScanBatch, type ScanContext, ScanStream, type StreamOptions } from './scan.ts'
+import type { CallContext } from './call-context.ts'
+import { type ScanBatch, ScanStream, type StreamOptions } from './scan.ts'
 
 const DELETES_IN_FLIGHT_MAX = 64
 /** Used when an overloaded node gives no retry time. */
@@ -22,7 +23,7 @@ export type DeleteRangeOutcome = {
  * call may remain. `timeoutMs` covers the whole operation.
  */
 export function deleteRange(
-  context: ScanContext,
+  context: Pick<CallContext, 'call' | 'clock' | 'timers'>,
   { groups, span }: { readonly groups: readonly GroupId[]; readonly span: KeySpan },
   options: StreamOptions,
   done: (outcome: DeleteRangeOutcome) => void
@@ -36,7 +37,7 @@ export function deleteRange(
 }
 
 class Deletion {
-  readonly #context: ScanContext
+  readonly #context: Pick<CallContext, 'call' | 'clock' | 'timers'>
   readonly #options: StreamOptions & { readonly deadline: number }
   readonly #done: (outcome: DeleteRangeOutcome) => void
   readonly #applied = new Map<GroupId, number>()
@@ -51,7 +52,7 @@ class Deletion {
   #isDone = false
 
   constructor(
-    context: ScanContext,
+    context: Pick<CallContext, 'call' | 'clock' | 'timers'>,
     options: StreamOptions & { readonly deadline: number },
     done: (outcome: DeleteRangeOutcome) => void
   ) {
@@ -139,7 +140,7 @@ class Deletion {
     if (!hasCompleted) this.#cancels.add(cancel)
   }
 
-  #onOutcome(key: Uint8Array, outcome: CallOutcome): void {
+  #onOutcome(key: Uint8Array, outcome: CallOutcome<'mutate'>): void {
     if (!outcome.ok) {
       this.#isInDoubt ||= outcome.failure.outcome === 'unknown'
       const { retryAfterMs = OVERLOADED_RETRY_MS, code } = outcome.failure
@@ -149,11 +150,9 @@ class Deletion {
       } else this.fail(outcome.failure)
       return
     }
-    if (outcome.kind === 'mutate') {
-      const { group, applied, result } = outcome
-      this.#observeApplied(group, applied)
-      if (result.type === 'deleted') this.#deleted++
-    }
+    const { group, applied, result } = outcome
+    this.#observeApplied(group, applied)
+    if (result.type === 'deleted') this.#deleted++
     this.#advance()
   }
 

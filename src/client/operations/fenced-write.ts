@@ -62,7 +62,6 @@ class FencedWrite {
       ifRevision === undefined ? [] : [{ type: 'revision', key: write.key, revision: ifRevision }]
     this.#loop.transact({ checks: [fence, ...condition], writes: [write] }, (outcome) => {
       if (!outcome.ok) this.#fail(outcome.failure)
-      else if (outcome.kind !== 'transact') this.#failUnexpected(outcome.kind)
       else if (outcome.decision.type === 'aborted') this.#onAborted(outcome.decision.why)
       else {
         const [result] = outcome.decision.results
@@ -110,7 +109,6 @@ class FencedWrite {
     const { key } = this.#change.operation
     this.#loop.call({ kind: 'get', key, consistency: 'strong' }, (outcome) => {
       if (!outcome.ok) onError(outcome.failure)
-      else if (outcome.kind !== 'get') this.#failUnexpected(outcome.kind)
       else {
         const { record, group, applied } = outcome
         onRead({ revision: record?.revision ?? 0, groups: [{ group, applied }] })
@@ -135,7 +133,6 @@ class FencedWrite {
     const { fence } = this.#change
     this.#loop.transact({ checks: [fence], writes: [] }, (outcome) => {
       if (!outcome.ok) this.#fail(outcome.failure)
-      else if (outcome.kind !== 'transact') this.#failUnexpected(outcome.kind)
       else if (outcome.decision.type === 'committed') {
         this.#done({ ok: true, result, groups })
       } else this.#onAborted(outcome.decision.why)

@@ -115,12 +115,11 @@ export class GrantWatch {
     }
   }
 
-  #onOutcome(watched: WatchedEntry, outcome: CallOutcome): void {
-    if (outcome.ok && outcome.kind === 'await-grant')
-      this.#end(watched, outcome.result, outcome.applied)
+  #onOutcome(watched: WatchedEntry, outcome: CallOutcome<'await-grant'>): void {
+    if (outcome.ok) this.#end(watched, outcome.result, outcome.applied)
     // Treat denied access as `lost`. The waiter then tries to acquire the lock again, and that
     // attempt reports the denial.
-    else if (!outcome.ok && isDenial(outcome.failure)) this.#end(watched, { type: 'lost' }, 0)
+    else if (isDenial(outcome.failure)) this.#end(watched, { type: 'lost' }, 0)
     else watched.stop = this.#context.timers.after(POLL_RETRY_MS, () => this.#poll(watched))
   }
 

@@ -14,7 +14,7 @@ export function handOver(
   { keyQueues, view }: CallContext,
   writer: QueueSlot,
   writes: readonly DataOperation[]
-): (outcome: CallOutcome) => void {
+): (outcome: CallOutcome<'transact'>) => void {
   const sentAfter = keyQueues.lastTicket
   const lastWrites = new Map(writes.map((write, i) => [nameOfKey(write.key), { write, i }]))
   const awaited = [...lastWrites].flatMap(([name, { write, i }]) => {

@@ -61,7 +61,7 @@ export class LockRequest {
   /** The highest applied index in the group's replies; 0 before the first reply. */
   #applied = 0
   #holder: LockHolder | undefined
-  #acquireCall: QueuedCall | undefined
+  #acquireCall: QueuedCall<'mutate-lock'> | undefined
   #stops: Cancel[] = []
   #inFlight = 0
 
@@ -254,7 +254,7 @@ export class LockRequest {
   #send(
     operation: LockOperation,
     onReply: (reply: LockReply | { readonly failure: Failure }) => void
-  ): QueuedCall {
+  ): QueuedCall<'mutate-lock'> {
     const { context } = this.#deps
     const { timeoutMs } = this.#options
     const since = context.clock.monotonic()
@@ -272,7 +272,7 @@ export class LockRequest {
       }
     }
     this.#inFlight++
-    const call = new QueuedCall(caller, { kind: 'lock', operation }, (outcome) => {
+    const call = new QueuedCall(caller, { kind: 'mutate-lock', operation }, (outcome) => {
       const reply = toLockReply(outcome, since)
       if (!('failure' in reply)) {
         this.#group = reply.group
@@ -312,16 +312,14 @@ export function releaseGrant(
   done: () => void = () => {}
 ): void {
   const operation = { type: 'release', key, guard, token } as const
-  context.call({ kind: 'lock', operation }, { ...options, admitted: true }, () => done())
+  context.call({ kind: 'mutate-lock', operation }, { ...options, admitted: true }, () => done())
 }
 
 function toLockReply(
-  outcome: CallOutcome,
+  outcome: CallOutcome<'mutate-lock'>,
   since: number
 ): LockReply | { readonly failure: Failure } {
-  if (!outcome.ok) return { failure: outcome.failure }
-  if (outcome.kind === 'lock') return { ...outcome, since }
-  return { failure: failure('internal', `unexpected reply to a lock request: ${outcome.kind}`) }
+  return outcome.ok ? { ...outcome, since } : { failure: outcome.failure }
 }
 
 function isHeld(result: LockResult): boolean {

@@ -194,9 +194,9 @@ export class HeldLock implements RenewalListener {
     const { key, guard, token } = this.grant
     const operation = { type: 'release', key, guard, token } as const
     const options = { ...this.#deps.options, admitted: true }
-    this.#context.call({ kind: 'lock', operation }, options, (outcome) => {
+    this.#context.call({ kind: 'mutate-lock', operation }, options, (outcome) => {
       if (!outcome.ok) this.#finishRelease('release-failed', outcome.failure)
-      else if (outcome.kind === 'lock' && outcome.result.type === 'released') {
+      else if (outcome.result.type === 'released') {
         this.#finishRelease('released', undefined)
       } else this.#finishRelease('lost', LOCK_LOST)
     })

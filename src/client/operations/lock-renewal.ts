@@ -248,7 +248,7 @@ export class Renewals {
     const timeoutMs = Math.max(1, shortestTtl(entries) * TIMEOUT_SHARE)
     // Renewals bypass the throttle: otherwise overload would make holders lose their locks.
     const call = { timeoutMs, admitted: true }
-    this.#context.call({ kind: 'lock', operation }, call, (outcome) => {
+    this.#context.call({ kind: 'mutate-lock', operation }, call, (outcome) => {
       this.#renewing.delete(group)
       // After a permission error, renew each lock separately, because the caller may still be
       // allowed to hold some of them.
@@ -279,7 +279,11 @@ export class Renewals {
   }
 
   /** Returns false if the renewal failed. */
-  #onOutcome(entries: readonly RenewedEntry[], outcome: CallOutcome, since: number): boolean {
+  #onOutcome(
+    entries: readonly RenewedEntry[],
+    outcome: CallOutcome<'mutate-lock'>,
+    since: number
+  ): boolean {
     const now = this.#context.clock.monotonic()
     const reply = statusesOf(outcome, entries.length)
     if (reply === undefined) {
@@ -316,11 +320,11 @@ function shortestTtl(all: readonly RenewedEntry[]): number {
 }
 
 function statusesOf(
-  outcome: CallOutcome,
+  outcome: CallOutcome<'mutate-lock'>,
   count: number
 ): { readonly statuses: readonly RenewalStatus[]; readonly applied: number } | undefined {
   if (!outcome.ok && isDenial(outcome.failure)) return { statuses: [{ type: 'lost' }], applied: 0 }
-  if (!outcome.ok || outcome.kind !== 'lock' || outcome.result.type !== 'renewed') return undefined
+  if (!outcome.ok || outcome.result.type !== 'renewed') return undefined
   const { statuses } = outcome.result
   return statuses.length === count ? { statuses, applied: outcome.applied } : undefined
 }

@@ -4,7 +4,7 @@ import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import { type BackOffPolicy, backOff } from '../routing/retry.ts'
 import type { Semaphore, Slot } from '../routing/semaphore.ts'
-import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
+import type { CallKind, CallOf, OnOutcome, RequestOptions } from '../routing/types.ts'
 
 /** Random back-off, added to the retry time that the node requests. */
 const BACK_OFF: BackOffPolicy = { firstMs: 20, maxMs: 500, jitter: 'full' }
@@ -25,10 +25,10 @@ export interface Caller {
  * A call that waits for a slot in the client's limiter. It is retried after `overloaded`, so that
  * one rejection does not fail a whole transaction. `done` may be called synchronously.
  */
-export class QueuedCall {
+export class QueuedCall<Kind extends CallKind> {
   readonly #caller: Caller
-  readonly #operation: CallOperation
-  readonly #done: (outcome: CallOutcome) => void
+  readonly #operation: CallOf<Kind>
+  readonly #done: OnOutcome<Kind>
   #rejections = 0
   #slot: Slot | undefined
   #isInFlight = false
@@ -36,7 +36,7 @@ export class QueuedCall {
   #cancel: Cancel = () => {}
   #stopTimer: Cancel = () => {}
 
-  constructor(caller: Caller, operation: CallOperation, done: (outcome: CallOutcome) => void) {
+  constructor(caller: Caller, operation: CallOf<Kind>, done: OnOutcome<Kind>) {
     this.#caller = caller
     this.#operation = operation
     this.#done = done

@@ -53,8 +53,8 @@ function verifyRange(verification: Verification, check: RangeCheck, done: Done):
     }
     const options = { timeoutMs: Math.max(1, deadline - clock.monotonic()), admitted: true }
     call({ kind: 'scan', group, scan, consistency: 'strong' }, options, (outcome) => {
-      if (!outcome.ok || outcome.kind !== 'scan') {
-        done(!outcome.ok && outcome.failure.code === 'overloaded' ? 'overloaded' : 'ended')
+      if (!outcome.ok) {
+        done(outcome.failure.code === 'overloaded' ? 'overloaded' : 'ended')
         return
       }
       const { entries, next } = outcome.page

@@ -6,7 +6,15 @@ import type { IdempotentTransaction } from '../../base/protocol/idempotency.ts'
 import type { AbortReason } from '../../base/protocol/result.ts'
 import { keysOfWork, type Work } from '../../base/protocol/transaction.ts'
 import { type BackOffPolicy, backOff } from '../routing/retry.ts'
-import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
+import type {
+  CallFailure,
+  CallKind,
+  CallOf,
+  CallOutcome,
+  OnOutcome,
+  RequestOptions,
+  Transacted
+} from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
 import { handOver } from './hand-over.ts'
 import type { KeyModes, QueueSlot } from './key-queues.ts'
@@ -39,7 +47,7 @@ const HOLD_MS = { min: 2_000, max: 4_000 }
 const NO_MODES: KeyModes = new Map()
 
 /** Reported instead of sending a commit that would probably fail on another transaction's locks. */
-const ABORTED_BY_LOCK: CallOutcome = {
+const ABORTED_BY_LOCK: Transacted = {
   ok: true,
   kind: 'transact',
   id: { session: '0'.repeat(32), seq: 0, anchor: 0 },
@@ -75,7 +83,7 @@ export class RetryLoop {
   readonly context: CallContext
   readonly options: RequestOptions
   readonly #deadline: number
-  readonly #calls = new Set<QueuedCall>()
+  readonly #calls = new Set<Pick<QueuedCall<CallKind>, 'isInFlight' | 'cancel'>>()
   #pause: Pause | undefined
   #queueEntry: QueueEntry | undefined
   #locks: PessimisticLocks | undefined
@@ -155,7 +163,7 @@ export class RetryLoop {
     }
   }
 
-  call(operation: CallOperation, done: (outcome: CallOutcome) => void): Cancel {
+  call<Kind extends CallKind>(operation: CallOf<Kind>, done: OnOutcome<Kind>): Cancel {
     const error = this.#stopReason()
     if (error !== undefined) {
       done({ ok: false, failure: error })
@@ -181,14 +189,21 @@ export class RetryLoop {
   }
 
   /** Reports a timeout as `contention` if earlier attempts were aborted. */
-  #explainTimeout(outcome: CallOutcome): CallOutcome {
+  #explainTimeout<Kind extends CallKind>(outcome: CallOutcome<Kind>): CallOutcome<Kind> {
     const why = this.#lastAbort
     if (outcome.ok || why === undefined || this.#isCancelled) return outcome
     if (outcome.failure.code !== 'timeout') return outcome
     return { ok: false, failure: this.#contention(why) }
   }
 
-  transact(commit: Commit, done: (outcome: CallOutcome) => void): void {
+  /** Only an idempotent commit can find a stored result. */
+  transact(
+    commit: Commit & { idempotent?: never },
+    done: (outcome: Transacted | CallFailure) => void
+  ): void
+  transact(commit: Commit, done: OnOutcome<'transact'>): void
+  transact(commit: Commit, onOutcome: (outcome: never) => void): void {
+    const done = onOutcome as OnOutcome<'transact'>
     if (!this.isLocked) {
       this.#commit(commit, done)
       return
@@ -198,7 +213,7 @@ export class RetryLoop {
     this.#lockSets?.extend({ modes, spans: [] }, () => this.#commit(commit, done))
   }
 
-  #commit({ checks, writes, idempotent }: Commit, done: (outcome: CallOutcome) => void): void {
+  #commit({ checks, writes, idempotent }: Commit, done: OnOutcome<'transact'>): void {
     if (this.#lastAbort !== undefined && !this.#isCancelled && this.remainingMs < COMMIT_MS_MIN) {
       done({ ok: false, failure: this.#contention(this.#lastAbort) })
       return

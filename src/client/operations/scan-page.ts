@@ -152,13 +152,9 @@ class PageReader {
     if (!hasCompleted) source.cancel = cancel
   }
 
-  #onOutcome(source: PageSource, outcome: CallOutcome): void {
+  #onOutcome(source: PageSource, outcome: CallOutcome<'scan'>): void {
     if (!outcome.ok) {
       this.fail(outcome.failure)
-      return
-    }
-    if (outcome.kind !== 'scan') {
-      this.fail(failure('internal', `unexpected reply to a scan: ${outcome.kind}`))
       return
     }
     const { page, group, applied, observedExpiry, stalenessMs } = outcome

@@ -1,6 +1,6 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { compareBytes, equalBytes } from '../../base/protocol/bytes.ts'
-import { type Failure, failure } from '../../base/protocol/errors.ts'
+import type { Failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../base/protocol/limits.ts'
 import type { Consistency } from '../../base/protocol/request.ts'
@@ -10,7 +10,13 @@ import {
   type ScanEntry,
   type ScanPage
 } from '../../base/protocol/scan.ts'
-import type { CallOperation, CallOutcome, MinApplied } from '../routing/types.ts'
+import type {
+  CallOf,
+  CallOutcome,
+  MinApplied,
+  OnOutcome,
+  RequestOptions
+} from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
 
 /** The buffer size for all groups together. Pages in flight can double the memory use. */
@@ -101,7 +107,9 @@ type Frontier =
   | { readonly type: 'end' | 'stuck' }
   | { readonly type: 'at'; readonly bound: Uint8Array }
 
-export type ScanContext = Pick<CallContext, 'call' | 'clock' | 'timers'>
+export interface ScanContext extends Pick<CallContext, 'clock' | 'timers'> {
+  readonly call: (scan: CallOf<'scan'>, options: RequestOptions, done: OnOutcome<'scan'>) => Cancel
+}
 
 interface PageOptions {
   readonly deadline: number
@@ -262,11 +270,9 @@ export class ScanStream {
     if (!hasCompleted) source.cancel = cancel
   }
 
-  #onOutcome(source: StreamSource, rest: KeySpan, outcome: CallOutcome): void {
+  #onOutcome(source: StreamSource, rest: KeySpan, outcome: CallOutcome<'scan'>): void {
     if (!outcome.ok) this.#fail(outcome.failure)
-    else if (outcome.kind !== 'scan') {
-      this.#fail(failure('internal', `unexpected reply to a scan: ${outcome.kind}`))
-    } else {
+    else {
       const { entries, next } = withoutPrefix(outcome.page, source.prefix)
       const { group, applied } = outcome
       this.observed.set(group, Math.max(applied, this.observed.get(group) ?? 0))
@@ -371,13 +377,13 @@ export function restAfter(
  */
 export function fetchPage(
   context: ScanContext,
-  operation: Extract<CallOperation, { readonly kind: 'scan' }>,
+  operation: CallOf<'scan'>,
   { deadline, trace }: PageOptions,
-  done: (outcome: CallOutcome) => void
+  done: (outcome: CallOutcome<'scan'>) => void
 ): Cancel {
   let cancel: Cancel = () => {}
   let isDone = false
-  const end = (outcome: CallOutcome): void => {
+  const end = (outcome: CallOutcome<'scan'>): void => {
     if (isDone) return
     isDone = true
     done(outcome)
@@ -402,7 +408,7 @@ export function fetchPage(
   }
 }
 
-function retryAfter(outcome: CallOutcome): number | undefined {
+function retryAfter(outcome: CallOutcome<'scan'>): number | undefined {
   if (outcome.ok || outcome.failure.code !== 'overloaded') return undefined
   return outcome.failure.retryAfterMs ?? OVERLOADED_RETRY_MS
 }

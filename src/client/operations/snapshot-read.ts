@@ -5,7 +5,13 @@ import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../base/pr
 import type { ReadRecord } from '../../base/protocol/read.ts'
 import type { Consistency } from '../../base/protocol/request.ts'
 import type { TransactionRef } from '../../base/protocol/transaction.ts'
-import type { CallOutcome, ObservedGroup, RequestOptions } from '../routing/types.ts'
+import type {
+  CallFailure,
+  CallOutcome,
+  ObservedGroup,
+  RequestOptions,
+  Transacted
+} from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
 import type { KeyModes } from './key-queues.ts'
 import { type OnReady, RetryLoop } from './retry-loop.ts'
@@ -172,16 +178,9 @@ class ReadValidator {
     this.#loop.transact(work, (outcome) => this.#onOutcome(reads, outcome))
   }
 
-  #onOutcome(reads: ReadSet, outcome: CallOutcome): void {
+  #onOutcome(reads: ReadSet, outcome: Transacted | CallFailure): void {
     if (!outcome.ok) {
       this.#done({ ok: false, failure: asReadFailure(outcome.failure) })
-      return
-    }
-    if (outcome.kind !== 'transact') {
-      this.#done({
-        ok: false,
-        failure: failure('internal', `unexpected reply to a snapshot read: ${outcome.kind}`)
-      })
       return
     }
     const { decision, groups, id } = outcome
@@ -314,13 +313,9 @@ class ParallelReader {
     if (!isDone) this.#cancels.set(index, cancel)
   }
 
-  #onOutcome(index: number, outcome: CallOutcome): void {
+  #onOutcome(index: number, outcome: CallOutcome<'get'>): void {
     if (!outcome.ok) {
       this.#fail(outcome.failure)
-      return
-    }
-    if (outcome.kind !== 'get') {
-      this.#fail(failure('internal', `unexpected reply to a read: ${outcome.kind}`))
       return
     }
     const { record, group, applied, absentSince } = outcome

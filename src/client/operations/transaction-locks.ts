@@ -252,6 +252,6 @@ function lockSetOf(items: readonly Item[]): LockSet {
   return { shared: keysIn('shared'), exclusive: keysIn('exclusive'), spans }
 }
 
-function statusOf(outcome: CallOutcome): LockSetStatus | undefined {
-  return outcome.ok && outcome.kind === 'lock-set' ? outcome.status : undefined
+function statusOf(outcome: CallOutcome<'lock-set'>): LockSetStatus | undefined {
+  return outcome.ok ? outcome.status : undefined
 }

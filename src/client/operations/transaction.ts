@@ -12,7 +12,7 @@ import type {
 } from '../../base/protocol/result.ts'
 import type { Check, LockCheck, TransactionRef, Work } from '../../base/protocol/transaction.ts'
 import { groupOf } from '../routing/transaction-plan.ts'
-import type { CallOutcome, ObservedGroup, RequestOptions } from '../routing/types.ts'
+import type { CallOutcome, ObservedGroup, RequestOptions, Stored } from '../routing/types.ts'
 import type { CallContext } from './call-context.ts'
 import type { KeyModes } from './key-queues.ts'
 import { type OnReady, RetryLoop } from './retry-loop.ts'
@@ -58,8 +58,6 @@ interface CommitResult {
 }
 /** The lock conditions that are satisfied. */
 type HeldLocks = ReadonlySet<Check>
-
-type StoredOutcome = CallOutcome & { readonly ok: true; readonly kind: 'stored' }
 
 /**
  * Runs a transaction, retrying aborted attempts until the deadline. `done` is called exactly once,
@@ -151,7 +149,11 @@ class TransactionRunner {
     })
   }
 
-  #transact(work: Work, stored: StoredReads, done: (outcome: CallOutcome) => void): void {
+  #transact(
+    work: Work,
+    stored: StoredReads,
+    done: (outcome: CallOutcome<'transact'>) => void
+  ): void {
     const { idempotency } = this.#request
     if (idempotency === undefined) {
       this.#loop.transact(work, done)
@@ -185,13 +187,13 @@ class TransactionRunner {
    * retry succeeds even if the transaction's keys are unavailable.
    */
   #claim(idempotency: IdempotentRequest): void {
-    this.#loop.call({ kind: 'mutate', operation: { type: 'claim', idempotency } }, (outcome) => {
+    this.#loop.call({ kind: 'claim', operation: { type: 'claim', idempotency } }, (outcome) => {
       if (outcome.ok && outcome.kind === 'stored') this.#done(replayOutcome(this.#request, outcome))
       else if (!outcome.ok) {
         this.#fail(
           outcome.failure.outcome === 'unknown' ? idempotencyUnavailable() : outcome.failure
         )
-      } else if (outcome.kind === 'mutate' && outcome.result.type === 'not-run') {
+      } else if (outcome.result.type === 'not-run') {
         this.#fail(notRunFailure(outcome.result.why))
       } else {
         this.#isClaimed = true
@@ -313,7 +315,7 @@ class TransactionRunner {
 
   /** Returns the reason if the attempt was aborted; handles every other outcome itself. */
   #handleOutcome(
-    outcome: CallOutcome,
+    outcome: CallOutcome<'transact'>,
     commit: (commit: CommitResult) => void
   ): AbortReason | undefined {
     if (!outcome.ok) {
@@ -322,12 +324,6 @@ class TransactionRunner {
     }
     if (outcome.kind === 'stored') {
       this.#done(replayOutcome(this.#request, outcome))
-      return undefined
-    }
-    if (outcome.kind !== 'transact') {
-      this.#fail(
-        failure('internal', `unexpected reply to a transaction: ${outcome.kind}`, 'unknown')
-      )
       return undefined
     }
     const { decision, groups, id } = outcome
@@ -432,7 +428,7 @@ function checkIdempotentSize(
 }
 
 /** Rebuilds the outcome from the result stored under the idempotency key. */
-function replayOutcome(request: TransactionRequest, outcome: StoredOutcome): TransactionOutcome {
+function replayOutcome(request: TransactionRequest, outcome: Stored): TransactionOutcome {
   const { result } = outcome
   if (result.type === 'not-run') return failedOutcome(notRunFailure(result.why))
   try {
@@ -448,7 +444,7 @@ function replayOutcome(request: TransactionRequest, outcome: StoredOutcome): Tra
 /** Throws Malformed. */
 function decodeOutcome(
   request: TransactionRequest,
-  { group, applied, partitions }: StoredOutcome,
+  { group, applied, partitions }: Stored,
   { session, seq, votes, responseData: encoded }: StoredTransactionResult
 ): TransactionOutcome {
   const stored = decodeStoredReads(encoded)
@@ -506,7 +502,7 @@ function observeGroups(
   if (remaining === 0) end()
   for (const key of keys) {
     loop.call({ kind: 'get', key, consistency: 'strong' }, (outcome) => {
-      if (outcome.ok && outcome.kind === 'get') {
+      if (outcome.ok) {
         groups.push({ group: outcome.group, applied: outcome.applied })
       }
       if (--remaining === 0) end()

@@ -18,7 +18,7 @@ export const POLL_TIMES = { holdMs: SHORT_HOLD_MS, graceMs: 3_000 }
 const SHORT_POLLS_MAX = 8
 
 type Context = Pick<CallContext, 'call' | 'clock' | 'timers'>
-type Done = (outcome: CallOutcome) => void
+type Done = (outcome: CallOutcome<'watch'>) => void
 
 interface Poll extends WatchQuery {
   readonly node: NodeId

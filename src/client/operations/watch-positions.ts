@@ -77,9 +77,9 @@ export class PositionReader {
     const name = nameOf(query)
     const byGroup = new Map<GroupId, number>()
     const unread = groups.values()
-    const onOutcome = (outcome: CallOutcome): void => {
+    const onOutcome = (outcome: CallOutcome<'position'>): void => {
       if (this.#running.get(name) !== round) return
-      if (outcome.ok && outcome.kind === 'position') byGroup.set(outcome.group, outcome.position)
+      if (outcome.ok) byGroup.set(outcome.group, outcome.position)
       if (outcome.ok && byGroup.size < groups.length) readNext()
       else {
         this.#end(query, round)

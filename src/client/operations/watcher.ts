@@ -269,7 +269,7 @@ export class Watcher {
     const operation = { kind: 'backup', group, query: { type: 'sources' } } as const
     const { timeoutMs } = this.#spec
     const cancel = this.#context.call(operation, { timeoutMs, admitted: true }, (outcome) => {
-      const reply = outcome.ok && outcome.kind === 'backup' ? outcome.reply : undefined
+      const reply = outcome.ok ? outcome.reply : undefined
       const sources = reply?.type === 'sources' ? reply.clusters : []
       this.#fail(sources.some((source) => isCursorOf(cursor, source)) ? COMPACTED : invalid)
     })
@@ -401,8 +401,8 @@ export class Watcher {
     this.#send({ ...poll, onHeld: () => this.#markConfirmed(feeds) }, (outcome) => {
       for (const feed of feeds) feed.isInFlight = false
       this.#inFlight -= feeds.length
-      if (outcome.ok && outcome.kind === 'watch') this.#onPages(node, feeds, outcome.pages)
-      else this.#onPollFailed(node, feeds, outcome)
+      if (outcome.ok) this.#onPages(node, feeds, outcome.pages)
+      else this.#onPollFailed(node, feeds, outcome.failure)
       if (this.#isStarted || !this.#feeds.every((feed) => feed.isConfirmed)) this.#pollAll()
       else this.#onStarted()
     })
@@ -413,10 +413,10 @@ export class Watcher {
     for (const feed of feeds) feed.confirmedAt = now
   }
 
-  #onPollFailed(node: NodeId, feeds: readonly GroupFeed[], outcome: CallOutcome): void {
-    const code = outcome.ok ? '' : outcome.failure.code
-    if (!outcome.ok && FINAL_CODES.includes(code)) {
-      this.#fail(outcome.failure)
+  #onPollFailed(node: NodeId, feeds: readonly GroupFeed[], failed: Failure): void {
+    const { code } = failed
+    if (FINAL_CODES.includes(code)) {
+      this.#fail(failed)
       return
     }
     probe('operations: a watch fails over to another node')
@@ -469,7 +469,10 @@ export class Watcher {
       feed.cursorPart = formatPosition({ position: feed.after })
   }
 
-  #send(poll: Parameters<WatchPolls['send']>[0], done: (outcome: CallOutcome) => void): void {
+  #send(
+    poll: Parameters<WatchPolls['send']>[0],
+    done: (outcome: CallOutcome<'watch'>) => void
+  ): void {
     let cancel: Cancel | undefined
     let isDone = false
     const { polls } = sharedOf(this.#context)

@@ -1,4 +1,3 @@
-import { assert } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
 import { failure } from '../../base/protocol/errors.ts'
@@ -6,7 +5,7 @@ import type { GroupId } from '../../base/protocol/ids.ts'
 import type { Confirmation } from '../../base/protocol/read.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import { backOff } from '../routing/retry.ts'
-import type { CallOperation, CallOutcome, RequestOptions } from '../routing/types.ts'
+import type { CallOf, CallOutcome, RequestOptions } from '../routing/types.ts'
 import { toBytes } from './byte-string.ts'
 import { newCall, type Outcome } from './call.ts'
 import { KeyLayout, type RedisKey } from './key-layout.ts'
@@ -128,18 +127,21 @@ export function programOperation(
   program: Program,
   isReadOnly: boolean,
   confirmation?: Confirmation
-): CallOperation {
+): CallOf<'evaluate' | 'evaluate-write'> {
   return isReadOnly
     ? { kind: 'evaluate', group, body: encodeQuery({ type: 'read', program, confirmation }) }
-    : { kind: 'mutate', group, operation: { type: 'evaluate', program: encodeProgram(program) } }
+    : {
+        kind: 'evaluate-write',
+        group,
+        operation: { type: 'evaluate', program: encodeProgram(program) }
+      }
 }
 
 export function decodeAnswer<T>(
-  outcome: CallOutcome,
+  outcome: CallOutcome<'evaluate'>,
   decode: (body: Uint8Array) => T
 ): Fallible<T> {
   if (!outcome.ok) return outcome
-  assert(outcome.kind === 'evaluate', `expected the result of a Redis command, got ${outcome.kind}`)
   try {
     return { ok: true, value: decode(outcome.body) }
   } catch (error) {

@@ -1,4 +1,3 @@
-import { assert } from '../../base/platform/assert.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import type { RequestOptions } from '../routing/types.ts'
@@ -49,7 +48,6 @@ export function readSettings(
 ): void {
   caller.call({ kind: 'get', key: SETTINGS_KEY, consistency: 'strong' }, options, (outcome) => {
     if (!outcome.ok) return done(outcome)
-    assert(outcome.kind === 'get', `expected a get result, got ${outcome.kind}`)
     const { record, applied } = outcome
     const text = record === undefined ? NO_PLACEMENTS : toByteString(record.value)
     const settings = parseSettings(text)
@@ -73,7 +71,7 @@ export function updateSettings(
     const operation = { type: 'put', key: SETTINGS_KEY, value, ifRevision: read.revision } as const
     caller.call({ kind: 'mutate', operation }, options, (outcome) => {
       if (!outcome.ok) done(outcome)
-      else if (outcome.kind === 'mutate' && outcome.result.type === 'written') {
+      else if (outcome.result.type === 'written') {
         done({ ok: true, settings, revision: outcome.result.revision, applied: outcome.applied })
       } else updateSettings(caller, options, change, done)
     })

@@ -1,30 +1,17 @@
-import type { Random } from '../../base/platform/random.ts'
-import { encodeBackupQuery } from '../../base/protocol/backup/query.ts'
-import { ByteWriter } from '../../base/protocol/bytes.ts'
 import type { Operation } from '../../base/protocol/command.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
-import { writeLockEntryId, writeLockName } from '../../base/protocol/lock.ts'
-import { encodeLockSetRequest } from '../../base/protocol/lock-set.ts'
 import type { ObservedExpiry } from '../../base/protocol/read.ts'
-import type { Consistency, Reply } from '../../base/protocol/request.ts'
-import { encodeScan } from '../../base/protocol/scan.ts'
-import { writeTransactionId } from '../../base/protocol/transaction.ts'
+import type { Consistency, Reply, RequestKind } from '../../base/protocol/request.ts'
 import type { Slot } from './semaphore.ts'
 import type { Ticket } from './session.ts'
 import type { TimerEntry } from './timer-queue.ts'
 import type { Plan } from './transaction-plan.ts'
-import type { CallOperation, CallOutcome, MinApplied, RequestOptions } from './types.ts'
+import type { CallKind, CallOf, CallOperation, CallOutcome, MinApplied } from './types.ts'
 
 const EMPTY = new Uint8Array(0)
 const NO_MINIMUM: MinApplied = { applied: 0 }
 
-/**
- * How long a request to the leader waits before it is also sent to another node. Follower reads use
- * READ_HEDGE_MS.
- */
-const HEDGE_MS = 1_000
-const READ_HEDGE_MS = 200
 export const NO_NODES: readonly NodeId[] = []
 
 export interface SentRequest {
@@ -46,6 +33,9 @@ export type CallState = 'waiting' | 'sent' | 'backoff'
 export interface Call extends TimerEntry {
   readonly type: 'call'
   readonly operation: CallOperation
+  readonly rule: CallRule<CallKind>
+  /** False if the call names its node, or if any replica may serve it. */
+  readonly needsLeader: boolean
   readonly done: (outcome: CallOutcome) => void
   readonly timeoutMs: number
   readonly deadline: number
@@ -130,45 +120,31 @@ export interface Fetch extends TimerEntry {
 /** The client throttles each of these kinds of request separately. */
 export type LoadClass = 'get' | 'mutate' | 'scan'
 
-export function loadClassOf({ kind }: Pick<CallOperation, 'kind'>): LoadClass {
-  switch (kind) {
-    case 'scan':
-    case 'backup':
-      return 'scan'
-    case 'get':
-    case 'outcome':
-    case 'lock-view':
-    case 'lock-set':
-    case 'await-grant':
-    case 'evaluate':
-    case 'await-keys':
-    case 'watch':
-    case 'position':
-    case 'prospect':
-    case 'policy':
-    case 'clients':
-    case 'view':
-    case 'inspect':
-      return 'get'
-    default:
-      return 'mutate'
-  }
+/** How the router handles one kind of call. */
+export interface CallRule<Kind extends CallKind> {
+  readonly request: RequestKind
+  readonly load: LoadClass
+  /** How long to wait for a reply before the request is also sent to another node. */
+  readonly hedgeMs: number
+  /** The group that serves the call, or one of its keys. A transaction has a plan instead. */
+  readonly target: (call: CallOf<Kind>) => GroupId | Uint8Array
+  /** Returns undefined for a command, which needs a sequence number before it is encoded. */
+  readonly encode: (call: CallOf<Kind>) => Uint8Array | undefined
+  /** Decodes an `ok` reply. Throws Malformed. */
+  readonly decode: (
+    reply: Reply,
+    route: GroupRoute,
+    call: Call,
+    partitions: number
+  ) => CallOutcome<Kind>
 }
 
-export function isMutation({ operation }: Call): boolean {
-  return loadClassOf(operation) === 'mutate'
+export function isMutation({ rule }: Call): boolean {
+  return rule.load === 'mutate'
 }
 
 export function consistencyOf(operation: CallOperation): Consistency {
   return operation.kind === 'get' || operation.kind === 'scan' ? operation.consistency : 'strong'
-}
-
-export function needsLeader({ operation }: Pick<Call, 'operation'>): boolean {
-  return !namesNode(operation) && consistencyOf(operation) === 'strong'
-}
-
-function namesNode({ kind }: CallOperation): boolean {
-  return kind === 'watch' || kind === 'clients' || kind === 'view' || kind === 'inspect'
 }
 
 export function minAppliedOf(
@@ -207,11 +183,6 @@ export function keyOf(operation: Operation): Uint8Array | undefined {
     default:
       return undefined
   }
-}
-
-/** Whether the call waits for a lock or a key, which can take any time even on a healthy node. */
-export function isLongPoll({ operation }: Pick<Call, 'operation'>): boolean {
-  return operation.kind === 'await-grant' || operation.kind === 'await-keys'
 }
 
 export function mayApply(call: Call): boolean {
@@ -292,95 +263,4 @@ function describeLastError(call: Call, problem: string): string {
 
 function retryAfter(reply: Reply): { retryAfterMs?: number } {
   return reply.waitMs > 0 ? { retryAfterMs: reply.waitMs } : {}
-}
-
-export function newCall(
-  operation: CallOperation,
-  options: RequestOptions,
-  done: Call['done'],
-  { now, random }: { readonly now: number; readonly random: Random }
-): Call {
-  const isFollowerRead = !needsLeader({ operation })
-  return {
-    type: 'call',
-    at: 0,
-    slot: -1,
-    operation,
-    done,
-    timeoutMs: options.timeoutMs,
-    deadline: now + options.timeoutMs,
-    trace: options.trace ?? '',
-    principal: options.principal ?? '',
-    admitted: options.admitted ?? false,
-    queues: options.queues ?? false,
-    state: 'waiting',
-    limiterSlot: undefined,
-    route: undefined,
-    plan: undefined,
-    body: bodyOf(operation),
-    ticket: undefined,
-    copies: [],
-    inDoubt: false,
-    attempt: 0,
-    rejection: undefined,
-    resumeAt: 0,
-    hedgeMs: hedgeDelayOf(operation, options.timeoutMs),
-    hedgeAt: 0,
-    randomOffset: isFollowerRead ? random.below(0x1_0000) : 0,
-    rejectedBy: NO_NODES
-  }
-}
-
-function hedgeDelayOf(operation: CallOperation, timeoutMs: number): number {
-  // Long polls and requests for a particular node are never hedged.
-  if (namesNode(operation)) return timeoutMs
-  if (isLongPoll({ operation })) return Number.POSITIVE_INFINITY
-  // Scans use the longer delay even on followers. Under load, a page often takes longer than
-  // READ_HEDGE_MS, and hedging would double the load.
-  return needsLeader({ operation }) || operation.kind === 'scan' ? HEDGE_MS : READ_HEDGE_MS
-}
-
-/** Returns undefined for mutations, which need a sequence number before they are encoded. */
-function bodyOf(operation: CallOperation): Uint8Array | undefined {
-  switch (operation.kind) {
-    case 'get':
-      return operation.key
-    case 'scan':
-      return encodeScan(operation.scan)
-    case 'backup':
-      return encodeBackupQuery(operation.query)
-    case 'lock-set':
-      return encodeLockSetRequest(operation.request)
-    case 'forward':
-      return operation.command
-    case 'evaluate':
-    case 'await-keys':
-    case 'inspect':
-      return operation.body
-    case 'watch':
-      return operation.query
-    case 'position':
-    case 'prospect':
-    case 'policy':
-    case 'clients':
-    case 'view':
-      return EMPTY
-    case 'outcome': {
-      const writer = new ByteWriter(32)
-      writeTransactionId(writer, operation.of)
-      return writer.finish()
-    }
-    case 'lock-view': {
-      const writer = new ByteWriter(operation.key.length + 8)
-      writeLockName(writer, operation)
-      return writer.finish()
-    }
-    case 'await-grant': {
-      const writer = new ByteWriter(operation.key.length + 16)
-      writeLockEntryId(writer, operation)
-      return writer.finish()
-    }
-    default:
-      return undefined
-  }
 }

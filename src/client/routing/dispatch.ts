@@ -5,17 +5,14 @@ import { encodeCommand } from '../../base/protocol/command.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import { type NodeId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { TIMEOUT_MS_MAX } from '../../base/protocol/limits.ts'
-import type { Request } from '../../base/protocol/request.ts'
 import {
   type Call,
   cancelFailure,
   consistencyOf,
   type GroupRoute,
-  loadClassOf,
   mayApply,
   minAppliedOf,
   NO_NODES,
-  needsLeader,
   rejectionFailure,
   type SentRequest,
   throttledReply,
@@ -26,7 +23,7 @@ import type { ReplicaSelector } from './replica-selection.ts'
 import { transactionOf } from './reply.ts'
 import { backOff } from './retry.ts'
 import { Session } from './session.ts'
-import type { CallOperation, CallOutcome } from './types.ts'
+import type { CallOutcome } from './types.ts'
 
 /** `Call.hedgeMs` doubles with each hedge, up to this limit. */
 const HEDGE_MS_MAX = 4_000
@@ -104,7 +101,7 @@ export class Dispatcher {
   /** The fast path: returns the leader if it is known and linked, and nothing delays the call. */
   #readyLeader(call: Call, route: GroupRoute, now: number): NodeId | undefined {
     const { leader, knownApplied, notBefore } = route
-    if (leader === undefined || !needsLeader(call) || call.copies.length > 0) return undefined
+    if (leader === undefined || !call.needsLeader || call.copies.length > 0) return undefined
     const { connections, throttle } = this.#deps
     const canEncode = call.plan === undefined && knownApplied !== undefined
     const isReady = (canEncode || call.body !== undefined) && now >= notBefore
@@ -125,7 +122,7 @@ export class Dispatcher {
     this.schedule(call)
     links.send(copy, {
       id: copy.id,
-      kind: requestKindOf(operation),
+      kind: call.rule.request,
       clusterId: leaders.map?.clusterId ?? '',
       group: route.group,
       epoch: leaders.epoch,
@@ -147,7 +144,7 @@ export class Dispatcher {
       ticket.session.knownApplied(ticket, group, knownApplied)
     const { seq, ackedUpTo } = ticket
     const session = ticket.session.id
-    if (operation.kind === 'mutate' || operation.kind === 'lock') {
+    if ('operation' in operation) {
       const knownApplied = knownAppliedOf(route)
       return encodeCommand({
         session,
@@ -194,7 +191,7 @@ export class Dispatcher {
     this.#fetcher.refreshMap(now)
     call.rejectedBy = NO_NODES
     if (call.state === 'sent') {
-      if (needsLeader(call)) route.isSuspect = true
+      if (call.needsLeader) route.isSuspect = true
       else
         for (const copy of call.copies) latencies.recordSilence(copy.node, now - copy.sentAt, now)
       const node = this.#selector.selectHedge(call, route, now)
@@ -283,7 +280,7 @@ export class Dispatcher {
   #shedMs(call: Call, node: NodeId, now: number): number {
     if (call.admitted || call.inDoubt || call.copies.length > 0) return 0
     if (call.route?.group === SYSTEM_GROUP) return 0
-    return this.#deps.throttle.waitMs(node, loadClassOf(call.operation), now)
+    return this.#deps.throttle.waitMs(node, call.rule.load, now)
   }
 
   onMap(now: number): void {
@@ -372,10 +369,4 @@ export class Dispatcher {
     }
     session.end(ticket)
   }
-}
-
-function requestKindOf({ kind }: CallOperation): Request['kind'] {
-  if (kind === 'transact' || kind === 'forward' || kind === 'lock') return 'mutate'
-  if (kind === 'view') return 'map'
-  return kind === 'lock-view' ? 'lock' : kind
 }

@@ -1,15 +1,9 @@
-import { unreachable } from '../../base/platform/assert.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { ClusterMap, ClusterView } from '../../base/protocol/cluster-map.ts'
-import {
-  type GroupId,
-  groupOfPartition,
-  type NodeId,
-  SYSTEM_GROUP
-} from '../../base/protocol/ids.ts'
+import { type GroupId, groupOfPartition, type NodeId } from '../../base/protocol/ids.ts'
 import { partitionOf } from '../../base/protocol/partitioning.ts'
 import type { Reply } from '../../base/protocol/request.ts'
-import { type Call, type GroupRoute, keyOf } from './call.ts'
+import type { Call, GroupRoute } from './call.ts'
 import { backOff } from './retry.ts'
 import { planOf } from './transaction-plan.ts'
 
@@ -72,48 +66,11 @@ export class LeaderCache {
   routeOf(call: Call, map: ClusterMap): GroupRoute {
     const { operation } = call
     const { partitions } = map.settings
-    switch (operation.kind) {
-      case 'get':
-        return this.#ofKey(operation.key, partitions)
-      case 'mutate': {
-        if (operation.group !== undefined) return this.of(operation.group)
-        const key = keyOf(operation.operation)
-        return key === undefined ? this.of(SYSTEM_GROUP) : this.#ofKey(key, partitions)
-      }
-      case 'transact':
-        call.plan ??= planOf(operation, partitions, operation.idempotent?.idempotency.key)
-        return this.of(call.plan[0]?.group ?? SYSTEM_GROUP)
-      case 'forward':
-      case 'scan':
-      case 'backup':
-      case 'evaluate':
-      case 'await-keys':
-      case 'watch':
-      case 'lock-set':
-      case 'position':
-        return this.of(operation.group)
-      case 'prospect':
-      case 'policy':
-      case 'clients':
-      case 'view':
-      case 'inspect':
-        return this.of(SYSTEM_GROUP)
-      case 'outcome':
-        return this.of(operation.of.anchor)
-      case 'lock': {
-        const key = keyOf(operation.operation)
-        return key === undefined ? this.of(SYSTEM_GROUP) : this.#ofKey(key, partitions)
-      }
-      case 'lock-view':
-      case 'await-grant':
-        return this.#ofKey(operation.key, partitions)
-      default:
-        return unreachable(operation)
-    }
-  }
-
-  #ofKey(key: Uint8Array, partitions: number): GroupRoute {
-    return this.of(groupOfPartition(partitionOf(key, partitions)))
+    if (operation.kind === 'transact')
+      call.plan ??= planOf(operation, partitions, operation.idempotent?.idempotency.key)
+    const target = call.plan?.[0]?.group ?? call.rule.target(operation)
+    const isGroup = typeof target === 'number'
+    return this.of(isGroup ? target : groupOfPartition(partitionOf(target, partitions)))
   }
 
   /** Records an applied index from a reply, as the minimum for later session reads. */

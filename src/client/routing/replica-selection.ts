@@ -1,13 +1,5 @@
 import type { NodeId } from '../../base/protocol/ids.ts'
-import {
-  type Call,
-  consistencyOf,
-  type GroupRoute,
-  isLongPoll,
-  type LoadClass,
-  loadClassOf,
-  needsLeader
-} from './call.ts'
+import { type Call, consistencyOf, type GroupRoute, type LoadClass } from './call.ts'
 import type { Reachability } from './connections.ts'
 import type { RouterDeps } from './map-refresh.ts'
 
@@ -40,7 +32,7 @@ export class ReplicaSelector {
    */
   select(call: Call, route: GroupRoute, now: number): Target | 'lost' | undefined {
     if ('node' in call.operation) return this.#selectNamed(call.operation.node, route, now)
-    if (needsLeader(call)) return this.#selectLeader(call, route, now)
+    if (call.needsLeader) return this.#selectLeader(call, route, now)
     const node = this.#selectReplica(call, route, now)
     return node === undefined ? undefined : { node, isProbe: false }
   }
@@ -55,7 +47,7 @@ export class ReplicaSelector {
 
   /** Returns a reachable replica to which the call has no request in flight. */
   selectHedge(call: Call, route: GroupRoute, now: number): NodeId | undefined {
-    if (!needsLeader(call)) return this.#selectReplica(call, route, now)
+    if (!call.needsLeader) return this.#selectReplica(call, route, now)
     return this.#reachableWithoutCopy(call, this.#rotatedMembers(route), now)[0]
   }
 
@@ -81,8 +73,9 @@ export class ReplicaSelector {
       this.#deps.leaders.invalidate(route, leader)
     }
     // Only one request at a time looks for the leader, while the others wait for its reply. So it
-    // must not be a long poll.
-    if (route.probe !== undefined || isLongPoll(call)) return undefined
+    // must not be a long poll, which is never hedged.
+    if (route.probe !== undefined || call.rule.hedgeMs === Number.POSITIVE_INFINITY)
+      return undefined
     const node = this.#selectProbe(call, route, now)
     return node === undefined ? undefined : { node, isProbe: true }
   }
@@ -118,7 +111,7 @@ export class ReplicaSelector {
     const { latencies, requests } = this.#deps
     const candidates = this.#withoutOverloaded(
       this.#candidates(call, route, now),
-      loadClassOf(call.operation),
+      call.rule.load,
       now
     )
     const { leader, minAppliedNode } = route

@@ -10,25 +10,20 @@ import {
   type Fetch,
   type GroupRoute,
   isMutation,
-  loadClassOf,
   localRejection,
   mayApply,
   NO_NODES,
-  needsLeader,
   rejectionFailure,
   type SentRequest
 } from './call.ts'
 import type { Dispatcher } from './dispatch.ts'
 import type { Fetcher, RouterDeps } from './map-refresh.ts'
 import type { ReplicaSelector } from './replica-selection.ts'
-import { decodeOutcome } from './reply.ts'
 import { retryActionOf } from './retry.ts'
-import type { CallOutcome } from './types.ts'
+import type { CallOutcome, Transacted } from './types.ts'
 
 /** The retry delay is short, because queues drain quickly. */
 const QUEUE_FULL = localRejection('overloaded', 'the send queue to the node is full', 20)
-
-type TransactOutcome = CallOutcome & { readonly ok: true; readonly kind: 'transact' }
 
 interface ReplyContext {
   readonly call: Call
@@ -112,7 +107,12 @@ export class ReplyHandler {
     const { call, route, node, reply } = context
     let outcome: CallOutcome
     try {
-      outcome = decodeOutcome(call, route, reply, this.#deps.leaders.map?.settings.partitions ?? 1)
+      outcome = call.rule.decode(
+        reply,
+        route,
+        call,
+        this.#deps.leaders.map?.settings.partitions ?? 1
+      )
     } catch (error) {
       if (!(error instanceof Malformed)) throw error
       const malformed = { ...reply, message: `malformed reply: ${error.message}` }
@@ -130,13 +130,13 @@ export class ReplyHandler {
         this.#deps.leaders.observeApplied(group, applied, node)
     }
     if (call.operation.kind !== 'watch' && call.operation.kind !== 'inspect') {
-      this.#deps.throttle.onAccepted(node, loadClassOf(call.operation))
+      this.#deps.throttle.onAccepted(node, call.rule.load)
     }
-    if (needsLeader(call)) this.#deps.leaders.confirmLeader(route, node)
+    if (call.needsLeader) this.#deps.leaders.confirmLeader(route, node)
     this.#dispatcher.complete(call, outcome, now)
   }
 
-  #onDecision({ route, plan = [] }: Call, { decision, groups }: TransactOutcome): void {
+  #onDecision({ route, plan = [] }: Call, { decision, groups }: Transacted): void {
     const { leaders } = this.#deps
     for (const { group, applied } of groups) {
       if (group !== route?.group) leaders.observeApplied(group, applied, undefined)
@@ -238,11 +238,11 @@ export class ReplyHandler {
   #redirect(context: ReplyContext, now: number): void {
     const { call, route, node, reply } = context
     const { leaders } = this.#deps
-    if (needsLeader(call)) leaders.onNotLeader(route, reply, node, now)
+    if (call.needsLeader) leaders.onNotLeader(route, reply, node, now)
     else if (route.leader === undefined && reply.leader !== '')
       leaders.setLeader(route, reply.leader)
     if (route.leader === undefined) this.#fetcher.refreshMap(now)
-    if (!needsLeader(call)) {
+    if (!call.needsLeader) {
       call.rejectedBy = [...call.rejectedBy, node]
       if (call.copies.length === 0 && !this.#selector.hasReplica(call, route, now)) {
         probe('routing: no replica has caught up with the session')
@@ -262,13 +262,13 @@ export class ReplyHandler {
   #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
     // Throttle the node only if it is overloaded as a whole. A reply with an applied index means
     // that just one group is overloaded.
-    const load = loadClassOf(call.operation)
+    const load = call.rule.load
     if (reply.applied === 0) this.#deps.throttle.onRejected(node, load, reply.waitMs, now)
     if (mayApply(call) || call.copies.length > 0) {
       this.#dispatcher.retryLater(call, now, reply.waitMs)
       return
     }
-    if (!needsLeader(call)) {
+    if (!call.needsLeader) {
       call.rejectedBy = [...call.rejectedBy, node]
       if (this.#selector.hasReplica(call, route, now)) {
         this.#dispatcher.send(call, route, now)

@@ -1,15 +1,6 @@
-import { decodeBackupReply } from '../../base/protocol/backup/query.ts'
 import { ByteReader, Malformed } from '../../base/protocol/bytes.ts'
-import { decodePlacementStatus } from '../../base/protocol/cluster-operation.ts'
 import { failure } from '../../base/protocol/errors.ts'
-import {
-  decodeLockView,
-  type Granted,
-  LOCK_RESULT,
-  type LockResult,
-  type Lost
-} from '../../base/protocol/lock.ts'
-import { decodeLockSetStatus, type LockSetStatus } from '../../base/protocol/lock-set.ts'
+import { type Granted, LOCK_RESULT, type LockResult, type Lost } from '../../base/protocol/lock.ts'
 import { decodeRead, isKnownExpired, type ObservedExpiry } from '../../base/protocol/read.ts'
 import type { Reply } from '../../base/protocol/request.ts'
 import {
@@ -20,97 +11,59 @@ import {
 } from '../../base/protocol/result.ts'
 import { decodeScanPage } from '../../base/protocol/scan.ts'
 import type { TransactionRef } from '../../base/protocol/transaction.ts'
-import { decodePosition, decodeWatchResponse } from '../../base/protocol/watch.ts'
 import { type Call, consistencyOf, type GroupRoute, minAppliedOf } from './call.ts'
 import { resultsOf } from './transaction-plan.ts'
 import type { CallOutcome, ObservedGroup } from './types.ts'
 
-/** Decodes an `ok` reply. Throws Malformed. */
-export function decodeOutcome(
-  call: Call,
-  route: GroupRoute,
-  reply: Reply,
-  partitions: number
-): CallOutcome {
-  const { group } = route
-  const { applied, body } = reply
-  const { operation } = call
-  switch (operation.kind) {
-    case 'get':
-      return readGet(call, route, reply)
-    case 'scan':
-      return readScan(call, route, reply)
-    case 'mutate':
-      return operation.operation.type === 'evaluate'
-        ? { ok: true, kind: 'evaluate', body, group, applied }
-        : readMutation(route, reply, partitions)
-    case 'transact':
-      return readTransaction(call, route, reply, partitions)
-    case 'forward':
-    case 'outcome':
-      return readForwarded(operation.kind, group, reply)
-    case 'lock':
-      return readLock(decodeWhole(body, readResult), group, applied)
-    case 'lock-view':
-      return { ok: true, kind: 'lock-view', view: decodeLockView(body), group, applied }
-    case 'lock-set':
-      return { ok: true, kind: 'lock-set', status: readLockSet(body), group, applied }
-    case 'await-grant':
-      return { ok: true, kind: 'await-grant', result: readWaitEnd(body), group, applied }
-    case 'evaluate':
-    case 'await-keys':
-      return { ok: true, kind: 'evaluate', body, group, applied }
-    case 'watch':
-      return { ok: true, kind: 'watch', pages: decodeWatchResponse(body) }
-    case 'backup':
-      return { ok: true, kind: 'backup', reply: decodeBackupReply(body), group, applied }
-    case 'position':
-      return { ok: true, kind: 'position', position: decodePosition(body), group, applied }
-    case 'prospect':
-      return { ok: true, kind: 'prospect', placement: decodePlacementStatus(body), group, applied }
-    default:
-      // The callers of the remaining kinds decode the body themselves.
-      return { ok: true, kind: operation.kind, body, group, applied }
-  }
-}
+export const decodeResult = (body: Uint8Array): Result => decodeWhole(body, readResult)
 
-function readForwarded(kind: 'forward' | 'outcome', group: number, reply: Reply): CallOutcome {
-  const result = decodeWhole(reply.body, readResult)
-  return { ok: true, kind, result, group, applied: reply.applied }
-}
-
-function readMutation(
-  { group }: GroupRoute,
+export function readMutation(
   { applied, body }: Reply,
-  partitions: number
-): CallOutcome {
+  { group }: GroupRoute
+): CallOutcome<'mutate'> {
   const result = decodeWhole(body, readStoredResult)
-  if (result.type === 'known')
-    return { ok: true, kind: 'stored', result, group, applied, partitions }
+  if (result.type === 'known') throw new Malformed('a write got the result of a transaction')
   return { ok: true, kind: 'mutate', result, group, applied }
 }
 
-function readLock(result: Result, group: number, applied: number): CallOutcome {
-  if (isLockResult(result)) return { ok: true, kind: 'lock', result, group, applied }
+export function readClaim(
+  { applied, body }: Reply,
+  { group }: GroupRoute,
+  _call: Call,
+  partitions: number
+): CallOutcome<'claim'> {
+  const result = decodeWhole(body, readStoredResult)
+  return result.type === 'known'
+    ? { ok: true, kind: 'stored', result, group, applied, partitions }
+    : { ok: true, kind: 'mutate', result, group, applied }
+}
+
+export function readLock(
+  { applied, body }: Reply,
+  { group }: GroupRoute
+): CallOutcome<'mutate-lock'> {
+  const result = decodeResult(body)
+  if (isLockResult(result)) return { ok: true, kind: 'mutate-lock', result, group, applied }
   if (result.type !== 'refused')
     throw new Malformed(`unexpected result of a lock operation: ${result.type}`)
   return { ok: false, failure: failure('invalid_argument', result.reason) }
 }
 
-const readLockSet = (body: Uint8Array): LockSetStatus | undefined =>
-  body.length === 0 ? undefined : decodeLockSetStatus(body)
-
 function isLockResult(result: Result): result is LockResult {
   return Object.hasOwn(LOCK_RESULT, result.type)
 }
 
-function readWaitEnd(body: Uint8Array): Granted | Lost {
-  const result = decodeWhole(body, readResult)
+export function readWaitEnd(body: Uint8Array): Granted | Lost {
+  const result = decodeResult(body)
   if (result.type === 'granted' || result.type === 'lost') return result
   throw new Malformed(`unexpected result of a lock wait: ${result.type}`)
 }
 
-function readGet(call: Call, route: GroupRoute, { applied, body, waitMs }: Reply): CallOutcome {
+export function readGet(
+  { applied, body, waitMs }: Reply,
+  route: GroupRoute,
+  call: Call
+): CallOutcome<'get'> {
   const { group } = route
   const stalenessMs = consistencyOf(call.operation) === 'eventual' ? waitMs : 0
   const { record, observedExpiry, absentSince } = decodeRead(body)
@@ -131,7 +84,11 @@ function readGet(call: Call, route: GroupRoute, { applied, body, waitMs }: Reply
   }
 }
 
-function readScan(call: Call, route: GroupRoute, { applied, body, waitMs }: Reply): CallOutcome {
+export function readScan(
+  { applied, body, waitMs }: Reply,
+  route: GroupRoute,
+  call: Call
+): CallOutcome<'scan'> {
   const { group } = route
   const stalenessMs = consistencyOf(call.operation) === 'eventual' ? waitMs : 0
   const page = decodeScanPage(body)
@@ -162,14 +119,14 @@ function observedExpiryOf({ operation }: Call, route: GroupRoute): ObservedExpir
     : undefined
 }
 
-function readTransaction(
-  call: Call,
-  route: GroupRoute,
+export function readTransaction(
   { applied, body }: Reply,
+  route: GroupRoute,
+  call: Call,
   partitions: number
-): CallOutcome {
+): CallOutcome<'transact'> {
   const id = transactionOf(call)
-  const result: Result = decodeWhole(body, readResult)
+  const result = decodeResult(body)
   if (id === undefined || call.plan === undefined)
     throw new Malformed('a reply arrived for a transaction that was not sent')
   const anchor = { group: route.group, applied }

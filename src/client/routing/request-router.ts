@@ -3,14 +3,8 @@ import type { Random } from '../../base/platform/random.ts'
 import type { ClusterView } from '../../base/protocol/cluster-map.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { GroupId, NodeId, SessionId } from '../../base/protocol/ids.ts'
-import {
-  type Call,
-  deadlineFailure,
-  loadClassOf,
-  mayApply,
-  newCall,
-  unknownOutcome
-} from './call.ts'
+import { type Call, deadlineFailure, mayApply, unknownOutcome } from './call.ts'
+import { CALLS, newCall } from './call-kinds.ts'
 import { Connections, REJECTIONS } from './connections.ts'
 import { Dispatcher } from './dispatch.ts'
 import { InFlightRequests } from './in-flight.ts'
@@ -23,7 +17,14 @@ import { ReplyHandler } from './reply-handler.ts'
 import { Semaphore } from './semaphore.ts'
 import { Throttle } from './throttle.ts'
 import { TimerQueue } from './timer-queue.ts'
-import type { CallOperation, CallOutcome, RequestOptions, RouterOptions } from './types.ts'
+import type {
+  CallKind,
+  CallOf,
+  CallOperation,
+  OnOutcome,
+  RequestOptions,
+  RouterOptions
+} from './types.ts'
 
 /** The default limit of concurrent calls. More would only queue on the nodes. */
 const CONCURRENCY_MAX = 1_024
@@ -116,10 +117,10 @@ export class RequestRouter {
   }
 
   /** `done` is called exactly once: possibly synchronously, and also after cancellation. */
-  call(
-    operation: CallOperation,
+  call<Kind extends CallKind>(
+    operation: CallOf<Kind>,
     options: RequestOptions,
-    done: (outcome: CallOutcome) => void
+    done: OnOutcome<Kind>
   ): Cancel {
     if (this.#phase !== 'open') {
       done({ ok: false, failure: failure('closed', 'this client was closed; open another one') })
@@ -132,7 +133,7 @@ export class RequestRouter {
       this.#endEvent(now)
       return () => {}
     }
-    const call = newCall(operation, this.#withRoundTrip(operation, options), done, {
+    const call = newCall(operation, this.#withRoundTrip(operation, options), done as Call['done'], {
       now,
       random: this.#deps.random
     })
@@ -210,10 +211,10 @@ export class RequestRouter {
    * Returns the throttle's delay for a request on `key`, before the request is built. If the delay
    * is 0, start the call with `admitted` to skip a second check.
    */
-  shedMs(kind: CallOperation['kind'], key: Uint8Array): number {
+  shedMs(kind: CallKind, key: Uint8Array): number {
     const leader = this.#deps.leaders.leaderFor(key)
     if (leader === undefined) return 0
-    return this.#deps.throttle.waitMs(leader, loadClassOf({ kind }), this.clock.monotonic())
+    return this.#deps.throttle.waitMs(leader, CALLS[kind].load, this.clock.monotonic())
   }
 
   /** Describes why the client is not ready, for error messages. Empty if it is ready. */

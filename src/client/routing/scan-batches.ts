@@ -7,7 +7,7 @@ import {
   encodePageRequests,
   type PageReply
 } from '../../base/protocol/scan-batch.ts'
-import { needsLeader, type SentRequest } from './call.ts'
+import type { SentRequest } from './call.ts'
 
 interface Page {
   readonly sent: SentRequest
@@ -131,7 +131,7 @@ export class ScanBatches {
 function batchOf({ owner, node, link }: SentRequest): object | undefined {
   if (owner.type !== 'call' || owner.operation.kind !== 'scan' || node !== link) return undefined
   const isRetry = owner.attempt > 0 || owner.copies.length > 1
-  const isProbe = needsLeader(owner) && owner.route?.leader !== node
+  const isProbe = owner.needsLeader && owner.route?.leader !== node
   return isRetry || isProbe ? undefined : owner.operation.batch
 }
 

@@ -61,9 +61,16 @@ export type CallOperation =
     }
   | {
       readonly kind: 'mutate'
-      readonly operation: Operation
+      readonly operation: Exclude<Operation, { readonly type: 'claim' | 'evaluate' }>
       /** Defaults to the group of the key, or to the system group if there is no key. */
       readonly group?: GroupId
+    }
+  | { readonly kind: 'claim'; readonly operation: Operation & { readonly type: 'claim' } }
+  /** Redis commands that may write. */
+  | {
+      readonly kind: 'evaluate-write'
+      readonly group: GroupId
+      readonly operation: Operation & { readonly type: 'evaluate' }
     }
   /** One attempt to commit a transaction. */
   | {
@@ -79,7 +86,7 @@ export type CallOperation =
   | { readonly kind: 'forward'; readonly group: GroupId; readonly command: Uint8Array }
   | { readonly kind: 'outcome'; readonly of: TransactionRef }
   /** All lock entries of the operation must belong to one group. */
-  | { readonly kind: 'lock'; readonly operation: LockOperation }
+  | { readonly kind: 'mutate-lock'; readonly operation: LockOperation }
   | ({ readonly kind: 'lock-view' } & LockName)
   /** Long-polls until the waiter gets the lock or loses its place in the lock's queue. */
   | ({ readonly kind: 'await-grant' } & LockEntryId)
@@ -102,140 +109,78 @@ export type CallOperation =
   | { readonly kind: 'clients' | 'view'; readonly node: NodeId }
   | { readonly kind: 'inspect'; readonly node: NodeId; readonly body: Uint8Array }
 
-/**
- * The result of a call. A caller can use `group`, `applied` and `observedExpiry` to track its own
- * `MinApplied` for session reads.
- */
-export type CallOutcome =
-  | {
-      readonly ok: true
-      readonly kind: 'get'
-      /** Undefined if the key does not exist. */
-      readonly record: ReadRecord | undefined
-      readonly group: GroupId
-      readonly applied: number
-      /** Set if an `eventual` read treated the key as expired by the replica's clock. */
-      readonly observedExpiry?: ObservedExpiry | undefined
-      /** The staleness bound of an `eventual` read; otherwise 0. */
-      readonly stalenessMs: number
-      readonly absentSince?: number
-    }
-  | {
-      readonly ok: true
-      readonly kind: 'scan'
-      readonly page: ScanPage
-      readonly group: GroupId
-      readonly applied: number
-      /** Set if the page omits keys that have expired by the replica's clock. */
-      readonly observedExpiry?: ObservedExpiry | undefined
-      readonly stalenessMs: number
-    }
-  | {
-      readonly ok: true
-      readonly kind: 'mutate'
-      readonly result: KeyResult
-      readonly group: GroupId
-      readonly applied: number
-    }
-  | {
-      readonly ok: true
-      readonly kind: 'transact'
-      readonly id: TransactionRef
-      readonly decision: Decision
-      readonly groups: readonly ObservedGroup[]
-    }
-  /** The request was not run: its idempotency key has a stored result or was rejected. */
-  | {
-      readonly ok: true
-      readonly kind: 'stored'
-      readonly result: StoredTransactionResult | NotRunResult
-      readonly group: GroupId
-      readonly applied: number
-      /**
-       * The cluster's partition count. Results are stored per group, and this is needed to match
-       * them to the writes.
-       */
-      readonly partitions: number
-    }
-  | {
-      readonly ok: true
-      readonly kind: 'forward' | 'outcome'
-      readonly result: Result
-      readonly group: GroupId
-      readonly applied: number
-    }
-  /** Answers `evaluate` and `await-keys` calls, and the mutation `evaluate`. */
-  | {
-      readonly ok: true
-      readonly kind: 'evaluate'
-      readonly body: Uint8Array
-      readonly group: GroupId
-      readonly applied: number
-    }
-  | {
-      readonly ok: true
-      readonly kind: 'policy' | 'clients' | 'view' | 'inspect'
-      readonly body: Uint8Array
-      readonly group: GroupId
-      readonly applied: number
-    }
-  | {
-      readonly ok: true
-      readonly kind: 'backup'
-      readonly reply: BackupReply
-      readonly group: GroupId
-      readonly applied: number
-    }
-  | { readonly ok: true; readonly kind: 'watch'; readonly pages: readonly WatchPage[] }
-  | {
-      readonly ok: true
-      readonly kind: 'prospect'
-      readonly placement: PlacementStatus
-      readonly group: GroupId
-      readonly applied: number
-    }
-  | {
-      readonly ok: true
-      readonly kind: 'position'
-      readonly position: number
-      readonly group: GroupId
-      readonly applied: number
-    }
-  | {
-      readonly ok: true
-      readonly kind: 'lock'
-      readonly result: LockResult
-      readonly group: GroupId
-      readonly applied: number
-    }
-  | {
-      readonly ok: true
-      readonly kind: 'lock-set'
-      /** Only for `acquire`. */
-      readonly status: LockSetStatus | undefined
-      readonly group: GroupId
-      readonly applied: number
-    }
-  | {
-      readonly ok: true
-      readonly kind: 'lock-view'
-      readonly view: LockView
-      readonly group: GroupId
-      readonly applied: number
-    }
-  | {
-      readonly ok: true
-      readonly kind: 'await-grant'
-      readonly result: Granted | Lost
-      readonly group: GroupId
-      readonly applied: number
-    }
-  | {
-      readonly ok: false
-      readonly failure: Failure
-      /** Identifies a transaction whose outcome is unknown. */
-      readonly id?: TransactionRef
-    }
+export type CallKind = CallOperation['kind']
+export type CallOf<Kind extends CallKind> = CallOperation & { readonly kind: Kind }
+
+/** A caller can use `group` and `applied` to track its own `MinApplied` for session reads. */
+interface Served<Kind> extends ObservedGroup {
+  readonly ok: true
+  readonly kind: Kind
+}
+
+interface Read<Kind> extends Served<Kind> {
+  /** Set if an `eventual` read treated keys as expired by the replica's clock. */
+  readonly observedExpiry?: ObservedExpiry | undefined
+  /** The staleness bound of an `eventual` read; otherwise 0. */
+  readonly stalenessMs: number
+}
+
+/** The caller decodes the body itself. */
+type Undecoded<Kind> = Served<Kind> & { readonly body: Uint8Array }
+
+export interface Transacted {
+  readonly ok: true
+  readonly kind: 'transact'
+  readonly id: TransactionRef
+  readonly decision: Decision
+  readonly groups: readonly ObservedGroup[]
+}
+
+/** The request was not run: its idempotency key has a stored result or was rejected. */
+export interface Stored extends Served<'stored'> {
+  readonly result: StoredTransactionResult | NotRunResult
+  /** Results are stored per group; the partition count is needed to match them to the writes. */
+  readonly partitions: number
+}
+
+/** What each kind of call returns if it succeeds. */
+export interface CallResults {
+  /** `record` is undefined if the key does not exist. */
+  get: Read<'get'> & { readonly record: ReadRecord | undefined; readonly absentSince?: number }
+  scan: Read<'scan'> & { readonly page: ScanPage }
+  mutate: Served<'mutate'> & { readonly result: KeyResult }
+  claim: CallResults['mutate'] | Stored
+  /** `Stored` only if the call is `idempotent`. */
+  transact: Transacted | Stored
+  forward: Served<'forward'> & { readonly result: Result }
+  outcome: Served<'outcome'> & { readonly result: Result }
+  'mutate-lock': Served<'mutate-lock'> & { readonly result: LockResult }
+  'lock-view': Served<'lock-view'> & { readonly view: LockView }
+  'await-grant': Served<'await-grant'> & { readonly result: Granted | Lost }
+  /** `status` is set only for `acquire`. */
+  'lock-set': Served<'lock-set'> & { readonly status: LockSetStatus | undefined }
+  watch: { readonly ok: true; readonly kind: 'watch'; readonly pages: readonly WatchPage[] }
+  position: Served<'position'> & { readonly position: number }
+  backup: Served<'backup'> & { readonly reply: BackupReply }
+  prospect: Served<'prospect'> & { readonly placement: PlacementStatus }
+  evaluate: Undecoded<'evaluate'>
+  'evaluate-write': Undecoded<'evaluate'>
+  'await-keys': Undecoded<'evaluate'>
+  policy: Undecoded<'policy'>
+  clients: Undecoded<'clients'>
+  view: Undecoded<'view'>
+  inspect: Undecoded<'inspect'>
+}
+
+export interface CallFailure {
+  readonly ok: false
+  readonly failure: Failure
+  /** Identifies a transaction whose outcome is unknown. */
+  readonly id?: TransactionRef
+}
+
+export type CallOutcome<Kind extends CallKind = CallKind> = CallResults[Kind] | CallFailure
+export type OnOutcome<Kind extends CallKind = CallKind> = (outcome: CallOutcome<Kind>) => void
 
 /** An aborted attempt has changed nothing and never will. */
 export type Decision =

@@ -65,10 +65,12 @@ export function actionOfCall(call: CallOperation): Action {
   switch (call.kind) {
     case 'get':
       return getAction(call.key)
+    case 'claim':
+      return { call: 'claim', category: 'other', needs: [] }
     case 'mutate':
-    case 'lock': {
+    case 'mutate-lock':
+    case 'evaluate-write': {
       const { operation } = call
-      if (operation.type === 'claim') return { call: 'claim', category: 'other', needs: [] }
       return actionOfCommand(operation.type === 'once' ? operation.operation : operation)
     }
     case 'transact':

@@ -226,9 +226,8 @@ function createCommandSender(
   }
 }
 
-function outcomeOfCall(outcome: CallOutcome): CommandOutcome {
+function outcomeOfCall(outcome: CallOutcome<'forward' | 'outcome'>): CommandOutcome {
   if (outcome.ok) {
-    if (outcome.kind !== 'forward' && outcome.kind !== 'outcome') return { type: 'unknown' }
     const { result, applied } = outcome
     return { type: 'result', result, applied }
   }

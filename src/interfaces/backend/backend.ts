@@ -10,7 +10,8 @@ import type {
   TransactionRequest
 } from '../../client/operations/transaction-steps.ts'
 import type { OpenWatch, WatchSpec } from '../../client/operations/watcher.ts'
-import type { CallOperation, CallOutcome, RequestOptions } from '../../client/routing/types.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
+import type { RequestOptions } from '../../client/routing/types.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
 import type { Caller } from '../../core/auth/caller.ts'
 import type { ClusterDeps } from '../inspection/ports.ts'
@@ -30,11 +31,7 @@ export interface Backend {
    * `caller`.
    */
   readonly inspection?: ClusterDeps | undefined
-  call(
-    operation: CallOperation,
-    options: RequestOptions,
-    done: (outcome: CallOutcome) => void
-  ): Cancel
+  readonly call: RequestRouter['call']
   transact(
     request: TransactionRequest,
     options: OperationOptions,

@@ -37,8 +37,9 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
     inspection: backend.inspection,
     call: (call, options, done) => {
       if (releasesIdempotencyLock(call)) return backend.call(call, options, done)
-      const own = call.kind === 'outcome' ? { ...call, of: toggleMask(caller, call.of) } : call
-      return run<CallOutcome>(
+      const asked: CallOperation = call
+      const own = asked.kind === 'outcome' ? { ...call, of: toggleMask(caller, asked.of) } : call
+      return run<Parameters<typeof done>[0]>(
         caller.withKeys(actionOfCall(call)),
         options,
         (finish) => backend.call(own, { ...options, principal: caller.principal }, finish),
@@ -177,7 +178,7 @@ function guardWatch(
  * routes take such locks only on the caller's own idempotency key.
  */
 function releasesIdempotencyLock(call: CallOperation): boolean {
-  return call.kind === 'lock' && call.operation.type === 'release' && call.operation.guard
+  return call.kind === 'mutate-lock' && call.operation.type === 'release' && call.operation.guard
 }
 
 /**

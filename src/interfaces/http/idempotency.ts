@@ -7,6 +7,7 @@ import type { IdempotentRequest } from '../../base/protocol/idempotency.ts'
 import { type DataOperation, encodeOperation } from '../../base/protocol/key-operation.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../base/protocol/limits.ts'
 import { type Check, writeCheck } from '../../base/protocol/transaction.ts'
+import { notRunFailure } from '../../client/operations/transaction.ts'
 import type {
   TransactionOutcome,
   TransactionRequest,
@@ -53,7 +54,7 @@ export function runIdempotent(
   backend: Pick<Backend, 'call'>,
   clock: Clock,
   { idempotencyKey, digest, operation, trace = '', ...request }: IdempotentWrite,
-  done: (outcome: CallOutcome) => void
+  done: (outcome: CallOutcome<'mutate'>) => void
 ): Cancel {
   const idempotency: IdempotentRequest = { ...idempotencyKey, digest }
   // Time out before the idempotency key can expire. After it expires, a retry could run the write a
@@ -68,7 +69,7 @@ export function runIdempotent(
       done(writeOutcome(outcome))
     )
   }
-  const claim = { kind: 'mutate', operation: { type: 'claim', idempotency } } as const
+  const claim = { kind: 'claim', operation: { type: 'claim', idempotency } } as const
   const cancelClaim = backend.call(claim, { timeoutMs, trace }, (outcome) => {
     if (isClaimed(outcome)) sendWrite()
     else done(claimOutcome(outcome))
@@ -93,12 +94,14 @@ export function transactIdempotent(
   })
 }
 
-function isClaimed(outcome: CallOutcome): boolean {
-  return outcome.ok && outcome.kind === 'mutate' && outcome.result.type === 'done'
+function isClaimed(outcome: CallOutcome<'claim'>): boolean {
+  return outcome.ok && outcome.result.type === 'done'
 }
 
-function claimOutcome(outcome: CallOutcome): CallOutcome {
-  return outcome.ok ? outcome : { ok: false, failure: claimFailure(outcome.failure) }
+function claimOutcome(outcome: CallOutcome<'claim'>): CallOutcome<'mutate'> {
+  if (!outcome.ok) return { ok: false, failure: claimFailure(outcome.failure) }
+  // Only a transaction stores such a result, so the key was used for another request.
+  return outcome.kind === 'stored' ? { ok: false, failure: notRunFailure('reused') } : outcome
 }
 
 /** Reports a failure to claim the idempotency key as `not_applied`: the write was never sent. */
@@ -110,7 +113,7 @@ export function claimFailure(failed: Failure): Failure {
   return failure('unavailable', message)
 }
 
-function writeOutcome(outcome: CallOutcome): CallOutcome {
+function writeOutcome(outcome: CallOutcome<'mutate'>): CallOutcome<'mutate'> {
   return outcome.ok ? outcome : { ok: false, failure: markRepeatable(outcome.failure) }
 }
 

@@ -116,7 +116,7 @@ class IdempotentChange {
   #claim(): void {
     const claim = { type: 'claim', idempotency: this.#change.idempotency } as const
     this.#step(() =>
-      this.#deps.backend.call({ kind: 'mutate', operation: claim }, this.#options, (outcome) => {
+      this.#deps.backend.call({ kind: 'claim', operation: claim }, this.#options, (outcome) => {
         const stored = storedOutcomeOf(outcome)
         if (!outcome.ok) this.#fail(claimFailure(outcome.failure))
         else if (stored === undefined) this.#run()
@@ -197,8 +197,8 @@ function lockSpecOf({ key }: IdempotentRequest, waitMs: number): LockSpec {
  * Returns the stored response of an earlier request with the same idempotency key, if any. Returns
  * a failure if the key was rejected.
  */
-function storedOutcomeOf(outcome: CallOutcome): ChangeOutcome | undefined {
-  if (!outcome.ok || (outcome.kind !== 'mutate' && outcome.kind !== 'stored')) return undefined
+function storedOutcomeOf(outcome: CallOutcome<'claim' | 'transact'>): ChangeOutcome | undefined {
+  if (!outcome.ok || outcome.kind === 'transact') return undefined
   const { result } = outcome
   if (result.type === 'not-run') return { ok: false, failure: notRunFailure(result.why) }
   return result.type === 'known' ? decodeResponse(result.responseData) : undefined

@@ -90,18 +90,16 @@ export class MomentReader {
      * node reads that many rows from disk even if fewer fit into the reply.
      */
     const entriesMax = new Map<GroupId, number>()
-    const call: ScanContext['call'] = (operation, _, done) => {
-      assert(operation.kind === 'scan', `expected a scan call, got ${operation.kind}`)
-      const { group, scan } = operation
+    const call: ScanContext['call'] = ({ group, scan }, _, done) => {
       const query = this.#queryOf(group, scan, owner, entriesMax.get(group) ?? scan.entriesMax)
       return this.#read(group, query, (outcome) => {
-        if (outcome.ok && outcome.kind === 'backup' && outcome.reply.type === 'rows') {
-          const { rows, next } = outcome.reply
-          const isFull = rows.length >= query.entriesMax
-          entriesMax.set(group, Math.ceil((rows.length + 1) * (isFull ? 2 : 1.125)))
-          const page = pageBefore(scan.end, this.#entriesOf(group, query, rows), next)
-          done({ ok: true, kind: 'scan', page, group, applied: outcome.applied, stalenessMs: 0 })
-        } else done(outcome)
+        if (!outcome.ok) return done(outcome)
+        assert(outcome.reply.type === 'rows', `expected rows, got ${outcome.reply.type}`)
+        const { rows, next } = outcome.reply
+        const isFull = rows.length >= query.entriesMax
+        entriesMax.set(group, Math.ceil((rows.length + 1) * (isFull ? 2 : 1.125)))
+        const page = pageBefore(scan.end, this.#entriesOf(group, query, rows), next)
+        done({ ok: true, kind: 'scan', page, group, applied: outcome.applied, stalenessMs: 0 })
       })
     }
     const query = { ...range, reverse: false, keysOnly: false, consistency: 'strong' } as const
@@ -121,7 +119,7 @@ export class MomentReader {
   }
 
   /** The timeout excludes the time spent waiting for the concurrency limiter. */
-  #read(group: GroupId, query: RowsQuery, done: (outcome: CallOutcome) => void): Cancel {
+  #read(group: GroupId, query: RowsQuery, done: (outcome: CallOutcome<'backup'>) => void): Cancel {
     const options = { timeoutMs: this.#options.timeoutMs, queues: true }
     let cancel: Cancel = () => this.#limiter.release(slot)
     const send = (): void => {

@@ -166,10 +166,9 @@ export class Restorer {
 
   async #mutate(group: GroupId, operation: BackupOperation): Promise<KeyResult> {
     const { timeoutMs, signal } = this.#target
-    const outcome = await toPromise<CallOutcome>(signal, (done) =>
+    const outcome = await toPromise<CallOutcome<'mutate'>>(signal, (done) =>
       this.#context.call({ kind: 'mutate', group, operation }, { timeoutMs, queues: true }, done)
     )
-    if (outcome.kind !== 'mutate') throw unexpectedReply(outcome.kind)
     return outcome.result
   }
 }

@@ -1,6 +1,6 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { RequestRouter } from '../../client/routing/request-router.ts'
-import type { CallOperation, CallOutcome, RouterOptions } from '../../client/routing/types.ts'
+import type { CallKind, CallOf, OnOutcome, RouterOptions } from '../../client/routing/types.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { Process, Simulator } from './simulator.ts'
 
@@ -42,10 +42,10 @@ export class SimulatedClient {
    * Calls `onKilled` instead of `done` if the process dies before the reply. The returned function
    * cancels the call.
    */
-  call(
-    operation: CallOperation,
+  call<Kind extends CallKind>(
+    operation: CallOf<Kind>,
     timeoutMs: number,
-    done: (outcome: CallOutcome) => void,
+    done: OnOutcome<Kind>,
     onKilled: () => void = () => {}
   ): Cancel {
     this.#killCallbacks.add(onKilled)

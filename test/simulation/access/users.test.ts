@@ -20,7 +20,7 @@ import { HTTP_TOKEN, SecuredCluster } from './secured-cluster.ts'
 
 const value = utf8('1')
 const LOCK = { shared: false, wait: false, ttlMs: 60_000, owner: '' }
-const mutate = (operation: Operation): CallOperation => ({ kind: 'mutate', operation })
+const mutate = (operation: Operation) => ({ kind: 'mutate', operation }) as CallOperation
 const put = (key: string) => mutate({ type: 'put', key: utf8(key), value })
 const get = (key: string): CallOperation => ({
   kind: 'get',
@@ -72,10 +72,10 @@ function callsBelow(prefix: string, node: string): readonly CallOperation[] {
       { ...transact, checks: [{ type: 'lock', key, guard, token: 1 }] },
       { kind: 'lock-view', key, guard },
       { kind: 'await-grant', key, guard, number: 1 },
-      { kind: 'lock', operation: { type: 'renew', entries: [{ key, guard, number: 1 }] } },
-      { kind: 'lock', operation: { type: 'release', key, guard, token: 1 } },
-      { kind: 'lock', operation: { type: 'leave', key, guard, ticket: 1 } },
-      { kind: 'lock', operation: { type: 'acquire', key, guard, ...LOCK } }
+      { kind: 'mutate-lock', operation: { type: 'renew', entries: [{ key, guard, number: 1 }] } },
+      { kind: 'mutate-lock', operation: { type: 'release', key, guard, token: 1 } },
+      { kind: 'mutate-lock', operation: { type: 'leave', key, guard, ticket: 1 } },
+      { kind: 'mutate-lock', operation: { type: 'acquire', key, guard, ...LOCK } }
     ])
   ]
 }

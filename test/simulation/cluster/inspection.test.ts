@@ -37,7 +37,7 @@ const ALL_LOCKS = { prefixes: [''], isExact: false, sort: 'waiters', offset: 0, 
 
 const put = (key: string) => ({ type: 'put', key: utf8(key), value: utf8('v') }) as const
 const acquire = (key: string, owner: string, guard = false): CallOperation => ({
-  kind: 'lock',
+  kind: 'mutate-lock',
   operation: {
     type: 'acquire',
     key: utf8(key),

@@ -35,7 +35,7 @@ function load(cluster: SimulatedCluster, round: number): void {
   for (let i = 0; i < 30; i++) {
     const key = utf8(`${round}-${i}`)
     const how = { guard: false, shared: false, wait: true, ttlMs: 1_000, owner: 'test' }
-    call({ kind: 'lock', operation: { type: 'acquire', key, ...how } })
+    call({ kind: 'mutate-lock', operation: { type: 'acquire', key, ...how } })
     call({ kind: 'mutate', operation: { type: 'put', key, value: key, ttlMs: 500 } })
   }
   cluster.run(5_000)

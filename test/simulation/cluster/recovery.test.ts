@@ -99,14 +99,14 @@ const JOB = { guard: false, key: utf8('job') } as const
 function lock(fixture: RecoveryFixture, client: SimulatedClient): number {
   const acquire = { shared: false, wait: false, ttlMs: 60_000, owner: '' } as const
   const operation = { type: 'acquire', ...JOB, ...acquire } as const
-  const outcome = fixture.call(client, { kind: 'lock', operation })
-  if (!outcome.ok || outcome.kind !== 'lock') throw new Error('no lock')
+  const outcome = fixture.call(client, { kind: 'mutate-lock', operation })
+  if (!outcome.ok || outcome.kind !== 'mutate-lock') throw new Error('no lock')
   return outcome.result.type === 'granted' ? outcome.result.token : 0
 }
 
 function unlock(fixture: RecoveryFixture, client: SimulatedClient, token: number): void {
   const operation = { type: 'release', ...JOB, token } as const
-  expect(fixture.call(client, { kind: 'lock', operation })).toMatchObject({ ok: true })
+  expect(fixture.call(client, { kind: 'mutate-lock', operation })).toMatchObject({ ok: true })
 }
 
 /** Returns the outcome of a write fenced by `token`. */

@@ -8,10 +8,14 @@ import { readSnapshot, type SnapshotOutcome } from '../../../src/client/operatio
 import { consistencyOf } from '../../../src/client/routing/call.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type {
+  CallFailure,
+  CallKind,
+  CallOf,
   CallOperation,
   CallOutcome,
   MinApplied,
-  ObservedGroup
+  ObservedGroup,
+  OnOutcome
 } from '../../../src/client/routing/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
@@ -36,16 +40,16 @@ export interface Caller {
   /** If set, snapshot reads are checked. */
   readonly invariants?: TransactionInvariants
   /** Calls `onKilled` instead of `done` if the process dies. Returns a function to cancel. */
-  call(
-    operation: CallOperation,
+  call<Kind extends CallKind>(
+    operation: CallOf<Kind>,
     timeoutMs: number,
-    done: (outcome: CallOutcome) => void,
+    done: OnOutcome<Kind>,
     onKilled: () => void
   ): Cancel
 }
 
 /** The outcome of a call whose process died. */
-export const KILLED: CallOutcome = {
+export const KILLED: CallFailure = {
   ok: false,
   failure: { code: 'unknown_outcome', message: 'the process died', outcome: 'unknown' }
 }
@@ -101,7 +105,7 @@ export function withChecks(cluster: SimulatedCluster, caller: Caller): Caller {
             const answer = { session, kind, consistency, group, applied, called } as const
             invariants.answers.onAnswer(answer, sim.now)
           }
-          if (operation.kind === 'get' && outcome.kind === 'get' && consistency === 'strong') {
+          if ('key' in operation && outcome.kind === 'get' && consistency === 'strong') {
             const revision = outcome.record?.revision ?? 0
             invariants.transactions.checkRead([[keyNameOf(operation.key), revision]], startedAt)
           }
@@ -109,7 +113,7 @@ export function withChecks(cluster: SimulatedCluster, caller: Caller): Caller {
             invariants.transactions.onOutcome(outcome.id, outcome.decision.type)
           }
         }
-        done(outcome)
+        done(outcome as Parameters<typeof done>[0])
       }
       return caller.call(operation, timeoutMs, check, onKilled)
     }
@@ -143,7 +147,7 @@ function observedGroups(outcome: CallOutcome & { ok: true }): readonly ObservedG
 }
 
 const CONNECT_FAILURE_MS = 50
-const NO_NODE: CallOutcome = {
+const NO_NODE: CallFailure = {
   ok: false,
   failure: { code: 'unavailable', message: 'no node is reachable', outcome: 'not_applied' }
 }
@@ -195,10 +199,10 @@ export class HttpCaller implements Caller {
     this.session = this.name
   }
 
-  call(
-    operation: CallOperation,
+  call<Kind extends CallKind>(
+    operation: CallOf<Kind>,
     timeoutMs: number,
-    done: (outcome: CallOutcome) => void,
+    done: OnOutcome<Kind>,
     onKilled: () => void
   ): Cancel {
     let over = false
@@ -219,11 +223,14 @@ export class HttpCaller implements Caller {
     }
     const minApplied = new Map(this.#minApplied)
     const isRead = operation.kind === 'get' || operation.kind === 'scan'
-    const request = isRead ? { ...operation, minApplied } : operation
+    const request: CallOperation = {
+      ...(operation as CallOperation),
+      ...(isRead && { minApplied })
+    }
     return node.server.localClient.call(request, { timeoutMs }, (outcome) =>
       end(() => {
         if (outcome.ok) this.#observe(outcome)
-        done(outcome)
+        done(outcome as CallOutcome<Kind>)
       })
     )
   }

@@ -167,10 +167,10 @@ test('a cancelled call is dropped by both nodes', () => {
   const cancels = KEYS.map((key) => {
     const lock = (owner: string): LockResult => {
       const outcome = call(fixture, {
-        kind: 'lock',
+        kind: 'mutate-lock',
         operation: { type: 'acquire', key, ...shape, owner }
       })
-      if (outcome.kind !== 'lock') throw new Error(outcome.kind)
+      if (outcome.kind !== 'mutate-lock') throw new Error(outcome.kind)
       return outcome.result
     }
     lock('first')

@@ -1,6 +1,6 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import type { CallOperation } from '../../../src/client/routing/types.ts'
+import type { CallOperation, OnOutcome } from '../../../src/client/routing/types.ts'
 import { type BackupContext, ClusterCut, type Moment } from '../../../src/layers/backup/cut.ts'
 import { type MomentEntry, MomentReader } from '../../../src/layers/backup/moment-reader.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
@@ -154,7 +154,11 @@ export class BackupWorkload implements Workload {
     const { process, random, first } = this.#workers
     const call: BackupContext['call'] = (operation, { timeoutMs }, done) => {
       this.onCall(operation)
-      return this.#workers.call(first, { operation: this.#tightened(operation), timeoutMs }, done)
+      return this.#workers.call(
+        first,
+        { operation: this.#tightened(operation), timeoutMs },
+        done as OnOutcome
+      )
     }
     return { call, clock: process.clock, timers: process.timers, random }
   }

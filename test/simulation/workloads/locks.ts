@@ -315,8 +315,8 @@ export class LockWorkload implements Workload {
     operation: LockOperation,
     done: (result: LockResult | undefined) => void
   ): void {
-    this.#call(caller, { kind: 'lock', operation }, TIMEOUT_MS, (outcome) => {
-      done(outcome?.ok && outcome.kind === 'lock' ? outcome.result : undefined)
+    this.#call(caller, { kind: 'mutate-lock', operation }, TIMEOUT_MS, (outcome) => {
+      done(outcome?.ok && outcome.kind === 'mutate-lock' ? outcome.result : undefined)
     })
   }
 

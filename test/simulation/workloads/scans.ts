@@ -147,7 +147,7 @@ export class ScanWorkload implements Workload {
       call: (operation, { timeoutMs }, done) => {
         const request = { operation: this.#smaller(operation), timeoutMs }
         return this.#workers.call(caller, request, (outcome) => {
-          if (outcome.ok && outcome.kind === 'scan' && operation.kind === 'scan') {
+          if (outcome.ok && outcome.kind === 'scan') {
             const page = seenPage(operation, outcome)
             const [violation] = checkPage(
               onlyRanged(page),
@@ -156,7 +156,7 @@ export class ScanWorkload implements Workload {
             if (violation !== undefined) throw new Violation(violation)
             pages.push(page)
           }
-          done(outcome)
+          done(outcome as CallOutcome<'scan'>)
         })
       }
     }

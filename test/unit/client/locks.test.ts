@@ -11,7 +11,7 @@ function types({ store }: Fixture): string[] {
 }
 
 function isOf(type: string): (operation: CallOperation) => boolean {
-  return (operation) => operation.kind === 'lock' && operation.operation.type === type
+  return (operation) => operation.kind === 'mutate-lock' && operation.operation.type === type
 }
 
 async function disposed(lock: AsyncDisposable): Promise<void> {
@@ -442,7 +442,7 @@ test('lock keys are copied, so the caller may reuse a Buffer', async () => {
   const names = locks.map(({ key }) => Buffer.from(key as Uint8Array).toString())
   expect(names).toEqual(['a', 'b', 'c'])
   const sentKeys = store.operations.flatMap((one) => {
-    return one.kind === 'lock' && 'key' in one.operation ? [one.operation.key] : []
+    return one.kind === 'mutate-lock' && 'key' in one.operation ? [one.operation.key] : []
   })
   expect(new Set(sentKeys.map((key) => Buffer.from(key).toString()))).toEqual(new Set(names))
 })

@@ -9,7 +9,7 @@ import type { TransactionRef } from '../../../src/base/protocol/transaction.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
 import { holds, nameOfKey } from '../../../src/client/operations/transaction-steps.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome, OnOutcome } from '../../../src/client/routing/types.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { ModelLocks } from './model-locks.ts'
 
@@ -104,7 +104,8 @@ export class ModelStore {
     this.#commit({ kind: 'transact', checks: [], writes, inOrder: false }, undefined)
   }
 
-  call: CallContext['call'] = (operation, { timeoutMs }, done) => {
+  call: CallContext['call'] = (operation: CallOperation, { timeoutMs }, onOutcome) => {
+    const done = onOutcome as OnOutcome
     this.operations.push(operation)
     this.timeouts.push(timeoutMs)
     let isOver = false
@@ -181,10 +182,10 @@ export class ModelStore {
       const applied = this.#applied
       return { ok: true, kind: 'get', record, group, applied, stalenessMs: 0, ...quiet }
     }
-    if (operation.kind === 'lock') {
+    if (operation.kind === 'mutate-lock') {
       const result = this.locks.apply(operation.operation)
       this.#expireInTime()
-      return { ok: true, kind: 'lock', result, group, applied: ++this.#applied }
+      return { ok: true, kind: 'mutate-lock', result, group, applied: ++this.#applied }
     }
     if (operation.kind !== 'transact')
       throw new Error(`the model does not support ${operation.kind}`)

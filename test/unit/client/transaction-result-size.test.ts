@@ -7,7 +7,7 @@ import type {
   TransactionOutcome,
   TransactionStep
 } from '../../../src/client/operations/transaction-steps.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome, OnOutcome } from '../../../src/client/routing/types.ts'
 
 const MIB = 1024 * 1024
 const LARGE = new Uint8Array(MIB)
@@ -30,7 +30,8 @@ function run(steps: readonly TransactionStep[]): { outcome?: TransactionOutcome;
     const id = { session: '0'.repeat(32), seq: 1, anchor: 1 }
     return { ok: true, kind: 'transact', id, decision: { type: 'committed', results }, groups: [] }
   }
-  const call = (operation: CallOperation, _: object, done: (outcome: CallOutcome) => void) => {
+  const call = (operation: CallOperation, _: object, onOutcome: (outcome: never) => void) => {
+    const done = onOutcome as OnOutcome
     done(answer(operation))
     return () => {}
   }

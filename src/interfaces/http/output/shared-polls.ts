@@ -90,8 +90,8 @@ export class SharedPolls {
   }
 }
 
-export function pagesOf(outcome: CallOutcome): readonly WatchPage[] {
-  return outcome.ok && outcome.kind === 'watch' ? outcome.pages : []
+export function pagesOf(outcome: CallOutcome<'watch'>): readonly WatchPage[] {
+  return outcome.ok ? outcome.pages : []
 }
 
 function rangeNameOf({ node, span, positions }: Poll): string {
@@ -103,8 +103,12 @@ function rangeNameOf({ node, span, positions }: Poll): string {
  * Removes the changes that precede the positions of `poll`. Returns undefined if the reply does
  * not answer `poll`, because a page fails or ends before such a position.
  */
-function outcomeFor(poll: Poll, outcome: CallOutcome, shared: SharedPoll): CallOutcome | undefined {
-  if (!outcome.ok || outcome.kind !== 'watch') return outcome
+function outcomeFor(
+  poll: Poll,
+  outcome: CallOutcome<'watch'>,
+  shared: SharedPoll
+): CallOutcome<'watch'> | undefined {
+  if (!outcome.ok) return outcome
   const later = poll.positions.filter(({ group, after }) => after !== shared.positions.get(group))
   if (later.length === 0) return outcome
   const positions = new Map(later.map(({ group, after }) => [group, after]))

@@ -108,7 +108,7 @@ export class WatchOutput {
 
   /** Returns the size of the reply if `reserve` refuses it, and otherwise 0. */
   #hold(
-    outcome: CallOutcome,
+    outcome: CallOutcome<'watch'>,
     reserve: (bytes: number, shared: object) => Cancel | undefined
   ): number {
     const last = pagesOf(outcome)

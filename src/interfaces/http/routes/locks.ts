@@ -121,14 +121,13 @@ export class LockRoutes {
     const session = readSession(reply, backend)
     const operation = { kind: 'lock-view', key, guard: false } as const
     const options = { timeoutMs, trace: traceOf(request) }
-    runCancellable<CallOutcome>(
+    runCancellable<CallOutcome<'lock-view'>>(
       reply,
       (finish) => backend.call(operation, options, finish),
       (outcome) => {
         reply.headers(sessionHeaders(operation, outcome, session))
         if (!outcome.ok) sendError(reply, outcome.failure)
-        else if (outcome.kind === 'lock-view') reply.send(jsonView(outcome.view))
-        else sendError(reply, UNEXPECTED_RESULT)
+        else reply.send(jsonView(outcome.view))
       }
     )
   }
@@ -242,7 +241,7 @@ function renewLock(
   const { number: token, ttlMs } = renewal
   const body = ttlMs === undefined ? { token } : { token, ttl: ttlMs }
   const operation = { type: 'renew', entries: [renewal] } as const
-  return backend.call({ kind: 'lock', operation }, options, (outcome) => {
+  return backend.call({ kind: 'mutate-lock', operation }, options, (outcome) => {
     respond(outcome, finish, (result) => {
       if (result.type !== 'renewed') return UNEXPECTED_RESULT
       return result.statuses[0]?.type === 'held' ? { body } : LOST
@@ -257,7 +256,7 @@ function releaseLock(
   finish: OnDone
 ): Cancel {
   const operation = { type: 'release', guard: false, ...lock } as const
-  return backend.call({ kind: 'lock', operation }, options, (outcome) => {
+  return backend.call({ kind: 'mutate-lock', operation }, options, (outcome) => {
     respond(outcome, finish, ({ type }) => {
       if (type === 'released') return { body: { released: true } }
       return type === 'lost' ? LOST : UNEXPECTED_RESULT
@@ -266,12 +265,12 @@ function releaseLock(
 }
 
 function respond(
-  outcome: CallOutcome,
+  outcome: CallOutcome<'mutate-lock'>,
   finish: OnDone,
   toReply: (result: LockResult) => LockReply
 ): void {
-  if (!outcome.ok || outcome.kind !== 'lock') {
-    finish(outcome.ok ? { ok: false, failure: UNEXPECTED_RESULT } : outcome)
+  if (!outcome.ok) {
+    finish(outcome)
     return
   }
   const groups = [outcome]

@@ -203,8 +203,8 @@ function contextOf(backend: Backend) {
 function countingContext(backend: Backend, groups: number, mayHold: MayHold): ScanContext {
   const pageBytes = new Map<GroupId, number>()
   let bytes = 0
-  const isHeld = (outcome: CallOutcome): boolean => {
-    if (!outcome.ok || outcome.kind !== 'scan') return true
+  const isHeld = (outcome: CallOutcome<'scan'>): boolean => {
+    if (!outcome.ok) return true
     let size = 0
     for (const { key, value } of outcome.page.entries) size += key.length + value.length
     bytes += size - (pageBytes.get(outcome.group) ?? 0)

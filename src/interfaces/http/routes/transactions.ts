@@ -9,8 +9,7 @@ import {
   type TransactionRef
 } from '../../../base/protocol/transaction.ts'
 import type { TransactionOutcome } from '../../../client/operations/transaction-steps.ts'
-import type { MayHold, ObservedGroup } from '../../../client/routing/types.ts'
-import type { Backend } from '../../backend/backend.ts'
+import type { CallOutcome, MayHold, ObservedGroup } from '../../../client/routing/types.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
@@ -97,11 +96,11 @@ export class TransactionRoutes {
       )
     }
     const options = { timeoutMs, trace: traceOf(request) }
-    const begin = (finish: Parameters<Backend['call']>[2]) =>
+    const begin = (finish: (outcome: CallOutcome<'outcome'>) => void) =>
       backend.call({ kind: 'outcome', of }, options, finish)
     runCancellable(reply, begin, (outcome) => {
       if (!outcome.ok) sendError(reply, outcome.failure)
-      else if (outcome.kind === 'outcome') sendState(reply, outcome, { of, session })
+      else sendState(reply, outcome, { of, session })
     })
   }
 }

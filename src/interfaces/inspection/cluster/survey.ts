@@ -73,13 +73,11 @@ export class Survey {
     const body = encodeJson({ type, ...query })
     // Bypass the throttle, because an overloaded node is the one that operators need to see.
     const options = { timeoutMs: Math.min(waitMs, this.remainingMs), admitted: true }
-    const outcome = await new Promise<CallOutcome>((resolve) => {
+    const outcome = await new Promise<CallOutcome<'inspect'>>((resolve) => {
       this.deps.call({ kind: 'inspect', node, body }, options, resolve)
     })
     if (!outcome.ok && outcome.failure.code === 'too_large') throw errorOf(outcome.failure)
-    return outcome.ok && outcome.kind === 'inspect'
-      ? decodeJson<Reports[T]>(outcome.body)
-      : undefined
+    return outcome.ok ? decodeJson<Reports[T]>(outcome.body) : undefined
   }
 
   async allNodes<T extends QueryType>(type: T, query: Queries[T]): Promise<NodeReports<T>> {

@@ -1,4 +1,3 @@
-import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import { KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
@@ -138,7 +137,6 @@ export class DistributedCall {
     else {
       this.#loop.transact({ checks, writes }, (result) => {
         if (!result.ok) return this.#fail(result.failure)
-        assert(result.kind === 'transact', `expected a transaction result, got ${result.kind}`)
         if (result.decision.type === 'committed') this.#finish(outcome)
         else this.#retry(result.decision.why)
       })

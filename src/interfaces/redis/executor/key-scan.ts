@@ -1,4 +1,3 @@
-import { assert } from '../../../base/platform/assert.ts'
 import { KEY_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import { toByteString, toBytes } from '../../../client/redis/byte-string.ts'
@@ -163,7 +162,6 @@ export class KeyScan {
     const operation = { kind: 'scan', group, scan, consistency: 'strong' } as const
     this.#deps.context.call(operation, CALL_OPTIONS, (outcome) => {
       if (!outcome.ok) return done(outcome)
-      assert(outcome.kind === 'scan', `expected a scan result, got ${outcome.kind}`)
       const { entries, next = following?.start } = outcome.page
       const keys = entries
         .map(({ key }) => redisKey(key))

@@ -98,7 +98,7 @@ export class PartitionClient {
     })
   }
 
-  poll(group: GroupId, query: Query, done: (outcome: CallOutcome) => void): Cancel {
+  poll(group: GroupId, query: Query, done: (outcome: CallOutcome<'await-keys'>) => void): Cancel {
     return this.#context.call(
       { kind: 'await-keys', group, body: encodeQuery(query) },
       POLL_OPTIONS,

@@ -65,7 +65,7 @@ export class LeaderWait implements Wait {
     this.#cancelPoll = this.#deps.client.poll(group, this.#query([[call]]), (outcome) => {
       if (!this.#isPolling) return
       if (!outcome.ok) this.#deps.context.timers.after(RETRY_MS, () => this.#poll())
-      else if (outcome.kind === 'evaluate' && outcome.body.length === 0) this.#poll()
+      else if (outcome.body.length === 0) this.#poll()
       else this.#finish(outcome)
     })
   }
@@ -75,7 +75,7 @@ export class LeaderWait implements Wait {
     return { type: 'wait', id: this.#lease.id, since: this.#blocked.since, program }
   }
 
-  #finish(outcome: CallOutcome): void {
+  #finish(outcome: CallOutcome<'await-keys'>): void {
     this.#isPolling = false
     this.#lease.release()
     const answer = decodeAnswer(outcome, decodeOutcomes)
@@ -109,7 +109,7 @@ export function awaitChange(
     for (const cancel of cancels) cancel()
     done(undefined)
   }
-  const onAnswer = ({ ok }: CallOutcome): void => {
+  const onAnswer = ({ ok }: CallOutcome<'await-keys'>): void => {
     if (ok) end()
     else if (!hasEnded) cancels.push(deps.context.timers.after(RETRY_MS, end))
   }

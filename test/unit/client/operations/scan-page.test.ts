@@ -24,7 +24,7 @@ class Node {
   readonly call = (
     operation: CallOperation,
     _options: object,
-    done: (outcome: CallOutcome) => void
+    done: (outcome: CallOutcome<'scan'>) => void
   ): Cancel => {
     if (operation.kind !== 'scan') throw new Error(operation.kind)
     const { group, scan } = operation

@@ -41,7 +41,7 @@ class Groups {
   readonly call = (
     operation: CallOperation,
     _options: object,
-    done: (outcome: CallOutcome) => void
+    done: (outcome: CallOutcome<'scan'>) => void
   ): (() => void) => {
     if (operation.kind !== 'scan') throw new Error(operation.kind)
     const { group, scan } = operation
@@ -64,7 +64,7 @@ class Groups {
     }
   }
 
-  #answer(group: number, scan: ScanRequest): CallOutcome {
+  #answer(group: number, scan: ScanRequest): CallOutcome<'scan'> {
     if (this.rejections > 0) {
       this.rejections--
       return { ok: false, failure: { ...failure('overloaded', 'full'), retryAfterMs: 3 } }

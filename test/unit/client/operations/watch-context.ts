@@ -8,7 +8,7 @@ import {
   type WatchQuery
 } from '../../../../src/base/protocol/watch.ts'
 import type { WatchContext, WatchSpec } from '../../../../src/client/operations/watcher.ts'
-import type { CallOperation, CallOutcome } from '../../../../src/client/routing/types.ts'
+import type { CallOperation, OnOutcome } from '../../../../src/client/routing/types.ts'
 
 /** All keys of a cluster with two partitions. */
 export const EVERYTHING: WatchSpec = {
@@ -38,7 +38,8 @@ export function watchContext(
     clock: realClock,
     timers: realTimers,
     random: systemRandom(),
-    call: (operation: CallOperation, _, done: (outcome: CallOutcome) => void) => {
+    call: (operation: CallOperation, _, onOutcome: (outcome: never) => void) => {
+      const done = onOutcome as OnOutcome
       const later = setImmediate(() => {
         if (operation.kind === 'position') {
           const { group } = operation

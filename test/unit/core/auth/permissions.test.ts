@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compareBytes, utf8 } from '../../../../src/base/protocol/bytes.ts'
-import type { Operation } from '../../../../src/base/protocol/command.ts'
+import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
 import { type KeySpan, keyAfter, spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
 import { isWithin } from '../../../../src/base/protocol/watch.ts'
 import {
@@ -45,7 +45,7 @@ test('a key needs one of the prefixes, and a range needs that for each of its ke
 test('a write that reveals the old value or revision also needs read', () => {
   const key = utf8('log/1')
   const writer = new Permissions([roleOf('w', { write: [utf8('log/')] })])
-  const allows = (operation: Operation) =>
+  const allows = (operation: DataOperation) =>
     actionOfCall({ kind: 'mutate', operation }).needs.every((need) => writer.allows(need))
   expect(allows({ type: 'put', key, value: key })).toBe(true)
   expect(allows({ type: 'put', key, value: key, ifRevision: 0 })).toBe(false)

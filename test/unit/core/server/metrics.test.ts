@@ -53,7 +53,7 @@ function scrapes(puts: number, gets: number): Scrape[] {
   }
   const notAfter = (client?.process.clock.wall() ?? 0) + 60_000
   const once = { key, digest: new Uint8Array(32), notAfter }
-  client?.call({ kind: 'mutate', operation: { type: 'claim', idempotency: once } }, 5_000, done)
+  client?.call({ kind: 'claim', operation: { type: 'claim', idempotency: once } }, 5_000, done)
   expect(cluster.runTo(20_000, () => left === 0)).toBe(true)
   cluster.run(3_000)
   return cluster.nodes.map(({ server }) => {

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { encodeCommand } from '../../../../src/base/protocol/command.ts'
 import { failure } from '../../../../src/base/protocol/errors.ts'
 import type { Result } from '../../../../src/base/protocol/result.ts'
-import type { CallOutcome } from '../../../../src/client/routing/types.ts'
+import type { CallOutcome, OnOutcome } from '../../../../src/client/routing/types.ts'
 import type { TransactionStatus } from '../../../../src/core/replication/intent-waits.ts'
 import { NODE_LIMITS } from '../../../../src/core/server/limits.ts'
 import { TransactionService } from '../../../../src/core/server/transaction-service.ts'
@@ -17,7 +17,7 @@ function statusFor(outcome: CallOutcome): TransactionStatus | undefined {
   let status: TransactionStatus | undefined
   const node = new TransactionService(clock, NODE_LIMITS, (operation, _, done) => {
     expect(operation).toMatchObject({ kind: 'outcome', of: REF })
-    done(outcome)
+    ;(done as OnOutcome)(outcome)
     return () => {}
   })
   node.queryStatus(REF, (result) => {

@@ -33,6 +33,7 @@ import type {
   CallOperation,
   CallOutcome,
   ObservedGroup,
+  OnOutcome,
   RequestOptions
 } from '../../../../src/client/routing/types.ts'
 import { applyClusterChange } from '../../../../src/core/state/cluster.ts'
@@ -112,8 +113,9 @@ export class FakeBackend implements Backend {
   call(
     operation: CallOperation,
     { timeoutMs, trace = '', admitted = false }: RequestOptions,
-    done: (outcome: CallOutcome) => void
+    onOutcome: (outcome: never) => void
   ): () => void {
+    const done = onOutcome as OnOutcome
     this.timeouts.push(timeoutMs)
     this.traces.push(trace)
     this.admitted.push(admitted)
@@ -272,14 +274,14 @@ export class FakeBackend implements Backend {
       const placement = { view: this.clusterView, waiting: [], isSettled: true }
       return { ...source, kind: 'prospect', placement }
     }
-    if (operation.kind === 'mutate') {
+    if (operation.kind === 'mutate' || operation.kind === 'claim') {
       const result = this.forcedResult ?? this.#change(operation.operation)
       if (result.type === 'known') return { ...source, kind: 'stored', result, partitions: 1 }
       return { ...source, kind: 'mutate', result }
     }
     if (operation.kind === 'transact') return this.#storeResponse(operation)
-    if (operation.kind === 'lock') {
-      return { ...source, kind: 'lock', result: this.locks.apply(operation.operation) }
+    if (operation.kind === 'mutate-lock') {
+      return { ...source, kind: 'mutate-lock', result: this.locks.apply(operation.operation) }
     }
     if (operation.kind === 'lock-view') {
       return { ...source, kind: 'lock-view', view: this.locks.view(operation) }

@@ -7,7 +7,7 @@ import { hex } from '../../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../../src/base/protocol/limits.ts'
 import type { KeyResult } from '../../../../src/base/protocol/result.ts'
-import type { CallOperation, CallOutcome } from '../../../../src/client/routing/types.ts'
+import type { CallOperation, CallOutcome, OnOutcome } from '../../../../src/client/routing/types.ts'
 import {
   digestOf,
   idempotencyKeyOf,
@@ -42,8 +42,9 @@ class ManualBackend {
   call(
     operation: CallOperation,
     { timeoutMs }: { timeoutMs: number },
-    done: (outcome: CallOutcome) => void
+    onOutcome: (outcome: never) => void
   ): () => void {
+    const done = onOutcome as OnOutcome
     const call = { operation, timeoutMs, cancelled: false }
     this.requests.push(call)
     this.#callbacks.push(done)
@@ -69,13 +70,13 @@ test('the write follows the claim and gets the remaining timeout', () => {
     notAfter: 1_000 + IDEMPOTENT_REQUEST_TTL_MS
   }
   expect(manual.requests).toMatchObject([
-    { operation: { kind: 'mutate', operation: { type: 'claim' } }, timeoutMs: 300 }
+    { operation: { kind: 'claim', operation: { type: 'claim' } }, timeoutMs: 300 }
   ])
   manual.now += 100.5
   manual.respond({ type: 'done' })
   expect(manual.requests[1]).toMatchObject({ timeoutMs: 200 })
   const [claim, change] = manual.requests.map(({ operation }) => {
-    return operation.kind === 'mutate' ? operation.operation : undefined
+    return 'operation' in operation ? operation.operation : undefined
   })
   for (const sent of [claim, change]) {
     const idempotency =
