@@ -1,4 +1,5 @@
 import type { Clock } from './clock.ts'
+import { LruMap } from './lru-map.ts'
 
 /** A smaller value costs little more to read and send than its request. */
 export const LARGE_BYTES_MIN = 8 * 1024
@@ -13,8 +14,7 @@ const IDLE_MS = 10_000
  */
 export class LargeKeys {
   readonly #clock: Clock
-  /** Oldest first. */
-  readonly #keys = new Set<string>()
+  readonly #keys = new LruMap<string, true>(KEYS_MAX)
   #addedAt = 0
 
   constructor(clock: Clock) {
@@ -32,8 +32,7 @@ export class LargeKeys {
 
   add(key: string): void {
     if (key.length > KEY_LENGTH_MAX) return
-    this.#keys.add(key)
-    if (this.#keys.size > KEYS_MAX) this.#keys.delete(this.#keys.values().next().value as string)
+    this.#keys.set(key, true)
     this.#addedAt = this.#clock.monotonic()
   }
 }

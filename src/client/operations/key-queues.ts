@@ -1,4 +1,5 @@
 import { assert } from '../../base/platform/assert.ts'
+import { LruMap } from '../../base/platform/lru-map.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { ReadRecord } from '../../base/protocol/read.ts'
 
@@ -211,14 +212,11 @@ function grant(queue: KeyQueue, mode: LockMode): void {
  * committing, because a commit without the lock would probably abort and delay the lock holders.
  */
 export class ContendedKeys {
-  /** Expiry time by key name, oldest first. */
-  readonly #until = new Map<string, number>()
+  /** Expiry time by key name. */
+  readonly #until = new LruMap<string, number>(KEYS_MAX)
 
   add(name: string, now: number): void {
-    this.#until.delete(name)
     this.#until.set(name, now + CONTENDED_MS)
-    const [oldest] = this.#until.keys()
-    if (this.#until.size > KEYS_MAX && oldest !== undefined) this.#until.delete(oldest)
   }
 
   hasAny(names: () => Iterable<string>, now: number): boolean {

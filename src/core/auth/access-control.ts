@@ -1,4 +1,5 @@
 import type { Clock, Timers } from '../../base/platform/clock.ts'
+import { LruMap } from '../../base/platform/lru-map.ts'
 import { TransientMap } from '../../base/platform/transient-map.ts'
 import { isExpired, type Policy } from '../../base/protocol/access/policy.ts'
 import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
@@ -8,7 +9,7 @@ import { isSameHash, sha256 } from '../../client/auth/cryptography.ts'
 import { type Account, Accounts } from './accounts.ts'
 import type { AuditEvent, AuditLog, Origin } from './audit-log.ts'
 import { Caller, type CallerContext, type Credentials, checkNeeds } from './caller.ts'
-import { LOGIN_WAIT_MS_MAX, LoginThrottle, setNewest } from './login-throttle.ts'
+import { ADDRESSES_MAX, LOGIN_WAIT_MS_MAX, LoginThrottle } from './login-throttle.ts'
 import { type Action, ADMIN_PERMISSIONS, type Need, type Permissions } from './permissions.ts'
 
 export type LoginResult =
@@ -81,8 +82,8 @@ export class AccessControl {
    * The addresses that have logged in with the HTTP token. Failed logins by other callers never
    * delay these addresses.
    */
-  readonly #adminAddresses = new Map<string, true>()
-  readonly #tokenless = new Map<string, Origin & { readonly at: number }>()
+  readonly #adminAddresses = new LruMap<string, true>(ADDRESSES_MAX)
+  readonly #tokenless = new LruMap<string, Origin & { readonly at: number }>(ADDRESSES_MAX)
   #map: ClusterMap | undefined
   #nextExpiry = Number.POSITIVE_INFINITY
 
@@ -125,7 +126,7 @@ export class AccessControl {
 
   /** The origins passed to `onTokenlessUse`, each with the monotonic time of its last use. */
   get tokenless(): Iterable<Origin & { readonly at: number }> {
-    return this.#tokenless.values()
+    return this.#tokenless.entries().map(([, use]) => use)
   }
 
   /** Must be called before anything is served under `map`. */
@@ -154,7 +155,7 @@ export class AccessControl {
   /** Remembers a caller without a token for `keymesh auth status`. */
   onTokenlessUse(origin: Origin): void {
     const at = this.#deps.clock.monotonic()
-    setNewest(this.#tokenless, `${origin.via} ${origin.address}`, { ...origin, at })
+    this.#tokenless.set(`${origin.via} ${origin.address}`, { ...origin, at })
   }
 
   /**
@@ -178,7 +179,7 @@ export class AccessControl {
       done(this.#reject(account, THROTTLED, origin))
       return
     }
-    if (isAdmin) setNewest(this.#adminAddresses, address, true)
+    if (isAdmin) this.#adminAddresses.set(address, true)
     else this.#throttle.onFailure(address, now)
     const result = isAdmin
       ? this.#accept(HTTP_TOKEN, origin)

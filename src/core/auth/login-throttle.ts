@@ -1,3 +1,5 @@
+import { LruMap } from '../../base/platform/lru-map.ts'
+
 /** This many failures are answered at once, so that a typing error costs no time. */
 const FREE_FAILURES = 3
 const DELAY_MS_MIN = 125
@@ -8,7 +10,7 @@ const DELAY_MS_MAX = 1_000
  */
 export const LOGIN_WAIT_MS_MAX = 3_000
 const FORGET_MS = 60_000
-const ADDRESSES_MAX = 10_000
+export const ADDRESSES_MAX = 10_000
 
 interface Failures {
   readonly count: number
@@ -21,8 +23,7 @@ interface Failures {
  * so parallel connections do not speed up guessing.
  */
 export class LoginThrottle {
-  /** Ordered by the time of the last failure. */
-  readonly #failures = new Map<string, Failures>()
+  readonly #failures = new LruMap<string, Failures>(ADDRESSES_MAX)
 
   /**
    * How long to delay the answer to a login from `address`. The delay applies to valid and invalid
@@ -37,7 +38,7 @@ export class LoginThrottle {
 
   onFailure(address: string, now: number): void {
     const count = this.#failuresOf(address, now).count + 1
-    setNewest(this.#failures, address, { count, until: now + this.waitMs(address, now) })
+    this.#failures.set(address, { count, until: now + this.waitMs(address, now) })
   }
 
   #failuresOf(address: string, now: number): Failures {
@@ -45,13 +46,4 @@ export class LoginThrottle {
     const isRecent = failures !== undefined && now < failures.until + FORGET_MS
     return isRecent ? failures : { count: 0, until: now }
   }
-}
-
-/**
- * Stores `value` as the newest entry, and evicts the oldest if there are more than ADDRESSES_MAX.
- */
-export function setNewest<V>(byAddress: Map<string, V>, address: string, value: V): void {
-  byAddress.delete(address)
-  byAddress.set(address, value)
-  if (byAddress.size > ADDRESSES_MAX) byAddress.delete(byAddress.keys().next().value as string)
 }

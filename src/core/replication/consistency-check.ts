@@ -1,3 +1,4 @@
+import { LruMap } from '../../base/platform/lru-map.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import { groupName } from '../../base/protocol/ids.ts'
 import type { DigestClaim } from '../../base/protocol/node-messages.ts'
@@ -25,7 +26,7 @@ const INDEXES_MAX = 8
 export class ConsistencyCheck {
   readonly #host: ReplicaHost
   readonly #options: ConsistencyCheckOptions
-  readonly #claims = new Map<GroupId, Map<Index, Claims>>()
+  readonly #claims = new Map<GroupId, LruMap<Index, Claims>>()
 
   constructor(host: ReplicaHost, options: ConsistencyCheckOptions) {
     this.#host = host
@@ -58,17 +59,10 @@ export class ConsistencyCheck {
   #claimsAt(group: GroupId, index: Index): Claims {
     let byIndex = this.#claims.get(group)
     if (byIndex === undefined) {
-      byIndex = new Map()
+      byIndex = new LruMap(INDEXES_MAX)
       this.#claims.set(group, byIndex)
     }
-    let claims = byIndex.get(index)
-    if (claims === undefined) {
-      claims = new Map()
-      byIndex.set(index, claims)
-      const [oldest] = byIndex.keys()
-      if (byIndex.size > INDEXES_MAX && oldest !== undefined) byIndex.delete(oldest)
-    }
-    return claims
+    return byIndex.getOrCreate(index, () => new Map())
   }
 
   #compare(replica: Replica, index: Index): void {

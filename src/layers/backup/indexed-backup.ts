@@ -1,3 +1,4 @@
+import { LruMap } from '../../base/platform/lru-map.ts'
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { compareBytes, equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
@@ -33,7 +34,7 @@ export class IndexedBackup {
   readonly users: (Uint8Array | undefined)[] = []
   readonly #files: Block[][] = []
   readonly #markedPrefixes = new Set<string>()
-  readonly #cache = new Map<Block, Promise<BackupRecord[]>>()
+  readonly #cache = new LruMap<Block, Promise<BackupRecord[]>>(CACHED_BLOCKS_MAX)
 
   /** Reads and checks all files of the chain, which begins with the oldest. */
   static async open(
@@ -99,12 +100,7 @@ export class IndexedBackup {
   }
 
   #cached(block: Block): Promise<BackupRecord[]> {
-    const records = this.#cache.get(block) ?? readBlockAt(block.source, block.position)
-    this.#cache.delete(block)
-    this.#cache.set(block, records)
-    const [oldest] = this.#cache.keys()
-    if (oldest !== undefined && this.#cache.size > CACHED_BLOCKS_MAX) this.#cache.delete(oldest)
-    return records
+    return this.#cache.getOrCreate(block, () => readBlockAt(block.source, block.position))
   }
 }
 

@@ -1,4 +1,5 @@
 import type { Logger } from '../../../base/platform/logger.ts'
+import { LruMap } from '../../../base/platform/lru-map.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { DIAL_FAILURES, needsOperator } from '../../../base/transport/errors.ts'
 import type { DialFailure, Link, PeerId } from '../../../base/transport/transport.ts'
@@ -23,18 +24,18 @@ const LOGGED_PEERS_MAX = 1_000
 export class LinkLog {
   refusedCount = 0
   readonly #logger: Logger
-  readonly #refusedBy = new Map<NodeId, string>()
-  readonly #refused = new Map<PeerId, string>()
-  readonly #dialFailures = new Map<string, DialFailure>()
+  readonly #refusedBy = new LruMap<NodeId, string>(LOGGED_PEERS_MAX)
+  readonly #refused = new LruMap<PeerId, string>(LOGGED_PEERS_MAX)
+  readonly #dialFailures = new LruMap<string, DialFailure>(LOGGED_PEERS_MAX)
 
   constructor(logger: Logger) {
     this.#logger = logger
   }
 
   get reasons(): readonly string[] {
-    return [...this.#refusedBy].map(
-      ([node, reason]) => `node ${node} refuses this node: ${explainRefusal(reason)}`
-    )
+    return this.#refusedBy
+      .entries()
+      .map(([node, reason]) => `node ${node} refuses this node: ${explainRefusal(reason)}`)
   }
 
   onLinkUp({ peer, role, address }: Link): void {
@@ -72,10 +73,8 @@ export class LinkLog {
   }
 }
 
-function updateIfChanged<V>(known: Map<string, V>, name: string, value: V): boolean {
+function updateIfChanged<V>(known: LruMap<string, V>, name: string, value: V): boolean {
   if (known.get(name) === value) return false
-  const [oldest] = known.keys()
-  if (known.size >= LOGGED_PEERS_MAX && oldest !== undefined) known.delete(oldest)
   known.set(name, value)
   return true
 }

@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http'
+import { LruMap } from '../../../base/platform/lru-map.ts'
 import { errorOf, failure } from '../../../base/protocol/errors.ts'
 import type { KeyMesh } from '../../../client/api.ts'
-import { setNewest } from '../../../core/auth/login-throttle.ts'
 import { REQUEST_TIMEOUT_MS, Store, StoreState } from '../../../layers/files/store.ts'
 
 interface StoreRequest {
@@ -11,13 +11,15 @@ interface StoreRequest {
   readonly response: ServerResponse
 }
 
+const PREFIXES_MAX = 10_000
+
 export const DISCONNECTED = failure('unavailable', 'the client has disconnected')
 
 /**
  * Opens a file store for each request. Remembers recent prefixes, to avoid verifying them again.
  */
 export class Stores {
-  readonly #states = new Map<string, StoreState>()
+  readonly #states = new LruMap<string, StoreState>(PREFIXES_MAX)
 
   async open(kv: KeyMesh, request: StoreRequest): Promise<Store> {
     const { prefix, response, timeout = REQUEST_TIMEOUT_MS } = request
@@ -29,7 +31,7 @@ export class Stores {
     const state = this.#states.get(prefix) ?? new StoreState(prefix)
     const store = new Store(kv, state, { timeout, signal: closed.signal })
     await store.verify()
-    setNewest(this.#states, prefix, state)
+    this.#states.set(prefix, state)
     return store
   }
 }

@@ -1,3 +1,4 @@
+import { LruMap } from '../../../base/platform/lru-map.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { Watches } from '../../../core/replication/watches.ts'
 import { keyText, userKeyOf } from '../../../core/state/row-keys.ts'
@@ -79,7 +80,7 @@ export class CachedListing {
 /** Keeps the most recently used listings. */
 export class ListingCache {
   readonly #watches: Watches
-  readonly #listings = new Map<string, CachedListing>()
+  readonly #listings = new LruMap<string, CachedListing>(LISTINGS_MAX)
   #usedAt = 0
 
   constructor(watches: Watches) {
@@ -88,12 +89,8 @@ export class ListingCache {
 
   of({ prefix, start, end, delimiters }: ListFilter, now: number): CachedListing {
     const id = JSON.stringify([prefix, start, end, delimiters])
-    const listing = this.#listings.get(id) ?? new CachedListing(this.#watches, start)
-    this.#listings.delete(id)
-    const [oldest = id] = this.#listings.set(id, listing).keys()
-    if (this.#listings.size > LISTINGS_MAX) this.#listings.delete(oldest)
     this.#usedAt = now
-    return listing
+    return this.#listings.getOrCreate(id, () => new CachedListing(this.#watches, start))
   }
 
   tick(now: number): void {

@@ -1,6 +1,6 @@
 import type { Clock } from '../../../base/platform/clock.ts'
+import { LruMap } from '../../../base/platform/lru-map.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
-import { BoundedCache } from './bounded-cache.ts'
 
 /** The catalog stores each script under this prefix and its SHA-1. */
 export const SCRIPT_PREFIX = 'script:'
@@ -18,7 +18,10 @@ const SETTLE_MS = 250
 /** This node's cache of the scripts and function libraries that it has received with calls. */
 export class CatalogCache {
   readonly #clock: Clock
-  readonly #entries = new BoundedCache<{ value: ByteString; expiresAt: number }>(BYTES_MAX)
+  readonly #entries = new LruMap<string, { value: ByteString; expiresAt: number }>(
+    BYTES_MAX,
+    (name, { value }) => name.length + value.length + 128
+  )
   #settledAt = Number.NEGATIVE_INFINITY
 
   constructor(clock: Clock) {
@@ -35,7 +38,7 @@ export class CatalogCache {
     const now = this.#clock.monotonic()
     if (now < this.#settledAt || this.get(name, now) === value) return
     const expiresAt = now + (name.startsWith(SCRIPT_PREFIX) ? SCRIPT_AGE_MS_MAX : AGE_MS_MAX)
-    this.#entries.set(name, { value, expiresAt }, value.length + 128)
+    this.#entries.set(name, { value, expiresAt })
   }
 
   clear(): void {

@@ -1,6 +1,6 @@
+import { LruMap } from '../../../base/platform/lru-map.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
-import { BoundedCache } from '../evaluation/bounded-cache.ts'
 
 /** Where a scan of a database continues: in this segment (see KeyScan), at this Redis key. */
 export interface ScanPosition {
@@ -21,7 +21,7 @@ const BYTES_MAX = 16 * 1024 * 1024
 export class ScanCursors {
   /** For each database, where the next `RANDOMKEY` takes its sample. */
   readonly samplePositions = new Map<number, ScanPosition>()
-  readonly #keys = new BoundedCache<ByteString>(BYTES_MAX)
+  readonly #keys = new LruMap<string, ByteString>(BYTES_MAX, (_, key) => key.length + 160)
   readonly #random: Random
 
   constructor(random: Random) {
@@ -32,7 +32,7 @@ export class ScanCursors {
     if (from === '' && segment > 0) return `${segment}`
     const id = (1 + this.#random.below(255)) * 2 ** 32 + this.#random.below(2 ** 32)
     const cursor = `${id * SEGMENTS_MAX + segment}`
-    this.#keys.set(cursor, from, from.length + 64)
+    this.#keys.set(cursor, from)
     return cursor
   }
 

@@ -19,7 +19,7 @@ import {
   VALID_NAME
 } from './registration.ts'
 import { Sandbox } from './sandbox.ts'
-import { SourceCache } from './source-cache.ts'
+import { sourceCache } from './source-cache.ts'
 
 /**
  * All libraries are stored as JSON under this one name, so that the check for duplicate function
@@ -40,8 +40,8 @@ type FunctionIndex = ReadonlyMap<string, { readonly info: FunctionInfo; readonly
 /** Implements `FCALL` and `FUNCTION`. */
 export class Functions {
   readonly #sandbox: Sandbox
-  readonly #chunks = new SourceCache<LuaFunction>()
-  readonly #indexes = new SourceCache<FunctionIndex>()
+  readonly #chunks = sourceCache<LuaFunction>()
+  readonly #indexes = sourceCache<FunctionIndex>()
 
   constructor(measure: MeasureUsage) {
     this.#sandbox = new Sandbox('user_function', measure)
@@ -53,7 +53,7 @@ export class Functions {
    */
   call(context: CallContext, argv: Argv, isReadOnlyCommand: boolean): Reply {
     const stored = context.catalog.cached(CATALOG_ENTRY) ?? '[]'
-    const index = this.#indexes.get(stored, () => indexOf(JSON.parse(stored)))
+    const index = this.#indexes.getOrCreate(stored, () => indexOf(JSON.parse(stored)))
     const key = (argv[1] as string).toLowerCase()
     const { info, source } = index.get(key) ?? fail(NOT_FOUND)
     const [keys, args] = keysAndArguments(argv, 'ERR Bad number of keys provided')
@@ -99,7 +99,7 @@ export class Functions {
   }
 
   #compile(context: CallContext, source: string): LuaFunction {
-    return this.#chunks.get(source, () =>
+    return this.#chunks.getOrCreate(source, () =>
       this.#sandbox.compile(
         context,
         parseShebang(source)?.code ?? source,

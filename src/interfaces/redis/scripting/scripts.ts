@@ -1,7 +1,6 @@
 import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
 import type { Argv, Reply } from '../../../client/redis/reply.ts'
 import { fail } from '../engine/arguments.ts'
-import { BoundedCache } from '../evaluation/bounded-cache.ts'
 import { SCRIPT_PREFIX } from '../evaluation/catalog-cache.ts'
 import type { CallContext } from '../evaluation/context.ts'
 import type { LuaFunction, Value } from '../lua/values.ts'
@@ -14,11 +13,12 @@ import {
 } from './declarations.ts'
 import { Sandbox } from './sandbox.ts'
 import { sha1Hex } from './sha1.ts'
-import { CACHED_SOURCE_BYTES_MAX, ENTRY_BYTES, SourceCache } from './source-cache.ts'
+import { sourceCache } from './source-cache.ts'
 
 const SHA1_DIGITS = 40
 
 interface Script {
+  readonly source: string
   readonly sha: string
   readonly chunk: LuaFunction
   /** Undefined if the script has no shebang. */
@@ -28,12 +28,12 @@ interface Script {
 /** Implements `EVAL`, `EVALSHA` and `SCRIPT`. */
 export class Scripts {
   readonly #sandbox: Sandbox
-  readonly #compiled = new SourceCache<Script>()
+  readonly #compiled = sourceCache<Script>()
   /**
    * Caches scripts by SHA-1 too, because a lookup by source compares the whole text and can take
    * longer than running the script.
    */
-  readonly #bySha = new BoundedCache<Script>(CACHED_SOURCE_BYTES_MAX)
+  readonly #bySha = sourceCache<Script>((_, script) => script.source)
 
   constructor(measure: MeasureUsage) {
     this.#sandbox = new Sandbox('user_script', measure)
@@ -59,11 +59,7 @@ export class Scripts {
     const sha = argv[1] as string
     const source =
       this.sourceOf(context, sha) ?? fail('NOSCRIPT No matching script. Please use EVAL.')
-    let script = this.#bySha.get(sha)
-    if (script === undefined) {
-      script = this.#compile(context, source)
-      this.#bySha.set(script.sha, script, ENTRY_BYTES + source.length)
-    }
+    const script = this.#bySha.getOrCreate(sha.toLowerCase(), () => this.#compile(context, source))
     return this.#run(context, script, argv, isReadOnly)
   }
 
@@ -87,7 +83,7 @@ export class Scripts {
   }
 
   #compile(context: CallContext, source: string): Script {
-    return this.#compiled.get(source, () => {
+    return this.#compiled.getOrCreate(source, () => {
       const shebang = parseShebang(source)
       const flags = shebang === undefined ? undefined : flagsOf(shebang)
       const chunk = this.#sandbox.compile(
@@ -95,7 +91,7 @@ export class Scripts {
         shebang?.code ?? source,
         'ERR Error compiling script (new function)'
       )
-      return { sha: sha1Hex(source), chunk, flags }
+      return { source, sha: sha1Hex(source), chunk, flags }
     })
   }
 }

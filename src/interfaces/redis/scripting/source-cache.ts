@@ -1,26 +1,10 @@
-export const CACHED_SOURCE_BYTES_MAX = 4 * 1024 * 1024
-/**
- * The overhead counted for each cache entry, because even an empty script takes memory once
- * compiled.
- */
-export const ENTRY_BYTES = 1_024
+import { LruMap } from '../../../base/platform/lru-map.ts'
 
-/** Keeps what was derived from a source text. When the cache is full, the oldest entries go. */
-export class SourceCache<T> {
-  readonly #entries = new Map<string, T>()
-  #bytes = 0
+const BYTES_MAX = 4 * 1024 * 1024
+/** Counted for each entry, because even an empty script takes memory once compiled. */
+const ENTRY_BYTES = 1_024
 
-  get(source: string, derive: () => T): T {
-    const cached = this.#entries.get(source)
-    if (cached !== undefined) return cached
-    const derived = derive()
-    this.#entries.set(source, derived)
-    this.#bytes += ENTRY_BYTES + source.length
-    for (const oldest of this.#entries.keys()) {
-      if (this.#bytes <= CACHED_SOURCE_BYTES_MAX) break
-      this.#entries.delete(oldest)
-      this.#bytes -= ENTRY_BYTES + oldest.length
-    }
-    return derived
-  }
+/** A cache of what was derived from source texts. By default, the source text is the key. */
+export function sourceCache<T>(sourceOf = (key: string, _value: T) => key): LruMap<string, T> {
+  return new LruMap(BYTES_MAX, (key, value) => ENTRY_BYTES + sourceOf(key, value).length)
 }
