@@ -1,8 +1,8 @@
 import type { Clock } from './clock.ts'
+import { Semaphore, type Slot } from './semaphore.ts'
 
 interface Queue {
-  running: number
-  readonly waiting: Set<() => void>
+  readonly slots: Semaphore
   succeededAt: number
 }
 
@@ -27,39 +27,29 @@ export class TaskQueues {
     signal?: AbortSignal
   ): Promise<T> {
     signal?.throwIfAborted()
-    const queue = this.#queues.get(name) ?? { running: 0, waiting: new Set(), succeededAt: 0 }
-    this.#queues.set(name, queue)
-    let stalledMs = 0
-    if (queue.running < this.#concurrency) queue.running++
-    else {
-      const queuedAt = this.#clock.monotonic()
-      await waitIn(queue, signal)
-      stalledMs = this.#clock.monotonic() - Math.max(queuedAt, queue.succeededAt)
+    const queue = this.#queues.get(name) ?? {
+      slots: new Semaphore(this.#concurrency),
+      succeededAt: 0
     }
+    this.#queues.set(name, queue)
+    const granted = Promise.withResolvers<void>()
+    const abort = (): void => granted.reject(signal?.reason)
+    const slot = queue.slots.acquire(granted.resolve) as Slot
     try {
+      let stalledMs = 0
+      if (slot.state === 'queued') {
+        const queuedAt = this.#clock.monotonic()
+        signal?.addEventListener('abort', abort)
+        await granted.promise
+        stalledMs = this.#clock.monotonic() - Math.max(queuedAt, queue.succeededAt)
+      }
       const result = await task(stalledMs)
       queue.succeededAt = this.#clock.monotonic()
       return result
     } finally {
-      const [startNext] = queue.waiting
-      if (startNext !== undefined) startNext()
-      else if (--queue.running === 0) this.#queues.delete(name)
+      signal?.removeEventListener('abort', abort)
+      queue.slots.leave(slot)
+      if (queue.slots.holders === 0) this.#queues.delete(name)
     }
   }
-}
-
-function waitIn({ waiting }: Queue, signal: AbortSignal | undefined): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const start = (): void => {
-      waiting.delete(start)
-      signal?.removeEventListener('abort', abort)
-      resolve()
-    }
-    const abort = (): void => {
-      waiting.delete(start)
-      reject(signal?.reason)
-    }
-    waiting.add(start)
-    signal?.addEventListener('abort', abort, { once: true })
-  })
 }

@@ -1,5 +1,5 @@
+import { Semaphore } from '../../base/platform/semaphore.ts'
 import type { ClusterView } from '../../base/protocol/cluster-map.ts'
-import { Semaphore } from '../routing/semaphore.ts'
 import { ContendedKeys, KeyQueues } from './key-queues.ts'
 import { LockManager } from './lock-manager.ts'
 import type { BaseContext } from './queued-call.ts'

@@ -1,9 +1,9 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
+import type { Semaphore, Slot } from '../../base/platform/semaphore.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import { type BackOffPolicy, backOff } from '../routing/retry.ts'
-import type { Semaphore, Slot } from '../routing/semaphore.ts'
 import type { CallKind, CallOf, OnOutcome, RequestOptions } from '../routing/types.ts'
 
 /** Random back-off, added to the retry time that the node requests. */

@@ -1,6 +1,7 @@
 import { assert } from '../../base/platform/assert.ts'
 import type { Cancel } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
+import { Semaphore, type Slot } from '../../base/platform/semaphore.ts'
 import type { Cut, CutRow, RowsQuery } from '../../base/protocol/backup/query.ts'
 import { definedFields } from '../../base/protocol/backup/records.ts'
 import { compareBytes } from '../../base/protocol/bytes.ts'
@@ -14,7 +15,6 @@ import {
   type ScanRequest
 } from '../../base/protocol/scan.ts'
 import { type ScanContext, ScanStream } from '../../client/operations/scan.ts'
-import { Semaphore, type Slot } from '../../client/routing/semaphore.ts'
 import type { CallOutcome } from '../../client/routing/types.ts'
 import type { BackupContext, Moment } from './cut.ts'
 

@@ -1,4 +1,5 @@
 import type { Cancel, Clock, Timers } from '../../../base/platform/clock.ts'
+import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
 
 /**
  * How many scans over many partitions run at once. One such scan can fill a node's guaranteed share
@@ -16,8 +17,7 @@ type StartScan = (timeoutMs: number, done: () => void) => Cancel
 export class ScanSlots {
   readonly #clock: Clock
   readonly #timers: Timers
-  readonly #queue = new Set<() => void>()
-  #active = 0
+  readonly #slots = new Semaphore(ACTIVE_MAX)
 
   constructor(clock: Clock, timers: Timers) {
     this.#clock = clock
@@ -27,36 +27,21 @@ export class ScanSlots {
   /** Calls `start` when a slot is free, or `onTimeout` if none is free within `timeoutMs`. */
   acquire(timeoutMs: number, start: StartScan, onTimeout: () => void): Cancel {
     const deadline = this.#clock.monotonic() + timeoutMs
-    let cancel: Cancel
-    const begin = (): void => {
-      cancel()
-      this.#active++
-      let isReleased = false
-      cancel = start(Math.max(1, deadline - this.#clock.monotonic()), () => {
-        if (isReleased) return
-        isReleased = true
-        this.#active--
-        this.#startQueued()
-      })
-    }
+    const leave = (): void => this.#slots.leave(slot)
     const stopTimer = this.#timers.after(timeoutMs, () => {
-      this.#queue.delete(begin)
+      leave()
       onTimeout()
     })
-    cancel = () => {
+    let cancel: Cancel = () => {
       stopTimer()
-      this.#queue.delete(begin)
+      leave()
     }
-    this.#queue.add(begin)
-    this.#startQueued()
+    const begin = (): void => {
+      stopTimer()
+      cancel = start(Math.max(1, deadline - this.#clock.monotonic()), leave)
+    }
+    const slot = this.#slots.acquire(begin) as Slot
+    if (slot.state === 'granted') begin()
     return () => cancel()
-  }
-
-  #startQueued(): void {
-    for (const begin of this.#queue) {
-      if (this.#active >= ACTIVE_MAX) return
-      this.#queue.delete(begin)
-      begin()
-    }
   }
 }

@@ -1,4 +1,4 @@
-import { assert } from '../../base/platform/assert.ts'
+import { assert } from './assert.ts'
 
 export interface Slot {
   readonly onGranted: () => void
@@ -46,6 +46,12 @@ export class Semaphore {
     if (slot.state === 'granted') this.#holders--
     else this.#queue.delete(slot)
     slot.state = 'released'
+  }
+
+  /** Releases the slot unless that was done already, and starts queued calls. */
+  leave(slot: Slot): void {
+    if (slot.state !== 'released') this.release(slot)
+    this.grantQueued()
   }
 
   /** Grants free slots to queued calls. Does not recurse if a callback releases its slot. */

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { Semaphore, type Slot } from '../../../../src/client/routing/semaphore.ts'
+import { Semaphore, type Slot } from '../../../../src/base/platform/semaphore.ts'
 
 function release(semaphore: Semaphore, slot: Slot | undefined): void {
   semaphore.release(slot as Slot)
