@@ -70,7 +70,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
         to: '    if (current !== undefined && context.time < 0) {\n      // The key has not'
       },
       {
-        file: 'src/core/replication/ttl-sweeper.ts',
+        file: 'src/core/replication/sweeping/expired-keys.ts',
         from: 'if (expiresAt > now) return',
         to: 'if (expiresAt > now + 1_000) return'
       }
@@ -87,7 +87,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
         to: 'if (transactions !== undefined) keys.expire(key, context)'
       },
       {
-        file: 'src/core/replication/ttl-sweeper.ts',
+        file: 'src/core/replication/sweeping/expired-keys.ts',
         from: 'if (transactions.holderOf(key) === undefined) keys.push(key)',
         to: 'if (transactions !== undefined) keys.push(key)'
       }
@@ -103,7 +103,7 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
         to: '    this.#table.set(rowKey, NO_BYTES)\n'
       },
       {
-        file: 'src/core/replication/ttl-sweeper.ts',
+        file: 'src/core/replication/sweeping/expired-keys.ts',
         from: 'state.expiries.schedule(hasHeldKeys ? 0 : due.next)',
         to: 'if (due.keys.length > 0) state.expiries.schedule(hasHeldKeys ? 0 : due.next)'
       }

@@ -5,12 +5,10 @@ import {
   encodeStalenessQuery,
   encodeStalenessReply
 } from '../../../base/protocol/node-messages.ts'
-import { BackupPurger } from '../../replication/backup/purger.ts'
 import { BackupReads } from '../../replication/backup/reads.ts'
 import { ConsistencyCheck } from '../../replication/consistency-check.ts'
 import type { DiskSpace } from '../../replication/disk-space.ts'
 import { Flusher } from '../../replication/flusher.ts'
-import { PageSweeper } from '../../replication/page-sweeper.ts'
 import {
   type HostOptions,
   ReplicaHost,
@@ -19,7 +17,10 @@ import {
 import { Scans } from '../../replication/scans.ts'
 import { Snapshots } from '../../replication/snapshots/snapshots.ts'
 import { StalenessRounds } from '../../replication/staleness.ts'
-import { TtlSweeper } from '../../replication/ttl-sweeper.ts'
+import { ENDED_BACKUPS } from '../../replication/sweeping/ended-backups.ts'
+import { EXPIRED_KEYS } from '../../replication/sweeping/expired-keys.ts'
+import { Sweeper } from '../../replication/sweeping/sweeper.ts'
+import { UNREFERENCED_PAGES } from '../../replication/sweeping/unreferenced-pages.ts'
 import { isIntactRow } from '../../state/keys.ts'
 import { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { logTruncated } from '../../storage/errors.ts'
@@ -37,6 +38,8 @@ import { LOG_END_KEY, readRecord } from './node-records.ts'
 import { openState } from './open-replicas.ts'
 import { SavedHistories } from './saved-histories.ts'
 import { StateVerifier } from './state-verifier.ts'
+
+const SWEEP_JOBS = [EXPIRED_KEYS, UNREFERENCED_PAGES, ENDED_BACKUPS]
 
 export interface ReplicaServices {
   readonly log: NodeLog
@@ -111,14 +114,14 @@ export function openReplicaServices(
   const flusher = new Flusher(host, cache, { ...limits, ...flushDeps })
   const snapshots: Snapshots = createSnapshots({ host, cache, flusher, damaged }, options, deps)
   const staleness = createStalenessTracker(host, options, deps.bootNonce)
-  const sweepers = [TtlSweeper, PageSweeper, BackupPurger].map((Of) => new Of(host, cache, onFault))
+  const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, { host, cache, onFault }))
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
     cache.tick(now, diskMonitor.level)
     snapshots.tick()
     staleness.tick(now)
     damaged.tick(now)
-    if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick()
+    if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
   }
   const scans = new Scans(host, cache, onFault)
   const backupReads = new BackupReads(host, cache, onFault)

@@ -4,7 +4,8 @@ import { decodeCommand } from '../../../../src/base/protocol/command.ts'
 import type { Responder } from '../../../../src/core/replication/commands.ts'
 import type { Replica } from '../../../../src/core/replication/replica.ts'
 import type { ReplicaHost } from '../../../../src/core/replication/replica-host.ts'
-import { TtlSweeper } from '../../../../src/core/replication/ttl-sweeper.ts'
+import { EXPIRED_KEYS } from '../../../../src/core/replication/sweeping/expired-keys.ts'
+import { Sweeper } from '../../../../src/core/replication/sweeping/sweeper.ts'
 import { expiryKey } from '../../../../src/core/state/row-keys.ts'
 import type { WriteBackCache } from '../../../../src/core/storage/cache/write-back-cache.ts'
 
@@ -19,15 +20,18 @@ class Group {
   readonly swept: string[] = []
   /** If false, swept rows stay in the store. */
   isFlushing = true
+  /** If true, commands are rejected. */
+  isFailing = false
   readonly #rows: Uint8Array[]
-  readonly #sweeper: TtlSweeper
+  readonly #sweeper: Sweeper
   #now = 0
 
   constructor(names: readonly string[], isHeld: (name: string) => boolean) {
     this.#rows = names.map((name) => expiryKey(NOW - 1, utf8(name))).sort(compareBytes)
     const replica = {
       group: 1,
-      raft: { isLeader: true, committedInTerm: true },
+      mayServe: true,
+      raft: { committedInTerm: true },
       clock: { peek: () => NOW },
       state: {
         expiries: { soonest: 0, schedule: expectIn },
@@ -35,7 +39,11 @@ class Group {
       },
       mutate: (bytes: Uint8Array, responder: Responder) => this.#sweep(bytes, responder)
     } as unknown as Replica
-    const host = { clock: { monotonic: () => this.#now }, replicas: () => [replica] }
+    const host = {
+      clock: { monotonic: () => this.#now },
+      replicas: () => [replica],
+      clusterVersion: () => 3
+    }
     const cache = {
       readRange: (
         _: number,
@@ -51,21 +59,25 @@ class Group {
     const fail = (fault: Error): never => {
       throw fault
     }
-    this.#sweeper = new TtlSweeper(
-      host as unknown as ReplicaHost,
-      cache as unknown as WriteBackCache,
-      fail
-    )
+    this.#sweeper = new Sweeper(EXPIRED_KEYS, {
+      host: host as unknown as ReplicaHost,
+      cache: cache as unknown as WriteBackCache,
+      onFault: fail
+    })
   }
 
   tick(times: number): void {
     for (let i = 0; i < times; i++) {
       this.#now += 200
-      this.#sweeper.tick()
+      this.#sweeper.tick(this.#now)
     }
   }
 
   #sweep(bytes: Uint8Array, responder: Responder): void {
+    if (this.isFailing) {
+      responder.respond({ outcome: 'rejected' } as never)
+      return
+    }
     const { operation } = decodeCommand(bytes)
     if (operation.type !== 'sweep') throw new Error(`the sweeper proposed ${operation.type}`)
     for (const key of operation.keys) this.swept.push(utf8Text(key) ?? '')
@@ -100,4 +112,16 @@ test('swept rows that are still in the store do not block the sweep', () => {
   group.isFlushing = false
   group.tick(6)
   expect(group.swept.toSorted()).toEqual(names)
+})
+
+test('a sweep stays within the budget of a tick, and is repeated after a failure', () => {
+  const names = Array.from({ length: 1_000 }, (_, i) => `${10_000 + i}`)
+  const group = new Group(names, () => false)
+  group.tick(1)
+  expect(group.swept).toHaveLength(32 + 2 * 128)
+  group.isFailing = true
+  group.tick(10)
+  group.isFailing = false
+  group.tick(10)
+  expect(group.swept).toEqual(names)
 })
