@@ -9,6 +9,7 @@ import { PLACEMENT_MUTANTS } from './placement.ts'
 import { RAFT_MUTANTS } from './raft.ts'
 import { RANGE_MUTANTS } from './ranges.ts'
 import { REDIS_MUTANTS } from './redis.ts'
+import { ROUND_MUTANTS } from './rounds.ts'
 import { ROUTING_MUTANTS } from './routing.ts'
 import { SCAN_MUTANTS } from './scans.ts'
 import { SERVER_MUTANTS } from './server.ts'
@@ -37,6 +38,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...MQTT_MUTANTS,
   ...INSPECTION_MUTANTS,
   ...LOCK_MUTANTS,
+  ...ROUND_MUTANTS,
   ...WATCH_MUTANTS
 ].sort((a, b) => numberOf(a) - numberOf(b))
 

@@ -1,4 +1,5 @@
 import type { Edit, Mutant } from './mutant.ts'
+import { JOIN_BEGUN_ROUND } from './rounds.ts'
 
 const FAULTS = 'test/simulation/redis/faults.test.ts'
 const COMMANDS = 'test/simulation/redis/commands.test.ts'
@@ -62,11 +63,7 @@ export const REDIS_MUTANTS: readonly Mutant[] = [
     from: 'this.#flushNumber++\n    this.#missingKey = undefined',
     to: 'this.#flushNumber++'
   }),
-  mutant('M410', 'a Redis read joins a round that began before it', READS, {
-    file: 'src/interfaces/redis/leader/read-queue.ts',
-    from: 'for (const read of reads) read.run()',
-    to: 'for (const read of [...reads, ...this.#waiting.splice(0)]) read.run()'
-  }),
+  mutant('M410', 'a Redis read joins a round that began before it', READS, JOIN_BEGUN_ROUND),
   mutant('M411', 'a key that has not been fetched counts as absent', COMMANDS, {
     file: 'src/interfaces/redis/executor/remote-rows.ts',
     from: 'if (keys.length > 0) this.fetch',

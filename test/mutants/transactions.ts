@@ -1,4 +1,5 @@
 import type { Mutant } from './mutant.ts'
+import { JOIN_BEGUN_ROUND } from './rounds.ts'
 
 const STATE = 'src/core/state/transactions.ts'
 const COORDINATOR = 'src/core/two-phase-commit/coordinator.ts'
@@ -247,13 +248,7 @@ export const TRANSACTION_MUTANTS: readonly Mutant[] = [
     id: 'M109',
     detectedBy: 'test/unit/core/two-phase-commit/resolver.test.ts',
     description: 'a status query shares the result of a query that was sent earlier',
-    edits: [
-      {
-        file: 'src/core/two-phase-commit/resolver.ts',
-        from: 'else query.next.push(onOutcome)',
-        to: 'else query.current.push(onOutcome)'
-      }
-    ]
+    edits: [JOIN_BEGUN_ROUND]
   },
   {
     id: 'M110',

@@ -1,4 +1,5 @@
 import type { Mutant } from './mutant.ts'
+import { JOIN_BEGUN_ROUND } from './rounds.ts'
 
 export const WATCH_MUTANTS: readonly Mutant[] = [
   {
@@ -69,14 +70,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     id: 'M176',
     detectedBy: 'test/simulation/fairness/watches.test.ts',
     description: 'a new watch shares position reads that were sent before it was requested',
-    edits: [
-      {
-        file: 'src/client/operations/watch-positions.ts',
-        from: 'running?.next ?? {',
-        to: 'running ?? {'
-      },
-      { file: 'src/client/operations/watch-positions.ts', from: 'running.next = round', to: '' }
-    ]
+    edits: [JOIN_BEGUN_ROUND]
   },
   {
     id: 'M177',

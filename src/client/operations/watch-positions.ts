@@ -1,4 +1,5 @@
 import type { Cancel } from '../../base/platform/clock.ts'
+import { Rounds } from '../../base/platform/rounds.ts'
 import { TurnLimiter } from '../../base/platform/turn-limiter.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
@@ -24,25 +25,18 @@ interface PositionQuery {
 interface Waiter {
   readonly done: (positions: Positions) => void
   stopTimer: Cancel
-}
-
-/** One strong read of each group's position, and the watches that start from the result. */
-interface Round {
-  readonly waiters: Set<Waiter>
-  readonly cancels: Cancel[]
-  /** The round that starts when this one ends. */
-  next?: Round
+  /** Set once the waiter's round has begun. */
+  endRound?: Cancel
 }
 
 /**
- * Reads the positions from which new watches start. Watches of the same groups share their reads.
- * A watch never joins reads that were already sent, because it must omit every write that was
- * acknowledged before it was requested.
+ * Reads the positions from which new watches start. Watches of the same groups share a round of
+ * strong reads, because a watch must omit every write that was acknowledged before it was requested.
  */
 export class PositionReader {
   readonly #context: Context
   readonly #starts: TurnLimiter
-  readonly #running = new Map<string, Round>()
+  readonly #rounds = new Rounds<string, Waiter>()
 
   constructor(context: Context) {
     this.#context = context
@@ -51,59 +45,56 @@ export class PositionReader {
 
   /** `done` may be called synchronously. It is not called after cancellation. */
   read(query: PositionQuery, done: Waiter['done']): Cancel {
-    const running = this.#running.get(nameOf(query))
-    const round: Round = running?.next ?? { waiters: new Set(), cancels: [] }
+    const { groups, timeoutMs } = query
+    const name = `${groups[0]} ${groups.length} ${timeoutMs}`
     const waiter: Waiter = { done, stopTimer: () => {} }
     const leave = (): void => {
       waiter.stopTimer()
-      round.waiters.delete(waiter)
-      if (round.waiters.size === 0) this.#end(query, round)
+      waiters.delete(waiter)
+      if (waiters.size === 0) waiter.endRound?.()
     }
-    round.waiters.add(waiter)
-    if (running === undefined) this.#start(query, round)
-    else {
-      running.next = round
-      waiter.stopTimer = this.#context.timers.after(query.timeoutMs, () => {
+    if (this.#rounds.waiting(name) !== undefined) {
+      waiter.stopTimer = this.#context.timers.after(timeoutMs, () => {
         leave()
-        const message = `a watched partition did not respond within ${query.timeoutMs} ms`
+        const message = `a watched partition did not respond within ${timeoutMs} ms`
         done({ ok: false, failure: failure('timeout', message) })
       })
     }
+    const waiters = this.#rounds.join(name, waiter, (all, end) => this.#begin(query, all, end))
     return leave
   }
 
-  #start(query: PositionQuery, round: Round): void {
-    const { groups, timeoutMs } = query
-    const name = nameOf(query)
+  #begin({ groups, timeoutMs }: PositionQuery, waiters: Set<Waiter>, onEnd: () => void): void {
+    const cancels: Cancel[] = []
+    let hasEnded = false
+    const end = (): void => {
+      if (hasEnded) return
+      hasEnded = true
+      onEnd()
+      for (const cancel of cancels) cancel()
+    }
     const byGroup = new Map<GroupId, number>()
     const unread = groups.values()
     const onOutcome = (outcome: CallOutcome<'position'>): void => {
-      if (this.#running.get(name) !== round) return
+      if (hasEnded) return
       if (outcome.ok) byGroup.set(outcome.group, outcome.position)
       if (outcome.ok && byGroup.size < groups.length) readNext()
       else {
-        this.#end(query, round)
-        this.#deliver(round, outcome.ok ? { ok: true, byGroup } : outcome)
+        end()
+        this.#deliver(waiters, outcome.ok ? { ok: true, byGroup } : outcome)
       }
     }
     const readNext = (): void => {
       const { value: group } = unread.next()
-      if (group === undefined || this.#running.get(name) !== round) return
+      if (group === undefined || hasEnded) return
       const options = { timeoutMs, queues: true }
-      round.cancels.push(this.#context.call({ kind: 'position', group }, options, onOutcome))
+      cancels.push(this.#context.call({ kind: 'position', group }, options, onOutcome))
     }
-    this.#running.set(name, round)
+    for (const waiter of waiters) waiter.endRound = end
     for (let i = 0; i < READS_IN_FLIGHT_MAX; i++) readNext()
   }
 
-  #end(query: PositionQuery, round: Round): void {
-    if (this.#running.get(nameOf(query)) !== round) return
-    this.#running.delete(nameOf(query))
-    if (round.next !== undefined && round.next.waiters.size > 0) this.#start(query, round.next)
-    for (const cancel of round.cancels) cancel()
-  }
-
-  #deliver({ waiters }: Round, positions: Positions): void {
+  #deliver(waiters: Set<Waiter>, positions: Positions): void {
     for (const waiter of waiters) {
       waiter.stopTimer()
       this.#starts.run(() => {
@@ -112,6 +103,3 @@ export class PositionReader {
     }
   }
 }
-
-const nameOf = ({ groups, timeoutMs }: PositionQuery): string =>
-  `${groups[0]} ${groups.length} ${timeoutMs}`

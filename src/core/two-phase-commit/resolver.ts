@@ -1,4 +1,5 @@
 import { probe } from '../../base/platform/code-probe.ts'
+import { Rounds } from '../../base/platform/rounds.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { AnchoredTransaction, TransactionRef } from '../../base/protocol/transaction.ts'
 import { transactionName } from '../state/row-keys.ts'
@@ -15,25 +16,13 @@ export interface OutcomeSource {
 
 const PUSH_MS = 4_000
 
-/**
- * A status query in flight. The callers in `current` get its result. The callers in `next` arrived
- * after it was sent, and wait for the next query.
- */
-interface Query {
-  readonly current: OutcomeCallback[]
-  readonly next: OutcomeCallback[]
-}
-
-/**
- * Determines transaction outcomes for participants. A caller never joins a query that is already in
- * flight, because a read must reflect every commit acknowledged before it started.
- */
+/** Determines transaction outcomes for participants. */
 export class Resolver {
   pushed = 0
   readonly #sender: CommandSender
   readonly #source: OutcomeSource
   readonly #pushing = new Set<string>()
-  readonly #queries = new Map<string, Query>()
+  readonly #queries = new Rounds<string, OutcomeCallback>()
 
   constructor(sender: CommandSender, source: OutcomeSource) {
     this.#sender = sender
@@ -41,10 +30,12 @@ export class Resolver {
   }
 
   queryOutcome(ref: TransactionRef, onOutcome: OutcomeCallback): void {
-    const name = transactionName(ref)
-    const query = this.#queries.get(name)
-    if (query === undefined) this.#startQuery(ref, [onOutcome])
-    else query.next.push(onOutcome)
+    this.#queries.join(transactionName(ref), onOutcome, (waiters, end) =>
+      this.#source.outcome(ref, (outcome) => {
+        end()
+        for (const waiter of waiters) waiter(outcome)
+      })
+    )
   }
 
   /**
@@ -83,20 +74,9 @@ export class Resolver {
    * leader.
    */
   pushIfOrphaned(ref: AnchoredTransaction, group: GroupId): void {
-    if (this.#queries.has(transactionName(ref))) return
+    if (this.#queries.waiting(transactionName(ref)) !== undefined) return
     this.queryOutcome(ref, (outcome) => {
       if (outcome.type === 'result' && outcome.result.type !== 'pending') this.push(ref, group)
-    })
-  }
-
-  #startQuery(ref: TransactionRef, callbacks: OutcomeCallback[]): void {
-    const name = transactionName(ref)
-    const query: Query = { current: callbacks, next: [] }
-    this.#queries.set(name, query)
-    this.#source.outcome(ref, (outcome) => {
-      this.#queries.delete(name)
-      if (query.next.length > 0) this.#startQuery(ref, query.next)
-      for (const onOutcome of query.current) onOutcome(outcome)
     })
   }
 }

@@ -1,4 +1,5 @@
 import type { Timers } from '../../../base/platform/clock.ts'
+import { type BeginRound, Rounds } from '../../../base/platform/rounds.ts'
 import type { Responder } from '../../../core/replication/commands.ts'
 import type { LeaderReads } from '../../../core/replication/leader-reads.ts'
 
@@ -10,42 +11,34 @@ interface Read {
 /**
  * Confirms the leadership for the reads of one partition, one round at a time. Redis commands
  * arrive in small groups from all nodes, and a round for each would cost more than the commands.
- * A read never joins a round that began before the read arrived.
  */
 export class ReadQueue {
   readonly #leader: Pick<LeaderReads, 'confirm'>
-  readonly #timers: Pick<Timers, 'soon'>
-  #waiting: Read[] = []
-  #isConfirming = false
+  readonly #rounds: Rounds<ReadQueue, Read>
 
   constructor(leader: Pick<LeaderReads, 'confirm'>, timers: Pick<Timers, 'soon'>) {
-    this.#timers = timers
     this.#leader = leader
+    this.#rounds = new Rounds((begin) => timers.soon(begin))
   }
 
   /** Runs the read once the state is known to be current, or sends the failure to its responder. */
   add(read: Read): void {
-    this.#waiting.push(read)
-    if (!this.#isConfirming) this.#schedule()
+    this.#rounds.join(this, read, this.#confirm)
   }
 
   tick(now: number): void {
-    this.#waiting = this.#waiting.filter(({ responder }) => !responder.isExpired(now))
+    const waiting = this.#rounds.waiting(this)
+    for (const read of waiting ?? []) if (read.responder.isExpired(now)) waiting?.delete(read)
   }
 
-  #schedule(): void {
-    this.#isConfirming = this.#waiting.length > 0
-    if (this.#isConfirming) this.#timers.soon(() => this.#confirm(this.#waiting.splice(0)))
-  }
-
-  #confirm(reads: readonly Read[]): void {
+  readonly #confirm: BeginRound<Read> = (reads, end) => {
     const respond: Responder['respond'] = (failure) => {
       for (const { responder } of reads) responder.respond(failure)
-      this.#schedule()
+      end()
     }
     this.#leader.confirm({ respond, isExpired: () => false }, () => {
       for (const read of reads) read.run()
-      this.#schedule()
+      end()
     })
   }
 }
