@@ -3,6 +3,7 @@ import { ByteReader, ByteWriter, Malformed, utf8 } from './bytes.ts'
 import { type Failure, failure } from './errors.ts'
 import { decodeHealthReport, encodeHealthReport, type HealthReport } from './health/report.ts'
 import type { ClusterId, GroupId, NodeId, ReplicaId, StoreId } from './ids.ts'
+import type { SETTING_BOUNDS } from './limits.ts'
 import { asHexId } from './msgpack.ts'
 
 /**
@@ -51,7 +52,7 @@ export interface ClusterSettings {
 }
 
 /** The settings that an operator can change in a running cluster. */
-export type SettingName = 'replicas' | 'replaceAfterMs' | 'movesMax' | 'moveBytesPerSecond'
+export type SettingName = keyof typeof SETTING_BOUNDS
 
 export interface Placement {
   readonly group: GroupId

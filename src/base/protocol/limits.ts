@@ -74,3 +74,11 @@ export const DISK_LEVELS = ['ok', 'low', 'full'] as const
 
 /** The nesting limit of the codecs. Encoding enforces it, so that every value can be decoded. */
 export const VALUE_DEPTH_MAX = 1_000
+
+/** The inclusive [min, max] of each cluster setting that can be changed. */
+export const SETTING_BOUNDS = {
+  replicas: [1, REPLICAS_MAX],
+  replaceAfterMs: [10_000, 30 * 24 * 3_600_000],
+  movesMax: [1, 1_000],
+  moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3]
+} as const

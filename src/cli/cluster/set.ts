@@ -1,6 +1,6 @@
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../base/platform/units.ts'
 import type { ClusterSettings, ClusterView, SettingName } from '../../base/protocol/cluster-map.ts'
-import { SETTING_BOUNDS } from '../../core/state/cluster.ts'
+import { SETTING_BOUNDS } from '../../base/protocol/limits.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { permittedView, withRouter } from '../connection.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'

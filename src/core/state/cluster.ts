@@ -20,7 +20,7 @@ import {
 } from '../../base/protocol/cluster-operation.ts'
 import type { Operation } from '../../base/protocol/command.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
-import { REPLICAS_MAX } from '../../base/protocol/limits.ts'
+import { SETTING_BOUNDS } from '../../base/protocol/limits.ts'
 import type { Result } from '../../base/protocol/result.ts'
 import { hashItem, type ItemHash, type MultisetHash } from './multiset-hash.ts'
 import { applyPolicyChange } from './policy.ts'
@@ -34,14 +34,6 @@ type SystemOperation = Extract<Operation, { type: 'register-node' | 'change-clus
 
 const MAP_BYTES_MAX = 4 * 1024 * 1024
 const DONE: Result = { type: 'done' }
-
-/** The inclusive [min, max] of each setting. */
-export const SETTING_BOUNDS: Readonly<Record<SettingName, readonly [number, number]>> = {
-  replicas: [1, REPLICAS_MAX],
-  replaceAfterMs: [10_000, 30 * 24 * 3_600_000],
-  movesMax: [1, 1_000],
-  moveBytesPerSecond: [64 * 1024, 16 * 1024 ** 3]
-}
 
 type NodeChange = Exclude<ClusterChange['type'], 'place' | 'renew' | 'set' | 'upgrade' | 'policy'>
 

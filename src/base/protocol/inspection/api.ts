@@ -1,153 +1,44 @@
+import type {
+  EVENTS,
+  HISTORY,
+  IDENTITY,
+  LISTING_FIELDS,
+  LOAD,
+  LOCATION,
+  LOCKS,
+  PLAN,
+  SLOW_REQUESTS,
+  STATS,
+  TRANSACTIONS
+} from './bodies.ts'
+import type { ValueOf } from './schema.ts'
+import type { STATUS } from './status.ts'
+
 // The JSON bodies of the HTTP calls that inspect a cluster. The console in the browser imports this
-// file too, so it has only types and no imports. Points in time are in ms since the Unix epoch.
+// file too, so it imports only the types of the schemas. Points in time are in ms since the Unix epoch.
 
 /** A string stands for its UTF-8 bytes. */
-export type JsonKey = string | { readonly base64: string }
+export type JsonKey = Identity['read'][number]
 
-/** `GET /v1/whoami`. In a cluster without users, every caller is an admin. */
-export interface Identity {
-  /** The user's name, or null if the caller did not send a user token. */
-  readonly user: string | null
-  readonly roles: readonly string[]
-  readonly admin: boolean
-  readonly monitor: boolean
-  /** `read`, `write` and `lock` are key prefixes; the empty prefix stands for all keys. */
-  readonly read: readonly JsonKey[]
-  readonly write: readonly JsonKey[]
-  readonly lock: readonly JsonKey[]
-  readonly clusterId: string
-  /** The id of the responding node. */
-  readonly node: string
-  /** The nodes that have an HTTP address, including the responding one. */
-  readonly endpoints: readonly { readonly node: string; readonly http: string }[]
-}
-
-export interface GroupStatus {
-  /** The leader's node id, or null if no reachable leader is known. */
-  readonly leader: string | null
-  /** The first replica is the preferred leader; during a move, the first of `moving.to` is. */
-  readonly replicas: readonly { readonly node: string; readonly voter: boolean }[]
-  /** The number of voters on nodes that the responding node can reach. */
-  readonly liveReplicas: number
-  /** The reachable voters that are behind their leader. Absent if there are none. */
-  readonly lagging?: readonly string[]
-  readonly state: 'serving' | 'degraded' | 'unavailable'
-  readonly moving?: { readonly to: readonly string[]; readonly sentBytes: number }
-}
-
-export interface NodeStatus {
-  readonly id: string
-  readonly addresses: readonly string[]
-  readonly http: string
-  readonly zone: string
-  /** A node that is `up` in the map but unreachable is reported as `down`. */
-  readonly state: 'joining' | 'up' | 'draining' | 'removing' | 'down' | 'removed'
-  readonly reachable: boolean
-  /** Set while the node's disk does not finish its writes. */
-  readonly stalled?: boolean
-  /** The reachable nodes to which this one has no link. Absent if there are none. */
-  readonly unlinked?: readonly string[]
-  readonly disk: 'ok' | 'low' | 'full'
-  /** `leads` and `replicas` count partitions and exclude the system group. */
-  readonly leads: number
-  readonly replicas: number
-  /** The highest cluster version that the node supports, if known. */
-  readonly version?: number
-}
-
-/** `GET /v1/cluster` */
-export interface ClusterStatus {
-  readonly clusterId: string
-  readonly epoch: number
-  /**
-   * - `healthy`: every replica that the present nodes allow is reachable and current. No node is
-   *   down, short of disk space, stalled or without a link to another.
-   * - `degraded`: not healthy, but every partition has a leader.
-   * - `unavailable`: at least one partition has no leader.
-   */
-  readonly health: 'healthy' | 'degraded' | 'unavailable'
-  readonly settings: {
-    readonly partitions: number
-    readonly replicas: number
-    readonly replaceAfterMs: number
-    readonly movesMax: number
-    readonly moveBytesPerSecond: number
-    readonly hash: string
-    readonly clusterVersion: number
-  }
-  /** Set if all nodes support a version above the cluster version. */
-  readonly upgradeTo?: number
-  readonly nodes: readonly NodeStatus[]
-  readonly moves: { readonly running: number; readonly waiting: number }
-  readonly system: GroupStatus
-  readonly partitions: readonly (GroupStatus & { readonly partition: number })[]
-}
-
-/** An answer that is merged from all nodes. */
-interface Merged {
-  readonly time: number
-  /** The ids of the nodes that did not respond, and whose data is therefore missing. */
-  readonly unreachable: readonly string[]
-}
-
-/** `reads`, `writes`, `transactions` and `errors` are per second. */
-export interface Rates {
-  readonly reads: number
-  readonly writes: number
-  readonly transactions: number
-  readonly errors: number
-  readonly p50Ms: number
-  readonly p99Ms: number
-}
-
-export interface NodeStats {
-  readonly id: string
-  /** The version of the program, such as `0.1.0`. */
-  readonly release: string
-  readonly startedAt: number
-  /** The used share of the file system from 0 to 1, or null if it is unknown. */
-  readonly diskUsed: number | null
-  /** Requests per second. */
-  readonly requests: number
-  /** The round-trip time to other nodes, by node id. */
-  readonly roundTripMs: Readonly<Record<string, number>>
-}
-
-/** `GET /v1/cluster/stats` */
-export interface ClusterStats extends Merged {
-  readonly rates: Rates
-  /** The nodes that answered. */
-  readonly nodes: readonly NodeStats[]
-  /** By node id, the number of committed log entries that its replicas lack. */
-  readonly lag: Readonly<Record<string, number>>
-  /** By node id, since when the node has been unreachable. */
-  readonly downSince: Readonly<Record<string, number>>
-}
-
-/**
- * `GET /v1/cluster/load`. The lists are indexed by partition; null means that no replica answered.
- */
-export interface ClusterLoad extends Merged {
-  /** Requests per second. */
-  readonly requests: readonly (number | null)[]
-  readonly bytes: readonly (number | null)[]
-  readonly keys: readonly (number | null)[]
-  readonly warnings: readonly {
-    readonly type: 'redis-database-size'
-    readonly partition: number
-    readonly message: string
-  }[]
-}
-
-/** `GET /v1/cluster/history`. Point i begins at `start + i * stepMs`; the last is incomplete. */
-export interface ClusterHistory extends Merged {
-  readonly start: number
-  readonly stepMs: number
-  /** 60 points each, with null where no responding node was running. */
-  readonly series: Readonly<Record<keyof Rates, readonly (number | null)[]>>
-  /** The number of failed requests in the whole hour, by error code. */
-  readonly errorCodes: Readonly<Record<string, number>>
-}
+export type Identity = ValueOf<typeof IDENTITY>
+export type ClusterStatus = ValueOf<typeof STATUS>
+export type GroupStatus = ClusterStatus['system']
+export type NodeStatus = ClusterStatus['nodes'][number]
+export type ClusterStats = ValueOf<typeof STATS>
+export type Rates = ClusterStats['rates']
+export type NodeStats = ClusterStats['nodes'][number]
+export type ClusterLoad = ValueOf<typeof LOAD>
+export type ClusterHistory = ValueOf<typeof HISTORY>
+export type SlowRequests = ValueOf<typeof SLOW_REQUESTS>
+export type SlowRequest = SlowRequests['requests'][number]
+export type MovePlan = ValueOf<typeof PLAN>
+export type LockList = ValueOf<typeof LOCKS>
+export type ListedLock = LockList['locks'][number]
+export type LockParty = ListedLock['holders'][number]
+export type TransactionList = ValueOf<typeof TRANSACTIONS>
+export type OpenTransaction = TransactionList['transactions'][number]
+export type KeyCount = ValueOf<typeof LISTING_FIELDS.total>
+export type KeyLocation = ValueOf<typeof LOCATION>
 
 export type EventDetails =
   | { readonly type: 'node-started'; readonly node: string; readonly release: string }
@@ -166,129 +57,8 @@ export type EventDetails =
 export type ClusterEvent = EventDetails & { readonly time: number; readonly message: string }
 
 /** `GET /v1/cluster/events?limit=`, newest first. */
-export interface ClusterEvents extends Merged {
+export interface ClusterEvents extends Omit<ValueOf<typeof EVENTS>, 'events'> {
   readonly events: readonly ClusterEvent[]
-}
-
-export interface SlowRequest {
-  readonly time: number
-  readonly node: string
-  readonly kind: string
-  /** `ok` or an error code. */
-  readonly code: string
-  readonly tookMs: number
-  readonly partition?: number
-  /** The first 128 bytes of the key. Absent if the caller may not read it. */
-  readonly key?: JsonKey
-  readonly trace?: string
-  /**
-   * Where the time went, if known. `syncMs` is the log sync of a write, and `roundMs` the
-   * leadership check of a read. `turnMs` is the time before that sync or check, and `restMs` the
-   * time after it.
-   */
-  readonly turnMs?: number
-  readonly syncMs?: number
-  readonly roundMs?: number
-  readonly restMs?: number
-}
-
-/** `GET /v1/cluster/slow?limit=`, newest first. */
-export interface SlowRequests extends Merged {
-  readonly requests: readonly SlowRequest[]
-}
-
-/**
- * `GET /v1/cluster/plan?drain=&undrain=&remove=&replicas=&add=&zone=`. Without parameters, it has
- * the moves that are running or waiting.
- */
-export interface MovePlan {
-  readonly moves: readonly {
-    /** Null for the system group. */
-    readonly partition: number | null
-    readonly from: readonly string[]
-    readonly to: readonly string[]
-    /** The bytes to copy to all new replicas, of which `sentBytes` have been sent. */
-    readonly bytes: number
-    readonly sentBytes: number
-    readonly running: boolean
-  }[]
-  /** The replicas on each node before and after. Added nodes are named `new-1`, `new-2`, ... */
-  readonly nodes: readonly { readonly id: string; readonly now: number; readonly later: number }[]
-  /** The number of partition replicas to create. */
-  readonly copies: number
-  /** The bytes that remain to be sent. */
-  readonly bytes: number
-  readonly estimatedMs: number
-}
-
-/** `POST /v1/cluster/partitions/{partition}/leader` with `{"node": id}`. No data moves. */
-export interface LeaderChange {
-  readonly partition: number
-  readonly leader: string
-}
-
-export interface LockParty {
-  readonly owner: string
-  readonly shared: boolean
-  /** When a holder got the lock, or when a waiter asked for it. */
-  readonly since: number
-  readonly ttl: number
-  readonly expiresIn: number
-  /** The fencing token; 0 for a waiter. */
-  readonly token: number
-}
-
-export interface ListedLock {
-  readonly key: JsonKey
-  readonly partition: number
-  readonly holderCount: number
-  readonly waiterCount: number
-  /** `holders` and `queue` have only their first entry, unless the call names one `key`. */
-  readonly holders: readonly LockParty[]
-  readonly queue: readonly LockParty[]
-}
-
-/** `GET /v1/locks?prefix=&key=&sort=waiters|age|key&offset=&limit=&encoding=` */
-export interface LockList {
-  readonly time: number
-  readonly locks: readonly ListedLock[]
-  /** The totals of all matching locks that the caller may see. */
-  readonly held: number
-  readonly waiting: number
-  /** The number of partitions whose leader did not answer. */
-  readonly missingPartitions: number
-}
-
-export interface OpenTransaction {
-  readonly id: string
-  /** A `locking` transaction holds a pessimistic lock and has not begun to commit. */
-  readonly state: 'locking' | 'pending' | 'committed' | 'aborted'
-  readonly since: number
-  readonly partitions: readonly number[]
-  /**
-   * Up to 16 of the keys that the transaction holds. Keys that the caller may not read are omitted.
-   */
-  readonly keys: readonly { readonly key: JsonKey; readonly access: 'read' | 'write' | 'lock' }[]
-  readonly keyCount: number
-  /**
-   * The number of requests that wait for the transaction, and how long the first of them has
-   * waited.
-   */
-  readonly blocked: number
-  readonly blockedMs: number
-}
-
-/** `GET /v1/transactions?limit=`, oldest first. */
-export interface TransactionList {
-  readonly time: number
-  readonly transactions: readonly OpenTransaction[]
-  readonly missingPartitions: number
-}
-
-/** A number of keys. Large numbers are estimated from a sample of the partitions. */
-export interface KeyCount {
-  readonly keys: number
-  readonly accuracy: 'exact' | 'estimate' | 'at-least'
 }
 
 /** After this time, the console shows the keys found so far while it waits for the full listing. */
@@ -309,12 +79,6 @@ export interface KeyListing {
   /** Set if `partialAfter` has ended the listing early. Such a page has no cursor. */
   readonly missingPartitions?: number
   readonly cursor?: string
-}
-
-/** `GET /v1/cluster/locate?key=&encoding=` */
-export interface KeyLocation {
-  readonly partition: number
-  readonly leader: string | null
 }
 
 export interface KeyChange {

@@ -1,8 +1,5 @@
 import type { LiveTopics } from '../../../base/protocol/inspection/api.ts'
 import { LOCK_OFFSET_MAX } from '../../../base/protocol/inspection/api.ts'
-import { EVENTS_MAX } from '../../../core/server/recording/events.ts'
-import { SLOW_REQUESTS_MAX } from '../../../core/server/recording/requests.ts'
-import { SETTINGS_BODY } from './cluster.ts'
 import {
   EVENTS,
   HISTORY,
@@ -14,7 +11,10 @@ import {
   SLOW_REQUESTS,
   STATS,
   TRANSACTIONS
-} from './inspection-bodies.ts'
+} from '../../../base/protocol/inspection/bodies.ts'
+import { EVENTS_MAX } from '../../../core/server/recording/events.ts'
+import { SLOW_REQUESTS_MAX } from '../../../core/server/recording/requests.ts'
+import { SETTINGS_BODY } from './cluster.ts'
 import { PAGE_ENTRIES_DEFAULT, RANGE } from './scans.ts'
 import { json, KEY_QUERY, strictObject, timeout } from './schemas.ts'
 import type { Endpoint } from './types.ts'

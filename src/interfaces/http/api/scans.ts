@@ -1,4 +1,4 @@
-import { LISTED_ENTRY_FIELDS, LISTING_FIELDS } from './inspection-bodies.ts'
+import { LISTED_ENTRY_FIELDS, LISTING_FIELDS } from '../../../base/protocol/inspection/bodies.ts'
 import { json, revision, strictObject } from './schemas.ts'
 import type { ResponseShape } from './types.ts'
 

@@ -2,7 +2,7 @@ import type { ClusterView } from '../../../base/protocol/cluster-map.ts'
 import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
 import { errorOf, failure, invalid } from '../../../base/protocol/errors.ts'
 import { groupOfPartition, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import type { LeaderChange, MovePlan } from '../../../base/protocol/inspection/api.ts'
+import type { KeyLocation, MovePlan } from '../../../base/protocol/inspection/api.ts'
 import {
   fetchPlacementStatus,
   type PlacementStatusOutcome
@@ -102,7 +102,7 @@ export async function transferLeader(
   survey: Survey,
   partition: number,
   node: NodeId
-): Promise<LeaderChange> {
+): Promise<KeyLocation> {
   checkTransfer(survey, partition, node)
   const query = { group: groupOfPartition(partition), node }
   const message =

@@ -1,23 +1,29 @@
-import { strictObject } from './schemas.ts'
+import {
+  choice,
+  count,
+  described,
+  flag,
+  integer,
+  list,
+  number,
+  object,
+  orNull,
+  type Schema,
+  text
+} from './schema.ts'
 
-// The schemas of the types in base/protocol/inspection/api.ts.
+// The schemas of the other responses that inspect a cluster.
 
-type Properties = Readonly<Record<string, object>>
-
-const object = (required: Properties, optional: Properties = {}) =>
-  strictObject(Object.keys(required), { ...required, ...optional })
-const list = (items: object) => ({ type: 'array', items })
-const described = (schema: object, description: string) => ({ ...schema, description })
-
-const text = { type: 'string' }
-const flag = { type: 'boolean' }
-const count = { type: 'integer', minimum: 0 }
-const number = { type: 'number' }
-const numberOrNull = { type: ['number', 'null'] }
-const numbersByName = { type: 'object', additionalProperties: number }
-const time = described({ type: 'integer' }, 'In ms since the Unix epoch.')
+const numberOrNull = orNull(number)
+const numbersByName: Schema<Readonly<Record<string, number>>> = {
+  type: 'object',
+  additionalProperties: number
+}
+const time = described(integer, 'In ms since the Unix epoch.')
 const node = described(text, 'A node id.')
-const key = { oneOf: [text, object({ base64: text })] }
+const key: Schema<string | { readonly base64: string }> = {
+  oneOf: [text, object({ base64: text })]
+}
 const prefixes = described(list(key), 'Key prefixes; the empty prefix stands for all keys.')
 const missingPartitions = described(count, 'The number of partitions that did not answer.')
 const merged = {
@@ -28,7 +34,7 @@ const merged = {
   )
 }
 
-const rates = (value: object) =>
+const rates = <T>(value: Schema<T>) =>
   object({
     reads: described(value, 'Reads per second.'),
     writes: described(value, 'Writes per second.'),
@@ -41,11 +47,9 @@ const rates = (value: object) =>
     p99Ms: value
   })
 
+/** In a cluster without users, every caller is an admin. */
 export const IDENTITY = object({
-  user: described(
-    { type: ['string', 'null'] },
-    'The name of the user, or null if the caller sent no user token.'
-  ),
+  user: described(orNull(text), 'The name of the user, or null if the caller sent no user token.'),
   roles: list(text),
   admin: flag,
   monitor: flag,
@@ -54,6 +58,7 @@ export const IDENTITY = object({
   lock: prefixes,
   clusterId: text,
   node: described(text, 'The id of the responding node.'),
+  /** The nodes that have an HTTP address, including the responding one. */
   endpoints: list(object({ node, http: text }))
 })
 
@@ -87,20 +92,21 @@ export const STATS = object({
   )
 })
 
+/** The lists are indexed by partition; null means that no replica answered. */
 export const LOAD = object({
   ...merged,
   requests: described(list(numberOrNull), 'Requests per second.'),
   bytes: described(list(numberOrNull), 'The estimated size of one replica.'),
   keys: list(numberOrNull),
-  warnings: list(
-    object({ type: { enum: ['redis-database-size'] }, partition: count, message: text })
-  )
+  warnings: list(object({ type: choice(['redis-database-size']), partition: count, message: text }))
 })
 
+/** Point i begins at `start + i * stepMs`; the last is incomplete. */
 export const HISTORY = object({
   ...merged,
   start: time,
   stepMs: count,
+  /** 60 points each, with null where no responding node was running. */
   series: rates(list(numberOrNull)),
   errorCodes: described(
     numbersByName,
@@ -119,7 +125,7 @@ export const EVENTS = object({
   ...merged,
   events: list(
     object(
-      { time, type: { enum: eventTypes }, message: text },
+      { time, type: choice(eventTypes), message: text },
       {
         node,
         release: text,
@@ -162,6 +168,7 @@ export const SLOW_REQUESTS = object({
   )
 })
 
+/** Without parameters, the plan has the moves that are running or waiting. */
 export const PLAN = object({
   moves: list(
     object({
@@ -173,13 +180,14 @@ export const PLAN = object({
       running: flag
     })
   ),
+  /** Added nodes are named `new-1`, `new-2`, ... */
   nodes: described(list(object({ id: node, now: count, later: count })), 'Replicas per node.'),
   copies: described(count, 'The number of replicas to create.'),
   bytes: described(count, 'An estimate of the bytes that remain to be sent.'),
   estimatedMs: count
 })
 
-export const LOCATION = object({ partition: count, leader: { type: ['string', 'null'] } })
+export const LOCATION = object({ partition: count, leader: orNull(text) })
 
 const parties = list(
   object({
@@ -200,6 +208,7 @@ export const LOCKS = object({
       partition: count,
       holderCount: count,
       waiterCount: count,
+      /** `holders` and `queue` have only their first entry, unless the call names one `key`. */
       holders: parties,
       queue: parties
     })
@@ -215,13 +224,13 @@ export const TRANSACTIONS = object({
     object({
       id: text,
       state: described(
-        { enum: ['locking', 'pending', 'committed', 'aborted'] },
+        choice(['locking', 'pending', 'committed', 'aborted']),
         'An item in the state `locking` describes one pessimistic lock of a transaction.'
       ),
       since: time,
       partitions: list(count),
       keys: described(
-        list(object({ key, access: { enum: ['read', 'write', 'lock'] } })),
+        list(object({ key, access: choice(['read', 'write', 'lock']) })),
         'Up to 16 keys that the transaction holds. Keys that the caller may not read are ' +
           'omitted.'
       ),
@@ -233,7 +242,8 @@ export const TRANSACTIONS = object({
   missingPartitions
 })
 
-const keyCount = { keys: count, accuracy: { enum: ['exact', 'estimate', 'at-least'] } }
+/** Large numbers are estimated from a sample of the partitions. */
+const keyCount = { keys: count, accuracy: choice(['exact', 'estimate', 'at-least']) }
 
 export const LISTING_FIELDS = {
   folders: described(list(object({ prefix: key, ...keyCount })), 'Only with `delimiter`.'),

@@ -1,0 +1,153 @@
+import { DISK_LEVELS, SETTING_BOUNDS } from '../limits.ts'
+import {
+  choice,
+  count,
+  described,
+  flag,
+  integer,
+  list,
+  object,
+  orNull,
+  type Schema,
+  text
+} from './schema.ts'
+
+// The schema of `GET /v1/cluster`.
+
+type SettingName = keyof typeof SETTING_BOUNDS
+
+const node = described(text, 'The node id.')
+
+export const MUTABLE_SETTINGS = {
+  replicas: setting(
+    'replicas',
+    'The number of replicas per partition. A cluster with fewer nodes keeps one on each node.'
+  ),
+  replaceAfterMs: setting(
+    'replaceAfterMs',
+    'How long a node may be unreachable, in ms, before its replicas are rebuilt on other nodes.',
+    'milliseconds'
+  ),
+  movesMax: setting('movesMax', 'The maximum number of partitions that move at the same time.'),
+  moveBytesPerSecond: setting(
+    'moveBytesPerSecond',
+    'The maximum rate at which each node sends snapshots, in bytes per second.',
+    'bytes per second'
+  )
+} satisfies Record<SettingName, object>
+
+function setting(name: SettingName, description: string, unit?: string) {
+  const [minimum, maximum] = SETTING_BOUNDS[name]
+  const title = `a whole number${unit ? ` of ${unit}` : ''} from ${minimum} to ${maximum}`
+  const schema = { type: 'integer', minimum, maximum, title, description } as const
+  return schema as typeof schema & Schema<number>
+}
+
+export const SETTINGS = object({
+  partitions: integer,
+  ...MUTABLE_SETTINGS,
+  hash: text,
+  clusterVersion: integer
+})
+
+export const EPOCH = described(
+  integer,
+  'The epoch of the cluster map; it increases with every change.'
+)
+
+export const NODE = object(
+  {
+    id: node,
+    addresses: list(text),
+    http: described(text, 'The URL of the HTTP API; empty if the node has none.'),
+    zone: described(text, 'The failure domain; empty if none is set.'),
+    /** A node that is `up` in the map but unreachable is reported as `down`. */
+    state: described(
+      choice(['joining', 'up', 'draining', 'removing', 'down', 'removed']),
+      'A `draining` or `removing` node is moving its replicas to other nodes. A `removed` ' +
+        'node cannot rejoin.'
+    ),
+    reachable: described(
+      flag,
+      'Whether the responding node hears this node, directly or through another.'
+    ),
+    disk: described(
+      choice(DISK_LEVELS),
+      'The free disk space. At `low`, the node rejects all writes except deletes. At `full`, ' +
+        'it rejects all writes.'
+    ),
+    leads: described(count, 'The number of partitions that the node leads.'),
+    replicas: described(count, 'The number of partitions with a replica on the node.')
+  },
+  {
+    machine: described(text, 'With `--processes`, the id of the first node on the same machine.'),
+    stalled: described(flag, 'Present only while the disk of the node does not finish its writes.'),
+    unlinked: described(
+      list(node),
+      'The reachable nodes to which this one has no link; absent if there are none.'
+    ),
+    version: described(
+      integer,
+      'The highest cluster version that the node supports; absent if the node is unreachable.'
+    )
+  }
+)
+
+const group = {
+  leader: described(
+    orNull(text),
+    'The node id of the leader, or null if the responding node cannot reach one.'
+  ),
+  /** The first replica is the preferred leader; during a move, the first of `moving.to` is. */
+  replicas: described(
+    list(object({ node, voter: flag })),
+    'The current replicas. A replica that is not a voter is still catching up.'
+  ),
+  liveReplicas: described(count, 'The number of voters on reachable nodes.'),
+  state: described(
+    choice(['serving', 'degraded', 'unavailable']),
+    'A `degraded` partition has too few replicas; an `unavailable` one has no leader.'
+  )
+}
+
+const groupOptions = {
+  lagging: described(
+    list(node),
+    'The voters that are over 3 s behind the leader; absent if there are none.'
+  ),
+  moving: described(
+    object({
+      to: described(list(node), 'The destination nodes of the move.'),
+      sentBytes: described(count, 'The snapshot bytes sent so far to the new replicas.')
+    }),
+    'Present only while the partition moves to other nodes.'
+  )
+}
+
+export const STATUS = object(
+  {
+    clusterId: text,
+    epoch: EPOCH,
+    /** `healthy` also means that no node is down, short of disk space, stalled or unlinked. */
+    health: described(
+      choice(['healthy', 'degraded', 'unavailable']),
+      'In a `healthy` cluster, every replica that the present nodes allow is reachable and ' +
+        'current. In an `unavailable` one, some partition has no leader.'
+    ),
+    settings: SETTINGS,
+    nodes: list(NODE),
+    moves: described(
+      object({ running: count, waiting: count }),
+      'The number of partition moves, including a move of the system group.'
+    ),
+    system: object(group, groupOptions),
+    partitions: list(object({ partition: integer, ...group }, groupOptions))
+  },
+  {
+    upgradeTo: described(
+      integer,
+      'The version that `POST /v1/cluster/upgrade` would set. Present only if all ' +
+        'nodes support a version above `settings.clusterVersion`.'
+    )
+  }
+)
