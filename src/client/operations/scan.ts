@@ -1,3 +1,4 @@
+import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import type { Cancel } from '../../base/platform/clock.ts'
 import { compareBytes, equalBytes } from '../../base/protocol/bytes.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
@@ -347,14 +348,7 @@ export function countBefore(
   reverse: boolean
 ): number {
   if (bound === undefined) return entries.length
-  let low = 0
-  let high = entries.length
-  while (low < high) {
-    const middle = (low + high) >> 1
-    if (isBefore((entries[middle] as ScanEntry).key, bound, reverse)) low = middle + 1
-    else high = middle
-  }
-  return low
+  return indexOfFirst(entries, ({ key }) => !isBefore(key, bound, reverse))
 }
 
 export function sortEntries(entries: ScanEntry[], reverse: boolean): readonly ScanEntry[] {

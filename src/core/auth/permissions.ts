@@ -1,3 +1,4 @@
+import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import type { KeyPermission, Role } from '../../base/protocol/access/policy.ts'
 import { compareBytes, equalBytes, utf8Text } from '../../base/protocol/bytes.ts'
 import { hex } from '../../base/protocol/ids.ts'
@@ -91,15 +92,9 @@ function covers(spans: readonly KeySpan[], { start, end }: KeySpan): boolean {
 }
 
 function spanAt(spans: readonly KeySpan[], key: Uint8Array): KeySpan | undefined {
-  let low = 0
-  let high = spans.length
-  while (low < high) {
-    const middle = (low + high) >>> 1
-    if (compareBytes((spans[middle] as KeySpan).start, key) <= 0) low = middle + 1
-    else high = middle
-  }
-  if (low === 0) return undefined
-  const span = spans[low - 1] as KeySpan
+  const after = indexOfFirst(spans, ({ start }) => compareBytes(start, key) > 0)
+  if (after === 0) return undefined
+  const span = spans[after - 1] as KeySpan
   return span.end === undefined || compareBytes(key, span.end) < 0 ? span : undefined
 }
 

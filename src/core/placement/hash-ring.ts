@@ -1,4 +1,5 @@
 import { assert } from '../../base/platform/assert.ts'
+import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import { hash64 } from '../../base/protocol/partitioning.ts'
 
@@ -43,14 +44,7 @@ export class HashRing {
   }
 
   #lowerBound(point: number): number {
-    let low = 0
-    let high = this.#points.length
-    while (low < high) {
-      const middle = (low + high) >>> 1
-      if ((this.#points[middle] as number) < point) low = middle + 1
-      else high = middle
-    }
-    return low
+    return indexOfFirst(this.#points, (other) => other >= point)
   }
 }
 

@@ -1,3 +1,4 @@
+import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import type { KeyChange } from '../state/keys.ts'
 
 /** `ordinal` is the index of the change within its command. */
@@ -222,14 +223,7 @@ export class History {
 
   /** Returns the index of the first block that has a change after `position`. */
   #findBlock(position: number): number {
-    let low = 0
-    let high = this.#blocks.length
-    while (low < high) {
-      const middle = (low + high) >>> 1
-      if ((this.#blocks[middle] as Block).lastPosition > position) high = middle
-      else low = middle + 1
-    }
-    return low
+    return indexOfFirst(this.#blocks, ({ lastPosition }) => lastPosition > position)
   }
 }
 

@@ -1,3 +1,4 @@
+import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import { LruMap } from '../../base/platform/lru-map.ts'
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { compareBytes, equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
@@ -125,11 +126,5 @@ function firstFrom<T>(
   key: Uint8Array,
   keyOf: (item: T) => Uint8Array
 ): number {
-  let [low, high] = [0, items.length]
-  while (low < high) {
-    const middle = (low + high) >>> 1
-    if (compareBytes(keyOf(items[middle] as T), key) < 0) low = middle + 1
-    else high = middle
-  }
-  return low
+  return indexOfFirst(items, (item) => compareBytes(keyOf(item), key) >= 0)
 }

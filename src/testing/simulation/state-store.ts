@@ -1,4 +1,5 @@
 import { assert } from '../../base/platform/assert.ts'
+import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import { DiskFault, type DiskSpace, diskDamage } from '../../base/platform/disk.ts'
 import type { Random } from '../../base/platform/random.ts'
 import {
@@ -353,14 +354,7 @@ function page(
 }
 
 function lowerBound(order: readonly string[], text: string): number {
-  let low = 0
-  let high = order.length
-  while (low < high) {
-    const middle = (low + high) >> 1
-    if ((order[middle] as string) < text) low = middle + 1
-    else high = middle
-  }
-  return low
+  return indexOfFirst(order, (other) => other >= text)
 }
 
 const unreadable = (): DiskFault => diskDamage('cannot read the state store: simulated fault')

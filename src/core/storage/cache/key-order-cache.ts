@@ -1,3 +1,4 @@
+import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import type { KeyRange } from '../../../base/platform/state-store.ts'
 import { isCacheable, keyText } from './record-cache.ts'
 
@@ -56,10 +57,10 @@ export class KeyOrderCache {
   find(range: KeyRange, limit: number): readonly string[] | undefined {
     const [gte, lt] = [keyText(range.gte), keyText(range.lt)]
     const origin = range.reverse ? lt : gte
-    const run = this.#runs[firstIndex(this.#runs, (it) => it.lt >= origin)]
+    const run = this.#runs[indexOfFirst(this.#runs, (it) => it.lt >= origin)]
     if (run === undefined || run.gte > origin) return undefined
-    const from = firstIndex(run.keys, (key) => key >= gte)
-    const to = firstIndex(run.keys, (key) => key >= lt)
+    const from = indexOfFirst(run.keys, (key) => key >= gte)
+    const to = indexOfFirst(run.keys, (key) => key >= lt)
     if (to - from < limit && (run.gte > gte || run.lt < lt)) return undefined
     if (range.reverse) return run.keys.slice(Math.max(from, to - limit), to).reverse()
     return run.keys.slice(from, Math.min(to, from + limit))
@@ -87,10 +88,10 @@ export class KeyOrderCache {
     if (this.#runs.length === 0 && this.#fills.size === 0) return
     const key = keyText(rowKey)
     for (const fill of this.#fills) fill.isOutdated ||= fill.gte <= key && key < fill.lt
-    const index = firstIndex(this.#runs, ({ lt }) => lt > key)
+    const index = indexOfFirst(this.#runs, ({ lt }) => lt > key)
     const run = this.#runs[index]
     if (run === undefined || run.gte > key) return
-    const at = firstIndex(run.keys, (other) => other >= key)
+    const at = indexOfFirst(run.keys, (other) => other >= key)
     const isKnown = run.keys[at] === key
     if (value === undefined) run.keys.splice(at, isKnown ? 1 : 0)
     else if (!isCacheable(value) || run.keys.length >= RUN_KEYS_MAX) this.#runs.splice(index, 1)
@@ -106,15 +107,15 @@ export class KeyOrderCache {
   }
 
   #add(run: Run): void {
-    const from = firstIndex(this.#runs, ({ lt }) => lt >= run.gte)
-    const to = firstIndex(this.#runs, ({ gte }) => gte > run.lt)
+    const from = indexOfFirst(this.#runs, ({ lt }) => lt >= run.gte)
+    const to = indexOfFirst(this.#runs, ({ gte }) => gte > run.lt)
     const touched = this.#runs.slice(from, to)
     const [first = run, last = run] = [touched[0], touched.at(-1)]
     const before = first.keys.slice(
       0,
-      firstIndex(first.keys, (key) => key >= run.gte)
+      indexOfFirst(first.keys, (key) => key >= run.gte)
     )
-    const after = last.keys.slice(firstIndex(last.keys, (key) => key >= run.lt))
+    const after = last.keys.slice(indexOfFirst(last.keys, (key) => key >= run.lt))
     const merged = {
       gte: (first.gte < run.gte ? first : run).gte,
       lt: (last.lt > run.lt ? last : run).lt,
@@ -123,15 +124,4 @@ export class KeyOrderCache {
     this.#runs.splice(from, to - from, merged.keys.length > RUN_KEYS_MAX ? run : merged)
     this.#budget.charge(this, [run.gte, run.lt, ...run.keys])
   }
-}
-
-/** A binary search. `isPast` must be false for the first items and true for the rest. */
-function firstIndex<T>(items: readonly T[], isPast: (item: T) => boolean): number {
-  let [low, high] = [0, items.length]
-  while (low < high) {
-    const middle = (low + high) >>> 1
-    if (isPast(items[middle] as T)) high = middle
-    else low = middle + 1
-  }
-  return low
 }

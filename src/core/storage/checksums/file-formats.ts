@@ -1,5 +1,6 @@
 import crc32c from 'crc-32/crc32c.js'
 import snappy from 'snappyjs'
+import { firstIndex } from '../../../base/platform/binary-search.ts'
 import { errorMessage } from '../../../base/platform/errors.ts'
 import { ByteReader, compareBytes, concatBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import { type KeySpan, keyAfter } from '../../../base/protocol/scan.ts'
@@ -268,13 +269,11 @@ export class TableIndex {
     confine: (block: DamagedBlock) => boolean
   ): void {
     const count = entryCount(this.#index)
-    let low = 0
-    for (let high = count; low < high; ) {
-      const middle = (low + high) >>> 1
-      if (compareBytes(withoutSuffix(this.separator(middle)), first) < 0) low = middle + 1
-      else high = middle
-    }
-    for (let i = low; i < count; i++) {
+    const start = firstIndex(
+      count,
+      (i) => compareBytes(withoutSuffix(this.separator(i)), first) >= 0
+    )
+    for (let i = start; i < count; i++) {
       const { separator, location } = indexEntry(this.#index, i)
       const { offset, block: bytes } = this.#block(read, location)
       const upTo = withoutSuffix(separator)

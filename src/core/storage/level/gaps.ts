@@ -1,3 +1,4 @@
+import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import type { ReadPage } from './database.ts'
@@ -86,13 +87,7 @@ export class Gaps {
   }
 
   #firstEndingAfter(key: Uint8Array): number {
-    let low = 0
-    for (let high = this.#gaps.length; low < high; ) {
-      const middle = (low + high) >>> 1
-      if (compareBytes((this.#gaps[middle] as KeyRange).lt, key) <= 0) low = middle + 1
-      else high = middle
-    }
-    return low
+    return indexOfFirst(this.#gaps, ({ lt }) => compareBytes(lt, key) > 0)
   }
 }
 

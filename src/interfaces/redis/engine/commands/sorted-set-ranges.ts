@@ -1,3 +1,4 @@
+import { firstIndex } from '../../../../base/platform/binary-search.ts'
 import type { ByteString, Reply } from '../../../../client/redis/reply.ts'
 import {
   ArgumentReader,
@@ -78,14 +79,10 @@ function parseLexBound(text: ByteString, isStart: boolean): Bound {
   const skipsEqual = text.startsWith('(') === isStart
   const bound = text.slice(1)
   return (set) => {
-    let [low, high] = [0, set.size]
-    while (low < high) {
-      const middle = Math.floor((low + high) / 2)
-      const [, member] = set.at(middle)
-      if (skipsEqual ? member <= bound : member < bound) low = middle + 1
-      else high = middle
-    }
-    return low
+    return firstIndex(set.size, (index) => {
+      const [, member] = set.at(index)
+      return skipsEqual ? member > bound : member >= bound
+    })
   }
 }
 
