@@ -245,6 +245,13 @@ export class ByteReader {
     return count
   }
 
+  /** Reads a count of at most `max`, and then that many items. */
+  list<T>(max: number, read: (reader: ByteReader) => T): T[] {
+    const items: T[] = []
+    for (let left = this.count(max); left > 0; left--) items.push(read(this))
+    return items
+  }
+
   /** Reads a byte in which only the bits of `allowed` may be set. */
   flags(allowed: number): number {
     const flags = this.u8()

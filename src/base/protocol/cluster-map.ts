@@ -245,18 +245,11 @@ export function decodeClusterView(bytes: Uint8Array): ClusterView {
   const reader = new ByteReader(bytes)
   if (reader.u8() !== VIEW_VERSION) throw new Malformed('unknown cluster view version')
   const { map, names } = readMap(reader)
-  const count = reader.count(GROUPS_MAX)
-  const leaders: NodeId[] = []
-  for (let i = 0; i < count; i++) {
+  const leaders = reader.list(GROUPS_MAX, () => {
     const index = reader.varint()
-    leaders.push(index === 0 ? '' : nameAt(names, index - 1))
-  }
-  const nodes = (): NodeId[] => {
-    const found: NodeId[] = []
-    const count = reader.count(NODES_MAX)
-    for (let i = 0; i < count; i++) found.push(nameAt(names, reader.varint()))
-    return found
-  }
+    return index === 0 ? '' : nameAt(names, index - 1)
+  })
+  const nodes = (): NodeId[] => reader.list(NODES_MAX, () => nameAt(names, reader.varint()))
   const levels = { unreachable: nodes(), low: nodes(), full: nodes() }
   const moving: GroupMove[] = []
   for (let left = reader.count(GROUPS_MAX); left > 0; left--) {
@@ -322,9 +315,7 @@ function readNode(reader: ByteReader): NodeRecord {
   const http = reader.text(ADDRESS_BYTES_MAX)
   const [zone = '', ...rest] = reader.text(NAME_BYTES_MAX).split('\0')
   const machine = rest.length === 0 ? {} : { machine: rest.join('\0') }
-  const count = reader.count(ADDRESSES_MAX)
-  const addresses: string[] = []
-  for (let i = 0; i < count; i++) addresses.push(reader.text(ADDRESS_BYTES_MAX))
+  const addresses = reader.list(ADDRESSES_MAX, () => reader.text(ADDRESS_BYTES_MAX))
   return { id, storeId, addresses, http, zone, ...machine, state }
 }
 

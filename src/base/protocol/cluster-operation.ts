@@ -198,7 +198,7 @@ export function decodePlacementStatus(bytes: Uint8Array): PlacementStatus {
   const waiting: PlacementTarget[] = []
   for (let left = reader.count(GROUPS_MAX); left > 0; left--) {
     const group = reader.varint()
-    const nodes = Array.from({ length: reader.count(MEMBERS_MAX) }, () => {
+    const nodes = reader.list(MEMBERS_MAX, () => {
       const node = view.map.nodes[reader.varint()]
       if (node === undefined) throw new Malformed('a waiting move has an invalid node index')
       return node.id

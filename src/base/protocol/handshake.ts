@@ -145,7 +145,7 @@ function writeBoots(writer: ByteWriter, boots: readonly Boot[]): void {
 }
 
 function readBoots(reader: ByteReader): readonly Boot[] {
-  return Array.from({ length: reader.count(BOOTS_MAX) }, () => ({
+  return reader.list(BOOTS_MAX, () => ({
     bootCount: reader.varint(),
     bootNonce: reader.varint(),
     durableSequence: reader.varint()

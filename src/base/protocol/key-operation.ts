@@ -166,10 +166,6 @@ export function writeSweepOperation(writer: ByteWriter, { keys }: SweepOperation
 
 /** Reads the fields after the tag, without copying the keys. Throws Malformed. */
 export function readSweepOperation(reader: ByteReader): SweepOperation {
-  const count = reader.varint()
-  if (count > SWEEP_BATCH_MAX)
-    throw new Malformed(`the sweep has ${count} keys; the maximum is ${SWEEP_BATCH_MAX}`)
-  const keys: Uint8Array[] = []
-  for (let i = 0; i < count; i++) keys.push(readKey(reader))
+  const keys = reader.list(SWEEP_BATCH_MAX, readKey)
   return { type: 'sweep', keys }
 }

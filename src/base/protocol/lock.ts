@@ -345,10 +345,7 @@ export function readLockResult(reader: ByteReader, kind: number): LockResult | u
     case LOCK_RESULT.full:
       return { type: 'full' }
     case LOCK_RESULT.renewed: {
-      const count = reader.varint()
-      if (count > LOCK_BATCH_MAX) throw new Malformed(`too many renewal statuses: ${count}`)
-      const statuses: RenewalStatus[] = []
-      for (let i = 0; i < count; i++) statuses.push(readRenewalStatus(reader))
+      const statuses = reader.list(LOCK_BATCH_MAX, readRenewalStatus)
       return { type: 'renewed', statuses }
     }
     case LOCK_RESULT.released:

@@ -199,11 +199,7 @@ export function writeVote(writer: ByteWriter, { group, applied, results }: Vote)
 export function readVote(reader: ByteReader): Vote {
   const group = reader.varint()
   const applied = reader.varint()
-  const count = reader.varint()
-  if (count > TRANSACTION_OPERATIONS_MAX)
-    throw new Malformed(`too many results in a vote: ${count}`)
-  const results: KeyResult[] = []
-  for (let i = 0; i < count; i++) results.push(readKeyResult(reader))
+  const results = reader.list(TRANSACTION_OPERATIONS_MAX, readKeyResult)
   return { group, applied, results }
 }
 
@@ -224,11 +220,7 @@ function readStoredTransaction(reader: ByteReader): StoredTransactionResult {
 }
 
 function readVotes(reader: ByteReader): readonly Vote[] {
-  const count = reader.varint()
-  if (count > TRANSACTION_GROUPS_MAX) throw new Malformed(`too many votes: ${count}`)
-  const votes: Vote[] = []
-  for (let i = 0; i < count; i++) votes.push(readVote(reader))
-  return votes
+  return reader.list(TRANSACTION_GROUPS_MAX, readVote)
 }
 
 export function readAbortReason(reader: ByteReader): AbortReason {

@@ -109,10 +109,7 @@ export function decodeScanPage(bytes: Uint8Array): ScanPage {
     flags & HAS_OBSERVED_EXPIRY
       ? { revision: reader.varint(), expiresAt: reader.varint() }
       : undefined
-  const count = reader.varint()
-  if (count > SCAN_ENTRIES_MAX) throw new Malformed(`too many entries in a page: ${count}`)
-  const entries: ScanEntry[] = []
-  for (let i = 0; i < count; i++) entries.push(readEntry(reader))
+  const entries = reader.list(SCAN_ENTRIES_MAX, readEntry)
   reader.end()
   return { entries, next, observedExpiry }
 }

@@ -300,7 +300,7 @@ export function readTransactionOperation(reader: ByteReader, kind: number): Tran
     case TRANSACTION_OPERATION.resolve:
       return { type: 'resolve', committed: reader.boolean() }
     case TRANSACTION_OPERATION.forget: {
-      const transactions = readList(reader, FORGET_BATCH_MAX, () => readTransactionId(reader))
+      const transactions = reader.list(FORGET_BATCH_MAX, () => readTransactionId(reader))
       return { type: 'forget', transactions }
     }
     default:
@@ -325,7 +325,7 @@ function readTransact(
 ): TransactionOperation {
   const inOrder = reader.boolean()
   let isFirst = true
-  const parts = readList(reader, TRANSACTION_GROUPS_MAX, () => {
+  const parts = reader.list(TRANSACTION_GROUPS_MAX, () => {
     const mayBeEmpty = isFirst && idempotent !== undefined
     isFirst = false
     const group = readGroup(reader)
@@ -363,7 +363,7 @@ function checkRanges(parts: readonly Part[]): void {
 }
 
 function readCreate(reader: ByteReader, idempotent?: IdempotentTransaction): TransactionOperation {
-  const others = readList(reader, TRANSACTION_GROUPS_MAX - 1, () => readGroup(reader))
+  const others = reader.list(TRANSACTION_GROUPS_MAX - 1, () => readGroup(reader))
   const work = readWork(reader, idempotent !== undefined)
   return { type: 'create', others, work, ...(idempotent === undefined ? {} : { idempotent }) }
 }
@@ -393,7 +393,7 @@ function writeVotes(writer: ByteWriter, votes: readonly Vote[]): void {
 }
 
 function readVotes(reader: ByteReader): readonly Vote[] {
-  return readList(reader, TRANSACTION_GROUPS_MAX - 1, () => readVote(reader))
+  return reader.list(TRANSACTION_GROUPS_MAX - 1, () => readVote(reader))
 }
 
 function workSize({ checks, writes }: Work): number {
@@ -450,7 +450,7 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
     if (kind === PRIORITY && i === 0) priority = readPriority(reader)
     else checks.push(readCheck(reader, kind))
   }
-  const writes = readList(reader, TRANSACTION_OPERATIONS_MAX, () => {
+  const writes = reader.list(TRANSACTION_OPERATIONS_MAX, () => {
     const write = readDataOperation(reader, reader.u8())
     if (write.ifRevision !== undefined)
       throw new Malformed('a write in a transaction must not have ifRevision')
@@ -485,13 +485,6 @@ function readGroup(reader: ByteReader): GroupId {
   const group = reader.varint()
   if (group === 0 || group > GROUP_MAX) throw new Malformed(`group ${group} is not a partition`)
   return group
-}
-
-function readList<T>(reader: ByteReader, max: number, read: () => T): readonly T[] {
-  const count = reader.count(max)
-  const items: T[] = []
-  for (let i = 0; i < count; i++) items.push(read())
-  return items
 }
 
 export function formatTransactionId({ session, seq, anchor }: TransactionRef): string {

@@ -98,10 +98,10 @@ export function decodeWatchQuery(bytes: Uint8Array): WatchQuery {
   const end = reader.u8() === 0 ? undefined : reader.bytes(BOUND_BYTES_MAX)
   const bytesMax = reader.varint()
   const holdMs = reader.varint()
-  const count = reader.varint()
-  if (count > WATCH_GROUPS_MAX) throw new Malformed(`too many groups in a watch query: ${count}`)
-  const positions: GroupPosition[] = []
-  for (let i = 0; i < count; i++) positions.push({ group: reader.varint(), after: reader.varint() })
+  const positions = reader.list(WATCH_GROUPS_MAX, () => ({
+    group: reader.varint(),
+    after: reader.varint()
+  }))
   reader.end()
   return { span: { start, end }, bytesMax, holdMs, positions }
 }
@@ -136,10 +136,7 @@ export function decodeWatchResponse(bytes: Uint8Array): readonly WatchPage[] {
   if (bytes.length > FRAME_BODY_BYTES_MAX) throw new Malformed('the watch response is too large')
   const reader = new ByteReader(bytes)
   if (reader.u8() !== VERSION) throw new Malformed('unknown watch response version')
-  const count = reader.varint()
-  if (count > WATCH_GROUPS_MAX) throw new Malformed(`too many pages in a watch response: ${count}`)
-  const pages: WatchPage[] = []
-  for (let i = 0; i < count; i++) pages.push(readPage(reader))
+  const pages = reader.list(WATCH_GROUPS_MAX, readPage)
   reader.end()
   return pages
 }

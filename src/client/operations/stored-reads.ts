@@ -85,11 +85,11 @@ export function decodeStoredReads(bytes: Uint8Array): DecodedReads {
   const code = reader.u8()
   const rejection = code === 0 ? undefined : REJECTION_CODES[code - 1]
   if (code !== 0 && rejection === undefined) throw new Malformed(`unknown rejection code ${code}`)
-  const indexes = readList(reader, TRANSACTION_OPERATIONS_MAX, () => reader.varint())
-  const groups = readList(reader, TRANSACTION_GROUPS_MAX, () => {
+  const indexes = reader.list(TRANSACTION_OPERATIONS_MAX, () => reader.varint())
+  const groups = reader.list(TRANSACTION_GROUPS_MAX, () => {
     return { group: reader.varint(), applied: reader.varint() }
   })
-  const records = readList(reader, TRANSACTION_OPERATIONS_MAX, () => readRecord(reader))
+  const records = reader.list(TRANSACTION_OPERATIONS_MAX, () => readRecord(reader))
   reader.end()
   return { rejection, failed: indexes, groups, records }
 }
@@ -103,10 +103,4 @@ function readRecord(reader: ByteReader): ReadRecord | undefined {
   const remaining = expiry === EXPIRING ? { expiresInMs: reader.varint() } : {}
   const more = kind & HAS_ATTRIBUTES ? { attributes: readAttributes(reader) } : {}
   return { value: reader.bytes(VALUE_BYTES_MAX), revision, ...remaining, ...more }
-}
-
-function readList<T>(reader: ByteReader, max: number, read: () => T): readonly T[] {
-  const count = reader.varint()
-  if (count > max) throw new Malformed(`a list has ${count} items; the maximum is ${max}`)
-  return Array.from({ length: count }, read)
 }

@@ -50,10 +50,7 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
   if (version !== PLAIN && version !== FLAGS_COUNTERS)
     throw new Malformed(`unknown entry version ${version}`)
   const time = reader.varint()
-  const count = reader.varint()
-  if (count > reader.remaining) throw new Malformed(`the entry is too short for ${count} commands`)
-  const commands: Uint8Array[] = []
-  for (let i = 0; i < count; i++) commands.push(reader.bytes(COMMAND_BYTES_MAX))
+  const commands = reader.list(reader.remaining, () => reader.bytes(COMMAND_BYTES_MAX))
   reader.end()
   return { flagsCounters: version === FLAGS_COUNTERS, time, commands }
 }

@@ -181,5 +181,5 @@ export function readList<T>(
   read: (reader: ByteReader) => T,
   max = reader.remaining
 ): readonly T[] {
-  return Array.from({ length: reader.count(max) }, () => read(reader))
+  return reader.list(max, read)
 }

@@ -128,8 +128,7 @@ export function writeBackupOperation(writer: ByteWriter, operation: BackupOperat
 
 /** Reads the fields after the tag `kind`, without copying. Throws Malformed. */
 export function readBackupOperation(reader: ByteReader, kind: number): BackupOperation {
-  const readList = <T>(read: () => T): T[] =>
-    Array.from({ length: reader.count(BACKUP_BATCH_MAX) }, read)
+  const readList = <T>(read: () => T): T[] => reader.list(BACKUP_BATCH_MAX, read)
   switch (kind) {
     case BACKUP_OPERATION.backup: {
       const step = STEPS[reader.u8()]

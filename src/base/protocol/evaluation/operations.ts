@@ -102,7 +102,7 @@ export function readEvaluationOperation(reader: ByteReader, kind: number): Evalu
   const pageSet = readPageSet(reader)
   if (pageSet === '') throw new Malformed('the command to sweep pages has an empty page set id')
   const isLast = reader.boolean()
-  const pages = Array.from({ length: reader.count(SWEEP_BATCH_MAX) }, () => reader.varint())
+  const pages = reader.list(SWEEP_BATCH_MAX, () => reader.varint())
   return { type: 'sweep-pages', pageSet, pages, isLast }
 }
 

@@ -61,7 +61,7 @@ export function encodeHealthReport(report: HealthReport): Uint8Array {
 /** Throws Malformed. */
 export function decodeHealthReport(bytes: Uint8Array): HealthReport {
   const reader = new ByteReader(bytes)
-  const list = <T>(read: () => T): T[] => Array.from({ length: reader.count(ITEMS_MAX) }, read)
+  const list = <T>(read: () => T): T[] => reader.list(ITEMS_MAX, read)
   const flags = reader.u8()
   const ids = list(() => reader.text(ID_BYTES_MAX))
   const readNode = (): NodeId => {

@@ -151,8 +151,7 @@ function encodeRegistry({ backups, restores, staged }: Registry): Uint8Array {
 function decodeRegistry(row: Uint8Array): Registry {
   const reader = new ByteReader(row.slice(HASH_BYTES))
   if (reader.u8() !== VERSION) throw new Malformed('unknown version of the list of backups')
-  const readList = <T>(read: () => T): T[] =>
-    Array.from({ length: reader.count(reader.remaining) }, read)
+  const readList = <T>(read: () => T): T[] => reader.list(reader.remaining, read)
   const backups = readList(() => ({
     ...readBackupRef(reader),
     position: reader.varint(),
