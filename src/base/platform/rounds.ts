@@ -1,4 +1,6 @@
-/** Carries out one round for `waiters`. It must call `end` once, which lets the next round begin. */
+/**
+ * Carries out one round for `waiters`. It must call `end` once, which lets the next round begin.
+ */
 export type BeginRound<Waiter> = (waiters: Set<Waiter>, end: () => void) => void
 
 /**

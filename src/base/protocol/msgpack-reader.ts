@@ -79,9 +79,11 @@ class Reader {
       case 0xcb:
         return this.#eightBytes().getFloat64(0)
       case UINT8:
+        return this.#uint(1)
       case 0xcd:
+        return this.#uint(2)
       case 0xce:
-        return this.#uint(1 << (token - UINT8))
+        return this.#uint(4)
       case 0xcf:
         if (this.#dialect.isUserData) return this.#eightBytes().getBigUint64(0)
         // A value above 2^53 loses precision here, but `asInteger` rejects such values anyway.
@@ -107,7 +109,9 @@ class Reader {
     }
   }
 
-  /** Reads a map or a timestamp. Throws on all other types: other extensions and the unused 0xc1. */
+  /**
+   * Reads a map or a timestamp. Throws on all other types: other extensions and the unused 0xc1.
+   */
   #userData(token: number, depth: number): unknown {
     if (this.#dialect.isUserData) {
       if (token < 0x90) return this.#object(token & 0x0f, depth)

@@ -31,7 +31,8 @@ interface Waiter {
 
 /**
  * Reads the positions from which new watches start. Watches of the same groups share a round of
- * strong reads, because a watch must omit every write that was acknowledged before it was requested.
+ * strong reads, because a watch must omit every write that was acknowledged before it was
+ * requested.
  */
 export class PositionReader {
   readonly #context: Context

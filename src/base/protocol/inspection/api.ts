@@ -15,7 +15,8 @@ import type { ValueOf } from './schema.ts'
 import type { STATUS } from './status.ts'
 
 // The JSON bodies of the HTTP calls that inspect a cluster. The console in the browser imports this
-// file too, so it imports only the types of the schemas. Points in time are in ms since the Unix epoch.
+// file too, so it imports only the types of the schemas. Points in time are in ms since the Unix
+// epoch.
 
 /** A string stands for its UTF-8 bytes. */
 export type JsonKey = Identity['read'][number]

@@ -42,7 +42,8 @@ interface SweeperDeps {
 
 /**
  * Runs a job in the groups that this node leads, one sweep per group at a time. Sweeping only frees
- * space, so the groups take turns within the job's budget, which leaves most of the time to requests.
+ * space, so the groups take turns within the job's budget, which leaves most of the time to
+ * requests.
  */
 export class Sweeper {
   readonly #job: SweepJob
