@@ -13,6 +13,7 @@ import type { Page } from '../tidy/pages.ts'
 export const SCENARIOS = [
   'dev',
   'three-machines',
+  'load-test',
   'form',
   'add',
   'change',

@@ -1,8 +1,15 @@
 import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
+import { waitForLeaders } from '../../../cluster/nodes.ts'
 import { freePorts } from '../../../cluster/ports.ts'
-import { type Example, parseExamples, readManual, type SCENARIOS } from '../../docs/examples.ts'
+import {
+  type Example,
+  parseCommands,
+  parseExamples,
+  readManual,
+  type SCENARIOS
+} from '../../docs/examples.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { Terminal } from './terminal.ts'
 
@@ -27,12 +34,10 @@ function openTerminal(...args: ConstructorParameters<typeof Terminal>): Terminal
 function openMachine(ports: readonly number[], index: number): Terminal {
   const replacements: Record<string, string> = {
     '/var/lib/keymesh': 'data',
-    '0.0.0.0/tcp/7101': `127.0.0.1/tcp/${ports[index]}`,
     '0.0.0.0:7101': `127.0.0.1:${ports[index]}`,
     '0.0.0.0:8101': '127.0.0.1:0'
   }
   for (const [i, port] of ports.entries()) {
-    replacements[`node-${i + 1}/tcp/7101`] = `localhost/tcp/${port}`
     replacements[`node-${i + 1}:7101`] = `localhost:${port}`
   }
   return openTerminal(replacements, { KEYMESH_HTTP: '127.0.0.1:0', KEYMESH_PARTITIONS: '4' })
@@ -59,6 +64,25 @@ test('keymesh dev starts a store', async () => {
   await terminal.runExample(scenario('dev'))
   await expect.poll(() => terminal.output, { timeout: READY_MS_MAX }).toContain('curl')
   await terminal.run('keymesh put a 1')
+})
+
+test('the load test writes many keys without an error', async () => {
+  await using sandbox = new NodeSandbox()
+  const url = await sandbox.start('node', ['--bootstrap', '--partitions', '4']).ready(READY_MS_MAX)
+  await waitForLeaders(url, READY_MS_MAX)
+  const autocannon = resolve('node_modules/.bin/autocannon')
+  const terminal = openTerminal(
+    { 'npx autocannon': autocannon, '-d 10': '--amount 200', 'http://127.0.0.1:8101': url },
+    {}
+  )
+  // The figures differ in every run. Any errors would be reported before or after the last line.
+  const summary = /# of samples: \d+\n\n\S+ requests in .* read\n$/
+  for (const { line, output } of parseCommands(scenario('load-test'))) {
+    expect(output).toMatch(summary)
+    await terminal.run(line, summary)
+  }
+  const response = await fetch(`${url}/v1/kv?prefix=load/&limit=1000`)
+  expect(await response.json()).toHaveProperty('entries.length', 200)
 })
 
 test('a store is backed up and restored', async () => {
