@@ -30,7 +30,8 @@ const METRICS = [
   ...REDIS_SERVER_METRICS
 ]
 /** The help of arguments and options that the synopsis or the top of the page already explains. */
-const EXPLAINED = /^the name of the \w+$|^the key, | as unpadded base64url/
+const EXPLAINED =
+  /^the name of the \w+$|^the key, | as unpadded base64url|^print results and errors/
 
 /** The pages that describe these commands. The reference shows their summary and links there. */
 const PAGES: Readonly<Record<string, string>> = {
