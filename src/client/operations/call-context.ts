@@ -14,7 +14,10 @@ const CALLS_WAITING_MAX = 65_536
 /** A router, and the state that all transactions and locks of one client share. */
 export interface CallContext extends BaseContext {
   readonly view: ClusterView | undefined
-  /** Replaces `limiter` for transactions that hold locks, because the others may wait for them. */
+  /**
+   * Replaces `limiter` for transactions that hold locks, because the others may wait for them. It
+   * fits all reads of one transaction.
+   */
   readonly holderLimiter: Semaphore
   readonly keyQueues: KeyQueues
   readonly contendedKeys: ContendedKeys
@@ -34,7 +37,7 @@ export function createCallContext(
   }
   return {
     ...base,
-    holderLimiter: new Semaphore(callsInFlightMax, CALLS_WAITING_MAX),
+    holderLimiter: new Semaphore(2 * callsInFlightMax, CALLS_WAITING_MAX),
     keyQueues: new KeyQueues(),
     contendedKeys: new ContendedKeys(),
     locks: new LockManager(base),

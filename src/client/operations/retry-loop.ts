@@ -123,6 +123,11 @@ export class RetryLoop {
     return this.#lockSets?.priority !== undefined
   }
 
+  /** The round trip to the nearest leader of its locks; 0 without locks. */
+  get lockRoundTripMs(): number {
+    return this.isLocked ? (this.#lockSets?.roundTripMs ?? 0) : 0
+  }
+
   /** Whether there is no time for further optimistic attempts. */
   get isLate(): boolean {
     return this.remainingMs < this.options.timeoutMs * (1 - PESSIMISTIC_SHARE)

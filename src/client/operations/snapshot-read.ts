@@ -36,6 +36,8 @@ const READS_IN_FLIGHT_MAX = 64
  * change, or keep writers waiting for less long.
  */
 const REREADS_IN_FLIGHT_MAX = 256
+/** Over a longer round trip, a lock holder sends more at once, to finish before its locks end. */
+const LOCKED_ROUND_MS = 100
 
 /** The records at one point in time, in the order of the keys. */
 export type SnapshotOutcome =
@@ -286,7 +288,8 @@ class ParallelReader {
     this.#isAdvancing = true
     const { keys } = this.#query
     const isReread = this.#query.isReread === true || this.#loop.isLocked
-    const inFlightMax = isReread ? REREADS_IN_FLIGHT_MAX : READS_IN_FLIGHT_MAX
+    const scale = Math.max(1, this.#loop.lockRoundTripMs / LOCKED_ROUND_MS)
+    const inFlightMax = isReread ? REREADS_IN_FLIGHT_MAX * scale : READS_IN_FLIGHT_MAX
     while (!this.#isDone && this.#next < keys.length && this.#inFlight < inFlightMax) {
       this.#read(this.#next++)
     }

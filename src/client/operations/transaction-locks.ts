@@ -18,10 +18,10 @@ import { nameOfKey } from './transaction-steps.ts'
 
 const RENEW_MS = LOCK_SET_TTL_MS / 4
 /**
- * How long a transaction keeps writers out of some groups while it waits for another one. It then
- * releases its locks and waits for that group first.
+ * How long, beyond a round trip, a transaction keeps writers out of some groups while it waits for
+ * another one. It then releases its locks and waits for that group first.
  */
-const PARTIAL_MS_MAX = 1_000
+const PARTIAL_MS = 1_000
 /** Contention is remembered only for this many keys, because it is not known which had it. */
 const CONTENDED_KEYS_MAX = 16
 
@@ -70,6 +70,10 @@ export class TransactionLocks {
   readonly #batches = new Set<Batch>()
   readonly #calls = new Set<Cancel>()
   #setCount = 0
+  #partialMs = PARTIAL_MS
+  /** The sets that a leader has queued behind other locks. */
+  readonly #queued = new WeakSet<GroupSet>()
+  #roundTripMs = Number.POSITIVE_INFINITY
   #stopRenewal: Cancel = () => {}
   #stopPartialTimer: Cancel = () => {}
 
@@ -82,6 +86,11 @@ export class TransactionLocks {
 
   get isWaiting(): boolean {
     return this.#state === 'acquiring'
+  }
+
+  /** The shortest time that a request for locks has taken. Infinity before the first reply. */
+  get roundTripMs(): number {
+    return this.#roundTripMs
   }
 
   /** Defined while the locks are held. A commit must carry it to get past them. */
@@ -114,7 +123,12 @@ export class TransactionLocks {
       if (!isHeld) return done(false)
       const missing = new Set(sets.filter((set) => set !== first))
       const { timers } = this.#owner.context
-      this.#stopPartialTimer = timers.after(PARTIAL_MS_MAX, () => restartAt([...missing][0]?.group))
+      this.#stopPartialTimer = timers.after(this.#partialMs + this.#roundTripMs, () => {
+        const queued = [...missing].find((set) => this.#queued.has(set))
+        // Without any reply, the leader may just be further away than the others.
+        if (queued === undefined) this.#partialMs *= 2
+        restartAt((queued ?? [...missing][0])?.group)
+      })
       this.#start({ missing, done: onAll, restartAt })
     })
   }
@@ -171,7 +185,10 @@ export class TransactionLocks {
     const cancel = (): void => cancelCall()
     this.#calls.add(cancel)
     const options = { timeoutMs: Math.max(1, remainingMs), admitted: true }
+    const sentAt = context.clock.monotonic()
     cancelCall = context.call({ kind: 'lock-set', group, request }, options, (outcome) => {
+      if (outcome.ok)
+        this.#roundTripMs = Math.min(this.#roundTripMs, context.clock.monotonic() - sentAt)
       if (this.#calls.delete(cancel)) this.#onReply(set, statusOf(outcome))
     })
   }
@@ -183,6 +200,7 @@ export class TransactionLocks {
     }
     this.#priority = { ...this.#priority, time: this.#priority.time || status.time }
     if (!status.isGranted) {
+      this.#queued.add(set)
       const restartAt = status.mustWaitAlone ? [...this.#batches][0]?.restartAt : undefined
       if (restartAt === undefined) this.#send(set)
       else restartAt(set.group)

@@ -1,9 +1,10 @@
 import { expect, test } from 'vitest'
-import type { KeyMesh } from '../../../src/client/api.ts'
+import type { KeyMesh, Runtime } from '../../../src/client/api.ts'
 import { runtimeOf } from '../../../src/client/runtime.ts'
 import { ClusterControl } from '../../../src/testing/cluster.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { IS_LONG } from '../../scale.ts'
 import { toArray } from '../files/workload.ts'
 import { startCluster } from '../harness/cluster.ts'
 
@@ -11,8 +12,13 @@ import { startCluster } from '../harness/cluster.ts'
 
 const KEYS = ['a', 'b', 'c', 'd']
 
-function setRoundTrip({ network, nodes }: SimulatedCluster, ms: number): void {
-  for (const { name } of nodes) {
+interface Environment extends Runtime {
+  /** Opens a client whose links are fast. */
+  connect(): Promise<KeyMesh>
+}
+
+function setRoundTrip({ network, nodes }: SimulatedCluster, ms: number, slowed = nodes): void {
+  for (const { name } of slowed) {
     network.slow('client1', name, ms / 2)
     network.slow(name, 'client1', ms / 2)
   }
@@ -20,7 +26,7 @@ function setRoundTrip({ network, nodes }: SimulatedCluster, ms: number): void {
 
 async function run(
   roundTripMs: number,
-  program: (kv: KeyMesh, cluster: SimulatedCluster) => Promise<void>
+  program: (kv: KeyMesh, cluster: SimulatedCluster, environment: Environment) => Promise<void>
 ): Promise<void> {
   const knobs = { latencyMs: [1, 1], dialTimeoutMs: 30_000 } as const
   const options = { clients: 0, partitions: 4, knobs, checksInvariants: false }
@@ -32,7 +38,8 @@ async function run(
   const runtime = runtimeOf({ clock, random, timers: scheduler.timersOf(main) })
   const hooks = { record: () => {}, onHeal: () => {} }
   const control = new ClusterControl({ cluster, scheduler, runtime, timeoutMs: 60_000, ...hooks })
-  await scheduler.run(async () => program(await control.connect(), cluster))
+  const environment = { ...runtime, connect: () => control.connect() }
+  await scheduler.run(async () => program(await control.connect(), cluster, environment))
 }
 
 test.for([1_100, 6_000])('every kind of call works over a round trip of %i ms', async (ms) => {
@@ -65,4 +72,51 @@ test('calls go on after a fast link has become slow', async () => {
     setRoundTrip(cluster, 5_000)
     for (const key of KEYS) expect(await kv.increment(key)).toMatchObject({ value: 2 })
   })
+})
+
+/** Runs `work` while a nearby client writes the keys. No write may exceed the default timeout. */
+async function besideWriter(
+  { connect, sleep, now }: Environment,
+  keys: readonly string[],
+  work: () => Promise<unknown>
+): Promise<void> {
+  const writer = await connect()
+  let isDone = false
+  const write = async (): Promise<void> => {
+    for (let i = 0; !isDone; i += 101) {
+      const startedAt = now()
+      await writer.increment(keys[i % keys.length] as string)
+      expect(now() - startedAt).toBeLessThan(5_000)
+      await sleep(100)
+    }
+  }
+  const working = work().finally(() => {
+    isDone = true
+  })
+  await Promise.all([write(), working])
+}
+
+test.for([
+  { ms: 1_500, slowNodes: [2] },
+  ...(IS_LONG ? [1_100, 1_500].map((ms) => ({ ms, slowNodes: [0, 1, 2] })) : [])
+])(
+  'a transaction gets its locks with $ms ms to the nodes $slowNodes',
+  async ({ ms, slowNodes }) => {
+    const keys = [...KEYS, 'e', 'f']
+    await run(2, async (kv, cluster, environment) => {
+      await kv.getMany(keys)
+      const slowed = cluster.nodes.filter((_, i) => slowNodes.includes(i))
+      setRoundTrip(cluster, ms, slowed)
+      await besideWriter(environment, keys, () =>
+        kv.transaction(async (tx) => tx.put('copy', await tx.getMany(keys)), { timeout: 25_000 })
+      )
+    })
+  }
+)
+
+test.runIf(IS_LONG).for([600, 1_100])('getMany reads 1,024 busy keys over %i ms', async (ms) => {
+  const keys = Array.from({ length: 1_024 }, (_, i) => `key:${i}`)
+  await run(ms, (kv, _, environment) =>
+    besideWriter(environment, keys, () => kv.getMany(keys, { timeout: 35 * ms }))
+  )
 })
