@@ -40,6 +40,17 @@ export interface Responder {
    * proposed.
    */
   isExpired(now: number): boolean
+  /**
+   * Call when the request may wait long for another transaction. A write then stops counting
+   * against the node's admission limits, or is rejected if too many wait, so check `isExpired`.
+   */
+  park?(): void
+}
+
+/** Parks the request, and returns whether it still waits. */
+export function keepsWaiting(responder: Responder, now: number): boolean {
+  responder.park?.()
+  return !responder.isExpired(now)
 }
 
 export type Transact = Command & {

@@ -7,7 +7,13 @@ import type { Intent, PreparedPart } from '../state/intents.ts'
 import type { KeyRecord } from '../state/keys.ts'
 import { keyText, transactionName } from '../state/row-keys.ts'
 import type { Blocker } from '../state/transactions.ts'
-import { isTwoPhase, type ReplyContent, type Responder, rejected } from './commands.ts'
+import {
+  isTwoPhase,
+  keepsWaiting,
+  type ReplyContent,
+  type Responder,
+  rejected
+} from './commands.ts'
 import type { ReplicaView } from './replica-view.ts'
 import { RangeReservations } from './reservations.ts'
 
@@ -316,7 +322,7 @@ export class IntentWaits {
     const now = this.#now()
     for (const [name, blocking] of this.#blocking) {
       const before = blocking.waiting.length
-      blocking.waiting = blocking.waiting.filter(({ responder }) => !responder.isExpired(now))
+      blocking.waiting = blocking.waiting.filter(({ responder }) => keepsWaiting(responder, now))
       this.#count -= before - blocking.waiting.length
       if (blocking.waiting.length === 0) this.#blocking.delete(name)
       else if (now - blocking.since >= this.#resolver.pushAfterMs) {

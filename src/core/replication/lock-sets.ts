@@ -7,7 +7,6 @@ import {
   operationTypeOf
 } from '../../base/protocol/command.ts'
 import { groupName } from '../../base/protocol/ids.ts'
-import { LOG_NUMBER_MAX } from '../../base/protocol/limits.ts'
 import {
   comparePriorities,
   decodeLockSetRequest,
@@ -21,6 +20,7 @@ import type { Index } from '../raft/types.ts'
 import { keyText } from '../state/row-keys.ts'
 import {
   decodeOrReject,
+  keepsWaiting,
   ok,
   type ReplyContent,
   type Responder,
@@ -39,6 +39,11 @@ const WRITES_MAX = 10_000
 const POLL_MS = 400
 /** How long a write that was let through stays ahead of younger lock sets. */
 const PRECEDENCE_MS = 500
+/**
+ * A set blocks writes for at most this long, however it is renewed. A client ends its locks after
+ * 4 s and the round trips that it needs to take and release them.
+ */
+const HOLD_MS_MAX = 10_000
 const RETRY_LATER = { waitMs: 100 } as const
 
 interface LockSetReplica extends ReplicaView {
@@ -58,6 +63,8 @@ export interface HeldSet extends Claim {
   readonly request: LockSetAcquire
   readonly bytes: number
   expiresAt: number
+  /** When it left the queue; Infinity until then. */
+  blocksSince: number
   /**
    * - `queued`: waits for older claims, and blocks nothing.
    * - `draining`: blocks new commands, and waits for those that were accepted before.
@@ -97,7 +104,7 @@ export class LockSets {
   #sets: HeldSet[] = []
   /** In arrival order, by `DelayedWrite.responder`. */
   readonly #writes = new Map<Responder, DelayedWrite>()
-  /** The highest time of any priority so far. */
+  /** The last time that this leader assigned. A client's time could be anything. */
   #time = 0
 
   constructor(replica: LockSetReplica, now: () => number) {
@@ -214,7 +221,7 @@ export class LockSets {
         this.#forget(write)
     }
     for (const set of this.#sets) if (set.poll && now >= set.poll.until) this.#answer(set)
-    this.#remove(({ expiresAt }) => now >= expiresAt)
+    this.#remove((set) => now >= Math.min(set.expiresAt, set.blocksSince + HOLD_MS_MAX))
   }
 
   rejectAll(reply: ReplyContent): void {
@@ -247,9 +254,9 @@ export class LockSets {
     const sets = this.#sets
     const total = sets.reduce((sum, set) => sum + set.bytes, bytes)
     if (sets.length >= SETS_MAX || total > BYTES_MAX) return undefined
-    const next = Math.min(LOG_NUMBER_MAX, Math.max(this.#time + 1, this.#replica.clock.peek()))
-    const priority = { time: request.priority.time || next, id: request.priority.id }
-    this.#time = Math.max(this.#time, priority.time)
+    const { time, id } = request.priority
+    if (time === 0) this.#time = Math.max(this.#time + 1, this.#replica.clock.peek())
+    const priority = { time: time || this.#time, id }
     const set: HeldSet = {
       priority,
       footprint: new Footprint(request),
@@ -257,6 +264,7 @@ export class LockSets {
       request,
       bytes,
       expiresAt: 0,
+      blocksSince: Number.POSITIVE_INFINITY,
       state: 'queued',
       waitsFor: undefined,
       isContended: false,
@@ -307,6 +315,7 @@ export class LockSets {
     set.waitsFor = older ?? [...this.#writes.values()].findLast(isAhead)
     if (set.waitsFor !== undefined) return
     set.state = 'draining'
+    set.blocksSince = this.#now()
     set.barrier = this.#replica.lastWriteIndex
   }
 
@@ -363,7 +372,7 @@ export class LockSets {
   /** A command without locks is younger than all lock sets so far, and older than later ones. */
   #priorityOf({ priority, checks }: Work): Priority {
     if (priority !== undefined) return priority
-    let time = this.#time
+    let time = Math.max(this.#time, this.#sets.at(-1)?.priority.time ?? 0)
     for (const check of checks) {
       if (check.type !== 'lock' || !check.guard) continue
       time = Math.min(time, this.#replica.state.locks.entry(check, check.token)?.since ?? time)
@@ -399,6 +408,7 @@ export class LockSets {
       caller.respond(this.#overloaded('writes that wait for pessimistic locks'))
       return
     }
+    if (!keepsWaiting(caller, this.#now())) return
     probe('replication: a write waits for a lock set')
     const responder: Responder = {
       respond: (reply) => {

@@ -14,6 +14,7 @@ import { keyText } from '../state/row-keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
 import {
   decodeOrReject,
+  keepsWaiting,
   keysUnlockedBy,
   leaderCommand,
   ok,
@@ -283,7 +284,7 @@ export class LockWaits implements LockListener {
     }
     for (const [name, blocked] of this.#blockedWrites) {
       const before = blocked.waiting.length
-      blocked.waiting = blocked.waiting.filter(({ responder }) => !responder.isExpired(now))
+      blocked.waiting = blocked.waiting.filter(({ responder }) => keepsWaiting(responder, now))
       this.#count -= before - blocked.waiting.length
       if (blocked.waiting.length === 0) this.#blockedWrites.delete(name)
     }

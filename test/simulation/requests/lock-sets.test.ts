@@ -1,12 +1,16 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { LOG_NUMBER_MAX, VALUE_BYTES_MAX } from '../../../src/base/protocol/limits.ts'
 import type { LockSet, Priority } from '../../../src/base/protocol/lock-set.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
 import { runTransaction } from '../../../src/client/operations/transaction.ts'
 import type { TransactionStep } from '../../../src/client/operations/transaction-steps.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
-import { REQUEST_BOUNDS } from '../../../src/core/server/requests/admission-control.ts'
+import {
+  PARKED_BYTES_MAX,
+  REQUEST_BOUNDS
+} from '../../../src/core/server/requests/admission-control.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { routerContext } from '../harness/callers.ts'
 import { startCluster } from '../harness/cluster.ts'
@@ -16,6 +20,7 @@ import { Connection } from '../redis/connection.ts'
 
 const KEY = utf8('k')
 const PUT = { type: 'put', key: KEY, value: KEY } as const
+const OTHER_PUT = { ...PUT, key: utf8('other') }
 
 function start(seed: string, clients = 3) {
   const cluster = startCluster(seed, 1, 0, { replicas: 1, partitions: 1, clients })
@@ -46,8 +51,7 @@ function start(seed: string, clients = 3) {
 test('a write waits only for older locks, and younger ones wait for the write', () => {
   const { cluster, step, lock, release } = start('order')
   expect(lock('first', { time: 0, id: 1 }, { spans: [spanOfPrefix(KEY)] })).toEqual(['first'])
-  const other = { ...PUT, key: utf8('other') }
-  expect(step('other', { kind: 'mutate', operation: other })).toEqual(['other'])
+  expect(step('other', { kind: 'mutate', operation: OTHER_PUT })).toEqual(['other'])
   expect(step('put', { kind: 'mutate', operation: PUT })).toEqual([])
   expect(step('get', { kind: 'get', key: KEY, consistency: 'strong' })).toEqual(['get'])
   expect(lock('second', { time: 0, id: 2 }, { shared: [KEY] })).toEqual([])
@@ -79,19 +83,92 @@ test('locks are granted only after the writes that the leader accepted before', 
   expect(release(2)).toEqual(['put', 'lock'])
 })
 
-test('a commit is admitted although the writes that wait for it overload the node', () => {
-  const { cluster, call, step, lock } = start('admission')
+/** Starts a cluster whose clients have found the leader, before which they send one request. */
+function startWarm(seed: string) {
+  const started = start(seed)
+  const { cluster, call } = started
+  for (const client of [0, 1, 2]) call('', { kind: 'mutate', operation: PUT }, client)
+  cluster.run(50)
+  const flood = (operation: typeof PUT, count = REQUEST_BOUNDS.initial + 100): void => {
+    for (let i = 0; i < count; i++) call('', { kind: 'mutate', operation }, 1 + (i % 2))
+    cluster.run(250)
+  }
+  return { ...started, flood, handler: cluster.nodes[0]?.server?.requestHandler }
+}
+
+test('the commit of a lock holder is admitted although the node is overloaded', () => {
+  const { cluster, step, lock, flood, handler } = startWarm('admission')
   const priority = { time: 1, id: 1 }
-  // A client sends one request at a time until it has found the leader.
-  for (const client of [1, 2]) call('', { kind: 'mutate', operation: PUT }, client)
-  cluster.run(50)
   lock('lock', priority, { exclusive: [KEY] })
-  for (let i = 0; i < REQUEST_BOUNDS.initial + 100; i++)
-    call('', { kind: 'mutate', operation: PUT }, 1 + (i % 2))
-  cluster.run(50)
-  expect(cluster.nodes[0]?.server?.requestHandler.inFlight).toBe(REQUEST_BOUNDS.initial)
+  cluster.nodes[0]?.disk.hangSyncs()
+  flood(OTHER_PUT)
+  expect(handler?.inFlight).toBe(REQUEST_BOUNDS.initial)
   const commit = { kind: 'transact', checks: [], writes: [PUT], inOrder: false } as const
-  expect(step('holder', { ...commit, priority })).toEqual(['holder'])
+  step('holder', { ...commit, priority })
+  expect(handler?.inFlight).toBe(REQUEST_BOUNDS.initial + 1)
+})
+
+type Started = ReturnType<typeof start>
+
+const BLOCKERS: Readonly<Record<string, (started: Started) => void>> = {
+  'a lock set': ({ lock }) => void lock('', { time: 0, id: 1 }, { shared: [KEY] }),
+  'the lock of an older client': ({ cluster }) => {
+    const { locks } = routerContext((cluster.clients[0] as SimulatedClient).router)
+    const spec = { key: KEY, guard: true, shared: true, ttlMs: 2_000, owner: '', waitMs: 0 }
+    locks.acquire(spec, { timeoutMs: 5_000 }, () => {})
+    cluster.run(50)
+  }
+}
+
+test.for(Object.keys(BLOCKERS))('writes that wait for %s keep no others out', (blocker) => {
+  const started = startWarm('bystander')
+  const { step, flood, handler } = started
+  BLOCKERS[blocker]?.(started)
+  flood(PUT)
+  expect(handler?.inFlight).toBeGreaterThanOrEqual(REQUEST_BOUNDS.initial)
+  expect(step('other', { kind: 'mutate', operation: OTHER_PUT })).toEqual(['other'])
+})
+
+test('the writes that wait for locks take bounded memory, and give it back', () => {
+  const { cluster, call, step, lock, release, handler } = startWarm('memory')
+  const value = new Uint8Array(VALUE_BYTES_MAX)
+  lock('', { time: 0, id: 1 }, { shared: [KEY] })
+  for (let bytes = 0; bytes < 1.25 * PARKED_BYTES_MAX; bytes += value.length) {
+    call('', { kind: 'mutate', operation: { ...PUT, value } }, 1)
+    cluster.run(20)
+  }
+  expect(Math.round((handler?.inFlightBytes ?? 0) / value.length)).toBe(
+    PARKED_BYTES_MAX / value.length
+  )
+  expect(step('other', { kind: 'mutate', operation: OTHER_PUT })).toEqual(['other'])
+  cluster.clients[1]?.router.close(() => {}, 0)
+  cluster.run(250)
+  expect(handler?.inFlightBytes).toBe(0)
+  expect(step('put', { kind: 'mutate', operation: PUT })).toEqual([])
+  expect(cluster.nodes[0]?.server?.host.get(1)?.lockSets.waiting).toBe(1)
+  expect(release(1)).toEqual(['put'])
+})
+
+test('the leader ends locks that their client renews for ever', () => {
+  const { cluster, step, lock } = start('renewals')
+  const renew = { kind: 'lock-set', group: 1, request: { type: 'renew', id: 1 } } as const
+  lock('', { time: 0, id: 1 }, { shared: [KEY] })
+  for (let seconds = 0; seconds < 10; seconds++) {
+    expect(cluster.nodes[0]?.server?.host.get(1)?.lockSets.blocks(KEY)).toBe(true)
+    step('', renew)
+    cluster.run(1_000)
+  }
+  expect(step('put', { kind: 'mutate', operation: PUT })).toEqual(['put'])
+})
+
+test('a priority from the far future does not disturb the order of later locks', () => {
+  const { step, lock, release } = start('future')
+  lock('', { time: LOG_NUMBER_MAX, id: 1 }, { shared: [KEY] })
+  release(1)
+  expect(lock('first', { time: 0, id: 3 }, { shared: [KEY] })).toEqual(['first'])
+  expect(step('put', { kind: 'mutate', operation: PUT })).toEqual([])
+  expect(lock('second', { time: 0, id: 2 }, { shared: [KEY] })).toEqual([])
+  expect(release(3)).toEqual(['put', 'second'])
 })
 
 test('a Redis write waits for locks', () => {

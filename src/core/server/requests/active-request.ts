@@ -12,6 +12,7 @@ export type Respond = (answer: ReplyContent) => void
 export interface RequestTracker {
   /** Called once per request, before its reply is sent. */
   onFinished(active: ActiveRequest, answer: ReplyContent): void
+  park(active: ActiveRequest): void
 }
 
 interface Arrival {
@@ -35,6 +36,8 @@ export class ActiveRequest implements Responder {
   readonly receivedAt: number
   /** False once the request no longer counts against the admission limits. */
   isAdmitted = true
+  /** What it counts against the limit of parked writes instead. */
+  parkedBytes = 0
   readonly #tracker: RequestTracker
   readonly #isRead: boolean
   readonly #deadline: number
@@ -69,6 +72,10 @@ export class ActiveRequest implements Responder {
     this.#respond = undefined
     this.#tracker.onFinished(this, answer)
     if (!this.#isCancelled) respond(answer)
+  }
+
+  park(): void {
+    if (this.isAdmitted && !this.#isRead) this.#tracker.park(this)
   }
 
   shedIfLate(now: number): void {

@@ -39,6 +39,10 @@ export const BYTE_BOUNDS: AdmissionBounds = {
  */
 export const PREPARE_EXTRA_BYTES = 2 * COMMAND_BYTES_MAX
 
+/** The limit for writes that wait for a lock or a transaction, and have left the other limits. */
+export const PARKED_BYTES_MAX = 16 * MIB
+export const PARKED_OVERHEAD_BYTES = 1_024
+
 const RISE_WEIGHT = 0.5
 const FALL_WEIGHT = 0.3
 /** How fast the measured rate decays to the initial rate while the node is not busy. */

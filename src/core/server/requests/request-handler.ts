@@ -42,6 +42,8 @@ import { ActiveRequest, type RequestTracker, type Respond } from './active-reque
 import {
   AdmissionLimiter,
   BYTE_BOUNDS,
+  PARKED_BYTES_MAX,
+  PARKED_OVERHEAD_BYTES,
   PREPARE_EXTRA_BYTES,
   REQUEST_BOUNDS,
   RequestQueue,
@@ -97,10 +99,11 @@ export class RequestHandler implements RequestTracker {
   readonly #queues = { get: this.#createQueue(), mutate: this.#createQueue() } as const
   readonly #transferWaits = new TransferWaits<ActiveRequest>((active) => this.#resume(active))
   readonly #pacer: ReadPacer
-  /** These commits bypass admission, because the writes that wait for them may use it up. */
+  /** These commits bypass admission, because other writes wait for them. */
   readonly #ofLockHolders = new WeakSet<Request>()
   #inFlight = 0
   #inFlightBytes = 0
+  #parkedBytes = 0
   #closing = false
 
   constructor(deps: RequestHandlerDeps) {
@@ -207,6 +210,7 @@ export class RequestHandler implements RequestTracker {
     this.#record(active.from, active.request, result, active.receivedAt)
     this.#inFlight--
     this.#inFlightBytes -= active.bytes
+    this.#parkedBytes -= active.parkedBytes
     const requests = this.#active.get(active.from)
     // Check that the id still belongs to this request: a restarted sender may have reused the id
     // for a new one.
@@ -214,6 +218,20 @@ export class RequestHandler implements RequestTracker {
     if (hadWaited) requests?.delete(active.id)
     if (active.request.kind === 'get') this.#pacer.onRead(active.request.body, body.length)
     this.#releaseAdmission(active, hadWaited && code === '')
+  }
+
+  park(active: ActiveRequest): void {
+    if (this.#limiterOf(active.request) === undefined) return
+    if (this.#parkedBytes >= PARKED_BYTES_MAX) {
+      // With `applied`, the client backs off from this partition only.
+      const applied = this.#deps.host.get(active.request.group)?.state.applied.index ?? 0
+      const details = { ...OVERLOAD_RETRY, applied }
+      active.respond(rejected('overloaded', 'too many writes wait for transactions', details))
+      return
+    }
+    this.#releaseAdmission(active, false)
+    active.parkedBytes = active.bytes + PARKED_OVERHEAD_BYTES
+    this.#parkedBytes += active.parkedBytes
   }
 
   #releaseAdmission(active: ActiveRequest, isCompleted: boolean): void {

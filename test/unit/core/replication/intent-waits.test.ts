@@ -150,6 +150,19 @@ test('a slow transaction is pushed, and expired requests are dropped', () => {
   expect(fixture.log).toEqual(['b resumes'])
 })
 
+test('a request that still waits at a tick is parked, and dropped if that rejects it', () => {
+  const fixture = new Fixture()
+  let isRejected = false
+  const park = (): void => {
+    isRejected = true
+  }
+  const responder: Responder = { respond: () => {}, isExpired: () => isRejected, park }
+  fixture.intentWaits.wait(fixture.prepare(1), responder, () => {})
+  expect([isRejected, fixture.intentWaits.count]).toEqual([false, 1])
+  fixture.intentWaits.tick()
+  expect([isRejected, fixture.intentWaits.count]).toEqual([true, 0])
+})
+
 test('rejectAll rejects each blocked request once', () => {
   const fixture = new Fixture()
   const ref = fixture.prepare(1)
