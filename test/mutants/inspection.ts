@@ -9,9 +9,9 @@ export const INSPECTION_MUTANTS: readonly Mutant[] = [
     description: 'a client may send the queries that nodes trust',
     edits: [
       {
-        file: 'src/core/server/requests/request-handler.ts',
-        from: ": kind === 'inspect'",
-        to: ': false'
+        file: 'src/base/protocol/request.ts',
+        from: "tag: 17, since: 2, sender: 'node'",
+        to: 'tag: 17, since: 2'
       }
     ]
   },

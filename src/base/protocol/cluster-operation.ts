@@ -10,6 +10,7 @@ import {
   type SettingName
 } from './cluster-map.ts'
 import type { GroupId, NodeId } from './ids.ts'
+import { type Codec } from './operation-codec.ts'
 
 /** The nodes that should hold a group, the preferred leader first. */
 export interface PlacementTarget {
@@ -46,9 +47,6 @@ export interface ClusterOperation {
   readonly type: 'change-cluster'
   readonly change: ClusterChange
 }
-
-/** First byte of the encoded operation. */
-export const CLUSTER_OPERATION = { 'change-cluster': 33 } as const
 
 const CHANGE = {
   drain: 1,
@@ -87,19 +85,25 @@ export function isOperatorChange(change: ClusterChange): change is OperatorChang
   return change.type === 'upgrade' || change.type === 'policy' || CHANGE[change.type] <= CHANGE.set
 }
 
-/** An estimate of the encoded size. */
-export function clusterOperationSize({ change }: ClusterOperation): number {
+export const CLUSTER_CODEC: Codec<ClusterOperation> = {
+  tags: [33],
+  size: clusterOperationSize,
+  write: writeClusterOperation,
+  read: readClusterOperation
+}
+
+function clusterOperationSize({ change }: ClusterOperation): number {
   if (change.type === 'policy') return change.change.length + 8
   if (change.type !== 'place') return 160
   return change.targets.reduce((sum, { nodes }) => sum + 8 + 64 * nodes.length, 16)
 }
 
 /**
- * Layout: operation tag u8 · change tag u8 · epoch (only in a PlacementChange) · fields. A setting
+ * Layout: change tag u8 · epoch (only in a PlacementChange) · fields. A setting
  * is encoded as its value + 1, or as 0 if it is unchanged.
  */
-export function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation): void {
-  writer.u8(CLUSTER_OPERATION['change-cluster']).u8(CHANGE[change.type])
+function writeClusterOperation(writer: ByteWriter, { change }: ClusterOperation): void {
+  writer.u8(CHANGE[change.type])
   if (!isOperatorChange(change)) writer.varint(change.epoch)
   if (change.type === 'set') {
     for (const name of SETTINGS) writer.varint((change.settings[name] ?? -1) + 1)
@@ -120,7 +124,7 @@ export function writeClusterOperation(writer: ByteWriter, { change }: ClusterOpe
 }
 
 /** Reads the fields after the tag. Throws Malformed. */
-export function readClusterOperation(reader: ByteReader): ClusterOperation {
+function readClusterOperation(reader: ByteReader): ClusterOperation {
   const type = TYPES.get(reader.u8())
   if (type === undefined) throw new Malformed('unknown type of cluster change')
   return { type: 'change-cluster', change: readChange(reader, type) }

@@ -3,8 +3,10 @@ import { decodeCommand, type Operation, operationTypeOf } from './command.ts'
 import { FRAME } from './frame.ts'
 import { PROTOCOL_VERSION } from './handshake.ts'
 import type { DataOperation } from './key-operation.ts'
+import { OPERATIONS, partsOf } from './operations.ts'
 import { decodeRead, encodeRead } from './read.ts'
 import type { Request, RequestKind } from './request.ts'
+import { REQUESTS } from './request.ts'
 import { decodeScanPage, encodeScanPage } from './scan.ts'
 import type { Work } from './transaction.ts'
 import { decodeWatchResponse, encodeWatchResponse } from './watch.ts'
@@ -14,43 +16,9 @@ type Since<Kind extends string> = Readonly<Record<Kind, number>>
 /*
  * The cluster version that each format requires. An older node closes the link when it receives an
  * unknown format, and then gets no more log entries. A format is therefore used only after `keymesh
- * cluster upgrade`. docs/wire-format.md describes how to add one.
+ * cluster upgrade`. docs/wire-format.md describes how to add one. OPERATIONS and REQUESTS hold the
+ * versions of their own kinds.
  */
-
-const COMMANDS: Since<Operation['type']> = {
-  put: 1,
-  delete: 1,
-  increment: 1,
-  touch: 1,
-  claim: 1,
-  once: 1,
-  tick: 1,
-  'register-node': 1,
-  'change-cluster': 1,
-  transact: 1,
-  create: 1,
-  prepare: 1,
-  commit: 1,
-  abort: 1,
-  resolve: 1,
-  forget: 1,
-  decide: 2,
-  decline: 2,
-  acquire: 1,
-  renew: 1,
-  release: 1,
-  leave: 1,
-  expire: 1,
-  'checkpoint-locks': 3,
-  backup: 2,
-  'purge-backup': 2,
-  'begin-restore': 2,
-  restore: 2,
-  evaluate: 2,
-  'store-batch': 2,
-  'sweep-pages': 2,
-  sweep: 1
-}
 
 const CHECKS: Since<Work['checks'][number]['type']> = {
   revision: 1,
@@ -75,28 +43,6 @@ const CLUSTER_CHANGES: Since<ClusterChange['type']> = {
   renew: 1,
   upgrade: 2,
   policy: 2
-}
-
-const REQUESTS: Since<RequestKind> = {
-  get: 1,
-  mutate: 1,
-  basis: 1,
-  map: 1,
-  outcome: 1,
-  lock: 1,
-  'await-grant': 1,
-  'lock-set': 3,
-  scan: 1,
-  scans: 2,
-  watch: 1,
-  position: 1,
-  backup: 2,
-  evaluate: 2,
-  'await-keys': 2,
-  prospect: 1,
-  policy: 2,
-  inspect: 2,
-  clients: 2
 }
 
 const FRAMES: Since<keyof typeof FRAME> = {
@@ -134,27 +80,27 @@ export const RELAYS_SINCE = FRAMES.relay
 export const HEALTH_REPORTS_SINCE = FRAMES.health
 
 /** The first version in which the anchor of a transaction commits it with a single command. */
-export const DECIDE_SINCE = COMMANDS.decide
+export const DECIDE_SINCE = OPERATIONS.decide.since
 
 /** The first version in which records have attributes (counter flag and content encoding). */
 export const ATTRIBUTES_SINCE = 2
 
 /** The first version with Redis commands and the pages of their collections. */
-export const PAGES_SINCE = COMMANDS.evaluate
+export const PAGES_SINCE = OPERATIONS.evaluate.since
 
 /** The first version in which one request can scan several groups. */
-export const SCANS_SINCE = REQUESTS.scans
+export const SCANS_SINCE = REQUESTS.scans.since
 
 /** The first version in which leaders keep pessimistic locks in memory. */
-export const LOCK_SETS_SINCE = REQUESTS['lock-set']
+export const LOCK_SETS_SINCE = REQUESTS['lock-set'].since
 
-export const INSPECTION_SINCE = REQUESTS.inspect
+export const INSPECTION_SINCE = REQUESTS.inspect.since
 
 export const CLOCK_QUERIES_SINCE = FRAMES.clock
 
-export const LOCK_CHECKPOINTS_SINCE = COMMANDS['checkpoint-locks']
+export const LOCK_CHECKPOINTS_SINCE = OPERATIONS['checkpoint-locks'].since
 
-export const BACKUPS_SINCE = COMMANDS.backup
+export const BACKUPS_SINCE = OPERATIONS.backup.since
 
 /** The first version in which node records name a machine. */
 export const MACHINES_SINCE = 2
@@ -177,23 +123,8 @@ export const frameSince = (kind: number): number => FRAMES_BY_NUMBER.get(kind) ?
 
 /** The version that `operation` requires, including the operations nested in it. */
 export function commandSince(operation: Operation): number {
-  const since = COMMANDS[operation.type]
-  switch (operation.type) {
-    case 'put':
-      return dataSince(operation)
-    case 'change-cluster':
-      return Math.max(since, CLUSTER_CHANGES[operation.change.type])
-    case 'once':
-      return Math.max(since, dataSince(operation.operation))
-    case 'transact':
-      return Math.max(since, ...operation.parts.map(workSince))
-    case 'create':
-    case 'prepare':
-    case 'decide':
-      return Math.max(since, workSince(operation.work))
-    default:
-      return since
-  }
+  const change = operation.type === 'change-cluster' ? CLUSTER_CHANGES[operation.change.type] : 1
+  return Math.max(OPERATIONS[operation.type].since, change, ...partsOf(operation).map(workSince))
 }
 
 function workSince({ checks, writes, priority }: Work): number {
@@ -206,12 +137,12 @@ function workSince({ checks, writes, priority }: Work): number {
 function dataSince(operation: DataOperation): number {
   if (operation.type === 'put' && operation.paged !== undefined) return PAGES_SINCE
   const isEncoded = operation.type === 'put' && operation.contentEncoding !== undefined
-  return isEncoded ? ATTRIBUTES_SINCE : COMMANDS[operation.type]
+  return isEncoded ? ATTRIBUTES_SINCE : OPERATIONS[operation.type].since
 }
 
 /** The version that a request requires. Throws Malformed if its command cannot be decoded. */
 export function requestSince({ kind, body }: Pick<Request, 'kind' | 'body'>): number {
-  const since = REQUESTS[kind]
+  const since = REQUESTS[kind].since
   if (kind !== 'mutate' || operationTypeOf(body) === undefined) return since
   return Math.max(since, commandSince(decodeCommand(body).operation))
 }

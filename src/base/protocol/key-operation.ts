@@ -1,4 +1,3 @@
-import { unreachable } from '../platform/assert.ts'
 import { readContentEncoding } from './attributes.ts'
 import { type ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import {
@@ -8,6 +7,7 @@ import {
   writePagedFields
 } from './evaluation/pages.ts'
 import { KEY_BYTES_MAX, SWEEP_BATCH_MAX, VALUE_BYTES_MAX } from './limits.ts'
+import { type Codec, type Codecs, UnionCodec } from './operation-codec.ts'
 
 /** A write to one key. An `ifRevision` of 0 requires that the key does not exist. */
 export type DataOperation =
@@ -36,12 +36,11 @@ export type DataOperation =
       readonly ifRevision?: number
     }
 
-/** Wire tags; they must never change. */
-export const DATA_OPERATION = { put: 1, delete: 2, increment: 3, touch: 6 } as const
+const PUT = 1
 /** The tag of a put with a Content-Encoding, which is written before the usual put fields. */
-export const ENCODED_PUT = 34
+const ENCODED_PUT = 34
 /** The tag of a put with PagedFields, which follow its key and value. */
-export const PAGED_PUT = 67
+const PAGED_PUT = 67
 
 const HAS_CONDITION = 1
 const HAS_TTL = 2
@@ -52,96 +51,112 @@ export interface SweepOperation {
   readonly keys: readonly Uint8Array[]
 }
 
-/** First byte of the encoded operation. */
-export const SWEEP_OPERATION = { sweep: 32 } as const
+type Put = DataOperation & { readonly type: 'put' }
+
+interface Options {
+  readonly ifRevision?: number
+  readonly ttlMs?: number
+}
+
+export const DATA_CODECS: Codecs<DataOperation> = {
+  put: {
+    tags: [PUT, ENCODED_PUT, PAGED_PUT],
+    tagOf({ paged, contentEncoding }) {
+      if (paged !== undefined) return PAGED_PUT
+      return contentEncoding === undefined ? PUT : ENCODED_PUT
+    },
+    size({ key, value, contentEncoding, paged }) {
+      const pages = paged === undefined ? 0 : pageChangesSize(paged.pages) + 26
+      return key.length + value.length + (contentEncoding?.length ?? 0) + pages + 16
+    },
+    write(writer, put) {
+      const { key, value, contentEncoding, paged } = put
+      if (paged !== undefined) return writePagedFields(writer.bytes(key).bytes(value), paged)
+      if (contentEncoding !== undefined) writer.text(contentEncoding)
+      writeOptions(writer, put).bytes(key).bytes(value)
+    },
+    read(reader, tag) {
+      if (tag === PUT) return readPut(reader)
+      if (tag === PAGED_PUT) return { ...readBarePut(reader), paged: readPagedFields(reader) }
+      const contentEncoding = readContentEncoding(reader)
+      return { ...readPut(reader), contentEncoding }
+    }
+  },
+  delete: {
+    tags: [2],
+    size: ({ key }) => key.length + 16,
+    write: (writer, write) => writeOptions(writer, write).bytes(write.key),
+    read(reader) {
+      const options = readOptions(reader, reader.flags(HAS_CONDITION))
+      return { type: 'delete', key: readKey(reader), ...options }
+    }
+  },
+  increment: {
+    tags: [3],
+    size: ({ key }) => key.length + 16,
+    write: (writer, write) => writeOptions(writer, write).bytes(write.key).signed(write.by),
+    read(reader) {
+      const options = readOptions(reader, reader.flags(HAS_CONDITION))
+      return { type: 'increment', key: readKey(reader), by: reader.signed(), ...options }
+    }
+  },
+  touch: {
+    tags: [6],
+    size: ({ key }) => key.length + 16,
+    write: (writer, touch) => writeOptions(writer, touch).bytes(touch.key),
+    read(reader) {
+      const options = readOptions(reader, reader.flags(HAS_CONDITION | HAS_TTL))
+      return { type: 'touch', key: readKey(reader), ...options }
+    }
+  }
+}
+
+export const DATA_CODEC = new UnionCodec<DataOperation>(DATA_CODECS)
+
+export const SWEEP_CODEC: Codec<SweepOperation> = {
+  tags: [32],
+  size: ({ keys }) => keys.reduce((size, key) => size + key.length + 2, 8),
+  write(writer, { keys }) {
+    writer.varint(keys.length)
+    for (const key of keys) writer.bytes(key)
+  },
+  read: (reader) => ({
+    type: 'sweep',
+    keys: Array.from({ length: reader.count(SWEEP_BATCH_MAX) }, () => readKey(reader))
+  })
+}
+
+export function isDataOperation(operation: { readonly type: string }): operation is DataOperation {
+  return Object.hasOwn(DATA_CODECS, operation.type)
+}
 
 /** The encoding is canonical: equal operations have equal bytes. */
 export function encodeOperation(operation: DataOperation): Uint8Array {
-  const writer = new ByteWriter(dataOperationSize(operation) + 32)
-  writeDataOperation(writer, operation)
+  const writer = new ByteWriter(DATA_CODEC.size(operation) + 32)
+  DATA_CODEC.write(writer, operation)
   return writer.finish()
 }
 
-/** An estimate of the encoded size. */
-export function dataOperationSize(operation: DataOperation): number {
-  const value = operation.type === 'put' ? operation.value.length : 0
-  const encoding = operation.type === 'put' ? (operation.contentEncoding?.length ?? 0) : 0
-  const paged = operation.type === 'put' ? operation.paged : undefined
-  const pages = paged === undefined ? 0 : pageChangesSize(paged.pages) + 26
-  return operation.key.length + value + encoding + pages + 16
+function writeOptions(writer: ByteWriter, { ifRevision, ttlMs }: Options): ByteWriter {
+  writer.u8((ifRevision === undefined ? 0 : HAS_CONDITION) | (ttlMs === undefined ? 0 : HAS_TTL))
+  if (ifRevision !== undefined) writer.varint(ifRevision)
+  return ttlMs === undefined ? writer : writer.varint(ttlMs)
 }
 
-export function writeDataOperation(writer: ByteWriter, operation: DataOperation): void {
-  if (operation.type === 'put' && operation.paged !== undefined) {
-    writer.u8(PAGED_PUT).bytes(operation.key).bytes(operation.value)
-    writePagedFields(writer, operation.paged)
-    return
-  }
-  if (operation.type === 'put' && operation.contentEncoding !== undefined) {
-    writer.u8(ENCODED_PUT).text(operation.contentEncoding)
-  } else writer.u8(DATA_OPERATION[operation.type])
-  switch (operation.type) {
-    case 'put':
-    case 'touch':
-      writer.u8(
-        (operation.ifRevision === undefined ? 0 : HAS_CONDITION) |
-          (operation.ttlMs === undefined ? 0 : HAS_TTL)
-      )
-      if (operation.ifRevision !== undefined) writer.varint(operation.ifRevision)
-      if (operation.ttlMs !== undefined) writer.varint(operation.ttlMs)
-      writer.bytes(operation.key)
-      if (operation.type === 'put') writer.bytes(operation.value)
-      return
-    case 'delete':
-    case 'increment':
-      writer.u8(operation.ifRevision === undefined ? 0 : HAS_CONDITION)
-      if (operation.ifRevision !== undefined) writer.varint(operation.ifRevision)
-      writer.bytes(operation.key)
-      if (operation.type === 'increment') writer.signed(operation.by)
-      return
-    default:
-      unreachable(operation)
-  }
+function readOptions(reader: ByteReader, flags: number): Options {
+  const condition = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
+  return flags & HAS_TTL ? { ...condition, ttlMs: reader.varint() } : condition
 }
 
-/** Reads the fields after the tag `kind`, without copying keys or values. Throws Malformed. */
-export function readDataOperation(reader: ByteReader, kind: number): DataOperation {
-  switch (kind) {
-    case PAGED_PUT: {
-      const key = readKey(reader)
-      const value = reader.bytes(VALUE_BYTES_MAX)
-      return { type: 'put', key, value, paged: readPagedFields(reader) }
-    }
-    case ENCODED_PUT: {
-      const contentEncoding = readContentEncoding(reader)
-      const put = readDataOperation(reader, DATA_OPERATION.put)
-      return { ...(put as DataOperation & { readonly type: 'put' }), contentEncoding }
-    }
-    case DATA_OPERATION.put:
-    case DATA_OPERATION.touch: {
-      const flags = reader.flags(HAS_CONDITION | HAS_TTL)
-      if (flags === 0 && kind === DATA_OPERATION.put) {
-        return { type: 'put', key: readKey(reader), value: reader.bytes(VALUE_BYTES_MAX) }
-      }
-      const ifRevision = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
-      const ttl = flags & HAS_TTL ? { ttlMs: reader.varint() } : {}
-      const key = readKey(reader)
-      if (kind === DATA_OPERATION.touch) return { type: 'touch', key, ...ifRevision, ...ttl }
-      return { type: 'put', key, value: reader.bytes(VALUE_BYTES_MAX), ...ifRevision, ...ttl }
-    }
-    case DATA_OPERATION.delete: {
-      const flags = reader.flags(HAS_CONDITION)
-      const ifRevision = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
-      return { type: 'delete', key: readKey(reader), ...ifRevision }
-    }
-    case DATA_OPERATION.increment: {
-      const flags = reader.flags(HAS_CONDITION)
-      const ifRevision = flags & HAS_CONDITION ? { ifRevision: reader.varint() } : {}
-      return { type: 'increment', key: readKey(reader), by: reader.signed(), ...ifRevision }
-    }
-    default:
-      throw new Malformed(`unknown operation ${kind}`)
-  }
+function readPut(reader: ByteReader): Put {
+  const flags = reader.flags(HAS_CONDITION | HAS_TTL)
+  if (flags === 0) return readBarePut(reader)
+  const options = readOptions(reader, flags)
+  return { type: 'put', key: readKey(reader), value: reader.bytes(VALUE_BYTES_MAX), ...options }
+}
+
+function readBarePut(reader: ByteReader): Put {
+  return { type: 'put', key: readKey(reader), value: reader.bytes(VALUE_BYTES_MAX) }
 }
 
 /** Returns a view into the input. Throws Malformed. */
@@ -149,23 +164,4 @@ export function readKey(reader: ByteReader): Uint8Array {
   const key = reader.bytes(KEY_BYTES_MAX)
   if (key.length === 0) throw new Malformed('empty key')
   return key
-}
-
-/** An estimate of the encoded size. */
-export function sweepOperationSize({ keys }: SweepOperation): number {
-  let size = 8
-  for (const key of keys) size += key.length + 2
-  return size
-}
-
-/** Layout: tag u8 · count varint · each key with its length. */
-export function writeSweepOperation(writer: ByteWriter, { keys }: SweepOperation): void {
-  writer.u8(SWEEP_OPERATION.sweep).varint(keys.length)
-  for (const key of keys) writer.bytes(key)
-}
-
-/** Reads the fields after the tag, without copying the keys. Throws Malformed. */
-export function readSweepOperation(reader: ByteReader): SweepOperation {
-  const keys = reader.list(SWEEP_BATCH_MAX, readKey)
-  return { type: 'sweep', keys }
 }

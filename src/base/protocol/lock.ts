@@ -2,6 +2,7 @@ import { unreachable } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { readKey } from './key-operation.ts'
 import { LOCK_BATCH_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX, LOCK_TTL_MS_MIN } from './limits.ts'
+import { type Codecs } from './operation-codec.ts'
 
 /**
  * Identifies a lock. Each key has two: one for the lock API, and one for transactions (`guard`).
@@ -59,16 +60,6 @@ export type LockOperation =
   | { readonly type: 'expire'; readonly entries: readonly LockExpiry[] }
   /** Stores remaining TTLs, from which the next leader continues. Proposed by the leader. */
   | { readonly type: 'checkpoint-locks'; readonly entries: readonly LockCheckpoint[] }
-
-/** Wire tags; they must never change. */
-export const LOCK_OPERATION = {
-  acquire: 16,
-  renew: 17,
-  release: 18,
-  leave: 19,
-  expire: 20,
-  'checkpoint-locks': 75
-} as const
 
 const GUARD = 1
 const SHARED = 2
@@ -149,73 +140,18 @@ export const LOCK_RESULT = {
 } as const
 const RENEWAL_STATUS = { held: 1, queued: 2, granted: 3, lost: 4 } as const
 
-export function isLockKind(kind: number): boolean {
-  if (kind === LOCK_OPERATION['checkpoint-locks']) return true
-  return kind >= LOCK_OPERATION.acquire && kind <= LOCK_OPERATION.expire
-}
+const entriesSize = ({ entries }: { readonly entries: readonly LockName[] }): number =>
+  entries.reduce((sum, { key }) => sum + key.length + 24, 8)
 
-/** Whether the operation renews or gives up a lock, and so must not be shed under load. */
-export function isLockMaintenanceType(type: string | undefined): boolean {
-  return type === 'renew' || type === 'release' || type === 'leave' || type === 'expire'
-}
-
-/** An estimate of the encoded size. */
-export function lockOperationSize(operation: LockOperation): number {
-  switch (operation.type) {
-    case 'acquire':
-      return operation.key.length + operation.owner.length * 3 + 16
-    case 'renew':
-    case 'expire':
-    case 'checkpoint-locks':
-      return operation.entries.reduce((sum, { key }) => sum + key.length + 24, 8)
-    case 'release':
-    case 'leave':
-      return operation.key.length + 16
-    default:
-      return unreachable(operation)
-  }
-}
-
-export function writeLockOperation(writer: ByteWriter, operation: LockOperation): void {
-  writer.u8(LOCK_OPERATION[operation.type])
-  switch (operation.type) {
-    case 'acquire': {
-      const { guard, shared, wait } = operation
+export const LOCK_CODECS: Codecs<LockOperation> = {
+  acquire: {
+    tags: [16],
+    size: ({ key, owner }) => key.length + owner.length * 3 + 16,
+    write(writer, { guard, shared, wait, key, ttlMs, owner }) {
       writer.u8((guard ? GUARD : 0) | (shared ? SHARED : 0) | (wait ? WAIT : 0))
-      writer.bytes(operation.key).varint(operation.ttlMs).text(operation.owner)
-      return
-    }
-    case 'renew':
-      writer.varint(operation.entries.length)
-      for (const { guard, key, number, ttlMs } of operation.entries) {
-        writer.u8((guard ? GUARD : 0) | (ttlMs === undefined ? 0 : HAS_TTL))
-        writer.bytes(key).varint(number)
-        if (ttlMs !== undefined) writer.varint(ttlMs)
-      }
-      return
-    case 'release':
-      writeLockEntryId(writer, { ...operation, number: operation.token })
-      return
-    case 'leave':
-      writeLockEntryId(writer, { ...operation, number: operation.ticket })
-      return
-    case 'expire':
-      writer.varint(operation.entries.length)
-      for (const entry of operation.entries) writeExpiry(writer, entry)
-      return
-    case 'checkpoint-locks':
-      writer.varint(operation.entries.length)
-      for (const entry of operation.entries) writeExpiry(writer, entry).varint(entry.remainingMs)
-      return
-    default:
-      unreachable(operation)
-  }
-}
-
-/** Reads the fields after the tag `kind`, without copying the keys. Throws Malformed. */
-export function readLockOperation(reader: ByteReader, kind: number): LockOperation {
-  switch (kind) {
-    case LOCK_OPERATION.acquire: {
+      writer.bytes(key).varint(ttlMs).text(owner)
+    },
+    read(reader) {
       const flags = reader.flags(GUARD | SHARED | WAIT)
       const is = (flag: number): boolean => (flags & flag) !== 0
       const key = readKey(reader)
@@ -224,24 +160,52 @@ export function readLockOperation(reader: ByteReader, kind: number): LockOperati
       const mode = { guard: is(GUARD), shared: is(SHARED), wait: is(WAIT) }
       return { type: 'acquire', key, ...mode, ttlMs, owner }
     }
-    case LOCK_OPERATION.renew:
-      return { type: 'renew', entries: readBatch(reader, readRenewal) }
-    case LOCK_OPERATION.release: {
-      const { number, ...lock } = readLockEntryId(reader)
-      return { type: 'release', ...lock, token: number }
-    }
-    case LOCK_OPERATION.leave: {
-      const { number, ...lock } = readLockEntryId(reader)
-      return { type: 'leave', ...lock, ticket: number }
-    }
-    case LOCK_OPERATION.expire:
-      return { type: 'expire', entries: readBatch(reader, readExpiry) }
-    case LOCK_OPERATION['checkpoint-locks']: {
+  },
+  renew: {
+    tags: [17],
+    size: entriesSize,
+    write(writer, { entries }) {
+      writer.varint(entries.length)
+      for (const { guard, key, number, ttlMs } of entries) {
+        writer.u8((guard ? GUARD : 0) | (ttlMs === undefined ? 0 : HAS_TTL))
+        writer.bytes(key).varint(number)
+        if (ttlMs !== undefined) writer.varint(ttlMs)
+      }
+    },
+    read: (reader) => ({ type: 'renew', entries: readBatch(reader, readRenewal) })
+  },
+  release: {
+    tags: [18],
+    size: ({ key }) => key.length + 16,
+    write: (writer, lock) => writeLockEntryId(writer, { ...lock, number: lock.token }),
+    read: (reader) => ({ type: 'release', ...readLockName(reader), token: reader.varint() })
+  },
+  leave: {
+    tags: [19],
+    size: ({ key }) => key.length + 16,
+    write: (writer, lock) => writeLockEntryId(writer, { ...lock, number: lock.ticket }),
+    read: (reader) => ({ type: 'leave', ...readLockName(reader), ticket: reader.varint() })
+  },
+  expire: {
+    tags: [20],
+    size: entriesSize,
+    write(writer, { entries }) {
+      writer.varint(entries.length)
+      for (const entry of entries) writeExpiry(writer, entry)
+    },
+    read: (reader) => ({ type: 'expire', entries: readBatch(reader, readExpiry) })
+  },
+  'checkpoint-locks': {
+    tags: [75],
+    size: entriesSize,
+    write(writer, { entries }) {
+      writer.varint(entries.length)
+      for (const entry of entries) writeExpiry(writer, entry).varint(entry.remainingMs)
+    },
+    read(reader) {
       const read = (): LockCheckpoint => ({ ...readExpiry(reader), remainingMs: reader.varint() })
       return { type: 'checkpoint-locks', entries: readBatch(reader, read) }
     }
-    default:
-      throw new Malformed(`unknown operation ${kind}`)
   }
 }
 

@@ -8,47 +8,74 @@ import { asArray, asChoice, asHexId, asInteger, asText, asTuple } from './msgpac
 export type Consistency = 'strong' | 'session' | 'eventual'
 
 /**
- * Each kind with its request body → response body. The names are also metric label values.
- * - `get`: key → see encodeRead.
- * - `mutate`: Command, which the leader appends unchanged → Result.
- * - `basis`: fetches the applied index of any replica, for `Command.knownApplied`.
- * - `map`: nothing → ClusterView, from any node.
- * - `outcome`: TransactionId → Result (`pending`, `ended` or `gone`), from the anchor's leader.
- * - `lock`: LockName → LockView.
- * - `await-grant`: LockEntryId of a waiter → Result (`granted` or `lost`) when the wait ends.
- * - `lock-set`: LockSetRequest → LockSetStatus or nothing, from the leader.
- * - `scan`: ScanRequest → ScanPage.
- * - `scans`: PageRequest[] → PageReply[], for several groups of one node.
- * - `watch`: WatchQuery, which may cover several groups → WatchPage[], from any node.
- * - `position`: nothing → the group's counter, as a strong read.
- * - `prospect`: nothing → PlacementStatus, as a strong read of the system group.
- * - `evaluate`: a Redis query that writes nothing → its answer (client/redis/messages.ts).
- * - `await-keys`: like `evaluate`, for a blocking Redis command. The reply may take seconds.
- * - `policy`: nothing → ClusterMap with its policy, as a strong read of the system group.
- * - `clients`: nothing → ClientReport, from any node.
- * - `backup`: BackupQuery → BackupReply, from the leader.
- * - `inspect`: Query → its report (interfaces/inspection/queries.ts), from any node to any node.
+ * Who may send a request or an operation: any `client` with the permission, or only a `node`. What
+ * is `trusted` is open to clients only as long as the cluster does not check permissions.
  */
-export type RequestKind =
-  | 'get'
-  | 'mutate'
-  | 'basis'
-  | 'map'
-  | 'outcome'
-  | 'lock'
-  | 'await-grant'
-  | 'scan'
-  | 'scans'
-  | 'watch'
-  | 'position'
-  | 'backup'
-  | 'evaluate'
-  | 'await-keys'
-  | 'prospect'
-  | 'policy'
-  | 'clients'
-  | 'inspect'
-  | 'lock-set'
+export type Sender = 'client' | 'trusted' | 'node'
+
+interface RequestRule {
+  /** It must never change. */
+  readonly tag: number
+  /** The cluster version that the request requires. */
+  readonly since: number
+  readonly sender: Sender
+  /** A `node` serves the requests that are not for a single replica. */
+  readonly server: 'replica' | 'node'
+  /** The admission limit that applies. */
+  readonly limit: 'reads' | 'scans' | 'mutations' | 'none'
+  /** Whether it may wait for an event, so that a late reply is normal. */
+  readonly isLongPoll: boolean
+}
+
+const REPLICA = { sender: 'client', server: 'replica', limit: 'none', isLongPoll: false } as const
+const NODE = { ...REPLICA, server: 'node' } as const
+
+/** Each kind with its request body → response body. The names are also metric label values. */
+export const REQUESTS = {
+  /** Key → see encodeRead. */
+  get: { ...REPLICA, tag: 0, since: 1, limit: 'reads' },
+  /** Command, which the leader appends unchanged → Result. See also OPERATIONS. */
+  mutate: { ...REPLICA, tag: 1, since: 1, limit: 'mutations' },
+  /** Fetches the applied index of any replica, for `Command.knownApplied`. */
+  basis: { ...REPLICA, tag: 2, since: 1 },
+  /** Nothing → ClusterView. */
+  map: { ...NODE, tag: 3, since: 1 },
+  /** TransactionId → Result (`pending`, `ended` or `gone`), from the anchor's leader. */
+  outcome: { ...REPLICA, tag: 4, since: 1 },
+  /** LockName → LockView. */
+  lock: { ...REPLICA, tag: 5, since: 1 },
+  /** LockEntryId of a waiter → Result (`granted` or `lost`) when the wait ends. */
+  'await-grant': { ...REPLICA, tag: 6, since: 1, isLongPoll: true },
+  /** ScanRequest → ScanPage. */
+  scan: { ...REPLICA, tag: 7, since: 1, limit: 'scans' },
+  /** WatchQuery, which may cover several groups → WatchPage[]. */
+  watch: { ...NODE, tag: 8, since: 1, isLongPoll: true },
+  /** Nothing → the group's counter, as a strong read. */
+  position: { ...REPLICA, tag: 9, since: 1 },
+  /** Nothing → PlacementStatus, as a strong read of the system group. */
+  prospect: { ...REPLICA, tag: 10, since: 1 },
+  /** A Redis query that writes nothing → its answer (client/redis/messages.ts). */
+  evaluate: { ...REPLICA, tag: 11, since: 2, limit: 'reads' },
+  /** Like `evaluate`, for a blocking Redis command. */
+  'await-keys': { ...REPLICA, tag: 12, since: 2, sender: 'trusted', isLongPoll: true },
+  /** Nothing → ClusterMap with its policy, as a strong read of the system group. */
+  policy: { ...REPLICA, tag: 13, since: 2 },
+  /** Nothing → ClientReport. */
+  clients: { ...NODE, tag: 14, since: 2 },
+  /** BackupQuery → BackupReply, from the leader. */
+  backup: { ...REPLICA, tag: 15, since: 2 },
+  /** PageRequest[] → PageReply[], for several groups of one node. */
+  scans: { ...NODE, tag: 16, since: 2, limit: 'scans' },
+  /** Query → its report (interfaces/inspection/queries.ts). */
+  inspect: { ...NODE, tag: 17, since: 2, sender: 'node' },
+  /** LockSetRequest → LockSetStatus or nothing, from the leader. */
+  'lock-set': { ...REPLICA, tag: 28, since: 3, isLongPoll: true }
+} as const satisfies Record<string, RequestRule>
+
+export type RequestKind = keyof typeof REQUESTS
+export type RequestKindWith<Facts> = {
+  [Kind in RequestKind]: (typeof REQUESTS)[Kind] extends Facts ? Kind : never
+}[RequestKind]
 
 /** A request from a router to a node, on a client link or a link between nodes. */
 export interface Request {
@@ -75,7 +102,7 @@ export interface Request {
 }
 
 /**
- * - `ok`: the request was served. RequestKind lists the response bodies.
+ * - `ok`: the request was served. REQUESTS lists the response bodies.
  * - `rejected`: this attempt had no effect and never will.
  * - `unknown`: this attempt was proposed, but the node does not know whether it was committed.
  */
@@ -104,30 +131,8 @@ export interface Reply {
   readonly body: Uint8Array
 }
 
-/** Wire tags; they must never change. */
-const KINDS: Readonly<Record<RequestKind, number>> = {
-  get: 0,
-  mutate: 1,
-  basis: 2,
-  map: 3,
-  outcome: 4,
-  lock: 5,
-  'await-grant': 6,
-  scan: 7,
-  watch: 8,
-  position: 9,
-  prospect: 10,
-  evaluate: 11,
-  'await-keys': 12,
-  policy: 13,
-  clients: 14,
-  backup: 15,
-  scans: 16,
-  inspect: 17,
-  'lock-set': 28
-}
 const KINDS_BY_TAG: ReadonlyMap<unknown, RequestKind> = new Map(
-  (Object.keys(KINDS) as RequestKind[]).map((kind) => [KINDS[kind], kind])
+  (Object.keys(REQUESTS) as RequestKind[]).map((kind) => [REQUESTS[kind].tag, kind])
 )
 /** These values are encoded as their index, so never reorder them. */
 const CONSISTENCIES: readonly Consistency[] = ['strong', 'session', 'eventual']
@@ -203,7 +208,7 @@ function headOf(request: Request): readonly unknown[] {
   return [
     FRAME.request,
     request.id,
-    KINDS[request.kind],
+    REQUESTS[request.kind].tag,
     request.clusterId,
     request.group,
     request.epoch,

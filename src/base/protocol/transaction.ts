@@ -7,13 +7,7 @@ import {
   writeIdempotentTransaction
 } from './idempotency.ts'
 import { type GroupId, readSession, type SessionId, writeSession } from './ids.ts'
-import {
-  type DataOperation,
-  dataOperationSize,
-  readDataOperation,
-  readKey,
-  writeDataOperation
-} from './key-operation.ts'
+import { DATA_CODEC, type DataOperation, readKey } from './key-operation.ts'
 import {
   FORGET_BATCH_MAX,
   LOG_NUMBER_MAX,
@@ -24,6 +18,7 @@ import {
 } from './limits.ts'
 import { type LockName, readLockEntryId, writeLockEntryId } from './lock.ts'
 import { type Priority, readPriority, writePriority } from './lock-set.ts'
+import { type Codecs } from './operation-codec.ts'
 import {
   RANGE_CHECKS_MAX,
   type RangeCheck,
@@ -156,21 +151,11 @@ export type TransactionOperation =
   /** Deletes the anchor's records of transactions that are aborted or fully resolved. */
   | { readonly type: 'forget'; readonly transactions: readonly TransactionId[] }
 
-/** Wire tags; they must never change. */
-export const TRANSACTION_OPERATION = {
-  transact: 9,
-  create: 10,
-  prepare: 11,
-  commit: 12,
-  abort: 13,
-  resolve: 14,
-  forget: 15,
-  decide: 23,
-  decline: 24
-} as const
-
-/** The tags used when the transaction has an idempotency key. */
-export const IDEMPOTENT_OPERATION = { transact: 21, create: 22 } as const
+const TRANSACT = 9
+const CREATE = 10
+/** The tags used when the transaction has an idempotency key, which precedes the other fields. */
+const IDEMPOTENT_TRANSACT = 21
+const IDEMPOTENT_CREATE = 22
 
 const CHECK = { revision: 1, present: 2, absent: 3, value: 4, lock: 5, range: 6 } as const
 /** A priority is encoded like a check with this tag. */
@@ -180,131 +165,98 @@ const PRIORITY = 7
 const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
 const GROUP_MAX = 0xffff_ffff
 
-export function isTransactionKind(kind: number): boolean {
-  if (kind >= TRANSACTION_OPERATION.transact && kind <= TRANSACTION_OPERATION.forget) return true
-  return kind >= IDEMPOTENT_OPERATION.transact && kind <= TRANSACTION_OPERATION.decline
-}
-
-/** An estimate of the encoded size. */
-export function transactionOperationSize(operation: TransactionOperation): number {
-  switch (operation.type) {
-    case 'transact':
-      return operation.parts.reduce(
-        (sum, part) => sum + workSize(part) + 16,
-        idempotentPartSize(operation)
-      )
-    case 'create':
-      return workSize(operation.work) + operation.others.length * 4 + idempotentPartSize(operation)
-    case 'prepare':
-      return workSize(operation.work)
-    case 'commit':
-      return votesSize(operation.votes)
-    case 'decide':
-      return votesSize(operation.votes) + workSize(operation.work)
-    case 'forget':
-      return operation.transactions.length * 24
-    case 'abort':
-    case 'decline':
-    case 'resolve':
-      return 8
-    default:
-      return unreachable(operation)
-  }
-}
-
-export function writeTransactionOperation(
-  writer: ByteWriter,
-  operation: TransactionOperation
-): void {
-  writeTag(writer, operation)
-  switch (operation.type) {
-    case 'transact':
-      writer.u8(operation.inOrder ? 1 : 0).varint(operation.parts.length)
-      for (const part of operation.parts) {
-        writer.varint(part.group).varint(part.knownApplied)
-        writeWork(writer, part)
-      }
-      return
-    case 'create':
-      writer.varint(operation.others.length)
-      for (const group of operation.others) writer.varint(group)
-      writeWork(writer, operation.work)
-      return
-    case 'prepare':
-      writer.varint(operation.anchor).varint(operation.anchorKnownApplied)
-      writeWork(writer, operation.work)
-      return
-    case 'commit':
-      writeVotes(writer.varint(operation.term), operation.votes)
-      return
-    case 'decide':
-      writeVotes(writer, operation.votes)
-      writeWork(writer, operation.work)
-      return
-    case 'decline':
-      writer.text(operation.why)
-      return
-    case 'abort':
-      writer.text(operation.why).varint(operation.knownApplied)
-      return
-    case 'resolve':
-      writer.u8(operation.committed ? 1 : 0)
-      return
-    case 'forget':
-      writer.varint(operation.transactions.length)
-      for (const one of operation.transactions) writeTransactionId(writer, one)
-      return
-    default:
-      unreachable(operation)
-  }
-}
-
-function writeTag(writer: ByteWriter, operation: TransactionOperation): void {
-  const idempotent = idempotentPartOf(operation)
-  if (idempotent === undefined) writer.u8(TRANSACTION_OPERATION[operation.type])
-  else {
-    writer.u8(IDEMPOTENT_OPERATION[idempotent.of])
-    writeIdempotentTransaction(writer, idempotent)
-  }
-}
-
-/** Reads the fields after the tag `kind`, without copying keys or values. Throws Malformed. */
-export function readTransactionOperation(reader: ByteReader, kind: number): TransactionOperation {
-  switch (kind) {
-    case TRANSACTION_OPERATION.transact:
-      return readTransact(reader)
-    case IDEMPOTENT_OPERATION.transact:
-      return readTransact(reader, readIdempotentTransaction(reader))
-    case TRANSACTION_OPERATION.create:
-      return readCreate(reader)
-    case IDEMPOTENT_OPERATION.create:
-      return readCreate(reader, readIdempotentTransaction(reader))
-    case TRANSACTION_OPERATION.prepare:
-      return {
-        type: 'prepare',
-        anchor: readGroup(reader),
-        anchorKnownApplied: reader.varint(),
-        work: readWork(reader)
-      }
-    case TRANSACTION_OPERATION.commit: {
+export const TRANSACTION_CODECS: Codecs<TransactionOperation> = {
+  transact: {
+    tags: [TRANSACT, IDEMPOTENT_TRANSACT],
+    tagOf: ({ idempotent }) => (idempotent === undefined ? TRANSACT : IDEMPOTENT_TRANSACT),
+    size: ({ parts, idempotent }) =>
+      parts.reduce((sum, part) => sum + workSize(part) + 16, idempotentSize(idempotent)),
+    write(writer, { idempotent, inOrder, parts }) {
+      if (idempotent !== undefined) writeIdempotentTransaction(writer, idempotent)
+      writer.u8(inOrder ? 1 : 0).varint(parts.length)
+      for (const part of parts) writeWork(writer.varint(part.group).varint(part.knownApplied), part)
+    },
+    read: (reader, tag) =>
+      readTransact(reader, tag === TRANSACT ? undefined : readIdempotentTransaction(reader))
+  },
+  create: {
+    tags: [CREATE, IDEMPOTENT_CREATE],
+    tagOf: ({ idempotent }) => (idempotent === undefined ? CREATE : IDEMPOTENT_CREATE),
+    size: ({ work, others, idempotent }) =>
+      workSize(work) + others.length * 4 + idempotentSize(idempotent),
+    write(writer, { idempotent, others, work }) {
+      if (idempotent !== undefined) writeIdempotentTransaction(writer, idempotent)
+      writer.varint(others.length)
+      for (const group of others) writer.varint(group)
+      writeWork(writer, work)
+    },
+    read(reader, tag) {
+      const idempotency = tag === CREATE ? {} : { idempotent: readIdempotentTransaction(reader) }
+      const others = readList(reader, TRANSACTION_GROUPS_MAX - 1, () => readGroup(reader))
+      return { type: 'create', others, work: readWork(reader, tag !== CREATE), ...idempotency }
+    }
+  },
+  prepare: {
+    tags: [11],
+    size: ({ work }) => workSize(work),
+    write: (writer, { anchor, anchorKnownApplied, work }) =>
+      writeWork(writer.varint(anchor).varint(anchorKnownApplied), work),
+    read: (reader) => ({
+      type: 'prepare',
+      anchor: readGroup(reader),
+      anchorKnownApplied: reader.varint(),
+      work: readWork(reader)
+    })
+  },
+  commit: {
+    tags: [12],
+    size: ({ votes }) => votesSize(votes),
+    write: (writer, { term, votes }) => writeVotes(writer.varint(term), votes),
+    read(reader) {
       const term = reader.varint()
       if (term > LOG_NUMBER_MAX) throw new Malformed(`term ${term} is too large`)
       return { type: 'commit', term, votes: readVotes(reader) }
     }
-    case TRANSACTION_OPERATION.decide:
-      return { type: 'decide', votes: readVotes(reader), work: readWork(reader) }
-    case TRANSACTION_OPERATION.decline:
-      return { type: 'decline', why: readAbortReason(reader) }
-    case TRANSACTION_OPERATION.abort:
-      return { type: 'abort', why: readAbortReason(reader), knownApplied: reader.varint() }
-    case TRANSACTION_OPERATION.resolve:
-      return { type: 'resolve', committed: reader.boolean() }
-    case TRANSACTION_OPERATION.forget: {
-      const transactions = reader.list(FORGET_BATCH_MAX, () => readTransactionId(reader))
-      return { type: 'forget', transactions }
-    }
-    default:
-      throw new Malformed(`unknown operation ${kind}`)
+  },
+  decide: {
+    tags: [23],
+    size: ({ votes, work }) => votesSize(votes) + workSize(work),
+    write: (writer, { votes, work }) => writeWork(writeVotes(writer, votes), work),
+    read: (reader) => ({ type: 'decide', votes: readVotes(reader), work: readWork(reader) })
+  },
+  decline: {
+    tags: [24],
+    size: () => 8,
+    write: (writer, { why }) => writer.text(why),
+    read: (reader) => ({ type: 'decline', why: readAbortReason(reader) })
+  },
+  abort: {
+    tags: [13],
+    size: () => 8,
+    write: (writer, { why, knownApplied }) => writer.text(why).varint(knownApplied),
+    read: (reader) => ({
+      type: 'abort',
+      why: readAbortReason(reader),
+      knownApplied: reader.varint()
+    })
+  },
+  resolve: {
+    tags: [14],
+    size: () => 8,
+    write: (writer, { committed }) => writer.u8(committed ? 1 : 0),
+    read: (reader) => ({ type: 'resolve', committed: reader.boolean() })
+  },
+  forget: {
+    tags: [15],
+    size: ({ transactions }) => transactions.length * 24,
+    write(writer, { transactions }) {
+      writer.varint(transactions.length)
+      for (const one of transactions) writeTransactionId(writer, one)
+    },
+    read: (reader) => ({
+      type: 'forget',
+      transactions: readList(reader, FORGET_BATCH_MAX, () => readTransactionId(reader))
+    })
   }
 }
 
@@ -321,8 +273,8 @@ export function readTransactionId(reader: ByteReader): TransactionId {
 
 function readTransact(
   reader: ByteReader,
-  idempotent?: IdempotentTransaction
-): TransactionOperation {
+  idempotent: IdempotentTransaction | undefined
+): TransactionOperation & { readonly type: 'transact' } {
   const inOrder = reader.boolean()
   let isFirst = true
   const parts = reader.list(TRANSACTION_GROUPS_MAX, () => {
@@ -362,22 +314,7 @@ function checkRanges(parts: readonly Part[]): void {
   }
 }
 
-function readCreate(reader: ByteReader, idempotent?: IdempotentTransaction): TransactionOperation {
-  const others = reader.list(TRANSACTION_GROUPS_MAX - 1, () => readGroup(reader))
-  const work = readWork(reader, idempotent !== undefined)
-  return { type: 'create', others, work, ...(idempotent === undefined ? {} : { idempotent }) }
-}
-
-function idempotentPartOf(
-  operation: TransactionOperation
-): (IdempotentTransaction & { readonly of: keyof typeof IDEMPOTENT_OPERATION }) | undefined {
-  if (operation.type !== 'transact' && operation.type !== 'create') return undefined
-  const { type, idempotent } = operation
-  return idempotent === undefined ? undefined : { ...idempotent, of: type }
-}
-
-function idempotentPartSize(operation: TransactionOperation): number {
-  const idempotent = idempotentPartOf(operation)
+function idempotentSize(idempotent: IdempotentTransaction | undefined): number {
   return idempotent === undefined
     ? 16
     : IDEMPOTENT_REQUEST_BYTES_MAX + idempotent.responseData.length + 16
@@ -387,9 +324,10 @@ function votesSize(votes: readonly Vote[]): number {
   return votes.reduce((sum, { results }) => sum + results.length * 12 + 16, 16)
 }
 
-function writeVotes(writer: ByteWriter, votes: readonly Vote[]): void {
+function writeVotes(writer: ByteWriter, votes: readonly Vote[]): ByteWriter {
   writer.varint(votes.length)
   for (const vote of votes) writeVote(writer, vote)
+  return writer
 }
 
 function readVotes(reader: ByteReader): readonly Vote[] {
@@ -402,7 +340,7 @@ function workSize({ checks, writes }: Work): number {
     if (check.type === 'range') size += rangeCheckSize(check)
     else size += check.key.length + 16 + (check.type === 'value' ? check.value.length : 0)
   }
-  for (const write of writes) size += dataOperationSize(write)
+  for (const write of writes) size += DATA_CODEC.size(write)
   return size
 }
 
@@ -412,7 +350,7 @@ function writeWork(writer: ByteWriter, { checks, writes, priority }: Work): void
   if (priority !== undefined) writePriority(writer.u8(PRIORITY), priority)
   for (const check of checks) writeCheck(writer, check)
   writer.varint(writes.length)
-  for (const write of writes) writeDataOperation(writer, write)
+  for (const write of writes) DATA_CODEC.write(writer, write)
 }
 
 /** Layout: tag u8 · key · the expected revision, value or token. */
@@ -450,8 +388,8 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
     if (kind === PRIORITY && i === 0) priority = readPriority(reader)
     else checks.push(readCheck(reader, kind))
   }
-  const writes = reader.list(TRANSACTION_OPERATIONS_MAX, () => {
-    const write = readDataOperation(reader, reader.u8())
+  const writes = readList(reader, TRANSACTION_OPERATIONS_MAX, () => {
+    const write = DATA_CODEC.read(reader)
     if (write.ifRevision !== undefined)
       throw new Malformed('a write in a transaction must not have ifRevision')
     return write

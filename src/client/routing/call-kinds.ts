@@ -6,18 +6,12 @@ import type { Operation } from '../../base/protocol/command.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { decodeLockView, writeLockEntryId, writeLockName } from '../../base/protocol/lock.ts'
 import { decodeLockSetStatus, encodeLockSetRequest } from '../../base/protocol/lock-set.ts'
+import { keyOf } from '../../base/protocol/operations.ts'
 import type { Reply, RequestKind } from '../../base/protocol/request.ts'
 import { encodeScan } from '../../base/protocol/scan.ts'
 import { writeTransactionId } from '../../base/protocol/transaction.ts'
 import { decodePosition, decodeWatchResponse } from '../../base/protocol/watch.ts'
-import {
-  type Call,
-  type CallRule,
-  consistencyOf,
-  type GroupRoute,
-  keyOf,
-  NO_NODES
-} from './call.ts'
+import { type Call, type CallRule, consistencyOf, type GroupRoute, NO_NODES } from './call.ts'
 import {
   decodeResult,
   readClaim,

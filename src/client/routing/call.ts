@@ -1,5 +1,3 @@
-import type { Slot } from '../../base/platform/semaphore.ts'
-import type { Operation } from '../../base/protocol/command.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { ObservedExpiry } from '../../base/protocol/read.ts'
@@ -155,34 +153,6 @@ export function minAppliedOf(
   return byGroup === undefined
     ? { applied: minApplied, observedExpiry }
     : (byGroup.get(group) ?? NO_MINIMUM)
-}
-
-export function keyOf(operation: Operation): Uint8Array | undefined {
-  switch (operation.type) {
-    case 'tick':
-    case 'register-node':
-      return undefined
-    case 'claim':
-      return operation.idempotency.key
-    case 'once':
-      return operation.operation.key
-    case 'put':
-    case 'delete':
-    case 'increment':
-    case 'touch':
-    case 'acquire':
-    case 'release':
-    case 'leave':
-      return operation.key
-    case 'renew':
-    case 'expire':
-    case 'checkpoint-locks':
-      // The first lock's key is enough for routing, because all locks in the command are in one
-      // group.
-      return operation.entries[0]?.key
-    default:
-      return undefined
-  }
 }
 
 export function mayApply(call: Call): boolean {

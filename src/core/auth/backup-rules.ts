@@ -1,5 +1,5 @@
 import { unreachable } from '../../base/platform/assert.ts'
-import type { BackupOperation } from '../../base/protocol/backup/operation.ts'
+import type { BackupOperation, PurgeBackup } from '../../base/protocol/backup/operation.ts'
 import type { BackupQuery } from '../../base/protocol/backup/query.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { Action, Need } from './permissions.ts'
@@ -10,7 +10,7 @@ const ADMIN: Need = { permission: 'admin' }
  * A backup needs `read` on its prefix; partitions return no keys outside that prefix. A restore
  * needs `admin`, because it raises the revisions of all keys.
  */
-export function backupAction(request: BackupOperation | BackupQuery): Action {
+export function backupAction(request: Exclude<BackupOperation, PurgeBackup> | BackupQuery): Action {
   switch (request.type) {
     case 'backup':
     case 'cut':
@@ -32,8 +32,6 @@ export function backupAction(request: BackupOperation | BackupQuery): Action {
       const writes = request.records.map(({ key }): Need => ({ permission: 'write', key }))
       return { call: 'restore', category: 'write', needs: [ADMIN, ...writes] }
     }
-    case 'purge-backup':
-      return { call: 'internal', category: 'other', needs: [{ permission: 'node' }] }
     default:
       return unreachable(request)
   }

@@ -5,9 +5,12 @@ import { ByteReader, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { type ClusterChange, isOperatorChange } from '../../base/protocol/cluster-operation.ts'
 import { decodeCommand, type Operation } from '../../base/protocol/command.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import { isDataOperation } from '../../base/protocol/key-operation.ts'
 import { type LockName, readLockName } from '../../base/protocol/lock.ts'
 import { decodeLockSetRequest, type LockSetRequest } from '../../base/protocol/lock-set.ts'
+import { isForClients } from '../../base/protocol/operations.ts'
 import type { Request } from '../../base/protocol/request.ts'
+import { REQUESTS, type RequestKind, type RequestKindWith } from '../../base/protocol/request.ts'
 import { decodeScan, type KeySpan } from '../../base/protocol/scan.ts'
 import { decodePageRequests } from '../../base/protocol/scan-batch.ts'
 import type { WorkCheck } from '../../base/protocol/transaction.ts'
@@ -29,8 +32,12 @@ const REDIS_SETTINGS_KEY = utf8('{redis:catalog}settings')
 const ADMIN: readonly Need[] = [{ permission: 'admin' }]
 const NODES_ONLY: Action = { call: 'internal', category: 'other', needs: [{ permission: 'node' }] }
 
+const isClientKind = (kind: RequestKind): kind is RequestKindWith<{ sender: 'client' }> =>
+  REQUESTS[kind].sender === 'client'
+
 /** The rule for a request of a libp2p client. Throws Malformed. */
 export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>): Action {
+  if (!isClientKind(kind)) return NODES_ONLY
   switch (kind) {
     case 'get':
       return getAction(body)
@@ -91,6 +98,8 @@ export function actionOfCall(call: CallOperation): Action {
       return lockAction(call.kind, 'other', [call])
     case 'view':
     case 'forward':
+    case 'inspect':
+    case 'await-keys':
       return NODES_ONLY
     default:
       return KEYLESS_ACTIONS[call.kind]
@@ -105,8 +114,6 @@ const KEYLESS_ACTIONS = {
   outcome: { call: 'outcome', category: 'other', needs: [] },
   prospect: { call: 'status', category: 'other', needs: [{ permission: 'monitor' }] },
   policy: { call: 'read users', category: 'read', needs: ADMIN },
-  'await-keys': NODES_ONLY,
-  inspect: NODES_ONLY,
   clients: { call: 'auth status', category: 'other', needs: ADMIN }
 } as const satisfies Record<string, Action>
 
@@ -159,12 +166,10 @@ function lockSetAction(request: LockSetRequest): Action {
 }
 
 function actionOfCommand(operation: Operation): Action {
+  if (!isForClients(operation)) return NODES_ONLY
+  if (isDataOperation(operation))
+    return { call: operation.type, category: 'write', needs: stepNeeds(operation) }
   switch (operation.type) {
-    case 'put':
-    case 'delete':
-    case 'increment':
-    case 'touch':
-      return { call: operation.type, category: 'write', needs: stepNeeds(operation) }
     case 'transact': {
       const { parts, idempotent } = operation
       if (idempotent !== undefined) return NODES_ONLY
@@ -184,26 +189,6 @@ function actionOfCommand(operation: Operation): Action {
       return redisAction('write', operation.program)
     case 'change-cluster':
       return changeAction(operation.change)
-    // `claim` and `once` are restricted: a client that chose the idempotency key could read another
-    // user's stored response.
-    case 'claim':
-    case 'once':
-    case 'tick':
-    case 'register-node':
-    case 'create':
-    case 'prepare':
-    case 'decide':
-    case 'decline':
-    case 'commit':
-    case 'abort':
-    case 'resolve':
-    case 'forget':
-    case 'expire':
-    case 'checkpoint-locks':
-    case 'sweep':
-    case 'store-batch':
-    case 'sweep-pages':
-      return NODES_ONLY
     default:
       return backupAction(operation)
   }

@@ -1,3 +1,4 @@
+import { unreachable } from '../../base/platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import {
   type Command,
@@ -8,6 +9,7 @@ import {
 import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { LockName } from '../../base/protocol/lock.ts'
+import { mayUnlock, partsOf, singleWriteOf } from '../../base/protocol/operations.ts'
 import type { Reply } from '../../base/protocol/request.ts'
 import { type Result, writeResult } from '../../base/protocol/result.ts'
 import { decodeScan, type ScanRequest } from '../../base/protocol/scan.ts'
@@ -151,6 +153,7 @@ export function keysUnlockedBy(
   command: Command
 ): readonly Uint8Array[] {
   const { operation } = command
+  if (!mayUnlock(operation)) return []
   switch (operation.type) {
     case 'release':
       return pessimisticKeys([operation])
@@ -166,7 +169,7 @@ export function keysUnlockedBy(
       return pessimisticKeys(holds.filter((hold) => hold.type === 'lock'))
     }
     default:
-      return []
+      return unreachable(operation)
   }
 }
 
@@ -181,21 +184,9 @@ function pessimisticKeys(locks: readonly LockName[]): readonly Uint8Array[] {
 export function blockerOf(state: StateMachine, operation: Operation): Blocker | undefined {
   const { transactions } = state
   if (!transactions.holdsAny) return undefined
-  switch (operation.type) {
-    case 'put':
-    case 'delete':
-    case 'increment':
-    case 'touch':
-      return transactions.blockerOf(operation.key)
-    case 'once':
-      return transactions.blockerOf(operation.operation.key)
-    case 'release':
-      return transactions.blockerOfLock(operation)
-    case 'transact': {
-      const [part, ...others] = operation.parts
-      return part === undefined || others.length > 0 ? undefined : transactions.blockerOfWork(part)
-    }
-    default:
-      return undefined
-  }
+  const write = singleWriteOf(operation)
+  if (write !== undefined) return transactions.blockerOf(write.key)
+  if (operation.type === 'release') return transactions.blockerOfLock(operation)
+  const [part, ...others] = 'work' in operation ? [] : partsOf(operation)
+  return part === undefined || others.length > 0 ? undefined : transactions.blockerOfWork(part)
 }

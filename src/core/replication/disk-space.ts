@@ -1,6 +1,7 @@
-import { isDecisionType, type Operation } from '../../base/protocol/command.ts'
+import { type Operation } from '../../base/protocol/command.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../base/protocol/limits.ts'
+import { spaceOf } from '../../base/protocol/operations.ts'
 import { voterSetsOf } from '../raft/configuration.ts'
 import { isQuorum } from '../raft/quorum.ts'
 import type { Message } from '../raft/types.ts'
@@ -27,19 +28,18 @@ const SMALL_ENTRY_BYTES_MAX = 16
 
 /**
  * Rejects a write unless the leader and a majority of the voters have disk space. If only the
- * leader lacks space, the reply is `not_leader`. A delete releases space, so it is accepted until
- * the disk is full. Cluster changes, transaction decisions and lock releases are always accepted.
+ * leader lacks space, the reply is `not_leader`. Cluster changes are always accepted.
  */
 export function diskSpaceRejection(
   replica: ReplicaView,
-  type: Operation['type'],
+  operation: Operation,
   diskSpace: DiskSpace
 ): ReplyContent | undefined {
-  if (replica.group === SYSTEM_GROUP || isDecisionType(type)) return undefined
-  if (type === 'release' || type === 'leave' || type === 'expire') return undefined
+  const space = spaceOf(operation)
+  if (replica.group === SYSTEM_GROUP || space === 'always') return undefined
   const hasSpace = (node: NodeId): boolean => {
     const level = diskSpace.levelOf(node)
-    return level === 'ok' || (level === 'low' && (type === 'delete' || type === 'sweep'))
+    return level === 'ok' || (level === 'low' && space === 'frees')
   }
   const { configuration } = replica.raft
   const voters = configuration.members.filter(({ voter }) => voter)
@@ -51,7 +51,7 @@ export function diskSpaceRejection(
   const lacking = voters.length - withSpace.length
   const disks = `${lacking} of the ${voters.length} disks of this partition`
   const advice =
-    type === 'delete'
+    space === 'frees'
       ? 'are full: free disk space'
       : 'are almost full: free disk space or delete keys'
   return rejected('unavailable', `${disks} ${advice}, then retry`)
@@ -75,17 +75,4 @@ export function mustDropAppend(
   const leader = replica.nodeOf(message.from)
   if (leader === undefined || diskSpace.levelOf(leader) !== 'full') return true
   return sizes.reduce((sum, size) => sum + size, 0) > diskSpace.spareBytes
-}
-
-/**
- * The operation type that `diskSpaceRejection` should treat `operation` as, judged by its effect on
- * disk space.
- */
-export function effectOnSpace(operation: Operation): Operation['type'] {
-  if (operation.type === 'sweep-pages') return 'sweep'
-  // A backup needs little space, and only briefly. Treat it as a `sweep`, which is allowed when
-  // disk space is low.
-  if (operation.type === 'backup' || operation.type === 'purge-backup') return 'sweep'
-  if (operation.type !== 'store-batch') return operation.type
-  return operation.writes.every(({ type }) => type === 'delete') ? 'delete' : 'put'
 }

@@ -1,4 +1,3 @@
-import type { Operation } from '../../base/protocol/command.ts'
 import type { LockSet } from '../../base/protocol/lock-set.ts'
 import type { KeySpan } from '../../base/protocol/scan.ts'
 import type { Work } from '../../base/protocol/transaction.ts'
@@ -39,27 +38,6 @@ function intersect(a: ReadonlySet<string>, b: ReadonlySet<string>): boolean {
   const [fewer, more] = a.size < b.size ? [a, b] : [b, a]
   for (const key of fewer) if (more.has(key)) return true
   return false
-}
-
-/** What a transaction command does in the group that receives it, or a single write as work. */
-export function localWorkOf(operation: Operation): Work | undefined {
-  switch (operation.type) {
-    case 'put':
-    case 'delete':
-    case 'increment':
-    case 'touch':
-      return { checks: [], writes: [operation] }
-    case 'once':
-      return { checks: [], writes: [operation.operation] }
-    case 'transact':
-      return operation.parts[0]
-    case 'create':
-    case 'prepare':
-    case 'decide':
-      return operation.work
-    default:
-      return undefined
-  }
 }
 
 export function footprintOf({ checks, writes }: Work): Footprint {

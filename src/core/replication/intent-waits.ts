@@ -2,6 +2,7 @@ import { probe } from '../../base/platform/code-probe.ts'
 import { type Command, decodeCommand, type Operation } from '../../base/protocol/command.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { groupName } from '../../base/protocol/ids.ts'
+import { partsOf } from '../../base/protocol/operations.ts'
 import type { AnchoredTransaction } from '../../base/protocol/transaction.ts'
 import type { Intent, PreparedPart } from '../state/intents.ts'
 import type { KeyRecord } from '../state/keys.ts'
@@ -205,7 +206,8 @@ export class IntentWaits {
     this.wait(ref, responder, resume)
     if (!this.#isStarved(responder)) return
     const reserved = this.#blocking.get(transactionName(ref))?.reserved
-    for (const key of writtenKeys(decodeCommand(command).operation)) reserved?.add(keyText(key))
+    const written = partsOf(decodeCommand(command).operation).flatMap(({ writes }) => writes)
+    for (const { key } of written) reserved?.add(keyText(key))
   }
 
   readonly #reservedKeys = (): readonly string[] =>
@@ -338,21 +340,5 @@ export class IntentWaits {
     this.#blocking.clear()
     this.#count = 0
     for (const { waiting } of all) for (const { responder } of waiting) responder.respond(answer)
-  }
-}
-
-function writtenKeys(operation: Operation): readonly Uint8Array[] {
-  switch (operation.type) {
-    case 'put':
-    case 'delete':
-    case 'increment':
-    case 'touch':
-      return [operation.key]
-    case 'once':
-      return [operation.operation.key]
-    case 'transact':
-      return operation.parts.flatMap(({ writes }) => writes.map(({ key }) => key))
-    default:
-      return []
   }
 }

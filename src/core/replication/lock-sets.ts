@@ -15,6 +15,7 @@ import {
   type LockSetAcquire,
   type Priority
 } from '../../base/protocol/lock-set.ts'
+import { partsOf } from '../../base/protocol/operations.ts'
 import type { Work } from '../../base/protocol/transaction.ts'
 import type { Index } from '../raft/types.ts'
 import { keyText } from '../state/row-keys.ts'
@@ -27,7 +28,7 @@ import {
   rejected,
   resultReply
 } from './commands.ts'
-import { Footprint, footprintOf, localWorkOf } from './footprint.ts'
+import { Footprint, footprintOf } from './footprint.ts'
 import type { IntentWaits } from './intent-waits.ts'
 import type { ReplicaView } from './replica-view.ts'
 
@@ -143,7 +144,7 @@ export class LockSets {
     const type = operationTypeOf(bytes)
     if (type !== 'transact' && type !== 'prepare') return false
     try {
-      const id = localWorkOf(decodeCommand(bytes).operation)?.priority?.id
+      const id = partsOf(decodeCommand(bytes).operation)[0]?.priority?.id
       return this.#sets.some(({ priority, state }) => priority.id === id && state === 'granted')
     } catch (error) {
       if (!(error instanceof Malformed)) throw error
@@ -178,7 +179,7 @@ export class LockSets {
     const command = decoded ?? decodeCommand(bytes)
     const { type } = command.operation
     // A CREATE directly follows its `transact`, which was checked.
-    const work = type === 'create' ? undefined : localWorkOf(command.operation)
+    const work = type === 'create' ? undefined : partsOf(command.operation)[0]
     if (work === undefined) return false
     const known = this.#writes.get(responder)
     const priority = known?.priority ?? this.#priorityOf(work)
@@ -197,7 +198,7 @@ export class LockSets {
    */
   onProposed(command: Command): void {
     if (this.#sets.length === 0) return
-    const id = localWorkOf(command.operation)?.priority?.id
+    const id = partsOf(command.operation)[0]?.priority?.id
     if (id !== undefined) this.#remove(({ priority }) => priority.id === id)
     else if (command.operation.type === 'resolve') this.advance()
   }

@@ -24,7 +24,7 @@ import {
   type Transact,
   unknown
 } from './commands.ts'
-import { type DiskSpace, diskSpaceRejection, effectOnSpace, mustDropAppend } from './disk-space.ts'
+import { type DiskSpace, diskSpaceRejection, mustDropAppend } from './disk-space.ts'
 import { GroupClock, type TrustedClock } from './group-clock.ts'
 import { type IntentResolver, IntentWaits } from './intent-waits.ts'
 import { LeaderReads } from './leader-reads.ts'
@@ -286,7 +286,7 @@ export class Replica implements ReplicaView {
     }
     const { diskSpace } = this.#deps
     const noSpace = diskSpace.isLow
-      ? diskSpaceRejection(this, effectOnSpace(command.operation), diskSpace)
+      ? diskSpaceRejection(this, command.operation, diskSpace)
       : undefined
     const rejection = noSpace ?? this.intentWaits.rejectionOf(command.operation)
     if (rejection !== undefined) {

@@ -364,10 +364,10 @@ export function evaluateWrite(
  * write are two changes, and the write must have the higher revision.
  */
 function contextAfterExpiry({ type }: DataOperation, context: CommandContext): CommandContext {
-  return type === 'put' || type === 'increment'
-    ? { ...context, number: context.nextNumber() }
-    : context
+  return CREATES_KEY[type] ? { ...context, number: context.nextNumber() } : context
 }
+
+const CREATES_KEY = { put: true, increment: true, delete: false, touch: false }
 
 function expiry(ttlMs: number | undefined, time: number): number | undefined {
   return ttlMs === undefined ? undefined : Math.min(time + ttlMs, Number.MAX_SAFE_INTEGER)

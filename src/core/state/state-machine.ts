@@ -9,10 +9,11 @@ import {
   type Operation
 } from '../../base/protocol/command.ts'
 import {
-  type EvaluationOperation,
-  isEvaluationType
+  EVALUATION_CODECS,
+  type EvaluationOperation
 } from '../../base/protocol/evaluation/operations.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { isDataOperation } from '../../base/protocol/key-operation.ts'
 import type { KeyResult, Result } from '../../base/protocol/result.ts'
 import { needsTwoPhases, type TransactionOperation } from '../../base/protocol/transaction.ts'
 import type { Index, Term } from '../raft/types.ts'
@@ -455,12 +456,9 @@ export class StateMachine {
     operation: SessionOperation,
     context: CommandContext
   ): Result | Blocked {
+    if (isDataOperation(operation))
+      return this.#writeUnlessBlocked(operation.key, () => this.#keys.apply(operation, context))
     switch (operation.type) {
-      case 'put':
-      case 'delete':
-      case 'increment':
-      case 'touch':
-        return this.#writeUnlessBlocked(operation.key, () => this.#keys.apply(operation, context))
       case 'claim':
         if (this.#system) return NOT_A_PARTITION
         return this.#idempotencyKeys.claim(operation.idempotency, context.time)
@@ -533,5 +531,5 @@ export class StateMachine {
 }
 
 function isEvaluation(operation: Operation): operation is EvaluationOperation {
-  return isEvaluationType(operation.type)
+  return Object.hasOwn(EVALUATION_CODECS, operation.type)
 }

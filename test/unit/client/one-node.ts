@@ -21,7 +21,6 @@ import type { Transport, TransportHandlers } from '../../../src/base/transport/t
 import { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../core/state/cluster-maps.ts'
-import { isDataOperation } from '../core/state/model.ts'
 
 const NODE = 'node1'
 const ID = 'a'.repeat(32)

@@ -1,7 +1,7 @@
-import { unreachable } from '../../platform/assert.ts'
 import { type ByteReader, type ByteWriter, Malformed } from '../bytes.ts'
 import { type ClusterId, readSession, writeSession } from '../ids.ts'
 import { KEY_BYTES_MAX, LOG_NUMBER_MAX } from '../limits.ts'
+import { type Codecs } from '../operation-codec.ts'
 import { type BackupRecord, readRecord, recordSize, writeRecord } from './records.ts'
 
 /**
@@ -69,12 +69,6 @@ export interface Restore {
 
 export type BackupOperation = BackupStep | PurgeBackup | BeginRestore | Restore
 
-export const BACKUP_OPERATION = {
-  backup: 56,
-  'purge-backup': 57,
-  'begin-restore': 58,
-  restore: 59
-} as const
 const STEPS = ['begin', 'confirm', 'renew', 'release'] as const
 
 // All replicas and versions must agree on the following limits.
@@ -85,72 +79,60 @@ export const BACKUP_BATCH_MAX = 1_024
 /** The highest revision that a restore may set. It leaves half of the range for later writes. */
 export const RESTORED_COUNTER_MAX = LOG_NUMBER_MAX / 2
 
-export function isBackupOperation(operation: {
-  readonly type: string
-}): operation is BackupOperation {
-  return Object.hasOwn(BACKUP_OPERATION, operation.type)
-}
-
-export function isBackupKind(kind: number): boolean {
-  return kind >= BACKUP_OPERATION.backup && kind <= BACKUP_OPERATION.restore
-}
-
-/** An estimate of the encoded size. */
-export function backupOperationSize(operation: BackupOperation): number {
-  if (operation.type !== 'restore') return 64
-  return operation.records.reduce((sum, record) => sum + recordSize(record), 0)
-}
-
-export function writeBackupOperation(writer: ByteWriter, operation: BackupOperation): void {
-  writer.u8(BACKUP_OPERATION[operation.type])
-  switch (operation.type) {
-    case 'backup':
+export const BACKUP_CODECS: Codecs<BackupOperation> = {
+  backup: {
+    tags: [56],
+    size: () => 64,
+    write(writer, operation) {
       writeBackupRef(writer.u8(STEPS.indexOf(operation.step)), operation)
       writer.varint(operation.pauseMs)
-      return
-    case 'purge-backup':
-      writer.varint(operation.position).u8(operation.isLast ? 1 : 0)
-      writer.varint(operation.rows.length)
-      for (const row of operation.rows) writer.bytes(row)
-      return
-    case 'begin-restore':
-      writeSession(writer, operation.source)
-      writer.bytes(operation.prefix).varint(operation.counter)
-      return
-    case 'restore':
-      writer.u8(operation.followsPage ? 1 : 0).varint(operation.records.length)
-      for (const record of operation.records) writeRecord(writer, record)
-      return
-    default:
-      unreachable(operation)
-  }
-}
-
-/** Reads the fields after the tag `kind`, without copying. Throws Malformed. */
-export function readBackupOperation(reader: ByteReader, kind: number): BackupOperation {
-  const readList = <T>(read: () => T): T[] => reader.list(BACKUP_BATCH_MAX, read)
-  switch (kind) {
-    case BACKUP_OPERATION.backup: {
+    },
+    read(reader) {
       const step = STEPS[reader.u8()]
       if (step === undefined) throw new Malformed('unknown step of a backup')
       return { type: 'backup', step, ...readBackupRef(reader), pauseMs: reader.varint() }
     }
-    case BACKUP_OPERATION['purge-backup']: {
+  },
+  'purge-backup': {
+    tags: [57],
+    size: () => 64,
+    write(writer, { position, isLast, rows }) {
+      writer.varint(position).u8(isLast ? 1 : 0)
+      writer.varint(rows.length)
+      for (const row of rows) writer.bytes(row)
+    },
+    read(reader) {
       const [position, isLast] = [reader.varint(), reader.boolean()]
-      return { type: 'purge-backup', position, isLast, rows: readList(() => reader.bytes()) }
+      const rows = Array.from({ length: reader.count(BACKUP_BATCH_MAX) }, () => reader.bytes())
+      return { type: 'purge-backup', position, isLast, rows }
     }
-    case BACKUP_OPERATION['begin-restore']: {
+  },
+  'begin-restore': {
+    tags: [58],
+    size: () => 64,
+    write(writer, { source, prefix, counter }) {
+      writeSession(writer, source)
+      writer.bytes(prefix).varint(counter)
+    },
+    read(reader) {
       const [source, prefix] = [readSession(reader), reader.bytes(KEY_BYTES_MAX)]
       const counter = reader.varint()
       if (counter <= RESTORED_COUNTER_MAX) return { type: 'begin-restore', source, prefix, counter }
       throw new Malformed(`the revision is ${counter}; the maximum is ${RESTORED_COUNTER_MAX}`)
     }
-    default:
-      return {
-        type: 'restore',
-        followsPage: reader.boolean(),
-        records: readList(() => readRecord(reader))
-      }
+  },
+  restore: {
+    tags: [59],
+    size: ({ records }) => records.reduce((sum, record) => sum + recordSize(record), 0),
+    write(writer, { followsPage, records }) {
+      writer.u8(followsPage ? 1 : 0).varint(records.length)
+      for (const record of records) writeRecord(writer, record)
+    },
+    read: (reader) => ({
+      type: 'restore',
+      followsPage: reader.boolean(),
+      records: Array.from({ length: reader.count(BACKUP_BATCH_MAX) }, () => readRecord(reader))
+    })
   }
 }
 

@@ -1,14 +1,8 @@
-import { unreachable } from '../../platform/assert.ts'
 import { type ByteReader, type ByteWriter, Malformed } from '../bytes.ts'
 import { readSession, type SessionId, writeSession } from '../ids.ts'
-import {
-  type DataOperation,
-  dataOperationSize,
-  readDataOperation,
-  readKey,
-  writeDataOperation
-} from '../key-operation.ts'
+import { DATA_CODEC, type DataOperation, readKey } from '../key-operation.ts'
 import { SWEEP_BATCH_MAX } from '../limits.ts'
+import { type Codecs } from '../operation-codec.ts'
 import { type PageSet, readPageSet, writePageSet } from './pages.ts'
 
 /** Revision 0 means that the key is absent. */
@@ -54,56 +48,38 @@ export type EvaluationOperation =
   /** Redis commands for the leader to run. Only their effect is logged, as a `store-batch`. */
   { readonly type: 'evaluate'; readonly program: Uint8Array } | StoreBatch | SweepPages
 
-/** Wire tags; they must never change. */
-export const EVALUATION_OPERATION = { evaluate: 64, 'store-batch': 65, 'sweep-pages': 66 } as const
-
-export function isEvaluationKind(kind: number): boolean {
-  return kind >= EVALUATION_OPERATION.evaluate && kind <= EVALUATION_OPERATION['sweep-pages']
-}
-
-export function isEvaluationType(type: string | undefined): type is EvaluationOperation['type'] {
-  return type === 'evaluate' || type === 'store-batch' || type === 'sweep-pages'
-}
-
-/** An upper bound of the encoded size. */
-export function evaluationOperationSize(operation: EvaluationOperation): number {
-  if (operation.type === 'evaluate') return operation.program.length + 8
-  if (operation.type === 'sweep-pages') return operation.pages.length * 8 + 32
-  let size = 48
-  for (const { key } of operation.reads) size += key.length + 10
-  for (const write of operation.writes) size += dataOperationSize(write)
-  for (const { replies } of operation.answers) size += replies.length + 48
-  return size
-}
-
-export function writeEvaluationOperation(writer: ByteWriter, operation: EvaluationOperation): void {
-  writer.u8(EVALUATION_OPERATION[operation.type])
-  switch (operation.type) {
-    case 'evaluate':
-      writer.bytes(operation.program)
-      return
-    case 'store-batch':
-      writeBatch(writer, operation)
-      return
-    case 'sweep-pages':
-      writePageSet(writer, operation.pageSet)
-      writer.u8(operation.isLast ? 1 : 0).varint(operation.pages.length)
-      for (const page of operation.pages) writer.varint(page)
-      return
-    default:
-      unreachable(operation)
+export const EVALUATION_CODECS: Codecs<EvaluationOperation> = {
+  evaluate: {
+    tags: [64],
+    size: ({ program }) => program.length + 8,
+    write: (writer, { program }) => writer.bytes(program),
+    read: (reader) => ({ type: 'evaluate', program: reader.bytes() })
+  },
+  'store-batch': { tags: [65], size: batchSize, write: writeBatch, read: readBatch },
+  'sweep-pages': {
+    tags: [66],
+    size: ({ pages }) => pages.length * 8 + 32,
+    write(writer, { pageSet, isLast, pages }) {
+      writePageSet(writer, pageSet)
+      writer.u8(isLast ? 1 : 0).varint(pages.length)
+      for (const page of pages) writer.varint(page)
+    },
+    read(reader) {
+      const pageSet = readPageSet(reader)
+      if (pageSet === '') throw new Malformed('the command to sweep pages has an empty page set id')
+      const isLast = reader.boolean()
+      const pages = Array.from({ length: reader.count(SWEEP_BATCH_MAX) }, () => reader.varint())
+      return { type: 'sweep-pages', pageSet, pages, isLast }
+    }
   }
 }
 
-/** Reads the fields after the tag `kind`, without copying bytes. Throws Malformed. */
-export function readEvaluationOperation(reader: ByteReader, kind: number): EvaluationOperation {
-  if (kind === EVALUATION_OPERATION.evaluate) return { type: 'evaluate', program: reader.bytes() }
-  if (kind === EVALUATION_OPERATION['store-batch']) return readBatch(reader)
-  const pageSet = readPageSet(reader)
-  if (pageSet === '') throw new Malformed('the command to sweep pages has an empty page set id')
-  const isLast = reader.boolean()
-  const pages = reader.list(SWEEP_BATCH_MAX, () => reader.varint())
-  return { type: 'sweep-pages', pageSet, pages, isLast }
+function batchSize({ reads, writes, answers }: StoreBatch): number {
+  let size = 48
+  for (const { key } of reads) size += key.length + 10
+  for (const write of writes) size += DATA_CODEC.size(write)
+  for (const { replies } of answers) size += replies.length + 48
+  return size
 }
 
 function writeBatch(writer: ByteWriter, batch: StoreBatch): void {
@@ -113,7 +89,7 @@ function writeBatch(writer: ByteWriter, batch: StoreBatch): void {
   writer.varint(writes.length)
   for (const [at, write] of writes.entries()) {
     writer.varint(revisions[at] as number)
-    writeDataOperation(writer, write)
+    DATA_CODEC.write(writer, write)
   }
   writer.varint(answers.length)
   for (const { session, seq, ackedUpTo, knownApplied, replies } of answers) {
@@ -133,7 +109,7 @@ function readBatch(reader: ByteReader): StoreBatch {
   const revisions: number[] = []
   for (let left = reader.count(reader.remaining); left > 0; left--) {
     revisions.push(reader.varint())
-    writes.push(readDataOperation(reader, reader.u8()))
+    writes.push(DATA_CODEC.read(reader))
   }
   const answers: Answer[] = []
   for (let left = reader.count(reader.remaining); left > 0; left--) {

@@ -1,5 +1,6 @@
 import { LATENCY_MS, type OperationMetrics } from '../../../base/platform/metrics.ts'
 import { CODES, type Code } from '../../../base/protocol/errors.ts'
+import { OPERATIONS } from '../../../base/protocol/operations.ts'
 
 export const MINUTE_MS = 60_000
 export const MINUTES = 60
@@ -12,14 +13,14 @@ const WIDTH = FIRST_CODE + ERROR_CODES.length
 /** Errors with a lower HTTP status, such as `conflict`, are not failures of the cluster. */
 const FAILURE_STATUS_MIN = 429
 
-const fieldsOf = (field: number, kinds: string) =>
-  kinds.split(' ').map((kind) => [kind, field] as const)
+const READ_KINDS = ['get', 'get-session', 'get-eventual', 'scan', 'scans', 'lock', 'evaluate-read']
 
 /** The kinds of requests that applications make, with the field that counts each. */
-export const COUNTED_KINDS: ReadonlyMap<string, number> = new Map([
-  ...fieldsOf(FIELD.reads, 'get get-session get-eventual scan scans lock evaluate-read'),
-  ...fieldsOf(FIELD.writes, 'put delete increment touch once evaluate acquire renew release'),
-  ...fieldsOf(FIELD.transactions, 'transact')
+export const COUNTED_KINDS: ReadonlyMap<string, number> = new Map<string, number>([
+  ...READ_KINDS.map((kind) => [kind, FIELD.reads] as const),
+  ...Object.entries(OPERATIONS).flatMap(([type, { traffic }]) =>
+    traffic === 'none' ? [] : [[type, FIELD[traffic]] as const]
+  )
 ])
 
 /** The requests of one interval, laid out as in FIELD. */

@@ -3,7 +3,7 @@ import type { OutputBudget } from '../../../base/platform/output-budget.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeNodeRecord } from '../../../base/protocol/cluster-map.ts'
 import { isOperatorChange } from '../../../base/protocol/cluster-operation.ts'
-import { decodeCommand, isNodeOnlyType, operationTypeOf } from '../../../base/protocol/command.ts'
+import { decodeCommand } from '../../../base/protocol/command.ts'
 import {
   downgradeBody,
   isOlderVersion,
@@ -12,6 +12,7 @@ import {
 } from '../../../base/protocol/formats.ts'
 import type { Frame } from '../../../base/protocol/frame.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { isNodeOnly } from '../../../base/protocol/operations.ts'
 import {
   decodeCancel,
   decodeRelay,
@@ -158,9 +159,8 @@ export class RequestFrames {
     this.#serve(peer, request, (attempt, respond) => {
       if (!this.#isAuthorized(from, request)) respond(rejected('forbidden', NODES_ONLY))
       else if (node === clientLinks.self) requestHandler.handle(from, attempt, respond)
-      else if (request.kind === 'mutate' && isNodeOnlyType(operationTypeOf(request.body))) {
-        respond(rejected('invalid_argument', NODES_ONLY))
-      } else {
+      else if (isNodeOnly(request)) respond(rejected('invalid_argument', NODES_ONLY))
+      else {
         const needsRelay = !isFromNode && peerLinks.link(node) === undefined
         const relay = needsRelay ? detector.relayFor(node) : undefined
         forwarder.send({ from: peer, node, relay, request: attempt, respond })

@@ -3,12 +3,7 @@ import type { Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { TransientMap } from '../../../base/platform/transient-map.ts'
 import { type ClusterMap, encodeClusterMap } from '../../../base/protocol/cluster-map.ts'
-import {
-  isDecisionType,
-  isNodeOnlyType,
-  operationTypeOf,
-  sessionOf
-} from '../../../base/protocol/command.ts'
+import { operationTypeOf, sessionOf } from '../../../base/protocol/command.ts'
 import {
   isOlderVersion,
   requestSince,
@@ -16,8 +11,9 @@ import {
 } from '../../../base/protocol/formats.ts'
 import { type GroupId, groupName, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX, TIMEOUT_MS_MAX } from '../../../base/protocol/limits.ts'
-import { isLockMaintenanceType } from '../../../base/protocol/lock.ts'
+import { isNodeOnly, OPERATIONS } from '../../../base/protocol/operations.ts'
 import type { Request, RequestKind } from '../../../base/protocol/request.ts'
+import { REQUESTS, type RequestKindWith } from '../../../base/protocol/request.ts'
 import { pageCountOf } from '../../../base/protocol/scan-batch.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { BackupReads } from '../../replication/backup/reads.ts'
@@ -68,10 +64,8 @@ const DEFERRED_READS_MAX = 20_000
 export const NODES_ONLY = 'only nodes may send this command'
 
 const EMPTY = new Uint8Array(0)
-/** The requests that no single replica serves. */
-const NODE_KINDS = ['map', 'clients', 'inspect', 'watch', 'scans'] as const
-type NodeKind = (typeof NODE_KINDS)[number]
-const isNodeKind = (kind: RequestKind): kind is NodeKind => NODE_KINDS.includes(kind as NodeKind)
+type NodeKind = RequestKindWith<{ server: 'node' }>
+const isNodeKind = (kind: RequestKind): kind is NodeKind => REQUESTS[kind].server === 'node'
 
 interface RequestHandlerDeps extends MapQueries {
   readonly host: ReplicaHost
@@ -267,7 +261,7 @@ export class RequestHandler implements RequestTracker {
       const leader = this.#deps.leaderOf(request.group) ?? ''
       return rejected('not_leader', 'this node is stopping', { leader })
     }
-    if (this.#isInternal(request) && this.#deps.callerOf(from) === 'client') {
+    if (isNodeOnly(request) && this.#deps.callerOf(from) === 'client') {
       probe('server: a client sends an internal command')
       return rejected('invalid_argument', NODES_ONLY)
     }
@@ -275,10 +269,6 @@ export class RequestHandler implements RequestTracker {
     if (lockSets?.isOfHolder(request.body)) this.#ofLockHolders.add(request)
     const exceeded = this.#admit(request)
     return exceeded === undefined ? undefined : overloaded(exceeded)
-  }
-
-  #isInternal({ kind, body }: Request): boolean {
-    return kind === 'mutate' ? isNodeOnlyType(operationTypeOf(body)) : kind === 'inspect'
   }
 
   #admit(request: Request): 'bytes' | 'requests' | undefined {
@@ -302,15 +292,13 @@ export class RequestHandler implements RequestTracker {
   /** Returns the request's limiter, or undefined if it bypasses admission, as map queries do. */
   #limiterOf(request: Request): AdmissionLimiter | undefined {
     const { kind, group, body } = request
-    if (kind === 'get' || kind === 'evaluate') return this.#reads
-    if (kind === 'scan' || kind === 'scans') return this.#scans
-    if (kind !== 'mutate' || group === SYSTEM_GROUP) return undefined
-    // Transaction decisions and lock maintenance bypass the limit: they unblock other requests.
+    const { limit } = REQUESTS[kind]
+    if (limit === 'reads') return this.#reads
+    if (limit === 'scans') return this.#scans
+    if (limit === 'none' || group === SYSTEM_GROUP) return undefined
     const type = operationTypeOf(body)
-    // Backup commands bypass the limit too. A starting backup pauses writes until its `confirm`
-    // command, so that command must not queue behind them.
-    if (type === 'backup' || this.#ofLockHolders.has(request)) return undefined
-    return isDecisionType(type) || isLockMaintenanceType(type) ? undefined : this.#mutations
+    const isExempt = type !== undefined && OPERATIONS[type].admission === 'exempt'
+    return isExempt || this.#ofLockHolders.has(request) ? undefined : this.#mutations
   }
 
   #createQueue(): RequestQueue<ActiveRequest> {

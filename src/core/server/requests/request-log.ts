@@ -3,9 +3,11 @@ import type { Logger, LogLevel } from '../../../base/platform/logger.ts'
 import { OperationMetrics } from '../../../base/platform/metrics.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
+import { keyOf } from '../../../base/protocol/operations.ts'
 import { hash64 } from '../../../base/protocol/partitioning.ts'
 import type { Request } from '../../../base/protocol/request.ts'
-import { keyOf } from '../../../client/routing/call.ts'
+import { REQUESTS } from '../../../base/protocol/request.ts'
+import { CALLS } from '../../../client/routing/call-kinds.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../../../client/routing/types.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
@@ -76,7 +78,11 @@ export class RequestLog {
     this.records.load?.count(request.group, kind, result)
     this.finished++
     if (result === 'overloaded') this.shed++
-    if (now - startedAt >= this.#slowMs && !isLongPoll(request) && kind !== 'inspect') {
+    if (
+      now - startedAt >= this.#slowMs &&
+      !REQUESTS[request.kind].isLongPoll &&
+      kind !== 'inspect'
+    ) {
       this.#slowRequests.log('warn', 'slow request', () => {
         const fields = this.#requestFields(record, now)
         this.records.addSlow(fields, keyOfRequest(request), now)
@@ -112,7 +118,7 @@ export class RequestLog {
     const tookMs = this.#clock.monotonic() - startedAt
     this.finished++
     if (!outcome.ok && outcome.failure.code === 'overloaded') this.shed++
-    if (tookMs >= this.#slowMs && !isLongPoll(operation)) {
+    if (tookMs >= this.#slowMs && !REQUESTS[CALLS[operation.kind].request].isLongPoll) {
       this.#slowCalls.log('warn', 'slow call', () => {
         const fields = callFields(operation, call, outcome, tookMs)
         // Add only failed calls to `records`. A successful call is added by the node that served
@@ -191,10 +197,6 @@ function callFields(
 function keyOfCall(operation: CallOperation): Uint8Array | undefined {
   if ('key' in operation) return operation.key
   return 'operation' in operation ? keyOf(operation.operation) : undefined
-}
-
-function isLongPoll({ kind }: { readonly kind: string }): boolean {
-  return kind === 'watch' || kind === 'await-grant' || kind === 'await-keys' || kind === 'lock-set'
 }
 
 /** A transaction is logged under its anchor group. */

@@ -7,7 +7,7 @@ import {
   pageDifference
 } from '../../../base/protocol/evaluation/pages.ts'
 import { type GroupId, hex } from '../../../base/protocol/ids.ts'
-import { type DataOperation, dataOperationSize } from '../../../base/protocol/key-operation.ts'
+import { DATA_CODEC, type DataOperation } from '../../../base/protocol/key-operation.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { completed, type WatchedKey } from '../../../client/redis/call.ts'
 import type { KeyLayout } from '../../../client/redis/key-layout.ts'
@@ -122,7 +122,7 @@ export class Draft {
       if (edit === undefined) reads.push(committed)
       else {
         const write = writeOf(committed.key, edit)
-        bytes += dataOperationSize(write)
+        bytes += DATA_CODEC.size(write)
         writes.push(write)
         written.push(committed)
       }

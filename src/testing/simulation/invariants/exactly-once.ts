@@ -2,6 +2,7 @@ import { utf8Text } from '../../../base/protocol/bytes.ts'
 import { type Command, decodeCommand } from '../../../base/protocol/command.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import { singleWriteOf } from '../../../base/protocol/operations.ts'
 import type { Entry, Index } from '../../../core/raft/types.ts'
 import type { ReplicaView } from '../../../core/replication/replica-view.ts'
 import { decodeBody } from '../../../core/state/log-entry.ts'
@@ -94,7 +95,7 @@ export class ExactlyOnceInvariants {
       const command = decodeCommand(bytes)
       const isFirst = isNew && takesEffect(effects.sessions, command, answers[i])
       for (const { key } of batchWritesOf(command)) effects.counters.set(textOf(key), undefined)
-      const operation = changeOf(command)
+      const operation = singleWriteOf(command.operation)
       if (operation === undefined) continue
       const key = textOf(operation.key)
       if (isFirst) count(effects.counters, key, command, index)
@@ -144,20 +145,6 @@ function count(
 
 function batchWritesOf({ operation }: Command): readonly DataOperation[] {
   return operation.type === 'store-batch' ? operation.writes : []
-}
-
-function changeOf({ operation }: Command): DataOperation | undefined {
-  switch (operation.type) {
-    case 'put':
-    case 'delete':
-    case 'increment':
-    case 'touch':
-      return operation
-    case 'once':
-      return operation.operation
-    default:
-      return undefined
-  }
 }
 
 function check({ group, id, state }: ReplicaView, { key, totals }: Counter): void {

@@ -1,6 +1,7 @@
 import { type Command, decodeCommand, type Operation } from '../../../base/protocol/command.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { LockName } from '../../../base/protocol/lock.ts'
+import { partsOf, singleWriteOf } from '../../../base/protocol/operations.ts'
 import type { Result } from '../../../base/protocol/result.ts'
 import type { LockCheck, Work } from '../../../base/protocol/transaction.ts'
 import type { Entry, Index } from '../../../core/raft/types.ts'
@@ -208,16 +209,8 @@ function staleFence(
 }
 
 function fencesOf(operation: Operation): readonly LockCheck[] {
-  switch (operation.type) {
-    case 'transact':
-      return operation.parts.length > 1 ? [] : locksOf(operation.parts[0])
-    case 'create':
-    case 'decide':
-    case 'prepare':
-      return locksOf(operation.work)
-    default:
-      return []
-  }
+  const parts = partsOf(operation)
+  return parts.length > 1 ? [] : locksOf(parts[0])
 }
 
 function locksOf(work: Work | undefined): readonly LockCheck[] {
@@ -296,27 +289,11 @@ function accessesOf(
   result: Result,
   { index, counter }: Pick<Execution, 'index' | 'counter'>
 ): readonly KeyAccess[] {
-  switch (operation.type) {
-    case 'put':
-    case 'delete':
-    case 'increment':
-    case 'touch':
-      return 'revision' in result && result.revision > counter
-        ? [{ key: operation.key, tokens: [] }]
-        : []
-    case 'once':
-      return accessesOf(operation.operation, result, { index, counter })
-    case 'transact':
-      return happenedAt(result) === index && operation.parts.length === 1
-        ? operation.parts.flatMap(accessesOfWork)
-        : []
-    case 'create':
-    case 'decide':
-    case 'prepare':
-      return happenedAt(result) === index ? accessesOfWork(operation.work) : []
-    default:
-      return []
-  }
+  const write = singleWriteOf(operation)
+  if (write !== undefined)
+    return 'revision' in result && result.revision > counter ? [{ key: write.key, tokens: [] }] : []
+  const parts = partsOf(operation)
+  return happenedAt(result) === index && parts.length === 1 ? parts.flatMap(accessesOfWork) : []
 }
 
 function accessesOfWork({ checks, writes, priority }: Work): readonly KeyAccess[] {

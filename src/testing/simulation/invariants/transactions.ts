@@ -1,7 +1,10 @@
+import { type BackupOperation } from '../../../base/protocol/backup/operation.ts'
 import { type Command, decodeCommand, sessionOf } from '../../../base/protocol/command.ts'
 import type { StoreBatch } from '../../../base/protocol/evaluation/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import { isDataOperation } from '../../../base/protocol/key-operation.ts'
+import { type LockOperation } from '../../../base/protocol/lock.ts'
 import type { KeyResult, Result, Vote } from '../../../base/protocol/result.ts'
 import type {
   Check,
@@ -16,6 +19,17 @@ import { transactionName } from '../../../core/state/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../core/state/state-machine.ts'
 import { Violation } from '../violation.ts'
 import { type KeyChange, KeyHistories } from './key-histories.ts'
+
+/** The operations that this invariant ignores. */
+type Unchecked =
+  | (LockOperation | BackupOperation)['type']
+  | 'claim'
+  | 'tick'
+  | 'register-node'
+  | 'change-cluster'
+  | 'sweep'
+  | 'sweep-pages'
+  | 'evaluate'
 
 type Decision = 'committed' | 'aborted'
 
@@ -142,49 +156,35 @@ export class TransactionInvariants {
 
   #checkStep(step: ExecutedCommand): void {
     const { operation } = step.command
+    if (isDataOperation(operation)) return this.#onWrite(step, operation)
     switch (operation.type) {
-      case 'put':
-      case 'delete':
-      case 'increment':
-      case 'touch':
-        this.#onWrite(step, operation)
-        return
       case 'once':
-        this.#onWrite(step, operation.operation)
-        return
+        return this.#onWrite(step, operation.operation)
       case 'store-batch':
-        this.#onBatch(step, operation)
-        return
+        return this.#onBatch(step, operation)
       case 'transact':
-        this.#onTransact(step, operation)
-        return
+        return this.#onTransact(step, operation)
       case 'create':
-        this.#onCreate(step, operation)
-        return
+        return this.#onCreate(step, operation)
       case 'prepare':
         if (step.result.type === 'prepared') this.#onPrepare(step, operation.work, step.result.vote)
         else if (step.result.type === 'aborted') step.parts.end(transactionName(step.command))
         return
       case 'commit':
-        this.#onCommit(step)
-        return
+        return this.#onCommit(step)
       case 'decide':
-        this.#onDecide(step, operation)
-        return
+        return this.#onDecide(step, operation)
       case 'decline':
-        this.#onAnchorResult(this.#of(step.command), step.result)
-        return
+        return this.#onAnchorResult(this.#of(step.command), step.result)
       case 'abort':
-        this.#onAbort(step)
-        return
+        return this.#onAbort(step)
       case 'resolve':
-        this.#onResolve(step, operation)
-        return
+        return this.#onResolve(step, operation)
       case 'forget':
         for (const id of operation.transactions) this.#onForget(id)
         return
       default:
-        return
+        operation.type satisfies Unchecked
     }
   }
 

@@ -1,7 +1,7 @@
 import type { Command } from '../../../../src/base/protocol/command.ts'
 import type { IdempotentRequest } from '../../../../src/base/protocol/idempotency.ts'
 import { hex } from '../../../../src/base/protocol/ids.ts'
-import { DATA_OPERATION, type DataOperation } from '../../../../src/base/protocol/key-operation.ts'
+import { type DataOperation, isDataOperation } from '../../../../src/base/protocol/key-operation.ts'
 import type { KeyResult, Result } from '../../../../src/base/protocol/result.ts'
 import type { TransactionId } from '../../../../src/base/protocol/transaction.ts'
 import type { IdempotencyLimits } from '../../../../src/core/state/idempotency-keys.ts'
@@ -281,8 +281,4 @@ export class Model {
       expiry.expiresAt === undefined ? {} : { expiresInMs: expiry.expiresAt - this.#time }
     return { type: 'counted', value: sum, revision: this.#counter, ...left }
   }
-}
-
-export function isDataOperation(operation: { readonly type: string }): operation is DataOperation {
-  return Object.hasOwn(DATA_OPERATION, operation.type)
 }

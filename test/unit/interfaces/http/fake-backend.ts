@@ -45,7 +45,6 @@ import { type HttpServer, startHttpServer } from '../../../../src/interfaces/htt
 import { ModelLocks } from '../../client/model-locks.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../../core/state/cluster-maps.ts'
 import { MapTable } from '../../core/state/fixture.ts'
-import { isDataOperation } from '../../core/state/model.ts'
 
 /** The id of every transaction that writes. */
 export const TRANSACTION: TransactionRef = {

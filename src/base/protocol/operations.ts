@@ -1,0 +1,158 @@
+import { type Operation, operationTypeOf } from './command.ts'
+import type { DataOperation } from './key-operation.ts'
+import { isDataOperation } from './key-operation.ts'
+import type { LockName } from './lock.ts'
+import { REQUESTS, type Request, type Sender } from './request.ts'
+import type { Work } from './transaction.ts'
+
+/**
+ * When a leader accepts an operation: one that `grows` the data needs free disk space, one that
+ * `frees` space is accepted until the disk is full, and some are accepted `always`.
+ */
+type Space = 'grows' | 'frees' | 'always'
+
+/** What the code outside the state machine must know about one type of operation. */
+interface OperationRule<O> {
+  /** The cluster version that it requires. */
+  readonly since: number
+  readonly sender: Sender
+  /** An operation that unblocks other requests is `exempt` from admission control. */
+  readonly admission: 'limited' | 'exempt'
+  readonly space: Space | ((operation: O) => Space)
+  /** What the traffic history counts it as. */
+  readonly traffic: 'writes' | 'transactions' | 'none'
+  /** Whether it can release pessimistic locks, for which other writes may be waiting. */
+  readonly unlocks: boolean
+  /** A key that selects its group, or undefined if the sender names the group. */
+  readonly key: (operation: O) => Uint8Array | undefined
+  /** The checks and writes that a client asked for, by group. The receiving group is first. */
+  readonly parts: (operation: O) => readonly Work[]
+}
+
+const NONE = [] as const
+const ownKey = ({ key }: { readonly key: Uint8Array }): Uint8Array => key
+/** All locks of one command are in the same group. */
+const firstKey = ({ entries }: { readonly entries: readonly LockName[] }) => entries[0]?.key
+const ownWork = ({ work }: { readonly work: Work }): readonly Work[] => [work]
+const asWork = (write: DataOperation): readonly Work[] => [{ checks: NONE, writes: [write] }]
+
+const INTERNAL = {
+  sender: 'node',
+  admission: 'limited',
+  space: 'grows',
+  traffic: 'none',
+  unlocks: false,
+  key: () => undefined,
+  parts: () => NONE
+} as const
+const DECISION = { ...INTERNAL, admission: 'exempt', space: 'always' } as const
+const CLIENT = { ...INTERNAL, sender: 'client' } as const
+const WRITE = { ...CLIENT, traffic: 'writes', key: ownKey, parts: asWork } as const
+
+export const OPERATIONS = {
+  put: { ...WRITE, since: 1 },
+  delete: { ...WRITE, since: 1, space: 'frees' },
+  increment: { ...WRITE, since: 1 },
+  touch: { ...WRITE, since: 1 },
+  // A client that chose the idempotency key could read another user's stored response.
+  claim: { ...INTERNAL, since: 1, sender: 'trusted', key: ({ idempotency }) => idempotency.key },
+  once: {
+    ...WRITE,
+    since: 1,
+    sender: 'trusted',
+    key: ({ operation }) => operation.key,
+    parts: ({ operation }) => asWork(operation)
+  },
+  tick: { ...INTERNAL, since: 1, sender: 'trusted' },
+  sweep: { ...INTERNAL, since: 1, sender: 'trusted', space: 'frees' },
+  'register-node': { ...INTERNAL, since: 1, sender: 'trusted' },
+  'change-cluster': { ...CLIENT, since: 1 },
+
+  transact: {
+    ...CLIENT,
+    since: 1,
+    traffic: 'transactions',
+    unlocks: true,
+    parts: ({ parts }) => parts
+  },
+  // With a step of two-phase commit, a client could break the transactions of others.
+  create: { ...INTERNAL, since: 1, parts: ownWork },
+  prepare: { ...INTERNAL, since: 1, parts: ownWork },
+  decide: { ...INTERNAL, since: 2, unlocks: true, parts: ownWork },
+  decline: { ...INTERNAL, since: 2 },
+  commit: { ...DECISION, since: 1, unlocks: true },
+  abort: { ...DECISION, since: 1 },
+  resolve: { ...DECISION, since: 1, unlocks: true },
+  forget: { ...DECISION, since: 1 },
+
+  acquire: { ...CLIENT, since: 1, traffic: 'writes', key: ownKey },
+  renew: { ...CLIENT, since: 1, admission: 'exempt', traffic: 'writes', key: firstKey },
+  release: {
+    ...DECISION,
+    since: 1,
+    sender: 'client',
+    traffic: 'writes',
+    unlocks: true,
+    key: ownKey
+  },
+  leave: { ...DECISION, since: 1, sender: 'client', key: ownKey },
+  expire: { ...DECISION, since: 1, unlocks: true, key: firstKey },
+  'checkpoint-locks': { ...INTERNAL, since: 3, key: firstKey },
+
+  // A starting backup pauses writes until its `confirm` step, which must not queue behind them. It
+  // needs little space, and only briefly.
+  backup: { ...CLIENT, since: 2, admission: 'exempt', space: 'frees' },
+  'purge-backup': { ...INTERNAL, since: 2, space: 'frees' },
+  'begin-restore': { ...CLIENT, since: 2 },
+  restore: { ...CLIENT, since: 2 },
+
+  evaluate: { ...CLIENT, since: 2, traffic: 'writes' },
+  'store-batch': {
+    ...INTERNAL,
+    since: 2,
+    space: ({ writes }) => (writes.every(({ type }) => type === 'delete') ? 'frees' : 'grows')
+  },
+  'sweep-pages': { ...INTERNAL, since: 2, space: 'frees' }
+} as const satisfies {
+  readonly [Type in Operation['type']]: OperationRule<Operation & { readonly type: Type }>
+}
+
+type Rules = typeof OPERATIONS
+type TypesWith<Facts> = {
+  [Type in keyof Rules]: Rules[Type] extends Facts ? Type : never
+}[keyof Rules]
+type OperationWith<Facts> = Extract<Operation, { readonly type: TypesWith<Facts> }>
+
+const ruleOf = ({ type }: Operation) => OPERATIONS[type] as OperationRule<Operation>
+
+export const keyOf = (operation: Operation): Uint8Array | undefined =>
+  ruleOf(operation).key(operation)
+
+export const partsOf = (operation: Operation): readonly Work[] => ruleOf(operation).parts(operation)
+
+export function spaceOf(operation: Operation): Space {
+  const { space } = ruleOf(operation)
+  return typeof space === 'string' ? space : space(operation)
+}
+
+/** The write, if the operation is a single write with or without an idempotency key. */
+export function singleWriteOf(operation: Operation): DataOperation | undefined {
+  if (operation.type === 'once') return operation.operation
+  return isDataOperation(operation) ? operation : undefined
+}
+
+export function isForClients(
+  operation: Operation
+): operation is OperationWith<{ sender: 'client' }> {
+  return ruleOf(operation).sender === 'client'
+}
+
+export function mayUnlock(operation: Operation): operation is OperationWith<{ unlocks: true }> {
+  return ruleOf(operation).unlocks
+}
+
+/** Whether a client may never send the request, even if the cluster has no users. */
+export function isNodeOnly({ kind, body }: Pick<Request, 'kind' | 'body'>): boolean {
+  const type = kind === 'mutate' ? operationTypeOf(body) : undefined
+  return (type === undefined ? REQUESTS[kind] : OPERATIONS[type]).sender === 'node'
+}
