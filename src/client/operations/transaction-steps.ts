@@ -23,6 +23,8 @@ export type TransactionStep =
   | { readonly type: 'delete'; readonly key: Uint8Array }
   | { readonly type: 'increment'; readonly key: Uint8Array; readonly by: number }
   | { readonly type: 'get'; readonly key: Uint8Array }
+  /** Only as the single step of a fenced write. */
+  | { readonly type: 'touch'; readonly key: Uint8Array; readonly ttlMs?: number }
 
 export type Condition = Check & {
   /**
@@ -41,6 +43,11 @@ export interface TransactionRequest {
   readonly otherwise: readonly TransactionStep[]
   /** Requests with the same idempotency key are applied at most once. */
   readonly idempotency?: IdempotentRequest
+  /**
+   * Set for a write of one key under a lock, which must behave like a plain write: it does not queue
+   * behind other transactions, and it reports a failed condition even if the key keeps changing.
+   */
+  readonly isFencedWrite?: boolean
 }
 
 export interface GetResult {

@@ -41,8 +41,9 @@ import {
   writesOf
 } from './transaction-steps.ts'
 
+export const FENCED = failure('fenced', CODES.fenced.advice)
+
 const NO_READS: ReadSet = new Map()
-const NONE_HELD: HeldLocks = new Set()
 
 const OBSERVE_TIMEOUT_MS = 1_000
 
@@ -92,6 +93,8 @@ class TransactionRunner {
   readonly #keys: readonly Uint8Array[]
   /** True once the idempotency key has been claimed and no stored result was found for it. */
   #isClaimed = false
+  /** True once a fenced write is known to have lost its lock. */
+  #isFenced = false
 
   constructor(loop: RetryLoop, request: TransactionRequest, done: Done) {
     this.#loop = loop
@@ -110,7 +113,8 @@ class TransactionRunner {
     const isBlind = writesOf(steps).length > 0 && readsOf(steps).length === 0
     const run = (): void => (isBlind ? this.#commitBlind() : this.#readKeys())
     const firstModes = (): KeyModes => sharedModes([...this.#keys, ...this.#writtenKeys])
-    if (this.#loop.mustQueue(firstModes)) this.#loop.acquireKeys(firstModes(), this.#orFail(run))
+    if (!this.#request.isFencedWrite && this.#loop.mustQueue(firstModes))
+      this.#loop.acquireKeys(firstModes(), this.#orFail(run))
     else run()
   }
 
@@ -136,10 +140,10 @@ class TransactionRunner {
         this.#onCommitted(steps, NO_READS, committed)
       )
       if (aborted === undefined) return
-      // These abort reasons may mean that a condition failed. That includes `not_a_number`, because
+      // These abort reasons may mean that a condition failed. That includes rejections, because
       // only one group's reason is reported, and the condition may be in another group.
       const mayBeCondition =
-        aborted === 'moved' || aborted === 'fenced' || aborted === 'not_a_number'
+        aborted === 'moved' || aborted === 'fenced' || rejectionCodeOf(aborted) !== undefined
       if (mayBeCondition && checks.length > 0) {
         // Release the keys before reading them. A condition probably failed, so other transactions
         // need not wait for this one.
@@ -247,8 +251,9 @@ class TransactionRunner {
     const { failed, steps } = this.#chooseBranch(reads, held)
     if (this.#failIfTooLarge(steps, reads)) return
     const writes = writesOf(steps)
-    if (writes.length === 0 && held.size === 0) {
-      this.#finishReadOnly(reads)
+    // The lock of a fenced write was checked after its key was read, so it was held at that time.
+    if (writes.length === 0 && (held.size === 0 || this.#request.isFencedWrite)) {
+      this.#finishReadOnly(reads, held)
       return
     }
     const keys = [...keysOf(this.#request.if), ...readsOf(steps)]
@@ -266,15 +271,15 @@ class TransactionRunner {
    * Finishes a transaction whose chosen branch has no writes. Validates the reads and chooses the
    * branch again, since the keys may have changed.
    */
-  #finishReadOnly(reads: ReadSet): void {
+  #finishReadOnly(reads: ReadSet, held: HeldLocks): void {
     validateReads(this.#loop, reads, (validation) => {
       if (!validation.ok) {
         this.#fail(validation.failure)
         return
       }
-      const { failed, steps } = this.#chooseBranch(validation.reads, NONE_HELD)
+      const { failed, steps } = this.#chooseBranch(validation.reads, held)
       if (writesOf(steps).length > 0) {
-        this.#decide(validation.reads, NONE_HELD)
+        this.#decide(validation.reads, held)
         return
       }
       if (this.#failIfTooLarge(steps, validation.reads)) return
@@ -327,6 +332,8 @@ class TransactionRunner {
       return undefined
     }
     const { decision, groups, id } = outcome
+    if (this.#request.isFencedWrite && decision.type === 'aborted' && decision.why === 'fenced')
+      this.#isFenced = true
     if (decision.type === 'aborted') return decision.why
     commit({ results: decision.results, groups, id })
     return undefined
@@ -371,7 +378,9 @@ class TransactionRunner {
     // Writes report `timeout` as `unavailable`, which tells the caller that nothing was written.
     const isTimeout = failed.code === 'timeout' && !isReadOnly
     const reported = isTimeout ? failure('unavailable', failed.message) : failed
-    this.#done({ ok: false, failure: reported, id })
+    // Report `fenced` even if the key's revision cannot be read.
+    const isFenced = this.#isFenced && failed.outcome === 'not_applied'
+    this.#done({ ok: false, failure: isFenced ? FENCED : reported, id })
   }
 }
 

@@ -61,8 +61,30 @@ test('fenced takes precedence over other failures, in any order of checks', asyn
     const count = (fence: Lock): Promise<unknown> => settle(kv.increment('text', 1, { fence }))
     await expect(count(old)).rejects.toMatchObject(FENCED)
     await expect(count(lock)).rejects.toMatchObject({ code: 'not_a_number' })
+    await expect(settle(kv.touch('none', 100, { fence: old }))).rejects.toMatchObject(FENCED)
+    expect(await settle(kv.touch('none', 100, { fence: lock }))).toEqual(
+      await settle(kv.touch('none', 100))
+    )
   }
   expect(store.text('a')).toBe('1')
+})
+
+test('a stale token is reported even if the key cannot be read', async () => {
+  const { store, kv, settle, old } = await withLocks()
+  store.isLost = (operation) => operation.kind === 'get'
+  await expect(settle(kv.put('a', 1, { fence: old, timeout: 500 }))).rejects.toMatchObject(FENCED)
+})
+
+test('a failed condition is reported even if the key keeps changing', async () => {
+  const { store, kv, settle, lock } = await withLocks()
+  await settle(kv.put('a', 1))
+  const checked: string[][] = []
+  store.onEffect = (operation) => {
+    if (operation.kind === 'transact') checked.push(operation.checks.map(({ type }) => type))
+  }
+  const put = kv.put('a', 2, { fence: lock, ifRevision: 99 })
+  await expect(settle(put)).rejects.toMatchObject({ code: 'conflict' })
+  expect(checked).toEqual([['lock', 'revision'], ['lock']])
 })
 
 test('a fenced write is retried after an abort', async () => {

@@ -1,37 +1,19 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock } from '../../../base/platform/system.ts'
-import { failure } from '../../../base/protocol/errors.ts'
 import { ATTRIBUTES_SINCE } from '../../../base/protocol/formats.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import type { KeyResult } from '../../../base/protocol/result.ts'
-import type { Check, LockCheck } from '../../../base/protocol/transaction.ts'
-import {
-  FENCED,
-  type FencedChange,
-  type FencedOutcome
-} from '../../../client/operations/fenced-write.ts'
-import type {
-  TransactionOutcome,
-  TransactionStep
-} from '../../../client/operations/transaction-steps.ts'
+import type { LockCheck } from '../../../base/protocol/transaction.ts'
+import { type FencedChange, type FencedOutcome } from '../../../client/operations/fenced-write.ts'
 import type { CallOperation, CallOutcome } from '../../../client/routing/types.ts'
-import type { Backend, OperationOptions } from '../../backend/backend.ts'
 import { scopedIdempotencyKey } from '../access/credentials.ts'
 import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
-import {
-  digestOf,
-  digestOfTransaction,
-  type IdempotencyKey,
-  idempotencyKeyOf,
-  idempotentRequestOf,
-  runIdempotent,
-  transactIdempotent
-} from '../idempotency.ts'
+import { digestOf, type IdempotencyKey, idempotencyKeyOf, runIdempotent } from '../idempotency.ts'
+import { writeFencedOnce } from '../idempotent-fence.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { isAdmitted } from '../load-shedding.ts'
 import { BudgetedRead } from '../output/budgeted-read.ts'
@@ -39,7 +21,6 @@ import { targetOf } from '../output/response-output.ts'
 import { keyRequestReader } from '../request.ts'
 import { advanceSession, readSession, runCancellable, send, sendError } from '../response.ts'
 import { hideExpired, inSession, sessionHeaders } from '../session-token.ts'
-import { type Change, runChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
 import { decodeHeaderKey } from '../url-keys.ts'
 import { heldBytesOf, partOf, recordResponse, writeResultResponse } from './key-responses.ts'
@@ -245,7 +226,7 @@ export class KeyRoutes {
       (finish) => {
         return idempotencyKey === undefined
           ? backend.writeFenced({ fence, operation }, options, finish)
-          : writeFencedIdempotent(backend, { fence, operation, idempotencyKey }, options, finish)
+          : writeFencedOnce(backend, { fence, operation, idempotencyKey }, options, finish)
       },
       (outcome) => {
         advanceSession(reply, session, outcome.groups)
@@ -281,83 +262,6 @@ export class KeyRoutes {
       done(hideExpired(outcome, sessionCall.observedExpiry))
     })
   }
-}
-
-/**
- * Runs a fenced write as an idempotent transaction. If a condition fails, the transaction reads the
- * key's revision for the error response. Transactions cannot contain a touch, so a touch uses
- * `runChange` instead, which may harmlessly run it twice.
- */
-function writeFencedIdempotent(
-  backend: Backend,
-  change: FencedChange & { readonly idempotencyKey: IdempotencyKey },
-  options: OperationOptions,
-  done: (outcome: FencedOutcome) => void
-): Cancel {
-  const { fence, operation, idempotencyKey } = change
-  if (operation.type === 'touch') return touchFencedIdempotent(backend, change, options, done)
-  const { ifRevision, ...step } = operation
-  const { key } = operation
-  const condition: Check[] =
-    ifRevision === undefined ? [] : [{ type: 'revision', key, revision: ifRevision }]
-  const otherwise: TransactionStep[] = [{ type: 'get', key }]
-  const transaction = { if: [fence, ...condition], steps: [step], otherwise }
-  const digest = digestOfTransaction(transaction)
-  return transactIdempotent(
-    backend,
-    { transaction, idempotencyKey, digest },
-    options,
-    (outcome) => {
-      done(fencedOutcome(outcome))
-    }
-  )
-}
-
-function touchFencedIdempotent(
-  backend: Backend,
-  { fence, operation, idempotencyKey }: FencedChange & { readonly idempotencyKey: IdempotencyKey },
-  options: OperationOptions,
-  done: (outcome: FencedOutcome) => void
-): Cancel {
-  const { key, ...rest } = operation
-  const parameters = {
-    ...rest,
-    lock: Buffer.from(fence.key).toString('base64'),
-    token: fence.token
-  }
-  const idempotency = idempotentRequestOf(idempotencyKey, 'touch', key, parameters)
-  const run: Change['run'] = (finish) =>
-    backend.writeFenced({ fence, operation }, options, (outcome) => {
-      finish(outcome.ok ? { ...outcome, body: outcome.result } : outcome)
-    })
-  return runChange({ backend, clock: realClock }, { idempotency, run }, options, (outcome) => {
-    // The cast is safe: `body` always comes from `run` above, even when a retry gets the stored
-    // response.
-    done(outcome.ok ? { ...outcome, result: outcome.body as KeyResult } : outcome)
-  })
-}
-
-function fencedOutcome(outcome: TransactionOutcome): FencedOutcome {
-  if (!outcome.ok) return { ok: false, failure: outcome.failure }
-  const { committed, failed, groups, results } = outcome
-  const [result] = results
-  if (committed && result !== undefined && result.type !== 'got') {
-    return { ok: true, result, groups }
-  }
-  if (result?.type !== 'got') {
-    return {
-      ok: false,
-      failure: failure(
-        'internal',
-        'the transaction of a fenced write returned no result',
-        'unknown'
-      )
-    }
-  }
-  const revision = result.record?.revision ?? 0
-  // Condition 0 checks that the lock is still held.
-  if (failed.includes(0)) return { ok: false, failure: { ...FENCED, revision }, groups }
-  return { ok: true, result: { type: 'conflict', revision }, groups }
 }
 
 /** Revision 0 means that the key must not exist. Throws BadRequest. */

@@ -1,3 +1,4 @@
+import { FENCED } from '../../../../src/client/operations/transaction.ts'
 import { Buffer } from 'node:buffer'
 import { assert } from '../../../../src/base/platform/assert.ts'
 import { silentLogger } from '../../../../src/base/platform/logger.ts'
@@ -18,7 +19,6 @@ import type {
 import { keyAfter, type ScanEntry, type ScanPage } from '../../../../src/base/protocol/scan.ts'
 import type { Check, LockCheck, TransactionRef } from '../../../../src/base/protocol/transaction.ts'
 import {
-  FENCED,
   type FencedChange,
   type FencedOutcome
 } from '../../../../src/client/operations/fenced-write.ts'
@@ -448,6 +448,7 @@ function applyStep(table: Records, step: TransactionStep, next: () => number): S
     table.set(key, { value: step.value, revision, ...ttl })
     return { type: 'written', revision }
   }
+  if (step.type === 'touch') throw new Error('a touch must go through writeFenced')
   const value = Number(Buffer.from(found?.value ?? []).toString()) + step.by
   const expiry = found?.expiresInMs === undefined ? {} : { expiresInMs: found.expiresInMs }
   table.set(key, { value: Buffer.from(String(value)), revision, ...expiry })
