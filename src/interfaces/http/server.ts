@@ -296,10 +296,10 @@ function createKeyHandlers(
   const scans = new ScanRoutes(backend, (reply) => inspection.handle('scan', reply))
   return {
     get: (request, reply) => keys.get(request, reply),
-    put: (request, reply) => keys.put(request, reply),
-    delete: (request, reply) => keys.delete(request, reply),
-    increment: (request, reply) => keys.increment(request, reply),
-    touch: (request, reply) => keys.touch(request, reply),
+    put: (request, reply) => keys.write('put', request, reply),
+    delete: (request, reply) => keys.write('delete', request, reply),
+    increment: (request, reply) => keys.write('increment', request, reply),
+    touch: (request, reply) => keys.write('touch', request, reply),
     scan: (request, reply) => scans.read(request, reply),
     deleteRange: (request, reply) => scans.delete(request, reply)
   } satisfies Partial<Handlers>

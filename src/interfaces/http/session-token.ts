@@ -3,7 +3,7 @@ import { type ClusterId, type GroupId, groupOfPartition } from '../../base/proto
 import { partitionOf } from '../../base/protocol/partitioning.ts'
 import { isKnownExpired, mergeExpiries, type ObservedExpiry } from '../../base/protocol/read.ts'
 import type { ScanQuery } from '../../client/operations/scan.ts'
-import type { CallOperation, CallOutcome, MinApplied } from '../../client/routing/types.ts'
+import type { CallOf, CallOutcome, MinApplied } from '../../client/routing/types.ts'
 import { BadRequest, quoteValue } from './bad-request.ts'
 
 // A session token records, per group, the highest applied index and the expiries that an HTTP
@@ -61,10 +61,10 @@ interface GroupProgress extends MinApplied {
   readonly group: GroupId
 }
 
-type Read = Extract<CallOperation, { readonly kind: 'get' }>
+type Read = CallOf<'get'>
 
 interface SessionCall {
-  readonly operation: CallOperation
+  readonly operation: Read
   /** Used to hide a returned record if the client has already seen that record expire. */
   readonly observedExpiry: ObservedExpiry | undefined
 }
@@ -184,11 +184,11 @@ export function shortenToken(token: string, cluster: TokenCluster): string {
 
 /** Makes a `session` read at least as recent as the state in the HTTP client's session token. */
 export function inSession(
-  operation: CallOperation,
+  operation: Read,
   { minApplied, omitted }: SessionState,
   cluster: TokenCluster
 ): SessionCall {
-  if (operation.kind !== 'get' || operation.consistency !== 'session') {
+  if (operation.consistency !== 'session') {
     return { operation, observedExpiry: undefined }
   }
   if (omitted === undefined || minApplied.has(groupOf(operation, cluster))) {
@@ -207,10 +207,10 @@ function groupOf({ key }: Read, { map }: TokenCluster): GroupId {
 }
 
 export function hideExpired(
-  outcome: CallOutcome,
+  outcome: CallOutcome<'get'>,
   observedExpiry: ObservedExpiry | undefined
-): CallOutcome {
-  if (observedExpiry === undefined || !outcome.ok || outcome.kind !== 'get') return outcome
+): CallOutcome<'get'> {
+  if (observedExpiry === undefined || !outcome.ok) return outcome
   const { record } = outcome
   return record !== undefined && isKnownExpired(record, observedExpiry)
     ? { ...outcome, record: undefined }
@@ -235,19 +235,6 @@ export function scanInSession(
   for (const previous of minApplied.values())
     observedExpiry = mergeExpiries(observedExpiry, previous.observedExpiry)
   return { readOptions: { consistency: 'strong' }, observedExpiry }
-}
-
-export function sessionHeaders(
-  operation: CallOperation,
-  outcome: CallOutcome,
-  { state, cluster }: { readonly state: SessionState; readonly cluster: TokenCluster }
-): Readonly<Record<string, string>> {
-  if (!outcome.ok || outcome.kind === 'transact' || outcome.kind === 'watch') return {}
-  const isEventual = operation.kind === 'get' && operation.consistency === 'eventual'
-  const token = encodeToken(stateAfter(state, [outcome], isEventual), cluster)
-  const session = token === undefined ? {} : { 'keymesh-session': token }
-  if (!isEventual || outcome.kind !== 'get') return session
-  return { ...session, 'keymesh-staleness-ms': String(outcome.stalenessMs) }
 }
 
 function encodeGroup([group, { applied, observedExpiry }]: readonly [GroupId, MinApplied]): string {

@@ -1,47 +1,36 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Socket } from 'node:net'
-import { assert } from '../../../base/platform/assert.ts'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
-import type { DataOperation } from '../../../base/protocol/key-operation.ts'
-import type { CallOperation, CallOutcome } from '../../../client/routing/types.ts'
 import type { Backend } from '../../backend/backend.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
 import { LEADER_OVERLOADED } from '../load-shedding.ts'
-import { BudgetedRead } from '../output/budgeted-read.ts'
-import type { ResponseOutput } from '../output/response-output.ts'
 import { internalPath, requestReader } from '../request.ts'
-import { failureResponse, internalFailure, type ResponseParts } from '../response.ts'
+import { internalFailure } from '../response.ts'
 import {
-  heldBytesOf,
-  isPart,
-  recordResponse,
-  writeResultResponse
-} from '../routes/key-responses.ts'
+  failedResponse,
+  type KeyRequest,
+  type Respond,
+  serveKey,
+  writeOf
+} from '../routes/key-handler.ts'
+import { isPart } from '../routes/key-responses.ts'
 import { conditionOf } from '../routes/keys.ts'
-import { firstToken } from '../session-token.ts'
-import { newTraceId, parseTraceId, TRACE_HEADER } from '../tracing.ts'
+import { newTraceId, parseTraceId } from '../tracing.ts'
 import { decodeUrlKey } from '../url-keys.ts'
 import type { RequestHead } from './request-head.ts'
 
 /** Returns the backend for this caller, or undefined to leave the request to Fastify. */
 type Authorize = (socket: Socket, headers: IncomingHttpHeaders, url: string) => Backend | undefined
 
-interface KeyRequest {
+export interface DirectCall extends KeyRequest {
+  readonly method: string
   /** The route under which the request is counted in the metrics. */
   readonly path: string
-  readonly operation:
-    | Extract<CallOperation, { readonly kind: 'get' }>
-    | { readonly kind: 'mutate'; readonly operation: DataOperation }
-  readonly timeoutMs: number
 }
 
-export interface DirectCall extends KeyRequest {
-  readonly backend: Backend
-  readonly socket: Socket
-  readonly head: RequestHead
-}
+type Parsed = Pick<DirectCall, 'path' | 'operation' | 'timeoutMs'>
 
 const KEY_PREFIX = API.get.path.replace('{key}', '')
 const GET = { path: internalPath('get'), read: requestReader(API.get) }
@@ -66,70 +55,45 @@ export class DirectRoutes {
   /** Returns undefined if the request must go to Fastify. */
   prepare(socket: Socket, head: RequestHead, body: Uint8Array): DirectCall | undefined {
     if (!head.url.startsWith(KEY_PREFIX) || 'keymesh-session' in head.headers) return undefined
-    let request: KeyRequest | undefined
+    let request: Parsed | undefined
     try {
       request = readRequest(head, body)
     } catch (error) {
       if (!(error instanceof BadRequest)) throw error
     }
     if (request === undefined) return undefined
-    const backend = this.#authorize(socket, head.headers, head.url)
+    const { method, url, headers } = head
+    const backend = this.#authorize(socket, headers, url)
+    if (backend === undefined) return undefined
+    const trace = parseTraceId(headers) || (this.#verbose ? newTraceId() : '')
+    // `run` rejects early if the key's leader is overloaded. With a query string, leave that to the
+    // router, because the query may allow a read from a follower.
+    const admitted = backend.isShedding() && !url.includes('?')
     const { path, operation, timeoutMs } = request
-    return backend && { path, operation, timeoutMs, backend, socket, head }
+    return { backend, socket, headers, operation, timeoutMs, trace, admitted, method, path }
   }
 
-  /**
-   * Calls `done` once: possibly synchronously, and also after cancellation. If it gets an `output`,
-   * it must end that when the response has been sent.
-   */
-  run(
-    call: DirectCall,
-    done: (response: ResponseParts, output?: ResponseOutput) => void
-  ): Cancel | undefined {
-    const { backend, operation, timeoutMs, head, socket } = call
-    let read: BudgetedRead<CallOutcome> | undefined
-    let trace = parseTraceId(head.headers)
-    if (trace === '' && this.#verbose) trace = newTraceId()
-    const finish = (outcome: CallOutcome): void => {
-      const response = responseOf(call, outcome)
-      if (trace !== '') response.headers[TRACE_HEADER] = trace
-      done(response, read?.output)
-    }
-    // Reject early if the key's leader is overloaded. With a query string, leave that to the
-    // router, because the query may allow a read from a follower.
-    const admitted = backend.isShedding() && !head.url.includes('?')
+  /** Calls `respond` once: possibly synchronously, and also after cancellation. */
+  run(call: DirectCall, respond: Respond): Cancel | undefined {
+    const { backend, operation } = call
     const { key } = operation.kind === 'get' ? operation : operation.operation
-    if (admitted && backend.shedMs(operation.kind, key) > 0) {
-      finish({ ok: false, failure: LEADER_OVERLOADED })
+    if (call.admitted && backend.shedMs(operation.kind, key) > 0) {
+      respond(failedResponse(call, LEADER_OVERLOADED))
       return undefined
     }
     try {
-      if (operation.kind !== 'get')
-        return backend.call(operation, { timeoutMs, trace, admitted }, finish)
-      read = new BudgetedRead(
-        { budget: backend.output, socket },
-        {
-          timeoutMs,
-          start: (remainingMs, mayHold, end) =>
-            backend.call(operation, { timeoutMs: remainingMs, trace, admitted }, (outcome) => {
-              mayHold(heldBytesOf(outcome, head.headers['if-none-match']))
-              end(outcome)
-            }),
-          done: finish,
-          fail: (failed) => finish({ ok: false, failure: failed })
-        }
-      )
-      return read.start()
+      return serveKey(call, respond)
     } catch (error) {
-      trace ||= newTraceId()
-      finish({ ok: false, failure: internalFailure(this.#logger, head.method, trace, error) })
+      const trace = call.trace || newTraceId()
+      const failure = internalFailure(this.#logger, call.method, trace, error)
+      respond(failedResponse({ ...call, trace }, failure))
       return undefined
     }
   }
 }
 
 /** Throws BadRequest. */
-function readRequest(head: RequestHead, value: Uint8Array): KeyRequest | undefined {
+function readRequest(head: RequestHead, value: Uint8Array): Parsed | undefined {
   const { method, url } = head
   const request = { headers: head.headers, originalUrl: url }
   const queryStart = url.indexOf('?')
@@ -146,11 +110,7 @@ function readRequest(head: RequestHead, value: Uint8Array): KeyRequest | undefin
   const { query, headers, timeoutMs } = read(request)
   if (!hasOnlyConditions(headers)) return undefined
   const key = decodeUrlKey(keyText, query.encoding)
-  const { ttl }: { readonly ttl?: number; readonly timeout?: number } = query
-  let operation: DataOperation
-  if (method === 'DELETE') operation = { type: 'delete', key }
-  else if (ttl !== undefined) operation = { type: 'put', key, value, ttlMs: ttl }
-  else operation = { type: 'put', key, value }
+  let operation = writeOf(method === 'PUT' ? 'put' : 'delete', key, query, value)
   const { ifRevision } = conditionOf(headers)
   if (ifRevision !== undefined) operation = { ...operation, ifRevision }
   return { path, operation: { kind: 'mutate', operation }, timeoutMs }
@@ -163,21 +123,4 @@ function readRequest(head: RequestHead, value: Uint8Array): KeyRequest | undefin
 function hasOnlyConditions(headers: object): boolean {
   for (const name in headers) if (name !== 'if-match' && name !== 'if-none-match') return false
   return true
-}
-
-function responseOf({ operation, head, backend }: DirectCall, outcome: CallOutcome): ResponseParts {
-  if (!outcome.ok) return failureResponse(outcome.failure)
-  let response: ResponseParts
-  if (operation.kind === 'get') {
-    assert(outcome.kind === 'get', `expected a get result, got ${outcome.kind}`)
-    response = recordResponse(outcome.record, head.headers['if-none-match'])
-    if (operation.consistency === 'eventual') {
-      response.headers['keymesh-staleness-ms'] = String(outcome.stalenessMs)
-    }
-  } else {
-    assert(outcome.kind === 'mutate', `expected a write result, got ${outcome.kind}`)
-    response = writeResultResponse(operation.operation, outcome.result)
-  }
-  response.headers['keymesh-session'] = firstToken(outcome, backend.clusterId())
-  return response
 }

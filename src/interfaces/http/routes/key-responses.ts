@@ -32,14 +32,14 @@ export function recordResponse(
 }
 
 /** The bytes of the value that the response to a `get` holds until it has been sent. */
-export function heldBytesOf(outcome: CallOutcome, ifNoneMatch: string | undefined): number {
-  const record = outcome.ok && outcome.kind === 'get' ? outcome.record : undefined
+export function heldBytesOf(outcome: CallOutcome<'get'>, ifNoneMatch: string | undefined): number {
+  const record = outcome.ok ? outcome.record : undefined
   if (record === undefined) return 0
   const isNotModified = ifNoneMatch !== undefined && matchesRevision(ifNoneMatch, record.revision)
   return isNotModified ? 0 : record.value.length
 }
 
-interface Part {
+export interface Part {
   readonly offset?: number
   readonly length?: number
 }

@@ -20,8 +20,7 @@ import { afterProbe, probeOnHalfClose, sendInterim } from '../half-close.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { keyRequestReader } from '../request.ts'
-import { readSession, runCancellable, sendError } from '../response.ts'
-import { sessionHeaders } from '../session-token.ts'
+import { advanceSession, readSession, runCancellable, sendError } from '../response.ts'
 import {
   type Change,
   type ChangeDeps,
@@ -125,7 +124,7 @@ export class LockRoutes {
       reply,
       (finish) => backend.call(operation, options, finish),
       (outcome) => {
-        reply.headers(sessionHeaders(operation, outcome, session))
+        if (outcome.ok) advanceSession(reply, session, [outcome])
         if (!outcome.ok) sendError(reply, outcome.failure)
         else reply.send(jsonView(outcome.view))
       }

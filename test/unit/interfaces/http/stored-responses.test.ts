@@ -152,6 +152,26 @@ test('a retried fenced touch gets the first response', async () => {
   ])
 })
 
+test('fenced writes have the digests that released nodes store', async () => {
+  const headers = {
+    'keymesh-fence-key': 'job',
+    'keymesh-fence-token': '7',
+    'if-match': '"3"'
+  }
+  await resultOf('POST /v1/kv/a/touch', { ttl: 500 }, 'one', headers)
+  await sendRequest(server.url, 'PUT /v1/kv/a?ttl=500', {
+    body: 'x',
+    headers: { ...headers, 'idempotency-key': 'two' }
+  })
+  const claims = backend.operations.flatMap((call) =>
+    call.kind === 'claim' ? [call.operation] : []
+  )
+  const digests = [...claims, ...backend.transactions].map(({ idempotency }) =>
+    Buffer.from(idempotency?.digest ?? []).toString('hex', 0, 8)
+  )
+  expect(digests).toEqual(['e0d0da728f248e8f', 'fabfcec2110a970c'])
+})
+
 test('the change is not attempted if locking its idempotency key fails', async () => {
   backend.forcedFailure = failure('unknown_outcome', 'no answer', 'unknown')
   expect(await resultOf('DELETE /v1/kv?prefix=u:')).toEqual([503, 'unavailable'])

@@ -1,0 +1,172 @@
+import type { IncomingHttpHeaders, ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { realClock } from '../../../base/platform/system.ts'
+import type { Failure } from '../../../base/protocol/errors.ts'
+import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import type { LockCheck } from '../../../base/protocol/transaction.ts'
+import type { FencedChange, FencedOutcome } from '../../../client/operations/fenced-write.ts'
+import type { CallOf, CallOutcome, ObservedGroup } from '../../../client/routing/types.ts'
+import type { Backend } from '../../backend/backend.ts'
+import { API } from '../api/table.ts'
+import { digestOf, type IdempotencyKey, runIdempotent } from '../idempotency.ts'
+import { writeFencedOnce } from '../idempotent-fence.ts'
+import { jsonReader } from '../json-body.ts'
+import { BudgetedRead } from '../output/budgeted-read.ts'
+import { type ResponseOutput, targetOf } from '../output/response-output.ts'
+import { failureResponse, type HttpSession, type ResponseParts } from '../response.ts'
+import { encodeToken, firstToken, hideExpired, inSession, stateAfter } from '../session-token.ts'
+import { TRACE_HEADER } from '../tracing.ts'
+import {
+  heldBytesOf,
+  type Part,
+  partOf,
+  recordResponse,
+  writeResultResponse
+} from './key-responses.ts'
+
+const readIncrement = jsonReader(API.increment.body.schema)
+const readTouch = jsonReader(API.touch.body.schema)
+
+type Get = CallOf<'get'>
+
+/** A request for one key, from the direct connection or from Fastify. */
+export interface KeyRequest {
+  readonly backend: Backend
+  readonly socket: Socket
+  readonly headers: IncomingHttpHeaders
+  readonly operation: Get | { readonly kind: 'mutate'; readonly operation: DataOperation }
+  readonly timeoutMs: number
+  readonly trace: string
+  readonly admitted: boolean
+  // The direct connection serves no request that needs the following fields.
+  readonly response?: ServerResponse
+  readonly session?: HttpSession
+  readonly part?: Part
+  readonly fence?: LockCheck | undefined
+  readonly idempotencyKey?: IdempotencyKey | undefined
+}
+
+/** If it gets an `output` for a request without a `response`, it must end that after sending. */
+export type Respond = (response: ResponseParts, output?: ResponseOutput) => void
+
+/** The write that an endpoint performs, without its condition. Throws BadRequest. */
+export function writeOf(
+  endpoint: DataOperation['type'],
+  key: Uint8Array,
+  { ttl }: { readonly ttl?: number; readonly timeout?: number },
+  body: Uint8Array
+): DataOperation {
+  switch (endpoint) {
+    case 'put':
+      return ttl === undefined
+        ? { type: 'put', key, value: body }
+        : { type: 'put', key, value: body, ttlMs: ttl }
+    case 'delete':
+      return { type: 'delete', key }
+    case 'increment':
+      return { type: 'increment', key, by: readIncrement(body).by ?? 1 }
+    case 'touch': {
+      const { ttl: ttlMs } = readTouch(body)
+      return ttlMs === null ? { type: 'touch', key } : { type: 'touch', key, ttlMs }
+    }
+  }
+}
+
+/** Calls `respond` once: possibly synchronously, and also after cancellation. */
+export function serveKey(request: KeyRequest, respond: Respond): Cancel {
+  const { backend, operation: call, timeoutMs, trace, admitted, fence, idempotencyKey } = request
+  if (call.kind === 'get') return serveGet(request, call, respond)
+  const { operation } = call
+  if (fence !== undefined) return serveFenced(request, { fence, operation }, respond)
+  const finish = (outcome: CallOutcome<'mutate'>): void => {
+    if (!outcome.ok) respond(failedResponse(request, outcome.failure))
+    else
+      respond(withSession(request, writeResultResponse(operation, outcome.result), outcome, false))
+  }
+  if (idempotencyKey === undefined)
+    return backend.call(call, { timeoutMs, trace, admitted }, finish)
+  const write = { idempotencyKey, digest: digestOf(operation), operation, timeoutMs, trace }
+  return runIdempotent(backend, realClock, write, finish)
+}
+
+function serveGet(request: KeyRequest, get: Get, respond: Respond): Cancel {
+  const { backend, socket, response, session, timeoutMs, trace, admitted } = request
+  const sessionCall = session && inSession(get, session.state, session.cluster)
+  const operation = sessionCall?.operation ?? get
+  let read: BudgetedRead<CallOutcome<'get'>> | undefined
+  const finish = (outcome: CallOutcome<'get'>): void =>
+    respond(
+      getResponse(request, get, hideExpired(outcome, sessionCall?.observedExpiry)),
+      read?.output
+    )
+  if (response?.req.method === 'HEAD')
+    return backend.call(operation, { timeoutMs, trace, admitted }, finish)
+  read = new BudgetedRead(
+    response ? targetOf(backend.output, response) : { budget: backend.output, socket },
+    {
+      timeoutMs,
+      start: (remainingMs, mayHold, end) =>
+        backend.call(operation, { timeoutMs: remainingMs, trace, admitted }, (outcome) => {
+          mayHold(heldBytesOf(outcome, request.headers['if-none-match']))
+          end(outcome)
+        }),
+      done: finish,
+      fail: (failed) => finish({ ok: false, failure: failed })
+    }
+  )
+  return read.start()
+}
+
+function serveFenced(request: KeyRequest, change: FencedChange, respond: Respond): Cancel {
+  const { backend, timeoutMs, trace, session, idempotencyKey } = request
+  const finish = (outcome: FencedOutcome): void => {
+    const response = outcome.ok
+      ? writeResultResponse(change.operation, outcome.result)
+      : failureResponse(outcome.failure)
+    const token =
+      session && encodeToken(stateAfter(session.state, outcome.groups ?? []), session.cluster)
+    if (token !== undefined) response.headers['keymesh-session'] = token
+    respond(response)
+  }
+  if (idempotencyKey === undefined) return backend.writeFenced(change, { timeoutMs, trace }, finish)
+  return writeFencedOnce(backend, { ...change, idempotencyKey }, { timeoutMs, trace }, finish)
+}
+
+function getResponse(
+  request: KeyRequest,
+  { consistency }: Get,
+  outcome: CallOutcome<'get'>
+): ResponseParts {
+  if (!outcome.ok) return failedResponse(request, outcome.failure)
+  const whole = recordResponse(outcome.record, request.headers['if-none-match'])
+  const response = request.part === undefined ? whole : partOf(whole, request.part)
+  const isEventual = consistency === 'eventual'
+  if (isEventual) response.headers['keymesh-staleness-ms'] = String(outcome.stalenessMs)
+  return withSession(request, response, outcome, isEventual)
+}
+
+export function failedResponse(request: KeyRequest, failed: Failure): ResponseParts {
+  return withTrace(request, failureResponse(failed))
+}
+
+/** Adds the trace id, and the token of the session after it has seen `progress`. */
+function withSession(
+  request: KeyRequest,
+  response: ResponseParts,
+  progress: ObservedGroup,
+  isEventual: boolean
+): ResponseParts {
+  const { session, backend } = request
+  const token =
+    session === undefined
+      ? firstToken(progress, backend.clusterId())
+      : encodeToken(stateAfter(session.state, [progress], isEventual), session.cluster)
+  if (token !== undefined) response.headers['keymesh-session'] = token
+  return withTrace(request, response)
+}
+
+function withTrace({ trace }: KeyRequest, response: ResponseParts): ResponseParts {
+  if (trace !== '') response.headers[TRACE_HEADER] = trace
+  return response
+}
