@@ -21,6 +21,7 @@ const SESSIONS_WARNING = 8_000
 const RELAYED_MS = 5_000
 const LOGGED_GROUPS_MAX = 16
 
+/** How long a check must pass before the recovery is logged. */
 const RECOVERY_MS = 3_000
 const REMINDER_MS = 60_000
 
@@ -40,8 +41,6 @@ interface HealthCheckOptions {
   readonly recovery: string
   /** How long the check must fail before the warning is logged. Default 0. */
   readonly afterMs?: number
-  /** How long the check must pass before the recovery is logged. Default 3,000. */
-  readonly recoveryMs?: number
 }
 
 /** Polls the node's state once a second and logs changes and problems for the operator. */
@@ -226,8 +225,8 @@ export class HealthCheck {
   }
 
   #onPassing(now: number): void {
-    const { recovery, recoveryMs = RECOVERY_MS } = this.#options
-    if (this.#failingSince === undefined || now - this.#lastFailedAt < recoveryMs) return
+    const { recovery } = this.#options
+    if (this.#failingSince === undefined || now - this.#lastFailedAt < RECOVERY_MS) return
     const forMs = Math.round(this.#lastFailedAt - this.#failingSince)
     if (this.#loggedAt !== undefined) this.#logger.log('info', recovery, { forMs })
     this.#failingSince = undefined

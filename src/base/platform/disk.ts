@@ -90,3 +90,20 @@ export interface AppendFile {
   sync(done: (fault: DiskFault | undefined) => void): void
   close(): void
 }
+
+/** Returns a disk that passes all calls to `disk`, except those that `overrides` has. */
+export function overrideDisk(disk: Disk, overrides: Partial<Disk>): Disk {
+  return {
+    list: () => disk.list(),
+    size: (name) => disk.size(name),
+    read: (name, offset, length) => disk.read(name, offset, length),
+    open: (name) => disk.open(name),
+    truncate: (name, size) => disk.truncate(name, size),
+    settle: (name, from) => disk.settle(name, from),
+    remove: (name) => disk.remove(name),
+    replace: (name, bytes) => disk.replace(name, bytes),
+    space: () => disk.space(),
+    syncDirectory: (done) => disk.syncDirectory(done),
+    ...overrides
+  }
+}

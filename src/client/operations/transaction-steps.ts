@@ -1,8 +1,9 @@
 import { COUNTER } from '../../base/protocol/attributes.ts'
-import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { IdempotentRequest } from '../../base/protocol/idempotency.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
+import { isSatisfied } from '../../base/protocol/key-checks.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../base/protocol/limits.ts'
 import type { ReadRecord } from '../../base/protocol/read.ts'
@@ -168,15 +169,8 @@ function recordAfter(step: TransactionStep, result: KeyResult): ReadRecord | und
 }
 
 export function holds(check: KeyCondition, record: ReadRecord | undefined): boolean {
-  switch (check.type) {
-    case 'revision':
-      return (record?.revision ?? 0) === check.revision
-    case 'exists':
-      return (record !== undefined) === check.exists
-    default:
-      if (record === undefined) return false
-      return equalBytes(record.value, check.value) || check.accepts?.(record) === true
-  }
+  if (isSatisfied(check, record)) return true
+  return check.type === 'value' && record !== undefined && check.accepts?.(record) === true
 }
 
 export function revisionChecks(keys: readonly Uint8Array[], reads: ReadSet): readonly KeyCheck[] {

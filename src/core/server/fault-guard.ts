@@ -1,5 +1,5 @@
 import type { Timers } from '../../base/platform/clock.ts'
-import { type Disk, DiskFault, isDiskDamage } from '../../base/platform/disk.ts'
+import { type Disk, DiskFault, isDiskDamage, overrideDisk } from '../../base/platform/disk.ts'
 import type { StateStore } from '../../base/platform/state-store.ts'
 import type { TransportHandlers } from '../../base/transport/transport.ts'
 import { StateDamaged } from '../state/damage.ts'
@@ -81,10 +81,7 @@ export class FaultGuard {
   }
 
   disk(disk: Disk): Disk {
-    return {
-      list: () => disk.list(),
-      size: (name) => disk.size(name),
-      read: (name, offset, length) => disk.read(name, offset, length),
+    return overrideDisk(disk, {
       open: (name) => {
         const file = disk.open(name)
         return {
@@ -93,13 +90,8 @@ export class FaultGuard {
           close: () => file.close()
         }
       },
-      truncate: (name, size) => disk.truncate(name, size),
-      settle: (name, from) => disk.settle(name, from),
-      remove: (name) => disk.remove(name),
-      replace: (name, bytes) => disk.replace(name, bytes),
-      space: () => disk.space(),
       syncDirectory: (done) => disk.syncDirectory((fault) => this.run(() => done(fault)))
-    }
+    })
   }
 
   store(store: StateStore): StateStore {

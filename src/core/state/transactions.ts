@@ -1,8 +1,8 @@
-import { assert, unreachable } from '../../base/platform/assert.ts'
+import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import { equalBytes } from '../../base/protocol/bytes.ts'
 import type { IdempotentTransaction } from '../../base/protocol/idempotency.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
+import { isSatisfied } from '../../base/protocol/key-checks.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import type { LockName } from '../../base/protocol/lock.ts'
 import type { LockSet } from '../../base/protocol/lock-set.ts'
@@ -554,19 +554,6 @@ function visibleRecord(next: KeyRecord | undefined, time: number): KeyRecord | u
 const isKeyCheck = (check: WorkCheck): check is KeyCheck =>
   check.type !== 'lock' && check.type !== 'range'
 export const isLockCheck = (check: WorkCheck): check is LockCheck => check.type === 'lock'
-
-function isSatisfied(check: KeyCheck, record: KeyRecord | undefined): boolean {
-  switch (check.type) {
-    case 'revision':
-      return (record?.revision ?? 0) === check.revision
-    case 'exists':
-      return (record !== undefined) === check.exists
-    case 'value':
-      return record !== undefined && equalBytes(record.value, check.value)
-    default:
-      return unreachable(check)
-  }
-}
 
 /** The pessimistic locks that the transaction still holds. Losing one does not cause an abort. */
 function heldPessimisticLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {

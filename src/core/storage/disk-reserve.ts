@@ -1,4 +1,4 @@
-import { type Disk, DiskFault, isOutOfSpace } from '../../base/platform/disk.ts'
+import { type Disk, DiskFault, isOutOfSpace, overrideDisk } from '../../base/platform/disk.ts'
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
 
 interface ReserveOptions {
@@ -144,7 +144,7 @@ export class DiskReserve {
   /** Returns a disk whose writes draw on the reserve when necessary. */
   wrapDisk(): Disk {
     const disk = this.#disk
-    return {
+    return overrideDisk(disk, {
       open: (name) => {
         const file = disk.open(name)
         return {
@@ -161,15 +161,8 @@ export class DiskReserve {
         this.ensureFree(bytes.length)
         this.#retryWithReserve(() => disk.replace(name, bytes))
       },
-      list: () => disk.list(),
-      size: (name) => disk.size(name),
-      read: (name, offset, length) => disk.read(name, offset, length),
-      truncate: (name, size) => disk.truncate(name, size),
-      settle: (name, from) => disk.settle(name, from),
-      remove: (name) => disk.remove(name),
-      space: () => ({ ...disk.space(), freeBytes: this.#freeBytes() }),
-      syncDirectory: (done) => disk.syncDirectory(done)
-    }
+      space: () => ({ ...disk.space(), freeBytes: this.#freeBytes() })
+    })
   }
 
   #addPiece(name: string, bytes: number): void {
