@@ -5,3 +5,19 @@ export const IS_LONG = process.env.KEYMESH_LONG === '1'
 export function scaled<T>(short: T, long: T): T {
   return IS_LONG ? long : short
 }
+
+/**
+ * The seeds of a randomized test: `count` of them, beginning with `first`. TEST_SEEDS and
+ * TEST_FIRST_SEED override the two.
+ */
+export function seeds(count: number, first = 1): number[] {
+  const from = integerVariable('TEST_FIRST_SEED', 0) ?? first
+  return Array.from({ length: integerVariable('TEST_SEEDS', 1) ?? count }, (_, i) => from + i)
+}
+
+function integerVariable(name: string, min: number): number | undefined {
+  const text = process.env[name]
+  if (text === undefined) return undefined
+  if (/^\d+$/.test(text) && Number(text) >= min) return Number(text)
+  throw new Error(`${name} must be an integer of at least ${min}; got ${text}`)
+}

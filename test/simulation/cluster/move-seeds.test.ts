@@ -1,12 +1,9 @@
 import { test } from 'vitest'
-import { scaled } from '../../scale.ts'
+import { scaled, seeds } from '../../scale.ts'
 import { runMoveSeed } from '../harness/move-seed.ts'
 
 // Goal: moves stay safe and finish under random faults, including the loss of zones and machines.
 
-const FIRST = Number(process.env.MOVE_SEED ?? 1)
-const COUNT = Number(process.env.MOVE_SEEDS ?? scaled(1, 300))
-
-test.each(Array.from({ length: COUNT }, (_, i) => FIRST + i))('move seed %i', (seed) => {
+test.each(seeds(scaled(1, 300)))('move seed %i', (seed) => {
   runMoveSeed(seed)
 })

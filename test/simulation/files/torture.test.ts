@@ -1,13 +1,12 @@
-import process from 'node:process'
 import { test } from 'vitest'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { scaled } from '../../scale.ts'
+import { scaled, seeds } from '../../scale.ts'
 import { FileWorkload, recount } from './workload.ts'
 
 /** Faults outlast both times, so uploads lose their leases and commits have unknown outcomes. */
 const OPTIONS = { grace: 1_000, timeout: 1_500 }
-const SEEDS = Array.from({ length: Number(process.env.FILES_SEEDS ?? scaled(1, 6)) }, (_, i) => i)
+const SEEDS = seeds(scaled(1, 6), 0)
 
 test.each(SEEDS)('no file is torn or lost, and no chunk leaks: seed %i', async (seed) => {
   const faults = ['kill', 'cut', 'clock', 'pause'] as const

@@ -4,13 +4,10 @@ import { audit } from '../../../cluster/sensors/audit.ts'
 import { accept, forward, type Reading, rollUp } from '../../../cluster/sensors/pipeline.ts'
 import { type KeyMesh, KeyMeshError } from '../../../src/client/index.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { scaled } from '../../scale.ts'
+import { scaled, seeds } from '../../scale.ts'
 import { checkTraffic, closeBroker, startBroker } from './traffic.ts'
 
-const SEEDS = Array.from(
-  { length: Number(process.env.MQTT_SEEDS ?? scaled(1, 6)) },
-  (_, i) => i + 1
-)
+const SEEDS = seeds(scaled(1, 6))
 const ROUNDS = scaled(2, 6)
 const OPTIONS = {
   partitions: 2,

@@ -1,19 +1,19 @@
 import { expect, test } from 'vitest'
-import { scaled } from '../../scale.ts'
+import { scaled, seeds } from '../../scale.ts'
 import { checkHistory, type Recorded } from './history.ts'
 import { MODELS, type ModelCall } from './model.ts'
 import { runRedisSeed } from './seed.ts'
 
-const FIRST = Number(process.env.REDIS_SEED ?? 1)
-const SEEDS = Number(process.env.REDIS_SEEDS ?? scaled(2, 40))
+const SEEDS = seeds(scaled(2, 40))
+const TIMEOUT_MS = SEEDS.length * 30_000
 
-test('Redis commands are linearizable under random faults', { timeout: SEEDS * 30_000 }, () => {
+test('Redis commands are linearizable under random faults', { timeout: TIMEOUT_MS }, () => {
   let answered = 0
-  for (let seed = FIRST; seed < FIRST + SEEDS; seed++) {
+  for (const seed of SEEDS) {
     try {
       answered += runRedisSeed(seed)
     } catch (cause) {
-      throw new Error(`repeat this failure with REDIS_SEED=${seed} REDIS_SEEDS=1`, { cause })
+      throw new Error(`repeat this failure with TEST_FIRST_SEED=${seed} TEST_SEEDS=1`, { cause })
     }
   }
   expect(answered).toBeGreaterThan(0)

@@ -2,20 +2,10 @@ import { expect, test } from 'vitest'
 import type { KeyMesh } from '../../../src/client/api.ts'
 import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
-import { scaled } from '../../scale.ts'
-import {
-  audit,
-  type Bank,
-  changeIndex,
-  createBank,
-  openBank,
-  range,
-  runStep,
-  tolerate
-} from './bank.ts'
+import { scaled, seeds } from '../../scale.ts'
+import { audit, type Bank, changeIndex, createBank, openBank, runStep, tolerate } from './bank.ts'
 
-const FIRST_SEED = Number(process.env.TABLES_SEED ?? 1)
-const SEEDS = Number(process.env.TABLES_SEEDS ?? scaled(1, 3))
+const SEEDS = seeds(scaled(1, 3))
 const DURATION_MS = scaled(1_500, 10_000)
 /** After this time, the requests of a killed client have taken effect or never will. */
 const SETTLE_MS = 10_000
@@ -71,7 +61,7 @@ async function torture(sim: Simulation): Promise<void> {
   await following
 }
 
-test.each(range(SEEDS).map((i) => FIRST_SEED + i))(
+test.each(SEEDS)(
   'indexes equal a recount after writers, builders and nodes were killed: seed %i',
   async (seed) => {
     await simulate({ seed, partitions: 4, faults: ['kill', 'cut', 'clock', 'pause'] }, torture)

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { assert } from '../../../../src/base/platform/assert.ts'
 import { seededRandom } from '../../../../src/base/platform/random.ts'
+import { seeds } from '../../../scale.ts'
 import { Group, type Node } from './group.ts'
 import { InvariantChecker } from './invariants.ts'
 import { RandomMembershipChanges } from './membership-changes.ts'
@@ -264,14 +265,10 @@ class Swarm {
   }
 }
 
-function seeds(replicas: number, count: number): [string, number][] {
-  return Array.from({ length: count }, (_, i) => [`swarm-${replicas}-${i}`, replicas])
-}
+const RUNS = [3, 4, 5].flatMap((replicas) => seeds(20, 0).map((seed) => ({ replicas, seed })))
 
-const COUNT = Number(process.env.RAFT_SEEDS ?? 60)
-
-test.each([3, 4, 5].flatMap((replicas) => seeds(replicas, COUNT / 3)))('%s', (seed, replicas) => {
-  const swarm = new Swarm(seed, replicas)
+test.each(RUNS)('$replicas replicas, seed $seed', ({ replicas, seed }) => {
+  const swarm = new Swarm(`swarm-${replicas}-${seed}`, replicas)
   swarm.run()
   swarm.recover()
   expect(swarm.checker.leaders).toBeGreaterThan(0)

@@ -9,8 +9,11 @@ import {
 } from '../../../../../src/interfaces/redis/engine/command-table.ts'
 import { matchesGlob } from '../../../../../src/interfaces/redis/engine/glob.ts'
 import { checksum } from '../../../../../src/interfaces/redis/engine/rdb/encoding.ts'
-import { generateCommands, WORKLOADS } from '../../../../redis/comparison/workloads.ts'
-import { MemoryEngine } from '../../../../redis/memory-engine.ts'
+import {
+  generateCommands,
+  WORKLOADS
+} from '../../../../compatibility/redis/comparison/workloads.ts'
+import { MemoryEngine } from '../../../../compatibility/redis/memory-engine.ts'
 import { scaled } from '../../../../scale.ts'
 
 // These tests cover what replies.test.ts cannot: the clock, chance, waiting and invalid input.
@@ -145,7 +148,7 @@ test.each(WORKLOADS)(
 
 /** `payload` is what DUMP returned in Redis 7.2.11 after `writes`. */
 const DUMPS = JSON.parse(
-  readFileSync('test/redis/comparison/golden/payloads.json', 'utf8')
+  readFileSync('test/compatibility/redis/comparison/golden/payloads.json', 'utf8')
 ) as Record<'writes' | 'reads' | 'payload', string>[]
 
 describe.each(DUMPS)('after $writes', ({ writes, reads, payload }) => {

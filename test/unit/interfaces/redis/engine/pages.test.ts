@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { Tree } from '../../../../../src/interfaces/redis/engine/values/tree.ts'
-import { MemoryEngine } from '../../../../redis/memory-engine.ts'
+import { MemoryEngine } from '../../../../compatibility/redis/memory-engine.ts'
 import { scaled } from '../../../../scale.ts'
 
 const MIB = 1024 * 1024

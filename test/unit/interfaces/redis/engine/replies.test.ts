@@ -5,8 +5,11 @@ import {
   engineTranscript,
   RECORDED_COMMANDS,
   RECORDING
-} from '../../../../redis/comparison/transcript.ts'
-import { generateCommands, WORKLOADS } from '../../../../redis/comparison/workloads.ts'
+} from '../../../../compatibility/redis/comparison/transcript.ts'
+import {
+  generateCommands,
+  WORKLOADS
+} from '../../../../compatibility/redis/comparison/workloads.ts'
 import { scaled } from '../../../../scale.ts'
 
 const recorded = JSON.parse(readFileSync(RECORDING, 'utf8')) as Record<string, string>

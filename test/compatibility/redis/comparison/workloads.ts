@@ -1,4 +1,4 @@
-import { type Random, seededRandom } from '../../../src/base/platform/random.ts'
+import { type Random, seededRandom } from '../../../../src/base/platform/random.ts'
 
 // Random commands whose replies depend on neither the clock nor chance. In a template, `a|b` is a
 // choice, `[a b]` is optional, `{a b}` is repeated, and `%name` is a value from VALUES.

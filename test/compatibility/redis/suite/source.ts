@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { UserError } from '../../../cluster/arguments.ts'
+import { UserError } from '../../../../cluster/arguments.ts'
 
 const APT_SOURCE =
   'deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] ' +

@@ -7,10 +7,10 @@ import {
   parseCommandLine,
   parseFlags,
   UserError
-} from '../../../cluster/arguments.ts'
-import { NodeProcess } from '../../../cluster/nodes.ts'
-import { freePorts } from '../../../cluster/ports.ts'
-import { manageChild, runInSandbox, type Sandbox } from '../../../cluster/sandbox.ts'
+} from '../../../../cluster/arguments.ts'
+import { NodeProcess } from '../../../../cluster/nodes.ts'
+import { freePorts } from '../../../../cluster/ports.ts'
+import { manageChild, runInSandbox, type Sandbox } from '../../../../cluster/sandbox.ts'
 import {
   combine,
   EXCLUDED_TAGS,

@@ -1,12 +1,12 @@
-import { assert } from '../../src/base/platform/assert.ts'
-import { seededRandom } from '../../src/base/platform/random.ts'
-import { VALUE_BYTES_MAX } from '../../src/base/protocol/limits.ts'
-import type { Argv, Blocked, Reply } from '../../src/client/redis/reply.ts'
-import { commandName } from '../../src/interfaces/redis/engine/arguments.ts'
-import { isBlocked } from '../../src/interfaces/redis/engine/command.ts'
-import { DATA_COMMANDS, runCommand } from '../../src/interfaces/redis/engine/command-table.ts'
-import { Keyspace } from '../../src/interfaces/redis/engine/keyspace.ts'
-import type { DatabaseRows, Head, Rows } from '../../src/interfaces/redis/engine/rows.ts'
+import { assert } from '../../../src/base/platform/assert.ts'
+import { seededRandom } from '../../../src/base/platform/random.ts'
+import { VALUE_BYTES_MAX } from '../../../src/base/protocol/limits.ts'
+import type { Argv, Blocked, Reply } from '../../../src/client/redis/reply.ts'
+import { commandName } from '../../../src/interfaces/redis/engine/arguments.ts'
+import { isBlocked } from '../../../src/interfaces/redis/engine/command.ts'
+import { DATA_COMMANDS, runCommand } from '../../../src/interfaces/redis/engine/command-table.ts'
+import { Keyspace } from '../../../src/interfaces/redis/engine/keyspace.ts'
+import type { DatabaseRows, Head, Rows } from '../../../src/interfaces/redis/engine/rows.ts'
 
 /** The engine on rows in memory, without a cluster. */
 export class MemoryEngine implements Rows {

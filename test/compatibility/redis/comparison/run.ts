@@ -2,11 +2,11 @@ import { writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
-import { startServer, untilReady, versionOf } from '../../../bench/rig/server.ts'
-import { parseCommandLine, parseFlags, UserError } from '../../../cluster/arguments.ts'
-import { runInSandbox, type Sandbox } from '../../../cluster/sandbox.ts'
-import type { Argv } from '../../../src/client/redis/reply.ts'
-import { encodeReply } from '../../../src/interfaces/redis/server/reply-encoder.ts'
+import { startServer, untilReady, versionOf } from '../../../../bench/rig/server.ts'
+import { parseCommandLine, parseFlags, UserError } from '../../../../cluster/arguments.ts'
+import { runInSandbox, type Sandbox } from '../../../../cluster/sandbox.ts'
+import type { Argv } from '../../../../src/client/redis/reply.ts'
+import { encodeReply } from '../../../../src/interfaces/redis/server/reply-encoder.ts'
 import {
   digest,
   engineTranscript,
