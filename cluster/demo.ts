@@ -2,7 +2,15 @@ import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { parseArgs } from 'node:util'
 import type * as Client from '../src/client/index.ts'
-import { DemoCluster, isRetryable, NODES } from './demo-cluster.ts'
+import {
+  connectTo,
+  isRetryable,
+  killLastNode,
+  NODES,
+  restartLastNode,
+  startDemoCluster
+} from './demo-cluster.ts'
+import type { ProcessCluster } from './process-cluster.ts'
 import { formatCount, startProgressBar } from './progress.ts'
 import { countLost, type ExpectedRecord } from './readback.ts'
 import { runInSandbox, type Sandbox } from './sandbox.ts'
@@ -23,10 +31,10 @@ async function main(sandbox: Sandbox): Promise<number> {
   }
   const records = readCities().slice(0, Number(values.records))
   console.log(`${formatCount(records.length)} cities (GeoNames, CC BY 4.0), ${NODES} nodes`)
-  const cluster = await new DemoCluster(sandbox).start()
+  const cluster = await startDemoCluster(sandbox)
   await load(cluster, records)
   const startedAt = performance.now()
-  await cluster.restartLastNode()
+  await restartLastNode(cluster)
   const restartMs = formatCount(performance.now() - startedAt)
   console.log(`  node ${NODES} is back and ready after ${restartMs} ms`)
   return await readAll(cluster.urls, records)
@@ -39,8 +47,8 @@ function readCities(): ExpectedRecord[] {
 }
 
 /** Writes all records and kills the last node at KILL_AT. */
-async function load(cluster: DemoCluster, records: readonly ExpectedRecord[]): Promise<void> {
-  const kv = await cluster.connect()
+async function load(cluster: ProcessCluster, records: readonly ExpectedRecord[]): Promise<void> {
+  const kv = await connectTo(cluster.seeds)
   const bar = startProgressBar('writing', records.length)
   const startedAt = performance.now()
   let next = 0
@@ -54,7 +62,7 @@ async function load(cluster: DemoCluster, records: readonly ExpectedRecord[]): P
       longestMs = Math.max(longestMs, performance.now() - sent)
       written++
       bar.update(written)
-      if (written === Math.ceil(records.length * KILL_AT)) cluster.killLastNode()
+      if (written === Math.ceil(records.length * KILL_AT)) killLastNode(cluster)
     }
   }
   await Promise.all(Array.from({ length: CONCURRENCY }, worker))

@@ -9,15 +9,17 @@ import { parseArgs } from 'node:util'
 import { makeDirectory } from '../src/node/data-directory.ts'
 import { UserError } from './arguments.ts'
 import { isRunning, openControl, stopRunning } from './control.ts'
-import { type ClusterPlan, startNodes, stopNodes } from './launch.ts'
-import { type NodeProcess, waitForLeaders } from './nodes.ts'
+import type { NodeProcess } from './nodes.ts'
+import { ProcessCluster } from './process-cluster.ts'
 import { checkTopology, resolveTopology, type Topology } from './topology.ts'
 
 // `npm run cluster` runs a cluster on loopback, with one process per node.
 
-const READY_MS_MAX = 60_000
 const POLL_MS = 50
 const PORT_MAX = 65_535
+
+/** The ports of node 1; the other nodes use the following ports. 0 selects free ports. */
+type FirstPorts = Readonly<Record<'httpPort' | 'p2pPort' | 'redisPort', number>>
 
 const HELP = `npm run cluster -- [--nodes 3] [--replicas 3] [--partitions 64] [--data .keymesh]
                   [--fresh] [--http-port 8101] [--p2p-port 7101] [--redis-port 6101]
@@ -93,11 +95,7 @@ function createDataDirectory(data: string): void {
   }
 }
 
-async function run(
-  data: string,
-  topology: Topology,
-  ports: Pick<ClusterPlan, 'httpPort' | 'p2pPort' | 'redisPort'>
-): Promise<number> {
+async function run(data: string, topology: Topology, ports: FirstPorts): Promise<number> {
   const stopRequest = Promise.withResolvers<void>()
   let stopping = false
   const stop = (): void => {
@@ -107,11 +105,11 @@ async function run(
   process.on('SIGINT', stop)
   process.on('SIGTERM', stop)
   const control = await openControl(data, stop)
-  const nodes: NodeProcess[] = []
-  const starting = startAll({ data, topology, ...ports }, nodes)
+  const cluster = clusterOf(data, topology, ports)
+  const { nodes, urls } = cluster
+  const starting = cluster.start()
   try {
-    const urls = await Promise.race([starting, stopRequest.promise])
-    if (urls === undefined) return 0
+    if ((await Promise.race([starting, stopRequest.promise])) === undefined) return 0
     await printUsage(nodes, urls)
     const exits = nodes.map(async (node, i) => {
       const exitStatus = await node.exited()
@@ -126,22 +124,28 @@ async function run(
     if (!stopping) throw error
     return 0
   } finally {
-    await stopNodes(nodes)
+    await cluster.stop()
     // A node may have been started while the others were stopping.
     await starting.then(
       () => {},
-      () => stopNodes(nodes)
+      () => cluster.stop()
     )
     control.close()
   }
 }
 
-/** Starts all nodes; returns their URLs once every partition has a leader. */
-async function startAll(plan: ClusterPlan, nodes: NodeProcess[]): Promise<readonly string[]> {
-  process.env.KEYMESH_WARM_UP ??= 'on'
-  const urls = await startNodes(plan, nodes, READY_MS_MAX)
-  for (const url of urls) await waitForLeaders(url, READY_MS_MAX)
-  return urls
+function clusterOf(data: string, topology: Topology, ports: FirstPorts): ProcessCluster {
+  const environment = {
+    KEYMESH_WARM_UP: process.env.KEYMESH_WARM_UP ?? 'on',
+    // Fail immediately if a port is in use.
+    KEYMESH_START_TIMEOUT: '0s'
+  }
+  const portsOf = (i: number) => {
+    const after = (first: number): number => (first === 0 ? 0 : first + i)
+    return { p2p: after(ports.p2pPort), http: after(ports.httpPort), redis: after(ports.redisPort) }
+  }
+  const owner = { directory: data, add: (node: NodeProcess) => node }
+  return new ProcessCluster(owner, { ...topology, portsOf, environment })
 }
 
 async function printUsage(nodes: readonly NodeProcess[], urls: readonly string[]): Promise<void> {

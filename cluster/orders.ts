@@ -2,8 +2,15 @@ import { parseArgs } from 'node:util'
 import { openTables } from 'keymesh/tables'
 import { UserError } from './arguments.ts'
 import { audit } from './books.ts'
-import { DemoCluster, NODES } from './demo-cluster.ts'
+import {
+  connectTo,
+  killLastNode,
+  NODES,
+  restartLastNode,
+  startDemoCluster
+} from './demo-cluster.ts'
 import { type OrderReport, placeOrders } from './order-load.ts'
+import type { ProcessCluster } from './process-cluster.ts'
 import { formatCount } from './progress.ts'
 import { runInSandbox, type Sandbox } from './sandbox.ts'
 import { CUSTOMERS, type Order, type OrderResult, PRODUCTS, range, Shop, TABLES } from './shop.ts'
@@ -18,16 +25,16 @@ const ORDERS_MAX = 1_000_000
 
 async function main(sandbox: Sandbox): Promise<number> {
   const orders = generateOrders(parseOrderCount())
-  const cluster = await new DemoCluster(sandbox).start()
-  const kv = await cluster.connect()
+  const cluster = await startDemoCluster(sandbox)
+  const kv = await connectTo(cluster.seeds)
   try {
     const shop = new Shop(await openTables(kv, TABLES), initialStateFor(orders))
     await shop.open()
     console.log(`${PRODUCTS} products, ${formatCount(shop.initial.units)} units of each; \
 ${CUSTOMERS} customers with ${formatCount(shop.initial.money)} each; ${NODES} nodes`)
     const report = await placeOrders(shop, orders, [
-      { at: KILL_AT, run: async () => cluster.killLastNode() },
-      { at: RESTART_AT, run: () => cluster.restartLastNode() }
+      { at: KILL_AT, run: async () => killLastNode(cluster) },
+      { at: RESTART_AT, run: () => restartLastNode(cluster) }
     ])
     printReport(shop, report)
     const isBalanced = await auditThroughEachNode(cluster, shop, report)
@@ -82,11 +89,11 @@ were retried by the demo
 }
 
 /** Audits the books once for each node, with a new client that has only that node as its seed. */
-async function auditThroughEachNode(cluster: DemoCluster, shop: Shop, report: OrderReport) {
+async function auditThroughEachNode(cluster: ProcessCluster, shop: Shop, report: OrderReport) {
   let isBalanced = report.mismatches === 0
   if (!isBalanced) console.log(`  stock and till disagreed in ${report.mismatches} snapshots`)
   for (const node of range(NODES)) {
-    const kv = await cluster.connectThrough(node)
+    const kv = await connectTo(cluster.seeds.slice(node, node + 1))
     const { totals, discrepancies } = await openTables(kv, TABLES)
       .then((db) => audit(db, shop, report.results))
       .finally(() => kv.close())

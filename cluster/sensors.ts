@@ -2,7 +2,15 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { connectAsync, type MqttClient } from 'mqtt'
 import { UserError } from './arguments.ts'
-import { DemoCluster, isRetryable, NODES } from './demo-cluster.ts'
+import {
+  connectTo,
+  isRetryable,
+  killLastNode,
+  NODES,
+  restartLastNode,
+  startDemoCluster
+} from './demo-cluster.ts'
+import type { ProcessCluster } from './process-cluster.ts'
 import { formatCount } from './progress.ts'
 import { runInSandbox, type Sandbox } from './sandbox.ts'
 import { type Audit, audit, readAll } from './sensors/audit.ts'
@@ -48,8 +56,8 @@ class Sensors {
 
 async function main(sandbox: Sandbox): Promise<number> {
   const count = parseReadingCount()
-  const [cluster, edge] = await Promise.all([new DemoCluster(sandbox).start(), startEdge(sandbox)])
-  const centre = await cluster.connect()
+  const [cluster, edge] = await Promise.all([startDemoCluster(sandbox), startEdge(sandbox)])
+  const centre = await connectTo(cluster.seeds)
   const link = await new Link(cluster.urls[0] ?? '').open()
   const clients = await Promise.all(
     Array.from({ length: SENSORS }, () => connectAsync(edge.mqttUrl))
@@ -67,7 +75,12 @@ async function main(sandbox: Sandbox): Promise<number> {
   return result.discrepancies.length === 0 ? 0 : 1
 }
 
-async function publishWithFaults(sensors: Sensors, edge: Edge, link: Link, cluster: DemoCluster) {
+async function publishWithFaults(
+  sensors: Sensors,
+  edge: Edge,
+  link: Link,
+  cluster: ProcessCluster
+) {
   const report = async (event: string): Promise<void> => {
     const { size } = await readAll(edge.kv, OUTBOX)
     const [all, waiting] = [sensors.acknowledged.length, size].map((n) =>
@@ -85,8 +98,8 @@ async function publishWithFaults(sensors: Sensors, edge: Edge, link: Link, clust
   link.restore()
   await sensors.publishUntil(0.85)
   await report('a node of the centre is killed (SIGKILL) and restarted')
-  cluster.killLastNode()
-  await Promise.all([sensors.publishUntil(1), cluster.restartLastNode()])
+  killLastNode(cluster)
+  await Promise.all([sensors.publishUntil(1), restartLastNode(cluster)])
 }
 
 /** Repeats `step` until it finds nothing to do after `input` has ended. */

@@ -1,5 +1,6 @@
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { loadHash, partitionOf } from '../../src/base/protocol/partitioning.ts'
-import { type Cluster, openClient } from '../rig/keymesh.ts'
+import { openClient } from '../rig/keymesh.ts'
 
 export const FOLDERS = [
   'user:',
@@ -47,7 +48,7 @@ function* batchesOf(keys: number, partitions: number): Generator<number[]> {
 }
 
 export async function fillCluster(
-  { seeds, urls }: Cluster,
+  { seeds, urls }: ProcessCluster,
   { partitions, keys, locks }: Readonly<Record<'partitions' | 'keys' | 'locks', number>>
 ): Promise<void> {
   await loadHash()

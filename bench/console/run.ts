@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { checkTopology } from '../../cluster/topology.ts'
 import {
@@ -8,7 +9,7 @@ import {
   FIRST_ROWS_MS,
   type KeyListing
 } from '../../src/base/protocol/inspection/api.ts'
-import { type Cluster, startKeyMesh } from '../rig/keymesh.ts'
+import { startKeyMesh } from '../rig/keymesh.ts'
 import { markdown } from '../rig/markdown.ts'
 import { FOLDERS, fillCluster, keyOf } from './data.ts'
 
@@ -77,7 +78,7 @@ function viewsOf({ nodes, settings }: ClusterStatus): Record<string, readonly st
   }
 }
 
-async function get<T>({ urls }: Cluster, path: string): Promise<T> {
+async function get<T>({ urls }: ProcessCluster, path: string): Promise<T> {
   const response = await fetch(`${urls[0]}/v1/${path}`)
   const text = await response.text()
   const isIncomplete = /"unreachable":\["|"missingPartitions":[1-9]/.test(text)
@@ -90,7 +91,10 @@ async function get<T>({ urls }: Cluster, path: string): Promise<T> {
 /**
  * Makes the calls as the console does. Returns the ms until the view has content, and all of it.
  */
-async function loadView(cluster: Cluster, paths: readonly string[]): Promise<[number, number]> {
+async function loadView(
+  cluster: ProcessCluster,
+  paths: readonly string[]
+): Promise<[number, number]> {
   const startedAt = performance.now()
   const early = (path: string) =>
     path.includes('delimiter') ? `${path}&partialAfter=${FIRST_ROWS_MS}` : path
@@ -103,7 +107,7 @@ async function loadView(cluster: Cluster, paths: readonly string[]): Promise<[nu
   return [firstMs, performance.now() - startedAt]
 }
 
-async function timeView(cluster: Cluster, paths: readonly string[]): Promise<string[]> {
+async function timeView(cluster: ProcessCluster, paths: readonly string[]): Promise<string[]> {
   const first = await loadView(cluster, paths)
   const later: number[] = []
   for (let i = 0; i < REPEATS; i++) later.push((await loadView(cluster, paths))[1])
@@ -120,7 +124,7 @@ function cpuMs(pid: number): number {
 
 /** The pages are spread over `views`. */
 async function measureCpu(
-  { nodes, urls }: Cluster,
+  { nodes, urls }: ProcessCluster,
   views: readonly string[],
   { pages, seconds }: Options
 ): Promise<Shares> {
@@ -149,7 +153,7 @@ async function measureCpu(
  * Each round compares its windows with pages to the windows without pages before and after them.
  * One full garbage collection in a window outweighs the pages, so the rounds can differ a lot.
  */
-async function printCost(cluster: Cluster, options: Options): Promise<void> {
+async function printCost(cluster: ProcessCluster, options: Options): Promise<void> {
   const rounds: Shares[][] = []
   let before = await measureCpu(cluster, [], options)
   while (rounds.length < options.rounds) {

@@ -2,8 +2,8 @@ import { once } from 'node:events'
 import process from 'node:process'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { clientCall, Loops } from '../faults/callers.ts'
-import { keyOfEach } from '../faults/restartable-cluster.ts'
 import { fillKeys, openClient } from '../rig/keymesh.ts'
+import { keyOfEach } from '../rig/keys.ts'
 import { Latencies } from '../rig/latencies.ts'
 
 // Another client, in a process of its own. It puts and gets a key of each partition, and answers

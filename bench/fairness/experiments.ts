@@ -55,7 +55,7 @@ async function* expiry(testbed: Testbed, count: number): AsyncIterable<Row> {
 }
 
 async function* space(testbed: Testbed, count: number): AsyncIterable<Row> {
-  const largestMib = (): number => Math.max(...testbed.cluster.dataDirectories.map(usedBytes)) / MIB
+  const largestMib = (): number => Math.max(...testbed.cluster.directories.map(usedBytes)) / MIB
   const kv = await testbed.connect()
   yield await testbed.measure('nothing', () => wait(10_000, ''))
   const emptyMib = largestMib()
@@ -187,7 +187,7 @@ async function* join(testbed: Testbed, count: number): AsyncIterable<Row> {
     return own.length >= PARTITIONS / 2 && moves.running + moves.waiting === 0
   }
   yield await testbed.measure(`a fourth node joins, with ${whole(count)} keys`, async () => {
-    const id = await cluster.addNode()
+    const id = await cluster.add()
     const duration = await timed(() => until('the node has its share', () => hasItsShare(id)))
     // Leaders move to the new node a little later.
     return await wait(3_000, `it has its share in ${duration}`)
@@ -201,7 +201,7 @@ async function* restart(testbed: Testbed, count: number): AsyncIterable<Row> {
   for (let round = 0; round < ROUNDS; round++) {
     await cluster.stop()
     const began = performance.now()
-    await Promise.all(cluster.nodes.map((_, i) => cluster.startAgain(i)))
+    await cluster.restartExited()
     const kv = await testbed.connect()
     const keys = times(200, () => storedKey(Math.floor(Math.random() * count)))
     const values = await Promise.all(keys.map((key) => kv.get(key)))

@@ -3,9 +3,9 @@ import { once } from 'node:events'
 import { setTimeout as wait } from 'node:timers/promises'
 import type { KeyMesh } from 'keymesh'
 import { UserError } from '../../cluster/arguments.ts'
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { manageChild, type Sandbox } from '../../cluster/sandbox.ts'
-import { RestartableCluster } from '../faults/restartable-cluster.ts'
-import { openClient } from '../rig/keymesh.ts'
+import { openClient, startRestartable } from '../rig/keymesh.ts'
 import { type KeySet, storeKeys } from '../rig/stored-keys.ts'
 import type { BystanderReport } from './bystander.ts'
 
@@ -23,20 +23,20 @@ export interface Row {
 
 /** Three nodes, on which an experiment measures how events affect another client. */
 export class Testbed {
-  readonly cluster: RestartableCluster
+  readonly cluster: ProcessCluster
   readonly #sandbox: Sandbox
   readonly #clients: Client[] = []
   #takeReport: (() => Promise<BystanderReport>) | undefined
   #stopBystander = (): void => {}
 
-  private constructor(sandbox: Sandbox, cluster: RestartableCluster) {
+  private constructor(sandbox: Sandbox, cluster: ProcessCluster) {
     this.#sandbox = sandbox
     this.cluster = cluster
   }
 
   static async form(sandbox: Sandbox, name: string): Promise<Testbed> {
     const shape = { nodes: 3, partitions: PARTITIONS }
-    return new Testbed(sandbox, await RestartableCluster.form(sandbox, name, shape))
+    return new Testbed(sandbox, await startRestartable(sandbox, name, shape))
   }
 
   /** The client is closed by `stop`. */
@@ -49,8 +49,9 @@ export class Testbed {
   /** Stops the nodes, writes the keys into their stores, and starts them again. */
   async store(keys: Omit<KeySet, 'partitions'>): Promise<void> {
     await this.cluster.stop()
-    await storeKeys(this.cluster.dataDirectories, { ...keys, partitions: PARTITIONS })
-    await Promise.all(this.cluster.nodes.map((_, i) => this.cluster.restart(i)))
+    await storeKeys(this.cluster.directories, { ...keys, partitions: PARTITIONS })
+    await this.cluster.restartExited()
+    await this.cluster.waitUntilBalanced(0)
   }
 
   /** Starts the other client, unless it is running, and returns its report since the last call. */

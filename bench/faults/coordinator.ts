@@ -1,13 +1,14 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import { partitionOf } from '../../src/base/protocol/partitioning.ts'
 import { rounded } from '../rig/figures.ts'
-import { openClient } from '../rig/keymesh.ts'
+import { openClient, restartUntilLeading, startRestartable } from '../rig/keymesh.ts'
+import { keyOfEach } from '../rig/keys.ts'
 import { type CallResult, Log, Loops } from './callers.ts'
 import { firstWrite } from './first-write.ts'
 import type { Options } from './options.ts'
-import { keyOfEach, RestartableCluster } from './restartable-cluster.ts'
 import { atLeast, atMost, type Verdict } from './verdicts.ts'
 
 /** Milliseconds from SIGKILL to the first acknowledged write, begun after the kill; sorted. */
@@ -60,7 +61,7 @@ const VALUE = new Uint8Array(100).fill(0x61)
 
 /** Kills coordinators under a light load of transactions, and writes to the keys they held. */
 export async function coordinator(sandbox: Sandbox, options: Options): Promise<Coordinator> {
-  const cluster = await RestartableCluster.form(sandbox, 'coordinator', options)
+  const cluster = await startRestartable(sandbox, 'coordinator', options)
   const load = new TransactionLoad(await openClient(cluster.seeds), options.partitions)
   // A separate client writes after the kill, so it knows nothing of the transactions in flight.
   const kv = await openClient(cluster.seeds)
@@ -189,13 +190,13 @@ async function commit(kv: KeyMesh<Uint8Array>, { keys }: Transaction): Promise<C
 }
 
 interface Context {
-  readonly cluster: RestartableCluster
+  readonly cluster: ProcessCluster
   readonly kv: KeyMesh<Uint8Array>
   readonly load: TransactionLoad
 }
 
 async function killOne({ cluster, kv, load }: Context, victim: number): Promise<CoordinatorKill> {
-  const led = new Set(cluster.led(await cluster.status(cluster.other(victim)), victim))
+  const led = new Set(await cluster.ledBy(victim))
   const untouched = keyOfEach(cluster.partitions)
   const others = untouched.filter((_, partition) => !led.has(partition))
   const beforeMs = await times(kv, untouched)
@@ -219,7 +220,7 @@ async function killOne({ cluster, kv, load }: Context, victim: number): Promise<
     ),
     times(kv, others)
   ])
-  await cluster.restart(victim)
+  await restartUntilLeading(cluster, victim)
   return {
     node: victim + 1,
     transactions: coordinated.length,

@@ -1,13 +1,14 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import type { KeyMesh } from 'keymesh'
 import { UserError } from '../../cluster/arguments.ts'
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import { at, rounded } from '../rig/figures.ts'
-import { openClient } from '../rig/keymesh.ts'
+import { openClient, restartUntilLeading, startRestartable } from '../rig/keymesh.ts'
+import { keyOfEach } from '../rig/keys.ts'
 import { type Call, clientCall, Log, Loops, type Sample } from './callers.ts'
 import { firstWrite } from './first-write.ts'
 import type { Options } from './options.ts'
-import { keyOfEach, RestartableCluster } from './restartable-cluster.ts'
 import { atMost, type Verdict } from './verdicts.ts'
 
 export interface Kill {
@@ -46,7 +47,7 @@ const CALM_MS = 2_000
 
 /** Kills each node in turn, and times the first write to each partition that it led. */
 export async function failover(sandbox: Sandbox, options: Options): Promise<Failover> {
-  const cluster = await RestartableCluster.form(sandbox, 'failover', options)
+  const cluster = await startRestartable(sandbox, 'failover', options)
   const keys = keyOfEach(options.partitions)
   const kv = await openClient(cluster.seeds)
   const load = new LightLoad(kv, keys)
@@ -105,21 +106,21 @@ function summary(kills: readonly Kill[]) {
 }
 
 interface Context {
-  readonly cluster: RestartableCluster
+  readonly cluster: ProcessCluster
   readonly kv: KeyMesh<Uint8Array>
   readonly keys: readonly string[]
   readonly load: LightLoad
 }
 
 async function killOne({ cluster, kv, keys, load }: Context, victim: number): Promise<Kill> {
-  const led = cluster.led(await cluster.status(cluster.other(victim)), victim)
+  const led = await cluster.ledBy(victim)
   load.isOutage = true
   const killed = performance.now()
   cluster.nodes[victim]?.kill('SIGKILL')
   // These writes start after the kill: an earlier one may already have been answered.
   const times = await Promise.all(led.map((p) => firstWrite(kv, keys[p] ?? '', killed)))
   load.isOutage = false
-  const back = await cluster.restart(victim)
+  const back = await restartUntilLeading(cluster, victim)
   return {
     node: victim + 1,
     ledPartitions: led.length,

@@ -1,12 +1,12 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { UserError } from '../../cluster/arguments.ts'
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import { cpuMicros, residentBytes } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
-import { openClient } from '../rig/keymesh.ts'
+import { openClient, startRestartable } from '../rig/keymesh.ts'
 import { clientCall, Log, Loops } from './callers.ts'
 import type { Options } from './options.ts'
-import { RestartableCluster } from './restartable-cluster.ts'
 import { atMost, type Verdict } from './verdicts.ts'
 
 /** The resources that one idle node uses. */
@@ -27,7 +27,7 @@ const LOAD_KEYS = 20_000
 
 /** Measures CPU and memory of an idle cluster, when it is new and after a load. */
 export async function idle(sandbox: Sandbox, options: Options): Promise<Idle> {
-  const cluster = await RestartableCluster.form(sandbox, 'idle', options)
+  const cluster = await startRestartable(sandbox, 'idle', options)
   const formed = await rest(cluster, options)
   logProgress('idle, new', formed)
   await load(cluster, options.loadSeconds)
@@ -38,7 +38,7 @@ export async function idle(sandbox: Sandbox, options: Options): Promise<Idle> {
 }
 
 async function rest(
-  cluster: RestartableCluster,
+  cluster: ProcessCluster,
   { settleSeconds, idleSeconds }: Options
 ): Promise<IdleUsage[]> {
   await wait(settleSeconds * 1_000)
@@ -60,7 +60,7 @@ async function rest(
   })
 }
 
-async function load(cluster: RestartableCluster, seconds: number): Promise<void> {
+async function load(cluster: ProcessCluster, seconds: number): Promise<void> {
   const keys = Array.from({ length: LOAD_KEYS }, (_, i) => `idle/${i}`)
   const kv = await openClient(cluster.seeds)
   const loops = new Loops()

@@ -1,14 +1,15 @@
 import { setTimeout as wait } from 'node:timers/promises'
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import { cpuMicros, residentBytes } from '../rig/cpu.ts'
 import { at, rounded } from '../rig/figures.ts'
 import { Generator } from '../rig/generator.ts'
+import { startRestartable } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
 import type { Sample } from './callers.ts'
 import type { Options } from './options.ts'
 import type { OverloadJob, OverloadOutcome, OverloadSettings } from './overload-generator.ts'
 import { Probe } from './probe.ts'
-import { RestartableCluster } from './restartable-cluster.ts'
 import { atLeast, atMost, type Verdict } from './verdicts.ts'
 
 /** Calls through one API with the same result code. */
@@ -59,7 +60,7 @@ const CALM_LIMIT_MS_MIN = 100
 
 /** Offers far more load than the cluster can serve, and measures shedding and recovery. */
 export async function overload(sandbox: Sandbox, options: Options): Promise<Overload> {
-  const cluster = await RestartableCluster.form(sandbox, 'overload', options)
+  const cluster = await startRestartable(sandbox, 'overload', options)
   const ways = [
     { way: 'client' as const, targets: cluster.seeds },
     { way: 'http' as const, targets: cluster.urls }
@@ -163,7 +164,7 @@ class Memory {
   readonly mebibytes: number[][]
   readonly #timer: NodeJS.Timeout
 
-  constructor(cluster: RestartableCluster) {
+  constructor(cluster: ProcessCluster) {
     this.mebibytes = cluster.nodes.map(() => [])
     this.#timer = setInterval(() => {
       cluster.nodes.forEach(({ pid, exitStatus }, i) => {

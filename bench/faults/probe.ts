@@ -1,7 +1,8 @@
 import type { KeyMesh } from 'keymesh'
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { openClient } from '../rig/keymesh.ts'
+import { keyOfEach } from '../rig/keys.ts'
 import { clientCall, httpCaller, Loops, type Sample } from './callers.ts'
-import { keyOfEach, type RestartableCluster } from './restartable-cluster.ts'
 
 const CLIENT_LOOPS = 4
 const HTTP_LOOPS = 4
@@ -20,7 +21,7 @@ export class Probe {
     this.#kv = kv
   }
 
-  static async start(cluster: RestartableCluster): Promise<Probe> {
+  static async start(cluster: ProcessCluster): Promise<Probe> {
     const probe = new Probe(await openClient(cluster.seeds))
     const way = { keys: keyOfEach(cluster.partitions), value: VALUE, timeoutMs: 5_000 }
     const record = (sample: Sample): void => {

@@ -1,10 +1,11 @@
 import { setTimeout as wait } from 'node:timers/promises'
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
 import { rounded } from '../rig/figures.ts'
-import { openClient } from '../rig/keymesh.ts'
+import { openClient, restartUntilLeading, startRestartable } from '../rig/keymesh.ts'
+import { keyOfEach } from '../rig/keys.ts'
 import { type Call, clientCall, httpCaller, Log, Loops, type Sample } from './callers.ts'
 import type { Options } from './options.ts'
-import { keyOfEach, RestartableCluster } from './restartable-cluster.ts'
 import { atMost, type Verdict } from './verdicts.ts'
 
 /** The requests of one phase. */
@@ -37,7 +38,7 @@ const AFTER_MS = 2_000
 
 /** Stops each node in turn, under load from clients and from HTTP callers of the other nodes. */
 export async function stopping(sandbox: Sandbox, options: Options): Promise<Stop[]> {
-  const cluster = await RestartableCluster.form(sandbox, 'stopping', options)
+  const cluster = await startRestartable(sandbox, 'stopping', options)
   const stops: Stop[] = []
   for (let node = 0; node < options.nodes; node++) {
     const stop = await stopOne(cluster, node)
@@ -53,7 +54,7 @@ export async function stopping(sandbox: Sandbox, options: Options): Promise<Stop
   return stops
 }
 
-async function stopOne(cluster: RestartableCluster, node: number): Promise<Stop> {
+async function stopOne(cluster: ProcessCluster, node: number): Promise<Stop> {
   const before = new Logs()
   const during = new Logs()
   const back = new Logs()
@@ -67,7 +68,7 @@ async function stopOne(cluster: RestartableCluster, node: number): Promise<Stop>
   const tookMs = performance.now() - began
   await wait(AFTER_MS)
   logs = back
-  await cluster.restart(node)
+  await restartUntilLeading(cluster, node)
   await load.stop()
   return {
     node: node + 1,
@@ -95,7 +96,7 @@ class Logs {
 }
 
 async function startLoad(
-  cluster: RestartableCluster,
+  cluster: ProcessCluster,
   except: number,
   logs: () => Logs
 ): Promise<{ stop: () => Promise<void> }> {

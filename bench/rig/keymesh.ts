@@ -1,15 +1,7 @@
-import process from 'node:process'
 import type { KeyMesh } from 'keymesh'
-import { startNodes } from '../../cluster/launch.ts'
-import { type NodeProcess, waitForLeaders } from '../../cluster/nodes.ts'
+import { UserError } from '../../cluster/arguments.ts'
+import { fixedPorts, ProcessCluster } from '../../cluster/process-cluster.ts'
 import type { Sandbox } from '../../cluster/sandbox.ts'
-
-/** A running local cluster in which every partition has a leader. */
-export interface Cluster {
-  readonly nodes: NodeProcess[]
-  readonly urls: string[]
-  readonly seeds: readonly string[]
-}
 
 /** The public entry points of one build, as file URLs. */
 export interface Build {
@@ -29,30 +21,42 @@ export const CURRENT_BUILD = buildAt(new URL('../../', import.meta.url))
 const READY_MS_MAX = 180_000
 const FILLING = 128
 
-/**
- * Starts `count` empty nodes on free loopback ports. `program` is the URL of the `bin/keymesh.js`
- * to run. It is passed through the environment, so clusters must start one at a time.
- */
-export async function startKeyMesh(
+/** Starts empty nodes on free loopback ports. `program` is the `bin/keymesh.js` to run. */
+export function startKeyMesh(
   sandbox: Sandbox,
-  count: number,
+  nodes: number,
   partitions: number,
   program = CURRENT_BUILD.program
-): Promise<Cluster> {
-  const topology = { nodes: count, replicas: Math.min(3, count), partitions }
-  const nodes: NodeProcess[] = []
-  sandbox.add({
-    kill: (signal) => {
-      for (const node of nodes) node.kill(signal)
-    },
-    exited: () => Promise.all(nodes.map((node) => node.exited()))
-  })
-  const plan = { data: sandbox.directory, topology, httpPort: 0, p2pPort: 0 }
-  process.env.MEMBER_PROGRAM = program
-  const urls = await startNodes(plan, nodes, READY_MS_MAX)
-  for (const url of urls) await waitForLeaders(url, READY_MS_MAX)
-  const seeds = await Promise.all(nodes.map((node) => node.listening()))
-  return { nodes, urls, seeds }
+): Promise<ProcessCluster> {
+  const options = { nodes, partitions, program, readyMsMax: READY_MS_MAX }
+  return new ProcessCluster(sandbox, options).start()
+}
+
+/** Starts nodes that keep their ports when they restart, and waits for balanced leaders. */
+export async function startRestartable(
+  sandbox: Sandbox,
+  name: string,
+  { nodes, partitions }: { readonly nodes: number; readonly partitions: number }
+): Promise<ProcessCluster> {
+  const portsOf = await fixedPorts(nodes)
+  const cluster = await new ProcessCluster(sandbox, { name, nodes, partitions, portsOf }).start()
+  if (await cluster.waitUntilBalanced(0)) return cluster
+  throw new UserError('the leaders did not become balanced')
+}
+
+/**
+ * Restarts node `i`. Returns the milliseconds until it is ready, and until it leads its partitions
+ * again (null if that takes over two minutes).
+ */
+export async function restartUntilLeading(
+  cluster: ProcessCluster,
+  i: number
+): Promise<{ readyMs: number; leadersBackMs: number | null }> {
+  const began = performance.now()
+  await cluster.restart(i)
+  const readyMs = performance.now() - began
+  const isBalanced = await cluster.waitUntilBalanced(i)
+  return { readyMs, leadersBackMs: isBalanced ? performance.now() - began : null }
 }
 
 export async function clientModule(url = CURRENT_BUILD.client): Promise<typeof import('keymesh')> {

@@ -1,15 +1,13 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
-import { join } from 'node:path'
 import { Aedes, type PublishPacket } from 'aedes'
 import { connect, type KeyMesh } from 'keymesh'
 import { emitter, persistence } from 'keymesh/aedes'
-import { startNode } from '../launch.ts'
-import { freePorts } from '../ports.ts'
+import { fixedPorts, ProcessCluster } from '../process-cluster.ts'
 import type { Sandbox } from '../sandbox.ts'
 import { accept, type Reading } from './pipeline.ts'
 
-const READY_MS_MAX = 60_000
+const CALL_MS_MAX = 60_000
 
 /** A gateway: an MQTT broker with a KeyMesh cluster of one node. */
 export interface Edge {
@@ -21,13 +19,9 @@ export interface Edge {
 }
 
 export async function startEdge(sandbox: Sandbox): Promise<Edge> {
-  const [p2pPort = 0] = await freePorts(1)
-  const topology = { nodes: 1, replicas: 1, partitions: 1 }
-  const plan = { data: join(sandbox.directory, 'edge'), topology, httpPort: 0, p2pPort }
-  const args = ['--bootstrap', '--replicas', '1', '--partitions', '1']
-  let node = sandbox.add(startNode(plan, 1, args))
-  await node.ready(READY_MS_MAX)
-  const kv = await connect({ seeds: await node.listening(), timeout: READY_MS_MAX })
+  const options = { name: 'edge', nodes: 1, partitions: 1, portsOf: await fixedPorts(1) }
+  const cluster = await new ProcessCluster(sandbox, options).start()
+  const kv = await connect({ seeds: cluster.seeds, timeout: CALL_MS_MAX })
   const store = async (packet: PublishPacket) => await accept(kv, parseReading(packet))
   const broker = await Aedes.createBroker({
     mq: emitter(kv),
@@ -41,10 +35,8 @@ export async function startEdge(sandbox: Sandbox): Promise<Edge> {
     kv,
     mqttUrl: `mqtt://127.0.0.1:${(server.address() as AddressInfo).port}`,
     restartNode: async () => {
-      node.kill('SIGKILL')
-      await node.exited()
-      node = sandbox.add(startNode(plan, 1, args))
-      await node.ready(READY_MS_MAX)
+      await cluster.kill(0)
+      await cluster.restart(0)
     },
     close: async () => {
       server.close()

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
 
-const BIN = fileURLToPath(new URL('../../bin/keymesh.js', import.meta.url))
+export const BIN = fileURLToPath(new URL('../../bin/keymesh.js', import.meta.url))
 /** On a busy machine, connecting may take long enough to cause this notice. */
 export const WAITING_NOTICE = /^keymesh: waiting for the cluster .*\n/m
 

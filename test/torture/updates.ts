@@ -1,10 +1,11 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox } from '../../cluster/sandbox.ts'
-import { type Run, runCommand } from '../processes/command.ts'
+import { ClientLoad } from '../processes/client-load.ts'
+import { BIN, type Run, runCommand } from '../processes/command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../processes/harness.ts'
 import { type ReleasedBuild, releasedBuild } from '../processes/released.ts'
-import { type Build, ClientLoad, RollingCluster } from '../processes/rolling.ts'
 
 // `npm run torture:updates` updates three released nodes one by one under load from a released
 // client, rolls them back, and finally upgrades the cluster. No call may fail.
@@ -54,8 +55,11 @@ async function withSandbox(main: (sandbox: NodeSandbox) => Promise<number>): Pro
 async function run(sandbox: NodeSandbox, { rounds, calls }: Options): Promise<number> {
   const released = releasedBuild(2)
   if (released === undefined) return 1
-  const cluster = await new RollingCluster(sandbox, released.program).bootstrap(PARTITIONS)
-  const load = await ClientLoad.start(released.module('client/index.js'), await cluster.seeds())
+  const programs = { released: released.program, current: BIN }
+  const cluster = await sandbox
+    .cluster({ partitions: PARTITIONS, program: released.program })
+    .start()
+  const load = await ClientLoad.start(released.module('client/index.js'), cluster.seeds)
   const startedAt = performance.now()
   const log = (message: string): void => {
     const seconds = ((performance.now() - startedAt) / 1_000).toFixed(1)
@@ -63,10 +67,10 @@ async function run(sandbox: NodeSandbox, { rounds, calls }: Options): Promise<nu
       `${seconds.padStart(7)} s  ${message}: ${load.calls} calls, ${load.failures.length} failed`
     )
   }
-  const replaceAll = async (build: Build): Promise<void> => {
+  const replaceAll = async (build: keyof typeof programs): Promise<void> => {
     for (const i of [0, 1, 2]) {
       await load.waitForCalls(calls)
-      await cluster.replace(i, build)
+      await cluster.update(i, programs[build])
       log(`node ${i + 1} runs the ${build} build`)
     }
   }
@@ -78,10 +82,10 @@ async function run(sandbox: NodeSandbox, { rounds, calls }: Options): Promise<nu
   const problems = await upgrade(cluster)
   log('the cluster is upgraded')
   await load.waitForCalls(calls)
-  problems.push(...(await checkRejection(cluster, released)))
+  problems.push(...(await checkRejection(sandbox, cluster.seeds[0] ?? '', released)))
   await load.waitForCalls(calls)
   await load.stop()
-  const seeds = await cluster.seeds()
+  const { seeds } = cluster
   for (const client of [released.module('client/index.js'), CURRENT]) {
     problems.push(...(await load.lost(client, seeds)))
   }
@@ -92,8 +96,8 @@ async function run(sandbox: NodeSandbox, { rounds, calls }: Options): Promise<nu
 }
 
 /** Upgrades twice to check idempotence, and returns any problems. */
-async function upgrade(cluster: RollingCluster): Promise<string[]> {
-  const seed = (await cluster.seeds()).flatMap((address) => ['--seed', address])
+async function upgrade(cluster: ProcessCluster): Promise<string[]> {
+  const seed = cluster.seeds.flatMap((address) => ['--seed', address])
   const problems: string[] = []
   for (const expected of ['the cluster is at version 3', 'the cluster is already at version 3']) {
     const { code, stdout, stderr }: Run = await runCommand([
@@ -111,9 +115,12 @@ async function upgrade(cluster: RollingCluster): Promise<string[]> {
 }
 
 /** Checks that the upgraded cluster rejects a node of the released build with a reason. */
-async function checkRejection(cluster: RollingCluster, released: ReleasedBuild): Promise<string[]> {
-  const [seed = ''] = await cluster.seeds()
-  const late = cluster.join('late', 'released', seed)
+async function checkRejection(
+  sandbox: NodeSandbox,
+  seed: string,
+  released: ReleasedBuild
+): Promise<string[]> {
+  const late = sandbox.start('late', ['--seed', seed], { MEMBER_PROGRAM: released.program })
   const end = performance.now() + READY_MS_MAX
   const reason = 'the refused node runs version 2, and the cluster runs version 3'
   while (!late.log.includes(reason) && performance.now() < end) await pause(50)

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { collect, readerOf } from '../../unit/layers/backup/fixture.ts'
 import { type RunOptions, runCommand, spawnCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
 interface Store {
   readonly kv: KeyMesh
@@ -16,14 +16,14 @@ interface Store {
 }
 
 const sandbox = new NodeSandbox()
-const cluster = new ThreeNodeCluster(sandbox)
+const cluster = sandbox.cluster({ partitions: 8 })
 const file = (name: string): string => join(sandbox.directory, name)
 let source: Store
 let target: Store
 
 beforeAll(async () => {
   const single = sandbox.start('single', ['--bootstrap', '--partitions', '2'])
-  await Promise.all([cluster.bootstrap(8), single.ready(READY_MS_MAX)])
+  await Promise.all([cluster.start(), single.ready(READY_MS_MAX)])
   source = await storeAt(await Promise.all(cluster.nodes.map((node) => node.listening())))
   target = await storeAt([await single.listening()])
 })

@@ -16,7 +16,7 @@ import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import { COMMANDS } from '../../../src/cli/commands.ts'
 import { scaled } from '../../scale.ts'
 import { type RunOptions, runCommand, spawnCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { longTest } from '../long-test.ts'
 
 // Runs the command against a one-node cluster and checks its output and exit code.
@@ -260,7 +260,7 @@ test('status, nodes and partitions describe a one-node cluster', async () => {
 
 longTest('the last running node reports that the cluster has no majority', async () => {
   await using clusterSandbox = new NodeSandbox()
-  const cluster = await new ThreeNodeCluster(clusterSandbox).bootstrap(4)
+  const cluster = await clusterSandbox.cluster({ partitions: 4 }).start()
   const environment = { KEYMESH_SEED: (await cluster.nodes[0]?.listening()) ?? '' }
   expect(await keymesh(['status'], { environment })).toMatchObject({ code: 0 })
   await Promise.all([cluster.kill(1), cluster.kill(2)])

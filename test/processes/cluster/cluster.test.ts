@@ -3,8 +3,9 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { waitForLeaders } from '../../../cluster/nodes.ts'
+import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { scaled } from '../../scale.ts'
-import { get, NodeSandbox, put, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import { Load } from '../load.ts'
 import { longTest } from '../long-test.ts'
 
@@ -14,12 +15,12 @@ import { longTest } from '../long-test.ts'
 const BUSY_MS = 10_000
 
 const sandbox = new NodeSandbox()
-let cluster: ThreeNodeCluster
+let cluster: ProcessCluster
 /** The idempotency tests share one crash of all nodes, because a restart is expensive. */
 const checksAfterCrash: (() => Promise<void>)[] = []
 
 beforeAll(async () => {
-  cluster = await new ThreeNodeCluster(sandbox).bootstrap(scaled(8, 16))
+  cluster = await sandbox.cluster({ partitions: scaled(8, 16) }).start()
 })
 beforeEach(() => cluster.restartExited())
 afterAll(() => sandbox[Symbol.asyncDispose]())
@@ -52,7 +53,7 @@ test('killing one node under load loses no acknowledged write', async () => {
   await cluster.kill(2)
   reachable = cluster.urls.slice(0, 2)
   await load.waitForWrites(200)
-  await cluster.restart(2, 0)
+  await cluster.restart(2)
   reachable = [...cluster.urls]
   await load.waitForWrites(200)
   await load.stop()
@@ -141,7 +142,7 @@ test('killing all nodes under load loses no acknowledged write', async () => {
   for (const node of cluster.nodes) node.kill('SIGKILL')
   await load.stop()
   await Promise.all(cluster.nodes.map((node) => node.exited()))
-  await cluster.restartAll()
+  await cluster.restartExited()
   await load.expectAll(cluster.urls)
 })
 
@@ -195,7 +196,7 @@ test('requests fail in time without a majority and succeed when it returns', asy
       nodes: ['down', 'down', 'up'],
       partitions: ['unavailable']
     })
-  await Promise.all([cluster.restart(1, 0), cluster.restart(2, 0)])
+  await Promise.all([cluster.restart(1), cluster.restart(2)])
   const { status, text } = await get(cluster.urls[1] as string, 'quorum?timeout=30000')
   expect([status, ['kept', 'lost or not'].includes(text)]).toEqual([200, true])
 })
@@ -221,7 +222,7 @@ test('a node shuts down gracefully on SIGTERM and exits with 0', async () => {
   expect(await node?.exited()).toBe(0)
   // The other nodes have taken over leadership.
   expect((await put(cluster.urls[0] as string, 'after', 'it left')).status).toBe(200)
-  await cluster.restart(1, 0)
+  await cluster.restart(1)
   expect(await get(cluster.urls[1] as string, 'after')).toMatchObject({ text: 'it left' })
 })
 

@@ -1,7 +1,8 @@
 import { setTimeout as wait } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
-import { NodeSandbox, put, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox, put } from '../harness.ts'
 
 // Tests session and eventual reads through every node, and without a majority.
 
@@ -12,10 +13,10 @@ const { connect, text } = (await import(
 const KEYS = Array.from({ length: 12 }, (_, i) => `near/${i}`)
 
 const sandbox = new NodeSandbox()
-let cluster: ThreeNodeCluster
+let cluster: ProcessCluster
 
 beforeAll(async () => {
-  cluster = await new ThreeNodeCluster(sandbox).bootstrap(8)
+  cluster = await sandbox.cluster({ partitions: 8 }).start()
 })
 afterAll(() => sandbox[Symbol.asyncDispose]())
 

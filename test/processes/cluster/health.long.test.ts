@@ -1,18 +1,19 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
+import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { runCommand } from '../command.ts'
-import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox } from '../harness.ts'
 
 // Checks the commands with which a script restarts nodes safely.
 
 const sandbox = new NodeSandbox()
-let cluster: ThreeNodeCluster
+let cluster: ProcessCluster
 let ids: readonly string[]
 
 const nodeAt = (i: number): NodeProcess => cluster.nodes[i] as NodeProcess
 
 beforeAll(async () => {
-  cluster = await new ThreeNodeCluster(sandbox).bootstrap(8)
+  cluster = await sandbox.cluster({ partitions: 8 }).start()
   const addresses = await Promise.all(cluster.nodes.map((node) => node.listening()))
   ids = addresses.map((address) => address.slice(-8))
 })
@@ -43,7 +44,7 @@ test('can-stop waits until a restarted node is current', async () => {
   const answer = keymesh(`cluster can-stop ${ids[1]} --wait`).then((text) => [text, isRestarted])
   expect(await keymesh(`cluster can-stop ${ids[0]}`)).toMatch(/^1 no/)
   isRestarted = true
-  await cluster.restart(2, 0)
+  await cluster.restart(2)
   expect(await answer).toEqual([expect.stringMatching(/^0 yes/), true])
 })
 

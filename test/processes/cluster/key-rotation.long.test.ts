@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { connect } from '../../../src/client/index.ts'
-import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox } from '../harness.ts'
 
 const [NEW, OLD] = [randomBytes(32).toString('hex'), randomBytes(32).toString('hex')]
 
@@ -11,7 +11,9 @@ test('the cluster key is changed while a client writes', async () => {
   await using sandbox = new NodeSandbox()
   const file = join(sandbox.directory, 'cluster.key')
   writeFileSync(file, OLD)
-  const cluster = await new ThreeNodeCluster(sandbox, ['--cluster-key-file', file]).bootstrap(4)
+  const cluster = await sandbox
+    .cluster({ partitions: 4, args: ['--cluster-key-file', file] })
+    .start()
   const open = async (clusterKey: string) => {
     const seeds = await Promise.all(cluster.nodes.map((node) => node.listening()))
     return await connect({ seeds, clusterKey, timeout: 30_000 })
@@ -25,7 +27,7 @@ test('the cluster key is changed while a client writes', async () => {
       // The write needs both other nodes. When `i` is 1, they have different key files.
       await kv.increment('count')
       count++
-      await cluster.restart(i, (i + 1) % 3)
+      await cluster.restart(i)
     }
   }
 

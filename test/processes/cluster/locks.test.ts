@@ -4,11 +4,12 @@ import process from 'node:process'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
 import { scaled } from '../../scale.ts'
 import { runCommand, spawnCommand, WAITING_NOTICE } from '../command.ts'
-import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox } from '../harness.ts'
 import { longTest } from '../long-test.ts'
 
 // Tests locks through the client, HTTP and the command line, while holders and nodes fail.
@@ -23,11 +24,11 @@ const TTL_MS = 1_000
 const STOPS = 8
 
 const sandbox = new NodeSandbox()
-let cluster: ThreeNodeCluster
+let cluster: ProcessCluster
 let seeds: string[] = []
 
 beforeAll(async () => {
-  cluster = await new ThreeNodeCluster(sandbox).bootstrap(8)
+  cluster = await sandbox.cluster({ partitions: 8 }).start()
   seeds = await Promise.all(cluster.nodes.map((node) => node.listening()))
 }, TEST_MS_MAX)
 afterAll(() => sandbox[Symbol.asyncDispose]())
@@ -159,7 +160,7 @@ longTest(
       if (stop % 3 === 1) {
         const node = random.below(3)
         await cluster.kill(node)
-        await cluster.restart(node, (node + 1) % 3)
+        await cluster.restart(node)
       }
       await pause(3 * TTL_MS)
       child.kill('SIGCONT')

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import { runCommand } from '../command.ts'
-import { NodeSandbox, put, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import { Load } from '../load.ts'
 
 // Adds, drains and removes nodes with the command line while clients are writing.
@@ -18,7 +18,7 @@ let writersUrls: readonly string[]
 let load: Load
 
 beforeAll(async () => {
-  const cluster = await new ThreeNodeCluster(sandbox).bootstrap(8)
+  const cluster = await sandbox.cluster({ partitions: 8 }).start()
   writersUrls = cluster.urls
   load = new Load('member', () => writersUrls)
   await load.waitForWrites(100)
@@ -79,7 +79,7 @@ test('a removed node exits and cannot rejoin', async () => {
   expect(removed).toEqual({ code: 0, output: expect.stringContaining('is removed') })
   expect(await node.exited()).toBe(2)
   await expectReplicaCounts([0, 8, 8, 8])
-  const again = sandbox.start('node-0', ['--seed', await fourth.node.listening()])
+  const again = sandbox.start('node-1', ['--seed', await fourth.node.listening()])
   expect(await again.exited()).toBe(2)
   const refused = await runClusterCommand('remove', second.id)
   expect(refused).toEqual({ code: 1, output: expect.stringContaining('too_few_nodes') })

@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { connect } from '../../../src/client/connect.ts'
 import {
   decreasedSeries,
@@ -6,16 +7,16 @@ import {
   type Scrape,
   total
 } from '../../unit/interfaces/http/metrics-parser.ts'
-import { get, NodeSandbox, put, ThreeNodeCluster } from '../harness.ts'
+import { get, NodeSandbox, put } from '../harness.ts'
 import { longTest } from '../long-test.ts'
 
 // Compares the metrics of a running cluster with the requests and faults of the test.
 
 const sandbox = new NodeSandbox()
-let cluster: ThreeNodeCluster
+let cluster: ProcessCluster
 
 beforeAll(async () => {
-  cluster = await new ThreeNodeCluster(sandbox).bootstrap(16)
+  cluster = await sandbox.cluster({ partitions: 16 }).start()
 })
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
@@ -96,7 +97,7 @@ longTest('a lost link is reported, and no counter decreases when it returns', as
       return total(scrape, 'keymesh_peer_links') - clientLinks(scrape)
     })
     .toBe(1)
-  await cluster.restart(2, 0)
+  await cluster.restart(2)
   const after = await scrapes()
   for (const i of [0, 1])
     expect(decreasedSeries(before[i] as Scrape, after[i] as Scrape)).toEqual([])

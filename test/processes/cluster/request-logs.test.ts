@@ -1,7 +1,8 @@
 import process from 'node:process'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { parseMetrics, total } from '../../unit/interfaces/http/metrics-parser.ts'
-import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox } from '../harness.ts'
 
 // A slow request can be traced through the logs from the receiving node to the leader.
 
@@ -13,10 +14,10 @@ const traceHeaders = (trace: string): Record<string, string> => ({
 })
 
 const sandbox = new NodeSandbox()
-let cluster: ThreeNodeCluster
+let cluster: ProcessCluster
 
 beforeAll(async () => {
-  cluster = await new ThreeNodeCluster(sandbox, ['--slow-ms', String(SLOW_MS)]).bootstrap(16)
+  cluster = await sandbox.cluster({ partitions: 16, args: ['--slow-ms', String(SLOW_MS)] }).start()
 })
 afterAll(() => sandbox[Symbol.asyncDispose]())
 

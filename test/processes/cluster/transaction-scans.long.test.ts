@@ -1,6 +1,6 @@
 import { connect, type Tx } from 'keymesh'
 import { expect, test } from 'vitest'
-import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox } from '../harness.ts'
 
 const LONG = { timeout: 100_000 }
 
@@ -12,7 +12,7 @@ async function count(tx: Tx, prefix: string): Promise<number> {
 
 test('scans in transactions reach their limit, and see no phantom when a node dies', async () => {
   await using sandbox = new NodeSandbox()
-  const { nodes } = await new ThreeNodeCluster(sandbox).bootstrap(8)
+  const { nodes } = await sandbox.cluster({ partitions: 8 }).start()
   const seeds = await Promise.all(nodes.map((node) => node.listening()))
   await using kv = await connect({ seeds, ...LONG })
   for (let batch = 0; batch < 10; batch++) {

@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { scaled } from '../../scale.ts'
 import { runCommand } from '../command.ts'
-import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox } from '../harness.ts'
 
 // Tests transactions over HTTP and the command line on a three-node cluster.
 
@@ -12,10 +13,10 @@ const TRANSFERS = scaled(15, 40)
 const TEST_MS_MAX = 120_000
 
 const sandbox = new NodeSandbox()
-let cluster: ThreeNodeCluster
+let cluster: ProcessCluster
 
 beforeAll(async () => {
-  cluster = await new ThreeNodeCluster(sandbox).bootstrap(8)
+  cluster = await sandbox.cluster({ partitions: 8 }).start()
 }, TEST_MS_MAX)
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
@@ -138,7 +139,7 @@ test(
     await Promise.all(workers)
     expect(tally.committed).toBeGreaterThan(before)
     expect(sum(await balances(0))).toBe(ACCOUNTS.length * START)
-    await cluster.restart(1, 0)
+    await cluster.restart(1)
     for (const node of [0, 1, 2]) {
       expect(sum(await balances(node))).toBe(ACCOUNTS.length * START)
     }

@@ -1,11 +1,12 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
+import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
-import { runCommand } from '../command.ts'
+import { ClientLoad } from '../client-load.ts'
+import { BIN, runCommand } from '../command.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import { longTest } from '../long-test.ts'
 import { releasedBuild } from '../released.ts'
-import { ClientLoad, RollingCluster } from '../rolling.ts'
 
 // Runs nodes, data and clients of the released build together with the current build. `npm run
 // torture:updates` tests a complete rolling update, a rollback and the cluster upgrade.
@@ -45,20 +46,20 @@ describe.skipIf(released === undefined)('updates', () => {
   // This code also runs when the suite is skipped.
   const program = released?.program ?? ''
   const client = released?.module('client/index.js') ?? ''
-  let cluster: RollingCluster
+  let cluster: ProcessCluster
   let load: ClientLoad
 
   beforeAll(async () => {
-    cluster = await new RollingCluster(sandbox, program).bootstrap(8)
-    load = await ClientLoad.start(client, await cluster.seeds())
+    cluster = await sandbox.cluster({ partitions: 8, program }).start()
+    load = await ClientLoad.start(client, cluster.seeds)
   })
 
   test('one of three nodes is updated under load, and an upgrade is rejected', async () => {
     await load.waitForCalls(100)
-    await cluster.replace(1, 'current')
+    await cluster.update(1, BIN)
     await load.waitForCalls(100)
     expect(load.failures).toEqual([])
-    const [seed = ''] = await cluster.seeds()
+    const [seed = ''] = cluster.seeds
     const { code, stderr } = await runCommand([
       'cluster',
       'upgrade',
@@ -70,7 +71,7 @@ describe.skipIf(released === undefined)('updates', () => {
   })
 
   longTest('the node is rolled back under load', async () => {
-    await cluster.replace(1, 'released')
+    await cluster.update(1, program)
     await load.waitForCalls(100)
     expect(load.failures).toEqual([])
   })
@@ -78,7 +79,7 @@ describe.skipIf(released === undefined)('updates', () => {
   test('no call failed and no acknowledged write was lost', async () => {
     await load.stop()
     expect(load.failures).toEqual([])
-    const seeds = await cluster.seeds()
+    const { seeds } = cluster
     expect(await load.lost(client, seeds)).toEqual([])
     expect(await load.lost(CURRENT, seeds)).toEqual([])
   })

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as ClientModule from '../../../src/client/index.ts'
 import { scaled } from '../../scale.ts'
-import { get, NodeSandbox, put, ThreeNodeCluster } from '../harness.ts'
+import { get, NodeSandbox, put } from '../harness.ts'
 
 // Watches must not miss, repeat or reorder changes when nodes are killed or the watch moves to
 // another node.
@@ -11,9 +11,9 @@ const { connect } = (await import(dist)) as typeof ClientModule
 
 const KEYS = 40
 const sandbox = new NodeSandbox()
-const cluster = new ThreeNodeCluster(sandbox)
+const cluster = sandbox.cluster({ partitions: 8 })
 beforeAll(async () => {
-  await cluster.bootstrap(8)
+  await cluster.start()
 })
 afterAll(async () => {
   await sandbox[Symbol.asyncDispose]()
@@ -63,7 +63,7 @@ test('a client watch continues across leader failures', async () => {
       const victim = (round >> 1) % 3
       await cluster.kill(victim)
       await writing
-      await cluster.restart(victim, (victim + 1) % 3)
+      await cluster.restart(victim)
     }
     await writing
   }

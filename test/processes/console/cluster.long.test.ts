@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { get, NodeSandbox, put, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import {
   button,
   expectAccessible,
@@ -13,10 +13,10 @@ import {
 
 const open = useBrowser()
 const sandbox = new NodeSandbox()
-const cluster = new ThreeNodeCluster(sandbox)
+const cluster = sandbox.cluster({ partitions: 8 })
 
 beforeAll(async () => {
-  await cluster.bootstrap(8)
+  await cluster.start()
 })
 afterAll(() => sandbox[Symbol.asyncDispose]())
 

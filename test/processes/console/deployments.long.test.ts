@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { createCertificate } from '../certificates.ts'
 import { runCommand } from '../command.ts'
-import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { button, expectText, field, link, region, textOf, useBrowser } from './console-page.ts'
 
 const open = useBrowser()
@@ -9,8 +9,11 @@ const open = useBrowser()
 test('over TLS, a user with one prefix saves a draft after the node was killed', async () => {
   await using sandbox = new NodeSandbox()
   const { certFile, keyFile } = createCertificate(sandbox.directory, 'node')
-  const cluster = new ThreeNodeCluster(sandbox, ['--tls-cert', certFile, '--tls-key', keyFile])
-  await cluster.bootstrap(2)
+  const cluster = sandbox.cluster({
+    partitions: 2,
+    args: ['--tls-cert', certFile, '--tls-key', keyFile]
+  })
+  await cluster.start()
   const flags = ['--timeout', '60s', '--seed', (await cluster.nodes[0]?.listening()) ?? '']
   const keymesh = async (line: string): Promise<string> => {
     const run = await runCommand([...line.split(' '), ...flags])

@@ -3,10 +3,11 @@ import { join } from 'node:path'
 import { stripVTControlCharacters } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { waitForLeaders } from '../../../cluster/nodes.ts'
+import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { outputPattern, parseExamples, readManual } from '../../docs/examples.ts'
 import { IS_LONG } from '../../scale.ts'
 import { Consumer } from '../consumer.ts'
-import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 import { substitute, Terminal } from './terminal.ts'
 
 // Runs the examples of the manual against one cluster, and compares the output that they show.
@@ -28,8 +29,8 @@ const addresses: Record<string, string> = {}
 let seed = ''
 
 /** To save time, `npm test` uses one node for all three addresses of the manual. */
-async function startCluster(): Promise<Pick<ThreeNodeCluster, 'nodes' | 'urls'>> {
-  if (IS_LONG) return await new ThreeNodeCluster(sandbox).bootstrap(4)
+async function startCluster(): Promise<Pick<ProcessCluster, 'nodes' | 'urls'>> {
+  if (IS_LONG) return await sandbox.cluster({ partitions: 4 }).start()
   const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
   const url = await node.ready(READY_MS_MAX)
   return { nodes: [node], urls: [url, url, url] }

@@ -5,11 +5,11 @@ import { openFiles } from '../../../src/layers/files/files.ts'
 import { CHUNK_BYTES } from '../../../src/layers/files/layout.ts'
 import { contentOf, FileWorkload, recount, toArray } from '../../simulation/files/workload.ts'
 import { spawnCommand } from '../command.ts'
-import { NodeSandbox, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox } from '../harness.ts'
 
 test('files stay whole while each node and a writer are killed', { timeout: 240_000 }, async () => {
   await using sandbox = new NodeSandbox()
-  const cluster = await new ThreeNodeCluster(sandbox).bootstrap(4)
+  const cluster = await sandbox.cluster({ partitions: 4 }).start()
   const seeds = await Promise.all(cluster.nodes.map((node) => node.listening()))
   await using kv = await connect({ seeds, timeout: 30_000 })
   const files = await openFiles(kv, { grace: 2_000 })
@@ -37,7 +37,7 @@ test('files stay whole while each node and a writer are killed', { timeout: 240_
       await progress()
       await cluster.kill(i)
       await progress()
-      await cluster.restart(i, (i + 1) % 3)
+      await cluster.restart(i)
     }
   }
   const stop = (): void => {

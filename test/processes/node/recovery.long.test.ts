@@ -1,8 +1,9 @@
 import { cpSync, existsSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { runCommand } from '../command.ts'
-import { get, NodeSandbox, put, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { get, NodeSandbox, put, READY_MS_MAX } from '../harness.ts'
 import { Load } from '../load.ts'
 import { releasedBuild } from '../released.ts'
 
@@ -10,8 +11,8 @@ import { releasedBuild } from '../released.ts'
 
 const TEST_MS_MAX = 240_000
 const sandbox = new NodeSandbox()
-const data = join(sandbox.directory, 'node-0')
-let cluster: ThreeNodeCluster
+const data = join(sandbox.directory, 'node-1')
+let cluster: ProcessCluster
 /** A lock token and a session from before the recovery. */
 let token = 0
 let session = ''
@@ -66,7 +67,7 @@ async function countExisting(url: string, keys: readonly string[]): Promise<numb
 }
 
 beforeAll(async () => {
-  cluster = await new ThreeNodeCluster(sandbox).bootstrap(8)
+  cluster = await sandbox.cluster({ partitions: 8 }).start()
   const [url = ''] = cluster.urls
   const load = new Load('lost', () => cluster.urls)
   void [0, 1, 2].map(sell)
@@ -79,8 +80,8 @@ beforeAll(async () => {
   expect([running.code, running.stderr]).toEqual([2, expect.stringContaining('is in use')])
   for (const i of [0, 1, 2]) await cluster.kill(i)
   await load.stop()
-  rmSync(join(sandbox.directory, 'node-1'), { recursive: true })
-  renameSync(join(sandbox.directory, 'node-2'), join(sandbox.directory, 'mislaid'))
+  rmSync(join(sandbox.directory, 'node-2'), { recursive: true })
+  renameSync(join(sandbox.directory, 'node-3'), join(sandbox.directory, 'mislaid'))
 }, TEST_MS_MAX)
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
@@ -100,10 +101,10 @@ test(
     expect(code).toBe(0)
     const { transactions, kept, clusterId } = JSON.parse(stdout.toString())
     expect(readdirSync(kept).sort()).toEqual(['log', 'state'])
-    const node = sandbox.start('node-0', [])
+    const node = sandbox.start('node-1', [])
     const url = await node.ready(READY_MS_MAX)
     cluster.nodes[0] = node
-    cluster.urls = [url]
+    cluster.urls.splice(0, 3, url)
     const status = await fetch(`${url}/v1/cluster`)
     expect(await status.json()).toMatchObject({ clusterId, nodes: { length: 1 } })
     const sold = await countExisting(

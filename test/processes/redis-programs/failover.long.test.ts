@@ -1,4 +1,5 @@
 import { expect, onTestFinished, test } from 'vitest'
+import { NodeSandbox } from '../harness.ts'
 import {
   DISCOVERING_WORKLOADS,
   FIXED_ADDRESS_WORKLOADS,
@@ -6,14 +7,13 @@ import {
   openIoredis,
   type Ports
 } from './clients.ts'
-import { RedisCluster } from './cluster.ts'
+import { leaderFirst, type RedisNodes, startRedisNodes } from './cluster.ts'
 import { Load } from './load.ts'
 
-async function startCluster(): Promise<RedisCluster> {
-  const cluster = new RedisCluster()
-  onTestFinished(() => cluster[Symbol.asyncDispose]())
-  await cluster.bootstrap(1)
-  return cluster
+async function startCluster(): Promise<RedisNodes> {
+  const sandbox = new NodeSandbox()
+  onTestFinished(() => sandbox[Symbol.asyncDispose]())
+  return await startRedisNodes(sandbox, 1)
 }
 
 interface Scenario extends Ports {
@@ -49,23 +49,23 @@ async function runScenario(scenario: Scenario): Promise<void> {
 }
 
 test('programs continue when the leader is killed', async () => {
-  const cluster = await startCluster()
-  const [leader, port, workerPort] = await cluster.leaderFirst()
+  const { cluster, ports } = await startCluster()
+  const [leader, port, workerPort] = await leaderFirst({ cluster, ports })
   await runScenario({
     workloads: FIXED_ADDRESS_WORKLOADS,
     port,
     workerPort,
     breaksConnections: false,
-    fault: () => cluster.kill(leader)
+    fault: () => cluster.kill(ports.indexOf(leader))
   })
 })
 
 test('programs continue when their node is killed and restarted', async () => {
-  const cluster = await startCluster()
-  const [leader, port, workerPort] = await cluster.leaderFirst()
+  const { cluster, ports } = await startCluster()
+  const [, port, workerPort] = await leaderFirst({ cluster, ports })
   const fault = async () => {
-    await cluster.kill(port)
-    await cluster.start(port, leader)
+    await cluster.kill(ports.indexOf(port))
+    await cluster.restart(ports.indexOf(port))
   }
   await runScenario({
     workloads: FIXED_ADDRESS_WORKLOADS,
@@ -77,30 +77,30 @@ test('programs continue when their node is killed and restarted', async () => {
 })
 
 /** Returns the port of the master, and that of another node. */
-async function findMaster(cluster: RedisCluster): Promise<Ports> {
-  const client = openIoredis({ port: cluster.ports[0] })
+async function findMaster(ports: RedisNodes['ports']): Promise<Ports> {
+  const client = openIoredis({ port: ports[0] })
   await expect.poll(() => client.call('sentinel', 'sentinels', 'keymesh')).toHaveLength(2)
   const port = Number(
     ((await client.call('sentinel', 'get-master-addr-by-name', 'keymesh')) as string[])[1]
   )
-  return { port, workerPort: cluster.ports.find((other) => other !== port) as number }
+  return { port, workerPort: ports.find((other) => other !== port) as number }
 }
 
 test('Sentinel and Cluster clients move to another node', async () => {
-  const cluster = await startCluster()
-  const { port, workerPort } = await findMaster(cluster)
+  const { cluster, ports } = await startCluster()
+  const { port, workerPort } = await findMaster(ports)
   await runScenario({
     workloads: DISCOVERING_WORKLOADS,
     port,
     workerPort,
     breaksConnections: true,
-    fault: () => cluster.kill(port)
+    fault: () => cluster.kill(ports.indexOf(port))
   })
 })
 
 test('a Sentinel client leaves a master that hangs', async () => {
-  const cluster = await startCluster()
-  const { port, workerPort } = await findMaster(cluster)
+  const { cluster, ports } = await startCluster()
+  const { port, workerPort } = await findMaster(ports)
   const sentinels = [{ host: HOST, port: workerPort }]
   const client = openIoredis({ sentinels, name: 'shop', failoverDetector: true })
   const bystander = openIoredis({ port: workerPort })
@@ -109,7 +109,7 @@ test('a Sentinel client leaves a master that hangs', async () => {
   await expect.poll(() => client.pubsub('NUMSUB', '+switch-master')).toEqual(['+switch-master', 3])
   const load = new Load('sentinel', (key) => client.incr(key))
   await load.progress()
-  cluster.freeze(port)
+  cluster.nodes[ports.indexOf(port)]?.kill('SIGSTOP')
   await load.progress()
   await load.stop()
   await client.publish('own', '')

@@ -7,41 +7,39 @@ import { parseExamples, readManual } from '../../docs/examples.ts'
 import { randomProgram } from '../../fuzz/lua/programs.ts'
 import { scriptRunner } from '../../unit/interfaces/redis/scripting/script-runner.ts'
 import { Terminal } from '../docs/terminal.ts'
+import { NodeSandbox } from '../harness.ts'
 import { HOST, openIoredis, PYTHON, run, startCeleryWorker, urlOf } from './clients.ts'
-import { RedisCluster } from './cluster.ts'
+import { type RedisPorts, startRedisNodes } from './cluster.ts'
 import { Program } from './program.ts'
 
-const cluster = new RedisCluster()
+const sandbox = new NodeSandbox()
+let ports: RedisPorts
 
-beforeAll(() => cluster.bootstrap(4))
-afterAll(() => cluster[Symbol.asyncDispose]())
+beforeAll(async () => {
+  ports = (await startRedisNodes(sandbox, 4)).ports
+})
+afterAll(() => sandbox[Symbol.asyncDispose]())
 
 test.each(
   readManual()
     .flatMap(parseExamples)
     .filter(({ info }) => info.includes('long=redis-cli'))
 )('the commands at $location work as shown', async (example) => {
-  const replacements = Object.fromEntries(
-    cluster.ports.map((port, i) => [`-p ${6101 + i}`, `-p ${port}`])
-  )
+  const replacements = Object.fromEntries(ports.map((port, i) => [`-p ${6101 + i}`, `-p ${port}`]))
   await using terminal = new Terminal(replacements, {})
   await terminal.runExample(example)
 })
 
 test('redis-benchmark completes all of its tests', async () => {
   const options = '-n 320 -c 5 -P 16 --dbnum 5 --csv'.split(' ')
-  const { stdout, stderr } = await run('redis-benchmark', [
-    '-p',
-    String(cluster.ports[0]),
-    ...options
-  ])
+  const { stdout, stderr } = await run('redis-benchmark', ['-p', String(ports[0]), ...options])
   expect(stderr).toBe('')
   expect(stdout).toContain('"MSET (10 keys)"')
 })
 
 test('messages and subscriber counts cover all nodes', async () => {
-  const subscriber = openIoredis({ port: cluster.ports[0] })
-  const publisher = openIoredis({ port: cluster.ports[1] })
+  const subscriber = openIoredis({ port: ports[0] })
+  const publisher = openIoredis({ port: ports[1] })
   await subscriber.subscribe('news')
   const message = once(subscriber, 'message')
   await expect.poll(() => publisher.pubsub('NUMSUB', 'news')).toEqual(['news', 1])
@@ -50,7 +48,7 @@ test('messages and subscriber counts cover all nodes', async () => {
 })
 
 test('node-redis connects as a Cluster and as a Sentinel client', async () => {
-  const port = cluster.ports[1]
+  const port = ports[1]
   const clustered = await createCluster({ rootNodes: [{ url: urlOf(port) }] }).connect()
   onTestFinished(() => clustered.destroy())
   await clustered.mSet({ '{a}': '1', '{b}': '2' })
@@ -63,7 +61,7 @@ test('node-redis connects as a Cluster and as a Sentinel client', async () => {
 })
 
 test('a BullMQ flow runs with its producer, worker and listener on different nodes', async () => {
-  const at = (node: 0 | 1 | 2) => ({ connection: { host: HOST, port: cluster.ports[node] } })
+  const at = (node: 0 | 1 | 2) => ({ connection: { host: HOST, port: ports[node] } })
   const events = new QueueEvents('sums', { ...at(0), lastEventId: '0' })
   const producer = new FlowProducer(at(1))
   const queue = new Queue('sums', at(1))
@@ -81,11 +79,9 @@ test('a BullMQ flow runs with its producer, worker and listener on different nod
 })
 
 test('Celery returns the result of a task', async () => {
-  startCeleryWorker(cluster.ports[0])
-  await new Program([...PYTHON, 'tasks.py', 'await'], { REDIS_URL: urlOf(cluster.ports[1]) }).call(
-    'task'
-  )
-  expect(await openIoredis({ port: cluster.ports[2] }).get('task')).toBe('1')
+  startCeleryWorker(ports[0])
+  await new Program([...PYTHON, 'tasks.py', 'await'], { REDIS_URL: urlOf(ports[1]) }).call('task')
+  expect(await openIoredis({ port: ports[2] }).get('task')).toBe('1')
 })
 
 test('random programs compute the same as in the reference implementation of Lua', () => {

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import fs from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
 const VALUES = Array.from({ length: 40 }, () => randomBytes(200_000))
 
@@ -31,7 +31,7 @@ test.each([
   { when: 'at its start', isVerified: false }
 ])('a node that finds a flipped bit $when rebuilds the replica', async ({ isVerified }) => {
   await using sandbox = new NodeSandbox()
-  const cluster = await new ThreeNodeCluster(sandbox).bootstrap(4)
+  const cluster = await sandbox.cluster({ partitions: 4 }).start()
   const putAll = async (): Promise<void> => {
     for (const [key, body] of VALUES.entries()) {
       expect((await fetch(urlOf(cluster.urls[0], key), { method: 'PUT', body })).status).toBe(200)
@@ -45,12 +45,12 @@ test.each([
   await expect.poll(() => metric(cluster.urls[2], 'keymesh_keys')).toBe(VALUES.length)
   // A start moves the rows from LevelDB's log to a table.
   await stop()
-  await cluster.restart(2, 0)
+  await cluster.restart(2)
   await stop()
-  const state = join(sandbox.directory, 'node-2', 'state')
+  const state = join(cluster.directoryOf(2), 'state')
   const table = flipBitOf(state, VALUES[20] as Buffer)
   if (!isVerified) fs.rmSync(join(state, 'VERIFIED'))
-  await cluster.restart(2, 0)
+  await cluster.restart(2)
   const node = cluster.nodes[2]
   await expect.poll(() => node?.log).toContain('"replica damaged"')
   expect(node?.log).toContain(

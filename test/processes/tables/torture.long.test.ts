@@ -5,7 +5,7 @@ import { createInterface } from 'node:readline'
 import { expect, onTestFinished, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
 import { audit, createBank, openBank, range } from '../../simulation/tables/bank.ts'
-import { NodeSandbox, READY_MS_MAX, ThreeNodeCluster } from '../harness.ts'
+import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
 const ROUNDS = Number(process.env.TABLES_ROUNDS ?? 3)
 
@@ -38,7 +38,7 @@ test('indexes equal a recount after writers, builders and nodes were killed', {
   timeout: ROUNDS * 80_000
 }, async () => {
   await using sandbox = new NodeSandbox()
-  const cluster = await new ThreeNodeCluster(sandbox).bootstrap(8)
+  const cluster = await sandbox.cluster({ partitions: 8 }).start()
   const seeds = () => Promise.all(cluster.nodes.map((node) => node.listening()))
   const open = async () => await connect({ seeds: await seeds(), timeout: 30_000 })
   {
@@ -52,12 +52,12 @@ test('indexes equal a recount after writers, builders and nodes were killed', {
     await Promise.all([older.progress(), newer.progress()])
     await Promise.all([cluster.kill(round % 3), older.kill()])
     await newer.progress()
-    await cluster.restart(round % 3, (round + 1) % 3)
+    await cluster.restart(round % 3)
     older = newer
   }
   // Killing all nodes also ensures that no request of a worker takes effect during the recount.
   await Promise.all([older.kill(), ...range(3).map((i) => cluster.kill(i))])
-  await cluster.restartAll()
+  await cluster.restartExited()
   await using kv = await open()
   await audit(kv, await openBank(kv), acknowledged)
 })

@@ -3,8 +3,7 @@ import { parseArgs } from 'node:util'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
-import { openClient } from '../rig/keymesh.ts'
-import { RestartableCluster } from './restartable-cluster.ts'
+import { openClient, startRestartable } from '../rig/keymesh.ts'
 
 await loadHash()
 
@@ -22,7 +21,7 @@ const { values } = parseArgs({ options: { changes: { type: 'string', default: '1
 const wanted = Number(values.changes)
 
 async function run(sandbox: Sandbox): Promise<number> {
-  const cluster = await RestartableCluster.form(sandbox, 'watch', { nodes: 3, partitions: 8 })
+  const cluster = await startRestartable(sandbox, 'watch', { nodes: 3, partitions: 8 })
   const kv = await openClient(cluster.seeds)
   const began = performance.now()
   let isOver = false
@@ -34,9 +33,8 @@ async function run(sandbox: Sandbox): Promise<number> {
   for (; seen.changes < wanted; kills++) {
     const due = wait(KILL_EVERY_MS)
     const node = kills % 3
-    cluster.nodes[node]?.kill('SIGKILL')
-    await cluster.nodes[node]?.exited()
-    await cluster.startAgain(node)
+    await cluster.kill(node)
+    await cluster.restart(node)
     await due
   }
   isOver = true

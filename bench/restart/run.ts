@@ -1,16 +1,16 @@
 import process from 'node:process'
 import { setTimeout as wait } from 'node:timers/promises'
 import { parseCommandLine, parseFlags } from '../../cluster/arguments.ts'
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { withRange } from '../compare/report.ts'
 import { filled, keysOf, randomIndexes } from '../load/job.ts'
 import { count } from '../load/options.ts'
 import { digits } from '../rig/figures.ts'
-import { fillKeys, openClient } from '../rig/keymesh.ts'
+import { fillKeys, openClient, restartUntilLeading, startRestartable } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
 import { markdown } from '../rig/markdown.ts'
-import { RestartableCluster } from './restartable-cluster.ts'
 
 // `npm run bench:restart`: the p99 of puts before and while one of three nodes restarts.
 
@@ -48,7 +48,7 @@ function parseOptions(args: readonly string[]): Options | undefined {
 async function run(sandbox: Sandbox, { rate, rounds }: Options): Promise<number> {
   const machine = await machineOf(sandbox.directory)
   const shape = { nodes: NODES, partitions: 64 }
-  const cluster = await RestartableCluster.form(sandbox, 'restart', shape)
+  const cluster = await startRestartable(sandbox, 'restart', shape)
   const kv = await openClient(cluster.seeds)
   const draw = randomIndexes(KEYS.length, 1)
   const p99 = (event: Promise<unknown>) =>
@@ -75,10 +75,9 @@ async function run(sandbox: Sandbox, { rate, rounds }: Options): Promise<number>
   return 0
 }
 
-async function restart(cluster: RestartableCluster, node: number): Promise<void> {
-  cluster.nodes[node]?.kill('SIGTERM')
-  await cluster.nodes[node]?.exited()
-  await cluster.restart(node)
+async function restart(cluster: ProcessCluster, node: number): Promise<void> {
+  await cluster.kill(node, 'SIGTERM')
+  await restartUntilLeading(cluster, node)
 }
 
 /** Starts `rate` calls per second until `event` resolves. Rejects if a call fails. */

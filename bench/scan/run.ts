@@ -1,11 +1,11 @@
 import { parseArgs } from 'node:util'
 import { bytes, connect, type KeyMesh } from 'keymesh'
+import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { residentBytes } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
-import { fillKeys } from '../rig/keymesh.ts'
-import { RestartableCluster } from './restartable-cluster.ts'
+import { fillKeys, startRestartable } from '../rig/keymesh.ts'
 
 await loadHash()
 
@@ -26,7 +26,7 @@ const { values } = parseArgs({
 const keyCount = Number(values.keys)
 
 async function run(sandbox: Sandbox): Promise<number> {
-  const cluster = await RestartableCluster.form(sandbox, 'scan', {
+  const cluster = await startRestartable(sandbox, 'scan', {
     nodes: 3,
     partitions: Number(values.partitions)
   })
@@ -47,7 +47,7 @@ async function run(sandbox: Sandbox): Promise<number> {
 
 async function measure(
   kv: KeyMesh<Uint8Array>,
-  cluster: RestartableCluster,
+  cluster: ProcessCluster,
   { name, options }: { readonly name: string; readonly options: object }
 ): Promise<void> {
   const before = cluster.pids.map((pid) => residentBytes(pid) ?? 0)
