@@ -1,59 +1,54 @@
 import { defineConfig } from 'vitest/config'
-import { scaled } from './test/scale.ts'
+import { IS_LONG, scaled } from './test/scale.ts'
 
 /** The suites that contain fast-check properties. */
 const WITH_PROPERTIES = ['unit', 'fuzz']
 
 /**
- * One project per kind of test (docs/testing.md). With `isolate`, each file gets its own process,
- * so that its use of memory, disks and native addons cannot affect other files.
+ * Node.js loads these files itself, which takes much less CPU time than Vite's transform, also when
+ * the code runs. Test files and the command are left to Vite, because Node.js 22 lacks `using`.
  */
-const suite = (name: string, include: string[], testTimeout: number, isolate = true) => ({
+const UNTRANSFORMED =
+  /^(?!.*\/(node_modules|cli|docs)\/|.*\.test\.ts$).*\/(src|test|bench|cluster|dist)\//
+
+/** One project per kind of test (docs/testing.md). */
+const suite = (name: string, testTimeout: number, include = [`test/${name}/**/*.test.ts`]) => ({
   test: {
     name,
     include,
     exclude: scaled(['test/processes/*/**/*.long.test.ts'], []),
     testTimeout,
     hookTimeout: testTimeout,
-    isolate,
+    // Files share a process, because loading the modules takes longer than most tests. Long process
+    // tests do not, since some measure their own memory.
+    isolate: IS_LONG && name === 'processes',
     env: { KEYMESH_WARM_UP: 'off' },
+    server: { deps: { external: [UNTRANSFORMED] } },
     setupFiles: [
       'test/load-hash.ts',
+      ...(process.env.RIG_CPU ? ['test/zz-cpu.ts'] : []),
       ...(WITH_PROPERTIES.includes(name) ? ['test/property-seed.ts'] : [])
     ]
   }
 })
 
-/** The files share a process, because loading the modules takes longer than most of the tests. */
-const sharedSuite = (name: string, testTimeout: number) =>
-  suite(name, [`test/${name}/**/*.test.ts`], testTimeout, false)
-
-const simulation = sharedSuite('simulation', 300_000)
-/** Node.js loads src/ itself: simulations take a quarter less CPU than with Vite's transform. */
-const SOURCES = /\/src\/(?!(.*\/)?test\/).*\.ts$/
-
-const processes = suite('processes', ['test/processes/**/*.test.ts'], 120_000)
 /** Real nodes can be slow on a busy machine. */
 const POLL = { timeout: 30_000 }
-/** Node.js loads the built package directly, as it does for users. */
-const BUILD = /\/dist\/(client|node)\/index\.js$/
 
 export default defineConfig({
   test: {
     pool: 'forks',
     maxWorkers: 2,
     projects: [
-      suite('tidy', ['test/tidy.test.ts', 'test/tidy/*.test.ts'], 60_000),
-      sharedSuite('unit', 20_000),
-      sharedSuite('scenario', 20_000),
-      suite('model', ['test/model/**/*.test.ts'], 60_000),
-      suite('contract', ['test/contract/**/*.test.ts'], 30_000),
+      suite('tidy', 60_000, ['test/tidy.test.ts', 'test/tidy/*.test.ts']),
+      suite('unit', 20_000),
+      suite('scenario', 20_000),
+      suite('model', 60_000),
+      suite('contract', 30_000),
       // KEYMESH_FUZZ multiplies the number of runs.
-      suite('fuzz', ['test/fuzz/**/*.test.ts'], 60_000 * Number(process.env.KEYMESH_FUZZ ?? 1)),
-      { test: { ...simulation.test, server: { deps: { external: [SOURCES] } } } },
-      {
-        test: { ...processes.test, expect: { poll: POLL }, server: { deps: { external: [BUILD] } } }
-      }
+      suite('fuzz', 60_000 * Number(process.env.KEYMESH_FUZZ ?? 1)),
+      suite('simulation', 300_000),
+      { test: { ...suite('processes', 120_000).test, expect: { poll: POLL } } }
     ]
   }
 })

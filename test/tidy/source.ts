@@ -31,9 +31,14 @@ export interface Source {
   readonly imports: readonly Import[]
 }
 
+interface Flattened {
+  readonly nodes: Syntax[]
+  readonly parents: Syntax[]
+}
+
 export function sourceOf(path: string, text: string): Source {
   const jsx = path.endsWith('.tsx') ? (['jsx'] as const) : []
-  const file = parse(text, { sourceType: 'module', plugins: ['typescript', ...jsx] })
+  const file = parse(text, { sourceType: 'module', plugins: ['typescript', ...jsx], attachComment: false })
   const tree = file.program as unknown as Syntax
   const comments = (file.comments ?? []).map((comment) => ({
     value: comment.value,
@@ -58,12 +63,15 @@ export function filesUnder(folder: string): string[] {
     .sort()
 }
 
+/** The nodes of each tree in order, because every rule walks all trees. */
+const flattened = new WeakMap<Syntax, Flattened>()
+
 /** Calls `onNode` for every node, parents before children. */
-export function walk(node: Syntax, onNode: (node: Syntax, parent: Syntax) => void): void {
-  for (const child of childrenOf(node)) {
-    onNode(child, node)
-    walk(child, onNode)
-  }
+export function walk(tree: Syntax, onNode: (node: Syntax, parent: Syntax) => void): void {
+  const flat = flattened.get(tree) ?? flatten(tree, { nodes: [], parents: [] })
+  flattened.set(tree, flat)
+  const { nodes, parents } = flat
+  for (let i = 0; i < nodes.length; i++) onNode(nodes[i] as Syntax, parents[i] as Syntax)
 }
 
 export function lineOf(node: Syntax): number {
@@ -80,14 +88,18 @@ export function layerOf(path: string): string | undefined {
   return subfolder !== undefined && folder in SUBFOLDERS ? `${folder}/${subfolder}` : folder
 }
 
-function childrenOf(node: Syntax): Syntax[] {
-  const children: Syntax[] = []
-  for (const [field, value] of Object.entries(node)) {
-    if (field === 'loc' || field.endsWith('Comments')) continue
-    for (const item of Array.isArray(value) ? value : [value])
-      if (isSyntax(item)) children.push(item)
+function flatten(parent: Syntax, into: Flattened): Flattened {
+  const add = (value: unknown): void => {
+    if (!isSyntax(value)) return
+    into.nodes.push(value)
+    into.parents.push(parent)
+    flatten(value, into)
   }
-  return children
+  for (const value of Object.values(parent)) {
+    if (Array.isArray(value)) value.forEach(add)
+    else add(value)
+  }
+  return into
 }
 
 function isSyntax(value: unknown): value is Syntax {
