@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { getPriority, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -11,7 +12,7 @@ import {
   type SuiteResult,
   type VitestReport
 } from './report/summary.ts'
-import { BUILD, longParts, SHORT_SEEDS, type Step, SYSTEM_PACKAGES, shortSteps } from './steps.ts'
+import { BUILD, longParts, SHORT_SEEDS, type Step, SUITES, type Suite, SYSTEM_PACKAGES, shortSteps } from './steps.ts'
 
 // Runs `npm test` and `npm run test:long`. A step's output is printed only if the step fails. The
 // remaining steps still run, so one run shows every failure.
@@ -40,7 +41,10 @@ const PARTS = longParts()
 const PART_NAMES = PARTS.map(({ name }) => name)
 
 const HELP = `npm test -- [--seeds ${SHORT_SEEDS}]
+npm test -- SUITE [ARGUMENTS]
 npm run test:long -- [--part NAME,NAME | --commit HASH] [--packages]
+  SUITE            one of ${Object.keys(SUITES).join(', ')}
+  ARGUMENTS        for vitest, such as a part of a file's path, or for the suite's program
   --seeds N        number of simulated seeds
   --part NAME      default: all of ${PART_NAMES.join(', ')}
   --commit HASH    run the one part that CI runs for this commit
@@ -163,9 +167,32 @@ function runCommand(
   })
 }
 
-const options = parseCommandLine(parseOptions, HELP)
-if (options !== undefined && process.argv.includes('--packages')) {
-  console.log(options.steps.flatMap(({ name }) => SYSTEM_PACKAGES[name] ?? []).join(' '))
-} else if (options !== undefined) {
-  process.exitCode = await main(options)
+/** Runs one suite, with its output on the terminal. */
+async function runSuite(name: string, args: readonly string[]): Promise<number> {
+  if (!Object.hasOwn(SUITES, name)) {
+    console.error(`there is no suite ${name}\n${HELP}`)
+    return 2
+  }
+  const { command, needsBuild } = SUITES[name] as Suite
+  const buildCode = needsBuild && !args.includes('--help') ? await runAttached(BUILD.command) : 0
+  return buildCode === 0 ? await runAttached([...command, ...args]) : buildCode
 }
+
+async function runAttached([program = '', ...args]: readonly string[]): Promise<number> {
+  const child = spawn(program, args, { stdio: 'inherit' })
+  // The child cleans up before it exits. Ctrl-C reaches it through the terminal.
+  process.on('SIGINT', () => {}).on('SIGTERM', () => child.kill('SIGTERM'))
+  const [code] = await once(child, 'close')
+  return code ?? 1
+}
+
+async function runAll(): Promise<number> {
+  const options = parseCommandLine(parseOptions, HELP)
+  if (options === undefined) return 0
+  if (!process.argv.includes('--packages')) return await main(options)
+  console.log(options.steps.flatMap(({ name }) => SYSTEM_PACKAGES[name] ?? []).join(' '))
+  return 0
+}
+
+const [first = '-', ...rest] = process.argv.slice(2)
+process.exitCode = first.startsWith('-') ? await runAll() : await runSuite(first, rest)

@@ -27,6 +27,29 @@ export const SYSTEM_PACKAGES: Readonly<Record<string, readonly string[]>> = {
   'redis-programs': ['lua5.1', 'python3-celery', 'python3-redis', 'redis-tools', 'ruby-sidekiq']
 }
 
+/** A suite that `npm test -- NAME` runs alone. Further arguments go to its command. */
+export interface Suite {
+  readonly command: readonly string[]
+  readonly needsBuild?: true
+}
+
+const IN_PROCESS = ['tidy', 'unit', 'scenario', 'model', 'contract', 'fuzz']
+const project = (name: string): string[] => ['vitest', 'run', '--project', name]
+const program = (path: string): string[] => ['node', '--no-warnings', `test/${path}`]
+const ROLLING_UPDATE = program('torture/updates.ts')
+const REAL_SIZE = program('real-size/run.ts')
+
+export const SUITES: Readonly<Record<string, Suite>> = {
+  ...Object.fromEntries(IN_PROCESS.map((name) => [name, { command: project(name) }])),
+  simulation: { command: project('simulation') },
+  processes: { command: project('processes'), needsBuild: true },
+  'rolling-update': { command: ROLLING_UPDATE, needsBuild: true },
+  'real-size': { command: REAL_SIZE, needsBuild: true },
+  redis: { command: program('compatibility/redis/suite/run.ts'), needsBuild: true },
+  'redis:replies': { command: program('compatibility/redis/comparison/run.ts') },
+  bullmq: { command: program('compatibility/redis/bullmq/run.ts'), needsBuild: true }
+}
+
 /** Runs before all other steps. */
 export const BUILD: Step = { name: 'build', command: ['npm', 'run', '--silent', 'build'] }
 
@@ -38,7 +61,7 @@ export function shortSteps(seedCount: number): Step[] {
     { ...seeds(1, seedCount), isBackground: true },
     { ...vitest('simulation', ['simulation']), isBackground: true },
     vitest('processes', ['processes']),
-    vitest('in-process', ['tidy', 'unit', 'scenario', 'model', 'contract', 'fuzz'])
+    vitest('in-process', IN_PROCESS)
   ]
 }
 
@@ -56,8 +79,8 @@ export function longParts(): Step[] {
     vitest('simulation', ['simulation']),
     seeds(SHORT_SEEDS + 1, LONG_SEEDS),
     ...folders.map((name) => vitest(name, ['processes'], `test/processes/${name}/`)),
-    { name: 'rolling-update', command: ['node', '--no-warnings', 'test/torture/updates.ts'] },
-    { name: 'real-size', command: ['node', '--no-warnings', 'test/real-size/run.ts'] },
+    { name: 'rolling-update', command: ROLLING_UPDATE },
+    { name: 'real-size', command: REAL_SIZE },
     ...Array.from({ length: MUTANT_SHARDS }, (_, i) => mutants(i + 1))
   ]
 }

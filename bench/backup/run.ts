@@ -1,3 +1,4 @@
+import { NODES_FLAG, PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
@@ -7,7 +8,6 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { parseArgs } from 'node:util'
 import type { KeyMesh } from 'keymesh'
 import { manageChild, runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import type { BackupRecord } from '../../src/base/protocol/backup/records.ts'
@@ -26,18 +26,16 @@ const QUIET_MS = 4_000
 const SAMPLE_MS = 50
 const MIB = 2 ** 20
 
-const { values } = parseArgs({
-  options: {
-    keys: { type: 'string', default: '500000' },
-    nodes: { type: 'string', default: '3' },
-    partitions: { type: 'string', default: '64' },
-    memory: { type: 'string', default: '512' },
-    rate: { type: 'string', default: '500' },
-    rounds: { type: 'string', default: '3' }
-  }
+const flags = readNumberFlags('backup', {
+  keys: { default: 500_000, about: 'keys in the backup' },
+  nodes: NODES_FLAG,
+  partitions: PARTITIONS_FLAG,
+  memory: { default: 512, about: 'MiB that a command may use' },
+  rate: { default: 500, about: 'calls per second beside a backup' },
+  rounds: { default: 3, min: 0, about: 'latency measurements' }
 })
-const keyCount = Number(values.keys)
-const memoryMiB = Number(values.memory)
+const keyCount = flags.keys
+const memoryMiB = flags.memory
 const keyOf = (i: number): string => `user:${String(i).padStart(10, '0')}`
 
 interface Samples {
@@ -52,7 +50,7 @@ async function run(sandbox: Sandbox): Promise<number> {
   const header = { ...origin, prefix: new Uint8Array(0), base: undefined }
   const contents = { header, users: undefined, records: generate() }
   await writeBackupFile(contents, (bytes) => appendFile(input, bytes))
-  const { seeds } = await startKeyMesh(sandbox, Number(values.nodes), Number(values.partitions))
+  const { seeds } = await startKeyMesh(sandbox, flags.nodes, flags.partitions)
   const keymesh = (...args: string[]) => measureCommand(sandbox, seeds, args)
   console.log('| command | time | peak memory |\n| --- | ---: | ---: |')
   for (const [command, file] of Object.entries({
@@ -63,11 +61,11 @@ async function run(sandbox: Sandbox): Promise<number> {
     console.log(`| \`${command}\` | ${await keymesh(...command.split(' '), file)} |`)
   }
   console.log(`\nThe file has ${Math.ceil(statSync(output).size / MIB)} MiB.\n`)
-  if (Number(values.rounds) === 0) return 0
+  if (flags.rounds === 0) return 0
   const kv = await openClient(seeds)
   const phases = { 'without a backup': newSamples(), 'during a backup': newSamples() }
   await loadWhile(kv, delay(2 * QUIET_MS), newSamples())
-  for (let round = 0; round < Number(values.rounds); round++) {
+  for (let round = 0; round < flags.rounds; round++) {
     await loadWhile(kv, delay(QUIET_MS), phases['without a backup'])
     await loadWhile(kv, keymesh('backup', output), phases['during a backup'])
     // The nodes delete their saved rows now, which belongs to neither phase.
@@ -142,7 +140,7 @@ async function loadWhile(kv: KeyMesh<Uint8Array>, work: Promise<unknown>, sample
   const calls: Promise<void>[] = []
   let dueAt = performance.now()
   const timer = setInterval(() => {
-    for (; dueAt <= performance.now(); dueAt += 1_000 / Number(values.rate)) {
+    for (; dueAt <= performance.now(); dueAt += 1_000 / flags.rate) {
       const plannedAt = dueAt
       const key = keyOf(Math.floor(plannedAt * 7_919) % keyCount)
       const kind = calls.length % 2 === 0 ? 'put' : 'get'
@@ -154,4 +152,4 @@ async function loadWhile(kv: KeyMesh<Uint8Array>, work: Promise<unknown>, sample
   await Promise.all(calls)
 }
 
-await runInSandbox(run)
+await runInSandbox(run, flags.dir)

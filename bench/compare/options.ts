@@ -1,5 +1,5 @@
 import { UserError } from '../../cluster/arguments.ts'
-import { count } from '../load/options.ts'
+import { count } from '../rig/flags.ts'
 
 /** The options that `bench:compare` and `bench:peers` share. */
 export interface Options {

@@ -1,5 +1,4 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
-import { dirname } from 'node:path'
+import { writeResults } from '../rig/report.ts'
 import { spread, whole } from '../rig/figures.ts'
 import { commitOf, isInMemory, type Machine, machineLine } from '../rig/machine.ts'
 import { markdown } from '../rig/markdown.ts'
@@ -57,6 +56,5 @@ export function writeJson(machine: Machine, options: Options, results: object): 
   const { json, directory: _, ...settings } = options
   if (json === undefined) return
   const run = { format: 1, at: new Date().toISOString(), commit: commitOf(), machine, settings }
-  mkdirSync(dirname(json), { recursive: true })
-  writeFileSync(json, `${JSON.stringify({ ...run, ...results }, null, 2)}\n`)
+  writeResults(json, { ...run, ...results })
 }

@@ -1,6 +1,6 @@
+import { NODES_FLAG, PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
-import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { checkTopology } from '../../cluster/topology.ts'
@@ -13,28 +13,19 @@ import { startKeyMesh } from '../rig/keymesh.ts'
 import { markdown } from '../rig/markdown.ts'
 import { FOLDERS, fillCluster, keyOf } from './data.ts'
 
-const HELP = `npm run bench:console -- [--nodes 12 --partitions 1024 --keys 3000000 --seconds 30]
-Times the calls of each view of the console, and measures the CPU time of open pages. Needs Linux.
-  --nodes N        nodes, all on this machine (default 3)
-  --partitions N   partitions (default 64)
-  --keys N         keys, in ${FOLDERS.length} folders (default 100000)
-  --locks N        held locks (default 10000)
-  --pages N        open pages (default 10)
-  --seconds N      length of each CPU measurement; 0 skips them (default 10)
-  --rounds N       repetitions of the CPU measurements, of which the median counts (default 1)`
+// Times the calls of each view of the console, and measures the CPU time of open pages. Needs Linux.
 
-const FLAGS = {
-  nodes: { type: 'string', default: '3' },
-  partitions: { type: 'string', default: '64' },
-  keys: { type: 'string', default: '100000' },
-  locks: { type: 'string', default: '10000' },
-  pages: { type: 'string', default: '10' },
-  seconds: { type: 'string', default: '10' },
-  rounds: { type: 'string', default: '1' },
-  help: { type: 'boolean', default: false }
-} as const
+const flags = readNumberFlags('console', {
+  nodes: NODES_FLAG,
+  partitions: PARTITIONS_FLAG,
+  keys: { default: 100_000, about: `keys, in ${FOLDERS.length} folders` },
+  locks: { default: 10_000, min: 0, about: 'held locks' },
+  pages: { default: 10, min: 0, about: 'open pages' },
+  seconds: { default: 10, min: 0, about: 'length of each CPU measurement; 0 skips them' },
+  rounds: { default: 1, about: 'CPU measurements, of which the median counts' }
+})
 
-type Options = Readonly<Record<Exclude<keyof typeof FLAGS, 'help'>, number>>
+type Options = typeof flags
 
 /** The percentage of a core that each node uses. */
 type Shares = readonly number[]
@@ -48,20 +39,6 @@ const ALL_VIEWS = [
   'locks,lock,transactions&key=lock:0',
   'stats,plan,slow,events'
 ]
-
-function parseOptions(args: readonly string[]): Options | undefined {
-  const { help, ...flags } = parseFlags(args, FLAGS, HELP)
-  if (help) return undefined
-  const numbers = Object.entries(flags).map(([name, text]) => {
-    if (!/^\d+$/.test(text)) throw new UserError(`--${name} must be a whole number; got ${text}`)
-    return [name, Number(text)]
-  })
-  const options: Options = Object.fromEntries(numbers)
-  if (options.keys === 0) throw new UserError('--keys must be at least 1')
-  if (options.rounds === 0) throw new UserError('--rounds must be at least 1')
-  checkTopology({ nodes: options.nodes, partitions: options.partitions })
-  return options
-}
 
 function viewsOf({ nodes, settings }: ClusterStatus): Record<string, readonly string[]> {
   const change = nodes.length > settings.replicas ? `drain=${nodes[0]?.id}` : 'add=1'
@@ -186,6 +163,7 @@ function percentOf(rounds: readonly number[]): string {
 
 async function run(sandbox: Sandbox, options: Options): Promise<number> {
   const { nodes, partitions, keys, locks } = options
+  checkTopology({ nodes, partitions })
   const report = (step: string) =>
     console.error(`${(performance.now() / 1_000).toFixed(0)} s: ${step}`)
   const cluster = await startKeyMesh(sandbox, nodes, partitions)
@@ -206,5 +184,4 @@ async function run(sandbox: Sandbox, options: Options): Promise<number> {
   return 0
 }
 
-const parsed = parseCommandLine(parseOptions, HELP)
-if (parsed !== undefined) await runInSandbox((sandbox) => run(sandbox, parsed))
+await runInSandbox((sandbox) => run(sandbox, flags), flags.dir)

@@ -1,14 +1,14 @@
+import { PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
+import { terminalTable } from '../rig/report.ts'
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
-import Table from 'cli-table3'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
 import { NodeProcess } from '../../cluster/nodes.ts'
 import { countLost } from '../../cluster/readback.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import type { ClusterStatus } from '../../src/base/protocol/inspection/api.ts'
 import { type Call, Loops } from '../faults/callers.ts'
-import { atMost, isMet, verdictRow } from '../faults/verdicts.ts'
+import { atMost, isMet, verdictRow } from '../rig/verdicts.ts'
 import { digits, rounded, whole } from '../rig/figures.ts'
 import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
@@ -24,16 +24,13 @@ const FULL_MS = 5_000
 const POLL_MS = 200
 const READY_MS_MAX = 60_000
 
-const { values } = parseArgs({
-  options: {
-    mib: { type: 'string', default: '1024' },
-    partitions: { type: 'string', default: '64' },
-    'quiet-seconds': { type: 'string', default: '20' },
-    dir: { type: 'string' }
-  }
+const flags = readNumberFlags('elastic', {
+  mib: { default: 1_024, about: 'MiB of data' },
+  partitions: PARTITIONS_FLAG,
+  'quiet-seconds': { default: 20, about: 'length of the measurement without moves' }
 })
-const keys = Array.from({ length: Number(values.mib) * 128 }, (_, i) => `filled/${i}`)
-const partitions = Number(values.partitions)
+const keys = Array.from({ length: flags.mib * 128 }, (_, i) => `filled/${i}`)
+const partitions = flags.partitions
 
 async function run(sandbox: Sandbox): Promise<number> {
   console.log(machineLine(await machineOf(sandbox.directory)))
@@ -46,7 +43,7 @@ async function run(sandbox: Sandbox): Promise<number> {
   // A pause as long as a call at peak throughput halves the request rate.
   load.pauseMs = (CALLERS / full.rate) * 1_000
   const quiet = await load.during('half load, 3 nodes', () =>
-    wait(Number(values['quiet-seconds']) * 1_000)
+    wait(flags['quiet-seconds'] * 1_000)
   )
   const joiners: Joiner[] = []
   const grown = await load.during('growing to 5 nodes', async () => {
@@ -148,11 +145,7 @@ class Load {
 }
 
 function report(intervals: readonly Phase[], lost: number): number {
-  const table = new Table({
-    head: ['', 'seconds', 'calls/s', 'failed', 'p50 ms', 'p99 ms', 'longest ms'],
-    style: { head: [], border: [] },
-    colAligns: ['left', 'right', 'right', 'right', 'right', 'right', 'right']
-  })
+  const table = terminalTable(['', 'seconds', 'calls/s', 'failed', 'p50 ms', 'p99 ms', 'longest ms'])
   for (const one of intervals) {
     const { name, seconds, rate, latencies, log } = one
     const times = [latencies.at(0.5), latencies.at(0.99), log.longestMs].map(digits)
@@ -172,4 +165,4 @@ function report(intervals: readonly Phase[], lost: number): number {
   return verdicts.every(isMet) ? 0 : 1
 }
 
-await runInSandbox(run, values.dir)
+await runInSandbox(run, flags.dir)

@@ -9,7 +9,7 @@ import { keyOfEach } from '../rig/keys.ts'
 import { type CallResult, Log, Loops } from './callers.ts'
 import { firstWrite } from './first-write.ts'
 import type { Options } from './options.ts'
-import { atLeast, atMost, type Verdict } from './verdicts.ts'
+import { atLeast, atMost, type Verdict } from '../rig/verdicts.ts'
 
 /** Milliseconds from SIGKILL to the first acknowledged write, begun after the kill; sorted. */
 export interface CoordinatorKill {

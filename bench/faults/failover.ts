@@ -9,7 +9,7 @@ import { keyOfEach } from '../rig/keys.ts'
 import { type Call, clientCall, Log, Loops, type Sample } from './callers.ts'
 import { firstWrite } from './first-write.ts'
 import type { Options } from './options.ts'
-import { atMost, type Verdict } from './verdicts.ts'
+import { atMost, type Verdict } from '../rig/verdicts.ts'
 
 export interface Kill {
   readonly node: number

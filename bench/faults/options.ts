@@ -1,17 +1,12 @@
 import { parseChoices, parseFlags, UserError } from '../../cluster/arguments.ts'
 
-export type Experiment = 'failover' | 'coordinator' | 'stop' | 'idle' | 'overload'
+export type Experiment = 'failover' | 'coordinator' | 'stop' | 'overload'
 
 export interface Options {
   readonly only: readonly Experiment[]
   readonly nodes: number
   readonly partitions: number
   readonly kills: number
-  /** Wait before an idle cluster is measured. */
-  readonly settleSeconds: number
-  readonly idleSeconds: number
-  /** Length of the load between the two idle measurements. */
-  readonly loadSeconds: number
   readonly overloadSeconds: number
   readonly overloadInFlight: number
   /** Pause before a rejected caller retries. */
@@ -21,10 +16,9 @@ export interface Options {
 }
 
 export const HELP = `npm run bench:faults -- [options]
-  --only failover,coordinator,stop,idle,overload
+  --only failover,coordinator,stop,overload
   --nodes 3  --partitions 64
   --kills 12               SIGKILLs, sent to each node in turn
-  --idle-seconds 60        idle time measured, after 20 s of settling
   --overload-seconds 60    --in-flight 5000 calls at a time, half of them over HTTP
   --pause 20               ms before a rejected caller retries; Retry-After asks for 1000
   --dir DIR                parent of the data directories (default: the temporary directory)
@@ -33,14 +27,13 @@ export const HELP = `npm run bench:faults -- [options]
   --help
 Exit code 1: a target was missed, or nothing could be measured.`
 
-const EXPERIMENTS: readonly Experiment[] = ['failover', 'coordinator', 'stop', 'idle', 'overload']
+const EXPERIMENTS: readonly Experiment[] = ['failover', 'coordinator', 'stop', 'overload']
 
 const FLAGS = {
   only: { type: 'string', default: EXPERIMENTS.join(',') },
   nodes: { type: 'string' },
   partitions: { type: 'string' },
   kills: { type: 'string' },
-  'idle-seconds': { type: 'string' },
   'overload-seconds': { type: 'string' },
   'in-flight': { type: 'string' },
   pause: { type: 'string' },
@@ -65,9 +58,6 @@ export function parseOptions(args: readonly string[]): Options | undefined {
     nodes: number('nodes', values.nodes, 3, 9),
     partitions: number('partitions', values.partitions, 64, 4_096),
     kills: number('kills', values.kills, quick ? 2 : 12),
-    settleSeconds: quick ? 3 : 20,
-    idleSeconds: number('idle-seconds', values['idle-seconds'], quick ? 5 : 60),
-    loadSeconds: quick ? 5 : 30,
     overloadSeconds: number('overload-seconds', values['overload-seconds'], quick ? 9 : 60),
     overloadInFlight: number('in-flight', values['in-flight'], quick ? 1_000 : 5_000),
     overloadPauseMs: number('pause', values.pause, 20),

@@ -10,7 +10,7 @@ import type { Sample } from './callers.ts'
 import type { Options } from './options.ts'
 import type { OverloadJob, OverloadOutcome, OverloadSettings } from './overload-generator.ts'
 import { Probe } from './probe.ts'
-import { atLeast, atMost, type Verdict } from './verdicts.ts'
+import { atLeast, atMost, type Verdict } from '../rig/verdicts.ts'
 
 /** Calls through one API with the same result code. */
 export interface Ending {

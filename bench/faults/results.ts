@@ -1,11 +1,10 @@
 import type { Machine } from '../rig/machine.ts'
 import type { Coordinator } from './coordinator.ts'
 import type { Failover } from './failover.ts'
-import type { Idle } from './idle.ts'
 import type { Options } from './options.ts'
 import type { Overload } from './overload.ts'
 import type { Stop } from './stopping.ts'
-import type { Verdict } from './verdicts.ts'
+import type { Verdict } from '../rig/verdicts.ts'
 
 /** The result file of one run. bench/results/README.md describes its fields. */
 export interface Results {
@@ -19,7 +18,6 @@ export interface Results {
   readonly failover: Failover | null
   readonly coordinator: Coordinator | null
   readonly stops: readonly Stop[] | null
-  readonly idle: Idle | null
   readonly overload: Overload | null
   readonly verdicts: readonly (Verdict & { readonly met: boolean })[]
 }

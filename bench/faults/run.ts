@@ -1,7 +1,5 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
-import { dirname } from 'node:path'
+import { writeResults } from '../rig/report.ts'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
-import Table from 'cli-table3'
 import { parseCommandLine } from '../../cluster/arguments.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
@@ -10,16 +8,15 @@ import { commitOf, machineLine, machineOf } from '../rig/machine.ts'
 import type { Log } from './callers.ts'
 import { type Coordinator, coordinator, coordinatorVerdicts } from './coordinator.ts'
 import { failover, failoverVerdicts } from './failover.ts'
-import { idle, idleVerdicts } from './idle.ts'
 import { HELP, type Options, parseOptions } from './options.ts'
 import { type Overload, overload, overloadVerdicts } from './overload.ts'
 import type { Results } from './results.ts'
 import { stopping, stoppingVerdicts } from './stopping.ts'
-import { isMet, verdictRow } from './verdicts.ts'
+import { isMet, verdictTable } from '../rig/verdicts.ts'
 
 await loadHash()
 
-// `npm run bench:faults`: measures failover, graceful shutdown, idle cost and overload.
+// `npm run bench:faults`: measures failover, graceful shutdown and overload.
 
 const STALLED_MS_MAX = 100
 
@@ -44,13 +41,11 @@ async function measure(sandbox: Sandbox, options: Options): Promise<Results> {
   const failed = only.includes('failover') ? await failover(sandbox, options) : null
   const coordinated = only.includes('coordinator') ? await coordinator(sandbox, options) : null
   const stops = only.includes('stop') ? await stopping(sandbox, options) : null
-  const idled = only.includes('idle') ? await idle(sandbox, options) : null
   const loaded = only.includes('overload') ? await overload(sandbox, options) : null
   const verdicts = [
     ...(failed === null ? [] : failoverVerdicts(failed)),
     ...(coordinated === null ? [] : coordinatorVerdicts(coordinated)),
     ...(stops === null ? [] : stoppingVerdicts(stops)),
-    ...(idled === null ? [] : idleVerdicts(idled)),
     ...(loaded === null ? [] : overloadVerdicts(loaded))
   ]
   return {
@@ -63,28 +58,19 @@ async function measure(sandbox: Sandbox, options: Options): Promise<Results> {
     failover: failed,
     coordinator: coordinated,
     stops,
-    idle: idled,
     overload: loaded,
     verdicts: verdicts.map((verdict) => ({ ...verdict, met: isMet(verdict) }))
   }
 }
 
 function report(results: Results, { json }: Options): void {
-  const table = new Table({
-    head: ['figure', 'measured', 'target', 'met'],
-    style: { head: [], border: [] },
-    chars: { mid: '', 'left-mid': '', 'mid-mid': '', 'right-mid': '' },
-    colAligns: ['left', 'right', 'right', 'left']
-  })
-  for (const verdict of results.verdicts) table.push(verdictRow(verdict))
-  console.log(table.toString())
+  console.log(verdictTable(results.verdicts))
   for (const line of details(results)) console.log(line)
   const { stalledMs } = results
   const stalled = `the measuring process stalled for up to ${whole(stalledMs)} ms`
   if (stalledMs > STALLED_MS_MAX) console.log(`The machine is busy with something else: ${stalled}`)
   if (json === undefined) return
-  mkdirSync(dirname(json), { recursive: true })
-  writeFileSync(json, `${JSON.stringify(results, null, 2)}\n`)
+  writeResults(json, results)
   console.log(`written: ${json}`)
 }
 

@@ -6,7 +6,7 @@ import { openClient, restartUntilLeading, startRestartable } from '../rig/keymes
 import { keyOfEach } from '../rig/keys.ts'
 import { type Call, clientCall, httpCaller, Log, Loops, type Sample } from './callers.ts'
 import type { Options } from './options.ts'
-import { atMost, type Verdict } from './verdicts.ts'
+import { atMost, type Verdict } from '../rig/verdicts.ts'
 
 /** The requests of one phase. */
 interface Phase {

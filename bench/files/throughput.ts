@@ -1,3 +1,4 @@
+import { repeatFor } from '../rig/repeat.ts'
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
@@ -98,12 +99,8 @@ async function measure(load: Load, bystander: KeyMesh<Uint8Array>, ms: number): 
       puts.push(put.then(() => latencies.record(performance.now() - plannedAt)))
     }
   }, 1)
-  let count = 0
-  const caller = async (): Promise<void> => {
-    for (; performance.now() < startedAt + ms - 1; count++) await load.step()
-  }
-  const callers = Array.from({ length: load.callers }, caller)
-  await Promise.all(callers).finally(() => clearInterval(timer))
+  // A timer may fire a millisecond early.
+  const count = await repeatFor(ms - 1, load.callers, load.step).finally(() => clearInterval(timer))
   const rate = count / ((performance.now() - startedAt) / 1_000)
   await Promise.all(puts)
   const speed = load.size === 0 ? ['0', '0'] : [rate, (rate * load.size) / MB].map(digits)

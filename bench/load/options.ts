@@ -1,3 +1,4 @@
+import { count } from '../rig/flags.ts'
 import { parseChoices, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { DEFAULT_LOADS, isTransaction, LOADS, type Load } from './job.ts'
 
@@ -24,14 +25,13 @@ export interface Options {
   readonly isQuick: boolean
 }
 
-export const HELP = `npm run bench -- [options]
+export const HELP = `npm run bench -- load [options]
   --seconds 5              measured per load and round, after a warm-up of a fifth
   --rounds 3               each round runs all loads once, interleaved
   --warm-up 4              seconds of each load before the first round, not counted
   --only client,http,etcd  what to measure; etcd needs an etcd on the PATH
   --loads put,get,eventual,mix,txn,tagged,rmw
-                           workloads; npm run bench:txn: put and the last three;
-                           lock and handover (client only): npm run bench:locks
+                           workloads; also lock and handover, through the client only
   --in-flight 1,64         calls at a time (default: client 1,64,256; HTTP 1,48,256 connections)
   --nodes 3                nodes of each cluster
   --partitions 64          KeyMesh partitions
@@ -98,10 +98,4 @@ export function parseOptions(args: readonly string[]): Options | undefined {
     json: values.json,
     isQuick
   }
-}
-
-export function count(name: string, text: string, max: number): number {
-  const value = Number(text)
-  if (/^\d+$/.test(text) && value >= 1 && value <= max) return value
-  throw new UserError(`--${name}: a whole number from 1 to ${max}, not ${text}`)
 }

@@ -1,5 +1,5 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
-import { dirname } from 'node:path'
+import { writeResults } from '../rig/report.ts'
+import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { parseCommandLine } from '../../cluster/arguments.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
@@ -78,8 +78,7 @@ async function report(results: Results, options: Options): Promise<void> {
   const usual = `${RESULTS}${results.at.slice(0, 10)}-${results.commit}.json`
   const file = options.json ?? (options.isQuick ? undefined : usual)
   if (file === undefined) return
-  mkdirSync(dirname(file), { recursive: true })
-  writeFileSync(file, `${JSON.stringify(results, null, 2)}\n`)
+  writeResults(file, results)
   const picture = `${file.replace(/\.json$/, '')}.svg`
   writeFileSync(picture, await plot(results))
   console.log(`written: ${file}, ${picture}`)

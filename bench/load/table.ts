@@ -1,20 +1,11 @@
-import Table from 'cli-table3'
+import { terminalTable } from '../rig/report.ts'
 import { digits, whole } from '../rig/figures.ts'
 import { type Cpu, type Figures, type Results, sum } from './results.ts'
 
 /** Without colours, and without a line between rows. */
-export const PLAIN = {
-  style: { head: [], border: [] },
-  chars: { mid: '', 'left-mid': '', 'mid-mid': '', 'right-mid': '' }
-}
-
 /** All figures, a line each. */
 export function figuresTable(results: Results): string {
-  const table = new Table({
-    head: ['API', 'load', 'in flight', 'ops/s', 'min-max', 'p50 ms', 'p99', 'p99.9', ...CPU_HEAD],
-    ...PLAIN,
-    colAligns: ['left', 'left', ...Array<'right'>(8).fill('right'), 'left', 'right']
-  })
+  const table = terminalTable(['API', 'load', 'in flight', 'ops/s', 'min-max', 'p50 ms', 'p99', 'p99.9', ...CPU_HEAD], 2)
   for (const one of results.figures) table.push(row(one))
   return table.toString()
 }
@@ -67,11 +58,7 @@ export function pairs({ figures }: Results): Pair[] {
 
 /** The same load on both, over HTTP. */
 export function etcdTable(results: Results): string {
-  const table = new Table({
-    head: ['load', 'connections', 'ops/s ours', 'etcd', 'ratio', 'p50 ms', 'etcd', ...ETCD_HEAD],
-    ...PLAIN,
-    colAligns: ['left', ...Array<'right'>(10).fill('right')]
-  })
+  const table = terminalTable(['load', 'connections', 'ops/s ours', 'etcd', 'ratio', 'p50 ms', 'etcd', ...ETCD_HEAD])
   for (const { ours, theirs } of pairs(results)) {
     table.push([
       ours.load,

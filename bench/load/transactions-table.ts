@@ -1,8 +1,8 @@
-import Table from 'cli-table3'
+import { terminalTable } from '../rig/report.ts'
 import { digits, whole } from '../rig/figures.ts'
 import { isTransaction } from './job.ts'
 import type { Figures, Results } from './results.ts'
-import { apiName, PLAIN, ratio } from './table.ts'
+import { apiName, ratio } from './table.ts'
 
 /** A transaction load, and the puts of the same run with the same API and concurrency. */
 export interface BesidePuts {
@@ -28,11 +28,7 @@ export function besidePuts({ figures }: Results): BesidePuts[] {
 
 /** The cost of transactions relative to puts and to log syncs. */
 export function transactionsTable(results: Results): string {
-  const table = new Table({
-    head: HEAD,
-    ...PLAIN,
-    colAligns: ['left', 'left', ...Array<'right'>(9).fill('right')]
-  })
+  const table = terminalTable(HEAD, 2)
   for (const one of besidePuts(results)) table.push(besideRow(one))
   return table.toString()
 }

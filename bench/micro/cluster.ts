@@ -1,13 +1,14 @@
+import { existsSync } from 'node:fs'
 import process from 'node:process'
 import { pathToFileURL } from 'node:url'
-import { parseChoices, parseCommandLine, parseFlags } from '../../cluster/arguments.ts'
+import { parseChoices, parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { assert } from '../../src/base/platform/assert.ts'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import type { CallOperation } from '../../src/client/routing/types.ts'
 import { orderOf } from '../compare/measure.ts'
 import { filled } from '../load/job.ts'
-import { count } from '../load/options.ts'
+import { count } from '../rig/flags.ts'
 import { type Pair, randomPairs } from '../load/pairs.ts'
 import { spread, whole } from '../rig/figures.ts'
 import { markdown } from '../rig/markdown.ts'
@@ -15,7 +16,7 @@ import { markdown } from '../rig/markdown.ts'
 // Compares whole clusters in one thread, without the kernel and libp2p. The clusters alternate in
 // short rounds, so that other work on the machine slows all of them alike.
 
-const HELP = `node bench/micro/cluster.ts [options]
+const HELP = `npm run bench -- micro:cluster [options]
   --clusters 8,64   numbers of partitions; 64@DIRECTORY runs the source of another checkout
   --loads put,txn   any of put, txn, tagged
   --warm-rounds 30  rounds that are not measured
@@ -50,6 +51,7 @@ interface Cost {
 const options = parseCommandLine((args) => {
   if (args.includes('--help')) return undefined
   const values = parseFlags(args, FLAGS, HELP)
+  for (const title of values.clusters.split(',')) checkLayout(title.split('@')[1] ?? '.')
   return {
     clusters: values.clusters.split(','),
     loads: parseChoices<Load>('loads', values.loads, ['put', 'txn', 'tagged']),
@@ -66,6 +68,14 @@ if (options !== undefined) {
     return compare(clusters, load, options.rounds)
   })
   console.log(markdown(['load', 'cluster', 'CPU µs/call', '÷ first', 'entries/call'], rows))
+}
+
+function checkLayout(checkout: string): void {
+  if (existsSync(`${checkout}/src/testing/simulation/node.ts`)) return
+  throw new UserError(
+    `--clusters: ${checkout} has no src/testing/simulation; compare older commits with ` +
+      '`npm run bench -- compare COMMIT`'
+  )
 }
 
 async function importSource(checkout: string): Promise<Source> {

@@ -1,8 +1,5 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
-import { dirname } from 'node:path'
-import { parseArgs } from 'node:util'
-import Table from 'cli-table3'
-import { UserError } from '../../cluster/arguments.ts'
+import { terminalTable, writeResults } from '../rig/report.ts'
+import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { runInSandbox } from '../../cluster/sandbox.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { digits } from '../rig/figures.ts'
@@ -37,14 +34,13 @@ const NAMES = Object.keys(BENCHES).join(',')
 const HELP = `npm run bench:micro -- [--only ${NAMES}] [--seconds 1] [--json FILE]
   --seconds: for each line of a table`
 
-const { values } = parseArgs({
-  options: {
+const FLAGS = {
     only: { type: 'string', default: NAMES },
     seconds: { type: 'string', default: '1' },
     json: { type: 'string' },
     help: { type: 'boolean', default: false }
-  }
-})
+  } as const
+const values = parseCommandLine((args) => parseFlags(args, FLAGS, HELP), HELP) ?? process.exit(0)
 if (values.help) console.log(HELP)
 else await runInSandbox(async (sandbox) => await main(sandbox.directory))
 
@@ -65,19 +61,13 @@ async function main(directory: string): Promise<number> {
   if (values.json === undefined) return 0
   const at = new Date().toISOString()
   const results = { format: 1, at, commit: commitOf(), machine, settings: { seconds }, sections }
-  mkdirSync(dirname(values.json), { recursive: true })
-  writeFileSync(values.json, `${JSON.stringify(results, null, 2)}\n`)
+  writeResults(values.json, results)
   console.log(`written: ${values.json}`)
   return 0
 }
 
 function show({ title, columns, rows }: Section): void {
-  const table = new Table({
-    head: ['', ...columns],
-    style: { head: [], border: [] },
-    chars: { mid: '', 'left-mid': '', 'mid-mid': '', 'right-mid': '' },
-    colAligns: ['left', ...columns.map((): 'right' => 'right')]
-  })
+  const table = terminalTable(['', ...columns])
   for (const { name, values: numbers } of rows) table.push([name, ...numbers.map(digits)])
   console.log(`${title}\n${table.toString()}`)
 }

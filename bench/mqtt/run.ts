@@ -1,12 +1,11 @@
+import { readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
 import { Aedes } from 'aedes'
 import type { KeyMesh } from 'keymesh'
 import { emitter, persistence } from 'keymesh/aedes'
 import { connectAsync, type MqttClient } from 'mqtt'
-import { UserError } from '../../cluster/arguments.ts'
 import { formatCount } from '../../cluster/progress.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { openClient, startKeyMesh } from '../rig/keymesh.ts'
@@ -34,10 +33,10 @@ interface Route {
   readonly qos: 0 | 1 | 2
 }
 
+const flags = readNumberFlags('mqtt', { seconds: secondsFlag(4) })
+
 async function run(sandbox: Sandbox): Promise<number> {
-  const { values } = parseArgs({ options: { seconds: { type: 'string', default: '4' } } })
-  const ms = Number(values.seconds) * 1_000
-  if (!(ms > 0)) throw new UserError(`--seconds must be a positive number; got ${values.seconds}`)
+  const ms = flags.seconds * 1_000
   console.log(`${machineLine(await machineOf(sandbox.directory))}\n`)
   const { seeds } = await startKeyMesh(sandbox, 3, 64)
   const [from, to, kv] = await Promise.all([
@@ -116,4 +115,4 @@ function show(latencies: Latencies): string {
   return `${latencies.at(0.5).toFixed(1)} / ${latencies.at(0.99).toFixed(1)}`
 }
 
-await runInSandbox(run)
+await runInSandbox(run, flags.dir)

@@ -1,11 +1,10 @@
 import process from 'node:process'
 import { setTimeout as wait } from 'node:timers/promises'
-import { parseCommandLine, parseFlags } from '../../cluster/arguments.ts'
 import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { withRange } from '../compare/report.ts'
 import { filled, keysOf, randomIndexes } from '../load/job.ts'
-import { count } from '../load/options.ts'
+import { readNumberFlags } from '../rig/flags.ts'
 import { digits } from '../rig/figures.ts'
 import { fillKeys, openClient, restartUntilLeading, startRestartable } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
@@ -14,11 +13,6 @@ import { markdown } from '../rig/markdown.ts'
 
 // `npm run bench:restart`: the p99 of puts before and while one of three nodes restarts.
 
-interface Options {
-  readonly rate: number
-  readonly rounds: number
-}
-
 const NODES = 3
 const KEYS = keysOf(10_000)
 const VALUE = filled(100)
@@ -26,26 +20,15 @@ const WARM_PASSES = 3
 const PHASE_MS = 5_000
 const SEND_INTERVAL_MS = 5
 
-const FLAGS = {
-  rate: { type: 'string', default: '1000' },
-  rounds: { type: 'string', default: '5' },
-  help: { type: 'boolean', default: false }
-} as const
-const HELP = `npm run bench:restart -- [options]
-  --rate 1000   puts per second, however slowly they are answered
-  --rounds 5    restarts`
+const { rate, rounds, dir } = readNumberFlags('restart', {
+  rate: { default: 1_000, about: 'puts per second, however slowly they are answered' },
+  rounds: { default: 5, about: 'restarts' }
+})
 
 process.env.KEYMESH_WARM_UP ??= 'on'
-const options = parseCommandLine(parseOptions, HELP)
-if (options !== undefined) await runInSandbox((sandbox) => run(sandbox, options))
+await runInSandbox(run, dir)
 
-function parseOptions(args: readonly string[]): Options | undefined {
-  const { rate, rounds, help } = parseFlags(args, FLAGS, HELP)
-  if (help) return undefined
-  return { rate: count('rate', rate, 100_000), rounds: count('rounds', rounds, 100) }
-}
-
-async function run(sandbox: Sandbox, { rate, rounds }: Options): Promise<number> {
+async function run(sandbox: Sandbox): Promise<number> {
   const machine = await machineOf(sandbox.directory)
   const shape = { nodes: NODES, partitions: 64 }
   const cluster = await startRestartable(sandbox, 'restart', shape)

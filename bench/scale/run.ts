@@ -1,8 +1,6 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
-import { dirname } from 'node:path'
-import { parseArgs } from 'node:util'
-import Table from 'cli-table3'
-import { UserError } from '../../cluster/arguments.ts'
+import { terminalTable, writeResults } from '../rig/report.ts'
+import { writeFileSync } from 'node:fs'
+import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { digits, rounded } from '../rig/figures.ts'
 import { commitOf } from '../rig/machine.ts'
@@ -20,26 +18,21 @@ const HELP = `npm run bench:scale -- [options]
   --rate 20        writes per second per node, for the columns under load
   --json FILE      result file; the chart goes to FILE.svg`
 
-const { values } = parseArgs({
-  options: {
+const FLAGS = {
     sizes: { type: 'string', default: '3x64,10x128,30x512,100x1024' },
     deaths: { type: 'string', default: '10' },
     rate: { type: 'string', default: '20' },
     json: { type: 'string' },
     help: { type: 'boolean', default: false }
-  }
-})
+  } as const
+const values = parseCommandLine((args) => parseFlags(args, FLAGS, HELP), HELP) ?? process.exit(0)
 
 if (values.help) console.log(HELP)
 else await main()
 
 async function main(): Promise<void> {
   const lines: Line[] = []
-  const table = new Table({
-    head: ['nodes', 'partitions', 'formed ms', 'frames idle', 'KiB', 'frames loaded', 'KiB'],
-    style: { head: [], border: [] },
-    colAligns: Array.from({ length: 7 }, (): 'right' => 'right')
-  })
+  const table = terminalTable(['nodes', 'partitions', 'formed ms', 'frames idle', 'KiB', 'frames loaded', 'KiB'], 0)
   let last: LargeCluster | undefined
   for (const size of values.sizes.split(',')) {
     const [nodes = 0, partitions = 0] = size.split('x').map(Number)
@@ -65,8 +58,7 @@ async function main(): Promise<void> {
   }
   if (values.json === undefined) return
   const results = { format: 1, at: new Date().toISOString(), commit: commitOf(), lines, recovery }
-  mkdirSync(dirname(values.json), { recursive: true })
-  writeFileSync(values.json, `${JSON.stringify(results, null, 2)}\n`)
+  writeResults(values.json, results)
   writeFileSync(values.json.replace(/\.json$/, '.svg'), await plot(lines))
   console.log(`written: ${values.json}`)
 }

@@ -1,4 +1,4 @@
-import { parseArgs } from 'node:util'
+import { PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { bytes, connect, type KeyMesh } from 'keymesh'
 import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
@@ -16,19 +16,17 @@ const VALUE = new Uint8Array(100).fill(0x61)
 const SAMPLE_EVERY_MS = 20
 const MIB = 2 ** 20
 
-const { values } = parseArgs({
-  options: {
-    keys: { type: 'string', default: '100000' },
-    partitions: { type: 'string', default: '64' },
-    rounds: { type: 'string', default: '5' }
-  }
+const flags = readNumberFlags('scan', {
+  keys: { default: 100_000, about: 'keys to scan' },
+  partitions: PARTITIONS_FLAG,
+  rounds: { default: 5, about: 'scans of each kind, of which the median counts' }
 })
-const keyCount = Number(values.keys)
+const keyCount = flags.keys
 
 async function run(sandbox: Sandbox): Promise<number> {
   const cluster = await startRestartable(sandbox, 'scan', {
     nodes: 3,
-    partitions: Number(values.partitions)
+    partitions: flags.partitions
   })
   const kv = await connect({ seeds: cluster.seeds, codec: bytes, timeout: 30_000 })
   const keys = Array.from({ length: keyCount }, (_, i) => `scan:${String(i).padStart(8, '0')}`)
@@ -58,7 +56,7 @@ async function measure(
     }
   }, SAMPLE_EVERY_MS)
   const rates: number[] = []
-  for (let round = 0; round < Number(values.rounds); round++) {
+  for (let round = 0; round < flags.rounds; round++) {
     const began = performance.now()
     let found = 0
     for await (const _ of kv.scan({ prefix: 'scan:', ...options })) found++
@@ -71,4 +69,4 @@ async function measure(
   console.log(JSON.stringify({ name, keysPerSecond: Math.round(middle), nodeMiB: grown }))
 }
 
-await runInSandbox(run)
+await runInSandbox(run, flags.dir)

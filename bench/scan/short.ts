@@ -1,4 +1,5 @@
-import { parseArgs } from 'node:util'
+import { repeatFor } from '../rig/repeat.ts'
+import { readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import type { KeyMesh, ScanOptions } from 'keymesh'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { seededRandom } from '../../src/base/platform/random.ts'
@@ -14,7 +15,7 @@ const LIMIT = 20
 const CALLERS = 16
 const SHARDS = Array.from({ length: 8 }, (_, i) => `{shard${i}}`)
 
-const { values } = parseArgs({ options: { seconds: { type: 'string', default: '5' } } })
+const flags = readNumberFlags('scan:short', { seconds: secondsFlag(5) })
 const nameOf = (i: number): string => String(i).padStart(8, '0')
 const below = (prefix: string, start: string) => ({ prefix, start: prefix + start })
 
@@ -39,9 +40,9 @@ async function run(sandbox: Sandbox): Promise<number> {
     [process, ...nodes].reduce((sum, { pid }) => sum + (cpuMicros(pid) ?? Number.NaN), 0) / 1_000
   const rows: string[][] = []
   for (const [name, query] of Object.entries(QUERIES)) {
-    await scanFor(kv, query, Number(values.seconds) / 2)
+    await scanFor(kv, query, flags.seconds / 2)
     const [began, cpuBefore] = [performance.now(), cpuMs()]
-    const scans = await scanFor(kv, query, Number(values.seconds))
+    const scans = await scanFor(kv, query, flags.seconds)
     const rate = (1_000 * scans) / (performance.now() - began)
     rows.push([name, whole(rate), digits((cpuMs() - cpuBefore) / scans)])
   }
@@ -50,24 +51,14 @@ async function run(sandbox: Sandbox): Promise<number> {
   return 0
 }
 
-async function scanFor(kv: KeyMesh<Uint8Array>, query: Query, seconds: number): Promise<number> {
+function scanFor(kv: KeyMesh<Uint8Array>, query: Query, seconds: number): Promise<number> {
   const random = seededRandom('starts')
-  const end = performance.now() + 1_000 * seconds
-  let scans = 0
-  const call = async (): Promise<void> => {
-    for (; performance.now() < end; scans++) {
-      const options = {
-        ...query(nameOf(random.below(KEYS - LIMIT))),
-        limit: LIMIT,
-        timeout: 30_000
-      }
-      let found = 0
-      for await (const _ of kv.scan(options)) found++
-      if (found !== LIMIT) throw new Error(`a scan found ${found} keys instead of ${LIMIT}`)
-    }
-  }
-  await Promise.all(Array.from({ length: CALLERS }, call))
-  return scans
+  return repeatFor(1_000 * seconds, CALLERS, async () => {
+    const options = { ...query(nameOf(random.below(KEYS - LIMIT))), limit: LIMIT, timeout: 30_000 }
+    let found = 0
+    for await (const _ of kv.scan(options)) found++
+    if (found !== LIMIT) throw new Error(`a scan found ${found} keys instead of ${LIMIT}`)
+  })
 }
 
-await runInSandbox(run)
+await runInSandbox(run, flags.dir)

@@ -1,7 +1,8 @@
+import { repeatFor } from '../rig/repeat.ts'
+import { readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import type { KeyMesh } from 'keymesh'
 import { defineTable, openTables } from 'keymesh/tables'
 import { z } from 'zod'
-import { parseFlags, UserError } from '../../cluster/arguments.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { digits, whole } from '../rig/figures.ts'
 import { clientModule, startKeyMesh } from '../rig/keymesh.ts'
@@ -18,6 +19,8 @@ const ROWS = 10_000
 const PAGE = 20
 const PUT_PAUSE_MS = 10
 const WARM_UP_MS = 1_000
+
+const flags = readNumberFlags('tables', { seconds: secondsFlag(4) })
 
 const schema = z.object({
   customer: z.string(),
@@ -52,16 +55,12 @@ const rowOf = (id: number) => ({
 function repeat(callers: number, call: (n: number) => Promise<object | undefined>): Load {
   let n = 0
   return async (ms) => {
-    const end = performance.now() + ms
     let rows = 0
-    const caller = async (): Promise<void> => {
-      while (performance.now() < end) {
-        const result = await call(n++)
-        if (result === undefined) throw new Error('a row is missing')
-        rows += 'rows' in result ? (result.rows as unknown[]).length : 1
-      }
-    }
-    await Promise.all(Array.from({ length: callers }, caller))
+    await repeatFor(ms, callers, async () => {
+      const result = await call(n++)
+      if (result === undefined) throw new Error('a row is missing')
+      rows += 'rows' in result ? (result.rows as unknown[]).length : 1
+    })
     return rows
   }
 }
@@ -125,13 +124,7 @@ async function measureWholeTable(kv: KeyMesh, other: KeyMesh): Promise<string[][
 }
 
 async function main(sandbox: Sandbox): Promise<number> {
-  const { seconds } = parseFlags(
-    process.argv.slice(2),
-    { seconds: { type: 'string', default: '4' } },
-    'usage: npm run bench:tables [-- --seconds N]'
-  )
-  const ms = Number(seconds) * 1_000
-  if (!(ms > 0)) throw new UserError(`--seconds must be a positive number; got ${seconds}`)
+  const ms = flags.seconds * 1_000
   console.log(`${machineLine(await machineOf(sandbox.directory))}\n`)
   const { seeds } = await startKeyMesh(sandbox, 3, 64)
   const { connect } = await clientModule()
@@ -151,4 +144,4 @@ async function main(sandbox: Sandbox): Promise<number> {
   }
 }
 
-await runInSandbox(main)
+await runInSandbox(main, flags.dir)

@@ -1,5 +1,5 @@
+import { readNumberFlags } from '../rig/flags.ts'
 import { setTimeout as wait } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
@@ -17,8 +17,8 @@ const IN_FLIGHT = 128
 const CATCH_UP_MS_MAX = 60_000
 const POLL_MS = 100
 
-const { values } = parseArgs({ options: { changes: { type: 'string', default: '1000000' } } })
-const wanted = Number(values.changes)
+const flags = readNumberFlags('watch', { changes: { default: 1_000_000, about: 'changes to watch' } })
+const wanted = flags.changes
 
 async function run(sandbox: Sandbox): Promise<number> {
   const cluster = await startRestartable(sandbox, 'watch', { nodes: 3, partitions: 8 })
@@ -98,4 +98,4 @@ function numberOf(value: Uint8Array = new Uint8Array()): number {
   return Number(new TextDecoder().decode(value))
 }
 
-await runInSandbox(run)
+await runInSandbox(run, flags.dir)

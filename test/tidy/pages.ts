@@ -55,7 +55,7 @@ export function missingScriptFiles(
   exists = existsSync
 ): string[] {
   return Object.entries(scripts).flatMap(([name, script]) =>
-    [...script.matchAll(/\bnode ([\w./-]+\.[jt]s)/g)]
+    [...script.matchAll(/\bnode (?:--no-warnings )?([\w./-]+\.[jt]s)/g)]
       .map((match) => match[1] ?? '')
       .filter((file) => !exists(file))
       .map((file) => `npm run ${name} runs ${file}, which does not exist`)

@@ -1,4 +1,5 @@
-import { digits } from '../rig/figures.ts'
+import { digits } from './figures.ts'
+import { terminalTable } from './report.ts'
 
 /** A measured value and its target. */
 export interface Verdict {
@@ -20,6 +21,12 @@ export function atMost(what: string, value: number, target: number, unit: string
 
 export function atLeast(what: string, value: number, target: number, unit: string): Verdict {
   return { what, value, unit, target, bound: 'at-least' }
+}
+
+export function verdictTable(verdicts: readonly Verdict[]): string {
+  const table = terminalTable(['figure', 'measured', 'target', 'met'])
+  table.push(...verdicts.map(verdictRow))
+  return table.toString()
 }
 
 /** Table cells: description, value, target, and whether the target is met. */

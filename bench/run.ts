@@ -1,0 +1,81 @@
+import { spawnSync } from 'node:child_process'
+import process from 'node:process'
+import { fileURLToPath } from 'node:url'
+
+// `npm run bench -- NAME [options]` builds the package and runs one benchmark.
+
+interface Benchmark {
+  readonly about: string
+  /** Default: `NAME/run.ts`. */
+  readonly program?: string
+  /** Precede the user's arguments, which therefore override them. */
+  readonly args?: string
+  /** Runs the sources, and needs no build. */
+  readonly usesSources?: true
+}
+
+const LOAD = 'load/run.ts'
+
+const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
+  load: { about: 'puts, gets and transactions through the client and HTTP (the default)' },
+  client: { about: 'the same, through the client only', program: LOAD, args: '--only client' },
+  txn: { about: 'transactions beside puts', program: LOAD, args: '--loads put,txn,tagged,rmw' },
+  locks: {
+    about: 'locks beside puts',
+    program: LOAD,
+    args: '--only client --loads put,lock,handover --in-flight 64'
+  },
+  compare: { about: 'this build against another commit' },
+  peers: { about: 'KeyMesh against etcd, ZooKeeper, NATS and Redis' },
+  redis: { about: 'the Redis interface against Redis and the client' },
+  scan: { about: 'long scans, and the memory of the nodes' },
+  'scan:short': { about: 'scans of 20 keys', program: 'scan/short.ts' },
+  watch: { about: 'a watch while nodes are killed' },
+  tables: { about: 'the calls of tables' },
+  files: { about: 'small and large files' },
+  mqtt: { about: 'messages between two brokers' },
+  backup: { about: 'backup, verify and restore' },
+  console: { about: 'the views of the console' },
+  faults: { about: 'failover, graceful shutdown and overload' },
+  restart: { about: 'latency while a node restarts' },
+  idle: { about: 'CPU time and memory of idle nodes' },
+  fairness: { about: 'how much large jobs delay another client' },
+  elastic: { about: 'adding and removing nodes under load' },
+  processes: { about: 'one process per machine against several', program: 'scale/processes.ts' },
+  scale: { about: 'traffic and recovery in large simulated clusters', usesSources: true },
+  micro: { about: 'each component of the write path', usesSources: true },
+  'micro:cluster': {
+    about: 'CPU time per call in simulated clusters',
+    program: 'micro/cluster.ts',
+    usesSources: true
+  }
+}
+
+const HELP = [
+  'npm run bench -- [NAME] [options]',
+  ...Object.entries(BENCHMARKS).map(([name, { about }]) => `  ${name.padEnd(15)}${about}`),
+  '`npm run bench -- NAME --help` lists the options of a benchmark.'
+].join('\n')
+
+async function main(args: readonly string[]): Promise<void> {
+  const [first = '-'] = args
+  const [name = '', ...options] = first.startsWith('-') ? ['load', ...args] : args
+  if (first === '--help') return console.log(HELP)
+  if (!Object.hasOwn(BENCHMARKS, name)) {
+    console.error(`there is no benchmark ${name}\n${HELP}`)
+    process.exit(2)
+  }
+  const { program = `${name}/run.ts`, args: preset, usesSources } = BENCHMARKS[name] as Benchmark
+  if (!usesSources && !options.includes('--help')) build()
+  // The benchmark runs in this process, so that it receives Ctrl-C and decides the exit code.
+  const url = new URL(program, import.meta.url)
+  process.argv.splice(1, Infinity, fileURLToPath(url), ...(preset?.split(' ') ?? []), ...options)
+  await import(url.href)
+}
+
+function build(): void {
+  const { status } = spawnSync('npm', ['run', '--silent', 'build'], { stdio: 'inherit' })
+  if (status !== 0) process.exit(status ?? 1)
+}
+
+await main(process.argv.slice(2))
