@@ -12,7 +12,16 @@ import {
   type SuiteResult,
   type VitestReport
 } from './report/summary.ts'
-import { BUILD, longParts, SHORT_SEEDS, type Step, SUITES, type Suite, SYSTEM_PACKAGES, shortSteps } from './steps.ts'
+import {
+  BUILD,
+  longParts,
+  SHORT_SEEDS,
+  type Step,
+  SUITES,
+  type Suite,
+  SYSTEM_PACKAGES,
+  shortSteps
+} from './steps.ts'
 
 // Runs `npm test` and `npm run test:long`. A step's output is printed only if the step fails. The
 // remaining steps still run, so one run shows every failure.

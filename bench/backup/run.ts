@@ -1,4 +1,3 @@
-import { NODES_FLAG, PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
@@ -13,10 +12,11 @@ import { manageChild, runInSandbox, type Sandbox } from '../../cluster/sandbox.t
 import type { BackupRecord } from '../../src/base/protocol/backup/records.ts'
 import { writeBackupFile } from '../../src/layers/backup/file-format.ts'
 import type { Batches } from '../../src/layers/backup/merge.ts'
+import { NODES_FLAG, PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { CURRENT_BUILD, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
 
-// `npm run bench:backup -- --keys 500000 --nodes 3`: measures the time and memory of restore,
+// `npm run bench -- backup --keys 500000 --nodes 3`: measures the time and memory of restore,
 // backup and verify. Then compares the latency of puts and gets with and without a running backup.
 // A command that needs more than `--memory` MiB is killed, which fails the run.
 

@@ -1,7 +1,7 @@
 import { UserError } from '../../cluster/arguments.ts'
 import { count } from '../rig/flags.ts'
 
-/** The options that `bench:compare` and `bench:peers` share. */
+/** The options that `npm run bench -- compare` and `bench:peers` share. */
 export interface Options {
   readonly seconds: number
   readonly rounds: number

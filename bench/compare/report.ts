@@ -1,7 +1,7 @@
-import { writeResults } from '../rig/report.ts'
 import { spread, whole } from '../rig/figures.ts'
 import { commitOf, isInMemory, type Machine, machineLine } from '../rig/machine.ts'
 import { markdown } from '../rig/markdown.ts'
+import { writeResults } from '../rig/report.ts'
 import type { Sample } from './measure.ts'
 import { NODES, type Options } from './options.ts'
 

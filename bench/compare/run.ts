@@ -2,8 +2,8 @@ import { pathToFileURL } from 'node:url'
 import { parseChoices, parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { runInSandbox, Sandbox } from '../../cluster/sandbox.ts'
 import { DEFAULT_LOADS, isTransaction, type Load } from '../load/job.ts'
-import { count } from '../rig/flags.ts'
 import { whole } from '../rig/figures.ts'
+import { count } from '../rig/flags.ts'
 import { buildAt, CURRENT_BUILD } from '../rig/keymesh.ts'
 import { commitOf, machineOf } from '../rig/machine.ts'
 import { buildCommit, resolveCommit } from './build.ts'
@@ -20,7 +20,7 @@ import {
 import { CALLS_MAX, FLAGS, FLAGS_HELP, type Options, optionsOf } from './options.ts'
 import { comparisonTable, conditions, writeJson } from './report.ts'
 
-// `npm run bench:compare -- COMMIT`: the current build and another commit, alternating in one run.
+// `npm run bench -- compare COMMIT`: the current build and another commit, alternating in one run.
 
 interface CompareOptions extends Options {
   readonly baseline: string
@@ -31,7 +31,7 @@ interface CompareOptions extends Options {
   readonly newPuts: number
 }
 
-const HELP = `npm run bench:compare -- COMMIT [options]
+const HELP = `npm run bench -- compare COMMIT [options]
   --only new,warm      measure new nodes, warm nodes or both
   --loads put,get,txn  any of ${DEFAULT_LOADS.join(', ')}
   --http               measure HTTP as well as the client

@@ -1,4 +1,3 @@
-import { NODES_FLAG, PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { ProcessCluster } from '../../cluster/process-cluster.ts'
@@ -9,11 +8,13 @@ import {
   FIRST_ROWS_MS,
   type KeyListing
 } from '../../src/base/protocol/inspection/api.ts'
+import { NODES_FLAG, PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { startKeyMesh } from '../rig/keymesh.ts'
 import { markdown } from '../rig/markdown.ts'
 import { FOLDERS, fillCluster, keyOf } from './data.ts'
 
-// Times the calls of each view of the console, and measures the CPU time of open pages. Needs Linux.
+// Times the calls of each view of the console, and measures the CPU time of open pages. Needs
+// Linux.
 
 const flags = readNumberFlags('console', {
   nodes: NODES_FLAG,

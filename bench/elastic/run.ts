@@ -1,5 +1,3 @@
-import { PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
-import { terminalTable } from '../rig/report.ts'
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
@@ -8,13 +6,15 @@ import { countLost } from '../../cluster/readback.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import type { ClusterStatus } from '../../src/base/protocol/inspection/api.ts'
 import { type Call, Loops } from '../faults/callers.ts'
-import { atMost, isMet, verdictRow } from '../rig/verdicts.ts'
 import { digits, rounded, whole } from '../rig/figures.ts'
+import { PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
+import { terminalTable } from '../rig/report.ts'
+import { atMost, isMet, verdictRow } from '../rig/verdicts.ts'
 import { Phase } from './phase.ts'
 
-// `npm run bench:elastic -- --mib 1024`: a cluster with that much data grows from three nodes to
+// `npm run bench -- elastic --mib 1024`: a cluster with that much data grows from three nodes to
 // five and shrinks again, while clients load it at half of its peak throughput.
 
 const CALLERS = 16
@@ -42,9 +42,7 @@ async function run(sandbox: Sandbox): Promise<number> {
   const full = await load.during('peak load', () => wait(FULL_MS))
   // A pause as long as a call at peak throughput halves the request rate.
   load.pauseMs = (CALLERS / full.rate) * 1_000
-  const quiet = await load.during('half load, 3 nodes', () =>
-    wait(flags['quiet-seconds'] * 1_000)
-  )
+  const quiet = await load.during('half load, 3 nodes', () => wait(flags['quiet-seconds'] * 1_000))
   const joiners: Joiner[] = []
   const grown = await load.during('growing to 5 nodes', async () => {
     for (const name of ['four', 'five']) joiners.push(await startJoiner(sandbox, name, seeds))
@@ -145,7 +143,15 @@ class Load {
 }
 
 function report(intervals: readonly Phase[], lost: number): number {
-  const table = terminalTable(['', 'seconds', 'calls/s', 'failed', 'p50 ms', 'p99 ms', 'longest ms'])
+  const table = terminalTable([
+    '',
+    'seconds',
+    'calls/s',
+    'failed',
+    'p50 ms',
+    'p99 ms',
+    'longest ms'
+  ])
   for (const one of intervals) {
     const { name, seconds, rate, latencies, log } = one
     const times = [latencies.at(0.5), latencies.at(0.99), log.longestMs].map(digits)

@@ -7,10 +7,10 @@ import { markdown } from '../rig/markdown.ts'
 import { EXPERIMENTS } from './experiments.ts'
 import { type Row, Testbed } from './testbed.ts'
 
-// `npm run bench:fairness`: measures how much large jobs delay another client.
+// `npm run bench -- fairness`: measures how much large jobs delay another client.
 
 const NAMES = Object.keys(EXPERIMENTS) as (keyof typeof EXPERIMENTS)[]
-const HELP = `npm run bench:fairness -- [options]
+const HELP = `npm run bench -- fairness [options]
   --only ${NAMES.join(',')}
   --scale 1      multiplies the numbers of keys, watches and clients
   --help

@@ -6,10 +6,10 @@ import { partitionOf } from '../../src/base/protocol/partitioning.ts'
 import { rounded } from '../rig/figures.ts'
 import { openClient, restartUntilLeading, startRestartable } from '../rig/keymesh.ts'
 import { keyOfEach } from '../rig/keys.ts'
+import { atLeast, atMost, type Verdict } from '../rig/verdicts.ts'
 import { type CallResult, Log, Loops } from './callers.ts'
 import { firstWrite } from './first-write.ts'
 import type { Options } from './options.ts'
-import { atLeast, atMost, type Verdict } from '../rig/verdicts.ts'
 
 /** Milliseconds from SIGKILL to the first acknowledged write, begun after the kill; sorted. */
 export interface CoordinatorKill {

@@ -6,10 +6,10 @@ import type { Sandbox } from '../../cluster/sandbox.ts'
 import { at, rounded } from '../rig/figures.ts'
 import { openClient, restartUntilLeading, startRestartable } from '../rig/keymesh.ts'
 import { keyOfEach } from '../rig/keys.ts'
+import { atMost, type Verdict } from '../rig/verdicts.ts'
 import { type Call, clientCall, Log, Loops, type Sample } from './callers.ts'
 import { firstWrite } from './first-write.ts'
 import type { Options } from './options.ts'
-import { atMost, type Verdict } from '../rig/verdicts.ts'
 
 export interface Kill {
   readonly node: number

@@ -15,7 +15,7 @@ export interface Options {
   readonly json: string | undefined
 }
 
-export const HELP = `npm run bench:faults -- [options]
+export const HELP = `npm run bench -- faults [options]
   --only failover,coordinator,stop,overload
   --nodes 3  --partitions 64
   --kills 12               SIGKILLs, sent to each node in turn

@@ -6,11 +6,11 @@ import { at, rounded } from '../rig/figures.ts'
 import { Generator } from '../rig/generator.ts'
 import { startRestartable } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
+import { atLeast, atMost, type Verdict } from '../rig/verdicts.ts'
 import type { Sample } from './callers.ts'
 import type { Options } from './options.ts'
 import type { OverloadJob, OverloadOutcome, OverloadSettings } from './overload-generator.ts'
 import { Probe } from './probe.ts'
-import { atLeast, atMost, type Verdict } from '../rig/verdicts.ts'
 
 /** Calls through one API with the same result code. */
 export interface Ending {

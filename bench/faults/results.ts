@@ -1,10 +1,10 @@
 import type { Machine } from '../rig/machine.ts'
+import type { Verdict } from '../rig/verdicts.ts'
 import type { Coordinator } from './coordinator.ts'
 import type { Failover } from './failover.ts'
 import type { Options } from './options.ts'
 import type { Overload } from './overload.ts'
 import type { Stop } from './stopping.ts'
-import type { Verdict } from '../rig/verdicts.ts'
 
 /** The result file of one run. bench/results/README.md describes its fields. */
 export interface Results {

@@ -1,10 +1,11 @@
-import { writeResults } from '../rig/report.ts'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { parseCommandLine } from '../../cluster/arguments.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { rounded, whole } from '../rig/figures.ts'
 import { commitOf, machineLine, machineOf } from '../rig/machine.ts'
+import { writeResults } from '../rig/report.ts'
+import { isMet, verdictTable } from '../rig/verdicts.ts'
 import type { Log } from './callers.ts'
 import { type Coordinator, coordinator, coordinatorVerdicts } from './coordinator.ts'
 import { failover, failoverVerdicts } from './failover.ts'
@@ -12,11 +13,10 @@ import { HELP, type Options, parseOptions } from './options.ts'
 import { type Overload, overload, overloadVerdicts } from './overload.ts'
 import type { Results } from './results.ts'
 import { stopping, stoppingVerdicts } from './stopping.ts'
-import { isMet, verdictTable } from '../rig/verdicts.ts'
 
 await loadHash()
 
-// `npm run bench:faults`: measures failover, graceful shutdown and overload.
+// `npm run bench -- faults`: measures failover, graceful shutdown and overload.
 
 const STALLED_MS_MAX = 100
 

@@ -4,9 +4,9 @@ import type { Sandbox } from '../../cluster/sandbox.ts'
 import { rounded } from '../rig/figures.ts'
 import { openClient, restartUntilLeading, startRestartable } from '../rig/keymesh.ts'
 import { keyOfEach } from '../rig/keys.ts'
+import { atMost, type Verdict } from '../rig/verdicts.ts'
 import { type Call, clientCall, httpCaller, Log, Loops, type Sample } from './callers.ts'
 import type { Options } from './options.ts'
-import { atMost, type Verdict } from '../rig/verdicts.ts'
 
 /** The requests of one phase. */
 interface Phase {

@@ -4,8 +4,8 @@ import { parseSize } from '../../src/base/platform/units.ts'
 import { transferLargeFile } from './large-file.ts'
 import { measureThroughput } from './throughput.ts'
 
-const HELP = `npm run bench:files -- [--seconds 6]
-npm run bench:files -- --large 10GB [--memory 512MiB]
+const HELP = `npm run bench -- files [--seconds 6]
+npm run bench -- files --large 10GB [--memory 512MiB]
   --seconds N     duration of each load on three nodes
   --large SIZE    instead, stream one file of this size into one node and back
   --memory SIZE   the limit for the node and for each command; needs Linux and prlimit`

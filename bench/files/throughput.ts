@@ -1,4 +1,3 @@
-import { repeatFor } from '../rig/repeat.ts'
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
@@ -11,6 +10,7 @@ import { digits } from '../rig/figures.ts'
 import { CURRENT_BUILD, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
 import { markdown } from '../rig/markdown.ts'
+import { repeatFor } from '../rig/repeat.ts'
 import { MB, randomContent } from './content.ts'
 
 const LARGE_BYTES = 10 * MB

@@ -1,5 +1,5 @@
-import { count } from '../rig/flags.ts'
 import { parseChoices, parseFlags, UserError } from '../../cluster/arguments.ts'
+import { count } from '../rig/flags.ts'
 import { DEFAULT_LOADS, isTransaction, LOADS, type Load } from './job.ts'
 
 export type Api = 'client' | 'http' | 'etcd'

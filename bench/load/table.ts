@@ -1,11 +1,14 @@
-import { terminalTable } from '../rig/report.ts'
 import { digits, whole } from '../rig/figures.ts'
+import { terminalTable } from '../rig/report.ts'
 import { type Cpu, type Figures, type Results, sum } from './results.ts'
 
 /** Without colours, and without a line between rows. */
 /** All figures, a line each. */
 export function figuresTable(results: Results): string {
-  const table = terminalTable(['API', 'load', 'in flight', 'ops/s', 'min-max', 'p50 ms', 'p99', 'p99.9', ...CPU_HEAD], 2)
+  const table = terminalTable(
+    ['API', 'load', 'in flight', 'ops/s', 'min-max', 'p50 ms', 'p99', 'p99.9', ...CPU_HEAD],
+    2
+  )
   for (const one of results.figures) table.push(row(one))
   return table.toString()
 }
@@ -58,7 +61,16 @@ export function pairs({ figures }: Results): Pair[] {
 
 /** The same load on both, over HTTP. */
 export function etcdTable(results: Results): string {
-  const table = terminalTable(['load', 'connections', 'ops/s ours', 'etcd', 'ratio', 'p50 ms', 'etcd', ...ETCD_HEAD])
+  const table = terminalTable([
+    'load',
+    'connections',
+    'ops/s ours',
+    'etcd',
+    'ratio',
+    'p50 ms',
+    'etcd',
+    ...ETCD_HEAD
+  ])
   for (const { ours, theirs } of pairs(results)) {
     table.push([
       ours.load,

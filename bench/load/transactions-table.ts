@@ -1,5 +1,5 @@
-import { terminalTable } from '../rig/report.ts'
 import { digits, whole } from '../rig/figures.ts'
+import { terminalTable } from '../rig/report.ts'
 import { isTransaction } from './job.ts'
 import type { Figures, Results } from './results.ts'
 import { apiName, ratio } from './table.ts'

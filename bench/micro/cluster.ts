@@ -8,9 +8,9 @@ import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import type { CallOperation } from '../../src/client/routing/types.ts'
 import { orderOf } from '../compare/measure.ts'
 import { filled } from '../load/job.ts'
-import { count } from '../rig/flags.ts'
 import { type Pair, randomPairs } from '../load/pairs.ts'
 import { spread, whole } from '../rig/figures.ts'
+import { count } from '../rig/flags.ts'
 import { markdown } from '../rig/markdown.ts'
 
 // Compares whole clusters in one thread, without the kernel and libp2p. The clusters alternate in

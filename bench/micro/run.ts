@@ -1,9 +1,9 @@
-import { terminalTable, writeResults } from '../rig/report.ts'
 import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { runInSandbox } from '../../cluster/sandbox.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { digits } from '../rig/figures.ts'
 import { commitOf, machineLine, machineOf } from '../rig/machine.ts'
+import { terminalTable, writeResults } from '../rig/report.ts'
 import { authSections } from './auth.ts'
 import { codecSections } from './codec.ts'
 import { hashSections } from './hash.ts'
@@ -16,7 +16,7 @@ import { transportSections } from './transport.ts'
 
 await loadHash()
 
-// `npm run bench:micro`: measures each component of the write path in isolation.
+// `npm run bench -- micro`: measures each component of the write path in isolation.
 
 type Bench = (seconds: number, directory: string) => Section[] | Promise<Section[]>
 
@@ -31,15 +31,15 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   simulation: simulationSections
 }
 const NAMES = Object.keys(BENCHES).join(',')
-const HELP = `npm run bench:micro -- [--only ${NAMES}] [--seconds 1] [--json FILE]
+const HELP = `npm run bench -- micro [--only ${NAMES}] [--seconds 1] [--json FILE]
   --seconds: for each line of a table`
 
 const FLAGS = {
-    only: { type: 'string', default: NAMES },
-    seconds: { type: 'string', default: '1' },
-    json: { type: 'string' },
-    help: { type: 'boolean', default: false }
-  } as const
+  only: { type: 'string', default: NAMES },
+  seconds: { type: 'string', default: '1' },
+  json: { type: 'string' },
+  help: { type: 'boolean', default: false }
+} as const
 const values = parseCommandLine((args) => parseFlags(args, FLAGS, HELP), HELP) ?? process.exit(0)
 if (values.help) console.log(HELP)
 else await runInSandbox(async (sandbox) => await main(sandbox.directory))

@@ -1,4 +1,3 @@
-import { readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -8,12 +7,13 @@ import { emitter, persistence } from 'keymesh/aedes'
 import { connectAsync, type MqttClient } from 'mqtt'
 import { formatCount } from '../../cluster/progress.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
+import { readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import { openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
 import { markdown } from '../rig/markdown.ts'
 
-// `npm run bench:mqtt -- --seconds 4`: measures messages from a publisher at one broker to a
+// `npm run bench -- mqtt --seconds 4`: measures messages from a publisher at one broker to a
 // subscriber at another, and the latency of small puts beside them.
 
 const PAYLOAD_BYTES = 100

@@ -27,7 +27,8 @@ import {
   startRedis
 } from './servers.ts'
 
-// `npm run bench:redis`: the Redis interface, Redis and the KeyMesh client, alternating in one run.
+// `npm run bench -- redis`: the Redis interface, Redis and the KeyMesh client, alternating in one
+// run.
 
 interface RedisOptions extends Options {
   readonly loads: readonly (RedisLoad | 'redis-benchmark')[]
@@ -56,7 +57,7 @@ const REDIS_WARM_SHARE = 0.1
 /** This keeps a run short, but leaves the nodes only partly warm. */
 const QUICK = '--warm-puts 60000 --rounds 1 --seconds 0.5'
 const GENERATOR = new URL('./generator.ts', import.meta.url)
-const HELP = `npm run bench:redis -- [options]
+const HELP = `npm run bench -- redis [options]
   --loads LIST         any of ${CHOICES.join()} (default: all)
   --full               use the defaults below instead of ${QUICK}
 ${FLAGS_HELP.replace(/--in-flight.*/, '--in-flight 50,500   connections, calls or jobs')}

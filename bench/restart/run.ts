@@ -4,14 +4,14 @@ import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { withRange } from '../compare/report.ts'
 import { filled, keysOf, randomIndexes } from '../load/job.ts'
-import { readNumberFlags } from '../rig/flags.ts'
 import { digits } from '../rig/figures.ts'
+import { readNumberFlags } from '../rig/flags.ts'
 import { fillKeys, openClient, restartUntilLeading, startRestartable } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
 import { markdown } from '../rig/markdown.ts'
 
-// `npm run bench:restart`: the p99 of puts before and while one of three nodes restarts.
+// `npm run bench -- restart`: the p99 of puts before and while one of three nodes restarts.
 
 const NODES = 3
 const KEYS = keysOf(10_000)

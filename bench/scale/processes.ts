@@ -8,14 +8,14 @@ import { measureRounds, type Target, warmUp } from '../compare/measure.ts'
 import { FLAGS as COMMON_FLAGS, FLAGS_HELP, type Options, optionsOf } from '../compare/options.ts'
 import { withRange, writeJson } from '../compare/report.ts'
 import type { Job, Outcome, Settings } from '../load/job.ts'
-import { count } from '../rig/flags.ts'
 import { CLIENT, HTTP } from '../load/subjects.ts'
+import { count } from '../rig/flags.ts'
 import { Generator } from '../rig/generator.ts'
 import { CURRENT_BUILD } from '../rig/keymesh.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
 import { markdown } from '../rig/markdown.ts'
 
-// `npm run bench:processes`: one machine with one process, and with several.
+// `npm run bench -- processes`: one machine with one process, and with several.
 
 type ProcessOptions = Options & { readonly processes: number }
 
@@ -24,7 +24,7 @@ const HTTP_WARM_SHARE = 0.2
 const READY_MS_MAX = 60_000
 const POLL_MS = 500
 const FLAGS = { ...COMMON_FLAGS, processes: { type: 'string', default: '2' } } as const
-const HELP = `npm run bench:processes -- [options]
+const HELP = `npm run bench -- processes [options]
   --processes 2        the number to compare with one process
 ${FLAGS_HELP}`
 

@@ -1,30 +1,30 @@
-import { terminalTable, writeResults } from '../rig/report.ts'
 import { writeFileSync } from 'node:fs'
 import { parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { digits, rounded } from '../rig/figures.ts'
 import { commitOf } from '../rig/machine.ts'
+import { terminalTable, writeResults } from '../rig/report.ts'
 import { LargeCluster, type Traffic } from './large-cluster.ts'
 import { type Line, plot } from './plot.ts'
 
 await loadHash()
 
-// `npm run bench:scale`: measures traffic between nodes at several cluster sizes, and recovery from
-// the loss of a tenth of the nodes. It is simulated, so results are the same on any machine.
+// `npm run bench -- scale`: measures traffic between nodes at several cluster sizes, and recovery
+// from the loss of a tenth of the nodes. It is simulated, so results are the same on any machine.
 
-const HELP = `npm run bench:scale -- [options]
+const HELP = `npm run bench -- scale [options]
   --sizes 3x64,10x128,30x512,100x1024   nodes x partitions
   --deaths 10      nodes of one zone that fail permanently in the last cluster
   --rate 20        writes per second per node, for the columns under load
   --json FILE      result file; the chart goes to FILE.svg`
 
 const FLAGS = {
-    sizes: { type: 'string', default: '3x64,10x128,30x512,100x1024' },
-    deaths: { type: 'string', default: '10' },
-    rate: { type: 'string', default: '20' },
-    json: { type: 'string' },
-    help: { type: 'boolean', default: false }
-  } as const
+  sizes: { type: 'string', default: '3x64,10x128,30x512,100x1024' },
+  deaths: { type: 'string', default: '10' },
+  rate: { type: 'string', default: '20' },
+  json: { type: 'string' },
+  help: { type: 'boolean', default: false }
+} as const
 const values = parseCommandLine((args) => parseFlags(args, FLAGS, HELP), HELP) ?? process.exit(0)
 
 if (values.help) console.log(HELP)
@@ -32,7 +32,10 @@ else await main()
 
 async function main(): Promise<void> {
   const lines: Line[] = []
-  const table = terminalTable(['nodes', 'partitions', 'formed ms', 'frames idle', 'KiB', 'frames loaded', 'KiB'], 0)
+  const table = terminalTable(
+    ['nodes', 'partitions', 'formed ms', 'frames idle', 'KiB', 'frames loaded', 'KiB'],
+    0
+  )
   let last: LargeCluster | undefined
   for (const size of values.sizes.split(',')) {
     const [nodes = 0, partitions = 0] = size.split('x').map(Number)

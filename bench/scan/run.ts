@@ -1,15 +1,15 @@
-import { PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { bytes, connect, type KeyMesh } from 'keymesh'
 import type { ProcessCluster } from '../../cluster/process-cluster.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { residentBytes } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
+import { PARTITIONS_FLAG, readNumberFlags } from '../rig/flags.ts'
 import { fillKeys, startRestartable } from '../rig/keymesh.ts'
 
 await loadHash()
 
-// `npm run bench:scan -- --keys 100000 --partitions 64`: measures a prefix scan on three local
+// `npm run bench -- scan --keys 100000 --partitions 64`: measures a prefix scan on three local
 // nodes, and samples their memory meanwhile.
 
 const VALUE = new Uint8Array(100).fill(0x61)

@@ -1,14 +1,14 @@
-import { repeatFor } from '../rig/repeat.ts'
-import { readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import type { KeyMesh, ScanOptions } from 'keymesh'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { seededRandom } from '../../src/base/platform/random.ts'
 import { cpuMicros } from '../rig/cpu.ts'
 import { digits, whole } from '../rig/figures.ts'
+import { readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { markdown } from '../rig/markdown.ts'
+import { repeatFor } from '../rig/repeat.ts'
 
-// `npm run bench:scan:short`: scans of 20 keys from a random start, on three local nodes.
+// `npm run bench -- scan:short`: scans of 20 keys from a random start, on three local nodes.
 
 const KEYS = 4_000
 const LIMIT = 20

@@ -1,16 +1,16 @@
-import { repeatFor } from '../rig/repeat.ts'
-import { readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import type { KeyMesh } from 'keymesh'
 import { defineTable, openTables } from 'keymesh/tables'
 import { z } from 'zod'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { digits, whole } from '../rig/figures.ts'
+import { readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import { clientModule, startKeyMesh } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
 import { markdown } from '../rig/markdown.ts'
+import { repeatFor } from '../rig/repeat.ts'
 
-// `npm run bench:tables [-- --seconds 4]` measures table calls on three local nodes, and the
+// `npm run bench -- tables [--seconds 4]` measures table calls on three local nodes, and the
 // latency of small puts that a second client sends meanwhile.
 
 const CUSTOMERS = 100

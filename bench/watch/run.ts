@@ -1,13 +1,13 @@
-import { readNumberFlags } from '../rig/flags.ts'
 import { setTimeout as wait } from 'node:timers/promises'
 import { type KeyMesh, KeyMeshError } from 'keymesh'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
+import { readNumberFlags } from '../rig/flags.ts'
 import { openClient, startRestartable } from '../rig/keymesh.ts'
 
 await loadHash()
 
-// `npm run bench:watch -- --changes 1000000`: increments counters while a node is killed and
+// `npm run bench -- watch --changes 1000000`: increments counters while a node is killed and
 // restarted every five seconds. A watch must deliver every value of every counter exactly once and
 // in order. Violations are counted.
 
@@ -17,7 +17,9 @@ const IN_FLIGHT = 128
 const CATCH_UP_MS_MAX = 60_000
 const POLL_MS = 100
 
-const flags = readNumberFlags('watch', { changes: { default: 1_000_000, about: 'changes to watch' } })
+const flags = readNumberFlags('watch', {
+  changes: { default: 1_000_000, about: 'changes to watch' }
+})
 const wanted = flags.changes
 
 async function run(sandbox: Sandbox): Promise<number> {

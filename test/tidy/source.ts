@@ -38,7 +38,11 @@ interface Flattened {
 
 export function sourceOf(path: string, text: string): Source {
   const jsx = path.endsWith('.tsx') ? (['jsx'] as const) : []
-  const file = parse(text, { sourceType: 'module', plugins: ['typescript', ...jsx], attachComment: false })
+  const file = parse(text, {
+    sourceType: 'module',
+    plugins: ['typescript', ...jsx],
+    attachComment: false
+  })
   const tree = file.program as unknown as Syntax
   const comments = (file.comments ?? []).map((comment) => ({
     value: comment.value,

@@ -7,10 +7,10 @@ import { BIN, type Run, runCommand } from '../processes/command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../processes/harness.ts'
 import { type ReleasedBuild, releasedBuild } from '../processes/released.ts'
 
-// `npm run torture:updates` updates three released nodes one by one under load from a released
+// `npm test -- rolling-update` updates three released nodes one by one under load from a released
 // client, rolls them back, and finally upgrades the cluster. No call may fail.
 
-const HELP = `npm run torture:updates -- [options]
+const HELP = `npm test -- rolling-update [options]
   --rounds 2     number of updates with a rollback before the final update
   --calls 500    number of calls between two restarts
   --help

@@ -9,7 +9,7 @@ import { longTest } from '../long-test.ts'
 import { releasedBuild } from '../released.ts'
 
 // Runs nodes, data and clients of the released build together with the current build. `npm run
-// torture:updates` tests a complete rolling update, a rollback and the cluster upgrade.
+// test:rolling-update` tests a complete rolling update, a rollback and the cluster upgrade.
 
 const CURRENT = new URL('../../../dist/client/index.js', import.meta.url).href
 
