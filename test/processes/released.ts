@@ -2,6 +2,7 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { pathToFileURL } from 'node:url'
 import { buildCommit, resolveCommit } from '../../bench/compare/build.ts'
+import { reportOmitted } from '../report/facts.ts'
 
 /** The released commit of each protocol version. */
 const RELEASES = { 1: 'e760921', 2: 'd96e6599' } as const
@@ -24,7 +25,7 @@ export function releasedBuild(version: keyof typeof RELEASES): ReleasedBuild | u
   if (hash === undefined) {
     const advice = `the update tests need commit ${commit}; fetch the full git history`
     if (process.env.CI === 'true') throw new Error(advice)
-    console.warn(advice)
+    reportOmitted(`the tests of version ${version}: ${advice}`)
     return undefined
   }
   const directory = buildCommit(hash)

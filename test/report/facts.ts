@@ -12,6 +12,8 @@ export interface Facts {
   readonly operations?: number
   /** The cluster configurations that the seeds generated. */
   readonly clusters?: Spread
+  /** The tests that could not run on this machine, each with the reason. */
+  readonly omitted?: readonly string[]
 }
 
 export const FACTS_FILE = 'KEYMESH_TEST_FACTS'
@@ -22,8 +24,15 @@ export function reportFacts(facts: Facts): void {
   if (file !== undefined) appendFileSync(file, `${JSON.stringify(facts)}\n`)
 }
 
+/** Reports tests that cannot run on this machine. `npm test` repeats this in its summary. */
+export function reportOmitted(what: string): void {
+  console.warn(`left out ${what}`)
+  reportFacts({ omitted: [what] })
+}
+
 export function sumFacts(file: string): Required<Facts> {
   const sum = { simulatedMs: 0, seeds: 0, faults: 0, operations: 0, clusters: {} as Spread }
+  const omitted = new Set<string>()
   for (const line of readFileSync(file, 'utf8').split('\n')) {
     if (line === '') continue
     const facts = JSON.parse(line) as Facts
@@ -32,6 +41,7 @@ export function sumFacts(file: string): Required<Facts> {
     sum.faults += facts.faults ?? 0
     sum.operations += facts.operations ?? 0
     sum.clusters = bothSpreads(sum.clusters, facts.clusters ?? {})
+    for (const what of facts.omitted ?? []) omitted.add(what)
   }
-  return sum
+  return { ...sum, omitted: [...omitted] }
 }

@@ -77,6 +77,7 @@ export function formatSummary(
   } else lines.push('')
   lines.push(`injected ${formatCount(facts.faults)} faults`)
   lines.push(`checked ${formatCount(facts.operations)} client operations`)
+  for (const what of facts.omitted) lines.push(`left out ${what}`)
   lines.push(`took ${formatDuration(ms)}`, '')
   const passed = results.reduce((sum, suite) => sum + suite.passed, 0)
   const failed = results.reduce((sum, suite) => sum + suite.failed, 0)
