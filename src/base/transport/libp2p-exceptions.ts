@@ -1,6 +1,12 @@
 import type { StreamMuxerFactory } from '@libp2p/interface'
 import { isError } from '../platform/errors.ts'
-import { boundMethod, type Method, type NoiseFactory, withHandshakeHook } from './libp2p-patches.ts'
+import {
+  boundMethod,
+  type Method,
+  type NoiseFactory,
+  warnOfSkippedPatch,
+  withHandshakeHook
+} from './libp2p-patches.ts'
 
 /** Aborts a connection at its socket. Idempotent, and never throws. */
 type AbortConnection = (error: Error) => void
@@ -37,7 +43,7 @@ export function containListener(listener: object): void {
 export function containedNoise(factory: NoiseFactory): NoiseFactory {
   return withHandshakeHook(factory, (underlying, connection) => {
     const abortConnection = aborters.get(underlying)
-    if (abortConnection === undefined) return
+    if (abortConnection === undefined) return warnOfSkippedPatch('upgrader')
     aborters.set(connection, abortConnection)
     containStream(connection, abortConnection)
   })
@@ -51,7 +57,8 @@ export function containedMuxer<F extends StreamMuxerFactory>(factory: () => F): 
     muxers.createStreamMuxer = (underlying) => {
       const muxer = create(underlying)
       const abortConnection = aborters.get(underlying)
-      if (abortConnection !== undefined) containMuxer(muxer, abortConnection)
+      if (abortConnection === undefined) warnOfSkippedPatch('upgrader')
+      else containMuxer(muxer, abortConnection)
       return muxer
     }
     return muxers
@@ -71,7 +78,8 @@ function limitFrameSize(muxer: object): void {
   const decoder = internals.decoder as
     | { readonly buffer?: { readonly byteLength: number } }
     | undefined
-  if (onData === undefined || decoder?.buffer === undefined) return
+  if (onData === undefined) return
+  if (decoder?.buffer === undefined) return warnOfSkippedPatch('decoder.buffer')
   const { buffer } = decoder
   internals.onData = (...args: never[]): void => {
     onData(...args)

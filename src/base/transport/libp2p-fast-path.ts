@@ -1,7 +1,7 @@
 import { type Connection, type Stream, StreamMessageEvent } from '@libp2p/interface'
 import { putU32, u32At } from '../protocol/bytes.ts'
 import { transientSlab } from '../protocol/slab.ts'
-import { ESTABLISHED, patchCounts } from './libp2p-patches.ts'
+import { ESTABLISHED, patchCounts, warnOfSkippedPatch } from './libp2p-patches.ts'
 
 /** The state that libp2p keeps for a TCP connection, a Noise connection and a yamux stream. */
 interface Layer {
@@ -69,13 +69,14 @@ const fastPaths = new WeakMap<Connection, FastPath>()
 
 /**
  * Moves the data of `stream` directly to and from the socket whenever possible. The stream must
- * already have its `message` listener. Does nothing if the internals of libp2p have changed.
+ * already have its `message` listener. Only warns if the internals of libp2p have changed.
  */
 export function useFastPath(connection: Connection, stream: Stream): void {
   const internals = { stream, muxer: fieldAt(connection, 'muxer') }
   for (const [path, fields] of Object.entries(INTERNALS)) {
     const object = fieldAt(internals, path)
-    if (fields.split(' ').some((field) => fieldAt(object, field) === undefined)) return
+    const missing = fields.split(' ').find((field) => fieldAt(object, field) === undefined)
+    if (missing !== undefined) return warnOfSkippedPatch(`${path}.${missing}`)
   }
   const fastPath = fastPaths.get(connection) ?? new FastPath(internals.muxer as Muxer)
   fastPaths.set(connection, fastPath)

@@ -6,9 +6,9 @@ export type Method = (...args: never[]) => unknown
 export type NoiseFactory = ReturnType<typeof noise>
 
 /**
- * Counts how often each patch was applied. The patches make libp2p faster, and are applied at run
- * time because users install the unmodified packages. A patch is skipped if the libp2p internals
- * that it replaces have changed; a unit test detects that through these counts.
+ * Counts how often each patch was applied. The patches make libp2p faster. The build bundles the
+ * versions of package-lock.json, for which they were written. With other versions, a patch whose
+ * internals are missing is skipped with a warning.
  */
 interface PatchCounts {
   sockets: number
@@ -130,7 +130,8 @@ function patchDecoder(connection: object, patchCounts: PatchCounts): void {
   const complete = ['append', 'get', 'sublist', 'consume'].every(
     (name) => boundMethod(buffer, name) !== undefined
   )
-  if (!complete || typeof maxBufferSize !== 'number') return
+  if (!complete) return
+  if (typeof maxBufferSize !== 'number') return warnOfSkippedPatch('maxBufferSize')
   const list = buffer as ByteList
   internals.decode = (bytes: unknown) => splitRecords(list, bytes, maxBufferSize)
   patchCounts.decoders++
@@ -163,7 +164,8 @@ export function batchWindowUpdates(stream: unknown): void {
   const update = boundMethod(stream, 'sendWindowUpdate')
   const internals = stream as Record<string, unknown>
   const numbers = [internals.recvWindow, internals.recvWindowCapacity, internals.state]
-  if (update === undefined || !numbers.every((value) => typeof value === 'number')) return
+  if (update === undefined) return
+  if (!numbers.every((value) => typeof value === 'number')) return warnOfSkippedPatch('recvWindow')
   internals.sendWindowUpdate = () => {
     const { state, recvWindow, recvWindowCapacity } = internals
     const isOverHalfFree = (recvWindowCapacity as number) * 2 > (recvWindow as number)
@@ -205,7 +207,23 @@ export function skipUnobservedEvents(stream: unknown): void {
   patchCounts.events++
 }
 
+/** Returns a method that a patch needs. If it is missing, warns and returns undefined. */
 export function boundMethod(object: unknown, name: string): Method | undefined {
   const member = (object as Readonly<Record<string, unknown>> | undefined | null)?.[name]
-  return typeof member === 'function' ? (member as Method).bind(object) : undefined
+  if (typeof member === 'function') return (member as Method).bind(object)
+  warnOfSkippedPatch(name)
+  return undefined
+}
+
+const reportedMembers = new Set<string>()
+
+/** Warns once per process for each missing member. */
+export function warnOfSkippedPatch(member: string): void {
+  if (reportedMembers.has(member)) return
+  reportedMembers.add(member)
+  process.emitWarning(
+    `KeyMesh skips a patch of libp2p, whose internal "${member}" has changed, so connections may ` +
+      'be slower or less robust; build KeyMesh with the versions of its package-lock.json (npm ci)',
+    { code: 'KEYMESH_PATCH_SKIPPED' }
+  )
 }

@@ -1,5 +1,5 @@
 import type { Connection } from '@libp2p/interface'
-import { type NoiseFactory, withHandshakeHook } from './libp2p-patches.ts'
+import { type NoiseFactory, warnOfSkippedPatch, withHandshakeHook } from './libp2p-patches.ts'
 
 /** The Noise library has a 32-bit nonce per direction, and fails when it runs out. */
 export const RECORDS_MAX = 2 ** 32
@@ -49,7 +49,7 @@ const counters = new WeakMap<object, NonceCounter>()
 export function countedNoise(factory: NoiseFactory): NoiseFactory {
   return withHandshakeHook(factory, (underlying, connection) => {
     const internals = connection as Record<string, unknown>
-    if (!('metrics' in internals)) return
+    if (!('metrics' in internals)) return warnOfSkippedPatch('metrics')
     const count = new NonceCounter()
     counters.set(underlying, count)
     internals.metrics = {
@@ -60,8 +60,10 @@ export function countedNoise(factory: NoiseFactory): NoiseFactory {
   })
 }
 
-/** Returns undefined if the internals of libp2p have changed, which a test detects. */
+/** Returns undefined if the internals of libp2p have changed. */
 export function nonceCounterOf(connection: Connection): NonceCounter | undefined {
   const { maConn } = connection as unknown as { readonly maConn?: object }
-  return maConn === undefined ? undefined : counters.get(maConn)
+  const counter = maConn === undefined ? undefined : counters.get(maConn)
+  if (counter === undefined) warnOfSkippedPatch('maConn')
+  return counter
 }

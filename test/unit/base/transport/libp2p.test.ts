@@ -1,6 +1,6 @@
 import { type AddressInfo, createServer } from 'node:net'
 import { runInNewContext } from 'node:vm'
-import { afterEach, beforeEach, expect, test } from 'vitest'
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { ListenError } from '../../../../src/base/transport/errors.ts'
 import { openLibp2p } from '../../../../src/base/transport/libp2p.ts'
@@ -9,7 +9,11 @@ import {
   peerIdOf,
   prologueOf
 } from '../../../../src/base/transport/libp2p-host.ts'
-import { patchCounts } from '../../../../src/base/transport/libp2p-patches.ts'
+import {
+  batchWindowUpdates,
+  limitWindowGrowth,
+  patchCounts
+} from '../../../../src/base/transport/libp2p-patches.ts'
 import {
   freePort,
   type Libp2pFixture,
@@ -201,7 +205,19 @@ test('a dial that arrives before start is answered after start', async () => {
   await until(() => early.links.size === 1 && recorder.links.size === 1, 'the link')
 })
 
+/** Collects the warnings about skipped patches until the test ends. */
+function patchWarnings(): string[] {
+  const messages: string[] = []
+  const collect = (warning: NodeJS.ErrnoException): void => {
+    if (warning.code === 'KEYMESH_PATCH_SKIPPED') messages.push(warning.message)
+  }
+  process.on('warning', collect)
+  onTestFinished(() => void process.off('warning', collect))
+  return messages
+}
+
 test('all patches still apply to the installed libp2p', async () => {
+  const warnings = patchWarnings()
   const [before, a, b] = [{ ...patchCounts }, await stage.open('node'), await stage.open('node')]
   const [dialler, listener] = [new Recorder(a, 'a'), new Recorder(b, 'b')]
   dialler.transport.dial(listener.address())
@@ -214,6 +230,20 @@ test('all patches still apply to the installed libp2p', async () => {
   expect(patchCounts.windowLimits - before.windowLimits).toBe(2)
   // The four streams, plus the TCP and Noise layers at both ends.
   expect(patchCounts.events - before.events).toBe(8)
+  expect(warnings).toEqual([])
+})
+
+test('a skipped patch warns once', async () => {
+  const warnings = patchWarnings()
+  for (let i = 0; i < 3; i++) {
+    limitWindowGrowth({})
+    batchWindowUpdates({ sendWindowUpdate: () => {} })
+  }
+  await new Promise(setImmediate)
+  expect(warnings).toEqual([
+    expect.stringContaining('"getRTT"'),
+    expect.stringContaining('"recvWindow"')
+  ])
 })
 
 test('repeated crossing dials and closes leave one link per pair', async () => {
