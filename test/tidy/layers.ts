@@ -90,7 +90,6 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   ],
   [/^fastify$/, /^src\/interfaces\/http\//],
   [/^typebox\/schema$/, /^src\/interfaces\/http\/json-body\.ts$/],
-  [/^prom-client$/, /^src\/interfaces\/http\/metrics\.ts$/],
   [/^pino$/, /^src\/(base\/platform|cli)\//],
   [/^@noble\/hashes\/legacy\.js$/, /^src\/interfaces\/redis\/scripting\/sha1\.ts$/],
   [/^@noble\/hashes\/sha2\.js$/, /^src\/base\/protocol\/range-check\.ts$/],

@@ -97,7 +97,7 @@ function singleSample<S>(
   }
 }
 
-/** A histogram with fixed buckets. `observe` takes 7 ns, compared with 290 ns in prom-client. */
+/** A histogram with fixed buckets. `observe` takes 7 ns. */
 export class Histogram {
   /** Inclusive upper bounds, ascending. The last bucket has no bound. */
   readonly bounds: readonly number[]

@@ -1,7 +1,5 @@
 import type { ServerResponse } from 'node:http'
-import { type IntervalHistogram, monitorEventLoopDelay } from 'node:perf_hooks'
 import type { FastifyInstance, FastifyReply } from 'fastify'
-import { collectDefaultMetrics, Registry } from 'prom-client'
 import type { Logger } from '../../base/platform/logger.ts'
 import {
   counter,
@@ -17,6 +15,7 @@ import type { Backend } from '../backend/backend.ts'
 import { errorCodesOf } from './api/openapi.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
+import { PROCESS_METRICS, sampleProcess } from './process-metrics.ts'
 import { internalPath } from './request.ts'
 import { beginTrace } from './tracing.ts'
 
@@ -31,28 +30,9 @@ const errorCodes = new WeakMap<ServerResponse, string>()
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
-const RESOLUTION_MS = 10
-/** The longest interval that Node.js accepts; it effectively disables sampling. */
-const NEVER_MS = 2 ** 31 - 1
-const NS_PER_SECOND = 1e9
-
-interface EventLoopDelays {
-  readonly min: number
-  readonly max: number
-  readonly mean: number
-  readonly stddev: number
-  readonly p50: number
-  readonly p90: number
-  readonly p99: number
-}
-
 interface SentResponse {
   readonly status: number
   readonly code: string | undefined
-}
-
-interface DelaySource {
-  readonly delays: EventLoopDelays | undefined
 }
 
 export function recordErrorCode(response: ServerResponse, code: string): void {
@@ -180,8 +160,8 @@ export async function sendMetrics(
   await reply.type(METRICS_TYPE).send(text)
 }
 
-export async function ownMetrics(metrics: HttpMetrics, backend: Backend): Promise<string> {
-  const processText = await processMetrics()
+export function ownMetrics(metrics: HttpMetrics, backend: Backend): string {
+  const processText = metricsText(PROCESS_METRICS, sampleProcess())
   return backend.metrics() + metricsText(HTTP_METRICS, metrics) + processText
 }
 
@@ -237,72 +217,4 @@ function escapeLabel(text: string): string {
 
 function escapeHelp(text: string): string {
   return text.replace(/\\/g, '\\\\').replace(/\n/g, '\\n')
-}
-
-/** Uses the metric names of prom-client. */
-export const EVENT_LOOP_METRICS: readonly Metric<DelaySource>[] = [
-  delayGauge('min', 'The minimum recorded event loop delay.'),
-  delayGauge('max', 'The maximum recorded event loop delay.'),
-  delayGauge('mean', 'The mean of the recorded event loop delays.'),
-  delayGauge('stddev', 'The standard deviation of the recorded event loop delays.'),
-  delayGauge('p50', 'The 50th percentile of the recorded event loop delays.'),
-  delayGauge('p90', 'The 90th percentile of the recorded event loop delays.'),
-  delayGauge('p99', 'The 99th percentile of the recorded event loop delays.')
-]
-
-function delayGauge(name: keyof EventLoopDelays, help: string): Metric<DelaySource> {
-  return gauge(`nodejs_eventloop_lag_${name}_seconds`, help, ({ delays }) => delays?.[name])
-}
-
-/**
- * Reads and resets `histogram`. Returns `previous` if there are no new samples, because an empty
- * histogram reports meaningless values.
- */
-export function takeDelays(
-  histogram: IntervalHistogram,
-  previous: EventLoopDelays | undefined
-): EventLoopDelays | undefined {
-  if (histogram.count === 0) return previous
-  const { min, max, mean, stddev } = histogram
-  const delays = {
-    min: min / NS_PER_SECOND,
-    max: max / NS_PER_SECOND,
-    mean: mean / NS_PER_SECOND,
-    stddev: stddev / NS_PER_SECOND,
-    p50: histogram.percentile(50) / NS_PER_SECOND,
-    p90: histogram.percentile(90) / NS_PER_SECOND,
-    p99: histogram.percentile(99) / NS_PER_SECOND
-  }
-  histogram.reset()
-  return delays
-}
-
-/**
- * CPU, memory, event-loop and GC metrics, shared by all nodes in the process. Collection starts at
- * the first scrape, because it costs a timer and a performance observer.
- */
-class ProcessMetrics {
-  readonly #registry = new Registry()
-  readonly #histogram = monitorEventLoopDelay({ resolution: RESOLUTION_MS })
-  #delays: EventLoopDelays | undefined
-
-  constructor() {
-    // Replace the event-loop gauges of prom-client, which mishandle an empty histogram.
-    collectDefaultMetrics({ register: this.#registry, eventLoopMonitoringPrecision: NEVER_MS })
-    for (const { name } of EVENT_LOOP_METRICS) this.#registry.removeSingleMetric(name)
-    this.#histogram.enable()
-  }
-
-  async text(): Promise<string> {
-    this.#delays = takeDelays(this.#histogram, this.#delays)
-    const eventLoopText = metricsText(EVENT_LOOP_METRICS, { delays: this.#delays })
-    return eventLoopText + (await this.#registry.metrics())
-  }
-}
-
-let collector: ProcessMetrics | undefined
-
-export async function processMetrics(): Promise<string> {
-  collector ??= new ProcessMetrics()
-  return await collector.text()
 }

@@ -128,7 +128,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
       backend = nodeBackend
       if (backend.inspection) backend.inspection.traffic.httpErrors = () => metrics.errors()
     },
-    metrics: () => ownMetrics(metrics, backend),
+    metrics: async () => ownMetrics(metrics, backend),
     stop: async (graceMs) => {
       watches.end()
       inspection.end()

@@ -6,12 +6,8 @@ import { expect, test } from 'vitest'
 import { silentLogger } from '../../../src/base/platform/logger.ts'
 import type { Metric } from '../../../src/base/platform/metrics.ts'
 import { NODE_METRICS } from '../../../src/core/server/metrics.ts'
-import {
-  EVENT_LOOP_METRICS,
-  HTTP_METRICS,
-  HttpMetrics,
-  metricsText
-} from '../../../src/interfaces/http/metrics.ts'
+import { HTTP_METRICS, HttpMetrics, metricsText } from '../../../src/interfaces/http/metrics.ts'
+import { PROCESS_METRICS } from '../../../src/interfaces/http/process-metrics.ts'
 import { REDIS_DATABASE_METRICS } from '../../../src/interfaces/redis/feature.ts'
 import { parseMetrics } from '../interfaces/http/metrics-parser.ts'
 
@@ -23,7 +19,7 @@ const TEXT = readFileSync(FILE, 'utf8')
 const NAMES = [...TEXT.matchAll(/- alert: (\w+)/g)].map(([, name = '']) => name)
 
 const METRICS = new Map(
-  [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_DATABASE_METRICS, ...EVENT_LOOP_METRICS].map(
+  [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_DATABASE_METRICS, ...PROCESS_METRICS].map(
     (metric): [string, Pick<Metric<never>, 'type' | 'labels'>] => [metric.name, metric]
   )
 )

@@ -99,7 +99,7 @@ function sampleOf(line: string): ParsedSample {
 function numberOf(text: string): number {
   if (text === '+Inf') return Number.POSITIVE_INFINITY
   if (text === '-Inf') return Number.NEGATIVE_INFINITY
-  // Prometheus ignores the case, and prom-client writes "Nan".
+  // Prometheus ignores the case, and released nodes write "Nan".
   if (/^nan$/i.test(text)) return Number.NaN
   if (!/^[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?$/i.test(text)) throw new Error(`not a number: ${text}`)
   return Number(text)
