@@ -5,6 +5,7 @@ import {
   cpSync,
   existsSync,
   mkdtempSync,
+  readdirSync,
   readFileSync,
   renameSync,
   rmSync,
@@ -14,14 +15,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 const SOURCES = ['package-lock.json', 'tsconfig.json', 'tsconfig.build.json', 'src', 'scripts']
-const BUILD_DEPENDENCIES = [
-  'typescript',
-  'esbuild',
-  '@types/node',
-  '@types/snappyjs',
-  'preact',
-  '@fontsource-variable/inter'
-]
+const BUILD_TOOLS = ['typescript', 'esbuild', '@types/node', '@types/snappyjs']
 const INSTALL_FLAGS = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund']
 const COMPILER = join('node_modules', 'typescript', 'bin', 'tsc')
 /** Replaces `dist` only when it is complete, so that an interrupted build keeps the old one. */
@@ -29,8 +23,20 @@ const STAGING = '.dist'
 
 function compile(directory) {
   run(process.execPath, [COMPILER, '-p', 'tsconfig.build.json', '--outDir', STAGING], directory)
-  run(process.execPath, [join('scripts', 'bundle.js'), STAGING], directory)
-  run(process.execPath, [join('scripts', 'console.js'), STAGING], directory)
+  for (const script of ['declarations.js', 'bundle.js', 'console.js']) {
+    run(process.execPath, [join('scripts', script), STAGING], directory)
+  }
+}
+
+/** The tools, and the packages that the sources import. */
+function neededToBuild(devDependencies) {
+  const sources = readdirSync('src', { recursive: true })
+    .filter((file) => /\.(tsx?|css)$/.test(file))
+    .map((file) => readFileSync(join('src', file), 'utf8'))
+    .join('\n')
+  const isImported = (name) => new RegExp(`(from |import\\(|url\\()["']${name}["'/]`).test(sources)
+  const needed = ([name]) => BUILD_TOOLS.includes(name) || isImported(name)
+  return Object.fromEntries(Object.entries(devDependencies).filter(needed))
 }
 
 /** Used when the compiler is not installed, as after `npm ci --omit=dev`. */
@@ -39,8 +45,7 @@ function buildInTempDirectory() {
   try {
     for (const name of SOURCES) cpSync(name, join(directory, name), { recursive: true })
     const manifest = JSON.parse(readFileSync('package.json', 'utf8'))
-    const needed = BUILD_DEPENDENCIES.map((name) => [name, manifest.devDependencies[name]])
-    manifest.devDependencies = Object.fromEntries(needed)
+    manifest.devDependencies = neededToBuild(manifest.devDependencies)
     writeFileSync(join(directory, 'package.json'), JSON.stringify(manifest))
     npm(['install', '--include=dev', ...INSTALL_FLAGS], directory)
     compile(directory)

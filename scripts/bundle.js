@@ -1,50 +1,99 @@
-// Bundles the compiled `keymesh` command: loading its modules one by one takes most of the time of
-// a call such as `keymesh get`. The library is not bundled. Usage: node scripts/bundle.js DIST
-import { readFileSync, writeFileSync } from 'node:fs'
+// Bundles the library and the `keymesh` command: loading their modules one by one takes most of the
+// time of an import or of a call such as `keymesh get`. Usage: node scripts/bundle.js DIST
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative, resolve, sep } from 'node:path'
 import { build } from 'esbuild'
 import { licenseNotices } from './licenses.js'
 
 const DIST = resolve(process.argv[2])
-const CLI = join(DIST, 'cli')
-/** Other dependencies stay in node_modules, where they can find their addons and data files. */
-const BUNDLED =
-  /^(libp2p|@noble|@libp2p|@chainsafe|@multiformats|commander|msgpackr|typebox|xxhash-wasm)/
+const SRC = resolve('src')
+const { dependencies, exports } = JSON.parse(readFileSync('package.json', 'utf8'))
+const ENTRY_POINTS = Object.values(exports).flatMap(
+  (files) => files.default?.replace(/^\.\/dist\/(.*)\.js$/, 'src/$1.ts') ?? []
+)
+/** Loaded by path, by bin/keymesh.js or as child processes. */
+const SCRIPTS = ['run-bundle', 'hang-up', 'keys/lock-watchdog', 'node/dev-member']
 
-const specifier = (from, file) => JSON.stringify(relative(from, file).replaceAll(sep, '/'))
+const COMMON = {
+  bundle: true,
+  platform: 'node',
+  target: 'node22',
+  // Packages in `dependencies` stay in node_modules. All others are bundled, so that users run
+  // the versions that were tested.
+  external: Object.keys(dependencies),
+  // The `paths` of tsconfig.json are for types only.
+  tsconfigRaw: { compilerOptions: { verbatimModuleSyntax: true } },
+  outbase: SRC,
+  outdir: DIST,
+  metafile: true,
+  logLevel: 'error'
+}
 
-/** Keeps `import.meta.url` pointing at the unbundled file, so that relative paths still work. */
+/**
+ * Gives each file the `import.meta.url` that it would have unbundled, so that relative paths still
+ * work. Its bundle must be in a folder directly below DIST. `new URL` would be simpler, but webpack
+ * takes that for an import.
+ */
 const originalUrls = {
   name: 'original-urls',
   setup(plugin) {
-    plugin.onLoad({ filter: /\.js$/ }, ({ path }) => {
-      if (!path.startsWith(DIST + sep)) return undefined
-      const url = `new URL(${specifier(CLI, path)}, bundleUrl).href`
-      return { contents: readFileSync(path, 'utf8').replaceAll('import.meta.url', url) }
+    plugin.onLoad({ filter: /\.ts$/ }, ({ path }) => {
+      const text = readFileSync(path, 'utf8')
+      if (!text.includes('import.meta.url')) return undefined
+      const file = relative(SRC, path).replaceAll(sep, '/')
+      const url = `import.meta.url.replace(/[^/]+\\/[^/]+$/, ${JSON.stringify(file)})`
+      return { contents: text.replaceAll('import.meta.url', url), loader: 'ts' }
     })
   }
 }
 
-const { dependencies } = JSON.parse(readFileSync('package.json', 'utf8'))
-const { metafile, outputFiles } = await build({
-  entryPoints: [join(CLI, 'main.js')],
-  bundle: true,
-  format: 'iife',
-  globalName: 'command',
-  platform: 'node',
-  target: 'node22',
-  // The bundle is a function expression for src/cli/run-bundle.ts, and cannot use `import`.
-  banner: { js: '(function (require, bundleUrl) { "use strict";' },
-  footer: { js: 'return command })' },
-  supported: { 'dynamic-import': false },
-  logOverride: { 'empty-import-meta': 'error' },
-  external: Object.keys(dependencies).filter((name) => !BUNDLED.test(name)),
-  plugins: [originalUrls],
-  metafile: true,
-  write: false,
-  logLevel: 'error'
-})
-// ASCII is read faster. esbuild leaves other characters in comments and regular expressions.
-const escaped = (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
-writeFileSync(join(CLI, 'bundle.js'), outputFiles[0].text.replace(/[\u0080-\uffff]/g, escaped))
-writeFileSync(join(CLI, 'bundle-licenses.txt'), licenseNotices(Object.keys(metafile.inputs)))
+/**
+ * One build for all entry points puts each module into exactly one file, so they share the error
+ * classes and all other state. What the sources import lazily gets files of its own.
+ */
+function bundleLibrary() {
+  return build({
+    ...COMMON,
+    entryPoints: ENTRY_POINTS,
+    format: 'esm',
+    splitting: true,
+    chunkNames: 'chunks/[name]-[hash]',
+    sourcemap: true,
+    sourcesContent: false,
+    plugins: [originalUrls]
+  })
+}
+
+async function bundleCommand() {
+  const result = await build({
+    ...COMMON,
+    entryPoints: ['src/cli/main.ts'],
+    format: 'iife',
+    globalName: 'command',
+    // The bundle is a function expression for src/cli/run-bundle.ts, and cannot use `import`.
+    banner: { js: '(function (require, bundleUrl) { "use strict";' },
+    footer: { js: 'return command })' },
+    define: { 'import.meta.url': 'bundleUrl' },
+    supported: { 'dynamic-import': false },
+    logOverride: { 'empty-import-meta': 'error' },
+    plugins: [originalUrls],
+    write: false
+  })
+  // ASCII is read faster. esbuild leaves other characters in comments and regular expressions.
+  const escaped = (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
+  const text = result.outputFiles[0].text.replace(/[\u0080-\uffff]/g, escaped)
+  mkdirSync(join(DIST, 'cli'), { recursive: true })
+  writeFileSync(join(DIST, 'cli', 'bundle.js'), text)
+  const main = "export async function main() {\n  await import('./run-bundle.js')\n}\n"
+  writeFileSync(join(DIST, 'cli', 'main.js'), main)
+  return result
+}
+
+function bundleScripts() {
+  const entryPoints = SCRIPTS.map((name) => `src/cli/${name}.ts`)
+  return build({ ...COMMON, entryPoints, format: 'esm' })
+}
+
+const results = await Promise.all([bundleLibrary(), bundleCommand(), bundleScripts()])
+const inputs = results.flatMap(({ metafile }) => Object.keys(metafile.inputs))
+writeFileSync(join(DIST, 'licenses.txt'), licenseNotices(inputs))

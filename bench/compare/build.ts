@@ -5,6 +5,7 @@ import {
   existsSync,
   mkdirSync,
   mkdtempSync,
+  readdirSync,
   readFileSync,
   renameSync,
   rmSync,
@@ -44,10 +45,8 @@ function build(hash: string, directory: string): void {
   try {
     const archive = execFileSync('git', ['archive', hash], { cwd: ROOT, maxBuffer: 2 ** 28 })
     execFileSync('tar', ['-x'], { cwd, input: archive })
-    const installed = new Set(lockedPackages(ROOT))
-    const sharesPackages = lockedPackages(cwd).every((one) => installed.has(one))
-    if (sharesPackages) symlinkSync(join(ROOT, 'node_modules'), join(cwd, 'node_modules'))
-    else execFileSync('npm', ['ci'], { cwd, stdio: ['ignore', 2, 2] })
+    const sharesPackages = sharePackages(cwd, partial)
+    if (!sharesPackages) execFileSync('npm', ['ci'], { cwd, stdio: ['ignore', 2, 2] })
     execFileSync('npm', ['run', '--silent', 'build'], { cwd, stdio: ['ignore', 2, 2] })
     for (const name of sharesPackages ? SHIPPED : [...SHIPPED, 'node_modules']) {
       cpSync(join(cwd, name), join(partial, name), { recursive: true, verbatimSymlinks: true })
@@ -58,6 +57,32 @@ function build(hash: string, directory: string): void {
     rmSync(partial, { recursive: true, force: true })
     rmSync(cwd, { recursive: true, force: true })
   }
+}
+
+/**
+ * Links the packages of this checkout into `cwd`, which is much faster than `npm ci`. Those that
+ * this checkout has dropped are installed in `output`. Returns false if the versions differ.
+ */
+function sharePackages(cwd: string, output: string): boolean {
+  const ours = lockedPackages(ROOT)
+  const missing = lockedPackages(cwd).filter((one) => !ours.includes(one))
+  const scopeOrName = (one: string) => /^node_modules\/(@?[^/@]+)/.exec(one)?.[1]
+  const taken = new Set(ours.map(scopeOrName))
+  if (missing.some((one) => taken.has(scopeOrName(one)))) return false
+  mkdirSync(join(output, 'node_modules'))
+  if (missing.length > 0) {
+    const specs = missing.map((one) => one.replace(/^.*node_modules\//, ''))
+    const flags = ['--prefix', output, '--no-save', '--ignore-scripts', '--prefer-offline']
+    execFileSync('npm', ['install', ...flags, ...specs], { cwd, stdio: ['ignore', 2, 2] })
+  }
+  mkdirSync(join(cwd, 'node_modules'))
+  for (const modules of [join(output, 'node_modules'), join(ROOT, 'node_modules')]) {
+    for (const name of readdirSync(modules)) {
+      const link = join(cwd, 'node_modules', name)
+      if (!existsSync(link)) symlinkSync(join(modules, name), link)
+    }
+  }
+  return true
 }
 
 /** `PATH@VERSION` of every dependency in the lock file. */

@@ -6,7 +6,7 @@ resources: [kubernetes.yaml]
 images:
   - name: keymesh
     newName: registry.example/keymesh
-    newTag: 0.1.0
+    newTag: 0.2.0
 
 # Set the number of nodes here; the next apply would undo `kubectl scale`.
 # Run `keymesh cluster remove` before you lower the number.

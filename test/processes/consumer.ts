@@ -1,5 +1,13 @@
 import { execFile } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import process from 'node:process'
@@ -23,8 +31,11 @@ export class Consumer implements Disposable {
   readonly directory = mkdtempSync(join(tmpdir(), 'keymesh-consumer-'))
   #tarball = ''
 
-  /** Packs and extracts the package. Its dependencies are symlinks into this checkout. */
-  async install(): Promise<this> {
+  /**
+   * Packs and extracts the package. Its dependencies are symlinks into this checkout. Other
+   * packages, such as those that it bundles, are present only with `allPackages`.
+   */
+  async install({ allPackages = false } = {}): Promise<this> {
     // Skip the scripts: a build would empty `dist`, which other tests are using.
     const args = [
       'pack',
@@ -38,7 +49,9 @@ export class Consumer implements Disposable {
     this.#tarball = join(this.directory, stdout.trim())
     const modules = join(this.directory, 'node_modules')
     mkdirSync(modules)
-    for (const name of readdirSync(join(ROOT, 'node_modules'))) {
+    const { dependencies } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
+    const needed = [...Object.keys(dependencies), '@types']
+    for (const name of allPackages ? readdirSync(join(ROOT, 'node_modules')) : needed) {
       symlinkSync(join(ROOT, 'node_modules', name), join(modules, name))
     }
     await this.#tool('tar', ['-xzf', this.#tarball, '-C', modules])

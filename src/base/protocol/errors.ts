@@ -245,13 +245,18 @@ export class UndecodableError extends KeyMeshError {
 
   /** Returns a copy of this error with the cursor of a watch. */
   at(cursor: string): UndecodableError {
-    return new UndecodableError(this.#key, { ...this, cursor }, this.cause)
+    return undecodable(this.#key, { ...this, cursor }, this.cause)
   }
 
   /** Returns a copy with the outcome `unknown`, for a call whose writes were already applied. */
   afterWrites(): UndecodableError {
-    return new UndecodableError(this.#key, this, this.cause, { written: true })
+    return undecodable(this.#key, this, this.cause, { written: true })
   }
+}
+
+/** The bundler would rename a class that refers to itself. */
+function undecodable(...args: ConstructorParameters<typeof UndecodableError>): UndecodableError {
+  return new UndecodableError(...args)
 }
 
 export function errorOf(failed: Failure, options?: ErrorOptions): KeyMeshError {

@@ -45,6 +45,31 @@ export function syncParentNow(directory: string): void {
   }
 }
 
+/**
+ * Durably creates `directory` and its missing ancestors. The recursive `mkdirSync` is avoided
+ * because it loops forever on paths such as those under /proc.
+ */
+export function makeDirectory(directory: string): void {
+  const missing: string[] = []
+  let at = path.resolve(directory)
+  // Stop at the root, which may be a Windows drive that does not exist.
+  for (; !fs.existsSync(at) && at !== path.dirname(at); at = path.dirname(at)) missing.push(at)
+  for (const ancestor of missing.reverse()) {
+    try {
+      fs.mkdirSync(ancestor)
+    } catch (error) {
+      // Another process may have just created the directory.
+      if (!isDirectory(ancestor)) throw error
+    }
+    syncParentNow(ancestor)
+  }
+  if (!isDirectory(directory)) throw new Error('the path is not a directory')
+}
+
+function isDirectory(location: string): boolean {
+  return fs.statSync(location, { throwIfNoEntry: false })?.isDirectory() === true
+}
+
 export function syncDirectory(directory: string, done: (error: Error | undefined) => void): void {
   const end = (error: Error | null): void => {
     done(error === null || isUnsupported(error) ? undefined : error)

@@ -1,16 +1,12 @@
 import { existsSync, readFileSync, renameSync } from 'node:fs'
 import process from 'node:process'
-import type * as MainModule from '../../../src/cli/main.ts'
-import type * as RaftModule from '../../../src/core/raft/raft.ts'
+import { main } from '../../../src/cli/main.ts'
+import { Raft } from '../../../src/core/raft/raft.ts'
 import { isAtStep, type KillOrder } from './move-steps.ts'
 
-// Runs the built `keymesh` command. While the file KILL_ORDER exists, the first leader that reaches
-// its step kills the processes that it lists. Most steps last too short a time for a test to hit
-// them from outside.
-
-const dist = (path: string): string => new URL(`../../../dist/${path}`, import.meta.url).href
-const { Raft } = (await import(dist('core/raft/raft.js'))) as typeof RaftModule
-const { main } = (await import(dist('cli/main.js'))) as typeof MainModule
+// Runs the `keymesh` command from its sources, because the bundle hides Raft. While the file
+// KILL_ORDER exists, the first leader that reaches its step kills the processes that it lists. Most
+// steps last too short a time for a test to hit them from outside.
 
 const file = process.env.KILL_ORDER ?? ''
 const { ready } = Raft.prototype
@@ -28,7 +24,7 @@ function killIfOrdered(isAt: (step: KillOrder['step']) => boolean): void {
   }
 }
 
-Raft.prototype.ready = function (this: RaftModule.Raft) {
+Raft.prototype.ready = function (this: Raft) {
   const output = ready.call(this)
   if (output !== undefined && this.isLeader && existsSync(file))
     killIfOrdered((step) => isAtStep(step, this, output))

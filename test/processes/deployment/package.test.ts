@@ -1,7 +1,9 @@
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { isBuiltin } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type * as NodeModule from '../../../src/node/index.ts'
+import { brokenLinks } from '../../tidy/pages.ts'
 import { Consumer } from '../consumer.ts'
 import { NodeSandbox } from '../harness.ts'
 import { longTest } from '../long-test.ts'
@@ -45,11 +47,33 @@ longTest('publint and attw report no problems', async () => {
   ])
 })
 
-test('the package contains no test code', () => {
-  const top = readdirSync(consumer.installed).sort()
-  expect(top).toEqual(['CHANGELOG.md', 'LICENSE', 'README.md', 'bin', 'dist', 'package.json'])
-  const folders = readdirSync(join(consumer.installed, 'dist', 'simulation'))
-  expect(folders).not.toContain('faults')
+const packedFiles = (): string[] =>
+  readdirSync(consumer.installed, { recursive: true, encoding: 'utf8' })
+const packed = (file: string): string => readFileSync(join(consumer.installed, file), 'utf8')
+
+test('the package contains no test code and no secrets', () => {
+  const top = readdirSync(consumer.installed).filter((name) => !/^[A-Z]/.test(name))
+  expect(top.sort()).toEqual(['bin', 'cluster', 'dist', 'docs', 'package.json', 'src'])
+  expect(packedFiles().filter((file) => /secrets|simulation.faults/.test(file))).toEqual([])
+  const maps = packedFiles().filter((file) => file.endsWith('.js.map'))
+  const sources = maps.flatMap((file) => JSON.parse(packed(file)).sources as string[])
+  expect(sources).toContain('../../src/testing/simulation/simulator.ts')
+  expect(sources.filter((file) => /\.\.\/test\/|simulation\/faults/.test(file))).toEqual([])
+})
+
+test('the links of the README and the changelog lead to files of the package', () => {
+  const pages = ['README.md', 'CHANGELOG.md'].map((path) => ({ path, text: packed(path) }))
+  expect(brokenLinks(pages, (path) => existsSync(join(consumer.installed, String(path))))).toEqual(
+    []
+  )
+})
+
+test('the package names the licenses and the tested versions of what it bundles', () => {
+  const { packages } = JSON.parse(readFileSync('package-lock.json', 'utf8'))
+  for (const name of ['libp2p', '@libp2p/utils', 'main-event', 'msgpackr', 'commander']) {
+    const { version } = packages[`node_modules/${name}`]
+    expect(packed('dist/licenses.txt')).toContain(`\n${name} ${version} (`)
+  }
 })
 
 test('the command loads its hash functions and libp2p from its bundle', () => {
@@ -59,37 +83,71 @@ test('the command loads its hash functions and libp2p from its bundle', () => {
   expect(loaded.filter((name) => /^@noble|libp2p/.test(name))).toEqual([])
 })
 
-/** Maps every package file reachable from `entry` to its external imports. */
-function importGraph(entry: string): Map<string, string[]> {
-  const found = new Map<string, string[]>()
-  const open = [entry]
-  for (let file = open.pop(); file !== undefined; file = open.pop()) {
-    if (found.has(file)) continue
-    const external: string[] = []
-    found.set(file, external)
-    const source = readFileSync(file, 'utf8')
-    for (const [, name = ''] of source.matchAll(/(?:\bfrom|\bimport)\s*\(?\s*'([^']+)'/g)) {
-      if (name.startsWith('.')) open.push(resolve(dirname(file), name))
-      else external.push(name)
+/** The source files and the external modules that importing `entry` loads. */
+function loadedBy(entry: string): { sources: string[]; external: string[] } {
+  const files = new Set([join('dist', entry, 'index.js')])
+  const external = new Set<string>()
+  for (const file of files) {
+    for (const [, name = ''] of packed(file).matchAll(
+      /^(?:import|import .* from|} from) "(.+)";$/gm
+    )) {
+      if (name.startsWith('.')) files.add(join(dirname(file), name))
+      else external.add(name)
     }
   }
-  return found
+  const sources = [...files].flatMap(
+    (file) => JSON.parse(packed(`${file}.map`)).sources as string[]
+  )
+  return { sources: sources.map((file) => file.replace(/^(\.\.\/)+/, '')), external: [...external] }
 }
 
-test('the client imports no Node.js module or addon, and TCP in one file only', () => {
-  const dist = join(consumer.installed, 'dist')
-  const graph = importGraph(join(dist, 'client', 'index.js'))
-  expect(graph.size).toBeGreaterThan(30)
-  const external = [...graph].flatMap(([file, names]) => names.map((name) => [name, file] as const))
-  expect(external.filter(([name]) => name.startsWith('node:'))).toEqual([])
-  expect(external.map(([name]) => name)).not.toContain('classic-level')
-  // `msgpackr` itself would load its string extractor, an addon; this entry does not.
-  const packers = external.filter(([name]) => name.startsWith('msgpackr'))
-  expect(new Set(packers.map(([name]) => name))).toEqual(new Set(['msgpackr/pack']))
-  const sockets = external.filter(([name]) => /tcp|websockets|quic|webrtc/.test(name))
-  expect(sockets.map(([name, file]) => [name, file.slice(dist.length + 1)])).toEqual([
-    ['@libp2p/tcp', expect.stringMatching(/^transport\/libp2p/)]
-  ])
+test.each(['client', 'layers/files', 'layers/tables'])(
+  '%s loads no package and no server',
+  (entry) => {
+    const { sources, external } = loadedBy(entry)
+    expect(sources).toContain('src/base/protocol/errors.ts')
+    expect(sources.filter((file) => /^src\/(core|interfaces|node)\//.test(file))).toEqual([])
+    expect(external.filter((name) => !isBuiltin(name))).toEqual([])
+  }
+)
+
+test('a node loads Redis, S3 and inspection only when they are used', () => {
+  const { sources, external } = loadedBy('node')
+  expect(external).toContain('classic-level')
+  expect(sources).toContain('src/core/raft/raft.ts')
+  const lazy =
+    /redis\/(lua|scripting|engine\/commands)\/|s3\/operations\/|inspection\/node\/reporter/
+  expect(sources.filter((file) => lazy.test(file))).toEqual([])
+})
+
+const ENTRY_POINTS = `
+import { createRequire } from 'node:module'
+import { KeyMeshError } from 'keymesh'
+import { openFiles } from 'keymesh/files'
+import { createNode } from 'keymesh/node'
+import { DuplicateError } from 'keymesh/tables'
+const require = createRequire(import.meta.url)
+for (const path of ['', '/node', '/files', '/tables', '/aedes', '/testing']) {
+  for (const [name, value] of Object.entries(await import('keymesh' + path))) {
+    if (require('keymesh' + path)[name] !== value) console.log(name, 'has two copies')
+    if (typeof value === 'function' && value.name !== name) console.log(name, 'was renamed')
+  }
+}
+const options = { data: process.argv[2], bootstrap: true, partitions: 4, replicas: 1 }
+const node = await createNode({ ...options, listen: ['/ip4/127.0.0.1/tcp/0'], http: '127.0.0.1:0' })
+await node.ready
+const kv = await require('keymesh').connect({ seeds: node.p2p })
+console.log((await fetch(new URL('/ui/', node.http))).status)
+await kv.close()
+const errors = [await openFiles(kv).catch((error) => error), DuplicateError.prototype]
+console.log(errors.map((error) => error instanceof KeyMeshError).join())
+await node.stop()
+`
+
+test('all entry points share their classes, with import and with require', async () => {
+  await using sandbox = new NodeSandbox()
+  writeFileSync(join(consumer.directory, 'entry-points.mjs'), ENTRY_POINTS)
+  expect(await consumer.run('entry-points.mjs', [sandbox.directory])).toBe('200\ntrue,true\n')
 })
 
 const LOADER = `
@@ -114,6 +172,10 @@ const PROGRAM = `
 import { bytes, ConflictError, connect, json, KeyMeshError, msgpack, text } from 'keymesh'
 import type { Entry, KeyMesh } from 'keymesh'
 import type { NodeOptions } from 'keymesh/node'
+import type {} from 'keymesh/aedes'
+import type {} from 'keymesh/files'
+import type {} from 'keymesh/tables'
+import type {} from 'keymesh/testing'
 
 interface User {
   name: string

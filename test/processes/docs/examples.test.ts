@@ -57,7 +57,7 @@ test.each(examples.filter(({ kind }) => kind === 'commands'))(
 
 test('the programs compile against the package and work as shown', async () => {
   using consumer = new Consumer()
-  await consumer.install()
+  await consumer.install({ allPackages: true })
   const write = (name: string, code: string): void =>
     writeFileSync(join(consumer.directory, name), substitute(code, addresses))
   const programs = examples.filter(({ kind }) => kind === 'program')
