@@ -10,7 +10,7 @@ import {
   type SettingName
 } from './cluster-map.ts'
 import type { GroupId, NodeId } from './ids.ts'
-import { type Codec } from './operation-codec.ts'
+import type { Codec } from './operation-codec.ts'
 
 /** The nodes that should hold a group, the preferred leader first. */
 export interface PlacementTarget {

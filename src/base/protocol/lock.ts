@@ -2,7 +2,7 @@ import { unreachable } from '../platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from './bytes.ts'
 import { readKey } from './key-operation.ts'
 import { LOCK_BATCH_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX, LOCK_TTL_MS_MIN } from './limits.ts'
-import { type Codecs } from './operation-codec.ts'
+import type { Codecs } from './operation-codec.ts'
 
 /**
  * Identifies a lock. Each key has two: one for the lock API, and one for transactions (`guard`).

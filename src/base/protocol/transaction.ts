@@ -18,7 +18,7 @@ import {
 } from './limits.ts'
 import { type LockName, readLockEntryId, writeLockEntryId } from './lock.ts'
 import { type Priority, readPriority, writePriority } from './lock-set.ts'
-import { type Codecs } from './operation-codec.ts'
+import type { Codecs } from './operation-codec.ts'
 import {
   RANGE_CHECKS_MAX,
   type RangeCheck,
@@ -192,7 +192,7 @@ export const TRANSACTION_CODECS: Codecs<TransactionOperation> = {
     },
     read(reader, tag) {
       const idempotency = tag === CREATE ? {} : { idempotent: readIdempotentTransaction(reader) }
-      const others = readList(reader, TRANSACTION_GROUPS_MAX - 1, () => readGroup(reader))
+      const others = reader.list(TRANSACTION_GROUPS_MAX - 1, () => readGroup(reader))
       return { type: 'create', others, work: readWork(reader, tag !== CREATE), ...idempotency }
     }
   },
@@ -255,7 +255,7 @@ export const TRANSACTION_CODECS: Codecs<TransactionOperation> = {
     },
     read: (reader) => ({
       type: 'forget',
-      transactions: readList(reader, FORGET_BATCH_MAX, () => readTransactionId(reader))
+      transactions: reader.list(FORGET_BATCH_MAX, () => readTransactionId(reader))
     })
   }
 }
@@ -388,7 +388,7 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
     if (kind === PRIORITY && i === 0) priority = readPriority(reader)
     else checks.push(readCheck(reader, kind))
   }
-  const writes = readList(reader, TRANSACTION_OPERATIONS_MAX, () => {
+  const writes = reader.list(TRANSACTION_OPERATIONS_MAX, () => {
     const write = DATA_CODEC.read(reader)
     if (write.ifRevision !== undefined)
       throw new Malformed('a write in a transaction must not have ifRevision')

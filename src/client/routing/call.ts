@@ -1,3 +1,4 @@
+import type { Slot } from '../../base/platform/semaphore.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import type { ObservedExpiry } from '../../base/protocol/read.ts'

@@ -1,4 +1,4 @@
-import { type Operation } from '../../base/protocol/command.ts'
+import type { Operation } from '../../base/protocol/command.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../base/protocol/limits.ts'
 import { spaceOf } from '../../base/protocol/operations.ts'

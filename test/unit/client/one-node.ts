@@ -9,6 +9,7 @@ import {
   PROTOCOL_VERSION
 } from '../../../src/base/protocol/handshake.ts'
 import { hex } from '../../../src/base/protocol/ids.ts'
+import { isDataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { encodeRead } from '../../../src/base/protocol/read.ts'
 import {
   decodeRequest,

@@ -1,7 +1,7 @@
 import { type ByteReader, type ByteWriter, Malformed } from '../bytes.ts'
 import { type ClusterId, readSession, writeSession } from '../ids.ts'
 import { KEY_BYTES_MAX, LOG_NUMBER_MAX } from '../limits.ts'
-import { type Codecs } from '../operation-codec.ts'
+import type { Codecs } from '../operation-codec.ts'
 import { type BackupRecord, readRecord, recordSize, writeRecord } from './records.ts'
 
 /**

@@ -2,7 +2,7 @@ import { type ByteReader, type ByteWriter, Malformed } from '../bytes.ts'
 import { readSession, type SessionId, writeSession } from '../ids.ts'
 import { DATA_CODEC, type DataOperation, readKey } from '../key-operation.ts'
 import { SWEEP_BATCH_MAX } from '../limits.ts'
-import { type Codecs } from '../operation-codec.ts'
+import type { Codecs } from '../operation-codec.ts'
 import { type PageSet, readPageSet, writePageSet } from './pages.ts'
 
 /** Revision 0 means that the key is absent. */

@@ -1,10 +1,10 @@
-import { type BackupOperation } from '../../../base/protocol/backup/operation.ts'
+import type { BackupOperation } from '../../../base/protocol/backup/operation.ts'
 import { type Command, decodeCommand, sessionOf } from '../../../base/protocol/command.ts'
 import type { StoreBatch } from '../../../base/protocol/evaluation/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { isDataOperation } from '../../../base/protocol/key-operation.ts'
-import { type LockOperation } from '../../../base/protocol/lock.ts'
+import type { LockOperation } from '../../../base/protocol/lock.ts'
 import type { KeyResult, Result, Vote } from '../../../base/protocol/result.ts'
 import type {
   Check,

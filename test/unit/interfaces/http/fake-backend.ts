@@ -1,4 +1,3 @@
-import { FENCED } from '../../../../src/client/operations/transaction.ts'
 import { Buffer } from 'node:buffer'
 import { assert } from '../../../../src/base/platform/assert.ts'
 import { silentLogger } from '../../../../src/base/platform/logger.ts'
@@ -8,6 +7,7 @@ import type { ClusterChange } from '../../../../src/base/protocol/cluster-operat
 import type { Operation } from '../../../../src/base/protocol/command.ts'
 import { type Failure, failure } from '../../../../src/base/protocol/errors.ts'
 import { groupOfPartition } from '../../../../src/base/protocol/ids.ts'
+import { isDataOperation } from '../../../../src/base/protocol/key-operation.ts'
 import { partitionOf } from '../../../../src/base/protocol/partitioning.ts'
 import type { ReadRecord } from '../../../../src/base/protocol/read.ts'
 import type {
@@ -18,11 +18,9 @@ import type {
 } from '../../../../src/base/protocol/result.ts'
 import { keyAfter, type ScanEntry, type ScanPage } from '../../../../src/base/protocol/scan.ts'
 import type { Check, LockCheck, TransactionRef } from '../../../../src/base/protocol/transaction.ts'
-import {
-  type FencedChange,
-  type FencedOutcome
-} from '../../../../src/client/operations/fenced-write.ts'
+import type { FencedChange, FencedOutcome } from '../../../../src/client/operations/fenced-write.ts'
 import type { LockOutcome, LockSpec } from '../../../../src/client/operations/lock-renewal.ts'
+import { FENCED } from '../../../../src/client/operations/transaction.ts'
 import type {
   StepResult,
   TransactionOutcome,
