@@ -26,7 +26,6 @@ const suite = (name: string, testTimeout: number, include = [`test/${name}/**/*.
     server: { deps: { external: [UNTRANSFORMED] } },
     setupFiles: [
       'test/load-hash.ts',
-      ...(process.env.RIG_CPU ? ['test/zz-cpu.ts'] : []),
       ...(WITH_PROPERTIES.includes(name) ? ['test/property-seed.ts'] : [])
     ]
   }

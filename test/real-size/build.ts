@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs'
-import { join } from 'node:path'
+import { createRequire } from 'node:module'
+import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { UserError } from '../../cluster/arguments.ts'
 import type * as Client from '../../src/client/index.ts'
@@ -19,8 +20,10 @@ export async function loadBuild(checkout: string): Promise<Build> {
   if (!existsSync(join(checkout, 'dist'))) {
     throw new UserError(`${checkout} has no build; run \`npm run build\` there`)
   }
-  const load = (name: string) =>
-    import(pathToFileURL(join(checkout, 'dist', name, 'index.js')).href)
-  const [client, files, tables] = await Promise.all(['client', 'files', 'tables'].map(load))
+  // A package can import itself by name, which works wherever a build keeps its entry points.
+  const { resolve: locate } = createRequire(resolve(checkout, 'package.json'))
+  const load = (name: string) => import(pathToFileURL(locate(name)).href)
+  const names = ['keymesh', 'keymesh/files', 'keymesh/tables']
+  const [client, files, tables] = await Promise.all(names.map(load))
   return { program: join(checkout, 'bin', 'keymesh.js'), client, files, tables }
 }

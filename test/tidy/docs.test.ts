@@ -55,6 +55,10 @@ test('the scripts and files that the manual names exist', () => {
   expect(new Set(findAll(/keymesh-([\d.]+)\.tgz/g))).toEqual(new Set([version]))
 })
 
+test('no page contains the markers of a merge conflict', () => {
+  expect(manual.match(/^(<{7}|>{7}) .*/gm)).toBeNull()
+})
+
 test('the source files that the manual names exist', () => {
   const paths = findAll(/`([\w-]+\/[\w./-]+\.ts)`/g)
   expect(paths.filter((path) => !existsSync(path) && !existsSync(`src/${path}`))).toEqual([])

@@ -1,10 +1,12 @@
-import { readdirSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { probe, recordProbes } from '../../../src/base/platform/code-probe.ts'
 import { filesUnder } from '../../tidy/source.ts'
 import { listProbes, ProbeCoverage } from './probe-coverage.ts'
 
-const FOLDERS = readdirSync('src').join('|')
+/** The folder below one of the eight, such as `raft`. */
+const folderOf = (path: string): string | undefined => path.split('/')[2]
+const FOLDERS = [...new Set(filesUnder('src').map(folderOf))].join('|')
 
 test('probe names are unique and have the form "folder: event"', () => {
   const probes = listProbes()
@@ -20,7 +22,7 @@ test('every probe name is a literal that starts with its folder', () => {
     const calls = [...text.matchAll(/\bprobe\(/g)].length
     const named = [...text.matchAll(/\bprobe\('([\w-]+): [^']+'\)/g)].map(([, folder]) => folder)
     expect([path, named.length]).toEqual([path, calls])
-    for (const folder of named) expect(path.split('/')[1]).toBe(folder)
+    for (const folder of named) expect(folderOf(path)).toBe(folder)
   }
 })
 

@@ -24,6 +24,7 @@ test('writes with a valid fence behave like unfenced writes', async () => {
   await expect(settle(put)).rejects.toMatchObject({ code: 'conflict', revision: revision + 1 })
   await expect(settle(put.catch((error) => error))).resolves.toBeInstanceOf(ConflictError)
   await settle(kv.put('a', 2, { fence: lock, ifRevision: revision + 1 }))
+  expect(await settle(kv.touch('a', 100, { fence: lock }))).toEqual({ revision: revision + 3 })
   expect(await settle(kv.delete('a', { fence: lock }))).toMatchObject({ existed: true })
   expect(await settle(kv.delete('a', { fence: lock }))).toEqual({ existed: false })
   await settle(kv.put('t', 'text', { fence: lock }))
@@ -62,9 +63,8 @@ test('fenced takes precedence over other failures, in any order of checks', asyn
     await expect(count(old)).rejects.toMatchObject(FENCED)
     await expect(count(lock)).rejects.toMatchObject({ code: 'not_a_number' })
     await expect(settle(kv.touch('none', 100, { fence: old }))).rejects.toMatchObject(FENCED)
-    expect(await settle(kv.touch('none', 100, { fence: lock }))).toEqual(
-      await settle(kv.touch('none', 100))
-    )
+    const absent = kv.touch('none', 100, { fence: lock })
+    await expect(settle(absent)).rejects.toMatchObject({ code: 'not_found' })
   }
   expect(store.text('a')).toBe('1')
 })
@@ -77,7 +77,7 @@ test('a stale token is reported even if the key cannot be read', async () => {
 
 test('a failed condition is reported even if the key keeps changing', async () => {
   const { store, kv, settle, lock } = await withLocks()
-  await settle(kv.put('a', 1))
+  await settle(kv.put('a', 1, { fence: lock }))
   const checked: string[][] = []
   store.onEffect = (operation) => {
     if (operation.kind === 'transact') checked.push(operation.checks.map(({ type }) => type))

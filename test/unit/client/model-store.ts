@@ -206,7 +206,7 @@ export class ModelStore {
     if (this.#isGuarded(operation)) return { type: 'aborted', why: 'guarded' }
     const { checks, writes } = operation
     if (this.checksLocksLast && runWrites(this.table, writes, () => 0) === undefined) {
-      return { type: 'aborted', why: 'not_a_number' }
+      return rejection(writes)
     }
     for (const check of this.checksLocksLast ? checks.toReversed() : checks) {
       if (check.type === 'lock') {
@@ -218,7 +218,7 @@ export class ModelStore {
       }
     }
     const results = this.#commit(operation, id)
-    if (results === undefined) return { type: 'aborted', why: 'not_a_number' }
+    if (results === undefined) return rejection(writes)
     return { type: 'committed', results }
   }
 
@@ -242,6 +242,11 @@ export class ModelStore {
   }
 }
 
+/** A touch is always the only write of its transaction. */
+function rejection(writes: readonly DataOperation[]): { type: 'aborted'; why: AbortReason } {
+  return { type: 'aborted', why: writes[0]?.type === 'touch' ? 'absent' : 'not_a_number' }
+}
+
 function lost(operation: CallOperation, id: TransactionRef, isSent: boolean): CallOutcome {
   const isRead = operation.kind === 'get' || operation.kind === 'await-grant'
   if (isRead) return { ok: false, failure: failure('timeout', 'no answer') }
@@ -257,7 +262,7 @@ export interface WriteEffects {
   readonly created: boolean
 }
 
-/** Applies `writes` to a copy of the table. Returns undefined if an increment finds no number. */
+/** Applies `writes` to a copy of the table. Returns undefined if one of them is rejected. */
 export function runWrites(
   before: Table,
   writes: readonly DataOperation[],
@@ -275,6 +280,13 @@ export function runWrites(
       )
       continue
     }
+    if (write.type === 'touch') {
+      if (found === undefined) return undefined
+      const revision = nextRevision()
+      table.set(key, { ...found, revision })
+      results.push({ type: 'written', revision })
+      continue
+    }
     created ||= found === undefined
     if (write.type === 'put') {
       const revision = nextRevision()
@@ -283,7 +295,7 @@ export function runWrites(
       continue
     }
     const number = found === undefined ? 0 : canonicalInteger(found.value)
-    if (write.type !== 'increment' || number === undefined) return undefined
+    if (number === undefined) return undefined
     const value = number + write.by
     const revision = nextRevision()
     table.set(key, { value: utf8(String(value)), revision, attributes: COUNTER })
