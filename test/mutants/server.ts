@@ -56,6 +56,30 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M1350',
+    detectedBy: 'test/simulation/storage/old-copy.test.ts',
+    description: 'a node counts a peer before the other members have checked its boot',
+    edits: [
+      {
+        file: 'src/core/server/messages.ts',
+        from: 'this.bootChecks.isPending(peer) &&',
+        to: 'false &&'
+      }
+    ]
+  },
+  {
+    id: 'M1351',
+    detectedBy: 'test/simulation/storage/old-copy.test.ts',
+    description: 'a node does not check the hello that a relay passes on',
+    edits: [
+      {
+        file: 'src/core/server/cluster/membership.ts',
+        from: 'const reason = this.#nodeRefusalReason(hello, undefined)',
+        to: 'const reason = undefined'
+      }
+    ]
+  },
+  {
     id: 'M984',
     detectedBy: 'test/simulation/storage/old-copy.test.ts',
     description: 'the log of an idle node does not grow',

@@ -70,7 +70,10 @@ const FRAMES: Since<keyof typeof FRAME> = {
   clockReply: 3,
   nodeRelay: 3,
   health: 3,
-  envelope: 3
+  envelope: 3,
+  hello: 3,
+  bootQuery: 3,
+  bootReply: 3
 }
 
 /** The first version in which nodes forward client requests to other nodes. */
@@ -78,6 +81,9 @@ export const RELAYS_SINCE = FRAMES.relay
 
 /** The first version in which nodes exchange health reports, and relay for each other. */
 export const HEALTH_REPORTS_SINCE = FRAMES.health
+
+/** The first version in which nodes ask each other whether a peer runs on an old copy. */
+export const BOOT_CHECKS_SINCE = FRAMES.bootQuery
 
 /** The first version in which the anchor of a transaction commits it with a single command. */
 export const DECIDE_SINCE = OPERATIONS.decide.since

@@ -29,7 +29,10 @@ export const FRAME = {
   clockReply: 31,
   nodeRelay: 32,
   health: 33,
-  envelope: 34
+  envelope: 34,
+  hello: 35,
+  bootQuery: 36,
+  bootReply: 37
 } as const
 
 const KIND_MAX = 255

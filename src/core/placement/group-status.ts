@@ -17,8 +17,6 @@ export interface GroupStatus {
   /** Returns undefined for the leader itself. */
   readonly progress: (replica: ReplicaId) => ProgressView | undefined
   readonly isDamaged: (node: NodeId) => boolean
-  /** Whether the leader reaches `node` only through a relay, which carries no Raft messages. */
-  readonly isRelayed: (node: NodeId) => boolean
   readonly machineOf: (node: NodeId) => NodeId
   /** A machine without a zone counts as its own zone. */
   readonly zoneOf: (node: NodeId) => string

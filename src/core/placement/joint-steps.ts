@@ -31,10 +31,6 @@ export function nextJointStep(
     const isDone = surplus.length === 0 && learners.length === 0
     return isDone ? undefined : changeVoters(status, desired, desired)
   }
-  // A sole voter that has no link to a learner needs a second one, which can lead in its place.
-  const isCutOff = voters.length === 1 && learners.some(({ node }) => status.isRelayed(node))
-  if (isCutOff && ready[0] !== undefined)
-    return changeVoters(status, [...voters, ready[0]], desired)
   const restored = withEarlyPromotion(status, ready, surplus)
   return restored && changeVoters(status, restored, desired)
 }

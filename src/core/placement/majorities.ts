@@ -1,4 +1,4 @@
-import type { ClusterView, Placement } from '../../base/protocol/cluster-map.ts'
+import type { ClusterView, NodeRecord, Placement } from '../../base/protocol/cluster-map.ts'
 import type { VotingNodes } from '../../base/protocol/health/report.ts'
 import type { GroupId, NodeId } from '../../base/protocol/ids.ts'
 import { majority } from '../raft/quorum.ts'
@@ -50,32 +50,45 @@ export class Majorities {
   }
 
   /**
-   * The groups with a voter on the nodes `stopped` that could not commit without these nodes. A
-   * moving group may reach its placement at any moment, so it needs a majority there too.
+   * The groups that could not commit without the nodes `stopped`, as voters or as relays. A moving
+   * group may reach its placement at any moment, so it needs a majority there too.
    */
   groupsThatNeed(stopped: ReadonlySet<NodeId>): readonly GroupId[] {
     return this.#view.map.placements.flatMap((placement) => {
-      const current = this.votersOf(placement)
-      const target = votersIn(placement)
-      if (![...current.flat(), ...target].some((node) => stopped.has(node))) return []
-      const remains = (node: NodeId): boolean => !stopped.has(node) && this.#canWrite(node)
-      const isReady = (node: NodeId): boolean =>
-        remains(node) && !this.isLagging(node, placement.group)
-      // A new replica votes only once it has caught up, so it may still lag now.
-      const survives = this.#canCommit(current, isReady) && this.#canCommit([target], remains)
-      return survives ? [] : [placement.group]
+      const voters = [...this.votersOf(placement).flat(), ...votersIn(placement)]
+      const matters =
+        voters.some((node) => stopped.has(node)) || this.#survives(placement, new Set())
+      return matters && !this.#survives(placement, stopped) ? [placement.group] : []
     })
+  }
+
+  #survives(placement: Placement, stopped: ReadonlySet<NodeId>): boolean {
+    const remains = (node: NodeId): boolean => !stopped.has(node) && this.#canWrite(node)
+    const isReady = (node: NodeId): boolean =>
+      remains(node) && !this.isLagging(node, placement.group)
+    // A new replica votes only once it has caught up, so it may still lag now.
+    return (
+      this.#canCommit(this.votersOf(placement), isReady, stopped) &&
+      this.#canCommit([votersIn(placement)], remains, stopped)
+    )
   }
 
   #canWrite(node: NodeId): boolean {
     return this.isReachable(node) && !this.isStalled(node) && !this.#view.full.includes(node)
   }
 
-  /** Whether some voter that `counts` has links to a majority of such voters. */
-  #canCommit(sets: VotingNodes, counts: (node: NodeId) => boolean): boolean {
+  /** Whether some voter that `counts` reaches a majority of such voters, directly or by a relay. */
+  #canCommit(sets: VotingNodes, counts: (node: NodeId) => boolean, stopped: ReadonlySet<NodeId>) {
+    const canRelay = ({ id, state }: NodeRecord): boolean =>
+      state !== 'removed' && !stopped.has(id) && this.isReachable(id)
+    const reaches = (a: NodeId, b: NodeId): boolean =>
+      this.areLinked(a, b) ||
+      this.#view.map.nodes.some(
+        (it) => canRelay(it) && this.areLinked(a, it.id) && this.areLinked(it.id, b)
+      )
     const leaders = sets.flat().filter(counts)
     return leaders.some((leader) =>
-      isMajorityOfAll(sets, (node) => counts(node) && this.areLinked(leader, node))
+      isMajorityOfAll(sets, (node) => counts(node) && reaches(leader, node))
     )
   }
 }

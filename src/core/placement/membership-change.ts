@@ -19,7 +19,6 @@ type NodeTest = (node: NodeId) => boolean
 interface ChangerDeps {
   readonly host: ReplicaHost
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
-  readonly isRelayed: NodeTest
 }
 
 /** An empty entry that the replicas on which the next step relies must store first. */
@@ -46,13 +45,11 @@ export interface KnownConfiguration extends LogPosition {
 export class MembershipChanger {
   readonly #host: ReplicaHost
   readonly #isDamaged: ChangerDeps['isDamaged']
-  readonly #isRelayed: NodeTest
   /** The placement that each configuration is known to match, so that a tick need not compare. */
   readonly #reached = new WeakMap<Configuration, Placement>()
   readonly #barriers = new WeakMap<Replica, Barrier>()
 
-  constructor({ host, isDamaged, isRelayed }: ChangerDeps) {
-    this.#isRelayed = isRelayed
+  constructor({ host, isDamaged }: ChangerDeps) {
     this.#host = host
     this.#isDamaged = isDamaged
   }
@@ -142,7 +139,6 @@ export class MembershipChanger {
       lastIndex: raft.status.lastIndex,
       progress: (replica) => raft.progress(replica),
       isDamaged: (node) => this.#isDamaged(node, group),
-      isRelayed: this.#isRelayed,
       machineOf,
       zoneOf: (node) => recordOf(node)?.zone || machineOf(node)
     }

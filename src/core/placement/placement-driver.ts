@@ -22,8 +22,6 @@ export interface ClusterHealth {
   readonly isWorking: (node: NodeId) => boolean
   /** Whether the group has the members in `map`; undefined if it has no known leader. */
   readonly isSettled: (group: GroupId) => boolean | undefined
-  /** Whether the group's leader has reported a move, and not just an outdated map. */
-  readonly isMoving: (group: GroupId) => boolean
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
 }
@@ -143,7 +141,7 @@ export class PlacementDriver {
   }
 
   #startMoves(health: ClusterHealth): PlacementChange | undefined {
-    const { map, isSettled, isMoving, hasDiskSpace, isWorking } = health
+    const { map, isSettled, hasDiskSpace, isWorking } = health
     const target = this.#targetOf(map)
     const moves: PlacementTarget[] = []
     const candidates = new Set(candidateNodes(map.nodes).map(({ id }) => id))
@@ -160,22 +158,17 @@ export class PlacementDriver {
       // Do not move a group without a known leader: it may be new and still need its initial
       // members to form.
       if (nodes === undefined || settled === undefined) continue
-      // A running move may gain nodes. It may need them to finish, if its own have no link.
-      const isExtension =
-        isMoving(group) &&
-        nodes.length > members.length &&
-        members.every(({ node }) => nodes.includes(node) && isWorking(node))
-      // Otherwise let the group finish its current move first, unless one of its members is on a
-      // node that is no longer allowed to hold replicas.
+      // Let the group finish its current move first, unless one of its members is on a node that is
+      // no longer allowed to hold replicas.
       const mustFinish = !settled && members.every(({ node }) => candidates.has(node))
-      if (!isExtension && (freeSlots <= 0 || mustFinish)) continue
+      if (freeSlots <= 0 || mustFinish) continue
       if (hasSameNodes(members, nodes)) continue
       const isNew = (id: NodeId): boolean => !members.some(({ node }) => node === id)
       // A move to a node that is unreachable or low on disk space would stall.
       if (!nodes.every((id) => !isNew(id) || (hasDiskSpace(id) && isWorking(id)))) continue
       moves.push({ group, nodes })
       this.#addedNodes.set(group, nodes.filter(isNew))
-      if (!isExtension) freeSlots--
+      freeSlots--
     }
     return moves.length === 0 ? undefined : { type: 'place', epoch: map.epoch, targets: moves }
   }

@@ -34,11 +34,11 @@ const DEFERRED_BYTES_MAX = 32 * 1024 * 1024
  * that cannot be sent are dropped; Raft retransmits them.
  */
 export class MessageBatcher implements Outbox {
-  readonly #transport: Transport
+  readonly #transport: Pick<Transport, 'send' | 'fill'>
   readonly #nonce: number
   readonly #buffers = new Map<NodeId, PeerBuffer>()
 
-  constructor(transport: Transport, nonce: number) {
+  constructor(transport: Pick<Transport, 'send' | 'fill'>, nonce: number) {
     this.#transport = transport
     this.#nonce = nonce
   }

@@ -3,8 +3,9 @@ import type { OutputBudget } from '../../base/platform/output-budget.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import { decodeClusterView, encodeClusterView } from '../../base/protocol/cluster-map.ts'
 import { frameSince, isOlderVersion, JOINT_CONSENSUS_SINCE } from '../../base/protocol/formats.ts'
-import { decodeFrame, FRAME, type Frame } from '../../base/protocol/frame.ts'
-import { encodeHello, type Hello } from '../../base/protocol/handshake.ts'
+import { decodeFrame, encodeFrame, FRAME, type Frame } from '../../base/protocol/frame.ts'
+import { decodeHello, encodeHello, type Hello } from '../../base/protocol/handshake.ts'
+import { decodeHealth, type Route } from '../../base/protocol/health/frames.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { FRAME_HEAD_BYTES_MAX } from '../../base/protocol/limits.ts'
 import { asBytes, asTuple } from '../../base/protocol/msgpack.ts'
@@ -23,7 +24,8 @@ import {
   encodeDigests,
   encodeMapPush,
   encodeRefused,
-  encodeStatus
+  encodeStatus,
+  type Status
 } from '../../base/protocol/node-messages.ts'
 import type {
   Channel,
@@ -38,6 +40,7 @@ import type { Entry } from '../raft/types.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import { checkEntry } from '../state/log-entry.ts'
 import type { ClientLinks } from './access/client-links.ts'
+import { BootChecks } from './cluster/boot-checks.ts'
 import { ClockQueries } from './cluster/clock-queries.ts'
 import type { ClusterClock } from './cluster/cluster-clock.ts'
 import { SUPERSEDED_BY } from './cluster/duplicate-cluster.ts'
@@ -54,6 +57,7 @@ import {
 } from './cluster/membership.ts'
 import type { PeerLinks } from './cluster/peer-links.ts'
 import type { MoveTracker, PlacementLoop } from './cluster/placement-loop.ts'
+import { Relays } from './cluster/relays.ts'
 import type { Versions } from './cluster/versions.ts'
 import type { DiskMonitor } from './data/disk-monitor.ts'
 import type { LocalReplicas } from './data/local-replicas.ts'
@@ -62,7 +66,9 @@ import type { Feature } from './feature.ts'
 import type { FailureDetector } from './health/failure-detector.ts'
 import type { NodeHealth } from './health/node-health.ts'
 import type { LocalTransport } from './local-client.ts'
+import type { NodeDeps } from './ports.ts'
 import type { Forwarder } from './requests/forwarding.ts'
+import type { LinkOutput } from './requests/link-output.ts'
 import { RequestFrames } from './requests/request-frames.ts'
 import type { RequestHandler } from './requests/request-handler.ts'
 
@@ -74,8 +80,20 @@ const REFUSAL_LINGER_MS = 500
 
 const DIGESTS_PER_FRAME = 1_000
 
+/** Frames by which their sender takes part in a majority. They wait for the check of its boot. */
+const QUORUM_FRAMES: ReadonlySet<number> = new Set([
+  FRAME.raft,
+  FRAME.confirm,
+  FRAME.confirmReply,
+  FRAME.snapshot
+])
+/** Frames that mean something only on their own link. */
+const LINK_FRAMES: ReadonlySet<number> = new Set([FRAME.reply, FRAME.map])
+
 export interface NodeComponents {
+  readonly bootChecks: BootChecks
   readonly clientLinks: ClientLinks
+  readonly deps: NodeDeps
   readonly detector: FailureDetector
   readonly diskMonitor: DiskMonitor
   readonly features: readonly Feature[]
@@ -85,6 +103,7 @@ export interface NodeComponents {
   readonly host: ReplicaHost
   readonly leaders: LeaderTable
   readonly linkLog: LinkLog
+  readonly linkOutput: LinkOutput
   readonly localClient: RequestRouter
   readonly localReplicas: LocalReplicas
   readonly localTransport: LocalTransport
@@ -94,6 +113,7 @@ export interface NodeComponents {
   readonly output: OutputBudget
   readonly peerLinks: PeerLinks
   readonly placementLoop: PlacementLoop
+  readonly relays: Relays
   readonly requestHandler: RequestHandler
   readonly services: ReplicaServices
   readonly time: ClusterClock
@@ -107,6 +127,8 @@ export class MessageHandler {
   readonly #bootNonce: number
   #statusSentAt = 0
   readonly requests: RequestFrames
+  readonly relays: Relays
+  readonly bootChecks: BootChecks
   readonly #clockQueries: ClockQueries
 
   /** Refused peers whose links are still open. */
@@ -120,6 +142,11 @@ export class MessageHandler {
     this.requests = new RequestFrames(node)
     this.#clockQueries = new ClockQueries(node)
     this.#bootNonce = bootNonce
+    this.relays = new Relays(node, bootNonce, () => {
+      const hello = this.ownHello({ addresses: [], http: '', zone: '' })
+      return encodeFrame([FRAME.hello], [encodeHello(hello)])
+    })
+    this.bootChecks = new BootChecks(node, bootNonce, (hello) => this.#refuseOldCopy(hello))
   }
 
   ownHello(location: NodeLocation): Hello {
@@ -168,6 +195,15 @@ export class MessageHandler {
     this.#node.host.watches.refresh()
     if (hello.epoch < this.#epoch) this.#sendMap(link.peer, hello)
     this.sendStatus(link.peer)
+    this.bootChecks.onHello(hello)
+  }
+
+  #refuseOldCopy({ nodeId, bootNonce, clusterId }: Hello): void {
+    const link = this.#node.peerLinks.link(nodeId)
+    const reason = 'stale_disk'
+    if (link !== undefined && this.#node.membership.hello(nodeId)?.bootNonce === bootNonce)
+      this.refuse(link, { type: 'refuse', reason, bootNonce, clusterId })
+    else this.relays.send(nodeId, encodeRefused(reason, bootNonce))
   }
 
   /**
@@ -231,14 +267,45 @@ export class MessageHandler {
         if (frame.kind === FRAME.clock || frame.kind === FRAME.clockReply)
           this.#clockQueries.onFrame(peer, frame.kind, frame.head)
         else if (frame.kind === FRAME.nodeRelay) this.requests.onNodeRelay(peer, frame)
-        else if (frame.kind === FRAME.health || frame.kind === FRAME.envelope)
-          this.#node.health.onFrame(peer, frame, bytes)
-        else this.#onNodeFrame(peer, frame, bytes, channel)
+        else if (frame.kind === FRAME.health)
+          this.#node.detector.onMessage(peer, decodeHealth(frame))
+        else if (frame.kind === FRAME.envelope) {
+          const envelope = this.relays.onEnvelope(peer, frame, bytes, channel)
+          if (envelope !== undefined) this.#onRelayed(envelope, envelope.bytes, channel)
+        } else this.#onNodeFrame(peer, frame, bytes, channel)
       }
     } catch (error) {
-      if (!(error instanceof Malformed)) throw error
-      this.#transport.close(peer, `malformed frame: ${error.message}`)
+      this.#closeIfMalformed(peer, error)
     }
+  }
+
+  #closeIfMalformed(peer: PeerId, error: unknown): void {
+    if (!(error instanceof Malformed)) throw error
+    this.#transport.close(peer, `malformed frame: ${error.message}`)
+  }
+
+  /** A relay's own handshake with the sender is not enough, because it may know less about it. */
+  #onRelayed({ from, bootNonce }: Route, bytes: Uint8Array, channel: Channel): void {
+    const { detector, membership, peerLinks, versions } = this.#node
+    const frame = decodeFrame(bytes)
+    const isLinked = peerLinks.link(from) !== undefined
+    probe('server: receives a frame through a relay')
+    if (LINK_FRAMES.has(frame.kind))
+      throw new Malformed(`frames of kind ${frame.kind} cannot be relayed`)
+    if (frame.kind === FRAME.hello) {
+      const hello = decodeHello(frame.body)
+      if (hello.nodeId !== from) throw new Malformed('the relayed hello is from another node')
+      const reason = membership.checkRelayed(hello)
+      if (reason === 'stale_disk') this.#refuseOldCopy(hello)
+      if (reason !== undefined) return
+      if (!isLinked) versions.onLinkUp(from, hello.version)
+      this.bootChecks.onHello(hello)
+    } else if (this.bootChecks.hello(from)?.bootNonce !== bootNonce) return
+    else if (frame.kind === FRAME.health) {
+      if (!isLinked) detector.onRelayedReport(from, decodeHealth(frame).report)
+    } else if (frame.kind !== FRAME.status) this.#onNodeFrame(from, frame, bytes, channel)
+    else if (!isLinked && detector.isReachable(from))
+      this.#useStatus(from, decodeStatus(frame.head), this.bootChecks.hello(from))
   }
 
   /**
@@ -280,7 +347,7 @@ export class MessageHandler {
   broadcastDigests(claims: readonly DigestClaim[]): void {
     for (let from = 0; from < claims.length; from += DIGESTS_PER_FRAME) {
       const parts = encodeDigests(claims.slice(from, from + DIGESTS_PER_FRAME))
-      for (const { peer } of this.#node.peerLinks.links()) this.#transport.send(peer, parts)
+      for (const peer of this.#node.health.nodesInReach()) this.relays.send(peer, parts)
     }
   }
 
@@ -300,6 +367,22 @@ export class MessageHandler {
   }
 
   #onNodeFrame(peer: PeerId, frame: Frame, bytes: Uint8Array, channel: Channel): void {
+    if (this.bootChecks.isPending(peer) && QUORUM_FRAMES.has(frame.kind))
+      this.#hold(peer, frame, bytes, channel)
+    else this.#dispatch(peer, frame, bytes, channel)
+  }
+
+  #hold(peer: PeerId, frame: Frame, bytes: Uint8Array, channel: Channel): void {
+    this.bootChecks.hold(peer, bytes.length, () => {
+      try {
+        this.#dispatch(peer, frame, bytes, channel)
+      } catch (error) {
+        this.#closeIfMalformed(peer, error)
+      }
+    })
+  }
+
+  #dispatch(peer: PeerId, frame: Frame, bytes: Uint8Array, channel: Channel): void {
     const { kind, head, body } = frame
     const { services, localTransport } = this.#node
     const { snapshots } = services
@@ -332,6 +415,10 @@ export class MessageHandler {
       case FRAME.removalQuery:
       case FRAME.removalReply:
         this.#node.localReplicas.onRemovalFrame(peer, kind, head)
+        return
+      case FRAME.bootQuery:
+      case FRAME.bootReply:
+        this.bootChecks.onFrame(peer, frame)
         return
       case FRAME.digests:
         this.#node.services.consistencyCheck.onDigests(peer, decodeDigests(head))
@@ -394,23 +481,29 @@ export class MessageHandler {
     for (const query of groups) {
       if (!this.#node.host.confirmLeader(query)) failed.push(query.group)
     }
-    this.#transport.send(peer, encodeConfirmReply({ nonce, round, failed }))
+    this.relays.send(peer, encodeConfirmReply({ nonce, round, failed }))
   }
 
   #onStatus(peer: PeerId, head: readonly unknown[]): void {
-    const { membership, leaders, peerLinks, diskMonitor, localClient } = this.#node
+    const { membership, peerLinks } = this.#node
     const status = decodeStatus(head)
-    const { durableSequence, led, ineligible: damaged, disk, peers, epoch } = status
-    this.#node.moveTracker.onReport(peer, status)
     this.#node.formation.onStatus(peer, status)
     this.#clockQueries.onStatus(peer, status)
     peerLinks.markAccepted(peer)
-    peerLinks.setDamagedGroups(peer, damaged)
-    diskMonitor.onPeerLevel(peer, disk)
-    membership.onDurableSequence(peer, durableSequence)
-    for (const group of leaders.update(peer, led)) localClient.setLeader(group, peer)
-    if (!membership.isMember) for (const known of peers) peerLinks.addTarget(known)
-    this.#resendMapIfStale(peer, epoch)
+    this.#useStatus(peer, status, membership.hello(peer))
+    if (!membership.isMember) for (const known of status.peers) peerLinks.addTarget(known)
+    this.#resendMapIfStale(peer, status.epoch)
+  }
+
+  /** Uses the parts of a status that do not depend on a link. */
+  #useStatus(peer: PeerId, status: Status, hello: Hello | undefined): void {
+    const { membership, leaders, peerLinks, diskMonitor, localClient } = this.#node
+    this.#node.moveTracker.onReport(peer, status)
+    peerLinks.setDamagedGroups(peer, status.ineligible)
+    diskMonitor.onPeerLevel(peer, status.disk)
+    if (hello !== undefined)
+      membership.rollbackDetector.advance(hello.storeId, status.durableSequence)
+    for (const group of leaders.update(peer, status.led)) localClient.setLeader(group, peer)
   }
 
   /**
@@ -443,7 +536,7 @@ export class MessageHandler {
       disk: diskMonitor.level,
       peers: membership.isMember ? [] : peerLinks.linkedPeers()
     }
-    this.#node.health.send(peer, encodeStatus(status))
+    this.relays.send(peer, encodeStatus(status))
     this.#clockQueries.query(peer)
   }
 

@@ -8,6 +8,7 @@ import type { AccessControl } from '../auth/access-control.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { ReplicaHost } from '../replication/replica-host.ts'
 import { ClientLinks, createAccessControl } from './access/client-links.ts'
+import type { BootChecks } from './cluster/boot-checks.ts'
 import { ClusterClock } from './cluster/cluster-clock.ts'
 import { checkSuperseded } from './cluster/duplicate-cluster.ts'
 import { Formation } from './cluster/formation.ts'
@@ -25,6 +26,7 @@ import {
 } from './cluster/membership.ts'
 import { PeerLinks } from './cluster/peer-links.ts'
 import { MoveTracker, PlacementLoop } from './cluster/placement-loop.ts'
+import type { Relays } from './cluster/relays.ts'
 import { Versions } from './cluster/versions.ts'
 import { ClockRecord } from './data/clock-record.ts'
 import { type DiskMonitor, openDiskMonitor } from './data/disk-monitor.ts'
@@ -197,7 +199,7 @@ export class NodeServer implements NodeComponents {
       time: this.time,
       clockRecord: this.#clockRecord,
       diskMonitor: this.diskMonitor,
-      isLinked: (node) => this.peerLinks.link(node) !== undefined,
+      relays: this.relays,
       broadcastDigests: (claims) => this.#messages.broadcastDigests(claims),
       isDamaged: (peer, group) => this.peerLinks.isDamaged(peer, group),
       markedGroups: () => this.membership.identity.damaged,
@@ -239,7 +241,7 @@ export class NodeServer implements NodeComponents {
       stateLimits,
       maps: this.maps,
       identity: () => this.membership.identity,
-      send: (node, parts) => void transport.send(node, parts),
+      send: (node, parts) => void this.relays.send(node, parts),
       fatal: (fault) => this.#fail(fault)
     })
   }
@@ -256,7 +258,6 @@ export class NodeServer implements NodeComponents {
       moveTracker,
       map: () => (membership.isMember ? membership.map : undefined),
       isWorking: (node) => this.health.isWorking(node),
-      isRelayed: (node) => this.detector.relayedNodes.includes(node),
       isDamaged: (node, group) => {
         if (node !== transport.self) return peerLinks.isDamaged(node, group)
         return host.get(group)?.damage !== undefined
@@ -314,6 +315,14 @@ export class NodeServer implements NodeComponents {
 
   get linkOutput(): LinkOutput {
     return this.#messages.requests.output
+  }
+
+  get relays(): Relays {
+    return this.#messages.relays
+  }
+
+  get bootChecks(): BootChecks {
+    return this.#messages.bootChecks
   }
 
   get host(): ReplicaHost {
@@ -483,6 +492,7 @@ export class NodeServer implements NodeComponents {
       this.time.tick()
     }
     this.health.tick()
+    this.bootChecks.advance()
     if (now >= this.#balanceAt && !this.#stopping) {
       this.#balanceAt = now + BALANCE_MS
       this.#balancer.tick()

@@ -80,11 +80,11 @@ export class RedisFeature implements Feature {
   }
 
   #serviceDeps(): RedisDeps {
-    const { health, host, membership, versions } = this.#node
+    const { health, host, membership, relays, versions } = this.#node
     const { timers, random, logger, limits } = this.#node.deps
     // Send on the bulk channel, so that large Redis messages do not delay Raft's.
     const send = (node: NodeId, frame: readonly Uint8Array[]): boolean =>
-      versions.cluster >= PAGES_SINCE && health.send(node, frame, true)
+      versions.cluster >= PAGES_SINCE && relays.sendBulk(node, frame)
     return {
       context: createLocalContext(this.#node),
       host,

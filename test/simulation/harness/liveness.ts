@@ -11,8 +11,6 @@ const FORMED_MS_MAX = 20_000
 const PAUSE_MS_MAX = 6_000
 /** Every group must elect a leader within this many election timeouts. */
 const ELECTION_TIMEOUTS_MAX = 10
-/** Time for leaders that lack a link to a follower to hand over, a few of them per second. */
-const TRANSFER_MS_MAX = 10_000
 const READY_MS_MAX = 20_000
 /** A receiver waits ten seconds for the rest of a snapshot from a dead sender. */
 const DRAIN_MS_MAX = 15_000
@@ -38,11 +36,7 @@ export function electionTimeoutMs(cluster: SimulatedCluster, limits: Partial<Nod
 }
 
 /** After the faults end, every group must elect a leader and every intact node become ready. */
-export function awaitRecovery(
-  cluster: SimulatedCluster,
-  limits: Partial<NodeLimits>,
-  hasBrokenLink = false
-): void {
+export function awaitRecovery(cluster: SimulatedCluster, limits: Partial<NodeLimits>): void {
   const problem = (find: Parameters<typeof findNodeProblem>[1]) => (): string | undefined =>
     findNodeProblem(cluster, find)
   settle(
@@ -56,8 +50,7 @@ export function awaitRecovery(
     problem(({ process }) => (process?.paused || process?.busy ? 'is paused' : undefined))
   )
   const timeoutMs = electionTimeoutMs(cluster, limits)
-  const transferMs = hasBrokenLink ? TRANSFER_MS_MAX : 0
-  settle(cluster, ELECTION_TIMEOUTS_MAX * timeoutMs + transferMs, () => cluster.leadershipProblem)
+  settle(cluster, ELECTION_TIMEOUTS_MAX * timeoutMs, () => cluster.leadershipProblem)
   settle(
     cluster,
     READY_MS_MAX,

@@ -1,7 +1,7 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { breakLink } from '../../../src/testing/simulation/faults/network.ts'
+import { breakLinks } from '../../../src/testing/simulation/faults/network.ts'
 import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { awaitQuiescence, awaitRecovery } from './liveness.ts'
@@ -36,7 +36,7 @@ export function runMoveSeed(seed: number): SimulatedCluster {
   swarm.start()
   cluster.run(CHAOS_MS)
   swarm.stop(false)
-  if (random.below(2) === 0) breakLink(cluster, random)
+  if (random.below(2) === 0) breakLinks(cluster, random)
   awaitRecovery(cluster, shape.limits)
   isWriting = false
   const { logBytesMax, segmentBytes } = { ...NODE_LIMITS, ...shape.limits }

@@ -4,7 +4,7 @@ import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { NODE_LIMITS } from '../../../src/core/server/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
-import { breakLink } from '../../../src/testing/simulation/faults/network.ts'
+import { breakLinks } from '../../../src/testing/simulation/faults/network.ts'
 import { Swarm } from '../../../src/testing/simulation/faults/swarm.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
@@ -249,9 +249,9 @@ class SeedScenario {
     // No transaction could finish with a step timeout below the round-trip time.
     if ((limits.stepMsMax ?? DEFAULT_STEP_MS) < DEFAULT_STEP_MS) cluster.network.resetLatency()
     const links = this.#sim.random.fork('broken link')
-    const hasBrokenLink = links.below(2) === 0 && breakLink(cluster, links)
+    if (links.below(2) === 0) breakLinks(cluster, links)
     this.#firewalls.replaceLostRelays()
-    awaitRecovery(cluster, limits, hasBrokenLink)
+    awaitRecovery(cluster, limits)
     this.#firewalls.replaceLostRelays()
     this.#working = false
     this.#increments?.stop()

@@ -1,10 +1,12 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { runTransaction } from '../../../src/client/operations/transaction.ts'
 import type { TransactionOutcome } from '../../../src/client/operations/transaction-steps.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { clusterStatus } from '../../../src/core/placement/cluster-status.ts'
+import { Majorities } from '../../../src/core/placement/majorities.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
@@ -88,7 +90,7 @@ test('a client that reaches only one of the two nodes is served', () => {
   expectServed(cluster, client.router)
 })
 
-test('the status names the link, and leaders move so that all replicas stay current', () => {
+test('the status names the link, and all replicas stay current', () => {
   const cluster = startHealthy(3)
   const heal = cut(cluster)
   cluster.run(5_000)
@@ -100,12 +102,56 @@ test('the status names the link, and leaders move so that all replicas stay curr
       ['up', ['node2']]
     ])
     for (const group of [status.system, ...status.partitions])
-      expect([group.leader, group.lagging]).toEqual(['node1', undefined])
+      expect([group.state, group.lagging]).toEqual(['serving', undefined])
   }
   expect(stoppable(cluster)).toEqual(['node2', 'node3'])
   heal()
   awaitHealthy(cluster, 5_000)
-  expect(cluster.runTo(15_000, () => (statusAt(cluster, 1).nodes[2]?.leads ?? 0) > 0)).toBe(true)
+})
+
+test('two replicas without a link elect a leader beside a dead third one', () => {
+  const cluster = startHealthy(5, { checksInvariants: true })
+  const [dead, a = '', b = ''] =
+    statusAt(cluster, 1).partitions[0]?.replicas.map(({ node }) => node) ?? []
+  cluster.network.partition([a], [b])
+  cluster.nodes.find(({ name }) => name === dead)?.kill()
+  cluster.run(8_000)
+  expectServed(cluster, (cluster.clients[0] as SimulatedClient).router)
+})
+
+test('the relay of two sole replicas is replaced when it dies, and the last may not stop', () => {
+  const cluster = startHealthy(4, { replicas: 2, partitions: 1 })
+  const { system, partitions } = statusAt(cluster, 1)
+  const [a = '', b = ''] = partitions[0]?.replicas.map(({ node }) => node) ?? []
+  cluster.network.partition([a], [b])
+  cluster.run(6_000)
+  const relay = cluster.nodes.find(({ name }) => name === a)?.server?.detector.relayFor(b)
+  const others = cluster.nodes.filter(({ name }) => name !== a && name !== b)
+  expect(system.replicas).toHaveLength(3)
+  expect(stoppable(cluster)).toEqual(others.map(({ name }) => name))
+  others.find(({ name }) => name === relay)?.kill()
+  cluster.run(3_000)
+  expectServed(cluster, (cluster.clients[0] as SimulatedClient).router)
+  const last = others.filter(({ name }) => name !== relay).map(({ name }) => name)
+  expect(new Majorities(poll(cluster)).groupsThatNeed(new Set(last))).toContain(1)
+})
+
+test('a single replica with large values moves across the link', () => {
+  const cluster = startHealthy(3, { replicas: 1, checksInvariants: true })
+  const { router } = cluster.clients[0] as SimulatedClient
+  const call = (request: Parameters<RequestRouter['call']>[0]): void => {
+    const outcome = awaitResult<CallOutcome>(cluster, (done) => router.call(request, OPTIONS, done))
+    expect(outcome.ok).toBe(true)
+  }
+  const value = new Uint8Array(100_000)
+  for (const key of KEYS) call({ kind: 'mutate', operation: { type: 'put', key, value } })
+  cut(cluster)
+  for (const node of ['node1', 'node2']) {
+    const operation = { type: 'change-cluster', change: { type: 'drain', node } } as const
+    call({ kind: 'mutate', group: SYSTEM_GROUP, operation })
+  }
+  expect(cluster.runTo(30_000, () => statusAt(cluster, 3).nodes[2]?.leads === 4)).toBe(true)
+  expect(cluster.runTo(10_000, () => placementProblem(cluster) === undefined)).toBe(true)
 })
 
 test('a node joins and gets its share without a link to the leader of the system group', () => {

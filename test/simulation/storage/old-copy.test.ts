@@ -40,7 +40,7 @@ function start(seed: string) {
     other.boot()
     expect(missingKeys(cluster, KEYS)).toEqual([])
   }
-  return { cluster, victim, witness, copy, restore, expectRefused }
+  return { cluster, victim, witness, other, copy, restore, expectRefused }
 }
 
 test.each([0, 3])('one hello reveals the copy of a stopped node, after %i boots', (boots) => {
@@ -58,6 +58,48 @@ test.each([0, 3])('one hello reveals the copy of a stopped node, after %i boots'
     victim.kill()
   }
   expectRefused()
+})
+
+/**
+ * Only `other` has seen the victim since the copy. All nodes are down, and those two have no link.
+ */
+function restoreUnseen() {
+  const { cluster, victim, witness: blind, other, copy, restore } = start('unseen')
+  blind.kill()
+  const image = copy()
+  cluster.run(4_000)
+  restore(image)
+  cluster.network.partition([victim.name], [other.name])
+  return { cluster, victim, blind, other }
+}
+
+test('a member that has not seen the node waits for the reply of one that has', () => {
+  const { cluster, victim, blind, other } = restoreUnseen()
+  blind.boot()
+  other.boot()
+  expect(cluster.runTo(900, () => blind.server?.detector.isReachable(other.name) === true)).toBe(
+    true
+  )
+  cluster.network.clog(blind.name, other.name, 3_000)
+  victim.boot()
+  cluster.run(4_000)
+  expect(victim.fault?.message).toMatch(/its data directory is an older copy/)
+  expect(missingKeys(cluster, KEYS)).toEqual([])
+})
+
+test('a member refuses the copy through a relay that has accepted it', () => {
+  const { cluster, victim, blind, other } = restoreUnseen()
+  blind.boot()
+  victim.boot()
+  const isAccepted = (): boolean =>
+    blind.server?.detector.isReachable(victim.name) === true &&
+    !blind.server.bootChecks.isPending(victim.name)
+  expect(cluster.runTo(3_000, isAccepted)).toBe(true)
+  // Without its vote, the copy cannot cause an election meanwhile.
+  blind.disk.hangSyncs()
+  other.boot()
+  cluster.run(1_500)
+  expect(victim.fault?.message).toMatch(`node ${other.name} refuses this node`)
 })
 
 const PHASES_MS = scaled([0], [0, 350, 700])

@@ -1,8 +1,12 @@
-import { decodeFrame, encodeFrame, FRAME, type Frame } from '../frame.ts'
-import type { NodeId } from '../ids.ts'
+import { encodeFrame, FRAME, type Frame } from '../frame.ts'
+import type { Boot } from '../handshake.ts'
+import type { NodeId, StoreId } from '../ids.ts'
 import { FRAME_BODY_BYTES_MAX } from '../limits.ts'
-import { asBoolean, asPeerId, asTuple } from '../msgpack.ts'
+import { asArray, asBoolean, asInteger, asPeerId, asText, asTuple } from '../msgpack.ts'
 import { decodeHealthReport, type HealthReport } from './report.ts'
+
+const SEEN_MAX = 4_096
+const STORE_ID_BYTES = 32
 
 type Parts = readonly Uint8Array[]
 
@@ -25,15 +29,52 @@ export function decodeHealth({ head, body }: Frame): HealthMessage {
 export interface Route {
   readonly from: NodeId
   readonly to: NodeId
+  /** Identifies the sending process, whose hello the receiver must have accepted. */
+  readonly bootNonce: number
 }
 
-/** Head: [kind, from, to]. Body: the frame. Returns undefined if that is too large for a body. */
-export function encodeEnvelope({ from, to }: Route, frame: Parts): Parts | undefined {
-  const bytes = frame.reduce((sum, { length }) => sum + length, 0)
-  return bytes > FRAME_BODY_BYTES_MAX ? undefined : encodeFrame([FRAME.envelope, from, to], frame)
+/** Head: [kind, from, to, bootNonce]. Returns undefined if `frame` is too large for a body. */
+export function encodeEnvelope({ from, to, bootNonce }: Route, frame: Parts): Parts | undefined {
+  if (frame.reduce((sum, { length }) => sum + length, 0) > FRAME_BODY_BYTES_MAX) return undefined
+  return encodeFrame([FRAME.envelope, from, to, bootNonce], frame)
 }
 
-export function decodeEnvelope({ head, body }: Frame): Route & { readonly frame: Frame } {
-  const [, from, to] = asTuple(head, 3)
-  return { from: asPeerId(from), to: asPeerId(to), frame: decodeFrame(body) }
+export function decodeEnvelope({ head, body }: Frame): Route & { readonly bytes: Uint8Array } {
+  const [, from, to, nonce] = asTuple(head, 4)
+  return { from: asPeerId(from), to: asPeerId(to), bootNonce: asNumber(nonce), bytes: body }
 }
+
+interface BootQuery {
+  readonly nonce: number
+  readonly round: number
+}
+
+interface BootReply extends BootQuery {
+  /** The latest boot and log position that the sender has seen of each data directory. */
+  readonly seen: readonly (Boot & { readonly storeId: StoreId })[]
+}
+
+export function encodeBootQuery({ nonce, round }: BootQuery): Parts {
+  return encodeFrame([FRAME.bootQuery, nonce, round])
+}
+
+export function decodeBootQuery(head: Frame['head']): BootQuery {
+  const [, nonce, round] = asTuple(head, 3)
+  return { nonce: asNumber(nonce), round: asNumber(round) }
+}
+
+export function encodeBootReply({ nonce, round, seen }: BootReply): Parts {
+  const rows = seen.map((it) => [it.storeId, it.bootCount, it.bootNonce, it.durableSequence])
+  return encodeFrame([FRAME.bootReply, nonce, round, rows])
+}
+
+export function decodeBootReply(head: Frame['head']): BootReply {
+  const seen = asArray(asTuple(head, 4)[3], SEEN_MAX).map((row) => {
+    const [storeId, ...numbers] = asTuple(row, 4)
+    const [bootCount = 0, bootNonce = 0, durableSequence = 0] = numbers.map(asNumber)
+    return { storeId: asText(storeId, STORE_ID_BYTES), bootCount, bootNonce, durableSequence }
+  })
+  return { ...decodeBootQuery(head.slice(0, 3)), seen }
+}
+
+const asNumber = (value: unknown): number => asInteger(value, 0, Number.MAX_SAFE_INTEGER)

@@ -1,12 +1,12 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import { type NodeId, type ReplicaId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import type { ReplicaId } from '../../../base/protocol/ids.ts'
 import type { Replica } from '../../replication/replica.ts'
 import type { ReplicaHost } from '../../replication/replica-host.ts'
 import type { FailureDetector } from '../health/failure-detector.ts'
 import type { PeerLinks } from './peer-links.ts'
 
-/** A preferred leader must be linked for this long before leadership returns to it. */
+/** A preferred leader must be connected for this long before leadership returns to it. */
 const STABLE_LINK_MS = 3_000
 /**
  * The wait before leadership is returned to a preferred leader that gave it up. That node may be
@@ -25,10 +25,7 @@ interface BalancerDeps {
   readonly peerLinks: PeerLinks
 }
 
-/**
- * Transfers leadership to each group's preferred replica, which spreads leaders evenly. Raft
- * messages are not relayed, so a replica with links to more of its group takes precedence.
- */
+/** Transfers leadership to each group's preferred replica, which spreads leaders evenly. */
 export class LeaderBalancer {
   readonly #detector: FailureDetector
   readonly #host: ReplicaHost
@@ -37,8 +34,6 @@ export class LeaderBalancer {
   readonly #linkedSince = new Map<string, number>()
   /** When each replica was last seen to follow its preferred leader. */
   readonly #followedAt = new WeakMap<Replica, number>()
-  /** Since when each leader has lacked a link to a reachable member of its group. */
-  readonly #unlinkedSince = new WeakMap<Replica, number>()
 
   constructor({ detector, host, peerLinks }: BalancerDeps, clock: Clock) {
     this.#detector = detector
@@ -50,65 +45,16 @@ export class LeaderBalancer {
   /** Call it about once a second. */
   tick(): void {
     const now = this.#clock.monotonic()
-    const linked = new Set<string>()
+    const linked = new Set(this.#detector.relayedNodes)
     for (const { peer } of this.#peerLinks.links()) linked.add(peer)
     for (const peer of this.#linkedSince.keys())
       if (!linked.has(peer)) this.#linkedSince.delete(peer)
     for (const peer of linked) if (!this.#linkedSince.has(peer)) this.#linkedSince.set(peer, now)
     let remaining = TRANSFERS_MAX
-    const { relayedNodes } = this.#detector
     for (const replica of this.#host.replicas()) {
-      const isMisplaced = this.#lacksLinks(replica, relayedNodes, now)
       if (followsPreferred(replica)) this.#followedAt.set(replica, now)
-      else if (remaining === 0) continue
-      else if (isMisplaced && this.#transferToBetterLinked(replica)) remaining--
-      else if (this.#transferToPreferred(replica, now)) remaining--
+      else if (remaining > 0 && this.#transferToPreferred(replica, now)) remaining--
     }
-  }
-
-  /** Whether `replica` has led for a while without a link to a node that it needs. */
-  #lacksLinks(replica: Replica, relayedNodes: readonly NodeId[], now: number): boolean {
-    const isUnlinked =
-      relayedNodes.length > 0 &&
-      replica.isLeader &&
-      this.#neededNodes(replica).some((node) => relayedNodes.includes(node))
-    const since = this.#unlinkedSince.get(replica) ?? now
-    if (isUnlinked) this.#unlinkedSince.set(replica, since)
-    else this.#unlinkedSince.delete(replica)
-    return isUnlinked && now - since >= STABLE_LINK_MS
-  }
-
-  /** The system group's leader should reach all nodes, because it checks them for an upgrade. */
-  #neededNodes({ group, raft }: Replica): readonly NodeId[] {
-    const members = raft.configuration.members.map(({ node }) => node)
-    if (group !== SYSTEM_GROUP) return members
-    const linked = Array.from(this.#peerLinks.links(), ({ peer }) => peer)
-    return [...new Set([...members, ...linked, ...this.#detector.relayedNodes])]
-  }
-
-  /** How many more of the needed nodes `candidate` has a link to than the leader `replica` has. */
-  #linksGained(replica: Replica, candidate: NodeId): number {
-    const detector = this.#detector
-    let gained = 0
-    for (const node of this.#neededNodes(replica)) {
-      if (!detector.isReachable(node)) continue
-      gained += Number(detector.areLinked(candidate, node)) - Number(detector.hasLink(node))
-    }
-    return gained
-  }
-
-  #transferToBetterLinked(replica: Replica): boolean {
-    const better = replica.raft.configuration.members.find(
-      ({ replica: id, node, voter }) =>
-        voter &&
-        this.#peerLinks.mayLead(node, replica.group) &&
-        this.#linksGained(replica, node) > 0 &&
-        canTakeOver(replica, id)
-    )
-    if (better === undefined) return false
-    probe('server: transfers leadership to a replica with more links')
-    replica.transfer(better.replica)
-    return true
   }
 
   #transferToPreferred(replica: Replica, now: number): boolean {
@@ -125,7 +71,6 @@ export class LeaderBalancer {
     const followedAt = this.#followedAt.get(replica)
     if (followedAt !== undefined && now - followedAt < RETURN_DELAY_MS) return false
     if (!canTakeOver(replica, preferred.replica)) return false
-    if (this.#linksGained(replica, preferred.node) < 0) return false
     probe('server: transfers leadership to the preferred replica')
     replica.transfer(preferred.replica)
     return true

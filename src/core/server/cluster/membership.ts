@@ -206,6 +206,14 @@ export class Membership {
     return { type: 'accept', hello }
   }
 
+  /** The same checks for a member without a link. Returns the reason for ignoring it, if any. */
+  checkRelayed(hello: Hello): string | undefined {
+    if (!this.isMember || !this.#isRegistered(hello.storeId)) return 'unknown_node'
+    const reason = this.#nodeRefusalReason(hello, undefined)
+    if (reason === undefined) this.rollbackDetector.observe(hello)
+    return reason
+  }
+
   onLinkDown(peer: PeerId): void {
     const storeId = this.#hellos.get(peer)?.storeId
     this.#hellos.delete(peer)
@@ -226,11 +234,6 @@ export class Membership {
 
   #isRegistered(storeId: StoreId): boolean {
     return this.#map?.nodes.some((node) => node.storeId === storeId) === true
-  }
-
-  onDurableSequence(peer: PeerId, sequence: number): void {
-    const hello = this.#hellos.get(peer)
-    if (hello !== undefined) this.rollbackDetector.advance(hello.storeId, sequence)
   }
 
   mapRejectionReason(map: ClusterMap): string | undefined {

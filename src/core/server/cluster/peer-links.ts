@@ -78,7 +78,7 @@ export class PeerLinks {
       readonly random: Random
       /** Called when a peer's link has closed and its address refuses connections. */
       readonly onProcessExit: (peer: PeerId) => void
-      /** Whether the peer's health, clock and disk space allow it to lead. */
+      /** Whether the peer is reachable, and its health, clock and disk space allow it to lead. */
       readonly isEligible: (peer: PeerId) => boolean
       /**
        * If true, a seed address counts as reached only after it answers a dial. It is not enough
@@ -112,7 +112,7 @@ export class PeerLinks {
   }
 
   mayLead(peer: PeerId, group: GroupId): boolean {
-    return this.#links.has(peer) && this.#isEligible(peer) && !this.isDamaged(peer, group)
+    return this.#isEligible(peer) && !this.isDamaged(peer, group)
   }
 
   isDamaged(peer: PeerId, group: GroupId): boolean {

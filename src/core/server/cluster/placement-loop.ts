@@ -38,7 +38,6 @@ interface PlacementLoopDeps {
   readonly moveTracker: MoveTracker
   readonly map: () => ClusterMap | undefined
   readonly isWorking: (node: NodeId) => boolean
-  readonly isRelayed: (node: NodeId) => boolean
   readonly isDamaged: (node: NodeId, group: GroupId) => boolean
   readonly hasDiskSpace: (node: NodeId) => boolean
   readonly sentBytes: (group: GroupId) => number
@@ -160,8 +159,7 @@ export class PlacementLoop {
     const isSettled = (group: GroupId): boolean | undefined =>
       moveTracker.isSettled(group, map.epoch)
     this.#waiting = this.#driver.pendingMoves(map).length
-    const isMoving = (group: GroupId): boolean => moveTracker.isMoving(group)
-    const change = this.#driver.decide({ ...this.#deps, map, now, isSettled, isMoving })
+    const change = this.#driver.decide({ ...this.#deps, map, now, isSettled })
     if (change !== undefined) this.#propose(change)
   }
 
@@ -214,10 +212,6 @@ export class MoveTracker {
   isSettled(group: GroupId, epoch: number): boolean | undefined {
     const entry = this.#groups.get(group)
     return entry && !entry.isMoving && entry.report.epoch >= epoch
-  }
-
-  isMoving(group: GroupId): boolean {
-    return this.#groups.get(group)?.isMoving === true
   }
 
   movesIn({ placements }: ClusterMap): readonly GroupMove[] {

@@ -20,7 +20,7 @@ export interface DamageDeps {
   readonly saveMarks: (groups: readonly GroupId[]) => void
   /** Ends the replica's requests, and tells the other nodes. */
   readonly onMarked: (group: GroupId) => void
-  /** Whether `node` is linked and has an intact replica of the group. */
+  /** Whether `node` is reachable and has an intact replica of the group. */
   readonly mayLead: (node: NodeId, group: GroupId) => boolean
   readonly isDamaged: (peer: NodeId, group: GroupId) => boolean
   readonly fatal: (fault: Error) => void

@@ -1,5 +1,5 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
   type DigestClaim,
   encodeStalenessQuery,
@@ -26,6 +26,7 @@ import { WriteBackCache } from '../../storage/cache/write-back-cache.ts'
 import { logTruncated } from '../../storage/errors.ts'
 import { type NodeLog, openLog } from '../../storage/log/log.ts'
 import type { ClusterClock } from '../cluster/cluster-clock.ts'
+import type { Relays } from '../cluster/relays.ts'
 import type { Versions } from '../cluster/versions.ts'
 import { MOVE_DEFAULTS } from '../limits.ts'
 import { MessageBatcher } from '../message-batching.ts'
@@ -65,7 +66,7 @@ interface ReplicaServicesDeps extends DamageDeps {
   readonly transactions: TransactionDeps
   readonly onLeadership: (group: GroupId) => void
   readonly versions: Versions
-  readonly isLinked: (node: NodeId) => boolean
+  readonly relays: Relays
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
   readonly startQueued: () => boolean
   readonly map: () => ClusterMap | undefined
@@ -93,7 +94,8 @@ export function openReplicaServices(
   deps: ReplicaServicesDeps
 ): ReplicaServices {
   const { transport, clock, limits } = options
-  const { fatal, isLinked, diskMonitor } = deps
+  const { fatal, relays, diskMonitor } = deps
+  const isLinked = relays.isConnected.bind(relays)
   const onFault = (fault: Error): void => damaged.onFault(fault)
   const log = openVerifiedLog(options, identity)
   const cache = openCache(options, deps, onFault)
@@ -113,7 +115,7 @@ export function openReplicaServices(
   const flushDeps = { clock, fatal, isLinked, nodeRecords, stateBytes }
   const flusher = new Flusher(host, cache, { ...limits, ...flushDeps })
   const snapshots: Snapshots = createSnapshots({ host, cache, flusher, damaged }, options, deps)
-  const staleness = createStalenessTracker(host, options, deps.bootNonce)
+  const staleness = createStalenessTracker(host, options, deps)
   const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, { host, cache, onFault }))
   const tick = (now: number): void => {
     diskMonitor.unflushedBytes = flusher.unflushedBytes
@@ -149,7 +151,7 @@ function createHost(
     trusted: deps.time,
     timers,
     diskSpace: deps.diskMonitor,
-    outbox: new MessageBatcher(transport, deps.bootNonce),
+    outbox: new MessageBatcher(deps.relays, deps.bootNonce),
     fatal: deps.fatal,
     observer,
     admitQueued: deps.startQueued,
@@ -185,16 +187,16 @@ function createSnapshots(
     flusher,
     damaged
   }: Pick<ReplicaServices, 'host' | 'cache' | 'flusher' | 'damaged'>,
-  { transport, clock, timers, limits, stateLimits }: NodeDeps,
-  { fatal, isLinked, map, isClosed }: ReplicaServicesDeps
+  { clock, timers, limits, stateLimits }: NodeDeps,
+  { fatal, relays, map, isClosed }: ReplicaServicesDeps
 ): Snapshots {
   return new Snapshots(host, cache, flusher, {
     clock,
     timers,
     bytesPerSecond: () => (map()?.settings ?? MOVE_DEFAULTS).moveBytesPerSecond,
-    send: (node, parts) => transport.send(node, parts, 'bulk'),
-    sendReply: (node, parts) => transport.send(node, parts),
-    isLinked,
+    send: (node, parts) => relays.send(node, parts, 'bulk'),
+    sendReply: (node, parts) => relays.send(node, parts),
+    isLinked: (node) => relays.isConnected(node),
     openState: (group, opened) => openState({ cache, stateLimits, fatal, isClosed }, group, opened),
     onReadFault: (fault) => damaged.onFault(fault),
     fatal,
@@ -204,17 +206,17 @@ function createSnapshots(
 
 function createStalenessTracker(
   host: ReplicaHost,
-  { timers, transport }: NodeDeps,
-  bootNonce: number
+  { timers }: NodeDeps,
+  { relays, bootNonce }: ReplicaServicesDeps
 ): StalenessRounds {
   return new StalenessRounds({
     host,
     timers,
     sendQuery: (node, round, groups) => {
-      transport.send(node, encodeStalenessQuery({ nonce: bootNonce, round, groups }))
+      relays.send(node, encodeStalenessQuery({ nonce: bootNonce, round, groups }))
     },
     sendReport: (node, nonce, progress) => {
-      transport.send(node, encodeStalenessReply({ nonce, ...progress }))
+      relays.send(node, encodeStalenessReply({ nonce, ...progress }))
     }
   })
 }

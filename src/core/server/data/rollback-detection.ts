@@ -101,15 +101,23 @@ export class RollbackDetector {
   /** Whether the peer's disk was rolled back or is one of two copies. */
   isStale(peer: Incarnation): boolean {
     const seen = this.lastSeen(peer.storeId)
-    if (seen === undefined) return false
-    // A history has gaps where an older version ran, and may have lost its beginning. The hello
-    // comes last in any case; its log position is an upper bound for the start of its boot.
-    const history = [...(peer.boots ?? []), peer]
-    const same = history.find(({ bootCount }) => bootCount === seen.bootCount)
-    const next = history.find(({ bootCount }) => bootCount > seen.bootCount)
-    if (same !== undefined && same.bootNonce !== seen.bootNonce) return true
-    // Log positions of one boot are not compared, because a hello can be older than a status.
-    return next === undefined ? same === undefined : next.durableSequence < seen.durableSequence
+    return seen !== undefined && contradicts(peer, seen)
+  }
+
+  get seen(): readonly BootRecord[] {
+    return [...this.#seen.values()]
+  }
+
+  /**
+   * Returns whether the records of another member show that `peer` is stale. That member's record
+   * then replaces the peer's hello, so that this node would accept the original directory.
+   */
+  adoptIfContradicted(peer: Incarnation, records: readonly BootRecord[]): boolean {
+    const seen = records.find(({ storeId }) => storeId === peer.storeId)
+    if (seen === undefined || !contradicts(peer, seen)) return false
+    this.#seen.set(seen.storeId, seen)
+    this.#journal.rewrite()
+    return true
   }
 
   /** Records the hello of an accepted peer. A new boot is durable when this returns. */
@@ -180,6 +188,17 @@ export class RollbackDetector {
     const lead = record.bootCount - bootCount || record.durableSequence - durableSequence
     if (lead > 0) this.#seen.set(record.storeId, record)
   }
+}
+
+function contradicts(peer: Incarnation, seen: BootRecord): boolean {
+  // A history has gaps where an older version ran, and may have lost its beginning. The hello
+  // comes last in any case; its log position is an upper bound for the start of its boot.
+  const history = [...(peer.boots ?? []), peer]
+  const same = history.find(({ bootCount }) => bootCount === seen.bootCount)
+  const next = history.find(({ bootCount }) => bootCount > seen.bootCount)
+  if (same !== undefined && same.bootNonce !== seen.bootNonce) return true
+  // Log positions of one boot are not compared, because a hello can be older than a status.
+  return next === undefined ? same === undefined : next.durableSequence < seen.durableSequence
 }
 
 function refusedError(peer: NodeId): UnusableData {

@@ -116,10 +116,4 @@ export class FailureDetector {
   get relayedNodes(): readonly NodeId[] {
     return [...this.#relayed.keys()].filter((node) => this.isReachable(node))
   }
-
-  /** Whether `node` has a working link to `other`, as far as this node knows. */
-  areLinked(node: NodeId, other: NodeId): boolean {
-    if (node === this.#self) return this.hasLink(other)
-    return this.reportOf(node)?.unlinked.includes(other) === false
-  }
 }

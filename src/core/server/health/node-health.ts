@@ -1,22 +1,12 @@
-import { probe } from '../../../base/platform/code-probe.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap, ClusterView } from '../../../base/protocol/cluster-map.ts'
 import { HEALTH_REPORTS_SINCE } from '../../../base/protocol/formats.ts'
-import { FRAME, type Frame } from '../../../base/protocol/frame.ts'
-import {
-  decodeEnvelope,
-  decodeHealth,
-  encodeEnvelope,
-  encodeHealth
-} from '../../../base/protocol/health/frames.ts'
+import { encodeHealth } from '../../../base/protocol/health/frames.ts'
 import {
   encodeHealthReport,
   type HealthReport,
   type VotingNodes
 } from '../../../base/protocol/health/report.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
-import { decodeStatus } from '../../../base/protocol/node-messages.ts'
-import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import { voterSetsOf } from '../../raft/configuration.ts'
 import type { Configuration } from '../../raft/types.ts'
 import type { Replica } from '../../replication/replica.ts'
@@ -24,12 +14,11 @@ import type { LeaderTable } from '../cluster/leader-table.ts'
 import type { Membership } from '../cluster/membership.ts'
 import type { PeerLinks } from '../cluster/peer-links.ts'
 import type { MoveTracker, PlacementLoop } from '../cluster/placement-loop.ts'
+import type { Relays } from '../cluster/relays.ts'
 import type { Versions } from '../cluster/versions.ts'
 import type { DiskMonitor } from '../data/disk-monitor.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
-import type { Feature } from '../feature.ts'
 import type { NodeDeps } from '../ports.ts'
-import type { LinkOutput } from '../requests/link-output.ts'
 import type { FailureDetector } from './failure-detector.ts'
 
 /** An idle follower is stale by about a second. Beyond this time, a replica is not current. */
@@ -40,30 +29,24 @@ const SYNC_MS_MAX = 2_000
 const FLUSH_MS_MAX = 30_000
 /**
  * A link that is silent for this long is closed early if another node reaches the peer, so that its
- * requests take a relay within their default timeout. If the peer itself had failed, the others
- * would have reported that by now.
+ * frames take a relay within the default timeout of a request. If the peer itself had failed, the
+ * others would have reported that by now.
  */
 const BYPASS_MS = 3_700
-
-type Parts = readonly Uint8Array[]
 
 interface Node {
   readonly detector: FailureDetector
   readonly diskMonitor: DiskMonitor
-  readonly features: readonly Feature[]
   readonly leaders: LeaderTable
-  readonly linkOutput: Pick<LinkOutput, 'sendBulk'>
-  readonly localClient: RequestRouter
   readonly membership: Membership
   readonly moveTracker: MoveTracker
   readonly peerLinks: PeerLinks
   readonly placementLoop: PlacementLoop
+  readonly relays: Relays
   readonly services: ReplicaServices
   readonly stopping: boolean
   readonly versions: Versions
 }
-
-const isReport = ({ kind }: Frame): boolean => kind === FRAME.health || kind === FRAME.status
 
 /** Reports this node's health to the others, and builds its view of the cluster from theirs. */
 export class NodeHealth {
@@ -141,6 +124,7 @@ export class NodeHealth {
     for (const node of detector.expireRelayed()) {
       leaders.forget(node)
       moveTracker.forget(node)
+      this.#node.versions.onLinkDown(node)
     }
     // Only the broadcast of every second looks for replicas that have begun to lag.
     const lagging = this.#sent.isLagging ? this.#laggingGroups() : []
@@ -169,49 +153,6 @@ export class NodeHealth {
     return [...Array.from(peerLinks.links(), ({ peer }) => peer), ...relayed]
   }
 
-  /** Sends a status, a health report or a feature's frame, through a relay if necessary. */
-  send(to: NodeId, frame: Parts, isBulk = false): boolean {
-    const { peerLinks, detector } = this.#node
-    if (peerLinks.link(to) !== undefined) return this.#write(to, frame, isBulk)
-    const relay = detector.relayFor(to)
-    if (relay === undefined) return false
-    const envelope = encodeEnvelope({ from: this.#deps.transport.self, to }, frame)
-    return envelope !== undefined && this.#write(relay, envelope, isBulk)
-  }
-
-  /** Handles a `health` or `envelope` frame. Throws Malformed. */
-  onFrame(peer: NodeId, frame: Frame, bytes: Uint8Array): void {
-    if (frame.kind === FRAME.health) {
-      this.#node.detector.onMessage(peer, decodeHealth(frame))
-      return
-    }
-    const { from, to, frame: inner } = decodeEnvelope(frame)
-    if (to === this.#deps.transport.self) this.#onRelayed(from, inner)
-    else if (from !== peer) throw new Malformed('a frame can be relayed only once')
-    else if (this.#node.peerLinks.link(to) !== undefined) this.#write(to, [bytes], !isReport(inner))
-  }
-
-  #onRelayed(from: NodeId, frame: Frame): void {
-    const { detector, peerLinks, features } = this.#node
-    probe('server: receives a frame through a relay')
-    if (!isReport(frame)) {
-      if (!features.some((feature) => feature.onFrame?.(from, frame)))
-        throw new Malformed(`frames of kind ${frame.kind} cannot be relayed`)
-    } else if (peerLinks.link(from) !== undefined) return
-    else if (frame.kind === FRAME.health) detector.onRelayedReport(from, decodeHealth(frame).report)
-    else if (detector.isReachable(from)) this.#onRelayedStatus(from, frame)
-  }
-
-  /** Uses the parts of a status that routing and placement need. */
-  #onRelayedStatus(from: NodeId, { head }: Frame): void {
-    const { moveTracker, peerLinks, diskMonitor, leaders, localClient } = this.#node
-    const status = decodeStatus(head)
-    moveTracker.onReport(from, status)
-    peerLinks.setDamagedGroups(from, status.ineligible)
-    diskMonitor.onPeerLevel(from, status.disk)
-    for (const group of leaders.update(from, status.led)) localClient.setLeader(group, from)
-  }
-
   get #usesReports(): boolean {
     return this.#node.versions.cluster >= HEALTH_REPORTS_SINCE
   }
@@ -224,13 +165,8 @@ export class NodeHealth {
       // The link of a node that is too old for the cluster stays open until it has read the
       // refusal.
       if ((versions.of(node) ?? versions.own) < HEALTH_REPORTS_SINCE) continue
-      this.send(node, encodeHealth(detector.receivesFrom(node), body))
+      this.#node.relays.send(node, encodeHealth(detector.receivesFrom(node), body))
     }
-  }
-
-  #write(peer: NodeId, frame: Parts, isBulk: boolean): boolean {
-    if (isBulk) return this.#node.linkOutput.sendBulk(peer, frame)
-    return this.#deps.transport.send(peer, frame)
   }
 
   #summaryOf(unlinked: readonly NodeId[], lagging: readonly GroupId[]): string {

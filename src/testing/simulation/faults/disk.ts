@@ -40,6 +40,7 @@ const FULL_MS = [200, 4_000] as const
 const DOWNTIME_MS = [50, 4_000] as const
 /** How long the `old-image` fault waits before each attempt to restore its copy. */
 const IMAGE_AGE_MS = [300, 3_000] as const
+const BLIND_MS = [2_000, 8_000] as const
 /** Files that are replaced atomically. */
 const SMALL_FILES = ['identity.json', 'cluster-map', 'founding-map'] as const
 
@@ -219,10 +220,15 @@ export class DiskFaults {
   }
 
   /**
-   * Copies the node's data, and later restores the copy. Waits with the restore until all peers
-   * have seen the node since, because the others may accept it and lose data.
+   * Copies the node's data, and restores the copy once the members can detect it. One member may be
+   * down meanwhile, so that it does not see the node.
    */
   #scheduleRollback(node: SimulatedNode): boolean {
+    const blind = pick(this.#random, this.#cluster.intactNodes)
+    if (blind !== node && this.#random.below(2) === 0) {
+      blind.kill()
+      this.#later(BLIND_MS, () => restartIfDown(blind))
+    }
     const image = new OldImage(this.#cluster, node, {
       random: this.#random,
       process: this.#process
@@ -233,7 +239,7 @@ export class DiskFaults {
         nodes.every(({ diskLoss }) => diskLoss === undefined) &&
         intactNodes.includes(node) &&
         this.#redundancy.canLose([node]) &&
-        image.isKnownToAll
+        image.isDetectable
       if (this.#stopped) image.discard()
       else if (!mayRestore) this.#after(IMAGE_AGE_MS, 'restore an image', restore)
       else {

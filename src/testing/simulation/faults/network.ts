@@ -91,22 +91,24 @@ export function injectNetworkFault(context: FaultContext, fault: NetworkFault): 
 }
 
 /**
- * Cuts the link between two nodes for good, if every group then has a third replica that can lead,
- * and the cluster's version has relays between nodes. Returns whether it has done so.
+ * Cuts links between nodes for good, if the cluster's version has relays. One member that stays in
+ * the cluster keeps all its links.
  */
-export function breakLink(cluster: SimulatedCluster, random: Random): boolean {
-  const { intactNodes, replicasMin, network, sim } = cluster
+export function breakLinks(cluster: SimulatedCluster, random: Random): void {
+  const { intactNodes, network, sim } = cluster
   const { nodes = [], clusterVersion = 1 } = newestMap(cluster) ?? {}
-  const hasRelays = clusterVersion >= HEALTH_REPORTS_SINCE
-  const hasAllNodes = nodes.every(
-    ({ id, state }) => state === 'removed' || intactNodes.some(({ name }) => name === id)
+  const names = shuffled(random, intactNodes).map(({ name }) => name)
+  const relay = names.find((name) =>
+    nodes.some(({ id, state }) => id === name && !state.startsWith('remov'))
   )
-  const [a, b, third] = shuffled(random, intactNodes)
-  if (!hasRelays || !hasAllNodes || replicasMin < 3 || !a || !b || !third) return false
-  sim.trace(`no link between ${a.name} and ${b.name}`)
-  network.partition([a.name], [b.name])
-  network.reset(a.name, b.name)
-  return true
+  if (clusterVersion < HEALTH_REPORTS_SINCE || relay === undefined) return
+  const others = names.filter((name) => name !== relay)
+  const pairs = others.flatMap((a, i) => others.slice(i + 1).map((b) => [a, b] as const))
+  for (const [a, b] of shuffled(random, pairs).slice(0, 1 + random.below(pairs.length || 1))) {
+    sim.trace(`no link between ${a} and ${b}`)
+    network.partition([a], [b], random.below(4) === 0 ? 'one' : 'both')
+    if (random.below(2) === 0) network.reset(a, b)
+  }
 }
 
 function split({ cluster, random }: FaultContext): [string[], string[]] {

@@ -1,4 +1,5 @@
 import type { Random } from '../../../base/platform/random.ts'
+import { BOOT_CHECKS_SINCE } from '../../../base/protocol/formats.ts'
 import { BOOTS_SINCE } from '../../../base/protocol/handshake.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import type { DiskImage } from '../disk.ts'
@@ -10,14 +11,16 @@ import { Violation } from '../violation.ts'
 import { between, pick } from './fault.ts'
 
 const POLL_MS = 20
-/** Members are checked for this long after the restore, which covers the node's downtime. */
-const CHECKED_MS = 10_000
+/** A member that has had no witness to ask for this long may accept the copy. */
+const UNPROTECTED_MS = 400
 /** A member syncs what a status has told it within this time, unless its disk is slow. */
 const SYNCED_MS = 700
 
 /**
  * A copy of a node's data directory. A member that has seen the node since the copy was made is a
- * witness, whatever it has stored, and must never accept the node on that copy.
+ * witness, whatever it has stored, and must never accept the node on that copy. Nor may
+ * another member count it towards a majority while it can ask a witness. Once it cannot, the node
+ * is stopped for good.
  */
 export class OldImage {
   readonly #cluster: SimulatedCluster
@@ -34,8 +37,10 @@ export class OldImage {
   readonly #reportedAt = new Map<Process, number>()
   /** The boot nonces of the processes that have run on the copy. */
   readonly #nonces = new Set<number>()
+  /** Since when each process of another member has been unable to ask a witness. */
+  readonly #unprotectedAt = new Map<Process, number>()
   #isRestored = false
-  #pollsUntil = Number.POSITIVE_INFINITY
+  #isDiscarded = false
 
   /** Copies a stopped node, or the log and the store of a running one at different times. */
   constructor(
@@ -61,17 +66,19 @@ export class OldImage {
     })
   }
 
-  get isKnownToAll(): boolean {
+  /** Whether every member is a witness, or can ask one. */
+  get isDetectable(): boolean {
+    const others = this.#cluster.intactNodes.filter((node) => node !== this.#node)
     return (
       this.#node.name === this.#name &&
-      this.#cluster.intactNodes.every(({ name, version = BOOTS_SINCE }) => {
-        return version >= BOOTS_SINCE && (name === this.#name || this.#witnesses.has(name))
-      })
+      this.#cluster.intactNodes.every(({ version = BOOTS_SINCE }) => version >= BOOTS_SINCE) &&
+      others.some(({ name }) => this.#witnesses.has(name)) &&
+      others.every((member) => member.server === undefined || this.#isProtected(member))
     )
   }
 
   discard(): void {
-    this.#pollsUntil = 0
+    this.#isDiscarded = true
   }
 
   /**
@@ -84,7 +91,6 @@ export class OldImage {
     node.store.restore(this.#store)
     node.markDiskLost('old-image')
     this.#isRestored = true
-    this.#pollsUntil = this.#cluster.sim.now + CHECKED_MS
     for (let boots = this.#random.below(4); boots > 0; boots--) {
       node.boot()
       node.kill(false)
@@ -105,7 +111,9 @@ export class OldImage {
 
   #poll(): void {
     const { sim, intactNodes } = this.#cluster
-    if (sim.now >= this.#pollsUntil || this.#node.name !== this.#name) return
+    const { name, absence, fault } = this.#node
+    const isRefused = fault?.message.includes('is an older copy') === true
+    if (this.#isDiscarded || name !== this.#name || absence !== undefined || isRefused) return
     const own = this.#node.server?.membership.rollbackDetector.boots.at(-1)
     if (this.#isRestored && own !== undefined) this.#nonces.add(own.bootNonce)
     for (const member of intactNodes) {
@@ -129,10 +137,34 @@ export class OldImage {
     return now - (this.#reportedAt.get(process) ?? now) >= SYNCED_MS
   }
 
-  #check({ name, server }: SimulatedNode): void {
-    const accepted = server?.membership.rollbackDetector.lastSeen(this.#position.storeId)
-    if (accepted === undefined || !this.#witnesses.has(name)) return
-    if (this.#nonces.has(accepted.bootNonce))
+  #isProtected({ name, server, process }: SimulatedNode): boolean {
+    if (this.#witnesses.has(name) || server?.membership.isMember !== true) return true
+    if (process?.paused || process?.busy || server.versions.cluster < BOOT_CHECKS_SINCE)
+      return false
+    const others = server.membership.others ?? []
+    return this.#cluster.intactNodes.some(
+      ({ name: id }) =>
+        this.#witnesses.has(id) && others.includes(id) && server.detector.isReachable(id)
+    )
+  }
+
+  #check(member: SimulatedNode): void {
+    const { name, server, process } = member
+    if (server === undefined || process === undefined || this.#node.absence !== undefined) return
+    const { now } = this.#cluster.sim
+    if (this.#isProtected(member)) this.#unprotectedAt.delete(process)
+    else if (!this.#unprotectedAt.has(process)) this.#unprotectedAt.set(process, now)
+    const unprotectedMs = now - (this.#unprotectedAt.get(process) ?? now)
+    const asks = server.versions.cluster >= BOOT_CHECKS_SINCE
+    if (unprotectedMs >= UNPROTECTED_MS || (!asks && !this.#isProtected(member))) {
+      this.#node.markAbsent('dead')
+      this.#node.kill()
+      return
+    }
+    const accepted = this.#witnesses.has(name)
+      ? server.membership.rollbackDetector.lastSeen(this.#position.storeId)
+      : asks && !server.bootChecks.isPending(this.#name) && server.bootChecks.hello(this.#name)
+    if (accepted && this.#nonces.has(accepted.bootNonce))
       throw new Violation(`${name} accepted ${this.#name} on an old copy of its data directory`)
   }
 }

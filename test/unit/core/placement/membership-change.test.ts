@@ -54,7 +54,6 @@ function stepOf(situation: Situation, clusterVersion: number): string {
     commit: 990,
     lastIndex: 1_000,
     isDamaged: (node: string) => damaged.includes(node),
-    isRelayed: () => false,
     machineOf: (node: string) => node.toLowerCase(),
     zoneOf: (node: string) => node.toLowerCase().charAt(0),
     progress: (replica: number) => {
@@ -255,8 +254,7 @@ function leaderOf(has: string, wants: string) {
   const host = { replicas: () => [replica] } as unknown as ReplicaHost
   const changer = new MembershipChanger({
     host,
-    isDamaged: (node) => damaged.has(node),
-    isRelayed: () => false
+    isDamaged: (node) => damaged.has(node)
   })
   return { raft, locations, damaged, isMoving: () => changer.moving.length > 0 }
 }

@@ -254,7 +254,6 @@ export class MovingGroup {
       commit: this.#last,
       lastIndex: this.#last,
       isDamaged: this.#isDamaged,
-      isRelayed: () => false,
       machineOf: (node) => node,
       zoneOf: (node) => node,
       progress: (replica) => {

@@ -12,7 +12,6 @@ test('no move to an unreachable node starts', () => {
       now: 0,
       isWorking: (node) => node !== silent,
       isSettled: () => true,
-      isMoving: () => false,
       isDamaged: () => false,
       hasDiskSpace: () => true
     })
@@ -34,7 +33,6 @@ test('movesMax holds even if an existing member is low on disk space', () => {
       now: 0,
       isWorking: () => true,
       isSettled: (group) => !begun.has(group),
-      isMoving: () => false,
       isDamaged: () => false,
       hasDiskSpace: (node) => node !== low
     })
@@ -50,21 +48,6 @@ test('movesMax holds even if an existing member is low on disk space', () => {
   expect(decide(placed, 'b')).toBe(0)
 })
 
-test('a running move gains new nodes, although no further move may start', () => {
-  const nodes = ['a', 'b', 'c'].map((id) => nodeRecord(id))
-  const settings = { ...SETTINGS, partitions: 2, movesMax: 1 }
-  const change = new PlacementDriver().decide({
-    map: clusterMap(nodes, [['a'], ['a', 'b'], ['a']], { settings }),
-    now: 0,
-    isWorking: () => true,
-    isSettled: () => false,
-    isMoving: (group) => group === 1,
-    isDamaged: () => false,
-    hasDiskSpace: () => true
-  })
-  expect(change).toMatchObject({ targets: [{ group: 1, nodes: expect.arrayContaining(['c']) }] })
-})
-
 test.each([
   ['a', 'mark-down'],
   ['c', undefined]
@@ -77,7 +60,6 @@ test.each([
   driver.observeNodes({ map, now: 0, isWorking })
   const health = {
     isSettled: () => undefined,
-    isMoving: () => false,
     isDamaged: () => false,
     hasDiskSpace: () => true
   }

@@ -1,0 +1,93 @@
+import { Malformed } from '../../../base/protocol/bytes.ts'
+import type { Frame } from '../../../base/protocol/frame.ts'
+import { decodeEnvelope, encodeEnvelope } from '../../../base/protocol/health/frames.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
+import type { Channel } from '../../../base/transport/transport.ts'
+import type { FailureDetector } from '../health/failure-detector.ts'
+import { mayForward } from '../local-client.ts'
+import type { NodeDeps } from '../ports.ts'
+import type { LinkOutput } from '../requests/link-output.ts'
+import type { PeerLinks } from './peer-links.ts'
+
+/** No handshake shows that a relayed node has restarted, so it gets a hello this often. */
+const HELLO_MS = 500
+
+type Parts = readonly Uint8Array[]
+
+interface Node {
+  readonly deps: Pick<NodeDeps, 'transport' | 'clock'>
+  readonly detector: FailureDetector
+  readonly linkOutput: Pick<LinkOutput, 'sendBulk'>
+  readonly peerLinks: PeerLinks
+}
+
+/**
+ * Sends frames to other nodes: on their link, or else in an envelope through a third node that has
+ * links to both. Relayed frames can be lost or reordered, as when a link is replaced.
+ */
+export class Relays {
+  readonly #node: Node
+  readonly #bootNonce: number
+  readonly #hello: () => Parts
+  readonly #helloAt = new Map<NodeId, number>()
+
+  constructor(node: Node, bootNonce: number, hello: () => Parts) {
+    this.#node = node
+    this.#bootNonce = bootNonce
+    this.#hello = hello
+  }
+
+  isConnected(node: NodeId): boolean {
+    return this.#node.peerLinks.link(node) !== undefined || this.#node.detector.isReachable(node)
+  }
+
+  /** Like `Transport.send`. */
+  send(to: NodeId, frame: Parts, channel?: Channel): boolean {
+    const { transport } = this.#node.deps
+    if (transport.send(to, frame, channel)) return true
+    return this.#relay(to, frame, (relay, envelope) => transport.send(relay, envelope, channel))
+  }
+
+  /** Like `LinkOutput.sendBulk`. */
+  sendBulk(to: NodeId, frame: Parts): boolean {
+    const { linkOutput } = this.#node
+    if (linkOutput.sendBulk(to, frame)) return true
+    return this.#relay(to, frame, (relay, envelope) => linkOutput.sendBulk(relay, envelope))
+  }
+
+  /** Like `Transport.fill`, for the first link on the way. */
+  fill(to: NodeId): number {
+    const { deps, detector, peerLinks } = this.#node
+    return deps.transport.fill(peerLinks.link(to) ? to : (detector.relayFor(to) ?? to))
+  }
+
+  /**
+   * Returns the contents of an envelope for this node, and passes any other on. It is dropped if
+   * it would delay this node's own Raft messages; its sender then repeats it. Throws Malformed.
+   */
+  onEnvelope(peer: NodeId, frame: Frame, bytes: Uint8Array, channel: Channel) {
+    const { deps, linkOutput, peerLinks } = this.#node
+    const envelope = decodeEnvelope(frame)
+    const { from, to } = envelope
+    if (to === deps.transport.self) return envelope
+    if (from !== peer) throw new Malformed('a frame can be relayed only once')
+    if (channel === 'bulk') linkOutput.sendBulk(to, [bytes])
+    else if (peerLinks.link(to) && mayForward(deps.transport, to, [bytes]))
+      deps.transport.send(to, [bytes])
+    return undefined
+  }
+
+  #relay(to: NodeId, frame: Parts, write: (relay: NodeId, envelope: Parts) => boolean): boolean {
+    const { transport, clock } = this.#node.deps
+    const relay = this.#node.detector.relayFor(to)
+    if (relay === undefined) return false
+    const route = { from: transport.self, to, bootNonce: this.#bootNonce }
+    if (clock.monotonic() >= (this.#helloAt.get(to) ?? Number.NEGATIVE_INFINITY) + HELLO_MS) {
+      this.#helloAt.set(to, clock.monotonic())
+      const hello = encodeEnvelope(route, this.#hello())
+      if (hello !== undefined) transport.send(relay, hello)
+    }
+    const envelope = encodeEnvelope(route, frame)
+    return envelope !== undefined && write(relay, envelope)
+  }
+}
