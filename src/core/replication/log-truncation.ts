@@ -79,6 +79,10 @@ export class LogTruncator {
     this.#options = options
   }
 
+  get isOverLimit(): boolean {
+    return this.#isOverLimit
+  }
+
   /** Keeps the entries after `index`, which the follower will need once it has the snapshot. */
   pin(transfer: number, group: GroupId, index: Index): void {
     this.#pins.set(transfer, { group, index })

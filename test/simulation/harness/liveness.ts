@@ -1,4 +1,3 @@
-import { DISCONNECTED_MS_MAX } from '../../../src/core/replication/snapshots/snapshot-sender.ts'
 import { NODE_LIMITS, type NodeLimits } from '../../../src/core/server/limits.ts'
 import { problemOf, type SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
@@ -66,8 +65,7 @@ export function awaitQuiescence(cluster: SimulatedCluster, logBytesMax: number):
   settle(cluster, EQUAL_MS_MAX, () =>
     labelled('a transaction is pending', cluster.pendingTransaction)
   )
-  // A snapshot transfer to a node that has died keeps its log entries while it may still resume.
-  settle(cluster, DISCONNECTED_MS_MAX + EQUAL_MS_MAX, () =>
+  settle(cluster, EQUAL_MS_MAX, () =>
     labelled('a log is too large', cluster.oversizedLog(logBytesMax))
   )
   settle(cluster, EQUAL_MS_MAX, () => labelled('replicas differ', cluster.divergence))

@@ -21,7 +21,7 @@ const RESEND_MS = 1_000
 const SILENCE_MS_MAX = 10_000
 /**
  * A transfer resumes if its link returns within this time. Otherwise a large snapshot would never
- * complete over an unstable link.
+ * complete over an unstable link. While the log is too large, SILENCE_MS_MAX applies instead.
  */
 export const DISCONNECTED_MS_MAX = 60_000
 /** An idle rate limiter saves up at most this many milliseconds' worth of bytes. */
@@ -52,6 +52,7 @@ interface SenderDeps {
   /** Returns false if the chunk was not sent; it is then resent after a timeout. */
   readonly send: (node: NodeId, parts: readonly Uint8Array[]) => boolean
   readonly isLinked: (node: NodeId) => boolean
+  readonly isLogFull: () => boolean
   readonly limiter: RateLimiter
   readonly now: () => number
   readonly limits: SnapshotLimits
@@ -153,7 +154,8 @@ export class SnapshotSender {
       this.#end(false)
     } else if (!this.#deps.isLinked(this.options.node)) {
       this.#disconnectedAt ??= now
-      if (now - this.#disconnectedAt > DISCONNECTED_MS_MAX) this.#end(false)
+      const waitMs = this.#deps.isLogFull() ? SILENCE_MS_MAX : DISCONNECTED_MS_MAX
+      if (now - this.#disconnectedAt > waitMs) this.#end(false)
     } else if (this.#disconnectedAt !== undefined) this.#resume(now)
     else if (this.#unacknowledged.length > 0) this.#checkTimeout(now)
   }

@@ -280,6 +280,7 @@ export class Snapshots {
           return this.#options.send(to, parts)
         },
         isLinked: this.#options.isLinked,
+        isLogFull: () => this.#flusher.truncator.isOverLimit,
         limiter: this.#limiter,
         now: () => this.#options.clock.monotonic(),
         limits: this.#options.limits,

@@ -38,6 +38,7 @@ function unlimitedRate(): RateLimiter {
 class Transfer {
   now = 0
   isLinked = true
+  isLogFull = false
   chunks = 0
   isReleased = false
   ended: boolean | undefined
@@ -67,6 +68,7 @@ class Transfer {
           return true
         },
         isLinked: () => this.isLinked,
+        isLogFull: () => this.isLogFull,
         isStopped: () => false,
         limiter: unlimitedRate(),
         now: () => this.now,
@@ -94,11 +96,15 @@ class Transfer {
   }
 }
 
-test('a transfer fails after a minute without a link', () => {
+test.each([
+  [60_000, false],
+  [10_000, true]
+])('a transfer fails after %i ms without a link (log too large: %s)', (ms, isLogFull) => {
   const transfer = new Transfer(leader())
+  transfer.isLogFull = isLogFull
   transfer.acknowledge(1)
   transfer.isLinked = false
-  transfer.advance(60_000)
+  transfer.advance(ms)
   expect(transfer.ended).toBeUndefined()
   transfer.advance(200)
   expect(transfer.ended).toBe(false)
