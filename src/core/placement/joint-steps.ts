@@ -29,7 +29,11 @@ export function nextJointStep(
   const ready = learners.filter((learner) => isReady(status, learner))
   if (ready.length === learners.length) {
     const isDone = surplus.length === 0 && learners.length === 0
-    return isDone ? undefined : changeVoters(status, desired, desired)
+    // With fewer replicas, the intact ones could all go. So wait for repairs that are under way.
+    const isInRepair = ({ node, replica }: Member) =>
+      status.isDamaged(node) && isActive(status, replica)
+    const mustWait = desired.length < voters.length && desired.some(isInRepair)
+    return isDone || mustWait ? undefined : changeVoters(status, desired, desired)
   }
   const restored = withEarlyPromotion(status, ready, surplus)
   return restored && changeVoters(status, restored, desired)

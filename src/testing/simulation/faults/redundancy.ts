@@ -1,6 +1,7 @@
 import type { ClusterMap, NodeRecord } from '../../../base/protocol/cluster-map.ts'
 import { JOINT_CONSENSUS_SINCE } from '../../../base/protocol/formats.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { isPermanentFault } from '../../../core/server/fault-guard.ts'
 import { candidateNodes } from '../../../core/state/cluster.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import { isMember } from '../disk-state.ts'
@@ -65,8 +66,12 @@ export class Redundancy {
    * cannot avoid a node that runs with undetected damage.
    */
   canSetReplicas(replicas: number): boolean {
-    const isIntact = this.#cluster.nodes.every(({ diskLoss }) => diskLoss === undefined)
-    return isIntact || this.#tolerates([], [replicas])
+    const isHidden = ({ diskLoss, absence, server, fault }: SimulatedNode): boolean =>
+      diskLoss !== undefined &&
+      diskLoss !== 'wipe' &&
+      absence === undefined &&
+      (server !== undefined || fault === undefined || !isPermanentFault(fault))
+    return !this.#cluster.nodes.some(isHidden) || this.#tolerates([], [replicas])
   }
 
   /** Returns a function to call once the request is known to have taken effect or failed. */

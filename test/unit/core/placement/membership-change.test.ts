@@ -167,6 +167,7 @@ const JOINT_CASES: readonly Case[] = [
   ['replaces two voters in one change', TWO_MOVES, '1 2 3 > 1 4 5'],
   ['grows in one change', { has: '1a 2b? 3c?', wants: '1a 2b 3c' }, '1 > 1 2 3'],
   ['shrinks in one change', { has: '1a 2b 3c 4d 5e', wants: '1a 2b 3c' }, '1 2 3 4 5 > 1 2 3'],
+  ['shrinks only after a repair', { has: '1a 2b 3c', wants: '1a 2b', damaged: 'b' }, 'waits'],
   ['waits for a lagging learner', { ...MOVE, match: { 4: 899 } }, 'waits'],
   ['waits for a damaged learner', { ...MOVE, damaged: 'd' }, 'waits'],
   [
