@@ -97,7 +97,8 @@ export function withChecks(cluster: SimulatedCluster, caller: Caller): Caller {
       const { invariants, sim } = cluster
       const called = sim.now
       const startedAt = invariants.transactions.beginRead()
-      const consistency = consistencyOf(operation)
+      // Locks are granted without confirming the leadership, so their reply may be outdated.
+      const consistency = operation.kind === 'lock-set' ? 'eventual' : consistencyOf(operation)
       const check = (outcome: CallOutcome): void => {
         if (outcome.ok) {
           const kind = outcome.kind === 'get' || outcome.kind === 'scan' ? 'get' : 'mutate'
@@ -141,8 +142,7 @@ export function readCheckedSnapshot(
 
 /** Returns the applied index of each group in the outcome. */
 function observedGroups(outcome: CallOutcome & { ok: true }): readonly ObservedGroup[] {
-  // Locks are granted without confirming the leadership, and reveal no data.
-  if (outcome.kind === 'watch' || outcome.kind === 'lock-set') return []
+  if (outcome.kind === 'watch') return []
   return outcome.kind === 'transact' ? outcome.groups : [outcome]
 }
 

@@ -1,5 +1,6 @@
 import type { ClusterMap, NodeRecord, Placement } from '../../../base/protocol/cluster-map.ts'
-import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { type PlannedNode, sharesOf } from '../../../core/placement/balancing.ts'
 import { targetOf } from '../../../core/placement/placement-driver.ts'
 import { machinesOf } from '../../../core/placement/planner.ts'
 import { candidateNodes } from '../../../core/state/cluster.ts'
@@ -88,24 +89,31 @@ function unplanned(map: ClusterMap): string | undefined {
   return undefined
 }
 
-/**
- * Describes a node with too many partitions, if any. The system group does not count. Zones and
- * machines make the shares uneven; the planner's own tests check those.
- */
-function overloaded(
-  running: readonly SimulatedNode[],
-  { settings, nodes }: ClusterMap
-): string | undefined {
-  if (nodes.some(({ zone, machine }) => zone !== '' || machine !== undefined)) return undefined
-  const candidates = candidateNodes(nodes).length
-  const replicas = settings.partitions * Math.min(settings.replicas, candidates)
-  const most = Math.ceil((replicas / candidates) * IMBALANCE_MAX - 1e-9)
-  for (const { name, server } of running) {
-    const held: GroupId[] = []
-    for (const { group } of server?.host.replicas() ?? []) {
-      if (group !== SYSTEM_GROUP) held.push(group)
-    }
-    if (held.length > most) return `${name} holds ${held.length} partitions, more than ${most}`
+/** Describes a node or a machine with too many partitions. The system group does not count. */
+function overloaded(running: readonly SimulatedNode[], map: ClusterMap): string | undefined {
+  const { partitions } = map.settings
+  const nodes = candidateNodes(map.nodes)
+  const replicas = Math.min(map.settings.replicas, nodes.length)
+  const machines = [...machinesOf(nodes)]
+  const loadOf = (own: readonly PlannedNode[]): number =>
+    running
+      .filter(({ name }) => own.some(({ id }) => id === name))
+      .flatMap(({ server }) => [...(server?.host.replicas() ?? [])])
+      .filter(({ group }) => group !== SYSTEM_GROUP).length
+  // Too few machines act as zones. Otherwise each has a share, which its nodes divide evenly.
+  const units =
+    machines.length < replicas
+      ? nodes.map((node) => ({ id: node.id, zone: node.machine ?? node.id, own: [node] }))
+      : machines.map(([id, own]) => ({ id, zone: own[0]?.zone ?? '', weight: own.length, own }))
+  const shares = sharesOf(units, partitions, replicas)
+  const exceeds = (load: number, share: number) => load > Math.ceil(share * IMBALANCE_MAX - 1e-9)
+  for (const [i, { id, own }] of units.entries()) {
+    const load = loadOf(own)
+    if (
+      exceeds(load, shares[i]?.ideal ?? 0) ||
+      own.some((it) => exceeds(loadOf([it]), load / own.length))
+    )
+      return `${id} or its machine holds more than its share of ${partitions} partitions`
   }
   return undefined
 }
