@@ -264,9 +264,7 @@ export class MessageHandler {
       else {
         this.#node.detector.onFrame(peer)
         this.#clockQueries.onActivity(peer)
-        if (frame.kind === FRAME.clock || frame.kind === FRAME.clockReply)
-          this.#clockQueries.onFrame(peer, frame.kind, frame.head)
-        else if (frame.kind === FRAME.nodeRelay) this.requests.onNodeRelay(peer, frame)
+        if (frame.kind === FRAME.nodeRelay) this.requests.onNodeRelay(peer, frame)
         else if (frame.kind === FRAME.health)
           this.#node.detector.onMessage(peer, decodeHealth(frame))
         else if (frame.kind === FRAME.envelope) {
@@ -300,8 +298,11 @@ export class MessageHandler {
       if (reason !== undefined) return
       if (!isLinked) versions.onLinkUp(from, hello.version)
       this.bootChecks.onHello(hello)
-    } else if (this.bootChecks.hello(from)?.bootNonce !== bootNonce) return
-    else if (frame.kind === FRAME.health) {
+    }
+    if (this.bootChecks.hello(from)?.bootNonce !== bootNonce) return
+    this.#clockQueries.onActivity(from)
+    if (frame.kind === FRAME.hello) return
+    if (frame.kind === FRAME.health) {
       if (!isLinked) detector.onRelayedReport(from, decodeHealth(frame).report)
     } else if (frame.kind !== FRAME.status) this.#onNodeFrame(from, frame, bytes, channel)
     else if (!isLinked && detector.isReachable(from))
@@ -405,6 +406,10 @@ export class MessageHandler {
         this.#node.linkLog.onAcceptedBy(peer)
         this.#onStatus(peer, head)
         return
+      case FRAME.clock:
+      case FRAME.clockReply:
+        this.#clockQueries.onFrame(peer, kind, head)
+        return
       case FRAME.refused:
         this.#onRefused(peer, decodeRefused(head))
         return
@@ -488,7 +493,6 @@ export class MessageHandler {
     const { membership, peerLinks } = this.#node
     const status = decodeStatus(head)
     this.#node.formation.onStatus(peer, status)
-    this.#clockQueries.onStatus(peer, status)
     peerLinks.markAccepted(peer)
     this.#useStatus(peer, status, membership.hello(peer))
     if (!membership.isMember) for (const known of status.peers) peerLinks.addTarget(known)
@@ -498,6 +502,7 @@ export class MessageHandler {
   /** Uses the parts of a status that do not depend on a link. */
   #useStatus(peer: PeerId, status: Status, hello: Hello | undefined): void {
     const { membership, leaders, peerLinks, diskMonitor, localClient } = this.#node
+    this.#clockQueries.onStatus(peer, status)
     this.#node.moveTracker.onReport(peer, status)
     peerLinks.setDamagedGroups(peer, status.ineligible)
     diskMonitor.onPeerLevel(peer, status.disk)

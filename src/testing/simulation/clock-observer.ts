@@ -1,4 +1,5 @@
 import { decodeFrame, FRAME } from '../../base/protocol/frame.ts'
+import { decodeEnvelope } from '../../base/protocol/health/frames.ts'
 import { decodeClockReply } from '../../base/protocol/node-messages.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import { type Simulator, UNIX_START } from './simulator.ts'
@@ -26,7 +27,13 @@ export class ClockObserver {
   onFrame(bytes: Uint8Array): void {
     this.#check()
     if (this.#server === undefined) return
-    const { kind, head } = decodeFrame(bytes)
+    const frame = decodeFrame(bytes)
+    const envelope = frame.kind === FRAME.envelope ? decodeEnvelope(frame) : undefined
+    const isRead =
+      envelope !== undefined &&
+      envelope.to === this.#server.membership.identity.nodeId &&
+      this.#server.bootChecks.hello(envelope.from)?.bootNonce === envelope.bootNonce
+    const { kind, head } = isRead ? decodeFrame(envelope.bytes) : frame
     const reply = kind === FRAME.clockReply ? decodeClockReply(head) : undefined
     if (reply?.isKnown !== true) return
     const roundTripMs = this.#server.host.clock.monotonic() - reply.queriedAt

@@ -11,6 +11,7 @@ import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import { routerContext } from '../harness/callers.ts'
+import { clockDivergence } from '../harness/clock-tolerance.ts'
 import { awaitResult, startCluster } from '../harness/cluster.ts'
 import { Connection } from '../redis/connection.ts'
 import {
@@ -165,4 +166,16 @@ test('a node joins and gets its share without a link to the leader of the system
   cluster.run(12_000)
   expect(statusAt(cluster, 1).epoch).toBe(epoch)
   for (const number of [1, 2, 3, 4, 5]) expectServed(cluster, serverOf(cluster, number).localClient)
+})
+
+test('a node that has a link to only one peer takes the median time of all', () => {
+  const cluster = startHealthy(3)
+  const node = nodeOf(cluster, 2)
+  node.kill()
+  // Of two times the earlier is the median, so a slow clock needs a third to correct it.
+  node.clockRate = 0.98
+  node.boot()
+  cut(cluster)
+  cluster.run(10_000)
+  expect(clockDivergence(cluster)).toBeUndefined()
 })

@@ -8,18 +8,19 @@ import {
   encodeClockReply,
   type Status
 } from '../../../base/protocol/node-messages.ts'
-import type { PeerId, Transport } from '../../../base/transport/transport.ts'
+import type { PeerId } from '../../../base/transport/transport.ts'
 import type { ClusterClock } from './cluster-clock.ts'
 import type { Membership } from './membership.ts'
+import type { Relays } from './relays.ts'
 import type { Versions } from './versions.ts'
 
 /** A node that does not know the time queries each peer at most this often. */
 const RETRY_MS = 100
 
 interface ClockQueriesDeps {
-  readonly clientLinks: Pick<Transport, 'send'>
   readonly host: { readonly clock: Clock }
   readonly membership: Pick<Membership, 'map'>
+  readonly relays: Pick<Relays, 'send'>
   readonly time: ClusterClock
   readonly versions: Versions
 }
@@ -34,9 +35,9 @@ export class ClockQueries {
   }
 
   query(peer: PeerId): void {
-    const { clientLinks, host } = this.#node
+    const { relays, host } = this.#node
     if (!this.#canQuery(peer)) return
-    clientLinks.send(peer, encodeClockQuery(Math.floor(host.clock.monotonic())))
+    relays.send(peer, encodeClockQuery(Math.floor(host.clock.monotonic())))
   }
 
   /**
@@ -63,11 +64,11 @@ export class ClockQueries {
   }
 
   onFrame(peer: PeerId, kind: number, head: Frame['head']): void {
-    const { clientLinks, time } = this.#node
+    const { relays, time } = this.#node
     if (kind === FRAME.clockReply) time.onReply(peer, decodeClockReply(head))
     else {
       const reply = { queriedAt: decodeClockQuery(head), time: time.now(), isKnown: time.isKnown }
-      clientLinks.send(peer, encodeClockReply(reply))
+      relays.send(peer, encodeClockReply(reply))
     }
   }
 
