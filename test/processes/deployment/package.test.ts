@@ -53,7 +53,7 @@ const packed = (file: string): string => readFileSync(join(consumer.installed, f
 
 test('the package contains no test code and no secrets', () => {
   const top = readdirSync(consumer.installed).filter((name) => !/^[A-Z]/.test(name))
-  expect(top.sort()).toEqual(['bin', 'cluster', 'dist', 'docs', 'package.json'])
+  expect(top.sort()).toEqual(['bench', 'bin', 'cluster', 'dist', 'docs', 'package.json'])
   expect(packedFiles().filter((file) => /secrets|simulation.faults/.test(file))).toEqual([])
   const maps = packedFiles().filter((file) => file.endsWith('.js.map'))
   const sources = maps.flatMap((file) => JSON.parse(packed(file)).sources as string[])
