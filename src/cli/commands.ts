@@ -12,10 +12,8 @@ import {
 import { FILE_COMMANDS, FILE_GROUPS } from './files/commands.ts'
 import {
   DATA,
-  HTTP,
+  LISTENER_SETTINGS,
   LOG_LEVEL,
-  REDIS,
-  S3,
   S3_MASTER_KEY_FILE,
   START_SETTINGS,
   WARM_UP
@@ -62,9 +60,12 @@ try. The data is kept between runs.`,
   options: {
     settings: [
       DATA,
-      HTTP,
-      { ...REDIS, help: 'Redis address of node 1, or off (default: port 6101 if free)' },
-      { ...S3, help: 'S3 address of node 1 (default off)' },
+      LISTENER_SETTINGS.http,
+      {
+        ...LISTENER_SETTINGS.redis,
+        help: 'Redis address of node 1, or off (default: port 6101 if free)'
+      },
+      { ...LISTENER_SETTINGS.s3, help: 'S3 address of node 1 (default off)' },
       S3_MASTER_KEY_FILE,
       WARM_UP,
       { ...LOG_LEVEL, help: 'lowest level to log on standard error (default warn)' },

@@ -131,7 +131,8 @@ interface SharedState {
   readonly watches: Set<Pick<WatchIterator<unknown>, 'return'>>
 }
 
-class KeyMeshClient<V> implements KeyMesh<V> {
+/** The `Pick` makes the compiler ask for a public method for each type of write. */
+class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['type']> {
   readonly #context: CallContext
   readonly #defaults: Defaults
   readonly #namespace: Namespace<V>

@@ -4,7 +4,7 @@ import { CODES, errorOf, failure } from '../base/protocol/errors.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import { nameOfKey, type TransactionStep } from './operations/transaction-steps.ts'
 
-type Write = Exclude<TransactionStep, { type: 'get' | 'touch' }>
+type Write = Extract<TransactionStep, { type: 'put' | 'delete' | 'increment' }>
 
 interface PendingWrite {
   /** The combined effect of all writes to the key. */

@@ -6,13 +6,14 @@ import { jsonOrText } from '../client/codecs.ts'
 import { openKeyMesh } from '../client/keymesh.ts'
 import { createLocalContext } from '../core/server/local-client.ts'
 import { STOPPING } from '../interfaces/backend/node-backend.ts'
+import type { PerListener } from './listener-urls.ts'
 import type { NodeOptions } from './options.ts'
 import { startNode } from './start-node.ts'
 
 export type { NodeOptions }
 
 /** A node in the caller's process. */
-export interface Node<V = unknown> extends AsyncDisposable {
+export interface Node<V = unknown> extends AsyncDisposable, PerListener<URL> {
   /** A client like that of `connect`, but in-process. Closing it stops the node. */
   readonly kv: KeyMesh<V>
   /** The URL of the HTTP API; undefined if the API is off. */

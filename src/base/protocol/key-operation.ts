@@ -36,6 +36,27 @@ export type DataOperation =
       readonly ifRevision?: number
     }
 
+interface WriteRule<Write> {
+  /** Whether it creates a key that is absent. */
+  readonly createsKey: boolean
+  /** Whether the key's state can make it fail although it has no condition. */
+  readonly canFail: boolean
+  /** What counts toward the size limit of a transaction, beside its key. */
+  valueBytes(write: Write): number
+}
+
+export const WRITES: {
+  readonly [Type in DataOperation['type']]: WriteRule<DataOperation & { readonly type: Type }>
+} = {
+  put: { createsKey: true, canFail: false, valueBytes: ({ value }) => value.length },
+  delete: { createsKey: false, canFail: false, valueBytes: () => 0 },
+  increment: { createsKey: true, canFail: true, valueBytes: () => 0 },
+  touch: { createsKey: false, canFail: true, valueBytes: () => 0 }
+}
+
+export const valueBytesOf = (write: DataOperation): number =>
+  (WRITES[write.type] as WriteRule<DataOperation>).valueBytes(write)
+
 const PUT = 1
 /** The tag of a put with a Content-Encoding, which is written before the usual put fields. */
 const ENCODED_PUT = 34

@@ -1,5 +1,6 @@
 import type { LogLevel } from '../../base/platform/logger.ts'
 import { NODE_DEFAULTS } from '../../core/server/limits.ts'
+import { LISTENER_NAMES, type ListenerName } from '../../node/listener-urls.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import {
   choice,
@@ -20,13 +21,16 @@ export const LOG_LEVELS: readonly LogLevel[] = ['fatal', 'error', 'warn', 'info'
 
 export const DATA = path('data', 'DIR', `data directory (default ${NODE_DEFAULTS.data})`)
 
-export const HTTP = setting(
-  'http',
-  'HOST:PORT',
-  `address of the HTTP API, or off (default ${NODE_DEFAULTS.http})`
-)
-export const REDIS = setting('redis', 'HOST:PORT', 'address for Redis clients (default off)')
-export const S3 = setting('s3', 'HOST:PORT', 'address for S3 clients (default off)')
+export const LISTENER_SETTINGS: Readonly<Record<ListenerName, Setting>> = {
+  http: setting(
+    'http',
+    'HOST:PORT',
+    `address of the HTTP API, or off (default ${NODE_DEFAULTS.http})`
+  ),
+  redis: setting('redis', 'HOST:PORT', 'address for Redis clients (default off)'),
+  s3: setting('s3', 'HOST:PORT', 'address for S3 clients (default off)')
+}
+const { http: HTTP, ...OTHER_LISTENERS } = LISTENER_SETTINGS
 export const S3_MASTER_KEY_FILE = path(
   's3MasterKeyFile',
   'FILE',
@@ -97,8 +101,7 @@ export const START_SETTINGS: readonly Setting[] = [
     'FILE',
     'require TLS clients to present a certificate signed by a CA in this file (PEM)'
   ),
-  REDIS,
-  S3,
+  ...Object.values(OTHER_LISTENERS),
   S3_MASTER_KEY_FILE,
   setting('zone', 'NAME', 'failure domain of this node; replicas are spread across zones'),
   path('clusterKeyFile', 'FILE', 'file with the pre-shared key of the cluster (64 hex digits)'),
@@ -171,6 +174,7 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
   if (/^(["']).*\1$/.test(token ?? '')) {
     sources.warn?.(`http-token-file: the quotes in ${tokenFile} are treated as part of the token`)
   }
+  const listeners = LISTENER_NAMES.filter((name) => text(name) !== undefined)
   const node: NodeOptions = {
     data: text('data') ?? NODE_DEFAULTS.data,
     ...optional('listen', items('listen')),
@@ -180,13 +184,12 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
     ...optional('expect', number('expect')),
     ...optional('replicas', number('replicas')),
     ...optional('partitions', number('partitions')),
-    ...optional('http', text('http')),
+    ...Object.fromEntries(listeners.map((name) => [name, text(name)])),
     ...optional('httpToken', token),
     ...(isSet('noUi') ? { ui: false } : {}),
     ...optional('tlsCert', text('tlsCert')),
     ...optional('tlsKey', text('tlsKey')),
     ...optional('tlsClientCa', text('tlsClientCa')),
-    ...optional('redis', text('redis')),
     ...s3Settings(values),
     ...optional('zone', text('zone')),
     ...optional('clientListen', items('clientListen')),

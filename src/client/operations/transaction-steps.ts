@@ -1,10 +1,11 @@
+import { unreachable } from '../../base/platform/assert.ts'
 import { COUNTER } from '../../base/protocol/attributes.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { IdempotentRequest } from '../../base/protocol/idempotency.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { isSatisfied } from '../../base/protocol/key-checks.ts'
-import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import { type DataOperation, valueBytesOf } from '../../base/protocol/key-operation.ts'
 import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../base/protocol/limits.ts'
 import type { ReadRecord } from '../../base/protocol/read.ts'
 import type { KeyResult } from '../../base/protocol/result.ts'
@@ -12,20 +13,11 @@ import type { Check, KeyCheck, TransactionRef } from '../../base/protocol/transa
 import type { ObservedGroup } from '../routing/types.ts'
 import type { KeyModes, LockMode } from './key-queues.ts'
 
-/** Steps run in order, and each sees the writes of the earlier ones. */
-export type TransactionStep =
-  | {
-      readonly type: 'put'
-      readonly key: Uint8Array
-      readonly value: Uint8Array
-      readonly ttlMs?: number
-      readonly contentEncoding?: string
-    }
-  | { readonly type: 'delete'; readonly key: Uint8Array }
-  | { readonly type: 'increment'; readonly key: Uint8Array; readonly by: number }
-  | { readonly type: 'get'; readonly key: Uint8Array }
-  /** Only as the single step of a fenced write. */
-  | { readonly type: 'touch'; readonly key: Uint8Array; readonly ttlMs?: number }
+/**
+ * Steps run in order, and each sees the writes of the earlier ones. They have no `ifRevision`, and
+ * a touch is only ever the single step of a fenced write.
+ */
+export type TransactionStep = DataOperation | { readonly type: 'get'; readonly key: Uint8Array }
 
 export type Condition = Check & {
   /**
@@ -155,17 +147,28 @@ export function resultsOfSteps(
   })
 }
 
-function recordAfter(step: TransactionStep, result: KeyResult): ReadRecord | undefined {
-  if (step.type === 'put' && result.type === 'written') {
-    const expiry = step.ttlMs === undefined ? {} : { expiresInMs: step.ttlMs }
-    const { contentEncoding } = step
-    const more = contentEncoding === undefined ? {} : { attributes: { contentEncoding } }
-    return { value: step.value, revision: result.revision, ...expiry, ...more }
+/** The record that a later `get` of the same transaction returns. */
+function recordAfter(step: DataOperation, result: KeyResult): ReadRecord | undefined {
+  switch (step.type) {
+    case 'put': {
+      if (result.type !== 'written') return undefined
+      const expiry = step.ttlMs === undefined ? {} : { expiresInMs: step.ttlMs }
+      const { contentEncoding } = step
+      const more = contentEncoding === undefined ? {} : { attributes: { contentEncoding } }
+      return { value: step.value, revision: result.revision, ...expiry, ...more }
+    }
+    case 'increment': {
+      if (result.type !== 'counted') return undefined
+      const { value, revision, expiresInMs } = result
+      const expiry = expiresInMs === undefined ? {} : { expiresInMs }
+      return { value: utf8(String(value)), revision, ...expiry, attributes: COUNTER }
+    }
+    case 'delete':
+    case 'touch':
+      return undefined
+    default:
+      return unreachable(step)
   }
-  if (result.type !== 'counted') return undefined
-  const { value, revision, expiresInMs } = result
-  const expiry = expiresInMs === undefined ? {} : { expiresInMs }
-  return { value: utf8(String(value)), revision, ...expiry, attributes: COUNTER }
 }
 
 export function holds(check: KeyCondition, record: ReadRecord | undefined): boolean {
@@ -193,7 +196,7 @@ export function checkRequestSize(request: TransactionRequest, otherBytes = 0): F
     bytes += check.key.length + (check.type === 'value' ? check.value.length : 0)
   }
   for (const step of [...steps, ...otherwise]) {
-    bytes += step.key.length + (step.type === 'put' ? step.value.length : 0)
+    bytes += step.key.length + (step.type === 'get' ? 0 : valueBytesOf(step))
   }
   if (bytes <= TRANSACTION_BYTES_MAX) return undefined
   const message = `the transaction has ${bytes} bytes of keys and values`
@@ -213,7 +216,7 @@ export function checkResultSize(
   for (const step of steps) {
     const name = nameOfKey(step.key)
     if (step.type === 'get') bytes += own.get(name) ?? reads.get(name)?.record?.value.length ?? 0
-    else own.set(name, step.type === 'put' ? step.value.length : 0)
+    else own.set(name, valueBytesOf(step))
   }
   if (bytes <= TRANSACTION_BYTES_MAX) return undefined
   const message = `the transaction would return ${bytes} bytes of values`

@@ -3,6 +3,7 @@ import { probe } from '../../base/platform/code-probe.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { IdempotentRequest, IdempotentTransaction } from '../../base/protocol/idempotency.ts'
+import { valueBytesOf, WRITES } from '../../base/protocol/key-operation.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS, TRANSACTION_BYTES_MAX } from '../../base/protocol/limits.ts'
 import type {
   AbortReason,
@@ -364,9 +365,9 @@ class TransactionRunner {
    */
   #reject(failed: Failure): void {
     const { steps, otherwise } = this.#request
-    const updates = [...writesOf(steps), ...writesOf(otherwise)].filter(({ type }) => {
-      return type === 'increment' || type === 'touch'
-    })
+    const updates = [...writesOf(steps), ...writesOf(otherwise)].filter(
+      ({ type }) => WRITES[type].canFail
+    )
     observeGroups(this.#loop, distinct(updates.map(({ key }) => key)), (groups) => {
       this.#done({ ok: false, failure: failed, id: undefined, groups })
     })
@@ -425,9 +426,7 @@ function checkIdempotentSize(
   for (const check of checks.filter((each) => each.type !== 'range')) {
     bytes += check.key.length + (check.type === 'value' ? check.value.length : 0)
   }
-  for (const write of writes) {
-    bytes += write.key.length + (write.type === 'put' ? write.value.length : 0)
-  }
+  for (const write of writes) bytes += write.key.length + valueBytesOf(write)
   if (bytes <= TRANSACTION_BYTES_MAX) return undefined
   const message = `the transaction reads and writes ${bytes} bytes`
   return failure(

@@ -263,7 +263,7 @@ function checkNeed(check: WorkCheck): Need {
 }
 
 /** A write also needs `read` if its result reveals the value or the revision that the key had. */
-function stepNeeds(step: DataOperation | TransactionStep): readonly Need[] {
+function stepNeeds(step: TransactionStep): readonly Need[] {
   const read = { permission: 'read', key: step.key } as const
   const write = { permission: 'write', key: step.key } as const
   // Require an admin for `paged`, which could take over the pages of another key's Redis

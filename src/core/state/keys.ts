@@ -8,7 +8,7 @@ import {
 } from '../../base/protocol/attributes.ts'
 import { ByteReader, Malformed } from '../../base/protocol/bytes.ts'
 import type { PageChange, PagedFields } from '../../base/protocol/evaluation/pages.ts'
-import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import { type DataOperation, WRITES } from '../../base/protocol/key-operation.ts'
 import type { KeyResult } from '../../base/protocol/result.ts'
 import { stateSlab, transientSlab } from '../../base/protocol/slab.ts'
 import { KeyCreations } from './key-creations.ts'
@@ -55,18 +55,17 @@ export interface CommandContext extends CommandPosition {
 }
 
 /** A write's result and new record. `next` is undefined for a delete and 'same' for a no-op. */
-interface WriteEffect {
-  readonly result: KeyResult
-  readonly next: KeyRecord | undefined | 'same'
-}
+type WriteEffect =
+  | { readonly result: KeyResult; readonly next: KeyRecord | undefined }
+  | { readonly result: typeof ABSENT | typeof NOT_A_NUMBER; readonly next: 'same' }
 
 const RECORD_VERSION = 1
 const HAS_EXPIRY = 0x80
 const HAS_ATTRIBUTES = 0x40
 const FLAGS = HAS_EXPIRY | HAS_ATTRIBUTES
 const NO_BYTES = new Uint8Array(0)
-const ABSENT: KeyResult = { type: 'absent' }
-const NOT_A_NUMBER: KeyResult = { type: 'not-a-number' }
+const ABSENT = { type: 'absent' } as const
+const NOT_A_NUMBER = { type: 'not-a-number' } as const
 interface StoredKey {
   readonly rowKey: Uint8Array
   readonly stored: Uint8Array | undefined
@@ -364,10 +363,8 @@ export function evaluateWrite(
  * write are two changes, and the write must have the higher revision.
  */
 function contextAfterExpiry({ type }: DataOperation, context: CommandContext): CommandContext {
-  return CREATES_KEY[type] ? { ...context, number: context.nextNumber() } : context
+  return WRITES[type].createsKey ? { ...context, number: context.nextNumber() } : context
 }
-
-const CREATES_KEY = { put: true, increment: true, delete: false, touch: false }
 
 function expiry(ttlMs: number | undefined, time: number): number | undefined {
   return ttlMs === undefined ? undefined : Math.min(time + ttlMs, Number.MAX_SAFE_INTEGER)

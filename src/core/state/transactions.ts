@@ -538,8 +538,7 @@ function dryRun(
     const before = written.get(name)
     const current = before === undefined ? read(key) : visibleRecord(before.next, context.time)
     const { result, next } = evaluateWrite(operation, current, context)
-    if (result.type === 'not-a-number') return 'not_a_number'
-    if (next === 'same') return 'absent'
+    if (next === 'same') return result.type === 'not-a-number' ? 'not_a_number' : result.type
     results.push(result)
     written.set(name, { type: 'write', key, next })
   }

@@ -1,5 +1,6 @@
 import type { IncomingMessage } from 'node:http'
 import type { FastifyRequest } from 'fastify'
+import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
 import { SESSION_HEADERS } from './api/schemas.ts'
 import { API, type EndpointName } from './api/table.ts'
@@ -27,7 +28,7 @@ const KINDS: Partial<Record<EndpointName, LeaderRequest['kind']>> = {
   delete: 'mutate',
   increment: 'mutate',
   touch: 'mutate'
-}
+} satisfies Record<DataOperation['type'] | 'get', LeaderRequest['kind']>
 
 interface ParsedRequest<C extends Endpoint> {
   readonly query: ValuesOf<C['query']>

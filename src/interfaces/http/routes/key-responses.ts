@@ -75,7 +75,7 @@ export function writeResultResponse(operation: DataOperation, result: KeyResult)
     case 'deleted':
       return ok(revisionHeaders(result.revision), { existed: true, revision: result.revision })
     case 'absent':
-      return operation.type === 'touch' ? failureResponse(NO_SUCH_KEY) : ok({}, { existed: false })
+      return operation.type === 'delete' ? ok({}, { existed: false }) : failureResponse(NO_SUCH_KEY)
     case 'conflict':
       return failureResponse(conflict(result.revision))
     case 'not-a-number':

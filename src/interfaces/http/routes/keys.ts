@@ -25,6 +25,14 @@ const READERS = {
   touch: keyRequestReader(API.touch)
 } as const
 
+/** With 0, the body is not read. */
+const BODY_BYTES_MAX: Readonly<Record<DataOperation['type'], number>> = {
+  put: VALUE_BYTES_MAX,
+  delete: 0,
+  increment: JSON_BYTES_MAX,
+  touch: JSON_BYTES_MAX
+}
+
 const NO_BODY = new Uint8Array(0)
 
 /** Headers that must not be repeated, because Node.js would join their values with commas. */
@@ -81,8 +89,8 @@ export class KeyRoutes {
         ...options
       })
     }
-    const bytesMax = endpoint === 'put' ? VALUE_BYTES_MAX : JSON_BYTES_MAX
-    if (endpoint === 'delete') onBody(NO_BODY, timeoutMs)
+    const bytesMax = BODY_BYTES_MAX[endpoint]
+    if (bytesMax === 0) onBody(NO_BODY, timeoutMs)
     else this.#bodies.read(request, reply, { bytesMax, timeoutMs }, onBody)
   }
 
