@@ -16,8 +16,8 @@ export interface Step {
 }
 
 /** `npm test` simulates seeds 1 to SHORT_SEEDS, and `npm run test:long` the following ones. */
-export const SHORT_SEEDS = 10
-const LONG_SEEDS = 190
+export const SHORT_SEEDS = 5
+const LONG_SEEDS = 195
 const MUTANT_SHARDS = 6
 
 /** The Debian packages that parts of `npm run test:long` need. */

@@ -174,7 +174,7 @@ longTest('nohup protects both a locked command and a node from SIGHUP', async ()
   expect(isAlive(work)).toBe(false)
 })
 
-test('a signal reaches a worker in another process group', async () => {
+longTest('a signal reaches a worker in another process group', async () => {
   const { file, worker } = script('group', 'exec sleep 42')
   const child = lock('group', 'sh', '-c', `timeout 40 sh ${file}; true`)
   const pid = await worker()
@@ -183,7 +183,7 @@ test('a signal reaches a worker in another process group', async () => {
   expect(isAlive(pid)).toBe(false)
 })
 
-test('if a signal kills the script, its worker exits before the release', async () => {
+longTest('if a signal kills the script, its worker exits before the release', async () => {
   const { file, worker } = script('orphan', 'kill $SCRIPT; exec sleep 42')
   const exited = once(lock('orphan', 'sh', '-c', `SCRIPT=$$ exec sh ${file}`), 'exit')
   const pid = await worker()
@@ -191,7 +191,7 @@ test('if a signal kills the script, its worker exits before the release', async 
   expect(isAlive(pid)).toBe(false)
 })
 
-test('if `keymesh lock` is killed on a terminal, the worker is terminated', async () => {
+longTest('if `keymesh lock` is killed on a terminal, the worker is terminated', async () => {
   const { file, worker } = script('tty', 'sleep 1; kill -9 $LOCK; exec sleep 42')
   const command = `sh -c 'LOCK=$PPID exec sh ${file}'`
   inTerminal(`${process.execPath} ${BIN} lock tty --ttl 30s -- ${command}; sleep 41`)
@@ -200,7 +200,7 @@ test('if `keymesh lock` is killed on a terminal, the worker is terminated', asyn
   expect(await isHeld('tty')).toBe(true)
 })
 
-test('nohup protects the worker even if the shell does not set $_', async () => {
+longTest('nohup protects the worker even if the shell does not set $_', async () => {
   const { file, worker } = script('dash', 'exec sleep 42')
   const child = spawn('nohup', [process.execPath, BIN, 'lock', 'dash', '--', 'sh', file], {
     env: { ...process.env, ...environment, _: '/bin/dash' },

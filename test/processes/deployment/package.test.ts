@@ -282,7 +282,7 @@ longTest('require() and esbuild bundles work for the client and the node', async
   }
 })
 
-test('the types compile with the settings of a new project', async () => {
+longTest('the types compile with the settings of a new project', async () => {
   const plain = `
     import { connect } from 'keymesh'
     import { createNode } from 'keymesh/node'

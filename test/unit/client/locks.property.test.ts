@@ -3,13 +3,14 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { KeyMeshError } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh, Lock } from '../../../src/client/api.ts'
 import { openKeyMesh } from '../../../src/client/keymesh.ts'
+import { scaled } from '../../scale.ts'
 import { ModelStore } from './model-store.ts'
 
 // A client whose lock signal is not aborted must hold the lock, and no lock or queue entry may
 // leak. Several clients run against a model in virtual time, with lost replies, cancellations and
 // outages. Held locks are checked every millisecond.
 
-const SEEDS = 15
+const SEEDS = scaled(5, 15)
 const CLIENTS = 3
 const ACTORS = 8
 const ROUNDS = 8

@@ -11,6 +11,7 @@ import {
   type TransactionRequest,
   type TransactionStep
 } from '../../../../src/client/operations/transaction-steps.ts'
+import { scaled } from '../../../scale.ts'
 import { type FaultRates, ModelStore, runWrites, type Table, type Version } from '../model-store.ts'
 
 // Checks strict serializability. The model store keeps every version. Each result is compared with
@@ -143,7 +144,7 @@ test('concurrent transactions return the results of a serial execution', () => {
     const reported = runs.map(({ outcome }) => outcome?.id?.seq)
     for (const { id } of store.versions.slice(1)) expect(reported).toContain(id?.seq)
   })
-  fc.assert(property, { numRuns: 400 })
+  fc.assert(property, { numRuns: scaled(200, 400) })
 })
 
 test('without faults, the only failures are not_a_number and contention', () => {
@@ -154,5 +155,5 @@ test('without faults, the only failures are not_a_number and contention', () => 
       expect(['not_a_number', 'contention']).toContain(outcome.failure.code)
     }
   })
-  fc.assert(property, { numRuns: 100 })
+  fc.assert(property, { numRuns: scaled(50, 100) })
 })

@@ -4,6 +4,7 @@ import { decodeCommand } from '../../../../src/base/protocol/command.ts'
 import { hex } from '../../../../src/base/protocol/ids.ts'
 import type { Request } from '../../../../src/base/protocol/request.ts'
 import type { Decision } from '../../../../src/client/routing/types.ts'
+import { scaled } from '../../../scale.ts'
 import { type Faults, ModelCluster, NO_FAULTS, NODES } from './model-cluster.ts'
 
 /** Swarm testing: each run has its own mix of faults, so that faults also occur in isolation. */
@@ -120,7 +121,7 @@ test('under any faults, each call completes once with a truthful outcome', () =>
       else if (outcome.failure.outcome === 'not_applied') expect(applied).toBe(0)
     }
   })
-  fc.assert(property, { numRuns: 400 })
+  fc.assert(property, { numRuns: scaled(200, 400) })
 })
 
 test('retries are byte-identical and never acknowledge a live mutation', () => {
@@ -157,7 +158,7 @@ test('retries are byte-identical and never acknowledge a live mutation', () => {
     }
     run(cluster, events)
   })
-  fc.assert(property, { numRuns: 150 })
+  fc.assert(property, { numRuns: scaled(75, 150) })
 })
 
 function latest(callOf: ReadonlyMap<string, number>, call: number): string {
@@ -189,7 +190,7 @@ test('after the faults end, every call succeeds and the router goes idle', () =>
     expect(cluster.wakes - wakes).toBe(0)
     expect(cluster.sent.length - sent).toBe(0)
   })
-  fc.assert(property, { numRuns: 150 })
+  fc.assert(property, { numRuns: scaled(75, 150) })
 })
 
 test('no fault causes a busy loop', () => {
@@ -203,5 +204,5 @@ test('no fault causes a busy loop', () => {
     expect(cluster.sent.length).toBeLessThan(calls * 60 + seconds * 30 + 20)
     expect(cluster.dialled.length).toBeLessThan(seconds * 40 + 20)
   })
-  fc.assert(property, { numRuns: 100 })
+  fc.assert(property, { numRuns: scaled(50, 100) })
 })

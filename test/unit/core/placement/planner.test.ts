@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type PlannedNode, sharesOf } from '../../../../src/core/placement/balancing.ts'
 import { initialPlacement, type Plan, plan } from '../../../../src/core/placement/planner.ts'
+import { scaled } from '../../../scale.ts'
 
 // The rules of `plan` hold for clusters that grow and shrink at random.
 
@@ -103,7 +104,7 @@ test('every plan respects load bounds and spreads zones and leaders', () => {
     fc.property(anyCluster, anyHistory, (start, history) => {
       replay(start, history, check)
     }),
-    { numRuns: 60 }
+    { numRuns: scaled(30, 60) }
   )
 })
 
@@ -116,7 +117,7 @@ test('the plan does not depend on the order of the nodes', () => {
       const again = plan({ nodes, settings, current })
       expect(plan({ nodes: nodes.toReversed(), settings, current })).toEqual(again)
     }),
-    { numRuns: 100 }
+    { numRuns: scaled(50, 100) }
   )
 })
 
@@ -128,7 +129,7 @@ test('replanning an executed plan yields no moves', () => {
       const again = plan({ nodes, settings, current: result.desired })
       expect(again).toEqual({ desired: result.desired, moves: [] })
     }),
-    { numRuns: 100 }
+    { numRuns: scaled(50, 100) }
   )
 })
 
@@ -160,7 +161,7 @@ test('a join moves at most 1.2 times the ideal share, and only to the joiner', (
       expect(movedReplicas(after)).toBeLessThanOrEqual(Math.ceil(1.2 * ideal))
       expect(movedReplicas(after)).toBeGreaterThanOrEqual(Math.floor(0.5 * ideal))
     }),
-    { numRuns: 60 }
+    { numRuns: scaled(30, 60) }
   )
 })
 
@@ -179,7 +180,7 @@ test('removing a node moves only its own replicas', () => {
       const held = before.desired.filter((list) => list.includes(leaver)).length
       expect(after.moves.length).toBe(held)
     }),
-    { numRuns: 60 }
+    { numRuns: scaled(30, 60) }
   )
 })
 

@@ -1,6 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { SnapshotWriter } from '../../../../../src/core/storage/cache/write-back-cache.ts'
+import { scaled } from '../../../../scale.ts'
 import { asEntries, CacheHarness } from './cache-harness.ts'
 
 type Content = Record<string, string>
@@ -218,6 +219,6 @@ test('tables behave like maps, and a power cut never tears a write', () => {
       expect(keys.filter((key) => key.startsWith('0067'))).toEqual([])
       expect(run.harness.faults).toEqual([])
     }),
-    { numRuns: 300 }
+    { numRuns: scaled(150, 300) }
   )
 })
