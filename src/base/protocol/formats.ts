@@ -120,6 +120,9 @@ export const JOINT_CONSENSUS_SINCE = 3
 /** The first version in which a snapshot repairs a damaged replica, which keeps its id. */
 export const REPAIR_IN_PLACE_SINCE = 3
 
+/** The first version in which a Redis write waits until its sender has room for the reply. */
+export const REPLY_RESERVATIONS_SINCE = 3
+
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
   (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])
 )

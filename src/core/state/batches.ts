@@ -10,6 +10,8 @@ interface BatchTables {
   readonly transactions: Transactions
 }
 
+/** The size of the answer that no call was evaluated. */
+const NO_REPLIES_BYTES = 5
 const OUTDATED: Result = { type: 'aborted', why: 'moved' }
 
 /**
@@ -20,7 +22,8 @@ const OUTDATED: Result = { type: 'aborted', why: 'moved' }
 export function storeBatch(
   tables: BatchTables,
   batch: StoreBatch,
-  context: CommandContext
+  context: CommandContext,
+  separatesReplies: boolean
 ): Result | Rejection {
   const { keys, sessions } = tables
   const isSameState = context.index === batch.index + 1 && context.number === batch.counter + 1
@@ -32,7 +35,8 @@ export function storeBatch(
     // Take a new counter value for each session, because sessions are ordered by the counter value
     // of their last use.
     const used = { index: context.index, time: context.time, number: context.nextNumber() }
-    const result = sessions.admit(session, answer, used)
+    const countsReplies = !separatesReplies || answer.replies.length > NO_REPLIES_BYTES
+    const result = sessions.admit(session, answer, used, countsReplies)
     if (typeof result === 'string') return result
     admitted.push(result)
   }

@@ -1,6 +1,11 @@
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
 import { decodeCommand } from '../../base/protocol/command.ts'
-import { ATTRIBUTES_SINCE, commandSince, isOlderVersion } from '../../base/protocol/formats.ts'
+import {
+  ATTRIBUTES_SINCE,
+  commandSince,
+  isOlderVersion,
+  REPLY_RESERVATIONS_SINCE
+} from '../../base/protocol/formats.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
 import { COMMAND_BYTES_MAX, FRAME_BODY_BYTES_MAX } from '../../base/protocol/limits.ts'
 
@@ -11,14 +16,16 @@ export interface EntryBody {
    * version 2 on.
    */
   readonly flagsCounters: boolean
+  /** Whether stored Redis replies keep only further replies out of a session. From version 3. */
+  readonly separatesReplies: boolean
   /** The group time at which the leader proposed the entry, in Unix ms. */
   readonly time: number
   /** Encoded commands, in the order they apply; views into the entry. */
   readonly commands: Uint8Array[]
 }
 
-const PLAIN = 1
-const FLAGS_COUNTERS = 2
+/** The last cluster version that changed how entries are applied. */
+const VERSION_MAX = REPLY_RESERVATIONS_SINCE
 
 /**
  * Layout: version (u8), time (varint), count (varint), then each command after its length. The
@@ -33,7 +40,7 @@ export function encodeBody(
   let size = 1 + 8 + 8
   for (const command of commands) size += command.length + 4
   const writer = new ByteWriter(size)
-  writer.u8(clusterVersion < ATTRIBUTES_SINCE ? PLAIN : FLAGS_COUNTERS)
+  writer.u8(Math.min(clusterVersion, VERSION_MAX))
   writer.varint(time).varint(commands.length)
   for (const command of commands) writer.bytes(command)
   // Copy out of the writer's shared buffer: an entry can stay in memory for hours, and would keep
@@ -47,25 +54,24 @@ export function decodeBody(bytes: Uint8Array): EntryBody {
     throw new Malformed(`the log entry is too large: ${bytes.length} bytes`)
   const reader = new ByteReader(bytes)
   const version = reader.u8()
-  if (version !== PLAIN && version !== FLAGS_COUNTERS)
-    throw new Malformed(`unknown entry version ${version}`)
+  if (version < 1 || version > VERSION_MAX) throw new Malformed(`unknown entry version ${version}`)
   const time = reader.varint()
   const commands = reader.list(reader.remaining, () => reader.bytes(COMMAND_BYTES_MAX))
   reader.end()
-  return { flagsCounters: version === FLAGS_COUNTERS, time, commands }
+  const separatesReplies = version >= REPLY_RESERVATIONS_SINCE
+  return { flagsCounters: version >= ATTRIBUTES_SINCE, separatesReplies, time, commands }
 }
 
 /** A lower bound of the cluster version at which the entry was proposed. */
-export const clusterVersionIn = (bytes: Uint8Array): number =>
-  bytes[0] === FLAGS_COUNTERS ? ATTRIBUTES_SINCE : 1
+export const clusterVersionIn = (bytes: Uint8Array): number => bytes[0] ?? 1
 
 /**
  * Checks an entry before it is appended. Throws Malformed if a node with protocol `version` could
  * not apply it.
  */
 export function checkEntry(bytes: Uint8Array, version = PROTOCOL_VERSION): void {
-  const { flagsCounters, commands } = decodeBody(bytes)
-  if (flagsCounters && version < ATTRIBUTES_SINCE)
+  const { commands } = decodeBody(bytes)
+  if (clusterVersionIn(bytes) > version)
     throw new Malformed(`version ${version} does not support the format of the entry`)
   for (const command of commands) {
     const { operation } = decodeCommand(command)

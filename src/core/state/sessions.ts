@@ -160,12 +160,15 @@ export class Sessions {
 
   /**
    * Returns the session in which `command` may run, opening it if necessary, or a rejection.
-   * `session` is the result of `find`, and must have no stored result for the command.
+   * `session` is the result of `find`, and must have no stored result for the command. A command
+   * that stores no Redis replies should not count those of others: a retry has the same
+   * `ackedUpTo`, so it would never fit.
    */
   admit(
     session: Session | undefined,
     command: Omit<Command, 'operation'>,
-    context: CommandPosition
+    context: CommandPosition,
+    countsReplies: boolean
   ): Session | Rejection {
     const { seq, ackedUpTo } = command
     if (seq <= ackedUpTo) return 'stale_request'
@@ -173,7 +176,7 @@ export class Sessions {
     if (command.knownApplied > context.index) return 'session_expired'
     const minKnownApplied = session?.minKnownApplied ?? this.#minKnownAppliedAt(context.index)
     if (command.knownApplied < minKnownApplied) return 'session_expired'
-    if (session !== undefined && !this.#canStoreResult(session, ackedUpTo, context))
+    if (session !== undefined && !this.#canStoreResult(session, ackedUpTo, context, countsReplies))
       return 'overloaded'
     const admitted = session ?? this.#open(command.session, minKnownApplied, context)
     if (typeof admitted === 'string') return admitted
@@ -316,7 +319,12 @@ export class Sessions {
     this.#unwritten.set(session.id, undefined)
   }
 
-  #canStoreResult(session: Session, ackedUpTo: number, context: CommandPosition): boolean {
+  #canStoreResult(
+    session: Session,
+    ackedUpTo: number,
+    context: CommandPosition,
+    countsReplies: boolean
+  ): boolean {
     const { sessionResultsMax, sessionKeysMax, resultsMax } = this.#limits
     const hasSpace = session.results.size < sessionResultsMax && session.keys < sessionKeysMax
     if (hasSpace && this.#results < resultsMax) return true
@@ -324,7 +332,7 @@ export class Sessions {
     for (const [seq, result] of session.results) {
       if (seq <= ackedUpTo) continue
       results++
-      keys += keysIn(result)
+      if (countsReplies || result.type !== 'evaluated') keys += keysIn(result)
     }
     if (results >= sessionResultsMax || keys >= sessionKeysMax) return false
     return results < session.results.size || this.#evictForSpace(context, session)

@@ -148,6 +148,7 @@ export class StateMachine {
   #configurationIndex: Index
   #flushed = true
   #flagsCounters = false
+  #separatesReplies = false
   readonly #nextNumber = (): number => ++this.#counter
 
   /** Throws Malformed when the table's cluster map cannot be read. */
@@ -282,7 +283,8 @@ export class StateMachine {
    * validate commands before proposing them.
    */
   apply(index: Index, term: Term, body: Uint8Array): readonly ApplyResult[] {
-    const { time, commands, flagsCounters } = decodeBody(body)
+    const { time, commands, flagsCounters, separatesReplies } = decodeBody(body)
+    this.#separatesReplies = separatesReplies
     this.#flagsCounters = flagsCounters
     const decoded = commands.map(decodeCommand)
     this.#advance(index, term)
@@ -295,6 +297,14 @@ export class StateMachine {
   /** The stored result of a command, if any. Check this before proposing the command. */
   lookup(id: SessionId, seq: number): FinalResult | undefined {
     return this.#storedResult(this.#sessions.find(id), seq)
+  }
+
+  /** The size of the session's stored Redis replies after `ackedUpTo`. */
+  storedReplyBytes(id: SessionId, ackedUpTo: number): number {
+    let bytes = 0
+    for (const [seq, result] of this.#sessions.find(id)?.results ?? [])
+      if (seq > ackedUpTo && result.type === 'evaluated') bytes += result.replies.length
+    return bytes
   }
 
   /** Reads `key` at the group time. A key held by a prepared transaction does not expire. */
@@ -397,7 +407,7 @@ export class StateMachine {
       if (session !== undefined && before.type === 'result') this.#sessions.touch(session, context)
       return before
     }
-    const admitted = this.#sessions.admit(session, command, context)
+    const admitted = this.#sessions.admit(session, command, context, !this.#separatesReplies)
     if (typeof admitted === 'string') return this.#rejected(admitted)
     const result = this.#execute(command, operation, context)
     if ('by' in result) return { type: 'blocked', by: result.by }
@@ -421,7 +431,7 @@ export class StateMachine {
       return { type: 'result', result: DONE }
     }
     const tables = { keys: this.#keys, sessions: this.#sessions, transactions: this.transactions }
-    const result = storeBatch(tables, operation, context)
+    const result = storeBatch(tables, operation, context, this.#separatesReplies)
     return typeof result === 'string' ? this.#rejected(result) : { type: 'result', result }
   }
 

@@ -10,6 +10,7 @@ test('an entry body round-trips', () => {
       const flagsCounters = version > 1
       expect(decodeBody(encodeBody(time, original, version))).toEqual({
         flagsCounters,
+        separatesReplies: version > 2,
         time,
         commands: original
       })
@@ -30,6 +31,6 @@ test('an invalid body throws Malformed', () => {
   const body = encodeBody(5, [Uint8Array.of(1, 2)])
   expect(() => decodeBody(body.subarray(0, body.length - 1))).toThrow(Malformed)
   expect(() => decodeBody(Uint8Array.of(...body, 0))).toThrow(Malformed)
-  expect(() => decodeBody(Uint8Array.of(3, 0, 0))).toThrow(/version/)
+  expect(() => decodeBody(Uint8Array.of(4, 0, 0))).toThrow(/version/)
   expect(() => decodeBody(Uint8Array.of(1, 0, 0xff, 0xff, 0xff, 0xff, 1))).toThrow(Malformed)
 })

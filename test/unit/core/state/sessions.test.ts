@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../../../src/base/protocol/command.ts'
+import { leaderCommand } from '../../../../src/core/replication/commands.ts'
 import { encodeBody } from '../../../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/meta.ts'
 import type { SessionLimits } from '../../../../src/core/state/sessions.ts'
@@ -274,6 +275,20 @@ test('the number of keys in the results of a session is limited', () => {
   expect(answers).toEqual(['result', 'result', 'result', 'rejected'])
   group.restart()
   expect([transact(4), transact(4, 1), transact(5, 3)]).toEqual(['rejected', 'result', 'result'])
+})
+
+test.each([
+  [2, 'rejected'],
+  [3, 'result']
+])('in entries of version %i, a put after large Redis replies is %s', (version, expected) => {
+  const { machine } = new Group()
+  const id = { session: A, ackedUpTo: 0, knownApplied: 0 }
+  const answers = [{ ...id, seq: 1, replies: new Uint8Array(16 * LIMITS.sessionKeysMax) }]
+  const batch = { index: 0, counter: 0, reads: [], writes: [], revisions: [], answers }
+  machine.apply(1, 1, encodeBody(1, [leaderCommand({ type: 'store-batch', ...batch })], version))
+  const operation = { type: 'put', key: utf8('k'), value: utf8('v') } as const
+  const put = encodeCommand({ ...id, seq: 2, operation })
+  expect(machine.apply(2, 1, encodeBody(1, [put], version))[0]?.type).toBe(expected)
 })
 
 test('evicting a session deletes its row', () => {
