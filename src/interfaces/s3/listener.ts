@@ -31,7 +31,7 @@ export async function startS3Server(options: S3Options): Promise<S3Server> {
   const { host, port, masterKeys, certificates, logger } = options
   let handler = new S3Handler(STARTING_BACKEND, masterKeys, logger)
   let { output } = STARTING_BACKEND
-  // Listings are large and cannot wait for the output budget, so they run one at a time.
+  // Listings are large, so the reads of a connection run one at a time.
   const pipeline = new RequestPipeline({
     readsMax: 1,
     onWritten: (response) => countUnsent(output, response, 's3')

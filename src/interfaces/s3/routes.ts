@@ -1,7 +1,9 @@
 import { quote } from '../http/bad-request.ts'
+import { withListingBudget } from '../http/files/transfers.ts'
+import { targetOf } from '../http/output/response-output.ts'
 import { notImplemented } from './errors.ts'
 import { createBucket, deleteBucket, describeBucket, listBuckets } from './operations/buckets.ts'
-import type { Operation } from './operations/context.ts'
+import { type Operation, PAGE_ENTRIES_MAX } from './operations/context.ts'
 import { COPY_SOURCE, copyObject, uploadPartCopy } from './operations/copy.ts'
 import { listObjects, listObjectsV2 } from './operations/list-objects.ts'
 import {
@@ -31,9 +33,9 @@ const ROUTES: Readonly<Record<string, Operation>> = {
   'HEAD /bucket': describeBucket(),
   'GET /bucket?location': describeBucket({ LocationConstraint: '' }),
   'GET /bucket?versioning': describeBucket({ VersioningConfiguration: '' }),
-  'GET /bucket': listObjects,
-  'GET /bucket?list-type': listObjectsV2,
-  'GET /bucket?uploads': listUploads,
+  'GET /bucket': listing(listObjects),
+  'GET /bucket?list-type': listing(listObjectsV2),
+  'GET /bucket?uploads': listing(listUploads),
   'POST /bucket?delete': deleteObjects,
   'GET /bucket/key': getObject,
   'HEAD /bucket/key': getObject,
@@ -66,6 +68,13 @@ const ARGUMENTS = [
  */
 const UNSUPPORTED_HEADER =
   /^x-amz-(server-side-enc|(bucket-)?object-lock|grant-|tagging$|write-offset|if-)|^content-range$/
+
+function listing(operation: Operation): Operation {
+  return (context) => {
+    const target = { ...targetOf(context.budget, context.response), kind: 's3' } as const
+    return withListingBudget(target, PAGE_ENTRIES_MAX, () => operation(context))
+  }
+}
 
 /** Finds the handler for the request. Throws S3Error if the request is not supported. */
 export function operationOf({ raw, bucket, key, query, headers }: S3Request): Operation {

@@ -10,7 +10,7 @@ import {
 } from '../../../layers/files/download.ts'
 import { CHUNK_BYTES, type FileRecord } from '../../../layers/files/layout.ts'
 import type { Store } from '../../../layers/files/store.ts'
-import { ResponseOutput, targetOf } from '../output/response-output.ts'
+import { type OutputTarget, ResponseOutput, targetOf } from '../output/response-output.ts'
 import { evaluateConditions, rangeOf } from './conditions.ts'
 import { DISCONNECTED } from './stores.ts'
 import { uploading } from './uploading.ts'
@@ -21,6 +21,8 @@ import { uploading } from './uploading.ts'
  */
 const TRANSFERS_MAX = 256
 const SMALL_BYTES = 64 * 1024
+/** The memory of an entry with a long path, and of its text in the response. */
+const LISTED_ENTRY_BYTES = 4 * 1024
 /** A client that neither sends nor reads for this time is disconnected. */
 const PAUSE_MS_MAX = 60_000
 /**
@@ -124,6 +126,21 @@ export class Transfers {
     this.#active++
     return () => void this.#active--
   }
+}
+
+/**
+ * Runs a listing once the output budget has room for its entries, which are large in memory too.
+ * The response must then be sent at once, and counted with its actual size.
+ */
+export async function withListingBudget<T>(
+  target: OutputTarget,
+  entries: number,
+  list: () => Promise<T>
+): Promise<T> {
+  const output = ResponseOutput.of(target)
+  await untilEnd(output, (resolve) => output.whenFirst(resolve))
+  const release = await reserve(output, entries * LISTED_ENTRY_BYTES)
+  return await list().finally(release)
 }
 
 async function reserve(output: ResponseOutput, bytes: number): Promise<Cancel> {

@@ -21,7 +21,8 @@ import { BadRequest, quote, quoteValue } from '../bad-request.ts'
 import { writeConditionOf } from '../files/conditions.ts'
 import { verifyDigests } from '../files/digests.ts'
 import { Stores } from '../files/stores.ts'
-import { discardBody, pickHeaders, Transfers } from '../files/transfers.ts'
+import { discardBody, pickHeaders, Transfers, withListingBudget } from '../files/transfers.ts'
+import { targetOf } from '../output/response-output.ts'
 import { pathParameterOf, requestReader } from '../request.ts'
 import { echoSessionToken, failureResponse, send } from '../response.ts'
 import { traceOf } from '../tracing.ts'
@@ -60,10 +61,13 @@ export class FileRoutes {
     const { query } = readGet(request)
     const name = pathOf(request)
     const store = await this.#open(reply, query)
+    const budget = this.#backend(request).output
     if (name === '' || name.endsWith('/')) {
       const after = query.after ? checkPath(query.after) : ''
       const entries = listFolder(store, checkFolder(name), { ...query, after })
-      const { items, hasMore } = await takePage(entries, query.limit ?? LIST_LIMIT.default)
+      const limit = query.limit ?? LIST_LIMIT.default
+      const list = () => takePage(entries, limit)
+      const { items, hasMore } = await withListingBudget(targetOf(budget, reply.raw), limit, list)
       reply.send({ entries: items, next: hasMore ? items.at(-1)?.path : undefined })
       return
     }
@@ -75,7 +79,6 @@ export class FileRoutes {
     }
     const common = reply.getHeaders() as Record<string, string>
     const headers = { ...common, 'cache-control': record.headers?.['cache-control'] ?? 'no-cache' }
-    const budget = this.#backend(request).output
     await this.#transfers.send(reply.raw, { store, path, record, headers, budget })
   }
 
