@@ -30,6 +30,10 @@ export class LargeKeys {
     return this.#keys.has(key)
   }
 
+  delete(key: string): void {
+    this.#keys.delete(key)
+  }
+
   add(key: string): void {
     if (key.length > KEY_LENGTH_MAX) return
     this.#keys.set(key, true)

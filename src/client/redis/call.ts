@@ -80,9 +80,13 @@ export type Obstacle =
    * keys.
    */
   | { readonly type: 'unplaced'; readonly database: number }
+  /** The reply to a write has this size, which is more than the sender has reserved. */
+  | { readonly type: 'large-reply'; readonly bytes: number }
 
 export type Outcome = Completed | Waiting | Obstacle
 
+/** The replies to a run of writes may have this size without a reservation. */
+export const UNRESERVED_BYTES = 64 * 1024
 export const NO_MESSAGES: readonly Message[] = []
 export const ELSEWHERE: Obstacle = { type: 'elsewhere' }
 

@@ -25,6 +25,11 @@ import type { Settings } from './settings.ts'
 export interface Program {
   readonly settings: Settings
   readonly runs: readonly (readonly Call[])[]
+  /**
+   * For each run of writes, what the sender has reserved for the replies. Without this list, their
+   * size is not limited. Only nodes send it, from cluster version 3 on.
+   */
+  readonly reservedBytes?: readonly number[] | undefined
 }
 
 export type Outcomes = readonly (readonly Outcome[])[]
@@ -94,7 +99,8 @@ const OUTCOMES: readonly Outcome['type'][] = [
   'keys',
   'elsewhere',
   'held',
-  'unplaced'
+  'unplaced',
+  'large-reply'
 ]
 const FETCH_MODES: readonly FetchMode[] = ['heads', 'revisions', 'watch']
 const BLOCKED_TYPES: readonly Blocked['type'][] = ['list', 'zset', 'stream']
@@ -200,15 +206,18 @@ export function outcomeBytes(outcome: Outcome): number {
   return bytes
 }
 
-function writeProgram(encoder: Encoder, { settings, runs }: Program): Encoder {
+function writeProgram(encoder: Encoder, { settings, runs, reservedBytes }: Program): Encoder {
   encoder.string(settings.placements).string(settings.events)
-  return encoder.list(runs, (_, run) => encoder.list(run, writeCall))
+  encoder.list(runs, (_, run) => encoder.list(run, writeCall))
+  return reservedBytes === undefined ? encoder : encoder.list(reservedBytes, writeNumber)
 }
 
 function readProgram(decoder: Decoder): Program {
   const settings = { placements: decoder.string(), events: decoder.string() }
   if (!arePlacements(settings.placements)) throw new Malformed('invalid placements of databases')
-  return { settings, runs: decoder.list(() => decoder.list(readCall)) }
+  const runs = decoder.list(() => decoder.list(readCall))
+  if (decoder.fields.remaining === 0) return { settings, runs }
+  return { settings, runs, reservedBytes: decoder.list(readNumber) }
 }
 
 function writeConfirmation(encoder: Encoder, { replica, term }: Confirmation): void {
@@ -317,6 +326,8 @@ function writeOutcome(encoder: Encoder, outcome: Outcome): Encoder {
       return encoder.string(outcome.storedKey)
     case 'unplaced':
       return encoder.number(outcome.database)
+    case 'large-reply':
+      return encoder.number(outcome.bytes)
     default:
       return unreachable(outcome)
   }
@@ -350,6 +361,8 @@ function readOutcome(decoder: Decoder): Outcome {
       return { type, storedKey: decoder.string() }
     case 'unplaced':
       return { type, database: decoder.number(CATALOG_DATABASE) }
+    case 'large-reply':
+      return { type, bytes: decoder.number() }
     default:
       return unreachable(type)
   }

@@ -3,6 +3,8 @@ export interface NodeLimits {
   readonly tickMs: number
   /** The node warns if a Redis database that is kept in one partition exceeds this size on disk. */
   readonly redisDatabaseBytesMax: number
+  /** The most that a Redis command may fetch or return. It takes four times as much memory. */
+  readonly redisReplyBytesMax: number
   /** Election timeouts are drawn from `electionTicks + 1` to `2 * electionTicks` ticks. */
   readonly electionTicks: number
   readonly heartbeatTicks: number
@@ -70,6 +72,7 @@ const MIB = 1024 * 1024
 export const NODE_LIMITS: NodeLimits = {
   tickMs: 100,
   redisDatabaseBytesMax: 1024 ** 3,
+  redisReplyBytesMax: 256 * MIB,
   electionTicks: 10,
   heartbeatTicks: 2,
   syncStallMs: 1_000,
@@ -145,7 +148,7 @@ const MEMORY_BYTES_FIXED = 256 * MIB
 const MEMORY_FACTOR_MIN = 1 / 8
 
 /**
- * Lowers `unflushedBytesMax` and `outputBytesMax` for a process with little memory. Unflushed
+ * Lowers the limits on unflushed changes and on replies for a process with little memory. Unflushed
  * changes need several times their size, because LevelDB copies each flush twice while new changes
  * accumulate.
  */
@@ -153,11 +156,12 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
   if (memoryBytes >= MEMORY_BYTES_AMPLE) return NODE_LIMITS
   const factor = (memoryBytes - MEMORY_BYTES_FIXED) / (MEMORY_BYTES_AMPLE - MEMORY_BYTES_FIXED)
   const scale = (bytes: number): number => Math.floor(bytes * Math.max(factor, MEMORY_FACTOR_MIN))
-  const { unflushedBytesMax, outputBytesMax } = NODE_LIMITS
+  const { unflushedBytesMax, outputBytesMax, redisReplyBytesMax } = NODE_LIMITS
   return {
     ...NODE_LIMITS,
     unflushedBytesMax: scale(unflushedBytesMax),
-    outputBytesMax: scale(outputBytesMax)
+    outputBytesMax: scale(outputBytesMax),
+    redisReplyBytesMax: scale(redisReplyBytesMax)
   }
 }
 

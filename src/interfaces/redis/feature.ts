@@ -92,7 +92,9 @@ export class RedisFeature implements Feature {
       timers,
       random: random.fork('redis'),
       partitions: () => membership.map?.settings.partitions ?? 1,
+      clusterVersion: () => versions.cluster,
       databaseBytesMax: limits.redisDatabaseBytesMax,
+      replyBytesMax: limits.redisReplyBytesMax,
       estimateBytes: (group, range, done) => {
         if (!host.isStopped) this.#node.services.cache.estimateBytes(group, range, done)
       },

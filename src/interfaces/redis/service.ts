@@ -34,7 +34,9 @@ export interface RedisDeps extends BroadcastDeps, SizeDeps {
   /** These timers stop with the node, unlike those of `context`. */
   readonly timers: Timers
   readonly access: AccessControl
+  readonly replyBytesMax: number
   partitions(): number
+  clusterVersion(): number
 }
 
 /**
@@ -81,7 +83,7 @@ export class RedisService implements RedisExecutor {
       context,
       settings,
       broadcast: this.broadcast,
-      client: new PartitionClient(context, host, () => settings.settings),
+      client: new PartitionClient(context, host, () => settings.settings, node.clusterVersion),
       cursors: new ScanCursors(random),
       waitSessions: new SessionPool(random),
       runInternal: (database, argv, done) => {
@@ -209,6 +211,7 @@ function evaluationDeps(
     clock,
     random: node.random,
     logger: node.logger,
+    replyBytesMax: node.replyBytesMax,
     commands: new CommandTable(scriptCommands),
     slices: new TimeSlices(clock, node.timers),
     catalog: new CatalogCache(clock),

@@ -43,10 +43,11 @@ import type { Draft, RowSource } from './draft.ts'
 import { eventMessages } from './keyspace-events.ts'
 import type { TimeSlices } from './time-slices.ts'
 
-const TRANSACTION_REPLY_BYTES_MAX = 256 * 1024 * 1024
-const REPLY_TOO_LARGE = `ERR the replies have more than ${TRANSACTION_REPLY_BYTES_MAX} bytes`
-/** About a second of work, or reading three million small elements. See `Keyspace.charge`. */
-const WORK_UNITS_MAX = 512 * 1024 * 1024
+/**
+ * Limits the work of a call, and thereby its memory, relative to `replyBytesMax`. By default that
+ * is about a second, or reading three million small elements. See `Keyspace.charge`.
+ */
+const WORK_UNITS_PER_REPLY_BYTE = 2
 const LISTED_KEY_UNITS = 128
 const TOO_MUCH_WORK =
   'ERR the command processes too much data at once; split it into smaller commands. Nothing ' +
@@ -62,6 +63,8 @@ export interface EvaluationDeps {
   readonly commands: CommandTable
   readonly catalog: CatalogCache
   readonly slices: TimeSlices
+  /** See `NodeLimits.redisReplyBytesMax`. */
+  readonly replyBytesMax: number
   /** Returns the text of the error reply if `principal` lacks the permission. */
   denial(principal: string, permission: Permission, storedKey: ByteString): ByteString | undefined
 }
@@ -112,9 +115,11 @@ export class CallRunner implements DatabaseContext, Catalog {
   }
 
   /** Throws an Interruption whose reason is an Outcome if the call cannot finish. */
-  finish(): Completed | Waiting {
+  finish(roomBytes: number): Completed | Waiting {
     const result = this.#runCall()
     if (isBlocked(result)) return this.#waiting(result)
+    const bytes = roomBytes === Number.POSITIVE_INFINITY ? 0 : replyBytes(result)
+    if (bytes > roomBytes) interrupt({ type: 'large-reply', bytes })
     const hasChangedCatalog = this.#hasChangedCatalog
     return { type: 'completed', reply: result, messages: this.#messages, hasChangedCatalog }
   }
@@ -128,12 +133,13 @@ export class CallRunner implements DatabaseContext, Catalog {
       this.onRead(key.database, key.key)
       if (shared.draft.isOutdated(key) || shared.hasChanged(key)) return NULL_ARRAY
     }
+    const { replyBytesMax } = shared.deps
     let bytes = 0
     return commands.map((argv, index) => {
       this.#publishIndex = this.commandOf(argv[0] ?? '')?.group === 'pubsub' ? index : undefined
       const reply = this.run(argv)
       bytes += replyBytes(reply)
-      return bytes > TRANSACTION_REPLY_BYTES_MAX ? this.abort(REPLY_TOO_LARGE) : reply
+      return bytes > replyBytesMax ? this.abort(`ERR ${tooLargeText(replyBytesMax)}`) : reply
     })
   }
 
@@ -206,7 +212,8 @@ export class CallRunner implements DatabaseContext, Catalog {
 
   onWork(units: number): void {
     this.#workUnits += units
-    if (this.#workUnits > WORK_UNITS_MAX) this.abort(TOO_MUCH_WORK)
+    const unitsMax = WORK_UNITS_PER_REPLY_BYTE * this.#shared.deps.replyBytesMax
+    if (this.#workUnits > unitsMax) this.abort(TOO_MUCH_WORK)
     // If a script called this command, also enforce that script's limits.
     execution.check()
   }
@@ -297,6 +304,13 @@ export class CallRunner implements DatabaseContext, Catalog {
   write(name: string, value: ByteString | undefined): void {
     this.#runIn(CATALOG_DATABASE, value === undefined ? ['del', name] : ['set', name, value])
   }
+}
+
+export function tooLargeText(bytesMax: number): string {
+  return (
+    `the command reads or returns more than ${bytesMax} bytes, the maximum on this node; ` +
+    'read the data in parts. Nothing was changed'
+  )
 }
 
 export function interrupt(outcome: Outcome): never {

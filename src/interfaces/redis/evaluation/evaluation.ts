@@ -16,6 +16,8 @@ export const CHANGE_BYTES_MAX = 8 * 1024 * 1024
 export interface Step {
   readonly call: Call
   readonly events: string
+  /** The call is interrupted if its reply is larger. */
+  readonly roomBytes: number
   outcome: Outcome
   changed: readonly RedisKey[]
   /**
@@ -79,8 +81,9 @@ export class Evaluation implements SharedState {
   }
 
   /** `events` holds the flags of `notify-keyspace-events`. */
-  run(call: Call, events: string): Step {
-    const step = { call, events, outcome: INTERNAL_ERROR, changed: NO_KEYS, seed: this.#seed }
+  run(call: Call, events: string, roomBytes = Number.POSITIVE_INFINITY): Step {
+    const seed = this.#seed
+    const step = { call, events, roomBytes, outcome: INTERNAL_ERROR, changed: NO_KEYS, seed }
     if (!this.#attempt(step)) this.#undoInterrupted()
     return step
   }
@@ -118,7 +121,7 @@ export class Evaluation implements SharedState {
     const runner = new CallRunner(this, step.call, step.events)
     this.#running = { step, runner }
     try {
-      step.outcome = runner.finish()
+      step.outcome = runner.finish(step.roomBytes)
       step.changed = runner.changed
       this.#steps.push(step)
       return true

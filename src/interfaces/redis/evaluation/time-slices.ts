@@ -1,4 +1,5 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import { TurnAllowance } from '../../../base/platform/turn-allowance.ts'
 import { runUnlessDamaged } from '../../../core/state/damage.ts'
 
 /** Once evaluations have taken this long without a break, the next one waits. */
@@ -7,6 +8,8 @@ export const SLICE_MS = 50
 const BREAK_SHARE = 0.25
 /** After this much evaluation time, a timer resets the count in the next event-loop turn. */
 const COUNTED_MS_MIN = 5
+/** Passing this much from a leader's rows to a socket takes about 10 ms, after the evaluation. */
+const BYTES_PER_TURN = 1024 * 1024
 
 interface Waiting {
   readonly evaluate: () => void
@@ -20,6 +23,7 @@ interface Waiting {
 export class TimeSlices {
   readonly #clock: Clock
   readonly #timers: Timers
+  readonly #allowance: TurnAllowance
   readonly #waiting: Waiting[] = []
   #usedMs = 0
   #isResetDue = false
@@ -28,6 +32,12 @@ export class TimeSlices {
   constructor(clock: Clock, timers: Timers) {
     this.#clock = clock
     this.#timers = timers
+    this.#allowance = new TurnAllowance(timers, BYTES_PER_TURN, () => this.#resume())
+  }
+
+  /** Counts a large reply. After too many, evaluations wait for the next turn of the event loop. */
+  spend(bytes: number): void {
+    this.#allowance.spend(bytes)
   }
 
   /**
@@ -35,7 +45,7 @@ export class TimeSlices {
    * wait go first.
    */
   run(evaluate: () => void, isSlow?: () => boolean): void {
-    if (this.#isPaused) {
+    if (this.#isPaused || this.#allowance.isSpent) {
       this.#waiting.push({ evaluate, isSlow })
       return
     }
@@ -58,14 +68,19 @@ export class TimeSlices {
     this.#usedMs = 0
     this.#timers.after(breakMs, () => {
       this.#isPaused = false
-      const slow: Waiting[] = []
-      const others: Waiting[] = []
-      for (const waiting of this.#waiting.splice(0))
-        (waiting.isSlow?.() ? slow : others).push(waiting)
-      for (const { evaluate } of others) this.run(evaluate)
-      // The oldest slow evaluation is overtaken only once, so that it cannot starve.
-      for (const [i, { evaluate, isSlow }] of slow.entries())
-        this.run(evaluate, i === 0 ? undefined : isSlow)
+      this.#resume()
     })
+  }
+
+  #resume(): void {
+    if (this.#isPaused) return
+    const slow: Waiting[] = []
+    const others: Waiting[] = []
+    for (const waiting of this.#waiting.splice(0))
+      (waiting.isSlow?.() ? slow : others).push(waiting)
+    for (const { evaluate } of others) this.run(evaluate)
+    // The oldest slow evaluation is overtaken only once, so that it cannot starve.
+    for (const [i, { evaluate, isSlow }] of slow.entries())
+      this.run(evaluate, i === 0 ? undefined : isSlow)
   }
 }

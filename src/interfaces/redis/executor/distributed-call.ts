@@ -119,7 +119,8 @@ export class DistributedCall {
     if (rows.fetchMissing(this.#onFetched)) return
     if (outcome.type !== 'completed' && outcome.type !== 'waiting') this.#finish(outcome)
     else if (changes === undefined) this.#finish(completed(uncommittableReply(undefined)))
-    else this.#commit(changes, outcome)
+    else if (this.#rows.mayHold(outcomeBytes(outcome))) this.#commit(changes, outcome)
+    else this.#fail(this.#rows.tooLarge)
   }
 
   #commit({ reads, writes, written, bytes }: Changes, outcome: Outcome): void {

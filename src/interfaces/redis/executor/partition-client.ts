@@ -2,6 +2,7 @@ import type { Cancel } from '../../../base/platform/clock.ts'
 import { LARGE_BYTES_MIN, LargeKeys } from '../../../base/platform/large-keys.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
+import { REPLY_RESERVATIONS_SINCE } from '../../../base/protocol/formats.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
@@ -36,6 +37,8 @@ export interface Run {
   readonly calls: readonly Call[]
   readonly isReadOnly: boolean
   readonly bytes: number
+  /** What the connection has reserved for the replies, if the calls write. */
+  readonly reservedBytes: number
   /**
    * Receives the outcomes in the order of `calls`. If there are fewer outcomes than calls, the
    * remaining calls were not evaluated.
@@ -62,11 +65,18 @@ export class PartitionClient {
   readonly #context: CallContext
   readonly #replicas: LocalReplicas
   readonly #settings: () => Settings
+  readonly #clusterVersion: () => number
   /** The requests not yet sent, by the result of `#slotOf`. */
   #open = new Map<number, OpenRequest>()
   readonly #largeKeys: LargeKeys
 
-  constructor(context: CallContext, replicas: LocalReplicas, settings: () => Settings) {
+  constructor(
+    context: CallContext,
+    replicas: LocalReplicas,
+    settings: () => Settings,
+    clusterVersion: () => number
+  ) {
+    this.#clusterVersion = clusterVersion
     this.#context = context
     this.#replicas = replicas
     this.#settings = settings
@@ -139,7 +149,13 @@ export class PartitionClient {
   }
 
   #send({ group, isReadOnly, runs }: OpenRequest): void {
-    const program = { settings: this.#settings(), runs: runs.map(({ calls }) => calls) }
+    // The reply to a read needs no reservation, because it can be discarded.
+    const reserves = !isReadOnly && this.#clusterVersion() >= REPLY_RESERVATIONS_SINCE
+    const program = {
+      settings: this.#settings(),
+      runs: runs.map(({ calls }) => calls),
+      reservedBytes: reserves ? runs.map((run) => run.reservedBytes) : undefined
+    }
     const local = this.#replicas.get(group)
     const confirmation = local && { replica: local.id, term: local.raft.currentTerm }
     const operation = programOperation(group, program, isReadOnly, confirmation)

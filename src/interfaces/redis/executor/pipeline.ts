@@ -1,6 +1,12 @@
 import { GUARANTEED_BYTES, type Reservation } from '../../../base/platform/output-budget.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { type Call, type Message, newCall, type Outcome } from '../../../client/redis/call.ts'
+import {
+  type Call,
+  type Message,
+  newCall,
+  type Outcome,
+  UNRESERVED_BYTES
+} from '../../../client/redis/call.ts'
 import { channelName, type RedisKey } from '../../../client/redis/key-layout.ts'
 import { outcomeBytes } from '../../../client/redis/messages.ts'
 import {
@@ -26,8 +32,12 @@ import { Task, type TaskOwner } from './task.ts'
 const WINDOW_MAX = 1_024
 /** While a round has more calls in flight, later calls gather, so that more share a log entry. */
 const JOINED_CALLS_MAX = 16
-/** What is reserved for a call over several partitions whose rows did not fit. */
-const DISTRIBUTED_BYTES_EXPECTED = 16 * 1024 * 1024
+/**
+ * A call whose rows did not fit waits for this much more, because it may not have seen them all.
+ */
+const DISTRIBUTED_GROWTH = 1.5
+/** The least that is reserved for large replies to writes: as much as a leader answers at once. */
+const WRITE_BYTES_EXPECTED = 1024 * 1024
 /** The revision recorded for a failed `WATCH`. It matches no key, so the transaction fails too. */
 const UNKNOWN_REVISION = Number.MAX_SAFE_INTEGER
 
@@ -41,6 +51,7 @@ class TaskRun implements Run {
   readonly calls: Call[]
   isReadOnly: boolean
   bytes: number
+  reservedBytes = 0
   readonly #pipeline: Pipeline
   readonly #tasks: Task[]
 
@@ -105,6 +116,9 @@ export class Pipeline implements RedisSession, TaskOwner {
   #isPaused = false
   /** Whether `flow` has refused replies in this round. */
   #wasRefused = false
+  /** Above 0 after large replies to writes. The next run then starts with this reservation. */
+  #expectedBytes = 0
+  #reservation: Reservation | undefined
   #isClosed = false
   readonly #schedule: (pipeline: Pipeline) => void
 
@@ -180,10 +194,15 @@ export class Pipeline implements RedisSession, TaskOwner {
     let last: Task | undefined
     for (let at = 0; at < outcomes.length; at++) {
       const outcome = outcomes[at]
+      if (outcome?.type === 'large-reply') this.#expect(outcome.bytes)
       if (outcome?.type !== 'completed') continue
       bytes += outcomeBytes(outcome)
       last = tasks[at]
     }
+    if (this.#reservation !== undefined && bytes > UNRESERVED_BYTES && !isReadOnly)
+      this.#expect(bytes)
+    this.#reservation?.release()
+    this.#reservation = undefined
     let isKept = true
     if (bytes > GUARANTEED_BYTES && last !== undefined && this.flow && !this.#isClosed) {
       const isFirst = tasks[0] === this.#tasks[this.#head]
@@ -211,6 +230,10 @@ export class Pipeline implements RedisSession, TaskOwner {
     this.#isScheduled = false
     this.#deliverReplies()
     this.#continue()
+  }
+
+  #expect(bytes: number): void {
+    this.#expectedBytes = Math.max(this.#expectedBytes, bytes, WRITE_BYTES_EXPECTED)
   }
 
   get #mayJoin(): boolean {
@@ -322,6 +345,8 @@ export class Pipeline implements RedisSession, TaskOwner {
     const group = bytes > CHANGE_BYTES_MAX ? undefined : first.group()
     if (group === undefined) {
       this.#runDistributed(first)
+    } else if (this.#expectedBytes > 0) {
+      this.#sendReserved(new TaskRun(this, group, first))
     } else if (this.deps.settings.layout.isSpread(call.database) && this.#isSimple(call)) {
       this.#attempts = 0
       this.#isConcurrent = true
@@ -330,28 +355,44 @@ export class Pipeline implements RedisSession, TaskOwner {
     } else this.#sendRun(new TaskRun(this, group, first))
   }
 
-  /** The rows that this node fetches for the call count against the output budget too. */
+  /** The rows and the reply count against the output budget before the call commits anything. */
   #runDistributed(task: Task): void {
     const held: Reservation[] = []
-    const isRepeatable = task.isReadOnly && !task.wasRefused
     let heldBytes = GUARANTEED_BYTES
     let isRefused = false
     const mayHold = (bytes: number): boolean => {
-      if (isRefused || bytes <= heldBytes || !this.flow || this.#isClosed) return !isRefused
-      const expectedBytes = Math.max(bytes, DISTRIBUTED_BYTES_EXPECTED)
-      const added = { bytes: bytes - heldBytes, expectedBytes, isRepeatable, isFirst: true }
-      const reservation = this.flow.reserve(added)
+      if (isRefused || bytes <= heldBytes || !this.flow) return !isRefused
+      const expectedBytes = Math.min(Math.ceil(DISTRIBUTED_GROWTH * bytes), this.deps.replyBytesMax)
+      const added = { bytes: bytes - heldBytes, expectedBytes, isRepeatable: true, isFirst: true }
+      const reservation = this.#isClosed ? undefined : this.flow.reserve(added)
       if (reservation !== undefined) held.push(reservation)
       heldBytes += reservation?.bytes ?? 0
       isRefused = reservation === undefined
       return !isRefused
     }
+    // Take over the reservation even if the call no longer needs it, because the call may block.
+    if (task.wasRefused) mayHold(heldBytes + 1)
     new DistributedCall(this.deps, task.call, mayHold, (outcome) => {
       for (const reservation of held) reservation.release()
-      task.wasRefused ||= isRefused
+      task.wasRefused = isRefused
       if (isRefused) task.onOutcome(undefined)
-      else this.onOutcomes([task], [outcome], isRepeatable && held.length === 0)
+      else this.onOutcomes([task], [outcome], false)
     }).start()
+  }
+
+  /** The reply to a write cannot be discarded, so the run waits for its reservation first. */
+  #sendReserved(run: TaskRun): void {
+    run.reservedBytes = this.#expectedBytes
+    // A leader replaces a larger reply by an error.
+    const bytes = Math.min(run.reservedBytes, CHANGE_BYTES_MAX)
+    this.#reservation = this.flow?.reserve({ bytes, isRepeatable: true, isFirst: true })
+    if (this.flow !== undefined && this.#reservation === undefined) {
+      this.#attempts = 0
+      this.#isPaused = true
+      return
+    }
+    this.#expectedBytes = 0
+    this.#sendRun(run)
   }
 
   /** Adds the next calls for the same group to `run`, and sends it. */

@@ -5,7 +5,7 @@ import { ELSEWHERE } from '../../../client/redis/call.ts'
 import type { FetchMode } from '../../../client/redis/messages.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
 import type { MayHold } from '../../../client/routing/types.ts'
-import { interrupt } from '../evaluation/call-runner.ts'
+import { interrupt, tooLargeText } from '../evaluation/call-runner.ts'
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
 import type { FetchedKey, FetchedRows } from '../evaluation/fetched-rows.ts'
 import type { ExecutorDeps } from './deps.ts'
@@ -23,6 +23,8 @@ export interface KeyFetch {
   readonly storedKeys: Iterable<ByteString>
   readonly mode: FetchMode
   onKey(storedKey: ByteString, fetched: FetchedKey, rows: FetchedRows): void
+  /** Ends the fetch early if it returns a failure. */
+  failure?(): Failure | undefined
 }
 
 const KEYS_PER_FETCH_MAX = 1_024
@@ -30,11 +32,6 @@ const MISSING_KEYS_MAX = 4_096
 const PAGES_PER_FETCH_MAX = 4_096
 const ABSENT = { revision: 0, head: undefined, pageSet: '', applied: 0, absentSince: 0 }
 const LARGE_BYTES = 1024 * 1024
-const BYTES_MAX = 256 * 1024 * 1024
-const TOO_LARGE = failure(
-  'invalid_argument',
-  `the command reads more than ${BYTES_MAX} bytes; read the keys in parts`
-)
 
 /** Reads keys from the leaders of their partitions, in parallel. */
 export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch, done: Done): void {
@@ -44,7 +41,8 @@ export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch,
       if (!answer.ok) return onEnded(answer.failure)
       const rows = answer.value
       for (const [at, fetched] of rows.keys.entries()) request.onKey(keys[at] ?? '', fetched, rows)
-      if (rows.keys.length >= keys.length) onEnded(undefined)
+      const failed = request.failure?.()
+      if (failed !== undefined || rows.keys.length >= keys.length) onEnded(failed)
       else fetchFrom(group, keys.slice(rows.keys.length), onEnded)
     })
   }
@@ -88,6 +86,15 @@ export class RemoteRows implements RowSource {
 
   get isLarge(): boolean {
     return this.#bytes >= LARGE_BYTES
+  }
+
+  get tooLarge(): Failure {
+    return failure('too_large', tooLargeText(this.#deps.replyBytesMax))
+  }
+
+  /** Whether the call may hold rows, or a reply, of this size. */
+  mayHold(bytes: number): boolean {
+    return bytes <= this.#deps.replyBytesMax && this.#mayHold(bytes)
   }
 
   get storedKeys(): readonly ByteString[] {
@@ -139,9 +146,8 @@ export class RemoteRows implements RowSource {
       const key = toBytes(storedKey)
       this.#keys.set(storedKey, { ...fetched, storedKey, key, pages: undefined, applied })
     }
-    fetchKeys(this.#deps, { storedKeys, mode: 'heads', onKey }, (failed) => {
-      done(failed ?? this.#sizeFailure)
-    })
+    const request = { storedKeys, mode: 'heads', onKey, failure: () => this.#sizeFailure } as const
+    fetchKeys(this.#deps, request, done)
   }
 
   /**
@@ -186,6 +192,6 @@ export class RemoteRows implements RowSource {
   }
 
   get #sizeFailure(): Failure | undefined {
-    return this.#bytes > BYTES_MAX || !this.#mayHold(this.#bytes) ? TOO_LARGE : undefined
+    return this.mayHold(this.#bytes) ? undefined : this.tooLarge
   }
 }

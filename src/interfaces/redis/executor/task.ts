@@ -67,7 +67,7 @@ export class Task {
   reply: Reply | undefined
   /** Counts the replies up to this one against the output budget, until it is delivered. */
   reservation: Reservation | undefined
-  /** Whether the call has waited for the output budget. Its rows are then never refused again. */
+  /** Whether the last attempt was refused, so that the output budget has a reservation for it. */
   wasRefused = false
   isReadOnly = true
   /** Whether the settings were read after the call arrived. */
@@ -148,6 +148,7 @@ export class Task {
   onOutcome(outcome: Outcome | undefined): void {
     switch (outcome?.type) {
       case undefined:
+      case 'large-reply':
         this.settle()
         return
       case 'completed':

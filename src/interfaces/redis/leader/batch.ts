@@ -1,4 +1,4 @@
-import type { Call } from '../../../client/redis/call.ts'
+import { type Call, UNRESERVED_BYTES } from '../../../client/redis/call.ts'
 import {
   callBytes,
   type Outcomes,
@@ -28,12 +28,15 @@ export class Batch {
   }
 
   /** Runs as much of the program as fits, and calls `onCompleted` after each completed call. */
-  run({ settings, runs }: Program, onCompleted?: (step: Step) => void): Step[][] {
-    return runs.map((calls) => {
+  run({ settings, runs, reservedBytes }: Program, onCompleted?: (step: Step) => void): Step[][] {
+    return runs.map((calls, at) => {
       const steps: Step[] = []
+      let roomBytes = UNRESERVED_BYTES + (reservedBytes?.[at] ?? Number.POSITIVE_INFINITY)
       for (const call of calls) {
         if (this.isFull) break
-        const step = this.#runCall(call, settings.events)
+        const earlierBytes = this.replyBytes
+        const step = this.#runCall(call, settings.events, roomBytes)
+        roomBytes -= this.replyBytes - earlierBytes
         steps.push(step)
         if (step.outcome.type !== 'completed') break
         onCompleted?.(step)
@@ -45,9 +48,9 @@ export class Batch {
     })
   }
 
-  #runCall(call: Call, events: string): Step {
+  #runCall(call: Call, events: string, roomBytes: number): Step {
     const { deps, startedAt } = this.evaluation
-    const step = this.evaluation.run(call, events)
+    const step = this.evaluation.run(call, events, roomBytes)
     this.calls++
     this.#callBytes += callBytes(call)
     this.replyBytes += outcomeBytes(step.outcome)

@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { LargeKeys } from '../../../base/platform/large-keys.ts'
+import { LARGE_BYTES_MIN, LargeKeys } from '../../../base/platform/large-keys.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { decodeCommand } from '../../../base/protocol/command.ts'
 import { groupName, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
@@ -59,7 +59,7 @@ interface Partition {
 export class LeaderService {
   readonly #deps: LeaderDeps
   readonly #partitions = new Map<Replica, Partition>()
-  /** The first keys of the reads that took long. */
+  /** The first keys of the reads that took long or had a large reply. */
   readonly #largeKeys: LargeKeys
   /** The layout that the latest read used. It is reused because it caches each database's group. */
   #readLayout: KeyLayout | undefined
@@ -118,8 +118,12 @@ export class LeaderService {
 
   #serveQuery(replica: Replica, query: Query, responder: Responder): void {
     if (query.type === 'read') this.#read(replica, query, responder)
-    else if (query.type === 'fetch') fetchRows(replica, query, responder)
-    else if (query.type === 'size') {
+    else if (query.type === 'fetch') {
+      const hasRows = query.mode === 'heads' || query.pages.length > 0
+      const key = (hasRows && query.storedKeys[0]) || ''
+      const fetch = (paced: Responder): void => fetchRows(replica, query, paced)
+      replica.leaderReads.confirm(responder, () => this.#pace(replica, responder, key, fetch))
+    } else if (query.type === 'size') {
       this.#deps.databaseSizes.measure(query.database, replica.group, (size) =>
         responder.respond(ok(0, encodeSize(size)))
       )
@@ -145,23 +149,36 @@ export class LeaderService {
     }
     const layout = this.#readLayout
     const firstKey = program.runs[0]?.[0]?.commands[0]?.[1] ?? ''
-    const evaluate = (): void => {
-      if (deps.host.isStopped || responder.isExpired(deps.clock.monotonic())) return
-      if (!replica.isReadable) {
-        responder.respond(replica.notLeader())
-        return
-      }
+    const evaluate = (paced: Responder): void => {
       const source = new LocalRows(replica, true)
       const evaluation = new Evaluation(deps, { source, layout, isReadOnly: true })
-      responder.respond(evaluateReads(evaluation, program))
-      if (deps.clock.monotonic() - evaluation.startedAt >= SLICE_MS) this.#largeKeys.add(firstKey)
+      paced.respond(evaluateReads(evaluation, program))
     }
-    const run = (): void =>
-      deps.slices.run(evaluate, () => !this.#largeKeys.isEmpty && this.#largeKeys.has(firstKey))
+    const run = (): void => this.#pace(replica, responder, firstKey, evaluate)
     if (confirmation !== undefined && isConfirmedBy(replica, confirmation)) {
       probe('redis: the sender of a read confirms the leader')
       run()
     } else this.#partition(replica).reads.add({ responder, run })
+  }
+
+  /** Runs a confirmed read in its time slice. Reads of keys that were large recently go last. */
+  #pace(replica: Replica, responder: Responder, key: string, read: (to: Responder) => void): void {
+    const { host, clock, slices } = this.#deps
+    const largeKeys = this.#largeKeys
+    const run = (): void => {
+      const startedAt = clock.monotonic()
+      if (host.isStopped || responder.isExpired(startedAt)) return
+      const respond: Responder['respond'] = (reply) => {
+        const isLarge = reply.body.length >= LARGE_BYTES_MIN
+        if (isLarge) slices.spend(reply.body.length)
+        if (isLarge || clock.monotonic() - startedAt >= SLICE_MS) largeKeys.add(key)
+        else if (!largeKeys.isEmpty) largeKeys.delete(key)
+        responder.respond(reply)
+      }
+      if (replica.isReadable) read({ respond, isExpired: (now) => responder.isExpired(now) })
+      else responder.respond(replica.notLeader())
+    }
+    slices.run(run, () => !largeKeys.isEmpty && largeKeys.has(key))
   }
 
   /** A client may run only data commands, and only with its own permissions. */

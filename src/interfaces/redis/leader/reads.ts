@@ -30,13 +30,9 @@ export function evaluateReads(evaluation: Evaluation, program: Program): ReplyCo
 
 /**
  * Answers with a strong read of the rows. First waits for any transaction that holds them, and for
- * any due expiry to be committed.
+ * any due expiry to be committed. The leader must have confirmed that its state is current.
  */
 export function fetchRows(replica: Replica, query: Fetch, responder: Responder): void {
-  replica.leaderReads.confirm(responder, () => serveFetch(replica, query, responder))
-}
-
-function serveFetch(replica: Replica, query: Fetch, responder: Responder): void {
   const { state } = replica
   const time = replica.clock.now()
   const keys: FetchedKey[] = []
@@ -46,7 +42,7 @@ function serveFetch(replica: Replica, query: Fetch, responder: Responder): void 
     const key = toBytes(storedKey)
     const fetched = key.length > KEY_BYTES_MAX ? ABSENT : readKey(replica, key, time)
     if (fetched === undefined) {
-      const retry = (): void => serveFetch(replica, query, responder)
+      const retry = (): void => fetchRows(replica, query, responder)
       awaitKey(replica, key, responder, () => runUnlessDamaged(retry))
       return
     }

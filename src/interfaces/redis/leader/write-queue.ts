@@ -73,6 +73,11 @@ interface OpenBatch {
  * and share a network write with its log entry.
  */
 const LARGE_BACKLOG_BYTES = 8 * 1024
+/**
+ * While a session stores this much, its requests are answered without evaluating a call. The sender
+ * then repeats the calls in a new request, which acknowledges the stored replies.
+ */
+const STORED_REPLY_BYTES_MAX = 1024 * 1024
 
 const NO_CHANGES: Changes = { reads: [], writes: [], written: [], bytes: 0 }
 const SEQ_REUSED = rejected('invalid_argument', 'the sequence number belongs to another command')
@@ -228,6 +233,15 @@ export class WriteQueue {
   #runQueued(request: Queued, open: OpenBatch): void {
     const earlierCopy = this.#blockedByName.get(request.name)
     if (earlierCopy !== undefined) this.#endPoll(earlierCopy)
+    const { session, ackedUpTo } = request.id
+    const mayDefer = request.program.reservedBytes !== undefined
+    if (
+      mayDefer &&
+      this.#replica.state.storedReplyBytes(session, ackedUpTo) >= STORED_REPLY_BYTES_MAX
+    ) {
+      open.members.set(request.name, { request, steps: [] })
+      return
+    }
     const steps = open.batch.run(request.program, (step) => {
       this.#markChanged(step)
       if (!request.isAlone) this.#serveBlocked(open)

@@ -96,7 +96,9 @@ export class ConnectionOutput implements ReplyFlow {
 
   /** Whether the client has left so much unread that its commands must wait. */
   get isUnread(): boolean {
-    return this.#unsentBytes >= OUTPUT_BYTES_HIGH
+    if (this.#unsentBytes >= OUTPUT_BYTES_HIGH) return true
+    const isFull = this.socket.unsentBytes() >= SLICE_BYTES
+    return isFull && !this.#deps.output.allows(this.#account, GUARANTEED_BYTES)
   }
 
   get isPaused(): boolean {
@@ -114,7 +116,7 @@ export class ConnectionOutput implements ReplyFlow {
     if (granted !== undefined) this.#granted = undefined
     if (granted !== undefined && granted.bytes >= bytes) return granted
     granted?.release()
-    const isKept = granted !== undefined || !isRepeatable || this.socket === CLOSED_SOCKET
+    const isKept = granted !== undefined || !isRepeatable
     if (isKept || output.allows(this.#account, bytes)) return output.reserve(this.#account, bytes)
     this.#releaseGranted()
     this.#stopReplyWait ??= output.wait(this.#account, expectedBytes, (reservation) => {

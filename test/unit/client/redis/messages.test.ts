@@ -5,8 +5,10 @@ import { pageDifference, splicedParts } from '../../../../src/base/protocol/eval
 import { completed, newCall } from '../../../../src/client/redis/call.ts'
 import {
   decodeOutcomes,
+  decodeProgram,
   decodeQuery,
   encodeOutcomes,
+  encodeProgram,
   encodeQuery,
   outcomeBytes
 } from '../../../../src/client/redis/messages.ts'
@@ -73,4 +75,12 @@ test('a page is restored from its difference, which omits what both pages share'
       expect(bytes.length).toBeLessThanOrEqual(added.length + 16)
     })
   )
+})
+
+test('a program without reservations has the encoding of cluster version 2', () => {
+  const program = { settings: { placements: 's', events: '' }, runs: [[newCall(0, [['x']], '')]] }
+  const fields = [1, 0, 1, 1, 0, 1, 1, 1, 0, 0, 0, 0]
+  expect([...encodeProgram(program)]).toEqual([0, 0, 0, fields.length, ...fields, 0x73, 0x78])
+  const reserving = { ...program, settings: DEFAULT_SETTINGS, reservedBytes: [1_000_000] }
+  expect(decodeProgram(encodeProgram(reserving))).toEqual(reserving)
 })

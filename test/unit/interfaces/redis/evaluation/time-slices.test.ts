@@ -29,3 +29,21 @@ test('short evaluations overtake those that are known to be slow, but cannot sta
   expect(breaksBefore([400, 400, 400, 1], true)).toEqual([0, 100, 200, 100])
   expect(breaksBefore([400, 400, 400, 80, 80], true)).toEqual([0, 140, 240, 100, 120])
 })
+
+test('large replies are spread over turns, and small ones overtake them', () => {
+  const sim = new Simulator('large replies')
+  const { clock, timers } = sim.spawn('node')
+  const slices = new TimeSlices(clock, timers)
+  const order: string[] = []
+  for (const name of ['large 1', 'large 2', 'large 3', 'small']) {
+    const isLarge = name !== 'small'
+    const evaluate = (): void => {
+      order.push(name)
+      if (isLarge) slices.spend(1024 * 1024)
+    }
+    slices.run(evaluate, () => isLarge)
+  }
+  expect(order).toEqual(['large 1'])
+  sim.runUntil(1_000)
+  expect(order).toEqual(['large 1', 'small', 'large 2', 'large 3'])
+})
