@@ -105,10 +105,16 @@ export class Connections {
     return this.#links.has(node) ? node : (this.#relaySource.relayFor(node, now) ?? node)
   }
 
+  /** The linked ones of `nodes`, or if there are none, the relayed ones. */
   reachable(nodes: readonly NodeId[], now: number): readonly NodeId[] {
     const linked = nodes.filter((node) => this.#links.has(node))
-    if (linked.length > 0) return linked
-    return nodes.filter((node) => this.#relaySource.relayFor(node, now) !== undefined)
+    return linked.length > 0 ? linked : this.relayed(nodes, now)
+  }
+
+  relayed(nodes: readonly NodeId[], now: number): readonly NodeId[] {
+    return nodes.filter(
+      (node) => !this.#links.has(node) && this.#relaySource.relayFor(node, now) !== undefined
+    )
   }
 
   onLinkUp(node: NodeId, canRelay: boolean, now: number): void {

@@ -211,7 +211,7 @@ export class Fetcher {
     const { leader } = route
     const candidates =
       leader === undefined ? members : [leader, ...members.filter((node) => node !== leader)]
-    const linked = connections.reachable(candidates, now)
+    const linked = candidates.filter((node) => connections.isLinked(node))
     if (linked.length < candidates.length) {
       for (const node of candidates) {
         if (
@@ -222,7 +222,9 @@ export class Fetcher {
       }
     }
     const attempt = route.appliedFetch?.attempt ?? 0
-    return linked[attempt % Math.max(1, linked.length)]
+    // The linked replicas may all be empty or damaged, so the relayed ones get their turn too.
+    const reachable = [...linked, ...connections.relayed(candidates, now)]
+    return reachable[attempt % Math.max(1, reachable.length)]
   }
 
   #send(fetch: Fetch, node: NodeId, now: number): SentRequest {

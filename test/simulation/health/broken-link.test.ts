@@ -12,7 +12,7 @@ import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.t
 import { placementProblem } from '../../../src/testing/simulation/invariants/placement.ts'
 import { routerContext } from '../harness/callers.ts'
 import { clockDivergence } from '../harness/clock-tolerance.ts'
-import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { awaitResult, requestChange, startCluster } from '../harness/cluster.ts'
 import { Connection } from '../redis/connection.ts'
 import {
   awaitHealthy,
@@ -178,4 +178,40 @@ test('a node that has a link to only one peer takes the median time of all', () 
   cut(cluster)
   cluster.run(10_000)
   expect(clockDivergence(cluster)).toBeUndefined()
+})
+
+test('a node writes through a relay while its only linked replica is an empty learner', () => {
+  const cluster = startHealthy(3, { replicas: 1, moves: { moveBytesPerSecond: 64 * 1024 } })
+  const { router } = cluster.clients[0] as SimulatedClient
+  const value = new Uint8Array(300_000)
+  for (const key of KEYS) {
+    const put = { kind: 'mutate', operation: { type: 'put', key, value } } as const
+    awaitResult<CallOutcome>(cluster, (done) => router.call(put, OPTIONS, done))
+  }
+  cut(cluster)
+  requestChange(cluster, { type: 'drain', node: 'node3' })
+  cluster.run(2_000)
+  const { localClient } = serverOf(cluster, 2)
+  for (const key of KEYS) {
+    const remove = { kind: 'mutate', operation: { type: 'delete', key } } as const
+    expect(
+      awaitResult<CallOutcome>(cluster, (done) => localClient.call(remove, OPTIONS, done))
+    ).toMatchObject({ ok: true })
+  }
+  expect(placementProblem(cluster)).toBeDefined()
+})
+
+test('a node with one link holds current replicas, and its peer may not stop', () => {
+  const cluster = startHealthy(5, { partitions: 8 })
+  cluster.network.partition(['node5'], ['node2', 'node3', 'node4'])
+  cluster.run(8_000)
+  for (const status of [clusterStatus(poll(cluster)), statusAt(cluster, 2), statusAt(cluster, 5)]) {
+    expect(status.health).toBe('degraded')
+    expect(status.nodes[4]).toMatchObject({ state: 'up', unlinked: ['node2', 'node3', 'node4'] })
+    expect(status.partitions.flatMap(({ lagging }) => lagging ?? [])).toEqual([])
+  }
+  expect(stoppable(cluster)).toEqual(['node2', 'node3', 'node4', 'node5'])
+  nodeOf(cluster, 2).kill()
+  cluster.run(4_000)
+  for (const number of [3, 5]) expectServed(cluster, serverOf(cluster, number).localClient)
 })
