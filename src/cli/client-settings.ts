@@ -46,6 +46,11 @@ export interface ConnectionSettings {
   /** The paths of the PEM files for `https://` seeds. */
   readonly tls?: Readonly<Record<'ca' | 'cert' | 'key', string | undefined>>
   readonly timeoutMs: number
+  /**
+   * The limit of `--wait`. Only the flag `--timeout` sets one, because the variable and the file
+   * are meant for single requests.
+   */
+  readonly waitMsMax: number
   /** Whether to retry until `timeoutMs` while no node is reachable. */
   readonly waits: boolean
   /** Suppresses notices on standard error; set by `--json`. */
@@ -73,6 +78,7 @@ export function readConnectionSettings(
     token,
     tls: { ca: file('ca'), cert: file('clientCert'), key: file('clientKey') },
     timeoutMs,
+    waitMsMax: sources.flags.timeout === undefined ? Number.POSITIVE_INFINITY : timeoutMs,
     waits: values.get('noWait') !== true,
     isQuiet: values.get('json') === true
   }

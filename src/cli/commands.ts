@@ -281,7 +281,7 @@ and current), degraded (a node, disk or link has a problem, or replicas lag or
 are missing) or unavailable (a partition has no leader). Exits with 1 if the
 cluster is unavailable, and with 3 if no node responds.`,
   options: options(CLIENT_SETTINGS, [
-    flag('wait', 'wait until the cluster is healthy; exit with 1 if a given --timeout passes first')
+    flag('wait', 'wait until the cluster is healthy; exit with 1 once a --timeout flag runs out')
   ]),
   examples: ['keymesh status', 'keymesh status --json', 'keymesh status --wait --timeout 5m'],
   run: async (invocation) => (await import('./cluster/status.ts')).status(invocation)
@@ -321,10 +321,11 @@ const canStop: ClientCommand = {
   args: [NODE],
   summary: 'check whether a node can be stopped now',
   description: `Exits with 0 if every partition keeps a majority of reachable and current
-replicas without the node, with 1 if not, and with 3 if no node responds. All
-processes of the node's machine count as stopped. Changes nothing.`,
+replicas without the node, with 1 if not, with 2 if NODE is unknown, and with 3
+if no node responds. All processes of the node's machine count as stopped.
+Changes nothing.`,
   options: options(CLIENT_SETTINGS, [
-    flag('wait', 'wait until the node can stop; exit with 1 if a given --timeout passes first')
+    flag('wait', 'wait until the node can stop; exit with 1 once a --timeout flag runs out')
   ]),
   examples: [
     'keymesh cluster can-stop 3fGh7KqW',

@@ -2,8 +2,9 @@ import type { ClusterView, NodeRecord } from '../../base/protocol/cluster-map.ts
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { clusterStatus } from '../../core/placement/cluster-status.ts'
 import { Majorities } from '../../core/placement/majorities.ts'
+import { InvalidOptions } from '../../node/options.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
-import { matchesName, resolveNodeName } from './change.ts'
+import { describeUnknownNode, matchesName, resolveNodeName } from './change.ts'
 import { pollUntil } from './poll.ts'
 import { describeProblems, pluralize, shortNodeNames, summarize } from './status.ts'
 
@@ -39,18 +40,26 @@ export function canStopResult(view: ClusterView, name: string): CommandResult {
 }
 
 function verdictOf(view: ClusterView, name: string): Verdict {
-  const nodes = machineNamed(view.map.nodes, name)
+  const nodes = machineNamed(view, name)
   const groups = new Majorities(view).groupsThatNeed(new Set(nodes))
   const partitions = groups.filter((group) => group !== SYSTEM_GROUP).map(partitionOfGroup)
   return { canStop: groups.length === 0, nodes, partitions, system: groups.includes(SYSTEM_GROUP) }
 }
 
 /** The processes of a machine stop together, and share their host name. */
-function machineNamed(nodes: readonly NodeRecord[], name: string): readonly NodeId[] {
+function machineNamed(
+  { map: { nodes }, unreachable }: ClusterView,
+  name: string
+): readonly NodeId[] {
   const machineOf = ({ id, machine = id }: NodeRecord): NodeId => machine
   const matches = name === '' ? [] : nodes.filter((node) => matchesName(node, name))
-  const isOneMachine = new Set(matches.map(machineOf)).size === 1
-  const id = isOneMachine ? matches[0]?.id : resolveNodeName(nodes, name)
+  // A usage error, because the exit code of `unknown_node` would read as "no".
+  if (matches.length === 0) throw new InvalidOptions(`NODE: ${describeUnknownNode(name)}`)
+  // A node that has lost its disk remains in the map, with the address of its successor.
+  const running = matches.filter(({ id }) => id.endsWith(name) || !unreachable.includes(id))
+  const meant = running.length > 0 ? running : matches
+  const isOneMachine = new Set(meant.map(machineOf)).size === 1
+  const id = isOneMachine ? meant[0]?.id : resolveNodeName(meant, name)
   const machine = nodes.filter((node) => node.id === id).map(machineOf)[0]
   return nodes
     .filter((node) => node.id === id || (machineOf(node) === machine && node.state !== 'removed'))

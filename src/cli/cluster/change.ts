@@ -210,15 +210,13 @@ export function resolveNodeName(nodes: readonly NodeRecord[], name: string): Nod
   const matches =
     name === '' ? [] : nodes.filter((node) => matchesName(node, name)).map(({ id }) => id)
   const [first] = matches
-  if (first === undefined) {
-    const message =
-      `no node has the id, id suffix or host name ${JSON.stringify(name)}; see "keymesh ` +
-      'cluster nodes"'
-    throw errorOf(failure('unknown_node', message))
-  }
+  if (first === undefined) throw errorOf(failure('unknown_node', describeUnknownNode(name)))
   if (matches.length === 1) return first
   throw new InvalidOptions(`NODE: ${name} matches ${matches.join(' and ')}; use the full id`)
 }
+
+export const describeUnknownNode = (name: string): string =>
+  `no node has the id, id suffix or host name ${JSON.stringify(name)}; see "keymesh cluster nodes"`
 
 export function matchesName({ id, addresses, state }: NodeRecord, name: string): boolean {
   if (id.endsWith(name)) return true

@@ -25,8 +25,8 @@ export async function pollNow({ connection, signal }: Invocation): Promise<Clust
 }
 
 /**
- * Like `pollNow`, but with `--wait` polls until `obstacleOf` returns undefined or an explicit
- * `--timeout` has passed. It prints each new obstacle, and outlasts a restart of the seed.
+ * Like `pollNow`, but with `--wait` polls until `obstacleOf` returns undefined or the time of the
+ * flag `--timeout` has passed. It prints each new obstacle, and outlasts a restart of the seed.
  */
 export async function pollUntil(
   invocation: Invocation,
@@ -34,7 +34,7 @@ export async function pollUntil(
 ): Promise<ClusterView> {
   const { values, connection, signal } = invocation
   if (values.get('wait') !== true) return await pollNow(invocation)
-  const limitMs = values.has('timeout') ? connection.timeoutMs : Number.POSITIVE_INFINITY
+  const limitMs = connection.waitMsMax
   const deadline = realClock.monotonic() + limitMs
   let printed = ''
   const goesOn = (obstacle: string | undefined): boolean => {

@@ -20,8 +20,8 @@ beforeAll(async () => {
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
 /** Returns the exit code and the first line of the output. */
-async function keymesh(line: string): Promise<string> {
-  const environment = { KEYMESH_SEED: await nodeAt(0).listening() }
+async function keymesh(line: string, variables = {}): Promise<string> {
+  const environment = { KEYMESH_SEED: await nodeAt(0).listening(), ...variables }
   const { code, stdout } = await runCommand(line.split(' '), { environment })
   return `${code} ${stdout.toString().split('\n')[0]}`
 }
@@ -29,12 +29,14 @@ async function keymesh(line: string): Promise<string> {
 test('a frozen node is down at once, and the others cannot stop', async () => {
   expect(await keymesh('status --wait')).toMatch(/^0 healthy/)
   expect(await keymesh(`cluster can-stop ${ids[1]}`)).toMatch(/^0 yes/)
+  expect(await keymesh('cluster can-stop nobody')).toBe('2 ')
   nodeAt(2).kill('SIGSTOP')
   expect(await keymesh(`cluster can-stop ${ids[1]}`)).toMatch(/^1 no: .*1 node is down/)
   expect(await keymesh('status')).toBe('0 degraded: 1 node is down')
-  expect(await keymesh('status --wait --timeout 3s')).toBe('1 degraded: 1 node is down')
+  const waiting = keymesh('status --wait', { KEYMESH_TIMEOUT: '3s' })
+  expect(await keymesh('status --wait --timeout 8s')).toBe('1 degraded: 1 node is down')
   nodeAt(2).kill('SIGCONT')
-  expect(await keymesh('status --wait')).toMatch(/^0 healthy/)
+  expect(await waiting, 'the variable does not limit the wait').toMatch(/^0 healthy/)
 })
 
 test('can-stop waits until a restarted node is current', async () => {

@@ -10,6 +10,7 @@ import {
   summarize
 } from '../../../../src/cli/cluster/status.ts'
 import { clusterStatus } from '../../../../src/core/placement/cluster-status.ts'
+import { InvalidOptions } from '../../../../src/node/options.ts'
 import { NOTHING_KNOWN, SETTINGS } from '../../core/state/cluster-maps.ts'
 
 const A = '12D3KooWaaaaAAAA1111'
@@ -185,7 +186,15 @@ test('a node can stop if all groups keep a majority of current replicas', () => 
   expect(canStopResult(lagging, C).exitCode).toBe(0)
   expect(canStopResult({ ...healthy, full: [C] }, A).exitCode).toBe(1)
   expect(() => canStopResult(healthy, 'nobody')).toThrow('no node has the id')
+  expect(() => canStopResult(healthy, 'nobody')).toThrow(InvalidOptions)
   expect(() => canStopResult(healthy, '10.0.0.1')).toThrow('use the full id')
+})
+
+test('an address means the running node, not the one whose disk it has replaced', () => {
+  const other = { ...node(C, 7101), addresses: ['/ip4/10.0.0.2/tcp/7101'] }
+  const rejoined = view([B, B, C], [A], [node(A, 7101), node(B, 7101), other])
+  expect(canStopResult(rejoined, '10.0.0.1').json()).toMatchObject({ canStop: false, nodes: [B] })
+  expect(canStopResult(rejoined, '1111').json()).toMatchObject({ canStop: true, nodes: [A] })
 })
 
 test('the processes of a machine stop together', () => {
