@@ -5,6 +5,7 @@ import type { Certificates } from '../base/transport/tls/certificates.ts'
 import type { NodeBackend } from '../interfaces/backend/node-backend.ts'
 import { metricsText } from '../interfaces/http/metrics.ts'
 import { startHttpServer } from '../interfaces/http/server.ts'
+import { socketLimit } from './connection-limits.ts'
 import type { Features } from './features.ts'
 import { announcedUrl, type ListenerName } from './listener-urls.ts'
 import type { CheckedOptions } from './options.ts'
@@ -40,11 +41,12 @@ export type OpenListener<N extends ListenerName> = (
  * load their code only then.
  */
 export const LISTENERS: { readonly [N in ListenerName]: OpenListener<N> } = {
-  http: async (address, { options: { httpToken: token, ui }, certificates, logger }) => {
+  http: async (address, { options, certificates, logger }) => {
     const { metrics, ...server } = await startHttpServer({
       address,
-      token,
-      ui,
+      token: options.httpToken,
+      ui: options.ui,
+      socketsMax: socketLimit('http', options),
       certificates,
       logger
     })
@@ -53,7 +55,8 @@ export const LISTENERS: { readonly [N in ListenerName]: OpenListener<N> } = {
 
   redis: async (address, { options, certificates, logger, addresses }) => {
     const { RedisListener } = await import('../interfaces/redis/server/listener.ts')
-    const listener = await RedisListener.open({ address, certificates, logger })
+    const socketsMax = socketLimit('redis', options)
+    const listener = await RedisListener.open({ address, socketsMax, certificates, logger })
     const { url } = listener
     const serve: Listener['serve'] = ({ access, output, map }, { redis }) =>
       redis.use((executor) =>
@@ -74,8 +77,9 @@ export const LISTENERS: { readonly [N in ListenerName]: OpenListener<N> } = {
     return { url, serve, metrics, stop: (graceMs) => listener.stop(graceMs) }
   },
 
-  s3: async (address, { certificates, logger }) => {
+  s3: async (address, { options, certificates, logger }) => {
     const { startS3Server } = await import('../interfaces/s3/listener.ts')
-    return await startS3Server({ ...address, certificates, logger })
+    const socketsMax = socketLimit('s3', options)
+    return await startS3Server({ ...address, socketsMax, certificates, logger })
   }
 }

@@ -1,7 +1,6 @@
 import { createServer, type RequestListener, type Server } from 'node:http'
 import { createServer as createHttpsServer } from 'node:https'
 import type { Socket } from 'node:net'
-import process from 'node:process'
 import Fastify, {
   type FastifyError,
   type FastifyInstance,
@@ -52,6 +51,8 @@ interface HttpOptions {
   readonly certificates?: Certificates | undefined
   /** Whether to serve the console. */
   readonly ui?: boolean
+  /** This listener's share of the file descriptors. */
+  readonly socketsMax?: number
   readonly logger: Logger
 }
 
@@ -83,9 +84,6 @@ type FileEndpoint = keyof typeof FILE_ENDPOINTS
 type Handlers = Readonly<Record<EndpointName, Handler>>
 
 const CONNECTIONS_MAX = 10_000
-/** File descriptors reserved for LevelDB, the log, and links to nodes and clients. */
-const RESERVED_FILES = 3_500
-const FILE_SHARE_MIN = 1 / 4
 
 /** Rejects if it cannot listen on `address`. */
 export async function startHttpServer(options: HttpOptions): Promise<HttpServer> {
@@ -121,7 +119,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
     logger
   )
   serveDirectly({ server: app.server, routes, pipeline, connections, bodies, metrics })
-  const authority = await listen(app, address)
+  const authority = await listen(app, options)
   return {
     url: new URL(`${certificates === undefined ? 'http' : 'https'}://${authority}`),
     serve: (nodeBackend) => {
@@ -140,8 +138,9 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
 }
 
 /** Starts listening, and resolves to `host:port` for use in a URL. */
-async function listen(app: FastifyInstance, address: HttpOptions['address']): Promise<string> {
-  app.server.maxConnections = connectionLimit(openFilesMax())
+async function listen(app: FastifyInstance, options: HttpOptions): Promise<string> {
+  const { address, socketsMax = CONNECTIONS_MAX } = options
+  app.server.maxConnections = Math.min(CONNECTIONS_MAX, socketsMax)
   // Disable the limit on the number of headers. Some Node.js versions silently drop the excess
   // headers, which could include a condition such as If-Match.
   app.server.maxHeadersCount = 0
@@ -375,25 +374,4 @@ function addErrorHandlers(app: FastifyInstance, logger: Logger): void {
       sendError(reply, internalFailure(logger, request.method, trace, error))
     }
   })
-}
-
-/**
- * Returns the maximum number of HTTP connections. It leaves some file descriptors free, because the
- * node's storage fails if they run out.
- */
-export function connectionLimit(filesMax: number): number {
-  const remaining = Math.max(filesMax - RESERVED_FILES, Math.floor(filesMax * FILE_SHARE_MIN))
-  return Math.min(CONNECTIONS_MAX, remaining)
-}
-
-/** Returns the soft limit on open files, or Infinity if it is unlimited or unknown. */
-export function openFilesMax(): number {
-  // `excludeNetwork` avoids a reverse DNS lookup for every socket. The Node.js types do not declare
-  // it.
-  const report = Object.assign(process.report, { excludeNetwork: true })
-  const { userLimits } = report.getReport() as {
-    readonly userLimits?: { readonly open_files?: { readonly soft?: unknown } }
-  }
-  const soft = userLimits?.open_files?.soft
-  return typeof soft === 'number' ? soft : Number.POSITIVE_INFINITY
 }

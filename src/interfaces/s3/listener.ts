@@ -6,7 +6,7 @@ import { STARTING_BACKEND } from '../backend/backend.ts'
 import { Connections } from '../http/connections.ts'
 import { countUnsent } from '../http/output/response-output.ts'
 import { RequestPipeline } from '../http/pipeline.ts'
-import { connectionLimit, type HttpServer, openFilesMax, openServer } from '../http/server.ts'
+import { type HttpServer, openServer } from '../http/server.ts'
 import type { MasterKeys } from './access-keys.ts'
 import { S3Handler } from './handler.ts'
 
@@ -15,16 +15,14 @@ export interface S3Options {
   readonly port: number
   readonly masterKeys: MasterKeys
   readonly certificates: Certificates | undefined
+  /** This listener's share of the file descriptors. */
+  readonly socketsMax: number
   readonly logger: Logger
 }
 
 export type S3Server = Pick<HttpServer, 'url' | 'serve' | 'stop'>
 
-/**
- * S3's connection limit, as a fraction of the HTTP API's. It leaves enough file descriptors for the
- * store.
- */
-const CONNECTION_SHARE = 1 / 4
+const CONNECTIONS_MAX = 2_500
 
 /** Rejects if it cannot listen. */
 export async function startS3Server(options: S3Options): Promise<S3Server> {
@@ -44,7 +42,7 @@ export async function startS3Server(options: S3Options): Promise<S3Server> {
   // No limit on the total time of an upload. `Transfers` ends one that stalls.
   server.requestTimeout = 0
   server.maxHeadersCount = 0
-  server.maxConnections = Math.ceil(connectionLimit(openFilesMax()) * CONNECTION_SHARE)
+  server.maxConnections = Math.min(CONNECTIONS_MAX, options.socketsMax)
   const connections = new Connections(server, pipeline)
   await once(server.listen({ host, port }), 'listening')
   const bound = (server.address() as AddressInfo).port

@@ -26,6 +26,7 @@ export interface ServerDeps {
   /** The address at which clients reach this node. */
   readonly host: string
   readonly port: number
+  readonly clientsMax: number
   /** 40 random hex digits. */
   readonly runId: string
   readonly map: () => ClusterMap | undefined

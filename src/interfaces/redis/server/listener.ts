@@ -19,6 +19,9 @@ const SOCKET_OPTIONS = {
   keepAliveInitialDelay: 60_000
 }
 const BACKLOG = 4_096
+const CLIENTS_MAX = 10_000
+/** The other sockets are for handshakes, and for telling further clients why they are refused. */
+const CLIENT_SHARE = 7 / 8
 /**
  * How long a socket stays open after its last reply. Closing it at once with unread input would
  * reset the connection, and the client could miss that reply.
@@ -29,6 +32,8 @@ const TLS_REQUIRED = '-ERR this address requires TLS; use rediss://\r\n'
 interface ListenerOptions {
   readonly address: { readonly host: string; readonly port: number }
   readonly certificates: Certificates | undefined
+  /** This listener's share of the file descriptors. */
+  readonly socketsMax: number
   readonly logger: Logger
 }
 
@@ -70,6 +75,8 @@ export class RedisListener {
         tls.createServer({ ...SOCKET_OPTIONS, ...certificates.serverOptions }, onSocket),
         TLS_REQUIRED
       ) ?? net.createServer({ ...SOCKET_OPTIONS, pauseOnConnect: true }, onSocket)
+    this.#listener.maxConnections = options.socketsMax
+    this.#listener.on('drop', () => this.stats.disconnects.connection_limit++)
     this.#listener.on('connection', (socket: Socket) => {
       this.stats.openConnections = this.#sockets.add(socket).size
       socket.once('close', () => {
@@ -85,10 +92,11 @@ export class RedisListener {
     return new URL(`${certificates === undefined ? 'redis' : 'rediss'}://${host}:${this.#port}`)
   }
 
-  serve(deps: Omit<ServerDeps, 'port' | 'runId'>): void {
+  serve(deps: Omit<ServerDeps, 'port' | 'runId' | 'clientsMax'>): void {
     if (this.#closed !== undefined) return
+    const clientsMax = Math.min(CLIENTS_MAX, Math.floor(this.#options.socketsMax * CLIENT_SHARE))
     this.#server = new RedisServer(
-      { ...deps, port: this.#port, runId: randomBytes(20).toString('hex') },
+      { ...deps, clientsMax, port: this.#port, runId: randomBytes(20).toString('hex') },
       this.stats
     )
     for (const socket of this.#early) attach(socket, this.#server)

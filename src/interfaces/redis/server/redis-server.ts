@@ -5,7 +5,7 @@ import { CLIENT_COMMANDS, CLIENT_QUERIES } from './commands/clients.ts'
 import { CONFIG_COMMANDS } from './commands/config.ts'
 import { CONNECTION_COMMANDS } from './commands/connection.ts'
 import { DISCOVERY_COMMANDS, DISCOVERY_QUERIES } from './commands/discovery.ts'
-import { CONNECTIONS_MAX, INFO_COMMANDS } from './commands/info.ts'
+import { INFO_COMMANDS } from './commands/info.ts'
 import { INTROSPECTION_COMMANDS } from './commands/introspection.ts'
 import { PUBSUB_COMMANDS, PUBSUB_QUERIES } from './commands/pubsub.ts'
 import { SERVER_COMMANDS } from './commands/server.ts'
@@ -78,8 +78,8 @@ export class RedisServer {
 
   /** Returns undefined if the connection is refused. */
   accept(socket: ClientSocket): Connection | undefined {
-    const { clients, stats } = this.#state
-    if (clients.size >= CONNECTIONS_MAX) {
+    const { clients, clientsMax, stats } = this.#state
+    if (clients.size >= clientsMax) {
       stats.disconnects.connection_limit++
       socket.write('-ERR max number of clients reached\r\n')
       socket.end()

@@ -4,12 +4,7 @@ import { connect } from 'node:net'
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test } from 'vitest'
 import { silentLogger } from '../../../../src/base/platform/logger.ts'
 import { CODES, failure } from '../../../../src/base/protocol/errors.ts'
-import {
-  connectionLimit,
-  type HttpServer,
-  openFilesMax,
-  startHttpServer
-} from '../../../../src/interfaces/http/server.ts'
+import { type HttpServer, startHttpServer } from '../../../../src/interfaces/http/server.ts'
 import { FakeBackend, startTestServer } from './fake-backend.ts'
 import { poll } from './raw-http.ts'
 
@@ -308,13 +303,4 @@ test.each([
 
 test('the error for a non-ASCII path suggests percent-encoding', async () => {
   expect(await raw('GET /v1/kv/ключ HTTP/1.1\r\nhost: a\r\n\r\n')).toContain('percent-encode')
-})
-
-test('the connection limit leaves file descriptors for the store', () => {
-  const limits = [Number.POSITIVE_INFINITY, 20_000, 10_000, 4_096, 1_024]
-  expect(limits.map(connectionLimit)).toEqual([10_000, 10_000, 6_500, 1_024, 256])
-})
-
-test('the limit on open files is read from the system', () => {
-  expect(openFilesMax()).toBeGreaterThan(100)
 })

@@ -4,28 +4,28 @@ import { type Argv, isTagged, mapReply, OK, type Reply } from '../../../../clien
 import { fail, failArity } from '../../engine/arguments.ts'
 import { matchesGlob } from '../../engine/glob.ts'
 import { subcommands } from '../../subcommands.ts'
-import type { Client, LocalResult } from '../client.ts'
+import type { Client, LocalResult, ServerState } from '../client.ts'
 import { COMMAND_BYTES_MAX } from '../request-parser.ts'
 import { commandGroup } from './definition.ts'
-import { CONNECTIONS_MAX } from './info.ts'
 
 /** The only setting with an effect. It applies to the whole cluster. */
 const KEYSPACE_EVENTS = 'notify-keyspace-events'
 
 /** These settings describe how KeyMesh behaves. `CONFIG SET` accepts only the values given here. */
-const FIXED_SETTINGS = settingsOf({
-  appendfsync: 'always',
-  appendonly: 'yes',
-  'cluster-enabled': 'no',
-  databases: DATABASES,
-  maxclients: CONNECTIONS_MAX,
-  maxmemory: 0,
-  'maxmemory-policy': 'noeviction',
-  'min-replicas-to-write': 0,
-  'proto-max-bulk-len': COMMAND_BYTES_MAX,
-  save: '',
-  timeout: 0
-})
+const fixedSettingsOf = ({ clientsMax }: ServerState) =>
+  settingsOf({
+    appendfsync: 'always',
+    appendonly: 'yes',
+    'cluster-enabled': 'no',
+    databases: DATABASES,
+    maxclients: clientsMax,
+    maxmemory: 0,
+    'maxmemory-policy': 'noeviction',
+    'min-replicas-to-write': 0,
+    'proto-max-bulk-len': COMMAND_BYTES_MAX,
+    save: '',
+    timeout: 0
+  })
 
 /**
  * In Redis, these settings tune memory use. Here they can be set and read back, but have no effect.
@@ -76,7 +76,7 @@ function settingsOf(values: Record<string, string | number>): ReadonlyMap<string
 async function get({ server }: Client, patterns: Argv): Promise<Reply> {
   const isWanted = (name: string) =>
     patterns.some((pattern) => matchesGlob(pattern.toLowerCase(), name))
-  const settings = new Map([...FIXED_SETTINGS, ...TUNING_DEFAULTS, ...server.settings])
+  const settings = new Map([...fixedSettingsOf(server), ...TUNING_DEFAULTS, ...server.settings])
   if (isWanted(KEYSPACE_EVENTS)) {
     const flags = await new Promise<Reply>((resolve) => server.executor.keyspaceEvents(resolve))
     if (typeof flags !== 'string') return flags
@@ -88,7 +88,7 @@ async function get({ server }: Client, patterns: Argv): Promise<Reply> {
 async function set({ server }: Client, args: Argv): Promise<Reply> {
   if (args.length % 2 !== 0) failArity('config|set')
   const changes = new Map(pairsOf(args).map(([name, value]) => [name.toLowerCase(), value]))
-  for (const [name, value] of changes) checkChange(name, value)
+  for (const [name, value] of changes) checkChange(server, name, value)
   const flags = changes.get(KEYSPACE_EVENTS)
   if (flags !== undefined) {
     const reply = await new Promise<Reply>((resolve) =>
@@ -101,7 +101,7 @@ async function set({ server }: Client, args: Argv): Promise<Reply> {
   return OK
 }
 
-function checkChange(name: string, value: string): void {
+function checkChange(server: ServerState, name: string, value: string): void {
   if (name === KEYSPACE_EVENTS) return
   if (TUNING_DEFAULTS.has(name)) {
     if (!/^-?\d{1,20}([kmg]?b?)$/i.test(value))
@@ -109,7 +109,7 @@ function checkChange(name: string, value: string): void {
     return
   }
   const fixed =
-    FIXED_SETTINGS.get(name) ??
+    fixedSettingsOf(server).get(name) ??
     fail(`ERR CONFIG SET failed: KeyMesh does not support the setting '${name}'`)
   if (value.toLowerCase() !== fixed)
     fail(`ERR CONFIG SET failed: in KeyMesh, ${name} is always '${fixed}'`)

@@ -5,8 +5,6 @@ import { mayMonitor } from '../authorization.ts'
 import type { Client, ServerState } from '../client.ts'
 import { commandGroup, textReply } from './definition.ts'
 
-export const CONNECTIONS_MAX = 10_000
-
 type Fields = Readonly<Record<string, string | number>>
 
 /** Libraries read these fields when they connect, so every user may see them. */
@@ -17,7 +15,7 @@ const FIXED_FIELDS: Readonly<Record<string, Fields>> = {
     redis_mode: 'standalone',
     arch_bits: 64
   },
-  Clients: { maxclients: CONNECTIONS_MAX },
+  Clients: {},
   Memory: { maxmemory: 0, maxmemory_policy: 'noeviction' },
   Persistence: {
     loading: 0,
@@ -35,6 +33,12 @@ const FIXED_FIELDS: Readonly<Record<string, Fields>> = {
 }
 /** These sections are long or expensive, so a plain `INFO` omits them. */
 const OPTIONAL_SECTIONS = ['Commandstats', 'Keyspace']
+
+/** Every user may see these fields too. */
+const NODE_FIELDS: Readonly<Record<string, (server: ServerState) => Fields>> = {
+  Server: ({ map }) => ({ keymesh_cluster_id: map()?.clusterId ?? '' }),
+  Clients: ({ clientsMax }) => ({ maxclients: clientsMax })
+}
 
 /** These fields need the permission `monitor`. */
 const MEASURED_FIELDS: Readonly<Record<string, (server: ServerState) => Fields>> = {
@@ -92,12 +96,10 @@ async function info(client: Client, argv: Argv): Promise<Reply> {
     const isDefault = wanted.has('default') && !OPTIONAL_SECTIONS.includes(title)
     if (!isDefault && ![title.toLowerCase(), 'all', 'everything'].some((name) => wanted.has(name)))
       continue
-    const identity = title === 'Server' && {
-      keymesh_cluster_id: client.server.map()?.clusterId ?? ''
-    }
+    const own = NODE_FIELDS[title]?.(client.server)
     const measured = mayMonitor(client) ? MEASURED_FIELDS[title]?.(client.server) : {}
     const fields =
-      title === 'Keyspace' ? await keyCounts(client) : { ...fixed, ...identity, ...measured }
+      title === 'Keyspace' ? await keyCounts(client) : { ...fixed, ...own, ...measured }
     const lines = Object.entries(fields).map(([name, value]) => `${name}:${value}\r\n`)
     sections.push(`# ${title}\r\n${lines.join('')}`)
   }

@@ -1,0 +1,17 @@
+import { expect, test } from 'vitest'
+import { openFilesMax, socketLimit } from '../../../src/node/connection-limits.ts'
+
+test('a single listener leaves file descriptors for the store', () => {
+  const limits = [20_000, 10_000, 4_096, 1_024].map((max) => socketLimit('http', { http: {} }, max))
+  expect(limits).toEqual([16_500, 6_500, 1_024, 256])
+})
+
+test('several listeners together take no more than a single one', () => {
+  const all = { http: {}, redis: {}, s3: {} }
+  const limits = (['http', 'redis', 's3'] as const).map((name) => socketLimit(name, all, 12_500))
+  expect(limits).toEqual([4_000, 4_000, 1_000])
+})
+
+test('the limit on open files is read from the system', () => {
+  expect(openFilesMax()).toBeGreaterThan(100)
+})
