@@ -405,7 +405,10 @@ export class NodeServer implements NodeComponents {
     this.host.stop()
     const { log, cache } = this.services
     this.clientLinks.stop()
-    this.deps.transport.stop(() => log.close(() => cache.close(done)))
+    this.deps.transport.stop(() => {
+      this.membership.rollbackDetector.close()
+      log.close(() => cache.close(done))
+    })
   }
 
   get stopping(): boolean {

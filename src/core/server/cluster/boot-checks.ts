@@ -35,12 +35,13 @@ interface Check {
   /** Replies to earlier rounds may be older than the hello. */
   readonly round: number
   readonly held: (() => void)[]
+  isRecorded: boolean
 }
 
 /**
  * A node that has started may run on an old copy of its directory, and only members that have seen
  * it since can tell. So it counts towards no majority here until all reachable members have said
- * what they last saw of it.
+ * what they last saw of it, and this node has durably recorded the new boot.
  */
 export class BootChecks {
   readonly #node: Node
@@ -71,7 +72,12 @@ export class BootChecks {
   onHello(hello: Hello): void {
     if (this.#hellos.get(hello.nodeId)?.bootNonce === hello.bootNonce) return
     this.#hellos.set(hello.nodeId, hello)
-    this.#pending.set(hello.nodeId, { hello, round: ++this.#round, held: [] })
+    const check: Check = { hello, round: ++this.#round, held: [], isRecorded: false }
+    this.#pending.set(hello.nodeId, check)
+    this.#node.membership.rollbackDetector.whenDurable(() => {
+      check.isRecorded = true
+      this.advance()
+    })
     this.advance()
   }
 
@@ -115,7 +121,8 @@ export class BootChecks {
     if (now - this.#advancedAt > UNREACHABLE_MS) this.#members.clear()
     this.#advancedAt = now
     const awaited = versions.cluster < BOOT_CHECKS_SINCE ? [] : this.#ask(others, now)
-    for (const [node, { round, held }] of this.#pending) {
+    for (const [node, { round, held, isRecorded }] of this.#pending) {
+      if (!isRecorded) continue
       if (awaited.some((id) => id !== node && (this.#members.get(id)?.round ?? 0) < round)) continue
       this.#pending.delete(node)
       for (const deliver of held) deliver()

@@ -1,4 +1,5 @@
-import type { Disk } from '../../../base/platform/disk.ts'
+import { assert } from '../../../base/platform/assert.ts'
+import type { AppendFile, Disk } from '../../../base/platform/disk.ts'
 import {
   ByteReader,
   ByteWriter,
@@ -37,12 +38,16 @@ export function readBootRecords(disk: Pick<Disk, 'size' | 'read'>): readonly Boo
 
 /**
  * Writes the file `boots`. It is separate from the state store, whose flushes can be seconds apart:
- * an appended record survives the end of the process at once. All methods throw DiskFault.
+ * an appended record survives the end of the process at once. The file stays open, so that a lack
+ * of file descriptors does not end an idle node. All methods throw DiskFault.
  */
 export class BootJournal {
   readonly #disk: Disk
   readonly #current: () => readonly BootRecord[]
-  #isSyncing = false
+  #file: AppendFile | undefined
+  #syncing: AppendFile | undefined
+  /** The callbacks that wait for the next sync. */
+  #waiters: (() => void)[] = []
   #appendedBytes = 0
   #hasUnsynced = false
 
@@ -54,39 +59,56 @@ export class BootJournal {
 
   /** Blocks until all current records are durable. */
   rewrite(): void {
+    this.close()
     this.#disk.replace(FILE, concatBytes(this.#current().map(encodeRecord)))
+    this.#file = this.#disk.open(FILE)
     this.#appendedBytes = 0
     this.#hasUnsynced = false
   }
 
   /** Requires an earlier `rewrite`, which removes a torn record from the end of the file. */
   append(record: BootRecord): void {
-    if (this.#appendedBytes >= APPENDED_BYTES_MAX) {
+    assert(this.#file !== undefined, 'the boot journal is not open')
+    // A rewrite needs the descriptor of the open file.
+    if (this.#appendedBytes >= APPENDED_BYTES_MAX && this.#syncing === undefined) {
       this.rewrite()
       return
     }
-    const file = this.#disk.open(FILE)
-    try {
-      file.append(encodeRecord(record))
-    } finally {
-      file.close()
-    }
+    this.#file.append(encodeRecord(record))
     this.#appendedBytes += RECORD_BYTES
     this.#hasUnsynced = true
   }
 
+  /** Calls `done` once all records so far are durable, unless the journal is closed by then. */
+  whenDurable(done: () => void): void {
+    if (!this.#hasUnsynced && this.#syncing === undefined) return done()
+    this.#waiters.push(done)
+    this.sync()
+  }
+
   /** Starts to make the appended records durable. Returns false if there is nothing to start. */
   sync(): boolean {
-    if (!this.#hasUnsynced || this.#isSyncing) return false
+    const file = this.#file
+    const isNeeded = this.#hasUnsynced || this.#waiters.length > 0
+    if (file === undefined || !isNeeded || this.#syncing !== undefined) return false
+    const waiters = this.#waiters
+    this.#waiters = []
     this.#hasUnsynced = false
-    this.#isSyncing = true
-    const file = this.#disk.open(FILE)
+    this.#syncing = file
     file.sync((fault) => {
-      this.#isSyncing = false
-      file.close()
+      this.#syncing = undefined
+      if (file !== this.#file) file.close()
       if (fault !== undefined) throw fault
+      for (const done of waiters) if (this.#file !== undefined) done()
+      if (this.#waiters.length > 0) this.sync()
     })
     return true
+  }
+
+  close(): void {
+    const file = this.#file
+    this.#file = undefined
+    if (file !== this.#syncing) file?.close()
   }
 }
 

@@ -120,17 +120,27 @@ export class RollbackDetector {
     return true
   }
 
-  /** Records the hello of an accepted peer. A new boot is durable when this returns. */
+  /** Records the hello of an accepted peer. Await `whenDurable` before relying on the peer. */
   observe({ storeId, bootCount, bootNonce, durableSequence }: BootRecord): void {
     if (this.lastSeen(storeId)?.bootCount === bootCount) {
       this.advance(storeId, durableSequence)
       return
     }
-    for (const other of this.#seen.keys()) {
-      if (this.#node?.isRelevant(other) === false) this.forget(other)
-    }
-    this.#seen.set(storeId, { storeId, bootCount, bootNonce, durableSequence })
-    this.#journal.rewrite()
+    const gone = [...this.#seen.keys()].filter((other) => this.#node?.isRelevant(other) === false)
+    for (const other of gone) this.forget(other)
+    const record = { storeId, bootCount, bootNonce, durableSequence }
+    this.#seen.set(storeId, record)
+    if (gone.length > 0) this.#journal.rewrite()
+    else this.#journal.append(record)
+  }
+
+  /** Calls `done` once all that this node has seen so far would survive a power cut. */
+  whenDurable(done: () => void): void {
+    this.#journal.whenDurable(done)
+  }
+
+  close(): void {
+    this.#journal.close()
   }
 
   advance(storeId: StoreId, durableSequence: number): void {
@@ -204,7 +214,8 @@ function contradicts(peer: Incarnation, seen: BootRecord): boolean {
 function refusedError(peer: NodeId): UnusableData {
   return new UnusableData(
     `node ${peer} refuses this node because its data directory is an older copy, or a copy ` +
-      'of it runs elsewhere. Use the latest copy, or remove the node from the cluster and ' +
-      'start it with an empty data directory to rejoin as a new node'
+      'of it runs elsewhere. Replace the whole directory with the latest copy, or start with an ' +
+      'empty data directory to rejoin as a new node. If all nodes were restored from disk ' +
+      'snapshots, see "The data directory" in docs/operations.md'
   )
 }

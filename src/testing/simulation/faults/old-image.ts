@@ -127,7 +127,8 @@ export class OldImage {
     if (server === undefined || process === undefined) return false
     const { storeId, bootCount, sequence } = this.#position
     const { membership, diskMonitor } = server
-    if ((membership.hello(this.#name)?.bootCount ?? 0) > bootCount) return true
+    const hasAccepted = !server.bootChecks.isPending(this.#name)
+    if (hasAccepted && (membership.hello(this.#name)?.bootCount ?? 0) > bootCount) return true
     const isReported =
       (membership.rollbackDetector.lastSeen(storeId)?.durableSequence ?? 0) > sequence
     const canSync = !process.paused && !process.busy && !disk.isSlow && diskMonitor.level !== 'full'

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { DiskFault } from '../../../../../src/base/platform/disk.ts'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { BOOTS_MAX } from '../../../../../src/base/protocol/handshake.ts'
 import { incarnationKey, recordWrite } from '../../../../../src/core/server/data/node-records.ts'
@@ -62,9 +63,17 @@ test('a copy does not catch up by restarting or by writing', () => {
   expect(detector.isStale(hello([5, 50, 900], [2, 20, 10], [5, 50, 800]))).toBe(false)
 })
 
-test('a hello survives a power cut at once, and a status after the next sync', () => {
+test('a hello survives a power cut once it is confirmed, and a status after the next sync', () => {
   const { sim, disk, start } = machine()
-  start().observe(hello([3, 30, 100]))
+  const first = start()
+  first.observe(hello([3, 30, 100]))
+  let isDurable = false
+  first.whenDurable(() => {
+    isDurable = true
+  })
+  expect(isDurable).toBe(false)
+  sim.runUntil(10)
+  expect(isDurable).toBe(true)
   disk.crash(seededRandom('first'))
   const second = start()
   expect(second.isStale(hello([3, 31, 100]))).toBe(true)
@@ -76,6 +85,19 @@ test('a hello survives a power cut at once, and a status after the next sync', (
   third.tick(0, 1_000)
   sim.runUntil(100)
   expect(disk.durable('boots')).toHaveLength(disk.size('boots'))
+})
+
+test('a running node needs no further file descriptor', () => {
+  const { sim, disk, start } = machine()
+  const detector = start()
+  disk.open = disk.replace = () => {
+    throw new DiskFault('EMFILE: too many open files')
+  }
+  detector.observe(hello([3, 30, 100]))
+  detector.advance(PEER, 101)
+  detector.tick(0, 1_000)
+  sim.runUntil(100)
+  expect(disk.durable('boots')).toHaveLength(3 * 64)
 })
 
 test('the file stays small, and a damaged record hides no other', () => {
