@@ -201,7 +201,29 @@ test('a node writes through a relay while its only linked replica is an empty le
   expect(placementProblem(cluster)).toBeDefined()
 })
 
-test('a node with one link holds current replicas, and its peer may not stop', () => {
+test('a node with one link gets no replicas, so the loss of its peer stops no partition', () => {
+  const moves = { replaceAfterMs: 10_000 }
+  const cluster = startCluster('one link', 5, 1, { moves, partitions: 4, checksInvariants: false })
+  const replicas = (): number | undefined => statusAt(cluster, 2).nodes[4]?.replicas
+  const cutAllButOne = () => cluster.network.partition(['node5'], ['node2', 'node3', 'node4'])
+  const heal = cutAllButOne()
+  nodeOf(cluster, 5).boot()
+  expect(cluster.runTo(3_000, () => replicas() === 0)).toBe(true)
+  expect(cluster.runTo(15_000, () => replicas() !== 0)).toBe(false)
+  heal()
+  expect(cluster.runTo(20_000, () => replicas() !== 0 && !placementProblem(cluster))).toBe(true)
+  cutAllButOne()
+  expect(cluster.runTo(30_000, () => replicas() === 0 && !placementProblem(cluster))).toBe(true)
+  const { epoch } = statusAt(cluster, 2)
+  cluster.run(3_000)
+  expect(statusAt(cluster, 2).epoch).toBe(epoch)
+  expect(stoppable(cluster)).toContain('node1')
+  nodeOf(cluster, 1).kill()
+  cluster.run(4_000)
+  expectServed(cluster, serverOf(cluster, 2).localClient)
+})
+
+test('until its replicas are rebuilt, a node with one link is current, and its peer may not stop', () => {
   const cluster = startHealthy(5, { partitions: 8 })
   cluster.network.partition(['node5'], ['node2', 'node3', 'node4'])
   cluster.run(8_000)

@@ -20,6 +20,7 @@ import type { DiskMonitor } from '../data/disk-monitor.ts'
 import type { ReplicaServices } from '../data/replica-services.ts'
 import type { NodeDeps } from '../ports.ts'
 import type { FailureDetector } from './failure-detector.ts'
+import { nodesWithSingleLink } from './single-links.ts'
 
 /** An idle follower is stale by about a second. Beyond this time, a replica is not current. */
 const STALENESS_MS_MAX = 3_000
@@ -54,6 +55,7 @@ export class NodeHealth {
   readonly #deps: NodeDeps
   /** The problems in the last broadcast. */
   #sent = { summary: '', isLagging: true }
+  #withSingleLink: ReadonlySet<NodeId> = new Set()
 
   constructor(node: Node, deps: NodeDeps) {
     this.#node = node
@@ -67,8 +69,14 @@ export class NodeHealth {
     return syncMs > SYNC_MS_MAX || services.flusher.flushAgeMs > FLUSH_MS_MAX
   }
 
-  /** Whether `node` is reachable and its disk responds, so that it can hold replicas. */
+  /** Whether `node` depends on one other machine, and should leave its replicas to others. */
+  hasSingleLink(node: NodeId): boolean {
+    return this.#withSingleLink.has(node)
+  }
+
+  /** Whether `node` is well connected and its disk responds, so that it can hold replicas. */
   isWorking(node: NodeId): boolean {
+    if (this.hasSingleLink(node)) return false
     if (node === this.#deps.transport.self) return !this.isStalled
     const report = this.#node.detector.reportOf(node)
     return report !== undefined && !report.isStalled && !report.isStopping
@@ -126,6 +134,7 @@ export class NodeHealth {
       moveTracker.forget(node)
       this.#node.versions.onLinkDown(node)
     }
+    this.#withSingleLink = this.#findSingleLinks()
     // Only the broadcast of every second looks for replicas that have begun to lag.
     const lagging = this.#sent.isLagging ? this.#laggingGroups() : []
     if (this.#summaryOf(this.#unlinkedNodes(), lagging) !== this.#sent.summary) this.broadcast()
@@ -173,6 +182,20 @@ export class NodeHealth {
     const silent = unlinked.filter((node) => !this.#node.detector.receivesFrom(node))
     const flags = [this.#usesReports, this.isStalled, this.#node.stopping]
     return `${flags} ${unlinked} ${silent.length} ${lagging}`
+  }
+
+  #findSingleLinks(): ReadonlySet<NodeId> {
+    const {
+      membership: { map },
+      detector
+    } = this.#node
+    if (map === undefined || !this.#usesReports) return new Set()
+    const unlinked = new Map([[this.#deps.transport.self, this.#unlinkedNodes()]])
+    for (const { id } of map.nodes) {
+      const report = detector.reportOf(id)
+      if (report !== undefined) unlinked.set(id, report.unlinked)
+    }
+    return nodesWithSingleLink(map, unlinked)
   }
 
   #unlinkedNodes(): readonly NodeId[] {

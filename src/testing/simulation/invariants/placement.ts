@@ -17,7 +17,8 @@ const IMBALANCE_MAX = 1.1
 export function placementProblem(cluster: SimulatedCluster): string | undefined {
   const map = newestMap(cluster)
   if (map === undefined) return 'no node has a cluster map'
-  const running = runningMembers(cluster)
+  // A node that depends on a single link must be replaced like a missing one.
+  const running = runningMembers(cluster).filter((node) => !isSetAside(node, map))
   const runningIds = new Set(running.map(({ name }) => name))
   const candidates = candidateNodes(map.nodes)
   const missing = candidates.find(({ id }) => !runningIds.has(id))
@@ -35,6 +36,13 @@ export function placementProblem(cluster: SimulatedCluster): string | undefined 
     if (problem !== undefined) return `group ${placement.group}: ${problem}`
   }
   return missing === undefined ? (unplanned(map) ?? overloaded(running, map)) : undefined
+}
+
+function isSetAside({ name, server }: SimulatedNode, map: ClusterMap): boolean {
+  // Older releases lack the method.
+  if (server?.health?.hasSingleLink?.(name) !== true) return false
+  const linked = map.nodes.filter(({ id }) => server.detector.hasLink(id))
+  return machinesOf(linked).size === 2
 }
 
 /** Whether other nodes can take the replicas of `node` without sharing more machines. */
