@@ -510,12 +510,7 @@ export class NodeServer implements NodeComponents {
     for (const feature of this.features) feature.tick?.(now)
     if (!this.#stopping) this.placementLoop.tick(now)
     if (!this.#stopping) this.transactions.tick(this.host)
-    // A node that does not work stays marked as down, because registering would undo its
-    // replacement.
-    const staysDown =
-      this.health.isStalled ||
-      (this.membership.record?.state === 'down' && !this.health.isWorking(this.deps.transport.self))
-    if (!this.#stopping && !staysDown) this.#registration.tick(location)
+    if (!this.#stopping && this.health.mayRegister) this.#registration.tick(location)
   }
 
   #location(): NodeLocation {

@@ -223,7 +223,7 @@ test('a node with one link gets no replicas, so the loss of its peer stops no pa
   expectServed(cluster, serverOf(cluster, 2).localClient)
 })
 
-test('until its replicas are rebuilt, a node with one link is current, and its peer may not stop', () => {
+test('a node with one link stays current, and its peer may not stop', () => {
   const cluster = startHealthy(5, { partitions: 8 })
   cluster.network.partition(['node5'], ['node2', 'node3', 'node4'])
   cluster.run(8_000)

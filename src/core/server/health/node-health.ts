@@ -82,6 +82,12 @@ export class NodeHealth {
     return report !== undefined && !report.isStalled && !report.isStopping
   }
 
+  /** A node that does not work stays marked as down. Registering would undo its replacement. */
+  get mayRegister(): boolean {
+    const isDown = this.#node.membership.record?.state === 'down'
+    return isDown ? this.isWorking(this.#deps.transport.self) : !this.isStalled
+  }
+
   get report(): HealthReport {
     const { placementLoop, services, stopping: isStopping } = this.#node
     const voters = new Map<GroupId, VotingNodes>()
