@@ -7,6 +7,7 @@ import { encodeBody } from '../../src/core/state/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../src/core/state/meta.ts'
 import { StateMachine } from '../../src/core/state/state-machine.ts'
 import { WriteBackCache } from '../../src/core/storage/cache/write-back-cache.ts'
+import { openFiles } from '../../src/core/storage/files.ts'
 import { openLevel } from '../../src/core/storage/leveldb.ts'
 import { keep, type Section, timed, type Work } from './measure.ts'
 import { transactionSection } from './transactions.ts'
@@ -92,6 +93,7 @@ export async function stateSections(seconds: number, base: string): Promise<Sect
   const directory = mkdtempSync(join(base, 'state-'))
   const store = await openLevel(join(directory, 'state'))
   const cache = new WriteBackCache(store, {
+    valueDisk: openFiles(join(directory, 'state')),
     onFault: (fault) => {
       throw fault
     }

@@ -1,6 +1,6 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { DiskFault, isOutOfSpace, isTemporaryFault } from '../base/platform/disk.ts'
+import { type Disk, DiskFault, isOutOfSpace, isTemporaryFault } from '../base/platform/disk.ts'
 import { errorMessage } from '../base/platform/errors.ts'
 import type { Logger } from '../base/platform/logger.ts'
 import type { StateStore } from '../base/platform/state-store.ts'
@@ -18,6 +18,8 @@ const KEY_FILE = 'node.key'
 
 export const logDirectory = (data: string): string => path.join(data, 'log')
 
+const stateDirectory = (data: string): string => path.join(data, 'state')
+
 type StoreOptions = NodeLimits & { readonly logger: Logger }
 
 export function createDataDirectory(directory: string): void {
@@ -33,17 +35,21 @@ export function createDataDirectory(directory: string): void {
   }
 }
 
-export async function openStore(data: string, limits: StoreOptions): Promise<StateStore> {
+export type OpenedStore = StateStore & { readonly valueDisk: Disk }
+
+export async function openStore(data: string, limits: StoreOptions): Promise<OpenedStore> {
   const release = claimDataDirectory(data)
   try {
     const store = await openWithReserve(data, limits)
+    const valueDisk = openFiles(stateDirectory(data))
     const close = (done: () => void): void => {
       store.close(() => {
+        valueDisk.closeReaders()
         release()
         done()
       })
     }
-    return { ...store, close }
+    return { ...store, valueDisk, close }
   } catch (error) {
     release()
     throw error
@@ -56,7 +62,7 @@ export async function openStore(data: string, limits: StoreOptions): Promise<Sta
 async function openWithReserve(data: string, limits: StoreOptions): Promise<StateStore> {
   const files = openFiles(logDirectory(data))
   releaseToStart(files, limits.diskReserveBytes)
-  const directory = path.join(data, 'state')
+  const directory = stateDirectory(data)
   try {
     return await openVerifiedLevel(directory, limits)
   } catch (error) {

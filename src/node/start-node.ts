@@ -36,6 +36,7 @@ import {
   createDataDirectory,
   loadNodeKey,
   logDirectory,
+  type OpenedStore,
   openStore,
   withDiskFault
 } from './open-storage.ts'
@@ -65,6 +66,7 @@ interface InternalOptions extends Pick<Backend, 'machineMetrics'> {
 }
 
 interface OpenedNode extends NodeResources {
+  readonly store: OpenedStore
   readonly privateKey: Uint8Array
   readonly transport: Libp2pTransport
   readonly listeners: ReadonlyMap<ListenerName, Listener>
@@ -88,7 +90,7 @@ export async function startNode(
   const checked = await prepareStart(options, logger)
   const limits = limitsForDisk(spaceUnder(checked.data).totalBytes, limitsForMemory(memoryLimit()))
   const resources = await openResources(checked, limits, logger)
-  const { transport, listeners } = resources
+  const { transport, listeners, store } = resources
   const platform = { clock: realClock, timers: realTimers, logger }
   const lifecycle = new Lifecycle({ ...platform, resources, onFatal })
   const disk = new DiskCounts()
@@ -97,8 +99,7 @@ export async function startNode(
   try {
     server = new NodeServer({
       ...platform,
-      transport,
-      store: resources.store,
+      ...{ transport, store, valueDisk: store.valueDisk },
       disk: meteredDisk(openFiles(logDirectory(checked.data)), realClock, disk),
       boot: machineBoot(),
       random: systemRandom(),

@@ -3,6 +3,7 @@ import type { DiskFault } from '../../src/base/platform/disk.ts'
 import {
   type KeyRange,
   PAGE_BYTES,
+  type PageEntry,
   type StateStore,
   type StateView,
   type StateWrite
@@ -19,7 +20,7 @@ export interface StoreHarness {
 
 const put = (key: string, value: string): StateWrite => ({ key: utf8(key), value: utf8(value) })
 const remove = (key: string): StateWrite => ({ key: utf8(key), value: undefined })
-const ALL: KeyRange = { gte: Uint8Array.of(), lt: Uint8Array.of(0xff, 0xff) }
+const ALL: KeyRange = { gte: Uint8Array.of(1), lt: Uint8Array.of(0xff, 0xff) }
 
 /** The tests that every StateStore must pass. `open` creates an empty store. */
 export function stateStoreContract(open: () => Promise<StoreHarness>): void {
@@ -117,7 +118,7 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
     const seen: string[] = []
     let range: KeyRange = ALL
     for (let pages = 1; ; pages++) {
-      const page = await harness.wait<readonly (readonly [Uint8Array, Uint8Array])[]>((done) =>
+      const page = await harness.wait<readonly PageEntry[]>((done) =>
         view.page(range, 100, (_, entries) => done(entries))
       )
       if (page.length === 0) {
@@ -141,7 +142,7 @@ export function stateStoreContract(open: () => Promise<StoreHarness>): void {
       for (let first = 0; first < sizes.length; first++) {
         const range = { gte: utf8(`k${first}`), lt: utf8('l'), reverse }
         for (const limit of [1, 3, 100]) {
-          const page = await harness.wait<readonly (readonly [Uint8Array, Uint8Array])[]>((done) =>
+          const page = await harness.wait<readonly PageEntry[]>((done) =>
             view.page(range, limit, (_, entries) => done(entries))
           )
           const bytes = page.reduce((sum, [key, value]) => sum + key.length + value.length, 0)

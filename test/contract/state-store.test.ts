@@ -3,9 +3,14 @@ import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { afterAll, afterEach, describe, expect, test } from 'vitest'
+import type { Disk } from '../../src/base/platform/disk.ts'
 import type { StateStore, StateWrite } from '../../src/base/platform/state-store.ts'
 import { StoreLocked } from '../../src/core/storage/errors.ts'
+import { openFiles } from '../../src/core/storage/files.ts'
 import { openLevel } from '../../src/core/storage/leveldb.ts'
+import { VERSION_KEY } from '../../src/core/storage/store-keys.ts'
+import { SeparatedStore } from '../../src/core/storage/values/separated-store.ts'
+import { SimulatedDisk } from '../../src/testing/simulation/disk.ts'
 import { Simulator } from '../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../src/testing/simulation/state-store.ts'
 import { type StoreHarness, stateStoreContract } from './state-store.contract.ts'
@@ -137,24 +142,64 @@ describe('classic-level', () => {
   })
 })
 
-describe('simulated store', () => {
-  stateStoreContract((): Promise<StoreHarness> => {
+/** Stores every value but an empty one in a file, and begins a new file after a few bytes. */
+function withValueFiles(rows: StateStore, disk: Disk): StateStore {
+  const limits = { largeValueBytes: 1, valueFileBytes: 3 }
+  return new SeparatedStore(rows, {
+    disk,
+    limits,
+    onFault: (fault) => expect.unreachable(fault.message)
+  })
+}
+
+const VERSION_3 = [{ key: VERSION_KEY, value: Uint8Array.of(3) }]
+
+describe('classic-level with value files', () => {
+  stateStoreContract(async (): Promise<StoreHarness> => {
+    const directory = path.join(root, String(directories++))
+    const open = async (): Promise<StateStore> => {
+      const store = withValueFiles(await openLevel(directory), openFiles(directory))
+      opened.push(store)
+      return store
+    }
+    const store = await open()
+    await new Promise((done) => store.write(VERSION_3, done))
+    const reopen = async (): Promise<StateStore> => {
+      await close(opened.pop() as StateStore)
+      return open()
+    }
+    return { store, wait: (start) => new Promise(start), reopen }
+  })
+})
+
+describe.each([
+  ['simulated store', (rows: StateStore) => rows],
+  ['simulated store with value files', withValueFiles]
+])('%s', (_name, wrap) => {
+  stateStoreContract(async (): Promise<StoreHarness> => {
     const sim = new Simulator('store contract')
-    const store = new SimulatedStore(sim, 'a')
-    store.attach(sim.spawn('first'))
+    const rows = new SimulatedStore(sim, 'a')
+    const disk = new SimulatedDisk(sim, 'a')
+    const open = (name: string): StateStore => {
+      const process = sim.spawn(name)
+      rows.attach(process)
+      disk.attach(process)
+      return wrap(rows, disk)
+    }
+    const store = open('first')
     const wait: StoreHarness['wait'] = (start) =>
       new Promise((resolve) => {
         start(resolve)
         sim.runUntil(sim.now + 1000)
       })
-    return Promise.resolve({
+    await wait((done) => store.write(VERSION_3, done))
+    return {
       store,
       wait,
       reopen: async () => {
         await wait<void>((done) => store.close(() => done()))
-        store.attach(sim.spawn('second'))
-        return store
+        return open('second')
       }
-    })
+    }
   })
 })

@@ -17,6 +17,7 @@ import { STATE_MUTANTS } from './state.ts'
 import { STORAGE_MUTANTS } from './storage.ts'
 import { TABLE_MUTANTS } from './tables.ts'
 import { TRANSACTION_MUTANTS } from './transactions.ts'
+import { VALUE_MUTANTS } from './values.ts'
 import { WATCH_MUTANTS } from './watches.ts'
 
 /** Sorted by number. */
@@ -24,6 +25,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ACCESS_MUTANTS,
   ...RAFT_MUTANTS,
   ...STORAGE_MUTANTS,
+  ...VALUE_MUTANTS,
   ...STATE_MUTANTS,
   ...SCAN_MUTANTS,
   ...BACKUP_MUTANTS,

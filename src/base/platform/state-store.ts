@@ -4,7 +4,7 @@ import { DiskFault, type DiskSpace } from './disk.ts'
 export interface StateWrite {
   readonly key: Uint8Array
   readonly value: Uint8Array | undefined
-  /** The size of the stored value that this write replaces, if any. The store ignores it. */
+  /** The size of the stored value that this write replaces, if any. Only a hint. */
   readonly replacedBytes?: number | undefined
 }
 
@@ -20,7 +20,18 @@ export interface KeyRange {
   readonly skip?: ((key: Uint8Array, value: Uint8Array) => Uint8Array | undefined) | undefined
   /** Verifies the checksums of the files under a page, even if they were verified before. */
   readonly isRechecked?: boolean | undefined
+  /**
+   * Given the head of a large value, tells whether the reader can do without the rest. A store may
+   * ignore this hint.
+   */
+  readonly isHeadEnough?: ((head: Uint8Array) => boolean) | undefined
 }
+
+/** The head of a value is this many of its first bytes, followed by bytes without a meaning. */
+export const VALUE_HEAD_BYTES = 40
+
+/** With `part`, the store has verified the value's head, and returns only that. */
+export type PageEntry = readonly [key: Uint8Array, value: Uint8Array, part?: 'head']
 
 /** The approximate maximum size of a page returned by `StateView.page`. */
 export const PAGE_BYTES: number = 1024 * 1024
@@ -103,20 +114,14 @@ export interface StateView {
   page(
     range: KeyRange,
     limit: number,
-    done: (
-      fault: DiskFault | undefined,
-      entries: readonly (readonly [Uint8Array, Uint8Array])[]
-    ) => void
+    done: (fault: DiskFault | undefined, entries: readonly PageEntry[]) => void
   ): void
   /** Every view must be released. Releasing twice is harmless. */
   release(): void
 }
 
 /** Whether `entries`, which `StateView.page` returned for `limit`, are the last of their range. */
-export function isLastPage(
-  entries: readonly (readonly [Uint8Array, Uint8Array])[],
-  limit: number
-): boolean {
+export function isLastPage(entries: readonly PageEntry[], limit: number): boolean {
   if (entries.length >= limit) return false
   let bytes = 0
   for (const [key, value] of entries) bytes += key.length + value.length

@@ -123,6 +123,9 @@ export const REPAIR_IN_PLACE_SINCE = 3
 /** The first version in which a Redis write waits until its sender has room for the reply. */
 export const REPLY_RESERVATIONS_SINCE = 3
 
+/** The first version in which a node keeps large values in files beside LevelDB. */
+export const VALUE_FILES_SINCE = 3
+
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
   (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])
 )

@@ -15,6 +15,7 @@ import { StoreLocked } from '../../core/storage/errors.ts'
 import { openFiles } from '../../core/storage/files.ts'
 import { isOldValuesDirectory } from '../../core/storage/level/old-values.ts'
 import { openLevel } from '../../core/storage/leveldb.ts'
+import { isValueFile } from '../../core/storage/values/value-files.ts'
 import { openSafeLevel } from '../../core/storage/workarounds/safe-level.ts'
 import { linkLockFile } from '../../core/storage/workarounds/store-lock.ts'
 import { checkDataDirectory, RECOVERED_DIRECTORY } from '../../node/data-directory.ts'
@@ -154,14 +155,17 @@ async function lockStateStore(state: string, work: string, data: string): Promis
   }
 }
 
-/** Copies a LevelDB directory. Its table files never change, so they are hard-linked instead. */
+/**
+ * Copies a LevelDB directory. Its tables and value files never change, so they are hard-linked
+ * instead.
+ */
 function copyState(from: string, to: string): void {
   fs.mkdirSync(to)
   for (const name of fs.readdirSync(from)) {
     if (name === 'LOCK' || name.startsWith('LOG') || name.startsWith(LINK_PREFIX)) continue
     if (isOldValuesDirectory(name)) continue
     const [original, copy] = [path.join(from, name), path.join(to, name)]
-    if (!/\.(ldb|sst)$/.test(name)) fs.copyFileSync(original, copy)
+    if (!/\.(ldb|sst)$/.test(name) && !isValueFile(name)) fs.copyFileSync(original, copy)
     else {
       try {
         fs.linkSync(original, copy)
@@ -184,7 +188,7 @@ async function buildCluster(
     copyState(path.join(directory, 'state'), copy)
     const store = await openSafeLevel(copy)
     stores.push(store)
-    return { disk: openFiles(path.join(directory, 'log')), store }
+    return { disk: openFiles(path.join(directory, 'log')), store, valueDisk: openFiles(copy) }
   }
   try {
     const own = await open(1)

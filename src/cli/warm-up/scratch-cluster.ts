@@ -99,6 +99,7 @@ export class ScratchCluster {
       logger: silentLogger,
       transport,
       store: memoryStore(),
+      valueDisk: memoryDisk(),
       disk: meteredDisk(memoryDisk(), realClock, new DiskCounts()),
       boot: machineBoot(),
       random: systemRandom(),

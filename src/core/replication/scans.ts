@@ -19,7 +19,7 @@ import { isWithin } from '../../base/protocol/watch.ts'
 import type { Index } from '../raft/types.ts'
 import { runUnlessDamaged } from '../state/damage.ts'
 import type { HeldKey } from '../state/intents.ts'
-import { decodeRecord, withoutValue } from '../state/keys.ts'
+import { decodeRecord, hasShortHeader, withoutValue } from '../state/keys.ts'
 import { DATA_PREFIX, dataSpan, keyText, transactionName, userKeyOf } from '../state/row-keys.ts'
 import type { RangeOptions, RangePage } from '../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
@@ -311,7 +311,8 @@ function rangeOptionsOf(request: ScanRequest, { now }: ReadPoint): RangeOptions 
   const size = { max: bytesMax, of: pageBytesOf }
   const cachesKeys = entriesMax <= SMALL_ENTRIES_MAX
   const projection = keysOnly ? { project: withoutValue } : {}
-  return { range: { gte, lt, reverse }, limit: entriesMax, size, cachesKeys, ...projection }
+  const range = { gte, lt, reverse, isHeadEnough: keysOnly ? hasShortHeader : undefined }
+  return { range, limit: entriesMax, size, cachesKeys, ...projection }
 }
 
 function readPointOf({ replica, request, consistency }: Scan): ReadPoint {

@@ -39,12 +39,13 @@ export class FaultGuard {
 
   /** Wraps timers, disk and store. Transport handlers are wrapped separately by `handlers`. */
   wrapDeps(deps: NodeDeps): NodeDeps {
-    const { timers, disk, store } = deps
+    const { timers, disk, store, valueDisk } = deps
     return {
       ...deps,
       timers: this.timers(timers),
       disk: this.disk(disk),
-      store: this.store(store)
+      store: this.store(store),
+      valueDisk: this.disk(valueDisk)
     }
   }
 

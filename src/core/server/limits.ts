@@ -1,5 +1,7 @@
+import { VALUE_LIMITS, type ValueLimits } from '../storage/values/separated-store.ts'
+
 /** Tuning parameters that may differ between nodes and restarts. NODE_LIMITS has the defaults. */
-export interface NodeLimits {
+export interface NodeLimits extends ValueLimits {
   readonly tickMs: number
   /** The node warns if a Redis database that is kept in one partition exceeds this size on disk. */
   readonly redisDatabaseBytesMax: number
@@ -70,6 +72,7 @@ export interface NodeLimits {
 const MIB = 1024 * 1024
 
 export const NODE_LIMITS: NodeLimits = {
+  ...VALUE_LIMITS,
   tickMs: 100,
   redisDatabaseBytesMax: 1024 ** 3,
   redisReplyBytesMax: 256 * MIB,
@@ -133,6 +136,7 @@ export function limitsForDisk(totalBytes: number, limits: NodeLimits = NODE_LIMI
     diskReserveBytes: share(32, limits.diskReserveBytes),
     logBytesMax,
     segmentBytes: share(64, limits.segmentBytes),
+    valueFileBytes: share(64, limits.valueFileBytes),
     uncommittedBytesMax: Math.min(limits.uncommittedBytesMax, Math.floor(logBytesMax / 8)),
     flushBytes: share(256, limits.flushBytes),
     writeBufferBytes,

@@ -103,6 +103,16 @@ const STORAGE_METRICS: readonly Metric<MetricsSource>[] = [
     ({ server }) => server.diskMonitor.reserve.reservedBytes
   ),
   gauge(
+    'keymesh_value_file_bytes',
+    'Size of the files that hold large values.',
+    ({ server }) => server.services.cache.values.fileBytes
+  ),
+  gauge(
+    'keymesh_value_garbage_bytes',
+    'Deleted and replaced values in those files.',
+    ({ server }) => server.services.cache.values.garbageBytes
+  ),
+  gauge(
     'keymesh_log_bytes',
     'Size of the Raft log on disk.',
     ({ server }) => server.services.log.bytes

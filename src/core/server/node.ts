@@ -560,6 +560,7 @@ export class NodeServer implements NodeComponents {
     if (this.#isClosed) return
     this.#isClosed = true
     this.host.stop()
+    this.services.cache.abort()
     this.clientLinks.stop()
     this.diskMonitor.onFatal(fault)
     if (isPermanentFault(fault)) this.deps.store.verification?.revoke()

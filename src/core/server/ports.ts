@@ -18,6 +18,8 @@ export interface NodeDeps {
   readonly random: Random
   readonly disk: Disk
   readonly store: StateStore
+  /** Holds the store's large values, in files whose names begin with `value-`. */
+  readonly valueDisk: Disk
   readonly logger: Logger
   readonly limits: NodeLimits
   /** For tests only. The limits must be equal on all nodes and must never change. */

@@ -286,6 +286,12 @@ export function withoutValue(stored: Uint8Array): Uint8Array {
   return transientSlab.copy(stored.subarray(0, stored.length - decodeRecord(stored).value.length))
 }
 
+/**
+ * Whether `withoutValue` needs only the first bytes of a record: at most 33, without attributes.
+ */
+export const hasShortHeader = (head: Uint8Array): boolean =>
+  ((head[HASH_BYTES] as number) & HAS_ATTRIBUTES) === 0
+
 function hasExpired(stored: Uint8Array | undefined, time: number): boolean {
   return time >= (expiryIn(stored) ?? Number.POSITIVE_INFINITY)
 }

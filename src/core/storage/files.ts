@@ -19,7 +19,7 @@ const UNKNOWN: DiskSpace = {
 const STAT_MS_MAX = 5_000
 
 /** Opens a directory of the real file system as a Disk, creating it if necessary. */
-export function openFiles(directory: string): Disk {
+export function openFiles(directory: string): Disk & { closeReaders(): void } {
   attempt(`create ${directory}`, () => fs.mkdirSync(directory, { recursive: true }))
   const at = (name: string): string => {
     assert(NAME.test(name), `not a file name: ${name}`)
@@ -32,6 +32,7 @@ export function openFiles(directory: string): Disk {
   }
   return {
     list,
+    closeReaders: () => readers.closeAll(),
     size: (name) =>
       attempt(`stat ${name}`, () => fs.statSync(at(name), { throwIfNoEntry: false })?.size ?? -1),
     read: (name, offset, length) =>
@@ -167,6 +168,10 @@ class Readers {
     if (this.#fds.size >= READERS_MAX) this.close(this.#fds.keys().next().value as string)
     this.#fds.set(file, fd)
     return fd
+  }
+
+  closeAll(): void {
+    for (const file of this.#fds.keys()) this.close(file)
   }
 
   close(file: string): void {

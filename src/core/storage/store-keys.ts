@@ -1,4 +1,4 @@
-import type { KeyRange } from '../../base/platform/state-store.ts'
+import type { KeyRange, StateStore } from '../../base/platform/state-store.ts'
 import { ByteReader, ByteWriter } from '../../base/protocol/bytes.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { keyAfter } from '../../base/protocol/scan.ts'
@@ -10,6 +10,7 @@ import { transientSlab } from '../../base/protocol/slab.ts'
  *   00 'v'                       the cluster version, which determines the formats in use
  *   00 'p' group                 pointer: generation u32, then 01 if live or 00 if dropped
  *   00 'g' group generation      marks a generation as stale: unfinished, replaced or dropped
+ *   00 'i' file key              the key has or had its value in that value file
  *   01 group generation sub-key  a record of the group's state machine
  */
 export type Generation = number
@@ -17,6 +18,7 @@ export type Generation = number
 export const VERSION_KEY: Uint8Array = Uint8Array.of(0x00, 0x76)
 const POINTER = 0x70
 const STALE = 0x67
+const VALUE_INDEX = 0x69
 export const PREFIX_BYTES = 9
 
 export interface Pointer {
@@ -29,6 +31,14 @@ export const pointerKey = (group: GroupId): Uint8Array =>
 
 export const staleMarkerKey = (group: GroupId, generation: Generation): Uint8Array =>
   new ByteWriter(10).u8(0).u8(STALE).u32(group).u32(generation).finish()
+
+export const valueIndexKey = (file: number, key: Uint8Array): Uint8Array =>
+  new ByteWriter(6 + key.length).u8(0).u8(VALUE_INDEX).u32(file).raw(key).finish()
+
+export const keyOfValueIndexKey = (key: Uint8Array): Uint8Array => key.subarray(6)
+
+export const valueIndexRange = (file: number): KeyRange =>
+  prefixRange(valueIndexKey(file, Uint8Array.of()))
 
 export const POINTERS: KeyRange = prefixRange(Uint8Array.of(0x00, POINTER))
 export const STALE_MARKERS: KeyRange = prefixRange(Uint8Array.of(0x00, STALE))
@@ -60,6 +70,12 @@ export function groupOfStateKey(key: Uint8Array): GroupId | undefined {
   return ((a << 24) | (b << 16) | (c << 8) | d) >>> 0
 }
 
+/** The generation that holds the group's state. Throws DiskFault. */
+export function currentGeneration(store: Pick<StateStore, 'get'>, group: GroupId): Generation {
+  const pointer = store.get(pointerKey(group))
+  return pointer === undefined ? 0 : decodePointer(pointer).generation
+}
+
 export const ALL_STATES: KeyRange = prefixRange(Uint8Array.of(1))
 
 /** The keys of all generations of `group`. */
@@ -88,7 +104,7 @@ export function prefixRange(prefix: Uint8Array): KeyRange {
 
 /** The rest of a range after `key`, in the direction of the range. */
 export function rangeAfter(range: KeyRange, key: Uint8Array): KeyRange {
-  const { gte, lt, reverse = false, isRechecked } = range
+  const { gte, lt, reverse = false, isRechecked, isHeadEnough } = range
   const rest = reverse ? { gte, lt: key, reverse } : { gte: keyAfter(key), lt }
-  return isRechecked ? { ...rest, isRechecked } : rest
+  return isRechecked || isHeadEnough ? { ...rest, isRechecked, isHeadEnough } : rest
 }

@@ -14,6 +14,7 @@ import {
   subKeyOf
 } from '../../core/storage/store-keys.ts'
 import type { DiskImage } from './disk.ts'
+import { durableValue } from './durable-values.ts'
 import type { SimulatedNode } from './node.ts'
 
 const SEGMENT = /^log-\d+\.segment$/
@@ -109,7 +110,7 @@ function* records(bytes: Uint8Array): Generator<readonly [number, number, number
  * Checks that the store holds every hosted group intact, at the index that the flusher reports, and
  * no other group. Call this between the end of a flush and the start of the next.
  */
-export function storeProblem({ name, server, store }: SimulatedNode): string | undefined {
+export function storeProblem({ name, server, store, disk }: SimulatedNode): string | undefined {
   if (server === undefined) return `${name} is down`
   const { host, flusher, log } = server.services
   let entries = 0
@@ -123,7 +124,8 @@ export function storeProblem({ name, server, store }: SimulatedNode): string | u
     const check = new IntegrityCheck()
     try {
       const time = host.get(group)?.clock.peek() ?? 0
-      for (const [stateKey, record] of state) {
+      for (const [stateKey, row] of state) {
+        const record = durableValue(disk, stateKey, row)
         const at = subKeyOf(stateKey)
         check.add(at, record)
         const { expiresAt = time } = at[0] === DATA_PREFIX[0] ? decodeRecord(record) : {}

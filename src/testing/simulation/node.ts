@@ -256,6 +256,7 @@ export class SimulatedNode {
       random,
       disk: this.disk,
       store: this.store,
+      valueDisk: this.disk,
       logger,
       limits: { ...NODE_LIMITS, ...UNLIMITED_DISK, ...limits },
       stateLimits,

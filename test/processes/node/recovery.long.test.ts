@@ -17,6 +17,8 @@ let cluster: ProcessCluster
 let token = 0
 let session = ''
 const idempotencyHeaders = { 'idempotency-key': 'pay-1', 'content-type': 'application/json' }
+/** Large enough for a value file. */
+const LARGE = 'large'.repeat(10_000)
 /** Names of the acknowledged two-key transactions. */
 const sales: string[] = []
 
@@ -69,6 +71,7 @@ async function countExisting(url: string, keys: readonly string[]): Promise<numb
 beforeAll(async () => {
   cluster = await sandbox.cluster({ partitions: 8 }).start()
   const [url = ''] = cluster.urls
+  expect((await put(url, 'large', LARGE)).status).toBeLessThan(300)
   const load = new Load('lost', () => cluster.urls)
   void [0, 1, 2].map(sell)
   token = Number((await post(url, '/v1/locks/job', { ttl: 600_000 })).json.token)
@@ -126,6 +129,7 @@ test(
     const again = await post(url, '/v1/kv/balance/increment', { by: 5 }, idempotencyHeaders)
     expect(again).toMatchObject({ status: 200, json: { value: 5 } })
     expect((await get(url, 'balance')).text).toBe('5')
+    expect((await get(url, 'large')).text).toBe(LARGE)
   },
   TEST_MS_MAX
 )

@@ -60,7 +60,9 @@ test.each([
   fixture.boot(1, 2, 3)
   const old = fixture.client(1, 2, 3)
   const keys = Array.from({ length: 20 }, (_, i) => `k${i}`)
-  for (const key of keys) fixture.put(old, key, 'old')
+  // Large enough for a value file.
+  const large = 'old'.repeat(6_000)
+  for (const key of keys) fixture.put(old, key, large)
   fixture.run(idleMs)
   if (replicas > 1) fixture.node(1).kill()
   for (const key of keys.slice(10)) expect(fixture.put(old, key, 'new')).toBeGreaterThan(0)
@@ -69,7 +71,7 @@ test.each([
   fixture.boot(1)
   const client = fixture.client(1)
   expect(keys.map((key) => fixture.get(client, key))).toEqual(
-    keys.map((_, i) => (i < 10 ? 'old' : 'new'))
+    keys.map((_, i) => (i < 10 ? large : 'new'))
   )
 })
 

@@ -1,6 +1,7 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { type Recovery, recoverCluster } from '../../../src/core/server/data/recovery.ts'
+import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'
 import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'
@@ -101,23 +102,29 @@ export class RecoveryFixture {
     const before = store.image()
     const target = new SimulatedDisk(this.sim, `new disk of ${name} at ${this.sim.now}`)
     store.attach(process)
+    disk.attach(process)
     target.attach(process)
-    const siblings = siblingNumbers.map((sibling) => this.node(sibling))
-    for (const sibling of siblings) sibling.store.attach(process)
+    const siblings = siblingNumbers.map((sibling) => {
+      const node = this.node(sibling)
+      node.store.attach(process)
+      return { disk: node.disk, store: node.store, valueDisk: node.disk }
+    })
     let result: Recovery | Error | undefined
     runInProcess(() => {
       const { random } = process
-      recoverCluster({ disk, store, siblings, target, random }, (outcome) => {
+      recoverCluster({ disk, store, valueDisk: disk, siblings, target, random }, (outcome) => {
         result = outcome
       })
     })
     this.runTo(60_000, () => result !== undefined)
     process.end()
     store.crash(process.random)
+    disk.kill()
     target.kill()
+    const values = [...disk.image()].filter(([file]) => isValueFile(file))
     if (result === undefined) throw new Error('the recovery did not complete')
     if (result instanceof Error) store.restore(before)
-    else disk.restore(target.image())
+    else disk.restore(new Map([...values, ...target.image()]))
     return result
   }
 }

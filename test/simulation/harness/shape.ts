@@ -144,7 +144,9 @@ function drawTiny(random: Random): Partial<NodeLimits> {
     logAgeMsMax: 3_000,
     historyChangesMax: 1 + random.below(60),
     historyBytesMax: 900 + random.below(36_000),
-    nodeHistoryBytesMax: 2_000 + random.below(50_000)
+    nodeHistoryBytesMax: 2_000 + random.below(50_000),
+    largeValueBytes: 12 + random.below(40),
+    valueFileBytes: 1_024 + random.below(8_192)
   }
 }
 

@@ -6,6 +6,7 @@ import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
 import { CLUSTER_MAP_KEY, dataKey } from '../../../src/core/state/row-keys.ts'
 import { groupOfStateKey, subKeyOf } from '../../../src/core/storage/store-keys.ts'
+import { isValueFile } from '../../../src/core/storage/values/value-files.ts'
 import type { ClusterOptions, SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { scaled } from '../../scale.ts'
@@ -117,6 +118,30 @@ test.each<[string, CallOperation]>([
   expect(call(cluster, operation)).toMatchObject({ ok: true })
   expect(cluster.sim.now - startedAt).toBeLessThan(5_000)
   expectRebuilt(cluster, [leader])
+})
+
+test.each<[string, CallOperation]>([
+  ['a strong read', { kind: 'get', key: utf8('k0 large'), consistency: 'strong' }],
+  ['a scan', { kind: 'scan', group: GROUP, scan: SCAN, consistency: 'strong' }]
+])('%s succeeds although it meets a damaged value file at the leader', (name, operation) => {
+  const cluster = start(`value file, ${name}`)
+  expect(call(cluster, put(utf8('k0 large'), 'x'.repeat(20_000)))).toMatchObject({ ok: true })
+  cluster.run(1_500)
+  const leader = leaderOf(cluster)
+  const [file = ''] = leader.disk.list().filter(isValueFile)
+  leader.markDiskLost('rot')
+  leader.disk.flipBit(file, 80_000)
+  const keys = call(cluster, {
+    kind: 'scan',
+    group: GROUP,
+    scan: { ...SCAN, keysOnly: true },
+    consistency: 'strong'
+  })
+  expect(keys).toMatchObject({ page: { entries: { length: KEYS + 1 } } })
+  expect(replicaOn(leader)?.damage).toBeUndefined()
+  expect(call(cluster, operation)).toMatchObject({ ok: true })
+  expectRebuilt(cluster, [leader])
+  expect(leader.server?.host.get(SYSTEM_GROUP)?.damage).toBeUndefined()
 })
 
 test('a follower that meets a damaged row while it applies a write is rebuilt', () => {

@@ -58,6 +58,7 @@ class SingleNode {
       transport,
       store,
       disk: this.disk,
+      valueDisk: this.disk,
       ...platform,
       random,
       limits: { ...NODE_LIMITS, diskLowBytes: 0, diskFullBytes: 0, diskReserveBytes: 0 },

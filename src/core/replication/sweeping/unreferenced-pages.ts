@@ -36,7 +36,7 @@ const sweepSets = (range: KeyRange): Step => ({
 })
 
 const sweepPages = (pageSet: PageSet, range: KeyRange): Step => ({
-  range,
+  range: { ...range, isHeadEnough: () => true },
   limit: SWEEP_BATCH_MAX,
   project: () => NO_BYTES,
   plan({ entries, next }) {

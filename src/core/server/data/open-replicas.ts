@@ -208,6 +208,7 @@ function readState(
     const saved = loadSavedState(table.get(META_KEY), rows)
     return new StateMachine({ group, table, limits }, saved)
   } catch (error) {
+    if (error instanceof StateDamaged) return error
     if (!(error instanceof Malformed)) throw error
     return new StateDamaged(group, error.message)
   }

@@ -16,6 +16,8 @@ export interface SurvivingNode {
   readonly disk: Disk
   /** A copy of the node's store. The recovery modifies and closes this copy. */
   readonly store: StateStore
+  /** The value files of that copy. The recovery only adds files. */
+  readonly valueDisk: Disk
 }
 
 /** The opened data of a surviving node. */
@@ -38,7 +40,7 @@ const COPIED_ROWS_MAX = 8_192
 
 /** Throws UnusableData, LogCorrupt, StoreNewer or DiskFault. */
 export function openSource(
-  { disk, store }: SurvivingNode,
+  { disk, store, valueDisk }: SurvivingNode,
   onFault: (fault: Error) => void
 ): RecoverySource {
   const identity = readMemberIdentity(disk)
@@ -47,7 +49,7 @@ export function openSource(
     throw new UnusableData('log/cluster-map is missing from the data directory')
   const log = openVerifiedLog({ disk: readOnlyDisk(disk), store, limits: NODE_LIMITS }, identity)
   const logs = new Map(log.groups().map((known) => [known.group, known]))
-  const cache = new WriteBackCache(store, { onFault, isIntact: isIntactRow })
+  const cache = new WriteBackCache(store, { valueDisk, onFault, isIntact: isIntactRow })
   return { disk, identity, map, logs, cache }
 }
 

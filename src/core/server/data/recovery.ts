@@ -96,13 +96,16 @@ export function recoverCluster(deps: RecoveryDeps, done: Done): void {
       throw fault
     })
   }
-  const store = guard.store(deps.store)
+  const guarded = ({ disk, store, valueDisk }: SurvivingNode): SurvivingNode => ({
+    disk,
+    store: guard.store(store),
+    valueDisk: guard.disk(valueDisk)
+  })
   const target = guard.disk(deps.target)
-  const siblings = (deps.siblings ?? []).map((node) => ({
-    ...node,
-    store: guard.store(node.store)
-  }))
-  guard.run(() => new ClusterRecovery({ ...deps, store, siblings, target }, fatal).run(done))
+  const siblings = (deps.siblings ?? []).map(guarded)
+  guard.run(() =>
+    new ClusterRecovery({ ...deps, ...guarded(deps), siblings, target }, fatal).run(done)
+  )
 }
 
 class ClusterRecovery {

@@ -74,12 +74,14 @@ interface ReplicaServicesDeps extends DamageDeps {
 }
 
 function openCache(
-  { store, limits, random }: NodeDeps,
+  { store, valueDisk, limits, random }: NodeDeps,
   deps: ReplicaServicesDeps,
   onFault: (fault: Error) => void
 ): WriteBackCache {
   return new WriteBackCache(store, {
     onFault,
+    valueDisk,
+    valueLimits: limits,
     isIntact: isIntactRow,
     keyFilterMisses: limits.keyFilterMisses,
     hashSeed: random.fork('cache').below(2 ** 32),
@@ -111,7 +113,7 @@ export function openReplicaServices(
     snapshots: () => snapshots
   })
   const nodeRecords = new NodeRecords({ ...deps, clock, log })
-  const stateBytes = (): number => cache.compactions.storedBytes
+  const stateBytes = (): number => cache.storedBytes
   const flushDeps = { clock, fatal, isLinked, nodeRecords, stateBytes }
   const flusher = new Flusher(host, cache, { ...limits, ...flushDeps })
   const snapshots: Snapshots = createSnapshots({ host, cache, flusher, damaged }, options, deps)

@@ -192,8 +192,9 @@ export class GroupCache implements Table {
   }
 
   /** Reports a row that failed its check, and returns the fault for the reader. */
-  reportDamage(): StateDamaged {
-    const damage = new StateDamaged(this.group, 'a row does not match its hash')
+  reportDamage(
+    damage = new StateDamaged(this.group, 'a row does not match its hash')
+  ): StateDamaged {
     this.#onDamage(damage)
     return damage
   }

@@ -4,11 +4,13 @@ import {
   isLastPage,
   type KeyRange,
   PAGE_BYTES,
+  type PageEntry,
   type StateStore
 } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../base/protocol/scan.ts'
 import { transientSlab } from '../../../base/protocol/slab.ts'
+import { StateDamaged } from '../../state/damage.ts'
 import { PREFIX_BYTES, rangeAfter, stateKey, subKeyOf } from '../store-keys.ts'
 import type { Change, GroupCache } from './group-cache.ts'
 import { isCacheable, keyText } from './record-cache.ts'
@@ -87,16 +89,14 @@ export function readRange(
   const read = (rest: KeyRange, pageCount: number): void => {
     const pageLimit = budget.nextRows
     view.page(rest, pageLimit, (fault, found) => {
-      const isIntact = found.every(([key, value]) => group.isIntact(subKeyOf(key), value))
-      if (fault !== undefined || !isIntact) {
-        fail(fault ?? group.reportDamage())
-        return
-      }
-      for (const [key, value] of found) {
+      const problem = checkPage(group, fault, found)
+      if (problem !== undefined) return fail(problem)
+      for (const [key, value, part] of found) {
         // Copy the key, because the store's separate buffer for each key is expensive to keep.
         const subKey = transientSlab.copy(subKeyOf(key))
         entries.push([subKey, project?.(value) ?? value])
         budget.count(subKey, value)
+        budget.hasLargeValues ||= part !== undefined
       }
       const last = isLastPage(found, pageLimit) ? undefined : found.at(-1)?.[0]
       if (last === undefined) end(undefined)
@@ -105,6 +105,19 @@ export function readRange(
     })
   }
   read(stored, 1)
+}
+
+/** Returns the fault of a page, if it has one, and reports any damage. */
+function checkPage(
+  group: GroupCache,
+  fault: DiskFault | undefined,
+  entries: readonly PageEntry[]
+): DiskFault | undefined {
+  if (fault !== undefined) return fault instanceof StateDamaged ? group.reportDamage(fault) : fault
+  const isIntact = entries.every(
+    ([key, value, part]) => part || group.isIntact(subKeyOf(key), value)
+  )
+  return isIntact ? undefined : group.reportDamage()
 }
 
 /** Reads all stored rows of `range`. They must be few, or must not change meanwhile. */
@@ -117,7 +130,7 @@ export function readAll(
   const all: RangePage['entries'][number][] = []
   const read = (rest: KeyRange): void => {
     view.page(rest, ROWS_PER_STEP_MAX, (fault, entries) => {
-      for (const entry of entries) all.push(entry)
+      for (const [key, value] of entries) all.push([key, value])
       const last = entries.at(-1)
       if (fault === undefined && last !== undefined) {
         read(rangeAfter(rest, last[0]))
@@ -132,13 +145,14 @@ export function readAll(
 
 /** Adds the group's prefix to the keys of `range`. */
 function storedRange(group: GroupCache, range: KeyRange, changes: readonly Change[]): KeyRange {
-  const { gte, lt, reverse = false, skip, isRechecked } = range
+  const { gte, lt, reverse = false, skip, isRechecked, isHeadEnough } = range
   const { prefix } = group
   const stored = {
     gte: stateKey(prefix, gte).slice(),
     lt: stateKey(prefix, lt).slice(),
     reverse,
-    isRechecked
+    isRechecked,
+    isHeadEnough
   }
   if (skip === undefined) return stored
   const changed = new Set(changes.map(([key]) => keyText(key)))

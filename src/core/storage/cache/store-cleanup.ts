@@ -10,9 +10,8 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
 import { REPLACE_NODE } from '../errors.ts'
 import {
-  decodePointer,
+  currentGeneration,
   type Generation,
-  pointerKey,
   prefixRange,
   rangeAfter,
   readStaleMarkerKey,
@@ -88,7 +87,8 @@ export class StaleDataCleaner {
     if (next === undefined) return
     this.#busy = true
     const [group, generation] = next
-    if (this.#isInUse(group, generation)) {
+    // The current state must not be deleted, even if it is wrongly marked as stale.
+    if (currentGeneration(this.#store, group) === generation) {
       const problem = `the current state of ${groupName(group)} is marked for deletion`
       this.#onFault(diskDamage(`${problem}: the store is damaged. ${REPLACE_NODE}`))
       return
@@ -99,15 +99,6 @@ export class StaleDataCleaner {
         this.#next()
       })
     })
-  }
-
-  /**
-   * Whether `generation` holds the group's current state. If so, it must not be deleted, even if it
-   * is wrongly marked as stale.
-   */
-  #isInUse(group: GroupId, generation: Generation): boolean {
-    const stored = this.#store.get(pointerKey(group))
-    return (stored === undefined ? 0 : decodePointer(stored).generation) === generation
   }
 
   #delete(range: KeyRange, done: () => void): void {

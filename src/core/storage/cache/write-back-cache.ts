@@ -1,7 +1,7 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { DiskFault } from '../../../base/platform/disk.ts'
-import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
+import type { Disk, DiskFault } from '../../../base/platform/disk.ts'
+import type { PageEntry, StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
@@ -21,6 +21,7 @@ import {
   subKeyOf,
   VERSION_KEY
 } from '../store-keys.ts'
+import { SeparatedStore, VALUE_LIMITS, type ValueLimits } from '../values/separated-store.ts'
 import { GroupCache, type GroupCacheDeps } from './group-cache.ts'
 import { KeyFilterBudget } from './key-filter.ts'
 import { KeyOrderBudget } from './key-order-cache.ts'
@@ -40,6 +41,10 @@ export type StateEntry = readonly [key: Uint8Array, value: Uint8Array]
 type Done = (fault: DiskFault | undefined) => void
 
 export interface WriteBackCacheOptions {
+  /** Holds the files of large values. */
+  readonly valueDisk: Disk
+  /** Default VALUE_LIMITS. */
+  readonly valueLimits?: ValueLimits
   /**
    * Called when a background read or write fails; the node must then stop. Also called with
    * StateDamaged for a record that is not intact, before its read fails with the same fault.
@@ -102,7 +107,7 @@ const CACHE_BYTES = 16 * 1024 * 1024
  */
 export class WriteBackCache {
   readonly compactions: CompactionScheduler
-  readonly #store: StateStore
+  readonly #store: SeparatedStore
   readonly #queue: WriteQueue
   readonly #cleaner: StaleDataCleaner
   readonly #recordCache: RecordCache
@@ -118,13 +123,20 @@ export class WriteBackCache {
   #versionWritten: number
 
   /** Starts deleting stale data. Throws StoreNewer if the store's format is too new. */
-  constructor(store: StateStore, options: WriteBackCacheOptions) {
-    this.#store = store
+  constructor(rows: StateStore, options: WriteBackCacheOptions) {
     this.#onFault = options.onFault
     const { onFault, hashSeed = 0, keyFilterMisses: missesMin = Infinity } = options
+    const store = new SeparatedStore(rows, {
+      disk: options.valueDisk,
+      limits: options.valueLimits ?? VALUE_LIMITS,
+      onFault,
+      onRowsWritten: (batch) => this.compactions.stale.onWritten(batch)
+    })
+    this.#store = store
     this.#recordCache = new RecordCache(options.cacheBytes ?? CACHE_BYTES, hashSeed)
-    const bytesMax = KEY_FILTER_BYTES
-    this.#keyFilterBudget = new KeyFilterBudget({ store, hashSeed, missesMin, bytesMax, onFault })
+    // The key filters and the cleaner need only keys, so they read `rows` and no value file.
+    const filters = { store: rows, hashSeed, missesMin, bytesMax: KEY_FILTER_BYTES, onFault }
+    this.#keyFilterBudget = new KeyFilterBudget(filters)
     this.#isIntact = options.isIntact ?? (() => true)
     const { version: supported = PROTOCOL_VERSION } = options
     const version = store.get(VERSION_KEY)?.[0] ?? 0
@@ -136,9 +148,11 @@ export class WriteBackCache {
     }
     this.#versionWritten = version
     this.#version = Math.max(1, version)
-    this.compactions = new CompactionScheduler(store, options.onFault)
-    this.#queue = new WriteQueue(store, (batch) => this.compactions.stale.onWritten(batch))
-    this.#cleaner = new StaleDataCleaner(store, this.#queue, options.onFault)
+    this.compactions = new CompactionScheduler(rows, onFault, (range) =>
+      store.separatedBytes(range)
+    )
+    this.#queue = new WriteQueue(store)
+    this.#cleaner = new StaleDataCleaner(rows, this.#queue, options.onFault)
     this.#cleaner.start()
   }
 
@@ -156,6 +170,15 @@ export class WriteBackCache {
     let bytes = 0
     for (const group of this.#dirty) bytes += this.#group(group).dirtyBytes
     return bytes
+  }
+
+  /** The size of the state on disk, or Infinity until it has been estimated. */
+  get storedBytes(): number {
+    return this.compactions.storedBytes + this.#store.fileBytes
+  }
+
+  get values(): Pick<SeparatedStore, 'fileBytes' | 'garbageBytes'> {
+    return this.#store
   }
 
   get dirtyGroups(): readonly GroupId[] {
@@ -321,6 +344,12 @@ export class WriteBackCache {
   tick(now: number, level: DiskLevel): void {
     this.#cleaner.pause(level === 'full')
     this.compactions.tick(now, level)
+    this.#store.tick(now, level)
+  }
+
+  /** Ends all writing after a fault. The owner of the store may then close it. */
+  abort(): void {
+    this.#store.stop()
   }
 
   close(done: () => void): void {
@@ -383,4 +412,4 @@ export class WriteBackCache {
   }
 }
 
-const withSubKey = ([key, value]: StateEntry): StateEntry => [subKeyOf(key), value]
+const withSubKey = ([key, value]: PageEntry): StateEntry => [subKeyOf(key), value]

@@ -6,16 +6,13 @@ type Done = (fault: DiskFault | undefined) => void
 /** Writes one batch at a time. After a fault, all queued and later writes fail with it. */
 export class WriteQueue {
   readonly #store: StateStore
-  readonly #onWritten: (batch: readonly StateWrite[]) => void
   readonly #waiting: (readonly [readonly StateWrite[], Done])[] = []
   #busy = false
   #fault: DiskFault | undefined
   #onIdle: (() => void) | undefined
 
-  /** `onWritten` is called for each batch once it is durable. */
-  constructor(store: StateStore, onWritten: (batch: readonly StateWrite[]) => void) {
+  constructor(store: StateStore) {
     this.#store = store
-    this.#onWritten = onWritten
   }
 
   write(batch: readonly StateWrite[], done: Done): void {
@@ -46,7 +43,6 @@ export class WriteQueue {
     this.#store.write(batch, (fault) => {
       this.#busy = false
       if (fault !== undefined) this.#fault = fault
-      else this.#onWritten(batch)
       // Start the next write before `done`, which may stop the node.
       const hasMore = fault === undefined && this.#waiting.length > 0
       if (hasMore) this.#next()

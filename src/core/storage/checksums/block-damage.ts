@@ -4,11 +4,10 @@ import { ByteReader, compareBytes, equalBytes, Malformed } from '../../../base/p
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import {
-  decodePointer,
+  currentGeneration,
   groupOfStateKey,
   groupRange,
   PREFIX_BYTES,
-  pointerKey,
   statePrefix
 } from '../store-keys.ts'
 import { fixed32At } from '../workarounds/little-endian.ts'
@@ -69,9 +68,8 @@ export class BlockDamage {
     if (!isInOrder(bytes, first, last)) return false
     this.#known.add(name)
     for (let group = firstGroup; group <= lastGroup; group++) {
-      const pointer = store.get(pointerKey(group))
       // Earlier generations are being deleted. A later one is a snapshot that is still arriving.
-      const prefix = statePrefix(group, pointer ? decodePointer(pointer).generation : 0)
+      const prefix = statePrefix(group, currentGeneration(store, group))
       if (compareBytes(last, prefix) < 0 || compareBytes(first, groupRange(group).lt) >= 0) continue
       this.#report(prefix, new StateDamaged(group, `${name} does not match its checksum`))
     }

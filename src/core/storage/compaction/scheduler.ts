@@ -44,6 +44,7 @@ export class CompactionScheduler {
   /** The size of all rows on disk at the latest check, or Infinity before the first. */
   storedBytes = Number.POSITIVE_INFINITY
   readonly #store: Store
+  readonly #separatedBytes: (range: KeyRange) => number
   readonly #onFault: (fault: DiskFault) => void
   /** The live bytes of groups that were counted but not yet compared with their size on disk. */
   readonly #measured = new Map<GroupId, number>()
@@ -60,7 +61,15 @@ export class CompactionScheduler {
   #resumeAt = 0
   #lastCheck = { at: Number.NEGATIVE_INFINITY, changedBytes: 0 }
 
-  constructor(store: Store, onFault: (fault: DiskFault) => void) {
+  /**
+   * `separatedBytes` tells how much of a group's live data is in value files instead of `store`.
+   */
+  constructor(
+    store: Store,
+    onFault: (fault: DiskFault) => void,
+    separatedBytes: (range: KeyRange) => number = () => 0
+  ) {
+    this.#separatedBytes = separatedBytes
     this.#store = store
     this.#onFault = onFault
   }
@@ -125,7 +134,8 @@ export class CompactionScheduler {
     this.#measured.delete(group)
     const range = groupRange(group)
     this.#estimate(range, (storedBytes) => {
-      if (storedBytes > liveBytes) this.stale.add({ ...range, bytes: storedBytes - liveBytes })
+      const bytes = storedBytes - Math.max(0, liveBytes - this.#separatedBytes(range))
+      if (bytes > 0) this.stale.add({ ...range, bytes })
       this.#addMeasured(done)
     })
   }

@@ -2,7 +2,7 @@ import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
 import { spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
-import { decodeRecord, withoutValue } from '../../../core/state/keys.ts'
+import { decodeRecord, hasShortHeader, withoutValue } from '../../../core/state/keys.ts'
 import { dataSpan, keyText, userKeyOf } from '../../../core/state/row-keys.ts'
 import type { RangePage } from '../../../core/storage/cache/range-read.ts'
 import { byKey, FirstItems } from '../ordering.ts'
@@ -178,7 +178,8 @@ export function countKeys(
   done: (count: KeyCount) => void
 ): void {
   const [gte, lt] = rowsBelow(prefix)
-  const options = { range: { gte, lt }, limit: rowsMax, project: withoutValue }
+  const range = { gte, lt, isHeadEnough: hasShortHeader }
+  const options = { range, limit: rowsMax, project: withoutValue }
   reader.read(replica, options, ({ entries, next }) => {
     const now = replica.clock.peek()
     const keys = entries.filter(([, stored]) => isLive(stored, now)).length

@@ -1,6 +1,7 @@
 import type { Random } from '../../../base/platform/random.ts'
 import { DATA_PREFIX } from '../../../core/state/row-keys.ts'
 import { subKeyOf } from '../../../core/storage/store-keys.ts'
+import { isValueFile } from '../../../core/storage/values/value-files.ts'
 import type { SimulatedCluster } from '../cluster.ts'
 import { type FileRange, verifiableRanges } from '../disk-state.ts'
 import type { SimulatedNode } from '../node.ts'
@@ -21,6 +22,7 @@ const PERMANENT = [
   'rot-store-log',
   'rot-store',
   'rot-store-awake',
+  'rot-value',
   'old-image',
   'wipe',
   'new-node'
@@ -30,7 +32,7 @@ type DiskFaultName = (typeof NAMES)[number]
 /** Faults that are applied while the node is down. */
 type AtRest = Exclude<
   DiskFaultName,
-  'full-disk' | 'old-image' | 'new-node' | 'rot-log-awake' | 'rot-store-awake'
+  'full-disk' | 'old-image' | 'new-node' | 'rot-log-awake' | 'rot-store-awake' | 'rot-value'
 >
 /** Faults that a node must detect at startup. */
 const MUST_REFUSE: ReadonlySet<DiskFaultName> = new Set(['rot-log', 'cut-log'])
@@ -108,6 +110,8 @@ export class DiskFaults {
         return this.#damage(node, name, () =>
           node.store.damageTable(this.#random, ['value', 'unreadable'], isRecordOfKey)
         )
+      case 'rot-value':
+        return this.#damage(node, name, () => this.#corruptValueFile(node))
       case 'old-image':
         return this.#scheduleRollback(node)
       case 'new-node':
@@ -204,6 +208,18 @@ export class DiskFaults {
     if (size <= 0) return false
     if (this.#random.below(4) === 0) disk.truncateAtRest(name, this.#random.below(size))
     else disk.flipBit(name, this.#random.below(size * 8))
+    return true
+  }
+
+  #corruptValueFile({ disk }: SimulatedNode): boolean {
+    const names = disk.list().filter((name) => isValueFile(name) && disk.size(name) > 0)
+    if (names.length === 0) return false
+    const name = pick(this.#random, names)
+    const at = this.#random.below(disk.size(name))
+    const kind = this.#random.below(3)
+    if (kind === 0) disk.flipBit(name, at * 8 + this.#random.below(8))
+    if (kind === 1) disk.corrupt(name, at, at + 1)
+    if (kind === 2) disk.truncateAtRest(name, at)
     return true
   }
 

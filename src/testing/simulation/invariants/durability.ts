@@ -18,6 +18,7 @@ import {
 } from '../../../core/storage/store-keys.ts'
 import type { SimulatedDisk } from '../disk.ts'
 import { type DurableGroup, DurableLog } from '../durable-log.ts'
+import { durableValue } from '../durable-values.ts'
 import type { SimulatedStore } from '../state-store.ts'
 import { Violation } from '../violation.ts'
 import { halvesOf } from './majorities.ts'
@@ -54,7 +55,7 @@ export class DurabilityInvariants {
   /** Call after a restart or a disk replacement, so that the log is read again. */
   onOpened({ name, disk, store }: NodeStorage): void {
     const onCompact = (group: GroupId, snapshot: SnapshotMetadata): void => {
-      if (!this.#lost.has(name)) checkCompaction(name, store, group, snapshot)
+      if (!this.#lost.has(name)) checkCompaction({ name, disk, store }, group, snapshot)
     }
     this.#logs.set(name, new DurableLog(disk, onCompact))
   }
@@ -180,24 +181,20 @@ function hasEntry(durable: DurableGroup | undefined, index: Index, term: Term): 
 }
 
 /** Checks that the log is not compacted beyond the index that was flushed to the store. */
-function checkCompaction(
-  name: NodeId,
-  store: SimulatedStore,
-  group: GroupId,
-  snapshot: SnapshotMetadata
-): void {
-  const stored = storedIndex(store, group)
+function checkCompaction(node: NodeStorage, group: GroupId, snapshot: SnapshotMetadata): void {
+  const stored = storedIndex(node, group)
   if (stored >= snapshot.index) return
   throw new Violation(
-    `group ${group}: ${name} compacted its log to ${snapshot.index}, but its store is ` +
+    `group ${group}: ${node.name} compacted its log to ${snapshot.index}, but its store is ` +
       `flushed only up to index ${stored}`
   )
 }
 
-function storedIndex(store: SimulatedStore, group: GroupId): Index {
+function storedIndex({ disk, store }: NodeStorage, group: GroupId): Index {
   const pointer = store.get(pointerKey(group))
   if (pointer === undefined) return 0
   const { generation, live } = decodePointer(pointer)
-  const meta = store.get(stateKey(statePrefix(group, generation), META_KEY))
-  return live && meta !== undefined ? decodeMeta(meta).index : 0
+  const key = stateKey(statePrefix(group, generation), META_KEY)
+  const meta = store.get(key)
+  return live && meta !== undefined ? decodeMeta(durableValue(disk, key, meta)).index : 0
 }

@@ -45,7 +45,10 @@ test('flushes and snapshots on a real LevelDB survive a restart', async () => {
   const directory = path.join(root, 'state')
   const faults: DiskFault[] = []
   const open = async () =>
-    new WriteBackCache(await openLevel(directory), { onFault: (fault) => faults.push(fault) })
+    new WriteBackCache(await openLevel(directory), {
+      valueDisk: openFiles(directory),
+      onFault: (fault) => faults.push(fault)
+    })
   const cache = await open()
   for (const group of [1, 2]) cache.table(group).set(utf8('a'), utf8(`old ${group}`))
   expect(await new Promise<Result>((done) => cache.flush(() => {}, done))).toBeUndefined()

@@ -5,6 +5,7 @@ import {
   WriteBackCache,
   type WriteBackCacheOptions
 } from '../../../../../src/core/storage/cache/write-back-cache.ts'
+import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { type Process, Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../../src/testing/simulation/state-store.ts'
 
@@ -12,6 +13,7 @@ import { SimulatedStore } from '../../../../../src/testing/simulation/state-stor
 export class CacheHarness {
   readonly sim: Simulator
   readonly store: SimulatedStore
+  readonly disk: SimulatedDisk
   readonly faults: DiskFault[] = []
   cache: WriteBackCache
   readonly #options: Partial<WriteBackCacheOptions>
@@ -22,6 +24,7 @@ export class CacheHarness {
     this.#options = options
     this.sim = new Simulator(seed)
     this.store = new SimulatedStore(this.sim, 'store')
+    this.disk = new SimulatedDisk(this.sim, 'values')
     this.#process = this.sim.spawn('process 0')
     this.store.attach(this.#process)
     this.cache = this.#open()
@@ -30,6 +33,7 @@ export class CacheHarness {
   crash(): void {
     this.#process.end()
     this.store.crash(this.sim.random.fork(`crash ${this.#restarts}`))
+    this.disk.crash(this.sim.random.fork(`disk crash ${this.#restarts}`))
     this.#process = this.sim.spawn(`process ${++this.#restarts}`)
     this.store.attach(this.#process)
     this.cache = this.#open()
@@ -83,7 +87,9 @@ export class CacheHarness {
   }
 
   #open(): WriteBackCache {
+    this.disk.attach(this.#process)
     return new WriteBackCache(this.store, {
+      valueDisk: this.disk,
       ...this.#options,
       onFault: (fault) => this.faults.push(fault)
     })

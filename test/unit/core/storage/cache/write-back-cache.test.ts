@@ -18,6 +18,7 @@ import {
   stateKey,
   statePrefix
 } from '../../../../../src/core/storage/store-keys.ts'
+import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { SimulatedStore } from '../../../../../src/testing/simulation/state-store.ts'
 import { asEntries, asText, CacheHarness } from './cache-harness.ts'
@@ -286,7 +287,7 @@ test('a store with a newer format throws StoreNewer', () => {
 test('an older build refuses the store after a cluster upgrade', () => {
   const harness = new CacheHarness('upgraded')
   const open = (): WriteBackCache =>
-    new WriteBackCache(harness.store, { onFault: () => {}, version: 1 })
+    new WriteBackCache(harness.store, { valueDisk: harness.disk, onFault: () => {}, version: 1 })
   harness.set(1, 'a', '1')
   harness.flush()
   harness.cache.setVersion(1)
@@ -331,7 +332,11 @@ test('a corrupt record is never returned', () => {
   const store = new SimulatedStore(sim, 'store')
   store.attach(sim.spawn('process'))
   const isIntact = (key: Uint8Array, record: Uint8Array): boolean => key.length === record.length
-  const cache = new WriteBackCache(store, { onFault: () => {}, isIntact })
+  const cache = new WriteBackCache(store, {
+    valueDisk: new SimulatedDisk(sim, 'values'),
+    onFault: () => {},
+    isIntact
+  })
   const write = (record: string): void => {
     store.write([{ key: stateKey(statePrefix(1, 0), utf8('key')), value: utf8(record) }], () => {})
     sim.runUntil(sim.now + 100)

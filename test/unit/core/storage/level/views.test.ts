@@ -10,6 +10,7 @@ import {
   CONSECUTIVE_PAGES_MAX,
   isLastPage,
   type KeyRange,
+  type PageEntry,
   type StateStore,
   type StateView,
   type StateWrite,
@@ -21,7 +22,7 @@ import { splitKeysIn } from '../../../../../src/core/storage/workarounds/split-k
 import { closeStore } from '../../../../../src/node/lifecycle.ts'
 import { scaled } from '../../../../scale.ts'
 
-type Entries = readonly (readonly [Uint8Array, Uint8Array])[]
+type Entries = readonly PageEntry[]
 
 const ALL: KeyRange = { gte: Uint8Array.of(), lt: Uint8Array.of(0xff) }
 let directory = ''

@@ -1,0 +1,291 @@
+import { probe } from '../../../base/platform/code-probe.ts'
+import type { Disk, DiskFault } from '../../../base/platform/disk.ts'
+import {
+  isLastPage,
+  type KeyRange,
+  readLatestPage,
+  type StateStore,
+  type StateWrite
+} from '../../../base/platform/state-store.ts'
+import type { DiskLevel } from '../../../base/protocol/limits.ts'
+import { StateDamaged } from '../../state/damage.ts'
+import { keyOfValueIndexKey, rangeAfter, valueIndexRange } from '../store-keys.ts'
+import type { LiveBytes } from './live-bytes.ts'
+import { decodeReference, type FileNumber } from './reference.ts'
+import { attempt, readValue, type ValueFiles } from './value-files.ts'
+import type { ValueView } from './value-views.ts'
+
+type Done = (fault: DiskFault | undefined) => void
+
+export interface CollectorDeps {
+  readonly rows: StateStore
+  readonly disk: Disk
+  readonly files: ValueFiles
+  readonly live: LiveBytes
+  readonly views: ReadonlySet<ValueView>
+  /** Garbage up to this size is left alone, unless the disk is low. */
+  readonly garbageBytesMin: number
+  /** Runs `work` while nothing else writes. */
+  readonly exclusively: (work: (end: Done) => void, done: Done) => void
+  /** Writes a batch from within `exclusively`. */
+  readonly write: (batch: readonly StateWrite[], done: Done) => void
+  readonly onDamage: (key: Uint8Array, damage: StateDamaged) => void
+  readonly onFault: (fault: DiskFault) => void
+}
+
+/** The file that is being emptied. */
+interface Pass {
+  readonly file: FileNumber
+  rest: KeyRange
+  /** Whether a value had to stay, because it is damaged or the disk is full. */
+  isBlocked: boolean
+}
+
+const MIB = 1024 * 1024
+/** The most bytes that a step moves. Flushes wait for the step. */
+const STEP_BYTES = 4 * MIB
+const STEP_ROWS = 512
+/** The work of one tick, in moved bytes. A step counts at least STEP_COST_MIN. */
+const TICK_BYTES = 4 * MIB
+const STEP_COST_MIN = MIB / 2
+/** One file is measured again this often, in case a write has not told what it replaced. */
+const MEASURE_MS = 60_000
+/** A node is busy if it has replaced 1 MB of values per second during this time. */
+const BUSY_CHECK_MS = 5_000
+const BUSY_BYTES_PER_MS = 1_000
+/** The garbage that may remain, as a fraction of the live bytes. */
+const GARBAGE_RATIO = { low: 1 / 32, quiet: 0.2, busy: 1 }
+
+/**
+ * Returns the space of deleted and replaced values. It moves the live values out of the file with
+ * the largest share of garbage, and deletes the file once
+ *
+ * - the durable index lists no value in it, and
+ * - the views that could still have a reference to it have ended.
+ *
+ * No other write runs between the check that a value is live and the write of its new reference.
+ */
+export class Collector {
+  /** The bytes of all values that were deleted or replaced. The store adds to it. */
+  replacedBytes = 0
+  readonly #deps: CollectorDeps
+  /** The emptied files, with the views that were open when they became empty. */
+  readonly #emptied = new Map<FileNumber, readonly ValueView[]>()
+  /** Files that could not be emptied. Each is retried once it has changed or been measured. */
+  readonly #blocked = new Map<FileNumber, number | undefined>()
+  #pass: Pass | undefined
+  #level: DiskLevel = 'ok'
+  #isWorking = false
+  #isBusy = false
+  #budgetBytes = 0
+  #lastCheck = { at: Number.NEGATIVE_INFINITY, replacedBytes: 0 }
+  #lastMeasured = { at: Number.NEGATIVE_INFINITY, file: 0 }
+  #now = 0
+
+  constructor(deps: CollectorDeps) {
+    this.#deps = deps
+  }
+
+  /** The garbage in the files that have been measured. */
+  get garbageBytes(): number {
+    const { files, live } = this.#deps
+    let bytes = 0
+    for (const [file, size] of files.sizes) bytes += size - (live.ofFile(file) ?? size)
+    return bytes
+  }
+
+  /** Call a few times a second. */
+  tick(now: number, level: DiskLevel): void {
+    if (this.#deps.files.sizes.size === 0) return
+    this.#now = now
+    this.#level = level
+    const { at, replacedBytes } = this.#lastCheck
+    if (now - at >= BUSY_CHECK_MS) {
+      this.#isBusy = this.replacedBytes - replacedBytes > (now - at) * BUSY_BYTES_PER_MS
+      this.#lastCheck = { at: now, replacedBytes: this.replacedBytes }
+    }
+    this.#budgetBytes = TICK_BYTES
+    this.#work()
+  }
+
+  #work(): void {
+    if (this.#isWorking || this.#budgetBytes <= 0) return
+    const { exclusively, onFault } = this.#deps
+    this.#isWorking = true
+    exclusively(
+      (end) => attempt(() => this.#step(end), end),
+      (fault) => {
+        if (fault !== undefined) return onFault(fault)
+        this.#isWorking = false
+        this.#work()
+      }
+    )
+  }
+
+  /** Throws DiskFault. */
+  #step(done: Done): void {
+    this.#budgetBytes -= STEP_COST_MIN
+    this.#deleteEmptied()
+    const unmeasured = this.#fileToMeasure()
+    if (unmeasured !== undefined) return this.#measure(unmeasured, done)
+    // Without room for moves, only a file without live values can be deleted.
+    const hasRoom = this.#level !== 'full'
+    if (!hasRoom) this.#pass = undefined
+    const file = this.#pass?.file ?? this.#fileToCollect(hasRoom)
+    if (file === undefined) {
+      this.#budgetBytes = 0
+      return done(undefined)
+    }
+    this.#pass ??= { file, rest: valueIndexRange(file), isBlocked: false }
+    this.#collect(this.#pass, hasRoom, done)
+  }
+
+  #deleteEmptied(): void {
+    const { views, files, live } = this.#deps
+    for (const [file, earlier] of this.#emptied) {
+      const readers = earlier.filter((view) => views.has(view))
+      if (this.#level !== 'ok') for (const view of readers) view.expire()
+      if (readers.some((view) => views.has(view))) continue
+      probe('storage: a value file is deleted')
+      files.remove(file)
+      live.forget(file)
+      this.#emptied.delete(file)
+    }
+  }
+
+  #fileToMeasure(): FileNumber | undefined {
+    const { files, live } = this.#deps
+    const all = [...files.sizes.keys()].filter((file) => !this.#emptied.has(file))
+    const unknown = all.find((file) => live.ofFile(file) === undefined)
+    if (unknown !== undefined) return unknown
+    if (this.#now - this.#lastMeasured.at < MEASURE_MS) return undefined
+    const file = all.find((later) => later > this.#lastMeasured.file) ?? all[0]
+    this.#lastMeasured = { at: this.#now, file: file ?? 0 }
+    return file
+  }
+
+  #fileToCollect(hasRoom: boolean): FileNumber | undefined {
+    const { files, live } = this.#deps
+    let garbageBytes = 0
+    let best: { readonly file: FileNumber; readonly share: number } | undefined
+    for (const [file, size] of files.sizes) {
+      const bytes = live.ofFile(file)
+      if (bytes === undefined || this.#emptied.has(file)) continue
+      if (this.#blocked.get(file) === bytes) continue
+      if (bytes === 0 && !files.isOpen(file)) return file
+      garbageBytes += size - bytes
+      const share = bytes / size
+      if (share < (best?.share ?? 1)) best = { file, share }
+    }
+    if (best === undefined || (!hasRoom && best.share > 0)) return undefined
+    return garbageBytes > this.#garbageBytesMax() ? best.file : undefined
+  }
+
+  /**
+   * With overwrites at random, a fifth of garbage means that each value is moved twice on average,
+   * and as much garbage as live data that one in four is moved once. So a busy node waits longer,
+   * as far as its disk has ample room.
+   */
+  #garbageBytesMax(): number {
+    const { live, disk, garbageBytesMin } = this.#deps
+    if (this.#level !== 'ok') return GARBAGE_RATIO.low * live.total
+    const quiet = garbageBytesMin + GARBAGE_RATIO.quiet * live.total
+    if (!this.#isBusy) return quiet
+    const busy = 8 * garbageBytesMin + GARBAGE_RATIO.busy * live.total
+    return Math.max(quiet, Math.min(busy, disk.space().freeBytes / 4))
+  }
+
+  /** Counts the values that the index lists for `file` and that their rows still refer to. */
+  #measure(file: FileNumber, done: Done): void {
+    const { rows, live } = this.#deps
+    const found: (readonly [key: Uint8Array, bytes: number])[] = []
+    const read = (range: KeyRange): void =>
+      readLatestPage(rows, range, STEP_ROWS, (fault, entries) => {
+        if (fault !== undefined) return done(fault)
+        const count = (): void => {
+          for (const [indexKey] of entries) {
+            const key = keyOfValueIndexKey(indexKey)
+            this.#unlessDamaged(key, () => found.push([key, this.#liveRow(key, file)?.bytes ?? 0]))
+          }
+        }
+        if (!attempt(count, done)) return
+        const last = isLastPage(entries, STEP_ROWS) ? undefined : entries.at(-1)
+        if (last !== undefined) return read(rangeAfter(range, last[0]))
+        this.#blocked.delete(file)
+        live.reset(file)
+        for (const [key, bytes] of found) live.add(file, key, bytes)
+        this.#budgetBytes -= (found.length / STEP_ROWS) * TICK_BYTES
+        done(undefined)
+      })
+    read(valueIndexRange(file))
+  }
+
+  /** Moves the next values of the pass, or ends it if the index lists no more. */
+  #collect(pass: Pass, hasRoom: boolean, done: Done): void {
+    const { rows, files, write } = this.#deps
+    files.seal(pass.file)
+    readLatestPage(rows, pass.rest, STEP_ROWS, (fault, entries) => {
+      if (fault !== undefined) return done(fault)
+      pass.isBlocked ||= entries.length > 0 && !hasRoom
+      if (entries.length === 0 || !hasRoom) {
+        this.#finish(pass)
+        return done(undefined)
+      }
+      const batch: StateWrite[] = []
+      const indexKeys = entries.map(([indexKey]) => indexKey)
+      if (attempt(() => this.#addMoves(pass, indexKeys, batch), done)) write(batch, done)
+    })
+  }
+
+  #addMoves(pass: Pass, indexKeys: readonly Uint8Array[], batch: StateWrite[]): void {
+    let bytes = 0
+    for (const indexKey of indexKeys) {
+      if (bytes >= STEP_BYTES) break
+      const key = keyOfValueIndexKey(indexKey)
+      const isIntact = this.#unlessDamaged(key, () => {
+        const found = this.#liveRow(key, pass.file)
+        if (found !== undefined) {
+          probe('storage: a live value is moved to another file')
+          const value = readValue(this.#deps.disk, key, found.row)
+          batch.push({ key, value })
+          bytes += value.length
+        } else batch.push({ key: indexKey, value: undefined })
+      })
+      pass.isBlocked ||= !isIntact
+      pass.rest = rangeAfter(pass.rest, indexKey)
+    }
+    this.#budgetBytes -= Math.max(0, bytes - STEP_COST_MIN)
+  }
+
+  #finish({ file, isBlocked }: Pass): void {
+    const { live, views } = this.#deps
+    this.#pass = undefined
+    if (isBlocked) {
+      this.#blocked.set(file, live.ofFile(file))
+      return
+    }
+    const readers = [...views].filter(({ lastFile }) => lastFile >= file)
+    if (readers.length > 0) probe('storage: an emptied value file waits for a view')
+    this.#blocked.delete(file)
+    live.reset(file)
+    this.#emptied.set(file, readers)
+  }
+
+  /** The row of `key`, if it refers to a value in `file`. Throws DiskFault. */
+  #liveRow(key: Uint8Array, file: FileNumber): { row: Uint8Array; bytes: number } | undefined {
+    const row = this.#deps.rows.get(key)
+    const reference = row && decodeReference(key, row)
+    return row && reference?.file === file ? { row, bytes: reference.length } : undefined
+  }
+
+  #unlessDamaged(key: Uint8Array, work: () => void): boolean {
+    try {
+      work()
+      return true
+    } catch (error) {
+      if (!(error instanceof StateDamaged)) throw error
+      this.#deps.onDamage(key, error)
+      return false
+    }
+  }
+}

@@ -1,0 +1,67 @@
+import { crc32 } from 'node:zlib'
+import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
+import { putU32, u32At } from '../../../base/protocol/bytes.ts'
+
+/*
+ * A reference takes the place of a value that is in a value file:
+ *
+ *   12 × ff | file u32 | offset u32 | length u32 | CRC-32 of the value | head | CRC-32
+ *
+ * The head is a copy of the value's first bytes. The last CRC covers the row's key and the rest of
+ * the reference. Rows begin with a version, a kind or their hash, so none of older data looks like
+ * a reference. A new value that does is stored in a value file itself.
+ */
+const MARKER_BYTES = 12
+const HEAD_AT = MARKER_BYTES + 16
+const CHECKSUM_AT = HEAD_AT + VALUE_HEAD_BYTES
+export const REFERENCE_BYTES: number = CHECKSUM_AT + 4
+
+export type FileNumber = number
+
+export interface Position {
+  readonly file: FileNumber
+  readonly offset: number
+}
+
+export interface Reference extends Position {
+  readonly length: number
+  readonly checksum: number
+}
+
+export function isReference(row: Uint8Array): boolean {
+  if (row.length !== REFERENCE_BYTES) return false
+  for (let i = 0; i < MARKER_BYTES; i++) if (row[i] !== 0xff) return false
+  return true
+}
+
+export function encodeReference(key: Uint8Array, value: Uint8Array, at: Position): Uint8Array {
+  const row = new Uint8Array(REFERENCE_BYTES).fill(0xff, 0, MARKER_BYTES)
+  const fields = [at.file, at.offset, value.length, crc32(value)]
+  for (const [i, field] of fields.entries()) putU32(row, MARKER_BYTES + 4 * i, field)
+  row.set(value.subarray(0, VALUE_HEAD_BYTES), HEAD_AT)
+  putU32(row, CHECKSUM_AT, checksumOf(key, row))
+  return row
+}
+
+/** Returns undefined unless `row` is an intact reference. */
+export function decodeReference(key: Uint8Array, row: Uint8Array): Reference | undefined {
+  if (!isReference(row) || fieldAt(row, CHECKSUM_AT) !== checksumOf(key, row)) return undefined
+  return {
+    file: fieldAt(row, MARKER_BYTES),
+    offset: fieldAt(row, MARKER_BYTES + 4),
+    length: fieldAt(row, MARKER_BYTES + 8),
+    checksum: fieldAt(row, MARKER_BYTES + 12)
+  }
+}
+
+/** The head of the value. It is padded to the size of the row, so that a full page stays full. */
+export function headOf(row: Uint8Array): Uint8Array {
+  const head = new Uint8Array(REFERENCE_BYTES)
+  head.set(row.subarray(HEAD_AT, CHECKSUM_AT))
+  return head
+}
+
+const fieldAt = (row: Uint8Array, offset: number): number => u32At(row, offset) >>> 0
+
+const checksumOf = (key: Uint8Array, row: Uint8Array): number =>
+  crc32(row.subarray(0, CHECKSUM_AT), crc32(key))

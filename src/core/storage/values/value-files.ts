@@ -1,0 +1,148 @@
+import { crc32 } from 'node:zlib'
+import {
+  type Disk,
+  DiskFault,
+  diskDamage,
+  isTemporaryFault,
+  isUnwritable
+} from '../../../base/platform/disk.ts'
+import { StateDamaged } from '../../state/damage.ts'
+import { REPLACE_NODE } from '../errors.ts'
+import { groupOfStateKey } from '../store-keys.ts'
+import { decodeReference, type FileNumber, type Position } from './reference.ts'
+
+type Done = (fault: DiskFault | undefined) => void
+
+const NAME = /^value-(\d{10})\.data$/
+/** Appends block the event loop, so a large batch waits for a sync after this many bytes. */
+const BYTES_PER_SYNC_MAX = 8 * 1024 * 1024
+
+export const isValueFile = (name: string): boolean => NAME.test(name)
+
+const nameOf = (file: FileNumber): string => `value-${String(file).padStart(10, '0')}.data`
+
+/**
+ * Append-only files that hold nothing but values. Each process begins a new file, so the bytes that
+ * a crash has torn, or whose sync has failed, are never followed by bytes that are in use.
+ */
+export class ValueFiles {
+  /** The size of each file, oldest first. */
+  readonly sizes = new Map<FileNumber, number>()
+  /** The highest number in use so far. */
+  last: FileNumber = 0
+  readonly #disk: Disk
+  readonly #fileBytes: number
+  /** Whether new values go to the file `last`. */
+  #isLastOpen = false
+  #isStopped = false
+
+  /** Throws DiskFault. */
+  constructor(disk: Disk, fileBytes: number) {
+    this.#disk = disk
+    this.#fileBytes = fileBytes
+    for (const name of disk.list().filter(isValueFile)) {
+      this.last = Number(NAME.exec(name)?.[1])
+      this.sizes.set(this.last, disk.size(name))
+    }
+  }
+
+  /** Whether more values may be appended to `file`. */
+  isOpen(file: FileNumber): boolean {
+    return this.#isLastOpen && file === this.last
+  }
+
+  seal(file: FileNumber): void {
+    if (this.isOpen(file)) this.#isLastOpen = false
+  }
+
+  /** Makes an append in progress end without calling back. */
+  stop(): void {
+    this.#isStopped = true
+  }
+
+  /** Calls `done` once the values are durable, at once if there are none. Must not overlap. */
+  append(
+    values: readonly Uint8Array[],
+    done: (fault: DiskFault | undefined, positions: readonly Position[]) => void
+  ): void {
+    const positions: Position[] = []
+    const proceed: Done = (fault) => {
+      if (this.#isStopped) return
+      if (fault !== undefined || positions.length === values.length) done(fault, positions)
+      else attempt(() => this.#appendSome(values, positions, proceed), proceed)
+    }
+    proceed(undefined)
+  }
+
+  /** Appends the next values to one file, and adds them to `positions`. */
+  #appendSome(values: readonly Uint8Array[], positions: Position[], done: Done): void {
+    const isNew = !this.#isLastOpen
+    if (isNew) this.last++
+    const file = this.last
+    const output = this.#disk.open(nameOf(file))
+    let offset = this.sizes.get(file) ?? 0
+    const end = Math.min(this.#fileBytes, offset + BYTES_PER_SYNC_MAX)
+    try {
+      for (const value of values.slice(positions.length)) {
+        output.append(value)
+        positions.push({ file, offset })
+        offset += value.length
+        if (offset >= end) break
+      }
+    } catch (error) {
+      if (error instanceof DiskFault) output.close()
+      throw error
+    }
+    this.sizes.set(file, offset)
+    this.#isLastOpen = offset < this.#fileBytes
+    output.sync((fault) => {
+      const finish = (): void => {
+        if (fault === undefined && isNew) this.#disk.syncDirectory(done)
+        else done(fault)
+      }
+      if (attempt(() => output.close(), done)) finish()
+    })
+  }
+
+  /** Throws DiskFault. */
+  remove(file: FileNumber): void {
+    if (this.#disk.size(nameOf(file)) >= 0) this.#disk.remove(nameOf(file))
+    this.sizes.delete(file)
+  }
+}
+
+/** Runs `work`, and returns whether it succeeded. Passes a DiskFault to `onFault`. */
+export function attempt(work: () => void, onFault: (fault: DiskFault) => void): boolean {
+  try {
+    work()
+    return true
+  } catch (error) {
+    if (!(error instanceof DiskFault)) throw error
+    onFault(error)
+    return false
+  }
+}
+
+/**
+ * Reads the value of the reference `row`. Throws DiskFault, or StateDamaged for the key's group.
+ */
+export function readValue(disk: Pick<Disk, 'read'>, key: Uint8Array, row: Uint8Array): Uint8Array {
+  const reference = decodeReference(key, row)
+  if (reference === undefined) throw damageAt(key, 'a reference does not match its checksum')
+  const { file, offset, length, checksum } = reference
+  let value: Uint8Array
+  try {
+    value = disk.read(nameOf(file), offset, length)
+  } catch (error) {
+    const isDamage = error instanceof DiskFault && !isTemporaryFault(error) && !isUnwritable(error)
+    throw isDamage ? damageAt(key, (error as DiskFault).message) : error
+  }
+  if (value.length === length && crc32(value) === checksum) return value
+  throw damageAt(key, `${nameOf(file)} at offset ${offset} does not match its checksum`)
+}
+
+function damageAt(key: Uint8Array, reason: string): DiskFault {
+  const group = groupOfStateKey(key)
+  if (group === undefined) return diskDamage(`the store is damaged: ${reason}. ${REPLACE_NODE}`)
+  return new StateDamaged(group, reason)
+}

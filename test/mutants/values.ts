@@ -1,0 +1,74 @@
+import type { Mutant } from './mutant.ts'
+
+const FOLDER = 'src/core/storage/values'
+
+/** A mutant with one edit, which the unit test of the value files detects. */
+function mutant(id: string, description: string, file: string, edit: [string, string]): Mutant {
+  const [from, to] = edit
+  const detectedBy = 'test/unit/core/storage/values/separated-store.test.ts'
+  return { id, description, detectedBy, edits: [{ file: `${FOLDER}/${file}.ts`, from, to }] }
+}
+
+export const VALUE_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M1600',
+    description: 'a reference is written although its value is not synced',
+    edits: [
+      {
+        file: `${FOLDER}/value-files.ts`,
+        from: '    output.sync((fault) => {',
+        to: '    this.#disk.syncDirectory((fault) => {'
+      }
+    ]
+  },
+  mutant('M1601', 'the directory entry of a new value file is not synced', 'value-files', [
+    'if (fault === undefined && isNew) this.#disk',
+    'if (fault === undefined && !isNew) this.#disk'
+  ]),
+  mutant('M1602', 'a process appends to the value file of the one before', 'value-files', [
+    '      this.sizes.set(this.last, disk.size(name))',
+    '      this.sizes.set(this.last, disk.size(name))\n      this.#isLastOpen = true'
+  ]),
+  mutant('M1603', 'the checksum of a value is not verified', 'value-files', [
+    ' && crc32(value) === checksum',
+    ''
+  ]),
+  mutant('M1604', 'the checksum of a reference leaves out its key', 'reference', [
+    ', crc32(key))',
+    ')'
+  ]),
+  mutant('M1605', 'value files are written before the cluster has version 3', 'separated-store', [
+    '>= VALUE_FILES_SINCE',
+    '>= 0'
+  ]),
+  mutant('M1606', 'the index does not list a new value', 'separated-store', [
+    '    rows.push({ key: valueIndexKey(at.file, key), value: NO_BYTES })\n',
+    ''
+  ]),
+  mutant('M1607', 'a value file is deleted while a view needs it', 'collector', [
+    'lastFile >= file',
+    'lastFile > file + 1'
+  ]),
+  mutant('M1608', 'a value file is deleted although a value could not be moved', 'collector', [
+    '      pass.isBlocked ||= !isIntact\n',
+    ''
+  ]),
+  mutant('M1609', 'values are still appended to a file that is being collected', 'collector', [
+    '    files.seal(pass.file)\n',
+    ''
+  ]),
+  mutant('M1610', 'a write can run between the check of a value and its move', 'separated-store', [
+    `      exclusively: (work, done) => this.#exclusively(work, done),
+      write: (batch, done) => this.#write(batch, done, true),`,
+    `      exclusively: (work, done) => work(done),
+      write: (batch, done) => this.#exclusively((end) => this.#write(batch, end, true), done),`
+  ]),
+  mutant('M1611', 'a view expires during its first consecutive pages', 'value-views', [
+    'this.#pendingCount > 0 && ',
+    'this.#pendingCount < 0 && '
+  ]),
+  mutant('M1612', 'a value that looks like a reference stays in its row', 'separated-store', [
+    ' || isReference(value))',
+    ')'
+  ])
+]
