@@ -18,6 +18,12 @@ export function residentBytes(pid: number): number | undefined {
   return Number(statFields(pid)[21]) * BYTES_PER_PAGE
 }
 
+/** The bytes that a process has caused to be written to disk; undefined outside Linux. */
+export function writtenBytes(pid: number): number | undefined {
+  if (platform !== 'linux') return undefined
+  return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))?.[1])
+}
+
 /** The fields after the program name, which may itself contain spaces and parentheses. */
 function statFields(pid: number): string[] {
   const text = readFileSync(`/proc/${pid}/stat`, 'utf8')
