@@ -16,18 +16,22 @@ export function nodesWithSingleLink(
   map: ClusterMap,
   unlinked: ReadonlyMap<NodeId, readonly NodeId[]>
 ): ReadonlySet<NodeId> {
-  const reachable = map.nodes.filter(({ id, state }) => state !== 'removed' && unlinked.has(id))
-  const linkedMachines = (node: NodeRecord): number => {
-    const machines = new Set<NodeId>()
-    for (const other of reachable) {
-      if (machineOf(other) === machineOf(node) || unlinked.get(node.id)?.includes(other.id))
-        continue
-      if (machines.add(machineOf(other)).size > 1) break
-    }
-    return machines.size
+  // A node with a single link lacks links to at least two of the other machines.
+  if (![...unlinked.values()].some(({ length }) => length >= MACHINES_MIN - 1)) return new Set()
+  const members = map.nodes.filter(({ state }) => state !== 'removed')
+  const single = new Set<NodeId>()
+  // Also those that this node cannot reach, so that a node with a single link counts as others do.
+  const linked = new Set<NodeRecord>()
+  for (const node of members) {
+    const missing = unlinked.get(node.id)
+    if (missing === undefined) continue
+    const peers = members.filter(
+      (other) => machineOf(other) !== machineOf(node) && !missing.includes(other.id)
+    )
+    for (const peer of peers) linked.add(peer)
+    if (new Set(peers.map(machineOf)).size === 1) single.add(node.id)
   }
-  const single = new Set(reachable.filter((it) => linkedMachines(it) === 1).map(({ id }) => id))
-  const others = candidateNodes(reachable).filter(({ id }) => !single.has(id))
+  const others = candidateNodes([...linked]).filter(({ id }) => !single.has(id))
   const machinesMin = Math.max(MACHINES_MIN, map.settings.replicas)
   return new Set(others.map(machineOf)).size >= machinesMin ? single : new Set()
 }
