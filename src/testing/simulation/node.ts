@@ -66,6 +66,8 @@ export class SimulatedNode {
   readonly store: SimulatedStore
   /** Clock speed relative to virtual time. A change takes effect at the next boot. */
   clockRate = 1
+  /** The number of requests to remove this node that were not refused. */
+  removalRequests = 0
   /** The highest supported protocol version. Default: the latest. */
   version: number | undefined
   /** The server class to run. Default: the NodeServer of this build. */
@@ -151,6 +153,7 @@ export class SimulatedNode {
     this.#boots = 0
     this.#diskLoss = undefined
     this.#absence = undefined
+    this.removalRequests = 0
   }
 
   get zone(): string {

@@ -147,9 +147,17 @@ export class MembershipFaults {
     if (map === undefined) return false
     const operation = { type: 'change-cluster', change: draw(map) } as const
     this.#cluster.sim.trace(JSON.stringify(operation.change))
+    const { change } = operation
+    const countRemoval = (by: number): void => {
+      for (const node of this.#cluster.nodes)
+        if (change.type === 'remove' && change.node === node.name) node.removalRequests += by
+    }
+    countRemoval(1)
     const client = pick(this.#random, this.#cluster.clients)
     client.call({ kind: 'mutate', group: SYSTEM_GROUP, operation }, TIMEOUT_MS, (outcome) => {
-      if (outcome.ok || outcome.failure.outcome === 'not_applied') onDecided()
+      if (!outcome.ok && outcome.failure.outcome !== 'not_applied') return
+      if (!outcome.ok) countRemoval(-1)
+      onDecided()
     })
     return true
   }

@@ -97,10 +97,13 @@ export function injectNetworkFault(context: FaultContext, fault: NetworkFault): 
 export function breakLinks(cluster: SimulatedCluster, random: Random): void {
   const { intactNodes, network, sim } = cluster
   const { nodes = [], clusterVersion = 1 } = newestMap(cluster) ?? {}
-  const names = shuffled(random, intactNodes).map(({ name }) => name)
-  const relay = names.find((name) =>
-    nodes.some(({ id, state }) => id === name && !state.startsWith('remov'))
-  )
+  const order = shuffled(random, intactNodes)
+  const names = order.map(({ name }) => name)
+  const relay = order.find(
+    ({ name, removalRequests }) =>
+      removalRequests === 0 &&
+      nodes.some(({ id, state }) => id === name && !state.startsWith('remov'))
+  )?.name
   if (clusterVersion < HEALTH_REPORTS_SINCE || relay === undefined) return
   const others = names.filter((name) => name !== relay)
   const pairs = others.flatMap((a, i) => others.slice(i + 1).map((b) => [a, b] as const))
