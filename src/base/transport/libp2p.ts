@@ -1,4 +1,5 @@
 import { JSDOM_ADVICE, utf8 } from '../protocol/bytes.ts'
+import { withOpenSsl } from './chacha.ts'
 import type { ListenFailure } from './errors.ts'
 import { withHandshakeErrors } from './libp2p-errors.ts'
 import { containedNoise } from './libp2p-exceptions.ts'
@@ -85,7 +86,7 @@ async function encryptersOf({ clusterKey, oldClusterKey }: ClusterKeys): Promise
 
 function noiseWith(prologueBytes: Uint8Array): NoiseFactory {
   return withHandshakeErrors(
-    containedNoise(countedNoise(patchedNoise({ prologueBytes }, patchCounts)))
+    containedNoise(countedNoise(withOpenSsl(patchedNoise({ prologueBytes }, patchCounts))))
   )
 }
 

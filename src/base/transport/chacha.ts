@@ -1,0 +1,62 @@
+import { createCipheriv, createDecipheriv } from 'node:crypto'
+import { boundMethod, type NoiseFactory } from './libp2p-patches.ts'
+
+/*
+ * The Noise library encrypts records below 1,200 bytes in WebAssembly, and larger ones with
+ * OpenSSL. But OpenSSL is faster from about 350 bytes on: sealing and opening 1,199 bytes takes it
+ * 14 µs instead of 33.
+ */
+const BYTES_MIN = 384
+const BYTES_END = 1_200
+const ALGORITHM = 'chacha20-poly1305'
+const TAG_BYTES = 16
+
+/** A Uint8Array or a Uint8ArrayList. */
+interface Bytes {
+  readonly byteLength: number
+  subarray(): Uint8Array
+}
+
+type Arguments = [input: Bytes, nonce: Uint8Array, data: Uint8Array, key: Uint8Array]
+
+export function withOpenSsl(factory: NoiseFactory): NoiseFactory {
+  return (components) => {
+    const encrypter = factory(components)
+    preferOpenSsl(encrypter)
+    return encrypter
+  }
+}
+
+/** Makes a Noise encrypter use OpenSSL for records of medium size too. */
+export function preferOpenSsl(encrypter: object): void {
+  const { crypto } = encrypter as { crypto?: Record<string, unknown> }
+  for (const [name, replacement] of Object.entries({ encrypt, decrypt })) {
+    const original = boundMethod(crypto, name) as ((...args: Arguments) => Bytes) | undefined
+    if (crypto === undefined || original === undefined) return
+    crypto[name] = (...args: Arguments): Bytes => {
+      const { byteLength } = args[0]
+      return byteLength >= BYTES_MIN && byteLength < BYTES_END
+        ? replacement(...args)
+        : original(...args)
+    }
+  }
+}
+
+function encrypt(...[input, nonce, data, key]: Arguments): Uint8Array {
+  const cipher = createCipheriv(ALGORITHM, key, nonce, { authTagLength: TAG_BYTES })
+  cipher.setAAD(data, { plaintextLength: input.byteLength })
+  return Buffer.concat([cipher.update(input.subarray()), cipher.final(), cipher.getAuthTag()])
+}
+
+/** Throws if the record is not authentic. */
+function decrypt(...[input, nonce, data, key]: Arguments): Uint8Array {
+  const sealed = input.subarray()
+  const plaintextLength = sealed.length - TAG_BYTES
+  const decipher = createDecipheriv(ALGORITHM, key, nonce, { authTagLength: TAG_BYTES })
+  decipher.setAAD(data, { plaintextLength })
+  decipher.setAuthTag(sealed.subarray(plaintextLength))
+  const plaintext = decipher.update(sealed.subarray(0, plaintextLength))
+  // A stream cipher holds no bytes back, so this only verifies the tag.
+  decipher.final()
+  return plaintext
+}
