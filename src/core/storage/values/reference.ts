@@ -18,12 +18,9 @@ export const REFERENCE_BYTES: number = CHECKSUM_AT + 4
 
 export type FileNumber = number
 
-export interface Position {
+export interface Reference {
   readonly file: FileNumber
   readonly offset: number
-}
-
-export interface Reference extends Position {
   readonly length: number
   readonly checksum: number
 }
@@ -34,9 +31,9 @@ export function isReference(row: Uint8Array): boolean {
   return true
 }
 
-export function encodeReference(key: Uint8Array, value: Uint8Array, at: Position): Uint8Array {
+export function encodeReference(key: Uint8Array, value: Uint8Array, at: Reference): Uint8Array {
   const row = new Uint8Array(REFERENCE_BYTES).fill(0xff, 0, MARKER_BYTES)
-  const fields = [at.file, at.offset, value.length, crc32(value)]
+  const fields = [at.file, at.offset, at.length, at.checksum]
   for (const [i, field] of fields.entries()) putU32(row, MARKER_BYTES + 4 * i, field)
   row.set(value.subarray(0, VALUE_HEAD_BYTES), HEAD_AT)
   putU32(row, CHECKSUM_AT, checksumOf(key, row))

@@ -18,7 +18,6 @@ import {
   decodeReference,
   encodeReference,
   isReference,
-  type Position,
   REFERENCE_BYTES,
   type Reference
 } from './reference.ts'
@@ -199,9 +198,9 @@ export class SeparatedStore implements StateStore {
     const writes = [...large.values()]
     const separated = writes.filter((write) => this.#isSeparated(write, isMove))
     const values = separated.map(({ value }) => value as Uint8Array)
-    this.#files.append(values, (fault, positions) => {
+    this.#files.append(values, (fault, references) => {
       if (fault !== undefined) return done(fault)
-      const placed = new Map(separated.map((write, i) => [write, positions[i] as Position]))
+      const placed = new Map(separated.map((write, i) => [write, references[i] as Reference]))
       for (const write of writes) addRows(rows, write, placed.get(write))
       this.#rows.write(rows, (failed) => {
         if (failed === undefined) {
@@ -262,7 +261,7 @@ export class SeparatedStore implements StateStore {
     }
   }
 
-  #count({ key, value, replaced }: LargeWrite, at: Position | undefined, isMove: boolean): void {
+  #count({ key, value, replaced }: LargeWrite, at: Reference | undefined, isMove: boolean): void {
     if (replaced !== undefined) {
       this.#live.add(replaced.file, key, -replaced.length)
       if (!isMove) this.#collector.replacedBytes += replaced.length
@@ -281,7 +280,7 @@ export class SeparatedStore implements StateStore {
 }
 
 /** Adds the writes that store `write`, whose value is `at` a position in a file or in its row. */
-function addRows(rows: StateWrite[], write: LargeWrite, at: Position | undefined): void {
+function addRows(rows: StateWrite[], write: LargeWrite, at: Reference | undefined): void {
   const { key, value, replaced } = write
   const replacedBytes = replaced === undefined ? write.replacedBytes : REFERENCE_BYTES
   if (replaced !== undefined)

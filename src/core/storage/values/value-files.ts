@@ -9,7 +9,7 @@ import {
 import { StateDamaged } from '../../state/damage.ts'
 import { REPLACE_NODE } from '../errors.ts'
 import { groupOfStateKey } from '../store-keys.ts'
-import { decodeReference, type FileNumber, type Position } from './reference.ts'
+import { decodeReference, type FileNumber, type Reference } from './reference.ts'
 
 type Done = (fault: DiskFault | undefined) => void
 
@@ -63,19 +63,19 @@ export class ValueFiles {
   /** Calls `done` once the values are durable, at once if there are none. Must not overlap. */
   append(
     values: readonly Uint8Array[],
-    done: (fault: DiskFault | undefined, positions: readonly Position[]) => void
+    done: (fault: DiskFault | undefined, references: readonly Reference[]) => void
   ): void {
-    const positions: Position[] = []
+    const references: Reference[] = []
     const proceed: Done = (fault) => {
       if (this.#isStopped) return
-      if (fault !== undefined || positions.length === values.length) done(fault, positions)
-      else attempt(() => this.#appendSome(values, positions, proceed), proceed)
+      if (fault !== undefined || references.length === values.length) done(fault, references)
+      else attempt(() => this.#appendSome(values, references, proceed), proceed)
     }
     proceed(undefined)
   }
 
-  /** Appends the next values to one file, and adds them to `positions`. */
-  #appendSome(values: readonly Uint8Array[], positions: Position[], done: Done): void {
+  /** Appends the next values to one file, and adds them to `references`. */
+  #appendSome(values: readonly Uint8Array[], references: Reference[], done: Done): void {
     const isNew = !this.#isLastOpen
     if (isNew) this.last++
     const file = this.last
@@ -83,9 +83,9 @@ export class ValueFiles {
     let offset = this.sizes.get(file) ?? 0
     const end = Math.min(this.#fileBytes, offset + BYTES_PER_SYNC_MAX)
     try {
-      for (const value of values.slice(positions.length)) {
+      for (const value of values.slice(references.length)) {
         output.append(value)
-        positions.push({ file, offset })
+        references.push({ file, offset, length: value.length, checksum: crc32(value) })
         offset += value.length
         if (offset >= end) break
       }
