@@ -3,19 +3,19 @@ import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
 import { seededRandom } from '../../src/base/platform/random.ts'
 import { cpuMicros } from '../rig/cpu.ts'
 import { digits, whole } from '../rig/figures.ts'
-import { readNumberFlags, secondsFlag } from '../rig/flags.ts'
+import { NODES_FLAG, readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
 import { markdown } from '../rig/markdown.ts'
 import { repeatFor } from '../rig/repeat.ts'
 
-// `npm run bench -- scan:short`: scans of 20 keys from a random start, on three local nodes.
+// `npm run bench -- scan:short`: scans of 20 keys from a random start, on local nodes.
 
 const KEYS = 4_000
 const LIMIT = 20
 const CALLERS = 16
 const SHARDS = Array.from({ length: 8 }, (_, i) => `{shard${i}}`)
 
-const flags = readNumberFlags('scan:short', { seconds: secondsFlag(5) })
+const flags = readNumberFlags('scan:short', { seconds: secondsFlag(5), nodes: NODES_FLAG })
 const nameOf = (i: number): string => String(i).padStart(8, '0')
 const below = (prefix: string, start: string) => ({ prefix, start: prefix + start })
 
@@ -30,7 +30,7 @@ const QUERIES: Readonly<Record<string, Query>> = {
 }
 
 async function run(sandbox: Sandbox): Promise<number> {
-  const { seeds, nodes } = await startKeyMesh(sandbox, 3, 64)
+  const { seeds, nodes } = await startKeyMesh(sandbox, flags.nodes, 64)
   const kv = await openClient(seeds)
   const keys = Array.from({ length: KEYS }, (_, i) =>
     ['{tag}', 'all/', SHARDS[i % SHARDS.length]].map((prefix) => prefix + nameOf(i))

@@ -156,6 +156,7 @@ function openClient({ router, process }: SimulatedClient, deps: ControlDeps): Ke
         done(outcome)
       })
     },
+    mergeableGroups: (query) => router.mergeableGroups(query),
     clock: process.clock,
     timers: scheduler.timersOf(process),
     random: process.random,

@@ -108,5 +108,35 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
         to: 'if (due.keys.length > 0) state.expiries.schedule(hasHeldKeys ? 0 : due.next)'
       }
     ]
+  },
+  {
+    id: 'M1620',
+    detectedBy: 'test/simulation/requests/scan-batches.test.ts',
+    description: 'a merged scan takes a group for empty although only a part of the span is cached',
+    edits: [
+      {
+        file: 'src/core/storage/cache/key-order-cache.ts',
+        from: 'if (run === undefined || !covers(run, span)) return undefined',
+        to: 'if (run === undefined) return undefined'
+      }
+    ]
+  },
+  {
+    id: 'M1621',
+    detectedBy: 'test/simulation/requests/scan-batches.test.ts',
+    description: 'a merged scan goes on beyond the end of the shortest page',
+    edits: [
+      {
+        file: 'src/core/replication/merged-scan.ts',
+        from: 'this.#order(own, next) < 0',
+        to: 'this.#order(own, next) > 0'
+      }
+    ]
+  },
+  {
+    id: 'M1622',
+    detectedBy: 'test/simulation/requests/unresolved-intents.test.ts',
+    description: 'a merged scan skips a group whose only key in the span is an intent',
+    edits: [{ file: 'src/core/replication/merged-scan.ts', from: ' && !hasHolds', to: '' }]
   }
 ]

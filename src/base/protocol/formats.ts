@@ -97,6 +97,8 @@ export const PAGES_SINCE = OPERATIONS.evaluate.since
 /** The first version in which one request can scan several groups. */
 export const SCANS_SINCE = REQUESTS.scans.since
 
+export const MERGED_SCANS_SINCE = REQUESTS['merged-scan'].since
+
 /** The first version in which leaders keep pessimistic locks in memory. */
 export const LOCK_SETS_SINCE = REQUESTS['lock-set'].since
 

@@ -66,6 +66,8 @@ export const REQUESTS = {
   backup: { ...REPLICA, tag: 15, since: 2 },
   /** PageRequest[] → PageReply[], for several groups of one node. */
   scans: { ...NODE, tag: 16, since: 2, limit: 'scans' },
+  /** MergedScanRequest → MergedScanReply, for several groups of one node. */
+  'merged-scan': { ...NODE, tag: 24, since: 3, limit: 'scans' },
   /** Query → its report (interfaces/inspection/queries.ts). */
   inspect: { ...NODE, tag: 17, since: 2, sender: 'node' },
   /** LockSetRequest → LockSetStatus or nothing, from the leader. */
@@ -88,7 +90,7 @@ export interface Request {
   readonly epoch: number
   /** The sender's remaining timeout when it sent the request. */
   readonly timeoutMs: number
-  /** Used only by `get`, `scan` and `scans`. */
+  /** Used only by `get` and the scans. */
   readonly consistency: Consistency
   /** With `session` reads: the index the replica must have applied. */
   readonly minApplied: number

@@ -33,6 +33,10 @@ export function decodePageRequests(bytes: Uint8Array): readonly PageRequest[] {
   return pages
 }
 
+/** The body of such a request begins with its number of pages. */
+export const isScanOfMany = (kind: Request['kind']): boolean =>
+  kind === 'scans' || kind === 'merged-scan'
+
 /** Reads the number of pages from an encoded request without validating it. Returns at least 1. */
 export const pageCountOf = (bytes: Uint8Array): number => bytes[0] || 1
 

@@ -1,5 +1,6 @@
 import { Semaphore } from '../../base/platform/semaphore.ts'
 import type { ClusterView } from '../../base/protocol/cluster-map.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
 import { ContendedKeys, KeyQueues } from './key-queues.ts'
 import { LockManager } from './lock-manager.ts'
 import type { BaseContext } from './queued-call.ts'
@@ -14,6 +15,8 @@ const CALLS_WAITING_MAX = 65_536
 /** A router, and the state that all transactions and locks of one client share. */
 export interface CallContext extends BaseContext {
   readonly view: ClusterView | undefined
+  /** Absent if the calls do not go straight to a router. */
+  readonly merging?: (BaseContext & Pick<RequestRouter, 'mergeableGroups'>) | undefined
   /**
    * Replaces `limiter` for transactions that hold locks, because the others may wait for them. It
    * fits all reads of one transaction.
@@ -25,7 +28,7 @@ export interface CallContext extends BaseContext {
 }
 
 export function createCallContext(
-  router: Omit<BaseContext, 'limiter'> & { readonly view?: ClusterView | undefined },
+  router: Omit<BaseContext, 'limiter'> & Partial<Pick<RequestRouter, 'view' | 'mergeableGroups'>>,
   callsInFlightMax = CALLS_IN_FLIGHT_MAX
 ): CallContext {
   const base: BaseContext = {
@@ -35,8 +38,10 @@ export function createCallContext(
     random: router.random,
     limiter: new Semaphore(callsInFlightMax, CALLS_WAITING_MAX)
   }
+  const mergeableGroups = router.mergeableGroups?.bind(router)
   return {
     ...base,
+    merging: mergeableGroups && { ...base, mergeableGroups },
     holderLimiter: new Semaphore(2 * callsInFlightMax, CALLS_WAITING_MAX),
     keyQueues: new KeyQueues(),
     contendedKeys: new ContendedKeys(),

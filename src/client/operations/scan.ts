@@ -11,9 +11,12 @@ import {
   type ScanEntry,
   type ScanPage
 } from '../../base/protocol/scan.ts'
+import type { RequestRouter } from '../routing/request-router.ts'
 import type {
   CallOf,
   CallOutcome,
+  CallResults,
+  MergedGroup,
   MinApplied,
   OnOutcome,
   RequestOptions
@@ -32,6 +35,9 @@ const PAGE_GROWTH = 4
  * few, because it can fetch the group's next page.
  */
 const STREAM_SPARE_ENTRIES = 2
+
+/** With a higher limit, nearly every group has entries, so merging on the nodes saves little. */
+const MERGED_LIMIT_MAX = 256
 
 export const PAGES_IN_FLIGHT_MAX = 128
 /** Used when an overloaded node gives no retry time. */
@@ -108,8 +114,17 @@ type Frontier =
   | { readonly type: 'end' | 'stuck' }
   | { readonly type: 'at'; readonly bound: Uint8Array }
 
-export interface ScanContext extends Pick<CallContext, 'clock' | 'timers'> {
-  readonly call: (scan: CallOf<'scan'>, options: RequestOptions, done: OnOutcome<'scan'>) => Cancel
+type ScanKind = 'scan' | 'merged-scan'
+
+interface PageContext<Kind extends ScanKind> extends Pick<CallContext, 'clock' | 'timers'> {
+  readonly call: (scan: CallOf<Kind>, options: RequestOptions, done: OnOutcome<Kind>) => Cancel
+}
+
+export interface ScanContext extends PageContext<'scan'> {
+  /** Lets nodes merge the first pages of short scans. */
+  readonly merging?:
+    | (PageContext<'merged-scan'> & Pick<RequestRouter, 'mergeableGroups'>)
+    | undefined
 }
 
 interface PageOptions {
@@ -132,6 +147,15 @@ export function entriesFor(limit: number, groups: number, spare = 8): number {
   return Math.min(SCAN_ENTRIES_MAX, limit, maximum)
 }
 
+/**
+ * How many of the first `limit` entries a fraction of the groups has at most, in 999 of 1,000
+ * scans.
+ */
+function entriesOfPart(limit: number, fraction: number): number {
+  const mean = limit * fraction
+  return Math.min(limit, Math.ceil(mean + 3 * Math.sqrt(mean * (1 - fraction))) + 1)
+}
+
 /** Merges the keys of all groups in order, prefetching at most one page per group. */
 export class ScanStream {
   readonly #context: ScanContext
@@ -139,6 +163,8 @@ export class ScanStream {
   readonly #options: StreamOptions
   readonly #sources: readonly StreamSource[]
   readonly #pageBytes: number
+  /** The sets of groups whose first pages are yet to be requested from one node, merged. */
+  readonly #sets: (readonly MergedGroup[])[]
   #remaining: number
   #inFlight = 0
   #pagesReceived = 0
@@ -165,6 +191,9 @@ export class ScanStream {
     this.#sources = groups.map(({ prefix, group }) => {
       return { prefix, group, entries: [], rest: span, cancel: undefined, entriesMax }
     })
+    const isShort = limit !== undefined && limit <= MERGED_LIMIT_MAX
+    const mayMerge = isShort && query.prefixes === undefined && groups.length > 1
+    this.#sets = (mayMerge && context.merging?.mergeableGroups(query)) || []
   }
 
   /** Passes the next batch to `done`. Do not call it again before that batch has arrived. */
@@ -223,6 +252,11 @@ export class ScanStream {
 
   #prefetch(): void {
     if (this.#failure !== undefined) return
+    const { merging } = this.#context
+    while (merging !== undefined && this.#sets.length > 0) {
+      if (this.#isDone || this.#inFlight >= PAGES_IN_FLIGHT_MAX) return
+      this.#fetchMerged(merging, this.#sets.pop() as readonly MergedGroup[])
+    }
     let expected = 0
     for (const { entries, cancel, entriesMax } of this.#sources) {
       expected += entries.length + (cancel === undefined ? 0 : entriesMax)
@@ -271,20 +305,61 @@ export class ScanStream {
     if (!hasCompleted) source.cancel = cancel
   }
 
-  #onOutcome(source: StreamSource, rest: KeySpan, outcome: CallOutcome<'scan'>): void {
-    if (!outcome.ok) this.#fail(outcome.failure)
-    else {
-      const { entries, next } = withoutPrefix(outcome.page, source.prefix)
-      const { group, applied } = outcome
-      this.observed.set(group, Math.max(applied, this.observed.get(group) ?? 0))
-      source.entries = source.entries.length === 0 ? entries : [...source.entries, ...entries]
-      source.rest = restAfter(rest, next, this.#query.reverse)
-      source.entriesMax = Math.min(SCAN_ENTRIES_MAX, source.entriesMax * PAGE_GROWTH)
-      // Wait for the first pages still in flight: no entry can be returned before all have arrived.
-      const awaited = this.#sources.length - ++this.#pagesReceived
-      if (awaited > 0 && awaited === this.#inFlight) return
+  /** Fetches the first pages of `groups`. A group that the node does not serve is fetched alone. */
+  #fetchMerged(context: PageContext<'merged-scan'>, groups: readonly MergedGroup[]): void {
+    const { span, reverse, keysOnly, consistency } = this.#query
+    const byGroup = new Map(this.#sources.map((source) => [source.group, source]))
+    const sources = groups.map(({ group }) => byGroup.get(group) as StreamSource)
+    const { length } = this.#sources
+    const entriesMax = entriesOfPart(this.#remaining, groups.length / length)
+    const share = Math.min(entriesMax, entriesFor(this.#remaining, length, STREAM_SPARE_ENTRIES))
+    const scan = { ...span, reverse, keysOnly, entriesMax, bytesMax: this.#pageBytes }
+    const operation = { kind: 'merged-scan', groups, scan, share, consistency } as const
+    const options = { deadline: this.#deadline(), trace: this.#options.trace }
+    let cancel: Cancel | undefined
+    const cancelOnce = (): void => {
+      cancel?.()
+      cancel = undefined
     }
-    this.#advance()
+    this.#inFlight += sources.length
+    for (const source of sources) source.cancel = cancelOnce
+    cancel = fetchPage<'merged-scan'>(context, operation, options, (outcome) => {
+      this.#inFlight -= sources.length
+      for (const source of sources) source.cancel = undefined
+      if (this.#isDone) return
+      if (!outcome.ok) this.#fail(outcome.failure)
+      else {
+        for (const [i, page] of outcome.pages.entries()) {
+          if (page !== undefined) this.#addPage(sources[i] as StreamSource, span, page)
+        }
+      }
+      this.#onPages()
+    })
+  }
+
+  #onOutcome(source: StreamSource, rest: KeySpan, outcome: CallOutcome<'scan'>): void {
+    if (outcome.ok) this.#addPage(source, rest, outcome)
+    else this.#fail(outcome.failure)
+    this.#onPages()
+  }
+
+  #addPage(
+    source: StreamSource,
+    rest: KeySpan,
+    { page, group, applied }: CallResults['scan']
+  ): void {
+    const { entries, next } = withoutPrefix(page, source.prefix)
+    this.observed.set(group, Math.max(applied, this.observed.get(group) ?? 0))
+    source.entries = source.entries.length === 0 ? entries : [...source.entries, ...entries]
+    source.rest = restAfter(rest, next, this.#query.reverse)
+    source.entriesMax = Math.min(SCAN_ENTRIES_MAX, source.entriesMax * PAGE_GROWTH)
+    this.#pagesReceived++
+  }
+
+  #onPages(): void {
+    // Wait for the first pages still in flight: no entry can be returned before all have arrived.
+    const awaited = this.#sources.length - this.#pagesReceived
+    if (this.#isDone || awaited <= 0 || awaited !== this.#inFlight) this.#advance()
   }
 
   #fail(failed: Failure): void {
@@ -369,15 +444,15 @@ export function restAfter(
  * Fetches one page of one group, retrying after `overloaded` until the deadline. `done` is not
  * called after cancellation.
  */
-export function fetchPage(
-  context: ScanContext,
-  operation: CallOf<'scan'>,
+export function fetchPage<Kind extends ScanKind = 'scan'>(
+  context: PageContext<Kind>,
+  operation: CallOf<Kind>,
   { deadline, trace }: PageOptions,
-  done: (outcome: CallOutcome<'scan'>) => void
+  done: OnOutcome<Kind>
 ): Cancel {
   let cancel: Cancel = () => {}
   let isDone = false
-  const end = (outcome: CallOutcome<'scan'>): void => {
+  const end: OnOutcome<Kind> = (outcome) => {
     if (isDone) return
     isDone = true
     done(outcome)
@@ -402,7 +477,7 @@ export function fetchPage(
   }
 }
 
-function retryAfter(outcome: CallOutcome<'scan'>): number | undefined {
+function retryAfter(outcome: CallOutcome<ScanKind>): number | undefined {
   if (outcome.ok || outcome.failure.code !== 'overloaded') return undefined
   return outcome.failure.retryAfterMs ?? OVERLOADED_RETRY_MS
 }

@@ -6,6 +6,7 @@ import type { Operation } from '../../base/protocol/command.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { decodeLockView, writeLockEntryId, writeLockName } from '../../base/protocol/lock.ts'
 import { decodeLockSetStatus, encodeLockSetRequest } from '../../base/protocol/lock-set.ts'
+import { encodeMergedScan } from '../../base/protocol/merged-scan.ts'
 import { keyOf } from '../../base/protocol/operations.ts'
 import type { Reply, RequestKind } from '../../base/protocol/request.ts'
 import { encodeScan } from '../../base/protocol/scan.ts'
@@ -17,6 +18,7 @@ import {
   readClaim,
   readGet,
   readLock,
+  readMergedScan,
   readMutation,
   readScan,
   readTransaction,
@@ -59,6 +61,13 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
     target: ownGroup,
     encode: ({ scan }) => encodeScan(scan),
     decode: readScan
+  },
+  'merged-scan': {
+    ...read('merged-scan'),
+    load: 'scan',
+    target: ({ groups }) => groups[0]?.group ?? SYSTEM_GROUP,
+    encode: encodeMergedScan,
+    decode: readMergedScan
   },
   mutate: { ...COMMAND, decode: readMutation },
   claim: { ...COMMAND, decode: readClaim },

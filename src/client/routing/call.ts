@@ -143,14 +143,18 @@ export function isMutation({ rule }: Call): boolean {
 }
 
 export function consistencyOf(operation: CallOperation): Consistency {
-  return operation.kind === 'get' || operation.kind === 'scan' ? operation.consistency : 'strong'
+  return 'consistency' in operation ? operation.consistency : 'strong'
 }
 
-export function minAppliedOf(
-  operation: CallOperation,
+export function minAppliedOf(operation: CallOperation, route: GroupRoute): MinApplied {
+  return minAppliedIn('minApplied' in operation ? operation.minApplied : undefined, route)
+}
+
+/** Without a session of the caller, `byGroup`, the minimum is what this client has seen. */
+export function minAppliedIn(
+  byGroup: ReadonlyMap<GroupId, MinApplied> | undefined,
   { group, minApplied, observedExpiry }: GroupRoute
 ): MinApplied {
-  const byGroup = 'minApplied' in operation ? operation.minApplied : undefined
   return byGroup === undefined
     ? { applied: minApplied, observedExpiry }
     : (byGroup.get(group) ?? NO_MINIMUM)

@@ -13,6 +13,7 @@ export class LeaderCache {
   readonly #random: Random
   readonly #routes = new Map<GroupId, GroupRoute>()
   readonly #members = new Map<GroupId, readonly NodeId[]>()
+  readonly #membersNames = new Map<GroupId, string>()
   readonly #addresses = new Map<NodeId, readonly string[]>()
   #view: ClusterView | undefined
 
@@ -94,6 +95,16 @@ export class LeaderCache {
     return this.#members.get(route.group) ?? []
   }
 
+  /** Equal for groups that have their replicas on the same nodes. */
+  membersName(group: GroupId): string | undefined {
+    let name = this.#membersNames.get(group)
+    if (name === undefined) {
+      name = this.#members.get(group)?.toSorted().join()
+      if (name !== undefined) this.#membersNames.set(group, name)
+    }
+    return name
+  }
+
   addresses(node: NodeId): readonly string[] {
     return this.#addresses.get(node) ?? []
   }
@@ -142,6 +153,7 @@ export class LeaderCache {
 
   #index(map: ClusterMap): void {
     this.#members.clear()
+    this.#membersNames.clear()
     this.#addresses.clear()
     for (const { group, members } of map.placements) {
       const voters = members.filter((member) => member.voter)

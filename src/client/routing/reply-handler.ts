@@ -20,7 +20,7 @@ import type { Dispatcher } from './dispatch.ts'
 import type { Fetcher, RouterDeps } from './map-refresh.ts'
 import type { ReplicaSelector } from './replica-selection.ts'
 import { retryActionOf } from './retry.ts'
-import type { CallOutcome, Transacted } from './types.ts'
+import type { CallOutcome, CallResults, Transacted } from './types.ts'
 
 /** The retry delay is short, because queues drain quickly. */
 const QUEUE_FULL = localRejection('overloaded', 'the send queue to the node is full', 20)
@@ -129,11 +129,24 @@ export class ReplyHandler {
       for (const { group, applied } of outcome.pages)
         this.#deps.leaders.observeApplied(group, applied, node)
     }
+    if (outcome.ok && outcome.kind === 'merged-scan') this.#onPages(outcome.pages, node)
     if (call.operation.kind !== 'watch' && call.operation.kind !== 'inspect') {
       this.#deps.throttle.onAccepted(node, call.rule.load)
     }
-    if (call.needsLeader) this.#deps.leaders.confirmLeader(route, node)
+    const isServed = !(outcome.ok && outcome.kind === 'merged-scan' && !outcome.pages[0])
+    if (call.needsLeader && isServed) this.#deps.leaders.confirmLeader(route, node)
     this.#dispatcher.complete(call, outcome, now)
+  }
+
+  #onPages(pages: CallResults['merged-scan']['pages'], node: NodeId): void {
+    const { leaders } = this.#deps
+    for (const page of pages) {
+      if (page === undefined) continue
+      leaders.observeApplied(page.group, page.applied, node)
+      if (page.observedExpiry === undefined) continue
+      const route = leaders.of(page.group)
+      route.observedExpiry = mergeExpiries(route.observedExpiry, page.observedExpiry)
+    }
   }
 
   #onDecision({ route, plan = [] }: Call, { decision, groups }: Transacted): void {

@@ -1,6 +1,8 @@
 import { ByteReader, Malformed } from '../../base/protocol/bytes.ts'
 import { failure } from '../../base/protocol/errors.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
 import { type Granted, LOCK_RESULT, type LockResult, type Lost } from '../../base/protocol/lock.ts'
+import { decodeMergedReply } from '../../base/protocol/merged-scan.ts'
 import { decodeRead, isKnownExpired, type ObservedExpiry } from '../../base/protocol/read.ts'
 import type { Reply } from '../../base/protocol/request.ts'
 import {
@@ -9,11 +11,11 @@ import {
   readResult,
   readStoredResult
 } from '../../base/protocol/result.ts'
-import { decodeScanPage } from '../../base/protocol/scan.ts'
+import { decodeScanPage, type ScanPage } from '../../base/protocol/scan.ts'
 import type { TransactionRef } from '../../base/protocol/transaction.ts'
 import { type Call, consistencyOf, type GroupRoute, minAppliedOf } from './call.ts'
 import { resultsOf } from './transaction-plan.ts'
-import type { CallOutcome, ObservedGroup } from './types.ts'
+import type { CallOf, CallOutcome, CallResults, ObservedGroup } from './types.ts'
 
 export const decodeResult = (body: Uint8Array): Result => decodeWhole(body, readResult)
 
@@ -84,29 +86,42 @@ export function readGet(
   }
 }
 
-export function readScan(
-  { applied, body, waitMs }: Reply,
-  route: GroupRoute,
+export function readScan(reply: Reply, route: GroupRoute, call: Call): CallOutcome<'scan'> {
+  const page = withoutExpired(decodeScanPage(reply.body), observedExpiryOf(call, route))
+  return scanResult(call, route.group, reply, page)
+}
+
+export function readMergedScan(
+  { body }: Reply,
+  _route: GroupRoute,
   call: Call
-): CallOutcome<'scan'> {
-  const { group } = route
-  const stalenessMs = consistencyOf(call.operation) === 'eventual' ? waitMs : 0
-  const page = decodeScanPage(body)
-  const observed = observedExpiryOf(call, route)
+): CallOutcome<'merged-scan'> {
+  const { groups } = call.operation as CallOf<'merged-scan'>
+  const { next, pages: replies } = decodeMergedReply(body, groups.length)
+  const empty: ScanPage = { entries: [], next }
+  const pages = groups.map(({ group, observedExpiry }, i) => {
+    const reply = replies[i]
+    if (reply === undefined) return undefined
+    const page = reply.body.length === 0 ? empty : { ...decodeScanPage(reply.body), next }
+    return scanResult(call, group, reply, withoutExpired(page, observedExpiry))
+  })
+  return { ok: true, kind: 'merged-scan', pages }
+}
+
+function scanResult(
+  { operation }: Call,
+  group: GroupId,
+  { applied, waitMs }: Pick<Reply, 'applied' | 'waitMs'>,
+  page: ScanPage
+): CallResults['scan'] {
+  const stalenessMs = consistencyOf(operation) === 'eventual' ? waitMs : 0
   const { observedExpiry } = page
-  const entries =
-    observed === undefined
-      ? page.entries
-      : page.entries.filter((entry) => !isKnownExpired(entry, observed))
-  return {
-    ok: true,
-    kind: 'scan',
-    page: { ...page, entries },
-    group,
-    applied,
-    observedExpiry,
-    stalenessMs
-  }
+  return { ok: true, kind: 'scan', page, group, applied, observedExpiry, stalenessMs }
+}
+
+function withoutExpired(page: ScanPage, observed: ObservedExpiry | undefined): ScanPage {
+  if (observed === undefined) return page
+  return { ...page, entries: page.entries.filter((entry) => !isKnownExpired(entry, observed)) }
 }
 
 /**

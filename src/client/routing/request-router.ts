@@ -12,6 +12,7 @@ import { InFlightRequests } from './in-flight.ts'
 import { LatencyTracker } from './latency.ts'
 import { LeaderCache } from './leader-cache.ts'
 import { Fetcher, type RouterDeps } from './map-refresh.ts'
+import { type GroupsQuery, mergeableGroups } from './merged-scans.ts'
 import { type LinkHandlers, NodeLinks } from './node-links.ts'
 import { ReplicaSelector } from './replica-selection.ts'
 import { ReplyHandler } from './reply-handler.ts'
@@ -21,6 +22,7 @@ import type {
   CallKind,
   CallOf,
   CallOperation,
+  MergedGroup,
   OnOutcome,
   RequestOptions,
   RouterOptions
@@ -182,6 +184,11 @@ export class RequestRouter {
   /** Undefined until the first map arrives. */
   get view(): ClusterView | undefined {
     return this.#deps.leaders.view
+  }
+
+  /** The sets of groups whose pages a `merged-scan` can fetch together. */
+  mergeableGroups(query: GroupsQuery): MergedGroup[][] {
+    return mergeableGroups(this.#deps.leaders, query)
   }
 
   /** An upper bound of the round trip to the nearest linked node. */

@@ -38,6 +38,10 @@ export interface MinApplied {
   readonly observedExpiry?: ObservedExpiry | undefined
 }
 
+export interface MergedGroup extends MinApplied {
+  readonly group: GroupId
+}
+
 /** Keys and values must not be modified until the call completes. */
 export type CallOperation =
   | {
@@ -58,6 +62,14 @@ export type CallOperation =
       readonly batch?: object | undefined
       readonly consistency: Consistency
       readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
+    }
+  | {
+      /** Goes to the node that would serve a `scan` of the first group. */
+      readonly kind: 'merged-scan'
+      readonly groups: readonly MergedGroup[]
+      readonly scan: ScanRequest
+      readonly share: number
+      readonly consistency: Consistency
     }
   | {
       readonly kind: 'mutate'
@@ -148,6 +160,12 @@ export interface CallResults {
   /** `record` is undefined if the key does not exist. */
   get: Read<'get'> & { readonly record: ReadRecord | undefined; readonly absentSince?: number }
   scan: Read<'scan'> & { readonly page: ScanPage }
+  /** One page for each group, or undefined if the node did not serve it. */
+  'merged-scan': {
+    readonly ok: true
+    readonly kind: 'merged-scan'
+    readonly pages: readonly (CallResults['scan'] | undefined)[]
+  }
   mutate: Served<'mutate'> & { readonly result: KeyResult }
   claim: CallResults['mutate'] | Stored
   /** `Stored` only if the call is `idempotent`. */

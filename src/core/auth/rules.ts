@@ -8,6 +8,7 @@ import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import { isDataOperation } from '../../base/protocol/key-operation.ts'
 import { type LockName, readLockName } from '../../base/protocol/lock.ts'
 import { decodeLockSetRequest, type LockSetRequest } from '../../base/protocol/lock-set.ts'
+import { decodeMergedScan } from '../../base/protocol/merged-scan.ts'
 import { isForClients } from '../../base/protocol/operations.ts'
 import type { Request } from '../../base/protocol/request.ts'
 import { REQUESTS, type RequestKind, type RequestKindWith } from '../../base/protocol/request.ts'
@@ -47,6 +48,8 @@ export function actionOfRequest({ kind, body }: Pick<Request, 'kind' | 'body'>):
       return rangeAction(kind, decodeScan(body))
     case 'scans':
       return batchAction(body)
+    case 'merged-scan':
+      return rangeAction('scan', decodeMergedScan(body).scan)
     case 'watch':
       return pollAction(body)
     case 'backup':
@@ -83,7 +86,8 @@ export function actionOfCall(call: CallOperation): Action {
     case 'transact':
       return workAction(call.checks, call.writes)
     case 'scan':
-      return rangeAction(call.kind, call.scan)
+    case 'merged-scan':
+      return rangeAction('scan', call.scan)
     case 'watch':
       return pollAction(call.query)
     case 'backup':

@@ -1,5 +1,6 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import { compareBytes, equalBytes } from '../../base/protocol/bytes.ts'
+import { decodeMergedScan } from '../../base/protocol/merged-scan.ts'
 import { decodeRead, mergeExpiries, type ObservedExpiry } from '../../base/protocol/read.ts'
 import type { Consistency, Request } from '../../base/protocol/request.ts'
 import {
@@ -25,6 +26,7 @@ import type { RangeOptions, RangePage } from '../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../storage/cache/write-back-cache.ts'
 import { decodeOrReject, ok, type ReplyContent, type Responder, readScan } from './commands.ts'
 import { redirectToLeader } from './follower-reads.ts'
+import { MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
 import type { Replica } from './replica.ts'
 import type { ReplicaHost } from './replica-host.ts'
 
@@ -44,15 +46,6 @@ const STATUS_QUERIES_MAX = 64
 /** The approximate size of an entry without its key and value. */
 const ENTRY_BYTES = 16
 const NO_VALUE = new Uint8Array(0)
-
-export interface Scan {
-  readonly replica: Replica
-  readonly request: ScanRequest
-  readonly consistency: Consistency
-  /** The minimum applied index of a `session` scan. */
-  readonly index: Index
-  readonly responder: Responder
-}
 
 /** A page without its expired keys, not yet checked against the pending writes of transactions. */
 interface VisiblePage {
@@ -91,17 +84,26 @@ export class Scans {
   }
 
   answer(scan: Scan): void {
+    this.#whenCurrent(scan, () => this.#admit(scan))
+  }
+
+  answerMerged({ body, consistency }: Request, responder: Responder): void {
+    const request = decodeOrReject(body, decodeMergedScan, responder)
+    if (request === undefined) return
+    const deps = {
+      host: this.#host,
+      cache: this.#cache,
+      whenCurrent: this.#whenCurrent,
+      read: (scan: Scan) => this.#admit(scan)
+    }
+    new MergedScan(deps, request, consistency, responder).start()
+  }
+
+  readonly #whenCurrent = (scan: Scan, serve: () => void): void => {
     const { replica, consistency, index, responder } = scan
-    if (consistency === 'strong') {
-      replica.leaderReads.confirm(responder, () => this.#admit(scan))
-    } else if (consistency === 'session') {
-      this.#host.followerReads.whenApplied({
-        replica,
-        index,
-        responder,
-        serve: () => this.#admit(scan)
-      })
-    } else this.#admit(scan)
+    if (consistency === 'strong') replica.leaderReads.confirm(responder, serve)
+    else if (consistency === 'eventual') serve()
+    else this.#host.followerReads.whenApplied({ replica, index, responder, serve })
   }
 
   /**
@@ -201,12 +203,12 @@ export class Scans {
     scan: Scan,
     { point, readAt, ageMs }: { point: ReadPoint; readAt: number; ageMs: number }
   ): void {
-    const { request, consistency, responder } = scan
+    const { request, consistency } = scan
     const page = visiblePage(rows, request, { point, consistency })
     if (consistency === 'eventual') {
       const waitMs = ageMs + Math.ceil(this.#host.clock.monotonic() - readAt)
       const stalenessMs = Math.min(waitMs, Number.MAX_SAFE_INTEGER)
-      responder.respond({ ...pageReply(point, page), waitMs: stalenessMs })
+      sendPage(scan, { page, applied: point.applied, waitMs: stalenessMs })
     } else this.#checkIntents(scan, point, page)
   }
 
@@ -273,9 +275,8 @@ export class Scans {
   }
 
   #respond(scan: Scan, point: ReadPoint, page: VisiblePage): void {
-    const { responder, request } = scan
-    if (page.next !== undefined && madeNoProgress(page.next, request)) this.#readOne(scan)
-    else responder.respond(pageReply(point, page))
+    if (madeNoProgress(page.next, scan.request)) this.#readOne(scan)
+    else sendPage(scan, { page, applied: point.applied, waitMs: 0 })
   }
 
   /** Reads the first key of the span like a strong `get`, which may wait for a transaction. */
@@ -323,8 +324,10 @@ function readPointOf({ replica, request, consistency }: Scan): ReadPoint {
   return { applied: state.applied.index, time: state.time, now, heldKeys }
 }
 
-function pageReply({ applied }: ReadPoint, page: VisiblePage): ReplyContent {
-  return ok(applied, encodeScanPage(page))
+function sendPage({ responder, onPage }: Scan, served: ServedPage): void {
+  const { page, applied, waitMs } = served
+  if (onPage !== undefined) onPage(served)
+  else responder.respond({ ...ok(applied, encodeScanPage(page)), waitMs })
 }
 
 function singleKeyPage(answer: ReplyContent, key: Uint8Array, request: ScanRequest): ReplyContent {

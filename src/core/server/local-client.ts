@@ -23,7 +23,7 @@ const SMALL_FILL_MAX = 1 / 4
 const CALLS_MAX = 10_000
 
 /** A large reply to these requests has a buffer of its own. */
-const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set(['get', 'scan', 'scans'])
+const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set(['get', 'scan', 'scans', 'merged-scan'])
 
 type LocalHandler = Pick<LocalNode, 'request' | 'cancel' | 'relayFor'>
 
@@ -164,6 +164,7 @@ export function createLocalContext(server: {
   const { clock, timers, random } = server.localClient
   return createCallContext({
     call: server.call,
+    mergeableGroups: (query) => server.localClient.mergeableGroups(query),
     clock,
     timers,
     random,

@@ -37,6 +37,8 @@ export interface Caller {
   readonly callsMax?: number | undefined
   /** Without a view, its transactions lock keys as older clients do. */
   readonly view?: ClusterView | undefined
+  /** Without it, nodes do not merge its scans. */
+  readonly mergeableGroups?: RequestRouter['mergeableGroups'] | undefined
   /** If set, snapshot reads are checked. */
   readonly invariants?: TransactionInvariants
   /** Calls `onKilled` instead of `done` if the process dies. Returns a function to cancel. */
@@ -82,6 +84,7 @@ export function withChecks(cluster: SimulatedCluster, caller: Caller): Caller {
   return {
     name: caller.name,
     callsMax: caller.callsMax,
+    mergeableGroups: caller.mergeableGroups,
     invariants: cluster.invariants.transactions,
     get view() {
       return caller.view
@@ -101,7 +104,7 @@ export function withChecks(cluster: SimulatedCluster, caller: Caller): Caller {
       const consistency = operation.kind === 'lock-set' ? 'eventual' : consistencyOf(operation)
       const check = (outcome: CallOutcome): void => {
         if (outcome.ok) {
-          const kind = outcome.kind === 'get' || outcome.kind === 'scan' ? 'get' : 'mutate'
+          const kind = 'consistency' in operation ? 'get' : 'mutate'
           for (const { group, applied } of observedGroups(outcome)) {
             const answer = { session, kind, consistency, group, applied, called } as const
             invariants.answers.onAnswer(answer, sim.now)
@@ -143,6 +146,7 @@ export function readCheckedSnapshot(
 /** Returns the applied index of each group in the outcome. */
 function observedGroups(outcome: CallOutcome & { ok: true }): readonly ObservedGroup[] {
   if (outcome.kind === 'watch') return []
+  if (outcome.kind === 'merged-scan') return outcome.pages.flatMap((page) => page ?? [])
   return outcome.kind === 'transact' ? outcome.groups : [outcome]
 }
 
@@ -163,6 +167,7 @@ export function clientCaller(client: SimulatedClient): Caller {
   return {
     name: client.name,
     callsMax: callsMaxOf(client.process),
+    mergeableGroups: (query) => client.router.mergeableGroups(query),
     get view() {
       return client.router.view
     },

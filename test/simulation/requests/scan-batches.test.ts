@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import {
   type ScanBatch,
@@ -7,6 +8,7 @@ import {
   type StreamQuery
 } from '../../../src/client/operations/scan.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
+import type { CallOutcome } from '../../../src/client/routing/types.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { SecuredCluster } from '../access/secured-cluster.ts'
@@ -36,7 +38,7 @@ function recordRequests({ nodes }: SimulatedCluster): string[] {
     if (server === undefined) continue
     const handle = server.requestHandler.handle.bind(server.requestHandler)
     server.requestHandler.handle = (from, request, respond) => {
-      if (request.kind.startsWith('scan')) requests.push(name)
+      if (request.kind.includes('scan')) requests.push(name)
       handle(from, request, respond)
     }
   }
@@ -59,6 +61,79 @@ test('a scan sends one request to each node, and survives the loss of one', () =
   expect(scan(cluster, QUERY)).toBe(10)
 })
 
+/** The keys of a whole scan. */
+function scanKeys(cluster: SimulatedCluster, query: StreamQuery): string[] {
+  const router = cluster.clients[0]?.router as RequestRouter
+  const stream = new ScanStream(routerContext(router), query, { timeoutMs: 9_000 })
+  const keys: string[] = []
+  for (;;) {
+    const batch = awaitResult<ScanBatch>(cluster, (done) => stream.next(done))
+    if (!batch.ok) throw new Error(batch.failure.message)
+    if (batch.entries.length === 0) return keys
+    for (const { key } of batch.entries) keys.push(utf8Text(key) ?? '')
+  }
+}
+
+function write(cluster: SimulatedCluster, operation: DataOperation): void {
+  const call = { kind: 'mutate', operation } as const
+  awaitResult(cluster, (done) => cluster.clients[0]?.call(call, 9_000, done))
+}
+
+test.each([1, 3])('short scans of %i nodes return the first keys, cached or not', (nodes) => {
+  const cluster = startCluster('merged', nodes, 0, { partitions: 16, replicas: nodes })
+  const random = cluster.sim.random.fork('test')
+  // A third of the keys share a partition.
+  const keyAt = (i: number): string => (i % 90 < 30 ? `k${100 + i}{tag}` : `k${100 + i}`)
+  const stored = new Set<string>()
+  const groups = Array.from({ length: 16 }, (_, i) => i + 1)
+  for (let step = 0; step < 300; step++) {
+    const key = keyAt(random.below(180))
+    const isPut = random.below(4) > 0
+    write(
+      cluster,
+      isPut ? { type: 'put', key: utf8(key), value: utf8('v') } : { type: 'delete', key: utf8(key) }
+    )
+    if (isPut) stored.add(key)
+    else stored.delete(key)
+    const [start = '', end = ''] = [keyAt(random.below(180)), keyAt(random.below(180))].sort()
+    const hasEnd = random.below(2) === 0
+    const span = { start: utf8(start), end: hasEnd ? utf8(end) : undefined }
+    const [reverse, limit] = [random.below(2) === 0, 1 + random.below(12)]
+    const consistency = random.below(2) === 0 ? 'strong' : 'session'
+    const inSpan = [...stored].filter((one) => one >= start && (!hasEnd || one < end)).sort()
+    const expected = (reverse ? inSpan.reverse() : inSpan).slice(0, limit)
+    const query = { ...QUERY, groups, span, reverse, limit, consistency } as const
+    expect(scanKeys(cluster, query)).toEqual(expected)
+  }
+})
+
+test('a node that leads all partitions sends only the limit, in one reply', () => {
+  const cluster = startCluster('one reply', 1, 0, { replicas: 1 })
+  fill(cluster, 100)
+  const tagged = Array.from({ length: 12 }, (_, i) => `t{a}${10 + i}`)
+  for (const key of tagged) write(cluster, { type: 'put', key: utf8(key), value: utf8('v') })
+  const requests = recordRequests(cluster)
+  const router = cluster.clients[0]?.router as RequestRouter
+  const [groups = []] = router.mergeableGroups(QUERY)
+  // The second round finds the keys cached.
+  for (const prefix of ['k', 't', 'k', 't']) {
+    const scan = { ...QUERY, ...spanOfPrefix(utf8(prefix)), entriesMax: 10, bytesMax: 9_000 }
+    const call = { kind: 'merged-scan', groups, scan, share: 4, consistency: 'strong' } as const
+    const outcome = awaitResult<CallOutcome<'merged-scan'>>(cluster, (done) =>
+      router.call(call, { timeoutMs: 9_000 }, done)
+    )
+    expect(outcome.ok && outcome.pages.flatMap((one) => one?.page.entries)).toHaveLength(10)
+  }
+  expect([scan(cluster, QUERY), requests.length]).toEqual([10, 5])
+})
+
+test('a cluster of version 2 gets no merged scan', () => {
+  const cluster = startCluster('version 2', 1, 0, { replicas: 1, version: 2 })
+  fill(cluster, 12)
+  expect(cluster.clients[0]?.router.mergeableGroups(QUERY)).toEqual([])
+  expect(scan(cluster, QUERY)).toBe(10)
+})
+
 test('a cluster of version 1 gets one request for each partition', () => {
   const cluster = startCluster('old', 1, 0, { replicas: 1, version: 1 })
   fill(cluster, 12)
@@ -74,6 +149,22 @@ test('every page of a batch needs permission', () => {
     return scan(secured.cluster, { ...QUERY, prefixes }, ada)
   }
   expect([scanBelow('ada/1', 'ada/2'), scanBelow('ada/1', 'bob/')]).toEqual([0, 'forbidden'])
+  const groups = [{ group: 1, applied: 0 }]
+  const merged = ['ada/', 'bob/'].map((name) => {
+    const request = { ...QUERY, ...spanOfPrefix(utf8(name)), entriesMax: 1, bytesMax: 9_000 }
+    const call = {
+      kind: 'merged-scan',
+      groups,
+      scan: request,
+      share: 1,
+      consistency: 'strong'
+    } as const
+    const outcome = awaitResult<CallOutcome>(secured.cluster, (done) =>
+      ada.call(call, { timeoutMs: 9_000 }, done)
+    )
+    return outcome.ok || outcome.failure.code
+  })
+  expect(merged).toEqual([true, 'forbidden'])
 })
 
 test('pages that do not fit into one reply are requested alone', async () => {

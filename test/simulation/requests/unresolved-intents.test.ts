@@ -27,12 +27,15 @@ function commit(cluster: SimulatedCluster, value: string): void {
   expect(outcome).toMatchObject({ decision: { type: 'committed' } })
 }
 
-/** Returns a key that stores `old` and has the intent of a committed write of `new`. */
-function startWithIntent(): { cluster: SimulatedCluster; key: Uint8Array } {
+/**
+ * Returns a key that stores `old`, unless it is new, and has the intent of a committed write of
+ * `new`.
+ */
+function startWithIntent(isNew = false): { cluster: SimulatedCluster; key: Uint8Array } {
   const cluster = startCluster('unresolved intent', 1, 0, { replicas: 1, partitions: PARTITIONS })
   const [node] = cluster.nodes
   assert(node !== undefined)
-  commit(cluster, 'old')
+  if (!isNew) commit(cluster, 'old')
   cluster.run(2_000)
   node.disk.syncDelayMs = SYNC_MS
   commit(cluster, 'new')
@@ -60,6 +63,21 @@ test('a strong scan returns the value of an acknowledged commit', () => {
   const outcome = call(cluster, { kind: 'scan', group: groupOf(key), scan, consistency: 'strong' })
   assert(outcome.ok && outcome.kind === 'scan')
   expect(outcome.page.entries.map(({ value }) => utf8Text(value))).toEqual(['new'])
+})
+
+test('a merged scan returns a key that an acknowledged commit has created', () => {
+  const { cluster, key } = startWithIntent(true)
+  const limits = { entriesMax: 10, bytesMax: 1_000 }
+  const scan = { start: key, end: undefined, reverse: false, keysOnly: false, ...limits }
+  const groups = [{ group: groupOf(key), applied: 0 }]
+  const outcome = call(cluster, {
+    kind: 'merged-scan',
+    groups,
+    scan,
+    share: 5,
+    consistency: 'strong'
+  })
+  expect(outcome).toMatchObject({ pages: [{ page: { entries: [{ key, value: utf8('new') }] } }] })
 })
 
 test('a new watch starts after the writes of an acknowledged commit', () => {

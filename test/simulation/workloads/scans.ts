@@ -1,3 +1,4 @@
+import type { Cancel } from '../../../src/base/platform/clock.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
@@ -7,7 +8,14 @@ import {
   type ScanContext,
   ScanStream
 } from '../../../src/client/operations/scan.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/types.ts'
+import type {
+  CallOf,
+  CallOperation,
+  CallOutcome,
+  CallResults,
+  OnOutcome,
+  RequestOptions
+} from '../../../src/client/routing/types.ts'
 import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { checkPage, checkScan, type SeenPage, spanText, textOf } from '../checkers/scans.ts'
@@ -15,6 +23,8 @@ import type { Caller } from '../harness/callers.ts'
 import type { Shape } from '../harness/shape.ts'
 import { callersOf, Workers, type Workload, type WorkloadDeps } from '../harness/workers.ts'
 import { KeyModel } from './key-model.ts'
+
+type PageQuery = Pick<CallOf<'scan'>, 'scan' | 'consistency'>
 
 const TIMEOUT_MS = 4_000
 const CHANGE_EVERY_MS = 60
@@ -120,7 +130,7 @@ export class ScanWorkload implements Workload {
             return
           }
           stream.stop()
-        } else if (batch.ok && limit === undefined) {
+        } else if (batch.ok && keys.length < (limit ?? Number.POSITIVE_INFINITY)) {
           const seen = { groups, ...spanText(span), reverse, keys, pages }
           const [violation] = checkScan(seen)
           if (violation !== undefined) throw new Violation(`a scan: ${violation}`)
@@ -141,29 +151,36 @@ export class ScanWorkload implements Workload {
   /** Returns a context that checks every page and adds it to `pages`. */
   #context(caller: Caller, pages: SeenPage[]): ScanContext {
     const { clock, timers } = this.#workers.process
-    return {
-      clock,
-      timers,
-      call: (operation, { timeoutMs }, done) => {
-        const request = { operation: this.#smaller(operation), timeoutMs }
-        return this.#workers.call(caller, request, (outcome) => {
-          if (outcome.ok && outcome.kind === 'scan') {
-            const page = seenPage(operation, outcome)
-            const [violation] = checkPage(
-              onlyRanged(page),
-              this.#model.at(page.group, page.applied)
-            )
-            if (violation !== undefined) throw new Violation(violation)
-            pages.push(page)
-          }
-          done(outcome as CallOutcome<'scan'>)
-        })
-      }
+    const check = (query: PageQuery, outcome: CallResults['scan']): void => {
+      const page = seenPage(query, outcome)
+      const [violation] = checkPage(onlyRanged(page), this.#model.at(page.group, page.applied))
+      if (violation !== undefined) throw new Violation(violation)
+      pages.push(page)
     }
+    const call = <Kind extends 'scan' | 'merged-scan'>(
+      operation: CallOf<Kind>,
+      { timeoutMs }: RequestOptions,
+      done: OnOutcome<Kind>
+    ): Cancel => {
+      const request = { operation: this.#smaller(operation), timeoutMs }
+      return this.#workers.call(caller, request, (outcome) => {
+        if (outcome.ok && outcome.kind === 'scan') check(operation, outcome)
+        if (outcome.ok && outcome.kind === 'merged-scan') {
+          for (const page of outcome.pages) if (page !== undefined) check(operation, page)
+        }
+        done(outcome as CallOutcome<Kind>)
+      })
+    }
+    const { mergeableGroups } = caller
+    const merging = mergeableGroups && { clock, timers, call: call<'merged-scan'>, mergeableGroups }
+    return { clock, timers, call: call<'scan'>, merging }
   }
 
   /** Lowers the page size, so that few keys span several pages. */
   #smaller(operation: CallOperation): CallOperation {
+    if (operation.kind === 'merged-scan') {
+      return { ...operation, share: 1 + this.#workers.random.below(operation.share) }
+    }
     if (operation.kind !== 'scan') return operation
     const entriesMax = 1 + this.#workers.random.below(6)
     return { ...operation, scan: { ...operation.scan, entriesMax } }
@@ -180,7 +197,7 @@ function whole(): KeySpan {
 }
 
 function seenPage(
-  { scan, consistency }: Extract<CallOperation, { readonly kind: 'scan' }>,
+  { scan, consistency }: PageQuery,
   { group, applied, page }: Extract<CallOutcome, { readonly kind: 'scan' }>
 ): SeenPage {
   const entries = page.entries.map(({ key, revision }) => [textOf(key), revision] as const)

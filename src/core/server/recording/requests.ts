@@ -46,9 +46,7 @@ export class GroupLoad {
   }
 
   count(group: GroupId, kind: string, result: string): void {
-    // Do not count `scans`: such a request covers many groups, and `group` is only one of them.
-    if (result !== 'ok' || kind === 'scans' || !(COUNTED_KINDS.has(kind) || kind === 'prepare'))
-      return
+    if (result !== 'ok' || !(COUNTED_KINDS.has(kind) || kind === 'prepare')) return
     this.counts.set(group, (this.counts.get(group) ?? 0) + 1)
   }
 }

@@ -14,7 +14,7 @@ import { KEY_BYTES_MAX, TIMEOUT_MS_MAX } from '../../../base/protocol/limits.ts'
 import { isNodeOnly, OPERATIONS } from '../../../base/protocol/operations.ts'
 import type { Request, RequestKind } from '../../../base/protocol/request.ts'
 import { REQUESTS, type RequestKindWith } from '../../../base/protocol/request.ts'
-import { pageCountOf } from '../../../base/protocol/scan-batch.ts'
+import { isScanOfMany, pageCountOf } from '../../../base/protocol/scan-batch.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { BackupReads } from '../../replication/backup/reads.ts'
 import {
@@ -364,6 +364,8 @@ export class RequestHandler implements RequestTracker {
         return active.respond(ok(0, this.#deps.clientReport(from)))
       case 'scans':
         return this.#deps.scans.answerBatch(request, active)
+      case 'merged-scan':
+        return this.#deps.scans.answerMerged(request, active)
       case 'watch':
         return this.#deps.host.watches.handle(request.body, active)
       case 'inspect':
@@ -526,7 +528,7 @@ function tooManySessions({ state }: Replica): ReplyContent {
 
 /** Returns how many units of its admission limit a request uses. */
 function costOf({ kind, body }: Request): number {
-  return kind === 'scans' ? pageCountOf(body) : 1
+  return isScanOfMany(kind) ? pageCountOf(body) : 1
 }
 
 function validate(request: Request, deps: RequestHandlerDeps): ReplyContent | undefined {

@@ -7,6 +7,7 @@ import { keyOf } from '../../../base/protocol/operations.ts'
 import { hash64 } from '../../../base/protocol/partitioning.ts'
 import type { Request } from '../../../base/protocol/request.ts'
 import { REQUESTS } from '../../../base/protocol/request.ts'
+import { isScanOfMany } from '../../../base/protocol/scan-batch.ts'
 import { CALLS } from '../../../client/routing/call-kinds.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { CallOperation, CallOutcome, RequestOptions } from '../../../client/routing/types.ts'
@@ -75,7 +76,8 @@ export class RequestLog {
     const now = this.#clock.monotonic()
     const kind = kindOf(request)
     this.stats[caller].record(kind, result, now - startedAt)
-    this.records.load?.count(request.group, kind, result)
+    // Such a request covers many groups, and names only one of them.
+    if (!isScanOfMany(request.kind)) this.records.load?.count(request.group, kind, result)
     this.finished++
     if (result === 'overloaded') this.shed++
     if (
@@ -206,14 +208,14 @@ function groupFields(operation: CallOperation, outcome: CallOutcome): Fields {
       ? { checks: operation.checks.length, writes: operation.writes.length }
       : {}
   if (!outcome.ok) return sizes
-  if (outcome.kind === 'watch') return sizes
+  if (outcome.kind === 'watch' || outcome.kind === 'merged-scan') return sizes
   if (outcome.kind !== 'transact') return { group: outcome.group }
   return { group: outcome.id.anchor, groups: outcome.groups.length, ...sizes }
 }
 
 function kindOf({ kind, consistency, body }: Request): string {
   if (kind === 'mutate') return operationTypeOf(body) ?? 'garbled'
-  if (kind === 'scans') return 'scan'
+  if (isScanOfMany(kind)) return 'scan'
   if (kind === 'evaluate') return 'evaluate-read'
   if (kind !== 'get' || consistency === 'strong') return kind
   return consistency === 'session' ? 'get-session' : 'get-eventual'

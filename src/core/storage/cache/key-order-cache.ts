@@ -1,12 +1,26 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import type { KeyRange } from '../../../base/platform/state-store.ts'
-import { isCacheable, keyText } from './record-cache.ts'
+import { isCacheable, keyOfText, keyText } from './record-cache.ts'
 
 /** All keys k of a group with gte <= k < lt, in ascending order and as `keyText`. */
 interface Run {
   readonly gte: string
   readonly lt: string
   readonly keys: string[]
+}
+
+/** A KeyRange with its bounds as `keyText`. */
+interface Span extends Omit<Run, 'keys'> {
+  readonly reverse: boolean
+}
+
+export interface FirstKeys {
+  /**
+   * The bound after the first keys, in the direction of the range. Undefined if too few are known.
+   */
+  readonly bound: Uint8Array | undefined
+  /** For each cache, the number of keys before `bound`; undefined if they are not all known. */
+  readonly counts: readonly (number | undefined)[]
 }
 
 /** A range that is being read from the store. */
@@ -55,15 +69,17 @@ export class KeyOrderCache {
 
   /** The first `limit` keys of the range in its direction, or undefined if they are not known. */
   find(range: KeyRange, limit: number): readonly string[] | undefined {
-    const [gte, lt] = [keyText(range.gte), keyText(range.lt)]
-    const origin = range.reverse ? lt : gte
+    const span = spanOf(range)
+    const run = this.runAt(span)
+    const keys = run && firstKeys(run, span, limit)
+    return run && keys && (keys.length === limit || covers(run, span)) ? keys : undefined
+  }
+
+  /** The run in which a read of `span` begins. */
+  runAt({ gte, lt, reverse }: Span): Run | undefined {
+    const origin = reverse ? lt : gte
     const run = this.#runs[indexOfFirst(this.#runs, (it) => it.lt >= origin)]
-    if (run === undefined || run.gte > origin) return undefined
-    const from = indexOfFirst(run.keys, (key) => key >= gte)
-    const to = indexOfFirst(run.keys, (key) => key >= lt)
-    if (to - from < limit && (run.gte > gte || run.lt < lt)) return undefined
-    if (range.reverse) return run.keys.slice(Math.max(from, to - limit), to).reverse()
-    return run.keys.slice(from, Math.min(to, from + limit))
+    return run !== undefined && run.gte <= origin ? run : undefined
   }
 
   /**
@@ -124,4 +140,50 @@ export class KeyOrderCache {
     this.#runs.splice(from, to - from, merged.keys.length > RUN_KEYS_MAX ? run : merged)
     this.#budget.charge(this, [run.gte, run.lt, ...run.keys])
   }
+}
+
+/** Finds the first `limit` known keys that `caches` have in `range` together. */
+export function countFirstKeys(
+  caches: readonly KeyOrderCache[],
+  range: KeyRange,
+  limit: number
+): FirstKeys {
+  let span = spanOf(range)
+  const { reverse } = span
+  const runs = caches.map((cache) => cache.runAt(span))
+  const found: (readonly string[] | undefined)[] = []
+  const first: string[] = []
+  for (const run of runs) {
+    const keys = run && firstKeys(run, span, limit)
+    found.push(keys)
+    if (keys === undefined || keys.length === 0) continue
+    for (const key of keys) {
+      const at = indexOfFirst(first, (other) => other > key !== reverse)
+      if (at === limit) break
+      first.splice(at, 0, key)
+      if (first.length > limit) first.pop()
+    }
+    const last = first[limit - 1]
+    if (last !== undefined) span = reverse ? { ...span, gte: last } : { ...span, lt: `${last}\0` }
+  }
+  const { gte, lt } = span
+  const counts = runs.map((run, i) => {
+    if (run === undefined || !covers(run, span)) return undefined
+    return indexOfFirst(found[i] ?? [], (key) => key < gte || key >= lt)
+  })
+  const bound = first.length < limit ? undefined : keyOfText(reverse ? gte : lt)
+  return { bound, counts }
+}
+
+function spanOf({ gte, lt, reverse = false }: KeyRange): Span {
+  return { gte: keyText(gte), lt: keyText(lt), reverse }
+}
+
+const covers = (run: Run, { gte, lt }: Span): boolean => run.gte <= gte && run.lt >= lt
+
+function firstKeys({ keys }: Run, { gte, lt, reverse }: Span, limit: number): readonly string[] {
+  const from = indexOfFirst(keys, (key) => key >= gte)
+  const to = indexOfFirst(keys, (key) => key >= lt)
+  if (reverse) return keys.slice(Math.max(from, to - limit), to).reverse()
+  return keys.slice(from, Math.min(to, from + limit))
 }

@@ -13,7 +13,7 @@ import { transientSlab } from '../../../base/protocol/slab.ts'
 import { StateDamaged } from '../../state/damage.ts'
 import { PREFIX_BYTES, rangeAfter, stateKey, subKeyOf } from '../store-keys.ts'
 import type { Change, GroupCache } from './group-cache.ts'
-import { isCacheable, keyText } from './record-cache.ts'
+import { isCacheable, keyOfText, keyText } from './record-cache.ts'
 
 /** One page of a key range, read at a single moment and sorted in the range's direction. */
 export interface RangePage {
@@ -175,8 +175,7 @@ export function readCachedRange(
   { range, limit }: RangeOptions
 ): RangePage | undefined {
   const entries = group.keyOrder.find(range, limit)?.map((text) => {
-    const key = transientSlab.allocate(text.length)
-    for (let i = 0; i < text.length; i++) key[i] = text.charCodeAt(i)
+    const key = keyOfText(text)
     const value = group.get(key)
     if (value === undefined) throw group.reportDamage()
     return [key, value] as const

@@ -24,7 +24,7 @@ import {
 import { SeparatedStore, VALUE_LIMITS, type ValueLimits } from '../values/separated-store.ts'
 import { GroupCache, type GroupCacheDeps } from './group-cache.ts'
 import { KeyFilterBudget } from './key-filter.ts'
-import { KeyOrderBudget } from './key-order-cache.ts'
+import { countFirstKeys, type FirstKeys, KeyOrderBudget } from './key-order-cache.ts'
 import {
   type RangeCallback,
   type RangeOptions,
@@ -270,6 +270,19 @@ export class WriteBackCache {
    */
   readCachedRange(group: GroupId, options: RangeOptions): RangePage | undefined {
     return readCachedRange(this.#group(group), options)
+  }
+
+  /** Tells which of `groups` have the first `limit` keys of `range`, as far as they are cached. */
+  countFirstKeys(
+    groups: readonly GroupId[],
+    range: RangeOptions['range'],
+    limit: number
+  ): FirstKeys {
+    return countFirstKeys(
+      groups.map((group) => this.#group(group).keyOrder),
+      range,
+      limit
+    )
   }
 
   /** Estimates the disk space of a range of the group's rows. */
