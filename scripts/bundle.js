@@ -11,8 +11,14 @@ const { dependencies, exports } = JSON.parse(readFileSync('package.json', 'utf8'
 const ENTRY_POINTS = Object.values(exports).flatMap(
   (files) => files.default?.replace(/^\.\/dist\/(.*)\.js$/, 'src/$1.ts') ?? []
 )
-/** Loaded by path, by bin/keymesh.js or as child processes. */
-const SCRIPTS = ['run-bundle', 'hang-up', 'keys/lock-watchdog', 'node/dev-member']
+/** Loaded by path, by bin/keymesh.js, as child processes or as threads. */
+const SCRIPTS = [
+  'cli/run-bundle',
+  'cli/hang-up',
+  'cli/keys/lock-watchdog',
+  'cli/node/dev-member',
+  'interfaces/redis/long-calls/thread-main'
+]
 
 const COMMON = {
   bundle: true,
@@ -90,7 +96,7 @@ async function bundleCommand() {
 }
 
 function bundleScripts() {
-  const entryPoints = SCRIPTS.map((name) => `src/cli/${name}.ts`)
+  const entryPoints = SCRIPTS.map((name) => `src/${name}.ts`)
   return build({ ...COMMON, entryPoints, format: 'esm' })
 }
 

@@ -33,6 +33,7 @@ export class Lifecycle {
   #healthLog: HealthLog | undefined
   #cancelHealthCheck: Cancel = () => {}
   #cancelMaintenance: Cancel = () => {}
+  #closeThreads: Cancel = () => {}
   #hasFailed = false
   #released: Promise<void> | undefined
   #stopped: Promise<void> | undefined
@@ -62,6 +63,11 @@ export class Lifecycle {
   /** Calls `cancel` as soon as the node begins to stop, or fails. */
   onStopping(cancel: Cancel): void {
     this.#cancelMaintenance = cancel
+  }
+
+  /** Calls `close` when the node has stopped or failed. */
+  onEnded(close: Cancel): void {
+    this.#closeThreads = close
   }
 
   /** If the node fails before or during the stop, this resolves after `onFatal` was called. */
@@ -104,6 +110,7 @@ export class Lifecycle {
 
   async #release(): Promise<void> {
     this.#cancelHealthCheck()
+    this.#closeThreads()
     const { transport, store } = this.#options.resources
     await this.#stopListeners(0)
     await stopTransport(transport)
@@ -116,6 +123,7 @@ export class Lifecycle {
     if (!this.#hasFailed) await Promise.race([this.#stopServer(), this.#faultReported.promise])
     if (this.#hasFailed) await this.#faultReported.promise
     this.#cancelHealthCheck()
+    this.#closeThreads()
   }
 
   async #stopListeners(graceMs: number): Promise<void> {

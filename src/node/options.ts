@@ -3,7 +3,7 @@ import { REPLICAS_MAX, TIMEOUT_MS_MAX } from '../base/protocol/limits.ts'
 import { type ClusterKeys, multiaddrOf, parseClusterKeys } from '../base/transport/transport.ts'
 import type { AuditSettings } from '../core/auth/audit-log.ts'
 import type { FormationOptions } from '../core/server/cluster/membership.ts'
-import { NODE_DEFAULTS } from '../core/server/limits.ts'
+import { NODE_DEFAULTS, NODE_LIMITS } from '../core/server/limits.ts'
 
 /** The valid option names, including `codec`, which `createNode` accepts in the same object. */
 const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
@@ -35,6 +35,7 @@ const OPTION_NAMES: Readonly<Record<keyof NodeOptions | 'codec', true>> = {
   auditHashKeys: true,
   auditRequired: true,
   slowMs: true,
+  redisScriptMs: true,
   logger: true,
   onFatal: true,
   codec: true
@@ -134,6 +135,8 @@ export interface NodeOptions {
   readonly auditRequired?: boolean
   /** Requests that take at least this long are logged; 0 disables that. Default 1,000. */
   readonly slowMs?: number
+  /** The time limit of a Redis script. Give all nodes the same. Default: 5,000. */
+  readonly redisScriptMs?: number
   readonly logger?: Logger
   /** Called after a fatal error closed the node. A restart may help only if `exitCode` is 1. */
   readonly onFatal?: (fault: Error, exitCode: 1 | 2) => void
@@ -159,6 +162,7 @@ export interface CheckedOptions extends ClusterKeys {
   readonly s3: (HttpAddress & { readonly masterKeys: MasterKeys }) | undefined
   readonly zone: string
   readonly slowMs: number
+  readonly redisScriptMs: number
   readonly clientListen: readonly string[]
   readonly clientAnnounce: readonly string[]
   readonly audit: (AuditSettings & { readonly target: string }) | undefined
@@ -211,6 +215,7 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
     s3: checkS3(options),
     zone: checkZone(options.zone ?? ''),
     slowMs: checkSlowMs(options.slowMs ?? NODE_DEFAULTS.slowMs),
+    redisScriptMs: checkScriptMs(options.redisScriptMs ?? NODE_LIMITS.redisScriptMsMax),
     tls: checkTls(options),
     audit: checkAudit(options),
     ...checkClientAddresses(options, listen, announce),
@@ -282,6 +287,13 @@ function hasEphemeralAddress({
 
 const describeNumber = (value: unknown): string =>
   typeof value === 'string' ? `the string ${JSON.stringify(value)}` : String(value)
+
+function checkScriptMs(ms: number): number {
+  // A call may take twice as long.
+  const msMax = TIMEOUT_MS_MAX / 2
+  if (Number.isSafeInteger(ms) && ms >= 1 && ms <= msMax) return ms
+  refuse(`redis-script-ms: must be a whole number from 1 to ${msMax}, not ${describeNumber(ms)}`)
+}
 
 function checkSlowMs(ms: number): number {
   if (Number.isSafeInteger(ms) && ms >= 0 && ms <= TIMEOUT_MS_MAX) return ms

@@ -88,7 +88,7 @@ export async function startNode(
   const { listenMs, machine, machineMetrics } = internal
   const { logger = silentLogger, onFatal = () => {} } = options
   const checked = await prepareStart(options, logger)
-  const limits = limitsForDisk(spaceUnder(checked.data).totalBytes, limitsForMemory(memoryLimit()))
+  const limits = limitsOf(checked)
   const resources = await openResources(checked, limits, logger)
   const { transport, listeners, store } = resources
   const platform = { clock: realClock, timers: realTimers, logger }
@@ -115,7 +115,7 @@ export async function startNode(
       fatal: (fault, exitCode) => lifecycle.fail(fault, exitCode)
     })
     withDiskFault(`initialize ${checked.data}`, () => markDataDirectory(checked.data))
-    features = addFeatures(server, loadRedis)
+    features = addFeatures(server, redisLoader(limits, lifecycle))
     server.start()
   } catch (error) {
     await lifecycle.abort()
@@ -129,6 +129,11 @@ export async function startNode(
   for (const listener of listeners.values()) listener.serve(backend, features)
   lifecycle.onStopping(scheduleFileCollection(backend, logger))
   return handleOf(server, resources, lifecycle)
+}
+
+function limitsOf({ data, redisScriptMs }: CheckedOptions): NodeLimits {
+  const limits = limitsForDisk(spaceUnder(data).totalBytes, limitsForMemory(memoryLimit()))
+  return { ...limits, redisScriptMsMax: redisScriptMs }
 }
 
 interface MetricsSources {
@@ -165,10 +170,14 @@ function handleOf(
   }
 }
 
-const loadRedis: LoadRedis = async (onLoaded) => {
-  const { RedisService } = await import('../interfaces/redis/service.ts')
-  const { scriptCommands } = await import('../interfaces/redis/scripting/commands.ts')
-  onLoaded((deps) => new RedisService(deps, scriptCommands(measureProcess)))
+function redisLoader(limits: NodeLimits, lifecycle: Lifecycle): LoadRedis {
+  return async (onLoaded) => {
+    const { RedisService } = await import('../interfaces/redis/service.ts')
+    const { Threads } = await import('../interfaces/redis/long-calls/threads.ts')
+    const workers = new Threads(limits.redisThreadsMax)
+    lifecycle.onEnded(() => workers.close())
+    onLoaded((deps) => new RedisService(deps, { measure: measureProcess, workers }))
+  }
 }
 
 /** Validates the options and creates the data directory. */

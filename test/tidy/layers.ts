@@ -54,6 +54,7 @@ export const ENTRIES: readonly string[] = [
   'src/testing/index.ts',
   'src/cli/main.ts',
   'src/interfaces/console/main.tsx',
+  'src/interfaces/redis/long-calls/thread-main.ts',
   'src/cli/run-bundle.ts',
   'src/cli/keys/lock-watchdog.ts',
   'src/cli/node/dev-member.ts'
@@ -66,6 +67,7 @@ export const ENTRIES: readonly string[] = [
 export const ADAPTER_PATHS: readonly RegExp[] = [
   /^src\/(base\/platform|core\/storage|interfaces\/(console|http|s3)|cli)\//,
   /^src\/interfaces\/redis\/server\/(listener|socket-input)\.ts$/,
+  /^src\/interfaces\/redis\/long-calls\/(threads|thread-main)\.ts$/,
   /^src\/base\/transport\/(?!(transport|traffic|errors)\.ts$)/
 ]
 

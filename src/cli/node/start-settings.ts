@@ -1,5 +1,5 @@
 import type { LogLevel } from '../../base/platform/logger.ts'
-import { NODE_DEFAULTS } from '../../core/server/limits.ts'
+import { NODE_DEFAULTS, NODE_LIMITS } from '../../core/server/limits.ts'
 import { LISTENER_NAMES, type ListenerName } from '../../node/listener-urls.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import {
@@ -133,6 +133,11 @@ export const START_SETTINGS: readonly Setting[] = [
     'log requests that take at least MS milliseconds; 0 logs none (default ' +
       `${NODE_DEFAULTS.slowMs})`
   ),
+  count(
+    'redisScriptMs',
+    'MS',
+    `stop a Redis script after MS milliseconds (default ${NODE_LIMITS.redisScriptMsMax})`
+  ),
   duration(
     'startTimeout',
     'how long to wait for addresses, ports and files to become available (default 2m)'
@@ -200,6 +205,7 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
     ...optional('auditHashKeys', isSet('auditHashKeys')),
     ...optional('auditRequired', isSet('auditRequired')),
     ...optional('slowMs', number('slowMs')),
+    ...optional('redisScriptMs', number('redisScriptMs')),
     ...optional('clusterKey', readClusterKey(values, sources)),
     ...optional('insecure', values.get('insecure') as boolean | undefined)
   }

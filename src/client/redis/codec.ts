@@ -16,7 +16,8 @@ const KINDS: readonly TaggedReply['kind'][] = [
   'paired-map',
   'boolean',
   'big-number',
-  'verbatim'
+  'verbatim',
+  'encoded'
 ]
 const FIRST_KIND = 8
 const DEPTH_MAX = 1_100
@@ -169,6 +170,7 @@ export class Decoder {
       case 'status':
       case 'error':
       case 'big-number':
+      case 'encoded':
         return { kind, text: this.string() }
       case 'verbatim':
         return { kind, format: this.string(), text: this.string() }

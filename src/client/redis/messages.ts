@@ -27,7 +27,8 @@ export interface Program {
   readonly runs: readonly (readonly Call[])[]
   /**
    * For each run of writes, what the sender has reserved for the replies. Without this list, their
-   * size is not limited. Only nodes send it, from cluster version 3 on.
+   * size is not limited. From cluster version 3 on, every program of a Redis connection has it; for
+   * reads it is empty.
    */
   readonly reservedBytes?: readonly number[] | undefined
 }

@@ -14,6 +14,8 @@ export type TaggedReply =
   | { readonly kind: 'status'; readonly text: ByteString }
   /** The text begins with the error code, such as `ERR`. */
   | { readonly kind: 'error'; readonly text: ByteString }
+  /** A large reply that a worker has already encoded for its connection. */
+  | { readonly kind: 'encoded'; readonly text: ByteString }
   /** `*-1` in RESP2. */
   | { readonly kind: 'null-array' }
   /** A bulk string in RESP2. */

@@ -7,6 +7,14 @@ export interface NodeLimits extends ValueLimits {
   readonly redisDatabaseBytesMax: number
   /** The most that a Redis command may fetch or return. It takes four times as much memory. */
   readonly redisReplyBytesMax: number
+  /** The time limit of the scripts of one Redis call. */
+  readonly redisScriptMsMax: number
+  /**
+   * With this much work (see `Keyspace.charge`), a Redis call leaves the event loop at the latest.
+   */
+  readonly redisInlineUnitsMax: number
+  /** The threads for such calls. Each may need as much memory as the largest reply. */
+  readonly redisThreadsMax: number
   /** Election timeouts are drawn from `electionTicks + 1` to `2 * electionTicks` ticks. */
   readonly electionTicks: number
   readonly heartbeatTicks: number
@@ -76,6 +84,9 @@ export const NODE_LIMITS: NodeLimits = {
   tickMs: 100,
   redisDatabaseBytesMax: 1024 ** 3,
   redisReplyBytesMax: 256 * MIB,
+  redisScriptMsMax: 5_000,
+  redisInlineUnitsMax: 40 * MIB,
+  redisThreadsMax: 4,
   electionTicks: 10,
   heartbeatTicks: 2,
   syncStallMs: 1_000,
@@ -165,7 +176,8 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
     ...NODE_LIMITS,
     unflushedBytesMax: scale(unflushedBytesMax),
     outputBytesMax: scale(outputBytesMax),
-    redisReplyBytesMax: scale(redisReplyBytesMax)
+    redisReplyBytesMax: scale(redisReplyBytesMax),
+    redisThreadsMax: Math.max(1, scale(NODE_LIMITS.redisThreadsMax))
   }
 }
 

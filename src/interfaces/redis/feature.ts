@@ -95,6 +95,8 @@ export class RedisFeature implements Feature {
       clusterVersion: () => versions.cluster,
       databaseBytesMax: limits.redisDatabaseBytesMax,
       replyBytesMax: limits.redisReplyBytesMax,
+      scriptMsMax: limits.redisScriptMsMax,
+      inlineUnitsMax: limits.redisInlineUnitsMax,
       estimateBytes: (group, range, done) => {
         if (!host.isStopped) this.#node.services.cache.estimateBytes(group, range, done)
       },

@@ -1,4 +1,5 @@
 import type { Timers } from '../../base/platform/clock.ts'
+import type { MeasureUsage } from '../../base/platform/resource-usage.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
@@ -10,10 +11,8 @@ import type { AccessControl } from '../../core/auth/access-control.ts'
 import type { Replica } from '../../core/replication/replica.ts'
 import { changedKey, type KeyChange } from '../../core/state/keys.ts'
 import type { CommandSpec } from './engine/command.ts'
-import type { EvaluationDeps } from './evaluation/call-runner.ts'
 import { CatalogCache } from './evaluation/catalog-cache.ts'
 import { CommandTable } from './evaluation/commands.ts'
-import type { ContextCommand } from './evaluation/context.ts'
 import { eventMessages, formatEventFlags, parseEventFlags } from './evaluation/keyspace-events.ts'
 import { TimeSlices } from './evaluation/time-slices.ts'
 import type { NodeListener, OnReply, RedisExecutor, RedisSession } from './executor/api.ts'
@@ -27,6 +26,9 @@ import { SessionPool } from './executor/session-pool.ts'
 import { SettingsCache } from './executor/settings-cache.ts'
 import { DatabaseSizes, type SizeDeps } from './leader/database-sizes.ts'
 import { LeaderService } from './leader/leader-service.ts'
+import type { Workers } from './long-calls/job.ts'
+import type { LongCallDeps } from './long-calls/long-call.ts'
+import { scriptCommands } from './scripting/commands.ts'
 
 /** What a node provides to its Redis service. */
 export interface RedisDeps extends BroadcastDeps, SizeDeps {
@@ -35,8 +37,16 @@ export interface RedisDeps extends BroadcastDeps, SizeDeps {
   readonly timers: Timers
   readonly access: AccessControl
   readonly replyBytesMax: number
+  readonly scriptMsMax: number
+  readonly inlineUnitsMax: number
   partitions(): number
   clusterVersion(): number
+}
+
+/** What differs between a real and a simulated node. */
+export interface RedisPlatform {
+  readonly measure: MeasureUsage
+  readonly workers: Workers
 }
 
 /**
@@ -60,16 +70,15 @@ export class RedisService implements RedisExecutor {
   readonly #expiredMessages: Message[] = []
   #refreshAt = 0
 
-  constructor(node: RedisDeps, scriptCommands: readonly ContextCommand[]) {
-    const { access, context, host, timers, random, partitions } = node
-    const shared = evaluationDeps(node, scriptCommands)
+  constructor(node: RedisDeps, platform: RedisPlatform) {
+    const { access, context, host, random, partitions } = node
+    const shared = evaluationDeps(node, platform)
     const settings = new SettingsCache(context, partitions)
     const databaseSizes = new DatabaseSizes(node)
     this.databaseSizes = databaseSizes
     this.leader = new LeaderService({
       ...shared,
       host,
-      timers,
       partitions,
       access,
       databaseSizes
@@ -83,7 +92,7 @@ export class RedisService implements RedisExecutor {
       context,
       settings,
       broadcast: this.broadcast,
-      client: new PartitionClient(context, host, () => settings.settings, node.clusterVersion),
+      client: new PartitionClient(node, () => settings.settings),
       cursors: new ScanCursors(random),
       waitSessions: new SessionPool(random),
       runInternal: (database, argv, done) => {
@@ -202,17 +211,19 @@ export class RedisService implements RedisExecutor {
   }
 }
 
-function evaluationDeps(
-  node: RedisDeps,
-  scriptCommands: readonly ContextCommand[]
-): EvaluationDeps {
+function evaluationDeps(node: RedisDeps, { measure, workers }: RedisPlatform): LongCallDeps {
   const { clock } = node.context
   return {
     clock,
     random: node.random,
     logger: node.logger,
+    timers: node.timers,
+    measure,
+    workers,
     replyBytesMax: node.replyBytesMax,
-    commands: new CommandTable(scriptCommands),
+    scriptMsMax: node.scriptMsMax,
+    inlineUnitsMax: node.inlineUnitsMax,
+    commands: new CommandTable(scriptCommands(measure)),
     slices: new TimeSlices(clock, node.timers),
     catalog: new CatalogCache(clock),
     denial: (principal, permission, storedKey) => {

@@ -10,12 +10,12 @@ import { NodeServer } from '../../core/server/node.ts'
 import type { AccessDeps } from '../../core/server/ports.ts'
 import type { StateLimits } from '../../core/state/state-machine.ts'
 import type { LoadRedis } from '../../interfaces/redis/feature.ts'
-import { scriptCommands } from '../../interfaces/redis/scripting/commands.ts'
 import { RedisService } from '../../interfaces/redis/service.ts'
 import { addFeatures, type Features } from '../../node/features.ts'
 import { ClockObserver } from './clock-observer.ts'
 import { SimulatedDisk } from './disk.ts'
 import type { SimulatedNetwork } from './network.ts'
+import { SimulatedWorkers } from './redis-workers.ts'
 import { type Process, runInProcess, type Simulator } from './simulator.ts'
 import { SimulatedStore } from './state-store.ts'
 
@@ -56,7 +56,10 @@ export const ABSENCES = ['dead', 'paused', 'cut-off', 'deaf', 'mute', 'hung-disk
 export type PermanentFault = (typeof ABSENCES)[number]
 
 const loadRedis: LoadRedis = (onLoaded) =>
-  onLoaded((deps) => new RedisService(deps, scriptCommands(measureNothing)))
+  onLoaded(
+    (deps) =>
+      new RedisService(deps, { measure: measureNothing, workers: new SimulatedWorkers(deps) })
+  )
 
 export const addressOf = (name: string): string => `/sim/${name}`
 

@@ -37,7 +37,7 @@ async function start(
 }
 
 beforeAll(async () => {
-  node = await start('shared')
+  node = await start('shared', { redisScriptMs: 300 })
   redis = new Redis(String(node.redis))
 })
 afterAll(async () => {
@@ -216,4 +216,26 @@ test('a node with a certificate requires TLS', async () => {
   await client.quit()
   using plain = new RawClient(encrypted.redis)
   await plain.send('ping').expect('-ERR this address requires TLS; use rediss://')
+})
+
+test('a long script runs in a thread, beside other commands, until its limit', async () => {
+  const limited = await start('long scripts', { redisScriptMs: 600 })
+  const [slow, other] = [new Redis(String(limited.redis)), new Redis(String(limited.redis))]
+  try {
+    const spin = (ms: number): string =>
+      `redis.call('incr', 'n') while os.clock() < ${ms / 1_000} do end return 1`
+    expect(await slow.eval(spin(400), 0)).toBe(1)
+    let isRunning = true
+    const endless = slow.eval(spin(1e9), 0).finally(() => {
+      isRunning = false
+    })
+    const refused = expect(endless).rejects.toThrow('ran for more than 600 ms')
+    let answered = 0
+    for (; isRunning; answered++) expect(await other.get('n')).toBe('1')
+    await refused
+    expect(answered).toBeGreaterThan(5)
+  } finally {
+    for (const client of [slow, other]) client.disconnect()
+    await limited.stop()
+  }
 })

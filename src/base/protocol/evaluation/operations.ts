@@ -11,6 +11,15 @@ export interface KeyRevision {
   readonly revision: number
 }
 
+/**
+ * A read that no replica finds current. A batch with it is applied only if it directly follows the
+ * state that it names.
+ */
+export const ONLY_IF_UNCHANGED: KeyRevision = {
+  key: Uint8Array.of(0),
+  revision: Number.MAX_SAFE_INTEGER
+}
+
 /** The replies to one `evaluate` command, with that command's fields for detecting duplicates. */
 export interface Answer {
   readonly session: SessionId

@@ -1,6 +1,7 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
 import type { Random } from '../../../base/platform/random.ts'
+import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
 import {
   type Call,
   type Completed,
@@ -40,6 +41,7 @@ import type { CatalogCache } from './catalog-cache.ts'
 import type { CommandTable, DatabaseContext } from './commands.ts'
 import { type Catalog, Interruption } from './context.ts'
 import type { Draft, RowSource } from './draft.ts'
+import { type InlineLimit, TOO_SLOW } from './inline-limit.ts'
 import { eventMessages } from './keyspace-events.ts'
 import type { TimeSlices } from './time-slices.ts'
 
@@ -49,29 +51,38 @@ import type { TimeSlices } from './time-slices.ts'
  */
 const WORK_UNITS_PER_REPLY_BYTE = 2
 const LISTED_KEY_UNITS = 128
-const TOO_MUCH_WORK =
+export const TOO_MUCH_WORK =
   'ERR the command processes too much data at once; split it into smaller commands. Nothing ' +
   'was changed'
 
 export type Permission = 'read' | 'write'
 
-/** What all evaluations on one node share. */
-export interface EvaluationDeps {
+/** What an evaluation needs, in the event loop or in a worker. */
+export interface RunnerDeps {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
   readonly commands: CommandTable
-  readonly catalog: CatalogCache
-  readonly slices: TimeSlices
+  readonly measure: MeasureUsage
+  readonly catalog: Pick<CatalogCache, 'get' | 'set'>
+  readonly scriptMsMax: number
   /** See `NodeLimits.redisReplyBytesMax`. */
   readonly replyBytesMax: number
   /** Returns the text of the error reply if `principal` lacks the permission. */
   denial(principal: string, permission: Permission, storedKey: ByteString): ByteString | undefined
 }
 
+/** What all evaluations on one node share. */
+export interface EvaluationDeps extends RunnerDeps {
+  readonly catalog: CatalogCache
+  readonly slices: TimeSlices
+  /** See `NodeLimits.redisInlineUnitsMax`. */
+  readonly inlineUnitsMax: number
+}
+
 /** What the calls of one evaluation share. */
 export interface SharedState {
-  readonly deps: EvaluationDeps
+  readonly deps: RunnerDeps
   readonly source: RowSource
   readonly layout: KeyLayout
   readonly draft: Draft
@@ -93,13 +104,15 @@ export class CallRunner implements DatabaseContext, Catalog {
   readonly #call: Call
   readonly #events: string
   readonly #messages: Message[] = []
+  readonly #inlineLimit: InlineLimit | undefined
   #startedAt: number | undefined
   #workUnits = 0
   #hasChangedCatalog = false
   /** The position of the running command in a transaction, if that command is a `PUBLISH`. */
   #publishIndex: number | undefined
 
-  constructor(shared: SharedState, call: Call, events: string) {
+  constructor(shared: SharedState, call: Call, events: string, inlineLimit?: InlineLimit) {
+    this.#inlineLimit = inlineLimit
     this.database = call.database
     this.#shared = shared
     this.#call = call
@@ -110,12 +123,17 @@ export class CallRunner implements DatabaseContext, Catalog {
     return this.#shared.source.time
   }
 
+  get scriptMsMax(): number {
+    return this.#shared.deps.scriptMsMax
+  }
+
   get catalog(): Catalog {
     return this
   }
 
   /** Throws an Interruption whose reason is an Outcome if the call cannot finish. */
   finish(roomBytes: number): Completed | Waiting {
+    if (this.#inlineLimit?.admitsNothing) interrupt(TOO_SLOW)
     const result = this.#runCall()
     if (isBlocked(result)) return this.#waiting(result)
     const bytes = roomBytes === Number.POSITIVE_INFINITY ? 0 : replyBytes(result)
@@ -214,8 +232,13 @@ export class CallRunner implements DatabaseContext, Catalog {
     this.#workUnits += units
     const unitsMax = WORK_UNITS_PER_REPLY_BYTE * this.#shared.deps.replyBytesMax
     if (this.#workUnits > unitsMax) this.abort(TOO_MUCH_WORK)
+    this.checkPace()
     // If a script called this command, also enforce that script's limits.
     execution.check()
+  }
+
+  checkPace(): void {
+    if (this.#inlineLimit?.isExceeded(this.#workUnits)) interrupt(TOO_SLOW)
   }
 
   #authorize(permission: Permission, database: number, key: ByteString): void {

@@ -40,6 +40,9 @@ export interface CallContext {
   readonly catalog: Catalog
   /** The limits that the scripts of this call share. Its first script sets them. */
   budget?: Budget
+  readonly scriptMsMax: number
+  /** Interrupts the call if it has become too long for the event loop. */
+  checkPace(): void
   /** The time for which this call has been running. */
   elapsedMs(): number
   /** Looks up a command that `run` accepts by name, ignoring case. */

@@ -67,7 +67,11 @@ export interface Changes {
   readonly written: readonly KeyRevision[]
   /** An upper bound of the size in the log, and in the response to a watch. */
   readonly bytes: number
+  /** The part of `bytes` that `reads` take. */
+  readonly readBytes: number
 }
+
+export const NO_CHANGES: Changes = { reads: [], writes: [], written: [], bytes: 0, readBytes: 0 }
 
 /** Uncommitted changes to keys and pages, with a record of all keys that were read. */
 export class Draft {
@@ -117,17 +121,20 @@ export class Draft {
     const writes: DataOperation[] = []
     const written: KeyRevision[] = []
     let bytes = 0
+    let readBytes = 0
     for (const { committed, edit } of this.#used) {
       bytes += committed.key.length + 10
-      if (edit === undefined) reads.push(committed)
-      else {
+      if (edit === undefined) {
+        reads.push(committed)
+        readBytes += committed.key.length + 10
+      } else {
         const write = writeOf(committed.key, edit)
         bytes += DATA_CODEC.size(write)
         writes.push(write)
         written.push(committed)
       }
     }
-    return { reads, writes, written, bytes }
+    return { reads, writes, written, bytes, readBytes }
   }
 
   #openDatabase(database: number): DatabaseRows {

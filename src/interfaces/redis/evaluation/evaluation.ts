@@ -5,9 +5,10 @@ import { type Call, completed, type Outcome } from '../../../client/redis/call.t
 import type { KeyLayout, RedisKey } from '../../../client/redis/key-layout.ts'
 import { type ByteString, errorReply, type Reply } from '../../../client/redis/reply.ts'
 import { Keyspace } from '../engine/keyspace.ts'
-import { CallRunner, type EvaluationDeps, type SharedState } from './call-runner.ts'
+import { CallRunner, type RunnerDeps, type SharedState } from './call-runner.ts'
 import { Interruption } from './context.ts'
 import { type Changes, Draft, type RowSource } from './draft.ts'
+import { InlineLimit } from './inline-limit.ts'
 
 /** The most that one evaluation may write, including the replies that are stored with it. */
 export const CHANGE_BYTES_MAX = 8 * 1024 * 1024
@@ -33,10 +34,12 @@ interface EvaluationOptions {
   readonly isReadOnly: boolean
   /** Makes the random numbers of all calls repeatable. */
   readonly seed?: number
+  /** If defined, a call that takes too long for the event loop ends with `TOO_SLOW`. */
+  readonly inlineUnitsMax?: number | undefined
 }
 
 const NO_KEYS: readonly RedisKey[] = []
-const INTERNAL_ERROR = completed(
+export const INTERNAL_ERROR = completed(
   errorReply('ERR the command failed unexpectedly and changed nothing; see the log of the nodes')
 )
 
@@ -49,7 +52,7 @@ const INTERNAL_ERROR = completed(
  * savepoint is set. No call runs more than twice.
  */
 export class Evaluation implements SharedState {
-  readonly deps: EvaluationDeps
+  readonly deps: RunnerDeps
   readonly source: RowSource
   readonly layout: KeyLayout
   readonly isReadOnly: boolean
@@ -57,6 +60,7 @@ export class Evaluation implements SharedState {
   readonly draft: Draft
   keyspace: Keyspace
   readonly #seed: number | undefined
+  readonly #inlineUnitsMax: number | undefined
   /**
    * The steps that ran without interruption. The first `#savedSteps` of them ran before the
    * savepoint.
@@ -69,7 +73,9 @@ export class Evaluation implements SharedState {
   #running: { step: Step; runner: CallRunner; random?: Random } | undefined
   #isValid = true
 
-  constructor(deps: EvaluationDeps, { source, layout, isReadOnly, seed }: EvaluationOptions) {
+  constructor(deps: RunnerDeps, options: EvaluationOptions) {
+    const { source, layout, isReadOnly, seed } = options
+    this.#inlineUnitsMax = options.inlineUnitsMax
     this.deps = deps
     this.source = source
     this.layout = layout
@@ -84,7 +90,9 @@ export class Evaluation implements SharedState {
   run(call: Call, events: string, roomBytes = Number.POSITIVE_INFINITY): Step {
     const seed = this.#seed
     const step = { call, events, roomBytes, outcome: INTERNAL_ERROR, changed: NO_KEYS, seed }
-    if (!this.#attempt(step)) this.#undoInterrupted()
+    const unitsMax = this.#inlineUnitsMax
+    const limit = unitsMax === undefined ? undefined : new InlineLimit(this.deps, unitsMax)
+    if (!this.#attempt(step, limit)) this.#undoInterrupted()
     return step
   }
 
@@ -117,8 +125,8 @@ export class Evaluation implements SharedState {
   }
 
   /** Returns false if the call was interrupted. */
-  #attempt(step: Step): boolean {
-    const runner = new CallRunner(this, step.call, step.events)
+  #attempt(step: Step, inlineLimit?: InlineLimit): boolean {
+    const runner = new CallRunner(this, step.call, step.events, inlineLimit)
     this.#running = { step, runner }
     try {
       step.outcome = runner.finish(step.roomBytes)

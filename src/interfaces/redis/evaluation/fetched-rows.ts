@@ -10,6 +10,8 @@ export interface FetchedKey {
   readonly pageSet: PageSet
 }
 
+export const ABSENT_KEY: FetchedKey = { revision: 0, absentSince: 0, head: undefined, pageSet: '' }
+
 /**
  * The answer to a `fetch` query, read at one moment. If the rows are large, the lists may end
  * early, but each has at least the first requested item.

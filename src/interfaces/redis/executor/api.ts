@@ -35,6 +35,8 @@ export interface RedisSession {
   /** Called when a blocking command starts to wait. */
   onBlocked: (() => void) | undefined
   flow: ReplyFlow | undefined
+  /** If set, large replies may arrive encoded for this client. */
+  protocol: { readonly isResp3: boolean } | undefined
   /** Continues if `flow` had paused the session. */
   resume(): void
   run(database: number, argv: Argv, done: OnReply): void

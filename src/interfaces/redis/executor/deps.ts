@@ -1,7 +1,7 @@
 import type { CallContext } from '../../../client/operations/call-context.ts'
 import type { Argv } from '../../../client/redis/reply.ts'
 import type { AccessControl } from '../../../core/auth/access-control.ts'
-import type { EvaluationDeps } from '../evaluation/call-runner.ts'
+import type { LongCallDeps } from '../long-calls/long-call.ts'
 import type { OnReply } from './api.ts'
 import type { Broadcast } from './broadcast.ts'
 import type { PartitionClient } from './partition-client.ts'
@@ -10,7 +10,7 @@ import type { SessionPool } from './session-pool.ts'
 import type { SettingsCache } from './settings-cache.ts'
 
 /** What the connections of one node share. */
-export interface ExecutorDeps extends EvaluationDeps {
+export interface ExecutorDeps extends LongCallDeps {
   readonly access: Pick<AccessControl, 'readableParts'>
   readonly context: CallContext
   readonly client: PartitionClient

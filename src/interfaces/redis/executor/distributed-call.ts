@@ -7,7 +7,7 @@ import type { KeyModes } from '../../../client/operations/key-queues.ts'
 import { type OnReady, RetryLoop } from '../../../client/operations/retry-loop.ts'
 import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
 import { homePrefix } from '../../../client/redis/key-layout.ts'
-import { outcomeBytes } from '../../../client/redis/messages.ts'
+import { decodeOutcomes, outcomeBytes } from '../../../client/redis/messages.ts'
 import {
   type ByteString,
   errorReply,
@@ -17,10 +17,11 @@ import {
 import { planOf } from '../../../client/routing/transaction-plan.ts'
 import type { MayHold } from '../../../client/routing/types.ts'
 import { commandKeys } from '../engine/command.ts'
-import type { Changes } from '../evaluation/draft.ts'
 import { CHANGE_BYTES_MAX, Evaluation, uncommittableReply } from '../evaluation/evaluation.ts'
+import { TOO_SLOW } from '../evaluation/inline-limit.ts'
+import { evaluateLong, type LongResult } from '../long-calls/long-call.ts'
 import type { ExecutorDeps } from './deps.ts'
-import { failureReply, UNQUEUED_OPTIONS } from './partition-client.ts'
+import { failureReply } from './partition-client.ts'
 import { RemoteRows } from './remote-rows.ts'
 
 /**
@@ -31,30 +32,38 @@ const UNLOGGED_ATTEMPTS_MAX = 2
 /** The keys that a call lists by pattern are prefetched if there are at most this many. */
 const LISTED_PREFETCH_MAX = 4_096
 
+interface Caller {
+  /** If this refuses the rows, the call fails before it commits anything. */
+  readonly mayHold: MayHold
+  /** See `Job.isResp3`. */
+  readonly isResp3: boolean | undefined
+}
+
 /**
- * Runs a call whose keys are in several partitions. This node fetches the rows, evaluates the call,
- * and commits the changes as a transaction that checks every key's revision. After a conflict it
- * starts again, and eventually locks the keys, as any transaction does.
+ * Runs a call whose keys are in several partitions, or a read that is too large or too slow for its
+ * leader. This node fetches the rows, evaluates the call, and commits the changes as a transaction
+ * that checks every key's revision. After a conflict it starts again, and eventually locks the
+ * keys, as any transaction does.
  */
 export class DistributedCall {
   readonly #deps: ExecutorDeps
   readonly #call: Call
-  readonly #mayHold: MayHold
+  readonly #caller: Caller
   readonly #done: (outcome: Outcome) => void
   readonly #loop: RetryLoop
   readonly #seed: number
   #rows: RemoteRows
   #attempts = 0
+  #isSlow = false
 
-  /** If `mayHold` refuses the rows, the call fails before it commits anything. */
-  constructor(deps: ExecutorDeps, call: Call, mayHold: MayHold, done: (outcome: Outcome) => void) {
-    this.#mayHold = mayHold
+  constructor(deps: ExecutorDeps, call: Call, caller: Caller, done: (outcome: Outcome) => void) {
+    this.#caller = caller
     this.#deps = deps
     this.#call = call
     this.#done = done
-    this.#loop = new RetryLoop(deps.context, UNQUEUED_OPTIONS)
+    this.#loop = new RetryLoop(deps.context, { timeoutMs: deps.client.timeoutMs })
     this.#seed = deps.random.below(2 ** 32)
-    this.#rows = new RemoteRows(deps, mayHold)
+    this.#rows = new RemoteRows(deps, caller.mayHold)
   }
 
   start(): void {
@@ -96,12 +105,13 @@ export class DistributedCall {
 
   #attempt(storedKeys: readonly ByteString[]): void {
     this.#attempts++
-    this.#rows = new RemoteRows(this.#deps, this.#mayHold)
+    this.#rows = new RemoteRows(this.#deps, this.#caller.mayHold)
     this.#rows.fetch(storedKeys, this.#onFetched)
   }
 
   readonly #onFetched = this.#unlessFailed(() => {
     if (this.#rows.isOutdated || this.#loop.remainingMs <= 0) this.#retry('moved')
+    else if (this.#isSlow) this.#evaluateLong()
     else
       this.#deps.slices.run(
         () => this.#evaluate(),
@@ -112,18 +122,44 @@ export class DistributedCall {
   #evaluate(): void {
     const rows = this.#rows
     const { layout, settings } = this.#deps.settings
-    const options = { source: rows, layout, isReadOnly: false, seed: this.#seed }
+    const { inlineUnitsMax } = this.#deps
+    const options = { source: rows, layout, isReadOnly: false, seed: this.#seed, inlineUnitsMax }
     const evaluation = new Evaluation(this.#deps, options)
     const { outcome } = evaluation.run(this.#call, settings.events)
     const changes = evaluation.finish()
+    this.#isSlow = outcome === TOO_SLOW
     if (rows.fetchMissing(this.#onFetched)) return
+    if (this.#isSlow) this.#evaluateLong()
+    else this.#onEvaluated(outcome, changes)
+  }
+
+  #evaluateLong(): void {
+    const rows = this.#rows
+    const { layout, settings } = this.#deps.settings
+    const long = {
+      call: this.#call,
+      settings,
+      rows,
+      partitions: layout.partitions,
+      seed: this.#seed,
+      roomBytes: Number.POSITIVE_INFINITY,
+      readsMax: Number.POSITIVE_INFINITY,
+      isResp3: this.#caller.isResp3
+    }
+    evaluateLong(this.#deps, long, (result) => {
+      if (result === undefined) this.#onFetched(rows.failure)
+      else this.#onEvaluated(decodeOutcomes(result.outcome)[0]?.[0] as Outcome, result.changes)
+    })
+  }
+
+  #onEvaluated(outcome: Outcome, changes: LongResult['changes'] | undefined): void {
     if (outcome.type !== 'completed' && outcome.type !== 'waiting') this.#finish(outcome)
     else if (changes === undefined) this.#finish(completed(uncommittableReply(undefined)))
     else if (this.#rows.mayHold(outcomeBytes(outcome))) this.#commit(changes, outcome)
     else this.#fail(this.#rows.tooLarge)
   }
 
-  #commit({ reads, writes, written, bytes }: Changes, outcome: Outcome): void {
+  #commit({ reads, writes, written, bytes }: LongResult['changes'], outcome: Outcome): void {
     const checks = [...reads, ...written].map(
       ({ key, revision }): Check => ({ type: 'revision', key, revision })
     )

@@ -24,8 +24,6 @@ import { decodeFetchedRows, type FetchedRows } from '../evaluation/fetched-rows.
 
 /** Most Redis clients never repeat a command, so the timeout allows for several elections. */
 export const CALL_OPTIONS: RequestOptions = { timeoutMs: 10_000, queues: true }
-/** Skips the router's queue. For requests that other calls may be waiting for. */
-export const UNQUEUED_OPTIONS: RequestOptions = { timeoutMs: CALL_OPTIONS.timeoutMs }
 const POLL_OPTIONS: RequestOptions = { timeoutMs: POLL_MS + 1_000, admitted: true }
 /** Another `Run` is added to a request only if the request stays below this size. */
 export const REQUEST_BYTES_TARGET = 512 * 1024
@@ -50,6 +48,13 @@ interface LocalReplicas {
   get(group: GroupId): ReplicaView | undefined
 }
 
+interface ClientDeps {
+  readonly context: CallContext
+  readonly host: LocalReplicas
+  readonly scriptMsMax: number
+  clusterVersion(): number
+}
+
 interface OpenRequest {
   readonly group: GroupId
   readonly isReadOnly: boolean
@@ -66,21 +71,28 @@ export class PartitionClient {
   readonly #replicas: LocalReplicas
   readonly #settings: () => Settings
   readonly #clusterVersion: () => number
+  readonly #options: RequestOptions
   /** The requests not yet sent, by the result of `#slotOf`. */
   #open = new Map<number, OpenRequest>()
   readonly #largeKeys: LargeKeys
 
   constructor(
-    context: CallContext,
-    replicas: LocalReplicas,
-    settings: () => Settings,
-    clusterVersion: () => number
+    { context, host, scriptMsMax, clusterVersion }: ClientDeps,
+    settings: () => Settings
   ) {
+    // A script may have to run twice.
+    const timeoutMs = Math.max(CALL_OPTIONS.timeoutMs, 2 * scriptMsMax)
+    this.#options = { ...CALL_OPTIONS, timeoutMs }
     this.#clusterVersion = clusterVersion
     this.#context = context
-    this.#replicas = replicas
+    this.#replicas = host
     this.#settings = settings
     this.#largeKeys = new LargeKeys(context.clock)
+  }
+
+  /** The time that a call may take. */
+  get timeoutMs(): number {
+    return this.#options.timeoutMs
   }
 
   submit(run: Run): void {
@@ -150,16 +162,16 @@ export class PartitionClient {
 
   #send({ group, isReadOnly, runs }: OpenRequest): void {
     // The reply to a read needs no reservation, because it can be discarded.
-    const reserves = !isReadOnly && this.#clusterVersion() >= REPLY_RESERVATIONS_SINCE
+    const reservedBytes = isReadOnly ? [] : runs.map((run) => run.reservedBytes)
     const program = {
       settings: this.#settings(),
       runs: runs.map(({ calls }) => calls),
-      reservedBytes: reserves ? runs.map((run) => run.reservedBytes) : undefined
+      reservedBytes: this.#clusterVersion() >= REPLY_RESERVATIONS_SINCE ? reservedBytes : undefined
     }
     const local = this.#replicas.get(group)
     const confirmation = local && { replica: local.id, term: local.raft.currentTerm }
     const operation = programOperation(group, program, isReadOnly, confirmation)
-    this.#context.call(operation, CALL_OPTIONS, (outcome) => {
+    this.#context.call(operation, this.#options, (outcome) => {
       const answer = decodeAnswer(outcome, decodeOutcomes)
       if (!answer.ok) {
         const failed = completed(failureReply(answer.failure))

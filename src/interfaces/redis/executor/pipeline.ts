@@ -95,6 +95,7 @@ export class Pipeline implements RedisSession, TaskOwner {
   principal = ''
   onBlocked: (() => void) | undefined
   flow: ReplyFlow | undefined
+  protocol: RedisSession['protocol']
   readonly deps: ExecutorDeps
   readonly isQuiet: boolean
   /** The tasks from `#head` on have not been answered. */
@@ -372,7 +373,8 @@ export class Pipeline implements RedisSession, TaskOwner {
     }
     // Take over the reservation even if the call no longer needs it, because the call may block.
     if (task.wasRefused) mayHold(heldBytes + 1)
-    new DistributedCall(this.deps, task.call, mayHold, (outcome) => {
+    const caller = { mayHold, isResp3: this.protocol?.isResp3 }
+    new DistributedCall(this.deps, task.call, caller, (outcome) => {
       for (const reservation of held) reservation.release()
       task.wasRefused = isRefused
       if (isRefused) task.onOutcome(undefined)

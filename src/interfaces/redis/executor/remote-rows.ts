@@ -8,6 +8,7 @@ import type { MayHold } from '../../../client/routing/types.ts'
 import { interrupt, tooLargeText } from '../evaluation/call-runner.ts'
 import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
 import type { FetchedKey, FetchedRows } from '../evaluation/fetched-rows.ts'
+import type { AsyncRows } from '../long-calls/long-call.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { forAll, groupBy } from './partition-client.ts'
 
@@ -55,12 +56,14 @@ export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch,
  * needs an unfetched row must be discarded, and repeated after `fetchMissing`. The rows are from
  * different moments, so the result counts only if their revisions are confirmed afterwards.
  */
-export class RemoteRows implements RowSource {
+export class RemoteRows implements RowSource, AsyncRows {
   /** The earliest time of any fetch. No fetched key had expired by then. */
   time = Number.POSITIVE_INFINITY
   readonly applied = 0
   /** Set when a key is found to have changed since it was fetched. */
   isOutdated = false
+  /** Why rows could not be supplied to a long call, unless they are outdated. */
+  failure: Failure | undefined
   readonly #deps: ExecutorDeps
   readonly #mayHold: MayHold
   readonly #keys = new Map<ByteString, RemoteKey>()
@@ -121,6 +124,40 @@ export class RemoteRows implements RowSource {
 
   absentSince({ storedKey }: CommittedKey): number {
     return this.load(storedKey).absentSince
+  }
+
+  loadKeys(...[storedKeys, done]: Parameters<AsyncRows['loadKeys']>): void {
+    const missing = storedKeys.filter((storedKey) => !this.#keys.has(storedKey))
+    this.fetch(missing, (failed) => {
+      this.failure = failed
+      if (failed !== undefined) return done(undefined)
+      let bytes = 0
+      const keys: RemoteKey[] = []
+      for (const storedKey of storedKeys) {
+        if (bytes >= LARGE_BYTES) break
+        const key = this.load(storedKey)
+        keys.push(key)
+        bytes += key.head?.bytes.length ?? 0
+      }
+      done(keys)
+    })
+  }
+
+  /** The pages are not kept, because the worker keeps them. */
+  loadPages(...[storedKey, pages, done]: Parameters<AsyncRows['loadPages']>): void {
+    const owner = this.load(storedKey)
+    owner.pages ??= new Map()
+    const loaded = owner.pages
+    const onFetched: Done = (failed) => {
+      this.failure = failed
+      if (failed !== undefined || this.isOutdated) return done(undefined)
+      const rows = pages.map((page) => loaded.get(page))
+      for (const page of pages) loaded.delete(page)
+      done(rows)
+    }
+    const missing = pages.filter((page) => !loaded.has(page))
+    if (missing.length === 0) onFetched(undefined)
+    else this.#fetchListedPages(owner, missing, onFetched)
   }
 
   /**

@@ -6,6 +6,7 @@ import {
   type Program
 } from '../../../client/redis/messages.ts'
 import type { Evaluation, Step } from '../evaluation/evaluation.ts'
+import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 
 export const BATCH_CALLS_MAX = 4_096
 /** A batch takes no further call once its calls and replies have this size. */
@@ -31,7 +32,7 @@ export class Batch {
   run({ settings, runs, reservedBytes }: Program, onCompleted?: (step: Step) => void): Step[][] {
     return runs.map((calls, at) => {
       const steps: Step[] = []
-      let roomBytes = UNRESERVED_BYTES + (reservedBytes?.[at] ?? Number.POSITIVE_INFINITY)
+      let roomBytes = roomOf(reservedBytes?.[at])
       for (const call of calls) {
         if (this.isFull) break
         const earlierBytes = this.replyBytes
@@ -55,12 +56,17 @@ export class Batch {
     this.#callBytes += callBytes(call)
     this.replyBytes += outcomeBytes(step.outcome)
     this.isFull =
+      step.outcome === TOO_SLOW ||
       this.calls >= this.#callsMax ||
       this.#callBytes + this.replyBytes >= BYTES_TARGET ||
       deps.clock.monotonic() - startedAt >= DURATION_MS_TARGET
     return step
   }
 }
+
+/** The size that the replies of a run may have. */
+export const roomOf = (reservedBytes = Number.POSITIVE_INFINITY): number =>
+  UNRESERVED_BYTES + reservedBytes
 
 export function outcomesOf(runs: readonly (readonly Step[])[]): Outcomes {
   return runs.map((steps) => steps.map(({ outcome }) => outcome))

@@ -16,6 +16,7 @@ import {
   type Query,
   type ReadQuery
 } from '../../../client/redis/messages.ts'
+import type { Argv } from '../../../client/redis/reply.ts'
 import type { AccessControl } from '../../../core/auth/access-control.ts'
 import { decodeOrReject, ok, type Responder, rejected } from '../../../core/replication/commands.ts'
 import { isConfirmedBy } from '../../../core/replication/read-index.ts'
@@ -99,7 +100,7 @@ export class LeaderService {
 
   onChange(replica: Replica, change: KeyChange): void {
     const partition = this.#partitions.get(replica)
-    if (partition === undefined || blockedIn(partition) === 0) return
+    if (partition === undefined || (blockedIn(partition) === 0 && !partition.writes.isLong)) return
     const storedKey = toByteString(changedKey(change))
     partition.writes.onChange(storedKey)
     partition.polls.onChange(storedKey)
@@ -151,7 +152,8 @@ export class LeaderService {
     const firstKey = program.runs[0]?.[0]?.commands[0]?.[1] ?? ''
     const evaluate = (paced: Responder): void => {
       const source = new LocalRows(replica, true)
-      const evaluation = new Evaluation(deps, { source, layout, isReadOnly: true })
+      const inlineUnitsMax = this.#mayReturn(program) ? deps.inlineUnitsMax : undefined
+      const evaluation = new Evaluation(deps, { source, layout, isReadOnly: true, inlineUnitsMax })
       paced.respond(evaluateReads(evaluation, program))
     }
     const run = (): void => this.#pace(replica, responder, firstKey, evaluate)
@@ -159,6 +161,17 @@ export class LeaderService {
       probe('redis: the sender of a read confirms the leader')
       run()
     } else this.#partition(replica).reads.add({ responder, run })
+  }
+
+  /**
+   * Whether slow reads may go back to their sender. The client library cannot evaluate commands,
+   * but it reads in small parts and runs no scripts.
+   */
+  #mayReturn({ runs, reservedBytes }: Program): boolean {
+    const isScript = ([name]: Argv): boolean => this.#deps.commands.find(name)?.type === 'context'
+    return (
+      reservedBytes !== undefined || runs.flat().some(({ commands }) => commands.some(isScript))
+    )
   }
 
   /** Runs a confirmed read in its time slice. Reads of keys that were large recently go last. */

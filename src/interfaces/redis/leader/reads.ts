@@ -7,7 +7,7 @@ import type { Replica } from '../../../core/replication/replica.ts'
 import { runUnlessDamaged } from '../../../core/state/damage.ts'
 import { unlessExpired } from '../../../core/state/keys.ts'
 import type { Evaluation } from '../evaluation/evaluation.ts'
-import { encodeFetchedRows, type FetchedKey } from '../evaluation/fetched-rows.ts'
+import { ABSENT_KEY, encodeFetchedRows, type FetchedKey } from '../evaluation/fetched-rows.ts'
 import { BATCH_CALLS_MAX, Batch, outcomesOf } from './batch.ts'
 import { headOf } from './local-rows.ts'
 
@@ -15,7 +15,6 @@ type Fetch = Extract<Query, { readonly type: 'fetch' }>
 
 const REPLY_BYTES_MAX = 8 * 1024 * 1024
 const FETCH_BYTES_TARGET = 2 * 1024 * 1024
-const ABSENT: FetchedKey = { revision: 0, absentSince: 0, head: undefined, pageSet: '' }
 
 /** Runs commands that only read. The leader must have confirmed that its state is current. */
 export function evaluateReads(evaluation: Evaluation, program: Program): ReplyContent {
@@ -40,7 +39,7 @@ export function fetchRows(replica: Replica, query: Fetch, responder: Responder):
   for (const storedKey of query.storedKeys) {
     if (bytes >= FETCH_BYTES_TARGET) break
     const key = toBytes(storedKey)
-    const fetched = key.length > KEY_BYTES_MAX ? ABSENT : readKey(replica, key, time)
+    const fetched = key.length > KEY_BYTES_MAX ? ABSENT_KEY : readKey(replica, key, time)
     if (fetched === undefined) {
       const retry = (): void => fetchRows(replica, query, responder)
       awaitKey(replica, key, responder, () => runUnlessDamaged(retry))
@@ -70,7 +69,7 @@ export function fetchRows(replica: Replica, query: Fetch, responder: Responder):
 function readKey({ state }: Replica, key: Uint8Array, time: number): FetchedKey | undefined {
   if (state.transactions.intentOn(key) !== undefined) return undefined
   const record = state.read(key)
-  if (record === undefined) return { ...ABSENT, absentSince: state.absentSince(key) }
+  if (record === undefined) return { ...ABSENT_KEY, absentSince: state.absentSince(key) }
   if (unlessExpired(record, time) === undefined) return undefined
   const { revision, attributes } = record
   return { revision, absentSince: 0, head: headOf(record), pageSet: attributes?.pageSet ?? '' }

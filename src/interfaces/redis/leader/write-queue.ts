@@ -1,7 +1,7 @@
-import type { Timers } from '../../../base/platform/clock.ts'
+import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Answer } from '../../../base/protocol/evaluation/operations.ts'
-import { readResult } from '../../../base/protocol/result.ts'
+import { type Answer, ONLY_IF_UNCHANGED } from '../../../base/protocol/evaluation/operations.ts'
+import { type Result, readResult } from '../../../base/protocol/result.ts'
 import { type Call, completed } from '../../../client/redis/call.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
 import {
@@ -23,16 +23,18 @@ import {
 } from '../../../core/replication/commands.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { transactionName } from '../../../core/state/row-keys.ts'
-import type { EvaluationDeps } from '../evaluation/call-runner.ts'
-import type { Changes } from '../evaluation/draft.ts'
+import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
 import {
   CHANGE_BYTES_MAX,
   Evaluation,
   type Step,
   uncommittableReply
 } from '../evaluation/evaluation.ts'
-import { BATCH_CALLS_MAX, Batch, outcomesOf } from './batch.ts'
+import { TOO_SLOW } from '../evaluation/inline-limit.ts'
+import { evaluateLong, type LongCallDeps, type LongResult } from '../long-calls/long-call.ts'
+import { BATCH_CALLS_MAX, Batch, outcomesOf, roomOf } from './batch.ts'
 import { LocalRows } from './local-rows.ts'
+import { LongWriteRows } from './long-write.ts'
 import { WaitLists } from './wait-lists.ts'
 
 export interface WriteRequest {
@@ -54,10 +56,11 @@ interface Queued extends WriteRequest {
    * request at fault.
    */
   isAlone: boolean
+  /** Whether its first call takes too long for the event loop. */
+  isSlow: boolean
 }
 
-export interface WriteQueueDeps extends EvaluationDeps {
-  readonly timers: Timers
+export interface WriteQueueDeps extends LongCallDeps {
   readonly host: { readonly isStopped: boolean }
 }
 
@@ -65,6 +68,20 @@ export interface WriteQueueDeps extends EvaluationDeps {
 interface OpenBatch {
   readonly batch: Batch
   readonly members: Map<string, { readonly request: Queued; steps: readonly Step[][] }>
+}
+
+interface LongWrite {
+  readonly request: Queued
+  readonly rows: LongWriteRows
+  /** Defined during the evaluation. */
+  cancel: Cancel | undefined
+}
+
+/** What a batch logs. */
+interface Effect {
+  readonly changes: Pick<Changes, 'reads' | 'writes' | 'written'>
+  readonly answers: readonly Answer[]
+  readonly requests: readonly Queued[]
 }
 
 /**
@@ -79,7 +96,10 @@ const LARGE_BACKLOG_BYTES = 8 * 1024
  */
 const STORED_REPLY_BYTES_MAX = 1024 * 1024
 
-const NO_CHANGES: Changes = { reads: [], writes: [], written: [], bytes: 0 }
+/** Every replica checks the reads that a batch lists. The leader checks a longer list alone. */
+const LISTED_READS_MAX = 1_024
+const UNLISTED_ATTEMPTS_MAX = 4
+
 const SEQ_REUSED = rejected('invalid_argument', 'the sequence number belongs to another command')
 
 /**
@@ -87,7 +107,7 @@ const SEQ_REUSED = rejected('invalid_argument', 'the sequence number belongs to 
  * whose changes become one `store-batch` command. Requests that arrive before that is applied form
  * the next batch. A blocked call is served in the batch that changes its key. A request's answer is
  * logged even if nothing changed. Otherwise a delayed duplicate could take effect after the caller
- * was told that nothing happened.
+ * was told that nothing happened. A slow call runs in a worker, as a batch of its own.
  */
 export class WriteQueue {
   readonly #replica: Replica
@@ -107,6 +127,8 @@ export class WriteQueue {
   #callsMax = BATCH_CALLS_MAX
   /** Whether a batch is scheduled, or proposed and not yet applied. */
   #isBusy = false
+  /** The slow call, from the start of its evaluation until its batch has ended. */
+  #long: LongWrite | undefined
 
   constructor(replica: Replica, deps: WriteQueueDeps, layout: KeyLayout) {
     this.#replica = replica
@@ -118,6 +140,10 @@ export class WriteQueue {
     return this.#blocked.size
   }
 
+  get isLong(): boolean {
+    return this.#long !== undefined
+  }
+
   get isIdle(): boolean {
     return !this.#isBusy && this.#blocked.size === 0
   }
@@ -125,7 +151,17 @@ export class WriteQueue {
   submit({ id, program, responder, waits, since }: WriteRequest): void {
     const name = transactionName(id)
     const receivedAt = this.#deps.clock.monotonic()
-    this.#queue.push({ id, program, responder, waits, since, name, receivedAt, isAlone: false })
+    this.#queue.push({
+      id,
+      program,
+      responder,
+      waits,
+      since,
+      name,
+      receivedAt,
+      isAlone: false,
+      isSlow: false
+    })
     this.#schedule()
   }
 
@@ -139,10 +175,16 @@ export class WriteQueue {
   }
 
   onChange(storedKey: ByteString): void {
+    this.#long?.rows.onChange(storedKey)
     if (this.#markReady(storedKey)) this.#schedule()
   }
 
   tick(now: number): void {
+    const long = this.#long
+    if (long?.cancel !== undefined && (!this.#replica.mayServe || this.#replica.damage)) {
+      long.cancel()
+      this.#onLongResult(long, undefined)
+    }
     for (const request of this.#blocked.all()) {
       if (now - request.receivedAt >= POLL_MS || !this.#replica.mayServe) this.#endPoll(request)
     }
@@ -161,11 +203,12 @@ export class WriteQueue {
   #runBatch(): void {
     if (this.#deps.host.isStopped) return
     if (!this.#replica.mayServe) this.#redirectAll()
-    else if (this.#propose(this.#evaluate())) return
+    else if (this.#queue[0]?.isSlow ? this.#startLong() : this.#propose(this.#evaluate())) return
     this.#endBatch()
   }
 
   #endBatch(): void {
+    this.#long = undefined
     this.#isBusy = false
     this.#schedule()
   }
@@ -191,13 +234,20 @@ export class WriteQueue {
     for (const propose of postponed ?? []) propose()
   }
 
-  #evaluate(): OpenBatch {
+  /** Adopts the layout of the first queued request. */
+  #updateLayout(): void {
     const { placements } = this.#queue[0]?.program.settings ?? this.#layout
     if (placements !== this.#layout.placements) {
       this.#layout = new KeyLayout(placements, this.#layout.partitions)
     }
+  }
+
+  #evaluate(): OpenBatch {
+    this.#updateLayout()
+    const { placements } = this.#layout
     const source = new LocalRows(this.#replica, false)
-    const options = { source, layout: this.#layout, isReadOnly: false }
+    const { inlineUnitsMax } = this.#deps
+    const options = { source, layout: this.#layout, isReadOnly: false, inlineUnitsMax }
     const batch = new Batch(new Evaluation(this.#deps, options), this.#callsMax)
     const open: OpenBatch = { batch, members: new Map() }
     const queue = this.#queue.splice(0)
@@ -207,8 +257,8 @@ export class WriteQueue {
       const mayJoin = isAlone ? request === queue[0] : !request.isAlone && !batch.isFull
       const isCompatible =
         request.program.settings.placements === placements && !open.members.has(request.name)
-      if (!mayJoin || !isCompatible) this.#queue.push(request)
-      else if (this.#mustRun(request, open)) this.#runQueued(request, open)
+      if (!mayJoin || !isCompatible || request.isSlow) this.#queue.push(request)
+      else if (this.#mustRun(request, batch.evaluation.startedAt)) this.#runQueued(request, open)
     }
     return open
   }
@@ -217,8 +267,8 @@ export class WriteQueue {
    * Returns false if the request has expired or has already run. A request that has already run is
    * answered from its session.
    */
-  #mustRun({ id, responder }: Queued, { batch }: OpenBatch): boolean {
-    if (responder.isExpired(batch.evaluation.startedAt)) return false
+  #mustRun({ id, responder }: Queued, now: number): boolean {
+    if (responder.isExpired(now)) return false
     const { state } = this.#replica
     const stored = state.lookup(id.session, id.seq)
     if (stored === undefined) return true
@@ -231,8 +281,7 @@ export class WriteQueue {
   }
 
   #runQueued(request: Queued, open: OpenBatch): void {
-    const earlierCopy = this.#blockedByName.get(request.name)
-    if (earlierCopy !== undefined) this.#endPoll(earlierCopy)
+    this.#endEarlierCopy(request)
     const { session, ackedUpTo } = request.id
     const mayDefer = request.program.reservedBytes !== undefined
     if (
@@ -248,7 +297,97 @@ export class WriteQueue {
     })
     const first = steps[0]?.[0]
     if (request.waits && first?.outcome.type === 'waiting') this.#block(request, first.call)
-    else open.members.set(request.name, { request, steps })
+    else this.#addMember(request, steps, open)
+  }
+
+  /**
+   * A slow call runs in a worker only if it is the first of its request. Otherwise it is answered
+   * as not evaluated, so that the sender puts it first.
+   */
+  #addMember(request: Queued, all: readonly Step[][], open: OpenBatch): void {
+    if (all[0]?.[0]?.outcome === TOO_SLOW) {
+      request.isSlow = true
+      this.#queue.push(request)
+      return
+    }
+    const steps = all.map((run) => (run.at(-1)?.outcome === TOO_SLOW ? run.slice(0, -1) : run))
+    open.members.set(request.name, { request, steps })
+  }
+
+  #endEarlierCopy({ name }: Queued): void {
+    const earlierCopy = this.#blockedByName.get(name)
+    if (earlierCopy !== undefined) this.#endPoll(earlierCopy)
+  }
+
+  /** Returns false if the request need not run. */
+  #startLong(): boolean {
+    this.#updateLayout()
+    const request = this.#queue.shift() as Queued
+    if (!this.#mustRun(request, this.#deps.clock.monotonic())) return false
+    probe('redis: a write runs in a worker')
+    this.#endEarlierCopy(request)
+    const { settings, runs, reservedBytes } = request.program
+    const rows = new LongWriteRows(this.#replica, this.#layout)
+    const long: LongWrite = { request, rows, cancel: undefined }
+    const call = {
+      call: runs[0]?.[0] as Call,
+      settings,
+      rows,
+      partitions: this.#layout.partitions,
+      seed: this.#deps.random.below(2 ** 32),
+      roomBytes: roomOf(reservedBytes?.[0]),
+      readsMax: LISTED_READS_MAX,
+      isResp3: undefined
+    }
+    this.#long = long
+    long.cancel = evaluateLong(this.#deps, call, (result) => this.#onLongResult(long, result))
+    return true
+  }
+
+  #onLongResult(long: LongWrite, result: LongResult | undefined): void {
+    const { request, rows } = long
+    long.cancel = undefined
+    if (result === undefined || rows.hasChanged) this.#repeatLong(request)
+    else if (request.waits && result.isWaiting) {
+      request.isSlow = false
+      this.#block(request, request.program.runs[0]?.[0] as Call)
+      this.#endBatch()
+    } else {
+      const bytes = result.changes.bytes + result.outcome.length
+      const fits = bytes <= CHANGE_BYTES_MAX
+      const replies = fits
+        ? result.outcome
+        : encodeOutcomes([[completed(uncommittableReply(bytes))]])
+      const changes = fits ? result.changes : NO_CHANGES
+      const effect = { changes, answers: [answerOf(request, replies)], requests: [request] }
+      if (fits && result.omitsReads) this.#storeUnlisted(long, effect)
+      else this.#deps.timers.nextTurn(() => this.#store(effect))
+    }
+  }
+
+  #repeatLong(request: Queued): void {
+    this.#postponed ??= []
+    this.#requeue([request])
+    this.#endBatch()
+  }
+
+  /**
+   * Stores a batch whose reads only this leader has checked, so no other command may come between
+   * that check and the batch. An empty batch first waits for the commands that are under way.
+   */
+  #storeUnlisted(long: LongWrite, effect: Effect, attemptsLeft = UNLISTED_ATTEMPTS_MAX): void {
+    this.#postponed ??= []
+    this.#log({ changes: NO_CHANGES, answers: [], requests: [] }, () => {
+      this.#deps.timers.soon(() => {
+        if (attemptsLeft === 0 || !long.rows.isCurrent(effect.changes.written))
+          return this.#repeatLong(long.request)
+        const guarded = { ...effect, changes: { ...effect.changes, reads: [ONLY_IF_UNCHANGED] } }
+        this.#log(guarded, (reply, result) => {
+          if (result?.type === 'aborted') this.#storeUnlisted(long, effect, attemptsLeft - 1)
+          else this.#onLogged(effect, reply, result)
+        })
+      })
+    })
   }
 
   #markChanged({ changed }: Step): void {
@@ -295,11 +434,11 @@ export class WriteQueue {
       this.#queue.push(request)
       return true
     }
-    if (!this.#mustRun(request, open)) return true
+    if (!this.#mustRun(request, open.batch.evaluation.startedAt)) return true
     const steps = open.batch.run(request.program, (step) => this.#markChanged(step))
     if (steps[0]?.[0]?.outcome.type === 'waiting') return false
     probe('redis: a blocked call is served')
-    open.members.set(request.name, { request, steps })
+    this.#addMember(request, steps, open)
     return true
   }
 
@@ -336,36 +475,50 @@ export class WriteQueue {
       changes = NO_CHANGES
     }
     this.#callsMax = Math.min(BATCH_CALLS_MAX, 2 * this.#callsMax)
-    const answers = Array.from(members.values(), ({ request, steps }) => {
-      const { session, seq, ackedUpTo, knownApplied } = request.id
-      return { session, seq, ackedUpTo, knownApplied, replies: encodeOutcomes(outcomesOf(steps)) }
-    })
-    this.#store(changes, answers, requests)
+    const answers = Array.from(members.values(), ({ request, steps }) =>
+      answerOf(request, encodeOutcomes(outcomesOf(steps)))
+    )
+    this.#store({ changes, answers, requests })
     return true
   }
 
-  #store({ reads, writes, written }: Changes, answers: Answer[], requests: Queued[]): void {
+  #store(effect: Effect): void {
+    this.#log(effect, (reply, result) => this.#onLogged(effect, reply, result))
+  }
+
+  /** The result is undefined if the batch was rejected. */
+  #log(effect: Effect, done: (reply: ReplyContent, result: Result | undefined) => void): void {
+    const { reads, writes, written } = effect.changes
     const { applied, counter } = this.#replica.state
     const revisions = written.map(({ revision }) => revision)
-    const batch = { index: applied.index, counter, reads, writes, revisions, answers }
-    const respond = (reply: ReplyContent): void => {
-      const result = reply.outcome === 'ok' ? readWhole(reply.body, readResult) : undefined
-      if (result === undefined) this.#onFailed(requests, reply)
-      else if (result.type === 'written') {
-        for (const [at, { responder }] of requests.entries()) {
-          responder.respond(ok(reply.applied, answers[at]?.replies))
-        }
-      } else {
-        probe('redis: a batch is outdated when it is applied')
-        this.#postponed ??= []
-        this.#requeue(requests)
-      }
-      if (result?.type !== 'aborted') this.#resumePostponed()
-      if (this.#hasLargeBacklog) this.#deps.timers.nextTurn(() => this.#endBatch())
-      else this.#endBatch()
+    const batch = {
+      index: applied.index,
+      counter,
+      reads,
+      writes,
+      revisions,
+      answers: effect.answers
     }
+    const respond = (reply: ReplyContent): void =>
+      done(reply, reply.outcome === 'ok' ? readWhole(reply.body, readResult) : undefined)
     const command = leaderCommand({ type: 'store-batch', ...batch })
     this.#replica.mutate(command, { respond, isExpired: () => false })
+  }
+
+  #onLogged({ answers, requests }: Effect, reply: ReplyContent, result: Result | undefined): void {
+    if (result === undefined) this.#onFailed(requests, reply)
+    else if (result.type === 'written') {
+      for (const [at, { responder }] of requests.entries()) {
+        responder.respond(ok(reply.applied, answers[at]?.replies))
+      }
+    } else {
+      probe('redis: a batch is outdated when it is applied')
+      this.#postponed ??= []
+      this.#requeue(requests)
+    }
+    if (result?.type !== 'aborted') this.#resumePostponed()
+    if (this.#hasLargeBacklog) this.#deps.timers.nextTurn(() => this.#endBatch())
+    else this.#endBatch()
   }
 
   /**
@@ -387,4 +540,9 @@ export class WriteQueue {
     const sorted = requests.toSorted((a, b) => Number(b.waits) - Number(a.waits))
     this.#queue = [...sorted, ...this.#queue]
   }
+}
+
+function answerOf({ id }: Queued, replies: Uint8Array): Answer {
+  const { session, seq, ackedUpTo, knownApplied } = id
+  return { session, seq, ackedUpTo, knownApplied, replies }
 }

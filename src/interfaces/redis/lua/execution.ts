@@ -5,19 +5,14 @@ export class LimitError extends Error {
   override readonly name = 'LimitError'
 }
 
-/**
- * A script's time limit. The operation in progress may overrun it, but the total stays below half a
- * second.
- */
-export const RUN_MS_MAX = 300
 export const MEMORY_BYTES_MAX = 128 * 1024 * 1024
 export const STRING_BYTES_MAX = 16 * 1024 * 1024
 
 /**
- * A script times out only after using this much CPU time, so that a process pause or a busy machine
- * does not make it fail.
+ * A script times out only after using this share of its limit as CPU time, so that a process pause
+ * or a busy machine does not make it fail.
  */
-const CPU_MS_MIN = 200
+const CPU_SHARE_MIN = 2 / 3
 /**
  * How often the limits are checked. A step is about one Lua operation, or the work on 16 bytes of a
  * string.
@@ -28,16 +23,23 @@ const SAFE_DEPTH = 4
 /** Passing these as arguments takes 96 KiB of stack. */
 const STACK_RESERVE: readonly number[] = Array.from({ length: 12_288 }, () => 0)
 
+/** The call that runs the script. */
+interface Caller {
+  readonly scriptMsMax: number
+  elapsedMs(): number
+  checkPace(): void
+}
+
 /** The time and memory available to one request. The scripts of a transaction share them. */
 export class Budget {
-  readonly elapsedMs: () => number
+  readonly caller: Caller
   readonly #measure: MeasureUsage
   #measuredAtMs = 0
   #firstCpuMs: number | undefined
   #lowestHeapBytes = Number.POSITIVE_INFINITY
 
-  constructor(elapsedMs: () => number, measure: MeasureUsage) {
-    this.elapsedMs = elapsedMs
+  constructor(caller: Caller, measure: MeasureUsage) {
+    this.caller = caller
     this.#measure = measure
   }
 
@@ -46,13 +48,16 @@ export class Budget {
    * typical script ends before the first measurement.
    */
   check(): void {
-    const elapsedMs = this.elapsedMs()
+    const { caller } = this
+    const elapsedMs = caller.elapsedMs()
     if (elapsedMs - this.#measuredAtMs < 1) return
     this.#measuredAtMs = elapsedMs
+    caller.checkPace()
     const { cpuMs, heapBytes, heapBytesMax } = this.#measure()
     this.#firstCpuMs ??= cpuMs
-    if (elapsedMs > RUN_MS_MAX && cpuMs - this.#firstCpuMs > CPU_MS_MIN) {
-      throw new LimitError(`the script ran for more than ${RUN_MS_MAX} ms`)
+    const { scriptMsMax } = caller
+    if (elapsedMs > scriptMsMax && cpuMs - this.#firstCpuMs > CPU_SHARE_MIN * scriptMsMax) {
+      throw new LimitError(`the script ran for more than ${scriptMsMax} ms`)
     }
     this.#lowestHeapBytes = Math.min(this.#lowestHeapBytes, heapBytes)
     const allowed = Math.min(MEMORY_BYTES_MAX, heapBytesMax / 4)
@@ -85,7 +90,7 @@ export class Execution {
   }
 
   get elapsedMs(): number {
-    return this.#budget?.elapsedMs() ?? 0
+    return this.#budget?.caller.elapsedMs() ?? 0
   }
 
   /** Every operation whose cost depends on its input must report that cost here. */

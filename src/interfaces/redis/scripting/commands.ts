@@ -14,7 +14,7 @@ import {
 } from './functions.ts'
 import { Scripts } from './scripts.ts'
 
-/** A node handles no other command while a script runs, so there is never a script to kill. */
+/** A script cannot be killed. It ends at its time limit, and changes nothing then. */
 const NOT_BUSY = 'NOTBUSY No scripts in execution right now.'
 
 /** `SCRIPT FLUSH` is not among these commands, because the connection handles it. */

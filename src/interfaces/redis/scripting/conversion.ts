@@ -50,6 +50,8 @@ function taggedToLua(reply: TaggedReply, isResp3: boolean): Value {
       const content = Table.of({ format: reply.format, string: reply.text })
       return isResp3 ? Table.of({ verbatim_string: content }) : reply.text
     }
+    case 'encoded':
+      return reply.text
     case 'push':
       return toLua(reply.items, isResp3)
     case 'pairs':

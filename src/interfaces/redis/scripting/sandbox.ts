@@ -65,7 +65,13 @@ export class Sandbox {
   /** Throws a ReplyError that begins with `errorPrefix` if the source is not valid. */
   compile(context: CallContext, source: string, errorPrefix: string): LuaFunction {
     try {
-      return this.#withinLimits(context, () => compile(source, this.#chunkName, this.#globals))
+      // Compile to the end even in the event loop, so that the result can be cached there.
+      const { scriptMsMax } = context
+      const caller = { scriptMsMax, elapsedMs: () => context.elapsedMs(), checkPace: () => {} }
+      const budget = new Budget(caller, this.#measure)
+      return this.#withinLimits(context, budget, () =>
+        compile(source, this.#chunkName, this.#globals)
+      )
     } catch (error) {
       return fail(`${errorPrefix}: ${asLuaError(error).message}`)
     }
@@ -83,7 +89,10 @@ export class Sandbox {
     }
     this.#state = state
     try {
-      return this.#withinLimits(context, () => toReply(first(body()), state.isResp3))
+      context.budget ??= new Budget(context, this.#measure)
+      return this.#withinLimits(context, context.budget, () =>
+        toReply(first(body()), state.isResp3)
+      )
     } catch (error) {
       const { value, line } = asLuaError(error)
       const text =
@@ -96,10 +105,9 @@ export class Sandbox {
     }
   }
 
-  #withinLimits<T>(context: CallContext, body: () => T): T {
-    context.budget ??= new Budget(() => context.elapsedMs(), this.#measure)
+  #withinLimits<T>(context: CallContext, budget: Budget, body: () => T): T {
     try {
-      return execution.run(this.#chunkName, context.budget, body)
+      return execution.run(this.#chunkName, budget, body)
     } catch (error) {
       if (!(error instanceof LimitError)) throw error
       return context.abort(`ERR ${error.message}; it was stopped, and nothing was written`)

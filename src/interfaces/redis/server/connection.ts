@@ -76,6 +76,7 @@ export class Connection implements ClientLink {
     })
     this.client = new Client(id, server, this)
     this.client.session.flow = this.#output
+    this.client.session.protocol = this.client
   }
 
   onData(chunk: Buffer): void {

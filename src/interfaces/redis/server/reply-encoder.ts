@@ -21,6 +21,8 @@ function encodeTagged(reply: TaggedReply, isResp3: boolean): ByteString {
       return reply.text === 'OK' ? '+OK\r\n' : `+${oneLine(reply.text)}\r\n`
     case 'error':
       return `-${oneLine(reply.text)}\r\n`
+    case 'encoded':
+      return reply.text
     case 'null-array':
       return isResp3 ? '_\r\n' : '*-1\r\n'
     case 'double':

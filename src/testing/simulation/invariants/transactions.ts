@@ -1,6 +1,6 @@
 import type { BackupOperation } from '../../../base/protocol/backup/operation.ts'
 import { type Command, decodeCommand, sessionOf } from '../../../base/protocol/command.ts'
-import type { StoreBatch } from '../../../base/protocol/evaluation/operations.ts'
+import { ONLY_IF_UNCHANGED, type StoreBatch } from '../../../base/protocol/evaluation/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/key-operation.ts'
 import { isDataOperation } from '../../../base/protocol/key-operation.ts'
@@ -199,9 +199,13 @@ export class TransactionInvariants {
   }
 
   /** A batch of Redis commands must satisfy the rules of a transaction in one group. */
-  #onBatch({ parts, command, result }: ExecutedCommand, batch: StoreBatch): void {
+  #onBatch({ parts, command, result, before }: ExecutedCommand, batch: StoreBatch): void {
     if (result.type !== 'written') return
-    const { reads, writes, revisions } = batch
+    const { writes, revisions } = batch
+    const isUnlisted = batch.reads[0]?.revision === ONLY_IF_UNCHANGED.revision
+    if (isUnlisted && before !== batch.counter)
+      fail(this.#of(command), 'was committed although a command came after its leader checked it')
+    const reads = isUnlisted ? [] : batch.reads
     const overwritten = writes.map(({ key }, at) => ({ key, revision: revisions[at] ?? 0 }))
     const checks = [...reads, ...overwritten].map((read): Check => ({ type: 'revision', ...read }))
     const deleted = { type: 'deleted', revision: result.revision } as const

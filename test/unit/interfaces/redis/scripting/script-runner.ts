@@ -23,6 +23,8 @@ export function scriptRunner(
     database: 0,
     nowMs: 0,
     catalog: { cached: read, read, ensure: write, write },
+    scriptMsMax: 300,
+    checkPace: () => {},
     elapsedMs,
     commandOf: (name) => commands.get(name) ?? DATA_COMMANDS.get(name),
     run,

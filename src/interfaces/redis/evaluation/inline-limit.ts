@@ -1,0 +1,48 @@
+import type { Clock } from '../../../base/platform/clock.ts'
+import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
+import type { Obstacle } from '../../../client/redis/call.ts'
+
+/**
+ * The outcome of a call that takes too long for the event loop. Compare it by identity. A sender
+ * that gets it evaluates the call itself.
+ */
+export const TOO_SLOW: Obstacle = { type: 'elsewhere' }
+
+const ELAPSED_MS_MAX = 30
+/** CPU time counts from here on, so that short calls do not pay for measuring it. */
+const UNMEASURED_MS = 5
+/** On a busy machine, a call is slow only once it has also used this much CPU time. */
+const CPU_MS_MAX = 20
+
+interface Deps {
+  readonly clock: Clock
+  readonly measure: MeasureUsage
+}
+
+/** Decides when a call must leave the event loop. Its time counts from the first check. */
+export class InlineLimit {
+  readonly #deps: Deps
+  readonly #unitsMax: number
+  #startedAt: number | undefined
+  #firstCpuMs: number | undefined
+
+  constructor(deps: Deps, unitsMax: number) {
+    this.#deps = deps
+    this.#unitsMax = unitsMax
+  }
+
+  get admitsNothing(): boolean {
+    return this.#unitsMax === 0
+  }
+
+  isExceeded(workUnits: number): boolean {
+    if (workUnits >= this.#unitsMax) return true
+    const { clock, measure } = this.#deps
+    const now = clock.monotonic()
+    this.#startedAt ??= now
+    const elapsedMs = now - this.#startedAt
+    if (elapsedMs < UNMEASURED_MS) return false
+    this.#firstCpuMs ??= measure().cpuMs
+    return elapsedMs >= ELAPSED_MS_MAX && measure().cpuMs - this.#firstCpuMs >= CPU_MS_MAX
+  }
+}

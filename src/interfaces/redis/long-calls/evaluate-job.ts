@@ -1,0 +1,105 @@
+import type { Clock } from '../../../base/platform/clock.ts'
+import type { Random } from '../../../base/platform/random.ts'
+import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
+import { type Call, completed, type Outcome } from '../../../client/redis/call.ts'
+import { replyBytes } from '../../../client/redis/codec.ts'
+import { KeyLayout } from '../../../client/redis/key-layout.ts'
+import { decodeProgram, encodeOutcomes } from '../../../client/redis/messages.ts'
+import { isArrayReply, isTagged, type Reply } from '../../../client/redis/reply.ts'
+import { leaderCommand } from '../../../core/replication/commands.ts'
+import type { RunnerDeps } from '../evaluation/call-runner.ts'
+import type { CommandTable } from '../evaluation/commands.ts'
+import { type Changes, NO_CHANGES } from '../evaluation/draft.ts'
+import { CHANGE_BYTES_MAX, Evaluation, uncommittableReply } from '../evaluation/evaluation.ts'
+import { encodeReply } from '../server/reply-encoder.ts'
+import type { Job, JobResult } from './job.ts'
+import { type Ask, JobRows } from './job-rows.ts'
+
+/** From this size on, the event loop would need milliseconds to decode and encode a reply. */
+const ENCODED_BYTES_MIN = 64 * 1024
+
+/** What a worker keeps between its jobs. */
+export interface WorkerDeps {
+  readonly clock: Clock
+  readonly random: Random
+  readonly measure: MeasureUsage
+  readonly commands: CommandTable
+}
+
+/** Runs in a worker. Once `ask` has thrown, the result is meaningless, or this throws too. */
+export function evaluateJob(job: Job, ask: Ask, worker: WorkerDeps): JobResult {
+  const { settings, runs } = decodeProgram(job.program)
+  const call = runs[0]?.[0] as Call
+  const source = new JobRows(job, ask, worker.clock)
+  let problem: string | undefined
+  const deps: RunnerDeps = {
+    ...worker,
+    replyBytesMax: job.replyBytesMax,
+    scriptMsMax: job.scriptMsMax,
+    logger: { log: (_level, _event, fields) => (problem = `${fields?.reason}`) },
+    catalog: catalogOf(ask),
+    denial: (principal, permission, storedKey) =>
+      principal === '' ? undefined : source.denial(permission, storedKey)
+  }
+  const layout = new KeyLayout(settings.placements, job.partitions)
+  for (;;) {
+    const evaluation = new Evaluation(deps, { source, layout, isReadOnly: false, seed: job.seed })
+    const { outcome } = evaluation.run(call, settings.events, job.roomBytes)
+    // Encoding the changed pages reads no key, so it need not precede this.
+    if (!source.verifyGuesses()) continue
+    const changes = evaluation.finish()
+    return { ...resultOf(job, withEncodedReply(outcome, call, job.isResp3), changes), problem }
+  }
+}
+
+function catalogOf(ask: Ask): RunnerDeps['catalog'] {
+  const entries = new Map<string, string | undefined>()
+  return {
+    get: (name) => {
+      if (!entries.has(name)) entries.set(name, ask({ type: 'catalog', name }).texts?.[0])
+      return entries.get(name)
+    },
+    set: (name, value) => entries.set(name, value)
+  }
+}
+
+function resultOf(
+  job: Job,
+  outcome: Outcome,
+  all: Changes | undefined
+): Omit<JobResult, 'problem'> {
+  if (all === undefined) return resultOf(job, completed(uncommittableReply(undefined)), NO_CHANGES)
+  const omitsReads = all.reads.length > job.readsMax
+  const changeBytes = all.bytes - (omitsReads ? all.readBytes : 0)
+  if (changeBytes > CHANGE_BYTES_MAX && all.writes.length > 0)
+    return resultOf(job, completed(uncommittableReply(changeBytes)), NO_CHANGES)
+  const batch = {
+    index: 0,
+    counter: 0,
+    reads: omitsReads ? [] : all.reads,
+    writes: all.writes,
+    revisions: all.written.map(({ revision }) => revision),
+    answers: []
+  }
+  return {
+    outcome: encodeOutcomes([[outcome]]),
+    isWaiting: outcome.type === 'waiting',
+    changes: leaderCommand({ type: 'store-batch', ...batch }).slice(),
+    changeBytes,
+    omitsReads
+  }
+}
+
+/** The reply to a transaction remains an array, because the connection looks at its items. */
+function withEncodedReply(outcome: Outcome, call: Call, isResp3: boolean | undefined): Outcome {
+  if (outcome.type !== 'completed' || isResp3 === undefined) return outcome
+  const encode = (reply: Reply): Reply =>
+    typeof reply === 'object' && replyBytes(reply) >= ENCODED_BYTES_MIN && !isError(reply)
+      ? { kind: 'encoded', text: encodeReply(reply, isResp3) }
+      : reply
+  const { reply } = outcome
+  const isTransaction = call.watched !== undefined && isArrayReply(reply)
+  return { ...outcome, reply: isTransaction ? reply.map(encode) : encode(reply) }
+}
+
+const isError = (reply: Reply): boolean => isTagged(reply) && reply.kind === 'error'

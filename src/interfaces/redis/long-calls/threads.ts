@@ -1,0 +1,131 @@
+import { existsSync } from 'node:fs'
+import { MessageChannel, type MessagePort, Worker } from 'node:worker_threads'
+import type { Cancel } from '../../../base/platform/clock.ts'
+import { errorMessage } from '../../../base/platform/errors.ts'
+import type { Answer, Job, JobOwner, JobResult, Question, Workers } from './job.ts'
+
+/** An idle thread ends after this time, which frees its memory. Starting one takes about 100 ms. */
+const IDLE_MS_MAX = 10_000
+/** About as much as the main thread has, so that a script may nest equally deep in both. */
+const STACK_MIB = 1.2
+
+export interface ThreadData {
+  /** Carries the answers. Undefined cancels the job. */
+  readonly answers: MessagePort
+  /** Its only element is set to 1 when an answer has been posted. */
+  readonly signal: Int32Array
+}
+
+/** A result is undefined if the job was cancelled. */
+export type ThreadMessage = { readonly question: Question } | { readonly result?: JobResult }
+
+interface Task {
+  readonly job: Job
+  /** Undefined after a cancel. */
+  owner: JobOwner | undefined
+  /** Defined while the thread waits for an answer. */
+  reply: ((answer: Answer | undefined) => void) | undefined
+}
+
+interface Thread extends ThreadData {
+  readonly worker: Worker
+  task: Task | undefined
+  idleTimer: NodeJS.Timeout | undefined
+}
+
+/** Runs jobs in worker threads, which it starts on demand. They do not keep the process alive. */
+export class Threads implements Workers {
+  readonly #threadsMax: number
+  readonly #threads = new Set<Thread>()
+  readonly #waiting = new Set<Task>()
+
+  constructor(threadsMax: number) {
+    this.#threadsMax = threadsMax
+  }
+
+  run(job: Job, owner: JobOwner): Cancel {
+    const task: Task = { job, owner, reply: undefined }
+    this.#waiting.add(task)
+    this.#dispatch()
+    return () => {
+      this.#waiting.delete(task)
+      task.owner = undefined
+      task.reply?.(undefined)
+    }
+  }
+
+  /** Ends all jobs without a callback. */
+  close(): void {
+    this.#waiting.clear()
+    for (const thread of this.#threads) this.#end(thread)
+  }
+
+  #dispatch(): void {
+    for (const task of this.#waiting) {
+      const idle = [...this.#threads].find((thread) => thread.task === undefined)
+      if (idle === undefined && this.#threads.size >= this.#threadsMax) return
+      this.#waiting.delete(task)
+      try {
+        const thread = idle ?? this.#start()
+        clearTimeout(thread.idleTimer)
+        thread.task = task
+        thread.worker.postMessage(task.job)
+      } catch (error) {
+        setImmediate(() => task.owner?.onError(`cannot start a thread: ${errorMessage(error)}`))
+      }
+    }
+  }
+
+  #start(): Thread {
+    const built = new URL('thread-main.js', import.meta.url)
+    const script = existsSync(built) ? built : new URL('thread-main.ts', import.meta.url)
+    const { port1, port2 } = new MessageChannel()
+    const signal = new Int32Array(new SharedArrayBuffer(4))
+    const worker = new Worker(script, {
+      execArgv: ['--no-warnings'],
+      env: {},
+      resourceLimits: { stackSizeMb: STACK_MIB },
+      workerData: { answers: port2, signal } satisfies ThreadData,
+      transferList: [port2]
+    })
+    const thread: Thread = { worker, answers: port1, signal, task: undefined, idleTimer: undefined }
+    worker.on('message', (message: ThreadMessage) => this.#onMessage(thread, message))
+    worker.on('error', (error) => {
+      const owner = thread.task?.owner
+      this.#end(thread)
+      owner?.onError(errorMessage(error))
+      this.#dispatch()
+    })
+    worker.unref()
+    this.#threads.add(thread)
+    return thread
+  }
+
+  #onMessage(thread: Thread, message: ThreadMessage): void {
+    const { task, answers, signal } = thread
+    if (task === undefined) return
+    if ('question' in message) {
+      task.reply = (answer) => {
+        task.reply = undefined
+        answers.postMessage(answer)
+        Atomics.store(signal, 0, 1)
+        Atomics.notify(signal, 0)
+      }
+      if (task.owner === undefined) task.reply(undefined)
+      else task.owner.onQuestion(message.question, (answer) => task.reply?.(answer))
+      return
+    }
+    thread.task = undefined
+    thread.idleTimer = setTimeout(() => this.#end(thread), IDLE_MS_MAX).unref()
+    if (message.result !== undefined) task.owner?.onResult(message.result)
+    this.#dispatch()
+  }
+
+  #end(thread: Thread): void {
+    this.#threads.delete(thread)
+    thread.task = undefined
+    clearTimeout(thread.idleTimer)
+    thread.answers.close()
+    void thread.worker.terminate()
+  }
+}

@@ -1,0 +1,101 @@
+import { expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type { CallOutcome } from '../../../src/client/routing/types.ts'
+import type { SimulatedCluster } from '../../../src/testing/simulation/cluster.ts'
+import { awaitResult, startCluster } from '../harness/cluster.ts'
+import { Connection, homeLeader, numbered } from './connection.ts'
+
+// A call that reads the key `large` is too slow for the event loop.
+
+const LARGE_BYTES = 600_000
+
+function start(name: string, nodes = 1): [SimulatedCluster, Connection] {
+  const limits = { redisInlineUnitsMax: LARGE_BYTES - 100_000 }
+  const cluster = startCluster(name, nodes, 0, { partitions: 2, replicas: nodes, limits })
+  const redis = new Connection(cluster)
+  put(cluster, 'large', 'x'.repeat(LARGE_BYTES))
+  redis.run('set first 1')
+  return [cluster, redis]
+}
+
+/** Writes a Redis string through another interface. */
+function put(cluster: SimulatedCluster, key: string, value: string): void {
+  const operation = { type: 'put', key: utf8(`{redis:0}${key}`), value: utf8(value) } as const
+  const outcome = awaitResult<CallOutcome>(cluster, (done) =>
+    cluster.nodes[0]?.server?.call({ kind: 'mutate', operation }, { timeoutMs: 5_000 }, done)
+  )
+  expect(outcome.ok).toBe(true)
+}
+
+/** A script that copies `first` to `copy`, and reads `count` further keys in between. */
+const copying = (count: number): string[] => [
+  'eval',
+  `redis.call('get', 'large')
+   local value, found = redis.call('get', 'first'), 0
+   for i = 0, ${count - 1} do found = found + redis.call('exists', 'k' .. i) end
+   redis.call('set', 'copy', value)
+   redis.call('incr', 'runs')
+   return found`,
+  '0'
+]
+
+test('a slow call keeps its place in a pipeline, and runs once', () => {
+  const [cluster, redis] = start('slow in a pipeline')
+  const others = [new Connection(cluster), new Connection(cluster)]
+  const counts = others.map((other) => other.send('incr other'))
+  const commands = ['set first 2', copying(1), 'get copy', 'bitcount large', 'incr runs']
+  expect(redis.pipeline(commands)).toEqual(['OK', 0, '2', 4 * LARGE_BYTES, 2])
+  expect(counts.map((count) => count.wait())).toEqual([1, 2])
+})
+
+test.each([100, 1_500])('other interfaces go on beside a script with %i keys', (count) => {
+  const [cluster, redis] = start(`beside ${count}`)
+  redis.run('mset k7 x k99 x')
+  const pending = redis.send(copying(count))
+  cluster.run(80)
+  put(cluster, 'first', 'changed')
+  expect(pending.reply).toBeUndefined()
+  for (let i = 0; i < 3; i++) put(cluster, 'unrelated', `${i}`)
+  expect(pending.wait()).toBe(2)
+  expect(redis.run('mget copy runs')).toEqual(['changed', '1'])
+})
+
+test('a script with many keys commits among constant writes, and sees the keys it guessed', () => {
+  const [cluster, redis] = start('guesses')
+  redis.run('mset k300 x k1499 x')
+  const pending = redis.send(copying(1_500))
+  const operation = { type: 'put', key: utf8('{redis:0}unrelated'), value: utf8('x') } as const
+  for (let i = 0; i < 5_000 && pending.reply === undefined; i++) {
+    cluster.nodes[0]?.server?.call({ kind: 'mutate', operation }, { timeoutMs: 5_000 }, () => {})
+    cluster.run(2)
+  }
+  expect(pending.reply).toBe(2)
+  expect(redis.run('get runs')).toBe('1')
+})
+
+test('a key that expires during a script with many keys is not used afterwards', () => {
+  const [, redis] = start('expiry')
+  redis.run('set k0 x px 120')
+  expect(redis.run(copying(1_500))).toBe(0)
+})
+
+test('a slow script runs once if its leader dies meanwhile', () => {
+  const [cluster] = start('leader dies', 3)
+  const { leader, others } = homeLeader(cluster)
+  const redis = new Connection(cluster, others[0])
+  const pending = redis.send(copying(100))
+  cluster.run(80)
+  leader.kill()
+  expect(pending.wait()).toBe(0)
+  expect(redis.run('get runs')).toBe('1')
+})
+
+test('a slow read of a collection returns it whole, encoded for its connection', () => {
+  const [, redis] = start('collection')
+  const members = numbered('member', 12_000)
+  redis.run(['rpush', 'list', ...members])
+  expect(redis.run('lrange list 0 -1')).toEqual(members)
+  redis.session.protocol = { isResp3: false }
+  const text = members.map((member) => `$${member.length}\r\n${member}\r\n`).join('')
+  expect(redis.run('lrange list 0 -1')).toBe(`*12000\r\n${text}`)
+})
