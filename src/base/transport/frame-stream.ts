@@ -8,6 +8,12 @@ import { DRAINED_BYTES } from './transport.ts'
 /** Frames queued in one event-loop turn are joined into writes of about this size. */
 const WRITE_BYTES = 256 * 1024
 
+/**
+ * A larger part is written by itself instead. V8 starts a full garbage collection, of about
+ * 100 ms, for every 64 MiB of buffers, which makes a copy cost more than another write.
+ */
+const COPIED_BYTES_MAX = 48 * 1024
+
 export interface FrameStreamHandlers {
   readonly traffic: Traffic
   /** The handler may keep the frame. Never called synchronously from a FrameStream method. */
@@ -242,9 +248,13 @@ export function runOrCrash(run: () => void): void {
 function join(queue: readonly (number | Uint8Array)[], from: number): [Uint8Array, number] {
   let to = from
   let length = 0
-  while (to < queue.length && (length === 0 || length < WRITE_BYTES)) {
-    length += sizeOf(queue[to] as number | Uint8Array)
-    to++
+  for (; to < queue.length && length < WRITE_BYTES; to++) {
+    const part = queue[to] as number | Uint8Array
+    if (typeof part !== 'number' && part.length > COPIED_BYTES_MAX) {
+      if (length === 0) return [part, to + 1]
+      break
+    }
+    length += sizeOf(part)
   }
   const buffer = new Uint8Array(length)
   let offset = 0
@@ -283,16 +293,18 @@ export class FrameReader {
   feed(chunk: Uint8Array, frame: (frame: Uint8Array) => boolean): void {
     let rest = chunk
     if (this.#bufferedBytes > 0) {
-      this.#parts.push(rest)
-      this.#bufferedBytes += rest.length
-      if (this.#neededBytes === 0 && this.#bufferedBytes >= 4) {
+      if (this.#neededBytes === 0) {
+        rest = this.#bufferUpTo(4, rest)
+        if (this.#bufferedBytes < 4) return
         this.#neededBytes = 4 + this.#length(this.#concat(), 0)
       }
-      if (this.#neededBytes === 0 || this.#bufferedBytes < this.#neededBytes) return
-      rest = this.#concat()
+      rest = this.#bufferUpTo(this.#neededBytes, rest)
+      if (this.#bufferedBytes < this.#neededBytes) return
+      const whole = this.#concat()
       this.#parts = []
       this.#bufferedBytes = 0
       this.#neededBytes = 0
+      if (!frame(sliceFrame(whole, 4, whole.length))) return
     }
     let offset = 0
     while (rest.length - offset >= 4) {
@@ -308,6 +320,14 @@ export class FrameReader {
       this.#parts = [rest.subarray(offset)]
       this.#bufferedBytes = rest.length - offset
     }
+  }
+
+  /** Buffers the start of `chunk` until `total` bytes are buffered, and returns the rest. */
+  #bufferUpTo(total: number, chunk: Uint8Array): Uint8Array {
+    const taken = chunk.subarray(0, total - this.#bufferedBytes)
+    if (taken.length > 0) this.#parts.push(taken)
+    this.#bufferedBytes += taken.length
+    return chunk.subarray(taken.length)
   }
 
   #concat(): Uint8Array {

@@ -85,3 +85,14 @@ test('a large frame in small chunks is copied only once', () => {
   for (let i = 0; i < stream.length; i += 1_024) chunks.push(stream.subarray(i, i + 1_024))
   expect(read(chunks, 10 * 1024 * 1024)[0]?.length).toBe(9 * 1024 * 1024)
 })
+
+test('a frame that follows a split frame in one chunk is not copied', () => {
+  const reader = new FrameReader(100)
+  const frames: Uint8Array[] = []
+  const collect = (frame: Uint8Array): boolean => frames.push(frame) > 0
+  const chunk = Uint8Array.of(2, 0, 0, 0, 3, 7, 8, 9)
+  reader.feed(Uint8Array.of(0, 0, 0, 2, 1), collect)
+  reader.feed(chunk, collect)
+  expect(frames).toEqual([Uint8Array.of(1, 2), Uint8Array.of(7, 8, 9)])
+  expect(frames[1]?.buffer).toBe(chunk.buffer)
+})
