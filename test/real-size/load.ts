@@ -5,7 +5,7 @@ import type { States } from './model.ts'
 import { waitUntil } from './wait-until.ts'
 import { Watcher } from './watcher.ts'
 import { FileWorkload } from './workloads/files.ts'
-import { KeyWorkload, LARGE_KEYS, SMALL_KEYS } from './workloads/keys.ts'
+import { KeyWorkload, LARGE_KEYS, MEDIUM_KEYS, SMALL_KEYS } from './workloads/keys.ts'
 import { RedisWorkload } from './workloads/redis.ts'
 import type { RedisConnection } from './workloads/redis-connection.ts'
 import { TableWorkload } from './workloads/tables.ts'
@@ -20,6 +20,7 @@ const SLOW_PAUSE_MS = 250
 
 interface Workloads {
   readonly small: KeyWorkload
+  readonly medium: KeyWorkload
   readonly large: KeyWorkload
   readonly redis: RedisWorkload
   readonly tables: TableWorkload
@@ -55,6 +56,7 @@ export class Load {
   ): Promise<Load> {
     return new Load(context, random, {
       small: new KeyWorkload(context, SMALL_KEYS),
+      medium: new KeyWorkload(context, MEDIUM_KEYS),
       large: new KeyWorkload(context, LARGE_KEYS),
       redis: new RedisWorkload(context, connectRedis),
       tables: await TableWorkload.open(context, build),
@@ -115,11 +117,11 @@ export class Load {
   }
 
   async #scan(progress: Progress): Promise<void> {
-    const { small, large } = this.workloads
+    const { small, medium, large } = this.workloads
     for (let i = 0; i < SCANS_PER_STEP; i++) {
       await progress(i / SCANS_PER_STEP)
-      await Promise.all([small, large].map((keys) => keys.checkScan(this.#random)))
-      this.counts.scans += 2
+      await Promise.all([small, medium, large].map((keys) => keys.checkScan(this.#random)))
+      this.counts.scans += 3
     }
   }
 }

@@ -3,6 +3,7 @@ import { ClassicLevel } from 'classic-level'
 import { equalBytes } from '../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../src/base/protocol/ids.ts'
 import { META_KEY } from '../../src/core/state/row-keys.ts'
+import { openFiles } from '../../src/core/storage/files.ts'
 import {
   decodePointer,
   pointerKey,
@@ -10,13 +11,15 @@ import {
   statePrefix,
   subKeyOf
 } from '../../src/core/storage/store-keys.ts'
+import { isReference } from '../../src/core/storage/values/reference.ts'
+import { readValue } from '../../src/core/storage/values/value-files.ts'
 import { Anomaly } from './model.ts'
 
 type Level = ClassicLevel<Uint8Array, Uint8Array>
 type Row = readonly [key: Uint8Array, value: Uint8Array]
 
 /**
- * Compares the replicas of each partition byte by byte, directly in the LevelDB files of stopped
+ * Compares the replicas of each partition byte by byte, directly in the files of stopped
  * nodes. `placement` has the data directories of each partition. Returns the number of rows.
  */
 export async function compareReplicas(placement: readonly (readonly string[])[]): Promise<number> {
@@ -50,11 +53,14 @@ async function* rowsOf(store: Level, partition: number): AsyncGenerator<Row, und
   const pointer = stored && decodePointer(stored)
   if (pointer?.live === false) throw new Anomaly(`${store.location} lacks partition ${partition}`)
   const range = prefixRange(statePrefix(group, pointer?.generation ?? 0))
+  const values = openFiles(store.location)
   let hasMeta = false
-  for await (const [key, value] of store.iterator(range)) {
+  for await (const [key, row] of store.iterator(range)) {
+    const value = isReference(row) ? readValue(values, key, row) : row
     if (equalBytes(subKeyOf(key), META_KEY)) hasMeta = true
     else yield [subKeyOf(key), value]
   }
+  values.closeReaders()
   if (!hasMeta) throw new Anomaly(`${store.location} has no meta row of partition ${partition}`)
 }
 

@@ -14,14 +14,20 @@ function starter(sandbox: Sandbox): () => NodeProcess {
   return () => sandbox.add(new NodeProcess(args, join(sandbox.directory, 'node.log')))
 }
 
-test('a large store is verified after the start, unless damage was found in it', async () => {
+/** Large enough to fill tables quickly, and too small for a value file. */
+const ROW_BYTES = 16_000
+
+test.each([
+  { place: 'a table', bytes: ROW_BYTES, again: 'a key record does not match its hash' },
+  { place: 'a value file', bytes: 500_000, again: 'does not match its checksum' }
+])('a large store is verified after the start, unless $place is damaged', async (variant) => {
   await using sandbox = new Sandbox()
   const data = join(sandbox.directory, 'data')
   const start = starter(sandbox)
-  const body = randomBytes(500_000)
+  const body = randomBytes(variant.bytes)
   let node = start()
   const url = await node.ready(WAIT_MS)
-  for (let i = 0; i < 12; i++) {
+  for (let i = 0; i * body.length < 6_000_000; i++) {
     const response = await fetch(`${url}/v1/kv/key${i}?timeout=${WAIT_MS}`, { method: 'PUT', body })
     expect(response.status).toBe(200)
   }
@@ -37,10 +43,11 @@ test('a large store is verified after the start, unless damage was found in it',
   await node.exited()
 
   const files = fs.readdirSync(join(data, 'state')).map((name) => join(data, 'state', name))
-  const table = files.find((file) => fs.statSync(file).size > body.length) as string
+  const table = files.find((file) => fs.statSync(file).size > 1_000_000) as string
   const bytes = fs.readFileSync(table)
-  fs.writeFileSync(table, bytes.fill(0, 250_000, 250_100))
-  for (const message of ['does not match its checksum', 'a key record does not match its hash']) {
+  const at = bytes.indexOf(body, 250_000) + 1_000
+  fs.writeFileSync(table, bytes.fill(0, at, at + 100))
+  for (const message of ['does not match its checksum', variant.again]) {
     node = start()
     expect([await node.exited(), node.log]).toEqual([2, expect.stringContaining(message)])
   }
@@ -52,7 +59,7 @@ test('a key that is damaged and then compacted is never served after a restart',
   const start = starter(sandbox)
   let node = start()
   let url = await node.ready(WAIT_MS)
-  const body = randomBytes(500_000)
+  const body = randomBytes(ROW_BYTES)
   const put = (key: string) =>
     fetch(`${url}/v1/kv/${key}?timeout=${WAIT_MS}`, { method: 'PUT', body })
   await put('the-damaged-key')
@@ -66,8 +73,10 @@ test('a key that is damaged and then compacted is never served after a restart',
   bytes.write('X', bytes.indexOf('damaged-key'))
   fs.writeFileSync(table, bytes, { flag: 'r+' })
 
-  // The last put fails if the node exits before it responds.
-  for (let i = 0; i < 1_000 && fs.existsSync(table); i++) await Promise.allSettled([put(`key${i}`)])
+  // The last puts fail if the node exits before it responds.
+  for (let i = 0; i < 1_000 && fs.existsSync(table); i++) {
+    await Promise.allSettled(Array.from({ length: 32 }, (_, j) => put(`key${i}-${j}`)))
+  }
   expect([await node.exited(), node.log]).toEqual([
     2,
     expect.stringContaining('does not match its checksum')

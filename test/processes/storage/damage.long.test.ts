@@ -4,7 +4,8 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
-const VALUES = Array.from({ length: 40 }, () => randomBytes(200_000))
+/** Those of 16,000 bytes stay in LevelDB's tables. */
+const VALUES = Array.from({ length: 400 }, (_, i) => randomBytes(i === 0 ? 200_000 : 16_000))
 
 const urlOf = (node: string | undefined, key: number): string =>
   `${node}/v1/kv/key${key}?timeout=${READY_MS_MAX}`
@@ -14,10 +15,10 @@ async function metric(url: string | undefined, name: string): Promise<number> {
   return Number(new RegExp(`^${name} (\\S+)`, 'm').exec(text)?.[1])
 }
 
-/** Returns the table that it changed. */
+/** Returns the file that it changed. */
 function flipBitOf(state: string, value: Buffer): string {
-  const tables = fs.readdirSync(state).filter((name) => name.endsWith('.ldb'))
-  const file = tables
+  const names = fs.readdirSync(state).filter((name) => /\.(ldb|data)$/.test(name))
+  const file = names
     .map((name) => join(state, name))
     .find((one) => fs.readFileSync(one).includes(value))
   const bytes = fs.readFileSync(file as string)
@@ -27,15 +28,20 @@ function flipBitOf(state: string, value: Buffer): string {
 }
 
 test.each([
-  { when: 'while it serves', isVerified: true },
-  { when: 'at its start', isVerified: false }
-])('a node that finds a flipped bit $when rebuilds the replica', async ({ isVerified }) => {
+  { when: 'while it serves', isVerified: true, key: 20, reason: 'its checksum' },
+  { when: 'at its start', isVerified: false, key: 20, reason: 'its hash' },
+  { when: 'in a value file', isVerified: true, key: 0, reason: 'its checksum' }
+])('a node that finds a flipped bit $when rebuilds the replica', async (variant) => {
   await using sandbox = new NodeSandbox()
   const cluster = await sandbox.cluster({ partitions: 4 }).start()
   const putAll = async (): Promise<void> => {
-    for (const [key, body] of VALUES.entries()) {
-      expect((await fetch(urlOf(cluster.urls[0], key), { method: 'PUT', body })).status).toBe(200)
+    const left = VALUES.entries()
+    const putLeft = async (): Promise<void> => {
+      for (const [key, body] of left) {
+        expect((await fetch(urlOf(cluster.urls[0], key), { method: 'PUT', body })).status).toBe(200)
+      }
     }
+    await Promise.all(Array.from({ length: 16 }, putLeft))
   }
   const stop = async (): Promise<void> => {
     cluster.nodes[2]?.kill('SIGTERM')
@@ -48,19 +54,17 @@ test.each([
   await cluster.restart(2)
   await stop()
   const state = join(cluster.directoryOf(2), 'state')
-  const table = flipBitOf(state, VALUES[20] as Buffer)
-  if (!isVerified) fs.rmSync(join(state, 'VERIFIED'))
+  const file = flipBitOf(state, VALUES[variant.key] as Buffer)
+  if (!variant.isVerified) fs.rmSync(join(state, 'VERIFIED'))
   await cluster.restart(2)
   const node = cluster.nodes[2]
   await expect.poll(() => node?.log).toContain('"replica damaged"')
-  expect(node?.log).toContain(
-    isVerified ? 'does not match its checksum' : 'does not match its hash'
-  )
+  expect(node?.log).toContain(`does not match ${variant.reason}`)
   await expect.poll(() => metric(cluster.urls[2], 'keymesh_groups_damaged')).toBe(0)
   await expect.poll(() => metric(cluster.urls[2], 'keymesh_keys')).toBe(VALUES.length)
 
   // The damaged table is compacted without harm.
-  while (fs.existsSync(table)) await putAll()
+  while (file.endsWith('.ldb') && fs.existsSync(file)) await putAll()
   for (const [key, value] of VALUES.entries()) {
     const response = await fetch(`${urlOf(cluster.urls[2], key)}&consistency=eventual`)
     expect(value.equals(Buffer.from(await response.arrayBuffer()))).toBe(true)

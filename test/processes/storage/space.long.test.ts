@@ -5,21 +5,29 @@ import { usedBytes } from '../../../cluster/disk-usage.ts'
 import { NodeSandbox, READY_MS_MAX } from '../harness.ts'
 
 const MIB = 1024 * 1024
-const KEYS = 400
-const VALUE = randomBytes(1_000_000)
+const STORED_BYTES = 400_000_000
+/** For LevelDB, and for value files. */
+const [SMALL, LARGE] = [randomBytes(16_000), randomBytes(1_000_000)]
 const RETURNED_MS_MAX = 120_000
 
-async function send(url: string, method: 'PUT' | 'DELETE', keys: readonly number[]): Promise<void> {
-  const body = method === 'PUT' ? VALUE : null
-  for (const key of keys) {
-    const response = await fetch(`${url}/v1/kv/${key}?timeout=${READY_MS_MAX}`, { method, body })
-    expect(response.ok, await response.text()).toBe(true)
+/** Deletes the keys if `body` is null. */
+async function send(url: string, keys: readonly number[], body: Buffer | null): Promise<void> {
+  const method = body === null ? 'DELETE' : 'PUT'
+  const left = keys.values()
+  const sendLeft = async (): Promise<void> => {
+    for (const key of left) {
+      const response = await fetch(`${url}/v1/kv/${key}?timeout=${READY_MS_MAX}`, { method, body })
+      expect(response.ok, await response.text()).toBe(true)
+    }
   }
+  await Promise.all(Array.from({ length: body === LARGE ? 1 : 16 }, sendLeft))
 }
 
 test.concurrent.for([
-  { name: 'while the node runs', partitions: '64', isKilled: false },
-  { name: 'after the node was killed', partitions: '1', isKilled: true }
+  { name: 'while the node runs', partitions: '64', isKilled: false, value: SMALL },
+  { name: 'after the node was killed', partitions: '1', isKilled: true, value: SMALL },
+  { name: 'from value files', partitions: '64', isKilled: false, value: LARGE },
+  { name: 'from value files after a kill', partitions: '1', isKilled: true, value: LARGE }
 ])('the space of deleted keys returns $name', { timeout: 300_000 }, async (variant, { expect }) => {
   await using sandbox = new NodeSandbox()
   const args = ['--bootstrap', '--replicas', '1', '--partitions', variant.partitions]
@@ -29,16 +37,16 @@ test.concurrent.for([
   // The node fills its disk reserve of 32 MiB in its first seconds.
   await expect.poll(nodeBytes).toBeGreaterThan(32 * MIB)
   const emptyBytes = nodeBytes()
-  const keys = Array.from({ length: KEYS }, (_, i) => i)
+  const keys = Array.from({ length: STORED_BYTES / variant.value.length }, (_, i) => i)
   const deleted = keys.filter((key) => key % 10 !== 0)
-  await send(url, 'PUT', keys)
-  await send(url, 'DELETE', deleted)
+  await send(url, keys, variant.value)
+  await send(url, deleted, null)
   if (variant.isKilled) {
     node.kill('SIGKILL')
     await node.exited()
     await sandbox.start('node', args).ready(READY_MS_MAX)
   }
-  const liveBytes = (KEYS - deleted.length) * VALUE.length
+  const liveBytes = (keys.length - deleted.length) * variant.value.length
   await expect
     .poll(() => nodeBytes() - emptyBytes, { timeout: RETURNED_MS_MAX, interval: 1_000 })
     .toBeLessThan(1.5 * liveBytes + 90 * MIB)

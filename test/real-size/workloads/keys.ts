@@ -25,14 +25,25 @@ export const SMALL_KEYS: KeyShape = {
   share: 0.15
 }
 
+/** The largest values that stay in LevelDB, and so make it compact. */
+export const MEDIUM_KEYS: KeyShape = {
+  prefix: 'medium/',
+  writers: 2,
+  isBulk: true,
+  valueBytes: [12_000, 16_000],
+  keysPerRound: 48,
+  deletedKeysRead: 64,
+  share: 0.3
+}
+
 export const LARGE_KEYS: KeyShape = {
   prefix: 'large/',
-  writers: 3,
+  writers: 2,
   isBulk: true,
   valueBytes: [50_000, 700_000],
   keysPerRound: 3,
   deletedKeysRead: 64,
-  share: 0.6
+  share: 0.3
 }
 
 /** With several versions of a key in LevelDB, a compaction has the most to get wrong. */

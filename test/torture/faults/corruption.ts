@@ -108,5 +108,5 @@ const sizeOf = (file: string): number => readFileSync(file).length
 /** Excludes directories and LevelDB's LOG and LOCK files. */
 function isDataFile(name: string): boolean {
   if (/^(node\.key|format)$/.test(name)) return true
-  return /^log\/.|^state\/(.*\.(ldb|log)|CURRENT|MANIFEST-.*)$/.test(name)
+  return /^log\/.|^state\/(.*\.(ldb|log|data)|CURRENT|MANIFEST-.*)$/.test(name)
 }
