@@ -88,10 +88,44 @@ export class GroupCommands {
     return announce(decideLeavesRecord ? committed : withRecord(committed, name, NO_RECORD), 'C')
   }
 
+  /** Runs all parts in one entry of a shared log. It leaves no record and sends no RESOLVE. */
+  transact(state: State, c: number, fault: Fault): State {
+    const name = nameOf(c)
+    const reply = (next: State, outcome: Outcome | 'K' | 'E'): State =>
+      next.coordinators[c]?.phase === 'o'
+        ? notifyClient(withPhase(next, c, '.'), name, outcome)
+        : next
+    const hasBegun =
+      state.records[name]?.state !== '-' || state.groups.some(({ part }) => part === name)
+    if (hasBegun && this.#rules.oneEntryYields) return state
+    let next = state
+    for (const at of state.groups.keys()) {
+      if (this.#isAcked(next, at, name)) return next
+      const memo = memoOf(next, at, name)
+      if (memo !== '-') return at === 0 ? reply(next, memo) : next
+      if (this.#isOld(next, at, c) || (fault === 'full' && at > 0)) return next
+      next = this.#acknowledge(next, at, name)
+    }
+    const aborted = storeMemo(next, 0, name, 'A')
+    if (this.#isIdempotent && next.storedOutcome !== NO_ANSWER)
+      return reply(aborted, resultFor(next.storedOutcome, name))
+    const isKeyRefused =
+      this.#isIdempotent && (next.late || next.records.some((record) => record.state === 'P'))
+    if (isKeyRefused || fault === 'check-fails' || next.groups.some(({ part }) => part >= 0))
+      return reply(aborted, 'A')
+    for (const [at, { applied }] of state.groups.entries()) {
+      next = withGroup(next, at, {
+        applied: applied.with(name, Math.min(2, (applied[name] ?? 0) + 1))
+      })
+      if (at === 0 || this.#rules.oneEntryMemos) next = storeMemo(next, at, name, 'C')
+    }
+    return reply(this.#isIdempotent ? { ...next, storedOutcome: name } : next, 'C')
+  }
+
   /** Whether an anchor with neither a record nor a memo reports the transaction as pending. */
   isCoordinating(state: State, name: number): boolean {
     return state.coordinators.some(({ phase }, c) => {
-      if (nameOf(c) !== name || phase === 'i' || phase === '.') return false
+      if (nameOf(c) !== name || phase === 'i' || phase === 'o' || phase === '.') return false
       const mayHaveForgotten = this.#isAcked(state, 0, name) || this.#isOld(state, 0, c)
       return !(mayHaveForgotten && this.#rules.pendingFence)
     })

@@ -63,6 +63,10 @@ export interface Rules {
   readonly decideLeavesRecord: boolean
   /** An anchor without a record reports "pending" only if it cannot have forgotten a commit. */
   readonly pendingFence: boolean
+  /** A commit in one entry leaves a memo in every group, and not only in the anchor. */
+  readonly oneEntryMemos: boolean
+  /** A commit in one entry does not run if the transaction has a prepared part or a record. */
+  readonly oneEntryYields: boolean
 }
 
 export const RULES: Rules = {
@@ -95,7 +99,9 @@ export const RULES: Rules = {
   otherwiseIsStored: true,
   decideNeedsVotes: true,
   decideLeavesRecord: true,
-  pendingFence: true
+  pendingFence: true,
+  oneEntryMemos: true,
+  oneEntryYields: true
 }
 
 /** The participants, faults and concurrent activity that a search includes. */
@@ -107,6 +113,12 @@ export interface Scenario {
    * CREATE and COMMIT, as a leader does that has not learned of a cluster upgrade yet.
    */
   readonly lastAgents?: readonly number[]
+  /**
+   * The leaders that find all groups in one log, and first propose the transaction as one entry.
+   * Groups keep their state when they change their log, so a split or a merge only decides whether
+   * that entry is skipped. The leader may therefore turn to two phases at any time.
+   */
+  readonly oneEntry?: readonly number[]
   /** The request reaches two leaders of the anchor, in either order, early or late. */
   readonly secondLeader?: boolean
   /** After an abort, the client retries with the next sequence number. */
@@ -163,8 +175,8 @@ export interface Group {
 export type Reply = 'o' | 'r' | '-'
 
 export interface Coordinator {
-  /** Idle, preparing, committing, aborting, or (`.`) finished or crashed. */
-  readonly phase: 'i' | 'p' | 'c' | 'a' | '.'
+  /** Idle, in one entry, preparing, committing, aborting, or (`.`) finished or crashed. */
+  readonly phase: 'i' | 'o' | 'p' | 'c' | 'a' | '.'
   /** Indexed by group. The anchor's entry is the reply to CREATE. */
   readonly replies: readonly Reply[]
   /** Indexed by group: the era that the coordinator's messages carry. */

@@ -22,8 +22,20 @@ const REPEAT_EVICTIONS: Scenario = { ...REPEAT, evictions: true }
 const DECIDE: Scenario = { others: 1, lastAgents: [0, 1, 2] }
 const DECIDE_LEADERS: Scenario = { ...DECIDE, secondLeader: true }
 const DECIDE_READER: Scenario = { ...DECIDE_LEADERS, reader: true }
+const ONE_ENTRY: Scenario = { ...EVICTIONS, oneEntry: [0], refusals: true, full: true }
+const ONE_ENTRY_LEADERS: Scenario = { ...LEADERS, oneEntry: [1] }
+const ONE_ENTRY_CREATE: Scenario = { ...ONE_ENTRY_LEADERS, evictions: true }
+const ONE_ENTRY_DECIDE: Scenario = { ...ONE_ENTRY_CREATE, ...DECIDE, oneEntry: [0, 1] }
+const ONE_ENTRY_REPEAT: Scenario = { ...REPEAT_IDLE, oneEntry: [0, 2] }
+const AFTER_ONE_ENTRY = ['two phases after one entry']
 /** Searched exhaustively only by `npm run test:long`. */
-const LARGE = [REPEAT_LEADERS, REPEAT_EVICTIONS]
+const LARGE = [
+  REPEAT_LEADERS,
+  REPEAT_EVICTIONS,
+  ONE_ENTRY_CREATE,
+  ONE_ENTRY_DECIDE,
+  ONE_ENTRY_REPEAT
+]
 
 const SCENARIOS: readonly (readonly [string, Scenario, readonly string[]])[] = [
   ['one coordinator', ALONE, ['commit reported', 'abort reported', 'a tombstone', 'forgotten']],
@@ -66,6 +78,12 @@ const SCENARIOS: readonly (readonly [string, Scenario, readonly string[]])[] = [
     ['absent']
   ],
   ['DECIDE beside CREATE', { ...scaled(LEADERS, WORST), lastAgents: [0] }, ['the second leader']],
+  ['one entry beside CREATE', ONE_ENTRY, AFTER_ONE_ENTRY],
+  ['one entry beside DECIDE', { ...ONE_ENTRY, ...DECIDE }, AFTER_ONE_ENTRY],
+  ['one entry with a reader', { ...DECIDE, oneEntry: [0], reader: true }, ['read after the reply']],
+  ['one entry beside the CREATE of another leader', ONE_ENTRY_CREATE, AFTER_ONE_ENTRY],
+  ['one entry beside the DECIDE of another leader', ONE_ENTRY_DECIDE, AFTER_ONE_ENTRY],
+  ['one entry with a repeat', ONE_ENTRY_REPEAT, ['one entry', 'repeat deduplicated']],
   ['combined faults', WORST, ['a late copy', 'unreported commit', 'the second leader']]
 ]
 
@@ -98,6 +116,8 @@ const DISABLED_RULES: readonly (readonly [Partial<Rules>, Scenario, string])[] =
   [{ decideNeedsVotes: false }, DECIDE, 'a commit is partial'],
   [{ decideLeavesRecord: false }, DECIDE, 'a commit is partial'],
   [{ pendingFence: false }, DECIDE_READER, 'a read misses a reported commit'],
+  [{ oneEntryMemos: false }, ONE_ENTRY, 'a write is applied twice'],
+  [{ oneEntryYields: false }, ONE_ENTRY_LEADERS, 'a commit is reported as aborted'],
   [{ checksStoredOutcome: false }, REPEAT, 'a repeated request commits twice'],
   [{ checksInProgress: false }, REPEAT_IDLE, 'a repeated request commits twice'],
   [{ answerWithCommit: false }, REPEAT, 'a repeated request commits twice'],

@@ -27,7 +27,8 @@ import type { Model } from './explore.ts'
 /*
  * Models the commit protocol of a transaction that writes one key in each of several groups. The
  * first group is the anchor. Each group takes atomic steps: Raft is assumed to be correct. Checks
- * fail nondeterministically; `isolation.ts` models concurrent transactions.
+ * fail nondeterministically; `isolation.ts` models concurrent transactions. Groups that share a log
+ * may also commit in one entry, while another attempt of the same request uses two phases.
  *
  * A sent message may arrive at any time, any number of times, or never. This includes the entries
  * of a deposed leader, which is more than Raft allows. A coordinator may crash between any two
@@ -145,6 +146,10 @@ class CommitModel implements Model<State> {
     if (records[FIRST]?.state === 'P' && records[FIRST].term === 1) probes.push('the second leader')
     if (isDone && groups[0]?.era === 1 && coordinators[1]?.phase === 'p') probes.push('a late copy')
     if (groups[0]?.memos[FIRST] === 'A' && !groups[0].resolved[FIRST]) probes.push('a tombstone')
+    const isOneEntry = (groups[0]?.applied[FIRST] ?? 0) > 0 && !groups[0]?.resolved[FIRST]
+    if (isOneEntry) probes.push('one entry')
+    if (isOneEntry && coordinators.some(({ phase }) => phase === 'p'))
+      probes.push('two phases after one entry')
     if (known[SECOND] === 'K') probes.push('repeat deduplicated')
     if (known[FIRST] === 'K') probes.push('original deduplicated')
     if (known[FIRST] === 'E' && known[SECOND] === 'E') probes.push('both conditions failed')
@@ -176,6 +181,7 @@ class CommitModel implements Model<State> {
   #coordinate(state: State, to: (label: string, next: State) => void): void {
     for (const [c, { phase }] of state.coordinators.entries()) {
       if (phase === 'i' && this.#mayBegin(state, c)) to(`begin ${c}`, this.#begin(state, c))
+      if (phase === 'o') to(`two phases ${c}`, this.#prepare(state, c))
       if (phase === 'p') this.#endPreparing(state, c, to)
       if (phase === 'i' || phase === '.' || this.#scenario.noGivingUp === true) continue
       to(`crash ${c}`, withPhase(state, c, '.'))
@@ -215,11 +221,16 @@ class CommitModel implements Model<State> {
     const now = state.groups.map(({ era }) => era)
     const before = state.coordinators[firstOf(nameOf(c))]?.knownEras ?? now
     const knownEras = c === 1 && this.#rules.sameKnownApplied ? before : now
+    const coordinator = { phase: 'o', replies: now.map(() => '-' as const), knownEras } as const
+    const begun = { ...state, coordinators: state.coordinators.with(c, coordinator) }
+    const isOneEntry = this.#scenario.oneEntry?.includes(c) === true
+    return isOneEntry ? send(begun, `transact ${c}`) : this.#prepare(begun, c)
+  }
+
+  #prepare(state: State, c: number): State {
     const messages = this.#isLastAgent(c) ? [] : [`create ${c}`]
     for (let at = 1; at < state.groups.length; at++) messages.push(`prepare ${c} ${at}`)
-    const begun = withPhase(state, c, 'p')
-    const coordinator = { phase: 'p', replies: now.map(() => '-' as const), knownEras } as const
-    return send({ ...begun, coordinators: begun.coordinators.with(c, coordinator) }, ...messages)
+    return send(withPhase(state, c, 'p'), ...messages)
   }
 
   #deliver(
@@ -231,10 +242,12 @@ class CommitModel implements Model<State> {
     const [kind = '', a = '', b = ''] = message.split(' ')
     const label = fault === 'none' ? message : `${message}, ${fault}`
     const commands = this.#commands
-    if (fault === 'check-fails' && !['create', 'prepare', 'decide'].includes(kind)) return
+    if (fault === 'check-fails' && !['create', 'prepare', 'decide', 'transact'].includes(kind))
+      return
     if (kind === 'create') to(label, commands.create(state, Number(a), fault))
     else if (kind === 'prepare') to(label, commands.prepare(state, Number(a), Number(b), fault))
     else if (kind === 'decide') to(label, commands.decide(state, Number(a), fault))
+    else if (kind === 'transact') to(label, commands.transact(state, Number(a), fault))
     else if (kind === 'decline') to(label, commands.decide(state, Number(a), 'check-fails'))
     else if (kind === 'commit') to(label, commands.commit(state, Number(a), fault))
     else if (kind === 'abort') to(label, commands.abort(state, Number(a), fault))
