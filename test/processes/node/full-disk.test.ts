@@ -118,8 +118,10 @@ longTest(
     if (typeof fixture === 'string') return skip(fixture)
     const node = fixture.sandbox.start('node', ['--bootstrap', '--partitions', '2'])
     const url = await node.ready(READY_MS_MAX)
-    const keys = Array.from({ length: 50 }, (_, i) => `k${i}`)
-    const body = randomBytes(150_000).toString('hex')
+    const keys = Array.from({ length: 940 }, (_, i) => `k${i}`)
+    // These values stay in LevelDB. The files of larger ones would be deleted before the disk
+    // fills.
+    const body = randomBytes(8_000).toString('hex')
     for (const key of keys) {
       expect((await request(url, `/v1/kv/${key}`, { method: 'PUT', body })).status).toBe(200)
     }

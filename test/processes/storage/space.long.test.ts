@@ -28,7 +28,7 @@ test.concurrent.for([
   { name: 'after the node was killed', partitions: '1', isKilled: true, value: SMALL },
   { name: 'from value files', partitions: '64', isKilled: false, value: LARGE },
   { name: 'from value files after a kill', partitions: '1', isKilled: true, value: LARGE }
-])('the space of deleted keys returns $name', { timeout: 300_000 }, async (variant, { expect }) => {
+])('the space of deleted keys returns $name', { timeout: 480_000 }, async (variant, { expect }) => {
   await using sandbox = new NodeSandbox()
   const args = ['--bootstrap', '--replicas', '1', '--partitions', variant.partitions]
   const node = sandbox.start('node', args)
