@@ -3,12 +3,13 @@ import { decodeCommand, type Operation, operationTypeOf } from './command.ts'
 import { FRAME } from './frame.ts'
 import { PROTOCOL_VERSION } from './handshake.ts'
 import type { DataOperation } from './key-operation.ts'
+import { TRANSACTION_OPERATIONS_MAX } from './limits.ts'
 import { OPERATIONS, partsOf } from './operations.ts'
 import { decodeRead, encodeRead } from './read.ts'
 import type { Request, RequestKind } from './request.ts'
 import { REQUESTS } from './request.ts'
 import { decodeScanPage, encodeScanPage } from './scan.ts'
-import type { Work } from './transaction.ts'
+import { ORDINARY_CHECKS_MAX, type Work } from './transaction.ts'
 import { decodeWatchResponse, encodeWatchResponse } from './watch.ts'
 
 type Since<Kind extends string> = Readonly<Record<Kind, number>>
@@ -128,6 +129,15 @@ export const REPLY_RESERVATIONS_SINCE = 3
 /** The first version in which a node keeps large values in files beside LevelDB. */
 export const VALUE_FILES_SINCE = 3
 
+/** The first version in which a part of a transaction may exceed TRANSACTION_OPERATIONS_MAX. */
+export const LARGE_PARTS_SINCE = 3
+
+/** The first version in which a leader may ask for a page of `SCAN`. */
+export const SCAN_INPUTS_SINCE = 3
+
+/** The first version in which the index of a sorted set may keep removed members. */
+export const STALE_INDEXES_SINCE = 3
+
 const FRAMES_BY_NUMBER: ReadonlyMap<number, number> = new Map(
   (Object.keys(FRAME) as (keyof typeof FRAME)[]).map((kind) => [FRAME[kind], FRAMES[kind]])
 )
@@ -143,6 +153,8 @@ export function commandSince(operation: Operation): number {
 
 function workSince({ checks, writes, priority }: Work): number {
   let since = priority === undefined ? 1 : LOCK_SETS_SINCE
+  if (writes.length > TRANSACTION_OPERATIONS_MAX || checks.length > ORDINARY_CHECKS_MAX)
+    since = Math.max(since, LARGE_PARTS_SINCE)
   for (const { type } of checks) since = Math.max(since, CHECKS[type])
   for (const write of writes) since = Math.max(since, dataSince(write))
   return since

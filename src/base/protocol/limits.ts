@@ -17,6 +17,8 @@ export const IDEMPOTENCY_KEY_BYTES_MAX = 128
 export const IDEMPOTENT_REQUEST_TTL_MS = 60_000
 /** Applies separately to the conditions and to the operations of a transaction. */
 export const TRANSACTION_OPERATIONS_MAX = 1_024
+/** The keys of a Redis command in its main partition, if it also uses other partitions. */
+export const PART_OPERATIONS_MAX = 32_768
 /** Keys and values together: 8 MiB of values, plus an allowance for their keys. */
 export const TRANSACTION_BYTES_MAX = 8 * 1024 * 1024 + 64 * 1024
 /** Each condition, each operation and the idempotency key may be in a different group. */

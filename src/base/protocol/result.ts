@@ -1,10 +1,6 @@
 import { type ByteReader, type ByteWriter, Malformed } from './bytes.ts'
 import { type GroupId, readSession, type SessionId, writeSession } from './ids.ts'
-import {
-  TRANSACTION_BYTES_MAX,
-  TRANSACTION_GROUPS_MAX,
-  TRANSACTION_OPERATIONS_MAX
-} from './limits.ts'
+import { PART_OPERATIONS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_GROUPS_MAX } from './limits.ts'
 import { LOCK_RESULT, type LockResult, readLockResult, writeLockResult } from './lock.ts'
 
 /** The result of a command. The session stores the result until the client acknowledges it. */
@@ -199,7 +195,7 @@ export function writeVote(writer: ByteWriter, { group, applied, results }: Vote)
 export function readVote(reader: ByteReader): Vote {
   const group = reader.varint()
   const applied = reader.varint()
-  const results = reader.list(TRANSACTION_OPERATIONS_MAX, readKeyResult)
+  const results = reader.list(PART_OPERATIONS_MAX, readKeyResult)
   return { group, applied, results }
 }
 

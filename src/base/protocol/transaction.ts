@@ -11,6 +11,7 @@ import { DATA_CODEC, type DataOperation, readKey } from './key-operation.ts'
 import {
   FORGET_BATCH_MAX,
   LOG_NUMBER_MAX,
+  PART_OPERATIONS_MAX,
   PESSIMISTIC_LOCKS_MAX,
   TRANSACTION_GROUPS_MAX,
   TRANSACTION_OPERATIONS_MAX,
@@ -377,10 +378,14 @@ export function writeCheck(writer: ByteWriter, check: WorkCheck): void {
   }
 }
 
+/**
+ * Checks come from explicit conditions, from validated reads and scans, and from pessimistic locks.
+ */
+export const ORDINARY_CHECKS_MAX =
+  2 * TRANSACTION_OPERATIONS_MAX + RANGE_CHECKS_MAX + PESSIMISTIC_LOCKS_MAX
+
 function readWork(reader: ByteReader, mayBeEmpty = false): Work {
-  // Checks come from explicit conditions, from validated reads and scans, and from pessimistic
-  // locks.
-  const max = 2 * TRANSACTION_OPERATIONS_MAX + RANGE_CHECKS_MAX + PESSIMISTIC_LOCKS_MAX
+  const max = PART_OPERATIONS_MAX + ORDINARY_CHECKS_MAX
   const checks: WorkCheck[] = []
   let priority: Priority | undefined
   for (let i = 0, count = reader.count(max); i < count; i++) {
@@ -388,7 +393,7 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
     if (kind === PRIORITY && i === 0) priority = readPriority(reader)
     else checks.push(readCheck(reader, kind))
   }
-  const writes = reader.list(TRANSACTION_OPERATIONS_MAX, () => {
+  const writes = reader.list(PART_OPERATIONS_MAX, () => {
     const write = DATA_CODEC.read(reader)
     if (write.ifRevision !== undefined)
       throw new Malformed('a write in a transaction must not have ifRevision')

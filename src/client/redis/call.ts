@@ -29,6 +29,14 @@ export interface Call {
  * supplies it.
  */
 export type Input =
+  /** The reply to this `SCAN`. */
+  | {
+      readonly type: 'scan'
+      readonly database: number
+      readonly cursor: string
+      readonly pattern: ByteString
+      readonly count: number
+    }
   /** The script or function library `name`. If `value` is given, the node stores it first. */
   | { readonly type: 'catalog'; readonly name: string; readonly value: ByteString | undefined }
   /** The keys of a database that match a glob pattern. */
@@ -106,5 +114,7 @@ export function completed(reply: Reply): Completed {
 }
 
 export function inputName(input: Input): string {
+  if (input.type === 'scan')
+    return `scan ${input.database} ${input.cursor} ${input.count} ${input.pattern}`
   return input.type === 'catalog' ? `catalog ${input.name}` : `${input.database} ${input.pattern}`
 }

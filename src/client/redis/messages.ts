@@ -101,7 +101,8 @@ const OUTCOMES: readonly Outcome['type'][] = [
   'elsewhere',
   'held',
   'unplaced',
-  'large-reply'
+  'large-reply',
+  'scan'
 ]
 const FETCH_MODES: readonly FetchMode[] = ['heads', 'revisions', 'watch']
 const BLOCKED_TYPES: readonly Blocked['type'][] = ['list', 'zset', 'stream']
@@ -321,6 +322,12 @@ function writeOutcome(encoder: Encoder, outcome: Outcome): Encoder {
       return encoder.string(outcome.name).optional(outcome.value, writeString)
     case 'keys':
       return encoder.number(outcome.database).string(outcome.pattern)
+    case 'scan':
+      return encoder
+        .number(outcome.database)
+        .string(outcome.cursor)
+        .string(outcome.pattern)
+        .number(outcome.count)
     case 'elsewhere':
       return encoder
     case 'held':
@@ -356,6 +363,14 @@ function readOutcome(decoder: Decoder): Outcome {
       return { type, name: decoder.string(), value: decoder.optional(readString) }
     case 'keys':
       return { type, database: decoder.number(CATALOG_DATABASE), pattern: decoder.string() }
+    case 'scan':
+      return {
+        type,
+        database: decoder.number(CATALOG_DATABASE),
+        cursor: decoder.string(),
+        pattern: decoder.string(),
+        count: decoder.number()
+      }
     case 'elsewhere':
       return ELSEWHERE
     case 'held':

@@ -222,6 +222,7 @@ function evaluationDeps(node: RedisDeps, { measure, workers }: RedisPlatform): L
     workers,
     replyBytesMax: node.replyBytesMax,
     scriptMsMax: node.scriptMsMax,
+    clusterVersion: node.clusterVersion,
     inlineUnitsMax: node.inlineUnitsMax,
     commands: new CommandTable(scriptCommands(measure)),
     slices: new TimeSlices(clock, node.timers),

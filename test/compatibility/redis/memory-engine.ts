@@ -13,7 +13,9 @@ export class MemoryEngine implements Rows {
   nowMs = 1_700_000_000_000
   /** Each is `DATABASE EVENT KEY`. */
   readonly events: string[] = []
+  clusterVersion = 3
   pagesRead = 0
+  pagesWritten = 0
   bytesWritten = 0
   keyspace = this.#openKeyspace()
   readonly #heads = new Map<string, Head>()
@@ -80,6 +82,7 @@ export class MemoryEngine implements Rows {
       setPage: (key, page, bytes) => {
         const pages = this.#pages.get(id(key)) ?? new Map()
         this.#pages.set(id(key), pages)
+        this.pagesWritten++
         if (bytes === undefined) pages.delete(page)
         else pages.set(page, this.#counted(bytes))
       },

@@ -20,3 +20,42 @@ test('a transaction that lists the keys thousands of times is refused', () => {
   const reply = connection.exec(...Array<string>(3_000).fill('dbsize'))
   expect(JSON.stringify(reply).slice(0, 200)).toContain('too much data at once')
 })
+
+test('SCAN in a script returns pages, also in a loop and after its own writes', () => {
+  const cluster = startCluster('scan in scripts', 1, 0, { partitions: 2 })
+  const redis = new Connection(cluster)
+  const keys = numbered('k', 250)
+  redis.run(['mset', ...keys.flatMap((key) => [key, '']), 'other', ''])
+  const script = `local cursor, all = ARGV[1], {}
+    for i = 1, ARGV[2] do
+      local page = redis.call('scan', cursor, 'match', 'k*', 'count', 20)
+      assert(#page[2] <= 20)
+      for _, key in ipairs(page[2]) do all[#all + 1] = key end
+      cursor = page[1]
+      if cursor == '0' then break end
+    end
+    return {cursor, all}`
+  for (const pages of [1, 3, 100]) {
+    const found = new Set<string>()
+    let cursor = '0'
+    do {
+      const reply = redis.run(['eval', script, '0', cursor, `${pages}`]) as [string, string[]]
+      cursor = reply[0]
+      for (const key of reply[1]) found.add(key)
+    } while (cursor !== '0')
+    expect([...found].sort()).toEqual(keys.toSorted())
+  }
+  expect(redis.exec('set new 1', 'scan 0 match ne*')).toEqual(['OK', ['0', ['new']]])
+  expect(redis.exec('del other', 'scan 0 match ot*')).toEqual([1, ['0', []]])
+})
+
+test('a few keys with tags do not make a large command fail', () => {
+  const cluster = startCluster('tags in a large command', 1, 0, { partitions: 4 })
+  const redis = new Connection(cluster)
+  const keys = [...numbered('k', 3_000), '{a}', '{b}', '{c}', '{d}']
+  expect(redis.run(['mset', ...keys.flatMap((key) => [key, ''])])).toBe('OK')
+  expect(redis.run(['del', ...keys])).toBe(keys.length)
+  const twoLarge = ['{a}', '{b}', '{c}', '{d}'].flatMap((tag) => numbered(tag, 1_100))
+  expect(redis.run(['del', ...twoLarge, ...keys])).toBe(0)
+  expect(redis.run(['mset', ...twoLarge.flatMap((key) => [key, ''])])).toContain('in a second one')
+})

@@ -78,6 +78,10 @@ export class Keyspace {
     return this.#rows.nowMs
   }
 
+  get clusterVersion(): number {
+    return this.#rows.clusterVersion
+  }
+
   get database(): number {
     return this.#database
   }
@@ -284,6 +288,7 @@ export class Keyspace {
       readPage: (page) => rows.page(key, page),
       writePage: (page, bytes) => rows.setPage(key, page, bytes),
       deletePage: (page) => rows.setPage(key, page, undefined),
+      dropPages: () => rows.dropPages(key),
       charge: (units) => this.charge(units),
       markDirty: () => {
         if (open !== undefined) this.#dirty.add(open)

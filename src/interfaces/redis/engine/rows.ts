@@ -39,6 +39,7 @@ export interface DatabaseRows {
 export interface Rows {
   /** Constant during an evaluation. */
   readonly nowMs: number
+  readonly clusterVersion: number
   /** A number in [0, 1). */
   random(): number
   database(index: number): DatabaseRows

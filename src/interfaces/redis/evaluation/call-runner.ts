@@ -2,6 +2,7 @@ import type { Clock } from '../../../base/platform/clock.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
+import { SCAN_INPUTS_SINCE } from '../../../base/protocol/formats.ts'
 import {
   type Call,
   type Completed,
@@ -37,6 +38,7 @@ import { resumeBlocked, runCommand } from '../engine/command-table.ts'
 import { matchesGlob } from '../engine/glob.ts'
 import type { Keyspace } from '../engine/keyspace.ts'
 import { type Budget, execution } from '../lua/execution.ts'
+import { CallScans, type ScanReply, type ScanRequest } from './call-scans.ts'
 import type { CatalogCache } from './catalog-cache.ts'
 import type { CommandTable, DatabaseContext } from './commands.ts'
 import { type Catalog, Interruption } from './context.ts'
@@ -66,6 +68,7 @@ export interface RunnerDeps {
   readonly measure: MeasureUsage
   readonly catalog: Pick<CatalogCache, 'get' | 'set'>
   readonly scriptMsMax: number
+  clusterVersion(): number
   /** See `NodeLimits.redisReplyBytesMax`. */
   readonly replyBytesMax: number
   /** Returns the text of the error reply if `principal` lacks the permission. */
@@ -106,6 +109,7 @@ export class CallRunner implements DatabaseContext, Catalog {
   readonly #messages: Message[] = []
   readonly #inlineLimit: InlineLimit | undefined
   #startedAt: number | undefined
+  #scans: CallScans | undefined
   #workUnits = 0
   #hasChangedCatalog = false
   /** The position of the running command in a transaction, if that command is a `PUBLISH`. */
@@ -280,7 +284,7 @@ export class CallRunner implements DatabaseContext, Catalog {
     const input: Input = { type: 'keys', database, pattern }
     const listed = this.#call.inputs?.get(inputName(input)) ?? null
     if (!isArrayReply(listed)) return interrupt(input)
-    this.#shared.keyspace.charge((listed.length + this.changed.length) * LISTED_KEY_UNITS)
+    this.charge((listed.length + this.changed.length) * LISTED_KEY_UNITS)
     const keys = new Set(listed.filter((key) => typeof key === 'string'))
     for (const { database: changedIn, key } of this.changed) {
       if (changedIn !== database || !matchesGlob(pattern, key)) continue
@@ -288,6 +292,35 @@ export class CallRunner implements DatabaseContext, Catalog {
       else keys.delete(key)
     }
     return [...keys]
+  }
+
+  scan(request: ScanRequest): ScanReply {
+    this.#scans ??= new CallScans(this)
+    return this.#scans.scan(request)
+  }
+
+  scanPage(request: ScanRequest): ScanReply | undefined {
+    if (this.#shared.deps.clusterVersion() < SCAN_INPUTS_SINCE) return undefined
+    const count = Math.min(request.count, Number.MAX_SAFE_INTEGER)
+    const input: Input = { type: 'scan', ...request, count }
+    return (this.#call.inputs?.get(inputName(input)) as ScanReply | undefined) ?? interrupt(input)
+  }
+
+  hasWritten(database: number, pattern: ByteString): boolean {
+    this.charge(this.changed.length * LISTED_KEY_UNITS)
+    return this.changed.some(
+      (changed) => changed.database === database && matchesGlob(pattern, changed.key)
+    )
+  }
+
+  hasDeleted(database: number, key: ByteString): boolean {
+    return (
+      this.#shared.draft.isLoaded(database, key) && this.#runIn(database, ['exists', key]) === 0
+    )
+  }
+
+  charge(units: number): void {
+    this.#shared.keyspace.charge(units)
   }
 
   clearDatabase(database: number): void {

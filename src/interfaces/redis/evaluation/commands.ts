@@ -11,6 +11,7 @@ import {
 import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../engine/arguments.ts'
 import type { CommandSpec, DataCommand } from '../engine/command.ts'
 import { DATA_COMMANDS } from '../engine/command-table.ts'
+import type { ScanReply, ScanRequest } from './call-scans.ts'
 import type { CallContext, ContextCommand } from './context.ts'
 
 /** Extends the context that scripts use with the methods that this file's commands need. */
@@ -21,6 +22,7 @@ export interface DatabaseContext extends CallContext {
    * writes.
    */
   listKeys(database: number, pattern: ByteString): readonly ByteString[]
+  scan(request: ScanRequest): ScanReply
   clearDatabase(database: number): void
   publish(channel: ByteString, payload: ByteString, isSharded: boolean): void
 }
@@ -142,10 +144,10 @@ function keysOf(context: DatabaseContext, pattern = '*'): readonly ByteString[] 
 }
 
 function scan(context: DatabaseContext, argv: Argv): Reply {
-  const { pattern, type } = parseScan(argv)
-  const keys = keysOf(context, pattern)
-  if (type === undefined) return ['0', keys]
-  return ['0', keys.filter((key) => isStatus(context.run(['type', key]), type))]
+  const { type, ...options } = parseScan(argv)
+  const [cursor, keys] = context.scan({ ...options, database: context.database })
+  if (type === undefined) return [cursor, keys]
+  return [cursor, keys.filter((key) => isStatus(context.run(['type', key]), type))]
 }
 
 function randomKey(context: DatabaseContext): Reply {

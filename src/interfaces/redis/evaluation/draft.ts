@@ -96,6 +96,10 @@ export class Draft {
     return this.#databases[index]
   }
 
+  isLoaded(database: number, key: ByteString): boolean {
+    return this.#keys[database]?.has(key) ?? false
+  }
+
   committedRevision(database: number, key: ByteString): number {
     return this.#find(database, key).committed.revision
   }

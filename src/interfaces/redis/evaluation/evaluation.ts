@@ -182,6 +182,7 @@ export class Evaluation implements SharedState {
   #openKeyspace(): Keyspace {
     const rows = {
       nowMs: this.source.time,
+      clusterVersion: this.deps.clusterVersion(),
       random: () => this.random(),
       database: (index: number) => this.draft.database(index)
     }

@@ -1,6 +1,11 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
-import { KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
+import { LARGE_PARTS_SINCE } from '../../../base/protocol/formats.ts'
+import {
+  KEY_BYTES_MAX,
+  PART_OPERATIONS_MAX,
+  TRANSACTION_OPERATIONS_MAX
+} from '../../../base/protocol/limits.ts'
 import type { AbortReason } from '../../../base/protocol/result.ts'
 import type { Check, Work } from '../../../base/protocol/transaction.ts'
 import type { KeyModes } from '../../../client/operations/key-queues.ts'
@@ -88,9 +93,11 @@ export class DistributedCall {
       const command = this.#deps.commands.find(argv[0])
       return command === undefined ? [] : commandKeys(command.spec, argv)
     })
+    // A page of `SCAN` has its keys after the cursor.
     const listed = [...(inputs?.values() ?? [])]
       .filter(isArrayReply)
-      .flatMap((keys) => keys.map(String))
+      .flatMap((keys) => (isArrayReply(keys[1] ?? null) ? (keys[1] as readonly Reply[]) : keys))
+      .map(String)
     const named = listed.length <= LISTED_PREFETCH_MAX ? [...declared, ...listed] : declared
     const keys = [...named.map((key) => ({ database, key })), ...watched]
       .map((key) => layout.storedKey(key.database, key.key))
@@ -192,11 +199,18 @@ export class DistributedCall {
     if (bytes > CHANGE_BYTES_MAX) return uncommittableReply(bytes)
     if (work.checks.length <= TRANSACTION_OPERATIONS_MAX) return undefined
     const parts = planOf(work, this.#deps.settings.layout.partitions)
-    const keys = Math.max(...parts.map(({ checks }) => checks.length))
-    if (keys <= TRANSACTION_OPERATIONS_MAX) return undefined
+    const [main = 0, next = 0] = parts.map(({ checks }) => checks.length).sort((a, b) => b - a)
+    const mainMax =
+      this.#deps.clusterVersion() >= LARGE_PARTS_SINCE
+        ? PART_OPERATIONS_MAX
+        : TRANSACTION_OPERATIONS_MAX
+    if (main <= mainMax && next <= TRANSACTION_OPERATIONS_MAX) return undefined
+    const excess =
+      main > mainMax
+        ? `${main} keys in one of them; the maximum is ${mainMax}`
+        : `${next} keys in a second one; the maximum is ${TRANSACTION_OPERATIONS_MAX}`
     return errorReply(
-      `ERR the command spans several partitions and uses ${keys} keys in one of them; the ` +
-        `maximum is ${TRANSACTION_OPERATIONS_MAX}. Nothing was changed`
+      `ERR the command spans several partitions and uses ${excess}. Nothing was changed`
     )
   }
 

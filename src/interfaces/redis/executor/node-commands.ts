@@ -9,7 +9,7 @@ import {
   type Reply
 } from '../../../client/redis/reply.ts'
 import { flushDenial } from '../evaluation/call-runner.ts'
-import { isStatus, parseFlush, parseScan } from '../evaluation/commands.ts'
+import { isStatus, parseFlush, parseScan, type ScanOptions } from '../evaluation/commands.ts'
 import type { OnReply } from './api.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { KeyScan, type KeySelection, type OnEnded } from './key-scan.ts'
@@ -35,7 +35,7 @@ const SAMPLE_KEYS = 128
  */
 export const NODE_COMMANDS: ReadonlyMap<string, NodeCommand> = new Map<string, NodeCommand>([
   ['keys', (deps, call, [, pattern = ''], done) => listKeys(deps, { ...call, pattern }, done)],
-  ['scan', scan],
+  ['scan', (deps, call, argv, done) => scanKeys(deps, { ...call, ...parseScan(argv) }, done)],
   ['dbsize', countKeys],
   ['randomkey', randomKey],
   ['flushdb', flush],
@@ -96,24 +96,24 @@ function flush(deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply): void 
   else deps.settings.refresh((failed) => flushNext(failed && failureReply(failed)))
 }
 
-function scan(deps: ExecutorDeps, call: Call, argv: Argv, done: OnReply): void {
-  const { cursor, pattern, count, type } = parseScan(argv)
+export function scanKeys(
+  deps: ExecutorDeps,
+  request: KeySelection & ScanOptions,
+  done: OnReply
+): void {
+  const { database, cursor, count, type } = request
   const resume = (from: ByteString): void => {
     const position = { segment: segmentOf(cursor), from }
-    new KeyScan(deps, { ...call, pattern }).step(
-      position,
-      Math.min(count, SCAN_COUNT_MAX),
-      (page) => {
-        if (!page.ok) return done(failureReply(page.failure))
-        const { keys, next } = page.value
-        const nextCursor = next === undefined ? '0' : deps.cursors.issue(next)
-        if (type === undefined) return done([nextCursor, keys])
-        typesOf(deps, call.database, keys, (types) => {
-          const matching = keys.filter((_, at) => isStatus(types[at] ?? null, type))
-          done(types.find(isErrorReply) ?? [nextCursor, matching])
-        })
-      }
-    )
+    new KeyScan(deps, request).step(position, Math.min(count, SCAN_COUNT_MAX), (page) => {
+      if (!page.ok) return done(failureReply(page.failure))
+      const { keys, next } = page.value
+      const nextCursor = next === undefined ? '0' : deps.cursors.issue(next)
+      if (type === undefined) return done([nextCursor, keys])
+      typesOf(deps, database, keys, (types) => {
+        const matching = keys.filter((_, at) => isStatus(types[at] ?? null, type))
+        done(types.find(isErrorReply) ?? [nextCursor, matching])
+      })
+    })
   }
   const from = deps.cursors.keyOf(cursor)
   if (from !== undefined) resume(from)

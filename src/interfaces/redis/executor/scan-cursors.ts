@@ -1,6 +1,7 @@
 import { LruMap } from '../../../base/platform/lru-map.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import type { ByteString } from '../../../client/redis/reply.ts'
+import { SEGMENTS_MAX } from '../evaluation/call-scans.ts'
 
 /** Where a scan of a database continues: in this segment (see KeyScan), at this Redis key. */
 export interface ScanPosition {
@@ -10,7 +11,6 @@ export interface ScanPosition {
 
 export const SCAN_START: ScanPosition = { segment: 0, from: '' }
 
-const SEGMENTS_MAX = 2 ** 13
 const BYTES_MAX = 16 * 1024 * 1024
 
 /**

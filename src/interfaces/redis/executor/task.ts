@@ -20,7 +20,7 @@ import { commandKeys } from '../engine/command.ts'
 import type { OnReply } from './api.ts'
 import { publishAndCount } from './broadcast.ts'
 import type { ExecutorDeps } from './deps.ts'
-import { isErrorReply, listKeys } from './node-commands.ts'
+import { isErrorReply, listKeys, scanKeys } from './node-commands.ts'
 import { failureReply } from './partition-client.ts'
 import { fetchKeys } from './remote-rows.ts'
 import { awaitChange, LeaderWait, type OnWaitEnded, type Wait } from './waits.ts'
@@ -172,6 +172,7 @@ export class Task {
         return
       case 'catalog':
       case 'keys':
+      case 'scan':
         this.#supply(outcome)
         return
       default:
@@ -263,10 +264,12 @@ export class Task {
       this.#amend({ inputs: new Map(this.call.inputs).set(inputName(input), value) })
       this.settle()
     }
-    if (input.type === 'keys') {
+    if (input.type !== 'catalog') {
+      const { principal } = this.call
       deps.settings.refresh((failed) => {
         if (failed !== undefined) this.#retryUnless(failed)
-        else listKeys(deps, { ...input, principal: this.call.principal }, onValue)
+        else if (input.type === 'keys') listKeys(deps, { ...input, principal }, onValue)
+        else scanKeys(deps, { ...input, principal, type: undefined }, onValue)
       })
       return
     }

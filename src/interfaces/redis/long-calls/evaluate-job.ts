@@ -36,6 +36,7 @@ export function evaluateJob(job: Job, ask: Ask, worker: WorkerDeps): JobResult {
     ...worker,
     replyBytesMax: job.replyBytesMax,
     scriptMsMax: job.scriptMsMax,
+    clusterVersion: () => job.clusterVersion,
     logger: { log: (_level, _event, fields) => (problem = `${fields?.reason}`) },
     catalog: catalogOf(ask),
     denial: (principal, permission, storedKey) =>

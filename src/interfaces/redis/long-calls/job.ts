@@ -18,6 +18,7 @@ export interface Job {
   readonly roomBytes: number
   readonly replyBytesMax: number
   readonly scriptMsMax: number
+  readonly clusterVersion: number
   /** If the call has only read more keys than this, they are left out of its changes. */
   readonly readsMax: number
   /** If defined, large replies are returned as text in this version of the protocol. */

@@ -73,7 +73,7 @@ export function evaluateLong(
     deps.logger.log('error', 'redis command failed', { command, reason })
   }
   const stopJob = deps.workers.run(
-    { ...job, replyBytesMax, scriptMsMax },
+    { ...job, replyBytesMax, scriptMsMax, clusterVersion: deps.clusterVersion() },
     {
       onQuestion: (question, reply) => {
         const onAnswer = (answer: Answer | undefined): void => {

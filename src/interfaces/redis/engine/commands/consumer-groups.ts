@@ -2,6 +2,7 @@ import { type ByteString, NULL_ARRAY, OK, type Reply } from '../../../../client/
 import { ArgumentReader, fail, integer, integerAtLeast, SYNTAX_ERROR } from '../arguments.ts'
 import { type Args, type Definition, KEY_AFTER_SUBCOMMAND, reads, writes } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
+import { ENTRIES_MAX, ReplyAllowance } from '../reply-allowance.ts'
 import { failSubcommandSyntax, withSubcommands } from '../subcommands.ts'
 import { type ConsumerGroup, UNKNOWN } from '../values/consumer-group.ts'
 import { Stream } from '../values/stream.ts'
@@ -222,7 +223,7 @@ function claimEntries(
   db: Keyspace,
   open: OpenGroup,
   claim: Claim,
-  { ids, count }: { ids: readonly StreamId[]; count: number }
+  { ids, count, allowance }: { ids: readonly StreamId[]; count: number; allowance?: ReplyAllowance }
 ): ClaimResults {
   const { stream, group } = open
   const { consumer, deliveredAtMs, returnsIds } = claim
@@ -238,6 +239,10 @@ function claimEntries(
     }
     const pending = group.pending(id)
     if (pending ? idleMs(db, pending.deliveredAtMs) < claim.idleMsMin : !claim.isForced) continue
+    if (allowance?.admits(returnsIds ? [id] : entry) === false) {
+      examined--
+      break
+    }
     const counted = (pending?.deliveries ?? 1) + (returnsIds ? 0 : 1)
     const deliveries = claim.deliveries < 0 ? counted : claim.deliveries
     group.putPending({ id, consumer, deliveredAtMs, deliveries })
@@ -282,10 +287,11 @@ function xautoclaim(db: Keyspace, args: Args): Reply {
     if (count > CLAIM_COUNT_MAX) fail(countError)
   }
   const open = openGroup(db, args[1], args[2])
-  const attempts = count * ATTEMPTS_PER_CLAIM
+  const allowance = new ReplyAllowance(args[2], claim.consumer)
+  const attempts = Math.min(count * ATTEMPTS_PER_CLAIM, ENTRIES_MAX)
   // Fetch one extra entry. Its id becomes the cursor if all the others are examined.
   const pending = open.group.listPending({ firstId, count: attempts + 1 })
   const ids = pending.slice(0, attempts).map(({ id }) => id)
-  const { claimed, deleted, examined } = claimEntries(db, open, claim, { ids, count })
+  const { claimed, deleted, examined } = claimEntries(db, open, claim, { ids, count, allowance })
   return [formatId(pending[examined]?.id ?? 0n), claimed, deleted]
 }

@@ -189,8 +189,8 @@ function ltrim(db: Keyspace, [, key, firstText, lastText]: Args): Reply {
   const [start, end] = indexSpan(first, last, list.size)
   // Skip the removal if nothing remains: `shrank` then deletes the key without reading its pages.
   if (start < end) {
-    list.remove(end, Infinity)
-    list.remove(0, start)
+    list.discard(end, Infinity)
+    list.discard(0, start)
   }
   db.shrank(key, 'list', 'ltrim', end - start)
   return OK

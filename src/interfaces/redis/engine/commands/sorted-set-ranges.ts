@@ -1,4 +1,5 @@
 import { firstIndex } from '../../../../base/platform/binary-search.ts'
+import { STALE_INDEXES_SINCE } from '../../../../base/protocol/formats.ts'
 import type { ByteString, Reply } from '../../../../client/redis/reply.ts'
 import {
   ArgumentReader,
@@ -173,7 +174,7 @@ function removeRange(db: Keyspace, args: Args, kind: RangeKind): Reply {
   if (start === end) return 0
   const sizeLeft = set.size - (end - start)
   // Skip the removal if nothing remains: `shrank` then deletes the key without reading its pages.
-  if (sizeLeft > 0) set.remove(start, end)
+  if (sizeLeft > 0) set.discard(start, end, db.clusterVersion >= STALE_INDEXES_SINCE)
   db.shrank(key, 'zset', commandName(args), sizeLeft)
   return end - start
 }

@@ -9,7 +9,8 @@ import { ArgumentReader, commandName, fail, integer, SYNTAX_ERROR } from '../arg
 import { blocked, checkTimeout } from '../blocking.ts'
 import { type Args, blocks, type Definition, withFlags } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
-import type { Stream } from '../values/stream.ts'
+import { ENTRIES_MAX, ReplyAllowance } from '../reply-allowance.ts'
+import type { Stream, StreamEntry } from '../values/stream.ts'
 import { formatId, parseId, type StreamId } from '../values/stream-id.ts'
 import { type OpenGroup, openGroup, recordActivity } from './consumer-groups.ts'
 import { entryReply, openStream } from './streams.ts'
@@ -27,6 +28,10 @@ interface Read {
   needsAck: boolean
   keys: readonly ByteString[]
   ids: readonly ByteString[]
+}
+
+interface Delivery extends Read {
+  admits(entry: StreamEntry): boolean
 }
 
 function streamKeys(argv: Argv): ByteString[] {
@@ -108,18 +113,28 @@ function xreadgroup(db: Keyspace, args: Args): Reply | Blocked {
     return { open, afterId: id === '>' ? undefined : parseId(id) }
   })
   const items: Reply[] = []
-  for (const { open, afterId } of requests) {
+  const allowance = new ReplyAllowance(name, read.consumer)
+  for (const [at, { open, afterId }] of requests.entries()) {
+    // Each stream leaves a share for the later ones.
+    const admits = (entry: StreamEntry) => allowance.admits(entry, (at + 1) / requests.length)
+    const delivery = { ...read, admits }
     const wantsNew = afterId === undefined
-    const entries = wantsNew ? deliverNew(db, open, read) : redeliver(db, open, read, afterId)
+    const entries = wantsNew
+      ? deliverNew(db, open, delivery)
+      : redeliver(db, open, delivery, afterId)
     recordActivity(db, open, read.consumer, wantsNew && entries.length > 0)
     if (entries.length > 0 || !wantsNew) items.push(open.key, entries)
   }
   return replyOrBlock(items, read, args)
 }
 
-function deliverNew(db: Keyspace, { stream, group }: OpenGroup, read: Read): Reply[] {
+function deliverNew(db: Keyspace, { stream, group }: OpenGroup, read: Delivery): Reply[] {
   const { consumer, count, needsAck } = read
-  const entries = stream.entriesAfter(group.lastId, count)
+  const entries: StreamEntry[] = []
+  if (group.lastId >= stream.lastId) return []
+  for (const entry of stream.entries.from(stream.entries.upperBound([group.lastId]))) {
+    if (!read.admits(entry) || entries.push(entry) >= count) break
+  }
   for (const [id] of entries) {
     stream.advance(group, id)
     if (needsAck) group.putPending({ id, consumer, deliveredAtMs: db.nowMs, deliveries: 1 })
@@ -130,13 +145,22 @@ function deliverNew(db: Keyspace, { stream, group }: OpenGroup, read: Read): Rep
 function redeliver(
   db: Keyspace,
   { stream, group }: OpenGroup,
-  { consumer, count }: Read,
+  read: Delivery,
   afterId: StreamId
 ): Reply[] {
-  return group.listPending({ consumer, count, firstId: afterId + 1n }).map((pending) => {
+  const count = Math.min(read.count, ENTRIES_MAX)
+  const replies: Reply[] = []
+  for (const pending of group.listPending({
+    consumer: read.consumer,
+    count,
+    firstId: afterId + 1n
+  })) {
     const entry = stream.entries.get([pending.id])
-    if (entry === undefined) return [formatId(pending.id), NULL_ARRAY]
-    group.putPending({ ...pending, deliveredAtMs: db.nowMs, deliveries: pending.deliveries + 1 })
-    return entryReply(entry)
-  })
+    // An empty list would tell the consumer that nothing is pending.
+    if (!read.admits(entry ?? [pending.id]) && replies.length > 0) break
+    replies.push(entry === undefined ? [formatId(pending.id), NULL_ARRAY] : entryReply(entry))
+    if (entry !== undefined)
+      group.putPending({ ...pending, deliveredAtMs: db.nowMs, deliveries: pending.deliveries + 1 })
+  }
+  return replies
 }

@@ -118,7 +118,7 @@ function trim(db: Keyspace, key: ByteString, stream: Stream, options: TrimOption
     if (count < size) count -= (stream.entriesAdded - size + count) % entriesPerBlock(stream)
   }
   if (count <= 0) return 0
-  stream.entries.remove(0, count)
+  stream.entries.discard(0, count)
   db.changed(key, 'stream', 'xtrim')
   return count
 }

@@ -72,6 +72,7 @@ const NO_ROWS: PageRows = {
   readPage: () => undefined,
   writePage: () => {},
   deletePage: () => {},
+  dropPages: () => {},
   markDirty: () => {},
   charge: () => {}
 }

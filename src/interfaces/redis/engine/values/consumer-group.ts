@@ -77,7 +77,7 @@ export class ConsumerGroup {
 
   destroy(): void {
     for (const tree of [this.#groups, this.#consumers, this.#pending, this.#owners]) {
-      tree.remove(...spanOf(tree, [this.name]))
+      tree.discard(...spanOf(tree, [this.name]))
     }
   }
 

@@ -13,12 +13,20 @@ export const HEAD = 0
 
 const PAGE_ACCESS_UNITS = 32
 const ROW_READ_UNITS = 4096
+/**
+ * A value that has lost this many pages, and keeps at most REWRITTEN_BYTES_MAX, is written anew.
+ * Its old pages are then deleted in the background, and not by the same log entry.
+ */
+const FREED_PAGES_MIN = 512
+const REWRITTEN_BYTES_MAX = 2 * 1024 * 1024
 
 /** The stored pages of one key. */
 export interface PageRows {
   readPage(page: number): Uint8Array | undefined
   writePage(page: number, bytes: Uint8Array): void
   deletePage(page: number): void
+  /** Drops all pages in constant time. */
+  dropPages(): void
   /** Reports that the value has changes to flush. */
   markDirty(): void
   /** See `Keyspace.charge`. */
@@ -45,6 +53,8 @@ export class PagedValue {
   #overflows: Map<number, Overflow> | undefined
   /** Pages from this number on have never been flushed. */
   #firstUnstoredPage = 1
+  /** The stored pages that have been freed since the last flush. */
+  #freedCount = 0
 
   constructor(type: ValueType, rows: PageRows) {
     this.type = type
@@ -119,11 +129,14 @@ export class PagedValue {
     return number
   }
 
-  /** Requires: the page has been read, so that its overflow rows are known. */
+  /** Requires: a page that may have overflow rows has been read, so that they are known. */
   free(number: number): void {
     this.#pages?.delete(number)
-    if (number < this.#firstUnstoredPage) this.markDirty(number)
-    else this.#dirty?.delete(number)
+    if (number >= this.#firstUnstoredPage) this.#dirty?.delete(number)
+    else {
+      this.markDirty(number)
+      this.#freedCount++
+    }
   }
 
   markDirty(number: number): void {
@@ -150,6 +163,12 @@ export class PagedValue {
 
   /** Writes the changed pages to their rows, and returns the encoded head. */
   flush(): Uint8Array {
+    if (this.#freedCount >= FREED_PAGES_MIN && this.#loadAll(this.#freedCount)) {
+      this.#rows.dropPages()
+      this.#dirty = new Set(this.#pages?.keys())
+      this.#overflows = undefined
+    }
+    this.#freedCount = 0
     for (const number of this.#dirty ?? []) {
       this.#deleteOverflow(number)
       const page = this.#pages?.get(number)
@@ -169,6 +188,23 @@ export class PagedValue {
     })
     this.#firstUnstoredPage = this.#nextPage
     return head
+  }
+
+  /**
+   * Returns false if the value has more than `pagesMax` pages, or more than REWRITTEN_BYTES_MAX.
+   */
+  #loadAll(pagesMax: number): boolean {
+    const pages = [...this.#roots]
+    let bytes = 0
+    for (const page of pages) {
+      if (page.kind === 'leaf') continue
+      for (const child of page.children) {
+        const below = this.page(child.page)
+        if (below.kind === 'leaf') bytes += below.bytes
+        if (pages.push(below) > pagesMax || bytes > REWRITTEN_BYTES_MAX) return false
+      }
+    }
+    return true
   }
 
   #encode(number: number, writeBody: (writer: PageWriter) => PageWriter): Uint8Array {

@@ -150,6 +150,40 @@ export class Tree<T extends Tuple> {
     return removed
   }
 
+  /** Like `remove`, but reads only the branches and the leaves near both ends of the range. */
+  discard(start: number, end: number): void {
+    for (let left = Math.min(end, this.size) - start; left > 0; ) {
+      const cursor = this.#seekPosition(start)
+      const depth = coveredDepth(cursor, left)
+      left -=
+        depth === undefined ? this.#splice(cursor, left).length : this.#cut(cursor.path, depth)
+    }
+  }
+
+  /** Removes the subtree that the step at `depth` leads to, and returns its number of items. */
+  #cut(path: readonly Step[], depth: number): number {
+    const { branch, index } = path[depth] as Step
+    const [removed] = branch.children.splice(index, 1) as [Child]
+    this.#freeSubtree(removed, path.length - 1 - depth)
+    for (const step of path.slice(0, depth).reverse()) {
+      const child = childAt(step.branch, step.index)
+      child.count -= removed.count
+      this.#value.markDirty(child.page)
+      this.#mergeIfSparse(step.branch, step.index)
+    }
+    this.#adjustHeight()
+    return removed.count
+  }
+
+  /** `height` is 0 for a leaf. Only a leaf with a single item can have overflow rows. */
+  #freeSubtree({ page: number, count }: Child, height: number): void {
+    const page = height > 0 || count === 1 ? this.#value.page(number) : undefined
+    if (page?.kind === 'branch')
+      for (const child of page.children) this.#freeSubtree(child, height - 1)
+    this.#value.charge(ITEM_UNITS)
+    this.#value.free(number)
+  }
+
   get #root(): Page {
     return this.#value.root(this.#number)
   }
@@ -322,6 +356,18 @@ function compare(entry: Tuple, key: Tuple, length: number): -1 | 0 | 1 {
     if (entry[i] !== key[i]) return (entry[i] as Field) < (key[i] as Field) ? -1 : 1
   }
   return 0
+}
+
+/** The depth of the largest subtree that begins at the cursor and has at most `count` items. */
+function coveredDepth({ path, index }: Cursor, count: number): number | undefined {
+  let covered: number | undefined
+  for (let depth = path.length - 1, isAtStart = index === 0; depth >= 0 && isAtStart; depth--) {
+    const step = path[depth] as Step
+    if (childAt(step.branch, step.index).count > count) break
+    covered = depth
+    isAtStart = step.index === 0
+  }
+  return covered
 }
 
 function positionOf(cursor: Cursor): number {

@@ -133,3 +133,81 @@ test.each([
   } while (cursor !== '0')
   expect([engine.call('exists', 'k'), calls]).toEqual([0, 60])
 })
+
+test.each([2, 3])('removing ranges agrees with a model, in cluster version %i', (version) => {
+  const random = seededRandom(`ranges ${version}`)
+  const engine = new MemoryEngine()
+  engine.clusterVersion = version
+  const name = (i: number): string => `${i}`.padEnd(300, 'x')
+  let model: number[] = []
+  for (let round = 0; round < 8; round++) {
+    const added = Array.from({ length: 1_500 }, () => random.below(9_000))
+    const merged = [...new Set([...model, ...added])].sort((a, b) => a - b)
+    const reply = engine.call('zadd', 'z', ...added.flatMap((i) => [i, name(i)]))
+    expect(reply).toBe(merged.length - model.length)
+    model = merged
+    const count = round === 7 ? model.length - 40 : random.below(model.length >> 2)
+    const start = random.below(model.length - count)
+    const [gone = -1] = model.splice(start, count)
+    engine.call('zremrangebyrank', 'z', start, start + count - 1)
+    expect(engine.call('zrange', 'z', 0, -1)).toEqual(model.map(name))
+    expect(engine.call('zscore', 'z', name(gone))).toBeNull()
+    const [, scanned] = engine.call('zscan', 'z', 0, 'count', 1e6) as [string, string[]]
+    expect(scanned).toHaveLength(2 * model.length)
+  }
+  expect(engine.pageCount).toBeLessThan(20)
+})
+
+test('removing a range reads few pages, and a small rest is written anew', () => {
+  const engine = new MemoryEngine()
+  const members = numbers(12_000).map((i) => i.padEnd(200))
+  engine.run(['rpush', 'list', ...members])
+  engine.run(['zadd', 'zset', ...members.flatMap((member, i) => [`${i}`, member])])
+  for (const member of members) engine.run(['xadd', 'stream', '*', 'a', member])
+  engine.endBatch()
+  for (const command of [
+    'ltrim list 0 8999',
+    'zremrangebyscore zset 9000 +inf',
+    'xtrim stream maxlen 9000'
+  ]) {
+    engine.pagesRead = engine.bytesWritten = 0
+    engine.call(...command.split(' '))
+    expect(engine.pagesRead, command).toBeLessThan(120)
+    expect(engine.bytesWritten, command).toBeLessThan(20_000)
+  }
+  for (const command of [
+    'ltrim list 0 99',
+    'zremrangebyscore zset 100 +inf',
+    'xtrim stream maxlen 100'
+  ]) {
+    engine.pagesWritten = 0
+    engine.call(...command.split(' '))
+    expect(engine.pagesWritten, command).toBeLessThan(40)
+  }
+  expect(engine.call('lrange', 'list', 0, -1)).toEqual(members.slice(0, 100))
+  expect(engine.pageCount).toBeLessThan(60)
+})
+
+test('a sorted set that is trimmed in large steps does not grow', () => {
+  const engine = new MemoryEngine()
+  const counts = numbers(12).map((_, round) => {
+    const scores = Array.from({ length: 1_000 }, (_, i) => 1_000 * round + i)
+    engine.call('zadd', 'z', ...scores.flatMap((i) => [i, `${i}`.padEnd(300)]))
+    engine.call('zremrangebyrank', 'z', 0, -2_001)
+    return engine.pageCount
+  })
+  expect(counts.at(-1)).toBeLessThan(1.3 * (counts[3] ?? 0))
+})
+
+test('consumers get as many entries as fit into the reply to a write', () => {
+  const engine = new MemoryEngine()
+  for (let i = 1; i <= 10; i++) engine.call('xadd', 's', i, 'a', 'x'.repeat(1_000_000))
+  engine.call('xgroup', 'create', 's', 'g', 0)
+  const read = (id: string): number => {
+    const reply = engine.call('xreadgroup', 'group', 'g', 'c', 'count', 100, 'streams', 's', id)
+    return (reply as unknown as { items: [string, unknown[]] }).items[1].length
+  }
+  expect([read('>'), read('>'), read('0'), read('7')]).toEqual([7, 3, 7, 3])
+  const [next, claimed] = engine.call('xautoclaim', 's', 'g', 'd', 0, 0) as [string, unknown[]]
+  expect([next, claimed.length]).toEqual(['8-0', 7])
+})
